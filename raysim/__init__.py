@@ -88,10 +88,10 @@ if sys.platform == "win32":  # runs need its file locks, signals and sockets
         "raysim runs on Linux, macOS or WSL, not on Windows itself. Run `wsl --install`, and install raysim there."
     )
 
-portable.choose_kernels()
+portable.select_portable_kernels()
 module_finder.install()
 old_names.show_warnings()
-vision.make_importable()
+vision.install_import_hook()
 
 __all__ = [
     "ClientError",
@@ -179,7 +179,7 @@ def __getattr__(name: str) -> Any:
     if name == "__version__":
         return version("raysim")
     if name not in __all__ and name not in _UNLISTED:
-        return module_finder.submodule(__name__, name) or name_hints.refuse_export(__name__, name)
+        return module_finder.submodule(__name__, name) or name_hints.module_getattr_with_hint(__name__, name)
     if name in _HOMES:
         value = getattr(importlib.import_module(_HOMES[name]), name)
     else:

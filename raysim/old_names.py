@@ -151,7 +151,7 @@ def total(*_: Any) -> None:
 
 def sgd_momentum(optimizer: Any) -> float | None:
     """Return the momentum of an optimiser that steps like SGD; None for any other."""
-    formula = import_module("raysim._clients.optimizer_formulas").as_sgd(optimizer)
+    formula = import_module("raysim._clients.optimizer_formulas").as_sgd_formula(optimizer)
     return formula.momentum if formula else None
 
 

@@ -22,7 +22,7 @@ if TYPE_CHECKING:  # type checkers know the files by their folder only
     from tuning.results import figures, folder_reports, table, verdict  # noqa: F401
     from tuning.search import spaces  # noqa: F401
     from tuning.storage import run_cache, run_records, sweep_folder, sweep_outline  # noqa: F401
-    from tuning.sweep import Sweep, sweep, sweep_in
+    from tuning.sweep import Sweep, sweep, sweep_from_yaml
     from tuning.sweeps import definition, expected_work, sweep_config  # noqa: F401
     from tuning.variants import for_study, variant_sweep  # noqa: F401
     from tuning.variants.variant_sweep import VariantSweep
@@ -31,7 +31,7 @@ else:
     Regimes = import_module(".regimes", __name__).Regimes
     Sweep = import_module(".sweep", __name__).Sweep
     VariantSweep = import_module(".variants.variant_sweep", __name__).VariantSweep
-    sweep_in = import_module(".sweep", __name__).sweep_in
+    sweep_from_yaml = import_module(".sweep", __name__).sweep_from_yaml
     sweep = import_module(".sweep", __name__).sweep
     _MODULES = {
         "legacy": ("released_fields",),

@@ -17,22 +17,22 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any
 
-from raysim._core.common.name_hints import hinted
-from raysim._core.files.folder_names import expanded
+from raysim._core.common.name_hints import with_argument_hints
+from raysim._core.files.folder_names import expand_user_path
 from raysim._core.plugin import ConfigError, shown
-from raysim._experiment.config.sweep_overrides import read_tree
+from raysim._experiment.config.sweep_overrides import read_yaml_with_overrides
 from raysim._experiment.config.yaml_text import read_text
 from raysim._experiment.simulation import Simulation
 
 from .results.best import NoBest as NoBest
 from .sweeps.definition import SweepDefinition
 from .sweeps.single_sweep import ROOT as ROOT, Sweep as Sweep
-from .sweeps.sweep_config import read_block
+from .sweeps.sweep_config import parse_sweep_config
 from .variants import definitions
 from .variants.variant_sweep import VariantSweep
 
 
-@hinted
+@with_argument_hints
 def sweep(
     experiment: Simulation | str | Path,
     over: dict[str, Any] | Sequence[str] | None = None,
@@ -70,26 +70,26 @@ def sweep(
         KeyboardInterrupt: on Ctrl-C; ``resume`` continues the sweep.
     """
     if not isinstance(experiment, Simulation):
-        path = _file_of(experiment, over, options)
-        prepared = sweep_in(read_text(path, "The sweep"), overrides, folder, path)
+        path = _checked_sweep_file(experiment, over, options)
+        prepared = sweep_from_yaml(read_text(path, "The sweep"), overrides, folder, path)
     elif options.get("variants"):
         name = experiment.name or "sweep"
         prepared = VariantSweep(
-            name, definitions.of_experiment(experiment, {"over": over, **options}), folder
+            name, definitions.variants_from_experiment(experiment, {"over": over, **options}), folder
         )
     else:
         prepared = Sweep(plan_of(experiment, over, overrides, options), folder)
     return prepared.run(resume=resume, fresh=fresh, progress=progress, tell=tell)
 
 
-def sweep_in(
+def sweep_from_yaml(
     text: str, overrides: list[str] | None, folder: str | Path | None, file: Path | None = None
 ) -> Sweep | VariantSweep:
     """Return the sweep in a YAML text, not yet run; ``file`` gives its name and resolves its relative paths."""
     name, parent = (file.stem, file.parent) if file else ("", None)
-    block = read_tree(text, overrides or []).get("sweep")
+    block = read_yaml_with_overrides(text, overrides or []).get("sweep")
     if isinstance(block, dict) and block.get("variants"):
-        return VariantSweep(*definitions.of_text(text, overrides or [], name, parent), folder)
+        return VariantSweep(*definitions.variants_from_yaml(text, overrides or [], name, parent), folder)
     return Sweep(SweepDefinition.from_yaml(text, overrides, name, parent), folder)
 
 
@@ -101,21 +101,21 @@ def plan_of(
 ) -> SweepDefinition:
     """Return the ``SweepDefinition`` for the arguments of ``sweep``, which must have no variants."""
     if not isinstance(experiment, Simulation):
-        path = _file_of(experiment, over, options)
+        path = _checked_sweep_file(experiment, over, options)
         return SweepDefinition.from_yaml(read_text(path, "The sweep"), overrides, path.stem, path.parent)
     if over is None and options.get("search") != "adaptive":
         raise ConfigError(
             "Say what to vary: sweep(experiment, {'local.optimizer.lr': {'log_uniform': [1e-3, 1]}}). Or pass "
             "search='adaptive', which tunes the learning rate and what the rule declares."
         )
-    return SweepDefinition(experiment, read_block({"over": over, **options}))
+    return SweepDefinition(experiment, parse_sweep_config({"over": over, **options}))
 
 
-def _file_of(experiment: Any, over: Any, options: dict[str, Any]) -> Path:
+def _checked_sweep_file(experiment: Any, over: Any, options: dict[str, Any]) -> Path:
     if not isinstance(experiment, (str, Path)):
         raise ConfigError(
             f"experiment must be an experiment or a file that holds one, got {shown(experiment)}."
         )
     if over is not None or options:
         raise ConfigError("A file has its own block `sweep`: change it with overrides.")
-    return expanded(experiment)
+    return expand_user_path(experiment)

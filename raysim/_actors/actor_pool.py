@@ -22,17 +22,17 @@ from ray.exceptions import (
 )
 
 from raysim._actors import column_slices, transport
-from raysim._actors.between_nodes import THROUGH_HEAD, BetweenNodes, Posted
+from raysim._actors.between_nodes import THROUGH_HEAD, BetweenNodes, PostedRowsRef
 from raysim._actors.client_actor import ClientActor
 from raysim._actors.cluster import placement_groups, reservations
 from raysim._actors.cluster.bundles import actor_bundles
 from raysim._actors.node_link import LinkError
 from raysim._actors.snapshot import exit_handlers, snapshot
-from raysim._actors.transport import Line
+from raysim._actors.transport import ActorSocketClient
 from raysim._clients.datasets.file_array import FileArray
-from raysim._clients.hardware.hardware_fingerprint import unlike
+from raysim._clients.hardware.hardware_fingerprint import actor_mismatch_warning
 from raysim._clients.round_plan import RoundPlan
-from raysim._clients.worker import Setup
+from raysim._clients.worker import WorkerSetup
 from raysim._coordinator.worker_group import HostLost, NoHosts
 from raysim._core.placement import Placement
 from raysim._core.plugin import ConfigError
@@ -40,7 +40,7 @@ from raysim._core.warning_categories import (
     InfrastructureWarning,
     ReproducibilityWarning,
     WarningRecord,
-    warn_of,
+    reissue_warnings,
 )
 from raysim._exchange.channel.exchange import HEAVY, ROWS_LIMIT, Exchange, Partial
 
@@ -70,17 +70,17 @@ class ActorPool:
 
     def __init__(
         self,
-        setup: Setup,
+        setup: WorkerSetup,
         placement: Placement,
         tell: Callable[[str], Any],
-        reserved: placement_groups.Reserved | None,
+        reserved: placement_groups.ActorReservation | None,
     ) -> None:
         self.placement = placement
         if not ray.is_initialized():  # for plans and benchmarks; Ray would start itself, open to the network
             placement_groups.connect(replace(placement, address=None))
-        self._take(setup, tell)
+        self._put_setup_in_object_store(setup, tell)
         self.reserved = reserved or placement_groups.reserve(placement, tell)
-        self.lines: list[Line | None] = [None] * placement.actors
+        self.lines: list[ActorSocketClient | None] = [None] * placement.actors
         """Direct connections to the actors on this machine."""
         self.near = [False] * placement.actors
         """For each actor, True if it is on this node and shares its files."""
@@ -90,8 +90,8 @@ class ActorPool:
         self.absent: dict[int, Any] = {}
         """Actors that wait for a node while the run continues without them, each with its call of ``set_up``."""
         try:
-            self.actors = list(self.reserved.actors or start_all(placement, self.reserved))
-            self._start()
+            self.actors = list(self.reserved.actors or start_client_actors(placement, self.reserved))
+            self._set_up_all_actors()
         except BaseException:
             self.end()
             raise
@@ -99,24 +99,26 @@ class ActorPool:
     @classmethod
     def of(
         cls,
-        setup: Setup,
+        setup: WorkerSetup,
         placement: Placement,
         tell: Callable[[str], Any],
-        reserved: placement_groups.Reserved | None,
+        reserved: placement_groups.ActorReservation | None,
     ) -> ActorPool:
         """Reuse the previous run's pool if its actors are alive on the same resources; otherwise start a new one."""
-        reserved = reserved or placement_groups.lent_room()
+        reserved = reserved or placement_groups.lent_reservation()
         while _idle:
             pool = _idle.pop()
-            if reserved and pool.reserved.is_place_of(reserved) and not pool.dead_actors():
-                pool._take(setup, tell)
-                pool._hear([actor.set_up.remote(*pool._arguments()) for actor in pool.actors])
+            if reserved and pool.reserved.has_same_group_and_slots(reserved) and not pool.dead_actors():
+                pool._put_setup_in_object_store(setup, tell)
+                pool._process_setup_replies(
+                    [actor.set_up.remote(*pool._arguments()) for actor in pool.actors]
+                )
                 return pool
             pool.end()
             reserved = reserved and replace(reserved, actors=())  # they belonged to that pool
         return cls(setup, placement, tell, reserved)
 
-    def _take(self, setup: Setup, tell: Callable[[str], Any]) -> None:
+    def _put_setup_in_object_store(self, setup: WorkerSetup, tell: Callable[[str], Any]) -> None:
         """Put the experiment into the object store."""
         self.setup, self.tell = setup, tell
         self.backend = setup.backend
@@ -127,7 +129,7 @@ class ActorPool:
         light = replace(data, x_train=nothing, y_train=nothing, x_test=nothing, y_test=nothing, groups=None)
         parameters = list(setup.module.parameters())
         self._light = ray.put(
-            snapshot.with_snapshot(
+            snapshot.attach_job_snapshot(
                 transport.wrap_for_ray(replace(setup, dataset=light), parameters, read_only=True)
             )
         )
@@ -146,7 +148,7 @@ class ActorPool:
 
     # ---- starting and replacing ---
 
-    def _start(self) -> None:
+    def _set_up_all_actors(self) -> None:
         try:
             self._await(self.present)
         except LOST as error:
@@ -171,13 +173,13 @@ class ActorPool:
             seconds += self.placement.timeout  # the node may have to load its data first
         begin = time.monotonic()
         due = reservations.EACH
-        for_node = reservations.Wait(actor_bundles(self.placement), self.placement.wait, self.tell)
+        for_node = reservations.ResourceWait(actor_bundles(self.placement), self.placement.wait, self.tell)
         while self.admit(reservations.LOOK):
             waited = time.monotonic() - begin
-            if self.absent.keys() <= placement_groups.without_node(self.placement, self.reserved):
+            if self.absent.keys() <= placement_groups.actors_on_lost_nodes(self.placement, self.reserved):
                 if self.present and waited >= self.placement.wait:
                     return
-                self._keep_waiting(for_node)
+                self._check_node_wait_timeout(for_node)
             elif waited > seconds:
                 raise RuntimeError(
                     f"The client actors did not start within {seconds:.0f} s. See `ray status` and the nodes' logs."
@@ -186,7 +188,7 @@ class ActorPool:
                 due = waited + reservations.EACH
                 self.tell(f"waiting for client actors to start; at most {seconds - waited:.0f} s")
 
-    def _keep_waiting(self, for_node: reservations.Wait) -> None:
+    def _check_node_wait_timeout(self, for_node: reservations.ResourceWait) -> None:
         """Check the wait for a new node, and raise ``NoHosts`` if it has failed while no actor is left."""
         try:
             for_node.check()
@@ -200,42 +202,42 @@ class ActorPool:
             ready, _ = ray.wait(list(self.absent.values()), num_returns=len(self.absent), timeout=seconds)
             calls = {i: self.absent.pop(i) for i in list(self.absent) if self.absent[i] in ready}
             try:
-                self._join(list(calls), list(calls.values()))
+                self._register_started_actors(list(calls), list(calls.values()))
             except LOST:
                 for i in calls:  # so that they are replaced: some have joined only in part
                     ray.kill(self.actors[i])
                 raise
         return set(self.absent)
 
-    def _join(self, indices: list[int], calls: list[Any]) -> None:
+    def _register_started_actors(self, indices: list[int], calls: list[Any]) -> None:
         """Record the node of each of these actors, and open sockets to those on this machine."""
         if not indices:
             return
-        self._hear(calls)
+        self._process_setup_replies(calls)
         if self.backend != self.setup.backend:
             self._set_backend(indices)
         node_infos = self.get([self.actors[i].node.remote() for i in indices])
         here = ray.get_runtime_context().get_node_id()
         self.kernels += [kernels for _, kernels in node_infos]
-        if text := unlike(self.kernels):
+        if text := actor_mismatch_warning(self.kernels):
             warnings.warn(text, ReproducibilityWarning, stacklevel=2)
         for i, (node_id, _) in zip(indices, node_infos, strict=True):
             self.nodes[i], self.near[i] = node_id, node_id == here
-        self._reconnect()
+        self._reset_node_links()
         near = [i for i in indices if self.near[i]]
         addresses = self.get([self.actors[i].listen.remote() for i in near])
         for i, address in zip(near, addresses, strict=True):
             with contextlib.suppress(OSError, EOFError):  # on this node, but in another container
-                self.lines[i] = Line(address)
+                self.lines[i] = ActorSocketClient(address)
 
-    def _reconnect(self) -> None:
-        far = self._far_nodes(self.present)
+    def _reset_node_links(self) -> None:
+        far = self._remote_actors_by_node(self.present)
         self.between.reset({node: [self.actors[i] for i in actors] for node, actors in far.items()})
 
-    def _hear(self, calls: list[Any]) -> None:
+    def _process_setup_replies(self, calls: list[Any]) -> None:
         """Re-issue the warnings from ``set_up`` calls. If one actor fell back to the loop backend, all use it."""
         replies = self.get(calls)
-        warn_of(record for _, records in replies for record in records)
+        reissue_warnings(record for _, records in replies for record in records)
         if self.backend != "loop" and any(backend == "loop" for backend, _ in replies):
             self.set_backend("loop")
 
@@ -262,7 +264,7 @@ class ActorPool:
                     ) from None
                 time.sleep(1)
         kind, names = type(error).__name__, ", ".join(map(str, sorted(replaced)))
-        self._reconnect()
+        self._reset_node_links()
         if not names and isinstance(error, LinkError):
             self.between.may_connect = False
             return f"The direct connections between the nodes broke ({error}). {THROUGH_HEAD}"
@@ -293,10 +295,10 @@ class ActorPool:
         self.get([self.actors[i].call.remote("set_backend", self.backend) for i in indices])
 
     def close(self) -> None:
-        """End the actors, or let them wait for the next run if ``Reserved.again`` is set."""
-        if snapshot.has_own_code():
-            last = exit_handlers.flush_files if self.reserved.again else exit_handlers.finish
-            exit_handlers.call_in([self.actors[i] for i in self.present], last)
+        """End the actors, or let them wait for the next run if ``ActorReservation.again`` is set."""
+        if snapshot.job_has_user_code():
+            last = exit_handlers.flush_files if self.reserved.again else exit_handlers.run_exit_handlers
+            exit_handlers.call_in_live_actors([self.actors[i] for i in self.present], last)
         if self.reserved.again:
             if self.heavy:
                 with contextlib.suppress(RayError):  # the cluster is gone
@@ -319,13 +321,13 @@ class ActorPool:
     # ---- calls ---
 
     @property
-    def by_node(self) -> list[int]:
+    def actors_sorted_by_node(self) -> list[int]:
         """Indices of the available actors, sorted so that those on one node are adjacent."""
         first: dict[str, int] = {}
         node_order = [first.setdefault(node, i) for i, node in enumerate(self.nodes)]
         return sorted(self.present, key=node_order.__getitem__)
 
-    def _far_nodes(self, actors: Iterable[int]) -> dict[str, list[int]]:
+    def _remote_actors_by_node(self, actors: Iterable[int]) -> dict[str, list[int]]:
         """Return those of these actors that are on other nodes than the coordinator, by node."""
         nodes: dict[str, list[int]] = {}
         for i in actors:
@@ -337,13 +339,13 @@ class ActorPool:
         """Send a large array to these actors' nodes unless it is there; return each actor's reference to it."""
         return dict(zip(actors, self.between.send(array, [self.nodes[i] for i in actors]), strict=True))
 
-    def post(self, method: str, calls: Mapping[Pair, tuple[Any, ...]]) -> dict[Pair, Posted]:
+    def post(self, method: str, calls: Mapping[Pair, tuple[Any, ...]]) -> dict[Pair, PostedRowsRef]:
         """Start the calls of a worker's method whose results can go directly from node to node.
 
         Return a placeholder for each such pair of sender and receiver. The other calls are not made.
         """
         nodes = {pair: (self.nodes[pair[0]], self.nodes[pair[1]]) for pair in calls}
-        direct = [pair for pair in calls if self.between.can_post(*nodes[pair])]
+        direct = [pair for pair in calls if self.between.can_send_directly(*nodes[pair])]
         posted = self.between.post(method, {nodes[pair]: calls[pair] for pair in direct})
         return dict(zip(direct, posted, strict=True))
 
@@ -367,11 +369,13 @@ class ActorPool:
             One of ``LOST``: actors have died.
         """
         memories = {i: line.memory if (line := self.lines[i]) else None for i, _ in parts}
-        unpacked = transport.Requests(exchange, dict(parts), memories)
-        self.between.expire(unpacked.large_arrays)
+        unpacked = transport.ActorRequestPacker(exchange, dict(parts), memories)
+        self.between.evict_stale_arrays(unpacked.large_arrays)
         requests = unpacked.pack(self.store)
         before({i: beside for i, (_, beside) in requests.items()})
-        replies, reduced = (self._combine_rows if exchange.combine else self._add_sums)(exchange, requests)
+        replies, reduced = (
+            self._call_actors_and_aggregate if exchange.combine else self._call_actors_and_sum
+        )(exchange, requests)
         found = [(partial, memories[i]) for i, (partial, _) in zip(requests, replies, strict=True)]
         partials = transport.unpack_replies(
             [*found, *((each, None) for each in reduced)], exchange.plan.blocks
@@ -380,46 +384,49 @@ class ActorPool:
             partials[0].rows = partials[-1].rows
         return list(zip(partials, (records for _, records in replies), strict=False))
 
-    def _add_sums(self, exchange: Exchange, requests: Calls) -> tuple[list[Any], list[Partial]]:
+    def _call_actors_and_sum(self, exchange: Exchange, requests: Calls) -> tuple[list[Any], list[Partial]]:
         """Call the actors. Return their replies, and the partial sums that remote nodes have already added.
 
         Each node adds the sums of its actors. If these are large, each node then adds one slice of all columns.
         """
         has_sums = exchange.reduce in ("mean", "sum") and not exchange.hold
-        far = self._far_nodes(requests) if has_sums else {}
-        holds = len(far) > 1 and self.heavy and self.between.is_connected()
+        far = self._remote_actors_by_node(requests) if has_sums else {}
+        holds = len(far) > 1 and self.heavy and self.between.ensure_connected()
         blocks, calls, lone, added = exchange.plan.blocks, {}, {}, {}
         for node, actors in far.items():
             relay = self.between.relay(node)
             if holds and len(actors) == 1 and self.actors[actors[0]] is relay:
                 call, beside = requests[actors[0]]
-                calls[actors[0]] = relay.exchange_and_hold.remote(call, *beside)
+                calls[actors[0]] = relay.exchange_and_keep_sums.remote(call, *beside)
                 lone[node] = actors[0]
             elif holds or len(actors) > (1 if self.heavy else MANY):
-                apart = [self._call_with_results(i, "exchange_apart", 2, requests[i]) for i in actors]
+                apart = [self._call_with_num_returns(i, "exchange_apart", 2, requests[i]) for i in actors]
                 calls |= {i: reply for i, (reply, _) in zip(actors, apart, strict=True)}
-                added[node] = relay.add_on_node.remote(blocks, holds, *(sums for _, sums in apart))
+                added[node] = relay.add_sums_on_node.remote(blocks, holds, *(sums for _, sums in apart))
         called = [calls.get(i) or self._call(i, *requests[i]) for i in requests]
-        replies = dict(zip(requests, self._replies(called), strict=True))
+        replies = dict(zip(requests, self._await_replies(called), strict=True))
         sums = dict(zip(added, self.get(list(added.values())), strict=True)) if added else {}
         for node, i in lone.items():
             replies[i], sums[node] = replies[i]
-        held = {node: each for node, each in sums.items() if column_slices.wide_bytes(each)}
+        held = {node: each for node, each in sums.items() if column_slices.placeholder_array_bytes(each)}
         reduced = [each for node, each in sums.items() if node not in held]
         if len(held) > 1:
             reduced.append(self.between.add(held, blocks))
         else:
-            reduced += [self.get(self.between.relay(node).take_held.remote()) for node in held]
+            reduced += [self.get(self.between.relay(node).pop_held_sums.remote()) for node in held]
         return list(replies.values()), list(map(Partial, reduced))
 
-    def _combine_rows(self, exchange: Exchange, requests: Calls) -> tuple[list[Any], list[Partial]]:
+    def _call_actors_and_aggregate(
+        self, exchange: Exchange, requests: Calls
+    ) -> tuple[list[Any], list[Partial]]:
         """Call the actors, and let some of them aggregate one slice of columns each. Return replies and result."""
         actors = list(requests)
         size = len(exchange.plan.ids_C) * self.model_bytes
         nodes = len({self.nodes[i] for i in actors})
         count = max(1, min(nodes, size // len(actors) // STORED), -(-2 * size // ROWS_LIMIT))
         sent = [
-            self._call_with_results(i, "exchange_in_slices", 1 + count, requests[i], count) for i in actors
+            self._call_with_num_returns(i, "exchange_in_slices", 1 + count, requests[i], count)
+            for i in actors
         ]
         calls, *by_slice = zip(*sent, strict=True)
         combined = [
@@ -428,7 +435,7 @@ class ActorPool:
         ]
         return self.get(list(calls)), [Partial(rows=[(np.concatenate(self.get(combined))[None],)])]
 
-    def _call_with_results(
+    def _call_with_num_returns(
         self, i: int, method: str, results: int, request: tuple[bytes, list[Any]], *more: Any
     ) -> Sequence[Any]:
         call, beside = request
@@ -443,17 +450,21 @@ class ActorPool:
             line.call(call)
         return line
 
-    def _replies(self, calls: list[Any]) -> list[Any]:
-        by_line = {i: self._reply(call) for i, call in enumerate(calls) if isinstance(call, Line)}
-        by_ray = [call for call in calls if not isinstance(call, Line)]
+    def _await_replies(self, calls: list[Any]) -> list[Any]:
+        by_line = {
+            i: self._await_socket_reply(call)
+            for i, call in enumerate(calls)
+            if isinstance(call, ActorSocketClient)
+        }
+        by_ray = [call for call in calls if not isinstance(call, ActorSocketClient)]
         rest = iter(self.get(by_ray) if by_ray else [])
         return [by_line[i] if i in by_line else next(rest) for i in range(len(calls))]
 
-    def _reply(self, line: Line) -> Any:
+    def _await_socket_reply(self, line: ActorSocketClient) -> Any:
         try:
             return line.reply(self.placement.timeout)
         except TimeoutError:
-            raise _timeout(self.placement.timeout) from None
+            raise _actor_timeout_error(self.placement.timeout) from None
         except (EOFError, OSError):
             self.get(self.actors[self.lines.index(line)].pid.remote())  # raises Ray's reason for its death
             raise RayActorError from None
@@ -470,35 +481,35 @@ class ActorPool:
         try:
             return ray.get(refs, timeout=timeout)
         except (RayTaskError, RayActorError) as error:
-            if reason := placement_groups.start_failure(error):
+            if reason := placement_groups.actor_start_failure_reason(error):
                 raise ConfigError(f"Client actors cannot start: {reason}") from None
             raise error.cause if isinstance(error, RayTaskError) else error from None
         except GetTimeoutError:
-            raise _timeout(timeout) from None
+            raise _actor_timeout_error(timeout) from None
 
 
 _idle: list[ActorPool] = []
 """The pool of the previous run, if its actors wait for another one."""
 
 
-def finish_process() -> None:
+def run_actor_exit_handlers() -> None:
     """Run the user's exit handlers in this actor, and in the client actors that wait for its next run."""
-    for pool in _idle if snapshot.has_own_code() else ():
-        exit_handlers.call_in(pool.actors, exit_handlers.finish)
-    exit_handlers.finish()
+    for pool in _idle if snapshot.job_has_user_code() else ():
+        exit_handlers.call_in_live_actors(pool.actors, exit_handlers.run_exit_handlers)
+    exit_handlers.run_exit_handlers()
 
 
-def start(placement: Placement, reserved: placement_groups.Reserved, i: int) -> Any:
+def start(placement: Placement, reserved: placement_groups.ActorReservation, i: int) -> Any:
     """Start client actor ``i`` without waiting for it, and return its handle."""
     return ray.remote(**placement_groups.options(placement, reserved, i))(ClientActor).remote()
 
 
-def start_all(placement: Placement, reserved: placement_groups.Reserved) -> tuple[Any, ...]:
+def start_client_actors(placement: Placement, reserved: placement_groups.ActorReservation) -> tuple[Any, ...]:
     """Start all client actors without waiting for them."""
     return tuple(start(placement, reserved, i) for i in range(placement.actors))
 
 
-def _timeout(seconds: float) -> RuntimeError:
+def _actor_timeout_error(seconds: float) -> RuntimeError:
     return RuntimeError(
         f"The client actors did not answer within {seconds:.0f} s. If a round takes that long, increase "
         "placement.timeout; otherwise see `ray status`."

@@ -15,7 +15,7 @@ from typing import Any, NamedTuple
 import numpy as np
 import ray
 
-from raysim._actors.column_slices import Sums, key_of
+from raysim._actors.column_slices import Sums, array_sample_key
 from raysim._actors.node_link import HEAD, LinkError, NodeLink
 from raysim._clients.neural_network.tensors import as_tensor
 from raysim._core.warning_categories import InfrastructureWarning
@@ -34,7 +34,7 @@ class Received(NamedTuple):
     ticket: int
 
 
-class Posted(NamedTuple):
+class PostedRowsRef(NamedTuple):
     """Placeholder for the rows that an actor gets from a rank in the transfer with this number. They are read once."""
 
     ticket: int
@@ -42,7 +42,7 @@ class Posted(NamedTuple):
 
 
 @dataclass
-class _Sent:
+class _SentArray:
     """An array that the coordinator has sent.
 
     Args:
@@ -69,8 +69,8 @@ class BetweenNodes:
         self._get = get
         self._nodes: Mapping[str, Sequence[Any]] = {}
         self._link: NodeLink | None = None
-        self._sent: dict[Hashable, _Sent] = {}
-        self._of_call: list[_Sent] = []  # two arrays of a call may have the same key
+        self._sent: dict[Hashable, _SentArray] = {}
+        self._of_call: list[_SentArray] = []  # two arrays of a call may have the same key
         self._tickets = itertools.count()
         self.may_connect = True
         self.model_bytes = 0
@@ -91,10 +91,10 @@ class BetweenNodes:
         """Return the actor that sends and receives for a node."""
         return self._nodes[node][0]
 
-    def _ranks(self) -> dict[str, int]:
+    def _rank_by_node(self) -> dict[str, int]:
         return {node: rank for rank, node in enumerate(self._nodes, HEAD + 1)}
 
-    def is_connected(self) -> bool:
+    def ensure_connected(self) -> bool:
         """Connect the nodes if that is still to do, and return whether they are."""
         if self._link is None and self.may_connect:
             try:
@@ -114,8 +114,8 @@ class BetweenNodes:
         size = 1 + len(self._nodes)
         self._get(
             [
-                self.relay(node).open_link.remote(rank, size, self.model_bytes)
-                for node, rank in self._ranks().items()
+                self.relay(node).open_node_link.remote(rank, size, self.model_bytes)
+                for node, rank in self._rank_by_node().items()
             ]
         )
         link = NodeLink(HEAD, size, ray.util.get_node_ip_address(), self.model_bytes)
@@ -129,9 +129,9 @@ class BetweenNodes:
 
     # ---- to the nodes ---
 
-    def expire(self, wanted: Sequence[np.ndarray]) -> None:
+    def evict_stale_arrays(self, wanted: Sequence[np.ndarray]) -> None:
         """Begin a call that may send these arrays, and free those that are not likely to be sent again."""
-        keys = set(map(key_of, wanted))
+        keys = set(map(array_sample_key, wanted))
         self._of_call.clear()
         idle_bytes = 0
         for key, sent in sorted(self._sent.items(), key=lambda entry: entry[1].idle):
@@ -142,13 +142,13 @@ class BetweenNodes:
 
     def send(self, array: np.ndarray, nodes: Sequence[str]) -> list[Any]:
         """Bring a contiguous array to some nodes, and return the argument by which the actors of each read it."""
-        key = key_of(array)
-        if key not in self._sent or not _same(ray.get(self._sent[key].at_head), array):
-            self._sent[key] = _Sent(array.nbytes, ray.put(array))
+        key = array_sample_key(array)
+        if key not in self._sent or not _have_equal_bytes(ray.get(self._sent[key].at_head), array):
+            self._sent[key] = _SentArray(array.nbytes, ray.put(array))
         sent = self._sent[key]
         self._of_call.append(sent)
         missing = [node for node in self._nodes if node in nodes and node not in sent.on_nodes]
-        if len(missing) > 1 and array.nbytes > HEAVY and self.is_connected():
+        if len(missing) > 1 and array.nbytes > HEAVY and self.ensure_connected():
             sent.on_nodes |= self._spread(ray.get(sent.at_head), missing)
         else:
             sent.on_nodes |= dict.fromkeys(missing, sent.at_head)
@@ -156,7 +156,7 @@ class BetweenNodes:
 
     def _spread(self, array: np.ndarray, nodes: list[str]) -> dict[str, Any]:
         assert self._link is not None
-        ranks = list(map(self._ranks().__getitem__, nodes))
+        ranks = list(map(self._rank_by_node().__getitem__, nodes))
         received = Received(next(self._tickets))
         self._link.spread(as_tensor(array).view(-1), ranks)
         for node in nodes:
@@ -165,24 +165,25 @@ class BetweenNodes:
             self.relay(node).receive.remote(received, array.shape, array.dtype.str, ranks, kept)
         is_alone = lambda node: len(self._nodes[node]) == 1
         return {
-            node: received if is_alone(node) else self.relay(node).publish.remote(received) for node in nodes
+            node: received if is_alone(node) else self.relay(node).move_array_to_object_store.remote(received)
+            for node in nodes
         }
 
     # ---- from node to node ---
 
-    def can_post(self, source: str, target: str) -> bool:
+    def can_send_directly(self, source: str, target: str) -> bool:
         """Return whether rows go directly from one node to another. Each must have a single actor."""
         are_alone = all(len(self._nodes.get(node, ())) == 1 for node in (source, target))
-        return are_alone and self.model_bytes > HEAVY and self.is_connected()
+        return are_alone and self.model_bytes > HEAVY and self.ensure_connected()
 
-    def post(self, method: str, arguments: Mapping[tuple[str, str], tuple[Any, ...]]) -> list[Posted]:
+    def post(self, method: str, arguments: Mapping[tuple[str, str], tuple[Any, ...]]) -> list[PostedRowsRef]:
         """Send the results of a worker's method from node to node, and return how their actors read them.
 
         Args:
             method: returns rows.
             arguments: those of each call, by its node and the node that gets the result.
         """
-        ticket, ranks = next(self._tickets), self._ranks()
+        ticket, ranks = next(self._tickets), self._rank_by_node()
         calls: dict[str, dict[int, tuple[Any, ...]]] = {node: {} for pair in arguments for node in pair}
         sources: dict[str, list[int]] = {node: [] for node in calls}
         for (source, target), given in arguments.items():
@@ -190,7 +191,7 @@ class BetweenNodes:
             sources[target].append(ranks[source])
         for node in calls:
             self.relay(node).post.remote(ticket, method, calls[node], sources[node])
-        return [Posted(ticket, ranks[source]) for source, _ in arguments]
+        return [PostedRowsRef(ticket, ranks[source]) for source, _ in arguments]
 
     # ---- to the head ---
 
@@ -201,7 +202,7 @@ class BetweenNodes:
             LinkError: a node was lost.
         """
         assert self._link is not None
-        ranks = self._ranks()
+        ranks = self._rank_by_node()
         by_rank = {ranks[node]: sums for node, sums in outlines.items()}
         pickled = pickle.dumps(by_rank)
         total = self._link.collect(by_rank, blocks)
@@ -209,6 +210,6 @@ class BetweenNodes:
         return {node: tuple(part.numpy() for part in parts) for node, parts in total.result().items()}
 
 
-def _same(one: np.ndarray, other: np.ndarray) -> bool:
+def _have_equal_bytes(one: np.ndarray, other: np.ndarray) -> bool:
     a, b = (array.reshape(-1).view(np.uint8) for array in (one, other))
     return all(np.array_equal(a[i : i + PIECE], b[i : i + PIECE]) for i in range(0, len(a), PIECE))

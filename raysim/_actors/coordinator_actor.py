@@ -12,9 +12,9 @@ from raysim._actors.snapshot import exit_handlers, snapshot
 from raysim._actors.transport import wrap_for_ray
 from raysim._coordinator.listeners.events import EventLog
 from raysim._coordinator.listeners.ray_metrics import Telemetry, name_of
-from raysim._coordinator.outcome import Outcome
+from raysim._coordinator.outcome import RunOutcome
 from raysim._coordinator.run_driver import drive_run
-from raysim._core.warning_categories import warn_of
+from raysim._core.warning_categories import reissue_warnings
 from raysim._report.events import Event
 
 if TYPE_CHECKING:
@@ -25,7 +25,7 @@ class CoordinatorActor:
     """Runs experiments one after another. One of its two threads runs the experiment, the other answers requests."""
 
     def __init__(self) -> None:
-        local_ray.shield_only_this_process()
+        local_ray.unblock_signals_for_children()
 
     def ready(self) -> bool:
         """Return True: the actor has started."""
@@ -46,13 +46,13 @@ class CoordinatorActor:
         self.log = EventLog()
         self.telemetry = Telemetry(name_of(place, simulation.name))
 
-    def run(self) -> Outcome:
+    def run(self) -> RunOutcome:
         """Run the prepared experiment to its end, and return the outcome, wrapped for transport through Ray."""
-        local_ray.shield_only_this_process()
-        with self.log.warnings_added():
-            warn_of(snapshot.cautions())
+        local_ray.unblock_signals_for_children()
+        with self.log.forward_warnings():
+            reissue_warnings(snapshot.variable_mismatch_warnings())
         try:
-            with snapshot.run_in_job():
+            with snapshot.job_call_context():
                 outcome = drive_run(
                     self.simulation, self.place, self.resume, self.log, self.telemetry, self.reserved
                 )

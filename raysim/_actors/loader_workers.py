@@ -16,17 +16,17 @@ import ray
 import ray.cloudpickle
 
 
-def serve_ray_worker() -> None:
+def enable_cloudpickle_in_worker() -> None:
     """Pickle by value for this process's children, if Ray has started it. A driver's children import the script."""
     if ray.is_initialized() and ray.get_runtime_context().worker.mode == ray.WORKER_MODE:
-        _pickle_by_value()
+        _patch_forking_pickler()
 
 
-def _pickle_by_value() -> None:
-    ForkingPickler.reducer_override = _reduce  # type: ignore[method-assign]
+def _patch_forking_pickler() -> None:
+    ForkingPickler.reducer_override = _reduce_with_cloudpickle  # type: ignore[method-assign]
 
 
-def _reduce(pickler: Any, value: Any) -> Any:
+def _reduce_with_cloudpickle(pickler: Any, value: Any) -> Any:
     """Reduce as cloudpickle does what ``multiprocessing`` has no way of its own for."""
     if type(value) in pickler.dispatch_table:
         return NotImplemented
@@ -40,10 +40,10 @@ def _reduce(pickler: Any, value: Any) -> Any:
     reduced = pickler.by_value.reducer_override(value)
     if reduced is NotImplemented:
         return NotImplemented
-    return _rebuild, reduced[:2], *reduced[2:]
+    return _rebuild_class_or_function, reduced[:2], *reduced[2:]
 
 
-def _rebuild(make: Callable[..., Any], arguments: tuple[Any, ...]) -> Any:
+def _rebuild_class_or_function(make: Callable[..., Any], arguments: tuple[Any, ...]) -> Any:
     """Create a class or function in the receiving process, which may have to send objects of it back."""
-    _pickle_by_value()
+    _patch_forking_pickler()
     return make(*arguments)

@@ -23,10 +23,16 @@ import safetensors.numpy
 import torch
 from torch import Tensor, distributed
 
-from raysim._actors.column_slices import Outline, Sums, count_waves, cut, wide_bytes
+from raysim._actors.column_slices import (
+    HeldArrayPlaceholder,
+    Sums,
+    count_slices_per_node,
+    cut,
+    placeholder_array_bytes,
+)
 from raysim._clients.rows.row_store import Kept
 from raysim._core.machine import torch_internals
-from raysim._exchange.channel.exchange import Node, Tree
+from raysim._exchange.channel.exchange import Node, SummationTree
 from raysim._experiment.storage import row_files
 
 HEAD = 0
@@ -65,13 +71,13 @@ class NodeLink:
         self._entries: dict[str, bytes] = {}
         self._changed = threading.Condition()
         self._thread = ThreadPoolExecutor(1, "raysim-link")
-        self._connected = self._begin(lambda: self._connect(size, address))
+        self._connected = self._submit_transfer(lambda: self._connect(size, address))
 
     def _connect(self, size: int, address: str) -> None:
         options = torch_internals.GlooOptions()
         options._devices = [distributed.ProcessGroupGloo.create_device(hostname=address)]
         options._timeout = timedelta(seconds=PATIENCE)
-        self._store = _store_of(self._entries, self._changed)
+        self._store = _dict_backed_gloo_store(self._entries, self._changed)
         self._group = distributed.ProcessGroupGloo(self._store, self.rank, size, options)
 
     def meet(self, entries: Mapping[str, bytes]) -> tuple[dict[str, bytes], bool]:
@@ -92,7 +98,7 @@ class NodeLink:
         """Close the connections after the transfers so far."""
         self._thread.submit(setattr, self, "_group", None)
 
-    def _begin(self, transfer: Callable[[], T]) -> Future[T]:
+    def _submit_transfer(self, transfer: Callable[[], T]) -> Future[T]:
         def guarded() -> T:
             try:
                 return transfer()
@@ -106,7 +112,7 @@ class NodeLink:
     def _send(self, tensors: Iterable[Tensor], rank: int) -> list[Any]:
         return [self._group.send([each.contiguous()], rank, 0) for each in tensors if each.numel()]
 
-    def _receive(self, tensors: Iterable[Tensor], rank: int) -> list[Any]:
+    def _post_receives(self, tensors: Iterable[Tensor], rank: int) -> list[Any]:
         """Ask for messages. Do so before sending, or the request waits behind what this node sends to that one."""
         return [self._group.recv([each], rank, 0) for each in tensors if each.numel()]
 
@@ -119,7 +125,7 @@ class NodeLink:
 
     def spread(self, x_P: Tensor, ranks: Sequence[int]) -> Future[Tensor]:
         """Begin to copy the head's vector into ``x_P`` of these ranks. Only they and the head call this."""
-        slices = len(ranks) * count_waves(x_P.nbytes, len(ranks))
+        slices = len(ranks) * count_slices_per_node(x_P.nbytes, len(ranks))
         owned = [(ranks[number % len(ranks)], [cut(x_P, number, slices)]) for number in range(slices)]
 
         def at_head() -> Tensor:
@@ -127,7 +133,9 @@ class NodeLink:
             return x_P
 
         def at_node() -> Tensor:
-            coming = [self._receive(piece, HEAD if rank == self.rank else rank) for rank, piece in owned]
+            coming = [
+                self._post_receives(piece, HEAD if rank == self.rank else rank) for rank, piece in owned
+            ]
             going = []
             for (rank, piece), works in zip(owned, coming, strict=True):
                 if rank == self.rank:
@@ -137,7 +145,7 @@ class NodeLink:
                 self._wait(works)
             return x_P
 
-        return self._begin(at_head if self.rank == HEAD else at_node)
+        return self._submit_transfer(at_head if self.rank == HEAD else at_node)
 
     # ---- from the nodes to the head ---
 
@@ -149,51 +157,55 @@ class NodeLink:
             outlines: those of all nodes that take part, by rank.
             blocks: number of blocks in the cohort.
         """
-        owners = _owners(outlines)
-        sent = _wide_parts(own, outlines[self.rank])
+        owners = _slice_owner_ranks(outlines)
+        sent = _sliceable_tensors(own, outlines[self.rank])
 
         def transfer() -> None:
             slices, going, coming = len(owners), [], []
             for number in (number for number, owner in enumerate(owners) if owner == self.rank):
-                sums = {rank: _memory_for(each, number, slices) for rank, each in outlines.items()}
-                parts = {rank: _wide_parts(sums[rank], each) for rank, each in outlines.items()}
+                sums = {
+                    rank: _allocate_slice_buffers(each, number, slices) for rank, each in outlines.items()
+                }
+                parts = {rank: _sliceable_tensors(sums[rank], each) for rank, each in outlines.items()}
                 for into, part in zip(parts.pop(self.rank), sent, strict=True):
                     into.copy_(cut(part, number, slices))
-                coming.append((sums, [work for rank in parts for work in self._receive(parts[rank], rank)]))
+                coming.append(
+                    (sums, [work for rank in parts for work in self._post_receives(parts[rank], rank)])
+                )
             for number, owner in enumerate(owners):
                 if owner != self.rank:
                     going += self._send((cut(part, number, slices) for part in sent), owner)
             for sums, works in coming:
                 self._wait(works)
                 total = _total(sums.values(), blocks)
-                going += self._send(_wide_parts(total, dict.fromkeys(total, _first(outlines))), HEAD)
+                going += self._send(_sliceable_tensors(total, dict.fromkeys(total, _first(outlines))), HEAD)
             self._wait(going)
 
-        return self._begin(transfer)
+        return self._submit_transfer(transfer)
 
     def collect(self, outlines: Mapping[int, Sums], blocks: int) -> Future[Tensors]:
         """At the head, begin to receive the total of ``add``, as far as the summation tree allows one."""
-        owners, first = _owners(outlines), _first(outlines)
+        owners, first = _slice_owner_ranks(outlines), _first(outlines)
 
         def transfer() -> Tensors:
             # Adding no columns gives the narrow parts, and the other dimensions of the wide ones.
-            narrow = _total((_memory_for(each, 0, 1 << 62) for each in outlines.values()), blocks)
+            narrow = _total((_allocate_slice_buffers(each, 0, 1 << 62) for each in outlines.values()), blocks)
             widen = lambda part, like: part.new_empty(*part.shape[:-1], like.shape[-1])
             total = {
                 node: tuple(
-                    widen(p, like) if isinstance(like, Outline) else p
+                    widen(p, like) if isinstance(like, HeldArrayPlaceholder) else p
                     for p, like in zip(parts, first, strict=True)
                 )
                 for node, parts in narrow.items()
             }
-            wide = _wide_parts(total, dict.fromkeys(total, first))
+            wide = _sliceable_tensors(total, dict.fromkeys(total, first))
             places = [[cut(part, number, len(owners)) for part in wide] for number in range(len(owners))]
             pieces = [[place.contiguous() for place in each] for each in places]
             self._wait(
                 [
                     work
                     for each, owner in zip(pieces, owners, strict=True)
-                    for work in self._receive(each, owner)
+                    for work in self._post_receives(each, owner)
                 ]
             )
             for place, piece in zip(sum(places, []), sum(pieces, []), strict=True):  # noqa: RUF017
@@ -201,29 +213,31 @@ class NodeLink:
                     place.copy_(piece)
             return total
 
-        return self._begin(transfer)
+        return self._submit_transfer(transfer)
 
     # ---- from node to node ---
 
     def post(self, parcels: Mapping[int, Parcel], sources: Sequence[int]) -> Future[dict[int, Parcel]]:
         """Begin to send rows to some ranks, and to receive those of the ranks ``sources``."""
-        packed = {rank: _pack(parcel) for rank, parcel in parcels.items()}
+        packed = {rank: _rows_to_safetensors(parcel) for rank, parcel in parcels.items()}
 
         def transfer() -> dict[int, Parcel]:
             sizes = {rank: torch.zeros(1, dtype=torch.int64) for rank in sources}
             told = [work for rank in packed for work in self._send([torch.tensor([len(packed[rank])])], rank)]
-            self._wait([work for rank in sources for work in self._receive([sizes[rank]], rank)])
+            self._wait([work for rank in sources for work in self._post_receives([sizes[rank]], rank)])
             contents = {rank: torch.empty(int(size), dtype=torch.uint8) for rank, size in sizes.items()}
-            coming = [work for rank in sources for work in self._receive(contents[rank].split(PIECE), rank)]
+            coming = [
+                work for rank in sources for work in self._post_receives(contents[rank].split(PIECE), rank)
+            ]
             going = [work for rank in packed for work in self._send(packed[rank].split(PIECE), rank)]
             self._wait(told + coming + going)
             packed.clear()
-            return {rank: _unpack(content) for rank, content in contents.items()}
+            return {rank: _rows_from_safetensors(content) for rank, content in contents.items()}
 
-        return self._begin(transfer)
+        return self._submit_transfer(transfer)
 
 
-def _pack(parcel: Parcel) -> Tensor:
+def _rows_to_safetensors(parcel: Parcel) -> Tensor:
     """Return rows as the bytes of a safetensors file, which unlike a pickle cannot hold code."""
     arrays = {"rows": parcel} if isinstance(parcel, np.ndarray) else {}
     for name, (held, rows) in parcel.items() if isinstance(parcel, dict) else ():
@@ -232,7 +246,7 @@ def _pack(parcel: Parcel) -> Tensor:
     return torch.frombuffer(bytearray(content), dtype=torch.uint8)
 
 
-def _unpack(content: Tensor) -> Parcel:
+def _rows_from_safetensors(content: Tensor) -> Parcel:
     arrays = row_files.read(content.numpy().data)
     names = [name.removeprefix("row.") for name in arrays if name.startswith("row.")]
     return arrays.get("rows", {name: (arrays[f"holds.{name}"], arrays[f"row.{name}"]) for name in names})
@@ -243,31 +257,35 @@ def _first(outlines: Mapping[int, Sums]) -> tuple[Any, ...]:
     return next(parts for sums in outlines.values() for parts in sums.values())
 
 
-def _owners(outlines: Mapping[int, Sums]) -> list[int]:
+def _slice_owner_ranks(outlines: Mapping[int, Sums]) -> list[int]:
     """Return the rank that adds each slice."""
-    return list(outlines) * count_waves(max(map(wide_bytes, outlines.values())), len(outlines))
+    return list(outlines) * count_slices_per_node(
+        max(map(placeholder_array_bytes, outlines.values())), len(outlines)
+    )
 
 
-def _wide_parts(sums: Tensors, outlines: Sums) -> list[Tensor]:
+def _sliceable_tensors(sums: Tensors, outlines: Sums) -> list[Tensor]:
     pairs = (pair for node in sorted(sums) for pair in zip(sums[node], outlines[node], strict=True))
-    return [part for part, outline in pairs if isinstance(outline, Outline)]
+    return [part for part, outline in pairs if isinstance(outline, HeldArrayPlaceholder)]
 
 
-def _memory_for(outlines: Sums, number: int, slices: int) -> Tensors:
+def _allocate_slice_buffers(outlines: Sums, number: int, slices: int) -> Tensors:
     """Return sums with memory for a slice of each wide part, and with copies of the others."""
-    make = lambda p: p.empty(number, slices) if isinstance(p, Outline) else torch.from_numpy(np.array(p))
+    make = lambda p: (
+        p.empty(number, slices) if isinstance(p, HeldArrayPlaceholder) else torch.from_numpy(np.array(p))
+    )
     return {node: tuple(map(make, parts)) for node, parts in outlines.items()}
 
 
 def _total(sums: Iterable[Tensors], blocks: int) -> Tensors:
-    tree = Tree(blocks)
+    tree = SummationTree(blocks)
     for nodes in sums:
         for node, parts in nodes.items():
             tree.add(node, parts)
     return tree.nodes
 
 
-def _store_of(entries: dict[str, bytes], changed: threading.Condition) -> Any:
+def _dict_backed_gloo_store(entries: dict[str, bytes], changed: threading.Condition) -> Any:
     """Return a dictionary as the store in which gloo looks for addresses. torch's own store would open a port."""
 
     class Entries(distributed.Store):

@@ -27,7 +27,7 @@ def _reduce_module(module: ModuleType) -> tuple[Any, ...]:
 
 
 # torch would drop the hooks on parameters' gradients. Parameters without any are pickled as before.
-ray.cloudpickle.CloudPickler.dispatch_table[torch.nn.Parameter] = gradient_hooks.reduce_parameter  # type: ignore[index]
+ray.cloudpickle.CloudPickler.dispatch_table[torch.nn.Parameter] = gradient_hooks.pickle_parameter_with_hooks  # type: ignore[index]
 # Many modules of torch.backends are of their own classes, which cloudpickle does not know as modules.
 for _name, _module in list(sys.modules.items()):
     if _name.startswith("torch.backends") and type(_module) is not ModuleType:
@@ -63,13 +63,18 @@ class Pickler(ray.cloudpickle.CloudPickler):
                 key = storage.data_ptr(), obj.dtype
                 if key not in self.storages:
                     self.storages[key] = obj.as_strided((storage.nbytes() // obj.itemsize,), (1,), 0)
-                return _slice, (self.storages[key], tuple(obj.shape), obj.stride(), obj.storage_offset())
+                return _rebuild_tensor_view, (
+                    self.storages[key],
+                    tuple(obj.shape),
+                    obj.stride(),
+                    obj.storage_offset(),
+                )
         if obj is MISSING:  # in the fields of a script's dataclass, where a copy would count as a default
             return pkgutil.resolve_name, ("dataclasses:MISSING",)
-        if parametrized.is_layer(obj):
-            return parametrized.reduce_layer(obj)
+        if parametrized.is_parametrized_layer(obj):
+            return parametrized.pickle_parametrized_layer(obj)
         reduced = super().reducer_override(obj)
-        if reduced is not NotImplemented and traversal.is_own_function(obj):
+        if reduced is not NotImplemented and traversal.is_user_function(obj):
             _add_script_variables(obj, reduced[2][1]["__globals__"])
         return reduced
 
@@ -78,19 +83,21 @@ class Pickler(ray.cloudpickle.CloudPickler):
         if self.find_place and (place := self.find_place(obj)):
             return list(place)
         bare = type(obj) is Tensor and not obj.requires_grad and not vars(obj) and is_plain_tensor(obj)
-        return tensor_key(obj) if bare and tensor_key(obj) in self.apart else None
+        return tensor_identity_key(obj) if bare and tensor_identity_key(obj) in self.apart else None
 
 
 def _add_script_variables(function: Any, sent: dict[str, Any]) -> None:
     """Add what a script's function may read through ``globals()`` or ``eval``, which cloudpickle would leave out."""
-    for each in traversal.variables_of(function, may_import=False):
+    for each in traversal.reachable_globals(function, may_import=False):
         if each.space is function.__globals__ and each.name in each.space and each.name not in sent:
             with contextlib.suppress(Exception):  # the code that needs the variable reports it
                 ray.cloudpickle.dumps(each.value)
                 sent[each.name] = each.value
 
 
-def _slice(whole: Tensor, shape: tuple[int, ...], stride: tuple[int, ...], offset: int) -> Tensor:
+def _rebuild_tensor_view(
+    whole: Tensor, shape: tuple[int, ...], stride: tuple[int, ...], offset: int
+) -> Tensor:
     return whole.as_strided(shape, stride, whole.storage_offset() + offset)
 
 
@@ -100,6 +107,6 @@ def is_plain_tensor(t: Tensor) -> bool:
     return dense and t.is_cpu and t.is_contiguous() and t.numel() > 1 and not (t.is_conj() or t.is_neg())
 
 
-def tensor_key(t: Tensor) -> tuple[Any, ...]:
+def tensor_identity_key(t: Tensor) -> tuple[Any, ...]:
     """Return a key that all views of the same numbers share."""
     return t.data_ptr(), t.dtype, tuple(t.shape), t.stride()

@@ -20,27 +20,27 @@ import torch
 from torch import Tensor
 
 from raysim._actors.actor_pool import LOST, ActorPool, Pair
-from raysim._actors.between_nodes import Posted
+from raysim._actors.between_nodes import PostedRowsRef
 from raysim._actors.cluster import placement_groups
-from raysim._actors.transport import as_array, is_inline
+from raysim._actors.transport import is_small_enough_to_inline, tensor_to_numpy
 from raysim._clients.datasets.evaluation_sets import TEST, EvalResults, chunks
-from raysim._clients.round_plan import RoundPlan, blocks_by_actor, even_runs
-from raysim._clients.rows.gossip_mixing import Mixing, count_turns
-from raysim._clients.worker import Setup
-from raysim._coordinator.audit.on_worker import Audit
-from raysim._coordinator.worker_group import HostLost, pool_scores
+from raysim._clients.round_plan import RoundPlan, assign_blocks_to_actors, split_evenly_over_actors
+from raysim._clients.rows.gossip_mixing import Mixing, count_halo_transfer_chunks
+from raysim._clients.worker import WorkerSetup
+from raysim._coordinator.audit.on_worker import AuditRequest
+from raysim._coordinator.worker_group import HostLost, pool_loss_and_accuracy
 from raysim._core.files.file_systems import EXTRAS
 from raysim._core.placement import Placement
-from raysim._core.warning_categories import InfrastructureWarning, WarningRecord, warn_of
-from raysim._exchange.channel.at_server.by_client_kind import by_kind
+from raysim._core.warning_categories import InfrastructureWarning, WarningRecord, reissue_warnings
+from raysim._exchange.channel.at_server.by_client_kind import run_exchange_per_kind
 from raysim._exchange.channel.exchange import ROWS_LIMIT, Exchange, Partial
 from raysim._experiment.storage.manifest import CheckpointError
-from raysim._experiment.storage.remote_rows import RowFile
+from raysim._experiment.storage.remote_rows import RemoteRowFile
 
 T = TypeVar("T")
 
 
-class Move(NamedTuple):
+class ClientStateTransfer(NamedTuple):
     """Per-client state on its way to an actor: the actor's index, the clients' ids, and a reference to their rows."""
 
     actor: int
@@ -48,11 +48,13 @@ class Move(NamedTuple):
     rows: Any
 
 
-def _by_actor(moves: list[Move]) -> dict[int, tuple[list[Move], list[Move]]]:
+def _group_transfers_by_actor(
+    moves: list[ClientStateTransfer],
+) -> dict[int, tuple[list[ClientStateTransfer], list[ClientStateTransfer]]]:
     """Group transfers by receiving actor, as (those through the object store, those directly between nodes)."""
-    grouped: dict[int, tuple[list[Move], list[Move]]] = {}
+    grouped: dict[int, tuple[list[ClientStateTransfer], list[ClientStateTransfer]]] = {}
     for move in moves:
-        grouped.setdefault(move.actor, ([], []))[isinstance(move.rows, Posted)].append(move)
+        grouped.setdefault(move.actor, ([], []))[isinstance(move.rows, PostedRowsRef)].append(move)
     return grouped
 
 
@@ -64,7 +66,7 @@ class RayWorkerGroup:
         pool: the actors.
     """
 
-    def __init__(self, setup: Setup, pool: ActorPool) -> None:
+    def __init__(self, setup: WorkerSetup, pool: ActorPool) -> None:
         self.setup, self.pool, self.actors = setup, pool, pool.actors
         self.keeps_rows = False
         self.owner_N = np.full(setup.shards.number, -1, np.int64)
@@ -78,10 +80,10 @@ class RayWorkerGroup:
     @classmethod
     def start(
         cls,
-        setup: Setup,
+        setup: WorkerSetup,
         placement: Placement,
         tell: Callable[[str], Any] = lambda _: None,
-        reserved: placement_groups.Reserved | None = None,
+        reserved: placement_groups.ActorReservation | None = None,
     ) -> RayWorkerGroup:
         """Start the actors; see ``ActorPool.of``."""
         return cls(setup, ActorPool.of(setup, placement, tell, reserved))
@@ -100,7 +102,7 @@ class RayWorkerGroup:
         """See ``RunWorkerGroup``."""
         self.pool.close()
 
-    def _replace_dead(self, error: BaseException) -> HostLost:
+    def _replace_dead_actors(self, error: BaseException) -> HostLost:
         """Replace dead actors, and return the error to raise, since the per-client state on the actors is lost."""
         text = self.pool.replace_dead(error)
         self.owner_N[:] = -1
@@ -114,30 +116,34 @@ class RayWorkerGroup:
         Results do not depend on the assignment, because sums run over the blocks in a fixed order. The actors of a node
         get neighbouring blocks, whose sums they can add.
         """
-        runs = blocks_by_actor(plan, self.setup.local, self.setup.shards, len(self.pool.present))
-        return [(i, plan.part(a, b)) for i, (a, b) in zip(self.pool.by_node, runs, strict=True) if b > a]
+        runs = assign_blocks_to_actors(plan, self.setup.local, self.setup.shards, len(self.pool.present))
+        return [
+            (i, plan.part(a, b))
+            for i, (a, b) in zip(self.pool.actors_sorted_by_node, runs, strict=True)
+            if b > a
+        ]
 
     def exchange(self, exchange: Exchange) -> list[Partial]:
         """See ``WorkerGroup``."""
-        return by_kind(self._replies, self.setup, exchange)
+        return run_exchange_per_kind(self._run_exchange_on_actors, self.setup, exchange)
 
-    def _replies(self, exchange: Exchange) -> list[Partial]:
+    def _run_exchange_on_actors(self, exchange: Exchange) -> list[Partial]:
         try:
             if exchange.collect is not None:  # other actors may have joined since
                 holders = self._holders[exchange.collect]
                 return [partial for partial, _ in self.pool.exchange(exchange, holders)]
             self.pool.admit()
             parts = self.assign_blocks(exchange.plan)
-            moves = self._give_rows(parts) if self.keeps_rows else []
+            moves = self._send_client_state(parts) if self.keeps_rows else []
             if self._next_plan and self.keeps_rows and not exchange.measure:
-                replies = self._exchange_while_moving(exchange, parts, moves)
+                replies = self._exchange_with_state_prefetch(exchange, parts, moves)
             else:
                 if moves and self._has_moved_ahead and exchange.measure:
                     self._can_move_ahead = False
-                self.pool.get([call for _, call in self._take_rows(moves)])
+                self.pool.get([call for _, call in self._receive_client_state(moves)])
                 replies = self.pool.exchange(exchange, parts)
         except LOST as error:
-            raise self._replace_dead(error) from None
+            raise self._replace_dead_actors(error) from None
         if hold := exchange.hold:
             self._holders = {ticket: held for ticket, held in self._holders.items() if ticket in hold.wanted}
             self._holders[hold.ticket] = parts
@@ -145,7 +151,7 @@ class RayWorkerGroup:
             self.keeps_rows = self.keeps_rows or partial.keeps
             if partial.keeps:
                 self.owner_N[part.ids_C] = i
-            warn_of(records)
+            reissue_warnings(records)
         return [partial for partial, _ in replies]
 
     def expect_round(self, plan: Callable[[], RoundPlan]) -> None:
@@ -156,7 +162,9 @@ class RayWorkerGroup:
         """Return whether the actors should aggregate rows of ``size`` bytes by slices (see ``Exchange.combine``)."""
         return size > ROWS_LIMIT or (self.pool.heavy and not all(self.pool.near))
 
-    def _give_rows(self, parts: list[tuple[int, RoundPlan]], staying: np.ndarray | None = None) -> list[Move]:
+    def _send_client_state(
+        self, parts: list[tuple[int, RoundPlan]], staying: np.ndarray | None = None
+    ) -> list[ClientStateTransfer]:
         """Start to send each client's state to the actor that ``parts`` assigns it to, except for ``staying`` ids."""
         wanted: dict[Pair, tuple[Any, ...]] = {}
         for i, part in parts:
@@ -165,10 +173,10 @@ class RayWorkerGroup:
             for other in np.unique(owners[(owners >= 0) & (owners != i)]).tolist():
                 wanted[other, i] = (ids_C[owners == other],)
             self.owner_N[ids_C[owners >= 0]] = i
-        given = self._hand_over("rows.give", wanted)
-        return [Move(pair[1], wanted[pair][0], rows) for pair, rows in given.items()]
+        given = self._transfer_between_actors("rows.give", wanted)
+        return [ClientStateTransfer(pair[1], wanted[pair][0], rows) for pair, rows in given.items()]
 
-    def _hand_over(self, method: str, calls: Mapping[Pair, tuple[Any, ...]]) -> dict[Pair, Any]:
+    def _transfer_between_actors(self, method: str, calls: Mapping[Pair, tuple[Any, ...]]) -> dict[Pair, Any]:
         """Call a method on the sender of each pair of actors; return references to the results for the receivers."""
         posted = self.pool.post(method, calls) if hasattr(self.pool, "post") else {}
         stored = {
@@ -178,45 +186,47 @@ class RayWorkerGroup:
         }
         return posted | stored
 
-    def _take_rows(self, moves: list[Move]) -> list[tuple[int, Any]]:
+    def _receive_client_state(self, moves: list[ClientStateTransfer]) -> list[tuple[int, Any]]:
         """Let actors store the state that was sent to them, and return (actor index, Ray call) pairs.
 
-        An actor runs its calls in order, so ``_give_rows`` must be called first.
+        An actor runs its calls in order, so ``_send_client_state`` must be called first.
         """
         calls = []
-        for i, (stored, posted) in _by_actor(moves).items():
+        for i, (stored, posted) in _group_transfers_by_actor(moves).items():
             calls += [(i, self.actors[i].call.remote("rows.take", move.ids, move.rows)) for move in stored]
             if posted:
                 calls.append(
-                    (i, self.actors[i].call_for_each.remote("rows.take", [move[1:] for move in posted]))
+                    (i, self.actors[i].map_worker_method.remote("rows.take", [move[1:] for move in posted]))
                 )
         return calls
 
-    def _prefetch(self, moves: list[Move], after: Mapping[int, Sequence[Any]]) -> None:
+    def _prefetch_client_state(
+        self, moves: list[ClientStateTransfer], after: Mapping[int, Sequence[Any]]
+    ) -> None:
         """Fetch clients' state from the object store in the background, once the arrays in ``after`` have arrived."""
-        for i, (stored, _) in _by_actor(moves).items():
+        for i, (stored, _) in _group_transfers_by_actor(moves).items():
             if stored:
                 self.actors[i].prefetch.remote([move.rows for move in stored], *after.get(i, ()))
 
-    def _exchange_while_moving(
-        self, exchange: Exchange, parts: list[tuple[int, RoundPlan]], moves: list[Move]
+    def _exchange_with_state_prefetch(
+        self, exchange: Exchange, parts: list[tuple[int, RoundPlan]], moves: list[ClientStateTransfer]
     ) -> list[tuple[Partial, list[WarningRecord]]]:
         """Run an exchange. Its clients' state travels with the model, and that of the next round during training."""
         assert self._next_plan is not None
         next_plan, self._next_plan = self._next_plan(), None
         self._has_moved_ahead = True
-        self._prefetch(moves, {})
-        ahead: list[Move] = []
+        self._prefetch_client_state(moves, {})
+        ahead: list[ClientStateTransfer] = []
         taken: list[tuple[int, Any]] = []
 
         def before(shared: Mapping[int, Sequence[Any]]) -> None:
-            ahead.extend(self._give_rows(self.assign_blocks(next_plan), staying=exchange.plan.ids_C))
-            taken.extend(self._take_rows(moves))
-            self._prefetch(ahead, shared)
+            ahead.extend(self._send_client_state(self.assign_blocks(next_plan), staying=exchange.plan.ids_C))
+            taken.extend(self._receive_client_state(moves))
+            self._prefetch_client_state(ahead, shared)
             self.pool.get([call for i, call in taken if self.pool.lines[i]])  # a socket would overtake them
 
         replies = self.pool.exchange(exchange, parts, before)
-        self.pool.get([call for _, call in [*taken, *self._take_rows(ahead)]])
+        self.pool.get([call for _, call in [*taken, *self._receive_client_state(ahead)]])
         return replies
 
     def mix(self, name: str, mixing: Mixing) -> int:
@@ -239,14 +249,15 @@ class RayWorkerGroup:
                 )
         ids = {i: [wanted[j, nodes[i]] for j in sources[i]] for i in parts}
         turns = max(
-            count_turns(len(parts[i].ids_C), sum(map(len, ids[i])), self.pool.model_bytes) for i in parts
+            count_halo_transfer_chunks(len(parts[i].ids_C), sum(map(len, ids[i])), self.pool.model_bytes)
+            for i in parts
         )
         reader = {nodes[i]: i for i in parts}
         width = 0
         try:
             for turn in ((number, turns) for number in range(turns)):
                 picks = {(j, reader[node]): (name, some, turn) for (j, node), some in wanted.items()}
-                given = self._hand_over("pick", picks)
+                given = self._transfer_between_actors("pick", picks)
                 calls = [
                     self.actors[i].call.remote(
                         "mix",
@@ -259,7 +270,7 @@ class RayWorkerGroup:
                 ]
                 width = self.pool.get(calls)[0]
         except LOST as error:
-            raise self._replace_dead(error) from None
+            raise self._replace_dead_actors(error) from None
         return width
 
     def fetch(self, name: str, ids: np.ndarray) -> Tensor:
@@ -271,7 +282,7 @@ class RayWorkerGroup:
                 [self.actors[i].call.remote("pick", name, ids[owner_K == i]) for i in owners]
             )
         except LOST as error:
-            raise self._replace_dead(error) from None
+            raise self._replace_dead_actors(error) from None
         rows_KP = torch.empty(len(ids), parts[0].shape[1])
         for i, part in zip(owners, parts, strict=True):
             rows_KP[torch.from_numpy(np.flatnonzero(owner_K == i))] = torch.from_numpy(np.array(part))
@@ -293,25 +304,25 @@ class RayWorkerGroup:
         try:
             return max(self.pool.get(calls), key=sum, default=[])
         except LOST as error:
-            raise self._replace_dead(error) from None
+            raise self._replace_dead_actors(error) from None
 
     # ---- evaluation and timing ---
 
     def evaluate(self, x_P: Tensor, part: str = TEST, kind: int | None = None) -> tuple[float, float | None]:
         """See ``WorkerGroup``."""
-        return pool_scores(self._by_chunks("evaluate", x_P, part, kind))
+        return pool_loss_and_accuracy(self._map_over_evaluation_chunks("evaluate", x_P, part, kind))
 
     def scores(self, x_P: Tensor, part: str, outputs: bool, kind: int | None = None) -> EvalResults:
         """See ``WorkerGroup``."""
-        return EvalResults.from_parts(self._by_chunks("scores", x_P, part, outputs, kind))
+        return EvalResults.from_parts(self._map_over_evaluation_chunks("scores", x_P, part, outputs, kind))
 
-    def _by_chunks(self, method: str, x_P: Tensor, part: str, *more: Any) -> list[Any]:
+    def _map_over_evaluation_chunks(self, method: str, x_P: Tensor, part: str, *more: Any) -> list[Any]:
         """Call a worker's method on the chunks of an evaluation set, split among actors; return results in order."""
         every = chunks(self.setup.dataset, self.setup.shards, part)
 
         def call() -> list[Any]:
-            present = self.pool.by_node
-            runs = zip(present, even_runs(len(every), len(present)), strict=True)
+            present = self.pool.actors_sorted_by_node
+            runs = zip(present, split_evenly_over_actors(len(every), len(present)), strict=True)
             shares = {i: every[begin:end] for i, (begin, end) in runs if end > begin}
             x = self._send_model(x_P, list(shares))
             calls = [
@@ -320,19 +331,19 @@ class RayWorkerGroup:
             ]
             return self.pool.get(calls)
 
-        per_actor = self._despite_losses(call)
-        warn_of(record for _, records in per_actor for record in records)
+        per_actor = self._retry_on_actor_death(call)
+        reissue_warnings(record for _, records in per_actor for record in records)
         return [chunk for of_actor, _ in per_actor for chunk in of_actor]
 
     def _send_model(self, x_P: Tensor, actors: list[int]) -> Mapping[int, Any]:
         """Send a model to these actors, and return each one's argument for it. The next round usually reuses it."""
-        array = as_array(x_P)
-        if is_inline(array):
+        array = tensor_to_numpy(x_P)
+        if is_small_enough_to_inline(array):
             return dict.fromkeys(actors, array)
-        self.pool.between.expire([array])
+        self.pool.between.evict_stale_arrays([array])
         return self.pool.store(array, actors)
 
-    def find_fault(self, audit: Audit, x_P: Tensor) -> str:
+    def find_fault(self, audit: AuditRequest, x_P: Tensor) -> str:
         """See ``RunWorkerGroup``."""
 
         def call() -> str:
@@ -341,7 +352,7 @@ class RayWorkerGroup:
                 self.actors[first].find_fault.remote(audit, self._send_model(x_P, [first])[first])
             )
 
-        return self._despite_losses(call)
+        return self._retry_on_actor_death(call)
 
     @property
     def has_gpu(self) -> bool:
@@ -352,17 +363,17 @@ class RayWorkerGroup:
         """See ``LocalWorkerGroup``. The first actor does the work, since the coordinator has no GPU."""
         pickled = ray.cloudpickle.dumps(arguments)
         call = lambda: self.pool.get(self.actors[self.pool.present[0]].on_gpu.remote(pickled))
-        result, records = self._despite_losses(call)
-        warn_of(records)
+        result, records = self._retry_on_actor_death(call)
+        reissue_warnings(records)
         return result
 
-    def _despite_losses(self, call: Callable[[], T]) -> T:
+    def _retry_on_actor_death(self, call: Callable[[], T]) -> T:
         """Make a call that changes nothing on the actors. If some die and clients keep no state, try up to 3 times."""
         for attempt in range(3):
             try:
                 return call()
             except LOST as error:
-                lost = self._replace_dead(error)
+                lost = self._replace_dead_actors(error)
                 if attempt == 2 or self.keeps_rows:
                     raise lost from None
                 warnings.warn(str(lost), InfrastructureWarning, stacklevel=2)
@@ -376,7 +387,7 @@ class RayWorkerGroup:
             seconds = {backend: timed(backend) for backend in backends}
             self.pool.set_backend(min(seconds, key=seconds.__getitem__))
         except LOST as error:
-            raise self._replace_dead(error) from None
+            raise self._replace_dead_actors(error) from None
         return seconds
 
     # ---- checkpoints ---
@@ -395,7 +406,7 @@ class RayWorkerGroup:
                     file.write_bytes(packed)
             self.pool.get(calls)
         except LOST as error:
-            raise self._replace_dead(error) from None
+            raise self._replace_dead_actors(error) from None
         written = [file for file in files.values() if file.exists()]
         for number, file in enumerate(written):
             file.rename(file.with_name(f"rows-{number}.safetensors"))
@@ -403,9 +414,9 @@ class RayWorkerGroup:
 
     def load_rows(self, files: list[Path]) -> None:
         """See ``RunWorkerGroup``. Files go to the actors in turn."""
-        self._load(files, self._load_from_disk)
+        self._distribute_checkpoint_files(files, self._load_files_on_actor)
 
-    def _load_from_disk(self, i: int, files: list[Path]) -> Any:
+    def _load_files_on_actor(self, i: int, files: list[Path]) -> Any:
         if self.pool.near[i]:
             return self.actors[i].load_rows.remote([f.resolve() for f in files])
         call = self.actors[i].load_rows.remote([], *(ray.put(np.fromfile(f, np.uint8)) for f in files))
@@ -413,7 +424,7 @@ class RayWorkerGroup:
             self.pool.get(call)  # so that this node's store holds the files of one actor at a time
         return call
 
-    def _load(self, files: list[T], load: Callable[[int, list[T]], Any]) -> None:
+    def _distribute_checkpoint_files(self, files: list[T], load: Callable[[int, list[T]], Any]) -> None:
         """Divide a checkpoint's files among the actors; ``load(i, files)`` starts the call that loads on actor i."""
         for attempt in range(3):
             present = self.pool.present
@@ -421,7 +432,7 @@ class RayWorkerGroup:
                 owned = self.pool.get([load(i, files[k :: len(present)]) for k, i in enumerate(present)])
                 break
             except LOST as error:
-                lost = self._replace_dead(error)
+                lost = self._replace_dead_actors(error)
                 if attempt == 2:
                     raise lost from None
         else:
@@ -446,7 +457,7 @@ class RayWorkerGroup:
         try:
             obstacle = max(self.pool.get(calls))
         except LOST as error:
-            raise self._replace_dead(error) from None
+            raise self._replace_dead_actors(error) from None
         self._may_reach_storage = not obstacle
         if obstacle and url.partition("://")[0] in EXTRAS:
             warnings.warn(
@@ -457,7 +468,7 @@ class RayWorkerGroup:
             )
         return not obstacle
 
-    def upload_rows(self, url: str) -> list[RowFile]:
+    def upload_rows(self, url: str) -> list[RemoteRowFile]:
         """Let all actors write their rows into the checkpoint's folder behind a URL, at the same time.
 
         Raises:
@@ -471,14 +482,14 @@ class RayWorkerGroup:
             self.pool.get([self.actors[i].pid.remote() for i in holders])  # answered after the uploads
             return self.pool.get(calls)
         except LOST as error:
-            raise self._replace_dead(error) from None
+            raise self._replace_dead_actors(error) from None
 
-    def download_rows(self, files: list[RowFile]) -> bool:
+    def download_rows(self, files: list[RemoteRowFile]) -> bool:
         """Let the actors load a checkpoint's rows from behind a URL; return False if they cannot, or need not."""
         if all(self.pool.near) or not self._may_reach_storage:
             return False
         try:
-            self._load(files, lambda i, own: self.actors[i].download_rows.remote(own))
+            self._distribute_checkpoint_files(files, lambda i, own: self.actors[i].download_rows.remote(own))
         except (CheckpointError, OSError):  # the coordinator then tries, and finds out what is wrong
             return False
         return True

@@ -27,17 +27,17 @@ from raysim._actors.cluster.survey import SEEING
 from raysim._actors.coordinator_actor import CoordinatorActor
 from raysim._actors.snapshot import snapshot
 from raysim._actors.transport import wrap_for_ray
-from raysim._actors.warm_actors import Started
+from raysim._actors.warm_actors import StartedActors
 from raysim._coordinator.coordinator import RETRIES
-from raysim._coordinator.listeners.events import STOP, Watch, interruptible
-from raysim._coordinator.outcome import Outcome
+from raysim._coordinator.listeners.events import STOP, Watch, stop_gracefully_on_signal
+from raysim._coordinator.outcome import RunOutcome
 from raysim._coordinator.run_folder import crashed_runs
 from raysim._coordinator.worker_group import HostLost
 from raysim._core.files.file_systems import reason
 from raysim._core.placement import Placement
 from raysim._core.plugin import ConfigError
-from raysim._core.user_code.errors import as_raised
-from raysim._core.user_code.sources import Sources
+from raysim._core.user_code.errors import remote_error_to_raise
+from raysim._core.user_code.sources import FrozenModuleSources
 from raysim._core.warning_categories import InfrastructureWarning
 from raysim._experiment.storage import checkpoint, file_io
 from raysim._experiment.storage.manifest import STATUS
@@ -55,7 +55,7 @@ class CoordinatorLost(HostLost):
     """The coordinator died, usually with its node; the message describes the run's folder and how to resume."""
 
 
-def run(simulation: Simulation, place: Path | str | None, again: bool, watch: Watch) -> Outcome:
+def run(simulation: Simulation, place: Path | str | None, again: bool, watch: Watch) -> RunOutcome:
     """Run an experiment in a coordinator actor, and pass its events on.
 
     Args:
@@ -68,12 +68,12 @@ def run(simulation: Simulation, place: Path | str | None, again: bool, watch: Wa
         ConfigError: the cluster does not have the resources that the run needs.
         CoordinatorLost: the coordinator died repeatedly, or there is no node for another.
     """
-    _require_shared(place)
+    _reject_in_memory_folder(place)
     with snapshot.taken(simulation, is_single=True) as begun:
-        return _run_to_end(_Follower(simulation, place, again, watch), begun.sources)
+        return _run_to_end(_RunSupervisor(simulation, place, again, watch), begun.sources)
 
 
-def _run_to_end(follower: _Follower, sources: Sources) -> Outcome:
+def _run_to_end(follower: _RunSupervisor, sources: FrozenModuleSources) -> RunOutcome:
     placement = follower.simulation.placement
     user_files = {"", *(file for file, _ in sources.files.values())} if sources.words else set()
     placement_groups.connect(placement, imports=FOR_FIGURES if follower.place else ())
@@ -94,7 +94,7 @@ def _run_to_end(follower: _Follower, sources: Sources) -> Outcome:
     return outcome
 
 
-class _Follower:
+class _RunSupervisor:
     """Forwards a run's events, and decides on a restart if its coordinator dies. Arguments are as for ``run``."""
 
     def __init__(self, simulation: Simulation, place: Path | str | None, again: bool, watch: Watch) -> None:
@@ -109,30 +109,30 @@ class _Follower:
         """Emit a ``Waiting`` event with a text that says what the run waits for."""
         self.watch(Waiting(text))
 
-    def attempt(self, started: Started) -> Outcome | None:
+    def attempt(self, started: StartedActors) -> RunOutcome | None:
         """Return the run's outcome; None if this coordinator died, and another one should continue."""
         location = self.place
         folder = location.resolve() if isinstance(location, Path) else location
         actor_reservation = None
         if started.placement.actors:
-            actor_reservation = replace(started.reserved, own=False, again=started.may_wait)
-        sent = snapshot.with_snapshot(wrap_for_ray(self.simulation))
+            actor_reservation = replace(started.reserved, own=False, again=started.can_stay_warm)
+        sent = snapshot.attach_job_snapshot(wrap_for_ray(self.simulation))
         try:
-            self._await_start(started)
+            self._await_coordinator_start(started)
             ray.get(started.coordinator.prepare.remote(sent, folder, self.again, actor_reservation))
             return self._forward_events(started.coordinator)
         except RayError as error:
-            if why := placement_groups.start_failure(error):
+            if why := placement_groups.actor_start_failure_reason(error):
                 raise ConfigError(f"The coordinator cannot start: {why}") from None
             if not isinstance(error, (RayActorError, OutOfMemoryError)):
                 raise
-            self._handle_loss(error)
+            self._handle_coordinator_death(error)
             return None
 
-    def _handle_loss(self, error: RayError) -> None:
+    def _handle_coordinator_death(self, error: RayError) -> None:
         """Record that the coordinator died, and prepare the next attempt or raise ``CoordinatorLost``."""
         what = f"The coordinator of the run died, possibly with its node ({type(error).__name__})."
-        crashed_runs.record_end(self.place, "stopped" if self.stopping else "failed", what)
+        crashed_runs.mark_crashed_run_as_ended(self.place, "stopped" if self.stopping else "failed", what)
         self.losses += 1
         if self.stopping or self.losses > RETRIES:
             raise CoordinatorLost(f"{what} {checkpoint.resume_advice(self.place)}") from None
@@ -141,15 +141,15 @@ class _Follower:
             Warned.of(f"{what} Another one continues from the last checkpoint.", InfrastructureWarning)
         )
 
-    def _await_start(self, started: Started) -> None:
+    def _await_coordinator_start(self, started: StartedActors) -> None:
         """Wait until the actor answers, which takes long on a busy machine, or if it needs a new node."""
         placement = started.placement
         group = None if placement.actors else started.reserved.group
-        for_node = reservations.Wait([process_bundle(placement)], placement.wait, self.tell)
+        for_node = reservations.ResourceWait([process_bundle(placement)], placement.wait, self.tell)
         first = started.coordinator.ready.remote()
         waited = 0
         while not ray.wait([first], timeout=1)[0]:
-            if group and not reservations.is_placed(group):
+            if group and not reservations.is_placed_on_live_nodes(group):
                 try:
                     for_node.check()
                 except ConfigError as error:
@@ -167,7 +167,7 @@ class _Follower:
         except RayTaskError as error:
             raise error.cause from None
 
-    def _forward_events(self, coordinator: Any) -> Outcome:
+    def _forward_events(self, coordinator: Any) -> RunOutcome:
         """Forward events until the run ends; return its outcome, or raise its error."""
 
         def stop() -> None:
@@ -175,42 +175,42 @@ class _Follower:
             coordinator.stop.remote()
 
         ended = coordinator.run.remote()
-        with interruptible(stop):
+        with stop_gracefully_on_signal(stop):
             try:
-                for event in _events(coordinator, ended):
+                for event in _poll_coordinator_events(coordinator, ended):
                     if isinstance(event, Saved):
                         self.losses = 0
                     if self.watch(event) is STOP:
                         stop()
                 return ray.get(ended)
             except RayTaskError as error:
-                raised = as_raised(_error_of_run(error, self.place))
+                raised = remote_error_to_raise(_unwrap_run_error(error, self.place))
                 raise raised from raised.__cause__
 
 
 def _reserve_resources(
     placement: Placement, place: Path | str | None, tell: reservations.Tell
-) -> placement_groups.Reserved:
+) -> placement_groups.ActorReservation:
     """Reserve a run's resources. This process does so, since they must outlast a coordinator that is killed."""
     if placement.actors:
         return placement_groups.reserve(placement, tell)
-    return placement_groups.Reserved(placement_groups.reserve_process(placement, place, tell))
+    return placement_groups.ActorReservation(placement_groups.reserve_single_process(placement, place, tell))
 
 
-def _start_actors(placement: Placement, reserved: placement_groups.Reserved) -> Started:
+def _start_actors(placement: Placement, reserved: placement_groups.ActorReservation) -> StartedActors:
     """Start a coordinator and its client actors."""
     begun = time.time()
     try:
-        coordinator = ray.remote(**_options(placement, reserved))(CoordinatorActor).remote()
+        coordinator = ray.remote(**_coordinator_actor_options(placement, reserved))(CoordinatorActor).remote()
         # They import torch while the coordinator does, and while it loads the data.
-        reserved = replace(reserved, actors=actor_pool.start_all(placement, reserved))
+        reserved = replace(reserved, actors=actor_pool.start_client_actors(placement, reserved))
     except BaseException:
         reserved.release()
         raise
-    return Started(coordinator, reserved, placement, begun=begun)
+    return StartedActors(coordinator, reserved, placement, begun=begun)
 
 
-def _require_shared(place: Path | str | None) -> None:
+def _reject_in_memory_folder(place: Path | str | None) -> None:
     if str(place).startswith("memory://"):
         raise ConfigError(
             f"The folder {place} is in this process's memory, and the run is in another process. Use a path or other "
@@ -218,7 +218,9 @@ def _require_shared(place: Path | str | None) -> None:
         )
 
 
-def _options(placement: Placement, reserved: placement_groups.Reserved) -> dict[str, Any]:
+def _coordinator_actor_options(
+    placement: Placement, reserved: placement_groups.ActorReservation
+) -> dict[str, Any]:
     """Return the coordinator's Ray options, with one thread for the run and one for requests for events."""
     options: dict[str, Any] = {"max_concurrency": 2}
     # The script may build its network on a GPU, which older versions of Ray would hide.
@@ -234,7 +236,7 @@ def _options(placement: Placement, reserved: placement_groups.Reserved) -> dict[
     return options | {"num_cpus": placement.process_cpus, "num_gpus": gpus, "scheduling_strategy": strategy}
 
 
-def _events(coordinator: Any, ended: Any) -> Iterator[Event]:
+def _poll_coordinator_events(coordinator: Any, ended: Any) -> Iterator[Event]:
     """Yield a coordinator's events, until the call that runs it has ended."""
     seen, pending, last = 0, None, False
     while pending is not None or not last:
@@ -249,7 +251,7 @@ def _events(coordinator: Any, ended: Any) -> Iterator[Event]:
             yield from events
 
 
-def _error_of_run(error: RayTaskError, place: Path | str | None) -> BaseException:
+def _unwrap_run_error(error: RayTaskError, place: Path | str | None) -> BaseException:
     """Return the error that the run raised. A Ray error means that other actors failed, not the coordinator."""
     cause = error.cause
     if not isinstance(cause, RayError):

@@ -1,9 +1,9 @@
 """Transport of experiments, calls and arrays between the coordinator and its client actors.
 
-Ray reaches actors on any machine. An actor on the coordinator's machine also has a ``Line``, which is much faster for
-small models: a Unix socket for calls (some 50 µs each, where Ray takes milliseconds), and memory that both processes
-map for arrays, which are copied once instead of being serialised. Ray still starts the actors and notices when they
-die.
+Ray reaches actors on any machine. An actor on the coordinator's machine also has a ``ActorSocketClient``, which is much
+faster for small models: a Unix socket for calls (some 50 µs each, where Ray takes milliseconds), and memory that both
+processes map for arrays, which are copied once instead of being serialised. Ray still starts the actors and notices
+when they die.
 
 Large arrays go through Ray's object store (``between_nodes.py``), which brings each to a node once.
 """
@@ -34,10 +34,10 @@ from torch import Tensor
 
 from raysim._actors import loader_workers
 from raysim._actors.cluster import placement_groups
-from raysim._actors.column_slices import add_sums
-from raysim._actors.pickler import Pickler, is_plain_tensor, tensor_key
+from raysim._actors.column_slices import add_sums_in_tree
+from raysim._actors.pickler import Pickler, is_plain_tensor, tensor_identity_key
 from raysim._actors.snapshot import snapshot
-from raysim._actors.snapshot.variable_paths import value_at
+from raysim._actors.snapshot.variable_paths import variable_value_at_path
 from raysim._clients.broadcast_table import LazyTable, Table
 from raysim._clients.hardware.memory_alignment import align_tensor
 from raysim._clients.neural_network import parametrized
@@ -59,7 +59,7 @@ NUMBER = 8  # bytes of a call's number, which also prefixes its reply
 
 
 @dataclass(frozen=True)
-class ArrayRef:
+class SharedArrayRef:
     """The location of an array in shared memory."""
 
     offset: int
@@ -68,7 +68,7 @@ class ArrayRef:
 
 
 @dataclass(frozen=True)
-class StoreRef:
+class CallArgumentRef:
     """Placeholder for an array that is sent separately, as a further argument of the call."""
 
     number: int
@@ -78,7 +78,7 @@ class StoreRef:
 class TableRef:
     """A ``Table`` whose rows are sent as any other tensor: together, or in a list one by one."""
 
-    rows: ArrayRef | StoreRef | list[StoreRef]
+    rows: SharedArrayRef | CallArgumentRef | list[CallArgumentRef]
     group_N: np.ndarray
 
 
@@ -99,7 +99,7 @@ class SharedMemory:
         """Start a new message."""
         self._next = 0
 
-    def put(self, side: int, array: np.ndarray | list[np.ndarray]) -> ArrayRef | None:
+    def put(self, side: int, array: np.ndarray | list[np.ndarray]) -> SharedArrayRef | None:
         """Copy an array, or a list of its rows, into one side of the memory. Return None if it does not fit."""
         whole = not isinstance(array, list)
         shape, dtype = (
@@ -108,7 +108,7 @@ class SharedMemory:
         size = dtype.itemsize * math.prod(shape)
         if size > SIDE - self._next:
             return None
-        ref = ArrayRef(side * SIDE + self._next, shape, dtype.str)
+        ref = SharedArrayRef(side * SIDE + self._next, shape, dtype.str)
         if whole:
             self.get(ref)[...] = array
         else:
@@ -116,14 +116,14 @@ class SharedMemory:
         self._next += -(-size // ALIGN) * ALIGN
         return ref
 
-    def get(self, ref: ArrayRef) -> np.ndarray:
+    def get(self, ref: SharedArrayRef) -> np.ndarray:
         """Return a view of an array in the memory; it is valid until the writer's next message."""
         dtype = np.dtype(ref.dtype)
         end = ref.offset + dtype.itemsize * math.prod(ref.shape)
         return self._bytes[ref.offset : end].view(dtype).reshape(ref.shape)
 
 
-def is_inline(array: np.ndarray) -> bool:
+def is_small_enough_to_inline(array: np.ndarray) -> bool:
     """Return whether an array is small enough to travel with a call, and not through the object store."""
     return array.nbytes <= placement_groups.inline_bytes()
 
@@ -132,7 +132,7 @@ Store = Callable[[np.ndarray, list[int]], dict[int, Any]]
 """Brings a large array to some actors, and returns the argument by which each reads it."""
 
 
-class Requests:
+class ActorRequestPacker:
     """Packs an exchange into one request for each actor. What all of them receive is pickled only once.
 
     Tensors and the rows of tables become references to shared memory, if an actor has enough of it free. For all others
@@ -151,19 +151,23 @@ class Requests:
         self._memories = memories
         self._parts = dict(parts)
         self._tables = {k: value for k, value in enumerate(values) if _is_table_of_floats(value)}
-        self._arrays: dict[int, Any] = {k: as_array(v) for k, v in enumerate(values) if isinstance(v, Tensor)}
+        self._arrays: dict[int, Any] = {
+            k: tensor_to_numpy(v) for k, v in enumerate(values) if isinstance(v, Tensor)
+        }
         self._versions: dict[int, list[int]] = {}
         """The rows of tables by task that each actor needs; empty if all get whole tables."""
         by_task = [table for table in values if isinstance(table, Table) and not len(table.group_N)]
         if by_task and all(map(_is_table_of_floats, by_task)):
-            self._renumber_versions()
+            self._select_needed_model_versions()
         for k, table in self._tables.items():
             is_by_row = self._versions and not len(table.group_N)
-            self._arrays[k] = list(map(as_array, table.rows)) if is_by_row else as_array(table.rows_GP)
+            self._arrays[k] = (
+                list(map(tensor_to_numpy, table.rows)) if is_by_row else tensor_to_numpy(table.rows_GP)
+            )
         others = (None if k in self._arrays else value for k, value in enumerate(values))
         self._common = pickle_value(exchange.with_values(others, plan=None))
 
-    def _renumber_versions(self) -> None:
+    def _select_needed_model_versions(self) -> None:
         """Record which model versions each actor's asynchronous tasks start from, and renumber them per actor."""
         for i, part in self._parts.items():
             if part.tasks.start_C is not None:
@@ -175,32 +179,32 @@ class Requests:
     def large_arrays(self) -> list[np.ndarray]:
         """The arrays that may go through the object store."""
         each = (array if isinstance(array, list) else [array] for array in self._arrays.values())
-        return [array for arrays in each for array in arrays if not is_inline(array)]
+        return [array for arrays in each for array in arrays if not is_small_enough_to_inline(array)]
 
     def pack(self, store: Store) -> dict[int, tuple[bytes, list[Any]]]:
         """Return each actor's pickled request, and the arrays that are passed as separate arguments of the call."""
         references: dict[int, dict[int, Any]] = {i: {} for i in self._parts}
         beside: dict[int, list[Any]] = {i: [] for i in self._parts}
 
-        def by_ray(array: np.ndarray, actors: list[int]) -> dict[int, StoreRef]:
-            is_small = not actors or is_inline(array)
+        def by_ray(array: np.ndarray, actors: list[int]) -> dict[int, CallArgumentRef]:
+            is_small = not actors or is_small_enough_to_inline(array)
             for i, argument in (dict.fromkeys(actors, array) if is_small else store(array, actors)).items():
                 beside[i].append(argument)
-            return {i: StoreRef(len(beside[i]) - 1) for i in actors}
+            return {i: CallArgumentRef(len(beside[i]) - 1) for i in actors}
 
         for memory in filter(None, self._memories.values()):
             memory.begin()
         for k, array in self._arrays.items():
-            found = self._place(array, by_ray)
+            found = self._array_refs_per_actor(array, by_ray)
             for i, actor_references in references.items():
                 actor_references[k] = (
                     TableRef(found[i], self._tables[k].group_N) if k in self._tables else found[i]
                 )
-        pickled = lambda i: pickle.dumps(_Request(self._common, references[i], self._parts[i]))
+        pickled = lambda i: pickle.dumps(_PickledExchange(self._common, references[i], self._parts[i]))
         return {i: (pickled(i), beside[i]) for i in self._parts}
 
-    def _place(
-        self, array: Any, by_ray: Callable[[np.ndarray, list[int]], dict[int, StoreRef]]
+    def _array_refs_per_actor(
+        self, array: Any, by_ray: Callable[[np.ndarray, list[int]], dict[int, CallArgumentRef]]
     ) -> dict[int, Any]:
         """Return each actor's reference to an array: in shared memory if it fits, otherwise through Ray.
 
@@ -220,7 +224,7 @@ class Requests:
 
 
 @dataclass(frozen=True)
-class _Request:
+class _PickledExchange:
     """A request that unpickles as an ``Exchange``, with references in place of its tensors."""
 
     common: bytes
@@ -228,26 +232,26 @@ class _Request:
     plan: RoundPlan
 
     def __reduce__(self) -> tuple[Any, ...]:
-        return _load_request, (self.common, self.references, self.plan)
+        return _unpickle_exchange, (self.common, self.references, self.plan)
 
 
-def _load_request(common: bytes, references: dict[int, Any], plan: RoundPlan) -> Exchange:
+def _unpickle_exchange(common: bytes, references: dict[int, Any], plan: RoundPlan) -> Exchange:
     exchange = ray.cloudpickle.loads(common)
     return exchange.with_values(
         (references.get(k, value) for k, value in enumerate(exchange.values)), plan=plan
     )
 
 
-def unpack_shared(value: Any, memory: SharedMemory | None, beside: Sequence[Any]) -> Any:
+def resolve_array_refs(value: Any, memory: SharedMemory | None, beside: Sequence[Any]) -> Any:
     """In the actor, replace a reference in a request by its tensor or table, without copying the data."""
     if isinstance(value, TableRef):
         if isinstance(value.rows, list):
-            return LazyTable([unpack_shared(row, memory, beside) for row in value.rows], value.group_N)
-        return Table(unpack_shared(value.rows, memory, beside), value.group_N)
-    if isinstance(value, ArrayRef):
+            return LazyTable([resolve_array_refs(row, memory, beside) for row in value.rows], value.group_N)
+        return Table(resolve_array_refs(value.rows, memory, beside), value.group_N)
+    if isinstance(value, SharedArrayRef):
         assert memory is not None, "references are made for this memory"
         return as_tensor(memory.get(value))
-    if isinstance(value, StoreRef):
+    if isinstance(value, CallArgumentRef):
         return as_tensor(beside[value.number])
     return value
 
@@ -260,7 +264,7 @@ def _is_table_of_floats(value: Any) -> bool:
     return type(value) in (Table, LazyTable) and len(value.rows) > 0 and value.rows[0].dtype == torch.float32
 
 
-def as_array(x: Tensor) -> np.ndarray:
+def tensor_to_numpy(x: Tensor) -> np.ndarray:
     """Return a tensor as a NumPy array, which readers map from Ray's store; a tensor would be copied for each."""
     return x.detach().cpu().contiguous().numpy()
 
@@ -290,12 +294,12 @@ def unpack_replies(replies: Sequence[tuple[Partial, SharedMemory | None]], block
     """
     sums, partials = [], []
     for partial, memory in replies:
-        read = lambda v, memory=memory: memory.get(v) if memory and isinstance(v, ArrayRef) else v
+        read = lambda v, memory=memory: memory.get(v) if memory and isinstance(v, SharedArrayRef) else v
         sums.append({node: tuple(map(read, values)) for node, values in partial.nodes.items()})
         rows = [tuple(torch.from_numpy(np.array(read(v))) for v in values) for values in partial.rows]
         partials.append(replace(partial, nodes={}, rows=rows))
     if partials:
-        partials[0].nodes = add_sums(sums, blocks).unshared_nodes()
+        partials[0].nodes = add_sums_in_tree(sums, blocks).unshared_nodes()
     return partials
 
 
@@ -310,7 +314,7 @@ class Address:
     key: bytes
 
 
-class Line:
+class ActorSocketClient:
     """The coordinator's end of a Unix socket to an actor on the same machine. It carries one call at a time.
 
     Args:
@@ -366,7 +370,7 @@ class Line:
         return result
 
 
-class LineListener:
+class ActorSocketServer:
     """The actor's end of the Unix socket: a thread that serves one caller until it disconnects.
 
     Args:
@@ -383,15 +387,19 @@ class LineListener:
             self._listener = Listener(f"\0raysim-{secrets.token_hex(8)}", "AF_UNIX", authkey=key)
         self._threads = torch.get_num_threads()
         self.address = Address(os.fsdecode(self._listener.address), key)  # type: ignore[arg-type]
-        threading.Thread(target=self._work, name="raysim-calls", daemon=True).start()
+        threading.Thread(target=self._serve_calls, name="raysim-calls", daemon=True).start()
 
-    def _work(self) -> None:
+    def _serve_calls(self) -> None:
         torch.set_num_threads(self._threads)  # this setting is per thread
         # Otherwise this thread would take the core from the caller, which has other actors to call.
         if hasattr(os, "SCHED_BATCH"):
             with contextlib.suppress(OSError):
                 os.sched_setscheduler(0, os.SCHED_BATCH, os.sched_param(0))
-        with contextlib.suppress(EOFError, OSError), self._listener, self._caller() as connection:
+        with (
+            contextlib.suppress(EOFError, OSError),
+            self._listener,
+            self._accept_authenticated() as connection,
+        ):
             if connection.recv_bytes():
                 with socket.fromfd(connection.fileno(), socket.AF_UNIX, socket.SOCK_STREAM) as stream:
                     _, (file,), _, _ = socket.recv_fds(stream, 1, 1)
@@ -400,15 +408,15 @@ class LineListener:
                 connection.send_bytes(b"mapped")
             while True:
                 call = connection.recv_bytes()
-                connection.send_bytes(call[:NUMBER] + self._reply(call[NUMBER:]))
+                connection.send_bytes(call[:NUMBER] + self._call_and_pickle_result(call[NUMBER:]))
 
-    def _caller(self) -> Any:
+    def _accept_authenticated(self) -> Any:
         """Accept connections until one has the right authentication key, and return that one."""
         while True:
             with contextlib.suppress(AuthenticationError):
                 return self._listener.accept()
 
-    def _reply(self, call: bytes) -> bytes:
+    def _call_and_pickle_result(self, call: bytes) -> bytes:
         try:
             return pickle_value((self._handle_call(call), None))
         except Exception as error:  # sent to the caller
@@ -432,7 +440,7 @@ def pickle_value(value: Any) -> bytes:
 # ---- experiments that use the user's modules ---
 
 
-loader_workers.serve_ray_worker()  # every process that receives an experiment imports this module
+loader_workers.enable_cloudpickle_in_worker()  # every process that receives an experiment imports this module
 
 
 def wrap_for_ray(
@@ -446,30 +454,30 @@ def wrap_for_ray(
         read_only: the receiver never writes to these, so it may use them in its node's object store.
         always: wrap in any case; for values other than experiments that may hold the user's data sets.
     """
-    apart = {tensor_key(t): t.detach() for t in tensors if is_plain_tensor(t)}
+    apart = {tensor_identity_key(t): t.detach() for t in tensors if is_plain_tensor(t)}
     if sum(t.nbytes for t in apart.values()) < large_vectors.LARGE:
         apart = {}
-    needed = always or import_paths.added or apart or snapshot.has_own_code()
-    needed = needed or _has_items(value) or _is_parametrized(value)
-    return _Carried(value, apart, read_only) if needed else value
+    needed = always or import_paths.added or apart or snapshot.job_has_user_code()
+    needed = needed or _holds_user_datasets(value) or _has_parametrized_network(value)
+    return _PortablePayload(value, apart, read_only) if needed else value
 
 
-def _has_items(value: Any) -> bool:
+def _holds_user_datasets(value: Any) -> bool:
     """Return whether an experiment or its setup holds the user's data sets, which are often slices of one tensor."""
     items = getattr(getattr(value, "dataset", None), "items", None)
     return items is not None or isinstance(getattr(value, "data", None), (TorchDataset, Loaders))
 
 
-def _is_parametrized(value: Any) -> bool:
+def _has_parametrized_network(value: Any) -> bool:
     """Return whether an experiment, its setup or its outcome holds a network that torch refuses to pickle."""
     fields = getattr(value, "__dict__", {})
-    if any(map(parametrized.is_in, fields.values())):
+    if any(map(parametrized.has_parametrized_layer, fields.values())):
         return True
-    return any(_is_parametrized(fields[name]) for name in ("base", "model") if name in fields)
+    return any(_has_parametrized_network(fields[name]) for name in ("base", "model") if name in fields)
 
 
 @dataclass(frozen=True)
-class _Carried:
+class _PortablePayload:
     """A value that is pickled with raysim's ``Pickler``, with the user's import paths, and large tensors as arrays."""
 
     value: Any
@@ -478,9 +486,9 @@ class _Carried:
 
     def __reduce__(self) -> tuple[Any, ...]:
         file = io.BytesIO()
-        Pickler(file, self.apart, snapshot.place_finder()).dump(self.value)
+        Pickler(file, self.apart, snapshot.variable_path_finder()).dump(self.value)
         arrays = {key: t.view(-1).view(torch.uint8).numpy() for key, t in self.apart.items()}
-        return _load_carried, (tuple(import_paths.added), file.getvalue(), arrays, self.read_only)
+        return _unpickle_payload, (tuple(import_paths.added), file.getvalue(), arrays, self.read_only)
 
 
 class _Unpickler(pickle.Unpickler):
@@ -488,15 +496,15 @@ class _Unpickler(pickle.Unpickler):
 
     def persistent_load(self, pid: Any) -> Any:
         """Return a tensor that was sent as a separate array, or this process's value of a module's variable."""
-        return value_at(tuple(pid)) if isinstance(pid, list) else self.apart[pid]
+        return variable_value_at_path(tuple(pid)) if isinstance(pid, list) else self.apart[pid]
 
 
-def _load_carried(
+def _unpickle_payload(
     folders: tuple[str, ...], pickled: bytes, arrays: dict[tuple[Any, ...], np.ndarray], read_only: bool
 ) -> Any:
     unpickler, adopt = _Unpickler(io.BytesIO(pickled)), align_tensor if read_only else Tensor.clone
     unpickler.apart = {p: adopt(as_tensor(a)).view(p[1]).as_strided(*p[2:]) for p, a in arrays.items()}
-    import_paths.add(folders)
+    import_paths.prepend_to_sys_path(folders)
     try:
         return unpickler.load()
     except ModuleNotFoundError as error:

@@ -20,9 +20,9 @@ from typing import Any
 import ray
 from ray.exceptions import RayError
 
-from raysim._actors.actor_pool import finish_process
+from raysim._actors.actor_pool import run_actor_exit_handlers
 from raysim._actors.cluster import local_ray
-from raysim._actors.cluster.placement_groups import Reserved
+from raysim._actors.cluster.placement_groups import ActorReservation
 from raysim._actors.snapshot import exit_handlers
 from raysim._core.placement import Placement
 
@@ -30,7 +30,7 @@ PATIENCE = 60.0  # seconds
 
 
 @dataclass(frozen=True)
-class Started:
+class StartedActors:
     """A coordinator on Ray with its client actors.
 
     Args:
@@ -43,21 +43,21 @@ class Started:
     """
 
     coordinator: Any
-    reserved: Reserved
+    reserved: ActorReservation
     placement: Placement
     folder: str = field(default_factory=os.getcwd)
     begun: float = field(default_factory=time.time)
     own_files: set[str] = field(default_factory=set)
 
     @property
-    def may_wait(self) -> bool:
+    def can_stay_warm(self) -> bool:
         """True if the actors reserve no CPUs or GPUs."""
         return self.reserved.group is None
 
     def end(self) -> None:
         """End the coordinator and its client actors, and free their resources."""
         if self.own_files:
-            exit_handlers.call_in([self.coordinator], finish_process)
+            exit_handlers.call_in_live_actors([self.coordinator], run_actor_exit_handlers)
         self.kill()
         with contextlib.suppress(ValueError):
             self.reserved.release()
@@ -70,18 +70,21 @@ class Started:
 
     def fits(self, placement: Placement) -> bool:
         """Return True if these actors can be reused, because new ones would be identical."""
-        same = (self.placement, self.folder) == (placement, os.getcwd()) and local_ray.started_here()
-        return same and _last_change(self.own_files) < self.begun
+        same = (self.placement, self.folder) == (
+            placement,
+            os.getcwd(),
+        ) and local_ray.is_ray_started_by_raysim()
+        return same and _latest_source_mtime(self.own_files) < self.begun
 
 
 _lock = threading.Lock()
-idle: list[tuple[Started, threading.Timer]] = []
+idle: list[tuple[StartedActors, threading.Timer]] = []
 
 
-def wait(started: Started) -> None:
+def wait(started: StartedActors) -> None:
     """Let a coordinator wait for another run, or end it if others may need its resources."""
     release()
-    if not started.may_wait:
+    if not started.can_stay_warm:
         started.end()
         return
     timer = threading.Timer(PATIENCE, release)
@@ -93,7 +96,7 @@ def wait(started: Started) -> None:
     atexit.register(release)  # the last handler runs first, before Ray's
 
 
-def take(placement: Placement) -> Started | None:
+def take(placement: Placement) -> StartedActors | None:
     """Return the waiting coordinator if it fits; otherwise end it, to make room, and return None."""
     with _lock:
         fits = bool(idle) and idle[0][0].fits(placement)
@@ -115,7 +118,7 @@ def release() -> None:
             started.end()
 
 
-def _last_change(files: set[str]) -> float:
+def _latest_source_mtime(files: set[str]) -> float:
     """Return when one of these files or an imported module's last changed, ignoring installed packages."""
     installed = tuple({sysconfig.get_path(name) for name in ("stdlib", "purelib", "platlib")})
     last = 0.0

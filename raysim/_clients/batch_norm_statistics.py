@@ -76,7 +76,7 @@ class BlockStatistics:
     def without_step(self, at: Tensor) -> None:
         """Note that none of these clients takes a step. Other blocks may, and all must send the same parts."""
         if self._begun is not None and not self._layout.personal and not self._state.holds(at):
-            self._move(self._begun.new_zeros(0, self._layout.statistics))
+            self._record_change(self._begun.new_zeros(0, self._layout.statistics))
 
     def trained(self, start: Tensor, x_CP: Tensor, before_CS: Tensor | None = None) -> None:
         """Note the changes in local training from ``start`` to ``x_CP``, which replace those of single gradients."""
@@ -131,14 +131,14 @@ class BlockStatistics:
         at_CP[:, self._last] = begun if self._moved_CS is None else begun + self._moved_CS[: len(at_CP)]
         if step is None and self._moved_CS is None and self._latest is not None:
             at_CP[:, self._last] = self._latest
-        return at_CP, lambda after_CS: self._move(after_CS - begun)
+        return at_CP, lambda after_CS: self._record_change(after_CS - begun)
 
     def _first(self, model: int | None, step: int | None) -> bool:
         new = (model, step) not in self._counted
         self._counted.add((model, step))
         return new
 
-    def _move(self, moved_CS: Tensor) -> None:
+    def _record_change(self, moved_CS: Tensor) -> None:
         if self._moved_CS is None:
             self._moved_CS = F.pad(moved_CS, (0, 0, 0, self._clients - len(moved_CS)))
         else:

@@ -18,7 +18,7 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from raysim._clients.datasets.lazy_permutation import shuffled_at
+from raysim._clients.datasets.lazy_permutation import permutation_values_at
 from raysim._clients.datasets.shared_examples import ExampleSequences
 from raysim._clients.hardware import gpu_memory
 from raysim._clients.neural_network.batch import Batch
@@ -35,7 +35,7 @@ Positions = tuple[Tensor, Tensor]
 
 
 @dataclass
-class ShardedSet:
+class ShardedTrainingSet:
     """The training set on a device, stored client after client.
 
     Args:
@@ -110,7 +110,7 @@ class Batches:
     def __init__(
         self,
         local: Local,
-        examples: ShardedSet,
+        examples: ShardedTrainingSet,
         ids_C: np.ndarray,
         key_C: Tensor,
         width: int | None = None,
@@ -144,9 +144,9 @@ class Batches:
         self.weight_CKB: Tensor | None = None
         padded = self._has_padding() or self.width != batch
         if sequences is None:
-            self.index_KCB = self._index(local, start, padded)
+            self.index_KCB = self._build_batch_indices(local, start, padded)
         else:
-            self.index_KCB = self._shared_index(sequences, padded)
+            self.index_KCB = self._build_shared_set_indices(sequences, padded)
         if not examples.in_memory:
             self.index_KCB = self.index_KCB.cpu()
         self.trials = 1
@@ -162,7 +162,7 @@ class Batches:
         return bool((self.size_C != self.width).any() if self.full else (self.size_C % self.width).any())
 
     @property
-    def reachable_C(self) -> np.ndarray:
+    def sampling_pool_size_C(self) -> np.ndarray:
         """The number of examples that each client's batches are drawn from, [C]."""
         sharing = self.examples.shards.sharing
         return self.size_C if sharing is None or self.full else np.full_like(self.size_C, sharing.examples)
@@ -215,9 +215,11 @@ class Batches:
         """
         later = copy.copy(self)
         if order_C is None:
-            index_KCB = later._index(local, start_C, self.weight_CKB is not None, first_C)
+            index_KCB = later._build_batch_indices(local, start_C, self.weight_CKB is not None, first_C)
         else:
-            index_KCB = torch.from_numpy(self._in_epochs(local, first_C, order_C) + start_C[:, None])
+            index_KCB = torch.from_numpy(
+                self._positions_across_epochs(local, first_C, order_C) + start_C[:, None]
+            )
         later.index_KCB = index_KCB.to(self.index_KCB.device)
         later.next = lambda: None  # the next block's resume positions are not known yet
         return later
@@ -226,7 +228,7 @@ class Batches:
         """Return the same steps for clients that share the training set, read from other example sequences."""
         other = copy.copy(self)
         other.sequences = sequences
-        index_KCB = other._shared_index(sequences, padded=self.weight_CKB is not None)
+        index_KCB = other._build_shared_set_indices(sequences, padded=self.weight_CKB is not None)
         other.index_KCB = index_KCB.to(self.index_KCB.device)
         other.next = lambda: None  # the next block's resume positions are not known yet
         return other
@@ -248,7 +250,7 @@ class Batches:
         repeated.next = lambda: (after := following()) and after.repeated(times)
         return repeated
 
-    def _index(
+    def _build_batch_indices(
         self, local: Local, start_C: np.ndarray, padded: bool, first_C: np.ndarray | None = None
     ) -> Tensor:
         """Return each step's indices into the training set, [K, C, B]; set ``weight_CKB`` if batches are padded."""
@@ -275,10 +277,10 @@ class Batches:
             epoch_KC1 = torch.as_tensor(step_K11 // per_epoch_1C1).cpu()
             key_KC1 = streams.key(self.key_C[:, None], "order", epoch_KC1).numpy()
             within_KCB = np.minimum(torch.as_tensor(position_KCB).cpu().numpy(), each[0] - 1)
-            chosen_KCB = shuffled_at(within_KCB, each[0], key_KC1)
+            chosen_KCB = permutation_values_at(within_KCB, each[0], key_KC1)
             chosen_KCB = chosen_KCB if on_cpu else torch.from_numpy(chosen_KCB).to(device)
         elif batch and shuffles:
-            order_CEM = self._orders(batch, torch.as_tensor(size_1C1[0]))
+            order_CEM = self._epoch_permutations(batch, torch.as_tensor(size_1C1[0]))
             order_CEM = order_CEM.numpy() if on_cpu else order_CEM
             client_1C1 = arange(len(start_C)).reshape(1, -1, 1)
             epoch_KC1 = (step_K11 // per_epoch_1C1).clip(
@@ -292,8 +294,11 @@ class Batches:
             chosen_KCB = chosen_KCB * valid_KCB
         return torch.as_tensor(chosen_KCB + start_1C1).contiguous()
 
-    def _shared_index(self, sequences: ExampleSequences, padded: bool) -> Tensor:
-        """As ``_index``, for clients that share the training set. Batches have the sizes that a fixed shard gives."""
+    def _build_shared_set_indices(self, sequences: ExampleSequences, padded: bool) -> Tensor:
+        """As ``_build_batch_indices``, for clients that share the training set.
+
+        Batches have the sizes that a fixed shard gives.
+        """
         share = sequences.sharing.share
         batch = self._largest
         step_K1 = np.arange(1 if self.full else self.steps)[:, None]
@@ -313,7 +318,7 @@ class Batches:
         offset_KB = before_K1 + column_B * valid_KB
         return torch.from_numpy(sequences.at(offset_KB[:, None])).to(device)
 
-    def _in_epochs(self, local: Local, first_C: np.ndarray, order_C: Tensor) -> np.ndarray:
+    def _positions_across_epochs(self, local: Local, first_C: np.ndarray, order_C: Tensor) -> np.ndarray:
         """Return the positions of every step's examples in their client's data, [K, C, B]; 0 for padding.
 
         Only these entries of the permutations are computed, so neither time nor memory grows with a client's data.
@@ -324,9 +329,9 @@ class Batches:
         step_KC1 = np.arange(self.steps)[:, None, None] + first_C[:, None]
         epoch_KCB, position_KCB = np.divmod(step_KC1 * batch_C1 + column_B, size_C1)
         key_KCB = streams.key(order_C[:, None], "order", torch.from_numpy(epoch_KCB))
-        return shuffled_at(position_KCB, size_C1, key_KCB.numpy()) * (column_B < batch_C1)
+        return permutation_values_at(position_KCB, size_C1, key_KCB.numpy()) * (column_B < batch_C1)
 
-    def _orders(self, batch: int, size_C1: Tensor) -> Tensor:
+    def _epoch_permutations(self, batch: int, size_C1: Tensor) -> Tensor:
         """Return the order of each client's examples in each epoch, [C, E, M], followed by positions beyond them."""
         device = size_C1.device
         longest = int(self.size_C.max())
@@ -359,21 +364,21 @@ class Batches:
         if self.full and self._fixed is not None:
             batch = self._fixed.rows(0, rows)
         else:
-            batch = self._gather(
+            batch = self._gather_batch(
                 self.index_KCB[0 if self.full else step, :rows], rows, 0 if self.full else step, keep
             )
             self._fixed = batch if self.full and rows == len(self.steps_C) else None
         if self.keys or self.augment:
-            key_C = self._keys_at(step, rows)
+            key_C = self._random_keys_at_step(step, rows)
             batch.key_C = key_C if self.keys else None
             if self.augment:  # in a new batch, since the next step may use the same examples
                 batch = replace(batch, x_CB=self.augment(batch.x_CB, streams.key(key_C, "augment")))
         return batch
 
-    def _keys_at(self, step: int, rows: int) -> Tensor:
+    def _random_keys_at_step(self, step: int, rows: int) -> Tensor:
         """Return the random keys of the first ``rows`` clients in a step, on the device of their examples."""
         if self.examples.device.type != "cpu":
-            return self.step_keys.of_first(step, rows)
+            return self.step_keys.keys_of_first_clients(step, rows)
         if self.draws or self.augment:
             return streams.key(self.key_C[:rows], "step", step)
         return self.key_C[:rows]  # nothing reads them
@@ -384,11 +389,11 @@ class Batches:
         if self._step_keys is None or self._step_keys.key_C is not self.key_C:
             device = self.examples.device
             # A mask element takes 21 bytes while it is drawn.
-            capacity = min(MASKS_AHEAD, (gpu_memory.usable(device) or 0) // 256)
+            capacity = min(MASKS_AHEAD, (gpu_memory.usable_bytes(device) or 0) // 256)
             self._step_keys = StepKeys(self.key_C, self.steps_C.tolist(), device, capacity)
         return self._step_keys
 
-    def _next_examples(self, step: int) -> Iterator[Tensor]:
+    def _upcoming_example_indices(self, step: int) -> Iterator[Tensor]:
         """Positions of the examples of each batch from ``step`` on, then of those of the next blocks."""
         batches: Batches | None = self
         while batches is not None:
@@ -397,18 +402,20 @@ class Batches:
             batches = batches.next()
             step = 0
 
-    def _gather(self, index_CB: Tensor, rows: int, step: int, keep: bool) -> Batch:
+    def _gather_batch(self, index_CB: Tensor, rows: int, step: int, keep: bool) -> Batch:
         """Gather the examples at ``index_CB`` into a ``Batch``, with the padding weights of this step."""
         flat = index_CB.reshape(-1)
         shape = index_CB.shape
-        x, y = self.examples.take(flat, keep, lambda: self._next_examples(step + 1))
+        x, y = self.examples.take(flat, keep, lambda: self._upcoming_example_indices(step + 1))
         x = x.view(*shape, *x.shape[1:])
         y = y.view(*shape, *y.shape[1:])
         weight = None if self.weight_CKB is None else self.weight_CKB[:rows, step]
         return Batch(x, y, weight, at_once=self.at_once)
 
 
-def own_positions(shards: Shards, ids_C: np.ndarray, sequences: ExampleSequences | None = None) -> Positions:
+def per_client_example_indices(
+    shards: Shards, ids_C: np.ndarray, sequences: ExampleSequences | None = None
+) -> Positions:
     """Return the training-set indices of each client's examples, and a mask that is False for padding, [C, B] each.
 
     Args:
@@ -418,7 +425,7 @@ def own_positions(shards: Shards, ids_C: np.ndarray, sequences: ExampleSequences
     """
     assert (sequences is None) == (shards.sharing is None)
     if sequences is not None:
-        index_CB = torch.from_numpy(sequences.epoch_shares())
+        index_CB = torch.from_numpy(sequences.current_epoch_indices())
         return index_CB, torch.ones_like(index_CB, dtype=torch.bool)
     start = torch.from_numpy(shards.start_N[ids_C])[:, None]
     size = torch.from_numpy(shards.sizes_N[ids_C])[:, None]
@@ -428,7 +435,7 @@ def own_positions(shards: Shards, ids_C: np.ndarray, sequences: ExampleSequences
 
 
 def whole(
-    examples: ShardedSet,
+    examples: ShardedTrainingSet,
     ids_C: np.ndarray,
     shards: Shards | None = None,
     sequences: ExampleSequences | None = None,
@@ -439,9 +446,9 @@ def whole(
         examples: the training set, followed by held-out examples.
         ids_C: the clients.
         shards: the clients' examples; None for those that they train on.
-        sequences: see ``own_positions``.
+        sequences: see ``per_client_example_indices``.
     """
-    index_CB, valid_CB = own_positions(shards or examples.shards, ids_C, sequences)
+    index_CB, valid_CB = per_client_example_indices(shards or examples.shards, ids_C, sequences)
     # A last client without examples would index one past the end of the training set.
     x, y = examples.at(index_CB.clamp_(max=len(examples.y) - 1))
     if bool(valid_CB.all()):

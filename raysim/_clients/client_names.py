@@ -13,7 +13,7 @@ from typing import Any, TypeVar
 import numpy as np
 
 from raysim._core.by_client_name import ListsClients
-from raysim._core.files.tables.name_matching import folded, tidy
+from raysim._core.files.tables.name_matching import normalise_and_casefold, normalise_spaces_and_accents
 from raysim._core.plugin import ConfigError, Plugin, field_types, shown
 from raysim._core.warning_categories import DataWarning
 
@@ -21,7 +21,7 @@ T = TypeVar("T")
 Names = Sequence[str]
 
 
-class Roster:
+class ClientRoster:
     """The names of a partition's clients, also of those that never train.
 
     Args:
@@ -35,7 +35,7 @@ class Roster:
         self._lists = lists
 
     @classmethod
-    def of_trainers(cls, trains_M: np.ndarray, names_N: Any) -> Roster:
+    def from_training_clients(cls, trains_M: np.ndarray, names_N: Any) -> ClientRoster:
         """Return the roster of clients of which only those that train have names, or with None not even these."""
         if names_N is None:
             return cls(trains_M)
@@ -57,14 +57,14 @@ class Roster:
 
         None if they name no client.
         """
-        found = [_positions(names, listed)[self.trains_M] for names in self.lists]
+        found = [_name_positions(names, listed)[self.trains_M] for names in self.lists]
         row_N = min(found, key=lambda row_N: np.count_nonzero(row_N == len(listed)), default=None)
         return row_N if row_N is not None and (row_N < len(listed)).any() else None
 
-    def rows_below(self, rows: int) -> np.ndarray | None:
+    def names_as_row_indices(self, rows: int) -> np.ndarray | None:
         """Return the clients' names as numbers, [N]; None unless all are different numbers below ``rows``."""
         for names in self.lists:
-            numbers = [_number(name) for name in names]
+            numbers = [_parse_numeric_name(name) for name in names]
             if len(set(numbers)) == len(numbers) and all(n is not None and n < rows for n in numbers):
                 return np.array(numbers, np.int64)[self.trains_M]
         return None
@@ -78,8 +78,13 @@ class Roster:
         values = list(given.values())
         clients = len(self.trains_M)
         row_N = self.rows_in([str(key) for key in given])
-        if set(map(str, given)) == set(map(str, range(clients))) and self.rows_below(clients) is None:
-            row_N = _positions([str(c) for c in np.flatnonzero(self.trains_M)], [str(key) for key in given])
+        if (
+            set(map(str, given)) == set(map(str, range(clients)))
+            and self.names_as_row_indices(clients) is None
+        ):
+            row_N = _name_positions(
+                [str(c) for c in np.flatnonzero(self.trains_M)], [str(key) for key in given]
+            )
         if row_N is None and len(values) == clients:
             warnings.warn(
                 f"{where} names no client, such as {self.label(0)}. Its values go to clients in their order.",
@@ -94,41 +99,41 @@ class Roster:
             )
         return [values[row] for row in row_N]
 
-    def with_numbers(self, part: T) -> T:
+    def replace_names_with_ids(self, part: T) -> T:
         """Return a part, or a tuple of parts, in which lists of clients hold the numbers of clients that train.
 
         Raises:
             ConfigError: such a list has a name that no client has.
         """
         if type(part) is tuple:
-            parts = tuple(map(self.with_numbers, part))
+            parts = tuple(map(self.replace_names_with_ids, part))
             return part if all(a is b for a, b in zip(parts, part, strict=True)) else typing.cast("T", parts)
         if not isinstance(part, Plugin):
             return part
         numbered = part
         for name, hint in field_types(type(part)).items():
             given = getattr(part, name)
-            if isinstance(given, tuple) and _lists_clients(hint):
-                value = self._numbers(given, f"{type(part).__name__}.{name}")
+            if isinstance(given, tuple) and _is_client_list_type(hint):
+                value = self._resolve_client_ids(given, f"{type(part).__name__}.{name}")
             else:
-                value = self.with_numbers(given)
+                value = self.replace_names_with_ids(given)
             if value is not given:
                 numbered = copy.copy(numbered)
                 object.__setattr__(numbered, name, value)
         return numbered
 
-    def _numbers(self, clients: tuple[int | str, ...], where: str) -> tuple[int | str, ...]:
+    def _resolve_client_ids(self, clients: tuple[int | str, ...], where: str) -> tuple[int | str, ...]:
         """Return the numbers of listed clients. An integer is always a number, and text a name."""
         if not clients:
             return clients
         numbers = [client for client in clients if isinstance(client, int)]
-        self._warn_of_numerals(numbers, where)
+        self._warn_if_ids_look_like_names(numbers, where)
         if len(numbers) == len(clients):
             return clients
-        return tuple(c if isinstance(c, int) else self._client_called(c, where) for c in clients)
+        return tuple(c if isinstance(c, int) else self._client_id_by_name(c, where) for c in clients)
 
     @functools.cached_property
-    def _trainers(self) -> np.ndarray:
+    def _training_client_positions(self) -> np.ndarray:
         return np.flatnonzero(self.trains_M)
 
     @functools.cached_property
@@ -140,7 +145,7 @@ class Roster:
                 found = _unique(list(map(spell, names))) | found
         return found
 
-    def _client_called(self, name: str, where: str) -> int:
+    def _client_id_by_name(self, name: str, where: str) -> int:
         spellings = [spell(name) for spell in _SPELLINGS]
         position = next((self._clients[word] for word in spellings if word in self._clients), None)
         if position is None:
@@ -152,13 +157,17 @@ class Roster:
             raise ConfigError(
                 f"{where} has {name!r}, but Evaluation.unseen keeps this client from training. Name another one."
             )
-        return int(np.searchsorted(self._trainers, position))
+        return int(np.searchsorted(self._training_client_positions, position))
 
-    def _warn_of_numerals(self, numbers: list[int], where: str) -> None:
+    def _warn_if_ids_look_like_names(self, numbers: list[int], where: str) -> None:
         """Warn if numbers may all be meant as names, which other clients have."""
-        if not numbers or not all(n < len(self._trainers) and str(n) in self._clients for n in numbers):
+        if not numbers or not all(
+            n < len(self._training_client_positions) and str(n) in self._clients for n in numbers
+        ):
             return
-        other = next((n for n in numbers if self._clients[str(n)] != self._trainers[n]), None)
+        other = next(
+            (n for n in numbers if self._clients[str(n)] != self._training_client_positions[n]), None
+        )
         if other is not None:
             warnings.warn(
                 f"{where} has {other}, which is the number of client {self.label(other)} and the name of another. It "
@@ -168,17 +177,22 @@ class Roster:
             )
 
 
-def _number(name: str) -> int | None:
+def _parse_numeric_name(name: str) -> int | None:
     """Return the number that a name such as "7" or "007" spells."""
     return int(name) if name.isascii() and name.isdecimal() and len(name) < 19 else None
 
 
-def _without_zeros(name: str) -> str:
-    number = _number(name)
-    return folded(name) if number is None else str(number)
+def _strip_leading_zeros(name: str) -> str:
+    number = _parse_numeric_name(name)
+    return normalise_and_casefold(name) if number is None else str(number)
 
 
-_SPELLINGS: tuple[Callable[[str], str], ...] = (str, tidy, folded, _without_zeros)
+_SPELLINGS: tuple[Callable[[str], str], ...] = (
+    str,
+    normalise_spaces_and_accents,
+    normalise_and_casefold,
+    _strip_leading_zeros,
+)
 """Ever more tolerant. A later one counts only for names that are still unmatched, and only if it tells them apart."""
 
 
@@ -188,7 +202,7 @@ def _unique(words: Names) -> dict[str, int]:
     return {word: i for i, word in enumerate(words) if count[word] == 1}
 
 
-def _positions(names: Names, listed: Names) -> np.ndarray:
+def _name_positions(names: Names, listed: Names) -> np.ndarray:
     """Return the position of each name in a list; ``len(listed)`` if it is not there."""
     row_of = dict.fromkeys(names, len(listed))
     for spell in _SPELLINGS:
@@ -202,5 +216,5 @@ def _positions(names: Names, listed: Names) -> np.ndarray:
     return np.array([row_of[name] for name in names], np.int64)
 
 
-def _lists_clients(hint: Any) -> bool:
-    return hint is ListsClients or any(map(_lists_clients, typing.get_args(hint)))
+def _is_client_list_type(hint: Any) -> bool:
+    return hint is ListsClients or any(map(_is_client_list_type, typing.get_args(hint)))

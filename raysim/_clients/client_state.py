@@ -9,8 +9,8 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from raysim._clients.rows.elementwise import ScatteredRows, combine_into, suits_loops
-from raysim._clients.rows.row_store import RowStore
+from raysim._clients.rows.elementwise import ScatteredRows, combine_elementwise_into, is_worth_numba_kernel
+from raysim._clients.rows.row_store import ClientRowStore
 from raysim._core.machine import large_vectors
 
 
@@ -23,7 +23,7 @@ class ClientState:
         borrow: return copies and discard changes to them, for measurements.
     """
 
-    def __init__(self, store: RowStore, ids_C: np.ndarray, borrow: bool = False) -> None:
+    def __init__(self, store: ClientRowStore, ids_C: np.ndarray, borrow: bool = False) -> None:
         self._store, self._ids_C, self._borrow = store, ids_C, borrow
         self._out: dict[str, tuple[Tensor, Tensor | slice | None]] = {}
         self.clients = len(ids_C)
@@ -44,30 +44,32 @@ class ClientState:
             self._out[name] = (
                 (self._store.borrow(self._ids_C, name, fill_P), None)
                 if self._borrow
-                else self._store.checkout(self._ids_C, name, fill_P)
+                else self._store.checkout_rows(self._ids_C, name, fill_P)
             )
             self._versions[name] = self._out[name][0]._version
             if self._before is not None:
                 self._before[name] = self._out[name][0].clone()
         return self._out[name][0]
 
-    def _locate(self, name: str, fill_P: Tensor) -> Tensor | ScatteredRows:
+    def _rows_without_copy(self, name: str, fill_P: Tensor) -> Tensor | ScatteredRows:
         """Return rows ``name``, as references into the store where Numba kernels can use them without a copy."""
         needs_copy = self._borrow or self._before is not None or self._store.device.type != "cpu"
-        if needs_copy or name in self._out or not suits_loops(fill_P):
+        if needs_copy or name in self._out or not is_worth_numba_kernel(fill_P):
             return self.rows(name, fill_P)
         return self._store.locate(self._ids_C, name, fill_P)
 
-    def _add(self, name: str, change_CP: Tensor) -> None:
+    def _add_to_rows(self, name: str, change_CP: Tensor) -> None:
         """Add ``change_CP`` to rows ``name``, which start as zeros."""
         rows_CP = (
-            self.rows(name) if name in self._out else self._locate(name, large_vectors.zeros(change_CP[0]))
+            self.rows(name)
+            if name in self._out
+            else self._rows_without_copy(name, large_vectors.zeros(change_CP[0]))
         )
         self._committing |= isinstance(rows_CP, ScatteredRows)
-        combine_into(rows_CP, rows_CP, ("+", change_CP))
+        combine_elementwise_into(rows_CP, rows_CP, ("+", change_CP))
 
     @contextlib.contextmanager
-    def _undo_changes(self, skips_C: Tensor) -> Iterator[None]:
+    def _roll_back_on_exit(self, skips_C: Tensor) -> Iterator[None]:
         """On exit, restore the rows of the clients in ``skips_C``, bool [C], to their values on entry."""
         self._before = before = {name: rows.clone() for name, (rows, _) in self._out.items()}
         yield
@@ -110,16 +112,16 @@ class ClientState:
                 self._store.write(name, rows, slots)
 
 
-def read_kept(state: ClientState, name: str, fill_P: Tensor) -> Tensor | ScatteredRows:
+def read_state_rows(state: ClientState, name: str, fill_P: Tensor) -> Tensor | ScatteredRows:
     """Return the rows of ``ClientState.rows`` as an operand of ``elementwise.combine``, without a copy if possible."""
-    return state._locate(name, fill_P)
+    return state._rows_without_copy(name, fill_P)
 
 
-def add_to_kept(state: ClientState, name: str, change_CP: Tensor) -> None:
+def add_to_state_rows(state: ClientState, name: str, change_CP: Tensor) -> None:
     """Add ``change_CP`` to the clients' persistent rows ``name``, which start as zeros; without a copy if possible."""
-    state._add(name, change_CP)
+    state._add_to_rows(name, change_CP)
 
 
-def undo_changes(state: ClientState, skips_C: Tensor) -> contextlib.AbstractContextManager[None]:
+def roll_back_skipped_clients(state: ClientState, skips_C: Tensor) -> contextlib.AbstractContextManager[None]:
     """Return a context that, on exit, restores the state of the clients in ``skips_C``, bool [C]."""
-    return state._undo_changes(skips_C)
+    return state._roll_back_on_exit(skips_C)

@@ -21,54 +21,64 @@ from torch.nn import functional as F
 
 from raysim import old_names
 from raysim._clients.backends import gradient_accumulation
-from raysim._clients.backends.local_step import step_gradient
-from raysim._clients.backends.stacked_loss import backend_for_loss
+from raysim._clients.backends.local_step import compute_step_gradient
+from raysim._clients.backends.stacked_loss import backend_for_rule_loss
 from raysim._clients.batch_norm_statistics import BlockStatistics
-from raysim._clients.batches import Batches, own_positions, whole
+from raysim._clients.batches import Batches, per_client_example_indices, whole
 from raysim._clients.broadcast_table import Table
 from raysim._clients.client_kinds import Kinds
 from raysim._clients.client_state import ClientState
-from raysim._clients.datasets.epoch_position import order_keys, steps_before
+from raysim._clients.datasets.epoch_position import advance_step_counters, epoch_shuffle_keys
 from raysim._clients.datasets.shared_examples import ExampleSequences
-from raysim._clients.dpsgd.poisson_batch import GRADIENTS, Lots, Sampler
-from raysim._clients.hardware.global_generators import has_own_code
+from raysim._clients.dpsgd.poisson_batch import GRADIENTS, Lots, PoissonBatchSampler
+from raysim._clients.hardware.global_generators import contains_user_code
 from raysim._clients.neural_network import buffers_and_frozen_weights
 from raysim._clients.neural_network.batch import Batch
 from raysim._clients.neural_network.classifier_outputs import Scores
 from raysim._clients.neural_network.client_view import find_head, head_names
-from raysim._clients.neural_network.copying import copy_network, move
+from raysim._clients.neural_network.copying import copy_network, move_network
 from raysim._clients.optimizer_formulas import needs_loss
 from raysim._clients.public_examples import PublicExamples
 from raysim._clients.regularisers import Pull, Term
 from raysim._clients.round_plan import RoundPlan, Shards
 from raysim._clients.row_layout import Layout
 from raysim._clients.rows.neighbours import Neighbours, SentRows
-from raysim._clients.rule_loss import RuleLoss, RuleValues, for_block
-from raysim._clients.skipped_work import IDLE, skipping_clients
-from raysim._clients.training.forward_passes import label_counts, outputs_on, sums_over_examples
+from raysim._clients.rule_loss import RuleLoss, RuleLossArguments, bind_loss_to_block
+from raysim._clients.skipped_work import IDLE, skip_mask_from_where
+from raysim._clients.training.forward_passes import label_counts, model_outputs_on_inputs, sums_over_examples
 from raysim._clients.training.local_training import (
     LocalStep,
     LocalTraining,
     Models,
-    coefficient,
-    state_name,
+    optimizer_state_name,
+    scalar_or_column,
     weighted_sum,
 )
-from raysim._clients.training.per_layer_optimizer import by_layer_in, with_layers
-from raysim._clients.training.per_row_hyperparameters import cut
-from raysim._clients.training.phases import Given, Phase, frozen_columns, given_inputs, require_waiting
-from raysim._clients.user_client_function import OwnFunction, train_some, undo_gradient
-from raysim._clients.work_counts import FORWARD, Extra, Work
+from raysim._clients.training.per_layer_optimizer import bind_layer_shapes, find_per_layer_optimizer
+from raysim._clients.training.per_row_hyperparameters import slice_hyperparameters
+from raysim._clients.training.phases import (
+    Given,
+    Phase,
+    frozen_columns,
+    require_synchronous_rule,
+    validate_rule_inputs,
+)
+from raysim._clients.user_client_function import (
+    UserFunctionCall,
+    train_and_revert_skipped,
+    zero_skipped_gradients,
+)
+from raysim._clients.work_counts import FORWARD, ExtraWork, Work
 from raysim._clients.worker import ClientWorker
 from raysim._core import streams
 from raysim._core.local_training import Local
 from raysim._core.machine import large_vectors
 from raysim._core.optimizer import Optimizer
 from raysim._core.optimizer_calls import (
-    is_users,
-    state_to_keep,
+    init_persistent_state,
+    is_user_optimizer,
 )
-from raysim._core.plugin import ConfigError, Schedule, counts_steps
+from raysim._core.plugin import ConfigError, Schedule, is_per_step_schedule
 from raysim._core.user_training import UNKNOWN_STEP_SIZE
 from raysim._core.warning_categories import TrainingWarning
 
@@ -134,13 +144,13 @@ class Cohort:
         self.state = ClientState(worker.rows, self.ids_C, measure) if state is None else state
         self.tasks = plan.tasks.of(slice(begin, end))
         self.work = Work()
-        self._by_layer = by_layer_in(worker.local.optimizer) if worker.local.layers else None
-        self.step = self._local_step()
+        self._by_layer = find_per_layer_optimizer(worker.local.optimizer) if worker.local.layers else None
+        self.step = self._build_local_step()
         self._begun_S = begun_S
         self._latest_S = latest_S
         self.exchange = exchange
-        self.own: OwnFunction | None = None  # if the client function is the user's
-        self._sampler: Sampler | None = None
+        self.own: UserFunctionCall | None = None  # if the client function is the user's
+        self._sampler: PoissonBatchSampler | None = None
         self.reports: dict[str, Tensor] = {}
         self.bits_C: Tensor | None = None  # set by client functions that encode their own messages
         self._step_losses: Tensor  # [2, C]: sum and count of losses in the steps given to ``gradient``
@@ -233,10 +243,10 @@ class Cohort:
             x_P: the shared parameters.
             client: position in the block of the client whose own layers it has, with ``Simulation.keep``.
         """
-        self._by_hand()
-        module = move(copy_network(self.worker.module, share_frozen=True), self.device)
+        self._flag_uncounted_work()
+        module = move_network(copy_network(self.worker.module, share_frozen=True), self.device)
         whole_P = self.layout.whole(x_P, self.state).expand(len(self), -1)[client]
-        buffers_and_frozen_weights.load(module, self.worker.network.split_row(whole_P))
+        buffers_and_frozen_weights.load(module, self.worker.network.unflatten_parameters(whole_P))
         return module.eval()
 
     def trained(self, rows: Tensor) -> Tensor:
@@ -283,7 +293,7 @@ class Cohort:
         if self._by_layer and not self._by_layer.one_step_size:
             raise ConfigError(ONE_STEP_SIZE.format("This rule"))
 
-    def _local_step(self, phase: Phase | None = None) -> LocalStep:
+    def _build_local_step(self, phase: Phase | None = None) -> LocalStep:
         """Build the local step that ``Local`` describes, with these clients' learning rates for the round or phase."""
         local = self.worker.local
         plan = self.plan
@@ -293,7 +303,7 @@ class Cohort:
         step = LocalStep.of(local, plan.lr, self.device)
         has_layer_lrs = layers is not None and not layers.one_step_size
         by_version = version_C is not None and isinstance(rate, Schedule)
-        if not len(self) or not (has_layer_lrs or by_version or counts_steps(rate)):
+        if not len(self) or not (has_layer_lrs or by_version or is_per_step_schedule(rate)):
             return step
         steps_C = self.steps_C if phase is None else phase.steps_of(self.worker, self.ids_C)
         stretch = self.worker.examples.shards.stretch(local, plan.pace)
@@ -305,13 +315,13 @@ class Cohort:
             return replace(step, lr=1.0, factor_CKG=lr_CKG * [g.lr_factor for g in layers.groups])
         if version_C is not None:
             means = {round: stretch.mean(rate, round) for round in set(version_C.tolist())}
-            step = replace(step, lr=coefficient(np.array([means[r] for r in version_C]), self.device))
-        if counts_steps(rate) and steps_C.max() > 1:
+            step = replace(step, lr=scalar_or_column(np.array([means[r] for r in version_C]), self.device))
+        if is_per_step_schedule(rate) and steps_C.max() > 1:
             step = replace(step, factor_CKG=stretch.factors(rate, round_C, steps_C))
         return step
 
     @property
-    def _objective_gradients(self) -> int:
+    def _extra_objective_gradients(self) -> int:
         """Gradients that the objective computes for a batch, in addition to that of its loss."""
         objective = self.worker.local.objective
         return objective.gradients if objective else 0
@@ -331,12 +341,12 @@ class Cohort:
 
     def key(self, purpose: str) -> Tensor:
         """A random key for each client, [C], for one purpose in this round. ``streams`` draws numbers from keys."""
-        return self._key_on_cpu(purpose).to(self.device)
+        return self._random_keys_on_cpu(purpose).to(self.device)
 
-    def _key_on_cpu(self, purpose: str) -> Tensor:
+    def _random_keys_on_cpu(self, purpose: str) -> Tensor:
         """As ``key``, but on the CPU. Each phase or later range of steps has other keys."""
         purpose = f"{purpose}{self._part}" if self._part else purpose
-        return self.worker.keys_on_cpu(self.round, self.ids_C, self.tasks, purpose)
+        return self.worker.client_random_keys_on_cpu(self.round, self.ids_C, self.tasks, purpose)
 
     # ---- what clients compute --------------------------------------------------------------------------------
 
@@ -374,8 +384,8 @@ class Cohort:
             where: the clients that train, bool [C]. The others stay as they are, and their work is not counted.
         """
         part = Phase.of(self.worker, self.tasks, epochs, steps, on)
-        step = self._in_phase(self._step(optimizer, lr, term, pull), part, only)
-        step = self._with_loss(step, loss)
+        step = self._step_for_phase(self._step(optimizer, lr, term, pull), part, only)
+        step = self._step_with_rule_loss(step, loss)
         before_CS = self.running.before(start)
         start = self.running.continue_from(start, inplace)
         begin = self.layout.whole(start, self.state)
@@ -419,8 +429,8 @@ class Cohort:
             where: as for ``train``.
         """
         part = Phase.of(self.worker, self.tasks, epochs, steps, on)
-        step = self._in_phase(self._step(optimizer, lr, term), part, only)
-        step = self._with_loss(step, loss)
+        step = self._step_for_phase(self._step(optimizer, lr, term), part, only)
+        step = self._step_with_rule_loss(step, loss)
         if (
             self._trains
             and isinstance(start, Tensor)
@@ -430,7 +440,7 @@ class Cohort:
         if weight_C is not None and self.layout.plain and where is None:
             if part is None and not self.steps_C[0]:  # the first client has the most steps
                 return weight_C.new_zeros(self.P)
-            models = Models(start, self._row_of(start)) if isinstance(start, Table) else start
+            models = Models(start, self._table_row_indices(start)) if isinstance(start, Table) else start
             return self._train(models, step, change=True, weight_C=weight_C, part=part)
         train = functools.partial(self._train, step=step, part=part, where=where)
         start = self.of(start) if isinstance(start, Table) else start
@@ -456,19 +466,25 @@ class Cohort:
         local = self.worker.local
         optimizer = step.optimizer
         skips_C = self._find_skipping_clients(where)
-        kept = self._optimizer_state(step, start) if local.keep_state else None
-        x_CP = self._memory_to_train_in(is_summed=weight_C is not None) if into is None else into
+        kept = self._persistent_optimizer_state(step, start) if local.keep_state else None
+        x_CP = self._training_buffer(is_summed=weight_C is not None) if into is None else into
         phase = part if isinstance(part, Phase) else None
         steps = part if isinstance(part, range) else None
         if phase:
-            phase.require_targets(worker, has_loss=step.loss is not None)
+            phase.check_given_targets(worker, has_loss=step.loss is not None)
             self._part = f" in phase {len(self.work.extra)} of exchange {self.exchange}"
-        batches = self._batches_of(phase) if phase else self.batches(0, len(self))
-        if step.loss or (needs_loss(optimizer) and has_own_code(optimizer)):  # these may need random keys
-            batches.key_C = batches.key_C if phase else worker.keys_on_cpu(self.round, self.ids_C, self.tasks)
+        batches = self._batches_for_phase(phase) if phase else self.batches(0, len(self))
+        if step.loss or (
+            needs_loss(optimizer) and contains_user_code(optimizer)
+        ):  # these may need random keys
+            batches.key_C = (
+                batches.key_C
+                if phase
+                else worker.client_random_keys_on_cpu(self.round, self.ids_C, self.tasks)
+            )
             batches.keys = batches.draws = True
         if steps is not None:
-            self._require_steps(steps)
+            self._check_step_range(steps)
             batches = batches.during(steps)
             step = step.during(steps)
             self._part = f" from step {steps.start}" if steps.start else ""
@@ -488,15 +504,19 @@ class Cohort:
             else worker.backend.eager_backend()
         )
         if step.loss:
-            step.loss.values.keep_apart_from(x_CP)
-            backend = backend_for_loss(backend, len(self))
+            step.loss.values.clone_if_aliasing(x_CP)
+            backend = backend_for_rule_loss(backend, len(self))
         reports, total_P = (
-            backend.train(training) if skips_C is None else train_some(backend, training, skips_C)
+            backend.train(training)
+            if skips_C is None
+            else train_and_revert_skipped(backend, training, skips_C)
         )
         idle_CK = reports.pop(IDLE, None)
         self._trains = True
         self._part = ""
-        gradients = optimizer.gradients * (step.loss.passes if step.loss else 1) + self._objective_gradients
+        gradients = (
+            optimizer.gradients * (step.loss.passes if step.loss else 1) + self._extra_objective_gradients
+        )
         if phase:
             self.work.extra += (phase.work(gradients),)
         elif steps is None:
@@ -509,11 +529,11 @@ class Cohort:
                 warnings.warn(text, TrainingWarning, stacklevel=2)
             if self.own:
                 done = self.work.extra[-1] if phase else steps
-                self.own.count_training(done, gradients, skips_C, idle_CK, reports, self.reports)
+                self.own.count_skipped_training(done, gradients, skips_C, idle_CK, reports, self.reports)
             self.reports |= reports
         return x_CP if total_P is None else total_P
 
-    def _memory_to_train_in(self, is_summed: bool) -> Tensor:
+    def _training_buffer(self, is_summed: bool) -> Tensor:
         """Return memory to train in, [C, P]: the worker's reused buffer, unless the result must outlive the call.
 
         It must if a user-defined client function may keep it, or if a single row becomes the weighted sum in place.
@@ -525,52 +545,57 @@ class Cohort:
     def _find_skipping_clients(self, where: Tensor | np.ndarray | None) -> np.ndarray | None:
         """Return the clients that ``where`` leaves out, bool [C]; None without it. Asynchronous rules are rejected."""
         if where is not None:
-            require_waiting(self.tasks)
-        return skipping_clients(where, len(self))
+            require_synchronous_rule(self.tasks)
+        return skip_mask_from_where(where, len(self))
 
-    def _with_loss(self, step: LocalStep, loss: RuleLoss | None) -> LocalStep:
+    def _step_with_rule_loss(self, step: LocalStep, loss: RuleLoss | None) -> LocalStep:
         """Return the step with the rule's loss bound to this block; unchanged if ``loss`` is None."""
         if loss is None:
             return step
         self.work.evaluates = True
         whole = functools.partial(self.layout.whole, state=self.state)
         return replace(
-            step, loss=for_block(loss, self.worker.network, self.worker.module, (len(self), self.P), whole)
+            step,
+            loss=bind_loss_to_block(
+                loss, self.worker.network, self.worker.module, (len(self), self.P), whole
+            ),
         )
 
-    def _in_phase(
+    def _step_for_phase(
         self, step: LocalStep, part: Phase | range | None, only: str | Sequence[str] | None
     ) -> LocalStep:
         """Return a step with a phase's learning rates and frozen layers."""
         if isinstance(part, Phase):
-            step = replace(step, factor_CKG=self._local_step(part).factor_CKG)
+            step = replace(step, factor_CKG=self._build_local_step(part).factor_CKG)
         elif only is None:
             return step
         self.running.in_phases = True
         return replace(step, frozen=frozen_columns(self.worker.network, self.worker.local, only))
 
-    def _batches_of(self, phase: Phase) -> Batches:
+    def _batches_for_phase(self, phase: Phase) -> Batches:
         """Return the batches of a training phase; under DP-SGD, Poisson batches unless the rule gave the examples."""
         steps_C = phase.steps_of(self.worker, self.ids_C)
-        key_C = self._key_on_cpu("batches")
+        key_C = self._random_keys_on_cpu("batches")
         if phase.given is None and (sequences := self.sequences(self._part, phase.local, steps_C)):
             return phase.batches(self.worker, self.ids_C, key_C, sequences=sequences)
         if (
             self.worker.local.privacy is None or phase.given is not None
         ):  # examples that the rule gave are not private
-            return phase.batches(self.worker, self.ids_C, key_C, self._place_in(phase, steps_C))
+            return phase.batches(self.worker, self.ids_C, key_C, self._phase_resume_position(phase, steps_C))
         lots = self.batches(0, len(self))
         assert isinstance(lots, Lots)
         return Lots(lots.sampler, lots.place_C, steps_C, key_C)
 
-    def _place_in(self, phase: Phase, steps_C: np.ndarray) -> tuple[np.ndarray, Tensor | None]:
+    def _phase_resume_position(self, phase: Phase, steps_C: np.ndarray) -> tuple[np.ndarray, Tensor | None]:
         """Return how many batches each client has already had in a phase, and its shuffle key; see ``from_batch``."""
         if not phase.local.shuffles_across_rounds:
             return self.round * steps_C, None
-        first_C = steps_before(self.state, np.full(len(self), self.round), steps_C, self.device, self._part)
-        return first_C, order_keys(self.seed, self.ids_C, self._part)
+        first_C = advance_step_counters(
+            self.state, np.full(len(self), self.round), steps_C, self.device, self._part
+        )
+        return first_C, epoch_shuffle_keys(self.seed, self.ids_C, self._part)
 
-    def _require_steps(self, steps: range) -> None:
+    def _check_step_range(self, steps: range) -> None:
         """Raise ConfigError unless this range of the round's steps can be taken separately by all clients."""
         if self.local.train or self.local.head_steps:
             field = "train" if self.local.train else "head_steps"
@@ -600,7 +625,7 @@ class Cohort:
         term, pull = self.layout.spread(optimizer, term, pull)
         if lr is not None:
             self.require_one_step_size()
-        if optimizer is not None and self._by_layer and not by_layer_in(optimizer):
+        if optimizer is not None and self._by_layer and not find_per_layer_optimizer(optimizer):
             raise ConfigError(
                 f"This rule trains with its own optimiser, {type(optimizer).__name__}, which would ignore "
                 "Local.layers. Leave layers out, or use another rule."
@@ -608,7 +633,9 @@ class Cohort:
         step = self.step
         if self.own and optimizer is not None and optimizer is not step.optimizer:
             optimizer = self.own.adopt_optimizer(optimizer, step if lr is None else None, self.P)
-        optimizer = step.optimizer if optimizer is None else with_layers(optimizer, self.layout.parameters)
+        optimizer = (
+            step.optimizer if optimizer is None else bind_layer_shapes(optimizer, self.layout.parameters)
+        )
         lr = step.lr if lr is None else lr
         return replace(step, optimizer=optimizer, lr=lr, term=term, pull=pull)
 
@@ -617,10 +644,10 @@ class Cohort:
         worker = self.worker
         if worker.local.privacy is None:
             return self._resume_batches(worker.batches(self.plan, self.begin + a, self.begin + b), a, b)
-        key_C = worker.keys_on_cpu(self.round, self.ids_C, self.tasks)
+        key_C = worker.client_random_keys_on_cpu(self.round, self.ids_C, self.tasks)
         if self._sampler is None:
             noise_key_C = streams.key(key_C, "private", self.exchange)
-            self._sampler = Sampler(worker.local, worker.examples, self.ids_C, noise_key_C)
+            self._sampler = PoissonBatchSampler(worker.local, worker.examples, self.ids_C, noise_key_C)
             # The report shares its memory with the count.
             self.report(f"{GRADIENTS} {self.exchange}", torch.from_numpy(self._sampler.drawn_C))
         return Lots(self._sampler, np.arange(a, b), self.steps_C[a:b], key_C[a:b])
@@ -635,9 +662,9 @@ class Cohort:
         if not worker.local.keeps_place:
             return batches
         round_C = self.tasks.rounds(self.round, len(self))
-        first_C = steps_before(self.state, round_C, self.steps_C, self.device)
+        first_C = advance_step_counters(self.state, round_C, self.steps_C, self.device)
         ids_C = self.ids_C[a:b]
-        order_C = order_keys(self.seed, ids_C) if batches.filled else None
+        order_C = epoch_shuffle_keys(self.seed, ids_C) if batches.filled else None
         return batches.from_batch(worker.local, worker.examples.shards.start_N[ids_C], first_C[a:b], order_C)
 
     @property
@@ -664,16 +691,20 @@ class Cohort:
             return sequences
         read_C = sequences.sharing.examples_per_round(local, steps_C)
         round_C = self.tasks.rounds(self.round, len(self))
-        return replace(sequences, first_C=steps_before(self.state, round_C, read_C, self.device, purpose))
+        return replace(
+            sequences, first_C=advance_step_counters(self.state, round_C, read_C, self.device, purpose)
+        )
 
     def optimizer_state(self) -> dict[str, Tensor]:
         """The rows that the local optimiser keeps with ``Local.keep_state``, by name. They may be written.
 
         Those with a number for each weight are [C, P]; ``trained`` gives the columns that your optimiser sees.
         """
-        return self._optimizer_state(self.step, None)
+        return self._persistent_optimizer_state(self.step, None)
 
-    def _optimizer_state(self, step: LocalStep, start: Tensor | Models | None) -> dict[str, Tensor]:
+    def _persistent_optimizer_state(
+        self, step: LocalStep, start: Tensor | Models | None
+    ) -> dict[str, Tensor]:
         """Return the persistent optimiser state; a new client's is initialised at ``start`` or the initial model."""
         network = self.worker.network
         optimizers = (
@@ -681,17 +712,17 @@ class Cohort:
             if step.optimizer is self.step.optimizer
             else [self.step.optimizer, step.optimizer]
         )
-        if self.worker.own_code or is_users(step.optimizer):
+        if self.worker.own_code or is_user_optimizer(step.optimizer):
             start = start.of_clients() if isinstance(start, Models) else start
             start = network.initial().to(self.device) if start is None else start
-            states = [state_to_keep(each, start.expand(len(self), -1)) for each in optimizers]
+            states = [init_persistent_state(each, start.expand(len(self), -1)) for each in optimizers]
         else:  # the state of raysim's optimisers does not depend on the weights
             probe = large_vectors.zeros(torch.empty(0, device=self.device), (1, network.P))
-            states = [cut(each, 0, 1).init(probe) for each in optimizers]
+            states = [slice_hyperparameters(each, 0, 1).init(probe) for each in optimizers]
         kept = {}
         for name, first in (states[0] | states[-1]).items():
             rows = self.state.rows(
-                f"{state_name(step.frozen)}.{name}", first.reshape(len(first), -1).squeeze(0)
+                f"{optimizer_state_name(step.frozen)}.{name}", first.reshape(len(first), -1).squeeze(0)
             )
             kept[name] = rows if first.dim() == 2 else rows.view(len(self), *first.shape[1:])
         return kept
@@ -728,46 +759,52 @@ class Cohort:
             where: the clients that compute it, bool [C]. The others get zeros, and their work is not counted.
         """
         skips_C = self._find_skipping_clients(where)
-        backend = self.worker.backend if loss is None else backend_for_loss(self.worker.backend, len(self))
+        backend = (
+            self.worker.backend if loss is None else backend_for_rule_loss(self.worker.backend, len(self))
+        )
         if step is None:
-            self._require_unprotected("the gradient on all of a client's examples")
+            self._reject_under_dpsgd("the gradient on all of a client's examples")
             if (
                 loss is None
                 and where is None
-                and (direct := self._direct_gradient(at, weight_C, augment)) is not None
+                and (direct := self._try_fast_full_gradient(at, weight_C, augment)) is not None
             ):
-                self._count_pass(not again, None)
+                self._count_full_data_passes(not again, None)
                 return direct
             batch = replace(self._all_examples(augment), normalises=True)
         elif (batches := self.batches(0, len(self))).active(step):
             if loss is not None:
-                batches.key_C = self.worker.keys_on_cpu(self.round, self.ids_C, self.tasks)
+                batches.key_C = self.worker.client_random_keys_on_cpu(self.round, self.ids_C, self.tasks)
                 batches.keys = batches.draws = True
             batch = replace(batches.at(step), normalises=True)
         else:
             self.running.without_step(at)
             return at.new_zeros(len(self), self.P) if weight_C is None else at.new_zeros(self.P)
         active = len(batch.y_CB)
-        at_CP, take_statistics = self.running.for_gradient(at, self._whole(at)[:active], step, again)
+        at_CP, take_statistics = self.running.for_gradient(
+            at, self._full_model_rows(at)[:active], step, again
+        )
         local_step = self.step if clip else replace(self.step, clip_norm=None)
         if step is None:  # the gradient of the loss itself
             local_step = LocalStep(self.step.optimizer, self.step.lr)
-        local_step = self._with_loss(local_step, loss)
-        loss_C, grad_CP, after_CS = step_gradient(backend, at_CP, backend.perturbed(at_CP, batch), local_step)
+        local_step = self._step_with_rule_loss(local_step, loss)
+        loss_C, grad_CP, after_CS = compute_step_gradient(
+            backend, at_CP, backend.perturbed(at_CP, batch), local_step
+        )
         if skips_C is not None:
-            undo_gradient(skips_C[:active], at_CP, grad_CP, after_CS)
+            zero_skipped_gradients(skips_C[:active], at_CP, grad_CP, after_CS)
         if take_statistics and after_CS is not None:
             take_statistics(after_CS)
         passes = local_step.loss.passes if local_step.loss else 1
         if step is not None:
-            self._count_step(step, loss_C, again, passes, skips_C)
+            self._record_step_work_and_loss(step, loss_C, again, passes, skips_C)
         elif not again:
-            self._count_pass(passes, skips_C)
+            self._count_full_data_passes(passes, skips_C)
         # F.pad makes a copy, which is needed: the backend overwrites its gradient in the next call.
         shared_CP = F.pad(self.layout.shared(grad_CP), (0, 0, 0, len(self) - active))
         return shared_CP if weight_C is None else weighted_sum(shared_CP, weight_C)
 
-    def _direct_gradient(self, at: Tensor, weight_C: Tensor | None, augment: bool) -> Tensor | None:
+    def _try_fast_full_gradient(self, at: Tensor, weight_C: Tensor | None, augment: bool) -> Tensor | None:
         """Return full-data gradients by a shortcut that avoids padding or per-client rows; None if there is none."""
         if not self.layout.plain:
             return None
@@ -790,20 +827,22 @@ class Cohort:
             return batch
         return replace(batch, x_CB=change(batch.x_CB, self.key("augment")))
 
-    def _count_pass(self, passes: float, skips_C: np.ndarray | None) -> None:
+    def _count_full_data_passes(self, passes: float, skips_C: np.ndarray | None) -> None:
         """Count ``passes`` forward and backward passes over all of each client's examples, for simulated time."""
         self.work.passes += passes
         if self.own and passes:
-            self.own.skipped.in_pass(passes, skips_C)
+            self.own.skipped.count_skipped_full_pass(passes, skips_C)
 
-    def _count_step(
+    def _record_step_work_and_loss(
         self, step: int, loss_C: Tensor, again: bool, passes: float, skips_C: np.ndarray | None
     ) -> None:
         """Count a gradient's work, and report the mean loss of the steps so far, each at the first point given."""
         if not again:
-            self.work.take(step, passes + self._objective_gradients)
+            self.work.take(step, passes + self._extra_objective_gradients)
             if self.own:
-                self.own.skipped.in_steps(range(step, step + 1), passes + self._objective_gradients, skips_C)
+                self.own.skipped.in_steps(
+                    range(step, step + 1), passes + self._extra_objective_gradients, skips_C
+                )
         if not self._steps_seen:
             self._step_losses = torch.zeros(2, len(self), device=self.device)
         if step not in self._steps_seen:
@@ -821,19 +860,19 @@ class Cohort:
     @torch.no_grad()
     def loss(self, at: Tensor) -> Tensor:
         """Loss on all of each client's examples, [C], without the objective, at one row [P] or rows [C, P]."""
-        self._require_unprotected("a client's loss")
-        self._count_pass(FORWARD, None)
+        self._reject_under_dpsgd("a client's loss")
+        self._count_full_data_passes(FORWARD, None)
         self.work.evaluates = True
-        return self.worker.backend.value(self._whole(at), self._all_examples())
+        return self.worker.backend.value(self._full_model_rows(at), self._all_examples())
 
     @torch.no_grad()
     def outputs(self, at: Tensor, x_N: Tensor) -> Tensor:
         """Each client's outputs on given inputs, [C, N, K], in evaluation mode, at one row [P] or rows [C, P]."""
-        require_waiting(self.tasks)
-        x_N = given_inputs(self.worker, x_N, "Cohort.outputs")
+        require_synchronous_rule(self.tasks)
+        x_N = validate_rule_inputs(self.worker, x_N, "Cohort.outputs")
         self.work.evaluates = True
-        self.work.extra += (Extra(FORWARD, epochs=1, steps=0, size=len(x_N)),)
-        return outputs_on(self.worker, self._whole(at), x_N)
+        self.work.extra += (ExtraWork(FORWARD, epochs=1, steps=0, size=len(x_N)),)
+        return model_outputs_on_inputs(self.worker, self._full_model_rows(at), x_N)
 
     @torch.no_grad()
     def sum(self, function: Callable[..., Any], at: Tensor, *values: Any) -> Any:
@@ -846,14 +885,18 @@ class Cohort:
             at: the network's parameters, one row [P] for all or rows [C, P].
             values: as for ``parts.loss``.
         """
-        self._require_unprotected("a sum over a client's examples")
+        self._reject_under_dpsgd("a sum over a client's examples")
         worker = self.worker
-        worker.network.require_calls("Cohort.sum")
-        given = RuleValues(values, worker.network, worker.module, (len(self), self.P), self._whole)
-        key_C = self._key_on_cpu("sum")
-        positions = own_positions(worker.examples.shards, self.ids_C, self.sequences())
-        sums, passes = sums_over_examples(worker, positions, key_C, self._whole(at), function, given)
-        self._count_pass(FORWARD * passes, None)
+        worker.network.require_callable_network("Cohort.sum")
+        given = RuleLossArguments(
+            values, worker.network, worker.module, (len(self), self.P), self._full_model_rows
+        )
+        key_C = self._random_keys_on_cpu("sum")
+        positions = per_client_example_indices(worker.examples.shards, self.ids_C, self.sequences())
+        sums, passes = sums_over_examples(
+            worker, positions, key_C, self._full_model_rows(at), function, given
+        )
+        self._count_full_data_passes(FORWARD * passes, None)
         self.work.evaluates = True
         return sums
 
@@ -862,8 +905,8 @@ class Cohort:
 
         This takes no time.
         """
-        self._require_unprotected("a client's labels")
-        positions = own_positions(self.worker.examples.shards, self.ids_C, self.sequences())
+        self._reject_under_dpsgd("a client's labels")
+        positions = per_client_example_indices(self.worker.examples.shards, self.ids_C, self.sequences())
         return label_counts(self.worker, positions, self.classes)
 
     # ---- their data and messages -----------------------------------------------------------------------------
@@ -875,7 +918,7 @@ class Cohort:
 
     def held_out(self, part: str) -> Shards:
         """The examples that clients hold out for a purpose (see ``datasets/evaluation_sets.py``)."""
-        self._require_unprotected("a client's held-out examples")
+        self._reject_under_dpsgd("a client's held-out examples")
         return self.worker.examples.shards.held[part]
 
     def data(self) -> Batch:
@@ -884,8 +927,8 @@ class Cohort:
         B is the size of the block's largest client. If sizes differ, the others are padded, and ``weight_CB`` [C, B] is
         1 / n for each of a client's n examples and 0 for padding; otherwise it is None.
         """
-        self._require_unprotected("a client's examples themselves")
-        self._by_hand()
+        self._reject_under_dpsgd("a client's examples themselves")
+        self._flag_uncounted_work()
         batch = self._all_examples()
         return replace(batch, x_CB=batch.x_CB.clone(), y_CB=batch.y_CB.clone()) if self.own else batch
 
@@ -906,20 +949,20 @@ class Cohort:
         self.work.uncounted = ""
         self._declared = True
 
-    def _by_hand(self) -> None:
+    def _flag_uncounted_work(self) -> None:
         """Note that the rule computes with raw data or modules, which causes a warning unless it calls ``count``."""
         self.work.evaluates = True
         if not self._declared:
             self.work.uncounted = UNCOUNTED
 
-    def _require_unprotected(self, what: str) -> None:
+    def _reject_under_dpsgd(self, what: str) -> None:
         """Raise ConfigError under DP-SGD, which would not protect ``what``, unless this exchange only measures."""
         if self.worker.local.privacy is not None and not self.measure:
             raise ConfigError(UNPROTECTED.format(what))
 
     def of(self, table: Table) -> Tensor:
         """Each client's row of a table, [C, P]; one row [P] if the clients' tasks all have the same."""
-        row_C = self._row_of(table)
+        row_C = self._table_row_indices(table)
         if not len(table.group_N):
             return Models(table, row_C).of_clients()
         return table.rows_GP[torch.from_numpy(row_C).to(table.rows_GP.device)]
@@ -932,7 +975,7 @@ class Cohort:
             )
         return sent.received_by(self.ids_C)
 
-    def _row_of(self, table: Table) -> np.ndarray:
+    def _table_row_indices(self, table: Table) -> np.ndarray:
         """Return the index of the table row that each client receives, [C]."""
         row_C = table.group_N[self.ids_C] if len(table.group_N) else self.tasks.start_C
         assert row_C is not None, "a table without groups is for clients whose tasks name their row"
@@ -972,7 +1015,7 @@ class Cohort:
         """Report a number for each client, [C]: the round's metrics have its weighted mean."""
         self.reports[name] = value_C
 
-    def _whole(self, at: Tensor) -> Tensor:
+    def _full_model_rows(self, at: Tensor) -> Tensor:
         """Return each client's full model at ``at``, including its personal layers, [C, P]."""
         at = self.layout.whole(self.running.fill_missing(at), self.state)
         return at.expand(len(self), -1).contiguous() if at.dim() == 1 else at

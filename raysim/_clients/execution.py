@@ -15,28 +15,28 @@ from torch import nn
 
 from raysim import old_names
 from raysim._clients.backends import BACKENDS
-from raysim._clients.backends.block_size import choose_block, shares_of
-from raysim._clients.backends.dpsgd import require_separate_examples
+from raysim._clients.backends.block_size import choose_block_size, count_work_shares
+from raysim._clients.backends.dpsgd import require_independent_examples
 from raysim._clients.backends.fused_choice import suits_fused
 from raysim._clients.backends.gradient_check import can_stack
-from raysim._clients.batches import ShardedSet
-from raysim._clients.datasets.examples_on_disk import examples_of
-from raysim._clients.hardware.memory_estimate import clients_at_once
+from raysim._clients.batches import ShardedTrainingSet
+from raysim._clients.datasets.examples_on_disk import load_training_set
+from raysim._clients.hardware.memory_estimate import max_clients_at_once
 from raysim._clients.neural_network.functional_call import NetworkFunction
 from raysim._clients.round_plan import Shards
-from raysim._core.common.name_hints import hinted
+from raysim._core.common.name_hints import with_argument_hints
 from raysim._core.gpu_arithmetic import Arithmetic
 from raysim._core.interfaces import Dataset
 from raysim._core.local_training import Local
-from raysim._core.optimizer_calls import state_width
-from raysim._core.plugin import ConfigError, Count, Plugin, with_other_names
+from raysim._core.optimizer_calls import state_size_per_client
+from raysim._core.plugin import ConfigError, Count, Plugin, with_field_aliases
 from raysim._core.warning_categories import PerformanceWarning
 
 __getattr__ = old_names.names(__name__)
 
 
-@with_other_names
-@hinted
+@with_field_aliases
+@with_argument_hints
 @dataclass(frozen=True)
 class Execution(Plugin):
     """Settings for computing local training. They change the speed, and results only within rounding.
@@ -124,31 +124,33 @@ def choose_execution(
     batch_N = np.minimum(shards.sizes_N, local.examples_per_step or shards.sizes_N)
 
     if local.is_own:
-        _fit_own(execution, local)
+        _check_user_training_settings(execution, local)
     if local.is_own or network.facts.plain:
-        return "own", execution.block or choose_block(cohort, network.P, device, backend="own")
+        return "own", execution.block or choose_block_size(cohort, network.P, device, backend="own")
 
     def block_of(backend: str) -> int:
         if execution.block:
             return execution.block
-        row = network.P + state_width(local.optimizer, network.initial())
-        most = clients_at_once(dataset, local, shards.sizes_N, device)
+        row = network.P + state_size_per_client(local.optimizer, network.initial())
+        most = max_clients_at_once(dataset, local, shards.sizes_N, device)
         steps = int(steps_N.max(initial=0))
-        return choose_block(cohort, row, device, steps, first_backend(backend), most)
+        return choose_block_size(cohort, row, device, steps, initial_backend(backend), most)
 
     if local.privacy is not None:
-        _fit_private(execution, network)
+        _check_dpsgd_support(execution, network)
         backend = "private"
     if backend is None:
         passes = (1 if waits else 2) * cohort * float((steps_N * batch_N).mean())
-        stack = min(math.ceil(cohort / shares_of(device, actors, execution.block)), block_of("stacked"))
+        stack = min(
+            math.ceil(cohort / count_work_shares(device, actors, execution.block)), block_of("stacked")
+        )
         backend = choose_backend(
-            execution, network, examples_of(dataset, shards), device, local, passes, stack
+            execution, network, load_training_set(dataset, shards), device, local, passes, stack
         )
     return backend, block_of(backend)
 
 
-def _fit_own(execution: Execution, local: Local) -> None:
+def _check_user_training_settings(execution: Execution, local: Local) -> None:
     """Refuse settings that the user's own training code would not follow."""
     code = "the function in Local.train" if local.train else "a torch optimiser"
     if execution.form not in ("auto", "fastest", "loop", "own"):
@@ -162,17 +164,17 @@ def _fit_own(execution: Execution, local: Local) -> None:
         )
 
 
-def _fit_private(execution: Execution, network: NetworkFunction) -> None:
+def _check_dpsgd_support(execution: Execution, network: NetworkFunction) -> None:
     """Refuse backends and networks that have no gradients of single examples."""
     if execution.form not in ("auto", "fastest", "loop"):
         raise ConfigError(
             f"Execution.backend is {execution.form!r}, which cannot clip the gradients of single examples as "
             "Local.privacy needs. Use 'auto'."
         )
-    require_separate_examples(network)
+    require_independent_examples(network)
 
 
-def first_backend(backend: str) -> str:
+def initial_backend(backend: str) -> str:
     """Return the backend that workers start in; "fastest" is timed once they are running."""
     return "stacked" if backend == "fastest" else backend
 
@@ -214,7 +216,7 @@ def feasible_backends(
 ) -> list[str]:
     """Return backends to time; only "loop", with a warning, if the network cannot train as a stack."""
     if backends == ["loop"] or can_stack(
-        network, examples_of(dataset, shards), BACKENDS["stacked"](network), device
+        network, load_training_set(dataset, shards), BACKENDS["stacked"](network), device
     ):
         return backends
     return ["loop"]
@@ -223,7 +225,7 @@ def feasible_backends(
 def choose_backend(
     execution: Execution,
     network: NetworkFunction,
-    examples: ShardedSet,
+    examples: ShardedTrainingSet,
     device: str,
     local: Local,
     passes: float,
@@ -251,8 +253,10 @@ def choose_backend(
         raise ConfigError(refusal)
     if backend == "auto":
         float32 = execution.precision != "bfloat16"
-        batch = usual_batch(examples.shards, local)
-        backend = "inplace" if float32 and network.chain else _by_torch(network, device, batch, stack)
+        batch = median_batch_size(examples.shards, local)
+        backend = (
+            "inplace" if float32 and network.chain else _choose_loop_or_stacked(network, device, batch, stack)
+        )
         if device == "cpu" and float32 and suits_fused(network, local, batch, passes, backend):
             backend = "fused"
     check = lambda: can_stack(network, examples, BACKENDS[backend](network), device)
@@ -264,23 +268,25 @@ def choose_backend(
     return backend
 
 
-def usual_batch(shards: Shards, local: Local) -> float:
+def median_batch_size(shards: Shards, local: Local) -> float:
     """Return the number of examples in a batch of the median client."""
     size = float(np.median(shards.sizes_N))
     return min(size, local.batch_size or size)
 
 
-def _by_torch(network: NetworkFunction, device: str, batch: float, stack: int) -> str:
+def _choose_loop_or_stacked(network: NetworkFunction, device: str, batch: float, stack: int) -> str:
     """Return the faster of the backends that call torch's layers."""
     if network.loss.of_batch:  # stacks pad batches
         return "loop"
     if device != "cpu":
         return "loop" if stack == 1 and network.P >= LARGE_CLIENT else "stacked"
     most = SAVED * (min(stack, FULL_STACK) - BREAK_EVEN)
-    return "stacked" if not network.statistics and suits_a_stack(network, batch, most) else "loop"
+    return (
+        "stacked" if not network.statistics and is_worth_vectorising_on_cpu(network, batch, most) else "loop"
+    )
 
 
-def suits_a_stack(network: NetworkFunction, batch: float, most: int = CACHED) -> bool:
+def is_worth_vectorising_on_cpu(network: NetworkFunction, batch: float, most: int = CACHED) -> bool:
     """Return whether a CPU can gain from a stack, if a client may have ``most`` parameters and activations."""
     if network.loss.of_batch or any(isinstance(m, SLOW_STACKED) for m in network.module.modules()):
         return False

@@ -14,7 +14,7 @@ from typing import NamedTuple
 
 import numpy as np
 
-from raysim._core.plugin import Rate, Schedule, at_round, counts_steps
+from raysim._core.plugin import Rate, Schedule, at_round, is_per_step_schedule
 
 
 class Stretch(NamedTuple):
@@ -30,7 +30,7 @@ class Stretch(NamedTuple):
 
     def mean(self, rate: Rate, round: int) -> float:
         """Return the learning rate of a round: the mean of its steps'."""
-        return float(self.sizes(rate, round, 1)[0]) if counts_steps(rate) else at_round(rate, round)
+        return float(self.sizes(rate, round, 1)[0]) if is_per_step_schedule(rate) else at_round(rate, round)
 
     def sizes(self, rate: Rate, round: int, steps: int) -> np.ndarray:
         """Return the learning rates of a client that begins in this round, [steps]."""

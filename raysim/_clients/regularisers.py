@@ -13,7 +13,7 @@ from typing import Any
 import torch
 from torch import Tensor
 
-from raysim._clients.training.per_row_hyperparameters import cut
+from raysim._clients.training.per_row_hyperparameters import slice_hyperparameters
 
 
 @dataclass(frozen=True)
@@ -33,15 +33,17 @@ class Term:
 
     def rows(self, a: int, b: int) -> Term:
         """The term of clients a..b-1."""
-        return self._each(lambda v: cut(v, a, b))
+        return self._map_fields(lambda v: slice_hyperparameters(v, a, b))
 
     def picked(self, index_A: Tensor) -> Term:
         """The term of the clients ``index_A``."""
-        return self._each(lambda v: v[index_A] if isinstance(v, Tensor) and v.dim() == 2 else v)
+        return self._map_fields(lambda v: v[index_A] if isinstance(v, Tensor) and v.dim() == 2 else v)
 
     def without_last(self, columns: int) -> Term:
         """The term without the last ``columns`` parameters."""
-        return self._each(lambda v: v[..., :-columns] if isinstance(v, Tensor) and v.shape[-1] > 1 else v)
+        return self._map_fields(
+            lambda v: v[..., :-columns] if isinstance(v, Tensor) and v.shape[-1] > 1 else v
+        )
 
     def in_columns(self, first: int, width: int) -> Term:
         """The term for some columns, for its gradient only."""
@@ -52,7 +54,7 @@ class Term:
 
         return Term(part(self.scale), part(self.linear))
 
-    def _each(self, change: Callable[[Any], Any]) -> Term:
+    def _map_fields(self, change: Callable[[Any], Any]) -> Term:
         centres = tuple((change(s), change(z)) for s, z in self.centres)
         return Term(change(self.scale), change(self.linear), centres)
 
@@ -65,7 +67,7 @@ class Term:
 
     def value(self, y_CP: Tensor) -> Tensor:
         """The term's value, [C], without the constants of its centres, which do not matter in comparisons."""
-        value_C = 0.5 * _weighted_sum(self.scale, y_CP.square())
+        value_C = 0.5 * _scaled_sum_of_squares(self.scale, y_CP.square())
         return value_C if self.linear is None else value_C + (self.linear * y_CP).sum(1)
 
     def whole_value(self, y_CP: Tensor) -> Tensor:
@@ -76,7 +78,7 @@ class Term:
         scale = self.scale
         linear = self.linear
         for s, z in self.centres:
-            value_C = value_C + 0.5 * _weighted_sum(s, (y_CP - z).square())
+            value_C = value_C + 0.5 * _scaled_sum_of_squares(s, (y_CP - z).square())
             scale = scale - s
             linear = z * s if linear is None else linear + z * s
         return value_C + Term(scale, linear).value(y_CP)
@@ -106,7 +108,7 @@ def correction(linear: Tensor) -> Term:
     return Term(0.0, linear)
 
 
-def _weighted_sum(scale: float | Tensor, square_CP: Tensor) -> Tensor:
+def _scaled_sum_of_squares(scale: float | Tensor, square_CP: Tensor) -> Tensor:
     """Sum over the parameters of scale times the squares, [C]."""
     if not isinstance(scale, Tensor):
         return scale * square_CP.sum(1)
@@ -127,7 +129,7 @@ class Pull:
 
     def rows(self, a: int, b: int) -> Pull:
         """The pull on clients a..b-1."""
-        return Pull(cut(self.strength, a, b), cut(self.towards, a, b))
+        return Pull(slice_hyperparameters(self.strength, a, b), slice_hyperparameters(self.towards, a, b))
 
     def apply(self, y_CP: Tensor) -> None:
         """Move the rows, in place."""

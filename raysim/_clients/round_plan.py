@@ -21,11 +21,11 @@ from typing import overload
 import numpy as np
 
 from raysim._clients.datasets.lazy_permutation import AnyOrder
-from raysim._clients.datasets.shared_examples import Sharing
+from raysim._clients.datasets.shared_examples import TrainingSetSharing
 from raysim._clients.learning_rates import Stretch
 from raysim._core import streams
 from raysim._core.local_training import Local
-from raysim._core.plugin import at_round, counts_steps
+from raysim._core.plugin import at_round, is_per_step_schedule
 
 SIMILAR_WORK = 1.25
 """Clients whose work differs by less than this factor may be swapped between shares."""
@@ -73,7 +73,7 @@ class Shards:
     start_N: np.ndarray
     held: Mapping[str, Shards] = field(default_factory=dict)
     names_N: np.ndarray | None = None
-    sharing: Sharing | None = None
+    sharing: TrainingSetSharing | None = None
 
     @property
     def number(self) -> int:
@@ -86,7 +86,7 @@ class Shards:
         return np.full(self.number, self.sharing.share) if self.sharing else np.diff(self.start_N)
 
     @functools.cached_property
-    def _distinct(self) -> tuple[np.ndarray, np.ndarray]:
+    def _size_histogram(self) -> tuple[np.ndarray, np.ndarray]:
         """The distinct non-zero numbers of examples that clients have, and how many clients have each."""
         return np.unique(self.sizes_N[self.sizes_N > 0], return_counts=True)
 
@@ -94,7 +94,7 @@ class Shards:
         """Return how rounds map to the steps of a schedule; see ``RoundPlan.pace``."""
         if local.steps is not None:
             return Stretch(local.steps, pace)
-        sizes, clients = self._distinct
+        sizes, clients = self._size_histogram
         return Stretch(int(local.steps_of(sizes) @ clients) / int(clients.sum()), pace)
 
     @classmethod
@@ -107,7 +107,7 @@ class Shards:
 
 
 @dataclass(frozen=True)
-class Tasks:
+class PerClientOverrides:
     """Per-client settings that override the plan's in an exchange: an array [C] each, or None for no override.
 
     Args:
@@ -122,19 +122,19 @@ class Tasks:
     start_C: np.ndarray | None = None
     version_C: np.ndarray | None = None
 
-    def of(self, chosen: np.ndarray | slice) -> Tasks:
+    def of(self, chosen: np.ndarray | slice) -> PerClientOverrides:
         """Return the overrides of the chosen clients."""
         if self is ALIKE:
             return self
         arrays = (self.steps_C, self.round_C, self.start_C, self.version_C)
-        return Tasks(*(None if array is None else array[chosen] for array in arrays))
+        return PerClientOverrides(*(None if array is None else array[chosen] for array in arrays))
 
     def rounds(self, round: int, clients: int) -> np.ndarray:
         """Return the round whose random draws each client uses, [C]; ``round`` unless ``round_C`` overrides it."""
         return np.full(clients, round) if self.round_C is None else self.round_C
 
 
-ALIKE = Tasks()
+ALIKE = PerClientOverrides()
 
 
 @dataclass(frozen=True)
@@ -153,7 +153,7 @@ class RoundPlan:
         lr: learning rate of local training in this round; the mean, if it changes from step to step.
         tasks: other differences between the clients.
         uniform: whether the cohort is a sample of fixed size in which all clients were equally likely to be.
-        shares: number of equal shares of the work (see ``block_size.shares_of``).
+        shares: number of equal shares of the work (see ``block_size.count_work_shares``).
         neighbours: whether blocks hold consecutive clients, ordered by work only inside.
         pace: fraction of the working clients that finish in a round; per-step schedules advance by this fraction.
         expected: mean size of a Poisson sample whose size stays secret (see ``hidden_cohort_size.py``); otherwise 0.
@@ -168,7 +168,7 @@ class RoundPlan:
     first: int
     blocks: int
     lr: float = math.nan
-    tasks: Tasks = ALIKE
+    tasks: PerClientOverrides = ALIKE
     uniform: bool = True
     shares: int = 1
     neighbours: bool = False
@@ -183,7 +183,7 @@ class RoundPlan:
             return int(self.tasks.version_C[client])
         return self.round if self.data_round is None else self.data_round
 
-    def any_began(self, rounds: range) -> bool:
+    def has_client_started_in(self, rounds: range) -> bool:
         """Return whether some client began in one of these rounds."""
         version_C = self.tasks.version_C
         begun = [self.round] if version_C is None else version_C.tolist()
@@ -208,9 +208,11 @@ class RoundPlan:
             steps_C: local steps of all clients of this plan; None if they do not matter, as for a single client.
         """
         largest = int(np.diff(self.bounds).max())
-        by_work = np.argsort(_split_cohort(len(chosen_C), largest, self.shares, self.neighbours)[0])
+        by_work = np.argsort(
+            _split_cohort_into_blocks(len(chosen_C), largest, self.shares, self.neighbours)[0]
+        )
         order = by_work[chosen_C[by_work]]
-        positions, bounds = _split_cohort(len(order), largest, self.shares, self.neighbours)
+        positions, bounds = _split_cohort_into_blocks(len(order), largest, self.shares, self.neighbours)
         order, blocks = order[positions], len(bounds) - 1
         if steps_C is not None:  # neighbours from two blocks may now share one
             order = order[np.lexsort((-steps_C[order], np.repeat(np.arange(blocks), np.diff(bounds))))]
@@ -222,7 +224,7 @@ class RoundPlan:
         return local.steps_of(sizes_C) if self.tasks.steps_C is None else self.tasks.steps_C
 
 
-def cohort_ids(seed: int, round: int, number: int, size: int) -> np.ndarray:
+def sample_cohort_ids(seed: int, round: int, number: int, size: int) -> np.ndarray:
     """Sample the ids of ``size`` out of ``number`` clients for a round, uniformly without replacement."""
     if size == number:
         return np.arange(number)
@@ -241,7 +243,9 @@ def number_of_blocks(clients: int, block: int, shares: int = 1) -> int:
     return shares * min(-(-clients // (block * shares)), clients // shares)
 
 
-def _split_cohort(number: int, block: int, shares: int, neighbours: bool) -> tuple[np.ndarray, np.ndarray]:
+def _split_cohort_into_blocks(
+    number: int, block: int, shares: int, neighbours: bool
+) -> tuple[np.ndarray, np.ndarray]:
     """Divide clients into blocks. They are given sorted by work; with ``neighbours`` their order is preserved.
 
     They are dealt to the shares in snake order, so that the shares are equal in size and in work.
@@ -255,14 +259,14 @@ def _split_cohort(number: int, block: int, shares: int, neighbours: bool) -> tup
     if neighbours or shares == 1:
         return np.arange(number), np.arange(blocks + 1) * number // blocks
     shares = min(shares, number)
-    share_C = _snake_order(number, shares)
+    share_C = _assign_shares_snake_order(number, shares)
     sizes_S = np.bincount(share_C)
     first_S, each = np.cumsum(sizes_S) - sizes_S, blocks // shares
     starts = first_S[:, None] + np.arange(each) * sizes_S[:, None] // each
     return np.argsort(share_C, kind="stable"), np.append(starts.reshape(-1), number)
 
 
-def _snake_order(number: int, shares: int) -> np.ndarray:
+def _assign_shares_snake_order(number: int, shares: int) -> np.ndarray:
     """Deal clients to shares in snake order (0, 1, 2, 2, 1, 0, ...), and return each client's share, [C].
 
     The clients left over are spread apart, since adjacent actors use the same GPU.
@@ -272,8 +276,8 @@ def _snake_order(number: int, shares: int) -> np.ndarray:
     return np.concatenate([turn[::-1] if k % 2 else turn for k, turn in enumerate(dealt)])
 
 
-def _keep_at_home(ids_C: np.ndarray, work_C: np.ndarray, shares: int) -> np.ndarray:
-    """Return an order like that of ``_split_cohort``, with as many clients as possible in share ``id % shares``.
+def _order_by_worker_affinity(ids_C: np.ndarray, work_C: np.ndarray, shares: int) -> np.ndarray:
+    """Return an order of the cohort with as many clients as possible in share ``id % shares``.
 
     Clients are only swapped with others of similar work, so the shares stay balanced. Since a client's preferred share
     is fixed, its persistent state seldom moves between workers, and the result does not depend on earlier rounds.
@@ -286,7 +290,8 @@ def _keep_at_home(ids_C: np.ndarray, work_C: np.ndarray, shares: int) -> np.ndar
     shares = min(shares, len(ids_C))
     level_C = (np.log(work_C) / math.log(SIMILAR_WORK)).astype(np.int64) * shares
     wanted_C, offered_C = (
-        _numbered(level_C + share_C) for share_C in (ids_C % shares, _snake_order(len(ids_C), shares))
+        _make_keys_unique(level_C + share_C)
+        for share_C in (ids_C % shares, _assign_shares_snake_order(len(ids_C), shares))
     )
     away = np.flatnonzero(~np.isin(wanted_C, offered_C))
     taken_C = wanted_C.copy()
@@ -294,7 +299,7 @@ def _keep_at_home(ids_C: np.ndarray, work_C: np.ndarray, shares: int) -> np.ndar
     return np.argsort(taken_C // len(ids_C) % shares, kind="stable")
 
 
-def _numbered(key_C: np.ndarray) -> np.ndarray:
+def _make_keys_unique(key_C: np.ndarray) -> np.ndarray:
     """Return key * C + k for the k-th occurrence of each key, so that all differ."""
     order = np.argsort(key_C, kind="stable")
     numbered_C = key_C * len(key_C)
@@ -305,7 +310,9 @@ def _numbered(key_C: np.ndarray) -> np.ndarray:
 def lr_of_round(local: Local, shards: Shards, round: int, pace: float = 1.0) -> float:
     """Return the learning rate of ``Local.optimizer`` in a round."""
     rate = local.optimizer.lr
-    return shards.stretch(local, pace).mean(rate, round) if counts_steps(rate) else at_round(rate, round)
+    return (
+        shards.stretch(local, pace).mean(rate, round) if is_per_step_schedule(rate) else at_round(rate, round)
+    )
 
 
 def plan_round(
@@ -315,7 +322,7 @@ def plan_round(
     round: int,
     block: int,
     neighbours: bool = False,
-    tasks: Tasks = ALIKE,
+    tasks: PerClientOverrides = ALIKE,
     shares: int = 1,
     pace: float = 1.0,
     homes: bool = False,
@@ -326,7 +333,7 @@ def plan_round(
     exchange messages with the clients next to them. With ``homes``, each client stays in one share if it can.
     """
     sizes = shards.sizes_N[ids]
-    positions, bounds = _split_cohort(len(ids), block, shares, neighbours)
+    positions, bounds = _split_cohort_into_blocks(len(ids), block, shares, neighbours)
     keys = [ids, -sizes]  # np.lexsort sorts by the last key first
     if tasks.steps_C is not None:  # without overrides, sorting by size also sorts by steps
         keys.append(-tasks.steps_C)
@@ -334,7 +341,9 @@ def plan_round(
         keys.append(np.repeat(np.arange(len(bounds) - 1), np.diff(bounds)))
     by_work = np.lexsort(keys)
     if homes and shares > 1 and not neighbours and len(ids):
-        positions = _keep_at_home(ids[by_work], local.work_of(sizes, tasks.steps_C)[by_work], shares)
+        positions = _order_by_worker_affinity(
+            ids[by_work], local.work_of(sizes, tasks.steps_C)[by_work], shares
+        )
     order = by_work[positions]
     ids, sizes = ids[order], sizes[order]
     lr, blocks = lr_of_round(local, shards, round, pace), len(bounds) - 1
@@ -354,13 +363,13 @@ def plan_round(
     )
 
 
-def plan_tasks(
+def plan_async_round(
     local: Local,
     shards: Shards,
     ids: np.ndarray,
     round: int,
     block: int,
-    tasks: Tasks,
+    tasks: PerClientOverrides,
     shares: int = 1,
     pace: float = 1.0,
 ) -> RoundPlan:
@@ -368,7 +377,7 @@ def plan_tasks(
     assert tasks.start_C is not None
     sizes = shards.sizes_N[ids]
     steps = local.steps_of(sizes) if tasks.steps_C is None else tasks.steps_C
-    positions, bounds = _split_cohort(len(ids), block, shares, neighbours=False)
+    positions, bounds = _split_cohort_into_blocks(len(ids), block, shares, neighbours=False)
     order = np.lexsort((ids, -sizes, tasks.start_C, -steps))[positions]
     weight, lr = sizes[order].astype(float), lr_of_round(local, shards, round, pace)
     blocks, tasks = len(bounds) - 1, tasks.of(order)
@@ -377,7 +386,7 @@ def plan_tasks(
     )
 
 
-def even_runs(items: int, actors: int) -> list[tuple[int, int]]:
+def split_evenly_over_actors(items: int, actors: int) -> list[tuple[int, int]]:
     """Split items evenly into consecutive ranges, and return (begin, end) for each actor.
 
     Actors with an extra item are spread apart, so that fewer of them are on the same GPU or machine.
@@ -385,14 +394,16 @@ def even_runs(items: int, actors: int) -> list[tuple[int, int]]:
     return list(itertools.pairwise(-(-a * items // actors) for a in range(actors + 1)))
 
 
-def blocks_by_actor(plan: RoundPlan, local: Local, shards: Shards, actors: int) -> list[tuple[int, int]]:
+def assign_blocks_to_actors(
+    plan: RoundPlan, local: Local, shards: Shards, actors: int
+) -> list[tuple[int, int]]:
     """Return the blocks begin..end-1 of each actor, so that the busiest has as little work (examples seen) as possible.
 
     No actor is without work unless there are fewer blocks than actors.
     """
     blocks = len(plan.bounds) - 1
     if blocks <= actors:
-        return even_runs(blocks, actors)
+        return split_evenly_over_actors(blocks, actors)
     work = local.work_of(shards.sizes_N[plan.ids_C], plan.tasks.steps_C)
     done = np.concatenate([[0], np.cumsum(work)])[plan.bounds].tolist()
 

@@ -14,10 +14,10 @@ from torch import Tensor
 
 from raysim._clients.client_state import ClientState
 from raysim._clients.neural_network.functional_call import NetworkFunction
-from raysim._clients.neural_network.hidden_matrices import hidden_matrices, stacked_experts
+from raysim._clients.neural_network.hidden_matrices import expert_weight_names, hidden_matrix_names
 from raysim._clients.neural_network.running_statistics import without_last
 from raysim._clients.regularisers import Pull, Term
-from raysim._clients.training.per_layer_optimizer import ByLayer, with_layers
+from raysim._clients.training.per_layer_optimizer import ByLayer, bind_layer_shapes
 from raysim._core.local_training import Local
 from raysim._core.optimizer import Optimizer, Shapes
 
@@ -52,7 +52,7 @@ class Layout:
         self._all_statistics = network.statistics
         trained = dict(zip(network.columns, network.shapes, strict=False))
         self.parameters = Shapes(
-            trained, hidden_matrices(network.module), stacked_experts(network.module), self.statistics
+            trained, hidden_matrix_names(network.module), expert_weight_names(network.module), self.statistics
         )
         """Shapes of the trained parameters of a whole model, by name."""
 
@@ -109,7 +109,7 @@ class Layout:
         """
         if local.layers:
             return replace(local, optimizer=ByLayer(local, self.parameters))
-        return local if local.is_own else with_layers(local, self.parameters)
+        return local if local.is_own else bind_layer_shapes(local, self.parameters)
 
     def spread(
         self, optimizer: Optimizer | None, term: Term | None, pull: Pull | None

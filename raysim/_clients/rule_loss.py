@@ -15,7 +15,7 @@ from torch import Tensor, nn
 from raysim._clients.neural_network.client_view import Net, find_head
 from raysim._clients.neural_network.functional_call import EVALUATION, ClientLoss, NetworkFunction
 from raysim._clients.neural_network.random_functions import KeyedRandomness
-from raysim._clients.user_training.plain_network import function_of
+from raysim._clients.user_training.plain_network import make_network_function
 from raysim._clients.work_counts import FORWARD
 from raysim._core import streams
 from raysim._core.plugin import ConfigError, shown
@@ -74,17 +74,17 @@ def loss(function: Callable[..., Tensor], *values: Any, per_example: bool = Fals
 _copies: weakref.WeakKeyDictionary[NetworkFunction, list[NetworkFunction]] = weakref.WeakKeyDictionary()
 
 
-def _copy_of(network: NetworkFunction, module: nn.Module, number: int) -> NetworkFunction:
+def _make_frozen_network(network: NetworkFunction, module: nn.Module, number: int) -> NetworkFunction:
     """Return a network for one frozen model, whose mode, parameters and statistics leave the trained one alone."""
     copies = _copies.setdefault(network, [])
     while len(copies) <= number:
-        copies.append(function_of(module, network.loss, network.device, network.facts, network.few))
+        copies.append(make_network_function(module, network.loss, network.device, network.facts, network.few))
         copies[-1].train(False)
     copies[number].autocast = network.autocast
     return copies[number]
 
 
-class RuleValues:
+class RuleLossArguments:
     """A rule's values for the clients of a block, checked and on their device.
 
     Args:
@@ -113,11 +113,11 @@ class RuleValues:
         for place, value in enumerate(values):
             if isinstance(value, Frozen):
                 self._values[place] = whole(self._values[place])
-                self.frozen[place] = _copy_of(network, module, len(self.frozen))
+                self.frozen[place] = _make_frozen_network(network, module, len(self.frozen))
             if isinstance(value, Each) or (place in self.frozen and self._values[place].dim() == 2):
                 self.each.append(place)
 
-    def keep_apart_from(self, x_CP: Tensor) -> None:
+    def clone_if_aliasing(self, x_CP: Tensor) -> None:
         """Copy the values that training in ``x_CP`` would change."""
         memory = x_CP.untyped_storage().data_ptr()
         for place, value in enumerate(self._values):
@@ -129,7 +129,7 @@ class RuleValues:
         """Return the entries of one client, or of several, in the values that differ between clients."""
         return [self._values[place][index] for place in self.each]
 
-    def for_client(
+    def arguments_for_client(
         self, entries: Sequence[Tensor], net: Callable[[NetworkFunction, Tensor], Net]
     ) -> list[Any]:
         """Return the values for a client with these entries; ``net`` makes a frozen model of its row."""
@@ -140,25 +140,29 @@ class RuleValues:
             values[place] = net(network, values[place])
         return values
 
-    def in_stack(self, entries: Sequence[Tensor]) -> list[Any]:
+    def arguments_under_vmap(self, entries: Sequence[Tensor]) -> list[Any]:
         """Return a client's values under ``vmap``."""
-        self.set_alone(False)
-        return self.for_client(entries, lambda network, x_P: Net(network, network.split_row(x_P), self.head))
+        self.set_outside_vmap(False)
+        return self.arguments_for_client(
+            entries, lambda network, x_P: Net(network, network.unflatten_parameters(x_P), self.head)
+        )
 
     @contextlib.contextmanager
     def of_client(self, c: int) -> Iterator[list[Any]]:
         """Yield the values of the block's client c."""
-        self.set_alone(True)
+        self.set_outside_vmap(True)
         with contextlib.ExitStack() as stack:
 
             def net(network: NetworkFunction, x_P: Tensor) -> Net:
                 return Net(
-                    network, stack.enter_context(network.parameters.at(network.split_row(x_P))), self.head
+                    network,
+                    stack.enter_context(network.parameters.at(network.unflatten_parameters(x_P))),
+                    self.head,
                 )
 
-            yield self.for_client(self.entries(c), net)
+            yield self.arguments_for_client(self.entries(c), net)
 
-    def set_alone(self, alone: bool) -> None:
+    def set_outside_vmap(self, alone: bool) -> None:
         """Tell the frozen networks whether they compute outside ``vmap``."""
         for network in self.frozen.values():
             network.on_cpu.active = alone
@@ -197,7 +201,7 @@ def _describe_value(value: Any) -> str:
 
 
 @dataclass
-class Observed:
+class LossCallStats:
     """What the calls of a loss have shown.
 
     Args:
@@ -226,9 +230,9 @@ class BlockLoss:
     """
 
     function: Callable[..., Tensor]
-    values: RuleValues
+    values: RuleLossArguments
     place_C: np.ndarray
-    observed: Observed = field(default_factory=Observed)
+    observed: LossCallStats = field(default_factory=LossCallStats)
     per_example: bool = False
 
     def of(self, index: slice | Tensor | list[int]) -> BlockLoss:
@@ -259,9 +263,9 @@ class BlockLoss:
         ) -> Tensor:
             real_B = None if weight_B is None or not network.statistics else weight_B > 0
             net = Net(network, state, self.values.head, key, real_B)
-            self.values.set_alone(network.on_cpu.active)
+            self.values.set_outside_vmap(network.on_cpu.active)
             draws = _LossRandomness(streams.key(EVALUATION, device=x_B.device) if key is None else key)
-            with network.running.several_passes(), draws:
+            with network.running.accumulate_across_passes(), draws:
                 return self.mean(net, x_B, y_B, values, counted, weight_B)
 
         return at
@@ -299,21 +303,23 @@ class BlockLoss:
         return self.values.network.mean(loss_B, x_B, y_B, weight_B) if loss_B.dim() else loss_B
 
 
-def for_block(
+def bind_loss_to_block(
     loss: RuleLoss,
     network: NetworkFunction,
     module: nn.Module,
     shape: tuple[int, int],
     whole: Callable[[Tensor], Tensor],
 ) -> BlockLoss:
-    """Return a rule's loss for all clients of a block; the other arguments are those of ``RuleValues``."""
+    """Return a rule's loss for all clients of a block; the other arguments are those of ``RuleLossArguments``."""
     if not isinstance(loss, RuleLoss):
         raise ConfigError(f"A cohort's loss must be parts.loss(function, *values), got {shown(loss)}.")
-    values = RuleValues(loss.values, network, module, shape, whole)
+    values = RuleLossArguments(loss.values, network, module, shape, whole)
     return BlockLoss(loss.function, values, np.arange(shape[0]), per_example=isinstance(loss, PerExampleLoss))
 
 
-def loss_of_client(loss: BlockLoss | None, c: int) -> contextlib.AbstractContextManager[ClientLoss | None]:
+def client_loss_context(
+    loss: BlockLoss | None, c: int
+) -> contextlib.AbstractContextManager[ClientLoss | None]:
     """As ``BlockLoss.of_client``; yields None for the experiment's loss."""
     return contextlib.nullcontext() if loss is None else loss.of_client(c)
 

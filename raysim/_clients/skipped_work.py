@@ -8,7 +8,7 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from raysim._clients.work_counts import Extra, examples_in
+from raysim._clients.work_counts import ExtraWork, count_examples_in_steps
 from raysim._core.local_training import Local
 from raysim._core.plugin import ConfigError, shown
 
@@ -21,7 +21,7 @@ SKIPPED = ("skipped batches", "skipped examples", "unseen in the round's batches
 """Names of the reports that become the rows of ``Work.skipped_4C``."""
 
 
-def skipping_clients(where: Any, clients: int) -> np.ndarray | None:
+def skip_mask_from_where(where: Any, clients: int) -> np.ndarray | None:
     """Return which clients a cohort's argument ``where`` leaves out, bool [C]; None without it.
 
     Raises:
@@ -38,7 +38,7 @@ def skipping_clients(where: Any, clients: int) -> np.ndarray | None:
     return ~where_C.reshape(-1)
 
 
-class SkippedWork:
+class SkippedWorkCounter:
     """Counts what the clients of a block skip in one exchange.
 
     Args:
@@ -56,10 +56,10 @@ class SkippedWork:
         self._passed_C: np.ndarray | None = None
         self._may_skip = False
 
-    def _examples_of(self, steps_C: np.ndarray, sizes_C: np.ndarray) -> np.ndarray:
+    def _examples_per_step(self, steps_C: np.ndarray, sizes_C: np.ndarray) -> np.ndarray:
         """Return the number of examples in each step of each client, [C, K]."""
         done_CK = np.minimum(np.arange(steps_C.max() + 1), steps_C[:, None])
-        return np.diff(examples_in(done_CK, sizes_C[:, None], self._local))
+        return np.diff(count_examples_in_steps(done_CK, sizes_C[:, None], self._local))
 
     def in_steps(
         self,
@@ -75,35 +75,39 @@ class SkippedWork:
         some = slice(None) if steps is None else slice(steps.start, steps.stop)
         unseen = False if idle_CK is None else idle_CK
         if skips_C is not None:
-            examples_CK = self._examples_of(self._steps_C, self._sizes_C)[:, some]
-            self._add_time(gradients * skips_C, (examples_CK > 0).sum(1), examples_CK.sum(1))
+            examples_CK = self._examples_per_step(self._steps_C, self._sizes_C)[:, some]
+            self._add_skipped_amounts(gradients * skips_C, (examples_CK > 0).sum(1), examples_CK.sum(1))
             unseen = skips_C[:, None] | unseen
         self._steps.append((some, unseen))
         self._may_skip |= unseen is not False
 
-    def in_phase(self, phase: Extra, skips_C: np.ndarray | None, idle_CK: np.ndarray | None) -> None:
+    def count_skipped_phase(
+        self, phase: ExtraWork, skips_C: np.ndarray | None, idle_CK: np.ndarray | None
+    ) -> None:
         """Count what is skipped in a training phase, which has other batches than the round's steps."""
-        batches_C, examples_C = phase.amounts(self._sizes_C, self._local.examples_per_step)
+        batches_C, examples_C = phase.batch_and_example_counts(self._sizes_C, self._local.examples_per_step)
         unseen_C = np.zeros(len(batches_C))
         if idle_CK is not None:
             sizes_C = self._sizes_C if phase.size is None else np.full_like(self._sizes_C, phase.size)
-            unseen_C = (idle_CK * self._examples_of(batches_C, sizes_C)).sum(1)
+            unseen_C = (idle_CK * self._examples_per_step(batches_C, sizes_C)).sum(1)
             self._may_skip = True
         if skips_C is not None:
-            self._add_time(phase.gradients * skips_C, batches_C, examples_C)
+            self._add_skipped_amounts(phase.gradients * skips_C, batches_C, examples_C)
             unseen_C = np.where(skips_C, examples_C, unseen_C)
         self._amounts_4C[3] += unseen_C
 
-    def in_pass(self, passes: float, skips_C: np.ndarray | None) -> None:
+    def count_skipped_full_pass(self, passes: float, skips_C: np.ndarray | None) -> None:
         """Count what is skipped in a gradient on all of each client's examples."""
         if self._passed_C is None:
             self._passed_C = np.zeros(len(self._sizes_C), bool)
         self._passed_C |= True if skips_C is None else ~skips_C
         if skips_C is not None:
             batches_C = -(-self._sizes_C // (self._local.examples_per_step or self._sizes_C))
-            self._add_time(passes * skips_C, batches_C, self._sizes_C)
+            self._add_skipped_amounts(passes * skips_C, batches_C, self._sizes_C)
 
-    def _add_time(self, times_C: np.ndarray, batches_C: np.ndarray, examples_C: np.ndarray) -> None:
+    def _add_skipped_amounts(
+        self, times_C: np.ndarray, batches_C: np.ndarray, examples_C: np.ndarray
+    ) -> None:
         """Add each client's batches and examples, multiplied by ``times_C``, to the skipped totals."""
         self._amounts_4C[:2] += times_C * np.stack([batches_C, examples_C])
         self._may_skip = True
@@ -112,7 +116,7 @@ class SkippedWork:
         """Return the reports ``SKIPPED``; none if nothing could be skipped. A batch is seen if any call uses it."""
         if not self._may_skip:
             return {}
-        examples_CK = self._examples_of(self._steps_C, self._sizes_C)
+        examples_CK = self._examples_per_step(self._steps_C, self._sizes_C)
         offered_CK = np.zeros(examples_CK.shape, bool)
         unseen_CK = np.ones(examples_CK.shape, bool)
         for some, unseen in self._steps:

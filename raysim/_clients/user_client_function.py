@@ -10,14 +10,14 @@ import torch
 from torch import Tensor
 
 from raysim._clients.backends.backend import Backend
-from raysim._clients.client_state import undo_changes
-from raysim._clients.skipped_work import LOSS_STEPS, WHOLE_TRAINING, SkippedWork
-from raysim._clients.training.local_training import LocalStep, LocalTraining, Trained
-from raysim._clients.training.per_row_hyperparameters import with_client_rows
-from raysim._clients.work_counts import EXAMPLES, PASSES, STEPS, Extra
+from raysim._clients.client_state import roll_back_skipped_clients
+from raysim._clients.skipped_work import LOSS_STEPS, WHOLE_TRAINING, SkippedWorkCounter
+from raysim._clients.training.local_training import LocalStep, LocalTraining, LocalTrainingResult
+from raysim._clients.training.per_row_hyperparameters import mark_per_client_tensors
+from raysim._clients.work_counts import EXAMPLES, PASSES, STEPS, ExtraWork
 from raysim._core.local_training import Local
 from raysim._core.optimizer import Optimizer
-from raysim._core.optimizer_calls import is_users
+from raysim._core.optimizer_calls import is_user_optimizer
 from raysim._core.warning_categories import UnusedFieldWarning
 
 UNUSED_LR = (
@@ -26,7 +26,7 @@ UNUSED_LR = (
 )
 
 
-class OwnFunction:
+class UserFunctionCall:
     """One call of the user's client function.
 
     Args:
@@ -43,7 +43,7 @@ class OwnFunction:
         self._sizes_C = sizes_C
         self._steps_C = steps_C
         self._common = common
-        self.skipped = SkippedWork(local, sizes_C, steps_C)
+        self.skipped = SkippedWorkCounter(local, sizes_C, steps_C)
         self.loss_steps_C: Tensor | None = None
 
     def adopt_optimizer(self, optimizer: Optimizer, usual: LocalStep | None, P: int) -> Optimizer:
@@ -57,14 +57,14 @@ class OwnFunction:
         ):
             warnings.warn(UNUSED_LR.format(type(optimizer).__name__), UnusedFieldWarning, stacklevel=4)
         return (
-            with_client_rows(optimizer, len(self._sizes_C), P, self._common)
-            if is_users(optimizer)
+            mark_per_client_tensors(optimizer, len(self._sizes_C), P, self._common)
+            if is_user_optimizer(optimizer)
             else optimizer
         )
 
-    def count_training(
+    def count_skipped_training(
         self,
-        part: Extra | range | None,
+        part: ExtraWork | range | None,
         gradients: float,
         skips_C: np.ndarray | None,
         idle_CK: Tensor | None,
@@ -81,8 +81,10 @@ class OwnFunction:
             reports: of this training.
             earlier: those before it.
         """
-        if isinstance(part, Extra):
-            self.skipped.in_phase(part, skips_C, None if idle_CK is None else idle_CK.cpu().numpy())
+        if isinstance(part, ExtraWork):
+            self.skipped.count_skipped_phase(
+                part, skips_C, None if idle_CK is None else idle_CK.cpu().numpy()
+            )
         elif EXAMPLES not in reports:  # a training function counts for itself
             self.skipped.in_steps(
                 part, gradients, skips_C, None if idle_CK is None else idle_CK.cpu().numpy()
@@ -108,19 +110,23 @@ class OwnFunction:
         }
 
 
-def train_some(backend: Backend, training: LocalTraining, skips_C: np.ndarray) -> Trained:
+def train_and_revert_skipped(
+    backend: Backend, training: LocalTraining, skips_C: np.ndarray
+) -> LocalTrainingResult:
     """Train a block, and undo that for some clients. A stack with gaps would need other batches and other rounding."""
     assert training.clients is not None
     x_CP = training.x_CP
     skips = torch.from_numpy(skips_C).to(x_CP.device)
     begin_KP = training.begin.expand_as(x_CP)[skips]
-    with undo_changes(training.clients.state, skips):
+    with roll_back_skipped_clients(training.clients.state, skips):
         trained = backend.train(training)
     x_CP[skips] = 0 if training.change else begin_KP
     return trained
 
 
-def undo_gradient(skips_C: np.ndarray, at_CP: Tensor, grad_CP: Tensor, after_CS: Tensor | None) -> None:
+def zero_skipped_gradients(
+    skips_C: np.ndarray, at_CP: Tensor, grad_CP: Tensor, after_CS: Tensor | None
+) -> None:
     """Give some clients a gradient of zero, and the running statistics that they had at ``at_CP``."""
     skips = torch.from_numpy(skips_C).to(grad_CP.device)
     grad_CP[skips] = 0

@@ -18,7 +18,7 @@ PASSES = "passes in a step"
 """Name of a report used only for simulated time: the ratio of actual network passes to those counted in ``Work``."""
 
 
-class Extra(NamedTuple):
+class ExtraWork(NamedTuple):
     """Computation on other batches than those of the round's local steps.
 
     Args:
@@ -40,7 +40,9 @@ class Extra(NamedTuple):
         """False for a forward pass alone."""
         return self.gradients > FORWARD
 
-    def amounts(self, sizes_C: np.ndarray, batch: int | None) -> tuple[np.ndarray, np.ndarray]:
+    def batch_and_example_counts(
+        self, sizes_C: np.ndarray, batch: int | None
+    ) -> tuple[np.ndarray, np.ndarray]:
         """Return how many batches and how many examples clients with ``sizes_C`` examples process, [C] each."""
         if self.size is not None:
             sizes_C = np.full_like(sizes_C, self.size)
@@ -79,7 +81,7 @@ class Work:
     trained: int = 0
     uncounted: str = ""
     factor_C: np.ndarray | None = None
-    extra: tuple[Extra, ...] = ()
+    extra: tuple[ExtraWork, ...] = ()
     of_kinds: dict[int, Work] | None = None
     skipped_4C: np.ndarray | None = None
     evaluates: bool = False
@@ -96,7 +98,7 @@ class Work:
         work = (self.of_kinds or {}).get(kind, self)
         return replace(work, factor_C=self.factor_C, skipped_4C=self.skipped_4C)
 
-    def with_later_steps(self, other: Work) -> Work:
+    def extend_with_later_steps(self, other: Work) -> Work:
         """Return this work, extended by the steps of ``other`` beyond its own last step."""
         later = other.steps[len(self.steps) :]
         return replace(self, steps=self.steps + later) if later else self
@@ -114,7 +116,7 @@ class Work:
         self.trained += len(steps)
 
 
-def examples_in(steps_C: np.ndarray, sizes_C: np.ndarray, local: Local) -> np.ndarray:
+def count_examples_in_steps(steps_C: np.ndarray, sizes_C: np.ndarray, local: Local) -> np.ndarray:
     """Return how many examples each client processes in ``steps_C`` steps; an epoch's last batch may be smaller."""
     batch = local.examples_per_step
     if batch is None:

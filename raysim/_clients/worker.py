@@ -24,28 +24,33 @@ from raysim._clients.backends import BACKENDS, Backend, Own, Plain
 from raysim._clients.backends.gradient_check import can_stack
 from raysim._clients.batches import Batches
 from raysim._clients.client_kinds import SERVER, Kinds
-from raysim._clients.datasets.evaluation_sets import TEST, EvalResults, MeasuredSets
-from raysim._clients.datasets.examples_on_disk import examples_of
+from raysim._clients.datasets.evaluation_sets import TEST, EvalResults, EvaluationSets
+from raysim._clients.datasets.examples_on_disk import load_training_set
 from raysim._clients.datasets.file_array import CorpusArray, FileArray
 from raysim._clients.datasets.shared_examples import ExampleSequences
 from raysim._clients.hardware import global_generators, gpu_memory, memory_estimate
 from raysim._clients.hardware.memory_alignment import align_tensor
-from raysim._clients.hardware.out_of_memory_retry import Stacks, out_of_memory
+from raysim._clients.hardware.out_of_memory_retry import AdaptiveBatcher, is_out_of_memory
 from raysim._clients.hardware.server_on_device import ServerOnDevice
-from raysim._clients.neural_network.functional_call import FEW, NetworkFacts, NetworkFunction, tensor_named
+from raysim._clients.neural_network.functional_call import (
+    FEW,
+    NetworkFacts,
+    NetworkFunction,
+    get_parameter_or_buffer,
+)
 from raysim._clients.neural_network.tensors import as_tensor
 from raysim._clients.public_examples import PublicExamples, public_examples
-from raysim._clients.round_plan import RoundPlan, Shards, Tasks
+from raysim._clients.round_plan import PerClientOverrides, RoundPlan, Shards
 from raysim._clients.rows.client_kind_store import KindRows
-from raysim._clients.rows.gossip_mixing import Mixing, columns_of, mix
-from raysim._clients.rows.personal_layers import layout_of
-from raysim._clients.rows.row_store import RowStore
+from raysim._clients.rows.gossip_mixing import Mixing, chunk_column_slice, mix
+from raysim._clients.rows.personal_layers import make_row_layout
+from raysim._clients.rows.row_store import ClientRowStore
 from raysim._clients.rows.sent_updates import SentUpdates
 from raysim._clients.training.local_training import LocalStep, LocalTraining
 from raysim._clients.user_training.client_loaders import ClientLoaders
-from raysim._clients.user_training.client_modules import Modules
-from raysim._clients.user_training.function_device import FunctionDevice
-from raysim._clients.user_training.plain_network import function_of
+from raysim._clients.user_training.client_modules import ClientModuleFactory
+from raysim._clients.user_training.function_device import FunctionDeviceFinder
+from raysim._clients.user_training.plain_network import make_network_function
 from raysim._core import streams
 from raysim._core.gpu_arithmetic import Arithmetic, with_gpu_arithmetic
 from raysim._core.interfaces import Dataset
@@ -69,7 +74,7 @@ class ClientError(RuntimeError):
 
 
 @dataclass
-class Setup:
+class WorkerSetup:
     """Everything that a worker needs to run an experiment: loaded data, the network and all resolved settings.
 
     Args:
@@ -105,8 +110,8 @@ class Setup:
         if isinstance(self.dataset.x_train, CorpusArray) and self.local.batch_size is None:
             most = int(self.shards.sizes_N.max())
             what = f"Without Local.batch_size a step has all {most:,} windows of a worker, whose logits"
-            memory_estimate.require(
-                what, float(most) * memory_estimate.bytes_of_outputs(self.dataset), "Set batch_size."
+            memory_estimate.require_enough_memory(
+                what, float(most) * memory_estimate.output_bytes_per_example(self.dataset), "Set batch_size."
             )
         dtype, objective = self.dataset.x_train.dtype, self.local.objective
         tokens = [given.name for given in self.dataset.inputs if given.dtype != "float32"]
@@ -144,7 +149,7 @@ class ClientWorker:
 
     def __init__(
         self,
-        setup: Setup,
+        setup: WorkerSetup,
         device: torch.device | str = "cpu",
         parent: ClientWorker | None = None,
         kind: int = 0,
@@ -156,24 +161,24 @@ class ClientWorker:
         self.device, self._setup, data = torch.device(device), setup, setup.dataset
         self.arithmetic, self.seed, self.module = setup.arithmetic, setup.seed, setup.module
         few = as_tensor(data.x_train[:FEW])
-        self.network = function_of(setup.module, data.loss, self.device, setup.facts, few)
-        share_initial(self.network, setup.module)
+        self.network = make_network_function(setup.module, data.loss, self.device, setup.facts, few)
+        share_initial_parameters(self.network, setup.module)
         self.network.autocast = setup.precision != "float32"
-        self.streamed = not _fits(data, self.device)
+        self.streamed = not _has_memory_for_dataset(data, self.device)
         """True if the data stay in CPU memory, and batches are sent to the GPU."""
-        self._load()
-        self.rows, self.sent = RowStore(self.device, setup.visitors), SentUpdates()
+        self._load_data()
+        self.rows, self.sent = ClientRowStore(self.device, setup.visitors), SentUpdates()
         self.held: dict[int, Any] = {}
         """Sums that the server may still collect, by ticket (see ``_exchange/channel/at_server/lazy_means.py``)."""
         self.server = ServerOnDevice()
-        self.layout = layout_of(self.network, setup.keep)
+        self.layout = make_row_layout(self.network, setup.keep)
         self.local = self.layout.local(setup.local)
         self.loaders = ClientLoaders(data, setup.shards, self.local, self.network.inputs)
-        self.evaluation_device = FunctionDevice(
+        self.evaluation_device = FunctionDeviceFinder(
             self.device, self.arithmetic, self.loaders.has_arrays, trains=False
         )
         owner = parent or self
-        self.stacks = Stacks(self.device, owner.release, owner.leave_device)
+        self.stacks = AdaptiveBatcher(self.device, owner.release, owner.leave_device)
         self.costs: dict[Hashable, Any] = {}
         """The memory that each kind of work takes on a GPU, as ``gpu_batch_size.py`` has measured it."""
         self._buffer = torch.empty(0)
@@ -184,18 +189,18 @@ class ClientWorker:
         if self.backend.stacks and not (tested or can_stack(self.network, self.examples, self.backend)):
             self.set_backend("loop")
         if setup.kinds:
-            self._of_kinds = [self._worker_for(setup.kinds, g) for g in range(len(setup.kinds))]
+            self._of_kinds = [self._build_worker_for_kind(setup.kinds, g) for g in range(len(setup.kinds))]
             self.rows = KindRows([worker.rows for worker in self._of_kinds], setup.kinds.kind_N)
         if self.device.type != "cpu":
             gc.collect()  # vectorised batch sizes must not depend on when garbage is collected
         self.on_device = gpu_memory.allocated_bytes(self.device)
         """Bytes of data and network on a GPU, before anything is computed."""
-        self.own_code = global_generators.has_own_code((setup.local, data.loss, data.augment))
+        self.own_code = global_generators.contains_user_code((setup.local, data.loss, data.augment))
         """True if local training runs code of the user's, which may draw from the global generators."""
         # Data in a file are always streamed, so they need no warning.
         self._must_warn = self.streamed and not isinstance(data.x_train, FileArray)
 
-    def _worker_for(self, kinds: Kinds, kind: int) -> ClientWorker:
+    def _build_worker_for_kind(self, kinds: Kinds, kind: int) -> ClientWorker:
         """Build the child worker that has the network of one kind of client and shares this worker's data."""
         checked = kinds.checked[kind]
         visitors = self._setup.visitors * int(kinds.clients_G[kind]) // len(kinds.kind_N)
@@ -206,7 +211,7 @@ class ClientWorker:
         """Return the worker with the network of a kind; this one for None or ``SERVER``."""
         return self if kind is None or kind == SERVER else self._of_kinds[kind]
 
-    def _row_of(self, x: Tensor | np.ndarray, kind: int) -> Tensor:
+    def _slice_model_for_kind(self, x: Tensor | np.ndarray, kind: int) -> Tensor:
         """Return the part of the server's flat model that belongs to the network of one kind of client."""
         assert self.kinds is not None
         return self.kinds.cut(x if isinstance(x, Tensor) else as_tensor(x), kind)
@@ -227,7 +232,7 @@ class ClientWorker:
         """Number of classes, tokens or target columns of the data."""
         return self._setup.dataset.outputs
 
-    def expect(self, ids_C: np.ndarray) -> None:
+    def prepare_for_clients(self, ids_C: np.ndarray) -> None:
         """Tell the state store which clients the next exchange has, and warn once if data do not fit on the GPU."""
         self.rows.expected = ids_C
         if self._must_warn:
@@ -241,7 +246,7 @@ class ClientWorker:
         if turn is None:
             return self.rows.pick(name, ids).cpu().numpy()
         self.rows.require_slots(ids, name)
-        return self.rows.pick(name, ids, columns_of(turn, self.rows, name)).cpu().numpy()
+        return self.rows.pick(name, ids, chunk_column_slice(turn, self.rows, name)).cpu().numpy()
 
     @with_gpu_arithmetic
     def mix(self, name: str, mixing: Mixing, halo_ids: Sequence[np.ndarray] = (), *halo: np.ndarray) -> int:
@@ -265,9 +270,9 @@ class ClientWorker:
     ) -> list[tuple[float, float | None, int]]:
         """Loss sum, hit sum and number of examples of each chunk of a set (see ``evaluation_sets.py``)."""
         if kind is not None:
-            return self.of_kind(kind).evaluate(self._row_of(x, kind), chunks, part)
-        x_P, network = self.model_here(x), self.network
-        return self.by_examples(chunks, part, lambda x_n, y_n: network.evaluate(x_P, x_n, y_n))
+            return self.of_kind(kind).evaluate(self._slice_model_for_kind(x, kind), chunks, part)
+        x_P, network = self.model_on_device(x), self.network
+        return self.map_evaluation_chunks(chunks, part, lambda x_n, y_n: network.evaluate(x_P, x_n, y_n))
 
     @with_gpu_arithmetic
     def scores(
@@ -283,31 +288,33 @@ class ClientWorker:
             kind: score only the network of this kind of client.
         """
         if kind is not None:
-            return self.of_kind(kind).scores(self._row_of(x, kind), chunks, part, outputs)
-        x_P, network = self.model_here(x), self.network
+            return self.of_kind(kind).scores(self._slice_model_for_kind(x, kind), chunks, part, outputs)
+        x_P, network = self.model_on_device(x), self.network
 
         def score(x_n: Tensor, y_n: Tensor) -> EvalResults:
             out_n = network.eval_outputs(x_P, x_n)
-            return EvalResults.of(*network.loss_and_hits(out_n, y_n), out_n if outputs else None)
+            return EvalResults.of(*network.loss_and_correctness(out_n, y_n), out_n if outputs else None)
 
-        return self.by_examples(chunks, part, score)
+        return self.map_evaluation_chunks(chunks, part, score)
 
     @functools.cached_property
-    def modules(self) -> Modules:
+    def modules(self) -> ClientModuleFactory:
         """Makes ordinary modules for an evaluation function."""
-        return Modules(self.module, self.network)
+        return ClientModuleFactory(self.module, self.network)
 
-    def model_here(self, x: Tensor | np.ndarray) -> Tensor:
+    def model_on_device(self, x: Tensor | np.ndarray) -> Tensor:
         """Return the coordinator's flat model as an aligned tensor on this worker's device, [P]."""
-        x_P = self.server.instead_of(x) if isinstance(x, Tensor) else as_tensor(x)
+        x_P = self.server.device_copy_if_current(x) if isinstance(x, Tensor) else as_tensor(x)
         return self.stacks.alone(lambda: align_tensor(x_P.to(self.device)))
 
-    def by_examples(self, chunks: list[int], part: str, measure: Callable[[Tensor, Tensor], T]) -> list[T]:
+    def map_evaluation_chunks(
+        self, chunks: list[int], part: str, measure: Callable[[Tensor, Tensor], T]
+    ) -> list[T]:
         """Return ``measure(x_n, y_n)`` for each chunk of an evaluation set; chunks are split if memory runs out."""
         results = []
         for c in chunks:
             attempt = lambda a, b, c=c: measure(*(t[a:b] for t in self.measured.chunk(part, c)))
-            seeded = global_generators.seeded(self.seed, "evaluation", part, c)
+            seeded = global_generators.seed_generators_inside(self.seed, "evaluation", part, c)
             with seeded if self.own_code else contextlib.nullcontext():
                 results += self.stacks.over(
                     "evaluation", 0, self.measured.size(part, c), attempt, unit="example"
@@ -340,14 +347,14 @@ class ClientWorker:
         self.set_backend(backend)
         try:
             x_P = self.network.initial().to(self.device)
-            self._train_once(plan, x_P)
+            self._train_block_for_timing(plan, x_P)
             begin = time.perf_counter()
-            self._train_once(plan, x_P)
+            self._train_block_for_timing(plan, x_P)
             return time.perf_counter() - begin
         except (RuntimeError, NotImplementedError, AssertionError, ValueError):
             return float("inf")
 
-    def _train_once(self, plan: RoundPlan, x_P: Tensor) -> None:
+    def _train_block_for_timing(self, plan: RoundPlan, x_P: Tensor) -> None:
         """Train the plan's first block with learning rate 0 and wait for the device, to time the backend."""
         step = LocalStep(self.local.optimizer, 0.0)
 
@@ -381,21 +388,21 @@ class ClientWorker:
             steps = plan.steps_C(self.local, self.examples.shards.sizes_N[plan.ids_C])
             last = end
             if end < len(plan.ids_C):
-                last = max(end, begin + self._drawn_at_once(plan, begin, steps))
+                last = max(end, begin + self._count_clients_per_draw(plan, begin, steps))
             ids, tasks = plan.ids_C[begin:last], plan.tasks.of(slice(begin, last))
             draws = self.network.draws or self.local.objective is not None
             if draws or self.local.shuffle or self.local.train or self.examples.augment:
-                key_C = self.keys_on_cpu(plan.round, ids, tasks)
+                key_C = self.client_random_keys_on_cpu(plan.round, ids, tasks)
             else:  # nothing reads them
                 key_C = torch.zeros(len(ids), dtype=torch.int64)
-            keys = self.network.keyed or draws
+            keys = self.network.needs_rng_keys or draws
             steps_C = steps[begin:last]
             sequences = self.sequences(self.local, plan.round, ids, steps_C)
             drawn = Batches(
                 self.local, self.examples, ids, key_C, self.width, keys, draws, steps_C, sequences
             )
             self._drawn = DrawnBatches(plan.ids_C, begin, last, drawn)
-        return self._part(self._drawn, plan, begin, end)
+        return self._slice_drawn_batches(self._drawn, plan, begin, end)
 
     def sequences(
         self, local: Local, round: int, ids_C: np.ndarray, steps_C: np.ndarray, purpose: str = ""
@@ -410,30 +417,32 @@ class ClientWorker:
         key = int(streams.key(self.seed, "shared examples", purpose))
         return sharing.sequences(local, key, ids_C, round * sharing.examples_per_round(local, steps_C))
 
-    def _drawn_at_once(self, plan: RoundPlan, begin: int, steps_C: np.ndarray) -> int:
+    def _count_clients_per_draw(self, plan: RoundPlan, begin: int, steps_C: np.ndarray) -> int:
         """Return how many clients, from ``begin`` on, together process at most ``DRAW`` examples in the round."""
         sizes = self.examples.shards.sizes_N[plan.ids_C[begin:]]
         numbers = steps_C[begin:] * np.minimum(sizes, self.local.examples_per_step or sizes)
         return int(np.searchsorted(np.cumsum(numbers), DRAW))
 
-    def _part(self, drawn: DrawnBatches, plan: RoundPlan, begin: int, end: int) -> Batches:
+    def _slice_drawn_batches(self, drawn: DrawnBatches, plan: RoundPlan, begin: int, end: int) -> Batches:
         """Return the batches of clients begin..end-1, linked to the next block's for prefetching if already drawn."""
         part = drawn.batches.part(begin - drawn.first, end - drawn.first, self.width)
         bound = int(plan.bounds.searchsorted(end, side="right"))
         if bound < len(plan.bounds) and plan.bounds[bound] <= drawn.end:
-            part.next = lambda: self._part(drawn, plan, end, int(plan.bounds[bound]))
+            part.next = lambda: self._slice_drawn_batches(drawn, plan, end, int(plan.bounds[bound]))
         return part
 
-    def keys(self, round: int, ids_C: np.ndarray, tasks: Tasks, *purpose: str) -> Tensor:
+    def keys(self, round: int, ids_C: np.ndarray, tasks: PerClientOverrides, *purpose: str) -> Tensor:
         """A random key for each client in its round, [C]; with a purpose, for that purpose alone."""
-        return self.keys_on_cpu(round, ids_C, tasks, *purpose).to(self.device)
+        return self.client_random_keys_on_cpu(round, ids_C, tasks, *purpose).to(self.device)
 
-    def keys_on_cpu(self, round: int, ids_C: np.ndarray, tasks: Tasks, *purpose: str) -> Tensor:
+    def client_random_keys_on_cpu(
+        self, round: int, ids_C: np.ndarray, tasks: PerClientOverrides, *purpose: str
+    ) -> Tensor:
         """Return the random keys of ``keys`` on the CPU, [C]."""
         round_C = round if tasks.round_C is None else torch.from_numpy(tasks.round_C)
         return streams.key(self.seed, round_C, "client", torch.from_numpy(ids_C), *purpose)
 
-    def use_data_of(self, round: int) -> None:
+    def switch_to_round_data(self, round: int) -> None:
         """Switch to the training data of a round, if attacks on data begin or end during the run."""
         dataset = self._setup.dataset
         if not dataset.from_round:
@@ -446,12 +455,12 @@ class ClientWorker:
         self.examples = self.measured.examples
         if changes.keys() - {"items"}:
             streamed = self.streamed or self.device.type != "cpu"  # a second copy would cost a GPU's memory
-            self.examples = examples_of(dataset, self._setup.shards, self.device, streamed)
+            self.examples = load_training_set(dataset, self._setup.shards, self.device, streamed)
         self.loaders.use(dataset)
         self._period = period
         self._drawn = None
 
-    def _load(self) -> None:
+    def _load_data(self) -> None:
         """Load the training and evaluation sets onto the device, or stream them if its memory runs out."""
         self._period: int | None = None
         if self._parent:
@@ -460,15 +469,15 @@ class ClientWorker:
             return
         dataset, shards = self._setup.dataset, self._setup.shards
         try:
-            self.examples = examples_of(dataset, shards, self.device, self.streamed)
-            self.measured = MeasuredSets(dataset, self.examples, self.streamed)
+            self.examples = load_training_set(dataset, shards, self.device, self.streamed)
+            self.measured = EvaluationSets(dataset, self.examples, self.streamed)
         except Exception as error:
-            if self.streamed or self.device.type == "cpu" or not out_of_memory(error):
+            if self.streamed or self.device.type == "cpu" or not is_out_of_memory(error):
                 raise
         else:
             return
         self.streamed = True  # other programs use the GPU's memory
-        self._load()
+        self._load_data()
 
     # ---- memory ----------------------------------------------------------------------------------------------
 
@@ -514,25 +523,25 @@ class ClientWorker:
             del worker.examples, worker.measured  # free all of them before any is loaded again
         for worker in workers:
             worker.streamed = True
-            worker._load()
+            worker._load_data()
         return True
 
 
-def share_initial(network: NetworkFunction, module: nn.Module) -> None:
+def share_initial_parameters(network: NetworkFunction, module: nn.Module) -> None:
     """Let a network use the initial parameters of the module that it was copied from, and free its own.
 
     Nothing writes to them: clients bring their own, and a network that changes its parameters has been rejected.
     """
     parameters = network.parameters
     for name in network.columns:
-        copied, original = parameters.named[name], tensor_named(module, name)
+        copied, original = parameters.named[name], get_parameter_or_buffer(module, name)
         if copied.device == original.device and copied.stride() == original.stride():
             copied.data = original.data
     parameters.initial = [p.data for p in parameters.named.values()]
 
 
-def _fits(dataset: Dataset, device: torch.device) -> bool:
+def _has_memory_for_dataset(dataset: Dataset, device: torch.device) -> bool:
     """Return whether the data leave at least half of the device's memory free."""
-    most = gpu_memory.usable(device)
+    most = gpu_memory.usable_bytes(device)
     arrays = (dataset.x_train, dataset.y_train, dataset.x_test, dataset.y_test)
     return most is None or sum(array.nbytes for array in arrays) <= most // 2

@@ -11,14 +11,14 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from raysim._clients.worker import ClientError
-from raysim._coordinator.listeners.events import interruptible
+from raysim._coordinator.listeners.events import stop_gracefully_on_signal
 from raysim._core.interfaces import DataError
 from raysim._core.plugin import ConfigError
-from raysim._core.user_code.errors import as_raised, short_traceback
-from raysim._core.warning_categories import WarningRecord, warn_of
+from raysim._core.user_code.errors import remote_error_to_raise, short_traceback
+from raysim._core.warning_categories import WarningRecord, reissue_warnings
 
 if TYPE_CHECKING:
-    from raysim._actors.cluster.driver_node import DriverNode
+    from raysim._actors.cluster.driver_node import DriverNodeHandle
 
 T = TypeVar("T")
 LONG = 2.0  # seconds of a call beside which a collection of garbage, a tenth of a second, costs little
@@ -26,7 +26,7 @@ LONG = 2.0  # seconds of a call beside which a collection of garbage, a tenth of
 STOPPING = threading.Event()
 """Set when this process's call is to end after the round in progress, with a checkpoint."""
 
-driver: DriverNode | None = None
+driver: DriverNodeHandle | None = None
 """In a worker, the node that has the job's data and folder."""
 
 pipe: Any = None
@@ -34,7 +34,7 @@ pipe: Any = None
 _SENDING = threading.RLock()
 
 
-def send_to_job(message: Reply | Callable[[], object]) -> None:
+def send_to_job_process(message: CallResult | Callable[[], object]) -> None:
     """Send an answer through ``pipe``, or a function for the job's process to call."""
     with _SENDING:
         pipe.send(message)
@@ -45,7 +45,7 @@ class JobStopped(KeyboardInterrupt):
 
 
 @dataclass(frozen=True)
-class Reply:
+class CallResult:
     """A call's result, or its error with the traceback; and its warnings."""
 
     result: Any = None
@@ -54,9 +54,9 @@ class Reply:
 
     def unpack(self) -> Any:
         """Give the warnings again, and return the result or raise the error."""
-        warn_of(self.warnings)
+        reissue_warnings(self.warnings)
         if self.error is not None:
-            raise as_raised(self.error)
+            raise remote_error_to_raise(self.error)
         return self.result
 
 
@@ -64,7 +64,7 @@ class Reply:
 def defer_signals() -> Iterator[None]:
     """Let Ctrl-C set ``STOPPING``, and raise only at the end, so that a run in its last round is still stored."""
     try:
-        with interruptible(STOPPING.set):
+        with stop_gracefully_on_signal(STOPPING.set):
             yield
         if STOPPING.is_set():
             raise KeyboardInterrupt
@@ -72,7 +72,7 @@ def defer_signals() -> Iterator[None]:
         STOPPING.clear()
 
 
-def call_and_collect(function: Callable[[], T]) -> T:
+def call_then_collect_garbage(function: Callable[[], T]) -> T:
     """Make a call. A run's objects refer to each other, so its data and rows would else outlast many further runs."""
     begin = time.monotonic()
     result = function()
@@ -81,7 +81,7 @@ def call_and_collect(function: Callable[[], T]) -> T:
     return result
 
 
-def error_text(error: Exception) -> str:
+def format_error(error: Exception) -> str:
     """Return an error's traceback, or only its message if that is written for users."""
     if isinstance(error, (ConfigError, DataError)):
         return str(error)

@@ -22,23 +22,27 @@ from torch import Tensor
 from raysim._clients.hardware import global_generators
 from raysim._clients.round_plan import RoundPlan
 from raysim._clients.row_layout import Layout
-from raysim._clients.training.per_layer_optimizer import with_layers
+from raysim._clients.training.per_layer_optimizer import bind_layer_shapes
 from raysim._coordinator.audit.schedule import Auditor
 from raysim._coordinator.listeners import heartbeat
 from raysim._coordinator.listeners.events import EventLog
-from raysim._coordinator.measuring.cohort_table import cohort_table, losses
-from raysim._coordinator.measuring.evaluating import before_evaluation, measure, require_apart
+from raysim._coordinator.measuring.cohort_table import build_cohort_table, losses
+from raysim._coordinator.measuring.evaluating import (
+    reject_duplicate_columns,
+    run_probes,
+    without_reestimated_stats,
+)
 from raysim._coordinator.measuring.examples_seen import examples_seen
-from raysim._coordinator.measuring.function_evaluating import evaluator_of
-from raysim._coordinator.outcome import Outcome, Tally
-from raysim._coordinator.preparation.server_hardware import stepper_for
-from raysim._coordinator.prepare import Prepared
-from raysim._coordinator.privacy.guarantee import Guarantee
+from raysim._coordinator.measuring.function_evaluating import make_evaluator
+from raysim._coordinator.outcome import RunningTotals, RunOutcome
+from raysim._coordinator.preparation.server_hardware import make_server_step_runner
+from raysim._coordinator.prepare import PreparedExperiment
+from raysim._coordinator.privacy.guarantee import PrivacyGuarantee
 from raysim._coordinator.rounds.asynchronous import AsynchronousRounds
 from raysim._coordinator.rounds.ring_rounds import RingRounds
-from raysim._coordinator.rounds.rounds import Rounds
+from raysim._coordinator.rounds.rounds import RoundScheduler
 from raysim._coordinator.rounds.timed_round import TimedRounds
-from raysim._coordinator.rounds.unused_settings import check_training
+from raysim._coordinator.rounds.unused_settings import check_for_unused_settings
 from raysim._coordinator.run_folder.checkpoint_timer import CheckpointTimer
 from raysim._coordinator.run_folder.writer import RunRecord
 from raysim._coordinator.worker_group import HostLost, NoHosts, RunWorkerGroup
@@ -50,15 +54,15 @@ from raysim._core.plugin import ConfigError, shown
 from raysim._core.server import Deferred, Server, copy_server
 from raysim._core.warning_categories import InfrastructureWarning, TrainingWarning
 from raysim._exchange.channel.async_arrivals import Arrivals
-from raysim._exchange.channel.at_server.by_client_kind import with_unheld_weights
-from raysim._exchange.channel.at_server.in_id_order import as_rule_sees
+from raysim._exchange.channel.at_server.by_client_kind import restore_untrained_weights
+from raysim._exchange.channel.at_server.in_id_order import clients_view_for_rule
 from raysim._exchange.channel.clients import Clients
 from raysim._exchange.channel.hierarchical import top_bits
 from raysim._exchange.clock.base_classes import NoMoreRounds
-from raysim._exchange.clock.round_clock import times_of
+from raysim._exchange.clock.round_clock import simulated_time_columns
 from raysim._exchange.rule import Rule
-from raysim._experiment.rule_checks import warn_of_unread
-from raysim._experiment.stopping import Ending, require_counted, stops_of
+from raysim._experiment.rule_checks import warn_of_unused_fields
+from raysim._experiment.stopping import Ending, require_budget_counters, stops_of
 from raysim._report.events import Ended, Evaluated, Event, Listener, Resumed, RoundDone, Saved, Warned
 
 if TYPE_CHECKING:
@@ -87,7 +91,7 @@ class Coordinator:
 
     def __init__(
         self,
-        prepared: Prepared,
+        prepared: PreparedExperiment,
         worker_group: RunWorkerGroup,
         log: EventLog | None = None,
         record: RunRecord | None = None,
@@ -99,14 +103,14 @@ class Coordinator:
         self.log = log or EventLog()
         self.record = record or RunRecord()
         self.listeners: tuple[Listener, ...] = (self.record, *listeners, self.log)
-        self._stepper = stepper_for(prepared, worker_group)
-        self.evaluator = evaluator_of(prepared, worker_group)
-        self._guarantee = Guarantee(prepared)
+        self._stepper = make_server_step_runner(prepared, worker_group)
+        self.evaluator = make_evaluator(prepared, worker_group)
+        self._guarantee = PrivacyGuarantee(prepared)
         self._auditor = Auditor(prepared)
         self.server = Server(prepared.initial())
         self._tokens_per_example = tokens_per_example(prepared.setup.dataset.y_train)
-        self.tally = self._new_tally()
-        require_counted(self.simulation, self.tally.row())
+        self.tally = self._new_run_totals()
+        require_budget_counters(self.simulation, self.tally.row())
         self.rows: list[dict[str, Any]] = []  # metrics of every evaluated round
         self.tables: list[DataFrame] = []  # metrics of each client, in the order of the rounds
         self.cohorts: list[DataFrame] = []  # clients of the last rounds, until they are written
@@ -120,14 +124,14 @@ class Coordinator:
         self._repeats = 0  # retries of the current round after lost workers
         self._rollbacks = 0  # returns to the last checkpoint since it was written
         self._timer = CheckpointTimer(self.simulation.checkpoint_seconds if record else 0)
-        self._own_code = global_generators.has_own_code(prepared.simulation)
-        self._rule = with_layers(prepared.simulation.rule, prepared.layout.shared_parameters)
+        self._own_code = global_generators.contains_user_code(prepared.simulation)
+        self._rule = bind_layer_shapes(prepared.simulation.rule, prepared.layout.shared_parameters)
         if prepared.channel.own_rule:
-            self._stepper.with_layers = functools.partial(_with_layers, prepared.layout)
-        self.rounds = _rounds_for(prepared, worker_group)
+            self._stepper.with_layers = functools.partial(_bind_optimizer_to_layers, prepared.layout)
+        self.rounds = _make_round_scheduler(prepared, worker_group)
 
-    def _new_tally(self) -> Tally:
-        return Tally(examples_seen=0, tokens_seen=0 if self._tokens_per_example else None)
+    def _new_run_totals(self) -> RunningTotals:
+        return RunningTotals(examples_seen=0, tokens_seen=0 if self._tokens_per_example else None)
 
     def tell(self, event: Event) -> None:
         """Pass an event to all listeners."""
@@ -138,57 +142,57 @@ class Coordinator:
         """Return a context that seeds the global generators, so that user code draws alike if a round is repeated."""
         if not self._own_code:
             return contextlib.nullcontext()
-        return global_generators.seeded(self.simulation.seed, round, "server", purpose)
+        return global_generators.seed_generators_inside(self.simulation.seed, round, "server", purpose)
 
     # ---- the run ---------------------------------------------------------------------------------------------
 
     def begin(self) -> None:
         """Continue from the last checkpoint, or evaluate the initial model."""
-        warn_of_unread(self.simulation)
+        warn_of_unused_fields(self.simulation)
         pool = getattr(self.worker_group, "pool", None)
         if pool is None or any(pool.near):
             self.prepared.require_step()
-        self._guarantee.warn_of_measurements()
+        self._guarantee.warn_of_restricted_evaluation()
         if self.record.last:
             self.restore()
             if self.prepared.network.facts.keeps_form:
                 self._auditor.check(self.server, self.worker_group.find_fault, anyway=True)
         else:
-            self._read_metrics()
+            self._reload_metric_history()
             self._auditor.check(self.server, self.worker_group.find_fault)
-            self._evaluate(None)
+            self._fill_layers_and_evaluate(None)
 
-    def run(self, rounds: int | None = None) -> Outcome:
+    def run(self, rounds: int | None = None) -> RunOutcome:
         """Run to the end, until the log requests a stop, or for at most this many rounds."""
         until = self.simulation.rounds
         if rounds is not None:
             until = min(until, self.server.round + rounds)
         while True:
             while self.server.round < until and not self.log.stopping and not self.ending.reason:
-                diverged = self._try_round()
+                diverged = self._run_round_with_recovery()
                 if diverged:
                     return diverged
             try:
-                with self.log.warnings_added():
+                with self.log.forward_warnings():
                     if self.ending.reason:
                         self._auditor.check(self.server, self.worker_group.find_fault, anyway=True)
                     if self.ending.reason and self.rows[-1]["round"] < self.server.round:
-                        self._evaluate(None)
+                        self._fill_layers_and_evaluate(None)
                     self.server.fetch_model()
                     self._checkpoint()
             except HostLost as error:
-                self._go_back(error)
+                self._roll_back_to_checkpoint(error)
                 continue
             over = self.server.round >= self.simulation.rounds or self.ending.reason
-            return self._end("finished" if over else "stopped", self.server.round)
+            return self._finish_run("finished" if over else "stopped", self.server.round)
 
-    def _end(self, status: str, round: int) -> Outcome:
+    def _finish_run(self, status: str, round: int) -> RunOutcome:
         """Announce the end of the run to the listeners, and return its outcome."""
         reason = self.ending.reason if status == "finished" else ""
         self.tell(Ended(status, round, reason))
         prepared = self.prepared
         tally = self.tally
-        return Outcome(
+        return RunOutcome(
             status,
             self.server,
             self.rows,
@@ -206,7 +210,7 @@ class Coordinator:
 
     # ---- one round -------------------------------------------------------------------------------------------
 
-    def _try_round(self) -> Outcome | None:
+    def _run_round_with_recovery(self) -> RunOutcome | None:
         """Run a round, and recover if it loses a worker or finds no clients; return the outcome if the run diverged.
 
         If the round may exceed a budget, the clients' rows are copied first, so that it can be undone.
@@ -217,7 +221,7 @@ class Coordinator:
                 backup = None
                 if self.ending.near and self.undoes_rows:
                     backup = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="raysim-")))
-                    with self.log.warnings_added():
+                    with self.log.forward_warnings():
                         self.server.fetch_model()  # undoing the round may replace workers
                         self.worker_group.save_rows(backup)
                 return self._run_round(backup)
@@ -226,22 +230,22 @@ class Coordinator:
                 self.ending.reason = str(error)
             except HostLost as error:
                 if self._has_trained:
-                    self._go_back(error)
+                    self._roll_back_to_checkpoint(error)
                 else:
-                    self._repeat(error)
+                    self._prepare_round_retry(error)
         return None
 
-    def _run_round(self, backup: Path | None) -> Outcome | None:
+    def _run_round(self, backup: Path | None) -> RunOutcome | None:
         """Run one round, from the choice of its clients to its checkpoint; return the outcome if the run diverged."""
-        with self.log.warnings_added():
+        with self.log.forward_warnings():
             # 1. Choose the cohort.
             begin = time.perf_counter()
-            large_vectors.release()
-            server = before_evaluation(self.server)
+            large_vectors.release_cached_vectors()
+            server = without_reestimated_stats(self.server)
             with self._seed_generators(server.round, "cohort"):
                 clients = self.clients(server)
-            if not self.is_evaluated(server.round + 1):
-                self.rounds.defer_model(clients)
+            if not self.is_evaluation_round(server.round + 1):
+                self.rounds.leave_model_on_actors(clients)
             # 2. Measure what needs the global model from before the round.
             loss_C = (
                 losses(self.prepared, self.worker_group, clients.ids, server) if clients.recording else None
@@ -251,11 +255,11 @@ class Coordinator:
             with self._seed_generators(server.round, "round"):
                 after = self.step(server, clients)
             seconds = time.perf_counter() - begin
-            check_training(self.prepared, clients, server, after)
+            check_for_unused_settings(self.prepared, clients, server, after)
             recorded = []
             if loss_C is not None:
                 recorded.append(
-                    cohort_table(self.prepared, self.worker_group, clients, server, after, loss_C)
+                    build_cohort_table(self.prepared, self.worker_group, clients, server, after, loss_C)
                 )
         self._has_trained = True
         self._repeats = 0
@@ -263,15 +267,15 @@ class Coordinator:
         # 4. Count the round, unless it has diverged or exceeds a budget.
         verdict = self.accept(after, clients, seconds)
         if verdict == "over budget":
-            with self.log.warnings_added():
-                self._undo_rows(backup)
+            with self.log.forward_warnings():
+                self._restore_client_state(backup)
             return None
         self.cohorts += recorded
         if verdict == "diverged":
             self.server.fetch_model()
-            return self.diverge(clients)
+            return self.end_as_diverged(clients)
         # 5. Probe, audit and evaluate the new model, and write a checkpoint, if these are due.
-        with self.log.warnings_added():
+        with self.log.forward_warnings():
             clients.notes |= probed | self.probe(clients, after=True)
             self.finish_round(clients)
         return None
@@ -283,22 +287,22 @@ class Coordinator:
             server: the server before the round; None for the coordinator's own.
             plan: the cohort and its blocks, if they are known; such a round takes no simulated time.
         """
-        server = before_evaluation(server or self.server)
+        server = without_reestimated_stats(server or self.server)
         return self.rounds.next(server) if plan is None else self.rounds.clients(plan, server)
 
     def step(self, server: Server | None = None, clients: Clients | Arrivals | None = None) -> Server:
         """Return the server after one more round, without counting, evaluating or writing anything."""
-        server = before_evaluation(server or self.server)
+        server = without_reestimated_stats(server or self.server)
         clients = clients or self.clients(server)
         if isinstance(clients, Clients) and not clients.number:  # a skipped round
-            after = self.rounds.skip_round(clients, server, self._run_rule)
+            after = self.rounds.finish_empty_round(clients, server, self._run_aggregation_rule)
         else:
-            after = self._run_rule(clients, server)
+            after = self._run_aggregation_rule(clients, server)
         after = self.rounds.update_server_state(clients, server, after)
         after = self._guarantee.update_server_state(clients, server, after)
         return Server(after.x_or_deferred, server.round + 1, after.state, after.statistics)
 
-    def _run_rule(self, clients: Clients | Arrivals, server: Server) -> Server:
+    def _run_aggregation_rule(self, clients: Clients | Arrivals, server: Server) -> Server:
         """Call the aggregation rule's ``round`` with these clients, and return the validated new server."""
         begun = Server(server.x_or_deferred, server.round, server.state, self.prepared.statistics)
         given = begun
@@ -307,39 +311,41 @@ class Coordinator:
             given = copy_server(begun, with_state=bool(is_read_again))
             if isinstance(clients, Clients):
                 clients.given = given.x_or_deferred, dict(given.state.rule)
-        with self._stepper.in_use():
-            seen = as_rule_sees(clients, self.prepared.channel.by_id)
-            with self._guarantee.watch_clients(seen) as watched:
+        with self._stepper.as_current_stepper():
+            seen = clients_view_for_rule(clients, self.prepared.channel.by_id)
+            with self._guarantee.watch_for_privacy_leaks(seen) as watched:
                 after = self._rule.round(cast("Any", watched), given)
-            _require_server(self._rule, begun, after)
+            _validate_rule_result(self._rule, begun, after)
             if self.prepared.kinds and isinstance(clients, Clients) and clients.sent_models:
-                after = with_unheld_weights(self.prepared.kinds, clients.ids, begun, after)
+                after = restore_untrained_weights(self.prepared.kinds, clients.ids, begun, after)
             return clients.settled(after)
 
     def probe(self, clients: Clients | Arrivals, after: bool) -> dict[str, float]:
         """Return the probes' measurements before or after an evaluated round."""
-        if not self.is_evaluated(clients.round + 1) or not clients.number:
+        if not self.is_evaluation_round(clients.round + 1) or not clients.number:
             return {}
         probes = [p for p in self.simulation.probes if p.after == after]
         if not probes:
             return {}
-        server = dataclasses.replace(before_evaluation(self.server), statistics=self.prepared.statistics)
+        server = dataclasses.replace(
+            without_reestimated_stats(self.server), statistics=self.prepared.statistics
+        )
         if isinstance(
             clients, Arrivals
         ):  # the arrivals are biased to fast clients, and cannot be asked again
             clients = self.rounds.clients(self.prepared.plan(clients.round), server, recording=False)
         with self._seed_generators(clients.round, f"probes {after}"):
-            return measure(probes, clients, self.simulation.rule, server)
+            return run_probes(probes, clients, self.simulation.rule, server)
 
     def accept(self, after: Server, clients: Clients | Arrivals, seconds: float) -> Verdict:
         """Decide whether a round counts, and if so continue from the server after it."""
-        heartbeat.beat()
+        heartbeat.record_heartbeat()
         tally = dataclasses.replace(self.tally)
         measured = clients.measured()
         tally.add(clients, seconds)
         examples = examples_seen(clients, self.simulation.local, self.prepared.shards.sizes_N)
         tally.see(examples, self._tokens_per_example)
-        if not self.ending.allows(measured | self._totals(after, tally)):
+        if not self.ending.allows(measured | self._cumulative_metrics(after, tally)):
             return "over budget"
         self.tally = tally
         if not after.finite or not all(math.isfinite(value) for value in measured.values()):
@@ -350,7 +356,7 @@ class Coordinator:
         self.server = after
         self.measured = measured
         if stops_of(self.simulation):
-            self.ending.see(measured | self._totals(), evaluated=False)
+            self.ending.see(measured | self._cumulative_metrics(), evaluated=False)
             self.ending.foresee(self.tally.seconds + seconds, after.round)
         return "counted"
 
@@ -359,9 +365,9 @@ class Coordinator:
         sim = self.simulation
         round = self.server.round
         self._auditor.check(self.server, self.worker_group.find_fault)
-        if self.is_evaluated(round):
-            self._evaluate(clients)
-        measured = clients.measured() | self._server_totals() | self._guarantee.withdrawn(self.server)
+        if self.is_evaluation_round(round):
+            self._fill_layers_and_evaluate(clients)
+        measured = clients.measured() | self._server_time_and_bits() | self._guarantee.withdrawn(self.server)
         self.tell(RoundDone(round, self.tally.client_updates, self.tally.seconds, measured))
         if round >= sim.rounds or self.ending.reason:  # run() writes the last one
             return
@@ -370,48 +376,50 @@ class Coordinator:
         elif self._timer.due and not self.log.stopping:
             self._checkpoint(timed=True)
 
-    def diverge(self, clients: Clients | Arrivals) -> Outcome:
+    def end_as_diverged(self, clients: Clients | Arrivals) -> RunOutcome:
         """End the run after a round that produced non-finite numbers, keeping the server from before it."""
         round = self.server.round + 1
         self.record_metrics({"loss": math.nan}, clients, round)
-        return self._end("diverged", round)
+        return self._finish_run("diverged", round)
 
     # ---- evaluations and checkpoints -------------------------------------------------------------------------
 
-    def is_evaluated(self, round: int) -> bool:
+    def is_evaluation_round(self, round: int) -> bool:
         """Return whether the model is evaluated after this round. The last round is always evaluated."""
         last = round == self.simulation.rounds or bool(self.ending.reason)
         return last or round % self.simulation.evaluate_every == 0
 
-    def _evaluate(self, clients: Clients | Arrivals | None) -> None:
-        self.complete_layers()
-        self.measure_model(clients)
+    def _fill_layers_and_evaluate(self, clients: Clients | Arrivals | None) -> None:
+        self.fill_personal_layers()
+        self.evaluate_global_model(clients)
 
-    def measure_model(self, clients: Clients | Arrivals | None) -> None:
-        """Add a row of metrics for the global model, after ``complete_layers``; see ``record_metrics``."""
+    def evaluate_global_model(self, clients: Clients | Arrivals | None) -> None:
+        """Add a row of metrics for the global model, after ``fill_personal_layers``; see ``record_metrics``."""
         if not self._guarantee.hides_clients:
             self.server = self.evaluator.with_statistics(self.server)
         with self._seed_generators(self.server.round, "evaluation"):
-            numbers, table = self.evaluator.measure(self.server, self._ends)
+            numbers, table = self.evaluator.measure(self.server, self._may_end_with_metrics)
         if table is not None:
             self.tables.append(table)
         self.record_metrics(numbers, clients)
 
-    def complete_layers(self) -> None:
+    def fill_personal_layers(self) -> None:
         """Give the global model values for the personal layers, which stay on the clients and are not aggregated."""
         if self._guarantee.hides_clients:
-            self.server = self._guarantee.with_initial_layers(self.server)
+            self.server = self._guarantee.with_initial_personal_layers(self.server)
         else:
             self.server = self.evaluator.with_layers(self.server)
 
-    def _ends(self, numbers: Mapping[str, float]) -> bool:
+    def _may_end_with_metrics(self, numbers: Mapping[str, float]) -> bool:
         """Return whether the run may end with an evaluation that gives these metrics.
 
         The answer errs towards True: an exceeded budget shows only in the next round, after this row is written.
         """
-        totals = self._totals()
+        totals = self._cumulative_metrics()
         last = self.server.round == self.simulation.rounds
-        return last or self.ending.may_end_after(totals) or self.ending.ends_with({**totals, **numbers})
+        return (
+            last or self.ending.is_budget_nearly_spent(totals) or self.ending.ends_with({**totals, **numbers})
+        )
 
     def record_metrics(
         self, numbers: Mapping[str, float], clients: Clients | Arrivals | None, round: int | None = None
@@ -425,8 +433,8 @@ class Coordinator:
         """
         row: dict[str, Any] = {"round": self.server.round if round is None else round, **numbers}
         reported = clients.measured() if clients else self.measured
-        require_apart(self.simulation.evaluation, numbers, reported)
-        row |= self._server_totals() | reported
+        reject_duplicate_columns(self.simulation.evaluation, numbers, reported)
+        row |= self._server_time_and_bits() | reported
         # Programs for earlier releases may report columns of their own under these two names.
         taken = row.keys() & {"examples_seen", "tokens_seen"}
         row |= {name: total for name, total in self.tally.row().items() if name not in taken}
@@ -437,21 +445,23 @@ class Coordinator:
         self.rows.append(row)
         self.tell(Evaluated(row["round"], row))
 
-    def _totals(self, server: Server | None = None, tally: Tally | None = None) -> dict[str, float]:
+    def _cumulative_metrics(
+        self, server: Server | None = None, tally: RunningTotals | None = None
+    ) -> dict[str, float]:
         """Return the run's totals by metric: so far, or as they would be with this server and tally."""
         server = server or self.server
         tally = tally or self.tally
-        return {"round": server.round, **self._server_totals(server), **tally.row()}
+        return {"round": server.round, **self._server_time_and_bits(server), **tally.row()}
 
-    def _server_totals(self, server: Server | None = None) -> dict[str, float]:
+    def _server_time_and_bits(self, server: Server | None = None) -> dict[str, float]:
         """Return the totals in the server's state: simulated time, and bits between group servers and the top one."""
         prepared = self.prepared
         state = (server or self.server).state
-        times = times_of(state, prepared.times) if prepared.times else {}
+        times = simulated_time_columns(state, prepared.times) if prepared.times else {}
         return times if prepared.channel.group_N is None else times | top_bits(state)
 
     def _checkpoint(self, timed: bool = False) -> None:
-        self.complete_layers()
+        self.fill_personal_layers()
         if self.record.needs_checkpoint(self.server):
             with self._timer.time_checkpoint():
                 self.tell(Saved(self.server.round, timed))
@@ -464,31 +474,31 @@ class Coordinator:
         self.record.load_rows(self)
         last = self.record.last
         if last is None:
-            self.tally = self._new_tally()
+            self.tally = self._new_run_totals()
             self.server = Server(self.prepared.initial())
             self.measured = {}
             self.begin()
             return
         self.server = last.server(self.prepared.P)
-        self.tally = Tally(**last.manifest.get("tally", {}))
-        require_counted(self.simulation, self.tally.row())
+        self.tally = RunningTotals(**last.manifest.get("tally", {}))
+        require_budget_counters(self.simulation, self.tally.row())
         self.measured = last.manifest.get("measured", {})
         self.keeps_rows = last.manifest["row_files"] > 0
-        self._read_metrics()
+        self._reload_metric_history()
         self.tell(Resumed(self.server.round))
 
-    def _read_metrics(self) -> None:
+    def _reload_metric_history(self) -> None:
         """Read the metrics up to the server's round, and determine from them whether the run is over."""
         self.rows, self.tables = self.record.begin(self)
         # A run that ended once and was resumed has an extra evaluation, which stop rules must not count.
         rows = [row for row in self.rows if row["round"] % self.simulation.evaluate_every == 0]
-        last = self.ending.last or self.record.known_end(self.simulation)
+        last = self.ending.last or self.record.recorded_end_of_run(self.simulation)
         self.ending = Ending(self.simulation, rows, last)
-        self.ending.see(self._totals())
+        self.ending.see(self._cumulative_metrics())
         if not self.ending.reason:
             self.record.update_experiment(self)
 
-    def _repeat(self, error: HostLost) -> None:
+    def _prepare_round_retry(self, error: HostLost) -> None:
         """Prepare to repeat a round that lost a worker; restore the last checkpoint if client state was lost too."""
         self._repeats += 1
         if self._repeats > RETRIES or isinstance(error, NoHosts):
@@ -499,7 +509,7 @@ class Coordinator:
         if self.keeps_rows:
             self.restore()
 
-    def _go_back(self, error: HostLost) -> None:
+    def _roll_back_to_checkpoint(self, error: HostLost) -> None:
         """Return to the last checkpoint after losing a worker between rounds."""
         self._rollbacks += 1
         if self._rollbacks > RETRIES or isinstance(error, NoHosts):
@@ -507,7 +517,7 @@ class Coordinator:
         self.tell(Warned.of(f"{error} Returning to the last checkpoint.", InfrastructureWarning))
         self.restore()
 
-    def _undo_rows(self, backup: Path | None) -> None:
+    def _restore_client_state(self, backup: Path | None) -> None:
         """Restore the per-client state from before the last round, which exceeded a budget.
 
         Args:
@@ -524,23 +534,23 @@ class Coordinator:
             self.restore()  # and repeat the rounds since then, up to this one
 
 
-def _with_layers(layout: Layout, optimizer: Optimizer, x_P: Tensor) -> Optimizer:
+def _bind_optimizer_to_layers(layout: Layout, optimizer: Optimizer, x_P: Tensor) -> Optimizer:
     """Return the server optimiser bound to the model's layers, even if the rule created it within a round."""
-    return with_layers(optimizer, layout.shared_parameters) if x_P.shape == (layout.P,) else optimizer
+    return bind_layer_shapes(optimizer, layout.shared_parameters) if x_P.shape == (layout.P,) else optimizer
 
 
-def _rounds_for(prepared: Prepared, worker_group: RunWorkerGroup) -> Rounds:
+def _make_round_scheduler(prepared: PreparedExperiment, worker_group: RunWorkerGroup) -> RoundScheduler:
     """Return the round scheduler for an experiment: asynchronous, untimed, on a changing ring, or timed."""
     if not prepared.simulation.rule.waits:
         return AsynchronousRounds(prepared, worker_group)
     if prepared.times is None:
-        return Rounds(prepared, worker_group)
+        return RoundScheduler(prepared, worker_group)
     if prepared.times.devices.ring_changes:
         return RingRounds(prepared, worker_group)
     return TimedRounds(prepared, worker_group)
 
 
-def _require_server(rule: Rule, server: Server, after: object) -> None:
+def _validate_rule_result(rule: Rule, server: Server, after: object) -> None:
     """Raise ConfigError unless a rule's round has returned a server with parameters of the same shape."""
     name = f"{type(rule).__name__}.round"
     if not isinstance(after, Server):

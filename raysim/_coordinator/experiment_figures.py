@@ -35,7 +35,7 @@ def draw_experiment(kind: str, simulation: Simulation, title: str) -> Figure:
     return _PICTURES[kind](simulation, title, None)
 
 
-def draw_run(kind: str, place: Path | str, experiment: Callable[[], Simulation], title: str) -> Figure:
+def draw_run_setup(kind: str, place: Path | str, experiment: Callable[[], Simulation], title: str) -> Figure:
     """Draw such a figure of a run, with the clients that its folder records. Only "clock" then needs the data.
 
     Args:
@@ -45,18 +45,18 @@ def draw_run(kind: str, place: Path | str, experiment: Callable[[], Simulation],
         title: as for ``draw_experiment``.
     """
     from raysim._experiment.storage.data_outline import read_outline
-    from raysim._report.figures.client_figures import draw_shares
+    from raysim._report.figures.client_figures import draw_label_distribution
 
     outline = read_outline(place)
     clients = None if outline is None else outline["clients"]
     if kind == "partition" and clients is not None:
-        return draw_shares(
+        return draw_label_distribution(
             np.array(clients["sizes"]), np.array(clients["labels"]) if clients["labels"] else None
         )
     return _PICTURES[kind](experiment(), title, clients)
 
 
-def draw_clients(clients: DataFrame, metric: str, run: str, title: str) -> Figure:
+def draw_per_client_metric(clients: DataFrame, metric: str, run: str, title: str) -> Figure:
     """Draw a metric of each client of a run.
 
     Args:
@@ -79,7 +79,7 @@ def draw_clients(clients: DataFrame, metric: str, run: str, title: str) -> Figur
     return draw_client_metrics(clients, "accuracy" if metric == "loss" and known else metric, title)
 
 
-def _partition(simulation: Simulation, *_: object) -> Figure:
+def _draw_data_partition(simulation: Simulation, *_: object) -> Figure:
     from raysim._report.figures.client_figures import draw_partition
     from raysim.data.common.loading import load
 
@@ -87,7 +87,7 @@ def _partition(simulation: Simulation, *_: object) -> Figure:
     return draw_partition(data, simulation.split(data))
 
 
-def _topology(simulation: Simulation, _: str, recorded: ClientsOutline | None) -> Figure:
+def _draw_rule_topology(simulation: Simulation, _: str, recorded: ClientsOutline | None) -> Figure:
     """Draw the topology of the experiment's rule for one round's clients."""
     from raysim._core.interfaces import Topology
     from raysim._report.figures.topology import draw_topology
@@ -102,7 +102,7 @@ def _topology(simulation: Simulation, _: str, recorded: ClientsOutline | None) -
     return draw_topology(topologies[0], simulation.cohort_size(clients))
 
 
-def _clock(simulation: Simulation, title: str, _: object) -> Figure:
+def _draw_client_timeline(simulation: Simulation, title: str, _: object) -> Figure:
     from raysim._coordinator.timeline import timeline
     from raysim._report.figures.client_figures import draw_timeline
 
@@ -110,24 +110,26 @@ def _clock(simulation: Simulation, title: str, _: object) -> Figure:
     return draw_timeline(activity.spans, activity.changes, title)
 
 
-def _devices(simulation: Simulation, title: str, recorded: ClientsOutline | None) -> Figure:
-    from raysim._clients.client_names import Roster
+def _draw_device_profiles(simulation: Simulation, title: str, recorded: ClientsOutline | None) -> Figure:
+    from raysim._clients.client_names import ClientRoster
     from raysim._exchange.clock.base_classes import SECOND
     from raysim._exchange.clock.client_times import ClientTimes
-    from raysim._exchange.evaluation.held_out import trains_among
-    from raysim._experiment.storage.data_outline import clients_of
-    from raysim._report.figures.client_figures import draw_devices
+    from raysim._exchange.evaluation.held_out import training_mask_for_count
+    from raysim._experiment.storage.data_outline import outline_clients
+    from raysim._report.figures.client_figures import draw_device_distributions
 
     if simulation.devices is None:
         raise ConfigError(
             "This experiment has no devices. Give it some, such as devices: {step_seconds: 0.01, speed: LogNormal}."
         )
-    clients = recorded or clients_of(*simulation.load(), simulation)
+    clients = recorded or outline_clients(*simulation.load(), simulation)
     sizes_N = np.array(clients["sizes"])
-    trains_N = trains_among(simulation.evaluation, len(sizes_N) + clients["unseen"], simulation.seed)
-    roster = Roster(trains_N, lambda: clients["roster"])
+    trains_N = training_mask_for_count(
+        simulation.evaluation, len(sizes_N) + clients["unseen"], simulation.seed
+    )
+    roster = ClientRoster(trains_N, lambda: clients["roster"])
     if "roster" not in clients:  # earlier releases named only the clients that train
-        roster = Roster.of_trainers(trains_N, clients["names"] or None)
+        roster = ClientRoster.from_training_clients(trains_N, clients["names"] or None)
     times = ClientTimes(simulation.devices, simulation.local, simulation.seed, sizes_N, roster)
     numbers = {
         "speed, 1 for step_seconds": times.speed_N,
@@ -140,7 +142,12 @@ def _devices(simulation: Simulation, title: str, recorded: ClientsOutline | None
         ids = np.arange(min(MOST, len(times.sizes_N)))
         moments = np.rint(hours * 3600 * SECOND).astype(int).tolist()
         available = np.array([(times.next(ids, at) == at).mean() for at in moments])
-    return draw_devices(numbers, available, hours, title)
+    return draw_device_distributions(numbers, available, hours, title)
 
 
-_PICTURES = {"partition": _partition, "topology": _topology, "clock": _clock, "devices": _devices}
+_PICTURES = {
+    "partition": _draw_data_partition,
+    "topology": _draw_rule_topology,
+    "clock": _draw_client_timeline,
+    "devices": _draw_device_profiles,
+}

@@ -10,13 +10,13 @@ from contextlib import AbstractContextManager, ExitStack, nullcontext
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from raysim._clients.hardware.torch_defaults import torch_defaults
+from raysim._clients.hardware.torch_defaults import use_torch_defaults
 from raysim._clients.neural_network.buffers_and_frozen_weights import StateChanged
-from raysim._coordinator.legacy.checkpoint_choices import read_choices
+from raysim._coordinator.legacy.checkpoint_choices import read_resume_choices
 from raysim._coordinator.listeners.events import EventLog
 from raysim._coordinator.preparation.resume_choices import ResumeChoices
 from raysim._coordinator.run_driver import RunDriver
-from raysim._coordinator.run_folder.writer import checkpoint_facts
+from raysim._coordinator.run_folder.writer import checkpoint_metadata
 from raysim._core.server import Server
 from raysim._experiment.storage import checkpoint, manifest
 
@@ -45,10 +45,10 @@ class IncrementalRun(RunDriver):
         # The experiment that made all rounds so far; "" after a checkpoint of another, whose rounds cannot be repeated.
         self._made_by = re.sub(r" at 0x\w+", "", repr(simulation))
         self._copies = ExitStack()  # of the checkpoint to continue from
-        self._start_or_close(None)
+        self._start_closing_on_error(None)
 
-    @torch_defaults()
-    def _start_or_close(self, resumed: ResumeChoices | None) -> None:
+    @use_torch_defaults()
+    def _start_closing_on_error(self, resumed: ResumeChoices | None) -> None:
         try:
             self.start(resumed)
         except BaseException:
@@ -68,13 +68,13 @@ class IncrementalRun(RunDriver):
     def save(self, root: Path) -> None:
         """Write a checkpoint into a folder."""
         run = self.coordinator
-        facts = checkpoint_facts(run) | {"rows": list(run.rows), "made_by": self._made_by}
+        facts = checkpoint_metadata(run) | {"rows": list(run.rows), "made_by": self._made_by}
         root.mkdir(parents=True, exist_ok=True)
         saved = checkpoint.save(root, run.server, run.worker_group.save_rows, facts)
         if run.keeps_rows and self.simulation.placement.actors:
-            self._keep_copy(saved)
+            self._copy_rollback_checkpoint(saved)
 
-    @torch_defaults()
+    @use_torch_defaults()
     def load(self, root: Path) -> None:
         """Continue from the checkpoint of another run with the same model and clients.
 
@@ -84,16 +84,16 @@ class IncrementalRun(RunDriver):
         Raises:
             CheckpointError: the folder holds no complete checkpoint.
         """
-        saved = checkpoint.latest(root)
+        saved = checkpoint.latest_checkpoint(root)
         if saved is None:
             raise manifest.CheckpointError(f"{root} holds no complete checkpoint.")
-        choices = read_choices(saved.manifest)
-        if self._differs_from(choices):
+        choices = read_resume_choices(saved.manifest)
+        if self._is_checkpoint_incompatible(choices):
             self.close()
-            self._start_or_close(choices)
+            self._start_closing_on_error(choices)
         if saved.manifest.get("made_by") != self._made_by:
             self._made_by = ""
-        self._keep_copy(saved)
+        self._copy_rollback_checkpoint(saved)
         self.coordinator.restore()
 
     def close(self) -> None:
@@ -101,7 +101,7 @@ class IncrementalRun(RunDriver):
         self._copies.close()
         super().close()
 
-    def _differs_from(self, choices: ResumeChoices) -> bool:
+    def _is_checkpoint_incompatible(self, choices: ResumeChoices) -> bool:
         """Return whether a checkpoint has other rows, or another backend that ``auto`` has chosen on this device."""
         prepared = self.coordinator.prepared
         state = choices.network.facts.state if choices.network else None
@@ -116,7 +116,7 @@ class IncrementalRun(RunDriver):
             raise changed
         super()._give_up(changed)
 
-    def _keep_copy(self, saved: checkpoint.Checkpoint) -> None:
+    def _copy_rollback_checkpoint(self, saved: checkpoint.Checkpoint) -> None:
         """After the loss of an actor the run goes back to this checkpoint, when the original may be gone."""
         self._copies.close()
         folder = Path(self._copies.enter_context(tempfile.TemporaryDirectory(prefix="raysim-")))

@@ -12,31 +12,38 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Any
 
-from raysim._clients.hardware.torch_defaults import torch_defaults
-from raysim._clients.rows.personal_layers import whole_model
-from raysim._coordinator.listeners.events import EventLog, Hook, Listeners, Watch, Watcher, interruptible
+from raysim._clients.hardware.torch_defaults import use_torch_defaults
+from raysim._clients.rows.personal_layers import server_model_with_personal_mean
+from raysim._coordinator.listeners.events import (
+    EventLog,
+    Hook,
+    Listeners,
+    Watch,
+    Watcher,
+    stop_gracefully_on_signal,
+)
 from raysim._coordinator.listeners.logger_listener import Loggers, RunLogging
-from raysim._coordinator.outcome import Outcome
+from raysim._coordinator.outcome import RunOutcome
 from raysim._coordinator.run_driver import drive_run
 from raysim._coordinator.run_folder import resuming, writer
-from raysim._core.common.name_hints import hinted
-from raysim._core.files.file_paths import absolute, paths
-from raysim._core.files.folder_names import command, expanded
+from raysim._core.common.name_hints import with_argument_hints
+from raysim._core.files.file_paths import make_field_paths_absolute, paths_in_experiment
+from raysim._core.files.folder_names import command, expand_user_path
 from raysim._core.interfaces import DataError
 from raysim._core.placement import IN_JOB, IN_WORKER, Placement
 from raysim._core.plugin import ConfigError
 from raysim._core.user_code import component_copies
 from raysim._core.warning_categories import InfrastructureWarning
-from raysim._experiment.config.writing import own_objects
+from raysim._experiment.config.writing import user_objects_in_rounds
 from raysim._experiment.experiment_file import read_file
 from raysim._experiment.result import Result
 from raysim._experiment.simulation import Simulation
 from raysim._experiment.storage import experiment_comparison, file_io, folder_lock, provenance, reading
-from raysim._experiment.storage.moved_files import is_there
+from raysim._experiment.storage.moved_files import path_or_glob_exists
 from raysim._report.progress import RunProgress
 
 
-@hinted
+@with_argument_hints
 def run(
     experiment: Simulation | str | Path,
     folder: str | Path | None = "auto",
@@ -64,11 +71,11 @@ def run(
     elif isinstance(experiment, str) and "\n" in experiment:
         simulation = Simulation.from_yaml(experiment, list(overrides))
     else:
-        simulation = read_file(expanded(experiment, "The experiment"), overrides)
+        simulation = read_file(expand_user_path(experiment, "The experiment"), overrides)
     return simulation.run(folder, progress=progress, on_event=on_event)
 
 
-@torch_defaults()
+@use_torch_defaults()
 def drive(
     simulation: Simulation,
     folder: str | Path | None,
@@ -91,29 +98,35 @@ def drive(
         on_event: see ``Simulation.run``.
         group: loggers of the study that the run belongs to; None to start the run's own.
     """
-    component_copies.undo_last_run(own_objects(simulation))  # before its record is written
+    component_copies.restore_component_attributes(
+        user_objects_in_rounds(simulation)
+    )  # before its record is written
     simulation = with_absolute_paths(simulation)
-    with _new_folder(simulation, folder) as path:
-        listeners = _listeners(simulation, path, progress, watch, on_event, group)
-        return _run(simulation, path, False, on_ray, listeners, draws=group is None)
+    with _create_run_folder(simulation, folder) as path:
+        listeners = _build_listeners(simulation, path, progress, watch, on_event, group)
+        return _run_with_listeners(simulation, path, False, on_ray, listeners, draws=group is None)
 
 
 @contextlib.contextmanager
-def _new_folder(simulation: Simulation, folder: str | Path | None) -> Iterator[Path | str | None]:
+def _create_run_folder(simulation: Simulation, folder: str | Path | None) -> Iterator[Path | str | None]:
     """Create a new run's folder with its experiment.yaml and yield its path; clean up if the run fails to start."""
     if folder is None:
         yield None
         return
     text = provenance.experiment_text(simulation)
-    path = writer.fresh(simulation.name) if folder == "auto" else file_io.as_place(folder)
+    path = (
+        writer.create_numbered_run_folder(simulation.name)
+        if folder == "auto"
+        else file_io.normalise_path_or_url(folder)
+    )
     created = folder == "auto" or (isinstance(path, Path) and not os.path.lexists(path))
-    wrote = writer.begin(path, text)
+    wrote = writer.write_new_run_files(path, text)
     try:
         yield path
     except BaseException:
         if isinstance(path, Path):
             if not folder_lock.has_had_owner(path):  # otherwise the run's process has cleaned up
-                folder_lock.withdraw(path, experiment=wrote)
+                folder_lock.delete_failed_start(path, experiment=wrote)
             if created:
                 with contextlib.suppress(OSError):  # the folder is not empty
                     path.rmdir()
@@ -122,11 +135,11 @@ def _new_folder(simulation: Simulation, folder: str | Path | None) -> Iterator[P
 
 def with_absolute_paths(simulation: Simulation) -> Simulation:
     """Return the experiment with absolute paths, or unchanged in a cluster job, which has its own folder of files."""
-    return simulation if IN_JOB in os.environ else absolute(simulation)
+    return simulation if IN_JOB in os.environ else make_field_paths_absolute(simulation)
 
 
-@hinted
-@torch_defaults()
+@with_argument_hints
+@use_torch_defaults()
 def resume(
     folder: str | Path,
     simulation: Simulation | None = None,
@@ -157,10 +170,10 @@ def resume(
             another network; or the storage denies access.
         CheckpointError: the run is too damaged to continue.
     """
-    path = file_io.as_place(folder)
+    path = file_io.normalise_path_or_url(folder)
     status = reading.read_status_or_start(path)
     if file_io.content(path, "run.json") is None:
-        folder_lock.require_begun(path)
+        folder_lock.require_started_run(path)
     if overrides:
         if simulation is not None:
             raise ConfigError(
@@ -175,10 +188,12 @@ def resume(
     if file_io.is_url(path):
         file_io.Storage(str(path)).check()
     try:
-        listeners = _listeners(wanted, path, progress, watch, on_event, group)
-        return _run(wanted, path, True, on_ray, listeners, draws=group is None)
+        listeners = _build_listeners(wanted, path, progress, watch, on_event, group)
+        return _run_with_listeners(wanted, path, True, on_ray, listeners, draws=group is None)
     except DataError as error:
-        if (simulation is not None and not overrides) or all(map(is_there, paths(wanted.data))):
+        if (simulation is not None and not overrides) or all(
+            map(path_or_glob_exists, paths_in_experiment(wanted.data))
+        ):
             raise
         raise DataError(
             f"{error} If the data have moved, or the run began on another machine, write their new path into "
@@ -192,14 +207,14 @@ def run_or_resume(simulation: Simulation, folder: str | Path, *, progress: bool 
     Raises:
         ConfigError: the folder holds another experiment.
     """
-    path = file_io.as_place(folder)
+    path = file_io.normalise_path_or_url(folder)
     if file_io.content(path, "run.json") is None:
         return drive(simulation, path, progress=progress)
     status = reading.read_status(path)
     complete = status["status"] == "finished" and simulation.rounds <= status["round"]
     if complete or status["status"] == "diverged":
         simulation = experiment_comparison.experiment(path, with_absolute_paths(simulation))
-        resuming.require_same_files(path, simulation)
+        resuming.require_unchanged_data_files(path, simulation)
         return None
     return resume(path, simulation, progress=progress)
 
@@ -233,7 +248,7 @@ def _require_unfinished(place: Path | str, status: dict[str, Any], simulation: S
     )
 
 
-def _listeners(
+def _build_listeners(
     simulation: Simulation,
     place: Path | str | None,
     progress: bool | None,
@@ -255,7 +270,7 @@ def _listeners(
     return listeners
 
 
-def _run(
+def _run_with_listeners(
     simulation: Simulation,
     place: Path | str | None,
     again: bool,
@@ -269,12 +284,12 @@ def _run(
     """
     log = EventLog(listeners.on_event)
     with listeners:
-        if needs_actor(simulation.placement, on_ray):
+        if needs_coordinator_actor(simulation.placement, on_ray):
             from raysim._actors.run_on_ray import run as run_in_actor  # imports Ray
 
             outcome = run_in_actor(simulation, place, again, listeners.on_event)
         else:
-            with interruptible(log.stop):
+            with stop_gracefully_on_signal(log.stop):
                 outcome = drive_run(simulation, place, again, log)
         result = make_result(simulation, place, outcome)
         if draws and place is not None and len(outcome.rows) > 1:
@@ -284,7 +299,7 @@ def _run(
     return result
 
 
-def needs_actor(placement: Placement, on_ray: bool | None) -> bool:
+def needs_coordinator_actor(placement: Placement, on_ray: bool | None) -> bool:
     """Return whether a run's coordinator is a Ray actor, and not this process; ``on_ray`` as for ``drive``."""
     if IN_WORKER in os.environ:
         return False
@@ -292,19 +307,19 @@ def needs_actor(placement: Placement, on_ray: bool | None) -> bool:
         return bool(placement.actors or on_ray)
     if placement.address is None and IN_JOB not in os.environ:
         return False
-    from raysim._actors.cluster.unreserved_placement import inherited_group  # imports Ray
+    from raysim._actors.cluster.unreserved_placement import inherited_placement_group  # imports Ray
 
     # In a user's trial of Ray Tune, this process is the one on the cluster that has CPUs for the run.
-    return not inherited_group()
+    return not inherited_placement_group()
 
 
-def make_result(simulation: Simulation, place: Path | str | None, outcome: Outcome) -> Result:
+def make_result(simulation: Simulation, place: Path | str | None, outcome: RunOutcome) -> Result:
     """Build the user's ``Result`` from the coordinator's outcome; ``place`` is the run's folder, if any."""
     return Result(
         simulation,
         outcome.status,
         outcome.rows,
-        whole_model(outcome.server),
+        server_model_with_personal_mean(outcome.server),
         place,
         outcome.seconds,
         module=outcome.module,

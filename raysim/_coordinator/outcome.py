@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 
 
 @dataclass
-class Outcome:
+class RunOutcome:
     """What the coordinator returns when a run ends: its status, final server, metrics and totals.
 
     Args:
@@ -52,7 +52,7 @@ class Outcome:
 
 
 @dataclass
-class Tally:
+class RunningTotals:
     """Running totals of a run's traffic, client updates, wall time and data, which checkpoints record.
 
     ``examples_seen`` and ``tokens_seen`` are None, and left out of the metrics, if the run was begun by an earlier

@@ -9,57 +9,61 @@ from typing import Any
 import numpy as np
 from torch import Tensor
 
-from raysim._clients.backends.block_size import shares_of
+from raysim._clients.backends.block_size import count_work_shares
 from raysim._clients.client_kinds import Kinds
-from raysim._clients.execution import first_backend
-from raysim._clients.hardware.allocator import give_back
+from raysim._clients.execution import initial_backend
+from raysim._clients.hardware.allocator import release_freed_memory
 from raysim._clients.hardware.gpu_choice import training_flops
 from raysim._clients.hardware.hardware_fingerprint import require_portable
-from raysim._clients.hardware.memory_estimate import visitors
-from raysim._clients.neural_network.buffers_and_frozen_weights import SharedState
+from raysim._clients.hardware.memory_estimate import expected_distinct_clients
+from raysim._clients.neural_network.buffers_and_frozen_weights import ExtraStateTensors
 from raysim._clients.neural_network.functional_call import NetworkFunction
 from raysim._clients.round_plan import (
     ALIKE,
+    PerClientOverrides,
     RoundPlan,
     Shards,
-    Tasks,
-    cohort_ids,
     number_of_blocks,
     plan_round,
+    sample_cohort_ids,
 )
 from raysim._clients.row_layout import Layout
-from raysim._clients.rows.personal_layers import kept_by_rule, layout_of
-from raysim._clients.worker import Setup
+from raysim._clients.rows.personal_layers import default_personal_parameters, make_row_layout
+from raysim._clients.worker import WorkerSetup
 from raysim._coordinator import restarts
 from raysim._coordinator.preparation import minimum_memory, preparation_cache
-from raysim._coordinator.preparation.batch_norm_checks import fit_statistics
-from raysim._coordinator.preparation.client_kinds import kinds_of
+from raysim._coordinator.preparation.batch_norm_checks import check_running_stats_support
+from raysim._coordinator.preparation.client_kinds import assign_client_kinds
 from raysim._coordinator.preparation.device import RuleTrial
-from raysim._coordinator.preparation.execution_stage import choose_computing
-from raysim._coordinator.preparation.memory_sizes import ByteSizes, sizes_of
-from raysim._coordinator.preparation.message_stage import build_channel, build_times, with_named_nodes
-from raysim._coordinator.preparation.network_choice import tell_of_plain_copies
-from raysim._coordinator.preparation.network_stage import Networks, build_network, warn_of_second_softmax
+from raysim._coordinator.preparation.execution_stage import choose_device_and_backend
+from raysim._coordinator.preparation.memory_sizes import ByteSizes, estimate_byte_sizes
+from raysim._coordinator.preparation.message_stage import (
+    build_channel,
+    build_simulated_client_times,
+    match_graph_to_client_names,
+)
+from raysim._coordinator.preparation.network_choice import report_plain_copy_fallback
+from raysim._coordinator.preparation.network_stage import BuiltNetwork, build_network, warn_of_double_softmax
 from raysim._coordinator.preparation.resume_choices import ResumeChoices
 from raysim._coordinator.preparation.step_counters import require_warm_up_ends
-from raysim._coordinator.preparation.unbatched_optimizers import block_for_optimizer
-from raysim._coordinator.privacy.example_privacy import with_example_noise
+from raysim._coordinator.preparation.unbatched_optimizers import safe_block_size_for_optimizer
+from raysim._coordinator.privacy.example_privacy import calibrate_dpsgd_noise
 from raysim._core import streams
 from raysim._core.interfaces import Dataset
 from raysim._core.machine import large_vectors
-from raysim._core.optimizer_calls import state_width
+from raysim._core.optimizer_calls import state_size_per_client
 from raysim._exchange.channel.channel import Channel
 from raysim._exchange.clock.client_times import ClientTimes
-from raysim._exchange.evaluation.client_names import roster_of
-from raysim._exchange.evaluation.held_out import who_trains
+from raysim._exchange.evaluation.client_names import build_client_roster
+from raysim._exchange.evaluation.held_out import training_client_mask
 from raysim._exchange.rule import Rule
-from raysim._experiment.simulation import Simulation, fit_shards, fit_stop_rules
+from raysim._experiment.simulation import Simulation, check_client_shards, check_stop_rule_metrics
 from raysim._experiment.stopping import stops_of
-from raysim.rules.asynchronous import pace_of
+from raysim.rules.asynchronous import fraction_finishing_per_round
 
 
 @dataclass(frozen=True)
-class Prepared:
+class PreparedExperiment:
     """An experiment with everything loaded, checked and chosen that its rounds need.
 
     Args:
@@ -77,7 +81,7 @@ class Prepared:
     """
 
     simulation: Simulation
-    setup: Setup
+    setup: WorkerSetup
     network: NetworkFunction
     channel: Channel
     device: str
@@ -98,7 +102,7 @@ class Prepared:
         """The kinds of client; None if all have the same network."""
         return self.setup.kinds
 
-    def network_facts(self) -> dict[str, Any]:
+    def network_checkpoint_metadata(self) -> dict[str, Any]:
         """Return what a checkpoint records about the networks, so that a resumed run computes them alike."""
         facts = self.network.facts.to_json()
         if self.kinds:
@@ -118,7 +122,7 @@ class Prepared:
     @functools.cached_property
     def layout(self) -> Layout:
         """The layout of a client's flat parameter vector: shared parameters, personal layers and statistics."""
-        return layout_of(self.network, self.setup.keep)
+        return make_row_layout(self.network, self.setup.keep)
 
     def initial(self) -> Tensor:
         """Return the initial shared parameters, [P]."""
@@ -127,13 +131,13 @@ class Prepared:
     @property
     def row(self) -> int:
         """Number of floats in a client's parameters and optimiser state."""
-        return self.network.P + state_width(self.simulation.local.optimizer, self.network.initial())
+        return self.network.P + state_size_per_client(self.simulation.local.optimizer, self.network.initial())
 
     @property
     def sizes(self) -> ByteSizes:
         """Bytes of a client, the server and the data."""
-        sizes = sizes_of(self.simulation, self.network, self.setup.dataset)
-        return sizes.with_kinds(self.kinds) if self.kinds else sizes
+        sizes = estimate_byte_sizes(self.simulation, self.network, self.setup.dataset)
+        return sizes.adjusted_for_client_kinds(self.kinds) if self.kinds else sizes
 
     @property
     def large(self) -> bool:
@@ -143,7 +147,9 @@ class Prepared:
     @property
     def shares(self) -> int:
         """Number of equal shares into which a round is divided."""
-        return shares_of(self.device, self.simulation.placement.actors, self.simulation.execution.block)
+        return count_work_shares(
+            self.device, self.simulation.placement.actors, self.simulation.execution.block
+        )
 
     @property
     def largest_block(self) -> int:
@@ -154,30 +160,32 @@ class Prepared:
 
     def plan(self, round: int) -> RoundPlan:
         """Return a round's plan for a uniform sample of all clients, as measurements and vectorised trials use it."""
-        ids = cohort_ids(self.simulation.seed, round, self.shards.number, self.cohort)
-        return self.plan_for(ids, round, self.tasks(len(ids), round))
+        ids = sample_cohort_ids(self.simulation.seed, round, self.shards.number, self.cohort)
+        return self.plan_round_for_clients(ids, round, self.tasks(len(ids), round))
 
-    def tasks(self, clients: int, round: int) -> Tasks:
+    def tasks(self, clients: int, round: int) -> PerClientOverrides:
         """Return the numbers of local steps of a round's clients if the rule draws them at random; else ``ALIKE``."""
         sim = self.simulation
         # Computing the key would take a tenth of the time of an empty round.
         if type(sim.rule).drawn_steps is Rule.drawn_steps:
             return ALIKE
         steps = sim.rule.drawn_steps(sim.local, streams.key(sim.seed, round, "local steps"))
-        return ALIKE if steps is None else Tasks(steps_C=np.full(clients, steps))
+        return ALIKE if steps is None else PerClientOverrides(steps_C=np.full(clients, steps))
 
-    def plan_for(self, ids: np.ndarray, round: int, tasks: Tasks = ALIKE) -> RoundPlan:
+    def plan_round_for_clients(
+        self, ids: np.ndarray, round: int, tasks: PerClientOverrides = ALIKE
+    ) -> RoundPlan:
         """Return the plan of a round with given clients."""
         sim = self.simulation
         has_client_models = sim.rule.own_models
-        pace = pace_of(sim.rule, self.cohort)
-        homes = self.shares > 1 and self._has_moving_rows
+        pace = fraction_finishing_per_round(sim.rule, self.cohort)
+        homes = self.shares > 1 and self._has_stateful_sampled_clients
         return plan_round(
             sim.local, self.shards, ids, round, self.block, has_client_models, tasks, self.shares, pace, homes
         )
 
     @functools.cached_property
-    def _has_moving_rows(self) -> bool:
+    def _has_stateful_sampled_clients(self) -> bool:
         """True if clients may keep state between rounds, and only a sample of them takes part in each."""
         sizes = self.sizes
         return self.cohort < self.shards.number and sizes.kept_client + sizes.maybe_kept > 0
@@ -193,20 +201,20 @@ class Prepared:
         sim = self.simulation
         if self.backend == "fused":
             return 0.0
-        return minimum_memory.least_step(
+        return minimum_memory.minimum_step_bytes(
             sim.model, self.setup.module, self.setup.dataset, sim.local, self.batch
         )
 
     def require_step(self) -> None:
         """For clients on this machine's CPUs, reject a step that cannot fit in memory, and warn if it may not."""
         if self.device == "cpu" and self.backend != "fused":
-            minimum_memory.require_step(self.least_step, self.setup.dataset, self.batch)
+            minimum_memory.require_memory_for_step(self.least_step, self.setup.dataset, self.batch)
             if not self.large:  # peak_memory.py warns about large models
-                minimum_memory.warn_of_step(
+                minimum_memory.warn_if_step_exceeds_memory(
                     self.network, self.setup.dataset, self.simulation.local, self.batch
                 )
 
-    def running_as(self, backend: str) -> Prepared:
+    def with_backend(self, backend: str) -> PreparedExperiment:
         """Return the same experiment in another backend."""
         return replace(self, backend=backend, setup=replace(self.setup, backend=backend))
 
@@ -215,9 +223,9 @@ def prepare(
     simulation: Simulation,
     resumed: ResumeChoices | None = None,
     read: Dataset | None = None,
-    found: SharedState = restarts.NOTHING,
+    found: ExtraStateTensors = restarts.NOTHING,
     try_rule: RuleTrial | None = None,
-) -> Prepared:
+) -> PreparedExperiment:
     """Load the data, check the network, and choose backend and block.
 
     Args:
@@ -232,25 +240,25 @@ def prepare(
     """
     require_portable()
     dataset, shards = _load_data(simulation, read)
-    attempt = functools.partial(_prepare_on, simulation, dataset, shards, resumed, try_rule)
+    attempt = functools.partial(_prepare_with_loaded_data, simulation, dataset, shards, resumed, try_rule)
     # The checks may find buffers that training changes; the run is then prepared again.
-    prepared = attempt(found) if resumed else restarts.repeat_attempt(attempt, found)
+    prepared = attempt(found) if resumed else restarts.retry_on_new_shared_state(attempt, found)
     # Timing the backends takes steps before the coordinator checks their memory, so check it here.
     if prepared.backend == "fastest" and not simulation.placement.actors:
         prepared.require_step()
     if prepared.large:
-        give_back()
+        release_freed_memory()
     return prepared
 
 
-def _prepare_on(
+def _prepare_with_loaded_data(
     sim: Simulation,
     dataset: Dataset,
     shards: Shards,
     resumed: ResumeChoices | None,
     try_rule: RuleTrial | None,
-    found: SharedState,
-) -> Prepared:
+    found: ExtraStateTensors,
+) -> PreparedExperiment:
     """Run the stages that follow the loading of the data; arguments as for ``prepare``."""
     build = functools.partial(build_network, sim, dataset, shards, resumed, found)
     is_usual = found == restarts.NOTHING and not resumed
@@ -258,49 +266,55 @@ def _prepare_on(
     network = networks.function
     if resumed is None:
         require_warm_up_ends(sim, networks.module, network, dataset, shards)
-    tell_of_plain_copies(sim, network, resumed is not None)
-    warn_of_second_softmax(sim, network)
-    keep = sim.keep or kept_by_rule(sim.rule, network)
-    layout = layout_of(network, keep)
+    report_plain_copy_fallback(sim, network, resumed is not None)
+    warn_of_double_softmax(sim, network)
+    keep = sim.keep or default_personal_parameters(sim.rule, network)
+    layout = make_row_layout(network, keep)
     layout.local(sim.local)  # rejects settings for layers that the network does not have
-    fit_statistics(sim, network, dataset, shards, layout.statistics)
-    roster = roster_of(dataset, shards, who_trains(sim.evaluation, shards, sim.seed))
+    check_running_stats_support(sim, network, dataset, shards, layout.statistics)
+    roster = build_client_roster(dataset, shards, training_client_mask(sim.evaluation, shards, sim.seed))
     channel = build_channel(sim, dataset, shards, layout, roster, resumed is not None)
-    device, unused, backend, block, backends, built = choose_computing(
+    device, unused, backend, block, backends, built = choose_device_and_backend(
         sim, dataset, shards, networks, resumed, try_rule
     )
-    block = block_for_optimizer(sim.local, layout, block, backend, resumed is not None)
+    block = safe_block_size_for_optimizer(sim.local, layout, block, backend, resumed is not None)
     count_flops = lambda: max(each.flops for each in built) if built else training_flops(network, dataset)
-    times = build_times(sim, shards, roster, count_flops)
+    times = build_simulated_client_times(sim, shards, roster, count_flops)
     kinds = None
     if built:
-        kinds = kinds_of(sim, built, layout.P, times.speed_N if times else np.ones(shards.number), roster)
+        kinds = assign_client_kinds(
+            sim, built, layout.P, times.speed_N if times else np.ones(shards.number), roster
+        )
         channel = replace(channel, kinds=kinds)
         if times:  # set afterwards, because the device speeds in `times` decide the kinds
             times.kinds = kinds
-    setup = _build_setup(sim, dataset, shards, networks, backend, keep, kinds)
+    setup = _build_worker_setup(sim, dataset, shards, networks, backend, keep, kinds)
     cohort = sim.cohort_size(shards.number)
-    sim = with_named_nodes(sim, roster)
-    return Prepared(sim, setup, network, channel, device, backend, block, cohort, times, unused, backends)
+    sim = match_graph_to_client_names(sim, roster)
+    return PreparedExperiment(
+        sim, setup, network, channel, device, backend, block, cohort, times, unused, backends
+    )
 
 
-def _build_setup(
+def _build_worker_setup(
     sim: Simulation,
     dataset: Dataset,
     shards: Shards,
-    networks: Networks,
+    networks: BuiltNetwork,
     backend: str,
     keep: tuple[str, ...],
     kinds: Kinds | None,
-) -> Setup:
-    seen = visitors(shards.number, sim.cohort_size(shards.number), 1 if stops_of(sim) else sim.rounds)
-    return Setup(
+) -> WorkerSetup:
+    seen = expected_distinct_clients(
+        shards.number, sim.cohort_size(shards.number), 1 if stops_of(sim) else sim.rounds
+    )
+    return WorkerSetup(
         dataset=dataset,
         shards=shards,
         module=networks.module,
-        local=with_example_noise(sim, shards.sizes_N),
+        local=calibrate_dpsgd_noise(sim, shards.sizes_N),
         seed=sim.seed,
-        backend=first_backend(backend),
+        backend=initial_backend(backend),
         facts=networks.function.facts,
         precision="bfloat16" if sim.execution.precision == "bfloat16" else "float32",
         keep=keep,
@@ -313,6 +327,6 @@ def _build_setup(
 def _load_data(sim: Simulation, read: Dataset | None) -> tuple[Dataset, Shards]:
     loader, (dataset, shards) = preparation_cache.get_or_make("data", sim, lambda: (sim, sim.load(read)))
     if loader is not sim:
-        fit_stop_rules(sim, dataset)
-        fit_shards(sim, shards)
+        check_stop_rule_metrics(sim, dataset)
+        check_client_shards(sim, shards)
     return dataset, shards

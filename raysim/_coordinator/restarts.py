@@ -12,15 +12,15 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import TypeVar
 
-from raysim._clients.neural_network.buffers_and_frozen_weights import SharedState, StateChanged
+from raysim._clients.neural_network.buffers_and_frozen_weights import ExtraStateTensors, StateChanged
 
 T = TypeVar("T")
-NOTHING = SharedState()
+NOTHING = ExtraStateTensors()
 
 
-def repeat_attempt(
-    attempt: Callable[[SharedState], T],
-    state: SharedState = NOTHING,
+def retry_on_new_shared_state(
+    attempt: Callable[[ExtraStateTensors], T],
+    state: ExtraStateTensors = NOTHING,
     give_up: Callable[[StateChanged], object] = lambda changed: None,
 ) -> T:
     """Repeat a function that prepares or runs one experiment, until its rows hold all that training changes.

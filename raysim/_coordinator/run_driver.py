@@ -12,35 +12,35 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any, TypeVar
 
-from raysim._clients.hardware.allocator import give_back, reusing_memory
-from raysim._clients.hardware.gpu_memory import emptying_cache
+from raysim._clients.hardware.allocator import release_freed_memory, reusing_memory
+from raysim._clients.hardware.gpu_memory import empty_cache_on_exit
 from raysim._clients.hardware.threads import threads
-from raysim._clients.hardware.torch_defaults import torch_defaults
+from raysim._clients.hardware.torch_defaults import use_torch_defaults
 from raysim._clients.neural_network.buffers_and_frozen_weights import (
+    ExtraStateTensors,
     NeedsPlainCopies,
-    SharedState,
     StateChanged,
 )
 from raysim._clients.numba_kernels.cache import is_filled
 from raysim._coordinator import restarts
 from raysim._coordinator.coordinator import Coordinator
-from raysim._coordinator.invariants.on_gpu import find_rule_obstacle
-from raysim._coordinator.legacy.checkpoint_choices import read_choices, with_rounds_as_begun
-from raysim._coordinator.legacy.reader_corrections import data_to_resume_on
+from raysim._coordinator.invariants.on_gpu import why_rule_may_fail_on_gpu
+from raysim._coordinator.legacy.checkpoint_choices import read_resume_choices, with_legacy_round_definition
+from raysim._coordinator.legacy.reader_corrections import load_legacy_data_for_resume
 from raysim._coordinator.listeners.events import EventLog, Watch
 from raysim._coordinator.listeners.ray_metrics import Telemetry
-from raysim._coordinator.outcome import Outcome
+from raysim._coordinator.outcome import RunOutcome
 from raysim._coordinator.preparation import peak_memory
-from raysim._coordinator.preparation.device_advice import advice, computes
+from raysim._coordinator.preparation.device_advice import describe_training_hardware, idle_hardware_advice
 from raysim._coordinator.preparation.resume_choices import ResumeChoices
-from raysim._coordinator.prepare import Prepared, prepare
+from raysim._coordinator.prepare import PreparedExperiment, prepare
 from raysim._coordinator.run_folder.writer import RunFolder, RunRecord
 from raysim._coordinator.worker_group import HostLost, LocalWorkerGroup, NoHosts
 from raysim._core.interfaces import Dataset
 from raysim._core.machine import large_vectors
 from raysim._core.user_code import component_copies
 from raysim._core.warning_categories import PerformanceWarning
-from raysim._experiment.config.writing import own_objects
+from raysim._experiment.config.writing import user_objects_in_rounds
 from raysim._experiment.simulation import Simulation
 from raysim._experiment.storage import checkpoint
 from raysim._experiment.storage.manifest import CheckpointError
@@ -54,8 +54,8 @@ LATE = (
 AUDITED = "An audit by plain PyTorch has failed after round {}, so the run begins again."
 
 
-@emptying_cache()
-@torch_defaults()
+@empty_cache_on_exit()
+@use_torch_defaults()
 def drive_run(
     simulation: Simulation,
     place: Path | str | None = None,
@@ -63,7 +63,7 @@ def drive_run(
     log: EventLog | None = None,
     telemetry: Telemetry | None = None,
     reserved: Any = None,
-) -> Outcome:
+) -> RunOutcome:
     """Run an experiment until it ends, is stopped or diverges.
 
     Args:
@@ -84,20 +84,20 @@ def drive_run(
         stack.enter_context(threads(simulation.placement.threads))
         folder = run = None
         try:
-            with log.warnings_added():
+            with log.forward_warnings():
                 folder = None if place is None else RunFolder(place, resume)
-                stack.callback(_close, folder, log)
+                stack.callback(_close_run_folder, folder, log)
                 last = folder.open(simulation) if folder else None
-                read = data_to_resume_on(place or "", simulation, last)
-                begun = with_rounds_as_begun(simulation, last)
+                read = load_legacy_data_for_resume(place or "", simulation, last)
+                begun = with_legacy_round_definition(simulation, last)
             run = RunDriver(begun, log, folder, telemetry, reserved, reuse_memory)
             stack.callback(run.close)
-            run.start(read_choices(last.manifest) if last else None, read)
+            run.start(read_resume_choices(last.manifest) if last else None, read)
             return run.advance()
         except BaseException as error:
             if folder and not isinstance(error, CheckpointError):  # after which the folder cannot be written
                 if folder.running:
-                    with log.warnings_added():
+                    with log.forward_warnings():
                         folder.on_error(error, run and run.coordinator)
                 elif not resume:
                     folder.withdraw()
@@ -110,11 +110,11 @@ def drive_run(
 def reuse_memory() -> Iterator[None]:
     """Cache freed memory and the server's vectors between rounds. Use it only if the run is alone in its process."""
     with reusing_memory():
-        large_vectors.reuse(True)
+        large_vectors.set_vector_caching(True)
         try:
             yield
         finally:
-            large_vectors.reuse(False)
+            large_vectors.set_vector_caching(False)
 
 
 class RunDriver:
@@ -156,47 +156,49 @@ class RunDriver:
     def start(self, resumed: ResumeChoices | None = None, read: Dataset | None = None) -> None:
         """Start the workers, and evaluate the initial model or restore the folder's checkpoint; see ``prepare``."""
         self._found = restarts.NOTHING
-        self._repeat(lambda: self._begin(resumed, read), again=lambda: None)
+        self._run_with_restarts(lambda: self._prepare_and_start(resumed, read), again=lambda: None)
 
-    @torch_defaults()
-    def advance(self, rounds: int | None = None) -> Outcome:
+    @use_torch_defaults()
+    def advance(self, rounds: int | None = None) -> RunOutcome:
         """Run to the end, or at most so many more rounds. The outcome's status is "stopped" if rounds are left."""
         until = self._simulation.rounds if rounds is None else self.coordinator.server.round + max(0, rounds)
         run = lambda: self.coordinator.run(until - self.coordinator.server.round)
-        return self._repeat(run, again=run)
+        return self._run_with_restarts(run, again=run)
 
     def close(self) -> None:
         """Release the workers."""
         self._has_workers = False
         self._workers.close()
 
-    def _repeat(self, work: Callable[[], T], again: Callable[[], T]) -> T:
+    def _run_with_restarts(self, work: Callable[[], T], again: Callable[[], T]) -> T:
         """Return ``work()``. If training changes a tensor not yet shared, restart at round 0 and return ``again()``.
 
         A failed audit restarts the run in the same way.
         """
 
-        def attempt(found: SharedState) -> T:
+        def attempt(found: ExtraStateTensors) -> T:
             if not self._gave_up:
                 return work()
             self._found = found
-            self._begin(None, None)
+            self._prepare_and_start(None, None)
             return again()
 
-        return restarts.repeat_attempt(attempt, self._found, self._give_up)
+        return restarts.retry_on_new_shared_state(attempt, self._found, self._give_up)
 
-    def _begin(self, resumed: ResumeChoices | None, read: Dataset | None) -> None:
+    def _prepare_and_start(self, resumed: ResumeChoices | None, read: Dataset | None) -> None:
         """Prepare the experiment, start its workers and coordinator, and evaluate or restore the model."""
-        parts = own_objects(self._simulation)
+        parts = user_objects_in_rounds(self._simulation)
         if resumed is None:
-            component_copies.undo_last_run(parts)
-        self._workers.enter_context(component_copies.note_changes(parts))
-        with self._log.warnings_added():
-            prepared = prepare(self._simulation, resumed, read, self._found, try_rule=find_rule_obstacle)
+            component_copies.restore_component_attributes(parts)
+        self._workers.enter_context(component_copies.track_attribute_changes(parts))
+        with self._log.forward_warnings():
+            prepared = prepare(
+                self._simulation, resumed, read, self._found, try_rule=why_rule_may_fail_on_gpu
+            )
             if self._folder and self._gave_up:
-                self._folder.begin_again()
+                self._folder.set_aside_all_checkpoints()
             elif self._folder:
-                self._folder.record_origin(prepared)
+                self._folder.record_or_verify_fingerprints(prepared)
             self._gave_up = False
             self.coordinator = _start_coordinator(
                 prepared, self._log, self._folder, self._telemetry, self._reserved
@@ -204,7 +206,7 @@ class RunDriver:
             self._workers.callback(self.coordinator.worker_group.close)
             self._has_workers = True
         self._workers.enter_context(self._while_running())
-        with self._log.warnings_added():
+        with self._log.forward_warnings():
             self.coordinator.begin()
 
     def _give_up(self, changed: StateChanged) -> None:
@@ -222,8 +224,8 @@ class RunDriver:
             self._reserved = replace(self._reserved, actors=())
 
 
-def coordinator_of(
-    simulation: Simulation, watch: Watch | None = None, found: SharedState = restarts.NOTHING
+def start_standalone_coordinator(
+    simulation: Simulation, watch: Watch | None = None, found: ExtraStateTensors = restarts.NOTHING
 ) -> Coordinator:
     """Prepare an experiment and start its workers; return the coordinator, which writes no folder.
 
@@ -235,12 +237,12 @@ def coordinator_of(
         found: see ``prepare``.
     """
     log = EventLog(watch)
-    with log.warnings_added():
-        return _start_coordinator(prepare(simulation, found=found, try_rule=find_rule_obstacle), log)
+    with log.forward_warnings():
+        return _start_coordinator(prepare(simulation, found=found, try_rule=why_rule_may_fail_on_gpu), log)
 
 
 def _start_coordinator(
-    prepared: Prepared,
+    prepared: PreparedExperiment,
     log: EventLog,
     record: RunRecord | None = None,
     telemetry: Telemetry | None = None,
@@ -251,24 +253,26 @@ def _start_coordinator(
         log.on_event(Waiting("compiling local training for this machine, which takes some 15 seconds, once"))
     worker_group = start_worker_group(prepared, log, reserved)
     if worker_group.backend != prepared.setup.backend:
-        prepared = prepared.running_as(worker_group.backend)
+        prepared = prepared.with_backend(worker_group.backend)
     try:
-        needed = _memory(prepared, worker_group)
+        needed = _check_large_model_memory(prepared, worker_group)
         if prepared.backend == "fastest":
-            prepared = _in_fastest_backend(prepared, worker_group, log)
+            prepared = _switch_to_fastest_backend(prepared, worker_group, log)
     except BaseException:
         worker_group.close()
         raise
     coordinator = Coordinator(prepared, worker_group, log, record, *([telemetry] if telemetry else []))
     if prepared.large:
-        give_back()
+        release_freed_memory()
     coordinator.tell(
-        _prepared(prepared, worker_group, needed, resumed=record is not None and record.last is not None)
+        _make_ready_event(
+            prepared, worker_group, needed, resumed=record is not None and record.last is not None
+        )
     )
     return coordinator
 
 
-def start_worker_group(prepared: Prepared, log: EventLog, reserved: Any = None) -> Any:
+def start_worker_group(prepared: PreparedExperiment, log: EventLog, reserved: Any = None) -> Any:
     """Start the workers of an experiment's clients: this process, or client actors.
 
     Args:
@@ -289,7 +293,7 @@ def start_worker_group(prepared: Prepared, log: EventLog, reserved: Any = None) 
     return RayWorkerGroup.start(prepared.setup, placement, report_waiting, reserved)
 
 
-def _memory(prepared: Prepared, worker_group: Any) -> int:
+def _check_large_model_memory(prepared: PreparedExperiment, worker_group: Any) -> int:
     """Check the memory that a large model on CPUs will take on this machine, and return it; 0 for other runs."""
     if not prepared.large or prepared.device != "cpu":
         return 0
@@ -298,14 +302,16 @@ def _memory(prepared: Prepared, worker_group: Any) -> int:
     )
 
 
-def _in_fastest_backend(prepared: Prepared, worker_group: Any, log: EventLog) -> Prepared:
+def _switch_to_fastest_backend(
+    prepared: PreparedExperiment, worker_group: Any, log: EventLog
+) -> PreparedExperiment:
     """Time the candidate backends on the first block of clients, and return the experiment with the fastest."""
     seconds = worker_group.choose_backend(prepared.backends, prepared.plan(0))
     log.on_event(Timed(seconds, worker_group.backend))
-    return prepared.running_as(worker_group.backend)
+    return prepared.with_backend(worker_group.backend)
 
 
-def _prepared(prepared: Prepared, worker_group: Any, memory: int, resumed: bool) -> Ready:
+def _make_ready_event(prepared: PreparedExperiment, worker_group: Any, memory: int, resumed: bool) -> Ready:
     return Ready(
         prepared.shards.number,
         prepared.cohort,
@@ -314,14 +320,14 @@ def _prepared(prepared: Prepared, worker_group: Any, memory: int, resumed: bool)
         prepared.largest_block,
         int(prepared.shards.start_N[-1]),
         prepared.simulation.rounds,
-        computes(prepared, worker_group.kernels),
-        list(advice(prepared, resumed)),
+        describe_training_hardware(prepared, worker_group.kernels),
+        list(idle_hardware_advice(prepared, resumed)),
         memory,
         on_local_gpu=prepared.device == "cuda" and not prepared.simulation.placement.actors,
     )
 
 
-def _close(folder: RunFolder | None, log: EventLog) -> None:
+def _close_run_folder(folder: RunFolder | None, log: EventLog) -> None:
     if folder:
-        with log.warnings_added():
+        with log.forward_warnings():
             folder.close()

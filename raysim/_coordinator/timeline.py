@@ -7,15 +7,15 @@ from dataclasses import dataclass
 import numpy as np
 
 from raysim._coordinator.coordinator import Coordinator
-from raysim._coordinator.restarts import repeat_attempt
-from raysim._coordinator.run_driver import coordinator_of
+from raysim._coordinator.restarts import retry_on_new_shared_state
+from raysim._coordinator.run_driver import start_standalone_coordinator
 from raysim._core.placement import Placement
 from raysim._core.plugin import ConfigError
 from raysim._exchange.channel.async_arrivals import Arrivals
 from raysim._exchange.clock.base_classes import SECOND, NoMoreRounds
 from raysim._exchange.clock.client_times import ClientTimes
-from raysim._exchange.clock.in_flight_clients import BEGIN, CLIENT, END, STATUS, WORKING, Flight
-from raysim._exchange.clock.round_clock import Span, seconds_of
+from raysim._exchange.clock.in_flight_clients import BEGIN, CLIENT, END, STATUS, WORKING, InFlightQueue
+from raysim._exchange.clock.round_clock import Span, simulated_seconds
 from raysim._experiment.simulation import Simulation
 
 MOST = 600  # tasks
@@ -49,10 +49,12 @@ def timeline(simulation: Simulation, rounds: int = 5) -> Timeline:
         raise ConfigError(
             "This experiment has no simulated time. Set devices, for example devices: {speed: LogNormal}."
         )
-    return repeat_attempt(lambda found: _run_rounds(coordinator_of(sim, found=found), rounds))
+    return retry_on_new_shared_state(
+        lambda found: _record_timeline(start_standalone_coordinator(sim, found=found), rounds)
+    )
 
 
-def _run_rounds(run: Coordinator, rounds: int) -> Timeline:
+def _record_timeline(run: Coordinator, rounds: int) -> Timeline:
     tasks = 0
     spans, changes, arrivals = list[tuple[str, int, float, float]](), list[float](), None
     assert run.prepared.times is not None
@@ -60,17 +62,17 @@ def _run_rounds(run: Coordinator, rounds: int) -> Timeline:
         while tasks < min(MOST, rounds * run.prepared.cohort):
             clients = run.clients()
             run.server = run.step(clients=clients)
-            changes.append(seconds_of(run.server.state))
+            changes.append(simulated_seconds(run.server.state))
             if isinstance(clients, Arrivals):
                 arrivals, done = clients, clients.done
                 spans += _task_spans(
                     arrivals, done.ids_C, done.begin_C, done.end_C, done.waited_C2, run.prepared.times
                 )
             else:
-                spans += _in_seconds(clients.clock.spans if clients.clock else [])
+                spans += _spans_in_seconds(clients.clock.spans if clients.clock else [])
             tasks += max(1, clients.number)
         if arrivals is not None:
-            spans += _task_spans(arrivals, *_at_work(arrivals.flight), run.prepared.times)
+            spans += _task_spans(arrivals, *_tasks_in_flight(arrivals.flight), run.prepared.times)
     except NoMoreRounds as error:
         if not spans:
             raise ConfigError(str(error)) from None
@@ -94,10 +96,12 @@ def _task_spans(
     computed_C = np.maximum(there_C, end_C - up_C - times.upload(ids_C, sent))
     moments = [begin_C, there_C, computed_C, end_C]
     names = ("receives", "computes", "sends")
-    return _in_seconds([(name, ids_C, a, b) for name, a, b in zip(names, moments, moments[1:], strict=False)])
+    return _spans_in_seconds(
+        [(name, ids_C, a, b) for name, a, b in zip(names, moments, moments[1:], strict=False)]
+    )
 
 
-def _at_work(flight: Flight) -> tuple[np.ndarray, np.ndarray, np.ndarray, np.ndarray | None]:
+def _tasks_in_flight(flight: InFlightQueue) -> tuple[np.ndarray, np.ndarray, np.ndarray, np.ndarray | None]:
     """Return the busy clients, the start and end of their tasks, and their delays at the server's link."""
     flight.drain()
     tasks = flight.tasks
@@ -106,7 +110,7 @@ def _at_work(flight: Flight) -> tuple[np.ndarray, np.ndarray, np.ndarray, np.nda
     return tasks[at, CLIENT], tasks[at, BEGIN], tasks[at, END], waited_C2
 
 
-def _in_seconds(spans: list[Span]) -> list[tuple[str, int, float, float]]:
+def _spans_in_seconds(spans: list[Span]) -> list[tuple[str, int, float, float]]:
     return [
         (what, int(client), begin / SECOND, end / SECOND)
         for what, ids_C, begin_C, end_C in spans

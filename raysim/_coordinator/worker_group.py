@@ -15,11 +15,11 @@ from raysim._clients.hardware import gpu_memory
 from raysim._clients.hardware.hardware_fingerprint import kernels
 from raysim._clients.round_plan import RoundPlan
 from raysim._clients.rows.gossip_mixing import Mixing
-from raysim._clients.worker import ClientWorker, Setup
-from raysim._coordinator.audit.on_worker import Audit, find_fault
-from raysim._exchange.channel.at_server.by_client_kind import by_kind
-from raysim._exchange.channel.at_server.server_training import work_on
-from raysim._exchange.channel.block_reply import reply
+from raysim._clients.worker import ClientWorker, WorkerSetup
+from raysim._coordinator.audit.on_worker import AuditRequest, find_fault
+from raysim._exchange.channel.at_server.by_client_kind import run_exchange_per_kind
+from raysim._exchange.channel.at_server.server_training import run_server_work_on_gpu
+from raysim._exchange.channel.block_reply import run_exchange_on_worker
 from raysim._exchange.channel.exchange import Exchange, Partial, WorkerGroup
 from raysim._experiment.storage import checkpoint
 
@@ -44,10 +44,10 @@ class RunWorkerGroup(WorkerGroup, Protocol):
         ...
 
     def copy_rows(self, owners: Sequence[str], from_K: np.ndarray, to_K: np.ndarray) -> list[int]:
-        """Copy rows from clients to others, and return their widths. See ``RowStore.peek`` for ``owners``."""
+        """Copy rows from clients to others, and return their widths. See ``ClientRowStore.peek`` for ``owners``."""
         ...
 
-    def find_fault(self, audit: Audit, x_P: Tensor) -> str:
+    def find_fault(self, audit: AuditRequest, x_P: Tensor) -> str:
         """Run an audit on one worker; see ``audit/on_worker.py``."""
         ...
 
@@ -74,7 +74,7 @@ class LocalWorkerGroup:
 
     keeps_rows = False  # the only worker cannot die without this process
 
-    def __init__(self, setup: Setup, device: str = "cpu") -> None:
+    def __init__(self, setup: WorkerSetup, device: str = "cpu") -> None:
         self.worker = ClientWorker(setup, device)
         self.setup = setup
 
@@ -90,10 +90,10 @@ class LocalWorkerGroup:
 
     def exchange(self, exchange: Exchange) -> list[Partial]:
         """See ``WorkerGroup``."""
-        return by_kind(self._replies, self.setup, exchange)
+        return run_exchange_per_kind(self._run_exchange_on_worker, self.setup, exchange)
 
-    def _replies(self, exchange: Exchange) -> list[Partial]:
-        return [reply(self.worker.of_kind(exchange.kind), exchange)]
+    def _run_exchange_on_worker(self, exchange: Exchange) -> list[Partial]:
+        return [run_exchange_on_worker(self.worker.of_kind(exchange.kind), exchange)]
 
     def mix(self, name: str, mixing: Mixing) -> int:
         """See ``WorkerGroup``."""
@@ -109,7 +109,7 @@ class LocalWorkerGroup:
 
     def evaluate(self, x_P: Tensor, part: str = TEST, kind: int | None = None) -> tuple[float, float | None]:
         """See ``WorkerGroup``."""
-        return pool_scores(
+        return pool_loss_and_accuracy(
             self.worker.evaluate(x_P, chunks(self.setup.dataset, self.setup.shards, part), part, kind)
         )
 
@@ -119,7 +119,7 @@ class LocalWorkerGroup:
             self.worker.scores(x_P, chunks(self.setup.dataset, self.setup.shards, part), part, outputs, kind)
         )
 
-    def find_fault(self, audit: Audit, x_P: Tensor) -> str:
+    def find_fault(self, audit: AuditRequest, x_P: Tensor) -> str:
         """See ``RunWorkerGroup``."""
         return find_fault(self.worker, audit, x_P)
 
@@ -130,7 +130,7 @@ class LocalWorkerGroup:
 
     def on_gpu(self, *arguments: Any) -> Any:
         """Do some of the server's work on a worker's GPU; see ``_exchange/channel/at_server/server_training.py``."""
-        return work_on(self.worker, *arguments)
+        return run_server_work_on_gpu(self.worker, *arguments)
 
     def choose_backend(self, backends: Sequence[str], plan: RoundPlan) -> dict[str, float]:
         """Switch to the backend that trains the plan's first block fastest; return the seconds of each."""
@@ -144,7 +144,7 @@ class LocalWorkerGroup:
 
     def load_rows(self, files: list[Path]) -> None:
         """See ``RunWorkerGroup``."""
-        checkpoint.load_rows(self.worker.rows, files, self.setup.shards.number)
+        checkpoint.load_client_state_rows(self.worker.rows, files, self.setup.shards.number)
 
     def close(self) -> None:
         """See ``RunWorkerGroup``. The worker stays alive, but frees the server's state and its buffers on the GPU."""
@@ -155,7 +155,7 @@ class LocalWorkerGroup:
             gpu_memory.empty_cache(collect=False)
 
 
-def pool_scores(parts: list[tuple[float, float | None, int]]) -> tuple[float, float | None]:
+def pool_loss_and_accuracy(parts: list[tuple[float, float | None, int]]) -> tuple[float, float | None]:
     """Return mean loss and accuracy from (sum of losses, correct predictions, examples) of each chunk, in order."""
     number = sum(n for _, _, n in parts)
     loss = float(np.sum([total for total, _, _ in parts])) / number

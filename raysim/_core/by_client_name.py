@@ -84,12 +84,12 @@ class NamedOwners(Named, np.ndarray):
         return self.of(self.without_names().copy(), self.client_names)
 
 
-def names_of(value: Any) -> tuple[str, ...]:
+def client_names_of(value: Any) -> tuple[str, ...]:
     """Return the names that a value carries; () for none."""
     return value.client_names if isinstance(value, Named) else ()
 
 
-def with_labels(value: Any) -> Any:
+def series_to_mapping(value: Any) -> Any:
     """Convert a Series of pandas to a mapping if its index says more than the positions; return others unchanged."""
     pandas = sys.modules.get("pandas")
     if not pandas or not isinstance(value, pandas.Series):

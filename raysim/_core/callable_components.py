@@ -44,7 +44,9 @@ class Called(Plugin):
         """Return the fields as arguments. Lists, which fields hold as tuples, are passed as lists."""
         parameters = inspect.signature(type(self).thing).parameters.values()
         tuples = {p.name for p in parameters if isinstance(p.default, tuple)}
-        return {name: v if name in tuples else _as_list(v) for name, v in self._field_values().items()}
+        return {
+            name: v if name in tuples else _tuples_to_lists(v) for name, v in self._field_values().items()
+        }
 
     def _field_values(self) -> dict[str, Any]:
         fields = dataclasses.fields(self)  # type: ignore[arg-type]  # the subclasses are dataclasses
@@ -55,12 +57,12 @@ class Called(Plugin):
         return _again, (type(self).thing, type(self).__bases__[0], self._field_values())
 
 
-def code_of(cls: type[Plugin]) -> Callable[..., Any]:
+def user_code_of_class(cls: type[Plugin]) -> Callable[..., Any]:
     """Return the user's code behind a part's class: the class, or what it calls."""
     return cls.thing if issubclass(cls, Called) else cls
 
 
-def part_class_for(thing: Callable[..., Any], kind: type[P], given: Iterable[str] = ()) -> type[P]:
+def component_class_for(thing: Callable[..., Any], kind: type[P], given: Iterable[str] = ()) -> type[P]:
     """Return the class of parts that call a function or class.
 
     Args:
@@ -73,29 +75,29 @@ def part_class_for(thing: Callable[..., Any], kind: type[P], given: Iterable[str
     """
     given = tuple(given)
     parameters, free = _parameters(thing, kind, given)
-    hidden = {p.name for p in parameters if _is_hidden(p, kind)}
+    hidden = {p.name for p in parameters if _has_non_plain_default(p, kind)}
     names = {p.name for p in parameters}
     more = {name for name in given if name in hidden or (free and name not in names)}
     if usual := getattr(kind, "_usual_names", None):  # raysim would fill these, had the user not set them
         while filled := set(Binding(thing, usual, more).needed.values()).intersection(given) - {CLIENT}:
             more |= filled
     for name in more:
-        if _is_taken(name, kind):
-            raise _no_field(thing, name)
-    return _part_class(thing, kind, tuple(sorted(more)))
+        if _is_reserved_name(name, kind):
+            raise _reserved_name_error(thing, name)
+    return _create_component_class(thing, kind, tuple(sorted(more)))
 
 
-def called_without_fields(thing: Callable[..., Any], kind: type[P]) -> P:
+def wrap_callable_no_arguments(thing: Callable[..., Any], kind: type[P]) -> P:
     """Return the part that calls a function or class without arguments.
 
     Args:
         thing: the function or class.
-        kind: as for ``part_class_for``.
+        kind: as for ``component_class_for``.
 
     Raises:
         ConfigError: it has required parameters.
     """
-    cls = part_class_for(thing, kind)
+    cls = component_class_for(thing, kind)
     needed = [f.name for f in dataclasses.fields(cls) if f.default is dataclasses.MISSING]  # type: ignore[arg-type]  # as above
     if needed:
         values = ", ".join(f"{name}=..." for name in needed)
@@ -107,10 +109,14 @@ def called_without_fields(thing: Callable[..., Any], kind: type[P]) -> P:
 
 
 @functools.cache
-def _part_class(thing: Callable[..., Any], kind: type[P], more: tuple[str, ...]) -> type[P]:
+def _create_component_class(thing: Callable[..., Any], kind: type[P], more: tuple[str, ...]) -> type[P]:
     """Create the class once for each function, so that equal parts compare equal."""
     hints = getattr(kind, "_hints", {})
-    fields = [_field(p) for p in _parameters(thing, kind, more)[0] if not _is_hidden(p, kind)]
+    fields = [
+        _parameter_to_field(p)
+        for p in _parameters(thing, kind, more)[0]
+        if not _has_non_plain_default(p, kind)
+    ]
     known = {name for name, _, _ in fields}
     fields += [(name, Any, dataclasses.field()) for name in more if name not in known]
     fields = [(name, hints.get(name, hint), f) for name, hint, f in fields]
@@ -125,7 +131,7 @@ def _part_class(thing: Callable[..., Any], kind: type[P], more: tuple[str, ...])
 
 
 def _again(thing: Callable[..., Any], kind: type[P], fields: dict[str, Any]) -> P:
-    return part_class_for(thing, kind, fields)(**fields)
+    return component_class_for(thing, kind, fields)(**fields)
 
 
 def _parameters(
@@ -142,16 +148,16 @@ def _parameters(
         filled = Binding(thing, usual, given).needed.values()
         parameters = [p for p in parameters if p.name not in filled]
     else:
-        parameters = _after_first(thing, parameters, kind)
+        parameters = _user_parameters(thing, parameters, kind)
     named = [p for p in parameters if p.kind in (p.POSITIONAL_OR_KEYWORD, p.KEYWORD_ONLY)]
-    usable = [p for p in named if not _is_taken(p.name, kind)]
+    usable = [p for p in named if not _is_reserved_name(p.name, kind)]
     for p in parameters:
         if p not in usable and p.default is p.empty and p.kind not in (p.VAR_POSITIONAL, p.VAR_KEYWORD):
-            raise _no_field(thing, p.name)
+            raise _reserved_name_error(thing, p.name)
     return usable, any(p.kind is p.VAR_KEYWORD for p in parameters)
 
 
-def _after_first(
+def _user_parameters(
     thing: Callable[..., Any], parameters: list[inspect.Parameter], kind: type
 ) -> list[inspect.Parameter]:
     """Return the parameters without those that raysim passes."""
@@ -166,26 +172,26 @@ def _after_first(
     return [p for p in parameters if p.name not in (*passed, *getattr(kind, "_supplied", ()))]
 
 
-def _is_taken(name: Any, kind: type) -> bool:
+def _is_reserved_name(name: Any, kind: type) -> bool:
     """Return whether a name cannot be a field: it is not an identifier, or YAML or a method uses it."""
     is_name = isinstance(name, str) and name.isidentifier() and not keyword.iskeyword(name)
     return not is_name or name in ("name", "thing") or (hasattr(kind, name) and name not in TRAITS)
 
 
-def _no_field(thing: Callable[..., Any], name: Any) -> ConfigError:
+def _reserved_name_error(thing: Callable[..., Any], name: Any) -> ConfigError:
     return ConfigError(
         f"{thing.__name__} has a parameter {name!r}, which cannot be a field. Call it in a function of your own with "
         "other names."
     )
 
 
-def _as_list(value: Any) -> Any:
+def _tuples_to_lists(value: Any) -> Any:
     if isinstance(value, dict):
-        return {key: _as_list(part) for key, part in value.items()}
-    return list(map(_as_list, value)) if isinstance(value, tuple) else value
+        return {key: _tuples_to_lists(part) for key, part in value.items()}
+    return list(map(_tuples_to_lists, value)) if isinstance(value, tuple) else value
 
 
-def _is_hidden(parameter: inspect.Parameter, kind: type) -> bool:
+def _has_non_plain_default(parameter: inspect.Parameter, kind: type) -> bool:
     """Return whether a default is not a plain value (a class, a function): then it is a field only if it is set."""
     value = parameter.default
     if value is None and parameter.name in getattr(kind, "_hints", {}):  # which its annotation would refuse
@@ -194,7 +200,7 @@ def _is_hidden(parameter: inspect.Parameter, kind: type) -> bool:
     return value is not parameter.empty and not all(p is None or isinstance(p, _PLAIN) for p in parts)
 
 
-def _field(parameter: inspect.Parameter) -> tuple[str, Any, Any]:
+def _parameter_to_field(parameter: inspect.Parameter) -> tuple[str, Any, Any]:
     """Return a parameter as a field, which is checked if its annotation is a plain type that fits its default."""
     hint = parameter.annotation
     default = parameter.default

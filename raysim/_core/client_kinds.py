@@ -11,10 +11,10 @@ import numpy as np
 from torch import Tensor, nn
 
 from raysim._core import streams
-from raysim._core.by_client_name import with_labels
+from raysim._core.by_client_name import series_to_mapping
 from raysim._core.interfaces import Dataset, Model
 from raysim._core.plugin import ConfigError
-from raysim._core.traits import trait
+from raysim._core.traits import get_component_trait
 
 Assign = Literal["random", "speed"] | tuple[int, ...] | dict[str | int, int]
 """Who gets which network: by chance, the costliest to the fastest devices, or the number of each client's kind,
@@ -52,7 +52,7 @@ class Width(Kind):
     regrouped: tuple[str, ...] = ()
 
 
-def widths_of(kinds: Iterable[Kind] | None) -> list[Width]:
+def client_kind_widths(kinds: Iterable[Kind] | None) -> list[Width]:
     """Return a run's kinds, for a rule that scales or masks their parameters; [] if clients have one network."""
     widths = []
     for kind in kinds or ():
@@ -79,7 +79,7 @@ class ModelWithKinds(Model):
 
     def __post_init__(self) -> None:
         """Keep the names in the index of a Series, then check as usual."""
-        object.__setattr__(self, "assign", with_labels(self.assign))
+        object.__setattr__(self, "assign", series_to_mapping(self.assign))
         super().__post_init__()
 
     @abstractmethod
@@ -88,7 +88,7 @@ class ModelWithKinds(Model):
 
     def conflicts_in(self, experiment: Any) -> Iterator[str]:
         """Yield what needs all clients to have the same network."""
-        for reason in (*_rule_conflicts(experiment.rule), *_other_conflicts(experiment)):
+        for reason in (*_rule_conflicts(experiment.rule), *_experiment_conflicts(experiment)):
             yield (
                 f"With {type(self).__name__} clients have different networks, but {reason}. Change that, or give all "
                 "clients one network."
@@ -105,13 +105,13 @@ def _rule_conflicts(rule: Any) -> Iterator[str]:
         yield f"{name} compares the messages of single clients"
     if rule.compresses or rule.own_downlink:
         yield f"{name} encodes the messages of one model itself"
-    if trait(rule, "keeps_head"):
+    if get_component_trait(rule, "keeps_head"):
         yield f"{name} leaves the head of one network with the clients"
     if rule.two_level_groups is not None:
         yield f"{name} averages whole models in each group"
 
 
-def _other_conflicts(experiment: Any) -> Iterator[str]:
+def _experiment_conflicts(experiment: Any) -> Iterator[str]:
     if experiment.keep:
         yield "Simulation.keep names the layers of one network"
     if experiment.devices and experiment.devices.collectives:
@@ -151,7 +151,7 @@ def assign_kinds(
         return kind_N
     chance_N = streams.uniform(streams.key(seed, "kinds"), clients).numpy()
     if model.assign == "random":
-        return _deal_clients(model, np.argsort(chance_N, kind="stable"), np.arange(kinds))
+        return _assign_kinds_by_share(model, np.argsort(chance_N, kind="stable"), np.arange(kinds))
     by_cost_G = np.argsort(cost_G, kind="stable")
     speeds, tier_N = np.unique(speed_N, return_inverse=True)
     if len(speeds) == 1 and kinds > 1:
@@ -160,10 +160,10 @@ def assign_kinds(
         )
     if model.shares is None and len(speeds) == kinds:
         return by_cost_G[tier_N]
-    return _deal_clients(model, np.lexsort((chance_N, speed_N)), by_cost_G)
+    return _assign_kinds_by_share(model, np.lexsort((chance_N, speed_N)), by_cost_G)
 
 
-def _deal_clients(model: ModelWithKinds, order_N: np.ndarray, order_G: np.ndarray) -> np.ndarray:
+def _assign_kinds_by_share(model: ModelWithKinds, order_N: np.ndarray, order_G: np.ndarray) -> np.ndarray:
     """Return each client's kind. The kinds of ``order_G`` take their shares of ``order_N`` in turn."""
     share_G = np.ones(len(order_G)) if model.shares is None else np.array(model.shares)[order_G]
     end_G = np.rint(np.cumsum(share_G) / share_G.sum() * len(order_N)).astype(np.int64)

@@ -22,15 +22,15 @@ _LOADER = "((data)?loaders?|dl|iter|iterator|batches)"
 _VALIDATION = "(val|valid|validation|eval|dev)"
 
 
-def _loader_of(purpose: str) -> str:
+def _loader_name_pattern(purpose: str) -> str:
     return f"{purpose}({_LOADER}|data)|{_LOADER}{purpose}"
 
 
 OF_TRAINING = {
     MODEL: "(local|client|global)?(model|net|network|module)",
-    LOADER: _loader_of("(train|training|local|client)?"),
-    VALIDATION: _loader_of(_VALIDATION) + "|validation",
-    TEST: _loader_of("test"),
+    LOADER: _loader_name_pattern("(train|training|local|client)?"),
+    VALIDATION: _loader_name_pattern(_VALIDATION) + "|validation",
+    TEST: _loader_name_pattern("test"),
     DEVICE: "device",
     OPTIMIZER: "(local|client)?(optimi[sz]er|optim|opt)",
     SCHEDULER: "(local|client)?(lr)?(scheduler|sched)",
@@ -39,7 +39,7 @@ OF_TRAINING = {
 
 OF_EVALUATION = {
     MODEL: OF_TRAINING[MODEL],
-    LOADER: _loader_of(f"(test|{_VALIDATION})?"),
+    LOADER: _loader_name_pattern(f"(test|{_VALIDATION})?"),
     DEVICE: OF_TRAINING[DEVICE],
 }
 
@@ -72,7 +72,7 @@ class Binding:
         self.needed = _match_names(names, [p.name for p in unset if p.default is p.empty])
         if any(p.name == CLIENT for p in named):
             self.needed[CLIENT] = CLIENT
-        self._fill([p for p in positional if p.name not in given])
+        self._bind_model_and_loader([p for p in positional if p.name not in given])
         others = {argument: names[argument] for argument in names if argument not in self.needed}
         left = [p.name for p in named if p.default is None and p.name not in self.needed.values()]
         self.optional = _match_names(others, left)
@@ -92,7 +92,7 @@ class Binding:
                 "loader). Call it in a function with these parameters."
             )
 
-    def _fill(self, positional: list[inspect.Parameter]) -> None:
+    def _bind_model_and_loader(self, positional: list[inspect.Parameter]) -> None:
         """Place the model and the loader, if their parameters have unusual names or defaults."""
         for argument in (MODEL, LOADER):
             free = [p for p in positional if p.name not in self.needed.values()]

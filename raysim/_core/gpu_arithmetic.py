@@ -66,16 +66,16 @@ def gpu_arithmetic(device: torch.device, wanted: Arithmetic) -> Iterator[None]:
         return
     with _lock:
         if not _wanted:
-            _before.append(_Settings())
+            _before.append(_SavedTorchSettings())
         _wanted.append(wanted)
-        _set_for_all()
+        _apply_strictest_settings()
     try:
         yield
     finally:
         with _lock:
             _wanted.remove(wanted)
             if _wanted:
-                _set_for_all()
+                _apply_strictest_settings()
             else:
                 _before.pop().restore()
 
@@ -128,7 +128,7 @@ _wanted: list[Arithmetic] = []
 """The settings requested by each computation in progress."""
 
 
-def _set_for_all() -> None:
+def _apply_strictest_settings() -> None:
     """Apply the strictest of the settings that the computations in progress have requested."""
     tf32 = all(wanted.tf32 for wanted in _wanted)
     deterministic = any(wanted.deterministic for wanted in _wanted)
@@ -139,10 +139,10 @@ def _set_for_all() -> None:
     backends.cudnn.deterministic = deterministic
     torch.set_deterministic_debug_mode(max(int(deterministic), _before[0].debug_mode))  # 1 warns, 2 raises
     memory.fill_uninitialized_memory = False
-    _set_compiler(deterministic)
+    _set_inductor_deterministic(deterministic)
 
 
-class _Settings:
+class _SavedTorchSettings:
     """A snapshot of the calling program's precision and determinism settings, taken when this object is created."""
 
     def __init__(self) -> None:
@@ -150,14 +150,14 @@ class _Settings:
         self.cudnn = cudnn.benchmark, cudnn.deterministic
         self.debug_mode = torch.get_deterministic_debug_mode()
         self.fills = memory.fill_uninitialized_memory
-        self.compiler = _set_compiler(None)
+        self.compiler = _set_inductor_deterministic(None)
         self.precision = []
         for (
             setting
         ) in PLACES:  # in this order, since a setting that defers to another reports that one's value
             self.precision.append(torch_internals.get_precision(*setting))
             torch_internals.set_precision(*setting, "none")
-        _accept_old_names()
+        _silence_tf32_deprecation()
         self.matmul = torch.get_float32_matmul_precision()
         try:
             self.tf32 = cudnn.allow_tf32
@@ -170,7 +170,7 @@ class _Settings:
         cudnn.benchmark, cudnn.deterministic = self.cudnn
         torch.set_deterministic_debug_mode(self.debug_mode)
         memory.fill_uninitialized_memory = self.fills
-        _set_compiler(self.compiler)
+        _set_inductor_deterministic(self.compiler)
         torch.set_float32_matmul_precision(self.matmul)
         cudnn.allow_tf32 = self.tf32
         for setting, value in zip(PLACES, self.precision, strict=True):
@@ -178,18 +178,18 @@ class _Settings:
 
 
 @functools.cache
-def _accept_old_names() -> None:
+def _silence_tf32_deprecation() -> None:
     """Consume torch 2.9's one-time deprecation warning for the older names of these settings."""
     with warnings.catch_warnings():
         warnings.simplefilter("ignore")
         torch.get_float32_matmul_precision()
 
 
-_before: list[_Settings] = []
+_before: list[_SavedTorchSettings] = []
 """The calling program's saved settings; empty unless a computation is in progress."""
 
 
-def _set_compiler(deterministic: bool | None) -> bool | None:
+def _set_inductor_deterministic(deterministic: bool | None) -> bool | None:
     """Set Inductor's ``deterministic`` flag, with which torch.compile chooses kernels without timing them.
 
     Return the previous value, or None if Inductor is not loaded or has no such flag. Passing None only reads the flag.

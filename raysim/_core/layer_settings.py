@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from fnmatch import fnmatchcase
 from typing import Any, NamedTuple
 
-from raysim._core.common.name_hints import hinted
+from raysim._core.common.name_hints import with_argument_hints
 from raysim._core.optimizer import Optimizer
 from raysim._core.plugin import ConfigError, CountOrZero, NonNegative, Plugin, Rate, fields_of
 from raysim._core.user_training import NoOptimizer, OwnOptimizer
@@ -16,7 +16,7 @@ from raysim._core.user_training import NoOptimizer, OwnOptimizer
 SETTINGS = ("optimizer", "lr", "lr_factor", "weight_decay")
 
 
-@hinted
+@with_argument_hints
 @dataclass(frozen=True)
 class Layers(Plugin):
     """An entry of ``Local.layers``: other settings for the parameters with these names and numbers of axes.
@@ -69,7 +69,7 @@ class Layers(Plugin):
         return within and any(fnmatchcase(name, pattern) for pattern in self.names)
 
 
-def as_layers(value: Any) -> Any:
+def to_layer_settings(value: Any) -> Any:
     """Convert a single entry to a list, and mappings to ``Layers``; return other values unchanged."""
     entries = [value] if isinstance(value, (Layers, dict)) else () if value is None else value
     if not isinstance(entries, (list, tuple)):
@@ -99,7 +99,7 @@ class Group(NamedTuple):
         Raises:
             ConfigError: the optimiser has no field for a setting.
         """
-        settings = {name: getattr(entries[i], name) for name, i in _deciding_entries(entries).items()}
+        settings = {name: getattr(entries[i], name) for name, i in _entry_index_per_setting(entries).items()}
         chosen: Any = settings.pop("optimizer", optimizer)
         factor, own = settings.pop("lr_factor", 1.0), {f.name for f in fields_of(type(chosen))}
         for name, value in settings.items():
@@ -112,7 +112,7 @@ class Group(NamedTuple):
         return cls(dataclasses.replace(chosen, **changes) if changes else chosen, factor)
 
 
-def _deciding_entries(entries: Sequence[Layers]) -> dict[str, int]:
+def _entry_index_per_setting(entries: Sequence[Layers]) -> dict[str, int]:
     """Return for each setting the entry that decides it. An optimiser brings its own learning rate."""
     found: dict[str, int] = {}
     for i, entry in enumerate(entries):
@@ -122,7 +122,9 @@ def _deciding_entries(entries: Sequence[Layers]) -> dict[str, int]:
     return found
 
 
-def groups_of(optimizer: Optimizer, layers: Sequence[Layers], axes: Mapping[str, int]) -> list[Group]:
+def resolve_parameter_groups(
+    optimizer: Optimizer, layers: Sequence[Layers], axes: Mapping[str, int]
+) -> list[Group]:
     """Return what trains each parameter.
 
     Args:
@@ -134,13 +136,13 @@ def groups_of(optimizer: Optimizer, layers: Sequence[Layers], axes: Mapping[str,
         ConfigError: a pattern matches nothing, or later entries replace a setting for all of its parameters.
     """
     for i, entry in enumerate(layers):
-        _require_matches(f"Local.layers[{i}]", entry, axes)
+        _require_matching_parameters(f"Local.layers[{i}]", entry, axes)
     matching = [tuple(i for i, e in enumerate(layers) if e.matches(*of)) for of in axes.items()]
     groups, used = {}, set()
     for chosen in dict.fromkeys(matching):
         entries = [layers[i] for i in chosen]
         groups[chosen] = Group.of(optimizer, entries)
-        used |= {(chosen[place], name) for name, place in _deciding_entries(entries).items()}
+        used |= {(chosen[place], name) for name, place in _entry_index_per_setting(entries).items()}
     for i, entry in enumerate(layers):
         for name in SETTINGS:
             if getattr(entry, name) is not None and (i, name) not in used:
@@ -151,7 +153,7 @@ def groups_of(optimizer: Optimizer, layers: Sequence[Layers], axes: Mapping[str,
     return [groups[chosen] for chosen in matching]
 
 
-def _require_matches(where: str, entry: Layers, axes: Mapping[str, int]) -> None:
+def _require_matching_parameters(where: str, entry: Layers, axes: Mapping[str, int]) -> None:
     names = list(axes)
     known = f"It trains {', '.join(names[:12])}{' ...' if len(names) > 12 else ''}."
     if not entry.names:

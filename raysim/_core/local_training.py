@@ -7,9 +7,9 @@ from typing import Literal
 
 import numpy as np
 
-from raysim._core.common.name_hints import hinted
+from raysim._core.common.name_hints import with_argument_hints
 from raysim._core.dpsgd import DPSGD
-from raysim._core.layer_settings import Layers, as_layers
+from raysim._core.layer_settings import Layers, to_layer_settings
 from raysim._core.optimizer import Objective, Optimizer
 from raysim._core.plugin import ConfigError, Count, CountOrZero, Plugin, Positive
 from raysim._core.user_training import (
@@ -18,12 +18,12 @@ from raysim._core.user_training import (
     OwnOptimizer,
     OwnScheduler,
     OwnTraining,
-    as_part,
-    require_one_way,
+    callable_to_component,
+    reject_unused_local_fields,
 )
 
 
-@hinted
+@with_argument_hints
 @dataclass(frozen=True)
 class Local(Plugin):
     """Local training: ``steps`` mini-batch steps, or ``epochs`` passes over the client's own data.
@@ -85,11 +85,13 @@ class Local(Plugin):
 
     def __post_init__(self) -> None:
         """Wrap PyTorch code as components. Accept ``objective`` in its legacy position, now ``head_steps``."""
-        optimizer = NoOptimizer() if self.optimizer is None else as_part(self.optimizer, OwnOptimizer)
+        optimizer = (
+            NoOptimizer() if self.optimizer is None else callable_to_component(self.optimizer, OwnOptimizer)
+        )
         object.__setattr__(self, "optimizer", optimizer)
-        object.__setattr__(self, "scheduler", as_part(self.scheduler, OwnScheduler))
-        object.__setattr__(self, "train", as_part(self.train, OwnTraining))
-        object.__setattr__(self, "layers", as_layers(self.layers))
+        object.__setattr__(self, "scheduler", callable_to_component(self.scheduler, OwnScheduler))
+        object.__setattr__(self, "train", callable_to_component(self.train, OwnTraining))
+        object.__setattr__(self, "layers", to_layer_settings(self.layers))
         if self.head_steps is None or isinstance(self.head_steps, (Objective, type)):
             object.__setattr__(self, "objective", self.head_steps or self.objective)
             object.__setattr__(self, "head_steps", 0)
@@ -97,7 +99,7 @@ class Local(Plugin):
 
     def check(self) -> None:
         """Check that exactly one of steps and epochs is given, and that the other fields fit together."""
-        require_one_way(self)
+        reject_unused_local_fields(self)
         if (self.steps is None) == (self.epochs is None) and not self.undeclared:
             got = "neither" if self.steps is None else f"steps={self.steps} and epochs={self.epochs}"
             cure = (
@@ -122,11 +124,11 @@ class Local(Plugin):
                 "the loss and its true gradient. Leave clip_norm out, or use an optimiser such as SGD or Adam."
             )
         if self.privacy is not None:
-            self._require_private_steps()
+            self._check_dpsgd_compatible()
         if self.shuffles_across_rounds:
-            self._require_steps_on_batches()
+            self._check_shuffle_across_rounds()
 
-    def _require_steps_on_batches(self) -> None:
+    def _check_shuffle_across_rounds(self) -> None:
         """Reject ``shuffle="across rounds"`` unless training takes fixed steps on batches that can span rounds."""
         if self.train is not None:
             reason = (
@@ -142,7 +144,7 @@ class Local(Plugin):
             return
         raise ConfigError(f"Local.shuffle is 'across rounds', but {reason} shuffle out.")
 
-    def _require_private_steps(self) -> None:
+    def _check_dpsgd_compatible(self) -> None:
         """Reject settings that would use the examples other than through DP-SGD's noisy gradients of random batches."""
         if self.is_own:
             code = "The function in Local.train" if self.train else "A torch optimiser"

@@ -15,10 +15,10 @@ from torch.nn import functional as F
 
 from raysim._core.common.torch_losses import (
     ELEMENTWISE,
-    hits_under,
-    takes_binary_logits,
-    takes_probabilities,
-    without_mean,
+    is_bce_of_probabilities,
+    is_bce_with_logits,
+    per_example_accuracy,
+    with_reduction_none,
 )
 from raysim._core.interfaces import Dataset, Loss
 from raysim._core.plugin import ConfigError, Opaque
@@ -39,7 +39,7 @@ class CrossEntropy(Loss):
     def per_position(self, out: Tensor, y: Tensor) -> Tensor:
         """Return the loss of each position of a sequence, in the shape of ``y``."""
         if out.shape[:-1] != y.shape:
-            raise _misfit(
+            raise _shape_mismatch_error(
                 "CrossEntropy", out, y, "[B, classes] for labels [B], [B, length, classes] for tokens"
             )
         log_p = F.log_softmax(out, -1)
@@ -72,14 +72,14 @@ class MarkedCrossEntropy(CrossEntropy):
 
     def per_example(self, out: Tensor, y: Tensor) -> Tensor:
         """Return the loss [B] for ``out`` [B, length, classes] and ``y`` [B, length]."""
-        return _mean_of(self.per_position(out, y.clamp_min(0)), y != HIDDEN)
+        return _masked_mean(self.per_position(out, y.clamp_min(0)), y != HIDDEN)
 
     def hits(self, out: Tensor, y: Tensor) -> Tensor:
         """Return the share of correct positions among those that count."""
-        return _mean_of((out.argmax(-1) == y).to(torch.float32), y != HIDDEN)
+        return _masked_mean((out.argmax(-1) == y).to(torch.float32), y != HIDDEN)
 
 
-def _mean_of(value: Tensor, counts: Tensor) -> Tensor:
+def _masked_mean(value: Tensor, counts: Tensor) -> Tensor:
     return torch.where(counts, value, 0.0).sum(-1) / counts.sum(-1)
 
 
@@ -99,7 +99,7 @@ class SquaredError(Loss):
 
     def with_gradient(self, out_COB: Tensor, y_CB: Tensor) -> tuple[Tensor, Tensor]:
         """Return ½||out - y||² and out - y."""
-        grad_COB = out_COB - stacked_columns("SquaredError", out_COB, y_CB)
+        grad_COB = out_COB - targets_in_output_layout("SquaredError", out_COB, y_CB)
         return 0.5 * grad_COB.square().sum(1), grad_COB
 
 
@@ -158,7 +158,7 @@ class OwnLoss(Loss):
                 self.function.to(out.device)  # only if needed: compilers cannot trace it
         column = out.dim() == 1 and y.dim() == 2 and y.shape[1] == 1
         out = out.unsqueeze(1) if column else out
-        if is_binary(self) and out.numel() == y.numel():
+        if is_binary_cross_entropy(self) and out.numel() == y.numel():
             y = y.reshape(out.shape).to(out.dtype)
         loss = self.function(out, y)
         if type(self.function) in ELEMENTWISE and out.shape == y.shape and loss.dim() > 1:
@@ -167,39 +167,39 @@ class OwnLoss(Loss):
 
     def hits(self, out: Tensor, y: Tensor) -> Tensor | None:
         """Return each example's accuracy [B] for torch's classification losses, and None for other functions."""
-        return hits_under(self.function, out, y)
+        return per_example_accuracy(self.function, out, y)
 
     def applied_to(self, data: Dataset) -> Dataset:
         """Return the data with this loss, unreduced if it is a usual torch module; binary losses get one output."""
         has_labels = data.y_train.dtype.kind != "f"
         if has_labels and data.y_train.ndim > 1:  # tokens may be ignored, and then torch weighs sequences
             return super().applied_to(data)
-        if has_labels and is_binary(self):
+        if has_labels and is_binary_cross_entropy(self):
             if data.outputs > 2:
                 raise ConfigError(
                     f"{name_of(self)} needs the labels 0 and 1, but there are {data.outputs} classes. Use CrossEntropy."
                 )
             data = replace(data, outputs=1)
-        function = without_mean(self.function)
+        function = with_reduction_none(self.function)
         return replace(data, loss=self if function is self.function else replace(self, function=function))
 
 
-def is_binary(loss: Loss) -> bool:
+def is_binary_cross_entropy(loss: Loss) -> bool:
     """Return whether a loss is one of torch's binary cross-entropies."""
     return isinstance(loss, OwnLoss) and (
-        takes_binary_logits(loss.function) or takes_probabilities(loss.function)
+        is_bce_with_logits(loss.function) or is_bce_of_probabilities(loss.function)
     )
 
 
-def _as_loss(value: Any) -> Any:
+def _callable_to_loss(value: Any) -> Any:
     if isinstance(value, (type, Loss)) or not callable(value):
         return value
     return OwnLoss(value)  # type: ignore[arg-type]  # any function; its result is checked before a run
 
 
-GivenLoss = Annotated[Loss | None, BeforeValidator(_as_loss)]
+GivenLoss = Annotated[Loss | None, BeforeValidator(_callable_to_loss)]
 """The type of a field with an optional loss: a ``Loss``, or a function, which is wrapped in ``OwnLoss``."""
-AnyLoss = Annotated[Loss, BeforeValidator(_as_loss)]
+AnyLoss = Annotated[Loss, BeforeValidator(_callable_to_loss)]
 """The type of a field with a required loss."""
 
 
@@ -207,19 +207,19 @@ def columns(loss: str, out: Tensor, y: Tensor) -> tuple[Tensor, Tensor]:
     """Return outputs and targets as [B, outputs], where [B] is read as [B, 1]. ``loss`` is the name for messages."""
     out, y = (t.unsqueeze(1) if t.dim() == 1 else t for t in (out, y))
     if out.shape != y.shape:
-        raise _misfit(loss, out, y, "of the targets' shape, or [B] for targets [B, 1]")
+        raise _shape_mismatch_error(loss, out, y, "of the targets' shape, or [B] for targets [B, 1]")
     return out, y
 
 
-def stacked_columns(loss: str, out_COB: Tensor, y_CB: Tensor) -> Tensor:
+def targets_in_output_layout(loss: str, out_COB: Tensor, y_CB: Tensor) -> Tensor:
     """Return targets [C, B] or [C, B, outputs] in the layout of C batched clients' outputs, [C, outputs, B]."""
     y_CB = y_CB.unsqueeze(2) if y_CB.dim() == 2 else y_CB
     if out_COB.mT.shape != y_CB.shape:
-        raise _misfit(loss, out_COB[0].mT, y_CB[0], "of the targets' shape")
+        raise _shape_mismatch_error(loss, out_COB[0].mT, y_CB[0], "of the targets' shape")
     return y_CB.mT
 
 
-def unwritten(loss: Loss, t: Tensor) -> Tensor:
+def clone_if_loss_may_mutate(loss: Loss, t: Tensor) -> Tensor:
     """Return a tensor to pass to a loss: a copy, unless the loss is known not to modify it in place (``y -= 1``)."""
     return t if type(loss) in (CrossEntropy, SquaredError) else t.clone()
 
@@ -230,7 +230,7 @@ def name_of(loss: Loss) -> str:
     return getattr(function, "__name__", type(function).__name__)
 
 
-def require_per_example(loss: Loss, loss_B: Any, examples: int) -> None:
+def require_per_example_loss(loss: Loss, loss_B: Any, examples: int) -> None:
     """Check that a loss returns one number for each example.
 
     Raises:
@@ -256,7 +256,7 @@ def require_per_example(loss: Loss, loss_B: Any, examples: int) -> None:
     )
 
 
-def require_no_weights(loss: Loss, out: Tensor, y: Tensor) -> None:
+def require_stateless_loss(loss: Loss, out: Tensor, y: Tensor) -> None:
     """Check that a loss has no trainable weights, such as centres or a temperature, and no running statistics.
 
     Only the network's weights are trained, and only its running statistics are kept from round to round.
@@ -273,7 +273,9 @@ def require_no_weights(loss: Loss, out: Tensor, y: Tensor) -> None:
     buffers = lambda: [t.clone() for t in function.buffers()] if isinstance(function, nn.Module) else []
     before = buffers()
     with torch.enable_grad():
-        loss_B = loss.per_example(unwritten(loss, out.detach()), unwritten(loss, y))
+        loss_B = loss.per_example(
+            clone_if_loss_may_mutate(loss, out.detach()), clone_if_loss_may_mutate(loss, y)
+        )
     if any(not torch.equal(t, old) for t, old in zip(buffers(), before, strict=True)):
         raise ConfigError(
             f"The loss {name_of(loss)} changes its own buffers from batch to batch, which would mix clients. Compute "
@@ -287,7 +289,7 @@ def require_no_weights(loss: Loss, out: Tensor, y: Tensor) -> None:
         )
 
 
-def _misfit(loss: str, out: Tensor, y: Tensor, wanted: str) -> ConfigError:
+def _shape_mismatch_error(loss: str, out: Tensor, y: Tensor, wanted: str) -> ConfigError:
     """Return the error for shapes that would broadcast, which is never intended."""
     return ConfigError(
         f"{loss} needs outputs {wanted}, got outputs {list(out.shape)} for targets {list(y.shape)}. Change the shape "

@@ -45,23 +45,23 @@ class FreshState(dict[str, Tensor]):
         self.owner = owner
 
 
-def is_users(optimizer: Optimizer) -> bool:
+def is_user_optimizer(optimizer: Optimizer) -> bool:
     """Return whether an optimiser's class comes from outside raysim."""
     return not type(optimizer).__module__.startswith("raysim.")
 
 
-def part_of(state: Rows, rows: Rows, prefix: str = "") -> Rows:
+def optimizer_substate(state: Rows, rows: Rows, prefix: str = "") -> Rows:
     """Return ``rows`` as a state that shares the non-row entries of ``state``, for the optimiser with this prefix."""
     return FreshState(rows, state.others, state.owner + prefix) if isinstance(state, FreshState) else rows
 
 
-def first_clients(state: Rows, number: int) -> Rows:
+def state_of_first_clients(state: Rows, number: int) -> Rows:
     """Return a view of the optimiser state of the first ``number`` clients."""
-    return part_of(state, {name: rows[:number] for name, rows in state.items()})
+    return optimizer_substate(state, {name: rows[:number] for name, rows in state.items()})
 
 
-def join_states(by_prefix: dict[str, Rows]) -> Rows:
-    """Return the states of several optimisers as one; ``part_of`` takes it apart."""
+def join_optimizer_states(by_prefix: dict[str, Rows]) -> Rows:
+    """Return the states of several optimisers as one; ``optimizer_substate`` takes it apart."""
     joined = FreshState({}, {})
     for prefix, state in by_prefix.items():
         joined.update({prefix + name: rows for name, rows in state.items()})
@@ -70,16 +70,16 @@ def join_states(by_prefix: dict[str, Rows]) -> Rows:
     return joined if joined.others else dict(joined)
 
 
-def initial_state(optimizer: Optimizer, x_CP: Tensor) -> Rows:
+def init_optimizer_state(optimizer: Optimizer, x_CP: Tensor) -> Rows:
     """Return the result of ``optimizer.init`` as tensors with one row per client, which share no memory."""
-    if not is_users(optimizer):
+    if not is_user_optimizer(optimizer):
         return optimizer.init(x_CP)
     C, P = x_CP.shape
-    optimizer, T = _without_statistics(optimizer, P)
+    optimizer, T = _drop_running_statistics(optimizer, P)
     rows = {}
     others = {}
-    used_storages = {_memory(x_CP)}
-    with_tensors(optimizer, lambda field: used_storages.add(_memory(field)) or field)
+    used_storages = {_storage_address(x_CP)}
+    map_optimizer_tensors(optimizer, lambda field: used_storages.add(_storage_address(field)) or field)
     for name, value in optimizer.init(x_CP[:, :T].contiguous()).items():
         if isinstance(value, Tensor) and value.dim() > 1 and len(value) == 1:
             value = value.expand(C, *value.shape[1:])
@@ -88,34 +88,36 @@ def initial_state(optimizer: Optimizer, x_CP: Tensor) -> Rows:
         elif T < P and value.shape == (C, T):
             rows[name] = F.pad(value, (0, P - T))
         else:
-            rows[name] = (value.clone() if _memory(value) in used_storages else value).contiguous()
-            used_storages.add(_memory(rows[name]))
+            rows[name] = (value.clone() if _storage_address(value) in used_storages else value).contiguous()
+            used_storages.add(_storage_address(rows[name]))
     return FreshState(rows, {"": (C, others)})
 
 
-def state_to_keep(optimizer: Optimizer, x_CP: Tensor) -> Rows:
-    """Return the initial optimiser state as ``initial_state`` does, for state that is kept from round to round.
+def init_persistent_state(optimizer: Optimizer, x_CP: Tensor) -> Rows:
+    """Return the initial optimiser state as ``init_optimizer_state`` does, for state that is kept from round to round.
 
     Raises:
         ConfigError: an entry is not a tensor with a row for each client.
     """
-    state = initial_state(optimizer, x_CP)
+    state = init_optimizer_state(optimizer, x_CP)
     for _, others in state.others.values() if isinstance(state, FreshState) else ():
-        _refuse_entries(optimizer, others)
+        _reject_unstorable_state(optimizer, others)
     return dict(state)
 
 
-def state_width(optimizer: Optimizer, x_P: Tensor) -> int:
+def state_size_per_client(optimizer: Optimizer, x_P: Tensor) -> int:
     """Return how many numbers an optimiser keeps for one client."""
-    return sum(rows.numel() for rows in initial_state(optimizer, x_P.unsqueeze(0)).values())
+    return sum(rows.numel() for rows in init_optimizer_state(optimizer, x_P.unsqueeze(0)).values())
 
 
-def call_update(optimizer: Optimizer, x_CP: Tensor, grad_CP: Tensor, state: Rows, lr: Coefficient) -> None:
+def call_optimizer_update(
+    optimizer: Optimizer, x_CP: Tensor, grad_CP: Tensor, state: Rows, lr: Coefficient
+) -> None:
     """Call ``optimizer.update``, and write the result into ``x_CP`` and ``state`` in place."""
-    if not is_users(optimizer):
+    if not is_user_optimizer(optimizer):
         optimizer.update(x_CP, grad_CP, state, lr)
         return
-    call = _Call(optimizer, x_CP, state)
+    call = _UserStepArguments(optimizer, x_CP, state)
     grad_CT = grad_CP if call.x_CT is x_CP else grad_CP[:, : call.T].contiguous()
     x_CT = call.x_CT
     before = x_CT.clone() if torch.compiler.is_compiling() else x_CT._version  # no _version if compiled
@@ -129,38 +131,40 @@ def call_update(optimizer: Optimizer, x_CP: Tensor, grad_CP: Tensor, state: Rows
     call.write_back(grad_CT)
 
 
-def update_at_server(optimizer: Optimizer, x_1P: Tensor, grad_1P: Tensor, rows: Rows, lr: float) -> Rows:
-    """Apply ``call_update`` to the server's single row, and return the state, which may have new entries or shapes."""
+def call_server_update(optimizer: Optimizer, x_1P: Tensor, grad_1P: Tensor, rows: Rows, lr: float) -> Rows:
+    """Apply ``call_optimizer_update`` to the server's single row, and return the state, whose entries may change."""
     state = FreshState(rows, {})
-    call_update(optimizer, x_1P, grad_1P, state, lr)
+    call_optimizer_update(optimizer, x_1P, grad_1P, state, lr)
     _, others = state.others.get("", (1, {}))
     is_row = lambda value: isinstance(value, Tensor) and value.shape[:1] == (1,)
-    _refuse_entries(optimizer, [name for name, value in others.items() if not is_row(value)])
+    _reject_unstorable_state(optimizer, [name for name, value in others.items() if not is_row(value)])
     return rows | others
 
 
-def call_step(
+def call_optimizer_step(
     optimizer: Optimizer, objective: StepLoss, x_CP: Tensor, state: Rows, lr: Coefficient
 ) -> Tensor:
     """Call ``optimizer.step``, update ``x_CP`` and ``state`` in place, and return each client's loss, [C]."""
-    if not is_users(optimizer):
+    if not is_user_optimizer(optimizer):
         return optimizer.step(objective, x_CP, state, lr)
     if type(optimizer).step is Optimizer.step:
         loss_C, grad_CP = objective.value_and_grad(x_CP)
-        call_update(optimizer, x_CP, grad_CP, state, lr)
+        call_optimizer_update(optimizer, x_CP, grad_CP, state, lr)
         return loss_C
-    call = _Call(optimizer, x_CP, state)
-    loss_C = call.optimizer.step(_OfTrained(objective, x_CP[:, call.T :]), call.x_CT, call.entries, lr)
+    call = _UserStepArguments(optimizer, x_CP, state)
+    loss_C = call.optimizer.step(
+        _TrainedColumnsLoss(objective, x_CP[:, call.T :]), call.x_CT, call.entries, lr
+    )
     call.write_back(call.x_CT)
     return x_CP.new_zeros(len(x_CP)) if loss_C is None else loss_C
 
 
-def with_tensors(optimizer: Any, change: Callable[[Tensor], Tensor]) -> Any:
+def map_optimizer_tensors(optimizer: Any, change: Callable[[Tensor], Tensor]) -> Any:
     """Return a copy of an optimiser in which the tensors of its fields, and of inner optimisers, are changed."""
 
     def change_leaf(leaf: Any) -> Any:
         if isinstance(leaf, Optimizer):
-            return with_tensors(leaf, change)
+            return map_optimizer_tensors(leaf, change)
         return change(leaf) if isinstance(leaf, Tensor) else leaf
 
     copied = object.__new__(type(optimizer))
@@ -169,13 +173,13 @@ def with_tensors(optimizer: Any, change: Callable[[Tensor], Tensor]) -> Any:
     return copied
 
 
-def _without_statistics(optimizer: Optimizer, P: int) -> tuple[Optimizer, int]:
+def _drop_running_statistics(optimizer: Optimizer, P: int) -> tuple[Optimizer, int]:
     """Return the optimiser with running statistics cut off its tensor fields, and the number T of trained columns."""
     shapes = vars(optimizer).get(SHAPES)
     if shapes is None or not shapes.statistics:
         return optimizer, P
     T = sum(shape.numel() for shape in shapes.values())
-    if T + shapes.statistics != P or _encloses_rows(optimizer, P):
+    if T + shapes.statistics != P or _has_full_rows_in_closure(optimizer, P):
         return optimizer, P
     cut: list[Tensor] = []
 
@@ -185,11 +189,11 @@ def _without_statistics(optimizer: Optimizer, P: int) -> tuple[Optimizer, int]:
         cut.append(tensor)
         return tensor[..., :T]
 
-    narrow = with_tensors(optimizer, cut_row)
+    narrow = map_optimizer_tensors(optimizer, cut_row)
     return narrow if cut else optimizer, T
 
 
-def _encloses_rows(optimizer: Optimizer, P: int) -> bool:
+def _has_full_rows_in_closure(optimizer: Optimizer, P: int) -> bool:
     """Return whether the optimiser's closures hold tensors of width P. These cannot be cut, so it needs full rows."""
     for function in filter(inspect.isfunction, (*vars(type(optimizer)).values(), *vars(optimizer).values())):
         for cell in function.__closure__ or ():
@@ -199,12 +203,12 @@ def _encloses_rows(optimizer: Optimizer, P: int) -> bool:
     return False
 
 
-def _refuse_entries(optimizer: Optimizer, entries: Collection[str]) -> None:
+def _reject_unstorable_state(optimizer: Optimizer, entries: Collection[str]) -> None:
     if entries:
         raise ConfigError(NOT_KEPT.format(optimizer=type(optimizer).__name__, name=next(iter(entries))))
 
 
-def _record_search(method: Callable[..., Any]) -> Callable[..., Any]:
+def _track_key_lookups(method: Callable[..., Any]) -> Callable[..., Any]:
     def search(entries: _Entries, *arguments: Any) -> Any:
         entries.was_searched = True
         return method(entries, *arguments)
@@ -219,26 +223,26 @@ class _Entries(dict[str, Any]):
     """
 
     was_searched = False
-    get = _record_search(dict.get)
-    pop = _record_search(dict.pop)
-    keys = _record_search(dict.keys)
-    setdefault = _record_search(dict.setdefault)
-    __contains__ = _record_search(dict.__contains__)
-    __iter__ = _record_search(dict.__iter__)
-    __len__ = _record_search(dict.__len__)
-    __eq__ = _record_search(dict.__eq__)
+    get = _track_key_lookups(dict.get)
+    pop = _track_key_lookups(dict.pop)
+    keys = _track_key_lookups(dict.keys)
+    setdefault = _track_key_lookups(dict.setdefault)
+    __contains__ = _track_key_lookups(dict.__contains__)
+    __iter__ = _track_key_lookups(dict.__iter__)
+    __len__ = _track_key_lookups(dict.__len__)
+    __eq__ = _track_key_lookups(dict.__eq__)
 
     def __missing__(self, name: str) -> Any:
         self.was_searched = True
         raise KeyError(name)
 
 
-class _Call:
+class _UserStepArguments:
     """The trained columns and the state dictionary that a user's optimiser receives for one step."""
 
     def __init__(self, optimizer: Optimizer, x_CP: Tensor, state: Rows) -> None:
         C, P = x_CP.shape
-        self.optimizer, self.T = _without_statistics(optimizer, P)
+        self.optimizer, self.T = _drop_running_statistics(optimizer, P)
         self._state = state
         self._place_CT = x_CP
         self._places = dict(state)
@@ -264,19 +268,23 @@ class _Call:
             target = self._places.get(name)
             if target is not None and value is target:
                 continue
-            if target is None or not _fits(value, target):
+            if target is None or not _is_losslessly_assignable(value, target):
                 others[name] = value
             else:  # the value may alias another entry, which is about to be overwritten
                 assigned[name] = value.clone() if isinstance(value, Tensor) else value
         if not isinstance(self._state, FreshState):
             is_scratch = isinstance(self.entries, _Entries) and not self.entries.was_searched
-            _refuse_entries(self.optimizer, others.keys() & self._places.keys() if is_scratch else others)
+            _reject_unstorable_state(
+                self.optimizer, others.keys() & self._places.keys() if is_scratch else others
+            )
         else:
             used_storages = (
-                {_memory(rows) for rows in (reused, self._place_CT, *self._places.values())} if others else ()
+                {_storage_address(rows) for rows in (reused, self._place_CT, *self._places.values())}
+                if others
+                else ()
             )
             others = map_tensors(
-                lambda rows: rows.clone() if _memory(rows) in used_storages else rows, others
+                lambda rows: rows.clone() if _storage_address(rows) in used_storages else rows, others
             )
             self._state.others[self._state.owner] = len(self.x_CT), others
         if self.x_CT is not self._place_CT:
@@ -285,11 +293,11 @@ class _Call:
             self._places[name][...] = value
 
 
-def _memory(tensor: Tensor) -> int:
+def _storage_address(tensor: Tensor) -> int:
     return tensor.untyped_storage().data_ptr() if tensor.layout == torch.strided else id(tensor)
 
 
-def _fits(value: Any, place: Tensor) -> bool:
+def _is_losslessly_assignable(value: Any, place: Tensor) -> bool:
     """Return whether a value can be assigned to the tensor ``place`` without losing its shape or fractional part."""
     if not isinstance(value, (Tensor, int, float)):
         return False
@@ -299,24 +307,24 @@ def _fits(value: Any, place: Tensor) -> bool:
 
 
 @dataclass(frozen=True)
-class _OfTrained:
+class _TrainedColumnsLoss:
     """Wraps a ``StepLoss`` so that it takes only the trained columns, and returns gradients as new tensors."""
 
     objective: StepLoss
     statistics_CS: Tensor
 
-    def _whole(self, x_CT: Tensor) -> Tensor:
+    def _append_running_statistics(self, x_CT: Tensor) -> Tensor:
         return torch.cat([x_CT, self.statistics_CS], 1) if self.statistics_CS.shape[1] else x_CT
 
     def value_and_grad(self, x_CP: Tensor) -> tuple[Tensor, Tensor]:
-        loss_C, grad_CP = self.objective.value_and_grad(self._whole(x_CP))
+        loss_C, grad_CP = self.objective.value_and_grad(self._append_running_statistics(x_CP))
         return loss_C.clone(), grad_CP[:, : x_CP.shape[1]].clone()
 
     def value(self, x_CP: Tensor) -> Tensor:
-        return self.objective.value(self._whole(x_CP))
+        return self.objective.value(self._append_running_statistics(x_CP))
 
-    def picked(self, index_A: Tensor) -> _OfTrained:
-        return _OfTrained(self.objective.picked(index_A), self.statistics_CS[index_A])
+    def picked(self, index_A: Tensor) -> _TrainedColumnsLoss:
+        return _TrainedColumnsLoss(self.objective.picked(index_A), self.statistics_CS[index_A])
 
     def key(self, purpose: str) -> Tensor:
         return self.objective.key(purpose)

@@ -7,7 +7,7 @@ from typing import Annotated, Literal
 
 from pydantic import Field
 
-from raysim._core.common.name_hints import hinted
+from raysim._core.common.name_hints import with_argument_hints
 from raysim._core.plugin import ConfigError, Plugin
 
 IN_JOB = "RAY_JOB_CONFIG_JSON_ENV_VAR"
@@ -22,7 +22,7 @@ Seconds = Annotated[float, Field(gt=0, le=1e9)]
 """A finite time to wait."""
 
 
-@hinted
+@with_argument_hints
 @dataclass(frozen=True)
 class Placement(Plugin):
     """The processes and devices that simulate the clients.

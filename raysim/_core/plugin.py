@@ -21,7 +21,7 @@ from typing import Annotated, Any, ClassVar
 from pydantic import ConfigDict, Field, InstanceOf, TypeAdapter, ValidationError
 
 from raysim._core.common import name_hints, value_hints
-from raysim._core.traits import keep_fields_required
+from raysim._core.traits import prevent_traits_as_defaults
 from raysim._core.value_conversion import LEVELS, NotPlain, plain
 
 Positive = Annotated[float, Field(gt=0, allow_inf_nan=False)]
@@ -47,7 +47,7 @@ class DataError(RuntimeError):
     is_about_input = True
 
 
-class _NoFields:
+class _EmptyFieldsDescriptor:
     """Lets ``dataclasses.fields`` return no fields for instances of classes without ``@dataclass``.
 
     Classes do not have the attribute, or ``@dataclass`` would take this base for a dataclass.
@@ -65,7 +65,7 @@ class Plugin:
     A component without fields does not need the decorator.
     """
 
-    __dataclass_fields__ = _NoFields()
+    __dataclass_fields__ = _EmptyFieldsDescriptor()
 
     example_fields: ClassVar[tuple[Mapping[str, Any], ...]] = ({},)
     """Fields of small instances, as in YAML, for the tests of its kind. The first one is the typical use."""
@@ -85,17 +85,17 @@ class Plugin:
     def __post_init__(self) -> None:
         """Check every field against its annotation, then call ``check`` for conditions on several fields."""
         cls = type(self)
-        for name in _adapters(cls):
-            value = check_field(cls, name, getattr(self, name), f"{cls.__name__}.{name}")
+        for name in _field_type_adapters(cls):
+            value = validate_field_value(cls, name, getattr(self, name), f"{cls.__name__}.{name}")
             object.__setattr__(self, name, value)
-        if _deeper(self, LEVELS):
+        if _is_nested_deeper_than(self, LEVELS):
             raise ConfigError(f"{type(self).__name__} holds plug-ins nested deeper than {LEVELS} levels.")
         self.check()
 
     def __init_subclass__(cls, **options: Any) -> None:
         """Give subclasses the ``__repr__`` below, in place of the one that ``@dataclass`` would write."""
         super().__init_subclass__(**options)
-        keep_fields_required(cls)
+        prevent_traits_as_defaults(cls)
         if "__repr__" not in vars(cls):
             cls.__repr__ = Plugin.__repr__
 
@@ -130,7 +130,7 @@ class Plugin:
         yield from ()
 
 
-def with_other_names(cls: type[P]) -> type[P]:
+def with_field_aliases(cls: type[P]) -> type[P]:
     """Decorate a component's class so that the aliases in ``other_names`` work as keyword arguments and attributes."""
     initialise = cls.__init__
 
@@ -144,9 +144,13 @@ def with_other_names(cls: type[P]) -> type[P]:
     return cls
 
 
-def _deeper(plugin: Plugin, levels: int) -> bool:
+def _is_nested_deeper_than(plugin: Plugin, levels: int) -> bool:
     values = (v for value in vars(plugin).values() for v in (value if isinstance(value, tuple) else (value,)))
-    return any(levels == 0 or _deeper(value, levels - 1) for value in values if isinstance(value, Plugin))
+    return any(
+        levels == 0 or _is_nested_deeper_than(value, levels - 1)
+        for value in values
+        if isinstance(value, Plugin)
+    )
 
 
 class Opaque:
@@ -187,12 +191,15 @@ def field_types(cls: type) -> dict[str, Any]:
 
 
 @functools.cache
-def _adapters(cls: type) -> dict[str, tuple[TypeAdapter, bool]]:
+def _field_type_adapters(cls: type) -> dict[str, tuple[TypeAdapter, bool]]:
     """Return for each field its pydantic adapter, and whether its value is exempt from conversion to plain Python."""
-    return {name: (_adapter(hint), _is_opaque(hint)) for name, hint in field_types(cls).items()}
+    return {
+        name: (_build_type_adapter(hint), _is_opaque_annotation(hint))
+        for name, hint in field_types(cls).items()
+    }
 
 
-def _is_opaque(hint: Any) -> bool:
+def _is_opaque_annotation(hint: Any) -> bool:
     """Return whether a field is exempt from conversion: it is marked ``Opaque``, or has a type such as Tensor."""
     metadata = getattr(hint, "__metadata__", ())
     kinds = typing.get_args(hint)
@@ -201,19 +208,19 @@ def _is_opaque(hint: Any) -> bool:
     if hint is Any or typing.get_origin(hint) is typing.Literal:
         return False
     if kinds:
-        return any(map(_is_opaque, kinds[:1] if metadata else kinds))
+        return any(map(_is_opaque_annotation, kinds[:1] if metadata else kinds))
     return isinstance(hint, type) and not issubclass(hint, (*_PLAIN, Plugin))
 
 
-def _adapter(hint: Any) -> TypeAdapter:
+def _build_type_adapter(hint: Any) -> TypeAdapter:
     if isinstance(hint, type) and issubclass(hint, Plugin):
-        return TypeAdapter(_plain(hint))  # pydantic accepts no configuration for these
-    return TypeAdapter(_plain(hint), config=ConfigDict(arbitrary_types_allowed=True))
+        return TypeAdapter(_with_instance_checks(hint))  # pydantic accepts no configuration for these
+    return TypeAdapter(_with_instance_checks(hint), config=ConfigDict(arbitrary_types_allowed=True))
 
 
-def check_field(cls: type, name: str, value: Any, where: str) -> Any:
+def validate_field_value(cls: type, name: str, value: Any, where: str) -> Any:
     """Return a value converted for the field ``name`` of a class; see ``checked``."""
-    adapter, is_opaque = _adapters(cls)[name]
+    adapter, is_opaque = _field_type_adapters(cls)[name]
     return _validate_value(where, adapter, value) if is_opaque else checked(where, adapter, value)
 
 
@@ -228,7 +235,7 @@ def checked(where: str, adapter: TypeAdapter, value: Any) -> Any:
     Raises:
         ConfigError: the value does not fit.
     """
-    if isinstance(value, type) and issubclass(value, Plugin) and _is_part(value):
+    if isinstance(value, type) and issubclass(value, Plugin) and _is_concrete_component(value):
         with contextlib.suppress(TypeError):  # a required field
             value = value()
     try:
@@ -239,7 +246,7 @@ def checked(where: str, adapter: TypeAdapter, value: Any) -> Any:
     return _validate_value(where, adapter, value)
 
 
-def _is_part(cls: type[Plugin]) -> bool:
+def _is_concrete_component(cls: type[Plugin]) -> bool:
     """Return whether a component class can be instantiated, unlike abstract bases such as ``Optimizer``."""
     return dataclasses.is_dataclass(cls) or not cls.__module__.startswith("raysim.")
 
@@ -251,34 +258,38 @@ def _validate_value(where: str, adapter: TypeAdapter, value: Any) -> Any:
         return adapter.validate_python(value, strict=True)
     except ValidationError as error:
         with contextlib.suppress(ValidationError):  # the quantised spaces of Ray Tune draw 16.0 for 16
-            return adapter.validate_python(_with_integers(value), strict=True)
+            return adapter.validate_python(_whole_floats_to_int(value), strict=True)
         if isinstance(value, (str, Plugin)) and any(e["type"] == "tuple_type" for e in error.errors()):
             try:  # a single entry needs no list
                 return _validate_value(where, adapter, (value,))
             except ConfigError:
                 if isinstance(value, Plugin):
                     raise
-        cure = " In YAML a text that looks like this needs quotes." if _wants_text(error, value) else ""
+        cure = (
+            " In YAML a text that looks like this needs quotes."
+            if _is_unquoted_yaml_string(error, value)
+            else ""
+        )
         field = where.rpartition(".")[2]
         if "is_instance_of" in str(error):
-            cure = _part_cure(field, value) or cure
-        cure = value_hints.for_value(field, value, [e["type"] for e in error.errors()]) or cure
-        raise ConfigError(f"{where} {_reason(error)}, got {shown(value)}.{cure}") from None
+            cure = _non_component_hint(field, value) or cure
+        cure = value_hints.hint_for_rejected_value(field, value, [e["type"] for e in error.errors()]) or cure
+        raise ConfigError(f"{where} {_validation_error_clause(error)}, got {shown(value)}.{cure}") from None
 
 
-def _with_integers(value: Any) -> Any:
+def _whole_floats_to_int(value: Any) -> Any:
     if isinstance(value, tuple):
-        return tuple(map(_with_integers, value))
+        return tuple(map(_whole_floats_to_int, value))
     return int(value) if type(value) is float and value.is_integer() and abs(value) < 2**53 else value
 
 
-def _part_cure(field: str, value: Any) -> str:
+def _non_component_hint(field: str, value: Any) -> str:
     """Return advice, with a leading space, for a value given where a component is expected; "" if there is none."""
-    if type(value) is str and (homes := name_hints.homes_of(value)):
+    if type(value) is str and (homes := name_hints.matching_class_paths(value)):
         return f" In Python, write {' or '.join(f'{home}(...)' for home in homes)}."
     if field == "topology" and (hasattr(value, "edges") or isinstance(value, (tuple, str))):
         return " For a graph, its edges or their file, write rs.topologies.Graph(...)."
-    example = "" if field == "lr" else name_hints.example_of(field, python=True).strip()
+    example = "" if field == "lr" else name_hints.field_example_hint(field, python=True).strip()
     if type(value) is str or hasattr(value, "__dict__"):
         advice = (
             "Use one of raysim's components, which `raysim describe` lists, or an object of your own class."
@@ -287,7 +298,7 @@ def _part_cure(field: str, value: Any) -> str:
     return example and f" {example}"
 
 
-def _wants_text(error: ValidationError, value: Any) -> bool:
+def _is_unquoted_yaml_string(error: ValidationError, value: Any) -> bool:
     """Return whether text was expected and YAML read ``no`` or ``12`` as a boolean or number."""
     return isinstance(value, (bool, int, float)) and any(e["type"] == "string_type" for e in error.errors())
 
@@ -313,20 +324,20 @@ def briefly(value: Any) -> str:
     return repr(value)
 
 
-def _plain(annotation: Any) -> Any:
+def _with_instance_checks(annotation: Any) -> Any:
     """Replace component classes by instance checks: pydantic would rebuild dataclasses field by field."""
     if isinstance(annotation, type) and issubclass(annotation, Plugin):
         return InstanceOf[annotation]
     origin = typing.get_origin(annotation)
     args = typing.get_args(annotation)
     if origin in (typing.Union, types.UnionType):
-        return typing.Union[tuple(_plain(a) for a in args)]  # noqa: UP007 (built at run time)
+        return typing.Union[tuple(_with_instance_checks(a) for a in args)]  # noqa: UP007 (built at run time)
     if origin is tuple:
-        return tuple[tuple(a if a is ... else _plain(a) for a in args)]
+        return tuple[tuple(a if a is ... else _with_instance_checks(a) for a in args)]
     return annotation
 
 
-def _reason(error: ValidationError) -> str:
+def _validation_error_clause(error: ValidationError) -> str:
     """Return pydantic's errors as one clause: "must be greater than 0", "must be number or Schedule"."""
     reasons = []
     ours = [e for e in error.errors() if e["type"] == "value_error"]  # raysim's validators say it all
@@ -399,12 +410,12 @@ def at_round(rate: float | Schedule, round: int) -> float:
     return rate.value(round) if isinstance(rate, Schedule) else rate
 
 
-def counts_steps(rate: object) -> bool:
+def is_per_step_schedule(rate: object) -> bool:
     """Return whether a value is a schedule over local steps rather than rounds."""
     return isinstance(rate, Schedule) and rate.by_step
 
 
-def schedules_in(part: Plugin, where: str = "") -> Iterator[tuple[str, Schedule]]:
+def find_schedules(part: Plugin, where: str = "") -> Iterator[tuple[str, Schedule]]:
     """Yield the schedules in a component and in all components inside it, with their dotted paths."""
     for field in fields_of(type(part)):
         value = getattr(part, field.name, None)
@@ -414,4 +425,4 @@ def schedules_in(part: Plugin, where: str = "") -> Iterator[tuple[str, Schedule]
             if isinstance(inner, Schedule):
                 yield inner_path, inner
             elif isinstance(inner, Plugin):
-                yield from schedules_in(inner, inner_path)
+                yield from find_schedules(inner, inner_path)

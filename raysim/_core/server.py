@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any
 import torch
 from torch import Tensor
 
-from raysim._core.common.nested_tensors import copy_leaves
+from raysim._core.common.nested_tensors import copy_nested_tensors
 from raysim._core.machine import large_vectors
 from raysim._core.optimizer import Optimizer
 from raysim._core.plugin import at_round
@@ -188,7 +188,7 @@ class ServerState(MutableMapping[str, Any]):
 
         def take(pattern: str) -> dict[str, Tensor]:
             """Move entries out of ``rule``; their names become what the pattern's group matches."""
-            matches = [re.fullmatch(pattern, name) for name in rule if _has_owner_prefix(name)]
+            matches = [re.fullmatch(pattern, name) for name in rule if _has_reserved_prefix(name)]
             return {match[1]: rule.pop(match[0]) for match in matches if match}
 
         uplink: dict[int, dict[str, Tensor]] = {}
@@ -214,22 +214,22 @@ class ServerState(MutableMapping[str, Any]):
 
     def updated(self, entries: Mapping[str, Tensor]) -> ServerState:
         """A copy with these entries added or replaced."""
-        if any(map(_has_owner_prefix, entries)):
+        if any(map(_has_reserved_prefix, entries)):
             return ServerState.from_stored({**self.stored, **entries})
         return replace(self, rule={**self.rule, **entries})
 
     # ---- as a mapping ----------------------------------------------------------------------------------------
 
     def __getitem__(self, name: str) -> Any:
-        return self.stored[name] if _has_owner_prefix(name) else self.rule[name]
+        return self.stored[name] if _has_reserved_prefix(name) else self.rule[name]
 
     def __setitem__(self, name: str, value: Any) -> None:
-        self._replace_all(self.updated({name: value}))
+        self._overwrite_from(self.updated({name: value}))
 
     def __delitem__(self, name: str) -> None:
-        self._replace_all(ServerState.from_stored({n: v for n, v in self.stored.items() if n != name}))
+        self._overwrite_from(ServerState.from_stored({n: v for n, v in self.stored.items() if n != name}))
 
-    def _replace_all(self, other: ServerState) -> None:
+    def _overwrite_from(self, other: ServerState) -> None:
         vars(self).clear()
         vars(self).update(vars(other))
 
@@ -250,7 +250,7 @@ class ServerState(MutableMapping[str, Any]):
         return dict(self.stored)
 
 
-def _has_owner_prefix(name: str) -> bool:
+def _has_reserved_prefix(name: str) -> bool:
     """Return whether a state entry's name has a prefix in ``OWNERS``, so that it may not be the rule's."""
     return name.partition(".")[0] in OWNERS and "." in name
 
@@ -380,7 +380,7 @@ def copy_server(server: Server, with_state: bool) -> Server:
     if any(isinstance(value, torch.optim.Optimizer) for value in server.state.rule.values()):
         return server  # it would go on stepping the originals
     x_P = server.x_or_deferred
-    entries = copy_leaves(server.state.rule) if with_state else dict(server.state.rule)
+    entries = copy_nested_tensors(server.state.rule) if with_state else dict(server.state.rule)
     state = replace(server.state, rule=entries)
     return Server(
         large_vectors.copy(x_P) if isinstance(x_P, Tensor) else x_P, server.round, state, server.statistics

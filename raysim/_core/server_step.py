@@ -12,9 +12,9 @@ from torch import Tensor
 from raysim._core.machine import large_vectors
 from raysim._core.optimizer import Optimizer
 from raysim._core.optimizer_calls import (
-    is_users,
-    state_to_keep,
-    update_at_server,
+    call_server_update,
+    init_persistent_state,
+    is_user_optimizer,
 )
 
 RunJobs = Callable[[Iterable[Callable[[], object]]], object]
@@ -39,14 +39,14 @@ class Stepper:
     ) -> Stepped:
         """Take one optimiser step on copies of the model [P] and the state, so that a round can be undone."""
         x_1P = large_vectors.copy(x_P).unsqueeze(0)
-        rows = state_to_keep(optimizer, x_1P)
-        for name in state.keys() if is_users(optimizer) else rows.keys() & state.keys():
+        rows = init_persistent_state(optimizer, x_1P)
+        for name in state.keys() if is_user_optimizer(optimizer) else rows.keys() & state.keys():
             rows[name] = large_vectors.copy(state[name]).unsqueeze(0)
-        rows = update_at_server(optimizer, x_1P, large_vectors.copy(grad_P).unsqueeze(0), rows, lr)
+        rows = call_server_update(optimizer, x_1P, large_vectors.copy(grad_P).unsqueeze(0), rows, lr)
         return Stepped(x_1P[0], {**state, **{name: value[0] for name, value in rows.items()}})
 
     @contextmanager
-    def in_use(self) -> Iterator[None]:
+    def as_current_stepper(self) -> Iterator[None]:
         """Make ``Server.step`` use this stepper within the context, in the calling thread."""
         token = _current.set(self)
         try:

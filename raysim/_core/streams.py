@@ -22,19 +22,19 @@ from torch import Tensor
 from raysim._core.machine.portable_kernels import square_root
 
 
-def _as_int64(x: int) -> int:
+def _to_signed_int64(x: int) -> int:
     """Return the int64 with the bits of a 64-bit constant."""
     x &= (1 << 64) - 1
     return x - (1 << 64) if x >> 63 else x
 
 
 _ALL = (1 << 64) - 1
-GOLDEN = _as_int64(0x9E3779B97F4A7C15)
-MUL1 = _as_int64(0xBF58476D1CE4E5B9)
-MUL2 = _as_int64(0x94D049BB133111EB)
+GOLDEN = _to_signed_int64(0x9E3779B97F4A7C15)
+MUL1 = _to_signed_int64(0xBF58476D1CE4E5B9)
+MUL2 = _to_signed_int64(0x94D049BB133111EB)
 
 
-def _shift_right(z: Any, bits: int) -> Any:
+def _logical_shift_right(z: Any, bits: int) -> Any:
     return (z >> bits) & ((1 << (64 - bits)) - 1)
 
 
@@ -44,9 +44,9 @@ def mix(z: Any) -> Any:
     Args:
         z: a tensor or an array.
     """
-    z = (z ^ _shift_right(z, 30)) * MUL1
-    z = (z ^ _shift_right(z, 27)) * MUL2
-    return z ^ _shift_right(z, 31)
+    z = (z ^ _logical_shift_right(z, 30)) * MUL1
+    z = (z ^ _logical_shift_right(z, 27)) * MUL2
+    return z ^ _logical_shift_right(z, 31)
 
 
 def key(*parts: int | str | Tensor, device: torch.device | str | None = None) -> Tensor:
@@ -57,26 +57,26 @@ def key(*parts: int | str | Tensor, device: torch.device | str | None = None) ->
         with contextlib.suppress(RuntimeError):  # vmap and grad do not allow .numpy()
             values = [part.numpy() if isinstance(part, Tensor) else part for part in numbers]
             if {v.shape for v in values if isinstance(v, np.ndarray) and v.ndim} == {(1,)}:  # of one client
-                hashed = [_hash_parts([v.item() if isinstance(v, np.ndarray) else v for v in values])]
+                hashed = [_hash_key_parts([v.item() if isinstance(v, np.ndarray) else v for v in values])]
             else:
-                hashed = _hash_parts(values)
+                hashed = _hash_key_parts(values)
             return torch.from_numpy(np.asarray(hashed, np.uint64).view(np.int64))
     z = torch.zeros((), dtype=torch.int64, device=device)
     for part in numbers:
-        value = part if isinstance(part, Tensor) else torch.tensor(_as_int64(part), device=device)
+        value = part if isinstance(part, Tensor) else torch.tensor(_to_signed_int64(part), device=device)
         z = mix((z ^ value.to(torch.int64)) + GOLDEN)
     return z
 
 
 def integer_keys(parts: Sequence[int | str | Tensor], count: int) -> list[int]:
     """Return ``key(*parts, i)`` for each i below ``count``, as unsigned integers, without the cost of tensors."""
-    common = _hash_parts(
+    common = _hash_key_parts(
         [zlib.crc32(part.encode()) if isinstance(part, str) else int(part) for part in parts]
     )
-    return [_hash_parts([common ^ i]) for i in range(count)]
+    return [_hash_key_parts([common ^ i]) for i in range(count)]
 
 
-def _hash_parts(parts: Sequence[Any]) -> Any:
+def _hash_key_parts(parts: Sequence[Any]) -> Any:
     """Hash the parts of a key as Python's integers or NumPy's arrays, far quicker than torch for few numbers."""
     z: Any = 0
     for value in parts:
@@ -94,7 +94,7 @@ def bits(key: Tensor, *shape: int) -> Tensor:
     for n in shape:
         count *= n
     position = torch.arange(1, count + 1, dtype=torch.int64, device=key.device).view(shape)
-    return _mix_in_place(key.view(*key.shape, *[1] * len(shape)) + position * GOLDEN)
+    return _splitmix64_in_place(key.view(*key.shape, *[1] * len(shape)) + position * GOLDEN)
 
 
 def order(key: Tensor, size: int) -> list[int]:
@@ -103,7 +103,7 @@ def order(key: Tensor, size: int) -> list[int]:
     return np.argsort(draw_M, kind="stable").tolist()
 
 
-def _mix_in_place(z: Tensor) -> Tensor:
+def _splitmix64_in_place(z: Tensor) -> Tensor:
     """Apply ``mix`` in place, which saves a third of the time."""
     z.bitwise_xor_((z >> 30).bitwise_and_((1 << 34) - 1)).mul_(MUL1)
     z.bitwise_xor_((z >> 27).bitwise_and_((1 << 37) - 1)).mul_(MUL2)
@@ -131,10 +131,10 @@ def mask(parts: Sequence[int | str | Tensor], p: float, values: tuple[float, flo
         shape: the shape of the result.
     """
     if 2.0**-24 < p < 1 - 2.0**-24 and not torch.compiler.is_compiling():
-        numbers = _as_integers(parts)
+        numbers = _key_parts_as_ints(parts)
         if numbers is not None:
             return torch.from_numpy(
-                _mask_on_cpu(_hash_parts(numbers), p, values, math.prod(shape)).reshape(shape)
+                _random_mask_numpy(_hash_key_parts(numbers), p, values, math.prod(shape)).reshape(shape)
             )
     return masks_of(key(*parts), p, values, math.prod(shape)).view(shape)
 
@@ -145,7 +145,7 @@ def masks_of(key: Tensor, p: float, values: Sequence[float], size: int) -> Tenso
     return torch.where(uniform(key, size) < p, first, second).to(torch.float32)
 
 
-def _as_integers(parts: Sequence[int | str | Tensor]) -> list[int] | None:
+def _key_parts_as_ints(parts: Sequence[int | str | Tensor]) -> list[int] | None:
     """Return the parts of a key as integers; None on a GPU, and under vmap, where a tensor is several numbers."""
     numbers = []
     for part in parts:
@@ -168,9 +168,9 @@ _ROUNDS = [
 ]
 
 
-def _mask_on_cpu(key: int, p: float, values: tuple[float, float], count: int) -> np.ndarray:
+def _random_mask_numpy(key: int, p: float, values: tuple[float, float], count: int) -> np.ndarray:
     """Compute a mask with NumPy's unsigned integers, in cache-sized chunks: several times as quick as torch."""
-    bound, first, difference = _choice(p, values)
+    bound, first, difference = _mask_threshold_and_bits(p, values)
     found = np.empty(count, np.uint32)
     for begin in range(0, count, len(_STEPS)):
         z = _STEPS[: count - begin] + np.array((key + begin * GOLDEN) & _ALL, np.uint64)
@@ -183,7 +183,7 @@ def _mask_on_cpu(key: int, p: float, values: tuple[float, float], count: int) ->
 
 
 @functools.lru_cache(maxsize=64)
-def _choice(p: float, values: tuple[float, float]) -> tuple[np.ndarray, ...]:
+def _mask_threshold_and_bits(p: float, values: tuple[float, float]) -> tuple[np.ndarray, ...]:
     """Return the least hash whose ``uniform`` is at least ``p``, the first value's bits, and the XOR of both values."""
     first, second = np.array(values, np.float32).view(np.uint32)
     bound = math.ceil(float(np.float32(p)) * 2**24) << 40
@@ -200,7 +200,7 @@ def normal(key: Tensor, *shape: int) -> Tensor:
 
 def integers(key: Tensor, high: int, *shape: int) -> Tensor:
     """Return integers in [0, high), with a bias below high / 2^63."""
-    return _shift_right(bits(key, *shape), 1) % high
+    return _logical_shift_right(bits(key, *shape), 1) % high
 
 
 def permutation(key: Tensor, length: int) -> Tensor:
@@ -211,7 +211,7 @@ def permutation(key: Tensor, length: int) -> Tensor:
 def choice(key: Tensor, number: int, size: int) -> Tensor:
     """Return ``size`` distinct random integers of 0..number-1 in increasing order."""
     if number > 4 * PIECE and size < number // 4:
-        largest, index = _largest(key, number, size)
+        largest, index = _top_k_candidates(key, number, size)
         if len(largest) >= size:
             return torch.sort(index[torch.topk(largest, size, sorted=False).indices]).values
     return torch.sort(torch.topk(bits(key, number), size, sorted=False).indices).values
@@ -221,7 +221,7 @@ PIECE = 1 << 15
 """How many random numbers are computed at a time, so that they stay in a core's cache."""
 
 
-def _largest(key: Tensor, number: int, size: int) -> tuple[Tensor, Tensor]:
+def _top_k_candidates(key: Tensor, number: int, size: int) -> tuple[Tensor, Tensor]:
     """Return the candidates for the ``size`` largest of ``bits(key, number)``, and their positions.
 
     They are the values above a threshold that almost always leaves more than ``size`` of them.
@@ -231,7 +231,7 @@ def _largest(key: Tensor, number: int, size: int) -> tuple[Tensor, Tensor]:
     steps = torch.arange(1, PIECE + 1, dtype=torch.int64, device=key.device) * GOLDEN
     values, index = [], []
     for begin in range(0, number, PIECE):
-        z = _mix_in_place(steps[: number - begin] + (key + _as_int64(begin * GOLDEN)))
+        z = _splitmix64_in_place(steps[: number - begin] + (key + _to_signed_int64(begin * GOLDEN)))
         above = torch.nonzero(z >= bound)[:, 0]
         values.append(z[above])
         index.append(above + begin)
@@ -251,16 +251,16 @@ def log_gamma_variate(key_: Tensor, alpha: float, *shape: int) -> Tensor:
     Gamma(alpha + 1) u^(1/alpha).
     """
     key_e, boosted = bits(key_, *shape).flatten(), alpha + 1 if alpha < 1 else alpha
-    log_g, fits = _gamma_tries(key_e, boosted, 2, 0)
+    log_g, fits = _gamma_rejection_sample(key_e, boosted, 2, 0)
     if not fits.all():
         again = ~fits
-        log_g[again] = _gamma_tries(key_e[again], boosted, 30, 2)[0]
+        log_g[again] = _gamma_rejection_sample(key_e[again], boosted, 30, 2)[0]
     if alpha < 1:
         log_g += _open(bits(key(key_e, "boost"), 1)[:, 0]).log() / alpha
     return log_g.view(*key_.shape, *shape)
 
 
-def _gamma_tries(key_e: Tensor, alpha: float, tries: int, skip: int) -> tuple[Tensor, Tensor]:
+def _gamma_rejection_sample(key_e: Tensor, alpha: float, tries: int, skip: int) -> tuple[Tensor, Tensor]:
     """Return for each key the logarithm of the first accepted Gamma sample (alpha >= 1), and whether there was one."""
     d = alpha - 1 / 3
     c = 1 / (9 * d) ** 0.5
@@ -274,4 +274,4 @@ def _gamma_tries(key_e: Tensor, alpha: float, tries: int, skip: int) -> tuple[Te
 
 def _open(z: Tensor) -> Tensor:
     """Convert random int64 to uniform float64 strictly between 0 and 1."""
-    return (_shift_right(z, 11).to(torch.float64) + 0.5) * 2.0**-53
+    return (_logical_shift_right(z, 11).to(torch.float64) + 0.5) * 2.0**-53

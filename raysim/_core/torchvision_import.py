@@ -41,7 +41,7 @@ def transforms() -> ModuleType:
     return importlib.import_module("torchvision.transforms.v2")
 
 
-def make_importable() -> None:
+def install_import_hook() -> None:
     """Make ``import torchvision`` work beside any build of torch, without importing either."""
     if not any(isinstance(finder, _Finder) for finder in sys.meta_path):
         sys.meta_path.insert(sys.meta_path.index(PathFinder), _Finder())

@@ -60,12 +60,12 @@ Trait = Literal[
     "sends_every_number",
     "stores_attention",
 ]
-"""Names that base classes gained after a release. Read them with ``trait``, never as attributes."""
+"""Names that base classes gained after a release. Read them with ``get_component_trait``, never as attributes."""
 
 TRAITS: frozenset[str] = frozenset(typing.get_args(Trait))
 
 
-def trait(part: object, name: Trait, inherited: bool = True) -> Any:
+def get_component_trait(part: object, name: Trait, inherited: bool = True) -> Any:
     """Return a part's trait or bound method; None if parts of its kind have none of this name.
 
     A field of this name is passed over, as is a value of another type or a method with other parameters.
@@ -75,16 +75,16 @@ def trait(part: object, name: Trait, inherited: bool = True) -> Any:
         name: the trait or method.
         inherited: False for a claim about all of a class's code, which its subclasses must make again.
     """
-    classes = [cls for cls in type(part).__mro__ if name in vars(cls) and not _has_field(cls, name)]
+    classes = [cls for cls in type(part).__mro__ if name in vars(cls) and not _has_dataclass_field(cls, name)]
     while classes and not classes[-1].__module__.startswith("raysim."):
         classes.pop()  # a user's class that overrides nothing
     if not classes:
         return None
-    default = _value(part, classes.pop(), name)
+    default = _bind_class_member(part, classes.pop(), name)
     for cls in classes:
         if not inherited and cls is not type(part):
             break
-        value = _value(part, cls, name)
+        value = _bind_class_member(part, cls, name)
         if type(value) is not type(default):
             continue
         if not callable(value):
@@ -101,17 +101,17 @@ def trait(part: object, name: Trait, inherited: bool = True) -> Any:
     return default
 
 
-def keep_fields_required(cls: type) -> None:
+def prevent_traits_as_defaults(cls: type) -> None:
     """Keep ``@dataclass`` from taking an inherited trait for the default of a field with its name."""
     for name, annotation in vars(cls).get("__annotations__", {}).items():
         if name in TRAITS and name not in vars(cls) and "ClassVar" not in str(annotation):
             setattr(cls, name, dataclasses.field())
 
 
-def _has_field(cls: type, name: str) -> bool:
+def _has_dataclass_field(cls: type, name: str) -> bool:
     return dataclasses.is_dataclass(cls) and any(field.name == name for field in dataclasses.fields(cls))
 
 
-def _value(part: object, cls: type, name: str) -> Any:
+def _bind_class_member(part: object, cls: type, name: str) -> Any:
     member = vars(cls)[name]
     return member.__get__(part, type(part)) if hasattr(member, "__get__") else member

@@ -15,7 +15,7 @@ from typing import Any, ClassVar, NoReturn, TypeVar
 import torch
 from torch import Tensor, nn
 
-from raysim._core.callable_components import Called, part_class_for
+from raysim._core.callable_components import Called, component_class_for
 from raysim._core.function_arguments import (
     CLIENT,
     DEVICE,
@@ -28,7 +28,7 @@ from raysim._core.function_arguments import (
     Binding,
 )
 from raysim._core.optimizer import Coefficient, Optimizer, Rows, Velocity
-from raysim._core.plugin import ConfigError, Plugin, Rate, Schedule, counts_steps, shown
+from raysim._core.plugin import ConfigError, Plugin, Rate, Schedule, is_per_step_schedule, shown
 
 
 class OwnCode(Called):
@@ -178,7 +178,7 @@ _EXAMPLES = {
 K = TypeVar("K", bound=OwnCode)
 
 
-def as_part(value: Any, kind: type[K], where: str = "") -> Any:
+def callable_to_component(value: Any, kind: type[K], where: str = "") -> Any:
     """Convert a function, a class or a ``functools.partial`` to a part of this kind; return others unchanged.
 
     Args:
@@ -202,9 +202,9 @@ def as_part(value: Any, kind: type[K], where: str = "") -> Any:
         or (isinstance(value, type) and issubclass(value, Plugin))
     ):
         return value
-    code, given = _code_and_fields(value)
+    code, given = _unpack_callable(value)
     try:
-        cls = part_class_for(code, kind, given)
+        cls = component_class_for(code, kind, given)
     except ConfigError as error:
         raise ConfigError(f"{where}: {error}") from None
     fields = dataclasses.fields(cls)  # type: ignore[arg-type]  # it is a dataclass
@@ -220,13 +220,13 @@ def as_part(value: Any, kind: type[K], where: str = "") -> Any:
     return cls(**given)
 
 
-def _code_and_fields(value: Callable[..., Any]) -> tuple[Any, dict[str, Any]]:
+def _unpack_callable(value: Callable[..., Any]) -> tuple[Any, dict[str, Any]]:
     """Return a named callable and its fields. A ``partial`` is unpacked only if it binds just plain keywords."""
     code, given = value, {}
     if (
         isinstance(value, functools.partial)
         and not value.args
-        and all(map(_is_plain, value.keywords.values()))
+        and all(map(_is_plain_field_value, value.keywords.values()))
     ):
         code, given = value.func, dict(value.keywords)
     if inspect.isfunction(code) or inspect.isclass(code):
@@ -238,13 +238,13 @@ def _code_and_fields(value: Callable[..., Any]) -> tuple[Any, dict[str, Any]]:
     return named, {}
 
 
-def _is_plain(value: Any) -> bool:
+def _is_plain_field_value(value: Any) -> bool:
     if isinstance(value, (tuple, list)):
-        return all(map(_is_plain, value))
+        return all(map(_is_plain_field_value, value))
     return value is None or isinstance(value, (bool, int, float, str, Schedule))
 
 
-def require_one_way(local: Any) -> None:
+def reject_unused_local_fields(local: Any) -> None:
     """Refuse fields of a ``Local`` that its kind of training would not read.
 
     Raises:
@@ -257,7 +257,7 @@ def require_one_way(local: Any) -> None:
             "Local needs an optimizer, such as SGD(lr=0.1) or torch.optim.AdamW, or a function train(model, loader)."
         )
     if local.train is not None:
-        unread = "head_steps objective work clip_norm accumulate layers " + _unread_by_function(local)
+        unread = "head_steps objective work clip_norm accumulate layers " + _fields_unused_by_train_fn(local)
         reason = "the function in Local.train does all of the training"
         cures = {
             name: f"Give the function a parameter {name}, which receives one for each client, or leave it out."
@@ -285,7 +285,7 @@ def require_one_way(local: Any) -> None:
         raise ConfigError("Local.steps is 0, but Local.train is given. Leave one of them out.")
 
 
-def _unread_by_function(local: Any) -> str:
+def _fields_unused_by_train_fn(local: Any) -> str:
     """Return the fields about optimisers that a training function has no parameter for.
 
     Raises:
@@ -308,7 +308,7 @@ def _unread_by_function(local: Any) -> str:
                 f"a class of torch, or a function that creates one: Local({argument}={example}, train={function}). If "
                 f"{name} is something else, write functools.partial({function}, {name}=...)."
             )
-    if has_optimizer and OPTIMIZER in takes and counts_steps(local.optimizer.lr):
+    if has_optimizer and OPTIMIZER in takes and is_per_step_schedule(local.optimizer.lr):
         raise ConfigError(
             "The lr of Local.optimizer is a schedule by step, but the function in Local.train takes the steps. Use a "
             "schedule by round, or Local.scheduler."

@@ -51,12 +51,15 @@ def plain(value: Any, level: int = 0) -> Any:
         made = [plain(entry, level + 1) for entry in value]
         return made if isinstance(value, list) else tuple(made)
     if isinstance(value, dict):
-        return {plain(key, level + 1): _entry(key, entry, level + 1) for key, entry in value.items()}
-    _require_held(value)
+        return {
+            plain(key, level + 1): _convert_mapping_value(key, entry, level + 1)
+            for key, entry in value.items()
+        }
+    _require_in_dtype_range(value)
     return value
 
 
-def _entry(key: Any, value: Any, level: int) -> Any:
+def _convert_mapping_value(key: Any, value: Any, level: int) -> Any:
     """Convert a mapping's value, and add its key to an error."""
     try:
         return plain(value, level)
@@ -72,7 +75,7 @@ def _try_tolist(value: Any) -> Any:
         return value
 
 
-def _require_held(value: Any) -> None:
+def _require_in_dtype_range(value: Any) -> None:
     """Refuse numbers that would wrap around in int64 or become infinite in float32."""
     if isinstance(value, int) and not -INTEGERS <= value < INTEGERS:
         raise NotPlain("must be less than 2^63 in size", value)

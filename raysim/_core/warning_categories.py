@@ -91,7 +91,7 @@ class WarningRecord(NamedTuple):
     def passes_filters(self) -> bool:
         """Return whether a progress display prints it, or raise it if a filter on its category makes it an error."""
         category = self._category_class()
-        action = _chosen_action(self.text, category)
+        action = _warning_filter_action(self.text, category)
         if action == "error":
             raise category(self.text)
         return action != "ignore"
@@ -102,10 +102,10 @@ class WarningRecord(NamedTuple):
 
 def is_fatal_warning(error: object) -> bool:
     """Return whether this is a warning that a filter on one of raysim's categories has made an error."""
-    return isinstance(error, RaysimWarning) and _chosen_action(str(error), type(error)) == "error"
+    return isinstance(error, RaysimWarning) and _warning_filter_action(str(error), type(error)) == "error"
 
 
-def _chosen_action(text: str, category: type[Warning]) -> str:
+def _warning_filter_action(text: str, category: type[Warning]) -> str:
     """Only filters on raysim's categories count, because commands and sweeps must keep running under ``-W error``."""
     for action, pattern, filtered, *_ in warnings.filters:
         classes = filtered if isinstance(filtered, tuple) else (filtered,)
@@ -115,7 +115,7 @@ def _chosen_action(text: str, category: type[Warning]) -> str:
     return "default"
 
 
-def records_of(
+def to_warning_records(
     caught: Iterable[warnings.WarningMessage], categories: tuple[type[Warning], ...] = (UserWarning,)
 ) -> list[WarningRecord]:
     """Return the records of those caught warnings that are in these categories, each once."""
@@ -123,7 +123,7 @@ def records_of(
     return list(dict.fromkeys(WarningRecord.of(each.message, each.category) for each in wanted))
 
 
-def warn_of(records: Iterable[WarningRecord]) -> None:
+def reissue_warnings(records: Iterable[WarningRecord]) -> None:
     """Issue recorded warnings in this process, each once."""
     for record in dict.fromkeys(records):
         record.warn(stacklevel=2)

@@ -14,7 +14,7 @@ from raysim._clients.cohort import Cohort
 from raysim._core.client_kinds import Kind
 from raysim._core.interfaces import RuleTraits
 from raysim._core.server import Server
-from raysim._core.traits import trait
+from raysim._core.traits import get_component_trait
 from raysim._exchange.channel.clients import Clients
 
 ClientGroups = int | str | tuple[int | str, ...] | dict[str | int, int | str]
@@ -85,6 +85,6 @@ class Rule(RuleTraits):
         return out_BK
 
 
-def predicts(rule: Rule | None) -> bool:
+def has_custom_predict(rule: Rule | None) -> bool:
     """Return whether a rule has its own way to predict."""
-    return rule is not None and trait(rule, "predict").__func__ is not Rule.predict
+    return rule is not None and get_component_trait(rule, "predict").__func__ is not Rule.predict

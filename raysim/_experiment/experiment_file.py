@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Sequence
 from pathlib import Path
 
-from raysim._core.files.file_paths import anchor_paths
-from raysim._core.files.folder_names import command, expanded
+from raysim._core.files.file_paths import resolve_paths_in_folder
+from raysim._core.files.folder_names import command, expand_user_path
 from raysim._core.plugin import ConfigError
-from raysim._core.user_code.code_header import without_folders
-from raysim._core.user_code.import_paths import looked_for_in
-from raysim._core.user_code.search_folders import code_places
+from raysim._core.user_code.code_header import strip_code_folders
+from raysim._core.user_code.import_paths import search_modules_in
+from raysim._core.user_code.search_folders import candidate_code_folders
 from raysim._experiment.config.dotted_paths import override
 from raysim._experiment.config.reading import SEVERAL, build_experiment, read
 from raysim._experiment.config.yaml_text import read_text
@@ -31,12 +31,12 @@ def read_file(
     Raises:
         ConfigError: the file cannot be read, or holds several experiments.
     """
-    text, folder = read_text(expanded(path), "The experiment"), expanded(path).parent
+    text, folder = read_text(expand_user_path(path), "The experiment"), expand_user_path(path).parent
     tree = read(text)
     for block, (kind, advice, name) in SEVERAL.items():
         if block in tree:
             raise ConfigError(f"{path} is {kind}. {advice} with: {command(name, path)}")
     override(tree, overrides)
-    with looked_for_in(*([code] if code else []), folder, *code_places(text, folder)):
-        simulation = build_experiment(Simulation, without_folders(text), tree, path.stem)
-    return anchor_paths(simulation, folder) if here else simulation
+    with search_modules_in(*([code] if code else []), folder, *candidate_code_folders(text, folder)):
+        simulation = build_experiment(Simulation, strip_code_folders(text), tree, path.stem)
+    return resolve_paths_in_folder(simulation, folder) if here else simulation

@@ -14,10 +14,10 @@ from torch import nn
 
 from raysim._clients.neural_network import torch_generator
 from raysim._clients.neural_network.export import KINDS, SUFFIXES, save_network
-from raysim._clients.neural_network.export_check import Inputs, explained
+from raysim._clients.neural_network.export_check import Inputs, explain_export_errors
 from raysim._core import streams
 from raysim._core.files.atomic_writes import staged_folder
-from raysim._core.files.folder_names import expanded
+from raysim._core.files.folder_names import expand_user_path
 from raysim._core.plugin import ConfigError, DataError
 from raysim._core.warning_categories import ResultWarning
 from raysim.data.common.optional_packages import import_optional
@@ -25,7 +25,7 @@ from raysim.data.tokenizers import Pretrained, portable
 from raysim.data.tokens import run_tokenizer
 from raysim.models import adapter_folder, building, language_folder, text_folder
 from raysim.models.lora import adapted_layers
-from raysim.models.pretrained import quiet
+from raysim.models.pretrained import silence_transformers
 
 if TYPE_CHECKING:
     from raysim.data.tables.tabular_data import Table
@@ -38,7 +38,7 @@ _OTHER_FORMATS = (
 """Endings that ask for a file. After any other dot a folder's name goes on, as in "net-1.5b"."""
 
 
-def destination(path: str | Path, folders: bool) -> tuple[Path, bool]:
+def export_destination(path: str | Path, folders: bool) -> tuple[Path, bool]:
     """Return a user's path, and whether it names a folder.
 
     Args:
@@ -48,7 +48,7 @@ def destination(path: str | Path, folders: bool) -> tuple[Path, bool]:
     Raises:
         ConfigError: it is a URL, or asks for a file in an unknown format.
     """
-    place = expanded(path)
+    place = expand_user_path(path)
     text, suffix = os.fspath(path), place.suffix.lower()
     if "://" in text:
         raise ConfigError(
@@ -75,7 +75,7 @@ def save_file(module: nn.Module, file: Path, inputs: Callable[[], Inputs]) -> No
     save_network(module, file, inputs)
     if file.suffix.lower() != ".safetensors":
         return
-    _warn_of_unit(building.remove_unit(module), file)
+    _warn_of_standardised_outputs(building.remove_output_rescaling(module), file)
     if adapted_layers(module):
         warnings.warn(
             f"{file} has adapters that a network without LoRA does not load. For such a network, save "
@@ -85,7 +85,7 @@ def save_file(module: nn.Module, file: Path, inputs: Callable[[], Inputs]) -> No
         )
 
 
-def save_adapters(
+def save_peft_adapters(
     module: nn.Module,
     folder: Path,
     inputs: Inputs | None,
@@ -93,12 +93,14 @@ def save_adapters(
     trained: Collection[str] = (),
 ) -> None:
     """Save a folder for peft; the arguments are as for ``save_adapter``."""
-    unit = building.remove_unit(module)
+    unit = building.remove_output_rescaling(module)
     adapter_folder.save_adapter(module, folder, inputs, rebuild, trained)
-    _warn_of_unit(unit, folder)
+    _warn_of_standardised_outputs(unit, folder)
 
 
-def save_for_texts(module: nn.Module, folder: Path, tokenizer: Pretrained, notes: Mapping[str, Any]) -> None:
+def save_text_encoder(
+    module: nn.Module, folder: Path, tokenizer: Pretrained, notes: Mapping[str, Any]
+) -> None:
     """Save a trained ``TextEncoder`` as a folder of transformers, with its tokenizer.
 
     Args:
@@ -107,7 +109,7 @@ def save_for_texts(module: nn.Module, folder: Path, tokenizer: Pretrained, notes
         tokenizer: that of the data.
         notes: ``Dataset.notes`` of the training texts.
     """
-    unit = building.remove_unit(module)
+    unit = building.remove_output_rescaling(module)
     text_folder.save_classifier(module, folder, tokenizer.loaded(), notes["texts"]["length"], unit)
 
 
@@ -124,7 +126,7 @@ def save_language_model(
         data: the experiment's; None if they are not at hand.
         notes: ``Dataset.notes`` of the run.
     """
-    if language_folder.language_model_in(module) is None:
+    if language_folder.find_language_model(module) is None:
         raise ConfigError(
             "transformers has no class for this network, so it cannot be saved as a folder. Set Simulation.model to "
             "Decoder or to a causal language model of transformers, or save it as .safetensors, .pt2 or .onnx."
@@ -132,7 +134,7 @@ def save_language_model(
     import_optional("transformers", "hf")
     tokenizer, caution = None, ""
     try:
-        tokenizer = run_tokenizer.of_run(data, notes)
+        tokenizer = run_tokenizer.rebuild_run_tokenizer(data, notes)
     except DataError as error:
         caution = (
             f"{folder} has the network, but no tokenizer. {error} Add the one that made the tokens with "
@@ -141,28 +143,28 @@ def save_language_model(
     failure = f"{folder} was not written"
     with (
         staged_folder(folder) as place,
-        explained(f"{failure}, because transformers fails on this network"),
-        quiet(),
+        explain_export_errors(f"{failure}, because transformers fails on this network"),
+        silence_transformers(),
         torch_generator.seeded(streams.key("saving")),
     ):
         network = language_folder.for_transformers(module, length)
         if tokenizer is not None:
-            language_folder.end_texts_with(network, tokenizer.eos_token_id)
+            language_folder.set_eos_token(network, tokenizer.eos_token_id)
         network.save_pretrained(place)
         if tokenizer is not None:
-            caution = _add_tokenizer(tokenizer, network, place, folder)
-        few = inputs or language_folder.made_up_tokens(network, length)
-        language_folder.require_same_scores(place, module, few, failure)
+            caution = _save_tokenizer(tokenizer, network, place, folder)
+        few = inputs or language_folder.synthetic_token_inputs(network, length)
+        language_folder.require_same_logits(place, module, few, failure)
     if caution:
         warnings.warn(caution, ResultWarning, stacklevel=4)
 
 
-def _add_tokenizer(tokenizer: Any, network: Any, place: Path, folder: Path) -> str:
+def _save_tokenizer(tokenizer: Any, network: Any, place: Path, folder: Path) -> str:
     """Write a tokenizer beside a saved network, or else into a subfolder; return a warning in that case."""
     if (
         not network.name_or_path
     ):  # training puts no token before a text, so only a pretrained network expects one
-        tokenizer = portable.bare(tokenizer)
+        tokenizer = portable.without_special_tokens(tokenizer)
     try:
         portable.write(tokenizer, place)
     except DataError:
@@ -174,7 +176,7 @@ def _add_tokenizer(tokenizer: Any, network: Any, place: Path, folder: Path) -> s
     return ""
 
 
-def save_for_table(
+def save_table_predictor(
     module: nn.Module, folder: Path, inputs: Callable[[], Inputs], table: Table, notes: Mapping[str, Any]
 ) -> None:
     """Save a folder that predicts from a table's columns without raysim.
@@ -193,7 +195,7 @@ def save_for_table(
             "After a run on a table's text, a folder can hold the model TextEncoder, or adapters. Save this network "
             "as .safetensors, .pt2 or .onnx."
         )
-    new_rows.require_one_encoding(notes)
+    new_rows.require_shared_encoding(notes)
     with staged_folder(folder) as place, tempfile.TemporaryDirectory() as scratch:
         network = Path(scratch) / "model.onnx"
         save_network(module, network, inputs)  # refuses if onnx is missing
@@ -204,7 +206,7 @@ def save_for_table(
         program_check.require_same_predictions(place / "model.onnx", module, table, notes)
 
 
-def _warn_of_unit(unit: building.InUnit | None, path: Path) -> None:
+def _warn_of_standardised_outputs(unit: building.InUnit | None, path: Path) -> None:
     if unit is not None:
         warnings.warn(
             f"{path} holds only weights, and with them your network predicts standardised targets. In their own unit "

@@ -18,36 +18,36 @@ from torch import Tensor, nn
 
 from raysim import old_names
 from raysim._clients.client_kinds import Kinds
-from raysim._clients.hardware.torch_defaults import torch_defaults
+from raysim._clients.hardware.torch_defaults import use_torch_defaults
 from raysim._clients.neural_network import buffers_and_frozen_weights, torch_generator
 from raysim._clients.neural_network.copying import copy_network
-from raysim._clients.neural_network.running_statistics import row_of
-from raysim._clients.rows.personal_layers import whole_model
+from raysim._clients.neural_network.running_statistics import trained_state_tensors
+from raysim._clients.rows.personal_layers import server_model_with_personal_mean
 from raysim._core import streams
-from raysim._core.common.name_hints import refuse_member
+from raysim._core.common.name_hints import instance_getattr_with_hint
 from raysim._core.interfaces import DataError, Dataset
 from raysim._core.plugin import ConfigError
 from raysim._core.server import Server, ServerState
-from raysim._core.traits import trait
+from raysim._core.traits import get_component_trait
 from raysim._core.warning_categories import ResultWarning
 from raysim._exchange.evaluation.client_kind_models import OF_CLIENTS
-from raysim._exchange.evaluation.prediction import Prediction
-from raysim._exchange.rule import predicts
+from raysim._exchange.evaluation.prediction import RulePredictionHooks
+from raysim._exchange.rule import has_custom_predict
 from raysim._experiment.simulation import Simulation
 from raysim._experiment.storage import client_models, experiment_comparison, file_io, reading
-from raysim._experiment.storage.rebuild_network import ADVICE, NetworkSource
-from raysim._report.formatted_table import Format, write
+from raysim._experiment.storage.rebuild_network import ADVICE, NetworkRebuilder
+from raysim._report.formatted_table import Format, render_tables
 from raysim._report.headline_metric import (
+    default_headline_column,
     has_personal_models,
-    headline,
-    headlines,
-    is_personal,
+    headline_columns,
+    is_personalised_run,
     metrics_table,
 )
 from raysim._report.notebook import image
-from raysim._report.plots import curves, overview
-from raysim._report.tables import final_values, summarise_runs, summary
-from raysim._report.units import label, with_unit
+from raysim._report.plots import curves, plot_run_overview
+from raysim._report.tables import final_and_best_value, final_values_table, summarise_runs
+from raysim._report.units import format_with_unit, label
 from raysim.data.tables.tabular_data import Table
 from raysim.models import building
 
@@ -130,9 +130,9 @@ class Result:
         self._module = module
         self._shapes = shapes or {}
         self.reason = reason
-        self.metrics = metrics_table(rows, simulation is not None and is_personal(simulation))
+        self.metrics = metrics_table(rows, simulation is not None and is_personalised_run(simulation))
         self.data_notes = dict(data_notes or {})
-        self._source = NetworkSource(simulation, folder, self.data_notes, len(x_P))
+        self._source = NetworkRebuilder(simulation, folder, self.data_notes, len(x_P))
         self.clients = pd.concat(clients, ignore_index=True) if clients else pd.DataFrame()
         self._cohorts = list(cohorts)
         self._of_kinds = kinds or {}
@@ -141,8 +141,10 @@ class Result:
         self.totals = totals or {n: rows[-1][n] for n in _TOTALS if rows and n in rows[-1]}
 
     def __repr__(self) -> str:
-        final = {name: summary(self.metrics, name)[0] for name in headlines([self.metrics])}
-        values = [f"{label(name)} {with_unit(name, value)}" for name, value in final.items()]
+        final = {
+            name: final_and_best_value(self.metrics, name)[0] for name in headline_columns([self.metrics])
+        }
+        values = [f"{label(name)} {format_with_unit(name, value)}" for name, value in final.items()]
         state = f"{self.status} after round {int(self.totals.get('round', 0))}"
         return f"<Result {self.label!r}: {', '.join([state, *values])}>"
 
@@ -150,7 +152,7 @@ class Result:
 
         def __getattr__(self, name: str) -> Any:
             is_column = name in vars(self).get("metrics", ())
-            return refuse_member(
+            return instance_getattr_with_hint(
                 self, name, f"For its last value write result.metrics[{name!r}].iloc[-1]." * is_column
             )
 
@@ -158,13 +160,13 @@ class Result:
         """Return the final values and the learning curves; None before the first evaluation."""
         if self.metrics.empty:
             return None
-        drawn = overview({self.label: self.metrics})
+        drawn = plot_run_overview({self.label: self.metrics})
         return self.table("html") + image(drawn, f"{self.label}: learning curves")
 
     @property
     def headline(self) -> str:
         """The column that tables and figures show by default: "loss", or "client_loss" for clients' own models."""
-        return headline([self.metrics])
+        return default_headline_column([self.metrics])
 
     @property
     def simulation(self) -> Simulation:
@@ -180,7 +182,7 @@ class Result:
             )
         return self._simulation
 
-    @torch_defaults()
+    @use_torch_defaults()
     def model(
         self, round: int | None = None, client: int | str | None = None, tuned: bool = False
     ) -> nn.Module:
@@ -201,9 +203,9 @@ class Result:
                 checkpoint of that round, or no model of that client.
             CheckpointError: the checkpoint is damaged.
         """
-        return self._as_used(round, client, tuned).eval()
+        return self._network_for_inference(round, client, tuned).eval()
 
-    @torch_defaults()
+    @use_torch_defaults()
     def server_models(self, name: str = "models", round: int | None = None) -> list[nn.Module]:
         """Return the networks that a rule keeps at the server, such as those of ``IFCA``'s clusters.
 
@@ -218,32 +220,40 @@ class Result:
             raise ConfigError("This run has no folder, and so no state of its server. Give run() a folder.")
         round = int(self.totals.get("round", 0)) if round is None else round
         return [
-            self._with_weights(x_P).eval()
+            self._network_with_weights(x_P).eval()
             for x_P in client_models.read_server_models(self.folder, round, name)
         ]
 
-    def _as_used(
+    def _network_for_inference(
         self, round: int | None, client: int | str | None, tuned: bool, share_frozen: bool = False
     ) -> nn.Module:
         """The network of the server or a client; a client's own predicts as the rule says."""
-        module = self._with_weights(self._row(round, client, tuned), share_frozen, self._kind(client))
-        if self._predicts(client, tuned):
+        module = self._network_with_weights(
+            self._flat_weights(round, client, tuned), share_frozen, self._kind_of_client(client)
+        )
+        if self._has_custom_prediction(client, tuned):
             assert self.folder is not None
             assert client is not None
             round = int(self.totals.get("round", 0)) if round is None else round
-            server, kept = client_models.read_states(self.folder, round, self._number(client), self._kinds)
-            Prediction(self._source.part("rule"), server, kept.get).attach(module)
+            server, kept = client_models.read_server_and_client_state(
+                self.folder, round, self._number(client), self._client_kinds
+            )
+            RulePredictionHooks(self._source.part("rule"), server, kept.get).register_hooks(module)
         return module
 
-    def _predicts(self, client: int | str | None, tuned: bool) -> bool:
-        return client not in (None, SERVER) and not tuned and predicts(self._source.part("rule"))
+    def _has_custom_prediction(self, client: int | str | None, tuned: bool) -> bool:
+        return client not in (None, SERVER) and not tuned and has_custom_predict(self._source.part("rule"))
 
-    def _with_weights(self, x_P: Tensor, share_frozen: bool = False, kind: int | None = None) -> nn.Module:
+    def _network_with_weights(
+        self, x_P: Tensor, share_frozen: bool = False, kind: int | None = None
+    ) -> nn.Module:
         """The network with these weights, in the mode in which it was trained."""
-        module = self._network(share_frozen, kind)
-        named = row_of(module)
-        tensors = buffers_and_frozen_weights.tensors_of(module)
-        shapes = {name: list(buffers_and_frozen_weights.as_real(t).shape) for name, t in named.items()}
+        module = self._untrained_network(share_frozen, kind)
+        named = trained_state_tensors(module)
+        tensors = buffers_and_frozen_weights.parameters_and_buffers(module)
+        shapes = {
+            name: list(buffers_and_frozen_weights.view_complex_as_real(t).shape) for name, t in named.items()
+        }
         if named.keys() < self._shapes.keys() <= tensors.keys():  # training has changed more
             shapes = {name: shapes.get(name, shape) for name, shape in self._shapes.items()}
         sizes = [math.prod(shape) for shape in shapes.values()]
@@ -255,7 +265,7 @@ class Result:
             )
         parts = zip(shapes.items(), torch.split(x_P, sizes), strict=True)
         buffers_and_frozen_weights.load(module, {name: part.view(shape) for (name, shape), part in parts})
-        building.note_encoding(module, self.data_notes)
+        building.record_table_encoding(module, self.data_notes)
         return module
 
     def cohort(self, round: int | None = None) -> pd.DataFrame:
@@ -299,10 +309,14 @@ class Result:
         )
 
     @functools.cached_property
-    def _kinds(self) -> Kinds | None:
-        return self._source.kinds(self._network(), self._of_kinds[OF_CLIENTS].numpy()) if self.kinds else None
+    def _client_kinds(self) -> Kinds | None:
+        return (
+            self._source.kinds(self._untrained_network(), self._of_kinds[OF_CLIENTS].numpy())
+            if self.kinds
+            else None
+        )
 
-    def _kind(self, client: int | str | None) -> int | None:
+    def _kind_of_client(self, client: int | str | None) -> int | None:
         """The kind of a client; None for the server, and if all have one network."""
         if not self.kinds or client is None or client == SERVER:
             return None
@@ -313,15 +327,15 @@ class Result:
             )
         return self.kinds[number]
 
-    def _network(self, share_frozen: bool = False, kind: int | None = None) -> nn.Module:
+    def _untrained_network(self, share_frozen: bool = False, kind: int | None = None) -> nn.Module:
         """The untrained network in training mode, which shows which layers' statistics are among the weights."""
-        if kind is not None and self._kinds:
-            return copy_network(self._kinds[kind].module, share_frozen)
+        if kind is not None and self._client_kinds:
+            return copy_network(self._client_kinds[kind].module, share_frozen)
         if self._module is not None:
             return copy_network(self._module, share_frozen).cpu()
         return self._source.network()
 
-    def _row(self, round: int | None, client: int | str | None, tuned: bool = False) -> Tensor:
+    def _flat_weights(self, round: int | None, client: int | str | None, tuned: bool = False) -> Tensor:
         """The weights of the server or a client after a round, [P]."""
         if tuned and client in (None, SERVER):
             raise ConfigError("A tuned model belongs to a client. Pass client=NUMBER or client='NAME' too.")
@@ -337,28 +351,30 @@ class Result:
         if client in (None, SERVER) and round in (None, last):
             return self.x_P
         round = last if round is None else round
-        kind = self._kind(client)
-        if kind is not None and self._kinds and self.folder is None and round == last:
+        kind = self._kind_of_client(client)
+        if kind is not None and self._client_kinds and self.folder is None and round == last:
             has_own = tuned or self._personal or self.simulation.rule.own_models
             if not has_own:
                 server = Server(self.x_P, last, ServerState(kinds=self._of_kinds))
-                return client_models.seen_by(server, self._kinds, kind).x_P
+                return client_models.restrict_server_to_kind(server, self._client_kinds, kind).x_P
         if self.folder is None:
             wanted = f"checkpoint of round {round}" if client in (None, SERVER) else "models of its clients"
             raise ConfigError(f"This run has no folder, and so no {wanted}. Give run() a folder.")
         if client is None or client == SERVER:
-            return whole_model(reading.read_model(self.folder, round))
+            return server_model_with_personal_mean(reading.read_server_at_round(self.folder, round))
         number = self._number(client)
         if not tuned:
             with contextlib.suppress(client_models.NeedsExamples):
                 return client_models.read_client_model(
-                    self.folder, round, number, self._source.part("rule"), self._kinds
+                    self.folder, round, number, self._source.part("rule"), self._client_kinds
                 )
         from raysim._coordinator.measuring.recomputed_models import (
-            recomputed_model,  # upward, since clients compute
+            recompute_client_model,  # upward, since clients compute
         )
 
-        return recomputed_model(self.simulation, self.folder, round, number, "tuned" if tuned else "own")
+        return recompute_client_model(
+            self.simulation, self.folder, round, number, "tuned" if tuned else "own"
+        )
 
     def _number(self, client: int | str) -> int:
         """The number of a client that is given by number or by name."""
@@ -386,7 +402,7 @@ class Result:
             raise KeyboardInterrupt(f"The run was stopped after round {self.totals.get('round', 0)}.{hint}")
         return self
 
-    @torch_defaults()
+    @use_torch_defaults()
     def weights(self, client: int | str | None = None, tuned: bool = False) -> dict[str, Tensor]:
         """Return the final weights by layer name, for ``net.load_state_dict(weights, strict=False)``.
 
@@ -398,34 +414,39 @@ class Result:
             ConfigError: the run does not record which layers its weights belong to.
         """
         shapes = self._shapes
-        kind = self._kind(client)
+        kind = self._kind_of_client(client)
         if not shapes or kind is not None:
-            shapes = {name: list(t.shape) for name, t in row_of(self._network(kind=kind)).items()}
-        parts = torch.split(self._row(None, client, tuned), [math.prod(shape) for shape in shapes.values()])
-        types = self._special_types()
+            shapes = {
+                name: list(t.shape)
+                for name, t in trained_state_tensors(self._untrained_network(kind=kind)).items()
+            }
+        parts = torch.split(
+            self._flat_weights(None, client, tuned), [math.prod(shape) for shape in shapes.values()]
+        )
+        types = self._non_float_dtypes()
         return {
-            name: buffers_and_frozen_weights.cast_part(
+            name: buffers_and_frozen_weights.cast_from_float32(
                 name, part.reshape(shape), types.get(name, part.dtype)
             ).clone()
             for (name, shape), part in zip(shapes.items(), parts, strict=True)
-            if not buffers_and_frozen_weights.is_unset(part)
+            if not buffers_and_frozen_weights.is_unset_placeholder(part)
         }
 
-    def _special_types(self) -> dict[str, torch.dtype]:
+    def _non_float_dtypes(self) -> dict[str, torch.dtype]:
         """The types of integer, boolean and complex tensors, which ``load_state_dict`` would not restore."""
         if self._module is not None:
-            names = buffers_and_frozen_weights.special_types(
-                buffers_and_frozen_weights.tensors_of(self._module)
+            names = buffers_and_frozen_weights.special_dtype_keys(
+                buffers_and_frozen_weights.parameters_and_buffers(self._module)
             )
         else:
-            names = {} if self.folder is None else reading.read_integer_types(self.folder)
+            names = {} if self.folder is None else reading.read_integer_buffer_dtypes(self.folder)
         return {
             name: buffers_and_frozen_weights.TYPES[kind]
             for name, kind in names.items()
             if kind in buffers_and_frozen_weights.TYPES
         }
 
-    @torch_defaults()
+    @use_torch_defaults()
     def predict(
         self, rows: str | Path | pd.DataFrame, client: int | str | None = None, tuned: bool = False
     ) -> pd.DataFrame:
@@ -450,10 +471,10 @@ class Result:
 
         table = self._table()
         given = str(rows) if isinstance(rows, Path) else rows
-        module = self._as_used(None, client, tuned, share_frozen=True).eval()
+        module = self._network_for_inference(None, client, tuned, share_frozen=True).eval()
         return new_rows.predict(module, table, self.data_notes, given)
 
-    @torch_defaults()
+    @use_torch_defaults()
     def save(
         self, path: str | Path, inputs: Any = None, client: int | str | None = None, tuned: bool = False
     ) -> None:
@@ -486,58 +507,62 @@ class Result:
         Raises:
             ConfigError: the extension is unknown, the path cannot be written, or the network cannot be exported.
         """
-        from raysim._clients.neural_network.export import given_inputs, inputs_of
+        from raysim._clients.neural_network.export import convert_user_inputs, example_inputs
         from raysim._experiment import model_export
         from raysim.models.adapter_folder import has_adapters
-        from raysim.models.language_folder import language_model_in
+        from raysim.models.language_folder import find_language_model
 
         # Some of peft's own adapters change frozen weights when they are loaded.
-        module = self._as_used(None, client, tuned, not hasattr(self._module, "peft_config"))
-        texts = trait(self._source.base_model(), "from_tokenizer_folder")
+        module = self._network_for_inference(None, client, tuned, not hasattr(self._module, "peft_config"))
+        texts = get_component_trait(self._source.base_model(), "from_tokenizer_folder")
         table = "features" in self.data_notes
-        language = not table and language_model_in(module) is not None
+        language = not table and find_language_model(module) is not None
         folders = texts or has_adapters(module) or table or language
-        place, is_folder = model_export.destination(path, folders)
+        place, is_folder = model_export.export_destination(path, folders)
         only_weights = (
             texts or has_adapters(module) or language if is_folder else place.suffix.lower() == ".safetensors"
         )
-        if only_weights and self._predicts(client, tuned):
+        if only_weights and self._has_custom_prediction(client, tuned):
             raise ConfigError(
                 "This client predicts by the rule, which weights alone do not hold. Save a program, as .pt2 or .onnx, "
                 "or take result.weights(client=...)."
             )
         if is_folder and texts:
-            model_export.save_for_texts(module, place, self._source.part("data").tokenizer, self.data_notes)
+            model_export.save_text_encoder(
+                module, place, self._source.part("data").tokenizer, self.data_notes
+            )
             return
-        given = None if inputs is None else given_inputs(inputs)
+        given = None if inputs is None else convert_user_inputs(inputs)
         if is_folder and has_adapters(module):
-            data = self._data_if_there()
-            few = given or (None if data is None else inputs_of(module, data))
-            model_export.save_adapters(module, place, few, lambda: self._rebuilt(data), self._shapes)
+            data = self._examples_or_none()
+            few = given or (None if data is None else example_inputs(module, data))
+            model_export.save_peft_adapters(
+                module, place, few, lambda: self._rebuild_with_other_seed(data), self._shapes
+            )
             return
-        if is_folder and (language or self._predicts_tokens()):
-            data = self._data_if_there()
+        if is_folder and (language or self._is_language_model()):
+            data = self._examples_or_none()
             length = _USUAL_LENGTH if data is None else data.y_test.shape[-1]
-            part = self._source.part_if_there("data")
+            part = self._source.component_or_none("data")
             model_export.save_language_model(module, place, given, length, part, self.data_notes)
             return
-        examples = lambda: given or inputs_of(module, self._source.examples())
+        examples = lambda: given or example_inputs(module, self._source.examples())
         if is_folder:
-            model_export.save_for_table(module, place, examples, self._table(), self.data_notes)
+            model_export.save_table_predictor(module, place, examples, self._table(), self.data_notes)
         else:
             model_export.save_file(module, place, examples)
 
-    def _predicts_tokens(self) -> bool:
+    def _is_language_model(self) -> bool:
         notes = self.data_notes
         return "corpus" in notes or ("tokens" in notes and "texts" not in notes)
 
-    def _data_if_there(self) -> Dataset | None:
+    def _examples_or_none(self) -> Dataset | None:
         try:
             return self._source.examples()
         except (ConfigError, DataError):
             return None
 
-    def _rebuilt(self, data: Dataset | None) -> nn.Module | None:
+    def _rebuild_with_other_seed(self, data: Dataset | None) -> nn.Module | None:
         """The network from the user's function under another seed; None if it was not made by a function."""
         model = self._source.base_model()
         if model is None:
@@ -558,7 +583,7 @@ class Result:
             ConfigError: the model was trained on other data.
         """
         data = self._source.part("data")
-        if not trait(data, "reads_table") or "features" not in self.data_notes:
+        if not get_component_trait(data, "reads_table") or "features" not in self.data_notes:
             raise ConfigError(
                 "This needs a run on a Table, with its data_notes.json, but this run's data is "
                 f"{type(data).__name__}{'' if self.data_notes else ' without notes'}. Call result.model() with "
@@ -587,7 +612,7 @@ class Result:
         table = summarise_runs({self.label: [self.metrics]}, ["round"])
         if format is None:
             return table
-        return write([final_values(table, self.label, of="run", tables=[self.metrics])], format)
+        return render_tables([final_values_table(table, self.label, of="run", tables=[self.metrics])], format)
 
     def plot(
         self, metric: str | None = None, against: str | list[str] = "round", **options: Unpack[Options]
@@ -595,7 +620,7 @@ class Result:
         """Return learning curves of a metric, with a panel for each horizontal axis.
 
         Args:
-            metric: a column of ``metrics``; None for the ``headline``.
+            metric: a column of ``metrics``; None for the headline metric.
             against: columns for the horizontal axis, such as "round", "tokens_seen", "bits_up" or "sim_seconds".
             options: xscale and yscale, "linear" or "log"; xlim and ylim, such as (0.9, None) for an accuracy from 90 %;
                 xlabel, ylabel and title.
@@ -621,7 +646,7 @@ class Result:
             raise ConfigError(
                 "This run has no folder for figures. Give run() one, or save plot()'s figure yourself."
             )
-        figure = overview({self.label: self.metrics})
+        figure = plot_run_overview({self.label: self.metrics})
         return [file_io.save_figure(self.folder, "learning_curve.png", figure)]
 
     @classmethod
@@ -642,12 +667,12 @@ class Result:
                 experiment.
             CheckpointError: the last checkpoint is damaged.
         """
-        place = file_io.as_place(folder)
+        place = file_io.normalise_path_or_url(folder)
         status = reading.read_status(place)
         simulation = experiment_comparison.recorded_simulation(place, simulation, network)
         rows = reading.read_metrics(place)
-        last, server = reading.read_last(place, status)
-        x_P = whole_model(server)
+        last, server = reading.read_last_checkpoint(place, status)
+        x_P = server_model_with_personal_mean(server)
         notes = reading.read_data_notes(place)
         totals = {"round": server.round, **last["tally"]}
         if rows and rows[-1]["round"] > server.round:  # the run diverged, or is in progress
@@ -659,7 +684,7 @@ class Result:
             x_P,
             place,
             status.get("seconds", 0.0),
-            module=None if network is None else building.in_unit(network, notes),
+            module=None if network is None else building.with_unstandardised_outputs(network, notes),
             totals={name: totals[name] for name in _TOTALS if totals.get(name) is not None},
             shapes=reading.read_layer_names(place, len(x_P)),
             clients=reading.read_clients(place, rows=last.get("client_rows", 0)),
@@ -668,8 +693,8 @@ class Result:
             kinds=server.state.kinds,
         )
         if simulation is None:
-            result.metrics.attrs["personal"] = was_personal(place, status)
-            result._personal = server.state.personal is not None or _names_personal_rule(
+            result.metrics.attrs["personal"] = has_stored_personal_models(place, status)
+            result._personal = server.state.personal is not None or _has_personalised_rule(
                 file_io.text(place, "experiment.yaml") or ""
             )
         return result
@@ -683,16 +708,16 @@ def run_name(folder: Path | str | None, simulation: Simulation | None) -> str:
     return simulation.name or type(simulation.rule).__name__
 
 
-def was_personal(place: Path | str, status: Mapping[str, Any]) -> bool:
-    """Return ``is_personal`` of a stored run, without running any code that its experiment names."""
+def has_stored_personal_models(place: Path | str, status: Mapping[str, Any]) -> bool:
+    """Return ``is_personalised_run`` of a stored run, without running any code that its experiment names."""
     if "personal" in status:
         return bool(status["personal"])
     text = file_io.text(place, "experiment.yaml") or ""  # earlier releases did not record it
     keeps_or_tunes = re.search(r"^keep:\s*(-|\[[^]])|^ +models:[^:]*\btuned\b", text, re.MULTILINE)
-    return keeps_or_tunes is not None or _names_personal_rule(text)
+    return keeps_or_tunes is not None or _has_personalised_rule(text)
 
 
-def _names_personal_rule(experiment: str) -> bool:
+def _has_personalised_rule(experiment: str) -> bool:
     """Return whether the text of an experiment has one of raysim's rules with personal models."""
     from raysim import rules
 

@@ -17,22 +17,22 @@ from raysim._core.interfaces import RuleTraits
 from raysim._core.local_training import Local
 from raysim._core.optimizer import Optimizer
 from raysim._core.plugin import ConfigError, Plugin, fields_of, shown
-from raysim._core.traits import Trait, trait
+from raysim._core.traits import Trait, get_component_trait
 from raysim._core.user_training import OwnOptimizer
 from raysim._core.warning_categories import SwitchedOffWarning, TrainingWarning, UnusedFieldWarning
 from raysim._exchange.channel.at_server.uplink import check_order
 from raysim._exchange.channel.transforms import Compressor
 from raysim._exchange.clock.base_classes import Distribution
-from raysim._exchange.clock.device_checks import fit_devices
+from raysim._exchange.clock.device_checks import check_devices_and_waiting
 from raysim._exchange.clock.devices import Devices
 from raysim._exchange.experiment_protocol import Experiment
-from raysim._exchange.rule import Rule, predicts
-from raysim.rules.recipe_checks import fit_recipe
+from raysim._exchange.rule import Rule, has_custom_predict
+from raysim.rules.recipe_checks import check_training_recipe
 
 MOST_CLIENTS = 100_000_000
 
 
-def check_rule(simulation: Experiment, clients: int) -> None:
+def check_rule_compatibility(simulation: Experiment, clients: int) -> None:
     """Check that the rule can run with this number of clients and with the experiment's other parts.
 
     Raises:
@@ -47,8 +47,8 @@ def check_rule(simulation: Experiment, clients: int) -> None:
         )
     if clients > MOST_CLIENTS:
         raise ConfigError(f"There are {clients:,} clients; the limit is {MOST_CLIENTS:,}. Use fewer.")
-    _fit_own_code(simulation)
-    with memory_estimate.explained(
+    _check_user_training_code(simulation)
+    with memory_estimate.explain_out_of_memory(
         f"The rule {type(rule).__name__}, with {clients:,} clients,", "Use fewer clients."
     ):
         rule.fit(clients, size, simulation.local)
@@ -63,17 +63,17 @@ def check_rule(simulation: Experiment, clients: int) -> None:
                 f"{type(rule).__name__}.{name} is {type(value).__name__}, which needs the loss on a batch, and a "
                 "server has none. Use it as Local.optimizer, and SGD or Adam here."
             )
-    for conflict in _messages(simulation, "conflicts_in"):
+    for conflict in _collect_component_messages(simulation, "conflicts_in"):
         raise ConfigError(conflict)
-    fit_recipe(simulation, clients, size)
+    check_training_recipe(simulation, clients, size)
     fit_layers(simulation.keep, rule, simulation.local)
-    _fit_channel(simulation, clients)
+    _check_uplink_and_downlink(simulation, clients)
     if not rule.waits:
-        _fit_arrivals(simulation)
-    fit_devices(simulation.devices, simulation.waiting, rule, simulation.local, clients, size)
+        _check_asynchronous_rule(simulation)
+    check_devices_and_waiting(simulation.devices, simulation.waiting, rule, simulation.local, clients, size)
 
 
-def _fit_own_code(simulation: Experiment) -> None:
+def _check_user_training_code(simulation: Experiment) -> None:
     """Refuse rules that would never call the user's training code, and times that cannot be known."""
     local = simulation.local
     rule = simulation.rule
@@ -94,7 +94,7 @@ def _fit_own_code(simulation: Experiment) -> None:
         )
 
 
-def _fit_channel(simulation: Experiment, clients: int) -> None:
+def _check_uplink_and_downlink(simulation: Experiment, clients: int) -> None:
     rule = simulation.rule
     downlink = simulation.downlink
     sent = [t for t in simulation.uplink if not t.on_data]
@@ -104,7 +104,7 @@ def _fit_channel(simulation: Experiment, clients: int) -> None:
             "have no effect. Leave it out."
         )
     if (rule.own_models or rule.whole_models) and (sent or downlink):
-        _refuse_misplaced_compressor(simulation)
+        _reject_misplaced_compressor(simulation)
         raise ConfigError(
             f"With {type(rule).__name__} clients send whole models, but Simulation.{'uplink' if sent else 'downlink'} "
             "is for updates and gradients. Leave it out, or use ChocoSGD for gossip with a compressor."
@@ -135,13 +135,13 @@ def _fit_channel(simulation: Experiment, clients: int) -> None:
                 f"With Devices.collectives there is no server, so {what}. Leave out one of the two."
             )
     if rule.two_level_groups is not None:
-        _fit_groups(simulation)
+        _check_hierarchical_rule(simulation)
     check_order(simulation.uplink)
     for transform in simulation.uplink:
         transform.fit(rule, clients)
 
 
-def _refuse_misplaced_compressor(simulation: Experiment) -> None:
+def _reject_misplaced_compressor(simulation: Experiment) -> None:
     """Refuse a compressor in the uplink of a rule that takes none there, but has a field for it."""
     rule = type(simulation.rule)
     has_field = any(field.name == "compressor" for field in fields_of(rule))
@@ -152,7 +152,7 @@ def _refuse_misplaced_compressor(simulation: Experiment) -> None:
         )
 
 
-def _fit_groups(simulation: Experiment) -> None:
+def _check_hierarchical_rule(simulation: Experiment) -> None:
     name = type(simulation.rule).__name__
     if simulation.devices and simulation.devices.collectives:
         raise ConfigError(
@@ -166,7 +166,7 @@ def _fit_groups(simulation: Experiment) -> None:
         )
 
 
-def _fit_arrivals(simulation: Experiment) -> None:
+def _check_asynchronous_rule(simulation: Experiment) -> None:
     parts = {
         "waiting": simulation.waiting,
         "downlink": simulation.downlink,
@@ -185,15 +185,17 @@ def _fit_arrivals(simulation: Experiment) -> None:
 # ---- warnings ------------------------------------------------------------------------------------------------
 
 
-def warn_of_unread(simulation: Experiment) -> None:
+def warn_of_unused_fields(simulation: Experiment) -> None:
     """Warn of each field that differs from its default but has no effect, and pass on the parts' other warnings."""
-    for part in _parts(simulation):
-        for name, reason in trait(part, "unused_fields")(simulation) or ():
-            _warn(part, [name], reason, _category_of_unused(part))
-    for message in _messages(simulation, "warnings_in"):
+    for part in _walk_components(simulation):
+        for name, reason in get_component_trait(part, "unused_fields")(simulation) or ():
+            _warn_of_non_default_fields(part, [name], reason, _unused_field_warning_class(part))
+    for message in _collect_component_messages(simulation, "warnings_in"):
         warnings.warn(message, TrainingWarning, stacklevel=2)
     rule = simulation.rule
-    has_own = rule.own_models or type(rule).personal_models is not Rule.personal_models or predicts(rule)
+    has_own = (
+        rule.own_models or type(rule).personal_models is not Rule.personal_models or has_custom_predict(rule)
+    )
     if rule.personal and not has_own:
         warnings.warn(
             f"{type(rule).__name__} sets personal = True, but every client is measured with the global model. "
@@ -203,7 +205,7 @@ def warn_of_unread(simulation: Experiment) -> None:
         )
 
 
-def warn_of_no_steps(simulation: Experiment, draws: bool) -> None:
+def warn_of_unused_step_settings(simulation: Experiment, draws: bool) -> None:
     """Warn of settings for local steps, after a round in which the rule only used all of each client's examples.
 
     Args:
@@ -216,7 +218,9 @@ def warn_of_no_steps(simulation: Experiment, draws: bool) -> None:
     )
     several = [name for name in ("steps", "epochs") if (getattr(local, name) or 0) > 1]
     batches = [] if simulation.devices else ["batch_size", "accumulate"]  # a gradient takes their time
-    _warn(local, [*several, *batches, "shuffle", "objective", "clip_norm", "layers"], reason)
+    _warn_of_non_default_fields(
+        local, [*several, *batches, "shuffle", "objective", "clip_norm", "layers"], reason
+    )
     if draws:
         warnings.warn(
             f"The model's dropout and other random layers have no effect: {reason}.",
@@ -225,26 +229,26 @@ def warn_of_no_steps(simulation: Experiment, draws: bool) -> None:
         )
 
 
-def _messages(simulation: Experiment, method: Trait) -> Iterator[str]:
+def _collect_component_messages(simulation: Experiment, method: Trait) -> Iterator[str]:
     """Yield the conflicts or the warnings of all parts."""
-    for part in _parts(simulation):
+    for part in _walk_components(simulation):
         if isinstance(part, RuleTraits) and part is not simulation.rule:
             continue  # a rule that holds another may use only some of it, and answers for both
-        messages = trait(part, method)(simulation) or ()
+        messages = get_component_trait(part, method)(simulation) or ()
         yield from [messages] if isinstance(messages, str) else messages
 
 
-def _parts(value: Any) -> Iterator[Plugin]:
+def _walk_components(value: Any) -> Iterator[Plugin]:
     """Yield a part, and all parts inside it."""
     if isinstance(value, Plugin):
         yield value
         value = tuple(getattr(value, field.name, None) for field in fields_of(type(value)))
     for inner in value if isinstance(value, tuple) else ():
         if isinstance(inner, Plugin) or (isinstance(inner, tuple) and inner and isinstance(inner[0], Plugin)):
-            yield from _parts(inner)
+            yield from _walk_components(inner)
 
 
-def _category_of_unused(part: Plugin) -> type[Warning]:
+def _unused_field_warning_class(part: Plugin) -> type[Warning]:
     """A search may try 0 for a field, and hides the warnings of the fields that this switches off."""
     values = (getattr(part, field.name, None) for field in fields_of(type(part)))
     if any(type(value) in (int, float) and value == 0 for value in values):
@@ -252,7 +256,9 @@ def _category_of_unused(part: Plugin) -> type[Warning]:
     return UnusedFieldWarning
 
 
-def _warn(part: Plugin, names: list[str], reason: str, category: type[Warning] = UnusedFieldWarning) -> None:
+def _warn_of_non_default_fields(
+    part: Plugin, names: list[str], reason: str, category: type[Warning] = UnusedFieldWarning
+) -> None:
     """Warn of those of these fields that do not have their default."""
     for field in fields_of(type(part)):
         if field.name not in names:
@@ -269,13 +275,13 @@ def _warn(part: Plugin, names: list[str], reason: str, category: type[Warning] =
             )
 
 
-def warn_of_draws(devices: Devices | None, clients: int) -> None:
+def warn_of_global_rng_use(devices: Devices | None, clients: int) -> None:
     """Warn if a user's distribution, which is drawn from before the rounds, uses a global random generator."""
     for name in ("speed", "up", "down", "latency"):
         part = getattr(devices, name, None)
-        if isinstance(part, Distribution) and global_generators.has_own_code(part):
+        if isinstance(part, Distribution) and global_generators.contains_user_code(part):
             ids_C = np.arange(min(clients, 64))
-            global_generators.repeatable(
+            global_generators.call_and_check_repeatable(
                 lambda part=part, ids_C=ids_C: part.draw(streams.key(0, torch.from_numpy(ids_C)), ids_C),
                 lambda value_C: [np.asarray(value_C)],
                 f"Devices.{name} {type(part).__name__}",

@@ -18,58 +18,63 @@ from raysim._clients.datasets.file_array import LazyArray
 from raysim._clients.datasets.lazy_permutation import AnyOrder
 from raysim._clients.execution import Execution
 from raysim._clients.hardware import global_generators, memory_estimate
-from raysim._clients.hardware.torch_defaults import torch_defaults
+from raysim._clients.hardware.torch_defaults import use_torch_defaults
 from raysim._clients.neural_network import torch_generator
 from raysim._clients.neural_network.copying import copy_network
 from raysim._clients.public_examples import NO_PUBLIC
 from raysim._clients.round_plan import Shards
 from raysim._core import streams
-from raysim._core.common.name_hints import hinted, refuse_member
-from raysim._core.common.placeholder_data import require_arrays
-from raysim._core.files.folder_names import require_folder_name
+from raysim._core.common.name_hints import instance_getattr_with_hint, with_argument_hints
+from raysim._core.common.placeholder_data import require_real_arrays
+from raysim._core.files.folder_names import require_valid_folder_name
 from raysim._core.files.job_input_cache import Changed
-from raysim._core.files.read_on_driver import on_driver
+from raysim._core.files.read_on_driver import runs_on_driver
 from raysim._core.interfaces import Data, DataError, Dataset, Model, Partition
 from raysim._core.local_training import Local
 from raysim._core.losses import GivenLoss
 from raysim._core.placement import Placement
 from raysim._core.plugin import ConfigError, Count, CountOrZero, NonNegative, Plugin
-from raysim._core.traits import trait
+from raysim._core.traits import get_component_trait
 from raysim._exchange.channel.transforms import Attack, Compressor, Privacy
 from raysim._exchange.clock.base_classes import Waiting
 from raysim._exchange.clock.devices import Devices
-from raysim._exchange.evaluation.client_names import roster_of
+from raysim._exchange.evaluation.client_names import build_client_roster
 from raysim._exchange.evaluation.evaluation import Evaluation
-from raysim._exchange.evaluation.held_out import hold_out, learnt_from, training_clients, who_trains
-from raysim._exchange.evaluation.metric import fit_metrics
+from raysim._exchange.evaluation.held_out import (
+    count_training_clients,
+    fit_loss_to_training_split,
+    split_held_out_examples,
+    training_client_mask,
+)
+from raysim._exchange.evaluation.metric import check_metrics_suit_dataset
 from raysim._exchange.evaluation.probe import Probe
 from raysim._exchange.rule import Rule
 from raysim._experiment import config
 from raysim._experiment.config.dotted_paths import find_ellipses
-from raysim._experiment.rule_checks import check_rule, warn_of_draws
+from raysim._experiment.rule_checks import check_rule_compatibility, warn_of_global_rng_use
 from raysim._experiment.stopping import Stop
 from raysim._report import experiment_repr
 from raysim._report.events import Event
-from raysim._report.test_set_names import require_free_columns
-from raysim.attacks.periods import as_one, poison_by_period
+from raysim._report.test_set_names import reject_column_name_clashes
+from raysim.attacks.periods import merge_periods, poison_by_period
 from raysim.data.common import loading, test_sets
 from raysim.data.leaks import warn_of_leaks
 from raysim.data.partitions import ByGroup
-from raysim.data.partitions.names import with_names
+from raysim.data.partitions.names import with_client_names
 from raysim.data.partitions.partitioner import as_partition
-from raysim.data.partitions.shared import find_shared, pool_examples, share_pool
-from raysim.data.partitions.shifted import apply_shift, shifts_in
-from raysim.data.public import Public, as_public, split_rest, with_public
+from raysim.data.partitions.shared import find_shared_partition, pool_examples, shards_sharing_pool
+from raysim.data.partitions.shifted import apply_shift, nested_shift_partitions
+from raysim.data.public import Public, as_public, partition_non_public, with_public_examples
 from raysim.data.pytorch import user_items
-from raysim.data.pytorch.non_array_datasets import left_unread
+from raysim.data.pytorch.non_array_datasets import fall_back_to_loaders
 from raysim.data.pytorch.user_loaders import GivenLoaders
 from raysim.data.user_data import OwnData, as_data
 from raysim.loggers.logger import Logger
 from raysim.models import building
-from raysim.models.custom import as_model, is_users
+from raysim.models.custom import as_model, has_user_network
 from raysim.rules import Averaging
 from raysim.selection import Selection, Uniform
-from raysim.selection.compatibility_checks import fit_selection
+from raysim.selection.compatibility_checks import check_selection_applies
 from raysim.selection.selection import as_selection
 
 if TYPE_CHECKING:
@@ -82,7 +87,7 @@ _BY_OWNER = (
 _UNIFORM = Uniform()
 
 
-@hinted
+@with_argument_hints
 @dataclass(frozen=True, kw_only=True)
 class Simulation(Plugin):
     """An experiment: the data of each client, local training, communication, and where it runs.
@@ -174,30 +179,30 @@ class Simulation(Plugin):
     if not TYPE_CHECKING:  # which would take any name for granted
 
         def __getattr__(self, name: str) -> Any:
-            return refuse_member(self, name)
+            return instance_getattr_with_hint(self, name)
 
     def _repr_html_(self) -> str:
         """Return a table of the fields that differ from their defaults, for notebooks."""
-        return experiment_repr.table(self, self.name or "Simulation").html()
+        return experiment_repr.non_default_fields_table(self, self.name or "Simulation").html()
 
     def check(self) -> None:
         """Check the name, the stop rules, and that the rule can run with these clients."""
-        require_folder_name("Simulation.name", self.name)
-        require_free_columns(self.evaluation)
+        require_valid_folder_name("Simulation.name", self.name)
+        reject_column_name_clashes(self.evaluation)
         for i, rule in enumerate(self.stop):
             try:
                 rule.fit(self)
             except ConfigError as error:
                 raise ConfigError(f"Simulation.stop[{i}]: {error}") from None
-        if self.public is None and trait(self.rule, "needs_public"):
+        if self.public is None and get_component_trait(self.rule, "needs_public"):
             raise ConfigError(NO_PUBLIC.format(type(self.rule).__name__))
-        fit_selection(self.selection, self.rule, self.local, self.devices)
+        check_selection_applies(self.selection, self.rule, self.local, self.devices)
         clients = getattr(self.partition, "clients", None)
         if isinstance(clients, int):
-            self._fit(training_clients(self.evaluation, clients))
+            self._check_for_client_count(count_training_clients(self.evaluation, clients))
 
-    def _fit(self, clients: int) -> None:
-        check_rule(self, clients)
+    def _check_for_client_count(self, clients: int) -> None:
+        check_rule_compatibility(self, clients)
         self.selection.fit(clients, self.cohort_size(clients))
 
     def cohort_size(self, clients: int) -> int:
@@ -213,7 +218,7 @@ class Simulation(Plugin):
             )
         return self.cohort
 
-    @torch_defaults()
+    @use_torch_defaults()
     def load(self, read: Dataset | None = None) -> tuple[Dataset, Shards]:
         """Return the data, with the training examples sorted by client, and each client's share of them.
 
@@ -224,40 +229,40 @@ class Simulation(Plugin):
             ConfigError: a client has no examples, or the rule cannot run with these clients.
             DataError: files are missing or damaged.
         """
-        return _load_data(self, read)
+        return _load_and_partition_data(self, read)
 
-    @torch_defaults()
+    @use_torch_defaults()
     def split(self, dataset: Dataset) -> Sequence[np.ndarray]:
         """Return the examples of each client, as positions in the training set.
 
         Raises:
             ConfigError: the partition does not fit the data, or there is not enough memory.
         """
-        with memory_estimate.explained(
+        with memory_estimate.explain_out_of_memory(
             f"The partition {type(self.partition).__name__}", "Use fewer clients."
         ):
-            return global_generators.repeatable(
-                lambda: split_rest(self.partition.split, dataset, self.public, self.seed),
+            return global_generators.call_and_check_repeatable(
+                lambda: partition_non_public(self.partition.split, dataset, self.public, self.seed),
                 lambda shares: map(np.asarray, shares),
                 f"The partition {type(self.partition).__name__}",
                 "Draw from np.random.default_rng(seed).",
             )
 
-    @torch_defaults()
+    @use_torch_defaults()
     def initial_model(self, dataset: Dataset | None = None) -> nn.Module:
         """Return a new copy of the network with the initial weights of this seed.
 
         Args:
             dataset: the data set, if it is already loaded.
         """
-        return copy_network(self.given_model(unsplit(self) if dataset is None else dataset))
+        return copy_network(self.given_model(load_unpartitioned_data(self) if dataset is None else dataset))
 
-    @torch_defaults()
+    @use_torch_defaults()
     def given_model(self, dataset: Dataset) -> nn.Module:
         """Return the network as the model builds it for this seed. It may be the user's own, so leave it as it is."""
-        return seeded_network(self.model, self.seed, dataset)
+        return build_seeded_network(self.model, self.seed, dataset)
 
-    @hinted
+    @with_argument_hints
     def run(
         self,
         folder: str | Path | None = "auto",
@@ -310,7 +315,7 @@ class Simulation(Plugin):
         """
         return config.build_experiment(Simulation, text, config.read(text, overrides or ()), name)
 
-    @hinted
+    @with_argument_hints
     def replaced(self, changes: Mapping[str, Any] | None = None, /, **fields: Any) -> Simulation:
         """Return a validated copy with some fields replaced.
 
@@ -331,75 +336,77 @@ class Simulation(Plugin):
         return config.apply_changes(self, {**(changes or {}), **fields})
 
 
-def seeded_network(model: Model, seed: int, dataset: Dataset, lazy: bool = True) -> nn.Module:
+def build_seeded_network(model: Model, seed: int, dataset: Dataset, lazy: bool = True) -> nn.Module:
     """Return the network that a model builds for a seed; see ``Simulation.given_model``."""
-    if not is_users(model):
-        require_arrays(dataset, f"The model {type(model).__name__}", "Use your own network")
+    if not has_user_network(model):
+        require_real_arrays(dataset, f"The model {type(model).__name__}", "Use your own network")
     unused = not torch.cuda.is_initialized()
 
     def build_seeded() -> nn.Module:
         with torch_generator.seeded(streams.key(seed, "model")):
             return building.build(model, dataset, lazy)
 
-    module = global_generators.repeatable(
+    module = global_generators.call_and_check_repeatable(
         build_seeded,
         lambda net: (p.detach().cpu().float().numpy() for p in net.parameters() if not is_lazy(p)),
         f"The model {type(model).__name__}",
         "Draw initial weights with torch, whose generator is seeded for this.",
     )
     # A network that is the first to use CUDA may have drawn its weights there, before a seed could be set.
-    return seeded_network(model, seed, dataset, lazy) if unused and torch.cuda.is_initialized() else module
+    return (
+        build_seeded_network(model, seed, dataset, lazy) if unused and torch.cuda.is_initialized() else module
+    )
 
 
-def _load_data(sim: Simulation, read: Dataset | None) -> tuple[Dataset, Shards]:
+def _load_and_partition_data(sim: Simulation, read: Dataset | None) -> tuple[Dataset, Shards]:
     """Read the data, complete them, share them among the clients, and shift or poison some."""
-    dataset, items = _complete_data(sim, read or _or_unread(sim, _read))
+    dataset, items = _add_loss_and_extra_sets(sim, read or _read_data_or_placeholder(sim, _read))
     source = None if read else (sim.data, sim.loss, sim.partition)
     del read  # its arrays may be replaced by copies
-    shards, order = _share_examples(sim, dataset)
-    trains_N = who_trains(sim.evaluation, shards, sim.seed)
-    fit_shards(sim, shards)
+    shards, order = _partition_examples(sim, dataset)
+    trains_N = training_client_mask(sim.evaluation, shards, sim.seed)
+    check_client_shards(sim, shards)
     dataset = loading.reorder_examples(dataset, order, sim.data, source)
-    shifts = shifts_in(sim.partition)
+    shifts = nested_shift_partitions(sim.partition)
     clean = user_items.marks(dataset) if items and (sim.uplink or shifts) else None
     for shift in shifts:
         dataset = apply_shift(dataset, shift, shards, trains_N, sim.seed)
-    dataset = learnt_from(dataset, shards)
-    roster = roster_of(dataset, shards, trains_N)
-    periods = poison_by_period(dataset, shards, roster.with_numbers(sim.uplink), sim.seed)
+    dataset = fit_loss_to_training_split(dataset, shards)
+    roster = build_client_roster(dataset, shards, trains_N)
+    periods = poison_by_period(dataset, shards, roster.replace_names_with_ids(sim.uplink), sim.seed)
     if isinstance(items, GivenLoaders):
-        items.warn_of_batches(sim.local)
+        items.warn_of_batch_mismatch(sim.local)
         return items.attach_to_data(dataset, shards, order, roster)
     if items:
         for first, data in periods.items():
             periods[first] = dataclasses.replace(
-                data, items=user_items.as_stored_items(items, order, data, clean)
+                data, items=user_items.items_in_stored_order(items, order, data, clean)
             )
-    return as_one(periods), shards
+    return merge_periods(periods), shards
 
 
-def _complete_data(sim: Simulation, read: Dataset) -> tuple[Dataset, user_items.Items | None]:
+def _add_loss_and_extra_sets(sim: Simulation, read: Dataset) -> tuple[Dataset, user_items.Items | None]:
     """Return the data with their loss, test sets and public examples; and the items for the user's functions."""
     warn_of_leaks(sim.data, read)
     dataset = dataclasses.replace(read, items=None, test_items=None)
     dataset = loading.with_loss(dataset, sim.loss, type(sim.data).__name__)
     trains = getattr(sim.local, "train", None) is not None
-    items = user_items.for_training(read, trains, dataset.loss.of_network)
+    items = user_items.user_training_items(read, trains, dataset.loss.of_network)
     if getattr(sim.evaluation, "function", None) is not None:
-        items = items or user_items.for_training(read, True, dataset.loss.of_network)
-        dataset = dataclasses.replace(dataset, test_items=user_items.for_tests(read))
+        items = items or user_items.user_training_items(read, True, dataset.loss.of_network)
+        dataset = dataclasses.replace(dataset, test_items=user_items.user_test_items(read))
     if not trains:
-        require_arrays(dataset, "Local.optimizer", "Use Local.train")
+        require_real_arrays(dataset, "Local.optimizer", "Use Local.train")
     if sim.evaluation.metrics:
-        require_arrays(dataset, "Evaluation.metrics", "Compute them in Evaluation.function")
+        require_real_arrays(dataset, "Evaluation.metrics", "Compute them in Evaluation.function")
     dataset = test_sets.with_test_sets(dataset, sim.evaluation.test_sets, sim.data, read, sim.loss)
-    dataset = with_public(dataset, sim.public, sim.data, read, sim.loss, sim.seed)
-    fit_metrics(sim.evaluation.metrics, dataset)
-    fit_stop_rules(sim, dataset)
+    dataset = with_public_examples(dataset, sim.public, sim.data, read, sim.loss, sim.seed)
+    check_metrics_suit_dataset(sim.evaluation.metrics, dataset)
+    check_stop_rule_metrics(sim, dataset)
     return dataset, items
 
 
-def _share_examples(sim: Simulation, dataset: Dataset) -> tuple[Shards, AnyOrder]:
+def _partition_examples(sim: Simulation, dataset: Dataset) -> tuple[Shards, AnyOrder]:
     """Return each client's share of the examples, and the order in which these must be stored."""
     shards, order = Shards.of(sim.split(dataset))
     empty = np.flatnonzero(shards.sizes_N == 0)
@@ -408,49 +415,55 @@ def _share_examples(sim: Simulation, dataset: Dataset) -> tuple[Shards, AnyOrder
             f"{len(empty)} of {shards.number} clients have no examples (client {empty[0]} first). Use fewer "
             "clients, more data, or a more even partition (a larger alpha, min_examples=1)."
         )
-    if shared := find_shared(sim.partition):
-        pool, order = hold_out(sim.evaluation, *pool_examples(order), dataset.y_train, sim.seed)
-        return share_pool(pool, shards.number, shared.independent), order
-    shards, order = hold_out(sim.evaluation, shards, order, dataset.y_train, sim.seed)
-    return with_names(shards, order, sim.partition), order
+    if shared := find_shared_partition(sim.partition):
+        pool, order = split_held_out_examples(
+            sim.evaluation, *pool_examples(order), dataset.y_train, sim.seed
+        )
+        return shards_sharing_pool(pool, shards.number, shared.independent), order
+    shards, order = split_held_out_examples(sim.evaluation, shards, order, dataset.y_train, sim.seed)
+    return with_client_names(shards, order, sim.partition), order
 
 
-def fit_stop_rules(simulation: Simulation, dataset: Dataset) -> None:
+def check_stop_rule_metrics(simulation: Simulation, dataset: Dataset) -> None:
     """Check that an experiment measures on these data what its stop rules watch."""
     for rule in simulation.stop:
         rule.fit_loss(dataset.loss, by_function=simulation.evaluation.function is not None)
 
 
-def fit_shards(simulation: Simulation, shards: Shards) -> None:
+def check_client_shards(simulation: Simulation, shards: Shards) -> None:
     """Check that an experiment can train these clients."""
-    simulation._fit(shards.number)
-    warn_of_draws(simulation.devices, shards.number)
-    memory_estimate.require_steps(simulation.local, shards.sizes_N)
+    simulation._check_for_client_count(shards.number)
+    warn_of_global_rng_use(simulation.devices, shards.number)
+    memory_estimate.require_example_order_fits(simulation.local, shards.sizes_N)
 
 
-def unsplit(simulation: Simulation) -> Dataset:
+def load_unpartitioned_data(simulation: Simulation) -> Dataset:
     """Return an experiment's data with its loss, in their own order."""
-    read = _or_unread(simulation, loading.read)
+    read = _read_data_or_placeholder(simulation, loading.read)
     return loading.with_loss(read, simulation.loss, type(simulation.data).__name__)
 
 
-def _or_unread(simulation: Simulation, read: Callable[[Data], Dataset]) -> Dataset:
+def _read_data_or_placeholder(simulation: Simulation, read: Callable[[Data], Dataset]) -> Dataset:
     """Read the data. Items that make no arrays are left to the training function, unless model or loss need them."""
     try:
         return read(simulation.data)
     except (ConfigError, DataError) as error:
-        optional = simulation.local.train and is_users(simulation.model) and simulation.loss is None
-        dataset = left_unread(simulation.data, error) if optional and not isinstance(error, Changed) else None
+        optional = simulation.local.train and has_user_network(simulation.model) and simulation.loss is None
+        dataset = (
+            fall_back_to_loaders(simulation.data, error)
+            if optional and not isinstance(error, Changed)
+            else None
+        )
         if dataset is None:
             raise
         return dataset
 
 
-@on_driver
+@runs_on_driver
 def _read(data: Data) -> Dataset:
     if type(data).__module__.startswith("raysim.") and not isinstance(data, OwnData):
         return loading.read(data)
-    return global_generators.repeatable(
+    return global_generators.call_and_check_repeatable(
         lambda: loading.read(data),
         lambda read: (
             a for a in (read.x_train, read.y_train, read.x_test, read.y_test) if not isinstance(a, LazyArray)

@@ -8,17 +8,21 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, fields, replace
 from typing import Any, Literal, Protocol
 
-from raysim._core.common.name_hints import hinted
+from raysim._core.common.name_hints import with_argument_hints
 from raysim._core.interfaces import Loss
 from raysim._core.plugin import ConfigError, Count, NonNegative, Plugin, Positive
 from raysim._exchange.evaluation.evaluation import Evaluation
 from raysim._exchange.experiment_protocol import Experiment
-from raysim._report.headline_metric import caution, intended_column, validates
+from raysim._report.headline_metric import (
+    has_client_validation_data,
+    misleading_metric_warning,
+    personalised_column_if_needed,
+)
 from raysim._report.run_scoring import with_rounding
-from raysim._report.targets import require_target
-from raysim._report.units import Mode, better, is_total, label, with_unit
+from raysim._report.targets import validate_target
+from raysim._report.units import Mode, better, format_with_unit, is_cumulative_column, label
 from raysim.privacy import GaussianMechanism
-from raysim.privacy.accounting import accounting
+from raysim.privacy.accounting import import_dp_accounting
 
 BUDGETS = (
     "bits_up",
@@ -35,7 +39,7 @@ CRITERIA = ("target", "patience", *BUDGETS)
 HOW = "mode: max or mode: min in that entry of stop"
 
 
-@hinted
+@with_argument_hints
 @dataclass(frozen=True, kw_only=True)
 class Stop(Plugin):
     """Ends a run before its last round: at a target, when a metric stops improving, or before it exceeds a budget.
@@ -97,12 +101,12 @@ class Stop(Plugin):
         if self.patience is None and self.target is None and self.mode:
             raise ConfigError(f"mode belongs to target and patience, not to {given[0]}. Leave it out.")
         if self.target is not None:  # fit() requires the direction, which the experiment's metrics may define
-            require_target("Stop.target", self.target, self.mode or "min")
+            validate_target("Stop.target", self.target, self.mode or "min")
         if self.budget and not self.budget[1] > 0:
             raise ConfigError(
                 f"The target for epsilon is a budget and must be above 0, got {self.budget[1]}."
             )
-        if self.column and (self.column in BUDGETS or is_total(self.column)):
+        if self.column and (self.column in BUDGETS or is_cumulative_column(self.column)):
             instead = f"stop: [{{{self.column}: 1000}}]" if self.column in BUDGETS else "rounds"
             raise ConfigError(
                 f"{self.column} is a cost, not a metric to reach or improve. Limit it with {instead}."
@@ -161,9 +165,9 @@ class Stop(Plugin):
             )
         if self.column is None:
             return
-        if self.column in {f"val_{name}" for name in simulation.evaluation.measured} and not validates(
-            simulation
-        ):
+        if self.column in {
+            f"val_{name}" for name in simulation.evaluation.measured
+        } and not has_client_validation_data(simulation):
             raise ConfigError(
                 f"{self.column} is measured on held-out examples, and there are none. Hold some out with "
                 f"evaluation: {{validation: 0.1}}, or watch {self.column.removeprefix('val_')}."
@@ -176,7 +180,7 @@ class Stop(Plugin):
         This applies to accuracy if the loss does not define it and no evaluation function measures it, and to epsilon
         if dp-accounting is missing.
         """
-        if self.budget and self.budget[0] == "epsilon" and accounting() is None:
+        if self.budget and self.budget[0] == "epsilon" and import_dp_accounting() is None:
             raise ConfigError(
                 "Simulation.stop limits epsilon, which needs the package dp-accounting. Install it: pip install "
                 "dp-accounting"
@@ -211,19 +215,24 @@ def stops_of(simulation: WithStops) -> tuple[Stop, ...]:
     return (*simulation.stop, *budgets)
 
 
-def _with_metrics(simulation: WithStops) -> list[Stop]:
+def _stops_with_default_metrics(simulation: WithStops) -> list[Stop]:
     return [
-        rule.on(simulation.evaluation, intended_column("loss", [simulation])) for rule in stops_of(simulation)
+        rule.on(simulation.evaluation, personalised_column_if_needed("loss", [simulation]))
+        for rule in stops_of(simulation)
     ]
 
 
-def stop_cautions(simulation: WithStops) -> list[str]:
+def stop_rule_warnings(simulation: WithStops) -> list[str]:
     """Return a warning for each stop rule that watches the global model although clients use personal models."""
-    columns = [rule.column for rule in _with_metrics(simulation) if rule.column]
-    return [text for column in columns if (text := caution("Simulation.stop", column, [simulation]))]
+    columns = [rule.column for rule in _stops_with_default_metrics(simulation) if rule.column]
+    return [
+        text
+        for column in columns
+        if (text := misleading_metric_warning("Simulation.stop", column, [simulation]))
+    ]
 
 
-def require_counted(simulation: WithStops, totals: Mapping[str, Any]) -> None:
+def require_budget_counters(simulation: WithStops, totals: Mapping[str, Any]) -> None:
     """Raise ConfigError if a budget limits examples or tokens, and the run's totals lack them."""
     for name in ("examples_seen", "tokens_seen"):
         if name in totals or all(getattr(rule, name) is None for rule in simulation.stop):
@@ -257,7 +266,7 @@ class Ending:
         last: tuple[int, str] | None = None,
     ) -> None:
         self.reason, self._every = "", simulation.evaluation.every or 1
-        rules = _with_metrics(simulation)
+        rules = _stops_with_default_metrics(simulation)
         self.last = last
         self._totals: dict[str, float] = {}  # amount spent of each budget
         self._cost: dict[str, float] = {}  # amount spent by the costliest round
@@ -280,7 +289,7 @@ class Ending:
         """
         for name, limit in self.budgets:
             if totals.get(name, 0) > with_rounding(name, limit):
-                self.reason = _budget_reason(name, limit, totals["round"] - 1)
+                self.reason = _budget_exceeded_message(name, limit, totals["round"] - 1)
                 self.last = totals["round"] - 1, self.reason
                 return False
         return True
@@ -301,7 +310,7 @@ class Ending:
         """
         limit = next((limit for name, limit in self.budgets if name == "seconds"), math.inf)
         if not self.reason and seconds > limit:
-            self.reason = _budget_reason("seconds", limit, round)
+            self.reason = _budget_exceeded_message("seconds", limit, round)
 
     def see(self, numbers: Mapping[str, Any], evaluated: bool = True) -> None:
         """Record a row of metrics, and set ``reason`` if it ends the run.
@@ -319,12 +328,16 @@ class Ending:
             self._cost[name] = max(self._cost.get(name, 0), spent - self._totals.get(name, 0))
             self._totals[name] = spent
             if spent >= limit:
-                self.reason = f"{label(name)} reached {with_unit(name, limit)} after round {numbers['round']}"
+                self.reason = (
+                    f"{label(name)} reached {format_with_unit(name, limit)} after round {numbers['round']}"
+                )
                 return
         for i, (rule, column, mode) in enumerate(self._watched):
             value = numbers.get(column) if evaluated or rule.target else None
             if not self.reason and isinstance(value, (int, float)) and math.isfinite(value):
-                self.reason = self._why(i, rule, value if mode == "min" else -value, numbers["round"], mode)
+                self.reason = self._update_metric_stop_reason(
+                    i, rule, value if mode == "min" else -value, numbers["round"], mode
+                )
         last = numbers["round"] == self._simulation.rounds
         unused = numbers.get("bits_up", 0) == numbers.get("skipped_bits", 0)
         if last and (numbers.get("late") or numbers.get("skipped_bits")) and unused and not self.reason:
@@ -338,7 +351,7 @@ class Ending:
         other.see(numbers)
         return bool(other.reason)
 
-    def may_end_after(self, totals: Mapping[str, Any]) -> bool:
+    def is_budget_nearly_spent(self, totals: Mapping[str, Any]) -> bool:
         """Return whether two more rounds of the mean cost would exceed a budget, so that this one may be the last.
 
         Unlike ``near``, this depends on the totals alone, and so is the same after an interruption.
@@ -346,7 +359,7 @@ class Ending:
         growth = 1 + 2 / max(1, totals["round"])
         return any(totals.get(name, 0) * growth > limit for name, limit in self.budgets if name != "seconds")
 
-    def _why(self, i: int, rule: Stop, signed: float, round: int, mode: Mode) -> str:
+    def _update_metric_stop_reason(self, i: int, rule: Stop, signed: float, round: int, mode: Mode) -> str:
         """Update the best value for a patience rule, and return why a target or patience ends the run, or "".
 
         Args:
@@ -360,7 +373,9 @@ class Ending:
             [(metric, target)] = rule.target.items()
             reached = signed <= (target if mode == "min" else -target)
             return (
-                f"{label(metric)} reached {with_unit(metric, target)} after round {round}" if reached else ""
+                f"{label(metric)} reached {format_with_unit(metric, target)} after round {round}"
+                if reached
+                else ""
             )
         best, at, since = self._best.get(i, (math.inf, 0, 0))
         improved = signed < best - rule.min_change
@@ -401,8 +416,8 @@ def unheard(simulation: Experiment) -> str:
     )
 
 
-def _budget_reason(name: str, limit: float, round: int) -> str:
-    return f"{label(name)} would exceed {with_unit(name, limit)} after round {round}"
+def _budget_exceeded_message(name: str, limit: float, round: int) -> str:
+    return f"{label(name)} would exceed {format_with_unit(name, limit)} after round {round}"
 
 
 def why_over(simulation: WithStops, rows: Sequence[Mapping[str, Any]]) -> str:
@@ -425,10 +440,14 @@ def why_over(simulation: WithStops, rows: Sequence[Mapping[str, Any]]) -> str:
         for budget in ending.budgets
     }
     name, limit = max(share, key=lambda budget: share[budget])
-    return _budget_reason(name, limit, last["round"]) if share[name, limit] > 1 or not last["round"] else ""
+    return (
+        _budget_exceeded_message(name, limit, last["round"])
+        if share[name, limit] > 1 or not last["round"]
+        else ""
+    )
 
 
-def reason_in_brackets(why: str, round: int, told: set[str]) -> str:
+def format_reason_once(why: str, round: int, told: set[str]) -> str:
     """Return " (why)" for a progress line, and add the reason to ``told``; " (round N)" if it was there already."""
     text = f"round {round}" if why in told else why
     told.add(why)

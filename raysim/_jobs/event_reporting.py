@@ -9,36 +9,36 @@ from contextvars import ContextVar
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from raysim._coordinator.listeners.warning_once import each_warning_once
+from raysim._coordinator.listeners.warning_once import deduplicate_warnings
 from raysim._core.warning_categories import WarningRecord
-from raysim._jobs.progress_file import keep_progress
+from raysim._jobs.progress_file import keep_progress_file_updated
 from raysim._report import broken_pipe, job_display
 from raysim._report.events import Event, Waiting, Warned
 from raysim._report.job_events import JobListener, Notice, Started
 from raysim._report.job_progress import JobProgress, Kind
-from raysim._report.job_tracker import JobTracker
+from raysim._report.job_tracker import JobProgressTracker
 from raysim._report.notebook import in_notebook
-from raysim._report.progress import is_watched
+from raysim._report.progress import is_interactive_output
 
 Tell = Callable[[str], object]
 
 
 @dataclass
-class _Job:
+class _JobReporting:
     """The reporting state of the current job: its progress, its listeners and its open displays."""
 
-    tracker: JobTracker
+    tracker: JobProgressTracker
     listeners: list[JobListener]
     views: contextlib.ExitStack = field(default_factory=contextlib.ExitStack)
     seen: set[str] = field(default_factory=set)  # the texts of the notices and warnings reported so far
 
 
-_JOB: ContextVar[_Job | None] = ContextVar("job", default=None)
+_JOB: ContextVar[_JobReporting | None] = ContextVar("job", default=None)
 _LISTENERS: ContextVar[tuple[JobListener, ...]] = ContextVar("job_listeners", default=())
 
 
 @contextlib.contextmanager
-def report_job(
+def job_reporting_context(
     kind: Kind, name: str, progress: bool | None = False, tell: Tell | None = None
 ) -> Iterator[None]:
     """Track the code within the context as one job, and report each distinct notice and warning only once.
@@ -50,13 +50,13 @@ def report_job(
             progress, and only if ``tell`` is not given. False does neither.
         tell: a callback that receives each line instead of it being printed.
     """
-    job = _Job(JobTracker(kind, name), list(_LISTENERS.get()))
+    job = _JobReporting(JobProgressTracker(kind, name), list(_LISTENERS.get()))
     if tell is not None:
-        job.listeners.append(functools.partial(_tell_line, tell))
-    with job.views, each_warning_once(seen=job.seen):
+        job.listeners.append(functools.partial(_emit_event_line, tell))
+    with job.views, deduplicate_warnings(seen=job.seen):
         job.views.callback(_JOB.reset, _JOB.set(job))
-        if progress or (progress is None and tell is None and is_watched()):
-            _add_display(job, prints=bool(progress) and tell is None)
+        if progress or (progress is None and tell is None and is_interactive_output()):
+            _add_progress_display(job, prints=bool(progress) and tell is None)
         try:
             yield
         except KeyboardInterrupt:
@@ -68,14 +68,14 @@ def report_job(
         job.tracker.end("finished")
 
 
-def join_job(
+def join_or_start_job_reporting(
     kind: Kind, name: str, progress: bool, tell: Tell | None
 ) -> contextlib.AbstractContextManager[None]:
-    """Return the context manager of ``report_job``, or one that does nothing if a job is already being tracked."""
-    return contextlib.nullcontext() if _JOB.get() else report_job(kind, name, progress, tell)
+    """Return ``job_reporting_context``, or a context that does nothing if a job is already being tracked."""
+    return contextlib.nullcontext() if _JOB.get() else job_reporting_context(kind, name, progress, tell)
 
 
-def _add_display(job: _Job, prints: bool) -> None:
+def _add_progress_display(job: _JobReporting, prints: bool) -> None:
     console = broken_pipe.console()
     if console.is_interactive:
         job.views.enter_context(job_display.show_in_terminal(console, job.tracker.current))
@@ -84,11 +84,11 @@ def _add_display(job: _Job, prints: bool) -> None:
     if prints:
         tell = functools.partial(job_display.print_line, console)
         is_live = console.is_interactive or in_notebook()
-        job.listeners.append(functools.partial(_tell_line, tell, with_runs=not is_live))
+        job.listeners.append(functools.partial(_emit_event_line, tell, with_runs=not is_live))
 
 
-def _tell_line(tell: Tell, event: Event, progress: JobProgress, with_runs: bool = True) -> None:
-    if line := job_display.plain_line(event, progress, with_runs):
+def _emit_event_line(tell: Tell, event: Event, progress: JobProgress, with_runs: bool = True) -> None:
+    if line := job_display.format_event_for_log(event, progress, with_runs):
         tell(line)
 
 
@@ -120,7 +120,7 @@ def report_start(folder: Path | str | None) -> None:
     """Report that planning has ended, and start writing the progress to ``folder``, which the job has validated."""
     report(Started())
     if folder is not None and (job := _JOB.get()):
-        job.views.enter_context(keep_progress(folder, job.tracker.current))
+        job.views.enter_context(keep_progress_file_updated(folder, job.tracker.current))
 
 
 def notify(text: str, may_recur: bool = False) -> None:

@@ -6,7 +6,7 @@ from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING
 
 from raysim._actors.cluster.bundles import Bundle, actor_bundles, process_bundle
-from raysim._coordinator.launch import needs_actor
+from raysim._coordinator.launch import needs_coordinator_actor
 from raysim._core.placement import Placement
 
 if TYPE_CHECKING:
@@ -31,7 +31,7 @@ class Hardware:
     most: int = 0
     is_local: bool = False
 
-    def place_run(self, simulation: Simulation) -> Simulation:
+    def with_device_applied(self, simulation: Simulation) -> Simulation:
         """Return an experiment on this device."""
         if self.device == "auto":
             return simulation
@@ -52,6 +52,6 @@ AS_PLACED = Hardware()
 """Every run goes by its own placement."""
 
 
-def on_workers(placement: Placement) -> bool:
+def runs_on_cluster_workers(placement: Placement) -> bool:
     """Return whether runs without client actors train on a cluster."""
-    return not placement.actors and needs_actor(placement, None)
+    return not placement.actors and needs_coordinator_actor(placement, None)

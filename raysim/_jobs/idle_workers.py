@@ -8,7 +8,7 @@ from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 
 from raysim._clients.hardware.threads import usable_cores
-from raysim._jobs.hardware_choice import ManyRuns
+from raysim._jobs.hardware_choice import JobWorkload
 from raysim._jobs.hardware_description import Hardware
 
 WIDEST = 12  # the largest ``at_once`` that is advised; wider searches need hardly fewer stages
@@ -32,12 +32,14 @@ class Width:
     trials: float = math.inf
 
 
-def advise_on_width(searches: Iterable[Width | None], job: ManyRuns, hardware: Hardware) -> Iterator[str]:
+def advise_on_idle_workers(
+    searches: Iterable[Width | None], job: JobWorkload, hardware: Hardware
+) -> Iterator[str]:
     """Yield a line if more than half of the workers would be idle, and wider stages would give them work."""
     widths = [width for width in searches if width]
     if not widths or not hardware.most:  # then it is too short for workers, or cannot have any
         return
-    capacity = min(_count_capacity(job, hardware), job.concurrent or math.inf)
+    capacity = min(_count_possible_workers(job, hardware), job.concurrent or math.inf)
     busy = sum(width.at_once * width.seeds for width in widths)
     fitting = capacity / sum(width.seeds for width in widths)
     at_once = int(min(fitting, WIDEST, *(width.trials / MIN_STAGES for width in widths)))
@@ -48,7 +50,7 @@ def advise_on_width(searches: Iterable[Width | None], job: ManyRuns, hardware: H
         )
 
 
-def _count_capacity(job: ManyRuns, hardware: Hardware) -> float:
+def _count_possible_workers(job: JobWorkload, hardware: Hardware) -> float:
     """Return the workers that the job could have if it had more runs."""
     if hardware.most < job.runs or hardware.device == "cuda":
         return hardware.most
@@ -59,4 +61,4 @@ def _count_capacity(job: ManyRuns, hardware: Hardware) -> float:
         return hardware.most
     from raysim._actors.cluster import capacity  # imports Ray
 
-    return capacity.room_for(hardware.bundles(job.placement))
+    return capacity.count_bundle_sets_that_fit(hardware.bundles(job.placement))

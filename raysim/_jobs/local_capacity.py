@@ -14,13 +14,13 @@ import numpy as np
 from raysim._clients.hardware import allocator, memory_estimate
 from raysim._clients.hardware.gpu_choice import CORE_FLOPS, training_flops
 from raysim._clients.hardware.threads import threads
-from raysim._coordinator.invariants.on_gpu import find_rule_obstacle
+from raysim._coordinator.invariants.on_gpu import why_rule_may_fail_on_gpu
 from raysim._coordinator.launch import with_absolute_paths
 from raysim._coordinator.preparation.memory_sizes import LIBRARIES
-from raysim._coordinator.preparation.peak_memory import footprint
-from raysim._coordinator.preparation.preparation_cache import Reuse
-from raysim._coordinator.prepare import Prepared, prepare
-from raysim._core.common.equality import same
+from raysim._coordinator.preparation.peak_memory import estimate_peak_memory
+from raysim._coordinator.preparation.preparation_cache import PreparationCache
+from raysim._coordinator.prepare import PreparedExperiment, prepare
+from raysim._core.common.equality import values_equal
 from raysim._core.user_code import import_paths
 from raysim._experiment import config
 from raysim._experiment.simulation import Simulation
@@ -45,7 +45,7 @@ class Kind:
     rounds: float = 0
 
 
-def find_kinds(stacks: Stacks) -> list[Kind]:
+def group_runs_by_shape(stacks: Stacks) -> list[Kind]:
     """Return the kinds of a job's stacks; of very many, an even sample that has the rounds of all."""
     experiments = {id(stack[0]): stack[0] for stack in stacks}  # a large job repeats a few objects
     found: list[tuple[Any, Kind]] = []
@@ -61,7 +61,7 @@ def find_kinds(stacks: Stacks) -> list[Kind]:
         )
         code = [part.where for part in config.own_parts(sim)], type(sim.rule), sim.execution, sim.loss
         key = sizes, code, sim.local.keep_state, sim.model, sim.partition, sim.data
-        kind = next((kind for other, kind in found[-MOST_KINDS:] if same(key, other)), None)
+        kind = next((kind for other, kind in found[-MOST_KINDS:] if values_equal(key, other)), None)
         if kind is None:
             kind = Kind(sim, stacked)
             found.append((key, kind))
@@ -70,35 +70,38 @@ def find_kinds(stacks: Stacks) -> list[Kind]:
     return [Kind(with_absolute_paths(k.simulation), k.stacked, step * k.rounds) for _, k in found[::-step]]
 
 
-def measure_each(kinds: list[Kind], measure: Callable[[Prepared, Kind], T]) -> list[T]:
+def prepare_and_measure_kinds(kinds: list[Kind], measure: Callable[[PreparedExperiment, Kind], T]) -> list[T]:
     """Prepare and measure each kind. The runs report errors and warnings, so those that fail are left out."""
     results = []
-    with warnings.catch_warnings(), Reuse().active():
+    with warnings.catch_warnings(), PreparationCache().active():
         warnings.simplefilter("ignore")
         for kind in kinds:
             with contextlib.suppress(Exception), threads(kind.simulation.placement.threads):
-                results.append(measure(prepare(kind.simulation, try_rule=find_rule_obstacle), kind))
+                results.append(measure(prepare(kind.simulation, try_rule=why_rule_may_fail_on_gpu), kind))
     return results
 
 
-class Capacity(NamedTuple):
+class LocalCapacity(NamedTuple):
     """The estimated seconds of a job on one core, and the processes that fit into memory; 0 unless two do."""
 
     seconds: float = 0.0
     processes: int = 0
 
 
-def measure_capacity(stacks: Stacks, most: int, reused: int) -> Capacity:
+def estimate_local_capacity(stacks: Stacks, most: int, reused: int) -> LocalCapacity:
     """Return the room for up to ``most`` processes, each of which keeps ``reused`` experiments."""
-    costs = measure_each(find_kinds(stacks), lambda prepared, kind: _estimate_cost(prepared, kind, reused))
+    costs = prepare_and_measure_kinds(
+        group_runs_by_shape(stacks),
+        lambda prepared, kind: _estimate_seconds_and_bytes(prepared, kind, reused),
+    )
     if not costs:
-        return Capacity()
-    allocator.give_back()
+        return LocalCapacity()
+    allocator.release_freed_memory()
     number = int(min(most, MEMORY_SHARE * memory_estimate.physical() / max(size for _, size in costs)))
-    return Capacity(sum(seconds for seconds, _ in costs), number if number > 1 else 0)
+    return LocalCapacity(sum(seconds for seconds, _ in costs), number if number > 1 else 0)
 
 
-def can_leave(sim: Simulation) -> bool:
+def can_run_in_subprocess(sim: Simulation) -> bool:
     """Return whether an experiment may train on a worker. For a program's own parts, ``Guard`` decides."""
     if sim.execution.form == "fastest":  # timings would choose another backend on a busy machine
         return False
@@ -113,7 +116,7 @@ def can_leave(sim: Simulation) -> bool:
     return True
 
 
-def _estimate_cost(prepared: Prepared, kind: Kind, reused: int) -> tuple[float, float]:
+def _estimate_seconds_and_bytes(prepared: PreparedExperiment, kind: Kind, reused: int) -> tuple[float, float]:
     """Return the seconds of all stacks of a kind on one core, and the bytes of a process that trains one."""
     local = prepared.simulation.local
     sizes_N = prepared.shards.sizes_N
@@ -124,4 +127,4 @@ def _estimate_cost(prepared: Prepared, kind: Kind, reused: int) -> tuple[float, 
     kept = prepared.shards.number * (prepared.sizes.kept_client + prepared.sizes.maybe_kept)
     copies = 0 if can_share([prepared.setup.dataset.x_train] * reused) else reused  # besides the one in use
     further = min((kind.stacked - 1) * kept, memory_estimate.STACKED) + copies * prepared.sizes.data
-    return kind.rounds * kind.stacked * seconds, sum(footprint(prepared, 0)) - LIBRARIES + further
+    return kind.rounds * kind.stacked * seconds, sum(estimate_peak_memory(prepared, 0)) - LIBRARIES + further

@@ -9,14 +9,19 @@ from dataclasses import replace
 from time import monotonic
 
 from raysim._actors.snapshot import snapshot
-from raysim._actors.snapshot.side_effect_guard import FailedOnWorker, Guard, MustStay, find_patch
+from raysim._actors.snapshot.side_effect_guard import (
+    FailedOnWorker,
+    MustStay,
+    SideEffectGuard,
+    find_monkey_patch,
+)
 from raysim._coordinator import call_context
 from raysim._core.files.job_input_cache import Changed
 from raysim._core.user_code import import_paths
 from raysim._core.warning_categories import PerformanceWarning
 from raysim._jobs import local_capacity
 from raysim._jobs.event_reporting import notify
-from raysim._jobs.hardware_choice import ManyRuns
+from raysim._jobs.hardware_choice import JobWorkload
 from raysim._jobs.hardware_description import Hardware
 from raysim._jobs.runner import PoolRunner, Runner, T
 
@@ -27,23 +32,25 @@ PROVEN_SLOW = 20.0  # seconds after which a search is expected to have many more
 class LocalRunner(PoolRunner):
     """Without workers it acts as ``Runner``. It has them from the start if the hardware says so."""
 
-    def __init__(self, job: ManyRuns, hardware: Hardware) -> None:
+    def __init__(self, job: JobWorkload, hardware: Hardware) -> None:
         super().__init__(job.placement, hardware, job.reused)
         self.has_workers = False
         self._job = job
         self._may_move = True
         self._handler = signal.getsignal(signal.SIGINT)
-        has_own_code = snapshot.has_own_code() and not import_paths.is_command()
-        self._guard = Guard(job.experiments) if has_own_code or job.program_parts else None
+        has_own_code = snapshot.job_has_user_code() and not import_paths.is_command()
+        self._guard = (
+            SideEffectGuard(job.experiments) if has_own_code or job.user_program_components else None
+        )
         self._began = monotonic()
         if hardware.most:
             self._move_to_workers()
 
     def _before_item(self) -> None:
-        if self._is_worth_moving():
+        if self._should_move_to_workers():
             self._move_to_workers()
 
-    def _is_worth_moving(self) -> bool:
+    def _should_move_to_workers(self) -> bool:
         seconds = monotonic() - self._began
         if not self._may_move or seconds < WARM_UP or sum(len(batch.left) for batch in self._batches) < 2:
             return False
@@ -57,12 +64,12 @@ class LocalRunner(PoolRunner):
     def _move_to_workers(self) -> None:
         self._may_move = False
         try:
-            if not import_paths.is_command() and (name := find_patch()):
+            if not import_paths.is_command() and (name := find_monkey_patch()):
                 raise MustStay(f"your program has changed {name}")
             if self._guard:
-                self._guard.require_movable()
+                self._guard.require_picklable()
         except MustStay as why:
-            self._stay(why)
+            self._fall_back_to_this_process(why)
             return
         if most := self.hardware.most or self._job.capacity.processes:
             notify(f"The runs train in up to {most} processes. The field concurrent sets a lower limit.")
@@ -71,7 +78,7 @@ class LocalRunner(PoolRunner):
             for batch in self._batches:
                 self._spread(batch)
 
-    def _stay(self, why: object) -> None:
+    def _fall_back_to_this_process(self, why: object) -> None:
         self.has_workers = False
         self._held.close()
         text = f"The runs train in this process, one at a time, since {why}. Set concurrent=1 to accept that."
@@ -83,8 +90,8 @@ class LocalRunner(PoolRunner):
     def call(self, function: Callable[[], T], affinity: Hashable = None, name: str = "a pilot run") -> T:
         """See ``Runner``."""
         if not self.has_workers:
-            self._await_turn()
-            return call_context.call_and_collect(function)
+            self._wait_for_earlier_items()
+            return call_context.call_then_collect_garbage(function)
         if not self._guard:
             return super().call(function, affinity, name)
         failure = ""
@@ -92,16 +99,16 @@ class LocalRunner(PoolRunner):
             return super().call(self._guard.wrap(function), affinity, name)
         except (MustStay, Changed) as why:
             if self.has_workers:
-                self._stay(str(why).partition(". ")[0])
+                self._fall_back_to_this_process(str(why).partition(". ")[0])
         except FailedOnWorker as error:
             failure = str(error)
         except call_context.JobStopped:  # another call may have brought the job back
             pass
-        self._await_turn()
+        self._wait_for_earlier_items()
         with call_context.defer_signals(), Runner(self.hardware).active():
-            result = call_context.call_and_collect(function)
+            result = call_context.call_then_collect_garbage(function)
         if self.has_workers:
-            self._stay(f"{name} fails in other processes with {failure}")
+            self._fall_back_to_this_process(f"{name} fails in other processes with {failure}")
         return result
 
     def count_free_workers(self) -> int:

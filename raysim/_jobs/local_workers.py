@@ -70,11 +70,11 @@ class _Subprocess(Process):
 
     def send(self, function: Callable[[], Any], at_once: int) -> None:
         cores = max(1, self._cores // at_once)  # a job with few calls at a time still uses all cores
-        _post(self.calls, (self._unsent_job, cores, pickle_call(function)))
+        _send_ignoring_errors(self.calls, (self._unsent_job, cores, pickle_call(function)))
         self._unsent_job = b""
 
     def stop(self) -> None:
-        _post(self.control, "stop")
+        _send_ignoring_errors(self.control, "stop")
 
     def end(self, patience: float) -> int | None:
         """Return its exit code if it ends within so many seconds; else kill it."""
@@ -84,7 +84,7 @@ class _Subprocess(Process):
             return self.child.kill()
 
 
-def _post(pipe: Any, message: object) -> None:
+def _send_ignoring_errors(pipe: Any, message: object) -> None:
     with contextlib.suppress(OSError):  # the worker has died, which the pool learns when it listens
         pipe.send(message)
 
@@ -95,8 +95,8 @@ class LocalPool(Pool[_Subprocess]):
     def __init__(self, max_workers: int, reused: int) -> None:
         super().__init__(max_workers)
         self._reused = reused
-        self._job = ray.cloudpickle.dumps(snapshot.with_snapshot(None, on_ray=False))
-        self._exit_seconds = exit_handlers.PATIENCE if snapshot.has_own_code() else 0.0
+        self._job = ray.cloudpickle.dumps(snapshot.attach_job_snapshot(None, on_ray=False))
+        self._exit_seconds = exit_handlers.PATIENCE if snapshot.job_has_user_code() else 0.0
         self._cores = threads.usable_cores()
 
     def _add_process(self) -> _Subprocess:
@@ -105,7 +105,7 @@ class LocalPool(Pool[_Subprocess]):
     def _end_processes(self, processes: list[_Subprocess]) -> None:
         """Idle ones with the user's code exit as Python does."""
         for process in processes:
-            _post(process.calls, None)
+            _send_ignoring_errors(process.calls, None)
         for process in processes:
             process.end(self._exit_seconds if process.name and not process.call else 0.0)
 
@@ -123,7 +123,7 @@ class LocalPool(Pool[_Subprocess]):
             code = process.end(exit_handlers.PATIENCE)
             why = f"the exit code was {code}. To train in the job's own process, set concurrent to 1"
             is_memory = code == -signal.SIGKILL
-            self._on_loss(process, "memory has probably run out" if is_memory else why, is_memory)
+            self._on_process_lost(process, "memory has probably run out" if is_memory else why, is_memory)
 
 
 def serve_calls(calls_file: int, control_file: int, reused: int) -> None:
@@ -131,7 +131,7 @@ def serve_calls(calls_file: int, control_file: int, reused: int) -> None:
     signal.signal(signal.SIGTERM, ignore_signal)  # which forked children do not keep
     calls = job_calls.pipe = Connection(calls_file)
     worker = Worker(None, 0, os.getcwd(), reused)
-    threading.Thread(target=_follow_job, args=(Connection(control_file), worker), daemon=True).start()
+    threading.Thread(target=_serve_control_pipe, args=(Connection(control_file), worker), daemon=True).start()
     with contextlib.suppress(EOFError, OSError), reusing_memory():
         calls.send(worker.name())
         while call := calls.recv():
@@ -142,12 +142,12 @@ def serve_calls(calls_file: int, control_file: int, reused: int) -> None:
             calls.send_bytes(ray.cloudpickle.dumps(worker.call(pickled)))
 
 
-def _follow_job(control: Connection, worker: Worker) -> None:
+def _serve_control_pipe(control: Connection, worker: Worker) -> None:
     """Report progress, and pass on requests to stop. If the job is killed, nothing may go on writing to its folder."""
     with contextlib.suppress(EOFError, OSError):
         while True:
             if control.poll(heartbeat.SECONDS) and control.recv():
                 worker.stop()
-            elif heartbeat.take_beat():
+            elif heartbeat.consume_heartbeat():
                 control.send(True)
     os.kill(os.getpid(), signal.SIGKILL)

@@ -16,20 +16,20 @@ import torch
 from ray.exceptions import RayError
 
 from raysim._actors.cluster import local_ray, placement_groups
-from raysim._actors.cluster.driver_node import DriverNode
+from raysim._actors.cluster.driver_node import DriverNodeHandle
 from raysim._actors.snapshot import exit_handlers, snapshot
 from raysim._actors.transport import wrap_for_ray
 from raysim._clients.hardware import gpu_memory
 from raysim._coordinator import call_context
-from raysim._coordinator.call_context import Reply
+from raysim._coordinator.call_context import CallResult
 from raysim._coordinator.listeners import heartbeat
-from raysim._coordinator.listeners.events import hear_warnings
-from raysim._coordinator.preparation.preparation_cache import Reuse
+from raysim._coordinator.listeners.events import reset_warning_filters
+from raysim._coordinator.preparation.preparation_cache import PreparationCache
 from raysim._coordinator.worker_group import HostLost
 from raysim._core.files.file_systems import reason
 from raysim._core.placement import IN_WORKER
 from raysim._core.user_code.errors import short_traceback
-from raysim._core.warning_categories import records_of
+from raysim._core.warning_categories import to_warning_records
 
 
 class Worker:
@@ -42,44 +42,48 @@ class Worker:
         reused: how many prepared experiments it keeps.
     """
 
-    def __init__(self, driver: DriverNode | None, gpus: float, working_folder: str, reused: int) -> None:
+    def __init__(
+        self, driver: DriverNodeHandle | None, gpus: float, working_folder: str, reused: int
+    ) -> None:
         if os.path.isdir(working_folder):  # for relative paths in the user's code; another node may lack it
             os.chdir(working_folder)
         if 0 < gpus < 1 and torch.cuda.is_available():
-            gpu_memory.limit(gpus)
+            gpu_memory.limit_gpu_share(gpus)
         os.environ[IN_WORKER] = "1"
-        local_ray.shield_only_this_process()
+        local_ray.unblock_signals_for_children()
         self._driver = call_context.driver = driver
-        self._reuse = Reuse(reused)
+        self._reuse = PreparationCache(reused)
 
     def name(self) -> str:
         """Return where the user finds this process."""
         return f"process {os.getpid()} on {socket.gethostname()}"
 
-    def call(self, pickled: bytes) -> Reply:
+    def call(self, pickled: bytes) -> CallResult:
         """Make a call. Only the loss of another process is raised, so that the call is repeated."""
-        local_ray.shield_only_this_process()
+        local_ray.unblock_signals_for_children()
         with (
-            self._driver.read_data_there() if self._driver else contextlib.nullcontext(),
+            self._driver.read_data_on_driver() if self._driver else contextlib.nullcontext(),
             self._reuse.active(),
-            placement_groups.lent(0, again=True) if self._driver else contextlib.nullcontext(),
+            placement_groups.lend_placement_group(0, again=True)
+            if self._driver
+            else contextlib.nullcontext(),
             warnings.catch_warnings(record=True) as caught,
         ):
-            hear_warnings()
+            reset_warning_filters()
             try:
-                with snapshot.run_in_job():
+                with snapshot.job_call_context():
                     function: Callable[[], Any] = ray.cloudpickle.loads(pickled)
-                    answer = Reply(call_context.call_and_collect(function))
+                    answer = CallResult(call_context.call_then_collect_garbage(function))
             except (RayError, HostLost):
                 raise
             except (Exception, KeyboardInterrupt) as error:
-                answer = Reply(error=_portable(error))
+                answer = CallResult(error=_picklable_error(error))
         exit_handlers.flush_files()
-        return replace(answer, warnings=(*records_of(caught), *snapshot.cautions()))
+        return replace(answer, warnings=(*to_warning_records(caught), *snapshot.variable_mismatch_warnings()))
 
     def take_beat(self) -> bool:
         """Return whether a round has ended since the last question."""
-        return heartbeat.take_beat()
+        return heartbeat.consume_heartbeat()
 
     def stop(self) -> None:
         """Ask the call in progress to end."""
@@ -91,7 +95,7 @@ def pickle_call(function: Callable[[], Any]) -> bytes:
     return ray.cloudpickle.dumps(wrap_for_ray(function, always=True))
 
 
-def _portable(error: BaseException) -> BaseException:
+def _picklable_error(error: BaseException) -> BaseException:
     """The user's own error may not survive pickling."""
     with contextlib.suppress(Exception):
         return ray.cloudpickle.loads(ray.cloudpickle.dumps(error))

@@ -7,7 +7,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 from raysim._experiment.storage import file_io
-from raysim._report.job_display import keep_updating
+from raysim._report.job_display import update_in_background
 from raysim._report.job_progress import FILE, JobProgress
 
 PAUSE = 2.0  # seconds between files, which also show that the job is alive
@@ -21,7 +21,7 @@ def is_progress_file(place: Path | str, name: str) -> bool:
     return False
 
 
-def keep_progress(
+def keep_progress_file_updated(
     place: Path | str, current: Callable[[], JobProgress]
 ) -> contextlib.AbstractContextManager[None]:
     """Rewrite the file within the context, unless it is a user's, or a later job has taken the folder over."""
@@ -43,4 +43,4 @@ def keep_progress(
         folder.write(FILE, progress.to_json())
         has_written = True
 
-    return keep_updating(write, URL_PAUSE if file_io.is_url(place) else PAUSE)
+    return update_in_background(write, URL_PAUSE if file_io.is_url(place) else PAUSE)

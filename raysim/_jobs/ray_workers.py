@@ -21,13 +21,13 @@ from ray.util.placement_group import PlacementGroup
 from ray.util.scheduling_strategies import PlacementGroupSchedulingStrategy
 
 from raysim._actors import warm_actors
-from raysim._actors.actor_pool import finish_process
+from raysim._actors.actor_pool import run_actor_exit_handlers
 from raysim._actors.cluster import placement_groups, ray_internals, reservations
 from raysim._actors.cluster.bundles import STRATEGY
-from raysim._actors.cluster.driver_node import DriverNode
+from raysim._actors.cluster.driver_node import DriverNodeHandle
 from raysim._actors.cluster.survey import SEEING
 from raysim._actors.snapshot import exit_handlers, snapshot
-from raysim._coordinator.call_context import Reply
+from raysim._coordinator.call_context import CallResult
 from raysim._coordinator.listeners import heartbeat
 from raysim._core.files.file_systems import reason
 from raysim._core.machine import portable_kernels
@@ -59,7 +59,7 @@ class _Slot(Process):
         self.actor = self.task = self.beat = None
         self.node = self.name = ""
 
-    def ask_name(self) -> None:
+    def request_actor_name(self) -> None:
         self.name = ""
         self.task = self.actor.name.remote()
 
@@ -79,14 +79,16 @@ class RayPool(Pool[_Slot]):
 
     idle_seconds = 30.0  # a new process takes about ten to start
 
-    def __init__(self, placement: Placement, hardware: Hardware, driver: DriverNode, reused: int) -> None:
+    def __init__(
+        self, placement: Placement, hardware: Hardware, driver: DriverNodeHandle, reused: int
+    ) -> None:
         super().__init__(hardware.most)
         self._placement = placement
         self._bundles = hardware.bundles(placement)
-        self._driver = ray.put(snapshot.with_snapshot(driver))
-        self._has_own_code = snapshot.has_own_code()
+        self._driver = ray.put(snapshot.attach_job_snapshot(driver))
+        self._has_own_code = snapshot.job_has_user_code()
         self._reused = reused
-        self._wait = reservations.Wait(
+        self._wait = reservations.ResourceWait(
             self._bundles, placement.wait, report_wait, tell_end=report_end_of_wait
         )
         self._next_look = 0.0
@@ -94,7 +96,7 @@ class RayPool(Pool[_Slot]):
         if placement.actors:
             first = placement_groups.reserve_actors(placement, report_wait)
         else:
-            first = placement_groups.reserve_process(placement, None, report_wait, self._bundles[0])
+            first = placement_groups.reserve_single_process(placement, None, report_wait, self._bundles[0])
         self._processes.append(_Slot(first))
         self._processes[0].active_at = self.now()
 
@@ -104,8 +106,8 @@ class RayPool(Pool[_Slot]):
     def _end_processes(self, processes: list[_Slot]) -> None:
         def end() -> None:
             if self._has_own_code:
-                exit_handlers.call_in(
-                    [slot.actor for slot in processes if slot.name and not slot.call], finish_process
+                exit_handlers.call_in_live_actors(
+                    [slot.actor for slot in processes if slot.name and not slot.call], run_actor_exit_handlers
                 )
             with contextlib.suppress(RayError):  # the cluster is gone
                 for slot in processes:
@@ -135,46 +137,46 @@ class RayPool(Pool[_Slot]):
                     self._on_message(slot, ray.get(slot.beat))
                 slot.beat = None
             if slot.task in done:
-                self._collect(slot)
+                self._collect_task_result(slot)
         if self.now() >= self._next_look and self._deadline == math.inf:
-            self._follow_groups()
+            self._poll_placement_groups()
             self._next_look = self.now() + reservations.LOOK
 
-    def _collect(self, slot: _Slot) -> None:
+    def _collect_task_result(self, slot: _Slot) -> None:
         task = slot.task
         slot.task = None
         try:
             message: Any = ray.get(task)
         except RayError as error:
-            if not slot.call and (why := placement_groups.start_failure(error)):
+            if not slot.call and (why := placement_groups.actor_start_failure_reason(error)):
                 raise ConfigError(f"A process on the cluster cannot start: {why}") from None
             for other in self._processes:  # they may be lost too, and must not use up the call's retries
                 if other.is_free:
-                    other.ask_name()
-            self._on_loss(slot, reason(error), isinstance(error, OutOfMemoryError))
+                    other.request_actor_name()
+            self._on_process_lost(slot, reason(error), isinstance(error, OutOfMemoryError))
             return
         self._on_message(slot, message)
         # After an error, CUDA may refuse all further work, and client actors may be amid a round.
         if (
-            isinstance(message, Reply)
+            isinstance(message, CallResult)
             and message.error
             and (self._placement.actors or "GPU" in self._bundles[0])
         ):
             slot.restart()
 
-    def _follow_groups(self) -> None:
+    def _poll_placement_groups(self) -> None:
         """Start processes in groups that have nodes, and leave nodes that are lost or about to be."""
         draining = ray_internals.draining_nodes()
         for slot in self._processes:
             group = ray.util.placement_group_table(slot.group)
             nodes = list(group["bundles_to_node_id"].values()) if group.get("state") == "CREATED" else []
             if any(node in draining for node in nodes):
-                self._dismiss(slot)
+                self._drain_process(slot)
             elif nodes and slot.actor is None:
                 self._start_actor(slot, nodes[0])
             elif slot.actor is not None and not nodes:  # it might wait for its client actors for ever
                 slot.node = ""
-                self._on_loss(slot, "its node was lost")
+                self._on_process_lost(slot, "its node was lost")
             elif (
                 slot.actor and slot.call and not slot.beat and self.now() - slot.active_at > heartbeat.SECONDS
             ):
@@ -197,4 +199,4 @@ class RayPool(Pool[_Slot]):
         remote: Any = ray.remote(**options)(Worker)
         slot.actor = remote.remote(self._driver, own.get("GPU", 0), os.getcwd(), self._reused)
         slot.node = node
-        slot.ask_name()
+        slot.request_actor_name()

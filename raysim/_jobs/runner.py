@@ -20,11 +20,11 @@ from typing import Any, TypeVar
 
 import greenlet
 
-from raysim._coordinator.call_context import JobStopped, call_and_collect
-from raysim._coordinator.listeners.events import interruptible
+from raysim._coordinator.call_context import JobStopped, call_then_collect_garbage
+from raysim._coordinator.listeners.events import stop_gracefully_on_signal
 from raysim._core.placement import Placement
 from raysim._jobs.hardware_description import AS_PLACED, Hardware
-from raysim._jobs.worker_pool import Call, Pool
+from raysim._jobs.worker_pool import Pool, QueuedCall
 
 T = TypeVar("T")
 Item = TypeVar("Item")
@@ -57,7 +57,7 @@ class Runner:
         Raises:
             KeyboardInterrupt: the job was stopped.
         """
-        return call_and_collect(function)
+        return call_then_collect_garbage(function)
 
     def each(self, search: Callable[[Item], T], items: Iterable[Item]) -> list[T]:
         """Return ``search(item)`` for each item. The items start in order, and their calls may overlap.
@@ -93,7 +93,7 @@ def current_runner() -> Runner:
 
 
 @dataclass(eq=False)
-class _Batch:
+class _MapState:
     """The state of one call of ``each``. More coroutines can join at any time and take its remaining items."""
 
     search: Callable[[Any], Any]
@@ -116,7 +116,7 @@ class _Batch:
         return (time.monotonic() - self.began) * len(self.left) / max(1, begun)
 
 
-_POSITION: contextvars.ContextVar[tuple[tuple[_Batch, int], ...]] = contextvars.ContextVar(
+_POSITION: contextvars.ContextVar[tuple[tuple[_MapState, int], ...]] = contextvars.ContextVar(
     "position", default=()
 )
 
@@ -138,8 +138,8 @@ class PoolRunner(Runner):
         self._is_stopping = False
         self._error: BaseException | None = None
         self._loop = greenlet.getcurrent()
-        self._prepared: deque[greenlet.greenlet] = deque()
-        self._batches: list[_Batch] = []
+        self._runnable: deque[greenlet.greenlet] = deque()
+        self._batches: list[_MapState] = []
         self._awaited: dict[threading.Event, Future[None]] = {}
 
     def _create_pool(self) -> Pool[Any]:
@@ -153,7 +153,7 @@ class PoolRunner(Runner):
         driver = self._held.enter_context(driver_node.serve_files())
         return RayPool(self._placement, self.hardware, driver, self._reused)
 
-    def _open_pool(self) -> Pool[Any]:
+    def _get_or_create_pool(self) -> Pool[Any]:
         if not (self._pool or self._is_stopping):
             try:
                 self._pool = self._create_pool()
@@ -161,7 +161,7 @@ class PoolRunner(Runner):
                 self._stop(error)
             else:
                 self._held.callback(self._pool.close)
-                self._held.enter_context(interruptible(self._stop))
+                self._held.enter_context(stop_gracefully_on_signal(self._stop))
         if self._is_stopping or not self._pool:
             raise JobStopped
         return self._pool
@@ -177,14 +177,14 @@ class PoolRunner(Runner):
         settings = warnings.filters, warnings.showwarning  # these are global, but each search has its own
         current = greenlet.getcurrent()
         if current is not self._loop:
-            future.add_done_callback(lambda _: self._prepared.append(current))
+            future.add_done_callback(lambda _: self._runnable.append(current))
             self._loop.switch()
         while self._pool and not future.done():
             try:
-                self._resume_searches(self._pool)
+                self._resume_search_coroutines(self._pool)
                 warnings.filters, warnings.showwarning = settings
                 if not future.done():
-                    self._pool.advance(0.0 if self._prepared else POLL_SECONDS)
+                    self._pool.advance(0.0 if self._runnable else POLL_SECONDS)
             except BaseException as error:  # the pool has failed, or Ctrl-C was pressed again
                 if self._error:
                     raise
@@ -193,7 +193,7 @@ class PoolRunner(Runner):
         warnings.filters, warnings.showwarning = settings
         return future.result(0)
 
-    def _resume_searches(self, pool: Pool[Any]) -> None:
+    def _resume_search_coroutines(self, pool: Pool[Any]) -> None:
         """Resume the coroutines that can continue, for at most about ``POLL_SECONDS``.
 
         This happens before the pool hands out calls, so that a free worker gets the next trial rather than a run that
@@ -203,26 +203,26 @@ class PoolRunner(Runner):
         while pool.now() < until:
             for event in [each for each in self._awaited if each.is_set() or self._is_stopping]:
                 self._awaited.pop(event).set_result(None)
-            if not self._prepared:
+            if not self._runnable:
                 return
-            self._prepared.popleft().switch()
+            self._runnable.popleft().switch()
 
     def call(self, function: Callable[[], T], affinity: Hashable = None, name: str = "a pilot run") -> T:
         """See ``Runner``."""
-        future = self._open_pool().submit(Call(function, affinity, name))
+        future = self._get_or_create_pool().submit(QueuedCall(function, affinity, name))
         return self._await(future).unpack()
 
     def count_free_workers(self) -> int:
         """See ``Runner``."""
-        return self._pool.count_free() if self._pool else self.hardware.most
+        return self._pool.count_free_slots() if self._pool else self.hardware.most
 
     def wait_for(self, event: threading.Event) -> None:
         """See ``Runner``."""
         if self.has_workers and not event.is_set():
             self._await(self._awaited.setdefault(event, Future()))
-        self._await_turn()
+        self._wait_for_earlier_items()
 
-    def _await_turn(self) -> None:
+    def _wait_for_earlier_items(self) -> None:
         """If the job has no workers, wait until all earlier items have ended; raise ``JobStopped`` if it is stopping.
 
         A job that has fallen back to this process must keep the sequential order of ``Runner``, because the user's
@@ -237,13 +237,13 @@ class PoolRunner(Runner):
     def each(self, search: Callable[[Item], T], items: Iterable[Item]) -> list[T]:
         """See ``Runner``."""
         left = deque(enumerate(items))
-        batch = _Batch(search, left, len(left))
+        batch = _MapState(search, left, len(left))
         self._batches.append(batch)
         try:
             if self.has_workers and batch.size > 1:
                 self._spread(batch)
             else:
-                self._work_on(batch)
+                self._run_remaining_items(batch)
             if not batch.has_ended:
                 self._await(batch.end)
         finally:
@@ -252,30 +252,30 @@ class PoolRunner(Runner):
             raise min(batch.errors, key=lambda error: isinstance(error, KeyboardInterrupt))
         return [batch.results[position] for position in range(batch.size)]
 
-    def _spread(self, batch: _Batch) -> None:
+    def _spread(self, batch: _MapState) -> None:
         """Start coroutines for the remaining items."""
 
         def work() -> None:
             warnings.filters, warnings.showwarning = batch.settings
-            self._work_on(batch)
+            self._run_remaining_items(batch)
 
-        self._open_pool()
+        self._get_or_create_pool()
         for _ in range(min(len(batch.left), self.hardware.most + LOOKAHEAD)):
             coroutine = greenlet.greenlet(work, self._loop)
             coroutine.gr_context = batch.context.copy()
-            self._prepared.append(coroutine)
+            self._runnable.append(coroutine)
 
     def _before_item(self) -> None:
         """Hook before each item. No run is in progress in this process, so a subclass can move the job to workers."""
 
-    def _work_on(self, batch: _Batch) -> None:
+    def _run_remaining_items(self, batch: _MapState) -> None:
         while batch.left and not batch.errors:
             self._before_item()
             position, item = batch.left.popleft()
             batch.running[position] = Future()
             token = _POSITION.set((*_POSITION.get(), (batch, position)))
             try:
-                self._await_turn()
+                self._wait_for_earlier_items()
                 batch.results[position] = batch.search(item)
             except BaseException as error:
                 batch.errors.append(error)

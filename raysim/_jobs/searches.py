@@ -7,13 +7,13 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass, replace
 
 from raysim._coordinator.invariants.findings import warn_of_broken_invariants
-from raysim._coordinator.listeners.events import like_ctrl_c
-from raysim._coordinator.preparation.preparation_cache import Reuse
+from raysim._coordinator.listeners.events import treat_batch_signals_as_ctrl_c
+from raysim._coordinator.preparation.preparation_cache import PreparationCache
 from raysim._core.placement import Placement
 from raysim._jobs.event_reporting import notify
-from raysim._jobs.hardware_choice import ManyRuns, borrow_ray, choose_hardware
+from raysim._jobs.hardware_choice import JobWorkload, choose_hardware, shut_down_temporary_ray
 from raysim._jobs.hardware_description import Hardware
-from raysim._jobs.idle_workers import Width, advise_on_width
+from raysim._jobs.idle_workers import Width, advise_on_idle_workers
 from raysim._jobs.local_runner import LocalRunner
 from raysim._jobs.runner import PoolRunner, Runner
 
@@ -32,7 +32,7 @@ class Search:
         width: how many runs it proposes at once in a stage; None if it has no further stages.
     """
 
-    work: ManyRuns
+    work: JobWorkload
     run: Callable[[Runner], object]
     is_alone: bool = False
     width: Width | None = None
@@ -56,22 +56,22 @@ def run_searches(searches: Iterable[Search], on_start: Callable[[], None] | None
         groups.setdefault(search.work.placement, []).append(
             replace(search, work=replace(search.work, stacks=stacks))
         )
-    works = [ManyRuns.of_all([search.work for search in group]) for group in groups.values()]
-    with like_ctrl_c(), borrow_ray(works):
+    works = [JobWorkload.merge_workloads([search.work for search in group]) for group in groups.values()]
+    with treat_batch_signals_as_ctrl_c(), shut_down_temporary_ray(works):
         chosen = [choose_hardware(work) for work in works]  # any error is raised before the first run
         if on_start:
             on_start()
         warn_of_broken_invariants(stack[0] for stack in itertools.chain(*due) if stack)
         for group, work, hardware in zip(groups.values(), works, chosen, strict=True):
             runner = _create_runner(work, hardware)
-            for line in advise_on_width((search.width for search in group), work, hardware):
+            for line in advise_on_idle_workers((search.width for search in group), work, hardware):
                 notify(line)
             order = Runner() if any(search.is_alone for search in group) else runner
-            with runner.active(), Reuse(work.reused).active():
+            with runner.active(), PreparationCache(work.reused).active():
                 order.each(lambda search, runner=runner: search.run(runner), group)
 
 
-def _create_runner(work: ManyRuns, hardware: Hardware) -> Runner:
+def _create_runner(work: JobWorkload, hardware: Hardware) -> Runner:
     if hardware.most and not hardware.is_local:
         return PoolRunner(work.placement, hardware, work.reused)
-    return LocalRunner(work, hardware) if work.may_use_cores(hardware) else Runner(hardware)
+    return LocalRunner(work, hardware) if work.can_use_local_pool(hardware) else Runner(hardware)

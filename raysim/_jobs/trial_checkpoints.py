@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Any, Protocol
 
 from raysim._clients.hardware.threads import threads
-from raysim._clients.hardware.torch_defaults import torch_defaults
+from raysim._clients.hardware.torch_defaults import use_torch_defaults
 from raysim._coordinator import call_context
 from raysim._coordinator.incremental_run import IncrementalRun
 from raysim._coordinator.listeners import heartbeat
@@ -64,7 +64,7 @@ def remove_checkpoints(root: Path) -> None:
     shutil.rmtree(root / FOLDER, ignore_errors=True)
 
 
-@torch_defaults()
+@use_torch_defaults()
 def train_to_end(work: Resumable, simulation: Simulation, folder: Path | None) -> None:
     """Train to the end, resuming from the folder's checkpoint if it has one. Save periodically, and on Ctrl-C.
 
@@ -80,22 +80,22 @@ def train_to_end(work: Resumable, simulation: Simulation, folder: Path | None) -
     is_stopping = call_context.STOPPING.is_set
     with threads(simulation.placement.threads):
         if folder:
-            _load(work, folder / STATE)
+            _load_checkpoint(work, folder / STATE)
         while not work.advance(lambda: timer.due or is_stopping()):
             if folder:
                 with timer.time_checkpoint():
-                    _save(work, folder / STATE)
+                    _save_checkpoint(work, folder / STATE)
             if is_stopping():
                 raise KeyboardInterrupt(f"The run was stopped after round {work.round}.")
 
 
-def _load(work: Resumable, source: Path) -> None:
+def _load_checkpoint(work: Resumable, source: Path) -> None:
     with tempfile.TemporaryDirectory(prefix="raysim-") as copy:
         try:
             if call_context.driver:
                 call_context.driver.receive(source, Path(copy))
                 source = Path(copy)
-            if file_io.entries(source):
+            if file_io.list_folder(source):
                 work.load(source)
         except (
             CheckpointError,
@@ -104,7 +104,7 @@ def _load(work: Resumable, source: Path) -> None:
             work.close()
 
 
-def _save(work: Resumable, target: Path) -> None:
+def _save_checkpoint(work: Resumable, target: Path) -> None:
     heartbeat.run_checks()
     try:
         with tempfile.TemporaryDirectory(prefix="raysim-") as written:
@@ -112,7 +112,7 @@ def _save(work: Resumable, target: Path) -> None:
             if call_context.driver:
                 call_context.driver.send(Path(written), target)
             else:
-                partial = Path(shutil.copytree(written, file_io.temporary(target)))
+                partial = Path(shutil.copytree(written, file_io.temporary_name(target)))
                 shutil.rmtree(target, ignore_errors=True)
                 partial.replace(target)
     except (
@@ -123,7 +123,7 @@ def _save(work: Resumable, target: Path) -> None:
         warnings.warn(f"A trial has no checkpoint: {reason(error)}.", InfrastructureWarning, stacklevel=2)
 
 
-def read_facts(root: Path, **kinds: type) -> dict[str, Any]:
+def read_trial_metadata(root: Path, **kinds: type) -> dict[str, Any]:
     """Read the metadata that a trial wrote beside its checkpoints. ``kinds`` gives the type of each required key.
 
     Raises:
@@ -138,7 +138,7 @@ def read_facts(root: Path, **kinds: type) -> dict[str, Any]:
     return facts
 
 
-class SingleRun:
+class ResumableSingleRun:
     """One experiment as a ``Resumable``. Its results are identical to those of ``Simulation.run``.
 
     Args:
@@ -164,37 +164,37 @@ class SingleRun:
         return STOP if isinstance(event, RoundDone) and self._pauses() else None
 
     @property
-    def _run(self) -> IncrementalRun:
+    def _incremental_run(self) -> IncrementalRun:
         self._begun = self._begun or IncrementalRun(self._simulation, self._log, reuse_memory)
         return self._begun
 
     @property
     def round(self) -> int:
         """The number of completed rounds."""
-        return self._run.server.round
+        return self._incremental_run.server.round
 
     @property
     def curves(self) -> list[list[dict[str, Any]]]:
         """The rows of metrics so far, as a list of one run."""
-        return [self._run.rows]
+        return [self._incremental_run.rows]
 
     def advance(self, pauses: Callable[[], bool]) -> bool:
         """See ``Resumable``."""
         self._pauses = pauses
         self._log.stopping = False
-        self._run.coordinator.undoes_rows = self._undoes_rows
-        status = self._run.advance().status
+        self._incremental_run.coordinator.undoes_rows = self._undoes_rows
+        status = self._incremental_run.advance().status
         while self._warnings:
             self._warnings.pop(0).warn(stacklevel=2)
         return status != "stopped"
 
     def save(self, root: Path) -> None:
         """See ``Resumable``."""
-        self._run.save(root)
+        self._incremental_run.save(root)
 
     def load(self, root: Path) -> None:
         """See ``Resumable``."""
-        self._run.load(root)
+        self._incremental_run.load(root)
 
     def close(self) -> None:
         """See ``Resumable``."""

@@ -13,7 +13,7 @@ from concurrent.futures import Future
 from dataclasses import dataclass, field
 from typing import Any, Generic, TypeVar
 
-from raysim._coordinator.call_context import JobStopped, Reply
+from raysim._coordinator.call_context import CallResult, JobStopped
 from raysim._coordinator.coordinator import RETRIES
 from raysim._coordinator.worker_group import HostLost
 from raysim._core.plugin import ConfigError
@@ -26,13 +26,13 @@ SILENCE = 300.0  # seconds without a round after which a run is reported as stal
 
 
 @dataclass(eq=False)
-class Call:
+class QueuedCall:
     """A submitted call: the arguments of ``Runner.call``, the future of its reply, and its failures so far."""
 
     function: Callable[[], Any]
     affinity: Hashable
     name: str
-    future: Future[Reply] = field(default_factory=Future)
+    future: Future[CallResult] = field(default_factory=Future)
     lost_on: list[str] = field(default_factory=list)
     memory_kills: int = 0
 
@@ -45,7 +45,7 @@ class Process(ABC):
 
     node = ""
     name = ""
-    call: Call | None = None
+    call: QueuedCall | None = None
     affinity: Hashable = None
     active_at = 0.0
     is_silent = False
@@ -85,8 +85,8 @@ class Pool(ABC, Generic[P]):
         self._max_workers = max_workers
         self._limit = max_workers
         self._processes: list[P] = []
-        self._unanswered: set[Call] = set()
-        self._queues: OrderedDict[Hashable, deque[Call]] = OrderedDict()
+        self._unanswered: set[QueuedCall] = set()
+        self._queues: OrderedDict[Hashable, deque[QueuedCall]] = OrderedDict()
         self._deadline = math.inf
         self._patience = SILENCE
 
@@ -100,7 +100,10 @@ class Pool(ABC, Generic[P]):
 
     @abstractmethod
     def _listen(self, seconds: float) -> None:
-        """Wait up to ``seconds`` for messages and deaths of processes; pass them to ``_on_message`` or ``_on_loss``."""
+        """Wait up to ``seconds`` for messages and deaths of processes.
+
+        Pass them to ``_on_message`` or ``_on_process_lost``.
+        """
 
     def _live_nodes(self) -> Collection[str]:
         return {process.node for process in self._processes}
@@ -109,13 +112,13 @@ class Pool(ABC, Generic[P]):
         """Return the time in seconds."""
         return time.monotonic()
 
-    def submit(self, call: Call) -> Future[Reply]:
+    def submit(self, call: QueuedCall) -> Future[CallResult]:
         """Queue a call."""
         self._unanswered.add(call)
         self._queues.setdefault(call.affinity, deque()).append(call)
         return call.future
 
-    def count_free(self) -> int:
+    def count_free_slots(self) -> int:
         """Return how many further calls could begin at once."""
         return max(0, self._limit - len(self._unanswered))
 
@@ -125,26 +128,28 @@ class Pool(ABC, Generic[P]):
 
     def close(self) -> None:
         """End all processes and calls now."""
-        self._remove(list(self._processes))
+        self._remove_processes(list(self._processes))
         for call in list(self._unanswered):
-            self._resolve(call, Reply(error=JobStopped()))
+            self._complete_call(call, CallResult(error=JobStopped()))
 
     def advance(self, seconds: float) -> None:
         """Hand out queued calls, and wait up to ``seconds`` for replies."""
         if self._deadline == math.inf:
-            self._resize()
+            self._scale_to_pending_calls()
             self._dispatch()
         elif self.now() > self._deadline or not any(process.call for process in self._processes):
             self.close()
             return
         else:
             for process in self._processes:
-                self._dismiss(process)
+                self._drain_process(process)
         self._listen(seconds)
-        self._name_silent_runs()
+        self._warn_of_stalled_runs()
 
-    def _resize(self) -> None:
-        self._remove([process for process in self._processes if process.is_leaving and not process.call])
+    def _scale_to_pending_calls(self) -> None:
+        self._remove_processes(
+            [process for process in self._processes if process.is_leaving and not process.call]
+        )
         wanted = min(self._limit, len(self._unanswered))
         while len(self._processes) < wanted:
             self._processes.append(self._add_process())
@@ -157,9 +162,9 @@ class Pool(ABC, Generic[P]):
                 process.active_at = self.now()
             elif position >= self._limit or self.now() - process.active_at > self.idle_seconds:
                 surplus.append(process)
-        self._remove(surplus)
+        self._remove_processes(surplus)
 
-    def _remove(self, processes: list[P]) -> None:
+    def _remove_processes(self, processes: list[P]) -> None:
         if processes:
             self._end_processes(processes)
             self._processes = [each for each in self._processes if each not in processes]
@@ -167,18 +172,18 @@ class Pool(ABC, Generic[P]):
     def _dispatch(self) -> None:
         for process in self._processes:  # always the first ones, so that the others stay idle and end
             while process.is_free and self._queues:
-                call = self._take_call(process)
+                call = self._pop_next_call(process)
                 try:
                     process.send(call.function, min(self._limit, len(self._unanswered)))
                 except Exception as error:  # the function cannot be pickled
-                    self._resolve(call, Reply(error=error))
+                    self._complete_call(call, CallResult(error=error))
                     continue
                 process.call = call
                 process.affinity = call.affinity
                 process.active_at = self.now()
                 process.is_silent = False
 
-    def _take_call(self, process: P) -> Call:
+    def _pop_next_call(self, process: P) -> QueuedCall:
         """Remove the next call for a process from the queues, and return it.
 
         Calls without affinity go first, then those whose data this process has loaded, then those whose data the
@@ -193,20 +198,20 @@ class Pool(ABC, Generic[P]):
             del self._queues[affinity]
         return call
 
-    def _repeat(self, call: Call, why: str) -> None:
+    def _requeue_call(self, call: QueuedCall, why: str) -> None:
         self._queues.setdefault(None, deque()).appendleft(call)
         notify(f"A run {why}, and continues from its checkpoint, if it has one: {call.name}.", may_recur=True)
 
-    def _resolve(self, call: Call, answer: Reply) -> None:
+    def _complete_call(self, call: QueuedCall, answer: CallResult) -> None:
         self._unanswered.remove(call)
         call.future.set_result(answer)
 
-    def _dismiss(self, process: P) -> None:
+    def _drain_process(self, process: P) -> None:
         if process.call and not process.is_leaving:
             process.stop()
         process.is_leaving = True
 
-    def _name_silent_runs(self) -> None:
+    def _warn_of_stalled_runs(self) -> None:
         for process in self._processes:
             silence = self.now() - process.active_at
             if process.call and silence > self._patience and not process.is_silent:
@@ -218,11 +223,11 @@ class Pool(ABC, Generic[P]):
                     stacklevel=2,
                 )
 
-    def _on_message(self, process: P, message: str | bool | Reply | Callable[[], object]) -> None:
+    def _on_message(self, process: P, message: str | bool | CallResult | Callable[[], object]) -> None:
         """Handle a message from a worker.
 
         A string is the worker's name, sent when it has started. A bool is a heartbeat, which is True if a round has
-        ended. A callable replays the worker's output in this process. A ``Reply`` is the result of its call.
+        ended. A callable replays the worker's output in this process. A ``CallResult`` is the result of its call.
         """
         call = process.call
         if callable(message):
@@ -233,15 +238,15 @@ class Pool(ABC, Generic[P]):
         elif call and message:
             self._patience = max(self._patience, 3 * (self.now() - process.active_at))
             process.active_at = self.now()
-        if call and isinstance(message, Reply):
+        if call and isinstance(message, CallResult):
             process.call = None
             is_drained = process.is_leaving and self._deadline == math.inf
             if is_drained and isinstance(message.error, KeyboardInterrupt):
-                self._repeat(call, "left a node that is shutting down")
+                self._requeue_call(call, "left a node that is shutting down")
             else:
-                self._resolve(call, message)
+                self._complete_call(call, message)
 
-    def _on_loss(self, process: P, why: str, is_memory: bool = False) -> None:
+    def _on_process_lost(self, process: P, why: str, is_memory: bool = False) -> None:
         call = process.call
         process.call = None
         process.failed_starts += not process.name
@@ -249,7 +254,7 @@ class Pool(ABC, Generic[P]):
         if self._deadline < math.inf:
             return
         if is_memory and sum(each.node == process.node for each in self._processes) > 1:
-            self._shrink(process, call)
+            self._shrink_after_oom_kill(process, call)
             return
         alive = self._live_nodes()
         if process.failed_starts > RETRIES and process.node in alive:
@@ -258,14 +263,16 @@ class Pool(ABC, Generic[P]):
             call.lost_on.append(process.node)
             deaths = sum(node in alive for node in call.lost_on)  # Ray may learn late that a node is gone
             if deaths <= RETRIES:
-                self._repeat(call, "lost its process" if process.node in alive else "lost its node")
+                self._requeue_call(call, "lost its process" if process.node in alive else "lost its node")
             else:
-                self._resolve(call, Reply(error=HostLost(f"Its process died {deaths} times: {why}.")))
+                self._complete_call(
+                    call, CallResult(error=HostLost(f"Its process died {deaths} times: {why}."))
+                )
                 if call.memory_kills:  # this run was too large, not the pool
                     self._limit = self._max_workers
         process.restart()
 
-    def _shrink(self, process: P, call: Call | None) -> None:
+    def _shrink_after_oom_kill(self, process: P, call: QueuedCall | None) -> None:
         """Lower the limit on processes after one was killed for lack of memory, and queue its call again.
 
         The reduction doubles with each kill of the same call, so that a run which needs the whole machine soon has it.
@@ -273,11 +280,11 @@ class Pool(ABC, Generic[P]):
         placed = sum(bool(each.node) for each in self._processes)
         step = 2**call.memory_kills if call else 1
         self._limit = max(1, min(self._limit, placed - step))
-        self._remove([process])
+        self._remove_processes([process])
         notify(
             f"A process was killed, probably for lack of memory. The job goes on with {self._limit}.",
             may_recur=True,
         )
         if call:
             call.memory_kills += 1
-            self._repeat(call, "lost its process")
+            self._requeue_call(call, "lost its process")

@@ -10,14 +10,14 @@ import numpy as np
 import pandas as pd
 
 from raysim._core.plugin import ConfigError
-from raysim._exchange.clock.devices import bandwidth_of
+from raysim._exchange.clock.devices import parse_bandwidth_column
 from raysim._report import plots
 from raysim._report.formatted_table import WrittenTable
 from raysim._report.paired_statistics import equal
 from raysim._report.run_scoring import cost_to_target
 from raysim._report.tables import Runs
 from raysim._report.targets import in_words
-from raysim._report.units import label as label_of, scale, with_spread
+from raysim._report.units import format_mean_and_std, label as label_of, scale
 
 if TYPE_CHECKING:
     from matplotlib.axes import Axes
@@ -38,7 +38,9 @@ def times_to_target(runs: Runs, target: Mapping[str, float]) -> pd.DataFrame:
     """
     found = []
     for variant, tables in runs.items():
-        rates = {column: rate for column in map(str, tables[0].columns) if (rate := bandwidth_of(column))}
+        rates = {
+            column: rate for column in map(str, tables[0].columns) if (rate := parse_bandwidth_column(column))
+        }
         if not rates:
             raise ConfigError(
                 f"Variant {variant!r} has no times at other bandwidths. Give the experiment some, such as "
@@ -51,7 +53,7 @@ def times_to_target(runs: Runs, target: Mapping[str, float]) -> pd.DataFrame:
     return pd.DataFrame(found, columns=["variant", BANDWIDTH, "seconds", "seconds_min", "seconds_max"])
 
 
-def tables_of_times(runs: Runs, target: Mapping[str, float] | None, name: str) -> list[WrittenTable]:
+def time_to_target_tables(runs: Runs, target: Mapping[str, float] | None, name: str) -> list[WrittenTable]:
     """Return tables of each variant's time to a target at each bandwidth, with the shortest in bold.
 
     Args:
@@ -63,16 +65,18 @@ def tables_of_times(runs: Runs, target: Mapping[str, float] | None, name: str) -
         A table for every few bandwidths; none without a target or without ``Devices.bandwidths``.
     """
     names = (str(column) for tables in runs.values() for column in tables[0].columns)
-    rates = {column: rate for column in names if (rate := bandwidth_of(column))}
+    rates = {column: rate for column in names if (rate := parse_bandwidth_column(column))}
     if not target or not rates:
         return []
     columns = sorted(rates, key=rates.__getitem__)
     parts = np.array_split(columns, math.ceil(len(columns) / SIDE_BY_SIDE))
-    return [_table(runs, target, name, part.tolist()) for part in parts]
+    return [_time_to_target_table(runs, target, name, part.tolist()) for part in parts]
 
 
-def _table(runs: Runs, target: Mapping[str, float], name: str, columns: Sequence[str]) -> WrittenTable:
-    cells = [[_time(tables, target, column) for column in columns] for tables in runs.values()]
+def _time_to_target_table(
+    runs: Runs, target: Mapping[str, float], name: str, columns: Sequence[str]
+) -> WrittenTable:
+    cells = [[_mean_time_to_target(tables, target, column) for column in columns] for tables in runs.values()]
     means = np.array([[mean for mean, _ in row] for row in cells])
     shortest = means.min(0)
     bold = {
@@ -86,7 +90,9 @@ def _table(runs: Runs, target: Mapping[str, float], name: str, columns: Sequence
     return WrittenTable(title, ("variant", *heads), tuple(rows), frozenset(bold))
 
 
-def _time(tables: Sequence[pd.DataFrame], target: Mapping[str, float], column: str) -> tuple[float, str]:
+def _mean_time_to_target(
+    tables: Sequence[pd.DataFrame], target: Mapping[str, float], column: str
+) -> tuple[float, str]:
     """Return the mean time over seeds, which is infinite unless all have one, and its text."""
     if column not in tables[0]:
         return math.inf, "–"
@@ -97,10 +103,12 @@ def _time(tables: Sequence[pd.DataFrame], target: Mapping[str, float], column: s
         return math.inf, f"{reached} of {len(each)} seeds" if reached else "never"
     mean = float(each.mean())
     sd = float(each.std(ddof=1)) if np.ptp(each) else math.nan
-    return mean, with_spread("sim_seconds", mean, sd)
+    return mean, format_mean_and_std("sim_seconds", mean, sd)
 
 
-def draw_times(panel: Axes, runs: Runs, target: Mapping[str, float], looks: Sequence[dict[str, Any]]) -> None:
+def draw_time_to_target(
+    panel: Axes, runs: Runs, target: Mapping[str, float], looks: Sequence[dict[str, Any]]
+) -> None:
     """Draw each variant's time to a target, on logarithmic axes; those that miss it are named.
 
     Args:
@@ -115,7 +123,7 @@ def draw_times(panel: Axes, runs: Runs, target: Mapping[str, float], looks: Sequ
     per, unit = scale("sim_seconds", float(times["seconds"].fillna(0).max()))
     for variant, look in zip(runs, looks, strict=True):
         rate, mean, low, high = times[times["variant"] == variant].iloc[:, 1:].to_numpy(float).T
-        label = plots.literal(look["label"])
+        label = plots.escape_for_matplotlib(look["label"])
         style: dict[str, Any] = {"marker": "o", "markersize": 3} | look | {"label": label}
         panel.plot(rate, mean / per, **style)
         panel.fill_between(rate, low / per, high / per, color=look["color"], alpha=0.15, linewidth=0)

@@ -17,7 +17,7 @@ SIGN = "drawn by raysim"
 """Marker stored in every figure, so that a later command may overwrite it."""
 
 
-class Tolerant:
+class BrokenPipeSafeStream:
     """A stream that drops what is written after its reader has closed it.
 
     Args:
@@ -36,7 +36,7 @@ class Tolerant:
             except UnicodeEncodeError:
                 raise
             except (OSError, ValueError):  # a closed pipe, terminal or file
-                self._lose()
+                self._redirect_to_devnull()
         return len(text)
 
     def flush(self) -> None:
@@ -45,9 +45,9 @@ class Tolerant:
             try:
                 self._stream.flush()
             except (OSError, ValueError):
-                self._lose()
+                self._redirect_to_devnull()
 
-    def _lose(self) -> None:
+    def _redirect_to_devnull(self) -> None:
         """Send what is left in the stream's buffer to /dev/null; otherwise Python would fail to flush it at exit."""
         self.lost = True
         with suppress(OSError, ValueError):
@@ -59,9 +59,11 @@ class Tolerant:
         return getattr(self._stream, name)
 
 
-def tolerant(stream: TextIO | None) -> Any:
+def wrap_pipe_safe(stream: TextIO | None) -> Any:
     """Wrap a stream so that its reader may close it. None (a stream that was never open) stays None."""
-    return stream if stream is None or isinstance(stream, Tolerant) else Tolerant(stream)
+    return (
+        stream if stream is None or isinstance(stream, BrokenPipeSafeStream) else BrokenPipeSafeStream(stream)
+    )
 
 
 def console() -> Console:
@@ -69,14 +71,16 @@ def console() -> Console:
     from rich.console import Console
 
     terminal = False if in_notebook() else None  # although a kernel's output claims to be one
-    return Console(highlight=False, file=tolerant(sys.stdout), force_jupyter=False, force_terminal=terminal)
+    return Console(
+        highlight=False, file=wrap_pipe_safe(sys.stdout), force_jupyter=False, force_terminal=terminal
+    )
 
 
 @contextmanager
-def tolerate_closing() -> Iterator[None]:
+def ignore_broken_pipes() -> Iterator[None]:
     """Within the context, the program goes on if the reader of stdout or stderr closes it."""
     before = sys.stdout, sys.stderr
-    sys.stdout, sys.stderr = map(tolerant, before)
+    sys.stdout, sys.stderr = map(wrap_pipe_safe, before)
     try:
         yield
     finally:

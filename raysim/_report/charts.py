@@ -12,7 +12,7 @@ Numbers = tuple[float | None, ...]
 Style = Literal["line", "dashed", "points", "chosen"]
 
 
-def plain_numbers(values: Iterable[float], divisor: float = 1.0) -> Numbers:
+def scale_and_round_values(values: Iterable[float], divisor: float = 1.0) -> Numbers:
     """Return values in a unit, with the six digits that a chart needs."""
     return tuple(float(f"{value / divisor:.6g}") if math.isfinite(value) else None for value in values)
 

@@ -907,14 +907,14 @@ PLACEHOLDERS = {
 """The meaning of upper-case words in the names of columns."""
 
 
-def placeholders(name: str) -> list[str]:
+def column_name_placeholders(name: str) -> list[str]:
     """Return the placeholders in a column's name, and those that explain them."""
     words = re.findall("[A-Z]+", name)
     return [*words, "MODEL", "METRIC"] if "CLIENTS" in words else words
 
 
 @functools.cache
-def _pattern(name: str, sets: tuple[str, ...] = ()) -> str:
+def _column_name_regex(name: str, sets: tuple[str, ...] = ()) -> str:
     """A regular expression for the built-in columns that a name stands for, with test sets of these names."""
     choices = {
         "K": [r"\d+"],
@@ -928,23 +928,23 @@ def _pattern(name: str, sets: tuple[str, ...] = ()) -> str:
         "FIELD": [r"\w+\.[\w.]+"],
         "AXIS": ["batch_size", "clients", "local_steps", "cohort"],
     }
-    either = lambda word: sets if word == "SET" and sets else map(_pattern, choices[word])
+    either = lambda word: sets if word == "SET" and sets else map(_column_name_regex, choices[word])
     return re.sub("[A-Z]+", lambda word: f"(?:{'|'.join(either(word[0]))})", name)
 
 
-def known_column(name: str) -> ColumnInfo | None:
+def find_column_info(name: str) -> ColumnInfo | None:
     """Return the entry of ``KNOWN`` for a column; None if there is none."""
     name = SUCCESS if re.fullmatch(rf"{SUCCESS}_\d+", name) else name
-    return KNOWN.get(AT_RATE if re.fullmatch(_pattern(AT_RATE), name) else name)
+    return KNOWN.get(AT_RATE if re.fullmatch(_column_name_regex(AT_RATE), name) else name)
 
 
-def may_be_of_probe(name: str) -> bool:
+def may_be_probe_column(name: str) -> bool:
     """Return whether a column is that of a built-in probe, or unknown and so perhaps that of a user's probe."""
-    groups = [group for group, _ in descriptions_of(name) if group.table == RESULT_METRICS]
+    groups = [group for group, _ in column_descriptions(name) if group.table == RESULT_METRICS]
     return not groups or _PROBES in groups
 
 
-def descriptions_of(name: str, sets: tuple[str, ...] = ()) -> list[tuple[ColumnGroup, ColumnInfo]]:
+def column_descriptions(name: str, sets: tuple[str, ...] = ()) -> list[tuple[ColumnGroup, ColumnInfo]]:
     """Return the descriptions of a column, one for each table that may have it; [] if raysim has no such column.
 
     Args:
@@ -955,7 +955,7 @@ def descriptions_of(name: str, sets: tuple[str, ...] = ()) -> list[tuple[ColumnG
         (group, column)
         for group in GROUPS
         for column in group.columns
-        if re.fullmatch(_pattern(column.name, sets), name)
+        if re.fullmatch(_column_name_regex(column.name, sets), name)
     ]
     # A table's own description of bits_up says more than that of any COLUMN.
     named = [group for group, column in found if column.name == name]

@@ -25,11 +25,13 @@ def non_default_fields(plugin: Plugin) -> dict[str, str]:
     """Return the fields of a plug-in that differ from their defaults, as code."""
     fields = dataclasses.fields(plugin)  # type: ignore[arg-type]  # every plug-in is a dataclass
     return {
-        f.name: code(getattr(plugin, f.name)) for f in fields if not _at_default(f, getattr(plugin, f.name))
+        f.name: code(getattr(plugin, f.name))
+        for f in fields
+        if not _is_default_value(f, getattr(plugin, f.name))
     }
 
 
-def _at_default(field: dataclasses.Field, value: Any) -> bool:
+def _is_default_value(field: dataclasses.Field, value: Any) -> bool:
     made = field.default_factory
     default = field.default if made is dataclasses.MISSING else made()
     return value is default or (
@@ -37,6 +39,6 @@ def _at_default(field: dataclasses.Field, value: Any) -> bool:
     )
 
 
-def table(plugin: Plugin, title: str) -> WrittenTable:
+def non_default_fields_table(plugin: Plugin, title: str) -> WrittenTable:
     """Return the fields that differ from their defaults as a table, one row per field."""
     return WrittenTable(title, ("field", "value"), tuple(non_default_fields(plugin).items()), numbers=False)

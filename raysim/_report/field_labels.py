@@ -39,14 +39,14 @@ def field_label(path: str) -> str:
     above, _, name = path.rpartition(".")
     owners = above.split(".")
     if above and name.isdecimal():
-        return _entry_label(above, int(name))
-    if rate := _scheduled_rate(owners):
+        return _list_entry_label(above, int(name))
+    if rate := _scheduled_learning_rate_path(owners):
         return _schedule_label(rate, name)
     if owners[:2] == ["rule", "server"]:
-        return f"server {_words(name)}"
+        return f"server {_field_name_to_words(name)}"
     if link := next((owner for owner in owners if owner in _LINKS), None):
-        return f"{link} {_OF_COMPRESSOR.get(name, _words(name))}"
-    return _words(name)
+        return f"{link} {_OF_COMPRESSOR.get(name, _field_name_to_words(name))}"
+    return _field_name_to_words(name)
 
 
 def field_labels(paths: Iterable[str]) -> dict[str, str]:
@@ -55,28 +55,28 @@ def field_labels(paths: Iterable[str]) -> dict[str, str]:
     labels = {}
     for path, words in plain.items():
         twins = [other for other in plain if plain[other] == words]
-        labels[path] = words if len(twins) == 1 else f"{words} ({_differing_part(path, twins)})"
+        labels[path] = words if len(twins) == 1 else f"{words} ({_distinguishing_path(path, twins)})"
     return labels
 
 
-def _differing_part(path: str, twins: list[str]) -> str:
+def _distinguishing_path(path: str, twins: list[str]) -> str:
     """The path without its last name, if that is enough to tell it from its twins."""
     owners = [twin.rpartition(".")[0] for twin in twins]
     return path.rpartition(".")[0] if all(owners) and len(set(owners)) == len(owners) else path
 
 
-def _words(name: str) -> str:
+def _field_name_to_words(name: str) -> str:
     return " ".join(_OF_WORD.get(word, word) for word in name.split("_") if word) or name
 
 
-def _entry_label(path: str, index: int) -> str:
+def _list_entry_label(path: str, index: int) -> str:
     """The label of an entry of a list; readers count from 1."""
     if path == "model.hidden":
         return f"width of hidden layer {index + 1}"
     return f"{field_label(path)}, entry {index + 1}"
 
 
-def _scheduled_rate(owners: list[str]) -> str:
+def _scheduled_learning_rate_path(owners: list[str]) -> str:
     """The path of the learning rate whose schedule has a field with these owners; "" if there is none."""
     ends = (i + 1 for i, owner in enumerate(owners) if owner == "lr" or owner.endswith("_lr"))
     return ".".join(owners[: next(ends, 0)])
@@ -88,4 +88,4 @@ def _schedule_label(rate: str, name: str) -> str:
         return words
     if name in ("peak", "final", "initial"):
         return f"{name} {words}"
-    return f"schedule of the {words}: {_words(name)}"
+    return f"schedule of the {words}: {_field_name_to_words(name)}"

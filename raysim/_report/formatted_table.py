@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, Literal, get_args
 
 from raysim._core.files.tables.csv_writer import write_csv
 from raysim._core.plugin import ConfigError, shown
-from raysim._report.math_labels import one_line, to_latex, to_markdown
+from raysim._report.math_labels import to_latex, to_markdown, to_single_line
 from raysim._report.table_fitting import fit_columns, wrap
 
 if TYPE_CHECKING:
@@ -83,7 +83,7 @@ class WrittenTable:
             runs=tuple((places[i], j, paths) for i, j, paths in self.runs if i in places),
         )
 
-    def _headings(self) -> list[str]:
+    def _flat_column_headings(self) -> list[str]:
         return [", ".join(filter(None, key)) for key in zip(*self.groups, self.columns, strict=True)]
 
     def __rich__(self) -> RenderableType:
@@ -91,7 +91,7 @@ class WrittenTable:
         from rich.text import Text
 
         title = Text(self.title, style="italic")  # a table's own title is as narrow as the table
-        return Group(title, _Printed(self), *map(Text, self.notes))
+        return Group(title, _TerminalTable(self), *map(Text, self.notes))
 
     def text(self) -> str:
         """Return the table as it fits the terminal, or else 80 columns. Sentences are wrapped only for a terminal."""
@@ -100,7 +100,7 @@ class WrittenTable:
         width = shutil.get_terminal_size((WIDTH, 0)).columns
         file = io.StringIO()
         console = Console(file=file, width=10_000, force_terminal=False, force_jupyter=False)
-        console.print(_Printed(self, width))
+        console.print(_TerminalTable(self, width))
         cells = [line.rstrip() for line in file.getvalue().splitlines()]
         is_shown = getattr(sys.stdout, "isatty", bool)()
         title, *notes = (wrap(text, width) if is_shown else text for text in (self.title, *self.notes))
@@ -108,27 +108,29 @@ class WrittenTable:
 
     def markdown(self) -> str:
         """Return Markdown for GitHub, GitLab and notebooks; the title is a paragraph above."""
-        lines = [list(map(to_markdown, self._headings())), self._sides("---", "---:")]
-        lines += self._cells(to_markdown, "**{}**", "<ins>{}</ins>")
+        lines = [list(map(to_markdown, self._flat_column_headings())), self._column_alignments("---", "---:")]
+        lines += self._formatted_cells(to_markdown, "**{}**", "<ins>{}</ins>")
         table = "\n".join(f"| {' | '.join(line)} |" for line in lines)
         return "\n\n".join([to_markdown(self.title), table, *map(to_markdown, self.notes)])
 
     def latex(self) -> str:
         """Return a ``tabular`` with booktabs rules; title and notes are comments above it."""
         heads = " & ".join(map(to_latex, self.columns))
-        cells = self._cells(lambda text: to_latex(text, _maths), r"\textbf{{{}}}", r"\underline{{{}}}")
+        cells = self._formatted_cells(
+            lambda text: to_latex(text, _numbers_to_latex), r"\textbf{{{}}}", r"\underline{{{}}}"
+        )
         rows = [" & ".join(row) + r" \\" for row in cells]
         if self.sums:
             rows.insert(-self.sums, r"\midrule")
-        lines = [f"% {one_line(text)}" for text in (self.title, *self.notes)]
+        lines = [f"% {to_single_line(text)}" for text in (self.title, *self.notes)]
         lines += [
-            rf"\begin{{tabular}}{{{''.join(self._sides('l', 'r'))}}}",
+            rf"\begin{{tabular}}{{{''.join(self._column_alignments('l', 'r'))}}}",
             r"\toprule",
-            *self._latex_groups(),
+            *self._latex_group_header_rows(),
         ]
         return "\n".join([*lines, heads + r" \\", r"\midrule", *rows, r"\bottomrule", r"\end{tabular}"])
 
-    def _latex_groups(self) -> Iterator[str]:
+    def _latex_group_header_rows(self) -> Iterator[str]:
         for depth, row in enumerate(self.groups, 1):
             cells = list(map(to_latex, row[: self.keys]))
             rules = ""
@@ -142,12 +144,14 @@ class WrittenTable:
 
     def html(self) -> str:
         """Return a ``table`` with the colours of the page around it."""
-        sides = self._sides("left", "right")
+        sides = self._column_alignments("left", "right")
         cell = lambda kind, side, text: f'<{kind} style="text-align: {side}">{text}</{kind}>'
         row = lambda kind, texts: f"<tr>{''.join(map(cell, [kind] * len(sides), sides, texts))}</tr>"
-        body = "\n".join(row("td", texts) for texts in self._cells(html.escape, "<b>{}</b>", "<u>{}</u>"))
+        body = "\n".join(
+            row("td", texts) for texts in self._formatted_cells(html.escape, "<b>{}</b>", "<u>{}</u>")
+        )
         caption = f'<caption style="text-align: left">{html.escape(self.title)}</caption>'
-        head = f"<thead>{row('th', map(html.escape, self._headings()))}</thead>"
+        head = f"<thead>{row('th', map(html.escape, self._flat_column_headings()))}</thead>"
         notes = "".join(f"\n<p>{html.escape(note)}</p>" for note in self.notes)
         return f"<table>\n{caption}\n{head}\n<tbody>\n{body}\n</tbody>\n</table>{notes}"
 
@@ -157,11 +161,11 @@ class WrittenTable:
     def _repr_html_(self) -> str:
         return self.html()
 
-    def _sides(self, left: Any, right: Any) -> list[Any]:
+    def _column_alignments(self, left: Any, right: Any) -> list[Any]:
         """Return the mark of each column's alignment."""
         return [right if self.numbers and j >= self.keys else left for j in range(len(self.columns))]
 
-    def _cells(self, escape: Any, bold: str, underlined: str) -> list[list[str]]:
+    def _formatted_cells(self, escape: Any, bold: str, underlined: str) -> list[list[str]]:
         """Return the rows with each cell escaped, and with the two patterns applied to the marked ones."""
         patterns = dict.fromkeys(self.underlined, underlined) | dict.fromkeys(self.bold, bold)
         return [
@@ -171,7 +175,7 @@ class WrittenTable:
 
 
 @dataclass(frozen=True)
-class _Printed:
+class _TerminalTable:
     """A table's cells in a terminal, or at a given width. Columns that do not fit go on below."""
 
     table: WrittenTable
@@ -198,7 +202,7 @@ class _Printed:
             yield out
 
 
-def cross_table(
+def build_pivot_table(
     title: str,
     names: tuple[Key, Key],
     cells: Mapping[tuple[Key, Key], str],
@@ -220,7 +224,7 @@ def cross_table(
     """
     if transposed:
         swapped = {(b, a): text for (a, b), text in cells.items()}
-        return cross_table(
+        return build_pivot_table(
             title,
             (names[1], names[0]),
             swapped,
@@ -254,7 +258,7 @@ def cross_table(
     )
 
 
-def write(tables: Sequence[WrittenTable], format: Format) -> str:
+def render_tables(tables: Sequence[WrittenTable], format: Format) -> str:
     """Return tables, one after the other, in one of the formats.
 
     Raises:
@@ -265,7 +269,7 @@ def write(tables: Sequence[WrittenTable], format: Format) -> str:
     return "\n\n".join(getattr(table, format)() for table in tables)
 
 
-def _maths(text: str) -> str:
+def _numbers_to_latex(text: str) -> str:
     """Return text with minus signs and powers of ten in LaTeX's notation."""
     text = _NUMBER.sub("$-$", text)
     return _POWER.sub(lambda m: rf"{m[1]}$\cdot 10^{{{int(m[2])}}}$", text)

@@ -11,11 +11,11 @@ import re
 from collections.abc import Collection, Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
-from raysim._core.common.metric_names import BUILT_IN, USUAL, metric_of
-from raysim._core.traits import trait
+from raysim._core.common.metric_names import BUILT_IN, USUAL, metric_of_column
+from raysim._core.traits import get_component_trait
 from raysim._exchange.experiment_protocol import Experiment
-from raysim._exchange.rule import Rule, predicts
-from raysim._report.columns import known_column
+from raysim._exchange.rule import Rule, has_custom_predict
+from raysim._report.columns import find_column_info
 from raysim._report.units import unit
 
 if TYPE_CHECKING:
@@ -35,12 +35,12 @@ ALSO_OWN = "This judges the global model. The clients' own models are measured t
 def has_personal_models(experiment: Experiment) -> bool:
     """Return whether clients keep layers or models for their own use. Those of gossip only approach their mean."""
     rule = experiment.rule
-    if trait(rule, "keeps_head") or predicts(rule):
+    if get_component_trait(rule, "keeps_head") or has_custom_predict(rule):
         return True
     return bool(experiment.keep) or rule.personal or type(rule).personal_models is not Rule.personal_models
 
 
-def is_personal(experiment: Experiment) -> bool:
+def is_personalised_run(experiment: Experiment) -> bool:
     """Return whether a run is about the clients' models, by its method or by ``Evaluation.models``."""
     models = experiment.evaluation.models
     if "own" in models and (has_personal_models(experiment) or "server" not in models):
@@ -48,47 +48,53 @@ def is_personal(experiment: Experiment) -> bool:
     return "tuned" in models
 
 
-def tests_clients(experiment: Experiment) -> bool:
+def has_client_test_data(experiment: Experiment) -> bool:
     """Return whether clients have test examples: held out, or as loaders for an evaluation function."""
-    return experiment.evaluation.test > 0 or _has_loaders(experiment, "client_tests")
+    return experiment.evaluation.test > 0 or _has_evaluation_loaders(experiment, "client_tests")
 
 
-def tests_only_clients(experiment: Experiment) -> bool:
+def has_only_client_test_data(experiment: Experiment) -> bool:
     """Return whether the clients' test data stand in for a test set."""
     has_loaders = hasattr(getattr(experiment, "data", None), "client_tests")
-    holds_out = has_loaders and experiment.evaluation.test > 0 and _has_loaders(experiment, "train")
-    return (holds_out or _has_loaders(experiment, "client_tests")) and not _has_loaders(experiment, "test")
+    holds_out = (
+        has_loaders and experiment.evaluation.test > 0 and _has_evaluation_loaders(experiment, "train")
+    )
+    return (holds_out or _has_evaluation_loaders(experiment, "client_tests")) and not _has_evaluation_loaders(
+        experiment, "test"
+    )
 
 
-def validates(experiment: Experiment) -> bool:
+def has_client_validation_data(experiment: Experiment) -> bool:
     """Return whether clients have validation examples: held out, or as loaders for an evaluation function."""
-    return experiment.evaluation.validation > 0 or _has_loaders(experiment, "validation")
+    return experiment.evaluation.validation > 0 or _has_evaluation_loaders(experiment, "validation")
 
 
-def _has_loaders(experiment: Experiment, field: str) -> bool:
+def _has_evaluation_loaders(experiment: Experiment, field: str) -> bool:
     data = getattr(experiment, "data", None)
     return experiment.evaluation.function is not None and getattr(data, field, None) is not None
 
 
-def intended_column(column: str, experiments: Collection[Experiment]) -> str:
+def personalised_column_if_needed(column: str, experiments: Collection[Experiment]) -> str:
     """Replace a global model's metric by the clients' if a run is personalised and all runs test their clients."""
-    if not is_misleading(column, experiments) or not all(map(tests_clients, experiments)):
+    if not is_misleading_global_metric(column, experiments) or not all(
+        map(has_client_test_data, experiments)
+    ):
         return column
     metric = column.removeprefix("val_")
     return f"{column.removesuffix(metric)}client_{metric}"
 
 
-def is_misleading(column: str, experiments: Collection[Experiment]) -> bool:
+def is_misleading_global_metric(column: str, experiments: Collection[Experiment]) -> bool:
     """Return whether a column measures the global model, although one of the runs is personalised."""
     metric = column.removeprefix("val_")
-    return any(is_personal(each) and metric in each.evaluation.measured for each in experiments)
+    return any(is_personalised_run(each) and metric in each.evaluation.measured for each in experiments)
 
 
-def caution(field: str, column: str, experiments: Collection[Experiment]) -> str:
-    """Return a warning if a field of the user's judges by a column that ``is_misleading``, else ""."""
-    if not is_misleading(column, experiments):
+def misleading_metric_warning(field: str, column: str, experiments: Collection[Experiment]) -> str:
+    """Return a warning if a field of the user's judges by a column that ``is_misleading_global_metric``, else ""."""
+    if not is_misleading_global_metric(column, experiments):
         return ""
-    other = intended_column(column, experiments)
+    other = personalised_column_if_needed(column, experiments)
     if other == column:
         return f"{field} reads {column}. {UNMEASURED}"
     return f"{field} reads {column}, which is that of the global model. That of the clients' own models is {other}."
@@ -114,54 +120,54 @@ def metrics_table(rows: Sequence[Mapping[str, Any]], personal: bool) -> DataFram
     return table
 
 
-def ranks_clients(sweep_yaml: str) -> bool:
+def is_ranked_by_client_metric(sweep_yaml: str) -> bool:
     """Return whether a stored sweep has a metric or a target of the clients' models."""
     block = sweep_yaml.rpartition("\nsweep:")[2]
     return re.search(r"\b(metric|at):[\s{]*(val_)?client_(?!updates)", block) is not None
 
 
-def headlines(tables: Collection[DataFrame]) -> list[str]:
+def headline_columns(tables: Collection[DataFrame]) -> list[str]:
     """Return the headline of these runs, followed by the accuracy of the same models, as far as they are measured."""
-    of_server = _with_values(OF_SERVER, tables) or _with_values([*USUAL, *BUILT_IN], tables)[:2]
+    of_server = _non_empty_columns(OF_SERVER, tables) or _non_empty_columns([*USUAL, *BUILT_IN], tables)[:2]
     if any(table.attrs.get("personal") for table in tables):
         of_clients = dict.fromkeys([*OF_CLIENTS, *(f"client_{name}" for name in of_server)])
         names = [name for name in of_clients if all(name in table for table in tables)]
         if names:
             return names
-    return of_server or _with_values(("train_loss",), tables)
+    return of_server or _non_empty_columns(("train_loss",), tables)
 
 
-def headline(tables: Collection[DataFrame]) -> str:
+def default_headline_column(tables: Collection[DataFrame]) -> str:
     """Return the column by which these runs are judged if the user names none."""
-    return next(iter(headlines(tables)), "loss")
+    return next(iter(headline_columns(tables)), "loss")
 
 
-def on_test_sets(table: DataFrame) -> list[str]:
+def test_set_columns(table: DataFrame) -> list[str]:
     """Return the columns of the global model on test sets, whatever their names. They follow the round in a row."""
 
     def is_tested(name: str) -> bool:
-        return name in BUILT_IN or (known_column(name) is None and metric_of(name) == name)
+        return name in BUILT_IN or (find_column_info(name) is None and metric_of_column(name) == name)
 
     return list(itertools.takewhile(is_tested, (str(name) for name in table if name != "round")))
 
 
-def shown_first(tables: Collection[DataFrame]) -> list[str]:
+def leading_columns(tables: Collection[DataFrame]) -> list[str]:
     """Return the headlines. If none is measured on test data, two numbers of an evaluation function come before."""
-    names = headlines(tables)
+    names = headline_columns(tables)
     if names not in ([], ["train_loss"]):
         return names
-    tested = dict.fromkeys(name for table in tables for name in on_test_sets(table))
+    tested = dict.fromkeys(name for table in tables for name in test_set_columns(table))
     return [*list(tested)[:2], *names]
 
 
 def notes(tables: Collection[DataFrame]) -> tuple[str, ...]:
     """Return a sentence on whose models the headline measures, if clients have their own."""
-    if headline(tables).startswith("client_"):
+    if default_headline_column(tables).startswith("client_"):
         return ("Client metrics are those of the model that each client uses, on its own test examples.",)
     if any(table.attrs.get("personal") for table in tables):
         return (UNMEASURED,)
     return (ALSO_OWN,) if any("own_loss" in table for table in tables) else ()
 
 
-def _with_values(names: Sequence[str], tables: Collection[DataFrame]) -> list[str]:
+def _non_empty_columns(names: Sequence[str], tables: Collection[DataFrame]) -> list[str]:
     return [name for name in names if any(name in table and table[name].count() for table in tables)]

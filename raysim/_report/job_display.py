@@ -13,9 +13,9 @@ from raysim._report.events import Event, Waiting, Warned
 from raysim._report.formatted_table import WrittenTable
 from raysim._report.job_events import Notice, Ranked, RunsEnded
 from raysim._report.job_progress import DONE, WAITING, JobProgress
-from raysim._report.math_labels import one_line
-from raysim._report.notebook import LiveOutput
-from raysim._report.output_above_progress import output_above
+from raysim._report.math_labels import to_single_line
+from raysim._report.notebook import UpdatableCellOutput
+from raysim._report.output_above_progress import redirect_output_above_display
 from raysim._report.units import duration
 
 if TYPE_CHECKING:
@@ -28,7 +28,7 @@ _BAR = 24  # characters
 _NOTEBOOK_ROWS = 16
 
 
-def plain_line(event: Event, progress: JobProgress, with_runs: bool = True) -> str:
+def format_event_for_log(event: Event, progress: JobProgress, with_runs: bool = True) -> str:
     """Return an event as a line for a log, or "". Below a live table, only failed runs need one."""
     if isinstance(event, Warned):
         return f"warning: {event.text}"
@@ -42,10 +42,10 @@ def plain_line(event: Event, progress: JobProgress, with_runs: bool = True) -> s
 
 def print_line(console: Console, line: str) -> None:
     """Print text without markup or control characters. Terminals wrap it themselves, and logs need no wrapping."""
-    console.print("\n".join(map(one_line, line.split("\n"))), markup=False, emoji=False, soft_wrap=True)
+    console.print("\n".join(map(to_single_line, line.split("\n"))), markup=False, emoji=False, soft_wrap=True)
 
 
-def draw_progress(progress: JobProgress, width: int, height: int) -> Text:
+def render_job_progress(progress: JobProgress, width: int, height: int) -> Text:
     """Return the table and the bar for a terminal. Rich's own tables take too long to redraw beside a job."""
     from rich.cells import cell_len
     from rich.text import Text
@@ -82,7 +82,7 @@ def show_in_terminal(console: Console, current: Callable[[], JobProgress]) -> It
     from rich.live import Live
 
     def draw() -> Text:
-        text = draw_progress(current(), *console.size)
+        text = render_job_progress(current(), *console.size)
         if console.options.ascii_only:
             plain = text.plain.translate(str.maketrans("━─…", "#-~"))
             text.plain = plain.encode("ascii", "replace").decode()
@@ -96,13 +96,13 @@ def show_in_terminal(console: Console, current: Callable[[], JobProgress]) -> It
         redirect_stdout=False,
         redirect_stderr=False,
     )
-    with output_above(console), live:
+    with redirect_output_above_display(console), live:
         yield
 
 
 def show_in_notebook(current: Callable[[], JobProgress]) -> contextlib.AbstractContextManager[None]:
     """Keep the progress in one output of the cell. Only the bar remains of a job that has finished."""
-    output = LiveOutput()
+    output = UpdatableCellOutput()
 
     def draw() -> None:
         progress = current()
@@ -110,15 +110,18 @@ def show_in_notebook(current: Callable[[], JobProgress]) -> contextlib.AbstractC
         html = f"<div>{bar} {escape(progress.summary())}</div>"
         if progress.methods and progress.state != "finished":
             headings, *rows = progress.table(_NOTEBOOK_ROWS)
-            html = WrittenTable(one_line(progress.name), headings, tuple(rows), numbers=False).html() + html
+            html = (
+                WrittenTable(to_single_line(progress.name), headings, tuple(rows), numbers=False).html()
+                + html
+            )
         output.show(html, progress.summary())
 
     draw()  # here, so that the output belongs to this cell
-    return keep_updating(draw, 2 * _PAUSE)
+    return update_in_background(draw, 2 * _PAUSE)
 
 
 @contextlib.contextmanager
-def keep_updating(update: Callable[[], object], pause: float) -> Iterator[None]:
+def update_in_background(update: Callable[[], object], pause: float) -> Iterator[None]:
     """Call a function in a thread: at the start, after each pause, and at the end. Its errors never reach the job."""
     has_ended = threading.Event()
 

@@ -11,7 +11,7 @@ from typing import Literal
 
 from pydantic import FiniteFloat, TypeAdapter
 
-from raysim._report.math_labels import one_line
+from raysim._report.math_labels import to_single_line
 from raysim._report.units import duration
 
 FILE = "progress.json"
@@ -102,11 +102,11 @@ class JobProgress:
 
     def current_state(self) -> State:
         """Return the state, or "killed" if the process is gone or has long stopped writing its file."""
-        if self.state == "running" and (time.time() - self.updated > SILENCE or self._is_gone()):
+        if self.state == "running" and (time.time() - self.updated > SILENCE or self._is_process_dead()):
             return "killed"
         return self.state
 
-    def _is_gone(self) -> bool:
+    def _is_process_dead(self) -> bool:
         try:
             if self.host == os.uname().nodename and self.pid > 0:
                 os.kill(self.pid, 0)
@@ -129,7 +129,7 @@ class JobProgress:
 
     def table(self, max_rows: int | None = None) -> list[tuple[str, ...]]:
         """Return the headings and then the rows as text, without empty columns."""
-        rows = _fit_rows(self.methods, max_rows or len(self.methods))
+        rows = _collapse_to_max_rows(self.methods, max_rows or len(self.methods))
         metrics = {row.metric for row in rows if row.best}
         heading = next(iter(metrics)) if len(metrics) == 1 else "result"
         is_one_sweep = self.kind == "sweep" and [row.label for row in rows] == [self.name]
@@ -138,14 +138,14 @@ class JobProgress:
             best = f"{row.metric} {row.best}" if row.best and len(metrics) > 1 else row.best
             runs = f"{row.ended}/{row.total}"
             lines.append((row.label, row.phase, str(row.trials or ""), runs, best, row.settings))
-        columns = [map(one_line, column) for column in zip(*lines, strict=True) if any(column[1:])]
+        columns = [map(to_single_line, column) for column in zip(*lines, strict=True) if any(column[1:])]
         return list(zip(*columns, strict=True))
 
 
 _JSON = TypeAdapter(JobProgress)
 
 
-def _fit_rows(rows: Sequence[MethodProgress], max_rows: int) -> Sequence[MethodProgress]:
+def _collapse_to_max_rows(rows: Sequence[MethodProgress], max_rows: int) -> Sequence[MethodProgress]:
     """Return at most ``max_rows`` rows: merge each method's conditions first, and then the inactive methods."""
     if len(rows) <= max_rows:
         return rows
@@ -154,13 +154,13 @@ def _fit_rows(rows: Sequence[MethodProgress], max_rows: int) -> Sequence[MethodP
         methods.setdefault(row.method or row.label, []).append(row)
     names = sorted(methods, key=lambda name: all(row.phase in (WAITING, DONE) for row in methods[name]))
     if len(names) <= max_rows:
-        return [_merge_rows(name, group) for name, group in methods.items()]
+        return [_merge_progress_rows(name, group) for name, group in methods.items()]
     hidden = names[max_rows - 1 :]
-    rest = _merge_rows(f"{len(hidden)} more", [row for name in hidden for row in methods.pop(name)])
-    return [*(_merge_rows(name, group) for name, group in methods.items()), replace(rest, best="")]
+    rest = _merge_progress_rows(f"{len(hidden)} more", [row for name in hidden for row in methods.pop(name)])
+    return [*(_merge_progress_rows(name, group) for name, group in methods.items()), replace(rest, best="")]
 
 
-def _merge_rows(label: str, rows: Sequence[MethodProgress]) -> MethodProgress:
+def _merge_progress_rows(label: str, rows: Sequence[MethodProgress]) -> MethodProgress:
     if len(rows) == 1:
         return rows[0]
     phases = Counter(row.phase for row in rows)

@@ -13,7 +13,7 @@ from pydantic import ConfigDict, TypeAdapter
 from raysim._core.plugin import ConfigError
 from raysim._report.charts import ChartGroup
 from raysim._report.formatted_table import WrittenTable
-from raysim._report.math_labels import printable_lines
+from raysim._report.math_labels import to_printable_lines
 from raysim._report.notebook import image
 
 if TYPE_CHECKING:
@@ -56,7 +56,7 @@ class JobReport:
 
     def __post_init__(self) -> None:
         for name, value in vars(self).items():
-            object.__setattr__(self, name, _make_printable(value))
+            object.__setattr__(self, name, _strip_control_characters(value))
 
     def __repr__(self) -> str:
         return f"<JobReport of the {self.kind} {self.name!r}: {self.verdict}>"
@@ -103,7 +103,7 @@ class JobReport:
     def to_json(self) -> str:
         """Return the fields as JSON, after the version."""
         return json.dumps(
-            {MARK: VERSION, **vars(self)}, default=_to_plain, allow_nan=False, separators=(",", ":")
+            {MARK: VERSION, **vars(self)}, default=_to_json_value, allow_nan=False, separators=(",", ":")
         )
 
     @classmethod
@@ -113,27 +113,27 @@ class JobReport:
         Raises:
             ValueError: the text is damaged, or is no report of this version.
         """
-        report = _adapter().validate_json(text)
+        report = _report_type_adapter().validate_json(text)
         if json.loads(text).get(MARK) != VERSION:
             raise ValueError("This is no report of this release of raysim.")
         return report
 
 
-def _make_printable(value: Any) -> Any:
+def _strip_control_characters(value: Any) -> Any:
     """Return a part of a report without control characters, which would garble labels or steer a terminal."""
     if isinstance(value, str):
-        return value if value.isprintable() else printable_lines(value)
+        return value if value.isprintable() else to_printable_lines(value)
     if isinstance(value, tuple):
-        return tuple(map(_make_printable, value))
+        return tuple(map(_strip_control_characters, value))
     if is_dataclass(value) and not isinstance(value, type):
-        return replace(value, **{name: _make_printable(part) for name, part in vars(value).items()})
+        return replace(value, **{name: _strip_control_characters(part) for name, part in vars(value).items()})
     return value
 
 
-def _to_plain(value: Any) -> Any:
+def _to_json_value(value: Any) -> Any:
     return sorted(value) if isinstance(value, frozenset) else vars(value)
 
 
 @functools.cache
-def _adapter() -> TypeAdapter[JobReport]:
+def _report_type_adapter() -> TypeAdapter[JobReport]:
     return TypeAdapter(JobReport)

@@ -17,34 +17,38 @@ MIN_ROWS = 5
 MIN_CAUTIONS = 4
 
 
-def print_answer(report: JobReport, heading: Sequence[str] = (), details: bool = False) -> None:
+def print_job_summary(report: JobReport, heading: Sequence[str] = (), details: bool = False) -> None:
     """Print some lines, such as the written files, and then as much of a report as fits; with ``details`` all."""
     if details:
-        parts = [*report.details, *report.tables, *map(Text, report.notes), _render_end(report)]
+        parts = [*report.details, *report.tables, *map(Text, report.notes), _render_table_and_verdict(report)]
     else:
-        parts = _choose_parts(report, LINES - _count_lines(*map(Text, heading)))
+        parts = _report_sections_that_fit(report, LINES - _count_rendered_lines(*map(Text, heading)))
     console = Console(highlight=False)
     for line in heading:
         console.print(Text(line), soft_wrap=True)  # paths stay whole
     console.print(Group(*parts))
 
 
-def _choose_parts(report: JobReport, room: int) -> list[RenderableType]:
+def _report_sections_that_fit(report: JobReport, room: int) -> list[RenderableType]:
     hint = Text("Add --details for the whole report.", style="dim")
     room -= 1
     all_rows = len(report.table.rows) if report.table else 0
     rows = min(all_rows, LINES)
     cautions = len(report.cautions)
-    if _count_lines(_render_end(report, rows)) > room:
-        rows = _largest_that_fits(range(MIN_ROWS, rows), room, lambda count: _render_end(report, count))
+    if _count_rendered_lines(_render_table_and_verdict(report, rows)) > room:
+        rows = _largest_count_that_fits(
+            range(MIN_ROWS, rows), room, lambda count: _render_table_and_verdict(report, count)
+        )
         counts = range(MIN_CAUTIONS, cautions + 1)
-        cautions = _largest_that_fits(counts, room, lambda count: _render_end(report, rows, count))
-    ending = _render_end(report, rows, cautions)
-    room -= _count_lines(ending)
+        cautions = _largest_count_that_fits(
+            counts, room, lambda count: _render_table_and_verdict(report, rows, count)
+        )
+    ending = _render_table_and_verdict(report, rows, cautions)
+    room -= _count_rendered_lines(ending)
     further = [*map(Text, report.notes), *report.tables]
     shown: list[RenderableType] = []
     for part in further:
-        room -= _count_lines(part)
+        room -= _count_rendered_lines(part)
         if room < 0:
             break
         shown.append(part)
@@ -53,13 +57,15 @@ def _choose_parts(report: JobReport, room: int) -> list[RenderableType]:
     return [*shown, ending]
 
 
-def _largest_that_fits(counts: range, room: int, render: Callable[[int], RenderableType]) -> int:
+def _largest_count_that_fits(counts: range, room: int, render: Callable[[int], RenderableType]) -> int:
     """Return the largest count whose output has at most ``room`` lines, or else the start of the range."""
-    fitting = bisect.bisect_right(counts, room, key=lambda count: _count_lines(render(count)))
+    fitting = bisect.bisect_right(counts, room, key=lambda count: _count_rendered_lines(render(count)))
     return counts.start + max(0, fitting - 1)
 
 
-def _render_end(report: JobReport, max_rows: int | None = None, max_cautions: int | None = None) -> Group:
+def _render_table_and_verdict(
+    report: JobReport, max_rows: int | None = None, max_cautions: int | None = None
+) -> Group:
     cautions = list(report.cautions[:max_cautions])
     if more := len(report.cautions) - len(cautions):
         cautions.append(f"There are further cautions; --details shows the other {more}.")
@@ -69,5 +75,5 @@ def _render_end(report: JobReport, max_rows: int | None = None, max_cautions: in
     return Group(*parts, Text(report.verdict, style="bold"))
 
 
-def _count_lines(*parts: RenderableType) -> int:
+def _count_rendered_lines(*parts: RenderableType) -> int:
     return len(Console(width=WIDTH, height=LINES).render_lines(Group(*parts), pad=False))

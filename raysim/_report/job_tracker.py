@@ -13,7 +13,7 @@ from raysim._report.job_events import Advanced, PhaseChanged, Planned, Ranked, R
 from raysim._report.job_progress import DONE, WAITING, JobProgress, Kind, MethodProgress, State
 
 
-class JobTracker:
+class JobProgressTracker:
     """The time left follows from the pace of the runs that have trained, so reused runs do not change it.
 
     Attributes:
@@ -38,12 +38,14 @@ class JobTracker:
     def add(self, event: Event) -> None:
         """Update the progress."""
         if isinstance(event, (Planned, PhaseChanged, RunsEnded, Ranked)):
-            self._update_row(event)
+            self._update_method_row(event)
         elif isinstance(event, Advanced):
             self._under_way[event.group] = event.runs
             if not event.runs:
                 del self._under_way[event.group]
-        if isinstance(event, Started) or (self._counted_until is not None and self._is_pause(event)):
+        if isinstance(event, Started) or (
+            self._counted_until is not None and self._is_after_non_training_time(event)
+        ):
             self._counted_until = time.monotonic()
         self._update_totals()
 
@@ -52,20 +54,20 @@ class JobTracker:
         rows = self.progress.methods
         if state == "finished":  # estimates may have been too high
             rows = tuple(replace(row, phase=DONE, total=row.ended) for row in rows)
-            self._change(total=self.progress.ended, share=1.0, is_estimate=False)
+            self._set_progress_fields(total=self.progress.ended, share=1.0, is_estimate=False)
         rows = tuple(row if row.phase in (WAITING, DONE) else replace(row, phase="stopped") for row in rows)
-        self._change(state=state, error=error, methods=rows, seconds_left=None)
+        self._set_progress_fields(state=state, error=error, methods=rows, seconds_left=None)
 
-    def _change(self, **fields: Any) -> None:
+    def _set_progress_fields(self, **fields: Any) -> None:
         self.progress = replace(self.progress, **fields)
 
-    def _is_pause(self, event: Event) -> bool:
+    def _is_after_non_training_time(self, event: Event) -> bool:
         """Return whether the time before an event went into reading runs, or into choosing and awaiting hardware."""
         if isinstance(event, RunsEnded):
             return event.status == "reused"
         return isinstance(event, (Waiting, PhaseChanged)) and not self._trained
 
-    def _update_row(self, event: Planned | PhaseChanged | RunsEnded | Ranked) -> None:
+    def _update_method_row(self, event: Planned | PhaseChanged | RunsEnded | Ranked) -> None:
         row = self._rows.get(event.label) or MethodProgress(event.label)
         plans = self._plans.setdefault(event.label, {})
         if isinstance(event, Planned):
@@ -92,7 +94,7 @@ class JobTracker:
     def _update_totals(self) -> None:
         plans = [plan for parts in self._plans.values() for plan in parts.values()]
         ended = self._counts.total()
-        self._change(
+        self._set_progress_fields(
             methods=tuple(self._rows.values()),
             ended=ended,
             reused=self._counts["reused"],
@@ -113,7 +115,7 @@ class JobTracker:
             self._counted_until = time.monotonic()
             # If the total has grown, the rest of the bar fills more slowly.
             share += (1 - share) * step / (step + to_train)
-        self._change(
+        self._set_progress_fields(
             share=max(share, 1 - to_train / max(1, self.progress.total)),
             seconds_left=to_train * self._seconds / self._trained if self._trained else None,
         )

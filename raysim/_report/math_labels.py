@@ -60,42 +60,44 @@ _ESCAPED_COMMAND = re.compile(f"([{''.join(_ESCAPES)}])([a-z]+)")
 _IN_MARKDOWN = {r"\|": r"\Vert ", "|": r"\vert ", "<": r"\lt ", "[": r"\lbrack ", "*": r"\ast "}
 
 
-def one_line(text: str) -> str:
+def to_single_line(text: str) -> str:
     r"""Return a text with spaces in the place of line breaks and other control characters.
 
     A formula gets back the commands that were read as escapes: in "$\beta$", ``\b`` has become a backspace.
     """
-    return re.sub(r"[\x00-\x1f\x7f-\x9f\u2028\u2029]+", " ", _restore_commands(text))
+    return re.sub(r"[\x00-\x1f\x7f-\x9f\u2028\u2029]+", " ", _restore_latex_commands(text))
 
 
-def printable_lines(text: str) -> str:
-    """Return a text like ``one_line``, but with its line breaks."""
-    return "\n".join(map(one_line, _restore_commands(text).split("\n")))
+def to_printable_lines(text: str) -> str:
+    """Return a text like ``to_single_line``, but with its line breaks."""
+    return "\n".join(map(to_single_line, _restore_latex_commands(text).split("\n")))
 
 
-def _restore_commands(text: str) -> str:
-    return re.sub(r"\$[^$]+\$", lambda formula: _ESCAPED_COMMAND.sub(_restore_command, formula[0]), text)
+def _restore_latex_commands(text: str) -> str:
+    return re.sub(
+        r"\$[^$]+\$", lambda formula: _ESCAPED_COMMAND.sub(_restore_latex_command, formula[0]), text
+    )
 
 
-def _restore_command(found: re.Match[str]) -> str:
+def _restore_latex_command(found: re.Match[str]) -> str:
     command = _ESCAPES[found[1]] + found[2]
     return f"\\{command}" if command in COMMANDS or command == "ne" else found[0]
 
 
 def convert_label(label: str, of_text: Callable[[str], str], of_formula: Callable[[str], str] = str) -> str:
     """Return a label on one line, with its text and the insides of its formulas each converted by a function."""
-    label = one_line(label)
+    label = to_single_line(label)
     parts = []
     end = 0
     for found in _FORMULA.finditer(label):
-        if formula := _checked_formula(found[1]):
+        if formula := _sanitise_formula(found[1]):
             parts += [of_text(label[end : found.start()]), f"${of_formula(formula)}$"]
             end = found.end()
     return "".join([*parts, of_text(label[end:])])
 
 
 @functools.lru_cache(maxsize=1024)
-def _checked_formula(written: str) -> str:
+def _sanitise_formula(written: str) -> str:
     """Return a formula in ASCII; "" if it is malformed, or has a command that is not listed."""
     from matplotlib.mathtext import MathTextParser
 

@@ -17,7 +17,7 @@ def in_notebook() -> bool:
     return getattr(shell, "kernel", None) is not None
 
 
-class LiveOutput:
+class UpdatableCellOutput:
     """One output of the current cell, which each call replaces."""
 
     def __init__(self) -> None:

@@ -13,7 +13,7 @@ if TYPE_CHECKING:
     from rich.console import Console
 
 
-class _Above:
+class _StreamAboveDisplay:
     """Stands for a terminal's stream, and passes whole lines to the console of the display."""
 
     def __init__(self, stream: Any, console: Console) -> None:
@@ -46,14 +46,14 @@ class _Above:
 
 
 @contextlib.contextmanager
-def output_above(console: Console) -> Iterator[None]:
+def redirect_output_above_display(console: Console) -> Iterator[None]:
     """Within the context, what goes to the terminal goes above the console's display. Other streams stay."""
     streams = {name: getattr(sys, name) for name in ("stdout", "stderr")}
-    held = [*streams.values(), *(handler.stream for handler in _stream_handlers())]
-    proxies = {id(stream): _Above(stream, console) for stream in held if _is_terminal(stream)}
+    held = [*streams.values(), *(handler.stream for handler in _logging_stream_handlers())]
+    proxies = {id(stream): _StreamAboveDisplay(stream, console) for stream in held if _is_terminal(stream)}
     for name, stream in streams.items():
         setattr(sys, name, proxies.get(id(stream), stream))
-    for handler in _stream_handlers():
+    for handler in _logging_stream_handlers():
         handler.setStream(proxies.get(id(handler.stream), handler.stream))
     try:
         yield
@@ -62,7 +62,7 @@ def output_above(console: Console) -> Iterator[None]:
             proxy.release()
             for name in (name for name in streams if getattr(sys, name) is proxy):
                 setattr(sys, name, proxy.stream)
-            for handler in (handler for handler in _stream_handlers() if handler.stream is proxy):
+            for handler in (handler for handler in _logging_stream_handlers() if handler.stream is proxy):
                 handler.setStream(proxy.stream)
 
 
@@ -73,7 +73,7 @@ def _is_terminal(stream: Any) -> bool:
         return False
 
 
-def _stream_handlers() -> list[logging.StreamHandler[Any]]:
+def _logging_stream_handlers() -> list[logging.StreamHandler[Any]]:
     """Return the handlers that hold a stream. Some look up ``sys.stderr`` for each record instead."""
     loggers = [logging.root, *list(logging.root.manager.loggerDict.values())]
     handlers = (handler for logger in loggers for handler in getattr(logger, "handlers", ()))

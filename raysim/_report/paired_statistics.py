@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 import numpy as np
 
-from raysim._report.units import is_loss
+from raysim._report.units import is_loss_column
 
 
 class MeanDifference(NamedTuple):
@@ -32,7 +32,7 @@ def equal(a: float, b: float) -> bool:
 
 def is_tie(column: str, a: float, b: float) -> bool:
     """Return whether two means share a rank. Training amplifies the rounding in a loss, but not that in a count."""
-    return a == b or (math.isclose(a, b, rel_tol=1e-4) if is_loss(column) else equal(a, b))
+    return a == b or (math.isclose(a, b, rel_tol=1e-4) if is_loss_column(column) else equal(a, b))
 
 
 def paired_difference(values: Mapping[int, float], baseline: Mapping[int, float]) -> MeanDifference:
@@ -41,7 +41,7 @@ def paired_difference(values: Mapping[int, float], baseline: Mapping[int, float]
     The interval is NaN for one seed. The mean is NaN too if a value is not finite, since the other seeds would flatter.
     Without any common seed, it is the difference of the means with Welch's interval, and 0 seeds.
     """
-    mean, error, degrees_of_freedom, seeds = _estimate(values, baseline)
+    mean, error, degrees_of_freedom, seeds = _estimate_mean_difference(values, baseline)
     if math.isnan(error):
         return MeanDifference(mean, math.nan, math.nan, seeds)
     from scipy.special import stdtrit
@@ -50,16 +50,18 @@ def paired_difference(values: Mapping[int, float], baseline: Mapping[int, float]
     return MeanDifference(mean, mean - half, mean + half, seeds)
 
 
-def interaction_spread(values_TS: np.ndarray) -> float:
+def trial_seed_residual_std(values_TS: np.ndarray) -> float:
     """Return the standard deviation of runs about the sum of their trial's and their seed's effects; T, S ≥ 2."""
     rest_TS = values_TS - values_TS.mean(0) - values_TS.mean(1, keepdims=True) + values_TS.mean()
     return math.sqrt(np.square(rest_TS).sum() / math.prod(np.subtract(rest_TS.shape, 1)))
 
 
-def _estimate(values: Mapping[int, float], baseline: Mapping[int, float]) -> tuple[float, float, float, int]:
+def _estimate_mean_difference(
+    values: Mapping[int, float], baseline: Mapping[int, float]
+) -> tuple[float, float, float, int]:
     """Return the mean difference, its standard error, the degrees of freedom, and the number of common seeds."""
     if values and baseline and not values.keys() & baseline.keys():
-        return *_unpaired_estimate(np.array(list(values.values())), np.array(list(baseline.values()))), 0
+        return *_welch_mean_difference(np.array(list(values.values())), np.array(list(baseline.values()))), 0
     pairs = [(value, baseline[seed]) for seed, value in values.items() if seed in baseline]
     n = len(pairs)
     if not n or not np.isfinite(pairs).all():
@@ -69,7 +71,7 @@ def _estimate(values: Mapping[int, float], baseline: Mapping[int, float]) -> tup
     return float(difference_n.mean()), error, n - 1, n
 
 
-def half_width(values_n: np.ndarray) -> float:
+def confidence_half_width(values_n: np.ndarray) -> float:
     """Return t(0.975, n - 1) sd / √n: half of Student's 95 % interval for the mean of two or more values."""
     from scipy.special import stdtrit  # the quantile of Student's t; scipy.stats takes a second to import
 
@@ -77,7 +79,7 @@ def half_width(values_n: np.ndarray) -> float:
     return float(stdtrit(n - 1, 0.975) * values_n.std(ddof=1) / math.sqrt(n))
 
 
-def _unpaired_estimate(a_n: np.ndarray, b_m: np.ndarray) -> tuple[float, float, float]:
+def _welch_mean_difference(a_n: np.ndarray, b_m: np.ndarray) -> tuple[float, float, float]:
     if not (np.isfinite(a_n).all() and np.isfinite(b_m).all()):
         return math.nan, math.nan, math.nan
     mean = float(a_n.mean() - b_m.mean())

@@ -64,7 +64,7 @@ class View:
             if getattr(self, name) not in (None, "linear", "log"):
                 raise ConfigError(f"{name} must be 'linear' or 'log', got {getattr(self, name)!r}.")
         for name, limits in (("xlim", self.xlim), ("ylim", self.ylim)):
-            if limits is not None and not _are_limits(limits):
+            if limits is not None and not _are_valid_axis_limits(limits):
                 raise ConfigError(
                     f"{name} must be a lower and a higher number, either of which may be left open, got {limits!r}."
                 )
@@ -101,7 +101,7 @@ class View:
         return [str(name) for name in (lines if self.labels is None else self.labels)]
 
 
-def _are_limits(limits: Any) -> bool:
+def _are_valid_axis_limits(limits: Any) -> bool:
     try:
         low, high = limits
     except (TypeError, ValueError):

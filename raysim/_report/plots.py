@@ -13,11 +13,11 @@ import numpy as np
 from typing_extensions import Unpack
 
 from raysim._core.plugin import ConfigError
-from raysim._report.figures.legends import add_legend, take_legend
-from raysim._report.headline_metric import shown_first
-from raysim._report.math_labels import convert_label, one_line
+from raysim._report.figures.legends import add_legend, remove_legend
+from raysim._report.headline_metric import leading_columns
+from raysim._report.math_labels import convert_label, to_single_line
 from raysim._report.plot_options import Limits, Options, Scale, View
-from raysim._report.units import axis_label, is_loss, label, scale
+from raysim._report.units import axis_label, is_loss_column, label, scale
 
 if TYPE_CHECKING:
     from matplotlib.axes import Axes
@@ -88,21 +88,21 @@ def curves(
         ConfigError: a run does not have such a column, or an option does not fit.
     """
     for column in (metric, *against):
-        require(runs, column)
+        require_numeric_column(runs, column)
     view = View.of(options)
     view.require_fit([(metric, column) for column in against])
     names, looks = view.names(list(runs)), looks or [line_style(i) for i in range(len(runs))]
-    figure, panels = _panels(len(against), sharey=True)
+    figure, panels = _create_figure_with_panels(len(against), sharey=True)
     for panel, column in zip(panels, against, strict=True):
         for name, table, look in zip(names, runs.values(), looks, strict=True):
-            draw_line(panel, table, column, metric, runs, look | {"label": name})
-        finish_panel(panel, runs, column, [metric], view)
+            draw_learning_curve(panel, table, column, metric, runs, look | {"label": name})
+        format_panel_axes(panel, runs, column, [metric], view)
         panel.label_outer(remove_inner_ticks=False)
-    add_titles(figure, panels, names, view.title)
+    add_title_and_legend(figure, panels, names, view.title)
     return figure
 
 
-def overview(runs: dict[str, DataFrame]) -> Figure:
+def plot_run_overview(runs: dict[str, DataFrame]) -> Figure:
     """Draw the learning curves of a run: its headline, with the training loss beside a test loss, and accuracy.
 
     Args:
@@ -111,8 +111,8 @@ def overview(runs: dict[str, DataFrame]) -> Figure:
     Returns:
         A figure without a window.
     """
-    names = shown_first(runs.values()) or ["loss"]
-    figure, panels = _panels(len(names))
+    names = leading_columns(runs.values()) or ["loss"]
+    figure, panels = _create_figure_with_panels(len(names))
     for panel, metric in zip(panels, names, strict=True):
         drawn = [metric]
         for i, (name, table) in enumerate(runs.items()):
@@ -120,16 +120,16 @@ def overview(runs: dict[str, DataFrame]) -> Figure:
             if metric == "loss" and "train_loss" in table:
                 drawn = ["loss", "train_loss"]
                 thin = look | _BROKEN | {"marker": None}
-                draw_line(panel, table, "round", "train_loss", runs, thin)
-            draw_line(panel, table, "round", metric, runs, look | {"label": name})
-        finish_panel(panel, runs, "round", drawn)
+                draw_learning_curve(panel, table, "round", "train_loss", runs, thin)
+            draw_learning_curve(panel, table, "round", metric, runs, look | {"label": name})
+        format_panel_axes(panel, runs, "round", drawn)
         if len(drawn) > 1:
-            _explain_styles(panel)
-    add_titles(figure, panels, list(runs))
+            _add_line_style_legend(panel)
+    add_title_and_legend(figure, panels, list(runs))
     return figure
 
 
-def require(runs: dict[str, DataFrame], column: str) -> None:
+def require_numeric_column(runs: dict[str, DataFrame], column: str) -> None:
     """Raise ConfigError unless every run has this column of numbers."""
     for name, table in runs.items():
         known = [str(c) for c in table.columns]
@@ -139,7 +139,7 @@ def require(runs: dict[str, DataFrame], column: str) -> None:
             )
 
 
-def _panels(number: int, sharey: bool = False) -> tuple[Figure, list[Axes]]:
+def _create_figure_with_panels(number: int, sharey: bool = False) -> tuple[Figure, list[Axes]]:
     from raysim._report.notebook_figure import Figure
 
     number = max(number, 1)
@@ -176,7 +176,7 @@ def variant_style(i: int) -> dict[str, Any]:
     }
 
 
-def draw_line(
+def draw_learning_curve(
     panel: Axes,
     table: DataFrame,
     x: str,
@@ -191,12 +191,15 @@ def draw_line(
     """
     if y not in table or x not in table:
         return
-    xs, ys = _numbers(table[x]) / unit_of(runs, x)[0], _numbers(table[y]) / unit_of(runs, y)[0]
+    xs, ys = (
+        _to_float_array(table[x]) / column_divisor_and_unit(runs, x)[0],
+        _to_float_array(table[y]) / column_divisor_and_unit(runs, y)[0],
+    )
     finite = np.isfinite(ys) & np.isfinite(xs)
     if not finite.any():
         return
     few = finite.sum() <= _MARKED
-    look = look | {"label": literal(look["label"], _LETTERS)} if "label" in look else look
+    look = look | {"label": escape_for_matplotlib(look["label"], _LETTERS)} if "label" in look else look
     step = int(finite.sum()) // _SPARSE
     # Lines begin their markers at different points, so that these do not cover each other.
     marks: dict[str, Any] = (
@@ -206,30 +209,30 @@ def draw_line(
         step = min(max(step, len(runs)), max(1, int(finite.sum()) - 1))
         marks = {"markevery": ((int(finite.sum()) - 1 - turn * max(1, step // len(runs))) % step, step)}
     panel.plot(xs[finite], ys[finite], **(marks | look))
-    if "label" in look and "loss" in table and not np.isfinite(_numbers(table["loss"])[-1]):
+    if "label" in look and "loss" in table and not np.isfinite(_to_float_array(table["loss"])[-1]):
         last = xs[finite][-1], ys[finite][-1]
         panel.plot(*last, "X", color=look["color"], markersize=10, zorder=3)
         panel.annotate("diverged", last, (6, 6), textcoords="offset points", fontsize="small")
 
 
-def _numbers(series: Any) -> np.ndarray:
+def _to_float_array(series: Any) -> np.ndarray:
     return np.asarray(series, np.float64)
 
 
-def unit_of(runs: dict[str, DataFrame], column: str) -> tuple[float, str]:
+def column_divisor_and_unit(runs: dict[str, DataFrame], column: str) -> tuple[float, str]:
     """Return divisor and unit of a column, the same for all runs of a figure."""
-    values = all_values(runs, [column])
+    values = finite_column_values(runs, [column])
     return scale(column, float(np.abs(values).max()) if len(values) else 1.0)
 
 
-def all_values(runs: dict[str, DataFrame], columns: Sequence[str]) -> np.ndarray:
+def finite_column_values(runs: dict[str, DataFrame], columns: Sequence[str]) -> np.ndarray:
     """Return every finite value in these columns."""
-    parts = [_numbers(table[c]) for table in runs.values() for c in columns if c in table]
+    parts = [_to_float_array(table[c]) for table in runs.values() for c in columns if c in table]
     values = np.concatenate(parts) if parts else np.empty(0)
     return values[np.isfinite(values)]
 
 
-def finish_panel(
+def format_panel_axes(
     panel: Axes, runs: dict[str, DataFrame], x: str, drawn: list[str], view: View = _AUTOMATIC
 ) -> None:
     """Set a panel's labels, scales, limits and grid.
@@ -246,66 +249,79 @@ def finish_panel(
     """
     from raysim._report.figures.ticks import Even
 
-    xs, ys = all_values(runs, [x]), all_values(runs, drawn)
-    (per_x, x_unit), (per_y, y_unit) = unit_of(runs, x), unit_of(runs, drawn[0])
+    xs, ys = finite_column_values(runs, [x]), finite_column_values(runs, drawn)
+    (per_x, x_unit), (per_y, y_unit) = (
+        column_divisor_and_unit(runs, x),
+        column_divisor_and_unit(runs, drawn[0]),
+    )
     name = "loss" if len(drawn) > 1 else axis_label(drawn[0], y_unit)
-    panel.set_xlabel(literal(axis_label(x, x_unit) if view.xlabel is None else str(view.xlabel)))
-    panel.set_ylabel(literal(name if view.ylabel is None else str(view.ylabel)))
-    x_scale, y_scale, top, cut = choose_scales(runs, x, drawn, view)
+    panel.set_xlabel(
+        escape_for_matplotlib(axis_label(x, x_unit) if view.xlabel is None else str(view.xlabel))
+    )
+    panel.set_ylabel(escape_for_matplotlib(name if view.ylabel is None else str(view.ylabel)))
+    x_scale, y_scale, top, cut = choose_axis_scales(runs, x, drawn, view)
     panel.xaxis.set_major_locator(Even(whole=x == "round"))
-    _set_axis(panel, "x", x, xs, per_x, x_scale, view.xlim)
-    _set_axis(panel, "y", drawn[0], ys, per_y, y_scale, view.ylim)
+    _configure_axis(panel, "x", x, xs, per_x, x_scale, view.xlim)
+    _configure_axis(panel, "y", drawn[0], ys, per_y, y_scale, view.ylim)
     if top is not None:
-        _cut_above(panel, top / per_y, ys.max() / per_y, cut)
+        _clip_y_axis_with_note(panel, top / per_y, ys.max() / per_y, cut)
     quieten(panel)
 
 
-def choose_scales(
+def choose_axis_scales(
     runs: dict[str, DataFrame], x: str, drawn: list[str], view: View = _AUTOMATIC
 ) -> tuple[Scale, Scale, float | None, str]:
     """Return the scales of both axes, the largest loss to show if some are cut off, and what these are."""
-    ends = np.array([all_values({name: table}, [x]).max(initial=0) for name, table in runs.items()])
-    x_spreads = _decades(ends[ends > 0]) > 1  # otherwise the cheapest run would be a line at the edge
-    ys = all_values(runs, drawn)
+    ends = np.array([finite_column_values({name: table}, [x]).max(initial=0) for name, table in runs.items()])
+    x_spreads = (
+        _orders_of_magnitude(ends[ends > 0]) > 1
+    )  # otherwise the cheapest run would be a line at the edge
+    ys = finite_column_values(runs, drawn)
 
     def spreads(values: np.ndarray) -> bool:
-        decades = 1 if "loss" in drawn[0] or is_loss(drawn[0]) else 2
-        return _decades(values) > decades and unit_of(runs, drawn[0])[1] != "%"
+        decades = 1 if "loss" in drawn[0] or is_loss_column(drawn[0]) else 2
+        return _orders_of_magnitude(values) > decades and column_divisor_and_unit(runs, drawn[0])[1] != "%"
 
-    y_scale = view.yscale or _scale_for(spreads(ys), view.ylim)
+    y_scale = view.yscale or _choose_log_or_linear(spreads(ys), view.ylim)
     top = None
     cut = "the start"
-    if is_loss(drawn[0]) and view.xlim is None and view.ylim is None:
-        top = _top_after_start(runs, x, drawn, y_scale)
-        if (below_explosions := _top_of_sound_runs(runs, drawn, y_scale)) is not None:
+    if is_loss_column(drawn[0]) and view.xlim is None and view.ylim is None:
+        top = _ymax_without_initial_loss(runs, x, drawn, y_scale)
+        if (below_explosions := _ymax_without_exploded_runs(runs, drawn, y_scale)) is not None:
             top = below_explosions
             cut = "what rises"
     if top is not None:
-        y_scale = view.yscale or _scale_for(spreads(ys[ys <= top]), None)
-    return view.xscale or _scale_for(x_spreads, view.xlim), y_scale, top, cut
+        y_scale = view.yscale or _choose_log_or_linear(spreads(ys[ys <= top]), None)
+    return view.xscale or _choose_log_or_linear(x_spreads, view.xlim), y_scale, top, cut
 
 
-def _top_after_start(runs: dict[str, DataFrame], x: str, drawn: list[str], scale: Scale) -> float | None:
+def _ymax_without_initial_loss(
+    runs: dict[str, DataFrame], x: str, drawn: list[str], scale: Scale
+) -> float | None:
     """Return the largest loss after the start of the runs, if the start would take most of the axis; else None."""
     tables = {name: table for name, table in runs.items() if x in table and "round" in table}
     later = {
         name: table.loc[table["round"] >= _START * table["round"].max()] for name, table in tables.items()
     }
-    every, kept = all_values(tables, drawn), all_values(later, drawn)
-    return _top_of(kept, every, scale) if max(map(len, later.values()), default=0) >= 3 else None
+    every, kept = finite_column_values(tables, drawn), finite_column_values(later, drawn)
+    return (
+        _ymax_if_worth_clipping(kept, every, scale) if max(map(len, later.values()), default=0) >= 3 else None
+    )
 
 
-def _top_of_sound_runs(runs: dict[str, DataFrame], drawn: list[str], scale: Scale) -> float | None:
+def _ymax_without_exploded_runs(runs: dict[str, DataFrame], drawn: list[str], scale: Scale) -> float | None:
     """Return the largest loss of the runs that did not explode, if the others would take most of the axis."""
-    losses = [values for name, table in runs.items() if len(values := all_values({name: table}, drawn))]
+    losses = [
+        values for name, table in runs.items() if len(values := finite_column_values({name: table}, drawn))
+    ]
     sound = [values for values in losses if values[0] <= 0 or values.max() <= _EXPLODED * values[0]]
     if not sound or len(sound) == len(losses):
         return None
     starts = [values[:1] for values in losses]
-    return _top_of(np.concatenate([*sound, *starts]), np.concatenate(losses), scale)
+    return _ymax_if_worth_clipping(np.concatenate([*sound, *starts]), np.concatenate(losses), scale)
 
 
-def _top_of(kept: np.ndarray, every: np.ndarray, scale: Scale) -> float | None:
+def _ymax_if_worth_clipping(kept: np.ndarray, every: np.ndarray, scale: Scale) -> float | None:
     """Return the largest of the kept values, if they would take less than half of an axis with all; else None."""
     if not len(kept) or (scale == "log" and every.min() <= 0):
         return None
@@ -313,7 +329,7 @@ def _top_of(kept: np.ndarray, every: np.ndarray, scale: Scale) -> float | None:
     return float(kept.max()) if 0 < top - low < (high - low) / 2 else None
 
 
-def _cut_above(panel: Axes, top: float, highest: float, what: str) -> None:
+def _clip_y_axis_with_note(panel: Axes, top: float, highest: float, what: str) -> None:
     """End the vertical axis a little above a value, and say how far the lines go on."""
     place = panel.yaxis.get_transform()
     bottom = panel.dataLim.minposy if panel.get_yscale() == "log" else panel.dataLim.y0
@@ -321,41 +337,43 @@ def _cut_above(panel: Axes, top: float, highest: float, what: str) -> None:
     low, high = place.inverted().transform(ends + np.array([-0.05, 0.1]) * np.ptp(ends))
     panel.set_ylim(low, high)
     for cross in panel.lines:  # a run that diverged keeps its mark, at the edge
-        if cross.get_marker() == "X" and _numbers(cross.get_ydata())[0] > high:
+        if cross.get_marker() == "X" and _to_float_array(cross.get_ydata())[0] > high:
             cross.set(ydata=[high], clip_on=False)
     end = f"{highest:,.0f}" if 100 <= highest < 1e9 else f"{highest:.3g}"
     panel.set_title(f"{what}, up to {end}, is cut off", loc="right", fontsize="small", color="0.4")
 
 
-def show_differences(panel: Axes, runs: dict[str, DataFrame], y: str) -> None:
+def zoom_to_late_rounds(panel: Axes, runs: dict[str, DataFrame], y: str) -> None:
     """Fit the axis of a rising metric to the second halves of the curves, if these take less than half of it."""
-    limits = limits_of_differences(runs, y, panel.dataLim.y0, panel.dataLim.y1)
+    limits = y_limits_for_late_rounds(runs, y, panel.dataLim.y0, panel.dataLim.y1)
     if limits and panel.get_yscale() == "linear":
         panel.set_ylim(*limits)
 
 
-def limits_of_differences(
+def y_limits_for_late_rounds(
     runs: dict[str, DataFrame], y: str, bottom: float, top: float
 ) -> tuple[float, float] | None:
-    """Return the limits for ``show_differences``, given the range of what is drawn; None to show all."""
-    later = all_values({name: table.iloc[(len(table) - 1) // 2 :] for name, table in runs.items()}, [y])
+    """Return the limits for ``zoom_to_late_rounds``, given the range of what is drawn; None to show all."""
+    later = finite_column_values(
+        {name: table.iloc[(len(table) - 1) // 2 :] for name, table in runs.items()}, [y]
+    )
     if len(later) < 3 * len(runs):
         return None
-    span = top - float(later.min()) / unit_of(runs, y)[0]
+    span = top - float(later.min()) / column_divisor_and_unit(runs, y)[0]
     return (top - 1.4 * span, top + 0.06 * span) if 0 < span < (top - bottom) / 2 else None
 
 
-def _decades(values: np.ndarray) -> float:
+def _orders_of_magnitude(values: np.ndarray) -> float:
     """Return the powers of ten from the smallest to the largest value; 0 unless all are positive."""
     return float(np.log10(values.max()) - np.log10(values.min())) if len(values) and values.min() > 0 else 0.0
 
 
-def _scale_for(spreads: bool, limits: Limits | None) -> Scale:
+def _choose_log_or_linear(spreads: bool, limits: Limits | None) -> Scale:
     """Return "log" for values that spread widely, unless a limit has no logarithm."""
     return "log" if spreads and all(limit is None or limit > 0 for limit in limits or ()) else "linear"
 
 
-def _set_axis(
+def _configure_axis(
     panel: Axes,
     axis: Literal["x", "y"],
     column: str,
@@ -371,9 +389,9 @@ def _set_axis(
             raise ConfigError(
                 f"A logarithmic axis needs positive values, but {span}. Use {axis}scale linear."
             )
-        if _scale_for(True, limits) != "log":
+        if _choose_log_or_linear(True, limits) != "log":
             raise ConfigError(f"{axis}lim must be above 0 on a logarithmic axis, got {limits}.")
-        make_logarithmic(panel, _decades(values[values > 0]), axis)
+        make_logarithmic(panel, _orders_of_magnitude(values[values > 0]), axis)
     if limits is None:
         return
     if span and ((low is not None and low >= values.max()) or (high is not None and high <= values.min())):
@@ -403,11 +421,11 @@ def make_logarithmic(panel: Axes, decades: float, axis: Literal["x", "y"] = "y")
         which.set_minor_locator(NullLocator())
 
 
-def make_logarithmic_with_zero(panel: Axes, values: np.ndarray, axis: Literal["x", "y"]) -> None:
+def set_log_scale_with_zero(panel: Axes, values: np.ndarray, axis: Literal["x", "y"]) -> None:
     """Make an axis logarithmic for values that are positive or 0; 0 gets a place of its own before the others."""
     positive = values[values > 0]
     if len(positive) == len(values):
-        make_logarithmic(panel, _decades(values), axis)
+        make_logarithmic(panel, _orders_of_magnitude(values), axis)
         return
     from raysim._report.figures.ticks import plain
 
@@ -422,7 +440,7 @@ def make_logarithmic_with_zero(panel: Axes, values: np.ndarray, axis: Literal["x
     panel.set(**{f"{axis}lim": (-0.3 * 10.0**first, 1.5**stride * positive.max())})
 
 
-def _explain_styles(panel: Axes) -> None:
+def _add_line_style_legend(panel: Axes) -> None:
     """Add a grey legend for solid and dashed lines, since colours stand for runs."""
     from matplotlib.lines import Line2D
 
@@ -431,7 +449,7 @@ def _explain_styles(panel: Axes) -> None:
     panel.legend(handles=[solid, broken], frameon=False, fontsize="small")
 
 
-def add_titles(
+def add_title_and_legend(
     figure: Figure, panels: list[Axes], names: list[str], title: str | None = None, note: str = ""
 ) -> None:
     """Write a title above the figure, and a legend of several runs below it.
@@ -444,7 +462,9 @@ def add_titles(
         note: says above the legend what lines and bands are.
     """
     if title:
-        figure.suptitle(literal(title if isinstance(title, str) else str(title)), fontsize="large")
+        figure.suptitle(
+            escape_for_matplotlib(title if isinstance(title, str) else str(title)), fontsize="large"
+        )
     if len(names) == 1 and not note:
         return
     add_legend(figure, *panels[0].get_legend_handles_labels(), note)
@@ -460,15 +480,15 @@ def style_for_width(inches: float) -> AbstractContextManager[None]:
     return rc_context(settings)
 
 
-def fit_width(figure: Figure, inches: float) -> Figure:
+def resize_figure_to_width(figure: Figure, inches: float) -> Figure:
     """Resize the figure to a width, keeping the panels' aspect ratio and refitting the legend.
 
     Panels that would be too narrow side by side are stacked vertically.
     """
-    legends = [take_legend(figure, legend) for legend in list(figure.legends)]
+    legends = [remove_legend(figure, legend) for legend in list(figure.legends)]
     width, height = figure.get_size_inches()
     panels, scale = figure.axes, inches / width
-    if len(panels) > 1 and inches < _NARROW * len(panels) and _in_a_row(panels):
+    if len(panels) > 1 and inches < _NARROW * len(panels) and _is_single_row_of_panels(panels):
         scale *= len(panels)
         height *= len(panels)
         grid = figure.add_gridspec(len(panels), 1)
@@ -482,7 +502,7 @@ def fit_width(figure: Figure, inches: float) -> Figure:
     return figure
 
 
-def _in_a_row(panels: list[Axes]) -> bool:
+def _is_single_row_of_panels(panels: list[Axes]) -> bool:
     """Return True if the figure is just one row of panels."""
     grids = [spec.get_gridspec() for panel in panels if (spec := panel.get_subplotspec())]
     return len(grids) == len(panels) and all(g is grids[0] and g.nrows == 1 for g in grids)
@@ -492,14 +512,17 @@ class _Typeset(str):
     """A label that needs no more escaping."""
 
 
-def typeset(text: str) -> str:
-    """Return a variant's or condition's label like ``literal``, but with its formulas; see ``math_labels.py``."""
+def escape_label_keeping_math(text: str) -> str:
+    """Return a variant's or condition's label like ``escape_for_matplotlib``, but with its formulas.
+
+    See ``math_labels.py``.
+    """
     if len(text) > _LETTERS:
-        return _Typeset(literal(text, _LETTERS))
-    return _Typeset(convert_label(text, lambda part: literal(part, _LETTERS)))
+        return _Typeset(escape_for_matplotlib(text, _LETTERS))
+    return _Typeset(convert_label(text, lambda part: escape_for_matplotlib(part, _LETTERS)))
 
 
-def literal(text: str, longest: int = 80) -> str:
+def escape_for_matplotlib(text: str, longest: int = 80) -> str:
     r"""Escape text so that matplotlib shows it literally, on one line; otherwise ``$a$`` would be a formula.
 
     Dollar signs become ``\$``. Longer texts lose their middle, since names of runs often differ at their ends. A
@@ -511,7 +534,7 @@ def literal(text: str, longest: int = 80) -> str:
     """
     if isinstance(text, _Typeset):
         return text
-    text = one_line(text)
+    text = to_single_line(text)
     if len(text) > longest:
         text = f"{text[: longest // 2]}…{text[1 - longest // 2 :]}"
     return (" " * text.startswith("_") + text).replace("$", r"\$")

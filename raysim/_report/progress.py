@@ -28,9 +28,9 @@ from raysim._report.events import (
     Waiting,
     Warned,
 )
-from raysim._report.notebook import LiveOutput, in_notebook
-from raysim._report.output_above_progress import output_above
-from raysim._report.units import count_text, duration, rate, with_unit
+from raysim._report.notebook import UpdatableCellOutput, in_notebook
+from raysim._report.output_above_progress import redirect_output_above_display
+from raysim._report.units import duration, format_count, format_with_unit, rate
 
 if TYPE_CHECKING:
     from raysim._report.result_protocol import EndedRun
@@ -61,7 +61,7 @@ class RunProgress(Listener):
         self._line_due = 0
         self._drawn = 0.0
         self._bar: TerminalBar | NotebookBar | None = None
-        if shown or (shown is None and is_watched()):
+        if shown or (shown is None and is_interactive_output()):
             self.console: Any = terminal or console()
             if self.console.is_interactive:
                 self._bar = TerminalBar(self.console, rounds)
@@ -71,34 +71,36 @@ class RunProgress(Listener):
     def on_event(self, event: Event, run: Any = None) -> None:
         """Show an event, if an update is due."""
         if isinstance(event, Warned):
-            self._warn(event.record)
+            self._show_warning_once(event.record)
         elif isinstance(event, (RoundDone, Evaluated)):
-            self._measure(event)
+            self._update_from_event(event)
         elif self.shown and isinstance(event, Ready):
-            self._print(_prepared(event))
+            self._print(_format_ready_event(event))
             for text in event.advice:
                 self._print(text)
         elif self.shown and isinstance(event, Timed):
-            tried = ", ".join(f"{backend} {with_unit('seconds', s)}" for backend, s in event.seconds.items())
+            tried = ", ".join(
+                f"{backend} {format_with_unit('seconds', s)}" for backend, s in event.seconds.items()
+            )
             self._print(f"Timed the first block: {tried}. Running as {event.form}.")
         elif self.shown and isinstance(event, Waiting):
             self._print(event.text)
         elif isinstance(event, Resumed):
-            self._resume(event.round)
+            self._show_resumed_round(event.round)
 
     def on_result(self, result: EndedRun) -> None:
         """Stop the bar and print the closing table."""
         self._stop()
         if self.shown:
-            from raysim._report.tables import advice, closing_table
+            from raysim._report.tables import advice, run_summary_table
 
-            self.console.print(closing_table(result))
+            self.console.print(run_summary_table(result))
             for line in advice(result).splitlines():  # commands are not wrapped, so that they can be copied
                 self.console.print(line, style="bold", markup=False, soft_wrap=line.startswith("  "))
         elif self.shown is None and result.status == "diverged":
             from raysim._report.tables import advice
 
-            warnings.warn(advice(result), TrainingWarning, stacklevel=_levels_in_raysim())
+            warnings.warn(advice(result), TrainingWarning, stacklevel=_user_call_stacklevel())
 
     def on_error(self, error: BaseException, run: Any = None) -> None:
         """Stop the bar."""
@@ -106,41 +108,43 @@ class RunProgress(Listener):
 
     def _stop(self) -> None:
         if self._bar is not None:
-            self._draw(self._bar)
+            self._redraw_bar(self._bar)
             self._bar.stop()
             self._bar = None
 
-    def _measure(self, event: RoundDone | Evaluated) -> None:
+    def _update_from_event(self, event: RoundDone | Evaluated) -> None:
         """Record an event's metrics and speed, and redraw the bar or print a line if that is due."""
         self.latest |= event.facts()
         if isinstance(event, Evaluated) or not (self.shown or self._bar):
             return
         self._speed.append((event.seconds, event.client_updates))
         if self._bar is None:
-            self._line(event.round)
+            self._print_log_line_if_due(event.round)
         elif time.monotonic() - self._drawn >= self._bar.pause:
-            self._draw(self._bar)
+            self._redraw_bar(self._bar)
 
-    def _line(self, round: int) -> None:
+    def _print_log_line_if_due(self, round: int) -> None:
         """Print a line for a log file, if one is due."""
         if round >= self._line_due or round == self.rounds:
             self._line_due = round - round % -(-self.rounds // _LINES) + -(-self.rounds // _LINES)
-            self._print(f"round {round}/{self.rounds}  {self._facts()}")
+            self._print(f"round {round}/{self.rounds}  {self._format_latest_metrics()}")
 
-    def _draw(self, bar: TerminalBar | NotebookBar) -> None:
+    def _redraw_bar(self, bar: TerminalBar | NotebookBar) -> None:
         self._drawn = time.monotonic()
-        bar.update(int(self.latest.get("round", 0)), self._facts())
+        bar.update(int(self.latest.get("round", 0)), self._format_latest_metrics())
 
-    def _facts(self) -> str:
+    def _format_latest_metrics(self) -> str:
         """Format the latest loss, accuracy, simulated time, staleness and speed, as far as they are known."""
         names = ["loss", "accuracy"]
         if not self.latest.keys() & set(names):  # an evaluation function returns other numbers
             names = [name for name in USUAL if name in self.latest][:2]
         if self.latest.keys() & {"own_loss", "tuned_loss"}:
             names.append("client_accuracy" if "client_accuracy" in self.latest else "client_loss")
-        parts = [f"{n.replace('_', ' ')} {with_unit(n, self.latest[n])}" for n in names if n in self.latest]
+        parts = [
+            f"{n.replace('_', ' ')} {format_with_unit(n, self.latest[n])}" for n in names if n in self.latest
+        ]
         if "sim_seconds" in self.latest:
-            parts.append(f"{with_unit('sim_seconds', self.latest['sim_seconds'])} simulated")
+            parts.append(f"{format_with_unit('sim_seconds', self.latest['sim_seconds'])} simulated")
         if "staleness" in self.latest:
             parts.append(f"staleness {self.latest['staleness']:.1f}")
         if self._speed:
@@ -151,14 +155,14 @@ class RunProgress(Listener):
                 parts.append(f"{rate((last - first) / (last_s - first_s))} client updates/s")
         return "  ".join(parts)
 
-    def _resume(self, round: int) -> None:
+    def _show_resumed_round(self, round: int) -> None:
         if self.shown:
             self._print(f"Continuing after round {round}.")
         self.latest["round"] = round
         if self._bar is not None:
             self._bar.begin(round)
 
-    def _warn(self, record: WarningRecord) -> None:
+    def _show_warning_once(self, record: WarningRecord) -> None:
         if record.text in self._warned:
             return
         self._warned.add(record.text)
@@ -172,28 +176,28 @@ class RunProgress(Listener):
         self.console.print(text, style=style, markup=False, highlight=False, soft_wrap=True)
 
 
-def is_watched() -> bool:
+def is_interactive_output() -> bool:
     """Return whether output goes to a terminal or a notebook. Bars of several threads would overwrite each other."""
     is_terminal = getattr(sys.stdout, "isatty", bool)()
     return (is_terminal or in_notebook()) and threading.current_thread() is threading.main_thread()
 
 
-def _levels_in_raysim() -> int:
+def _user_call_stacklevel() -> int:
     """Return the ``stacklevel`` of the user's call, since Python shows a warning only once for each line."""
     frames = traceback.walk_stack(inspect.currentframe())
     modules = (frame.f_globals.get("__name__", "") for frame, _ in frames)
     return sum(1 for _ in takewhile(lambda name: name.startswith(("raysim.", "contextlib")), modules))
 
 
-def _prepared(event: Ready) -> str:
+def _format_ready_event(event: Ready) -> str:
     """Return the opening line of a run: its clients, data, model size, backend and hardware."""
-    who = count_text(event.clients, "client")
+    who = format_count(event.clients, "client")
     if event.cohort < event.clients:
         who += f" ({event.cohort:,} a round)"
     how = "by your own code" if event.form == "own" else f"with the backend {event.form!r}"
     blocks = f"in blocks of {event.block:,} clients" if event.block > 1 else "one client at a time"
     return (
-        f"{who}, {count_text(event.examples, 'training example')}, {count_text(event.parameters, 'parameter')}; "
+        f"{who}, {format_count(event.examples, 'training example')}, {format_count(event.parameters, 'parameter')}; "
         f"trained {how}{' ' + event.device if event.device else ''}, {blocks}"
     )
 
@@ -225,7 +229,7 @@ class TerminalBar:
         )
         self._task = self._bar.add_task("rounds", total=rounds, facts="starting")
         self._shown = contextlib.ExitStack()
-        self._shown.enter_context(output_above(console))
+        self._shown.enter_context(redirect_output_above_display(console))
         self._shown.enter_context(self._bar)
 
     def begin(self, round: int) -> None:
@@ -251,7 +255,7 @@ class NotebookBar:
     pause = 0.25
 
     def __init__(self, rounds: int) -> None:
-        self._rounds, self._output = rounds, LiveOutput()
+        self._rounds, self._output = rounds, UpdatableCellOutput()
         self.begin(0)
         self.update(0, "starting")
 
@@ -261,14 +265,14 @@ class NotebookBar:
 
     def update(self, round: int, facts: str) -> None:
         """Show that this round is done."""
-        text = f"{round}/{self._rounds}  {facts}{self._left(round)}"
+        text = f"{round}/{self._rounds}  {facts}{self._format_time_left(round)}"
         bar = f'<progress value="{round}" max="{self._rounds}" style="width: 16em"></progress>'
         self._output.show(f'<div style="white-space: pre-wrap">{bar}  {escape(text)}</div>', f"round {text}")
 
     def stop(self) -> None:
         """Leave the bar as it is."""
 
-    def _left(self, round: int) -> str:
+    def _format_time_left(self, round: int) -> str:
         """Return the estimated time left, such as "  12 s left"."""
         done, left = round - self._first, self._rounds - round
         seconds = (time.monotonic() - self._began) / done * left if done > 0 else 0.0

@@ -12,8 +12,8 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Literal
 
 from raysim._report import units
-from raysim._report.columns import known_column
-from raysim._report.targets import HOW, first_reached
+from raysim._report.columns import find_column_info
+from raysim._report.targets import HOW, first_index_at_target
 
 if TYPE_CHECKING:
     from pandas import DataFrame
@@ -32,28 +32,28 @@ _OF_CLIENTS = re.compile(r"(val_|kind\d+_)?(client|server|own|tuned|unseen)_")
 # ---- the forms of `at` ---------------------------------------------------------------------------------------------
 
 
-def window_of(at: At) -> int | None:
+def averaging_window_size(at: At) -> int | None:
     """Return N if ``at`` is {"last": N}, which averages the last N evaluations; else None."""
     return int(at["last"]) if isinstance(at, dict) and "last" in at else None
 
 
-def budget_of(at: At) -> Budget | None:
+def parse_cost_budget(at: At) -> Budget | None:
     """Return the cost's column and its limit if ``at`` is a budget; else None."""
     for name, limit in at.items() if isinstance(at, dict) else ():
         column = "round" if name == "rounds" else name
-        if units.is_cost(column):
+        if units.is_cost_column(column):
             return column, limit
     return None
 
 
-def target_of(at: At) -> dict[str, float] | None:
+def parse_metric_target(at: At) -> dict[str, float] | None:
     """Return {metric: value to reach} if ``at`` is a target; else None."""
-    return at if isinstance(at, dict) and "last" not in at and budget_of(at) is None else None
+    return at if isinstance(at, dict) and "last" not in at and parse_cost_budget(at) is None else None
 
 
-def picks_round(at: At) -> bool:
+def is_best_or_budget_criterion(at: At) -> bool:
     """Return whether ``at`` is "best" or a budget, so that the value comes from one round, not always the last."""
-    return at == "best" or budget_of(at) is not None
+    return at == "best" or parse_cost_budget(at) is not None
 
 
 def with_rounding(cost: str, limit: float) -> float:
@@ -64,7 +64,7 @@ def with_rounding(cost: str, limit: float) -> float:
 # ---- rows ----------------------------------------------------------------------------------------------------------
 
 
-def rows_of(table: DataFrame, columns: Iterable[str] | None = None) -> list[dict[str, Any]]:
+def table_to_metric_rows(table: DataFrame, columns: Iterable[str] | None = None) -> list[dict[str, Any]]:
     """Return a table as plain rows without missing values; the loss stays even if it is not finite.
 
     Args:
@@ -81,7 +81,7 @@ def rows_of(table: DataFrame, columns: Iterable[str] | None = None) -> list[dict
     return [{name: v for name, v in zip(names, row, strict=True) if is_kept(name, v)} for row in rows]
 
 
-def number(row: Row, column: str) -> float:
+def column_value_or_nan(row: Row, column: str) -> float:
     """Return a column of a row; NaN if the row lacks it."""
     value = row.get(column)
     return math.nan if value is None else float(value)
@@ -89,10 +89,10 @@ def number(row: Row, column: str) -> float:
 
 def is_of_clients(column: str) -> bool:
     """Return whether a column is measured on each client, which ``evaluation.every`` makes rarer."""
-    return _OF_CLIENTS.match(column) is not None and known_column(column) is None
+    return _OF_CLIENTS.match(column) is not None and find_column_info(column) is None
 
 
-def evaluations(rows: Sequence[Row], metric: str) -> list[Row]:
+def evaluated_rows(rows: Sequence[Row], metric: str) -> list[Row]:
     """Return the rows after the initial model's in which a metric was due, whether or not it has a value."""
     trained = [row for row in rows if row["round"] > 0]
     if not is_of_clients(metric):
@@ -111,34 +111,39 @@ def has_diverged(rows: Sequence[Row], at: At = "last", mode: units.Mode | None =
         at: see ``At``.
         mode: the direction of the target's metric; None for its default.
     """
-    if not rows or "loss" not in rows[-1] or math.isfinite(number(rows[-1], "loss")):
+    if not rows or "loss" not in rows[-1] or math.isfinite(column_value_or_nan(rows[-1], "loss")):
         return False
-    if budget := budget_of(at):
-        return not number(rows[-1], budget[0]) > with_rounding(*budget)
-    target = target_of(at)
-    return target is None or _first_at_target(rows[:-1], target, mode) is None
+    if budget := parse_cost_budget(at):
+        return not column_value_or_nan(rows[-1], budget[0]) > with_rounding(*budget)
+    target = parse_metric_target(at)
+    return target is None or _first_index_reaching_target(rows[:-1], target, mode) is None
 
 
-def is_stuck(rows: Sequence[Row], metric: str) -> bool:
+def has_barely_learnt(rows: Sequence[Row], metric: str) -> bool:
     """Return whether a run has learnt next to nothing, judged by the loss on the same models and data as ``metric``."""
     prefix = re.match(r"train_|(val_)?(client_(?!updates))?", metric)
     assert prefix is not None
-    losses = [loss for row in rows if math.isfinite(loss := number(row, f"{prefix[0]}loss"))]
+    losses = [loss for row in rows if math.isfinite(loss := column_value_or_nan(row, f"{prefix[0]}loss"))]
     return len(losses) > 1 and losses[-1] > LEARNT * losses[0] > 0
 
 
-def has_exploded(rows: Sequence[Row], deciding: Sequence[Row], metric: str) -> bool:
+def has_loss_exploded(rows: Sequence[Row], deciding: Sequence[Row], metric: str) -> bool:
     """Return whether a metric is a loss, which in the deciding rows is far above that of the initial model."""
     is_known = metric.endswith("loss") and bool(rows) and rows[0]["round"] == 0
-    return is_known and mean_of(deciding, metric) > EXPLODED * number(rows[0], metric) > 0
+    return (
+        is_known
+        and finite_column_mean(deciding, metric) > EXPLODED * column_value_or_nan(rows[0], metric) > 0
+    )
 
 
-def share_of_way(rows: Sequence[Row], target: Mapping[str, float], mode: units.Mode | None = None) -> float:
+def progress_towards_target(
+    rows: Sequence[Row], target: Mapping[str, float], mode: units.Mode | None = None
+) -> float:
     """Return the fraction of the way from a run's first value to a target; losses are compared in logarithms."""
-    if _first_at_target(rows, target, mode) is not None:
+    if _first_index_reaching_target(rows, target, mode) is not None:
         return 1.0
     [(metric, goal)] = target.items()
-    values = [value for row in rows if math.isfinite(value := number(row, metric))]
+    values = [value for row in rows if math.isfinite(value := column_value_or_nan(row, metric))]
     if not values:
         return 0.0
     first, nearest = values[0], min(values, key=lambda value: abs(value - goal))
@@ -147,7 +152,7 @@ def share_of_way(rows: Sequence[Row], target: Mapping[str, float], mode: units.M
     return min((first - nearest) / (first - goal), 1 - 1e-9)
 
 
-def leaves_unspent(rows: Sequence[Row], budget: Budget, rounds: int | None = None) -> bool:
+def has_unspent_budget(rows: Sequence[Row], budget: Budget, rounds: int | None = None) -> bool:
     """Return whether a run used up its rounds, although another round of the mean cost was within its budget.
 
     Args:
@@ -159,11 +164,11 @@ def leaves_unspent(rows: Sequence[Row], budget: Budget, rounds: int | None = Non
     done = rows[-1]["round"]
     if has_diverged(rows) or done < (rounds or 1):  # a stop rule has ended it
         return False
-    spent = number(rows[-1], cost)
+    spent = column_value_or_nan(rows[-1], cost)
     return spent + spent / done <= with_rounding(cost, limit)
 
 
-def edge_of(
+def search_boundary_side(
     best: Collection[Any], tried: Collection[Any], ends_at_zero: bool
 ) -> Literal["low", "high"] | None:
     """Return "low" or "high" if a hyperparameter's best value is at that end of the values tried; else None.
@@ -186,9 +191,9 @@ def edge_of(
 # ---- values --------------------------------------------------------------------------------------------------------
 
 
-def value_of_run(rows: Sequence[Row], metric: str, mode: str, at: At) -> float:
+def score_run(rows: Sequence[Row], metric: str, mode: str, at: At) -> float:
     """Return the value of a run with these rows; NaN if it is missing or not finite. See ``deciding_rows``."""
-    return mean_of(deciding_rows(rows, metric, mode, at), metric)
+    return finite_column_mean(deciding_rows(rows, metric, mode, at), metric)
 
 
 def deciding_rows(rows: Sequence[Row], metric: str, mode: str, at: At) -> list[Row]:
@@ -202,32 +207,34 @@ def deciding_rows(rows: Sequence[Row], metric: str, mode: str, at: At) -> list[R
     """
     if not rows or has_diverged(rows, at):
         return []
-    if budget := budget_of(at):
+    if budget := parse_cost_budget(at):
         within = [
-            row for row in evaluations(rows, metric) if number(row, budget[0]) <= with_rounding(*budget)
+            row
+            for row in evaluated_rows(rows, metric)
+            if column_value_or_nan(row, budget[0]) <= with_rounding(*budget)
         ]
         return within[-1:]
-    if target := target_of(at):
-        first = _first_at_target(rows, target, None)
+    if target := parse_metric_target(at):
+        first = _first_index_reaching_target(rows, target, None)
         return [] if first is None else [rows[first]]
-    if metric.endswith("epsilon") and math.isnan(number(rows[-1], metric)):
+    if metric.endswith("epsilon") and math.isnan(column_value_or_nan(rows[-1], metric)):
         return []  # the guarantee was withdrawn, and earlier values are not the final model's
     if at == "best":
-        return best_rows(rows, metric, mode)
-    window = evaluations(rows, metric)[-(window_of(at) or 1) :]
+        return rows_with_best_value(rows, metric, mode)
+    window = evaluated_rows(rows, metric)[-(averaging_window_size(at) or 1) :]
     return window if window and window[-1] is rows[-1] else [rows[-1]]
 
 
-def best_rows(rows: Sequence[Row], metric: str, mode: str) -> list[Row]:
+def rows_with_best_value(rows: Sequence[Row], metric: str, mode: str) -> list[Row]:
     """Return the first row with a metric's best value; none if it has no finite value."""
-    measured = [row for row in rows if math.isfinite(number(row, metric))]
+    measured = [row for row in rows if math.isfinite(column_value_or_nan(row, metric))]
     best = min if mode == "min" else max
     return measured and [best(measured, key=lambda row: row[metric])]
 
 
-def mean_of(rows: Sequence[Row], column: str) -> float:
+def finite_column_mean(rows: Sequence[Row], column: str) -> float:
     """Return the mean of a column; NaN unless there are rows, and all have a finite value."""
-    values = [number(row, column) for row in rows]
+    values = [column_value_or_nan(row, column) for row in rows]
     return math.fsum(values) / len(values) if values and all(map(math.isfinite, values)) else math.nan
 
 
@@ -248,33 +255,41 @@ def cost_to_target(
         interpolate: place the target between the last two evaluations, since scaling laws need smooth costs.
             Metrics that fall to a positive target, such as losses, are interpolated in logarithms.
     """
-    first = _first_at_target(rows, target, mode)
+    first = _first_index_reaching_target(rows, target, mode)
     if first is None:
         return math.nan
-    spent = number(rows[first], cost)
+    spent = column_value_or_nan(rows[first], cost)
     [(metric, goal)] = target.items()
-    before, after = number(rows[first - 1], metric), number(rows[first], metric)
+    before, after = column_value_or_nan(rows[first - 1], metric), column_value_or_nan(rows[first], metric)
     if not (interpolate and first and math.isfinite(before)):
         return spent
     if 0 < after <= goal < before:
         before, after, goal = math.log(before), math.log(after), math.log(goal)
-    earlier = number(rows[first - 1], cost)
+    earlier = column_value_or_nan(rows[first - 1], cost)
     return earlier + (spent - earlier) * (before - goal) / (before - after)
 
 
-def cost_unseen(rows: Sequence[Row], target: Mapping[str, float], cost: str) -> float:
+def cost_to_target_uncertainty(rows: Sequence[Row], target: Mapping[str, float], cost: str) -> float:
     """Return by how much ``cost_to_target`` may be too high, as the target may be reached between evaluations."""
-    rounds = cost_of_last_step(rows, target, "round")
-    return rounds and cost_of_last_step(rows, target, cost) * (rounds - 1) / rounds
+    rounds = cost_of_interval_before_target(rows, target, "round")
+    return rounds and cost_of_interval_before_target(rows, target, cost) * (rounds - 1) / rounds
 
 
-def cost_of_last_step(rows: Sequence[Row], target: Mapping[str, float], cost: str) -> float:
+def cost_of_interval_before_target(rows: Sequence[Row], target: Mapping[str, float], cost: str) -> float:
     """Return what a run spent between the evaluation that first reached a target and the one before; 0 if none."""
-    measured = [row for row in rows if not math.isnan(number(row, next(iter(target))))]
-    first = _first_at_target(measured, target, None)
-    return number(measured[first], cost) - number(measured[first - 1], cost) if first else 0.0
+    measured = [row for row in rows if not math.isnan(column_value_or_nan(row, next(iter(target))))]
+    first = _first_index_reaching_target(measured, target, None)
+    return (
+        column_value_or_nan(measured[first], cost) - column_value_or_nan(measured[first - 1], cost)
+        if first
+        else 0.0
+    )
 
 
-def _first_at_target(rows: Sequence[Row], target: Mapping[str, float], mode: units.Mode | None) -> int | None:
+def _first_index_reaching_target(
+    rows: Sequence[Row], target: Mapping[str, float], mode: units.Mode | None
+) -> int | None:
     [(metric, value)] = target.items()
-    return first_reached([number(row, metric) for row in rows], value, units.better(metric, mode, HOW))
+    return first_index_at_target(
+        [column_value_or_nan(row, metric) for row in rows], value, units.better(metric, mode, HOW)
+    )

@@ -40,9 +40,13 @@ def fit_columns(
         are_numbers: the other cells are wrapped only if not even one column fits beside the keys.
     """
     columns = [[heading, *(row[j] for row in rows)] for j, heading in enumerate(headings)]
-    widest = [_width_of(texts, 10_000) for texts in columns]
-    of_cells = [max(_width_of(texts[:1], 0), _width_of(texts[1:], 10_000)) for texts in columns]
-    least = [max(_width_of(texts, 0), min(_NARROWEST, of_cells[j])) for j, texts in enumerate(columns)]
+    widest = [_wrapped_text_width(texts, 10_000) for texts in columns]
+    of_cells = [
+        max(_wrapped_text_width(texts[:1], 0), _wrapped_text_width(texts[1:], 10_000)) for texts in columns
+    ]
+    least = [
+        max(_wrapped_text_width(texts, 0), min(_NARROWEST, of_cells[j])) for j, texts in enumerate(columns)
+    ]
     needed = [min(each, max(least[j], width // 3)) if j < keys else each for j, each in enumerate(of_cells)]
     if not are_numbers:
         needed = [min(each, max(least[j], 2 * _NARROWEST)) for j, each in enumerate(needed)]
@@ -54,16 +58,19 @@ def fit_columns(
             pieces.append(list(range(keys)))
         pieces[-1].append(j)
     return [
-        _shrink({j: widest[j] for j in piece}, (of_cells, needed, least), room_for(piece)) for piece in pieces
+        _shrink_column_widths({j: widest[j] for j in piece}, (of_cells, needed, least), room_for(piece))
+        for piece in pieces
     ]
 
 
-def _width_of(texts: Sequence[str], width: int) -> int:
+def _wrapped_text_width(texts: Sequence[str], width: int) -> int:
     """Return the longest line of some texts that are wrapped at a width."""
     return max((cell_len(line) for text in texts for line in wrap(text, width).split("\n")), default=0)
 
 
-def _shrink(widths: dict[int, int], floors: Sequence[Sequence[int]], room: int) -> dict[int, int]:
+def _shrink_column_widths(
+    widths: dict[int, int], floors: Sequence[Sequence[int]], room: int
+) -> dict[int, int]:
     """Narrow the widest columns until all fit, down to one floor after the other."""
     for floor in floors:
         while sum(widths.values()) > room and (wide := [j for j in widths if widths[j] > floor[j]]):

@@ -7,14 +7,14 @@ from collections.abc import Mapping, Sequence
 
 import numpy as np
 
-from raysim._core.common.metric_names import USUAL, metric_of
+from raysim._core.common.metric_names import USUAL, metric_of_column
 from raysim._core.plugin import ConfigError, shown
-from raysim._report.units import Mode, better, direction, label, with_unit
+from raysim._report.units import Mode, better, direction, format_with_unit, label
 
 HOW = "only loss and accuracy can be targets"
 
 
-def first_reached(values: Sequence[float] | np.ndarray, target: float, mode: Mode) -> int | None:
+def first_index_at_target(values: Sequence[float] | np.ndarray, target: float, mode: Mode) -> int | None:
     """Return the index of the first value that is as good as the target, or None."""
     with np.errstate(invalid="ignore"):
         reached = (
@@ -23,7 +23,7 @@ def first_reached(values: Sequence[float] | np.ndarray, target: float, mode: Mod
     return int(reached.argmax()) if reached.any() else None
 
 
-def require_target(where: str, target: Mapping[str, float], mode: Mode | None = None) -> None:
+def validate_target(where: str, target: Mapping[str, float], mode: Mode | None = None) -> None:
     """Raise ConfigError unless a target is one metric with a finite value, such as {accuracy: 0.9}.
 
     Args:
@@ -37,7 +37,7 @@ def require_target(where: str, target: Mapping[str, float], mode: Mode | None = 
         )
     [(metric, value)] = target.items()
     better(metric, mode, HOW)
-    is_share = direction(metric) == "max" and metric_of(metric) not in USUAL
+    is_share = direction(metric) == "max" and metric_of_column(metric) not in USUAL
     if not math.isfinite(value) or (is_share and not 0 < value <= 1):
         raise ConfigError(
             f"{where} is {metric} {value:g}. It must be finite; an accuracy is above 0 and at most 1: 0.9 is 90 %."
@@ -47,4 +47,4 @@ def require_target(where: str, target: Mapping[str, float], mode: Mode | None = 
 def in_words(target: Mapping[str, float]) -> str:
     """Format a target, such as "test accuracy ≥ 90 %"."""
     [(metric, value)] = target.items()
-    return f"{label(metric)} {'≥' if better(metric, None, HOW) == 'max' else '≤'} {with_unit(metric, value)}"
+    return f"{label(metric)} {'≥' if better(metric, None, HOW) == 'max' else '≤'} {format_with_unit(metric, value)}"

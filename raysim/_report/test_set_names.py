@@ -4,20 +4,22 @@ from __future__ import annotations
 
 from raysim._core.plugin import ConfigError
 from raysim._exchange.evaluation.evaluation import Evaluation
-from raysim._report.columns import RESULT_METRICS, SUCCESS, descriptions_of
+from raysim._report.columns import RESULT_METRICS, SUCCESS, column_descriptions
 from raysim._report.units import units
 
 _OF_CLIENTS = ("val", "unseen", "server", "own", "tuned", "client")
 
 
-def require_free_columns(evaluation: Evaluation) -> None:
+def reject_column_name_clashes(evaluation: Evaluation) -> None:
     """Raise ConfigError if a test set's columns are taken, or would be read as those of another metric."""
     metrics = sorted(evaluation.measured)
     taken = {*metrics, *(f"{word}_{metric}" for word in _OF_CLIENTS for metric in metrics)}
     for each in evaluation.test_sets:
         for metric in metrics:
             column = each.column(metric)
-            if column in taken or any(group.table == RESULT_METRICS for group, _ in descriptions_of(column)):
+            if column in taken or any(
+                group.table == RESULT_METRICS for group, _ in column_descriptions(column)
+            ):
                 raise ConfigError(
                     f"The test set {each.name} would have the column {column}, which has another meaning already. Give "
                     "the set another name."

@@ -6,9 +6,9 @@ import math
 import re
 from collections.abc import Sequence
 
-from raysim._core.common.metric_names import USUAL, metric_of
+from raysim._core.common.metric_names import USUAL, metric_of_column
 from raysim._core.plugin import ConfigError
-from raysim._report.columns import AT_RATE, KNOWN, OF_MODELS, SUCCESS, TOTALS, Mode as Mode, known_column
+from raysim._report.columns import AT_RATE, KNOWN, OF_MODELS, SUCCESS, TOTALS, Mode as Mode, find_column_info
 
 PRIVACY = ("epsilon", "example_epsilon")
 """The columns with the privacy that a run has spent."""
@@ -50,7 +50,7 @@ def label(column: str) -> str:
     if column.startswith("val_"):
         return f"validation {label(column.removeprefix('val_')).removeprefix('test ')}"
     name, _, last = column.rpartition("_")
-    if is_at_rate(column):
+    if is_time_at_other_bandwidth(column):
         return "simulated time at " + re.sub("[a-zA-Z]?bit", r" \g<0>/s", last)
     if last in _CLIENTS and name.startswith(("client_", "server_", "own_", "tuned_", "unseen_")):
         return f"{name.replace('_', ' ')}, {_CLIENTS[last]}"
@@ -67,8 +67,8 @@ def direction(metric: str) -> Mode | None:
     while len(parts) > 1 and parts[-1] in _OVER_CLIENTS:
         parts.pop()
     named = f"_{'_'.join(parts)}"
-    column = next((c for c in OF_MODELS.columns if named.endswith(f"_{c.name}")), known_column(metric))
-    return column.better if column else USUAL.get(metric_of(metric))
+    column = next((c for c in OF_MODELS.columns if named.endswith(f"_{c.name}")), find_column_info(metric))
+    return column.better if column else USUAL.get(metric_of_column(metric))
 
 
 def direction_over_rounds(metric: str) -> Mode | None:
@@ -76,7 +76,9 @@ def direction_over_rounds(metric: str) -> Mode | None:
 
     None for costs and for distances between models, which are 0 before the first round.
     """
-    starts_at_zero = known_column(metric) not in (None, *OF_MODELS.columns) and not metric.endswith("_loss")
+    starts_at_zero = find_column_info(metric) not in (None, *OF_MODELS.columns) and not metric.endswith(
+        "_loss"
+    )
     return None if starts_at_zero else direction(metric)
 
 
@@ -101,7 +103,7 @@ def better(metric: str, mode: Mode | None, how: str) -> Mode:
 
 def unit(column: str) -> str:
     """Return the unit of a column's values: "bits", "s", "fraction", or "" for a plain number."""
-    if described := known_column(column):
+    if described := find_column_info(column):
         return described.unit if described.unit in ("bits", "s", "fraction") else ""
     if "accuracy" in column:
         return "fraction"
@@ -125,13 +127,13 @@ def scale(column: str, largest: float) -> tuple[float, str]:
 
 def units(column: str) -> Units:
     """Return the units in which a column is shown, the largest first."""
-    if "accuracy" in column or known_column(column) is KNOWN[SUCCESS]:
+    if "accuracy" in column or find_column_info(column) is KNOWN[SUCCESS]:
         return ((0.0, 0.01, "%"),)
     if column.startswith(("bits", "top_bits")):
         return _BYTES
-    if column.endswith("seconds") or is_at_rate(column):
+    if column.endswith("seconds") or is_time_at_other_bandwidth(column):
         return _SECONDS
-    return _COUNTS if is_count(column) and column != "round" else ((0.0, 1.0, ""),)
+    return _COUNTS if is_count_column(column) and column != "round" else ((0.0, 1.0, ""),)
 
 
 def axis_label(column: str, unit: str) -> str:
@@ -139,52 +141,52 @@ def axis_label(column: str, unit: str) -> str:
     return f"{label(column)}, {unit}" if unit else label(column)
 
 
-def with_unit(column: str, value: float) -> str:
+def format_with_unit(column: str, value: float) -> str:
     """Return a column's value with its unit: "1.25 MB", "93.4 %", "0.213"."""
     if not math.isfinite(value):
         return "none" if column.endswith("epsilon") and math.isnan(value) else "not finite"
-    if is_count(column):
+    if is_count_column(column):
         return f"{value:,.0f}"
     divisor, unit = scale(column, abs(value))
-    return f"{_digits(value / divisor, unit)} {unit}".rstrip()
+    return f"{_format_number(value / divisor, unit)} {unit}".rstrip()
 
 
-def is_count(column: str) -> bool:
+def is_count_column(column: str) -> bool:
     """Return whether a column holds whole numbers that are shown without a unit."""
     return column in ("round", "client_updates", "examples_seen", "tokens_seen")
 
 
-def is_loss(column: str) -> bool:
+def is_loss_column(column: str) -> bool:
     """Return whether a column is a loss or a perplexity, which falls steeply at the start of a run."""
     return column.endswith(("loss", "perplexity"))
 
 
-def is_total(column: str) -> bool:
+def is_cumulative_column(column: str) -> bool:
     """Return whether a column counts from the start of the run, so that it can be the horizontal axis of curves."""
-    return known_column(column) in TOTALS.columns
+    return find_column_info(column) in TOTALS.columns
 
 
-def is_cost(column: str) -> bool:
+def is_cost_column(column: str) -> bool:
     """Return whether a column is something that a run spends: a total, or privacy."""
-    return is_total(column) or column in PRIVACY
+    return is_cumulative_column(column) or column in PRIVACY
 
 
-def is_at_rate(column: str) -> bool:
+def is_time_at_other_bandwidth(column: str) -> bool:
     """Return whether a column is the simulated time at another bandwidth."""
-    return known_column(column) is KNOWN[AT_RATE]
+    return find_column_info(column) is KNOWN[AT_RATE]
 
 
-def data_size(bits: float) -> str:
+def format_data_size(bits: float) -> str:
     """Return bits as kB, MB or GB (powers of 1000)."""
-    return with_unit("bits", bits)
+    return format_with_unit("bits", bits)
 
 
 def duration(seconds: float) -> str:
     """Return seconds as ms, s, min, h or days."""
-    return with_unit("seconds", seconds)
+    return format_with_unit("seconds", seconds)
 
 
-def count_text(number: int, thing: str) -> str:
+def format_count(number: int, thing: str) -> str:
     """Return a number of things: "1 client", "1,200 clients"."""
     return f"{number:,} {thing}{'' if number == 1 else 's'}"
 
@@ -194,7 +196,7 @@ def rate(per_second: float) -> str:
     return f"{per_second:,.0f}" if per_second >= 100 else f"{per_second:.3g}"
 
 
-def _digits(value: float, unit: str) -> str:
+def _format_number(value: float, unit: str) -> str:
     if unit == "%":
         return f"{value:.1f}"
     if value == 0 or unit == "bytes":
@@ -204,15 +206,15 @@ def _digits(value: float, unit: str) -> str:
     return f"{value:,.0f}" if abs(value) >= 999.5 else f"{value:.3g}" if unit else f"{value:#.4g}"
 
 
-def with_spread(name: str, mean: float, sd: float) -> str:
+def format_mean_and_std(name: str, mean: float, sd: float) -> str:
     """Return mean and standard deviation in one unit, "93.4 ± 0.5 %", or the mean alone if there is no deviation."""
     if not math.isfinite(mean):
         return "–"
     if not math.isfinite(sd):
-        return with_unit(name, mean)
+        return format_with_unit(name, mean)
     divisor, unit = scale(name, abs(mean))
     mean, sd = mean / divisor, sd / divisor
-    digits = 3 if is_total(name) else 4
+    digits = 3 if is_cumulative_column(name) else 4
     decimals = max(0, digits - 1 - math.floor(math.log10(abs(mean)))) if mean else 3
     if unit == "%":
         decimals = 1

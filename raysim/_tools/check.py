@@ -8,7 +8,11 @@ from dataclasses import dataclass
 from raysim import tuning
 from raysim._coordinator.invariants.findings import Finding, check_invariants, own_parts
 from raysim._coordinator.invariants.invariants import INVARIANTS, describe_error
-from raysim._coordinator.invariants.small_experiment import Specimen, leave_no_trace, variables_of
+from raysim._coordinator.invariants.small_experiment import (
+    SmallExperiment,
+    snapshot_user_variables,
+    suppress_side_effects,
+)
 from raysim._core.plugin import ConfigError, shown
 from raysim._experiment.simulation import Simulation
 from raysim._tools.doctor.diagnosis import Diagnosis
@@ -67,15 +71,15 @@ def check(simulation: Simulation, *, skip: Collection[str] = (), raises: bool = 
         raise ConfigError(
             f"raysim.check needs a Simulation that has your component in it, got {shown(simulation)}."
         )
-    invariants = INVARIANTS | {"vectorising": tuning.single_run_check.vectorises}
+    invariants = INVARIANTS | {"vectorising": tuning.single_run_check.check_vectorised_invariant}
     skipped = {skip} if isinstance(skip, str) else set(skip)
     if unknown := skipped - invariants.keys():
         raise ConfigError(
             f"raysim.check has no invariant {shown(unknown.pop())} to skip. It has {', '.join(invariants)}."
         )
-    variables = variables_of([simulation])
-    with leave_no_trace(variables):
-        specimen = Specimen.with_own_steps(simulation, variables)
+    variables = snapshot_user_variables([simulation])
+    with suppress_side_effects(variables):
+        specimen = SmallExperiment.with_original_local_steps(simulation, variables)
         findings = tuple(
             check_invariants(
                 specimen, {name: invariant for name, invariant in invariants.items() if name not in skipped}
@@ -92,7 +96,7 @@ def check(simulation: Simulation, *, skip: Collection[str] = (), raises: bool = 
     return report
 
 
-def diagnose(simulation: Simulation) -> list[Diagnosis]:
+def check_for_doctor(simulation: Simulation) -> list[Diagnosis]:
     """Return the result of ``check`` for ``raysim doctor``; nothing if all parts are raysim's."""
     if not own_parts(simulation):
         return []

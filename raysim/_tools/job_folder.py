@@ -6,7 +6,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from raysim._core.plugin import ConfigError
-from raysim._core.user_code.import_paths import imports_refused
+from raysim._core.user_code.import_paths import forbid_user_imports
 from raysim._experiment.storage import file_io, report_files
 from raysim._report.job_report import JobReport
 
@@ -30,13 +30,15 @@ def read_report(folder: str | Path) -> JobReport:
 
 def find_report(folder: str | Path) -> JobReport | None:
     """Return what ``read_report`` does, or None if the folder holds no such job."""
-    place = file_io.as_place(folder)
-    if "run.json" in file_io.entries(place):
+    place = file_io.normalise_path_or_url(folder)
+    if "run.json" in file_io.list_folder(place):
         return None
-    if report := report_files.read_current(place):
+    if report := report_files.read_report_if_current(place):
         return report
     from raysim.tuning import folder_reports  # imported late, because it takes seconds
 
-    with imports_refused("is code, which a report does not run."):
-        report = folder_reports.build_from_runs(place)
-    return report and replace(report, cautions=(*report_files.describe_unusable(place), *report.cautions))
+    with forbid_user_imports("is code, which a report does not run."):
+        report = folder_reports.build_report_from_folder(place)
+    return report and replace(
+        report, cautions=(*report_files.describe_unusable_report(place), *report.cautions)
+    )

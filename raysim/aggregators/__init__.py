@@ -3,7 +3,7 @@
 To add one, write a file here and add its name below.
 """
 
-from raysim._core.common.name_hints import add_hints
+from raysim._core.common.name_hints import add_hints_to_package
 from raysim._core.interfaces import Aggregator
 from raysim.aggregators.bucketing import Bucketing
 from raysim.aggregators.bulyan import Bulyan
@@ -26,4 +26,4 @@ __all__ = [
     "TrimmedMean",
 ]
 
-add_hints(__name__)
+add_hints_to_package(__name__)

@@ -11,7 +11,7 @@ from torch import Tensor
 from raysim._core.interfaces import Aggregator
 from raysim._core.plugin import ConfigError
 from raysim.aggregators.columns import Part, count, finite, sorted_columns
-from raysim.aggregators.krum import squares
+from raysim.aggregators.krum import pairwise_squared_distances
 
 
 @dataclass(frozen=True)
@@ -54,10 +54,10 @@ class Bulyan(Aggregator):
         n, near_CP = len(rows_CP), finite(rows_CP)
         f = count(self.byzantine, n)
         if len(near_CP) > n - 2 * f:
-            near_CP = near_CP[_select_by_krum(squares(near_CP).numpy(), n, f)]
+            near_CP = near_CP[_select_by_krum(pairwise_squared_distances(near_CP).numpy(), n, f)]
         out_P = torch.empty_like(rows_CP[0])
         for piece, values in sorted_columns(near_CP):
-            out_P[piece] = torch.from_numpy(_around_median(values, max(1, len(near_CP) - 2 * f)))
+            out_P[piece] = torch.from_numpy(_mean_around_median(values, max(1, len(near_CP) - 2 * f)))
         return out_P
 
 
@@ -83,7 +83,7 @@ def _select_by_krum(square_CC: np.ndarray, n: int, f: int) -> list[int]:
     return chosen
 
 
-def _around_median(values: np.ndarray, number: int) -> np.ndarray:
+def _mean_around_median(values: np.ndarray, number: int) -> np.ndarray:
     """Return the mean of so many values nearest to the median, for each row of sorted values [columns, C]."""
     C = values.shape[1]
     median = (values[:, (C - 1) // 2] / 2 + values[:, C // 2] / 2)[:, None]

@@ -25,7 +25,7 @@ def count(part: int | float, rows: int) -> int:
     return part if isinstance(part, int) else math.ceil(round(part * rows, 9))
 
 
-def pieces(rows_CP: Tensor) -> Iterator[slice]:
+def column_chunks(rows_CP: Tensor) -> Iterator[slice]:
     """Yield slices of a few columns."""
     C, P = rows_CP.shape
     width = max(1, PIECE // C)
@@ -38,7 +38,7 @@ def sorted_columns(rows_CP: Tensor) -> Iterator[tuple[slice, np.ndarray]]:
     NumPy sorts with vector instructions. For a hundred rows this is ten to twenty times as fast as torch's sort,
     kthvalue or topk, and as fast as NumPy's own partition.
     """
-    for piece in pieces(rows_CP):
+    for piece in column_chunks(rows_CP):
         values = rows_CP[:, piece].t().clone(memory_format=torch.contiguous_format).numpy()
         values.sort(axis=1)
         yield piece, values
@@ -56,7 +56,7 @@ def median(rows_CP: Tensor) -> Tensor:
 def distances(rows_CP: Tensor, point_P: Tensor) -> Tensor:
     """Return ||x_i - z|| for every row, float64 [C]."""
     square_C = torch.zeros(len(rows_CP), dtype=torch.float64, device=rows_CP.device)
-    for piece in pieces(rows_CP):
+    for piece in column_chunks(rows_CP):
         square_C += norms(rows_CP[:, piece] - point_P[piece]).double().square_()
     return square_root(square_C)
 

@@ -10,7 +10,7 @@ from torch import Tensor
 
 from raysim._core.interfaces import Aggregator
 from raysim._core.plugin import ConfigError, Count
-from raysim.aggregators.columns import Part, count, finite, median, pieces
+from raysim.aggregators.columns import Part, column_chunks, count, finite, median
 
 
 @dataclass(frozen=True)
@@ -54,12 +54,12 @@ class Krum(Aggregator):
         """Return the chosen row, or the mean of the chosen ones."""
         near_CP = finite(rows_CP)
         others = min(len(rows_CP) - count(self.byzantine, len(rows_CP)) - 2, len(near_CP) - 1)
-        score_C = squares(near_CP).sort(dim=1).values[:, :others].sum(1)
+        score_C = pairwise_squared_distances(near_CP).sort(dim=1).values[:, :others].sum(1)
         chosen = score_C.argsort(stable=True)[: self.best].sort().values
         return near_CP[chosen].mean(0)
 
 
-def squares(rows_CP: Tensor) -> Tensor:
+def pairwise_squared_distances(rows_CP: Tensor) -> Tensor:
     """Return ||x_i - x_j||² for all pairs, float64 [C, C], infinite for i = j.
 
     Inner products are fast matrix products. They are computed relative to the coordinate-wise median, which is close
@@ -67,7 +67,7 @@ def squares(rows_CP: Tensor) -> Tensor:
     """
     centre_P, C = median(rows_CP), len(rows_CP)
     inner_CC = torch.zeros(C, C, dtype=torch.float64, device=rows_CP.device)
-    for piece in pieces(rows_CP):
+    for piece in column_chunks(rows_CP):
         part = rows_CP[:, piece].to(torch.float64, copy=True).sub_(centre_P[piece])
         inner_CC.addmm_(part, part.t())
     square_C = inner_CC.diagonal().clone()

@@ -3,7 +3,7 @@
 To add one, write a file here and add its name below.
 """
 
-from raysim._core.common.name_hints import add_hints
+from raysim._core.common.name_hints import add_hints_to_package
 from raysim._exchange.channel.transforms import Attack
 from raysim.attacks.alie import LittleIsEnough
 from raysim.attacks.backdoor import Backdoor
@@ -27,4 +27,4 @@ __all__ = [
     "SignFlip",
 ]
 
-add_hints(__name__)
+add_hints_to_package(__name__)

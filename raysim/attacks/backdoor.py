@@ -19,9 +19,9 @@ from raysim._core.interfaces import Dataset, NamedSet
 from raysim._core.plugin import ConfigError, Count, CountOrZero, Probability
 from raysim._exchange.channel.sender import Hostile, Sender
 from raysim._exchange.channel.transforms import Attack
-from raysim._exchange.evaluation.class_names import class_numbers, has_classes
-from raysim.attacks.poisoning import changed_at, hostile_examples
-from raysim.attacks.trigger import trigger_for
+from raysim._exchange.evaluation.class_names import is_single_label_dataset, resolve_class_indices
+from raysim.attacks.poisoning import byzantine_example_indices, with_changed_rows
+from raysim.attacks.trigger import build_trigger
 
 COLUMN = "attack_success"
 Row = Annotated[
@@ -85,8 +85,8 @@ class Backdoor(Attack):
     def poison(self, dataset: Dataset, shards: Shards, seed: int) -> Dataset:
         """Return the data with some training examples changed, and with the test set of the attack's success."""
         _require_labelled_images(dataset)
-        [target] = class_numbers("Backdoor.target", [self.target], dataset)
-        trigger = trigger_for(dataset, int(shards.start_N[-1]), self.trigger, self.at, self.shape)
+        [target] = resolve_class_indices("Backdoor.target", [self.target], dataset)
+        trigger = build_trigger(dataset, int(shards.start_N[-1]), self.trigger, self.at, self.shape)
         other_m = np.flatnonzero(dataset.y_test != target)
         if not len(other_m):
             raise ConfigError(
@@ -99,14 +99,14 @@ class Backdoor(Attack):
         name = next(name for name in names if name not in dataset.test_sets)
         tests = {**dataset.test_sets, name: NamedSet(x, np.full(len(x), target), accuracy_as=name)}
 
-        at_m, y = self._draw_triggered(shards, seed, name), dataset.y_train.copy()
+        at_m, y = self._draw_poisoned_examples(shards, seed, name), dataset.y_train.copy()
         y[at_m] = target
-        x_train = changed_at(dataset.x_train, at_m, trigger)
+        x_train = with_changed_rows(dataset.x_train, at_m, trigger)
         return dataclasses.replace(dataset, x_train=x_train, y_train=y, test_sets=tests)
 
-    def _draw_triggered(self, shards: Shards, seed: int, name: str) -> np.ndarray:
+    def _draw_poisoned_examples(self, shards: Shards, seed: int, name: str) -> np.ndarray:
         """Return the positions of the training examples that get the trigger."""
-        at_m = hostile_examples(self.hostile, shards, seed)
+        at_m = byzantine_example_indices(self.hostile, shards, seed)
         client_m = shards.start_N.searchsorted(at_m, side="right") - 1
         nth_m = at_m - shards.start_N[client_m]
         draw_m = streams.key(seed, name, torch.from_numpy(client_m), torch.from_numpy(nth_m)).numpy()
@@ -122,7 +122,7 @@ def _require_labelled_images(dataset: Dataset) -> None:
     x, y = dataset.x_train, dataset.y_train
     if dataset.loss.of_network:
         reason = "with ModelLoss the labels are among the network's inputs, and there is no accuracy"
-    elif not has_classes(dataset):
+    elif not is_single_label_dataset(dataset):
         reason = f"these targets are {y.dtype} of the shape {list(y.shape)}"
     elif dataset.inputs:
         reason = f"these data have several inputs, {', '.join(given.name for given in dataset.inputs)}"

@@ -10,10 +10,10 @@ from torch import Tensor
 from raysim._clients.round_plan import Shards
 from raysim._core.interfaces import Dataset, RuleTraits
 from raysim._core.plugin import ConfigError, Count
-from raysim._core.traits import trait
+from raysim._core.traits import get_component_trait
 from raysim._exchange.channel.sender import Sender
 from raysim._exchange.channel.server_context import ServerContext
-from raysim._exchange.channel.transforms import ALL_ROUNDS, Attack, poisons
+from raysim._exchange.channel.transforms import ALL_ROUNDS, Attack, can_poison_data
 from raysim._exchange.experiment_protocol import Experiment
 from raysim.selection.compatibility_checks import is_uniform
 
@@ -102,7 +102,7 @@ class During(Attack):
 
     def apply(self, rows_CP: Tensor, sender: Sender) -> tuple[Tensor, Tensor | float | None]:
         """Apply the attack in its rounds."""
-        if sender.round not in trait(self, "active_rounds"):
+        if sender.round not in get_component_trait(self, "active_rounds"):
             return rows_CP, None
         return self.attack.apply(rows_CP, sender)
 
@@ -126,7 +126,7 @@ class During(Attack):
     @property
     def poisons_data(self) -> bool:  # type: ignore[override]
         """True if the attack changes data."""
-        return poisons(self.attack)
+        return can_poison_data(self.attack)
 
     @property
     def fills(self) -> bool:

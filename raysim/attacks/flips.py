@@ -15,7 +15,7 @@ from raysim._core.interfaces import Dataset
 from raysim._core.plugin import ConfigError, CountOrZero, Positive
 from raysim._exchange.channel.sender import Hostile, Sender
 from raysim._exchange.channel.transforms import Attack
-from raysim.attacks.poisoning import hostile_examples
+from raysim.attacks.poisoning import byzantine_example_indices
 
 
 @dataclass(frozen=True)
@@ -79,13 +79,13 @@ class LabelFlip(Attack):
                 "data with class labels, or an attack on updates, such as SignFlip."
             )
         classes = max(dataset.outputs, int(y.max()) + 1)  # a single output means two classes
-        wrong = self._map(classes).astype(y.dtype)
-        at = hostile_examples(self.hostile, shards, seed)
+        wrong = self._label_mapping(classes).astype(y.dtype)
+        at = byzantine_example_indices(self.hostile, shards, seed)
         y = y.copy()
         y[at] = np.where(y[at] < 0, y[at], wrong[y[at].clip(0)])  # -100 marks tokens without a label
         return dataclasses.replace(dataset, y_train=y)
 
-    def _map(self, classes: int) -> np.ndarray:
+    def _label_mapping(self, classes: int) -> np.ndarray:
         """Return m as an array over classes."""
         if self.mapping == "reverse":
             return np.arange(classes)[::-1]

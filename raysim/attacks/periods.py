@@ -9,10 +9,10 @@ import numpy as np
 
 from raysim._clients.hardware import global_generators
 from raysim._clients.round_plan import Shards
-from raysim._core.common.placeholder_data import require_arrays
+from raysim._core.common.placeholder_data import require_real_arrays
 from raysim._core.interfaces import Dataset
-from raysim._core.traits import trait
-from raysim._exchange.channel.transforms import Transform, poisons, turning_rounds
+from raysim._core.traits import get_component_trait
+from raysim._exchange.channel.transforms import Transform, activation_change_rounds, can_poison_data
 
 TRAINING = ("x_train", "y_train", "augment")
 
@@ -21,23 +21,23 @@ def poison_by_period(
     dataset: Dataset, shards: Shards, uplink: Sequence[Transform], seed: int
 ) -> dict[int, Dataset]:
     """Return each period's poisoned data, keyed by its first round (from 0). All have every attack's test sets."""
-    attacks = {i: transform for i, transform in enumerate(uplink) if poisons(transform)}
-    periods = dict.fromkeys([0, *turning_rounds(attacks.values())], dataset)
+    attacks = {i: transform for i, transform in enumerate(uplink) if can_poison_data(transform)}
+    periods = dict.fromkeys([0, *activation_change_rounds(attacks.values())], dataset)
     for i, attack in attacks.items():
-        require_arrays(dataset, type(attack).__name__)
-        may_write = len(periods) > 1 and global_generators.has_own_code(attack)
+        require_real_arrays(dataset, type(attack).__name__)
+        may_write = len(periods) > 1 and global_generators.contains_user_code(attack)
         versions = {}  # so that periods with the same attacks share their arrays
         for before in {id(data): data for data in periods.values()}.values():
-            with global_generators.seeded(seed, "poison", i):
+            with global_generators.seed_generators_inside(seed, "poison", i):
                 after = attack.poison(_copy_training_set(before) if may_write else before, shards, seed)
             versions[id(before), True] = after
             versions[id(before), False] = replace(after, **{name: getattr(before, name) for name in TRAINING})
-        active = trait(attack, "active_rounds")
+        active = get_component_trait(attack, "active_rounds")
         periods = {first: versions[id(data), first in active] for first, data in periods.items()}
     return periods
 
 
-def as_one(periods: dict[int, Dataset]) -> Dataset:
+def merge_periods(periods: dict[int, Dataset]) -> Dataset:
     """Return the data of the first period, with the differences of the others in ``Dataset.from_round``."""
     base = periods[0]
     if len(periods) == 1:

@@ -15,14 +15,16 @@ from raysim._exchange.channel.sender import hostile_ids
 T = TypeVar("T")
 
 
-def hostile_examples(hostile: float | tuple[int | str, ...], shards: Shards, seed: int) -> np.ndarray:
+def byzantine_example_indices(
+    hostile: float | tuple[int | str, ...], shards: Shards, seed: int
+) -> np.ndarray:
     """Return the positions of the examples that Byzantine clients train on, without those that they hold out."""
     hostile_N = np.zeros(shards.number, bool)
     hostile_N[hostile_ids(hostile, shards.number, seed)] = True
     return np.flatnonzero(np.repeat(hostile_N, shards.sizes_N))
 
 
-def changed_at(x: AnyArray, at_m: np.ndarray, change: Change) -> AnyArray:
+def with_changed_rows(x: AnyArray, at_m: np.ndarray, change: Change) -> AnyArray:
     """Return inputs with some rows changed: a copy of an array in memory, and for one on disk, when they are read.
 
     Args:
@@ -33,13 +35,13 @@ def changed_at(x: AnyArray, at_m: np.ndarray, change: Change) -> AnyArray:
     if not len(at_m):
         return x
     if isinstance(x, FileArray):
-        return FileArray(cast("Any", _PartlyChanged(x, at_m, change)))
+        return FileArray(cast("Any", _PartlyChangedRowFile(x, at_m, change)))
     copy = x.copy()
     copy[at_m] = change(x[at_m])
     return copy
 
 
-class _PartlyChanged:
+class _PartlyChangedRowFile:
     """An array on disk with some rows changed, in the place of a ``RowFile``."""
 
     def __init__(self, x: FileArray, at_m: np.ndarray, change: Change) -> None:

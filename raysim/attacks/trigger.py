@@ -34,7 +34,7 @@ class Trigger:
         return out_n
 
 
-def trigger_for(
+def build_trigger(
     dataset: Dataset,
     trained: int,
     pattern: int | tuple[tuple[float, ...], ...] | None,
@@ -46,7 +46,7 @@ def trigger_for(
     Raises:
         ConfigError: the inputs are no images, or the pattern does not fit into them.
     """
-    place_CHW = _pixels(dataset, shape)
+    place_CHW = _pixel_positions(dataset, shape)
     _, height, width = place_CHW.shape
     side = min(height, width)
     if pattern is None or isinstance(pattern, int):
@@ -62,12 +62,12 @@ def trigger_for(
             f"The trigger of Backdoor has {h} x {w} pixels from row {top} and column {left}, but the images have "
             f"{height} x {width}. It must lie inside them and leave some pixels. Change Backdoor.trigger or at."
         )
-    low_C, high_C = (ends[:, None, None] for ends in _ranges(dataset, trained, place_CHW))
+    low_C, high_C = (ends[:, None, None] for ends in _channel_ranges(dataset, trained, place_CHW))
     value_Chw = low_C * (1 - level_hw) + high_C * level_hw
     return Trigger(place_CHW[:, top : top + h, left : left + w].ravel(), value_Chw.ravel())
 
 
-def _pixels(dataset: Dataset, shape: tuple[int, ...] | None) -> np.ndarray:
+def _pixel_positions(dataset: Dataset, shape: tuple[int, ...] | None) -> np.ndarray:
     """Return the position of each pixel in a flattened example, [channels, height, width]."""
     own = dataset.x_train.shape[1:]
     numbers = math.prod(own)
@@ -91,7 +91,7 @@ def _pixels(dataset: Dataset, shape: tuple[int, ...] | None) -> np.ndarray:
     return np.moveaxis(place, 2, 0) if shape[-1] in _CHANNELS and shape[0] not in _CHANNELS else place
 
 
-def _ranges(dataset: Dataset, trained: int, place_CHW: np.ndarray) -> tuple[np.ndarray, np.ndarray]:
+def _channel_ranges(dataset: Dataset, trained: int, place_CHW: np.ndarray) -> tuple[np.ndarray, np.ndarray]:
     """Return the lowest and highest value of each channel, in evenly spaced training examples."""
     at_m = np.unique(np.linspace(0, trained - 1, SAMPLE).astype(np.int64))
     pieces = (dataset.x_train[some] for some in np.array_split(at_m, -(-len(at_m) // 50)))

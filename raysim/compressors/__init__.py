@@ -3,7 +3,7 @@
 To add one, write a file here and add its name below.
 """
 
-from raysim._core.common.name_hints import add_hints
+from raysim._core.common.name_hints import add_hints_to_package
 from raysim._exchange.channel.transforms import Compressor
 from raysim.compressors.bins import Bins
 from raysim.compressors.block_float import BlockFloat
@@ -44,4 +44,4 @@ __all__ = [
     "TopK",
 ]
 
-add_hints(__name__)
+add_hints_to_package(__name__)

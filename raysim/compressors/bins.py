@@ -10,7 +10,7 @@ import torch
 from pydantic import Field as Limits
 from torch import Tensor
 
-from raysim._core.common.norms import rescaled
+from raysim._core.common.norms import rescale_for_safe_norm
 from raysim._core.machine import large_vectors
 from raysim._core.machine.portable_kernels import square_root
 from raysim._core.plugin import Positive
@@ -51,9 +51,9 @@ class Bins(Compressor):
         widths, means = layer_widths(sender.shapes), []
         bins_CP = torch.empty(rows_CP.shape, dtype=torch.uint8, device=rows_CP.device)
         for layer_Cn, bins_Cn in zip(rows_CP.split(widths, 1), bins_CP.split(widths, 1), strict=True):
-            bins_Cn.copy_(self._bins(layer_Cn))
+            bins_Cn.copy_(self._bin_indices(layer_Cn))
             sum_CB, number_CB = layer_Cn.new_zeros((2, len(layer_Cn), 1 << self.bits), dtype=torch.float64)
-            for values, bins in zip(_pieces(layer_Cn), _pieces(bins_Cn), strict=True):
+            for values, bins in zip(_column_chunks(layer_Cn), _column_chunks(bins_Cn), strict=True):
                 at = bins.long()
                 sum_CB.scatter_add_(1, at, values.double())
                 number_CB.scatter_add_(1, at, number_CB.new_ones(()).expand_as(at))
@@ -66,7 +66,7 @@ class Bins(Compressor):
         rows_CP = large_vectors.empty(means, bins_CP.shape)
         layers = rows_CP.split(widths, 1), bins_CP.split(widths, 1), means.split(1 << self.bits, 1)
         for layer_Cn, bins_Cn, mean_CB in zip(*layers, strict=True):
-            for values, bins in zip(_pieces(layer_Cn), _pieces(bins_Cn), strict=True):
+            for values, bins in zip(_column_chunks(layer_Cn), _column_chunks(bins_Cn), strict=True):
                 values.copy_(mean_CB.gather(1, bins.long()))
         return rows_CP
 
@@ -74,13 +74,13 @@ class Bins(Compressor):
         """1, which the numbers 1 and -1 attain; normal numbers have about 0.2 with the defaults."""
         return 1.0
 
-    def _bins(self, layer_Cn: Tensor) -> Tensor:
+    def _bin_indices(self, layer_Cn: Tensor) -> Tensor:
         B, n = 1 << self.bits, layer_Cn.shape[1]
-        measured = rescaled(layer_Cn - layer_Cn.mean(1, keepdim=True), squared=True)
+        measured = rescale_for_safe_norm(layer_Cn - layer_Cn.mean(1, keepdim=True), squared=True)
         factor_C1 = B / self.span * math.sqrt(max(n - 1, 0)) / square_root(measured.divisor)
         return measured.rows.mul_(factor_C1).round_().add_(B // 2).nan_to_num_().clamp_(0, B - 1)
 
 
-def _pieces(layer_Cn: Tensor) -> tuple[Tensor, ...]:
+def _column_chunks(layer_Cn: Tensor) -> tuple[Tensor, ...]:
     """Return a few columns at a time, for copies in 64 bits."""
     return layer_Cn.split(PIECE.get(layer_Cn.device.type, PIECE["cuda"]), 1)

@@ -42,7 +42,7 @@ class SmallFloat(NamedTuple):
         first = exponent.sub_(self.lowest).mul_(1 << self.mantissa)
         return first.add_(steps.to(torch.int32))
 
-    def magnitudes(self, number: Tensor) -> Tensor:
+    def decode_magnitudes(self, number: Tensor) -> Tensor:
         """Return the magnitudes with these int32 numbers."""
         above = (number >> self.mantissa).sub_(1).clamp_(min=0)
         steps = number - (above << self.mantissa)
@@ -94,8 +94,8 @@ class BlockFloat(Compressor):
         small = FORMATS[self.format]
         floats_CP = torch.empty(rows_CP.shape, dtype=torch.uint8, device=rows_CP.device)
         scales = []
-        for layer_Cn, floats_Cn in _layers(sender, rows_CP, floats_CP):
-            size_CBd = self._blocks(layer_Cn).abs()
+        for layer_Cn, floats_Cn in _layer_view_pairs(sender, rows_CP, floats_CP):
+            size_CBd = self._split_into_blocks(layer_Cn).abs()
             scale_CB1 = size_CBd.amax(2, keepdim=True)
             # Dividing first cannot overflow. It gives NaN for a block of zeros.
             size_CBd.div_(scale_CB1).nan_to_num_(0.0).mul_(small.largest)
@@ -112,10 +112,10 @@ class BlockFloat(Compressor):
         scales = code["scales"].values
         rows_CP = large_vectors.empty(scales, floats_CP.shape)
         done = 0
-        for layer_Cn, floats_Cn in _layers(sender, rows_CP, floats_CP):
-            number_CBd = self._blocks(floats_Cn).to(torch.int32)
+        for layer_Cn, floats_Cn in _layer_view_pairs(sender, rows_CP, floats_CP):
+            number_CBd = self._split_into_blocks(floats_Cn).to(torch.int32)
             blocks = number_CBd.shape[1]
-            size_CBd = small.magnitudes(number_CBd & (sign - 1))
+            size_CBd = small.decode_magnitudes(number_CBd & (sign - 1))
             size_CBd.div_(small.largest).mul_(scales[:, done : done + blocks, None])
             value_CBd = torch.where(number_CBd < sign, size_CBd, -size_CBd)
             layer_Cn.copy_(value_CBd.flatten(1)[:, : layer_Cn.shape[1]])
@@ -127,24 +127,24 @@ class BlockFloat(Compressor):
         small = FORMATS[self.format]
         relative = 2.0 ** -(small.mantissa + 1)
         of_largest = relative * 2.0**small.lowest / small.largest
-        others = self._width(max(layer_widths(shapes))) - 1
+        others = self._block_size(max(layer_widths(shapes))) - 1
         return min(1.0, relative**2 + others * of_largest**2)
 
     def for_sums(self) -> Compressor:
         """Sums travel in the same format."""
         return self
 
-    def _width(self, n: int) -> int:
+    def _block_size(self, n: int) -> int:
         return n if self.block is None else min(self.block, n)
 
-    def _blocks(self, layer_Cn: Tensor) -> Tensor:
+    def _split_into_blocks(self, layer_Cn: Tensor) -> Tensor:
         """Return a layer in blocks [C, B, d], the last one padded with zeros."""
         n = layer_Cn.shape[1]
-        d = self._width(n)
+        d = self._block_size(n)
         return pad(layer_Cn, (0, -n % d)).unflatten(1, (-1, d))
 
 
-def _layers(sender: Sender, rows_CP: Tensor, floats_CP: Tensor) -> list[tuple[Tensor, Tensor]]:
+def _layer_view_pairs(sender: Sender, rows_CP: Tensor, floats_CP: Tensor) -> list[tuple[Tensor, Tensor]]:
     """Return views of both for each layer that is not empty."""
     widths = [n for n in layer_widths(sender.shapes) if n]
     return list(zip(rows_CP.split(widths, 1), floats_CP.split(widths, 1), strict=True))

@@ -12,18 +12,18 @@ import torch
 from torch import Tensor
 
 from raysim._core.plugin import ConfigError
-from raysim._core.traits import trait
+from raysim._core.traits import get_component_trait
 from raysim._exchange.channel.encoding import FLOAT, Code, Field
 from raysim._exchange.channel.named_shapes import NamedShapes
 from raysim._exchange.channel.sender import Sender
-from raysim._exchange.channel.sign_abstention import innermost
+from raysim._exchange.channel.sign_abstention import innermost_compressor
 from raysim._exchange.channel.transforms import Compressor, SideBySide, for_sums
 from raysim.compressors.layers import layer_widths
 
 SHOWN = 12  # names in an error message
 
 
-class _Side(NamedTuple):
+class _LayerGroup(NamedTuple):
     """The layers that one of the two compressors gets, and their columns in a row."""
 
     name: str
@@ -106,12 +106,12 @@ class ByLayer(SideBySide):
     @property
     def sends_every_number(self) -> bool:  # pyright: ignore[reportIncompatibleVariableOverride]
         """True if both do."""
-        return all(trait(branch, "sends_every_number") for branch in self.branches)
+        return all(get_component_trait(branch, "sends_every_number") for branch in self.branches)
 
     @property
     def on_zero(self) -> Literal["abstain", "vote"] | None:  # pyright: ignore[reportIncompatibleVariableOverride]
         """That of the signs among its compressors; "abstain" if they differ."""
-        ways = [innermost(branch).on_zero for branch in self.branches]
+        ways = [innermost_compressor(branch).on_zero for branch in self.branches]
         if "abstain" in ways:
             return "abstain"
         return "vote" if "vote" in ways else None
@@ -132,7 +132,7 @@ class ByLayer(SideBySide):
 
     def cautions(self, shapes: list[torch.Size]) -> list[str]:
         """Those of both, and one if ``others`` has no layers."""
-        sides = list(self._sides(shapes))
+        sides = list(self._layer_groups(shapes))
         texts = [text for side in sides if side.compressor for text in side.compressor.cautions(side.shapes)]
         if self.others is not None and [side.name for side in sides] == ["matching"]:
             texts.append(f"ByLayer.others has no effect: all parameters match {', '.join(self.names)}.")
@@ -140,14 +140,16 @@ class ByLayer(SideBySide):
 
     def error(self, shapes: list[torch.Size]) -> float | None:
         """The larger of the two."""
-        errors = [side.compressor.error(side.shapes) for side in self._sides(shapes) if side.compressor]
+        errors = [
+            side.compressor.error(side.shapes) for side in self._layer_groups(shapes) if side.compressor
+        ]
         known = [error for error in errors if error is not None]
         return max(known, default=0.0) if len(known) == len(errors) else None
 
     def encode(self, rows_CP: Tensor, sender: Sender) -> Code:
         """Return the fields of both messages."""
         code: Code = {}
-        for side in self._sides(sender.shapes):
+        for side in self._layer_groups(sender.shapes):
             own_CK = side.take_columns(rows_CP)
             if side.compressor is None:
                 fields = {"values": Field(own_CK)}
@@ -160,7 +162,7 @@ class ByLayer(SideBySide):
         """Decode both messages, and put each layer in its place."""
         some = next(iter(code.values())).values
         rows_CP = some.new_empty((len(some), sum(layer_widths(sender.shapes))), dtype=torch.float32)
-        for side in self._sides(sender.shapes):
+        for side in self._layer_groups(sender.shapes):
             prefix = f"{side.name}."
             fields = {name.removeprefix(prefix): f for name, f in code.items() if name.startswith(prefix)}
             if side.compressor is None:
@@ -172,7 +174,7 @@ class ByLayer(SideBySide):
     def apply(self, rows_CP: Tensor, sender: Sender) -> tuple[Tensor, Tensor | float]:
         """Let each compressor encode and decode its layers at once."""
         total: Tensor | float = 0.0
-        for side in self._sides(sender.shapes):
+        for side in self._layer_groups(sender.shapes):
             bits = None
             if side.compressor is not None:
                 sent_CK, bits = side.compressor.apply(side.take_columns(rows_CP), side.senders(sender))
@@ -180,7 +182,7 @@ class ByLayer(SideBySide):
             total = total + (FLOAT * sum(layer_widths(side.shapes)) if bits is None else bits)
         return rows_CP, total
 
-    def _sides(self, shapes: list[torch.Size]) -> Iterator[_Side]:
+    def _layer_groups(self, shapes: list[torch.Size]) -> Iterator[_LayerGroup]:
         """Yield the layers that match and the others, unless this row has none of them."""
         named = self._check_shapes(shapes)
         matches = {name: any(fnmatchcase(name, pattern) for pattern in self.names) for name in named.among}
@@ -191,7 +193,7 @@ class ByLayer(SideBySide):
             if own:
                 among = [name for name in named.among if matches[name] == wanted]
                 own_shapes = NamedShapes([named[i] for i in own], [named.names[i] for i in own], among)
-                yield _Side(side, compressor, own_shapes, [columns[i] for i in own])
+                yield _LayerGroup(side, compressor, own_shapes, [columns[i] for i in own])
 
     def _check_shapes(self, shapes: list[torch.Size]) -> NamedShapes:
         """Return the shapes if they have names, and every pattern matches one."""

@@ -65,11 +65,11 @@ class Cast(Compressor):
 
     def _round_to_16_bits(self, rows_CP: Tensor) -> Tensor:
         if self.format == "float16":
-            _warn_of_range(rows_CP)
+            _warn_of_float16_range(rows_CP)
         return rows_CP.to(TYPES[self.format])
 
 
-def _warn_of_range(rows_CP: Tensor) -> None:
+def _warn_of_float16_range(rows_CP: Tensor) -> None:
     """Warn of rows that float16 cannot hold. Those that are not finite have another cause."""
     largest_C = rows_CP.abs().amax(1).cpu()
     if ((largest_C >= OVERFLOW) & largest_C.isfinite()).any():

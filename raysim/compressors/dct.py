@@ -14,7 +14,7 @@ from raysim._core.plugin import Count
 from raysim._exchange.channel.encoding import Code
 from raysim._exchange.channel.sender import Sender
 from raysim._exchange.channel.transforms import Compressor, InBasis, for_sums
-from raysim.compressors.tiles import tiled
+from raysim.compressors.tiles import iter_layer_tilings
 
 ROUNDING = 2.0**-20
 
@@ -78,11 +78,11 @@ class DCT(InBasis):
 
     def turn(self, rows_CP: Tensor, shapes: list[torch.Size], back: bool = False) -> Tensor:
         """Transform all tiles in place."""
-        for layer_CP, tiles in tiled(rows_CP, shapes, self.tile):
-            left = _cosines(tiles.height, back, rows_CP.device)
-            right = _cosines(tiles.width, not back, rows_CP.device)
+        for layer_CP, tiles in iter_layer_tilings(rows_CP, shapes, self.tile):
+            left = _dct_matrix(tiles.height, back, rows_CP.device)
+            right = _dct_matrix(tiles.width, not back, rows_CP.device)
             # A copy for each client: the rounding of a product depends on its size and its address.
-            for band in (band for bands in tiles.bands(layer_CP) for band in bands):
+            for band in (band for bands in tiles.iter_tile_row_chunks(layer_CP) for band in bands):
                 turned = band.clone(memory_format=torch.contiguous_format).view(-1, tiles.width) @ right
                 if tiles.height > 1:
                     turned = torch.bmm(
@@ -97,7 +97,7 @@ class DCT(InBasis):
 
 
 @functools.lru_cache(maxsize=64)
-def _cosines(n: int, transposed: bool, device: torch.device) -> Tensor:
+def _dct_matrix(n: int, transposed: bool, device: torch.device) -> Tensor:
     """Return T for n numbers, or its transpose, which is its inverse."""
     i = torch.arange(n, dtype=torch.float64)
     t_nn = torch.cos(math.pi / n * (i + 0.5) * i[:, None]) * math.sqrt(2 / n)

@@ -14,7 +14,7 @@ from raysim._core.plugin import ConfigError, Positive
 from raysim._exchange.channel.encoding import Code, Field
 from raysim._exchange.channel.sender import Sender
 from raysim._exchange.channel.transforms import Compressor
-from raysim.compressors.sign import signs_of
+from raysim.compressors.sign import unpack_signs
 
 
 @dataclass(frozen=True)
@@ -72,4 +72,4 @@ class DPSign(Compressor):
 
     def decode(self, code: Code, sender: Sender) -> Tensor:
         """Return ±1."""
-        return signs_of(code)
+        return unpack_signs(code)

@@ -8,7 +8,7 @@ from typing import ClassVar
 import torch
 from torch import Tensor
 
-from raysim._clients.rows.elementwise import Operation, combine_into
+from raysim._clients.rows.elementwise import Operation, combine_elementwise_into
 from raysim._core.machine import large_vectors
 from raysim._core.plugin import Probability
 from raysim._exchange.channel.encoding import Code
@@ -82,5 +82,5 @@ class Feedback(Compressor):
         """Add the rows to the memory, and return it."""
         memory_CP = sender.memory("memory", large_vectors.zeros(rows_CP[0]))
         decay: list[Operation] = [] if self.decay == 1 else [("*", self.decay)]
-        combine_into(memory_CP, memory_CP, *decay, ("+", rows_CP))
+        combine_elementwise_into(memory_CP, memory_CP, *decay, ("+", rows_CP))
         return memory_CP

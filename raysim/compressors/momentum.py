@@ -10,7 +10,7 @@ import torch
 from torch import Tensor
 
 from raysim._core.plugin import BelowOne
-from raysim._core.traits import trait
+from raysim._core.traits import get_component_trait
 from raysim._exchange.channel.encoding import Code
 from raysim._exchange.channel.sender import Sender
 from raysim._exchange.channel.transforms import Compressor, contraction, for_sums
@@ -51,7 +51,7 @@ class MomentumCorrection(Compressor):
 
     def unused_fields(self, experiment: Experiment) -> Iterator[tuple[str, str]]:
         """Yield ``momentum`` if every message resets all of it."""
-        if self.masking and trait(self.compressor, "sends_every_number"):
+        if self.masking and get_component_trait(self.compressor, "sends_every_number"):
             yield "momentum", "masking resets it for all numbers that are sent, and this compressor sends all"
 
     def cautions(self, shapes: list[torch.Size]) -> list[str]:
@@ -69,7 +69,7 @@ class MomentumCorrection(Compressor):
         code = self.compressor.encode(v_CP, inner)
         sent_CP = self.compressor.decode(code, inner)
         v_CP.sub_(sent_CP)
-        self._mask(u_CP, sent_CP)
+        self._clear_sent_momentum(u_CP, sent_CP)
         return code
 
     def decode(self, code: Code, sender: Sender) -> Tensor:
@@ -80,7 +80,7 @@ class MomentumCorrection(Compressor):
         """Encode and decode at once."""
         u_CP, v_CP = self._add_to_memories(rows_CP, sender)
         sent_CP, bits = self.compressor.split(v_CP, rows_CP, sender.within("inner"))
-        self._mask(u_CP, sent_CP)
+        self._clear_sent_momentum(u_CP, sent_CP)
         return sent_CP, bits
 
     def _add_to_memories(self, rows_CP: Tensor, sender: Sender) -> tuple[Tensor, Tensor]:
@@ -89,7 +89,7 @@ class MomentumCorrection(Compressor):
         u_CP = sender.memory("velocity", zero_P).mul_(self.momentum).add_(rows_CP)
         return u_CP, sender.memory("memory", zero_P).add_(u_CP)
 
-    def _mask(self, u_CP: Tensor, sent_CP: Tensor) -> None:
+    def _clear_sent_momentum(self, u_CP: Tensor, sent_CP: Tensor) -> None:
         if self.masking:
             # Gives exact zeros, faster than a mask of booleans:
             u_CP.addcmul_(u_CP, sent_CP.sign().square_(), value=-1)

@@ -10,9 +10,9 @@ import torch
 from pydantic import Field as Limits
 from torch import Tensor
 
-from raysim._clients.hardware.memory_alignment import padded
+from raysim._clients.hardware.memory_alignment import aligned_row_stride
 from raysim._core import streams
-from raysim._core.common.norms import rescaled
+from raysim._core.common.norms import rescale_for_safe_norm
 from raysim._core.machine.portable_kernels import square_root
 from raysim._core.plugin import Count
 from raysim._exchange.channel.encoding import Code, Field
@@ -60,15 +60,15 @@ class PowerSGD(Compressor):
     def encode(self, rows_CP: Tensor, sender: Sender) -> Code:
         """Return P and Q of every matrix, and the parameters that are sent in full."""
         fields: dict[str, list[Tensor]] = {"P": [], "Q": [], "vectors": []}
-        kept, fresh = self._directions(rows_CP, sender)
+        kept, fresh = self._q_factors(rows_CP, sender)
         for part, shape in zip(rows_CP.split(layer_widths(sender.shapes), 1), sender.shapes, strict=True):
-            if not self._compresses(shape):
+            if not self._is_worth_compressing(shape):
                 fields["vectors"].append(part)
                 continue
-            matrix_Cnm = _pad_matrices(part.unflatten(1, _sides(shape)), rows=True)
+            matrix_Cnm = _pad_matrices(part.unflatten(1, _matrix_shape(shape)), rows=True)
             start_Crm = next(kept)
             right_Crm = _pad_matrices(_normalise_q(start_Crm, next(fresh)))
-            left_Crn = orthonormal(rescaled(right_Crm @ matrix_Cnm.transpose(1, 2)).rows)
+            left_Crn = orthonormalise_rows(rescale_for_safe_norm(right_Crm @ matrix_Cnm.transpose(1, 2)).rows)
             start_Crm.copy_((left_Crn @ matrix_Cnm)[..., : start_Crm.shape[2]])
             fields["P"].append(left_Crn[..., : shape[0]].flatten(1))
             fields["Q"].append(start_Crm.flatten(1))
@@ -77,18 +77,18 @@ class PowerSGD(Compressor):
 
     def decode(self, code: Code, sender: Sender) -> Tensor:
         """Return P Qᵀ for every matrix."""
-        sides = self._matrices(sender.shapes)
+        sides = self._compressed_matrix_shapes(sender.shapes)
         left, right, vectors = (code[name].values for name in ("P", "Q", "vectors"))
-        lefts = self._pieces(left, [n for n, _ in sides])
-        rights = self._pieces(right, [m for _, m in sides])
+        lefts = self._split_factor_views(left, [n for n, _ in sides])
+        rights = self._split_factor_views(right, [m for _, m in sides])
         rows_CP = vectors.new_empty(len(vectors), sum(s.numel() for s in sender.shapes))
         sent = 0
         for part, shape in zip(rows_CP.split(layer_widths(sender.shapes), 1), sender.shapes, strict=True):
-            if not self._compresses(shape):
+            if not self._is_worth_compressing(shape):
                 part.copy_(vectors[:, sent : sent + shape.numel()])
                 sent += shape.numel()
                 continue
-            n, m = _sides(shape)
+            n, m = _matrix_shape(shape)
             product_Cnm = _pad_matrices(next(lefts)).transpose(1, 2) @ _pad_matrices(next(rights))
             part.unflatten(1, (n, m)).copy_(product_Cnm[:, :n, :m])
         return rows_CP
@@ -97,35 +97,37 @@ class PowerSGD(Compressor):
         """Return 1: C is a projection, but Q may be orthogonal to a new matrix."""
         return 1.0
 
-    def _compresses(self, shape: torch.Size) -> bool:
+    def _is_worth_compressing(self, shape: torch.Size) -> bool:
         """Return whether a parameter is a matrix that is worth compressing."""
         if len(shape) < 2:
             return False
-        n, m = _sides(shape)
+        n, m = _matrix_shape(shape)
         return n * m > self.min_compression * self.rank * (n + m)
 
-    def _matrices(self, shapes: list[torch.Size]) -> list[tuple[int, int]]:
+    def _compressed_matrix_shapes(self, shapes: list[torch.Size]) -> list[tuple[int, int]]:
         """Return rows and columns of the compressed matrices."""
-        return [_sides(s) for s in shapes if self._compresses(s)]
+        return [_matrix_shape(s) for s in shapes if self._is_worth_compressing(s)]
 
-    def _pieces(self, rows: Tensor, lengths: list[int]) -> Iterator[Tensor]:
+    def _split_factor_views(self, rows: Tensor, lengths: list[int]) -> Iterator[Tensor]:
         """Yield consecutive views [..., r, length] along the last axis."""
         at = 0
         for length in lengths:
             yield rows[..., at : at + self.rank * length].unflatten(-1, (self.rank, length))
             at += self.rank * length
 
-    def _directions(self, rows_CP: Tensor, sender: Sender) -> tuple[Iterator[Tensor], Iterator[Tensor]]:
+    def _q_factors(self, rows_CP: Tensor, sender: Sender) -> tuple[Iterator[Tensor], Iterator[Tensor]]:
         """Yield Q of every matrix: the clients' memory to update, [C, r, m], and the initial one, [r, m]."""
-        lengths = [m for _, m in self._matrices(sender.shapes)]
+        lengths = [m for _, m in self._compressed_matrix_shapes(sender.shapes)]
         if not lengths:
             return iter(()), iter(())
         seed = streams.key(sender.population[1], "powersgd", device=rows_CP.device)
         fresh = streams.normal(seed, self.rank * sum(lengths))
-        return self._pieces(sender.memory("Q", fresh), lengths), self._pieces(fresh, lengths)
+        return self._split_factor_views(sender.memory("Q", fresh), lengths), self._split_factor_views(
+            fresh, lengths
+        )
 
 
-def orthonormal(rows_Crn: Tensor) -> Tensor:
+def orthonormalise_rows(rows_Crn: Tensor) -> Tensor:
     """Orthonormalise the rows of every matrix in place (Gram-Schmidt); linearly dependent rows become zero.
 
     Projections are subtracted twice, because one pass is inaccurate for a row that is almost in the span of the
@@ -134,28 +136,28 @@ def orthonormal(rows_Crn: Tensor) -> Tensor:
     for j in range(rows_Crn.shape[1]):
         before_Cjn = rows_Crn[:, :j]
         row_Cn = rows_Crn[:, j]
-        length_C1 = _length(row_Cn)
+        length_C1 = _euclidean_norm(row_Cn)
         for _ in range(2 if j else 0):
             share_Cj1 = (before_Cjn * row_Cn.unsqueeze(1)).sum(2, keepdim=True)
             row_Cn.sub_((share_Cj1 * before_Cjn).sum(1))
-        left_C1 = _length(row_Cn)
+        left_C1 = _euclidean_norm(row_Cn)
         row_Cn.mul_(torch.where(left_C1 > NOISE * length_C1, 1 / left_C1, 0))
     return rows_Crn
 
 
 def _normalise_q(kept_Crm: Tensor, fresh_rm: Tensor) -> Tensor:
     """Normalise the columns of Q so that P has the size of M; it has the same span. Zero columns restart."""
-    kept = rescaled(kept_Crm)
+    kept = rescale_for_safe_norm(kept_Crm)
     begun_Crm = torch.where(kept.size > 0, kept.rows, fresh_rm)
-    return begun_Crm / _length(begun_Crm)
+    return begun_Crm / _euclidean_norm(begun_Crm)
 
 
-def _length(rows: Tensor) -> Tensor:
-    """Return the Euclidean norm along the last axis, which is kept; for rows that are ``rescaled``."""
+def _euclidean_norm(rows: Tensor) -> Tensor:
+    """Return the Euclidean norm along the last axis, which is kept; for rows that are ``rescale_for_safe_norm``."""
     return square_root(rows.square().sum(-1, keepdim=True))
 
 
-def _sides(shape: torch.Size) -> tuple[int, int]:
+def _matrix_shape(shape: torch.Size) -> tuple[int, int]:
     """Return a parameter's shape as a matrix: first dimension by all others."""
     return shape[0], shape[1:].numel()
 
@@ -166,6 +168,6 @@ def _pad_matrices(matrix_Cnm: Tensor, rows: bool = False) -> Tensor:
     All matrices then have the same alignment, so the bits of their products do not depend on a client's position.
     """
     C, n, m = matrix_Cnm.shape
-    padded_Cnm = matrix_Cnm.new_zeros(C, padded(n) if rows else n, padded(m))
+    padded_Cnm = matrix_Cnm.new_zeros(C, aligned_row_stride(n) if rows else n, aligned_row_stride(m))
     padded_Cnm[:, :n, :m] = matrix_Cnm
     return padded_Cnm

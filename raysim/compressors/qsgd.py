@@ -57,7 +57,7 @@ class QSGD(Compressor):
 
     def encode(self, rows_CP: Tensor, sender: Sender) -> Code:
         """Return each bucket's norm, and each number's sign and level."""
-        norm_CB, level_CBd = self._levels(rows_CP, sender)
+        norm_CB, level_CBd = self._quantise_to_levels(rows_CP, sender)
         level_CP = level_CBd.flatten(1)[:, : rows_CP.shape[1]]
         return {
             "norms": Field(norm_CB),
@@ -68,19 +68,19 @@ class QSGD(Compressor):
     def decode(self, code: Code, sender: Sender) -> Tensor:
         """Return ||v|| sign level / s."""
         sign_CP = code["negative"].values.to(torch.float32).mul_(-2).add_(1)
-        level_CBd = self._buckets(sign_CP.mul_(code["levels"].values))
+        level_CBd = self._split_into_buckets(sign_CP.mul_(code["levels"].values))
         return self._values(code["norms"].values, level_CBd)[:, : sign_CP.shape[1]].contiguous()
 
     def apply(self, rows_CP: Tensor, sender: Sender) -> tuple[Tensor, float]:
         """Encode and decode at once, without converting signs and levels to integers."""
         P = rows_CP.shape[1]
-        norm_CB, level_CBd = self._levels(rows_CP, sender)
+        norm_CB, level_CBd = self._quantise_to_levels(rows_CP, sender)
         bits = FLOAT * norm_CB.shape[1] + (1 + self._bits) * P
         return rows_CP.copy_(self._values(norm_CB, level_CBd)[:, :P]), float(bits)
 
     def error(self, shapes: list[torch.Size]) -> float:
         """Return the factor c of the longest bucket."""
-        d, s = self._width(sum(shape.numel() for shape in shapes)), self.levels
+        d, s = self._bucket_size(sum(shape.numel() for shape in shapes)), self.levels
         if self.norm == "max":
             return (math.sqrt(1 + (d - 1) / s**2) - 1) / 2
         return d / (4 * s**2) if d <= 4 * s**2 else math.sqrt(d) / s - 1
@@ -89,11 +89,11 @@ class QSGD(Compressor):
     def _bits(self) -> int:
         return math.ceil(math.log2(self.levels + 1))
 
-    def _levels(self, rows_CP: Tensor, sender: Sender) -> tuple[Tensor, Tensor]:
+    def _quantise_to_levels(self, rows_CP: Tensor, sender: Sender) -> tuple[Tensor, Tensor]:
         """Return norms [C, B], and signed levels as floats [C, B, d]."""
         P = rows_CP.shape[1]
-        level_CBd = self._buckets(rows_CP).abs_()
-        norm_CB = level_CBd.amax(2) if self.norm == "max" else _length(level_CBd)
+        level_CBd = self._split_into_buckets(rows_CP).abs_()
+        norm_CB = level_CBd.amax(2) if self.norm == "max" else _bucket_norms(level_CBd)
         level_CBd.div_(torch.where(norm_CB > 0, norm_CB, 1).unsqueeze(2)).mul_(self.levels)
         level_CP = level_CBd.flatten(1)[:, :P].clamp_(max=self.levels)
         draw_CP = streams.uniform(sender.key("rounding"), P)
@@ -105,18 +105,18 @@ class QSGD(Compressor):
         """Convert levels to numbers in place, including the padding of the last bucket."""
         return level_CBd.div_(self.levels).mul_(norm_CB.unsqueeze(2)).flatten(1)
 
-    def _width(self, P: int) -> int:
+    def _bucket_size(self, P: int) -> int:
         return P if self.bucket is None else min(self.bucket, P)
 
-    def _buckets(self, rows_CP: Tensor) -> Tensor:
+    def _split_into_buckets(self, rows_CP: Tensor) -> Tensor:
         """Return a copy of the rows in buckets [C, B, d], the last one padded with zeros."""
         P = rows_CP.shape[1]
-        d = self._width(P)
+        d = self._bucket_size(P)
         copy_CP = rows_CP.new_zeros(len(rows_CP), -(-P // d) * d)
         copy_CP[:, :P] = rows_CP
         return copy_CP.unflatten(1, (-1, d))
 
 
-def _length(size_CBd: Tensor) -> Tensor:
+def _bucket_norms(size_CBd: Tensor) -> Tensor:
     """Return Euclidean norms; float64 avoids underflow in the squares."""
     return torch.linalg.vector_norm(size_CBd, dim=2, dtype=torch.float64).to(torch.float32)

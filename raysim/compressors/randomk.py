@@ -13,7 +13,7 @@ from raysim._core import streams
 from raysim._exchange.channel.encoding import FLOAT, Code, Field
 from raysim._exchange.channel.sender import Sender
 from raysim._exchange.channel.transforms import Compressor
-from raysim.compressors.exact_topk import chosen
+from raysim.compressors.exact_topk import topk_positions
 
 
 @dataclass(frozen=True)
@@ -52,20 +52,20 @@ class RandomK(Compressor):
 
     def encode(self, rows_CP: Tensor, sender: Sender) -> Code:
         """Return the numbers at the drawn positions, in increasing order."""
-        return {"values": Field(rows_CP.gather(1, self._positions(sender, rows_CP.shape[1])))}
+        return {"values": Field(rows_CP.gather(1, self._draw_positions(sender, rows_CP.shape[1])))}
 
     def decode(self, code: Code, sender: Sender) -> Tensor:
         """Put the numbers at their positions, which are drawn again; others are zero."""
         values_Ck = code["values"].values
         P = sum(s.numel() for s in sender.shapes)
         rows_CP = values_Ck.new_zeros(len(values_Ck), P)
-        return rows_CP.scatter_(1, self._positions(sender, P), values_Ck * self._factor(P))
+        return rows_CP.scatter_(1, self._draw_positions(sender, P), values_Ck * self._unbiasing_factor(P))
 
     def apply(self, rows_CP: Tensor, sender: Sender) -> tuple[Tensor, float]:
         """Encode and decode in place, drawing positions once."""
         P = rows_CP.shape[1]
-        at_Ck = self._positions(sender, P)
-        values_Ck = rows_CP.gather(1, at_Ck).mul_(self._factor(P))
+        at_Ck = self._draw_positions(sender, P)
+        values_Ck = rows_CP.gather(1, at_Ck).mul_(self._unbiasing_factor(P))
         return rows_CP.zero_().scatter_(1, at_Ck, values_Ck), float(FLOAT * self._number_kept(P))
 
     def error(self, shapes: list[torch.Size]) -> float:
@@ -76,9 +76,11 @@ class RandomK(Compressor):
     def _number_kept(self, P: int) -> int:
         return max(1, round(self.fraction * P))
 
-    def _factor(self, P: int) -> float:
+    def _unbiasing_factor(self, P: int) -> float:
         return P / self._number_kept(P) if self.scaled else 1.0
 
-    def _positions(self, sender: Sender, P: int) -> Tensor:
+    def _draw_positions(self, sender: Sender, P: int) -> Tensor:
         """Return the positions of the k largest of P random integers, [C, k]."""
-        return chosen(sender.key("positions"), lambda key_C: streams.bits(key_C, P), P, self._number_kept(P))
+        return topk_positions(
+            sender.key("positions"), lambda key_C: streams.bits(key_C, P), P, self._number_kept(P)
+        )

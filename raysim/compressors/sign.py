@@ -54,7 +54,7 @@ class Sign(Compressor):
 
     def decode(self, code: Code, sender: Sender) -> Tensor:
         """Return ± the scale."""
-        rows_CP = signs_of(code)
+        rows_CP = unpack_signs(code)
         if self.scale != "none":
             parts = rows_CP.split(layer_widths(sender.shapes, self.scale == "layer"), 1)
             for part, scale_C in zip(parts, code["scales"].values.unbind(1), strict=True):
@@ -66,6 +66,6 @@ class Sign(Compressor):
         return None if self.scale == "none" else 1 - 1 / max(layer_widths(shapes, self.scale == "layer"))
 
 
-def signs_of(code: Code) -> Tensor:
+def unpack_signs(code: Code) -> Tensor:
     """Return +1 for each set bit and -1 for others, [C, P] float32."""
     return code["signs"].values.to(torch.float32).mul_(2).sub_(1)

@@ -13,7 +13,7 @@ from raysim._core.plugin import Positive
 from raysim._exchange.channel.encoding import Code, Field
 from raysim._exchange.channel.sender import Sender
 from raysim._exchange.channel.transforms import Compressor
-from raysim.compressors.sign import signs_of
+from raysim.compressors.sign import unpack_signs
 
 
 @dataclass(frozen=True)
@@ -56,7 +56,9 @@ class StochasticSign(Compressor):
     def encode(self, rows_CP: Tensor, sender: Sender) -> Code:
         """Return for each number whether a uniform number is below the probability of +1."""
         code = {
-            "signs": Field(self._chance(rows_CP) > streams.uniform(sender.key("sign"), rows_CP.shape[1]), 1)
+            "signs": Field(
+                self._probability_of_plus(rows_CP) > streams.uniform(sender.key("sign"), rows_CP.shape[1]), 1
+            )
         }
         if self.unbiased:
             code["bound"] = Field(largest(rows_CP))
@@ -64,7 +66,7 @@ class StochasticSign(Compressor):
 
     def decode(self, code: Code, sender: Sender) -> Tensor:
         """Return ±1, or ±b."""
-        rows_CP = signs_of(code)
+        rows_CP = unpack_signs(code)
         if not self.scaled:
             return rows_CP
         return rows_CP.mul_(code["bound"].values if self.bound == "max" else self.bound)
@@ -73,7 +75,7 @@ class StochasticSign(Compressor):
         """Return P - 1 if each row has its own bound; a single non-zero number attains it."""
         return float(sum(s.numel() for s in shapes) - 1) if self.unbiased else None
 
-    def _chance(self, rows_CP: Tensor) -> Tensor:
+    def _probability_of_plus(self, rows_CP: Tensor) -> Tensor:
         """Return (b + g) / (2b), or one half if all numbers are zero, [C, P]."""
         if self.bound != "max":
             return (rows_CP / self.bound).clamp_(-1, 1).add_(1).div_(2)

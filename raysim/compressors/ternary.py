@@ -43,7 +43,7 @@ class Ternary(Compressor):
 
     def encode(self, rows_CP: Tensor, sender: Sender) -> Code:
         """Return the scales, and minus, zero or plus as 0, 1 or 2, five per byte."""
-        scale_CL, sign_CP = self._signs(rows_CP, sender)
+        scale_CL, sign_CP = self._draw_scales_and_signs(rows_CP, sender)
         return {"scales": Field(scale_CL), "trits": Field(_pack_trits(sign_CP), 8)}
 
     def decode(self, code: Code, sender: Sender) -> Tensor:
@@ -56,13 +56,13 @@ class Ternary(Compressor):
         bits = FLOAT * len(layer_widths(sender.shapes, self.per_layer)) + 8 * math.ceil(
             rows_CP.shape[1] / TRITS
         )
-        return self._scale_signs(*self._signs(rows_CP, sender), sender), float(bits)
+        return self._scale_signs(*self._draw_scales_and_signs(rows_CP, sender), sender), float(bits)
 
     def error(self, shapes: list[torch.Size]) -> float:
         """Return ½ (√d - 1) for the longest layer."""
         return (math.sqrt(max(layer_widths(shapes, self.per_layer))) - 1) / 2
 
-    def _signs(self, rows_CP: Tensor, sender: Sender) -> tuple[Tensor, Tensor]:
+    def _draw_scales_and_signs(self, rows_CP: Tensor, sender: Sender) -> tuple[Tensor, Tensor]:
         """Return the scales [C, L], and the signs as floats, some of them randomly zero."""
         chance_CP = rows_CP.abs()
         layers = chance_CP.split(layer_widths(sender.shapes, self.per_layer), 1)

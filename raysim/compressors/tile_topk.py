@@ -14,8 +14,8 @@ from raysim._core.plugin import ConfigError, Count
 from raysim._exchange.channel.encoding import FLOAT, Code, Field
 from raysim._exchange.channel.sender import Sender
 from raysim._exchange.channel.transforms import Compressor
-from raysim.compressors.exact_topk import chosen, magnitude
-from raysim.compressors.tiles import Tiling, tiled, tiling
+from raysim.compressors.exact_topk import magnitude_sort_keys, topk_positions
+from raysim.compressors.tiles import Tiling, choose_tiling, iter_layer_tilings
 from raysim.compressors.topk import kept, position_bits
 
 VALUES = "values."
@@ -77,7 +77,10 @@ class TileTopK(Compressor):
         positions, values_CK = self._largest(rows_CP, sender)
         code = {"values": Field(values_CK)}
         if self.values is not None:
-            code = {VALUES + n: f for n, f in self.values.encode(values_CK, self._inner(sender)).items()}
+            code = {
+                VALUES + n: f
+                for n, f in self.values.encode(values_CK, self._sender_for_values(sender)).items()
+            }
         for i, (at_CTk, tiles) in enumerate(zip(positions, self._tilings(sender.shapes), strict=True)):
             if self._position_bits(tiles) == tiles.size:
                 mask_CTn = at_CTk.new_zeros((*at_CTk.shape[:2], tiles.size), dtype=torch.bool)
@@ -92,7 +95,7 @@ class TileTopK(Compressor):
             values_CK = code["values"].values
         else:
             own = {n.removeprefix(VALUES): f for n, f in code.items() if n.startswith(VALUES)}
-            values_CK = self.values.decode(own, self._inner(sender))
+            values_CK = self.values.decode(own, self._sender_for_values(sender))
         C, positions = len(values_CK), []
         for i, tiles in enumerate(self._tilings(sender.shapes)):
             if f"mask.{i}" in code:
@@ -130,18 +133,18 @@ class TileTopK(Compressor):
         positions, values_CK = self._largest(rows_CP, sender)
         plain, bits = float(FLOAT * values_CK.shape[1]), None
         if self.values is not None:
-            values_CK, bits = self.values.apply(values_CK, self._inner(sender))
+            values_CK, bits = self.values.apply(values_CK, self._sender_for_values(sender))
         places = sum(t.number * self._position_bits(t) for t in self._tilings(sender.shapes))
         return self._columns(positions, sender), values_CK, places + (plain if bits is None else bits)
 
     def _largest(self, rows_CP: Tensor, sender: Sender) -> tuple[list[Tensor], Tensor]:
         """Return each tensor's positions within its tiles, [C, tiles, k], and all their numbers."""
         C, positions, values = len(rows_CP), [], []
-        for layer_CP, tiles in tiled(rows_CP, sender.shapes, self.tile):
+        for layer_CP, tiles in iter_layer_tilings(rows_CP, sender.shapes, self.tile):
             found = []
-            for band in tiles.bands(layer_CP):
+            for band in tiles.iter_tile_row_chunks(layer_CP):
                 tiles_Tn = band.transpose(2, 3).reshape(-1, tiles.size)
-                at_Tk = chosen(tiles_Tn, magnitude, tiles.size, self._number_kept(tiles))
+                at_Tk = topk_positions(tiles_Tn, magnitude_sort_keys, tiles.size, self._number_kept(tiles))
                 found.append(at_Tk.view(C, -1, at_Tk.shape[1]))
                 values.append(tiles_Tn.gather(1, at_Tk).view(C, -1))
             positions.append(found[0] if len(found) == 1 else torch.cat(found, 1))
@@ -157,7 +160,7 @@ class TileTopK(Compressor):
         return torch.cat(columns, 1)
 
     def _tilings(self, shapes: list[torch.Size]) -> list[Tiling]:
-        return [tiling(shape, self.tile) for shape in shapes if shape.numel()]
+        return [choose_tiling(shape, self.tile) for shape in shapes if shape.numel()]
 
     def _number_kept(self, tiles: Tiling) -> int:
         return min(self.k or kept(self.fraction or 1, tiles.size), tiles.size)
@@ -169,5 +172,5 @@ class TileTopK(Compressor):
     def _sent_shapes(self, shapes: list[torch.Size]) -> list[torch.Size]:
         return [torch.Size([tiles.number * self._number_kept(tiles)]) for tiles in self._tilings(shapes)]
 
-    def _inner(self, sender: Sender) -> Sender:
+    def _sender_for_values(self, sender: Sender) -> Sender:
         return sender.within("values", self._sent_shapes(sender.shapes))

@@ -39,16 +39,16 @@ class Tiling(NamedTuple):
 
     def places(self, device: torch.device) -> tuple[Tensor, Tensor]:
         """Return where each tile begins in the flat tensor, [tiles, 1], and the offsets of a tile's numbers, [size]."""
-        return _places(self, device)
+        return _tile_starts_and_offsets(self, device)
 
-    def bands(self, layer_CP: Tensor) -> Iterator[Tensor]:
+    def iter_tile_row_chunks(self, layer_CP: Tensor) -> Iterator[Tensor]:
         """Yield views [C, d, height, across, width] of a few rows of tiles at a time, so that copies stay small."""
         most = PIECE.get(layer_CP.device.type, PIECE["cuda"])
         return iter(layer_CP.unflatten(1, self).split(max(1, most // (self.across * self.size)), 1))
 
 
 @functools.lru_cache(maxsize=64)
-def _places(tiles: Tiling, device: torch.device) -> tuple[Tensor, Tensor]:
+def _tile_starts_and_offsets(tiles: Tiling, device: torch.device) -> tuple[Tensor, Tensor]:
     down, height, across, width = (torch.arange(n, device=device) for n in tiles)
     row = tiles.across * tiles.width
     corner = down[:, None] * (tiles.height * row) + across * tiles.width
@@ -56,7 +56,7 @@ def _places(tiles: Tiling, device: torch.device) -> tuple[Tensor, Tensor]:
 
 
 @functools.cache
-def tiling(shape: torch.Size, side: int) -> Tiling:
+def choose_tiling(shape: torch.Size, side: int) -> Tiling:
     """Return the tiles whose sides are the largest divisors of the matrix's sides up to ``side``."""
     rows = shape[0] if len(shape) > 1 else 1
     columns = shape.numel() // rows
@@ -64,9 +64,13 @@ def tiling(shape: torch.Size, side: int) -> Tiling:
     return Tiling(rows // height, height, columns // width, width)
 
 
-def tiled(rows_CP: Tensor, shapes: list[torch.Size], side: int) -> Iterator[tuple[Tensor, Tiling]]:
+def iter_layer_tilings(
+    rows_CP: Tensor, shapes: list[torch.Size], side: int
+) -> Iterator[tuple[Tensor, Tiling]]:
     """Yield the columns of each tensor that has any, and its tiles."""
     layers = rows_CP.split([shape.numel() for shape in shapes], 1)
     return (
-        (layer, tiling(shape, side)) for layer, shape in zip(layers, shapes, strict=True) if shape.numel()
+        (layer, choose_tiling(shape, side))
+        for layer, shape in zip(layers, shapes, strict=True)
+        if shape.numel()
     )

@@ -14,7 +14,7 @@ from raysim._clients.rows.elementwise import set_to_zero
 from raysim._exchange.channel.encoding import FLOAT, Code, Field
 from raysim._exchange.channel.sender import Sender
 from raysim._exchange.channel.transforms import Compressor
-from raysim.compressors.exact_topk import chosen, magnitude
+from raysim.compressors.exact_topk import magnitude_sort_keys, topk_positions
 from raysim.compressors.layers import layer_widths
 
 
@@ -59,7 +59,7 @@ class TopK(Compressor):
             width = layer_CP.shape[1]
             at_Ck = self._largest(layer_CP)
             values_Ck = layer_CP.gather(1, at_Ck)
-            if _in_full(at_Ck.shape[1], width):
+            if _is_dense_cheaper(at_Ck.shape[1], width):
                 values_Ck = torch.zeros_like(layer_CP).scatter_(1, at_Ck, values_Ck)
             else:
                 code[f"positions.{i}"] = Field(at_Ck, position_bits(width))
@@ -103,13 +103,13 @@ class TopK(Compressor):
 
     def _largest(self, layer_CP: Tensor) -> Tensor:
         width = layer_CP.shape[1]
-        return chosen(layer_CP, magnitude, width, kept(self.fraction, width))
+        return topk_positions(layer_CP, magnitude_sort_keys, width, kept(self.fraction, width))
 
     def _bits(self, shapes: list[torch.Size]) -> float:
         bits = 0
         for width in layer_widths(shapes, self.per_layer):
             k = kept(self.fraction, width)
-            bits += FLOAT * width if _in_full(k, width) else k * (FLOAT + position_bits(width))
+            bits += FLOAT * width if _is_dense_cheaper(k, width) else k * (FLOAT + position_bits(width))
         return float(bits)
 
 
@@ -123,6 +123,6 @@ def position_bits(width: int) -> int:
     return max(1, math.ceil(math.log2(width)))
 
 
-def _in_full(k: int, width: int) -> bool:
+def _is_dense_cheaper(k: int, width: int) -> bool:
     """Return whether sending all numbers takes no more bits than k numbers with positions."""
     return k * (FLOAT + position_bits(width)) >= FLOAT * width

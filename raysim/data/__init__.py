@@ -3,7 +3,7 @@
 To add one, write a frozen dataclass in a new file and add its name here.
 """
 
-from raysim._core.common.name_hints import add_hints
+from raysim._core.common.name_hints import add_hints_to_package
 from raysim.data.arrays import Arrays
 from raysim.data.corpus import Corpus
 from raysim.data.decoupled import ComponentDecoupled
@@ -51,4 +51,4 @@ __all__ = [
     "UnitSphere",
 ]
 
-add_hints(__name__)
+add_hints_to_package(__name__)

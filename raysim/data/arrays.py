@@ -12,16 +12,16 @@ from typing import Annotated, Any
 import numpy as np
 
 from raysim._clients.datasets.file_array import AnyArray
-from raysim._core.by_client_name import names_of
+from raysim._core.by_client_name import client_names_of
 from raysim._core.interfaces import Data, Dataset
 from raysim._core.losses import HIDDEN, CrossEntropy, GivenLoss, MarkedCrossEntropy, OwnLoss, SquaredError
 from raysim._core.plugin import ConfigError, Count, Opaque
 from raysim._core.warning_categories import DataWarning
 from raysim.data.augmentations import Augmentation
 from raysim.data.augmentations.augmentation import with_augmentation
-from raysim.data.common.convert import as_float32, as_numbers, owners_with_names, warn_of_large_targets
+from raysim.data.common.convert import as_float32, to_named_owner_ids, to_numeric_array, warn_of_large_targets
 from raysim.data.common.multiple_inputs import Inputs, as_inputs, each, pack_inputs, require_same_names
-from raysim.data.pixels.images import channels_first, from_bytes
+from raysim.data.pixels.images import channels_first, normalise_byte_images
 
 # Without ``Arrays.classes``, integers count as amounts rather than labels
 MOST_TOKENS = 10_000_000  # if tokens exceed this,
@@ -76,28 +76,28 @@ class Arrays(Data):
     def check(self) -> None:
         """Convert the fields, and refuse arrays that cannot be trained on."""
         for name in ("x_train", "y_train", "x_test", "y_test"):
-            read = as_inputs if name.startswith("x") else as_numbers
+            read = as_inputs if name.startswith("x") else to_numeric_array
             object.__setattr__(self, name, read(f"Arrays.{name}", getattr(self, name)))
         require_same_names(self.x_train, self.x_test)
         for part in ("train", "test"):
             for name, x in each(getattr(self, f"x_{part}")).items():
                 _check_lengths(part, name, x, getattr(self, f"y_{part}"))
         for x_train, x_test in zip(each(self.x_train).values(), each(self.x_test).values(), strict=True):
-            _check_alike("x", x_train, x_test, bytes_differ=True)
-        _check_alike("y", self.y_train, self.y_test, bytes_differ=False)
+            _check_same_shape_and_dtype("x", x_train, x_test, bytes_differ=True)
+        _check_same_shape_and_dtype("y", self.y_train, self.y_test, bytes_differ=False)
         if self.groups is not None:
-            object.__setattr__(self, "groups", owners_with_names(self.groups, len(self.y_train)))
+            object.__setattr__(self, "groups", to_named_owner_ids(self.groups, len(self.y_train)))
         if isinstance(self.loss, OwnLoss):
             labels = self.y_train.dtype.kind != "f"
             object.__setattr__(self, "loss", dataclasses.replace(self.loss, labels=labels))
         if self.y_train.dtype.kind == "f":
-            _check_targets(self)
+            _check_regression_targets(self)
         else:
             _check_labels(self)
 
     def load(self) -> Dataset:
         """Return copies of the arrays, in the types that models take."""
-        x_train, x_test, more = self._inputs()
+        x_train, x_test, more = self._prepare_inputs()
         if self.y_train.dtype.kind == "f":
             y_train = as_float32("Arrays.y_train", self.y_train).reshape(len(self.y_train), -1)
             y_test = as_float32("Arrays.y_test", self.y_test).reshape(len(self.y_test), -1)
@@ -116,13 +116,13 @@ class Arrays(Data):
             y_train, y_test = (np.array(y, np.int64, order="C") for y in (self.y_train, self.y_test))
             hidden = min(y_train.min(), y_test.min()) == HIDDEN
             loss = self.loss or (MarkedCrossEntropy() if hidden else CrossEntropy())
-            outputs = self.classes or _needed_classes(self)
+            outputs = self.classes or _min_class_count(self)
         groups = None if self.groups is None else np.array(self.groups)
-        more |= {"owners": names_of(self.groups), "sorts_owners": True}
+        more |= {"owners": client_names_of(self.groups), "sorts_owners": True}
         made = Dataset(x_train, y_train, x_test, y_test, loss=loss, outputs=outputs, groups=groups, **more)
         return with_augmentation(made, self.augment)
 
-    def _inputs(self) -> tuple[np.ndarray, np.ndarray, dict[str, Any]]:
+    def _prepare_inputs(self) -> tuple[np.ndarray, np.ndarray, dict[str, Any]]:
         """Return training and test inputs, and other fields of the ``Dataset`` about them."""
         if isinstance(self.x_train, Mapping):
             (x_train, inputs), (x_test, _) = (
@@ -131,11 +131,13 @@ class Arrays(Data):
             )
             return x_train, x_test, {"inputs": inputs}
         x_train, x_test = self.x_train, self.x_test
-        if x_train.dtype.kind != "f" and (x_train.dtype not in (np.uint8, np.bool_) or _next_tokens(self)):
+        if x_train.dtype.kind != "f" and (
+            x_train.dtype not in (np.uint8, np.bool_) or _is_next_token_task(self)
+        ):
             return x_train.astype(np.int64), x_test.astype(np.int64), {}
         x_train, x_test = channels_first(x_train), channels_first(x_test)
         if x_train.dtype == np.uint8:
-            x_train, x_test, notes = from_bytes(x_train, x_test, normalize=self.normalize)
+            x_train, x_test, notes = normalise_byte_images(x_train, x_test, normalize=self.normalize)
             return x_train, x_test, {"notes": notes}
         return as_float32("Arrays.x_train", x_train), as_float32("Arrays.x_test", x_test), {}
 
@@ -158,7 +160,7 @@ def _check_lengths(part: str, name: str, x: AnyArray, y: np.ndarray) -> None:
         )
 
 
-def _check_alike(axis: str, train: AnyArray, test: AnyArray, *, bytes_differ: bool) -> None:
+def _check_same_shape_and_dtype(axis: str, train: AnyArray, test: AnyArray, *, bytes_differ: bool) -> None:
     """Check that training and test examples agree in shape and type."""
     if train.shape[1:] != test.shape[1:]:
         raise ConfigError(
@@ -174,7 +176,7 @@ def _check_alike(axis: str, train: AnyArray, test: AnyArray, *, bytes_differ: bo
         )
 
 
-def _check_targets(arrays: Arrays) -> None:
+def _check_regression_targets(arrays: Arrays) -> None:
     if arrays.loss is not None and arrays.loss.outputs_per_class is True:
         raise ConfigError(
             f"Arrays.loss is {type(arrays.loss).__name__}, which needs integer labels, but y_train holds "
@@ -193,28 +195,28 @@ def _check_labels(arrays: Arrays) -> None:
             f"Arrays.loss is {type(arrays.loss).__name__}, which needs float targets, but y_train holds "
             f"{arrays.y_train.dtype}. Convert targets with np.asarray(y, np.float32)."
         )
-    if _next_tokens(arrays) and not (_tokens(arrays, arrays.x_train) or _writes_tokens(arrays)):
+    if _is_next_token_task(arrays) and not (_tokens(arrays, arrays.x_train) or _has_token_targets(arrays)):
         got = ", ".join(
             f"{name or 'x_train'} {x.dtype} {x.shape}" for name, x in each(arrays.x_train).items()
         )
         raise ConfigError(
             "Arrays.y_train holds integers with two axes, which are next tokens and need integer x_train of the same "
             f"shape, got {got} and y_train {arrays.y_train.shape}. Labels are [n]: "
-            f"{_conversion_to_labels(arrays.y_train)}. Targets [n, outputs] are floats: np.asarray(y, np.float32)."
+            f"{_label_conversion_snippet(arrays.y_train)}. Targets [n, outputs] are floats: np.asarray(y, np.float32)."
         )
-    _refuse_without_labels(arrays)
-    y_train, y_test, *tokens = _arrays_of_classes(arrays)
-    if _next_tokens(arrays):
+    _reject_all_ignored_labels(arrays)
+    y_train, y_test, *tokens = _label_arrays(arrays)
+    if _is_next_token_task(arrays):
         y_train, y_test = (np.where(y == HIDDEN, 0, y) for y in (y_train, y_test))
     lowest = min(int(array.min()) for array in (y_train, y_test, *tokens))
     if lowest < 0:
         raise ConfigError(f"Arrays: labels and tokens count from 0, got {lowest}. Shift or renumber them.")
     if arrays.classes is None:
-        _refuse_amounts(arrays)
+        _reject_amounts_as_labels(arrays)
         return
     # With inputs by name, there may be more kinds of input tokens than labels.
     named = isinstance(arrays.x_train, Mapping)
-    largest = max(int(array.max()) for array in _arrays_of_classes(arrays)[: 2 if named else None])
+    largest = max(int(array.max()) for array in _label_arrays(arrays)[: 2 if named else None])
     if arrays.classes <= largest:
         raise ConfigError(
             f"Arrays.classes is {arrays.classes}, but the largest label is {largest}. It must be larger than every "
@@ -222,16 +224,16 @@ def _check_labels(arrays: Arrays) -> None:
         )
 
 
-def _writes_tokens(arrays: Arrays) -> bool:
+def _has_token_targets(arrays: Arrays) -> bool:
     """True if inputs by name include tokens, so that targets are tokens of any length; one-hot rows are labels."""
     named = isinstance(arrays.x_train, Mapping) and arrays.x_train.values()
     return any(x.ndim == 2 and x.dtype.kind in "iu" for x in named or ()) and not _is_one_hot(arrays.y_train)
 
 
-def _refuse_without_labels(arrays: Arrays) -> None:
+def _reject_all_ignored_labels(arrays: Arrays) -> None:
     """Refuse sequences in which all labels are ignored: their mean loss would be 0 / 0."""
     for part, y in (("y_train", arrays.y_train), ("y_test", arrays.y_test)):
-        none_n = (y == HIDDEN).all(1) if _next_tokens(arrays) else np.zeros(1, bool)
+        none_n = (y == HIDDEN).all(1) if _is_next_token_task(arrays) else np.zeros(1, bool)
         if none_n.any():
             raise ConfigError(
                 f"Arrays.{part} has only {HIDDEN} in example {int(none_n.argmax())}, so all of its tokens would be "
@@ -239,18 +241,18 @@ def _refuse_without_labels(arrays: Arrays) -> None:
             )
 
 
-def _conversion_to_labels(y: np.ndarray) -> str:
+def _label_conversion_snippet(y: np.ndarray) -> str:
     """Return code that converts integers with two axes to labels."""
     return "for one-hot rows np.asarray(y).argmax(1)" if y.shape[1] > 1 else "y[:, 0]"
 
 
-def _refuse_amounts(arrays: Arrays) -> None:
+def _reject_amounts_as_labels(arrays: Arrays) -> None:
     """Refuse integers that look like amounts rather than labels."""
-    classes = _needed_classes(arrays)
+    classes = _min_class_count(arrays)
     if classes <= FEW_CLASSES:
         return
-    largest = f"the largest {'token' if _next_tokens(arrays) else 'label'} is {classes - 1}"
-    if _next_tokens(arrays):
+    largest = f"the largest {'token' if _is_next_token_task(arrays) else 'label'} is {classes - 1}"
+    if _is_next_token_task(arrays):
         if classes <= MOST_TOKENS:
             return
         cause = f"Arrays: {largest}, which makes {classes:,} tokens"
@@ -268,13 +270,15 @@ def _refuse_amounts(arrays: Arrays) -> None:
     )
 
 
-def _next_tokens(arrays: Arrays) -> bool:
+def _is_next_token_task(arrays: Arrays) -> bool:
     return arrays.y_train.ndim == 2 and arrays.y_train.dtype.kind != "f"
 
 
-def _arrays_of_classes(arrays: Arrays) -> list[AnyArray]:
+def _label_arrays(arrays: Arrays) -> list[AnyArray]:
     """Return the arrays of labels or tokens, which the model's outputs must cover."""
-    tokens = (_tokens(arrays, x) for x in (arrays.x_train, arrays.x_test)) if _next_tokens(arrays) else ()
+    tokens = (
+        (_tokens(arrays, x) for x in (arrays.x_train, arrays.x_test)) if _is_next_token_task(arrays) else ()
+    )
     return [arrays.y_train, arrays.y_test, *itertools.chain(*tokens)]
 
 
@@ -284,6 +288,6 @@ def _tokens(arrays: Arrays, x: Inputs) -> list[AnyArray]:
     return [a for name, a in each(x).items() if alike(a) and not (name and a.min() < 0)]
 
 
-def _needed_classes(arrays: Arrays) -> int:
+def _min_class_count(arrays: Arrays) -> int:
     """Largest label or token plus 1."""
-    return max(int(array.max()) for array in _arrays_of_classes(arrays)) + 1
+    return max(int(array.max()) for array in _label_arrays(arrays)) + 1

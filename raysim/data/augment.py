@@ -26,7 +26,7 @@ def crop_and_flip(x: Tensor, key_C: Tensor) -> Tensor:
     """
     top, left = shifts(x, key_C, PADDING)
     flip = streams.integers(streams.key(key_C, "flip"), 2, x.shape[-4]).bool()
-    return moved(x, top, left, flip, PADDING)
+    return crop_and_flip_images(x, top, left, flip, PADDING)
 
 
 def shifts(x: Tensor, key_C: Tensor, padding: int) -> tuple[Tensor, Tensor]:
@@ -35,7 +35,7 @@ def shifts(x: Tensor, key_C: Tensor, padding: int) -> tuple[Tensor, Tensor]:
     return draw("crop row"), draw("crop column")
 
 
-def moved(x: Tensor, top: Tensor, left: Tensor, flip: Tensor, padding: int) -> Tensor:
+def crop_and_flip_images(x: Tensor, top: Tensor, left: Tensor, flip: Tensor, padding: int) -> Tensor:
     """Pad images with zeros, cut them out at ``top`` and ``left``, and flip those in ``flip``; all [C, B]."""
     channels, height, width = x.shape[-3:]
     row = top[..., None] + torch.arange(height, device=x.device)  # [C, B, height]

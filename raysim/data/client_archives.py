@@ -11,12 +11,12 @@ from typing import NamedTuple
 
 import numpy as np
 
-from raysim._core.files.tables.name_matching import PART_WORDS, Part, words_in
+from raysim._core.files.tables.name_matching import PART_WORDS, Part, split_name_into_words
 from raysim._core.interfaces import DataError
 from raysim._core.warning_categories import DataWarning
-from raysim.data.common.archives import array_sizes, arrays_in
-from raysim.data.common.duplicate_rows import find_pooled, hash_rows
-from raysim.data.common.examples import draw_test_examples, keep_every_label
+from raysim.data.common.archives import array_byte_sizes, read_archive_arrays
+from raysim.data.common.duplicate_rows import find_pooled_files, hash_rows
+from raysim.data.common.examples import draw_test_examples, keep_every_label_in_training
 from raysim.data.common.unused_input_warning import LeftOut
 from raysim.data.tables.file_clients import client_names
 from raysim.data.tables.training_files import POOLED, held_out_files
@@ -27,7 +27,7 @@ _TARGETS = ("y", "labels", "label", "targets", "target", "arr1")
 _PARTS: dict[str, Part] = {word: part for part, words in PART_WORDS.items() for word in words}
 
 
-class _Examples(NamedTuple):
+class _ArchiveExamples(NamedTuple):
     """A pair of arrays in a file, and their bytes there."""
 
     file: Path
@@ -42,17 +42,17 @@ def join_archives(files: Sequence[Path]) -> tuple[dict[str, np.ndarray], int, li
     Raises:
         DataError: a file has no inputs with targets, or these are unlike those of the other files.
     """
-    found = defaultdict[Part, list[_Examples]](list)
+    found = defaultdict[Part, list[_ArchiveExamples]](list)
     others = Counter[str]()
-    for file, part_of_file in _parts_by_name(files).items():
-        sizes = array_sizes(file)
-        for part, names in _find_pairs(file, sizes).items():
-            x, y = arrays_in(file, names, ()).values()
-            examples = _Examples(file, x, y, size=sum(map(sizes.pop, names)))
+    for file, part_of_file in _splits_from_file_names(files).items():
+        sizes = array_byte_sizes(file)
+        for part, names in _find_input_target_names(file, sizes).items():
+            x, y = read_archive_arrays(file, names, ()).values()
+            examples = _ArchiveExamples(file, x, y, size=sum(map(sizes.pop, names)))
             found[part if part_of_file == "train" else part_of_file].append(examples)
         others.update(sizes)
-    _require_alike([*found["train"], *found["test"]])
-    train = _choose_clients(found["train"])
+    _require_compatible_arrays([*found["train"], *found["test"]])
+    train = _drop_empty_and_pooled_files(found["train"])
     if not train:
         raise DataError(f"{os.path.commonpath(files)} has no training examples. Add the clients' files.")
     test = [each for each in found["test"] if len(each.y)]
@@ -63,10 +63,10 @@ def join_archives(files: Sequence[Path]) -> tuple[dict[str, np.ndarray], int, li
     return _join_examples(train, test), used, [*left_out, LeftOut("for validation, or repeated", unused)]
 
 
-def _parts_by_name(files: Sequence[Path]) -> dict[Path, Part]:
+def _splits_from_file_names(files: Sequence[Path]) -> dict[Path, Part]:
     """Return what each file is for. A word that all paths share says nothing, and "dev" may be a device."""
     folder = os.path.commonpath([file.parent for file in files])
-    words = {file: set(words_in(str(file.relative_to(folder)))) for file in files}
+    words = {file: set(split_name_into_words(str(file.relative_to(folder)))) for file in files}
     telling = _PARTS.keys() - set.intersection(*words.values()) - {"dev", "eval"}
     held = held_out_files(list(map(str, files)))
     parts: dict[Path, Part] = {}
@@ -76,11 +76,11 @@ def _parts_by_name(files: Sequence[Path]) -> dict[Path, Part]:
     return parts
 
 
-def _find_pairs(file: Path, names: Collection[str]) -> dict[Part, tuple[str, str]]:
+def _find_input_target_names(file: Path, names: Collection[str]) -> dict[Part, tuple[str, str]]:
     """Return the names of the inputs and the targets of each part, such as X_train and train_labels."""
     by_part = defaultdict[Part, dict[str, str]](dict)
     for name in sorted(names, key=len):  # x_train replaces x, which may include the test examples
-        words = words_in(name)
+        words = split_name_into_words(name)
         part = _PARTS[next((word for word in words if word in _PARTS), "train")]
         by_part[part]["".join(word for word in words if word not in _PARTS)] = name
     pairs: dict[Part, tuple[str, str]] = {}
@@ -103,7 +103,7 @@ def _no_pair_error(file: Path, names: Collection[str]) -> DataError:
     )
 
 
-def _require_alike(examples: Sequence[_Examples]) -> None:
+def _require_compatible_arrays(examples: Sequence[_ArchiveExamples]) -> None:
     """Refuse what joining would hide: labels would shift or become floats, and bytes would not be scaled."""
     forms = defaultdict[str, list[Path]](list)
     for file, x, y, _ in examples:
@@ -132,10 +132,10 @@ def _shape_text(array: np.ndarray) -> str:
     return f"[{', '.join(['n', *map(str, array.shape[1:])])}]"
 
 
-def _choose_clients(train: Sequence[_Examples]) -> list[_Examples]:
+def _drop_empty_and_pooled_files(train: Sequence[_ArchiveExamples]) -> list[_ArchiveExamples]:
     """Leave out empty files, and a file that the others were cut from."""
     causes = {i: "it has no examples" for i, each in enumerate(train) if not len(each.y)}
-    causes |= dict.fromkeys(find_pooled([hash_rows([each.x, each.y]) for each in train]), POOLED)
+    causes |= dict.fromkeys(find_pooled_files([hash_rows([each.x, each.y]) for each in train]), POOLED)
     for i, cause in causes.items():
         warnings.warn(
             f"The experiment does not train on {train[i].file}: {cause}.", DataWarning, stacklevel=2
@@ -143,7 +143,9 @@ def _choose_clients(train: Sequence[_Examples]) -> list[_Examples]:
     return [each for i, each in enumerate(train) if i not in causes]
 
 
-def _join_examples(train: Sequence[_Examples], test: Sequence[_Examples]) -> dict[str, np.ndarray]:
+def _join_examples(
+    train: Sequence[_ArchiveExamples], test: Sequence[_ArchiveExamples]
+) -> dict[str, np.ndarray]:
     x = np.concatenate([each.x for each in train])
     y = np.concatenate([each.y for each in train])
     files = [str(each.file) for each in train]
@@ -158,7 +160,7 @@ def _join_examples(train: Sequence[_Examples], test: Sequence[_Examples]) -> dic
     label_n = y.reshape(len(y), -1)[:, 0]
     test_n = draw_test_examples(np.ones(len(y), bool), client_n, label_n, share=TEST_SHARE, seed=0)
     if y.ndim == 1 and y.dtype.kind != "f":
-        test_n = keep_every_label(test_n, ~test_n, y, source=os.path.commonpath(files))
+        test_n = keep_every_label_in_training(test_n, ~test_n, y, source=os.path.commonpath(files))
     return {name: array[~test_n] for name, array in arrays.items()} | {
         "x_test": x[test_n],
         "y_test": y[test_n],

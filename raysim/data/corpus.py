@@ -14,19 +14,19 @@ from typing import Literal
 import numpy as np
 
 from raysim._clients.datasets.file_array import CorpusArray
-from raysim._clients.datasets.lazy_permutation import ComputedOrder
+from raysim._clients.datasets.lazy_permutation import LazyPermutation
 from raysim._clients.hardware import memory_estimate
-from raysim._core.files.file_paths import PathText, existing_files
-from raysim._core.files.folder_names import expanded
+from raysim._core.files.file_paths import PathText, require_matching_files
+from raysim._core.files.folder_names import expand_user_path
 from raysim._core.files.suffixes import add_suffix
 from raysim._core.interfaces import Data, DataError, Dataset
 from raysim._core.losses import CrossEntropy
 from raysim._core.plugin import ConfigError, Count
 from raysim._core.warning_categories import DataWarning
-from raysim.data.common.unused_input_warning import LeftOut, held_out, record_usage
+from raysim.data.common.unused_input_warning import LeftOut, held_out, record_input_usage
 from raysim.data.tokens import token_folder
 from raysim.data.tokens.token_files import TokenFile
-from raysim.data.tokens.token_indices import is_index, is_prefix
+from raysim.data.tokens.token_indices import is_index_file, is_megatron_prefix
 
 SUFFIXES = (".bin", ".npy")
 DATATROVE = ".ds"
@@ -80,7 +80,7 @@ class Corpus(Data):
 
     def load(self) -> Dataset:
         """Check the files, and read the test windows."""
-        for_training, for_tests = self._paths()
+        for_training, for_tests = self._train_and_test_files()
         blocks = max(2, SAMPLED // (len(for_training) + len(for_tests)))
         vocabulary, recorded = self._read_vocabulary([*for_training, *for_tests])
         train = self._windows(for_training, vocabulary, blocks, least=1 if for_tests else 2)
@@ -91,40 +91,40 @@ class Corpus(Data):
         else:
             test, n = train, n - min(wanted, max(1, n // MOST_HELD))
             tested = range(n, len(train))
-        memory_estimate.require(
+        memory_estimate.require_enough_memory(
             "The test set of Corpus", 16.0 * len(tested) * self.length, "Lower Corpus.test_tokens."
         )
         x_test, y_test = (test.read(shift, np.arange(tested.start, tested.stop)) for shift in (0, 1))
-        like, order = np.empty((0, self.length), np.int64), ComputedOrder(n)
+        like, order = np.empty((0, self.length), np.int64), LazyPermutation(n)
         x, y = (
             CorpusArray(functools.partial(train.read, shift), like, order, vocabulary - 1, train.digest())
             for shift in (0, 1)
         )
         note = {"tokens": y.size, "test_tokens": y_test.size, "test_files": [path.name for path in for_tests]}
         made = Dataset(x, y, x_test, y_test, CrossEntropy(), vocabulary, notes={"corpus": note | recorded})  # type: ignore[arg-type]
-        used = train.bytes_of_first(len(train))
+        used = train.bytes_of_first_windows(len(train))
         ends = train.size - used
-        evaluated = test.bytes_of_first(len(tested)) if for_tests else 0
+        evaluated = test.bytes_of_first_windows(len(tested)) if for_tests else 0
         files = [*train.files, *(test.files if for_tests else ())]
-        return record_usage(
+        return record_input_usage(
             made,
             "Corpus",
             "bytes",
             used + evaluated,
             LeftOut("in headers", sum(file.offset for file in files)),
             LeftOut("after the last whole window of a file", ends, "Lower Corpus.length."),
-            *self._unread([*for_training, *for_tests], test.size - evaluated if for_tests else 0, used),
+            *self._unread_bytes([*for_training, *for_tests], test.size - evaluated if for_tests else 0, used),
         )
 
     def tokenizer_folder(self) -> Path | None:
         """Return the folder of the tokenizer that ``raysim tokenize`` left beside the files; None if there is none."""
-        records = token_folder.finished_records(file.parent for file in _files(self.path))
+        records = token_folder.finished_records(file.parent for file in _find_token_files(self.path))
         return next((folder / token_folder.TOKENIZER for folder in records), None)
 
     def _read_vocabulary(self, files: list[Path]) -> tuple[int, dict[str, str]]:
         """Return the vocabulary's size, and a note with the tokenizer's digest if the files' folders record it."""
         records = token_folder.finished_records(file.parent for file in files)
-        whole = {expanded(path).absolute() for path in _as_sequence(self.path)}
+        whole = {expand_user_path(path).absolute() for path in _as_sequence(self.path)}
         for folder in whole & records.keys():
             if lacking := records[folder].missing_shards(folder):
                 warnings.warn(
@@ -141,14 +141,19 @@ class Corpus(Data):
             )
         return self.vocabulary, {}
 
-    def _unread(self, read: list[Path], untested: int, trained: int) -> list[LeftOut]:
+    def _unread_bytes(self, read: list[Path], untested: int, trained: int) -> list[LeftOut]:
         """Return the bytes of files that are not read, and the ``untested`` ones of test files."""
         paths = [*_as_sequence(self.path), *_as_sequence(self.test or ())]
-        unread = {file.resolve(): file for path in paths for place in _places(path) for file in _near(place)}
+        unread = {
+            file.resolve(): file
+            for path in paths
+            for place in _expand_path_pattern(path)
+            for file in _files_in_and_one_below(place)
+        }
         for file in read:
             unread.pop(file.resolve(), None)
         held = untested + _size(
-            unread.pop(file.resolve()) for file in _files(self.path) if file.resolve() in unread
+            unread.pop(file.resolve()) for file in _find_token_files(self.path) if file.resolve() in unread
         )
         missed = [file for file in unread.values() if _is_like_shard(file)]
         # Names alone hold files out, and dev_tools.bin may be meant for training.
@@ -162,12 +167,12 @@ class Corpus(Data):
             LeftOut("in indices and other files", _size(unread.values()) - _size(missed)),
         ]
 
-    def _paths(self) -> tuple[list[Path], list[Path]]:
+    def _train_and_test_files(self) -> tuple[list[Path], list[Path]]:
         """Return the files to train on, and those to evaluate on."""
-        files = _files(self.path)
+        files = _find_token_files(self.path)
         held = held_out(files)
         left_out = set().union(*held)
-        test = held[0] or held[1] if self.test is None else _files(self.test)
+        test = held[0] or held[1] if self.test is None else _find_token_files(self.test)
         tested = {file.resolve() for file in test}
         train = [file for file in files if file not in left_out and file.resolve() not in tested]
         if not train:
@@ -177,7 +182,7 @@ class Corpus(Data):
             )
         return train, test
 
-    def _windows(self, paths: list[Path], vocabulary: int, blocks: int, least: int) -> _Windows:
+    def _windows(self, paths: list[Path], vocabulary: int, blocks: int, least: int) -> _TokenWindows:
         files = [TokenFile.at(path, vocabulary, self.dtype, blocks) for path in paths]
         first_F = np.cumsum([0, *((file.count - 1) // self.length for file in files)])
         if first_F[-1] < least:
@@ -187,11 +192,11 @@ class Corpus(Data):
                 f"{longest.path} has {longest.count:,} tokens, too few for {needed} of {self.length} tokens and one "
                 "more. Choose a smaller Corpus.length."
             )
-        return _Windows(files, first_F, self.length)
+        return _TokenWindows(files, first_F, self.length)
 
 
 @dataclass(frozen=True)
-class _Windows:
+class _TokenWindows:
     """The windows of some files, numbered through all of them.
 
     Args:
@@ -212,7 +217,7 @@ class _Windows:
         """Bytes of all tokens in the files."""
         return sum(file.count * file.dtype.itemsize for file in self.files)
 
-    def bytes_of_first(self, windows: int) -> int:
+    def bytes_of_first_windows(self, windows: int) -> int:
         """Return the bytes of the tokens in the first windows, targets included."""
         each = zip(self.files, np.diff(self.first_F.clip(max=windows)).tolist(), strict=True)
         return sum((number * self.length + 1) * file.dtype.itemsize for file, number in each if number)
@@ -232,7 +237,7 @@ class _Windows:
         return hashlib.sha256(b"".join(file.digest for file in self.files)).digest()
 
 
-def _files(given: str | Sequence[str]) -> list[Path]:
+def _find_token_files(given: str | Sequence[str]) -> list[Path]:
     """Return the files at some paths, in their order; those of a folder or a pattern are sorted by name."""
     files: dict[Path, Path] = {}
     for path in _as_sequence(given):
@@ -240,10 +245,10 @@ def _files(given: str | Sequence[str]) -> list[Path]:
             raise DataError(
                 f"Corpus reads local files, but {path} is a URL. Download or mount the files first."
             )
-        found = _places(path)
-        shards = [file for place in found for file in _in(place)]
+        found = _expand_path_pattern(path)
+        shards = [file for place in found for file in _shards_at_path(place)]
         if len(shards) > 1:  # a pattern may also match indices and notes
-            shards = _shards(shards) or shards
+            shards = _filter_shard_files(shards) or shards
         if not shards:
             raise DataError(
                 f"{found[0].absolute()} has no .bin or .npy files, nor .ds files. Name the folder that holds them, or "
@@ -255,15 +260,15 @@ def _files(given: str | Sequence[str]) -> list[Path]:
     return [file.absolute() for file in files.values()]
 
 
-def _in(place: Path) -> list[Path]:
+def _shards_at_path(place: Path) -> list[Path]:
     """Return the shards in a folder, or the file itself."""
     if not place.is_dir():
         return [place]
-    return _shards(sorted(file for file in place.iterdir() if not file.name.startswith(".")))
+    return _filter_shard_files(sorted(file for file in place.iterdir() if not file.name.startswith(".")))
 
 
-def _shards(files: list[Path]) -> list[Path]:
-    usual = [file for file in files if file.suffix.lower() in SUFFIXES and not is_index(file)]
+def _filter_shard_files(files: list[Path]) -> list[Path]:
+    usual = [file for file in files if file.suffix.lower() in SUFFIXES and not is_index_file(file)]
     return usual or [file for file in files if file.suffix.lower() == DATATROVE]
 
 
@@ -271,16 +276,18 @@ def _as_sequence(given: str | Sequence[str]) -> Sequence[str]:
     return (given,) if isinstance(given, str) else given
 
 
-def _places(path: str) -> list[Path]:
+def _expand_path_pattern(path: str) -> list[Path]:
     """Return the files and folders that a path names."""
-    place = expanded(path)
+    place = expand_user_path(path)
     # Megatron keeps its cache in a folder with the name of the prefix.
-    if is_prefix(place) and not (place.exists() and _in(place)):
+    if is_megatron_prefix(place) and not (place.exists() and _shards_at_path(place)):
         return [add_suffix(place, ".bin")]
-    return existing_files(path, "Name files of tokens, their folder, or a pattern such as shards/*.bin.")
+    return require_matching_files(
+        path, "Name files of tokens, their folder, or a pattern such as shards/*.bin."
+    )
 
 
-def _near(place: Path) -> list[Path]:
+def _files_in_and_one_below(place: Path) -> list[Path]:
     """Return the files in a folder and one level below it, or the file itself."""
     return sorted(filter(os.path.isfile, [place, *place.glob("[!.]*"), *place.glob("[!.]*/[!.]*")]))
 
@@ -288,7 +295,9 @@ def _near(place: Path) -> list[Path]:
 def _is_like_shard(file: Path) -> bool:
     if file.with_suffix("").is_file():  # it is the packed copy or the checksum of that file
         return False
-    return any(suffix.lower() in (*SUFFIXES, DATATROVE) for suffix in file.suffixes) and not is_index(file)
+    return any(suffix.lower() in (*SUFFIXES, DATATROVE) for suffix in file.suffixes) and not is_index_file(
+        file
+    )
 
 
 def _size(files: Iterable[Path]) -> int:

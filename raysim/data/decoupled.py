@@ -8,7 +8,7 @@ from typing import ClassVar
 import torch
 from torch import Tensor
 
-from raysim._clients.hardware.torch_defaults import torch_defaults
+from raysim._clients.hardware.torch_defaults import use_torch_defaults
 from raysim._core import streams
 from raysim._core.interfaces import Data, Dataset
 from raysim._core.losses import SquaredError
@@ -53,12 +53,12 @@ class ComponentDecoupled(Data):
         """Return the minimum number of values that ``load()`` computes."""
         return (self.examples + self.test) * len(self.scales)
 
-    @torch_defaults()
+    @use_torch_defaults()
     def load(self) -> Dataset:
         """Draw the examples."""
         w = streams.normal(streams.key(self.seed, "decoupled", "optimum"), len(self.scales)).double()
-        x_train = self._inputs("train", self.examples)
-        x_test = self._inputs("test", self.test)
+        x_train = self._draw_inputs("train", self.examples)
+        x_test = self._draw_inputs("test", self.test)
         y_train, y_test = ((x.double() @ w).float().unsqueeze(-1) for x in (x_train, x_test))
         return Dataset(
             x_train=x_train.numpy(),
@@ -70,7 +70,7 @@ class ComponentDecoupled(Data):
             optimum=w.numpy(),
         )
 
-    def _inputs(self, part: str, number: int) -> Tensor:
+    def _draw_inputs(self, part: str, number: int) -> Tensor:
         """Inputs [number, d]."""
         place = streams.integers(streams.key(self.seed, "decoupled", part, "place"), len(self.scales), number)
         z = 2**0.5 * streams.normal(streams.key(self.seed, "decoupled", part), number)

@@ -15,7 +15,7 @@ from pydantic import Field
 from torch import Tensor
 from torch.nn import functional as F
 
-from raysim._clients.hardware.torch_defaults import torch_defaults
+from raysim._clients.hardware.torch_defaults import use_torch_defaults
 from raysim._core import streams
 from raysim._core.interfaces import Data, Dataset
 from raysim._core.losses import CrossEntropy
@@ -52,15 +52,17 @@ class Digits(Data):
         """Return the minimum number of values that ``load()`` computes."""
         return 1437 * 64 * self.copies
 
-    @torch_defaults()
+    @use_torch_defaults()
     def load(self) -> Dataset:
         """Load the images, which are the same for every seed of an experiment."""
-        flat, y = _images()
+        flat, y = _load_pixels_and_labels()
         x = torch.from_numpy(flat).view(-1, 1, 8, 8) / 16
-        kept = _test_images(y, self.test)
+        kept = _draw_test_mask(y, self.test)
         x_train, x_test = x[~kept], x[kept]
         mean, std = x_train.double().mean().float(), x_train.double().std(correction=0).float()
-        versions = [x_train] + [_shifted_and_rotated(x_train, version) for version in range(1, self.copies)]
+        versions = [x_train] + [
+            _shift_and_rotate_images(x_train, version) for version in range(1, self.copies)
+        ]
         return Dataset(
             x_train=((torch.cat(versions) - mean) / std).numpy(),
             y_train=np.tile(y[~kept.numpy()], self.copies),
@@ -72,7 +74,7 @@ class Digits(Data):
 
 
 @functools.cache
-def _images() -> tuple[np.ndarray, np.ndarray]:
+def _load_pixels_and_labels() -> tuple[np.ndarray, np.ndarray]:
     """Read the pixels [n, 64] and labels [n], which takes longer than a small run, and keep them for the next one."""
     package = importlib.util.find_spec("sklearn")
     file = Path(package.origin).parent / "datasets/data/digits.csv.gz" if package and package.origin else None
@@ -86,7 +88,7 @@ def _images() -> tuple[np.ndarray, np.ndarray]:
     return np.asarray(flat, np.float32), np.asarray(label, np.int64)
 
 
-def _test_images(y: np.ndarray, number: int) -> Tensor:
+def _draw_test_mask(y: np.ndarray, number: int) -> Tensor:
     """Draw the test images, the same share of every class, [n] bool."""
     quota = apportion(number, np.bincount(y, minlength=_CLASSES))
     order = streams.permutation(streams.key("digits", "test"), len(y)).numpy()
@@ -96,7 +98,7 @@ def _test_images(y: np.ndarray, number: int) -> Tensor:
     return kept
 
 
-def _shifted_and_rotated(x: Tensor, version: int) -> Tensor:
+def _shift_and_rotate_images(x: Tensor, version: int) -> Tensor:
     """Shift and rotate each image [n, 1, 8, 8] at random, sampled bilinearly."""
     image = torch.arange(len(x))
     draw = 2 * streams.uniform(streams.key("digits", "moved", version, image), 3) - 1

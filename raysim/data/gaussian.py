@@ -8,7 +8,7 @@ from typing import ClassVar
 import torch
 from torch import Tensor
 
-from raysim._clients.hardware.torch_defaults import torch_defaults
+from raysim._clients.hardware.torch_defaults import use_torch_defaults
 from raysim._core import streams
 from raysim._core.interfaces import Data, Dataset
 from raysim._core.losses import SquaredError
@@ -61,13 +61,13 @@ class GaussianRegression(Data):
         """Return the minimum number of values that ``load()`` computes."""
         return (self.examples + self.test) * len(self.eigenvalues)
 
-    @torch_defaults()
+    @use_torch_defaults()
     def load(self) -> Dataset:
         """Draw the examples and solve for the exact minimiser."""
-        w = self._normal("optimum", len(self.eigenvalues)).double()
-        x_train, y_train = self._examples("train", self.examples, w)
-        x_test, y_test = self._examples("test", self.test, w)
-        y_train += self.noise * self._normal("noise", self.examples, 1)
+        w = self._draw_normal("optimum", len(self.eigenvalues)).double()
+        x_train, y_train = self._draw_examples("train", self.examples, w)
+        x_test, y_test = self._draw_examples("test", self.test, w)
+        y_train += self.noise * self._draw_normal("noise", self.examples, 1)
         optimum = torch.linalg.lstsq(x_train.double(), y_train.double()).solution.flatten()
         return Dataset(
             x_train=x_train.numpy(),
@@ -79,10 +79,10 @@ class GaussianRegression(Data):
             optimum=optimum.numpy(),
         )
 
-    def _normal(self, purpose: str, *shape: int) -> Tensor:
+    def _draw_normal(self, purpose: str, *shape: int) -> Tensor:
         return streams.normal(streams.key(self.seed, "gaussian", purpose), *shape)
 
-    def _examples(self, part: str, number: int, w: Tensor) -> tuple[Tensor, Tensor]:
+    def _draw_examples(self, part: str, number: int, w: Tensor) -> tuple[Tensor, Tensor]:
         """Inputs [number, d] and targets without noise [number, 1]."""
-        x = self._normal(part, number, len(w)) * square_root(torch.tensor(self.eigenvalues))
+        x = self._draw_normal(part, number, len(w)) * square_root(torch.tensor(self.eigenvalues))
         return x, (x.double() @ w).float().unsqueeze(-1)

@@ -13,18 +13,18 @@ import numpy as np
 
 from raysim._clients.neural_network.packed_inputs import pack
 from raysim._core.files.file_paths import PathText
-from raysim._core.files.folder_names import expanded
+from raysim._core.files.folder_names import expand_user_path
 from raysim._core.interfaces import Data, DataError, Dataset, Input
 from raysim._core.plugin import ConfigError, Count, Opaque, shown
 from raysim._core.warning_categories import UnusedFieldWarning
 from raysim.data.augmentations import Augmentation
 from raysim.data.augmentations.augmentation import with_augmentation
-from raysim.data.common.arrow_columns import as_array
-from raysim.data.common.client_attributes import value_of_owners
-from raysim.data.common.examples import NO_LABELS, RawExamples, TestPart, hold_out, make_dataset
-from raysim.data.common.optional_packages import import_optional, require_one
+from raysim.data.common.arrow_columns import arrow_column_to_array
+from raysim.data.common.client_attributes import attribute_per_owner
+from raysim.data.common.examples import NO_LABELS, RawExamples, TestPart, make_dataset, split_train_test
+from raysim.data.common.optional_packages import import_optional, require_exactly_one_field
 from raysim.data.common.spelling import unify_spelling
-from raysim.data.common.unused_input_warning import LeftOut, is_held_out, record_usage
+from raysim.data.common.unused_input_warning import LeftOut, is_held_out_split_name, record_input_usage
 from raysim.data.image_folder import files_below, is_image
 from raysim.data.pixels import image_files
 from raysim.data.pytorch.user_items import OwnItems
@@ -89,34 +89,38 @@ class HuggingFace(Data):
 
     def check(self) -> None:
         """Require exactly one of ``hub``, ``folder`` and ``dataset``, and at least one column."""
-        require_one(self, "hub", "folder", "dataset")
+        require_exactly_one_field(self, "hub", "folder", "dataset")
         if not self.x:
             raise ConfigError("HuggingFace.x must name the column of the inputs, got none.")
 
     def load(self) -> Dataset:
         """Load training and test rows, transformed if the data set has a transform."""
-        splits = self._splits()
-        made = self._load_transformed(splits) if _has_transform(splits) else self._load_plain(splits)
-        if self.folder is not None and not _is_saved(expanded(self.folder)):
-            made = _with_files_counted(made, expanded(self.folder), self.subset)
-        return self._with_rows_counted(made, splits)
+        splits = self._load_splits()
+        made = self._load_transformed(splits) if _has_transform(splits) else self._load_untransformed(splits)
+        if self.folder is not None and not _is_save_to_disk_folder(expand_user_path(self.folder)):
+            made = _record_file_usage(made, expand_user_path(self.folder), self.subset)
+        return self._record_row_usage(made, splits)
 
-    def _with_rows_counted(self, made: Dataset, splits: Mapping[str, Any]) -> Dataset:
+    def _record_row_usage(self, made: Dataset, splits: Mapping[str, Any]) -> Dataset:
         used = {name: np.zeros(len(rows), bool) for name, rows in splits.items()}
         for part in (self.train, self.test):
-            for piece in _pieces(self._source, splits, part) if isinstance(part, str) else ():
+            for piece in (
+                _parse_split_slices(self._source_name, splits, part) if isinstance(part, str) else ()
+            ):
                 used[piece.splitname][piece.from_ : piece.to] = True
         # A user who names the training split knows the others.
         missed = [
-            name for name in used if self.train == "train" and not (used[name].any() or is_held_out(name))
+            name
+            for name in used
+            if self.train == "train" and not (used[name].any() or is_held_out_split_name(name))
         ]
         advice = f"Set HuggingFace.train={'+'.join(['train', *missed])} to train on them, or train[:] not to."
         left_out = [
             LeftOut(f"of the split {name}", int((~used_n).sum()), advice if name in missed else "")
             for name, used_n in used.items()
         ]
-        return record_usage(
-            made, self._source, "rows", sum(int(used_n.sum()) for used_n in used.values()), *left_out
+        return record_input_usage(
+            made, self._source_name, "rows", sum(int(used_n.sum()) for used_n in used.values()), *left_out
         )
 
     def _warn_of_unused(self, cause: str, *fields: str) -> None:
@@ -128,7 +132,7 @@ class HuggingFace(Data):
                     stacklevel=3,
                 )
 
-    def _load_plain(self, splits: Mapping[str, Any]) -> Dataset:
+    def _load_untransformed(self, splits: Mapping[str, Any]) -> Dataset:
         rows = self._rows(splits, *self._columns, self.y, self.clients)
         feature = rows.table.features[self._columns[0]]
         inputs: tuple[Input, ...] = ()
@@ -140,13 +144,13 @@ class HuggingFace(Data):
                 f"HuggingFace.tokenizer is for texts, but the column {self._columns[0]} has none. Leave it out."
             )
         if isinstance(feature, import_optional("datasets", "hf").Image):
-            x = self._pixels(rows)
+            x = self._read_images(rows)
         else:
             self._warn_of_unused("on columns of numbers", "size", "channels")
-            x, inputs = self._numbers(rows)
-        train, test, names = self._examples(rows, x)
+            x, inputs = self._read_numeric_columns(rows)
+        train, test, names = self._train_and_test_examples(rows, x)
         made = make_dataset(
-            self._source,
+            self._source_name,
             train,
             test,
             classes=self.classes,
@@ -162,8 +166,10 @@ class HuggingFace(Data):
         return (self.x,) if isinstance(self.x, str) else self.x
 
     @property
-    def _source(self) -> str:
-        return self.hub or (str(expanded(self.folder).absolute()) if self.folder else "HuggingFace.dataset")
+    def _source_name(self) -> str:
+        return self.hub or (
+            str(expand_user_path(self.folder).absolute()) if self.folder else "HuggingFace.dataset"
+        )
 
     def by_owner(self, column: str) -> dict[str, str]:
         """See ``Data``."""
@@ -171,38 +177,40 @@ class HuggingFace(Data):
             raise ConfigError(
                 "the rows have no clients. Set HuggingFace.clients to the column that names them."
             )
-        rows = self._rows(self._splits(), column, self.clients)
+        rows = self._rows(self._load_splits(), column, self.clients)
         words = (
             unify_spelling(rows.array(name)[: rows.train].astype(str)) for name in (self.clients, column)
         )
         (owners, owner_n), (values, value_n) = (np.unique(word_n, return_inverse=True) for word_n in words)
         if value_n.shape != owner_n.shape:
             raise DataError(
-                f"{self._source}: the column {column} holds lists. Use a column of names or numbers."
+                f"{self._source_name}: the column {column} holds lists. Use a column of names or numbers."
             )
-        return value_of_owners(owner_n, owners.tolist(), value_n, values.tolist(), rows.place)
+        return attribute_per_owner(owner_n, owners.tolist(), value_n, values.tolist(), rows.place)
 
-    def _splits(self) -> Mapping[str, Any]:
+    def _load_splits(self) -> Mapping[str, Any]:
         if self.hub is not None:
             return _load_from_hub(self.hub, self.subset, self.revision)
         if self.folder is not None:
-            return _load_from_folder(expanded(self.folder), self.subset)
+            return _load_from_folder(expand_user_path(self.folder), self.subset)
         return _as_splits(self.dataset)
 
-    def _rows(self, splits: Mapping[str, Any], *columns: str | None) -> _Rows:
+    def _rows(self, splits: Mapping[str, Any], *columns: str | None) -> _TrainAndTestRows:
         needed = [column for column in columns if column is not None]
-        return _select(self._source, splits, self.train, self.test, list(dict.fromkeys(needed)), self.clients)
+        return _select_train_and_test(
+            self._source_name, splits, self.train, self.test, list(dict.fromkeys(needed)), self.clients
+        )
 
     def _load_transformed(self, splits: Mapping[str, Any]) -> Dataset:
         if self.y is None:
             raise ConfigError(
                 "HuggingFace.y is missing: rows with a transform need a column of labels or targets."
             )
-        train = _TransformedRows(self._source, splits, self.train, self._columns, self.y)
+        train = _TransformedRows(self._source_name, splits, self.train, self._columns, self.y)
         test: Any = self.test
         if isinstance(self.test, str):
-            test = _TransformedRows(self._source, splits, self.test, self._columns, self.y)
-            _refuse_overlap(self._source, self.train, self.test, [train.pieces, test.pieces])
+            test = _TransformedRows(self._source_name, splits, self.test, self._columns, self.y)
+            _reject_train_test_overlap(self._source_name, self.train, self.test, [train.pieces, test.pieces])
         names = getattr(train.parts[0].features.get(self.y), "names", None)
         clients = None if self.clients is None else train.column(self.clients)
         made = TorchDataset(
@@ -221,18 +229,18 @@ class HuggingFace(Data):
             made = with_augmentation(made, self.augment)
         return made
 
-    def _text_dataset(self, rows: _Rows) -> Dataset:
+    def _text_dataset(self, rows: _TrainAndTestRows) -> Dataset:
         if self.tokenizer is None:
             raise ConfigError(
                 f"HuggingFace.x is {self._columns[0]}, a column of texts, which need a tokenizer. Use Bytes, "
                 "Characters, Words, or Pretrained with the name of a pretrained network."
             )
-        train, test, names = self._examples(rows, rows.array(self._columns[0]))
+        train, test, names = self._train_and_test_examples(rows, rows.array(self._columns[0]))
         return text_dataset(
-            self._source, train, test, self.tokenizer, self.length, classes=self.classes, names=names
+            self._source_name, train, test, self.tokenizer, self.length, classes=self.classes, names=names
         )
 
-    def _pixels(self, rows: _Rows) -> np.ndarray:
+    def _read_images(self, rows: _TrainAndTestRows) -> np.ndarray:
         column = self._columns[0]
 
         def open_image(i: int) -> Any:
@@ -241,18 +249,20 @@ class HuggingFace(Data):
                 raise DataError(f"{rows.place(i)} has no {column}. Leave such rows out.")
             return image
 
-        return image_files.stack_images(
+        return image_files.read_images_to_array(
             len(rows.table), open_image, rows.place, size=self.size, channels=self.channels
         )
 
-    def _numbers(self, rows: _Rows) -> tuple[np.ndarray, tuple[Input, ...]]:
+    def _read_numeric_columns(self, rows: _TrainAndTestRows) -> tuple[np.ndarray, tuple[Input, ...]]:
         """Return columns of numbers side by side, or columns of lists, packed by name if there are several."""
         arrays = {column: rows.array(column) for column in self._columns}
         if all(array.ndim == 1 and array.dtype.kind in "fiub" for array in arrays.values()):
             return np.column_stack([array.astype(np.float64) for array in arrays.values()]), ()
         return (next(iter(arrays.values())), ()) if len(arrays) == 1 else pack(arrays)
 
-    def _examples(self, rows: _Rows, x: np.ndarray) -> tuple[RawExamples, RawExamples, list[str]]:
+    def _train_and_test_examples(
+        self, rows: _TrainAndTestRows, x: np.ndarray
+    ) -> tuple[RawExamples, RawExamples, list[str]]:
         """Return training and test examples and the names of the classes."""
         y: np.ndarray = NO_LABELS
         names: list[str] = []
@@ -261,7 +271,7 @@ class HuggingFace(Data):
             names = list(getattr(rows.table.features[self.y], "names", None) or ())
             if y.ndim == 2 and np.array_equal(x, y):
                 raise DataError(
-                    f"{self._source}: the column {self.y} repeats the inputs, which only transformers' own losses "
+                    f"{self._source_name}: the column {self.y} repeats the inputs, which only transformers' own losses "
                     "shift by one. Leave HuggingFace.y out to predict the next token."
                 )
         elif x.dtype.kind in "iu" and x.ndim == 2:
@@ -281,7 +291,7 @@ class HuggingFace(Data):
 
 
 @dataclass
-class _Rows:
+class _TrainAndTestRows:
     """Rows of the training set, followed by those of the test set.
 
     Args:
@@ -304,7 +314,7 @@ class _Rows:
 
     def array(self, column: str) -> np.ndarray:
         """Return a column of numbers or words, [n, ...]."""
-        return as_array(
+        return arrow_column_to_array(
             self.table.select_columns([column]).with_format("arrow")[:].column(column), column, self.place
         )
 
@@ -332,7 +342,7 @@ def _load_from_folder(folder: Path, subset: str | None) -> Mapping[str, Any]:
     datasets = import_optional("datasets", "hf")
     if not folder.is_dir():
         raise DataError(f"No folder at {folder.absolute()}. Write one with dataset.save_to_disk(folder).")
-    saved = _is_saved(folder)
+    saved = _is_save_to_disk_folder(folder)
     try:
         loaded = datasets.load_from_disk(str(folder)) if saved else datasets.load_dataset(str(folder), subset)
     except Exception as error:  # from Arrow, pandas or another reader
@@ -341,11 +351,11 @@ def _load_from_folder(folder: Path, subset: str | None) -> Mapping[str, Any]:
     return _as_splits(loaded)
 
 
-def _is_saved(folder: Path) -> bool:
+def _is_save_to_disk_folder(folder: Path) -> bool:
     return any((folder / name).is_file() for name in ("dataset_dict.json", "state.json"))
 
 
-def _with_files_counted(made: Dataset, folder: Path, subset: str | None) -> Dataset:
+def _record_file_usage(made: Dataset, folder: Path, subset: str | None) -> Dataset:
     """Count a folder's files. If some are named after splits, the library skips all others."""
     builder = import_optional("datasets", "hf").load_dataset_builder(str(folder), subset)
     read = {Path(file).resolve() for files in (builder.config.data_files or {}).values() for file in files}
@@ -364,7 +374,7 @@ def _with_files_counted(made: Dataset, folder: Path, subset: str | None) -> Data
         advice = (
             f"To train on files such as {missed[0].name}, name and format them as the training files are."
         )
-    return record_usage(
+    return record_input_usage(
         made,
         str(folder),
         "files",
@@ -386,14 +396,14 @@ def _as_splits(found: Any) -> Mapping[str, Any]:
     )
 
 
-def _select(
+def _select_train_and_test(
     source: str,
     splits: Mapping[str, Any],
     train: str,
     test: str | float,
     columns: list[str],
     clients: str | None,
-) -> _Rows:
+) -> _TrainAndTestRows:
     """Select training and test rows.
 
     Args:
@@ -406,10 +416,10 @@ def _select(
     """
     datasets = import_optional("datasets", "hf")
     names = (train, test) if isinstance(test, str) else (train,)
-    pieces = [_pieces(source, splits, name) for name in names]
+    pieces = [_parse_split_slices(source, splits, name) for name in names]
     if isinstance(test, str):
-        _refuse_overlap(source, train, test, pieces)
-    tables = [_table(source, splits, *part, columns) for part in zip(names, pieces, strict=True)]
+        _reject_train_test_overlap(source, train, test, pieces)
+    tables = [_rows_of_split(source, splits, *part, columns) for part in zip(names, pieces, strict=True)]
     try:
         table = datasets.concatenate_datasets(tables)
     except ValueError as error:
@@ -417,28 +427,29 @@ def _select(
             f"{source}: {train} and {test} have columns of different types: {_first_line(error)}"
         ) from None
     number = np.concatenate([np.arange(len(part)) for part in tables])
-    rows = _Rows(source, table, len(tables[0]), (names[0], names[-1]), number)
+    rows = _TrainAndTestRows(source, table, len(tables[0]), (names[0], names[-1]), number)
     if isinstance(test, str):
         return rows
-    parts = hold_out(None if clients is None else rows.array(clients), len(table), test)
+    parts = split_train_test(None if clients is None else rows.array(clients), len(table), test)
     number = np.concatenate(parts)
-    return _Rows(source, table.select(number), len(parts[0]), rows.names, number)
+    return _TrainAndTestRows(source, table.select(number), len(parts[0]), rows.names, number)
 
 
-def _pieces(source: str, splits: Mapping[str, Any], name: str) -> list[Any]:
+def _parse_split_slices(source: str, splits: Mapping[str, Any], name: str) -> list[Any]:
     """Parse a name such as "train[:80%]" into splits, each with its first row and the one after the last."""
     try:
         instruction = import_optional("datasets", "hf").ReadInstruction.from_spec(name)
         return instruction.to_absolute({split: len(rows) for split, rows in splits.items()})
     except (ValueError, AssertionError) as error:
         raise DataError(
-            f"{source} has no split {name!r} ({_first_line(error).rstrip('.')}); it has {_list_splits(splits)}. Set "
+            f"{source} has no split {name!r} ({_first_line(error).rstrip('.')}); "
+            f"it has {_describe_splits(splits)}. Set "
             "HuggingFace.train and test to splits or parts such as train[:80%]; test: 0.2 holds out a fifth of the "
             "training rows."
         ) from None
 
 
-def _refuse_overlap(source: str, train: str, test: str, pieces: list[list[Any]]) -> None:
+def _reject_train_test_overlap(source: str, train: str, test: str, pieces: list[list[Any]]) -> None:
     for a, b in itertools.product(*pieces):
         start, end = max(a.from_, b.from_), min(a.to, b.to)
         if a.splitname == b.splitname and start < end:
@@ -466,7 +477,7 @@ class _TransformedRows:
 
     def __init__(self, source: str, splits: Mapping[str, Any], name: str, x: tuple[str, ...], y: str) -> None:
         self.source, self.name, self.x, self.y = source, name, x, y
-        self.pieces = _pieces(source, splits, name)
+        self.pieces = _parse_split_slices(source, splits, name)
         self.parts = [splits[piece.splitname].select(range(piece.from_, piece.to)) for piece in self.pieces]
         self._start = np.cumsum([0, *map(len, self.parts)])
 
@@ -488,7 +499,9 @@ class _TransformedRows:
         return np.concatenate([np.asarray(part.with_format(None)[:][name]) for part in self.parts])
 
 
-def _table(source: str, splits: Mapping[str, Any], name: str, pieces: list[Any], columns: list[str]) -> Any:
+def _rows_of_split(
+    source: str, splits: Mapping[str, Any], name: str, pieces: list[Any], columns: list[str]
+) -> Any:
     """Return the rows of one part, with the columns that are needed."""
     parts = [splits[piece.splitname].select(range(piece.from_, piece.to)) for piece in pieces]
     features = parts[0].features
@@ -501,11 +514,11 @@ def _table(source: str, splits: Mapping[str, Any], name: str, pieces: list[Any],
         [part.select_columns(columns) for part in parts]
     )
     if not len(combined):
-        raise DataError(f"{source}: {name} has no rows; the splits are {_list_splits(splits)}.")
+        raise DataError(f"{source}: {name} has no rows; the splits are {_describe_splits(splits)}.")
     return combined
 
 
-def _list_splits(splits: Mapping[str, Any]) -> str:
+def _describe_splits(splits: Mapping[str, Any]) -> str:
     return ", ".join(f"{split} ({len(rows):,} rows)" for split, rows in splits.items())
 
 

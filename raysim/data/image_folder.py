@@ -11,14 +11,14 @@ from typing import Any, Literal, NamedTuple
 import numpy as np
 
 from raysim._core.files.file_paths import PathText
-from raysim._core.files.folder_names import expanded
+from raysim._core.files.folder_names import expand_user_path
 from raysim._core.interfaces import Data, DataError, Dataset
 from raysim._core.plugin import ConfigError, Count
 from raysim._core.warning_categories import DataWarning
 from raysim.data.augmentations import Augmentation
 from raysim.data.augmentations.augmentation import with_augmentation
-from raysim.data.common.examples import RawExamples, TestPart, hold_out, make_dataset
-from raysim.data.common.unused_input_warning import LeftOut, record_usage
+from raysim.data.common.examples import RawExamples, TestPart, make_dataset, split_train_test
+from raysim.data.common.unused_input_warning import LeftOut, record_input_usage
 from raysim.data.pixels import image_files
 
 SUFFIXES = (".jpg", ".jpeg", ".png", ".gif", ".bmp", ".webp", ".tif", ".tiff", ".ppm", ".pgm")
@@ -74,7 +74,7 @@ class ImageFolder(Data):
         """Load the images, in alphabetical order of the folders."""
         from PIL import Image
 
-        folder = expanded(self.folder).absolute()
+        folder = expand_user_path(self.folder).absolute()
         train, left_out = self._list_images(folder, self.train)
         if isinstance(self.test, str):
             test, more = self._list_images(folder, self.test)
@@ -82,12 +82,12 @@ class ImageFolder(Data):
         else:
             clients = np.array([image.client for image in train]) if self.layout != "class" else None
             labels = None if self.classes else np.array([image.label for image in train])
-            parts = hold_out(clients, len(train), self.test, labels)
+            parts = split_train_test(clients, len(train), self.test, labels)
             train, test = ([train[i] for i in part] for part in parts)
         images = train + test
         notes: dict[str, Any] = {"skipped_files": len(left_out)}
-        _warn_of_unread(left_out)
-        x = image_files.stack_images(
+        _warn_of_skipped_files(left_out)
+        x = image_files.read_images_to_array(
             len(images),
             lambda i: Image.open(images[i].file),
             lambda i: str(images[i].file),
@@ -97,8 +97,8 @@ class ImageFolder(Data):
         )
         made = make_dataset(
             str(folder),
-            self._examples(train, x[: len(train)]),
-            self._examples(test, x[len(train) :]),
+            self._label_images(train, x[: len(train)]),
+            self._label_images(test, x[len(train) :]),
             classes=self.classes,
             normalize=self.normalize,
             notes={"pixels": list(x.shape[1:]), **notes},
@@ -107,7 +107,7 @@ class ImageFolder(Data):
         unread = sum(suffix in _UNREAD for suffix in visible)
         described = sum(suffix in _NOTES for suffix in visible)
         advice = "If they are images, save them as .png or .jpg."
-        made = record_usage(
+        made = record_input_usage(
             made,
             str(folder),
             "files",
@@ -118,7 +118,7 @@ class ImageFolder(Data):
         )
         return with_augmentation(made, self.augment)
 
-    def _examples(self, images: list[_Image], x: np.ndarray) -> RawExamples:
+    def _label_images(self, images: list[_LabelledImageFile], x: np.ndarray) -> RawExamples:
         """Return the images with the classes and clients of their folders."""
         return RawExamples(
             x,
@@ -127,7 +127,7 @@ class ImageFolder(Data):
             clients=None if self.layout == "class" else np.array([image.client for image in images]),
         )
 
-    def _list_images(self, folder: Path, part: str) -> tuple[list[_Image], list[Path]]:
+    def _list_images(self, folder: Path, part: str) -> tuple[list[_LabelledImageFile], list[Path]]:
         """List the images of a part in the order of their paths, and the other files."""
         base = folder / part
         if not base.is_dir():
@@ -140,7 +140,7 @@ class ImageFolder(Data):
             )
         levels = self.layout.split("/")
         images, others = [], []
-        for place, folders, names in os.walk(base, onerror=_refuse, followlinks=True):
+        for place, folders, names in os.walk(base, onerror=_raise_unlistable_folder, followlinks=True):
             folders[:] = sorted(name for name in folders if not is_hidden(name))
             image_names = sorted(name for name in names if is_image(name))
             others += [Path(place) / name for name in sorted(names) if not is_image(name)]
@@ -156,7 +156,7 @@ class ImageFolder(Data):
                 )
             named = dict(zip(levels, above, strict=False))
             images += [
-                _Image(Path(place) / name, named.get("class", ""), named.get("client", ""))
+                _LabelledImageFile(Path(place) / name, named.get("class", ""), named.get("client", ""))
                 for name in image_names
             ]
         return images, others
@@ -181,7 +181,7 @@ def is_image(name: str) -> bool:
     return name.lower().endswith(SUFFIXES) and not is_hidden(name)
 
 
-def _warn_of_unread(skipped: list[Path]) -> None:
+def _warn_of_skipped_files(skipped: list[Path]) -> None:
     unread = [file for file in skipped if file.suffix.lower() in _UNREAD and not is_hidden(file.name)]
     if unread:
         more = f" and {len(unread) - 1:,} more are" if len(unread) > 1 else " is"
@@ -192,12 +192,12 @@ def _warn_of_unread(skipped: list[Path]) -> None:
         )
 
 
-def _refuse(error: OSError) -> None:
+def _raise_unlistable_folder(error: OSError) -> None:
     """Refuse a folder that cannot be listed, which ``os.walk`` would skip."""
     raise DataError(f"{error.filename} cannot be read: {error.strerror}.") from error
 
 
-class _Image(NamedTuple):
+class _LabelledImageFile(NamedTuple):
     file: Path
     label: str
     client: str

@@ -14,13 +14,13 @@ import numpy as np
 import pydantic_core
 
 from raysim._core.files.file_paths import PathText
-from raysim._core.files.folder_names import expanded
-from raysim._core.files.suffixes import in_any_case
-from raysim._core.files.text_files import decode_text, encoding_of
+from raysim._core.files.folder_names import expand_user_path
+from raysim._core.files.suffixes import case_insensitive_glob
+from raysim._core.files.text_files import decode_text, detect_unicode_encoding
 from raysim._core.interfaces import Data, DataError, Dataset
 from raysim._core.plugin import ConfigError, Count
 from raysim.data.common.examples import NO_LABELS, ClientExamples, RawExamples, join_clients, make_dataset
-from raysim.data.common.unused_input_warning import LeftOut, record_usage
+from raysim.data.common.unused_input_warning import LeftOut, record_input_usage
 from raysim.data.image_folder import files_below
 from raysim.data.pixels import image_files
 from raysim.data.pixels.images import levels
@@ -95,21 +95,23 @@ class Leaf(Data):
 
     def load(self) -> Dataset:
         """Load the users' examples, in the order of the files."""
-        folder = expanded(self.folder).absolute()
+        folder = expand_user_path(self.folder).absolute()
         opened: dict[Path, int] = {}
         clients = self._clients(folder / "train", set(), opened)
         train = join_clients(clients)
         test = join_clients(self._clients(folder / "test", {client.name for client in clients}, opened))
         used = len(train.present_clients()) + len(test.present_clients())
-        made = self._dataset(folder, train, test)
+        made = self._build_dataset(folder, train, test)
         beyond = "beyond Leaf.clients"
-        made = record_usage(made, str(folder), "clients", used, LeftOut(beyond, sum(opened.values()) - used))
+        made = record_input_usage(
+            made, str(folder), "clients", used, LeftOut(beyond, sum(opened.values()) - used)
+        )
         parts = (folder / "train", folder / "test")
         readable = {file for part in parts for file in _json_files(part)}
         others = [file for part in parts for file in files_below(part) if file not in readable]
         missed = sum(".json" in file.name.lower() and file.with_suffix("") not in readable for file in others)
         advice = "Unpack them into train and test themselves, with the ending .json."
-        return record_usage(
+        return record_input_usage(
             made,
             str(folder),
             "files",
@@ -119,10 +121,10 @@ class Leaf(Data):
             LeftOut("of other kinds, or packed copies", len(others) - missed),
         )
 
-    def _dataset(self, folder: Path, train: RawExamples, test: RawExamples) -> Dataset:
+    def _build_dataset(self, folder: Path, train: RawExamples, test: RawExamples) -> Dataset:
         names = _NAMES.get(self.dataset, ())
         if self.dataset == "shakespeare":
-            return _next_characters(str(folder), train, test)
+            return _next_character_dataset(str(folder), train, test)
         if self.dataset in _TEXTS:
             tokenizer, length = _TEXTS[self.dataset]
             return text_dataset(
@@ -135,7 +137,7 @@ class Leaf(Data):
                 names=names,
             )
         if self.dataset == "celeba":
-            train, test = self._photographs(folder, train, test)
+            train, test = self._load_photographs(folder, train, test)
         return make_dataset(
             str(folder), train, test, classes=self.classes, names=names, normalize=self.normalize
         )
@@ -144,33 +146,35 @@ class Leaf(Data):
         """Read the users, up to ``self.clients``; from the test set those in ``known``, if it has any."""
         read = _READERS[self.dataset]
         if self.clients is None or not known:
-            return [read(user) for user in itertools.islice(_users(folder, opened), self.clients)]
+            return [read(user) for user in itertools.islice(_read_users(folder, opened), self.clients)]
         mine, others = [], []
-        for user in _users(folder, opened):
+        for user in _read_users(folder, opened):
             if user.name in known:
                 mine.append(read(user))
             elif not mine and len(others) < self.clients:
                 others.append(read(user))
         return mine or others
 
-    def _photographs(
+    def _load_photographs(
         self, folder: Path, train: RawExamples, test: RawExamples
     ) -> tuple[RawExamples, RawExamples]:
         """Replace the names of the photographs by their pixels."""
         from PIL import Image
 
         place = (
-            folder / "raw" / "img_align_celeba" if self.images is None else expanded(self.images).absolute()
+            folder / "raw" / "img_align_celeba"
+            if self.images is None
+            else expand_user_path(self.images).absolute()
         )
         files = [place / name for name in (*train.x, *test.x)]
-        x = image_files.stack_images(
+        x = image_files.read_images_to_array(
             len(files), lambda i: Image.open(files[i]), lambda i: str(files[i]), size=self.size, channels=3
         )
         n = len(train.x)
         return dataclasses.replace(train, x=x[:n]), dataclasses.replace(test, x=x[n:])
 
 
-def _next_characters(source: str, train: RawExamples, test: RawExamples) -> Dataset:
+def _next_character_dataset(source: str, train: RawExamples, test: RawExamples) -> Dataset:
     """Turn code points [n, length + 1] into tokens, numbered in the order of code points, and next tokens."""
     points = np.union1d(np.unique(train.x), np.unique(test.x))
     token = np.zeros(int(points[-1]) + 1, np.int64)
@@ -184,7 +188,7 @@ def _next_characters(source: str, train: RawExamples, test: RawExamples) -> Data
     )
 
 
-class _User(NamedTuple):
+class _RawUserData(NamedTuple):
     """A user's inputs and labels as they are in a file."""
 
     name: str
@@ -193,7 +197,7 @@ class _User(NamedTuple):
     y: list[Any]
 
 
-def _users(folder: Path, opened: dict[Path, int]) -> Iterator[_User]:
+def _read_users(folder: Path, opened: dict[Path, int]) -> Iterator[_RawUserData]:
     """Yield the users in the files of a folder, in the order of the files' names; ``opened`` gets their numbers.
 
     ``num_samples`` is ignored: LEAF writes values that are too large for the test set of Shakespeare.
@@ -203,7 +207,7 @@ def _users(folder: Path, opened: dict[Path, int]) -> Iterator[_User]:
     """
     seen: dict[str, Path] = {}
     for file in _json_files(folder):
-        content = _json(file)
+        content = _read_leaf_json(file)
         opened[file] = len(content["users"])
         for name in map(str, content["users"]):  # the keys of user_data are always text
             if name in seen:
@@ -212,7 +216,7 @@ def _users(folder: Path, opened: dict[Path, int]) -> Iterator[_User]:
                     "remove all but one, which LEAF requires before preprocess.sh runs again."
                 )
             seen[name] = file
-            yield _checked_user(name, file, content["user_data"].pop(name, None))
+            yield _parse_user(name, file, content["user_data"].pop(name, None))
         if content["user_data"]:
             raise DataError(
                 f"{file} has examples of {next(iter(content['user_data']))}, who is not in its list of users. Write "
@@ -224,7 +228,7 @@ def _users(folder: Path, opened: dict[Path, int]) -> Iterator[_User]:
 
 def _json_files(folder: Path) -> list[Path]:
     files = sorted(
-        folder.glob(in_any_case("[!.]*.json"))
+        folder.glob(case_insensitive_glob("[!.]*.json"))
     )  # archives from macOS have a hidden twin of each file
     if files:
         return files
@@ -236,13 +240,13 @@ def _json_files(folder: Path) -> list[Path]:
     )
 
 
-def _json(file: Path) -> dict[str, Any]:
+def _read_leaf_json(file: Path) -> dict[str, Any]:
     raw = file.read_bytes()
     try:
-        text = raw if encoding_of(raw) == "utf-8" else _text(file, raw)
+        text = raw if detect_unicode_encoding(raw) == "utf-8" else _decode_file_text(file, raw)
         content = pydantic_core.from_json(text)  # several times as fast as json
     except ValueError as error:
-        _text(file, raw)  # its message is better if the encoding is the cause
+        _decode_file_text(file, raw)  # its message is better if the encoding is the cause
         raise DataError(f"{file} is not a complete JSON file ({error}). Copy or write it again.") from None
     content = content if isinstance(content, dict) else {}
     missing = [key for key, kind in _KEYS.items() if not isinstance(content.get(key), kind)]
@@ -251,14 +255,14 @@ def _json(file: Path) -> dict[str, Any]:
     return content
 
 
-def _text(file: Path, raw: bytes) -> str:
+def _decode_file_text(file: Path, raw: bytes) -> str:
     try:
         return decode_text(raw)
     except ValueError as error:
         raise DataError(f"{file} cannot be read: {error}") from None
 
 
-def _checked_user(name: str, file: Path, data: Any) -> _User:
+def _parse_user(name: str, file: Path, data: Any) -> _RawUserData:
     if not isinstance(data, dict) or not all(isinstance(data.get(key), list) for key in "xy"):
         raise DataError(f"{file} has no x and y for the user {name}. Write it again.")
     x, y = data["x"], data["y"]
@@ -268,36 +272,38 @@ def _checked_user(name: str, file: Path, data: Any) -> _User:
         raise DataError(
             f"{file}: the user {name} has no examples. Run LEAF's preprocess.sh with -k 1, which leaves such users out."
         )
-    return _User(name, file, x, y)
+    return _RawUserData(name, file, x, y)
 
 
-def _femnist(user: _User) -> ClientExamples:
+def _parse_femnist(user: _RawUserData) -> ClientExamples:
     """Read flat images of 28x28 pixels, where 1 is white paper."""
-    x = _numbers(user)
+    x = _numeric_inputs(user)
     if x.shape[1:] != (784,):
-        raise _error(user, f"inputs of shape {list(x.shape[1:])} instead of lists of 784 pixels")
+        raise _user_data_error(user, f"inputs of shape {list(x.shape[1:])} instead of lists of 784 pixels")
     pixels = levels(x)
     if pixels is None:
-        raise _error(user, "numbers that are not pixels, multiples of 1/255 from 0 to 1", "synthetic")
-    return _client(user, pixels.reshape(-1, 1, 28, 28), _labels(user))
+        raise _user_data_error(
+            user, "numbers that are not pixels, multiples of 1/255 from 0 to 1", "synthetic"
+        )
+    return _to_client_examples(user, pixels.reshape(-1, 1, 28, 28), _integer_labels(user))
 
 
-def _synthetic(user: _User) -> ClientExamples:
+def _parse_synthetic(user: _RawUserData) -> ClientExamples:
     """Read numbers in lists of any depth."""
-    return _client(user, _numbers(user), _labels(user))
+    return _to_client_examples(user, _numeric_inputs(user), _integer_labels(user))
 
 
-def _celeba(user: _User) -> ClientExamples:
+def _parse_celeba(user: _RawUserData) -> ClientExamples:
     """Read names of image files."""
-    return _client(user, _texts(user, user.x), _labels(user))
+    return _to_client_examples(user, _require_texts(user, user.x), _integer_labels(user))
 
 
-def _sent140(user: _User) -> ClientExamples:
+def _parse_sent140(user: _RawUserData) -> ClientExamples:
     rows = [row[_TEXT] if isinstance(row, list) and len(row) > _TEXT else None for row in user.x]
-    return _client(user, _texts(user, rows), _labels(user))
+    return _to_client_examples(user, _require_texts(user, rows), _integer_labels(user))
 
 
-def _reddit(user: _User) -> ClientExamples:
+def _parse_reddit(user: _RawUserData) -> ClientExamples:
     """Read comments, lists of rows of words, without LEAF's special words."""
     try:
         if any(isinstance(row, str) for comment in user.x for row in comment):
@@ -306,34 +312,34 @@ def _reddit(user: _User) -> ClientExamples:
             " ".join(word for row in comment for word in row if word not in _SPECIAL) for comment in user.x
         ]
     except TypeError:
-        raise _error(user, "inputs that are not lists of rows of words") from None
-    return _client(user, rows, NO_LABELS)
+        raise _user_data_error(user, "inputs that are not lists of rows of words") from None
+    return _to_client_examples(user, rows, NO_LABELS)
 
 
-def _shakespeare(user: _User) -> ClientExamples:
+def _parse_shakespeare(user: _RawUserData) -> ClientExamples:
     """Read characters and the one that follows them as code points, [n, length + 1]."""
-    rows = [x + y for x, y in zip(_texts(user, user.x), _texts(user, user.y), strict=True)]
+    rows = [x + y for x, y in zip(_require_texts(user, user.x), _require_texts(user, user.y), strict=True)]
     sizes = {len(row) for row in rows}
     if len(sizes) > 1 or min(sizes) < 2:
-        raise _error(
+        raise _user_data_error(
             user,
             f"texts of {min(sizes)} to {max(sizes)} characters, but all need the same length, at least 2",
         )
     points = np.frombuffer("".join(rows).encode("utf-32-le"), np.uint32).reshape(len(rows), -1)
-    return _client(user, points.astype(np.min_scalar_type(points.max())), NO_LABELS)
+    return _to_client_examples(user, points.astype(np.min_scalar_type(points.max())), NO_LABELS)
 
 
-_READERS: dict[str, Callable[[_User], ClientExamples]] = {
-    "femnist": _femnist,
-    "shakespeare": _shakespeare,
-    "sent140": _sent140,
-    "celeba": _celeba,
-    "reddit": _reddit,
-    "synthetic": _synthetic,
+_READERS: dict[str, Callable[[_RawUserData], ClientExamples]] = {
+    "femnist": _parse_femnist,
+    "shakespeare": _parse_shakespeare,
+    "sent140": _parse_sent140,
+    "celeba": _parse_celeba,
+    "reddit": _parse_reddit,
+    "synthetic": _parse_synthetic,
 }
 
 
-def _numbers(user: _User) -> np.ndarray:
+def _numeric_inputs(user: _RawUserData) -> np.ndarray:
     try:
         return np.asarray(user.x, np.float64)
     except (ValueError, TypeError):
@@ -342,32 +348,32 @@ def _numbers(user: _User) -> np.ndarray:
         what = "inputs that are not numbers"
         if odd is not None:
             what = f"{sizes[odd]} numbers in example {odd}, and {sizes[0]} in example 0"
-        raise _error(user, what) from None
+        raise _user_data_error(user, what) from None
 
 
-def _labels(user: _User) -> np.ndarray:
+def _integer_labels(user: _RawUserData) -> np.ndarray:
     """Return labels as integers; LEAF writes some as 0.0 and 1.0."""
     try:
         y = np.asarray(user.y, np.float64)
     except (ValueError, TypeError):
         y = np.array(np.nan)
     if y.ndim != 1 or not (np.isfinite(y) & (y == np.rint(y))).all():
-        raise _error(user, "labels that are not integers")
+        raise _user_data_error(user, "labels that are not integers")
     return y.astype(np.int64)
 
 
-def _texts(user: _User, values: list[Any]) -> list[str]:
+def _require_texts(user: _RawUserData, values: list[Any]) -> list[str]:
     odd = next((i for i, value in enumerate(values) if not isinstance(value, str)), None)
     if odd is not None:
-        raise _error(user, f"no text in example {odd}")
+        raise _user_data_error(user, f"no text in example {odd}")
     return values
 
 
-def _client(user: _User, x: np.ndarray | list[str], y: np.ndarray) -> ClientExamples:
+def _to_client_examples(user: _RawUserData, x: np.ndarray | list[str], y: np.ndarray) -> ClientExamples:
     return ClientExamples(user.name, str(user.file), x, y)
 
 
-def _error(user: _User, what: str, other: str = "") -> DataError:
+def _user_data_error(user: _RawUserData, what: str, other: str = "") -> DataError:
     cure = (
         f"Use dataset: {other}, which reads any numbers"
         if other

@@ -10,14 +10,14 @@ from typing import Annotated, Any
 import numpy as np
 from torch.utils import data as torch_data
 
-from raysim._clients.client_names import Roster
+from raysim._clients.client_names import ClientRoster
 from raysim._clients.datasets.evaluation_sets import CLIENTS_TEST, VALIDATION
-from raysim._core.by_client_name import with_labels
+from raysim._core.by_client_name import series_to_mapping
 from raysim._core.common.placeholder_data import Unread
 from raysim._core.interfaces import Data, Dataset
 from raysim._core.plugin import ConfigError, Count, Opaque, shown
-from raysim.data.common.convert import as_owners
-from raysim.data.pytorch.client_datasets import call_seeded, is_function, needs_argument
+from raysim.data.common.convert import to_owner_ids
+from raysim.data.pytorch.client_datasets import call_seeded, is_dataset_factory, needs_argument
 from raysim.data.pytorch.loader_sizes import stated_length
 from raysim.data.pytorch.user_loaders import GivenLoaders, LoaderSource, require_reusable
 
@@ -58,7 +58,7 @@ class Loaders(Data):
     def __post_init__(self) -> None:
         """Keep a list as the test data, where other fields turn lists into tuples."""
         test = self.test
-        object.__setattr__(self, "sizes", with_labels(self.sizes))
+        object.__setattr__(self, "sizes", series_to_mapping(self.sizes))
         super().__post_init__()
         object.__setattr__(self, "test", test)
 
@@ -70,14 +70,18 @@ class Loaders(Data):
         test = self.test
         kinds = (torch_data.DataLoader, torch_data.Dataset)
         several = isinstance(test, tuple) and any(isinstance(each, kinds) for each in test)
-        if several or isinstance(test, (int, float, str)) or (_makes(test) and needs_argument(test)):
+        if (
+            several
+            or isinstance(test, (int, float, str))
+            or (_is_loader_factory(test) and needs_argument(test))
+        ):
             raise ConfigError(
                 f"Loaders.test must be one loader, got {shown(test)}. Give the clients' own as Loaders.client_tests, "
                 "or hold out a share with Evaluation.test."
             )
         require_reusable("Loaders.test", test)
-        if self.train is None or _takes_client(self.train):
-            self._ids()
+        if self.train is None or _is_per_client_factory(self.train):
+            self._client_ids()
 
     def load(self) -> Dataset:
         """Return a row of zeros for each example, with the loaders as ``items``."""
@@ -85,11 +89,11 @@ class Loaders(Data):
         held = {}
         for part, field in ((VALIDATION, "validation"), (CLIENTS_TEST, "client_tests")):
             if getattr(self, field) is not None:
-                held[part] = self._beside(field, names)
+                held[part] = self._loaders_in_training_order(field, names)
         n = int(train.start_N[-1])
         if names is not None and self.labels is not None:
             raise ConfigError("Loaders.labels is for one data set with a partition. Leave it out.")
-        y_n = self._labels(train[0], n) if names is None else np.zeros((n, 1), np.float32)
+        y_n = self._labels_for_partition(train[0], n) if names is None else np.zeros((n, 1), np.float32)
         tests = stated_length(_call_if_factory(self.test)) or 1
         tested = self.test is not None or self.train is None
         return Dataset(
@@ -115,7 +119,7 @@ class Loaders(Data):
                     return True
         return False
 
-    def _ids(self) -> Sequence[Any]:
+    def _client_ids(self) -> Sequence[Any]:
         ids = self.clients.tolist() if hasattr(self.clients, "tolist") else self.clients
         if type(ids) is int and ids > 0:
             return range(ids)
@@ -128,18 +132,18 @@ class Loaders(Data):
 
     def _training_source(self) -> tuple[LoaderSource, Sequence[Any] | None]:
         """Return the training loaders and the clients' names; None for one data set."""
-        given = self.train if _takes_client(self.train) else _call_if_factory(self.train)
+        given = self.train if _is_per_client_factory(self.train) else _call_if_factory(self.train)
         sizes = self.sizes
         if self.train is None:
-            names = self._ids()
+            names = self._client_ids()
             given = [None] * len(names)
             sizes = sizes or 1
-        elif _makes(given):
-            names = self._ids()
+        elif _is_loader_factory(given):
+            names = self._client_ids()
         elif isinstance(given, (list, tuple, Mapping)):
-            names = _names(given)
+            names = _client_names(given)
             given = [given[name] for name in names]
-            if self.clients is not None and len(self._ids()) != len(names):
+            if self.clients is not None and len(self._client_ids()) != len(names):
                 raise ConfigError(f"Loaders.train has {len(names)} loaders, so leave Loaders.clients out.")
         elif given is None or isinstance(given, (str, int, float)):
             raise ConfigError(
@@ -156,23 +160,23 @@ class Loaders(Data):
                 f"Loaders.train must have a loader for each client, but its keys are {list(names)}."
             )
         if isinstance(sizes, dict):
-            roster = Roster.of_trainers(np.ones(len(names), bool), list(map(str, names)))
+            roster = ClientRoster.from_training_clients(np.ones(len(names), bool), list(map(str, names)))
             sizes = tuple(roster.in_order(sizes, "Loaders.sizes"))
         if isinstance(sizes, tuple) and len(sizes) != len(names):
             raise ConfigError(f"Loaders.sizes has {len(sizes)} numbers for {len(names)} clients.")
         return LoaderSource("train", given, names, sizes), names
 
-    def _beside(self, field: str, names: Sequence[Any] | None) -> LoaderSource:
+    def _loaders_in_training_order(self, field: str, names: Sequence[Any] | None) -> LoaderSource:
         """Return the loaders of a field in the order of the training loaders."""
         given = getattr(self, field)
-        if _takes_client(given):
-            return LoaderSource(field, given, names or self._ids())
+        if _is_per_client_factory(given):
+            return LoaderSource(field, given, names or self._client_ids())
         given = _call_if_factory(given)
         if not isinstance(given, (list, tuple, Mapping)):
             raise ConfigError(
                 f"Loaders.{field} must be a list, a mapping or a function of the client, got {shown(given)}."
             )
-        names = names or _names(given)
+        names = names or _client_names(given)
         if isinstance(given, Mapping):
             if unknown := set(given) - set(names):
                 raise ConfigError(
@@ -183,38 +187,38 @@ class Loaders(Data):
             raise ConfigError(f"Loaders.{field} has {len(given)} loaders for {len(names)} clients.")
         return LoaderSource(field, given, names)
 
-    def _labels(self, data: Any, n: int) -> np.ndarray:
+    def _labels_for_partition(self, data: Any, n: int) -> np.ndarray:
         """Return classes from 0, [n]; or zeros [n, 1], which partitions by label refuse."""
         if self.labels is not None:
-            return as_owners(self.labels, n, "Loaders.labels")
-        y_n = _stated_labels(data.dataset if isinstance(data, torch_data.DataLoader) else data)
+            return to_owner_ids(self.labels, n, "Loaders.labels")
+        y_n = _labels_from_attribute(data.dataset if isinstance(data, torch_data.DataLoader) else data)
         if y_n is None or len(y_n) != n:
             return np.zeros((n, 1), np.float32)
-        return as_owners(y_n, n)
+        return to_owner_ids(y_n, n)
 
 
-def _makes(value: Any) -> bool:
+def _is_loader_factory(value: Any) -> bool:
     """Return whether a value is a function or class that makes loaders."""
-    return is_function(value) and (isinstance(value, type) or not hasattr(value, "__iter__"))
+    return is_dataset_factory(value) and (isinstance(value, type) or not hasattr(value, "__iter__"))
 
 
-def _takes_client(value: Any) -> bool:
-    return _makes(value) and needs_argument(value)
+def _is_per_client_factory(value: Any) -> bool:
+    return _is_loader_factory(value) and needs_argument(value)
 
 
 def _call_if_factory(value: Any) -> Any:
-    return call_seeded(value) if _makes(value) else value
+    return call_seeded(value) if _is_loader_factory(value) else value
 
 
-def _names(loaders: Any) -> Sequence[Any]:
+def _client_names(loaders: Any) -> Sequence[Any]:
     numbers = range(len(loaders))
     return list(loaders) if isinstance(loaders, Mapping) and set(loaders) != set(numbers) else numbers
 
 
-def _stated_labels(data: Any) -> np.ndarray | None:
+def _labels_from_attribute(data: Any) -> np.ndarray | None:
     """Return the classes that a data set has as an attribute, [n]."""
     if isinstance(data, torch_data.Subset):
-        y_n = _stated_labels(data.dataset)
+        y_n = _labels_from_attribute(data.dataset)
         return None if y_n is None else y_n[np.asarray(data.indices)]
     labels = getattr(data, "targets", getattr(data, "labels", None))
     if isinstance(data, torch_data.TensorDataset) and len(data.tensors) > 1:

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 import torch
 from torch import Tensor
 
-from raysim._clients.hardware.torch_defaults import torch_defaults
+from raysim._clients.hardware.torch_defaults import use_torch_defaults
 from raysim._core import streams
 from raysim._core.interfaces import Data, Dataset
 from raysim._core.losses import CrossEntropy
@@ -47,16 +47,17 @@ class Logistic(Data):
         """Return the minimum number of values that ``load()`` computes."""
         return (self.clients * self.examples + self.test) * self.dimension
 
-    @torch_defaults()
+    @use_torch_defaults()
     def load(self) -> Dataset:
         """Draw the examples, client by client."""
         ids = torch.arange(self.clients)
-        w = self._normal("model", torch.tensor(0), self.dimension)
-        w_i = w + self.heterogeneity * self._normal("offset", ids, self.dimension)
-        x_train, y_train = self._examples("train", w_i, self.examples)
+        w = self._draw_normal("model", torch.tensor(0), self.dimension)
+        w_i = w + self.heterogeneity * self._draw_normal("offset", ids, self.dimension)
+        x_train, y_train = self._draw_examples("train", w_i, self.examples)
         rounds = -(-self.test // self.clients)
         x_test, y_test = (
-            part.transpose(0, 1).flatten(0, 1)[: self.test] for part in self._examples("test", w_i, rounds)
+            part.transpose(0, 1).flatten(0, 1)[: self.test]
+            for part in self._draw_examples("test", w_i, rounds)
         )
         return Dataset(
             x_train=x_train.flatten(0, 1).numpy(),
@@ -68,14 +69,14 @@ class Logistic(Data):
             groups=ids.repeat_interleave(self.examples).numpy(),
         )
 
-    def _normal(self, purpose: str, ids: Tensor, *shape: int) -> Tensor:
+    def _draw_normal(self, purpose: str, ids: Tensor, *shape: int) -> Tensor:
         """Draw standard normal numbers; a client's do not depend on the number of clients."""
         return streams.normal(streams.key(self.seed, "logistic", purpose, ids), *shape)
 
-    def _examples(self, part: str, w_i: Tensor, number: int) -> tuple[Tensor, Tensor]:
+    def _draw_examples(self, part: str, w_i: Tensor, number: int) -> tuple[Tensor, Tensor]:
         """Inputs [clients, number, dimension] and labels [clients, number]."""
         ids = torch.arange(self.clients)
-        x = self.scale**0.5 * self._normal(part, ids, number, self.dimension)
+        x = self.scale**0.5 * self._draw_normal(part, ids, number, self.dimension)
         chance = torch.sigmoid(x.double() @ w_i.double()[:, :, None]).squeeze(-1)
         coin = streams.uniform(streams.key(self.seed, "logistic", part, "coin", ids), number)
         return x, (coin < chance).to(torch.int64)

@@ -7,15 +7,15 @@ from pathlib import Path
 
 import numpy as np
 
-from raysim._core.files.file_paths import PathText, existing_files
-from raysim._core.files.folder_names import expanded
+from raysim._core.files.file_paths import PathText, require_matching_files
+from raysim._core.files.folder_names import expand_user_path
 from raysim._core.interfaces import Data, DataError, Dataset
 from raysim._core.plugin import ConfigError, Count
 from raysim.data.arrays import Arrays
 from raysim.data.augmentations import Augmentation
 from raysim.data.augmentations.augmentation import with_augmentation
-from raysim.data.common.archives import array_sizes, arrays_in, is_archive
-from raysim.data.common.unused_input_warning import LeftOut, is_held_out, record_usage
+from raysim.data.common.archives import array_byte_sizes, is_archive, read_archive_arrays
+from raysim.data.common.unused_input_warning import LeftOut, is_held_out_split_name, record_input_usage
 from raysim.data.image_folder import files_below
 
 _NEEDED = ("x_train", "y_train", "x_test", "y_test")
@@ -49,10 +49,10 @@ class Npz(Data):
 
     def load(self) -> Dataset:
         """Read the arrays."""
-        place = expanded(self.path)
+        place = expand_user_path(self.path)
         files = self._find_files()
-        if len(files) == 1 and (place.is_file() or array_sizes(files[0]).keys() >= set(_NEEDED)):
-            content, used, others = _read_whole_set(files[0])
+        if len(files) == 1 and (place.is_file() or array_byte_sizes(files[0]).keys() >= set(_NEEDED)):
+            content, used, others = _read_single_archive(files[0])
         else:
             from raysim.data.client_archives import join_archives  # imports pyarrow, which takes a while
 
@@ -66,27 +66,27 @@ class Npz(Data):
             )
         except ConfigError as error:
             raise DataError(f"{place.absolute()}: {error}") from None
-        made = record_usage(arrays.load(), str(place), "bytes", used, *others)
+        made = record_input_usage(arrays.load(), str(place), "bytes", used, *others)
         return with_augmentation(made, self.augment)
 
     def _find_files(self) -> list[Path]:
         advice = "Write one with np.savez(path, x_train=..., y_train=..., x_test=..., y_test=...)."
-        places = existing_files(self.path, advice)
+        places = require_matching_files(self.path, advice)
         if len(places) == 1 and places[0].is_file():
             return places
         files = {file for place in places for file in (place, *files_below(place)) if is_archive(file)}
         if not files:
-            raise DataError(f"{expanded(self.path).absolute()} has no .npz file. {advice}")
+            raise DataError(f"{expand_user_path(self.path).absolute()} has no .npz file. {advice}")
         return sorted(files)
 
 
-def _read_whole_set(file: Path) -> tuple[dict[str, np.ndarray], int, list[LeftOut]]:
+def _read_single_archive(file: Path) -> tuple[dict[str, np.ndarray], int, list[LeftOut]]:
     """Return the arrays of a single archive, their bytes, and those of its other arrays."""
-    content = arrays_in(file, _NEEDED, ("groups",))
-    sizes = array_sizes(file)
+    content = read_archive_arrays(file, _NEEDED, ("groups",))
+    sizes = array_byte_sizes(file)
     advice = f"Npz reads only {', '.join(_NEEDED)} and groups. Join other arrays to these, or remove them."
     others = [
-        LeftOut(f"in {name}", size, "" if is_held_out(name) else advice)
+        LeftOut(f"in {name}", size, "" if is_held_out_split_name(name) else advice)
         for name, size in sizes.items()
         if name not in content
     ]

@@ -8,15 +8,15 @@ from pathlib import Path
 
 import numpy as np
 
-from raysim._clients.datasets.file_array import FileArray, in_file
-from raysim._clients.datasets.row_file import SamePath
-from raysim._core.files.file_paths import PathText, existing
-from raysim._core.files.folder_names import expanded
+from raysim._clients.datasets.file_array import FileArray, memmap_as_file_array
+from raysim._clients.datasets.row_file import FixedPathResolver
+from raysim._core.files.file_paths import PathText, require_existing_file
+from raysim._core.files.folder_names import expand_user_path
 from raysim._core.interfaces import Data, DataError, Dataset
 from raysim._core.plugin import ConfigError, Count
 from raysim.data.arrays import Arrays
 from raysim.data.common.npy_cache import Name, PlainCopy
-from raysim.data.common.unused_input_warning import record_usage
+from raysim.data.common.unused_input_warning import record_input_usage
 
 
 @dataclass(frozen=True)
@@ -58,30 +58,30 @@ class OnDisk(Data):
     def load(self) -> Dataset:
         """Open the inputs, and read the targets."""
         x_train, x_test = (_open(path, self.x) for path in (self.x_train, self.x_test))
-        y_train, y_test = (_in_memory(path, self.y) for path in (self.y_train, self.y_test))
-        groups = None if self.groups is None else _in_memory(self.groups, self.owner)
+        y_train, y_test = (_load_into_memory(path, self.y) for path in (self.y_train, self.y_test))
+        groups = None if self.groups is None else _load_into_memory(self.groups, self.owner)
         try:
             arrays = Arrays(
                 x_train, y_train, x_test, y_test, groups, classes=self.classes, normalize=self.normalize
             )
         except ConfigError as error:
             raise DataError(str(error).replace("Arrays.", "OnDisk.")) from None
-        return record_usage(arrays.load(), self.x_train, "rows", len(x_train) + len(x_test))
+        return record_input_usage(arrays.load(), self.x_train, "rows", len(x_train) + len(x_test))
 
 
-def _local_file(path: str, name: Name) -> SamePath | PlainCopy:
+def _local_path_getter(path: str, name: Name) -> FixedPathResolver | PlainCopy:
     """Return a callable that gives the path of an .npy file on each machine."""
     if path.lower().endswith(".npy") and "://" not in path:
-        file = existing(path, "Write one with np.save, or np.lib.format.open_memmap.")
-        return SamePath(str(file.absolute()))
-    return PlainCopy(path if "://" in path else str(expanded(path).absolute()), name)
+        file = require_existing_file(path, "Write one with np.save, or np.lib.format.open_memmap.")
+        return FixedPathResolver(str(file.absolute()))
+    return PlainCopy(path if "://" in path else str(expand_user_path(path).absolute()), name)
 
 
 def _open(path: str, name: Name) -> FileArray:
     """Open the array at a path or URL without reading it."""
-    place = _local_file(path, name)
+    place = _local_path_getter(path, name)
     facts = place().stat()
-    array = _in_file(place, (facts.st_ino, facts.st_size, facts.st_mtime_ns))
+    array = _cached_file_array(place, (facts.st_ino, facts.st_size, facts.st_mtime_ns))
     if array is None:
         raise DataError(
             f"{path} holds no numbers, no examples, or an array that is not in C order. Write it again with "
@@ -91,16 +91,16 @@ def _open(path: str, name: Name) -> FileArray:
 
 
 @functools.lru_cache(maxsize=8)
-def _in_file(place: SamePath | PlainCopy, version: tuple[int, ...]) -> FileArray | None:
+def _cached_file_array(place: FixedPathResolver | PlainCopy, version: tuple[int, ...]) -> FileArray | None:
     """Return the same object until the file changes, since it caches what was computed from all rows."""
-    return in_file(_map(place()), place)
+    return memmap_as_file_array(_memory_map_npy(place()), place)
 
 
-def _in_memory(path: str, name: str) -> np.ndarray:
-    return np.array(_map(_local_file(path, name)()))
+def _load_into_memory(path: str, name: str) -> np.ndarray:
+    return np.array(_memory_map_npy(_local_path_getter(path, name)()))
 
 
-def _map(file: Path) -> np.ndarray:
+def _memory_map_npy(file: Path) -> np.ndarray:
     try:
         return np.load(file, mmap_mode="r", allow_pickle=False)
     except (ValueError, OSError, EOFError) as error:

@@ -14,18 +14,18 @@ from raysim._clients.datasets.file_array import LazyArray
 from raysim._clients.hardware import global_generators, memory_estimate
 from raysim._clients.round_plan import IndexVectors, Shards
 from raysim._core import streams
-from raysim._core.common.name_hints import hinted
-from raysim._core.common.placeholder_data import require_arrays
+from raysim._core.common.name_hints import with_argument_hints
+from raysim._core.common.placeholder_data import require_real_arrays
 from raysim._core.files.file_paths import PathText
 from raysim._core.interfaces import Data, DataError, Dataset, Loss
 from raysim._core.plugin import ConfigError, Count, Opaque, Plugin
-from raysim._core.traits import trait
+from raysim._core.traits import get_component_trait
 from raysim.data.common import loading, test_sets
 
 SOURCES = ("share", "data", "path", "x")
 
 
-@hinted
+@with_argument_hints
 @dataclass(frozen=True)
 class Public(Plugin):
     """Examples that the server and all clients have. Rules read them as ``clients.public`` and ``cohort.public``.
@@ -70,7 +70,9 @@ class Public(Plugin):
     def warnings_in(self, experiment: Any) -> Iterator[str]:
         """Warn if nothing reads the examples. A share has its use even then: a baseline gets the same clients."""
         rule = experiment.rule
-        is_read = trait(rule, "needs_public") or global_generators.has_own_code([rule, experiment.probes])
+        is_read = get_component_trait(rule, "needs_public") or global_generators.contains_user_code(
+            [rule, experiment.probes]
+        )
         if self.share is None and not is_read:
             yield f"Simulation.public has no effect: {type(rule).__name__} reads no public data. Leave it out."
 
@@ -92,7 +94,7 @@ def as_public(value: Any) -> Any:
     return Public(x=value)
 
 
-def with_public(
+def with_public_examples(
     dataset: Dataset, public: Public | None, data: Data, read: Dataset, loss: Loss | None, seed: int
 ) -> Dataset:
     """Return a data set with its public examples; arguments as for ``test_sets.with_test_sets``.
@@ -103,7 +105,7 @@ def with_public(
     """
     if public is None:
         return dataset
-    require_arrays(dataset, "Simulation.public")
+    require_real_arrays(dataset, "Simulation.public")
     if dataset.loss.of_network:
         raise ConfigError(
             "Simulation.public is for rules that read a network's outputs, but this network returns its own loss. Use "
@@ -111,15 +113,17 @@ def with_public(
         )
     try:
         if public.share is None:
-            with global_generators.seeded("public"):
-                x, y = test_sets.of_source(public, data, read, public=True, labels=public.labels)
+            with global_generators.seed_generators_inside("public"):
+                x, y = test_sets.load_encoded_examples(public, data, read, public=True, labels=public.labels)
             test_sets.require_examples(x, x if y is None else y)
         else:
             x = read.x_train
             y = read.y_train if public.labels else None
             dataset = replace(dataset, optimum=None)  # it is that of all examples
         chosen_m = _draw_positions(public, len(x), seed)
-        memory_estimate.require("its examples", len(chosen_m) * float(x[:1].nbytes), "Set Public.examples.")
+        memory_estimate.require_enough_memory(
+            "its examples", len(chosen_m) * float(x[:1].nbytes), "Set Public.examples."
+        )
         if y is None:
             return replace(dataset, x_public=x[chosen_m])
         # A loss may convert the targets.
@@ -131,7 +135,7 @@ def with_public(
     return replace(dataset, x_public=made.x_test, y_public=made.y_test)
 
 
-def split_rest(
+def partition_non_public(
     split: Callable[[Dataset, int], Sequence[np.ndarray]], dataset: Dataset, public: Public | None, seed: int
 ) -> Sequence[np.ndarray]:
     """Apply a partition to the examples that are not public; return positions in the whole training set."""

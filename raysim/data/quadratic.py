@@ -9,7 +9,7 @@ import torch
 from pydantic import Field
 from torch import Tensor
 
-from raysim._clients.hardware.torch_defaults import torch_defaults
+from raysim._clients.hardware.torch_defaults import use_torch_defaults
 from raysim._core import streams
 from raysim._core.interfaces import Data, Dataset
 from raysim._core.losses import SquaredError
@@ -66,13 +66,15 @@ class Quadratic(Data):
         """Return the minimum number of values that ``load()`` computes."""
         return self.clients * self.examples * self.dimension + self.dimension**2
 
-    @torch_defaults()
+    @use_torch_defaults()
     def load(self) -> Dataset:
         """Make the examples, client by client, and solve for the exact minimiser."""
-        design = self._normal("design", torch.arange(self.clients), self.examples, self.dimension)
-        root = torch.linalg.qr(design).Q * square_root(self.examples * self._curvatures())[:, None, :]
-        x = (root @ self._directions().T).float()
-        y = (x.double() @ self._optima()[:, :, None]).float()
+        design = self._draw_normal("design", torch.arange(self.clients), self.examples, self.dimension)
+        root = (
+            torch.linalg.qr(design).Q * square_root(self.examples * self._hessian_eigenvalues())[:, None, :]
+        )
+        x = (root @ self._hessian_eigenvectors().T).float()
+        y = (x.double() @ self._client_optima()[:, :, None]).float()
         x = x.flatten(0, 1)
         y = y.flatten(0, 1)
         x64 = x.double()
@@ -90,30 +92,32 @@ class Quadratic(Data):
             optimum=optimum.numpy(),
         )
 
-    def _normal(self, purpose: str, ids: Tensor, *shape: int) -> Tensor:
+    def _draw_normal(self, purpose: str, ids: Tensor, *shape: int) -> Tensor:
         """Standard normal float64; a client's numbers do not depend on how many clients there are."""
         return streams.normal(streams.key(self.seed, "quadratic", purpose, ids), *shape).double()
 
-    def _directions(self) -> Tensor:
+    def _hessian_eigenvectors(self) -> Tensor:
         """Eigenvectors of every H_i, as columns [dimension, dimension]."""
-        return torch.linalg.qr(self._normal("directions", torch.tensor(0), self.dimension, self.dimension)).Q
+        return torch.linalg.qr(
+            self._draw_normal("directions", torch.tensor(0), self.dimension, self.dimension)
+        ).Q
 
-    def _curvatures(self) -> Tensor:
+    def _hessian_eigenvalues(self) -> Tensor:
         """Eigenvalues of every H_i, [clients, dimension]."""
         place = (
             torch.linspace(-1, 0, self.dimension, dtype=torch.float64)
             if self.dimension > 1
             else torch.zeros(1)
         )
-        log_spread = self.curvature_spread * self._normal(
+        log_spread = self.curvature_spread * self._draw_normal(
             "curvature", torch.arange(self.clients), self.dimension
         )
         return self.condition**place * log_spread.exp()
 
-    def _optima(self) -> Tensor:
+    def _client_optima(self) -> Tensor:
         """w_i of every client, [clients, dimension]."""
-        centre = self._normal("centre", torch.tensor(0), self.dimension)
-        offset = self._normal("offset", torch.arange(self.clients), self.dimension)
+        centre = self._draw_normal("centre", torch.tensor(0), self.dimension)
+        offset = self._draw_normal("offset", torch.arange(self.clients), self.dimension)
         offset = offset - offset.mean(0)
         length = square_root(offset.square().sum(-1).mean())
         return centre / centre.norm() + self.heterogeneity * offset / length.clamp(min=1e-12)

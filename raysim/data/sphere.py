@@ -10,8 +10,8 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from raysim._clients.hardware.torch_defaults import torch_defaults
-from raysim._core.common.placeholder_data import require_arrays
+from raysim._clients.hardware.torch_defaults import use_torch_defaults
+from raysim._core.common.placeholder_data import require_real_arrays
 from raysim._core.interfaces import Data, Dataset
 from raysim._core.losses import SquaredError
 from raysim._core.plugin import ConfigError
@@ -67,11 +67,11 @@ class UnitSphere(Data):
         """Return the minimum number of values that ``load()`` computes."""
         return self.data.numbers()
 
-    @torch_defaults()
+    @use_torch_defaults()
     def load(self) -> Dataset:
         """Load the data and project its inputs."""
         data, name = self.data.load(), type(self.data).__name__
-        require_arrays(data, "UnitSphere")
+        require_real_arrays(data, "UnitSphere")
         if data.augment is not None:
             raise ConfigError(
                 f"UnitSphere flattens its inputs, which does not work with the random crops of {name}. Leave "
@@ -80,7 +80,7 @@ class UnitSphere(Data):
         loss = data.loss
         if self.targets == "one-hot":
             loss = _one_hot_loss(data, name)
-        x_train, x_test = (_project(x, name) for x in (data.x_train, data.x_test))
+        x_train, x_test = (_project_onto_sphere(x, name) for x in (data.x_train, data.x_test))
         return dataclasses.replace(data, x_train=x_train, x_test=x_test, loss=loss, optimum=None)
 
 
@@ -95,7 +95,7 @@ def _one_hot_loss(data: Dataset, name: str) -> OneHotError:
     )
 
 
-def _project(x: np.ndarray, name: str) -> np.ndarray:
+def _project_onto_sphere(x: np.ndarray, name: str) -> np.ndarray:
     """Flatten inputs and scale them to length 1, float32."""
     if x.dtype.kind != "f":
         raise ConfigError(

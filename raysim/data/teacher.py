@@ -8,7 +8,7 @@ from typing import ClassVar
 import torch
 from torch import Tensor
 
-from raysim._clients.hardware.torch_defaults import torch_defaults
+from raysim._clients.hardware.torch_defaults import use_torch_defaults
 from raysim._core import streams
 from raysim._core.interfaces import Data, Dataset
 from raysim._core.losses import SquaredError
@@ -56,16 +56,16 @@ class Teacher(Data):
         """Return the minimum number of values that ``load()`` computes."""
         return (self.examples + self.test) * max(self.dimension, self.width) + self.width * self.dimension
 
-    @torch_defaults()
+    @use_torch_defaults()
     def load(self) -> Dataset:
         """Draw inputs and compute the teacher's outputs, [n, 1]."""
-        x_train, y_train = self._examples("train", self.examples)
-        x_test, y_test = self._examples("test", self.test)
+        x_train, y_train = self._draw_examples("train", self.examples)
+        x_test, y_test = self._draw_examples("test", self.test)
         y_train += self.noise * streams.normal(streams.key(self.seed, "teacher", "noise"), self.examples, 1)
         arrays = (part.numpy() for part in (x_train, y_train, x_test, y_test))
         return Dataset(*arrays, loss=SquaredError(), outputs=1)
 
-    def _examples(self, part: str, number: int) -> tuple[Tensor, Tensor]:
+    def _draw_examples(self, part: str, number: int) -> tuple[Tensor, Tensor]:
         x = streams.normal(streams.key(self.seed, "teacher", part), number, self.dimension)
         if self.sphere:
             x = x / x.norm(dim=-1, keepdim=True)

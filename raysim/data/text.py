@@ -10,14 +10,14 @@ from typing import Annotated, Any, ClassVar
 import numpy as np
 from pydantic import Field
 
-from raysim._core.files.file_paths import PathText, existing
+from raysim._core.files.file_paths import PathText, require_existing_file
 from raysim._core.files.text_files import decode_text
 from raysim._core.interfaces import Data, DataError, Dataset
 from raysim._core.losses import CrossEntropy
 from raysim._core.plugin import Count
-from raysim.data.common.unused_input_warning import LeftOut, record_usage
+from raysim.data.common.unused_input_warning import LeftOut, record_input_usage
 from raysim.data.tokenizers import AnyTokenizer
-from raysim.data.tokens.speeches import speeches_in
+from raysim.data.tokens.speeches import split_by_speaker
 from raysim.data.tokens.structured import warn_unless_prose
 from raysim.data.tokens.token_rows import windows
 
@@ -61,7 +61,9 @@ class Text(Data):
 
     def load(self) -> Dataset:
         """Load the windows, speaker by speaker."""
-        file = existing(self.path, "Use any plain text, such as Tiny Shakespeare, which has speakers.")
+        file = require_existing_file(
+            self.path, "Use any plain text, such as Tiny Shakespeare, which has speakers."
+        )
         try:
             content = file.read_bytes()
             text = decode_text(gzip.decompress(content) if content.startswith(b"\x1f\x8b") else content)
@@ -70,7 +72,7 @@ class Text(Data):
         # Files that were joined have their byte order marks at the beginning of lines.
         text = text.replace("\r\n", "\n").replace("\r", "\n").replace("\n\ufeff", "\n")
         warn_unless_prose(file, text)
-        by_speaker, preface = speeches_in(text, self.speakers)
+        by_speaker, preface = split_by_speaker(text, self.speakers)
         speeches = list(by_speaker.values())
         if self.speakers and len(speeches) < 2:
             raise DataError(
@@ -113,9 +115,9 @@ class Text(Data):
             LeftOut("after the last whole window", enough - used, "Lower Text.length."),
         )
         if self.tokenizer is None:
-            return record_usage(made, str(file), "characters", used, *unspoken, *uncut)
-        made = record_usage(made, str(file), "characters", spoken, *unspoken)
-        return record_usage(made, str(file), "tokens", used, *uncut)
+            return record_input_usage(made, str(file), "characters", used, *unspoken, *uncut)
+        made = record_input_usage(made, str(file), "characters", spoken, *unspoken)
+        return record_input_usage(made, str(file), "tokens", used, *uncut)
 
     def _tokens(self, text: str, speeches: list[str]) -> tuple[list[np.ndarray], int, dict[str, Any]]:
         """Return each speaker's text in tokens, the size of the vocabulary, and its entry for the notes."""

@@ -11,13 +11,13 @@ from typing import Any
 import numpy as np
 
 from raysim._core.files.file_paths import PathText
-from raysim._core.files.folder_names import expanded
-from raysim._core.files.suffixes import in_any_case
+from raysim._core.files.folder_names import expand_user_path
+from raysim._core.files.suffixes import case_insensitive_glob
 from raysim._core.interfaces import Data, DataError, Dataset
 from raysim._core.plugin import ConfigError, Count
 from raysim.data.common.examples import NO_LABELS, ClientExamples, join_clients, make_dataset
 from raysim.data.common.optional_packages import import_optional
-from raysim.data.common.unused_input_warning import LeftOut, record_usage
+from raysim.data.common.unused_input_warning import LeftOut, record_input_usage
 from raysim.data.pixels.images import levels
 from raysim.data.tokenizers import AnyTokenizer, Characters, Tokenizer, Words
 from raysim.data.tokens.token_rows import text_dataset
@@ -61,9 +61,9 @@ class TFF(Data):
 
     def load(self) -> Dataset:
         """Load the clients' examples, in alphabetical order of the clients."""
-        files = _files(expanded(self.folder).absolute())
-        with _groups(files[0]) as train, _groups(files[1]) as test:
-            column = self.x or _column(files[0], train)
+        files = _find_train_and_test_files(expand_user_path(self.folder).absolute())
+        with _open_client_groups(files[0]) as train, _open_client_groups(files[1]) as test:
+            column = self.x or _input_column_name(files[0], train)
             if column not in _TEXTS and (self.tokenizer or self.length):
                 raise ConfigError(
                     f"TFF.tokenizer and length apply to texts, not to {column}. Leave them out."
@@ -86,11 +86,13 @@ class TFF(Data):
         else:
             made = make_dataset(source, parts[0], parts[1], classes=self.classes, normalize=self.normalize)
         used = len(names) + len(tested)
-        return record_usage(made, source, "clients", used, LeftOut("beyond TFF.clients", present - used))
+        return record_input_usage(
+            made, source, "clients", used, LeftOut("beyond TFF.clients", present - used)
+        )
 
     def _client(self, file: Path, groups: Any, name: str, column: str) -> ClientExamples:
-        x = _array(file, groups, name, column)
-        y = NO_LABELS if column in _TEXTS else _array(file, groups, name, self.y)
+        x = _read_client_column(file, groups, name, column)
+        y = NO_LABELS if column in _TEXTS else _read_client_column(file, groups, name, self.y)
         if not len(x):
             raise DataError(f"{file}: the client {name} has no examples. Leave such clients out.")
         if column not in _TEXTS and len(x) != len(y):
@@ -105,12 +107,12 @@ class TFF(Data):
         return ClientExamples(name, str(file), x, y)
 
 
-def _files(place: Path) -> tuple[Path, Path]:
+def _find_train_and_test_files(place: Path) -> tuple[Path, Path]:
     # Archives from macOS have a hidden twin of each file.
     trains = (
         [place]
         if place.is_file()
-        else sorted(f for f in place.glob("*_train" + in_any_case(".h5")) if f.name[0] != ".")
+        else sorted(f for f in place.glob("*_train" + case_insensitive_glob(".h5")) if f.name[0] != ".")
     )
     if len(trains) != 1:
         candidates = (
@@ -131,7 +133,7 @@ def _files(place: Path) -> tuple[Path, Path]:
 
 
 @contextlib.contextmanager
-def _groups(file: Path) -> Iterator[Any]:
+def _open_client_groups(file: Path) -> Iterator[Any]:
     h5py = import_optional("h5py", "hdf5")
     try:
         opened = h5py.File(file, "r")
@@ -145,7 +147,7 @@ def _groups(file: Path) -> Iterator[Any]:
         yield opened[_EXAMPLES]
 
 
-def _column(file: Path, groups: Any) -> str:
+def _input_column_name(file: Path, groups: Any) -> str:
     """Return the column of the inputs of a known data set."""
     has = list(groups[next(iter(groups))])
     known = [column for column in ("pixels", "image", *_TEXTS) if column in has]
@@ -156,7 +158,7 @@ def _column(file: Path, groups: Any) -> str:
     return known[0]
 
 
-def _array(file: Path, groups: Any, name: str, column: str) -> np.ndarray:
+def _read_client_column(file: Path, groups: Any, name: str, column: str) -> np.ndarray:
     """Read a column of one client; texts as objects, labels [n, 1] as [n]."""
     group = groups[name]
     if column not in group:

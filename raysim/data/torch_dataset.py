@@ -12,10 +12,16 @@ import numpy as np
 from raysim._core import streams
 from raysim._core.interfaces import Data, DataError, Dataset
 from raysim._core.plugin import ConfigError, Count, Opaque, shown
-from raysim.data.common.convert import as_owners
-from raysim.data.common.examples import RawExamples, hold_out, make_dataset
+from raysim.data.common.convert import to_owner_ids
+from raysim.data.common.examples import RawExamples, make_dataset, split_train_test
 from raysim.data.pytorch import lazy_rows
-from raysim.data.pytorch.client_datasets import ClientSets, as_set, call_seeded, is_function, needs_argument
+from raysim.data.pytorch.client_datasets import (
+    ClientSets,
+    as_map_style_dataset,
+    call_seeded,
+    is_dataset_factory,
+    needs_argument,
+)
 from raysim.data.pytorch.items import ItemReader
 from raysim.data.pytorch.user_items import OwnItems, OwnTests
 
@@ -77,21 +83,21 @@ class TorchDataset(Data):
                 f"TorchDataset.x must name arguments of the network's forward, got {list(self.x)}. Write a single "
                 "input without a list."
             )
-        if not is_function(self.test) and not (isinstance(self.test, float) and 0 < self.test < 1):
+        if not is_dataset_factory(self.test) and not (isinstance(self.test, float) and 0 < self.test < 1):
             if isinstance(self.test, (int, float, type(None))):
                 raise ConfigError(
                     f"TorchDataset.test must be a Dataset, or a share between 0 and 1, got {self.test}."
                 )
-            ClientSets.sets_and_names("test", self.test)
+            ClientSets.datasets_and_names("test", self.test)
         if self._is_lazy:
-            number = len(self._ids())
+            number = len(self._client_ids())
             if isinstance(self.sizes, tuple) and len(self.sizes) != number:
                 raise ConfigError(f"TorchDataset.sizes has {len(self.sizes)} numbers for {number} clients.")
-        elif self.sizes is not None or (is_function(self.test) and needs_argument(self.test)):
+        elif self.sizes is not None or (is_dataset_factory(self.test) and needs_argument(self.test)):
             what = "sizes" if self.sizes is not None else "test as a function of the client"
             raise ConfigError(f"TorchDataset.{what} needs a function of the client as TorchDataset.train.")
-        elif not is_function(self.train):
-            self._check_clients(*ClientSets.sets_and_names("train", self.train))
+        elif not is_dataset_factory(self.train):
+            self._check_clients(*ClientSets.datasets_and_names("train", self.train))
 
     def load(self) -> Dataset:
         """Read every item once; or, of a function of the client, the test set and a few others."""
@@ -99,7 +105,7 @@ class TorchDataset(Data):
         sets, names = reader.sets, reader.sets.names
         client_n = sets.owners() if self.clients is None or names is not None else np.asarray(self.clients)
         if isinstance(self.test, float):
-            tester, (trains_n, tests_n) = reader, self._held_out(sets, client_n)
+            tester, (trains_n, tests_n) = reader, self._split_train_test(sets, client_n)
         else:
             tester, trains_n = (
                 ItemReader(self._test_sets(), reader.keys.x, reader.keys.y),
@@ -107,14 +113,14 @@ class TorchDataset(Data):
             )
             tests_n = np.arange(tester.sets.start_N[-1])
         client_n = client_n[trains_n]
-        read_n = trains_n[lazy_rows.sample(client_n)] if self._is_lazy else trains_n
+        read_n = trains_n[lazy_rows.sample_example_positions(client_n)] if self._is_lazy else trains_n
         (x, y, inputs), (x_test, y_test, others) = reader.read(read_n), tester.read(tests_n)
         if others != inputs:
             raise DataError(f"TorchDataset: train has the inputs {inputs}, but test has {others}.")
         own = client_n if names is None and self.clients is not None else None
         train = RawExamples(x, y, lambda i: sets.place(read_n[i]), own)
         test = RawExamples(x_test, y_test, lambda i: tester.sets.place(tests_n[i]))
-        classes = self.classes or (lazy_rows.classes_in(train, test) if self._is_lazy else None)
+        classes = self.classes or (lazy_rows.count_classes(train, test) if self._is_lazy else None)
         made = make_dataset(
             "TorchDataset",
             train,
@@ -125,7 +131,7 @@ class TorchDataset(Data):
             is_drawn=isinstance(self.test, float),
         )
         if self._is_lazy:
-            made = lazy_rows.with_all_examples(made, reader, trains_n)
+            made = lazy_rows.with_lazy_training_rows(made, reader, trains_n)
         if names is not None:
             owners = () if isinstance(names, range) else [str(name) for name in names]
             made = dataclasses.replace(made, groups=client_n, owners=owners, sorts_owners=False)
@@ -137,9 +143,9 @@ class TorchDataset(Data):
     @property
     def _is_lazy(self) -> bool:
         counted = isinstance(self.clients, (int, np.integer))
-        return is_function(self.train) and (counted or needs_argument(self.train))
+        return is_dataset_factory(self.train) and (counted or needs_argument(self.train))
 
-    def _ids(self) -> Sequence[Any]:
+    def _client_ids(self) -> Sequence[Any]:
         """Return the arguments of a function of the client."""
         ids = self.clients.tolist() if hasattr(self.clients, "tolist") else self.clients
         ids = range(ids) if type(ids) is int else ids
@@ -158,28 +164,30 @@ class TorchDataset(Data):
                 "TorchDataset.train has a data set for each client, so leave TorchDataset.clients out."
             )
         if self.clients is not None:
-            as_owners(self.clients, len(as_set("TorchDataset.train", sets[0])), "TorchDataset.clients")
+            to_owner_ids(
+                self.clients, len(as_map_style_dataset("TorchDataset.train", sets[0])), "TorchDataset.clients"
+            )
 
     def _training_sets(self) -> ClientSets:
         if self._is_lazy:
-            ids = self._ids()
+            ids = self._client_ids()
             sizes = None if self.sizes is None else np.broadcast_to(self.sizes, len(ids)).astype(np.int64)
             return ClientSets("train", self.train, ids, sizes)
-        sets, names = ClientSets.sets_and_names(
-            "train", call_seeded(self.train) if is_function(self.train) else self.train
+        sets, names = ClientSets.datasets_and_names(
+            "train", call_seeded(self.train) if is_dataset_factory(self.train) else self.train
         )
         self._check_clients(sets, names)
         return ClientSets("train", sets, names)
 
     def _test_sets(self) -> ClientSets:
-        if not is_function(self.test):
-            return ClientSets("test", *ClientSets.sets_and_names("test", self.test))
+        if not is_dataset_factory(self.test):
+            return ClientSets("test", *ClientSets.datasets_and_names("test", self.test))
         if not needs_argument(self.test):
-            return ClientSets("test", *ClientSets.sets_and_names("test", call_seeded(self.test, key=1)))
-        ids, sets, size = self._ids(), {}, 0
-        for client in lazy_rows.in_random_order(len(ids)).tolist():
+            return ClientSets("test", *ClientSets.datasets_and_names("test", call_seeded(self.test, key=1)))
+        ids, sets, size = self._client_ids(), {}, 0
+        for client in lazy_rows.shuffle_clients_for_test(len(ids)).tolist():
             data = call_seeded(self.test, ids[client], key=int(streams.key("test", client)))
-            if len(data := as_set(f"TorchDataset.test({ids[client]!r})", data)):
+            if len(data := as_map_style_dataset(f"TorchDataset.test({ids[client]!r})", data)):
                 sets[client], size = data, size + len(data)
             if size >= lazy_rows.TESTS:
                 break
@@ -187,10 +195,10 @@ class TorchDataset(Data):
             raise DataError("TorchDataset.test has no items for any client.")
         return ClientSets("test", [sets[c] for c in sorted(sets)], [ids[c] for c in sorted(sets)])
 
-    def _held_out(self, sets: ClientSets, client_n: np.ndarray) -> tuple[np.ndarray, np.ndarray]:
+    def _split_train_test(self, sets: ClientSets, client_n: np.ndarray) -> tuple[np.ndarray, np.ndarray]:
         """Return the positions to train on and to test on."""
         if not self._is_lazy:
-            return hold_out(client_n, len(client_n), self.test)
+            return split_train_test(client_n, len(client_n), self.test)
         some_n = np.flatnonzero(lazy_rows.draw_test_clients(sets.sizes_N, self.test)[client_n])
-        tests_n = some_n[hold_out(client_n[some_n], len(some_n), self.test)[1]]
+        tests_n = some_n[split_train_test(client_n[some_n], len(some_n), self.test)[1]]
         return np.delete(np.arange(len(client_n)), tests_n), tests_n

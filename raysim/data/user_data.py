@@ -7,11 +7,11 @@ import numbers
 from collections.abc import Mapping
 from typing import Any
 
-from raysim._core.callable_components import Called, called_without_fields
+from raysim._core.callable_components import Called, wrap_callable_no_arguments
 from raysim._core.interfaces import Data, Dataset
 from raysim._core.plugin import ConfigError, shown
 from raysim.data.arrays import Arrays
-from raysim.data.pytorch.client_datasets import are_sets, is_set
+from raysim.data.pytorch.client_datasets import is_dataset_collection, is_dataset_or_loader
 from raysim.data.torch_dataset import TorchDataset
 
 _NEEDED = "x_train, y_train, x_test, y_test"
@@ -36,7 +36,9 @@ class OwnData(Called, Data):
 
 def as_data(value: Any) -> Any:
     """Convert arrays, data sets of PyTorch, or a function that returns them, to a data set; leave others unchanged."""
-    if _are_clients(value) or (is_set(value) and not isinstance(value, (tuple, list, Data))):
+    if _is_per_client_datasets(value) or (
+        is_dataset_or_loader(value) and not isinstance(value, (tuple, list, Data))
+    ):
         if isinstance(value, tuple) and len(value) == 2:
             raise ConfigError(
                 "Data are a tuple of two data sets. If they are a training and a test set, write "
@@ -57,7 +59,7 @@ def as_data(value: Any) -> Any:
                 f"Data as a mapping take the fields of raysim.data.Arrays, got {', '.join(map(str, value))}."
             ) from None
     if isinstance(value, (tuple, list)):
-        flat = [part for pair in value for part in pair] if _is_pairs(value) else value
+        flat = [part for pair in value for part in pair] if _is_train_test_pairs(value) else value
         if len(flat) != 4:
             raise ConfigError(
                 f"Data as a tuple must be ({_NEEDED}), got {len(flat)} parts. Without a test set, hold out some "
@@ -67,7 +69,7 @@ def as_data(value: Any) -> Any:
     if not inspect.isfunction(value):
         return value
     try:
-        return called_without_fields(value, OwnData)
+        return wrap_callable_no_arguments(value, OwnData)
     except ConfigError as error:
         raise ConfigError(
             f"{error} For a function from a client's id to its data set, write "
@@ -75,18 +77,18 @@ def as_data(value: Any) -> Any:
         ) from None
 
 
-def _are_clients(value: Any) -> bool:
+def _is_per_client_datasets(value: Any) -> bool:
     """Return whether these are data sets of clients, and not arrays written as lists whose rows have two numbers."""
-    if not are_sets(value) or (isinstance(value, Mapping) and "x_train" in value):
+    if not is_dataset_collection(value) or (isinstance(value, Mapping) and "x_train" in value):
         return False
     is_row = lambda entry: isinstance(entry, (tuple, list)) and isinstance(entry[0], numbers.Number)
     is_array = lambda part: isinstance(part, (tuple, list)) and bool(part) and is_row(part[0])
     if isinstance(value, Mapping):
         return True
-    arrays = [part for pair in value for part in pair] if _is_pairs(value) else value
+    arrays = [part for pair in value for part in pair] if _is_train_test_pairs(value) else value
     return not (len(arrays) == 4 and is_array(arrays[1]))
 
 
-def _is_pairs(value: tuple[Any, ...] | list[Any]) -> bool:
+def _is_train_test_pairs(value: tuple[Any, ...] | list[Any]) -> bool:
     """Return whether these are (x_train, y_train), (x_test, y_test)."""
     return len(value) == 2 and all(isinstance(pair, (tuple, list)) and len(pair) == 2 for pair in value)

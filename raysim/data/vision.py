@@ -16,16 +16,16 @@ import numpy as np
 
 from raysim._core import torchvision_import
 from raysim._core.files.file_paths import PathText
-from raysim._core.files.folder_names import expanded
+from raysim._core.files.folder_names import expand_user_path
 from raysim._core.interfaces import Data, DataError, Dataset
 from raysim._core.losses import CrossEntropy
 from raysim._core.warning_categories import DataWarning
 from raysim.data.augment import crop_and_flip
 from raysim.data.augmentations import Augmentation
 from raysim.data.augmentations.augmentation import with_augmentation
-from raysim.data.common.unused_input_warning import record_usage
+from raysim.data.common.unused_input_warning import record_input_usage
 from raysim.data.pixels import idx_files, vision_files
-from raysim.data.pixels.images import channels_first, from_bytes
+from raysim.data.pixels.images import channels_first, normalise_byte_images
 
 _UNREADABLE = (
     RuntimeError,
@@ -67,7 +67,7 @@ class MNIST(Data):
 
     def load(self) -> Dataset:
         """Read the images as ``torchvision.datasets.MNIST`` does."""
-        return _images(self)
+        return _load_image_dataset(self)
 
 
 @dataclass(frozen=True)
@@ -97,7 +97,7 @@ class FashionMNIST(Data):
 
     def load(self) -> Dataset:
         """Read the images as ``torchvision.datasets.FashionMNIST`` does."""
-        return _images(self)
+        return _load_image_dataset(self)
 
 
 @dataclass(frozen=True)
@@ -126,7 +126,7 @@ class CIFAR10(Data):
 
     def load(self) -> Dataset:
         """Read the images with ``torchvision.datasets.CIFAR10``."""
-        return _images(self)
+        return _load_image_dataset(self)
 
 
 @dataclass(frozen=True)
@@ -155,20 +155,20 @@ class CIFAR100(Data):
 
     def load(self) -> Dataset:
         """Read the images with ``torchvision.datasets.CIFAR100``."""
-        return _images(self)
+        return _load_image_dataset(self)
 
 
-def _images(data: MNIST | FashionMNIST | CIFAR10 | CIFAR100) -> Dataset:
+def _load_image_dataset(data: MNIST | FashionMNIST | CIFAR10 | CIFAR100) -> Dataset:
     train, test = _read(data)
     name = type(data).__name__
-    if (published := vision_files.published_as(train.targets)) not in (None, name):
+    if (published := vision_files.identify_mnist_variant(train.targets)) not in (None, name):
         warnings.warn(
             f"The files in {data.root} are those of {published}. Use {published} in place of {name}.",
             DataWarning,
             stacklevel=3,
         )
     raw = [channels_first(np.asarray(part.data)) for part in (train, test)]
-    x_train, x_test, notes = from_bytes(raw[0], raw[1], normalize=data.normalize)
+    x_train, x_test, notes = normalise_byte_images(raw[0], raw[1], normalize=data.normalize)
     changes = data.augment
     made = Dataset(
         x_train=x_train,
@@ -180,7 +180,7 @@ def _images(data: MNIST | FashionMNIST | CIFAR10 | CIFAR100) -> Dataset:
         augment=crop_and_flip if changes is True else None,
         notes=notes | {"labels": list(train.classes)},
     )
-    made = record_usage(made, data.root, "images", len(x_train) + len(x_test))
+    made = record_input_usage(made, data.root, "images", len(x_train) + len(x_test))
     return with_augmentation(made, changes if isinstance(changes, tuple) else ())
 
 
@@ -188,7 +188,7 @@ def _read(data: MNIST | FashionMNIST | CIFAR10 | CIFAR100) -> list[Any]:
     """Return the training and test set."""
     name = type(data).__name__
     kind = idx_files.READERS.get(name) or getattr(torchvision_import.datasets(), name)
-    root = expanded(data.root)
+    root = expand_user_path(data.root)
     root = root.parent if root.is_file() else root  # the download itself was named
     needed = vision_files.needed_files(kind, root)
     found = vision_files.find_files(kind, root)
@@ -199,16 +199,16 @@ def _read(data: MNIST | FashionMNIST | CIFAR10 | CIFAR100) -> list[Any]:
             return _read(replace(data, download=False))
     try:
         if data.download or len(found) < len(needed) or list(found.values()) == needed:
-            return _parts(kind, root, data.download)
+            return _open_train_and_test(kind, root, data.download)
         # The user's folder may be read-only, or in use by other runs.
         with tempfile.TemporaryDirectory() as scratch:
             vision_files.unpack(found, vision_files.needed_files(kind, Path(scratch))[0].parent)
-            return _parts(kind, Path(scratch), download=False)
+            return _open_train_and_test(kind, Path(scratch), download=False)
     except _UNREADABLE as error:
         raise DataError(_message(kind, root, found, data, error)) from error
 
 
-def _parts(kind: Any, root: Path, download: bool) -> list[Any]:
+def _open_train_and_test(kind: Any, root: Path, download: bool) -> list[Any]:
     parts = [kind(root, train=train, download=download) for train in (True, False)]
     for part in parts:
         if len(part.data) != len(part.targets):

@@ -3,7 +3,7 @@
 To add one, write a file here and add its name below.
 """
 
-from raysim._core.common.name_hints import add_hints
+from raysim._core.common.name_hints import add_hints_to_package
 from raysim._exchange.clock.base_classes import Availability, Distribution, Waiting
 from raysim.devices.chosen import Chosen
 from raysim.devices.column import Column
@@ -33,4 +33,4 @@ __all__ = [
     "Waiting",
 ]
 
-add_hints(__name__)
+add_hints_to_package(__name__)

@@ -11,7 +11,7 @@ from torch import Tensor
 from raysim._core.files.file_paths import PathText
 from raysim._core.plugin import ConfigError
 from raysim._exchange.clock.base_classes import Distribution
-from raysim.devices.table_files import column_of, numbers_of, table_of
+from raysim.devices.table_files import column_to_floats, find_column, read_device_table
 from raysim.devices.units import Quantity, factor
 
 QUANTITIES: dict[str, Quantity] = {"up": "rate", "down": "rate", "latency": "time"}
@@ -44,16 +44,16 @@ class Column(Distribution):
 
     def rows(self) -> int:
         """Number of clients in the file."""
-        return table_of(self.path, self.clients).devices
+        return read_device_table(self.path, self.clients).devices
 
     def names(self) -> Sequence[str]:
         """Names of the devices in the file."""
-        return table_of(self.path, self.clients).names
+        return read_device_table(self.path, self.clients).names
 
     def unit(self, field: str) -> float:
         """Factor from the column's unit to that of the field."""
         column, wanted = (
-            column_of(table_of(self.path, self.clients).source, self.column),
+            find_column(read_device_table(self.path, self.clients).source, self.column),
             QUANTITIES.get(field, "ratio"),
         )
         lasts = column.dtype.kind == "m"  # durations, which are read as seconds
@@ -64,12 +64,12 @@ class Column(Distribution):
 
     def fit(self, clients: int) -> None:
         """Refuse a table without exactly one positive number for each client."""
-        table_of(self.path, self.clients).require_order(self.path, clients)
+        read_device_table(self.path, self.clients).require_assignable_devices(self.path, clients)
         self.fit_by_name()
 
     def fit_by_name(self) -> None:
         """Refuse a table without exactly one positive number for each of its devices."""
-        table, value_n = table_of(self.path, self.clients), self._numbers()
+        table, value_n = read_device_table(self.path, self.clients), self._read_values()
         name = lambda client: repr(table.names[client]) if table.names else client
         twice = np.flatnonzero(np.bincount(table.client_n) > 1)
         if len(twice):
@@ -82,11 +82,11 @@ class Column(Distribution):
 
     def draw(self, key_C: Tensor, ids_C: np.ndarray) -> np.ndarray:
         """The clients' numbers from the file."""
-        value_n = self._numbers()
+        value_n = self._read_values()
         value_N = np.empty(len(value_n))
-        value_N[table_of(self.path, self.clients).client_n] = value_n
+        value_N[read_device_table(self.path, self.clients).client_n] = value_n
         return value_N[ids_C]
 
-    def _numbers(self) -> np.ndarray:
-        source = table_of(self.path, self.clients).source
-        return numbers_of(source, column_of(source, self.column))
+    def _read_values(self) -> np.ndarray:
+        source = read_device_table(self.path, self.clients).source
+        return column_to_floats(source, find_column(source, self.column))

@@ -16,7 +16,7 @@ LIKE_A_DATE = re.compile(r"\d{4}-\d\d|\d+[-/.]\d+[-/.]\d|.*\b(" + "|".join(_MONT
 """Matches the beginning of text that is meant as a date."""
 
 
-def as_iso(text: str, day_first: bool) -> str:
+def to_iso_date(text: str, day_first: bool) -> str:
     """Return a date in ISO 8601, or the text unchanged if it has no known form.
 
     Args:

@@ -12,14 +12,14 @@ import numpy as np
 from raysim._core.plugin import ConfigError, shown
 from raysim._core.warning_categories import DataWarning
 from raysim._exchange.clock.base_classes import LONGEST
-from raysim.devices.dates import LIKE_A_DATE, as_iso
-from raysim.devices.table_files import column_of, found, numbers_of
+from raysim.devices.dates import LIKE_A_DATE, to_iso_date
+from raysim.devices.table_files import column_to_floats, find_column, found
 from raysim.devices.units import factor, split
 
 if TYPE_CHECKING:
     import pandas as pd
 
-    from raysim._core.files.tables.sources import Source
+    from raysim._core.files.tables.sources import TableSource
 
 MILLISECONDS = 1e11
 """Timestamps above this cannot be seconds since 1970, as they would lie after the year 5000."""
@@ -32,7 +32,7 @@ _ZONE = r":.*(?:Z|[+-]\d\d(?::?\d\d)?)$"
 
 
 @functools.lru_cache(maxsize=4)
-def session_times(source: Source) -> tuple[np.ndarray, np.ndarray]:
+def session_times(source: TableSource) -> tuple[np.ndarray, np.ndarray]:
     """Return the start and end of each row's session in seconds; NaN for devices without one.
 
     Dates, and seconds since 1970, count from the first session of the table.
@@ -40,9 +40,9 @@ def session_times(source: Source) -> tuple[np.ndarray, np.ndarray]:
     Raises:
         ConfigError: the columns do not say when sessions begin and end.
     """
-    start = column_of(source, "start")
+    start = find_column(source, "start")
     lasts = found(source, "end") is None and found(source, "duration") is not None
-    end = column_of(source, "duration" if lasts else "end")
+    end = find_column(source, "duration" if lasts else "end")
     half = np.asarray(start.isna() != end.isna())
     if half.any():
         raise ConfigError(
@@ -50,19 +50,21 @@ def session_times(source: Source) -> tuple[np.ndarray, np.ndarray]:
             "both empty for a device that is never available."
         )
     moments = [start] if lasts else [start, end]
-    dated = [_is_date(column) for column in moments]
+    dated = [_is_date_column(column) for column in moments]
     if any(dated) and not all(dated):
         raise ConfigError(f"{source.name}: start and end must both be dates, or both numbers.")
-    start_n, *end_n = _from_dates(source, moments) if any(dated) else _from_numbers(source, moments)
-    return start_n, start_n + _seconds(source, end) if lasts else end_n[0]
+    start_n, *end_n = (
+        _times_from_dates(source, moments) if any(dated) else _times_from_numbers(source, moments)
+    )
+    return start_n, start_n + _column_in_seconds(source, end) if lasts else end_n[0]
 
 
 # ---- numbers ---------------------------------------------------------------------------------------------------------
 
 
-def _from_numbers(source: Source, moments: Sequence[pd.Series]) -> list[np.ndarray]:
+def _times_from_numbers(source: TableSource, moments: Sequence[pd.Series]) -> list[np.ndarray]:
     """Return starts, and ends if there are any, in seconds."""
-    seconds = [_seconds(source, column) for column in moments]
+    seconds = [_column_in_seconds(source, column) for column in moments]
     first, units = np.nanmin(seconds[0], initial=np.inf), [split(str(column.name))[1] for column in moments]
     if any(units) and not all(units) and any(factor(str(column.name), "time") != 1 for column in moments):
         warnings.warn(
@@ -72,7 +74,7 @@ def _from_numbers(source: Source, moments: Sequence[pd.Series]) -> list[np.ndarr
             stacklevel=2,
         )
     if not any(units) and moments[0].dtype.kind in "iuf" and first < np.inf:
-        _suspect_dates(source, seconds)
+        _check_spreadsheet_dates(source, seconds)
     if not LONGEST < first < np.inf:
         return seconds
     if first >= MILLISECONDS and not units[0]:
@@ -83,11 +85,11 @@ def _from_numbers(source: Source, moments: Sequence[pd.Series]) -> list[np.ndarr
     return [value_n - first for value_n in seconds]
 
 
-def _seconds(source: Source, column: pd.Series) -> np.ndarray:
+def _column_in_seconds(source: TableSource, column: pd.Series) -> np.ndarray:
     present = column.dropna()
     if column.dtype.kind == "O" and len(present) and ":" in str(present.iloc[0]):
         parts = column.astype(str).str.extract(f"^{_CLOCK}$").to_numpy(float)
-        _refuse_first(
+        _reject_first_unparsed(
             source, column, np.isnan(parts[:, 0]), "no time like 1:30:00, with hours, minutes and seconds"
         )
         return parts @ [3600.0, 60.0, 1.0]
@@ -95,11 +97,11 @@ def _seconds(source: Source, column: pd.Series) -> np.ndarray:
         scale = factor(str(column.name), "time")
     except ConfigError as error:
         raise ConfigError(f"{source.name}: {error}") from None
-    value_n = numbers_of(source, column, empty=True)
+    value_n = column_to_floats(source, column, empty=True)
     return value_n if scale == 1 or column.dtype.kind == "m" else value_n * scale
 
 
-def _suspect_dates(source: Source, seconds: Sequence[np.ndarray]) -> None:
+def _check_spreadsheet_dates(source: TableSource, seconds: Sequence[np.ndarray]) -> None:
     """Refuse numbers that are hardly anything but a spreadsheet's dates, and warn of those that may be dates."""
     import pandas as pd
 
@@ -135,19 +137,19 @@ def _suspect_dates(source: Source, seconds: Sequence[np.ndarray]) -> None:
 # ---- dates -----------------------------------------------------------------------------------------------------------
 
 
-def _is_date(column: pd.Series) -> bool:
+def _is_date_column(column: pd.Series) -> bool:
     if column.dtype.kind != "O":
         return column.dtype.kind == "M"
     return any(LIKE_A_DATE.match(str(value)) for value in column.dropna().head(2))
 
 
-def _from_dates(source: Source, moments: Sequence[pd.Series]) -> list[np.ndarray]:
+def _times_from_dates(source: TableSource, moments: Sequence[pd.Series]) -> list[np.ndarray]:
     """Return seconds from the earliest start. Days come before months or after them, whichever gives valid dates."""
-    readings = [[_dates(column, day_first) for column in moments] for day_first in (True, False)]
+    readings = [[_parse_dates(column, day_first) for column in moments] for day_first in (True, False)]
     lost = lambda reading: sum(int(dates.isna().sum()) for dates, _ in reading)
     readings = [reading for reading in readings if lost(reading) == min(map(lost, readings))]
     for column, (dates, _) in zip(moments, readings[0], strict=True):
-        _refuse_first(source, column, np.asarray(dates.isna()), "no date like 2026-03-01T08:00:00Z")
+        _reject_first_unparsed(source, column, np.asarray(dates.isna()), "no date like 2026-03-01T08:00:00Z")
     if len(set().union(*(zoned for _, zoned in readings[0]))) > 1:
         raise ConfigError(
             f"{source.name}: some dates have a time zone and others do not. Give all of them one."
@@ -164,7 +166,7 @@ def _from_dates(source: Source, moments: Sequence[pd.Series]) -> list[np.ndarray
     return one
 
 
-def _dates(column: pd.Series, day_first: bool) -> tuple[pd.Series, set[bool]]:
+def _parse_dates(column: pd.Series, day_first: bool) -> tuple[pd.Series, set[bool]]:
     """Return a column's dates in UTC, NaT for those that are none; and whether they have a time zone."""
     import pandas as pd
 
@@ -173,11 +175,13 @@ def _dates(column: pd.Series, day_first: bool) -> tuple[pd.Series, set[bool]]:
     parsed = lambda text: pd.to_datetime(text, format="ISO8601", utc=True, errors="coerce")
     text = column.map(str, na_action="ignore")
     if parsed(text).isna().sum() > text.isna().sum():
-        text = text.map({word: as_iso(" ".join(word.split()), day_first) for word in text.dropna().unique()})
+        text = text.map(
+            {word: to_iso_date(" ".join(word.split()), day_first) for word in text.dropna().unique()}
+        )
     return parsed(text), set(text.dropna().str.contains(_ZONE))
 
 
-def _refuse_first(source: Source, column: pd.Series, unread_n: np.ndarray, what: str) -> None:
+def _reject_first_unparsed(source: TableSource, column: pd.Series, unread_n: np.ndarray, what: str) -> None:
     """Refuse the first value that is there but could not be read."""
     wrong_n = unread_n & np.asarray(column.notna())
     if wrong_n.any():

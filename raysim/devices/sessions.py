@@ -25,27 +25,27 @@ class Recurring(Availability):
 
     def next(self, at_C: np.ndarray, key_C: Tensor, ids_C: np.ndarray) -> np.ndarray:
         """``at_C``, or the start of the next session."""
-        number_C = self._number(at_C, key_C)
-        begin_C = self._begin(number_C, key_C)
+        number_C = self._period_index(at_C, key_C)
+        begin_C = self._session_start(number_C, key_C)
         over_C = at_C >= begin_C + self.shape()[1]
-        return np.maximum(at_C, np.where(over_C, self._begin(number_C + 1, key_C), begin_C))
+        return np.maximum(at_C, np.where(over_C, self._session_start(number_C + 1, key_C), begin_C))
 
     def until(self, at_C: np.ndarray, key_C: Tensor, ids_C: np.ndarray) -> np.ndarray:
         """The end of the session; ``NEVER`` if sessions follow each other without a pause."""
         period, length, _, _ = self.shape()
         if length == period:
             return np.full(len(at_C), NEVER)
-        return self._begin(self._number(at_C, key_C), key_C) + length
+        return self._session_start(self._period_index(at_C, key_C), key_C) + length
 
-    def _number(self, at_C: np.ndarray, key_C: Tensor) -> np.ndarray:
-        return (at_C + self._phase(key_C)) // self.shape()[0]
+    def _period_index(self, at_C: np.ndarray, key_C: Tensor) -> np.ndarray:
+        return (at_C + self._phase_offset(key_C)) // self.shape()[0]
 
-    def _begin(self, number_C: np.ndarray, key_C: Tensor) -> np.ndarray:
+    def _session_start(self, number_C: np.ndarray, key_C: Tensor) -> np.ndarray:
         period, _, slack, _ = self.shape()
         late_C = streams.uniform(streams.key(key_C, "session", torch.from_numpy(number_C))).numpy()
-        return number_C * period - self._phase(key_C) + (late_C.astype(float) * slack).astype(np.int64)
+        return number_C * period - self._phase_offset(key_C) + (late_C.astype(float) * slack).astype(np.int64)
 
-    def _phase(self, key_C: Tensor) -> np.ndarray:
+    def _phase_offset(self, key_C: Tensor) -> np.ndarray:
         period, _, _, spread = self.shape()
         if not spread:
             return np.zeros(len(key_C), np.int64)

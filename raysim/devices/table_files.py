@@ -10,8 +10,13 @@ from typing import TYPE_CHECKING, NamedTuple
 
 import numpy as np
 
-from raysim._core.files.read_on_driver import drivers_file
-from raysim._core.files.tables.name_matching import TOTAL, folded, position_of, warn_of_letter_case
+from raysim._core.files.read_on_driver import fetch_driver_file
+from raysim._core.files.tables.name_matching import (
+    TOTAL,
+    find_name_index,
+    normalise_and_casefold,
+    warn_of_near_duplicates,
+)
 from raysim._core.plugin import ConfigError, shown
 from raysim._core.warning_categories import DataWarning
 from raysim.devices.units import split
@@ -20,7 +25,7 @@ if TYPE_CHECKING:
     import pandas as pd
 
     from raysim._core.files.tables.rows import Rows
-    from raysim._core.files.tables.sources import Source
+    from raysim._core.files.tables.sources import TableSource
 
 ADVICE = (
     "Use a .csv, .xlsx, .jsonl or .parquet file with a column 'client' (numbers from 0, or names; another column of "
@@ -39,7 +44,7 @@ class DeviceTable(NamedTuple):
         numbers: these numbers, which fit only clients of such names; () for other tables.
     """
 
-    source: Source
+    source: TableSource
     client_n: np.ndarray
     names: tuple[str, ...]
     numbers: tuple[int, ...] = ()
@@ -50,28 +55,28 @@ class DeviceTable(NamedTuple):
         return int(self.client_n.max(initial=-1)) + 1
 
     @property
-    def written_n(self) -> np.ndarray:
+    def written_device_ids_n(self) -> np.ndarray:
         """The device of each row by the number that is written there; that of ``client_n`` in a table of words."""
         return np.array(self.numbers, np.int64)[self.client_n] if self.numbers else self.client_n
 
-    def require_order(self, path: str, clients: int) -> None:
+    def require_assignable_devices(self, path: str, clients: int) -> None:
         """Refuse a table whose devices cannot go to so many clients by number, or in the order of their rows."""
-        require_clients(path, self.written_n, clients, () if self.numbers else self.names)
+        require_clients(path, self.written_device_ids_n, clients, () if self.numbers else self.names)
 
 
-def table_of(path: str, clients: str = "client") -> DeviceTable:
+def read_device_table(path: str, clients: str = "client") -> DeviceTable:
     """Read a table, whose column ``clients`` holds numbers or names of devices.
 
     Raises:
         DataError: there is no such file, or it cannot be read.
         ConfigError: the column is missing, or some row names no device.
     """
-    return _read(drivers_file(path, ADVICE), clients, stamp(path))
+    return _read(fetch_driver_file(path, ADVICE), clients, file_mtime_and_size(path))
 
 
-def stamp(path: str) -> tuple[int, int]:
+def file_mtime_and_size(path: str) -> tuple[int, int]:
     """Return a file's modification time and size. If either changes, the file is read again."""
-    facts = drivers_file(path, ADVICE).stat()
+    facts = fetch_driver_file(path, ADVICE).stat()
     return facts.st_mtime_ns, facts.st_size
 
 
@@ -79,18 +84,18 @@ def stamp(path: str) -> tuple[int, int]:
 def _read(file: Path, clients: str, _: tuple[int, int]) -> DeviceTable:
     import pandas as pd  # imported late, like the reader: they take half a second
 
-    from raysim._core.files.tables.columns import as_words
+    from raysim._core.files.tables.columns import read_categorical_column
     from raysim._core.files.tables.dialect import CsvFormat
-    from raysim._core.files.tables.rows import open_file, without_fields
-    from raysim._core.files.tables.sources import Progress
+    from raysim._core.files.tables.rows import open_table_file, strip_field_advice
+    from raysim._core.files.tables.sources import ReadProgress
 
-    with without_fields():
-        source = open_file(
-            file, CsvFormat(y=clients, strict=False, short_rows=True, keys_are_names=True), Progress()
+    with strip_field_advice():
+        source = open_table_file(
+            file, CsvFormat(y=clients, strict=False, short_rows=True, keys_are_names=True), ReadProgress()
         )
-    header = header_of(source, clients)
+    header = find_header(source, clients)
     rows = _rows(source.verbatim(), header, as_text=True)  # 007 is not 7, and NA is a name
-    column = _series(rows, header, missing=("",))
+    column = _cleaned_column(rows, header, missing=("",))
     value_n = np.asarray(pd.to_numeric(column, errors="coerce"), float)
     numbers = np.isfinite(value_n) & (value_n >= 0) & (value_n == np.floor(value_n)) & (value_n < 1 << 53)
     if clients == "client":
@@ -109,9 +114,9 @@ def _read(file: Path, clients: str, _: tuple[int, int]) -> DeviceTable:
         )
     if numbered:
         return _table_by_number(source, value_n.astype(np.int64))
-    with without_fields():
-        words = as_words(rows, header)
-    warn_of_letter_case(f"{source.name}, column {header!r},", words.words)
+    with strip_field_advice():
+        words = read_categorical_column(rows, header)
+    warn_of_near_duplicates(f"{source.name}, column {header!r},", words.words)
     if TOTAL.fullmatch(last := words.words[words.code_n[-1]]):
         warnings.warn(
             f"{source.name}: {last!r} in the last row counts as a device. Delete the row if it holds totals.",
@@ -125,23 +130,23 @@ def _read(file: Path, clients: str, _: tuple[int, int]) -> DeviceTable:
     return DeviceTable(source, client_n.astype(np.int64), tuple(names))
 
 
-def _table_by_number(source: Source, number_n: np.ndarray) -> DeviceTable:
+def _table_by_number(source: TableSource, number_n: np.ndarray) -> DeviceTable:
     number_N, client_n = np.unique(number_n, return_inverse=True)
     if np.array_equal(number_N, np.arange(len(number_N))):
         return DeviceTable(source, number_n, ())
     return DeviceTable(source, client_n.astype(np.int64), tuple(map(str, number_N)), tuple(number_N.tolist()))
 
 
-def _rows(source: Source, header: str, as_text: bool) -> Rows:
-    from raysim._core.files.tables.rows import Rows, without_fields
+def _rows(source: TableSource, header: str, as_text: bool) -> Rows:
+    from raysim._core.files.tables.rows import Rows, strip_field_advice
 
-    with without_fields():
+    with strip_field_advice():
         rows = Rows([source], [header], [header] if as_text else [])
-        rows.require_usable(header)
+        rows.require_usable_column(header)
     return rows
 
 
-def _series(rows: Rows, header: str, missing: tuple[str, ...]) -> pd.Series:
+def _cleaned_column(rows: Rows, header: str, missing: tuple[str, ...]) -> pd.Series:
     """Return a column; text without surrounding spaces, and without the words that mean a missing value."""
     import pandas as pd
 
@@ -154,16 +159,20 @@ def _series(rows: Rows, header: str, missing: tuple[str, ...]) -> pd.Series:
     return column
 
 
-def found(source: Source, name: str) -> str | None:
+def found(source: TableSource, name: str) -> str | None:
     """Return the header with this name, or the only one that matches apart from unit and case."""
-    at = position_of(name, source.names)
+    at = find_name_index(name, source.names)
     if at is not None:
         return source.names[at]
-    alike = [header for header in source.names if folded(split(header)[0]) == folded(name)]
+    alike = [
+        header
+        for header in source.names
+        if normalise_and_casefold(split(header)[0]) == normalise_and_casefold(name)
+    ]
     return alike[0] if len(alike) == 1 else None
 
 
-def header_of(source: Source, name: str) -> str:
+def find_header(source: TableSource, name: str) -> str:
     """Return the header of a column named without its unit, such as "up" for "up_mbps"."""
     header = found(source, name)
     if header is None:
@@ -174,20 +183,22 @@ def header_of(source: Source, name: str) -> str:
 
 
 @functools.lru_cache(maxsize=16)
-def column_of(source: Source, name: str) -> pd.Series:
+def find_column(source: TableSource, name: str) -> pd.Series:
     """Return a column named without its unit. Of a file of text it has numbers, or else the text as it is written."""
     import pyarrow as pa
 
     from raysim._core.files.tables.text_tables import MISSING
 
-    header = header_of(source, name)
+    header = find_header(source, name)
     rows = _rows(source, header, as_text=False)
     if source.is_text and pa.types.is_temporal(rows.table[header].type):
         rows = _rows(source, header, as_text=True)
-    return _series(rows, header, (*MISSING, "None", "<NA>"))  # the last two as pandas writes and reads them
+    return _cleaned_column(
+        rows, header, (*MISSING, "None", "<NA>")
+    )  # the last two as pandas writes and reads them
 
 
-def numbers_of(source: Source, column: pd.Series, empty: bool = False) -> np.ndarray:
+def column_to_floats(source: TableSource, column: pd.Series, empty: bool = False) -> np.ndarray:
     """A column's numbers, float64, and durations in seconds.
 
     Args:
@@ -200,7 +211,7 @@ def numbers_of(source: Source, column: pd.Series, empty: bool = False) -> np.nda
     """
     import pandas as pd
 
-    from raysim._core.files.tables.columns import not_a_number
+    from raysim._core.files.tables.columns import explain_non_numeric_cell
     from raysim._core.files.tables.number_parsing import is_number
 
     if column.dtype.kind == "m":
@@ -219,7 +230,7 @@ def numbers_of(source: Source, column: pd.Series, empty: bool = False) -> np.nda
     row = next((row for row in rows if not is_number(str(column.iloc[row]))), rows[0])
     value, cause = column.iloc[row], ""
     if isinstance(value, str) and np.isnan(value_n[row]):
-        cause = " This is {}. {}.".format(*not_a_number(value, row))
+        cause = " This is {}. {}.".format(*explain_non_numeric_cell(value, row))
     raise ConfigError(
         f"{source.name}: column {str(column.name)!r} must hold numbers from 0, got "
         f"{'nothing' if pd.isna(value) else shown(value)} in {source.place(row)}.{cause}"
@@ -228,9 +239,9 @@ def numbers_of(source: Source, column: pd.Series, empty: bool = False) -> np.nda
 
 def columns_of(path: str, names: tuple[str, ...]) -> dict[str, np.ndarray]:
     """Columns of a table as they are written, for users' own parts: "client" as int64 and the others as float64."""
-    table = table_of(path)
-    columns = {name: numbers_of(table.source, column_of(table.source, name)) for name in names}
-    return columns | {"client": table.written_n}
+    table = read_device_table(path)
+    columns = {name: column_to_floats(table.source, find_column(table.source, name)) for name in names}
+    return columns | {"client": table.written_device_ids_n}
 
 
 def require_clients(path: str, client_n: np.ndarray, clients: int, names: tuple[str, ...] = ()) -> None:

@@ -14,7 +14,7 @@ from raysim._core.files.file_paths import PathText
 from raysim._core.plugin import ConfigError
 from raysim._exchange.clock.base_classes import LONGEST, NEVER, SECOND, Availability
 from raysim.devices.session_times import session_times
-from raysim.devices.table_files import stamp, table_of
+from raysim.devices.table_files import file_mtime_and_size, read_device_table
 
 
 class SessionTimes(NamedTuple):
@@ -53,20 +53,20 @@ class Trace(Availability):
 
     def rows(self) -> int:
         """Number of clients in the file."""
-        return table_of(self.path, self.clients).devices
+        return read_device_table(self.path, self.clients).devices
 
     def names(self) -> Sequence[str]:
         """Names of the devices in the file."""
-        return table_of(self.path, self.clients).names
+        return read_device_table(self.path, self.clients).names
 
     def fit(self, clients: int) -> None:
         """Refuse a trace that lacks clients, or has sessions that end before they begin."""
-        table_of(self.path, self.clients).require_order(self.path, clients)
+        read_device_table(self.path, self.clients).require_assignable_devices(self.path, clients)
         self.fit_by_name()
 
     def fit_by_name(self) -> None:
         """Refuse a trace without sessions, or with some that end before they begin."""
-        table = table_of(self.path, self.clients)
+        table = read_device_table(self.path, self.clients)
         start_n, end_n = session_times(table.source)
         last = np.nanmax(end_n, initial=0)
         if last > LONGEST:
@@ -83,14 +83,14 @@ class Trace(Availability):
         if not (end_n > start_n).any():
             raise ConfigError(f"{self.path} has no session, so that no client is ever available. Add some.")
 
-    def _sessions(self) -> SessionTimes:
-        return _read_sessions(self.path, self.clients, stamp(self.path))
+    def _load_sessions(self) -> SessionTimes:
+        return _read_sessions(self.path, self.clients, file_mtime_and_size(self.path))
 
     def next(self, at_C: np.ndarray, key_C: Tensor, ids_C: np.ndarray) -> np.ndarray:
         """``at_C``, or the start of the next session."""
-        sessions = self._sessions()
-        before_C, time_C = self._round(sessions, at_C)
-        place_C = self._place(sessions, time_C, ids_C)
+        sessions = self._load_sessions()
+        before_C, time_C = self._repeat_offset_and_time(sessions, at_C)
+        place_C = self._next_session_index(sessions, time_C, ids_C)
         first_C, last_C = sessions.first_N[ids_C], sessions.first_N[ids_C + 1]
         gone_C = place_C == last_C
         start_C = sessions.start_n[np.where(first_C == last_C, 0, np.where(gone_C, first_C, place_C))]
@@ -99,9 +99,9 @@ class Trace(Availability):
 
     def until(self, at_C: np.ndarray, key_C: Tensor, ids_C: np.ndarray) -> np.ndarray:
         """The end of the session."""
-        sessions = self._sessions()
-        before_C, time_C = self._round(sessions, at_C)
-        end_C = sessions.end_n[self._place(sessions, time_C, ids_C)]
+        sessions = self._load_sessions()
+        before_C, time_C = self._repeat_offset_and_time(sessions, at_C)
+        end_C = sessions.end_n[self._next_session_index(sessions, time_C, ids_C)]
         if not self.repeat:
             return before_C + end_C
         length, first_C = sessions.end_n.max(), sessions.first_N[ids_C]
@@ -110,14 +110,18 @@ class Trace(Availability):
         always_C = goes_on_C & (sessions.end_n[first_C] == length)
         return np.where(always_C, NEVER, before_C + end_C)
 
-    def _round(self, sessions: SessionTimes, at_C: np.ndarray) -> tuple[np.ndarray, np.ndarray]:
+    def _repeat_offset_and_time(
+        self, sessions: SessionTimes, at_C: np.ndarray
+    ) -> tuple[np.ndarray, np.ndarray]:
         """Duration of earlier repetitions of the trace, and the time within this one."""
         if not self.repeat:
             return np.zeros_like(at_C), at_C
         length = sessions.end_n.max()
         return at_C // length * length, at_C % length
 
-    def _place(self, sessions: SessionTimes, time_C: np.ndarray, ids_C: np.ndarray) -> np.ndarray:
+    def _next_session_index(
+        self, sessions: SessionTimes, time_C: np.ndarray, ids_C: np.ndarray
+    ) -> np.ndarray:
         """Index of each client's first session that ends after this time; one past its last if none does."""
         low_C, high_C = sessions.first_N[ids_C], sessions.first_N[ids_C + 1]
         while (low_C < high_C).any():
@@ -135,7 +139,7 @@ def _read_sessions(path: str, clients: str, _: tuple[int, int]) -> SessionTimes:
     """All sessions. Those that overlap, or follow each other without a pause, become one."""
     import pandas as pd
 
-    table = table_of(path, clients)
+    table = read_device_table(path, clients)
     start_n, end_n = session_times(table.source)
     order = np.lexsort((start_n, table.client_n))
     order = order[(end_n > start_n)[order]]

@@ -52,7 +52,7 @@ _PLAIN = (  # words that say what is measured, and leave no doubt that no unit i
 )
 
 
-class _Unit(NamedTuple):
+class _UnitMatch(NamedTuple):
     """A unit in a header, and its first and last position."""
 
     text: str
@@ -64,11 +64,11 @@ class _Unit(NamedTuple):
         return "time" if self.text.lower() in SECONDS else "rate"
 
 
-def _normal(header: str) -> str:
+def _normalise_header(header: str) -> str:
     return unicodedata.normalize("NFKC", header).strip()
 
 
-def _edges(header: str) -> list[int]:
+def _word_boundaries(header: str) -> list[int]:
     """Return the positions at which words begin or end, also in uploadMbps and uploadmbps."""
     edges = {
         match.start() for match in re.finditer(r"\b|(?=_)|(?<=_)|(?<=[a-z])(?=[A-Z])|(?<=\d)(?=\D)", header)
@@ -81,9 +81,9 @@ def _edges(header: str) -> list[int]:
 
 
 @functools.lru_cache(maxsize=1024)
-def _units(header: str) -> list[_Unit]:
+def _find_units(header: str) -> list[_UnitMatch]:
     """Return the units in a header, from left to right. Of two that overlap, the one that begins first counts."""
-    edges, units = _edges(header), list[_Unit]()
+    edges, units = _word_boundaries(header), list[_UnitMatch]()
     for begin in edges:
         if (units and begin < units[-1].end) or not header[begin : begin + 1].isalpha():
             continue
@@ -93,7 +93,7 @@ def _units(header: str) -> list[_Unit]:
             per = re.search(r"(/|per)[ _-]*$", before, re.IGNORECASE)  # steps per second are no time
             is_time = text.lower() in SECONDS and not per and (apart or text.lower() not in _LAST)
             if is_time or _RATE.fullmatch(text):
-                units.append(_Unit(text, begin, end))
+                units.append(_UnitMatch(text, begin, end))
                 break
     sure = [unit for unit in units if unit.text.lower() not in SHORT]  # latency_ms_min is in milliseconds
     return sure or units
@@ -101,7 +101,7 @@ def _units(header: str) -> list[_Unit]:
 
 def split(header: str) -> tuple[str, str]:
     """Split a header into its name and its unit, "" if it has none."""
-    header = _normal(header)
+    header = _normalise_header(header)
     if match := re.fullmatch(r"(.*?)[\s_]*(?:\(([^()]*)\)|\[([^\[\]]*)\])", header):
         name, unit = split(match[1])
         return (
@@ -109,7 +109,7 @@ def split(header: str) -> tuple[str, str]:
             if unit and unit.lower() not in SHORT
             else (match[1], (match[2] or match[3] or "").strip())
         )
-    for unit in _units(header)[-1:]:
+    for unit in _find_units(header)[-1:]:
         parts = (header[: unit.begin].rstrip(" _-.,:/(["), header[unit.end :].lstrip(" _-.,:)]"))
         return "_".join(filter(None, parts)), unit.text
     return header, ""
@@ -123,10 +123,10 @@ def factor(header: str, wanted: Quantity) -> float:
     Raises:
         ConfigError: the unit is unknown, or measures another quantity.
     """
-    text = _normal(header)
+    text = _normalise_header(header)
     bracketed = re.search(r"[(\[]\s*([^()\[\]\s][^()\[\]]*)[)\]]$", text)
     is_word = lambda unit: wanted != "time" and unit.text.lower() in SHORT and not bracketed
-    units = [unit for unit in _units(text) if not is_word(unit)]
+    units = [unit for unit in _find_units(text) if not is_word(unit)]
     if wanted == "ratio":
         lasts = lambda unit: bracketed or re.match(r"[ _-]*($|/|per)", text[unit.end :], re.IGNORECASE)
         if any(unit.quantity == "time" and lasts(unit) for unit in units):
@@ -139,7 +139,7 @@ def factor(header: str, wanted: Quantity) -> float:
     for unit in reversed(fitting):
         rest = f"{rest[: unit.begin]}\n{rest[unit.end :]}"
     words = re.findall(r"[^\W_]+", re.sub(r"(?<=[a-z]{2})(?=[A-Z])", " ", rest))
-    factors = {_factor(header, unit) for unit in fitting}
+    factors = {_conversion_factor(header, unit) for unit in fitting}
     # A multiple, as in "100 kbit/s", stands right before the unit.
     odd = [*filter(_SCALE.fullmatch, words), *re.findall(r"(?<![^\W_])(10+ ?|[kKmMgG][ _-])\n", rest)]
     if not fitting:
@@ -158,7 +158,7 @@ def factor(header: str, wanted: Quantity) -> float:
     return factors.pop() if factors else 1.0
 
 
-def _factor(header: str, unit: _Unit) -> float:
+def _conversion_factor(header: str, unit: _UnitMatch) -> float:
     rate = _RATE.fullmatch(unit.text)
     if rate is None:
         return SECONDS[unit.text.lower()]

@@ -15,8 +15,8 @@ from torch import nn
 from raysim._clients.hardware import global_generators
 from raysim._clients.user_training import pass_counter
 from raysim._clients.user_training.client_context import Client
-from raysim._clients.user_training.returned_weights import weights_in
-from raysim._core.callable_components import part_class_for
+from raysim._clients.user_training.returned_weights import extract_state_dict
+from raysim._core.callable_components import component_class_for
 from raysim._core.local_training import Local
 from raysim._core.plugin import ConfigError, shown
 from raysim._core.user_code.fingerprint import fingerprint
@@ -102,14 +102,14 @@ def simulation(
         for kind, config in ((TRAIN, train_config), (EVALUATE, evaluate_config))
     }
     # Runs record the fields, so a digest among them keeps a run from continuing with another app.
-    local = Local(train=_as_part(train, OwnTraining, settings[TRAIN], wrapped.handlers))
-    function = _as_part(evaluate, OwnEvaluation, settings[EVALUATE], evaluate_fn)
+    local = Local(train=_wrap_as_component(train, OwnTraining, settings[TRAIN], wrapped.handlers))
+    function = _wrap_as_component(evaluate, OwnEvaluation, settings[EVALUATE], evaluate_fn)
     evaluation = dataclasses.replace(fields.pop("evaluation", Evaluation()), function=function)
     bare = Simulation(data=Loaders(None, clients=clients), model=model, local=local, **fields)
-    trial = _Trial(wrapped, bare.initial_model(), settings)
+    trial = _HandlerDryRun(wrapped, bare.initial_model(), settings)
     with undo_file_changes():
         trained, tested = trial.sizes(
-            _for_each("sizes", sizes, clients), _for_each("test_sizes", test_sizes, clients)
+            _sizes_per_client("sizes", sizes, clients), _sizes_per_client("test_sizes", test_sizes, clients)
         )
     if not (evaluate_fn or any(tested)):
         raise ConfigError(
@@ -137,14 +137,14 @@ def _flatten_table(table: Mapping[str, Any]) -> dict[str, Any]:
     return flat
 
 
-def _as_part(function: Callable[..., Any], kind: Any, settings: Settings, code: Any) -> Any:
+def _wrap_as_component(function: Callable[..., Any], kind: Any, settings: Settings, code: Any) -> Any:
     fields = settings.as_fields() | {
         "app": fingerprint((code, settings.of_round) if settings.of_round else code)
     }
-    return part_class_for(function, kind, fields)(**fields)
+    return component_class_for(function, kind, fields)(**fields)
 
 
-def _for_each(name: str, sizes: Any, clients: int) -> list[int] | None:
+def _sizes_per_client(name: str, sizes: Any, clients: int) -> list[int] | None:
     if sizes is None:
         return None
     listed = list(sizes) if hasattr(sizes, "__iter__") else [sizes] * clients
@@ -207,34 +207,34 @@ class _Server:
 
 def train(model: nn.Module, loader: _Node, client: Client, **fields: Any) -> dict[str, Any]:
     """Send the model's weights to a ClientApp's train handler, and return the weights and metrics of its reply."""
-    pass_counter.count_copies()  # the handler trains a network of its own
-    arrays = _arrays_of(model, loader.sent if client.round else None)
+    pass_counter.enable_counting_of_copies()  # the handler trains a network of its own
+    arrays = _model_arrays(model, loader.sent if client.round else None)
     settings = loader.settings[TRAIN].with_fields(fields)
     reply = loader.app.send(TRAIN, loader.partition, client.round + 1, arrays, settings, client.state)
-    _warn_of_other_weight(reply, loader)
-    return {"weights": _weights_in(reply, model), "metrics": reply.metrics}
+    _warn_of_weighting_mismatch(reply, loader)
+    return {"weights": _weights_from_reply(reply, model), "metrics": reply.metrics}
 
 
 def evaluate(model: nn.Module, loader: _Node | _Server, client: Client, **fields: Any) -> dict[str, Any]:
     """Send the model's weights to a ClientApp's evaluate handler, or to the server's function; return the metrics."""
-    arrays = _arrays_of(model, loader.sent if client.round else None)
+    arrays = _model_arrays(model, loader.sent if client.round else None)
     if isinstance(loader, _Server):
-        return _with_usual_names(loader.evaluate(client.round, arrays))
+        return _standardise_metric_names(loader.evaluate(client.round, arrays))
     if not client.round:  # Flower asks no client before round 1, and handlers count on that
         return {}
     settings = loader.settings[EVALUATE].with_fields(fields)
     reply = loader.app.send(EVALUATE, loader.partition, client.round, arrays, settings, client.state)
-    return _with_usual_names(reply.metrics)
+    return _standardise_metric_names(reply.metrics)
 
 
-def _arrays_of(model: nn.Module, names: Sequence[str] | None) -> Arrays:
+def _model_arrays(model: nn.Module, names: Sequence[str] | None) -> Arrays:
     """Return the weights. From round 2 on, Flower's server has only those that clients send."""
     state = model.state_dict()
     return {name: state[name].detach().cpu().numpy() for name in names or state}
 
 
-def _weights_in(reply: Reply, model: nn.Module) -> Mapping[str, Any]:
-    weights = weights_in(reply.arrays, model)
+def _weights_from_reply(reply: Reply, model: nn.Module) -> Mapping[str, Any]:
+    weights = extract_state_dict(reply.arrays, model)
     if not weights:
         names = (
             list(reply.arrays) if isinstance(reply.arrays, Mapping) else f"{len(reply.arrays or ())} arrays"
@@ -246,7 +246,7 @@ def _weights_in(reply: Reply, model: nn.Module) -> Mapping[str, Any]:
     return weights
 
 
-def _with_usual_names(metrics: Mapping[str, Any]) -> dict[str, Any]:
+def _standardise_metric_names(metrics: Mapping[str, Any]) -> dict[str, Any]:
     """Return the metrics with "eval_acc" and the like as the accuracy, which tables and figures look for."""
     if any(name.endswith("accuracy") for name in metrics):
         return dict(metrics)
@@ -254,7 +254,7 @@ def _with_usual_names(metrics: Mapping[str, Any]) -> dict[str, Any]:
     return {f"{name}uracy" if is_short(name) else name: value for name, value in metrics.items()}
 
 
-def _warn_of_other_weight(reply: Reply, node: _Node) -> None:
+def _warn_of_weighting_mismatch(reply: Reply, node: _Node) -> None:
     if reply.examples != node.examples:
         warnings.warn(
             f"The ClientApp replies with another {WEIGHT!r} than the client's entry in sizes, or than in its first "
@@ -267,7 +267,7 @@ def _warn_of_other_weight(reply: Reply, node: _Node) -> None:
 # ---- before the run --------------------------------------------------------------------------------------------------
 
 
-class _Trial:
+class _HandlerDryRun:
     """Calls the handlers before the run, with the initial weights and a state that is then discarded.
 
     Attributes:
@@ -284,23 +284,23 @@ class _Trial:
         self, sizes: list[int] | None, test_sizes: list[int] | None
     ) -> tuple[tuple[int, ...], tuple[int, ...]]:
         """Return each client's number of examples for training and for evaluation; None asks the app."""
-        if not self.app.handles(EVALUATE):
+        if not self.app.has_handler(EVALUATE):
             test_sizes = [0] * self.app.clients
         trained, tested = [], []
         for partition in range(self.app.clients):
             state: dict[Any, Any] = {}
             if sizes is None or not partition:
-                trained.append(self._examples(TRAIN, partition, state))
+                trained.append(self._query_example_count(TRAIN, partition, state))
             if test_sizes is None:
-                tested.append(self._examples(EVALUATE, partition, state))
+                tested.append(self._query_example_count(EVALUATE, partition, state))
         return tuple(sizes or trained), tuple(test_sizes or tested)
 
-    def _examples(self, kind: str, partition: int, state: dict[Any, Any]) -> int:
-        arrays = _arrays_of(self._model, self.sent if kind == EVALUATE else None)
-        with global_generators.seeded("first reply", kind, partition):
+    def _query_example_count(self, kind: str, partition: int, state: dict[Any, Any]) -> int:
+        arrays = _model_arrays(self._model, self.sent if kind == EVALUATE else None)
+        with global_generators.seed_generators_inside("first reply", kind, partition):
             reply = self.app.send(kind, partition, 1, arrays, self._settings[kind], state)
         if kind == TRAIN and not partition:
-            names = tuple(_weights_in(reply, self._model))
+            names = tuple(_weights_from_reply(reply, self._model))
             is_whole = len(names) == len(arrays) or not isinstance(reply.arrays, Mapping)
             self.sent = None if is_whole else names
         if reply.examples != int(reply.examples) or reply.examples < (kind == TRAIN):

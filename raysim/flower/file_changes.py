@@ -29,7 +29,7 @@ _PATHS = {"os.mkdir": 1, "os.remove": 1, "os.rename": 2, "open": 1}
 """Python's audit events that change files, each with the number of its arguments that are paths."""
 
 
-class _Journal:
+class _FileChangeJournal:
     """The paths that were changed, each with a copy of its file, or None if it did not exist."""
 
     def __init__(self, folder: Path) -> None:
@@ -38,7 +38,7 @@ class _Journal:
 
     def note(self, name: Any) -> None:
         """Remember a path before it changes."""
-        if not isinstance(name, (str, bytes, os.PathLike)) or not _is_asked_by_user():
+        if not isinstance(name, (str, bytes, os.PathLike)) or not _is_called_from_user_code():
             return
         path = Path(os.path.realpath(os.fsdecode(name)))
         if path in self._copies or self._folder in path.parents or (path.exists() and not path.is_file()):
@@ -58,19 +58,19 @@ class _Journal:
                 path.rmdir()
 
 
-_journal = contextvars.ContextVar[_Journal | None]("journal", default=None)
+_journal = contextvars.ContextVar[_FileChangeJournal | None]("journal", default=None)
 
 
 @contextlib.contextmanager
 def undo_file_changes() -> Iterator[None]:
     """Restore the files that the user's code changes in this context, by Python's functions or ``torch.save``."""
-    _listen()
+    _install_audit_hook()
     open_archive = torch_internals.open_archive  # it writes from C++, without an event
     with tempfile.TemporaryDirectory() as folder:
-        journal = _Journal(Path(folder).resolve())
+        journal = _FileChangeJournal(Path(folder).resolve())
 
         def note_and_open(file: Any) -> Any:
-            _on_event("open", (file, "w", os.O_WRONLY))
+            _on_audit_event("open", (file, "w", os.O_WRONLY))
             return open_archive(file)
 
         token = _journal.set(journal)
@@ -83,11 +83,11 @@ def undo_file_changes() -> Iterator[None]:
 
 
 @functools.cache
-def _listen() -> None:
-    sys.addaudithook(_on_event)  # a hook cannot be removed
+def _install_audit_hook() -> None:
+    sys.addaudithook(_on_audit_event)  # a hook cannot be removed
 
 
-def _on_event(event: str, arguments: tuple[Any, ...]) -> None:
+def _on_audit_event(event: str, arguments: tuple[Any, ...]) -> None:
     journal = _journal.get() if event in _PATHS else None
     if journal is None or (event == "open" and not arguments[2] & (os.O_WRONLY | os.O_RDWR)):
         return
@@ -95,7 +95,7 @@ def _on_event(event: str, arguments: tuple[Any, ...]) -> None:
         journal.note(name)
 
 
-def _is_asked_by_user() -> bool:
+def _is_called_from_user_code() -> bool:
     """Return whether the user's code has made the current call itself, or through one of ``_SAVERS``."""
     called = __name__
     for frame, _ in traceback.walk_stack(inspect.currentframe()):

@@ -45,28 +45,28 @@ class Settings(NamedTuple):
     config: Mapping[str, Any]
     of_round: Callable[[int], Mapping[str, Any]] | None = None
 
-    def config_in(self, round: int) -> dict[str, Any]:
+    def config_for_round(self, round: int) -> dict[str, Any]:
         """Return the "config" of a message."""
         entries = self.of_round(round) if self.of_round else {}
         if not isinstance(entries, Mapping):
             raise ConfigError(
                 f"The function for a round's config must return a dictionary, got {shown(entries)}."
             )
-        return _with_lists({**self.config, **entries, "server-round": round})
+        return _tuples_to_lists({**self.config, **entries, "server-round": round})
 
     def as_fields(self) -> dict[str, Any]:
         """Return all entries under names that fields can have."""
-        return {field: self[:2][part][key] for field, (part, key) in _places(self).items()}
+        return {field: self[:2][part][key] for field, (part, key) in _entry_paths_by_field(self).items()}
 
     def with_fields(self, fields: Mapping[str, Any]) -> Settings:
         """Return the same entries with the values of these fields."""
         parts: tuple[dict[str, Any], dict[str, Any]] = ({}, {})
-        for field, (part, key) in _places(self).items():
+        for field, (part, key) in _entry_paths_by_field(self).items():
             parts[part][key] = fields[field]
         return Settings(*parts, self.of_round)
 
 
-def _places(settings: Settings) -> dict[str, tuple[int, str]]:
+def _entry_paths_by_field(settings: Settings) -> dict[str, tuple[int, str]]:
     """Return the part and key of each entry, by the name of its field."""
     places = {}
     for part, prefix in enumerate(("run", "config")):
@@ -100,13 +100,13 @@ class App:
         self._actions = tuple(vars(app)["_registered_funcs"])
         self._has_client_fn = vars(app)["_call"] is not None
         self.clients = clients
-        self.handlers = tuple(_users_code(list(vars(app).values()), depth=12))
-        if not self.handles(TRAIN):
+        self.handlers = tuple(_find_user_code(list(vars(app).values()), depth=12))
+        if not self.has_handler(TRAIN):
             raise ConfigError(
                 "This ClientApp cannot train. Register a handler with @app.train(), without a name."
             )
 
-    def handles(self, kind: str) -> bool:
+    def has_handler(self, kind: str) -> bool:
         """Return whether the app has a handler for this kind of message."""
         return self._has_client_fn or f"{kind}.default" in self._actions
 
@@ -137,7 +137,7 @@ class App:
 
         word = _OF_CLIENT_FN[kind] if self._has_client_fn else ""
         keys = (f"{word}ins.parameters", f"{word}ins.config") if word else ("arrays", "config")
-        config = flower.ConfigRecord(settings.config_in(round))
+        config = flower.ConfigRecord(settings.config_for_round(round))
         content = flower.RecordDict(dict(zip(keys, (array_record(arrays), config), strict=True)))
         node = _SERVER + 1 + partition
         metadata = flower.Metadata(
@@ -155,7 +155,7 @@ class App:
             run_id=_RUN,
             node_id=node,
             node_config={"partition-id": partition, "num-partitions": self.clients},
-            state=_as_records(state),
+            state=_state_to_records(state),
             run_config=dict(settings.run),
         )
         reply = self._app(flower.Message(content=content, metadata=metadata), context)
@@ -165,8 +165,8 @@ class App:
         if reply.has_error():
             raise RuntimeError(f"{where} replies with the error {reply.error.code}: {reply.error.reason}")
         state.clear()
-        state.update(_as_values(context.state))
-        return _read_client_fn(reply.content, word) if word else _read(reply.content, where)
+        state.update(_records_to_state(context.state))
+        return _parse_client_fn_reply(reply.content, word) if word else _read(reply.content, where)
 
 
 def array_record(arrays: Arrays) -> Any:
@@ -197,7 +197,7 @@ def _read(content: Any, where: str) -> Reply:
     return Reply(arrays, examples, metrics)
 
 
-def _read_client_fn(content: Any, word: str) -> Reply:
+def _parse_client_fn_reply(content: Any, word: str) -> Reply:
     """Read the records into which Flower puts the results of ``fit`` and ``evaluate``."""
     part = lambda name: content.get(f"{word}res.{name}", {})
     arrays = [array.numpy() for array in part("parameters").values()]
@@ -208,17 +208,20 @@ def _read_client_fn(content: Any, word: str) -> Reply:
     return Reply(arrays or None, part("num_examples")["num_examples"], numbers)
 
 
-def _with_lists(config: Mapping[str, Any]) -> dict[str, Any]:
+def _tuples_to_lists(config: Mapping[str, Any]) -> dict[str, Any]:
     return {name: list(value) if isinstance(value, tuple) else value for name, value in config.items()}
 
 
 # ---- state -----------------------------------------------------------------------------------------------------------
 
 
-def _as_values(records: Any) -> dict[str, Any]:
+def _records_to_state(records: Any) -> dict[str, Any]:
     """Return a ``RecordDict`` as values that ``client.state`` can hold: each record is (its class's name, entries)."""
     return {
-        key: (_record_type(records, key), {name: _as_value(entry) for name, entry in record.items()})
+        key: (
+            _record_type(records, key),
+            {name: _entry_to_state_value(entry) for name, entry in record.items()},
+        )
         for key, record in records.items()
     }
 
@@ -229,17 +232,17 @@ def _record_type(records: Any, key: str) -> str:
     return "MetricRecord" if key in records.metric_records else "ConfigRecord"
 
 
-def _as_value(entry: Any) -> Any:
+def _entry_to_state_value(entry: Any) -> Any:
     if isinstance(entry, bytes):
         return np.frombuffer(entry, np.uint8)
     if isinstance(entry, list):
-        return list(map(_as_value, entry))
+        return list(map(_entry_to_state_value, entry))
     if hasattr(entry, "stype"):  # an Array, whose bytes may have any format
-        return entry.dtype, tuple(entry.shape), entry.stype, _as_value(entry.data)
+        return entry.dtype, tuple(entry.shape), entry.stype, _entry_to_state_value(entry.data)
     return entry
 
 
-def _as_records(state: Mapping[str, Any]) -> Any:
+def _state_to_records(state: Mapping[str, Any]) -> Any:
     from flwr import app as flower  # pyright: ignore[reportMissingImports]
 
     def restore(value: Any) -> Any:
@@ -256,7 +259,7 @@ def _as_records(state: Mapping[str, Any]) -> Any:
     return records
 
 
-def _users_code(value: Any, depth: int) -> Iterator[Any]:
+def _find_user_code(value: Any, depth: int) -> Iterator[Any]:
     """Yield the user's functions and objects in containers, and in the closures with which Flower wraps them."""
     if isinstance(value, dict):
         inner = list(value.values())
@@ -269,4 +272,4 @@ def _users_code(value: Any, depth: int) -> Iterator[Any]:
         if callable(value):
             yield value
     for part in inner if depth else ():
-        yield from _users_code(part, depth - 1)
+        yield from _find_user_code(part, depth - 1)

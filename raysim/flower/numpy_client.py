@@ -49,7 +49,10 @@ def fit(client: Any, model: nn.Module, config: Mapping[str, Any] | None = None) 
         )
     weights = {key: torch.as_tensor(np.array(a)) for key, a in zip(state, arrays, strict=True)}
     held = getattr(getattr(client, "numpy_client", client), "__dict__", {}).values()
-    networks = [*pass_counter.copies(), *(part for part in held if isinstance(part, nn.Module))]
+    networks = [
+        *pass_counter.current_network_copies(),
+        *(part for part in held if isinstance(part, nn.Module)),
+    ]
     load(weights, model, initial, networks, name)
     return dict(metrics or {})
 

@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import urlsplit
 
-from raysim._core.files.folder_names import expanded
+from raysim._core.files.folder_names import expand_user_path
 from raysim._core.plugin import ConfigError
 from raysim.loggers.logger import Logger, LoggerRun, Row, RunInfo, numbers
 
@@ -49,7 +49,7 @@ class MLflow(Logger):
     def require(self) -> None:
         """Import MLflow and check that it can open the store."""
         super().require()
-        uri = self._uri()
+        uri = self._tracking_uri()
         database = uri.partition("://")[0].partition("+")[0] in ("sqlite", "postgresql", "mysql", "mssql")
         if database and importlib.util.find_spec("sqlalchemy") is None:
             raise ConfigError(
@@ -57,20 +57,21 @@ class MLflow(Logger):
                 "as {name: MLflow, uri: mlruns}; or run: pip install mlflow"
             )
         if not uri.startswith("http"):  # a server may be slow, and is first called during the run
-            self._require_store()
+            self._require_tracking_store()
 
-    def _require_store(self) -> None:
+    def _require_tracking_store(self) -> None:
         from mlflow.exceptions import MlflowException
 
         try:
-            self._known_experiment(self._client())
+            self._find_experiment_id(self._client())
         except (MlflowException, OSError) as error:
             raise ConfigError(
-                f"MLflow cannot open {self._uri()}: {str(error).strip()} Set MLflow.uri to a server or to a folder "
+                f"MLflow cannot open {self._tracking_uri()}: "
+                f"{str(error).strip()} Set MLflow.uri to a server or to a folder "
                 "that can be written."
             ) from None
 
-    def _uri(self) -> str:
+    def _tracking_uri(self) -> str:
         import mlflow
 
         return self.uri or mlflow.get_tracking_uri()
@@ -78,15 +79,15 @@ class MLflow(Logger):
     def _client(self) -> Any:
         from mlflow import MlflowClient
 
-        uri = self._uri()
+        uri = self._tracking_uri()
         if "://" not in uri or uri.startswith("file:"):
             os.environ.setdefault("MLFLOW_ALLOW_FILE_STORE", "true")  # MLflow requires this to use a folder
         if not urlsplit(uri).scheme and uri not in ("databricks", "databricks-uc"):
             # MLflow would create a folder "~", and it caches stores by their relative paths.
-            uri = (expanded(uri) if uri.startswith("~/") else Path(uri)).absolute().as_uri()
+            uri = (expand_user_path(uri) if uri.startswith("~/") else Path(uri)).absolute().as_uri()
         return MlflowClient(tracking_uri=uri)
 
-    def _known_experiment(self, client: Any) -> str | None:
+    def _find_experiment_id(self, client: Any) -> str | None:
         """Return the experiment's identifier, or None if it does not exist.
 
         Raises:
@@ -103,11 +104,12 @@ class MLflow(Logger):
             other = self.experiment.replace("'", "\u2019")
             raise ConfigError(
                 f"MLflow.experiment {self.experiment!r} has an apostrophe, and MLflow can neither create nor find such "
-                f"an experiment in a folder ({self._uri()}). Leave it out, or use the typographic one: {other}"
+                f"an experiment in a folder ({self._tracking_uri()}). Leave it out, or use the typographic one: {other}"
             ) from None
         if experiment is not None and experiment.lifecycle_stage == "deleted":
             raise ConfigError(
-                f"MLflow.experiment {self.experiment!r} is deleted in {self._uri()}. Restore it (mlflow experiments "
+                f"MLflow.experiment {self.experiment!r} is deleted in {self._tracking_uri()}. "
+                "Restore it (mlflow experiments "
                 f"restore --experiment-id {experiment.experiment_id}), or use another name."
             )
         return experiment.experiment_id if experiment else None
@@ -118,7 +120,7 @@ class MLflow(Logger):
         if run.id:
             client.update_run(run.id, status="RUNNING")
             return _Run(client, run.id)
-        experiment = self._known_experiment(client) or client.create_experiment(self.experiment)
+        experiment = self._find_experiment_id(client) or client.create_experiment(self.experiment)
         tags = {"mlflow.parentRunId": run.parent} if run.parent else {}
         made = _Run(client, client.create_run(experiment, run_name=run.name, tags=tags).info.run_id)
         made.configure(run.configuration)

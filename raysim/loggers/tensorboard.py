@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from raysim._core.files.folder_names import expanded
+from raysim._core.files.folder_names import expand_user_path
 from raysim._core.plugin import ConfigError
 from raysim.loggers.logger import Logger, LoggerRun, Row, RunInfo, numbers
 
@@ -46,11 +46,14 @@ class TensorBoard(Logger):
         if run.id:
             return _Events(Path(run.id), run)
         return _Events(
-            _new(Path(run.parent) if run.parent else expanded(self.folder).absolute(), run.name), run
+            _create_unique_folder(
+                Path(run.parent) if run.parent else expand_user_path(self.folder).absolute(), run.name
+            ),
+            run,
         )
 
 
-def _new(root: Path, name: str) -> Path:
+def _create_unique_folder(root: Path, name: str) -> Path:
     """Create and return a new folder: ``name``, or ``name-2`` and so on."""
     number = 1
     while True:
@@ -71,9 +74,9 @@ class _Events(LoggerRun):
         self.id = str(folder)
         self._writer = SummaryWriter(self.id, purge_step=run.round if run.id else None)
         _, begin, self._end = hparams(dict(run.configuration), {})
-        self._add(begin)
+        self._add_summary(begin)
 
-    def _add(self, summary: Any) -> None:
+    def _add_summary(self, summary: Any) -> None:
         file = self._writer.file_writer
         assert file is not None, "the writer is open"
         file.add_summary(summary)
@@ -95,5 +98,5 @@ class _Events(LoggerRun):
         facts = plugin_data_pb2.HParamsPluginData.FromString(stored.content)  # type: ignore[attr-defined]
         facts.session_end_info.status = _STATUS.get(status, "STATUS_FAILURE")
         stored.content = facts.SerializeToString()
-        self._add(self._end)
+        self._add_summary(self._end)
         self._writer.close()

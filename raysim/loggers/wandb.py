@@ -98,7 +98,7 @@ class Trackio(Logger):
         import trackio
         from trackio.sqlite_storage import SQLiteStorage
 
-        with _silent():
+        with _suppress_stdout():
             begun = Context().run(  # which has no current run that Trackio would end
                 trackio.init,
                 project=self.project,
@@ -141,7 +141,7 @@ class _Run(LoggerRun):
 
         pictures = {name: self._image(Image.open(io.BytesIO(png))) for name, png in figures.items()}
         self._run.log({"status": status, **pictures}, step=round)
-        with _silent():
+        with _suppress_stdout():
             self._run.finish()
 
 
@@ -158,7 +158,7 @@ class _Others(io.TextIOBase):
         return getattr(self._file, name)
 
 
-def _silent() -> AbstractContextManager[Any]:
+def _suppress_stdout() -> AbstractContextManager[Any]:
     """Return a context in which Trackio prints nothing; it would add several lines for each run."""
     return redirect_stdout(_Others(sys.stdout))
 

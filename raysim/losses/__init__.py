@@ -4,7 +4,7 @@ To add one, write a file here and add its name below. A loss with ``with_gradien
 without autograd.
 """
 
-from raysim._core.common.name_hints import add_hints
+from raysim._core.common.name_hints import add_hints_to_package
 from raysim._core.losses import CrossEntropy, OwnLoss, SquaredError
 from raysim.losses.batch_loss import BatchLoss
 from raysim.losses.binary import BinaryCrossEntropy
@@ -27,4 +27,4 @@ __all__ = [
     "SquaredError",
 ]
 
-add_hints(__name__)
+add_hints_to_package(__name__)

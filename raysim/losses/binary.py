@@ -11,7 +11,7 @@ from torch import Tensor
 from torch.nn import functional as F
 
 from raysim._core.interfaces import Dataset, Loss
-from raysim._core.losses import columns, stacked_columns
+from raysim._core.losses import columns, targets_in_output_layout
 from raysim._core.plugin import ConfigError
 
 
@@ -36,7 +36,7 @@ class BinaryCrossEntropy(Loss):
 
     def with_gradient(self, out_COB: Tensor, y_CB: Tensor) -> tuple[Tensor, Tensor]:
         """Return the loss and (σ(out) - y) / outputs."""
-        y_COB = stacked_columns("BinaryCrossEntropy", out_COB, y_CB).to(out_COB.dtype)
+        y_COB = targets_in_output_layout("BinaryCrossEntropy", out_COB, y_CB).to(out_COB.dtype)
         loss_CB = F.binary_cross_entropy_with_logits(out_COB, y_COB, reduction="none").mean(1)
         return loss_CB, out_COB.sigmoid().sub_(y_COB).div_(out_COB.shape[1])
 

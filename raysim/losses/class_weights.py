@@ -64,12 +64,12 @@ class ClassWeights(Loss):
 
     def per_example(self, out: Tensor, y: Tensor) -> Tensor:
         """Return the weighted loss [B] for labels ``y`` [B]."""
-        weight_B = self._weight(y)  # first, because a user's loss may write to the labels
+        weight_B = self._example_weights(y)  # first, because a user's loss may write to the labels
         return weight_B * self.loss.per_example(out, y)
 
     def with_gradient(self, out_COB: Tensor, y_CB: Tensor) -> tuple[Tensor, Tensor]:
         """Return the weighted loss and gradient."""
-        weight_CB = self._weight(y_CB)
+        weight_CB = self._example_weights(y_CB)
         loss_CB, grad_COB = self.loss.with_gradient(out_COB, y_CB)
         return weight_CB * loss_CB, grad_COB.mul_(weight_CB.unsqueeze(1))
 
@@ -105,7 +105,7 @@ class ClassWeights(Loss):
         object.__setattr__(fitted, "_balances", True)
         return fitted
 
-    def _weight(self, y: Tensor) -> Tensor:
+    def _example_weights(self, y: Tensor) -> Tensor:
         if isinstance(self.weights, str):
             raise ConfigError("ClassWeights.weights='balanced' needs the data: call applied_to(data) first.")
         return torch.tensor(self.weights, dtype=torch.float32, device=y.device)[y]

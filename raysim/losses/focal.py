@@ -31,7 +31,7 @@ class Focal(CrossEntropy):
     def per_position(self, out: Tensor, y: Tensor) -> Tensor:
         """Return cross-entropy times (1 - p_y)^γ."""
         loss = super().per_position(out, y)
-        return _doubt(loss).pow(self.gamma) * loss
+        return _one_minus_probability(loss).pow(self.gamma) * loss
 
     def with_gradient(self, out_COB: Tensor, y_CB: Tensor) -> tuple[Tensor, Tensor]:
         """Return the loss l(c) = (1 - e^-c)^γ c of the cross-entropy c, and its gradient.
@@ -39,12 +39,12 @@ class Focal(CrossEntropy):
         The gradient is l'(c) (softmax(out) - onehot(y)).
         """
         loss_CB, grad_COB = super().with_gradient(out_COB, y_CB)
-        doubt_CB = _doubt(loss_CB)
+        doubt_CB = _one_minus_probability(loss_CB)
         factor_CB = doubt_CB.pow(self.gamma)
         slope_CB = factor_CB * (1 + self.gamma * torch.exp(-loss_CB) * loss_CB / doubt_CB)
         return factor_CB * loss_CB, grad_COB.mul_(slope_CB.unsqueeze(1))
 
 
-def _doubt(loss: Tensor) -> Tensor:
+def _one_minus_probability(loss: Tensor) -> Tensor:
     """Return 1 - p from -log p."""
     return (-torch.expm1(-loss)).clamp_min(_LEAST)

@@ -8,7 +8,7 @@ from torch import Tensor
 from torch.nn import functional as F
 
 from raysim._core.interfaces import Loss
-from raysim._core.losses import columns, stacked_columns
+from raysim._core.losses import columns, targets_in_output_layout
 from raysim._core.plugin import Positive
 
 
@@ -33,6 +33,6 @@ class Huber(Loss):
 
     def with_gradient(self, out_COB: Tensor, y_CB: Tensor) -> tuple[Tensor, Tensor]:
         """Return the loss and out - y, clipped to ±δ."""
-        y_COB = stacked_columns("Huber", out_COB, y_CB)
+        y_COB = targets_in_output_layout("Huber", out_COB, y_CB)
         loss_CB = F.huber_loss(out_COB, y_COB, reduction="none", delta=self.delta).sum(1)
         return loss_CB, (out_COB - y_COB).clamp_(-self.delta, self.delta)

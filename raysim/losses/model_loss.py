@@ -13,7 +13,7 @@ import torch
 from torch import Tensor
 
 from raysim._clients.datasets.file_array import FileArray, LazyArray
-from raysim._clients.neural_network.packed_inputs import join
+from raysim._clients.neural_network.packed_inputs import append_packed_input
 from raysim._core.interfaces import Dataset, Input, Loss
 from raysim._core.plugin import ConfigError
 
@@ -73,13 +73,16 @@ class ModelLoss(Loss):
                 "let the network return logits."
             )
         inputs = data.inputs or (Input("", data.x_train.shape[1:], str(data.x_train.dtype)),)
-        with_labels = functools.partial(_with_labels, inputs, self.labels)
+        with_labels = functools.partial(_append_labels_to_inputs, inputs, self.labels)
         x, y = data.x_train, data.y_train
         if isinstance(x, LazyArray) and isinstance(y, LazyArray):
             x_train = x.changed(with_labels, y)
         else:
             x_train = with_labels(x, y)
-        x_test, joined = with_labels(data.x_test, data.y_test), join(x[:1], inputs, self.labels, y[:1])[1]
+        x_test, joined = (
+            with_labels(data.x_test, data.y_test),
+            append_packed_input(x[:1], inputs, self.labels, y[:1])[1],
+        )
         shape = data.x_train.shape[1:]
         augment = data.augment and functools.partial(_augment_inputs, data.augment, shape)
         return dataclasses.replace(
@@ -87,8 +90,10 @@ class ModelLoss(Loss):
         )
 
 
-def _with_labels(inputs: tuple[Input, ...], name: str, x: np.ndarray, y: np.ndarray) -> np.ndarray:
-    return join(x, inputs, name, y)[0]
+def _append_labels_to_inputs(
+    inputs: tuple[Input, ...], name: str, x: np.ndarray, y: np.ndarray
+) -> np.ndarray:
+    return append_packed_input(x, inputs, name, y)[0]
 
 
 def _augment_inputs(change: Callable, shape: tuple[int, ...], x_CBI: Tensor, key_C: Tensor) -> Tensor:

@@ -1,6 +1,6 @@
 """Metrics besides loss and accuracy. To add one, write a file here and add its name below."""
 
-from raysim._core.common.name_hints import add_hints
+from raysim._core.common.name_hints import add_hints_to_package
 from raysim._exchange.evaluation.metric import Metric
 from raysim.metrics.classification import BalancedAccuracy, MacroF1, TopKAccuracy
 from raysim.metrics.function_metric import OwnMetric
@@ -22,4 +22,4 @@ __all__ = [
     "TopKAccuracy",
 ]
 
-add_hints(__name__)
+add_hints_to_package(__name__)

@@ -11,7 +11,7 @@ from torch import Tensor
 
 from raysim._core.interfaces import Loss
 from raysim._core.plugin import ConfigError, Count
-from raysim.metrics.scores import OfClasses, as_labels, has_several_labels
+from raysim.metrics.scores import OfClasses, as_labels, is_multilabel
 
 PIECE = 1 << 18
 """Logits that are compared at once. Sums of comparisons take 8 bytes for each, more than the logits themselves."""
@@ -32,14 +32,14 @@ class MacroF1(OfClasses):
 
     def measure(self, out: Tensor, y: Tensor) -> float:
         """Handle several labels per example."""
-        if not has_several_labels(y):
+        if not is_multilabel(y):
             return super().measure(out, y)
         named, true = out > 0, as_labels(y) == 1
-        return math.nan if out.isnan().any() else _f1((named & true).sum(0), named.sum(0), true.sum(0))
+        return math.nan if out.isnan().any() else _macro_f1((named & true).sum(0), named.sum(0), true.sum(0))
 
     def of_scores(self, scores_nK: Tensor, y_n: Tensor) -> float:
         """Compute it from the counts of each class."""
-        return _f1(*_counts(scores_nK, y_n))
+        return _macro_f1(*_per_class_counts(scores_nK, y_n))
 
 
 @dataclass(frozen=True)
@@ -54,7 +54,7 @@ class BalancedAccuracy(OfClasses):
 
     def of_scores(self, scores_nK: Tensor, y_n: Tensor) -> Tensor:
         """Average the recall of each class."""
-        correct_K, _, total_K = _counts(scores_nK, y_n)
+        correct_K, _, total_K = _per_class_counts(scores_nK, y_n)
         occurs = total_K > 0
         return (correct_K[occurs].double() / total_K[occurs]).mean()
 
@@ -92,26 +92,26 @@ class TopKAccuracy(OfClasses):
         """Count the classes ranked before the correct one."""
         size = max(1, PIECE // scores_nK.shape[1])
         before_n = torch.cat(
-            [_before(*part) for part in zip(scores_nK.split(size), y_n.split(size), strict=True)]
+            [_rank_of_true_class(*part) for part in zip(scores_nK.split(size), y_n.split(size), strict=True)]
         )
         return (before_n < self.k).double().mean()
 
 
-def _before(scores_nK: Tensor, y_n: Tensor) -> Tensor:
+def _rank_of_true_class(scores_nK: Tensor, y_n: Tensor) -> Tensor:
     """Count the classes that rank before the correct one, [n]."""
     own_n1, label_n1 = scores_nK.gather(1, y_n.unsqueeze(1)), y_n.unsqueeze(1)
     earlier = torch.arange(scores_nK.shape[1]) < label_n1
     return ((scores_nK > own_n1) | (scores_nK == own_n1) & earlier).sum(1)
 
 
-def _counts(scores_nK: Tensor, y_n: Tensor) -> tuple[Tensor, Tensor, Tensor]:
+def _per_class_counts(scores_nK: Tensor, y_n: Tensor) -> tuple[Tensor, Tensor, Tensor]:
     """Count each class's true positives, predictions and examples, [K] each."""
     predicted_n, classes = scores_nK.argmax(1), scores_nK.shape[1]
     count = lambda labels_n: torch.bincount(labels_n, minlength=classes)
     return count(y_n[predicted_n == y_n]), count(predicted_n), count(y_n)
 
 
-def _f1(correct_K: Tensor, predicted_K: Tensor, total_K: Tensor) -> float:
+def _macro_f1(correct_K: Tensor, predicted_K: Tensor, total_K: Tensor) -> float:
     """Average 2 TP / (TP + FP + TP + FN) over classes with examples; NaN if there are none."""
     occurs = total_K > 0
     return float((2 * correct_K[occurs].double() / (predicted_K + total_K)[occurs]).mean())

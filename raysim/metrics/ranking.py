@@ -11,7 +11,7 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from raysim.metrics.scores import OfClasses, as_labels, as_scores, has_several_labels
+from raysim.metrics.scores import OfClasses, as_labels, is_multilabel, to_class_scores_and_labels
 
 Areas = Callable[[np.ndarray, np.ndarray], np.ndarray]
 """(scores [n, K], membership of each class [n, K]) -> the metric of each class, [K]."""
@@ -33,7 +33,7 @@ class AUROC(OfClasses):
 
     def measure(self, out: Tensor, y: Tensor) -> float:
         """Compute it from the ranks of the scores."""
-        return _mean_over_classes(out, y, _areas)
+        return _mean_over_classes(out, y, _auroc_per_class)
 
 
 @dataclass(frozen=True)
@@ -52,10 +52,10 @@ class AveragePrecision(OfClasses):
 
     def measure(self, out: Tensor, y: Tensor) -> float:
         """Compute it with scikit-learn."""
-        return _mean_over_classes(out, y, _precisions)
+        return _mean_over_classes(out, y, _average_precisions)
 
 
-def _areas(scores_nK: np.ndarray, true_nK: np.ndarray) -> np.ndarray:
+def _auroc_per_class(scores_nK: np.ndarray, true_nK: np.ndarray) -> np.ndarray:
     """Return (R - P (P + 1) / 2) / (P N), where R is the sum of the ranks of P positive among N negative examples."""
     from scipy.stats import rankdata
 
@@ -64,7 +64,7 @@ def _areas(scores_nK: np.ndarray, true_nK: np.ndarray) -> np.ndarray:
     return (ranks_K - positive_K * (positive_K + 1) / 2) / (positive_K * (len(true_nK) - positive_K))
 
 
-def _precisions(scores_nK: np.ndarray, true_nK: np.ndarray) -> np.ndarray:
+def _average_precisions(scores_nK: np.ndarray, true_nK: np.ndarray) -> np.ndarray:
     from sklearn.metrics import average_precision_score
 
     columns = zip(true_nK.T, scores_nK.T, strict=True)
@@ -73,18 +73,18 @@ def _precisions(scores_nK: np.ndarray, true_nK: np.ndarray) -> np.ndarray:
 
 def _mean_over_classes(out: Tensor, y: Tensor, areas: Areas) -> float:
     """Average over the classes with both positive and negative examples; NaN if there are none."""
-    scores_nK, true_nK = _against_rest(out, y)
+    scores_nK, true_nK = _one_vs_rest(out, y)
     defined_K = true_nK.any(0) & ~true_nK.all(0)
     if not defined_K.any() or scores_nK.isnan().any():
         return math.nan
     return float(areas(scores_nK[:, defined_K].numpy(), true_nK[:, defined_K].numpy()).mean())
 
 
-def _against_rest(out: Tensor, y: Tensor) -> tuple[Tensor, Tensor]:
+def _one_vs_rest(out: Tensor, y: Tensor) -> tuple[Tensor, Tensor]:
     """Return scores and membership of each class or label, [n, K]; of two classes only the second."""
-    if has_several_labels(y):
+    if is_multilabel(y):
         return out, as_labels(y) == 1
-    scores_nK, y_n = as_scores(out, y)
+    scores_nK, y_n = to_class_scores_and_labels(out, y)
     true_nK = y_n.unsqueeze(1) == torch.arange(scores_nK.shape[1])
     if scores_nK.shape[1] == 2:
         return (scores_nK[:, 1:] - scores_nK[:, :1]).double(), true_nK[:, 1:]

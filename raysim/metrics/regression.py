@@ -38,7 +38,7 @@ class R2(OfNumbers):
 
     def measure(self, out: Tensor, y: Tensor) -> float:
         """Compute it in double precision."""
-        out_nO, y_nO = _columns(out, y)
+        out_nO, y_nO = _as_2d_pair(out, y)
         if len(y_nO) < 2:
             return math.nan
         varies = (y_nO != y_nO[0]).any(0)
@@ -57,11 +57,11 @@ class MeanAbsoluteError(OfNumbers):
 
     def measure(self, out: Tensor, y: Tensor) -> float:
         """Compute it in double precision."""
-        out_nO, y_nO = _columns(out, y)
+        out_nO, y_nO = _as_2d_pair(out, y)
         return float((out_nO - y_nO).abs().mean())
 
 
-def _columns(out: Tensor, y: Tensor) -> tuple[Tensor, Tensor]:
+def _as_2d_pair(out: Tensor, y: Tensor) -> tuple[Tensor, Tensor]:
     """Return both as [n, outputs]; [n] becomes [n, 1]."""
     y_nO = y.double().reshape(len(y), -1) if len(y) else y.double().reshape(0, 1)
     return out.double().reshape(y_nO.shape), y_nO

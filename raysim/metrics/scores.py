@@ -9,7 +9,7 @@ from torch import Tensor
 from torch.nn import functional as F
 
 from raysim._core.interfaces import Loss
-from raysim._core.losses import HIDDEN, SquaredError, is_binary, name_of
+from raysim._core.losses import HIDDEN, SquaredError, is_binary_cross_entropy, name_of
 from raysim._core.plugin import ConfigError
 from raysim._exchange.evaluation.metric import Metric
 
@@ -30,7 +30,7 @@ class OfClasses(Metric):
     def fit(self, loss: Loss, outputs: int) -> None:
         """Refuse losses with outputs that the metric cannot use."""
         name = type(self).__name__
-        per_class = None if is_binary(loss) else loss.outputs_per_class
+        per_class = None if is_binary_cross_entropy(loss) else loss.outputs_per_class
         if per_class is False:
             raise ConfigError(
                 f"The metric {name} is for classes, but the loss {name_of(loss)} is for real numbers. Use R2 or "
@@ -50,7 +50,7 @@ class OfClasses(Metric):
 
     def measure(self, out: Tensor, y: Tensor) -> float:
         """Return NaN without examples, or if an output is NaN."""
-        scores_nK, y_n = as_scores(out, y)
+        scores_nK, y_n = to_class_scores_and_labels(out, y)
         if len(y_n) == 0 or scores_nK.isnan().any():
             return math.nan
         return float(self.of_scores(scores_nK, y_n))
@@ -60,7 +60,7 @@ class OfClasses(Metric):
         raise NotImplementedError
 
 
-def as_scores(out: Tensor, y: Tensor) -> tuple[Tensor, Tensor]:
+def to_class_scores_and_labels(out: Tensor, y: Tensor) -> tuple[Tensor, Tensor]:
     """Return scores [n, classes] and labels [n] int64, without ignored tokens.
 
     Args:
@@ -80,6 +80,6 @@ def as_labels(y: Tensor) -> Tensor:
     return (y > 0.5).long() if y.is_floating_point() else y.long()
 
 
-def has_several_labels(y: Tensor) -> bool:
+def is_multilabel(y: Tensor) -> bool:
     """Return whether each example has several independent labels, as floats [n, labels]."""
     return y.is_floating_point() and y.dim() == 2 and y.shape[1] > 1

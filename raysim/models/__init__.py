@@ -1,6 +1,6 @@
 """Networks, built for the data's input shape and number of outputs. To add one, write a file and add its name here."""
 
-from raysim._core.common.name_hints import add_hints
+from raysim._core.common.name_hints import add_hints_to_package
 from raysim.models.by_client import ByClient
 from raysim.models.charlm import CharGRU, CharLSTM
 from raysim.models.cnn import CNN, FedCNN
@@ -39,4 +39,4 @@ __all__ = [
     "Widths",
 ]
 
-add_hints(__name__)
+add_hints_to_package(__name__)

@@ -20,22 +20,22 @@ from torch import nn
 
 from raysim._clients.neural_network import torch_generator
 from raysim._clients.neural_network.copying import deep_copy
-from raysim._clients.neural_network.export import untied
+from raysim._clients.neural_network.export import untie_shared_tensors
 from raysim._clients.neural_network.export_check import (
     Inputs,
-    agree,
-    explained,
-    identical,
+    are_outputs_close,
+    are_tensors_identical,
+    explain_export_errors,
+    export_tolerance,
     outputs,
-    tolerance,
 )
-from raysim._clients.neural_network.running_statistics import row_of
+from raysim._clients.neural_network.running_statistics import trained_state_tensors
 from raysim._core import streams
 from raysim._core.files.atomic_writes import staged_folder
 from raysim._core.plugin import ConfigError
 from raysim._core.warning_categories import ResultWarning
 from raysim.models import pretrained
-from raysim.models.lora import A, B, LoRA, adapted_layers, is_transposed, remove_adapter
+from raysim.models.lora import A, B, LoRA, adapted_layers, is_transformers_conv1d, remove_adapter
 
 _ADVICE = "Save the whole network instead, as .safetensors, .pt2 or .onnx."
 _UNUSED = ".original_module."  # in the names of layers that peft has replaced by copies of its own
@@ -75,18 +75,20 @@ def save_adapter(
             "nn.Sequential, or use LoRA.merged(result.model())."
         )
     with staged_folder(folder) as place, torch_generator.seeded(streams.key("adapters")):
-        base = _base(module)
-        own = {*row_of(base), *_not_reloadable(base, rebuild)}
+        base = _copy_without_adapters(module)
+        own = {*trained_state_tensors(base), *_unreloadable_tensor_names(base, rebuild)}
         in_base = {name.removeprefix("base_model.model.").replace(".base_layer.", ".") for name in trained}
         own |= in_base & base.state_dict().keys()
         module.eval()
         failure = None
-        for converted, changed in _conversions(module, base, own):
+        for converted, changed in _peft_conversions(module, base, own):
             try:
-                with explained(f"{folder} was not written, because peft fails on this network", _ADVICE):
+                with explain_export_errors(
+                    f"{folder} was not written, because peft fails on this network", _ADVICE
+                ):
                     whole = converted()
-                    written = _write(whole, place, own | changed)
-                    _require_same(
+                    written = _save_peft_model(whole, place, own | changed)
+                    _require_faithful_reload(
                         module, whole, _load_with_peft(base, written, own | changed), inputs, folder
                     )
                 return
@@ -98,7 +100,7 @@ def save_adapter(
         raise failure
 
 
-def _base(module: nn.Module) -> nn.Module:
+def _copy_without_adapters(module: nn.Module) -> nn.Module:
     """Return a copy of a network without adapters, which shares the memory of frozen parameters."""
     from peft import PeftModel
     from peft.tuners.tuners_utils import BaseTunerLayer
@@ -122,15 +124,18 @@ def _base(module: nn.Module) -> nn.Module:
     return base
 
 
-def _not_reloadable(base: nn.Module, rebuild: Callable[[], nn.Module | None]) -> list[str]:
+def _unreloadable_tensor_names(base: nn.Module, rebuild: Callable[[], nn.Module | None]) -> list[str]:
     """Return the names of the tensors that the user will not get by loading the base again."""
-    names = pretrained.not_in_checkpoints(base)
+    names = pretrained.tensors_not_in_checkpoints(base)
     if names is not None:
         return names
-    again, names = rebuild(), pretrained.untrained(base)  # a function may set a seed before it draws them
+    again, names = (
+        rebuild(),
+        pretrained.untrained_tensor_names(base),
+    )  # a function may set a seed before it draws them
     if again is not None:
-        return names + pretrained.not_repeated(base, _base(again))
-    for part in list(pretrained.named_checkpoints(base).values())[:1]:
+        return names + pretrained.differing_tensor_names(base, _copy_without_adapters(again))
+    for part in list(pretrained.submodels_with_checkpoints(base).values())[:1]:
         warnings.warn(
             f"The checkpoint {part.name_or_path!r} cannot be read, so the adapters were not tried on it. The "
             "network's heads are saved with them; other frozen layers that it lacks are not.",
@@ -143,13 +148,13 @@ def _not_reloadable(base: nn.Module, rebuild: Callable[[], nn.Module | None]) ->
 # ---- writing ---------------------------------------------------------------------------------------------------------
 
 
-def _conversions(
+def _peft_conversions(
     module: nn.Module, base: nn.Module, own: Collection[str]
 ) -> Iterator[tuple[Callable[[], Any], set[str]]]:
     """Yield ways to make a ``PeftModel`` of a network, the best first, each with the frozen weights that it changes."""
     layers = adapted_layers(module)
     if not layers:
-        yield functools.partial(_of_peft, module, base), set()
+        yield functools.partial(_wrap_peft_adapters, module, base), set()
         return
     uses = Counter(id(p) for _, p in base.named_parameters(remove_duplicate=False))
     heads = [
@@ -160,13 +165,16 @@ def _conversions(
     ]
     # Peft trains its ``modules_to_save`` further and saves them again. But they get a wrapper, which may not fit.
     if heads:
-        yield functools.partial(_as_peft_model, module, heads), set()
-    yield functools.partial(_as_peft_model, module, []), set()
+        yield functools.partial(_convert_lora_to_peft, module, heads), set()
+    yield functools.partial(_convert_lora_to_peft, module, []), set()
     # Some layers skip peft's adapters, such as torch's encoder layers. Then the weights must hold them.
-    yield functools.partial(_as_peft_model, module, [], merged=True), {f"{name}.weight" for name in layers}
+    yield (
+        functools.partial(_convert_lora_to_peft, module, [], merged=True),
+        {f"{name}.weight" for name in layers},
+    )
 
 
-def _of_peft(module: Any, base: nn.Module) -> Any:
+def _wrap_peft_adapters(module: Any, base: nn.Module) -> Any:
     """Return a network with peft's adapters as a ``PeftModel``; transformers' ``add_adapter`` makes none."""
     from peft import PeftModel
 
@@ -179,7 +187,7 @@ def _of_peft(module: Any, base: nn.Module) -> Any:
 
 
 @torch.no_grad()
-def _as_peft_model(module: nn.Module, heads: list[str], merged: bool = False) -> Any:
+def _convert_lora_to_peft(module: nn.Module, heads: list[str], merged: bool = False) -> Any:
     """Return a network with adapters of ``LoRA`` as a ``PeftModel``.
 
     Args:
@@ -197,10 +205,10 @@ def _as_peft_model(module: nn.Module, heads: list[str], merged: bool = False) ->
         lora_alpha=first.lora_scale * rank,
         lora_dropout=first.lora_dropout.p,
         target_modules="|".join(map(re.escape, layers)),
-        fan_in_fan_out=any(map(is_transposed, layers.values())),
+        fan_in_fan_out=any(map(is_transformers_conv1d, layers.values())),
         modules_to_save=heads or None,
     )
-    whole: Any = get_peft_model(LoRA.merged(module) if merged else _base(module), config)  # type: ignore[arg-type]
+    whole: Any = get_peft_model(LoRA.merged(module) if merged else _copy_without_adapters(module), config)  # type: ignore[arg-type]
     for name, layer in () if merged else layers.items():
         for matrix in (A, B):
             weight = whole.get_submodule(f"base_model.model.{name}.{matrix}.default").weight
@@ -208,7 +216,7 @@ def _as_peft_model(module: nn.Module, heads: list[str], merged: bool = False) ->
     return whole
 
 
-def _write(whole: Any, folder: Path, own: Collection[str]) -> Path:
+def _save_peft_model(whole: Any, folder: Path, own: Collection[str]) -> Path:
     """Save a ``PeftModel`` with these tensors of its base, and return the folder of the active adapter."""
     from safetensors.torch import load_file, save_file
 
@@ -224,7 +232,9 @@ def _write(whole: Any, folder: Path, own: Collection[str]) -> Path:
     if more:
         file = folder / "adapter_model.safetensors"
         longer = folder / "longer.safetensors"  # the loaded tensors may still use the file
-        save_file(untied(dict(more.values()) | load_file(file)), longer, metadata={"format": "pt"})
+        save_file(
+            untie_shared_tensors(dict(more.values()) | load_file(file)), longer, metadata={"format": "pt"}
+        )
         longer.replace(file)
     return folder
 
@@ -244,11 +254,13 @@ def _load_with_peft(base: nn.Module, folder: Path, own: Collection[str]) -> Any:
     return PeftModel.from_pretrained(base, str(folder), torch_device="cpu").eval()
 
 
-def _require_same(module: nn.Module, whole: Any, loaded: Any, inputs: Inputs | None, folder: Path) -> None:
+def _require_faithful_reload(
+    module: nn.Module, whole: Any, loaded: Any, inputs: Inputs | None, folder: Path
+) -> None:
     """Refuse a loaded network that has other weights than the saved ``whole``, or other outputs than ``module``."""
     got = loaded.state_dict()
     for name, t in whole.state_dict().items():
-        if name in got and _UNUSED not in name and not identical(t, got[name]):
+        if name in got and _UNUSED not in name and not are_tensors_identical(t, got[name]):
             raise ConfigError(
                 f"{folder} was not written: peft loads other values for "
                 f"{name.removeprefix('base_model.model.')!r}. {_ADVICE}"
@@ -259,7 +271,7 @@ def _require_same(module: nn.Module, whole: Any, loaded: Any, inputs: Inputs | N
     for network in (module, loaded):
         with torch_generator.seeded(streams.key("outputs")):  # it may draw outside training too
             both.append(outputs(network, inputs))
-    if not agree(both[0], both[1], tolerance(module)):
+    if not are_outputs_close(both[0], both[1], export_tolerance(module)):
         raise ConfigError(
             f"{folder} was not written: with peft the network returns different outputs, for example because of a "
             f"hook, or a random buffer that is not in its state_dict(). {_ADVICE}"

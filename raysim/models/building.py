@@ -14,10 +14,10 @@ import torch
 from torch import Tensor, nn
 
 from raysim._clients.hardware import memory_estimate
-from raysim._clients.hardware.network_size import Size, counted_first
+from raysim._clients.hardware.network_size import Size, check_size_while_building
 from raysim._clients.neural_network.copying import copy_network, deep_copy
-from raysim._clients.neural_network.packed_inputs import arguments, unpack
-from raysim._core.common.placeholder_data import why_unread
+from raysim._clients.neural_network.packed_inputs import network_call_arguments, unpack
+from raysim._core.common.placeholder_data import placeholder_reason
 from raysim._core.interfaces import Dataset, Model
 from raysim._core.losses import Standardized
 from raysim._core.plugin import ConfigError
@@ -68,27 +68,30 @@ def build(model: Model, data: Dataset, lazy: bool = False) -> nn.Module:
     advice = "Use a smaller network, or labels numbered from 0 without gaps."
 
     def require(size: Size) -> None:
-        memory_estimate.require(
+        memory_estimate.require_enough_memory(
             f"{what.removesuffix(',')} and {size.parameters:,} parameters,", size.nbytes, advice
         )
 
-    with memory_estimate.explained(what, advice), counted_first(lambda: model.build(data), require):
+    with (
+        memory_estimate.explain_out_of_memory(what, advice),
+        check_size_while_building(lambda: model.build(data), require),
+    ):
         module = model.build(data)
-    lazy = lazy and not why_unread(data)  # otherwise the arrays only stand in for the examples
+    lazy = lazy and not placeholder_reason(data)  # otherwise the arrays only stand in for the examples
     if lazy and any(map(nn.parameter.is_lazy, (*module.parameters(), *module.buffers()))):
-        module = _with_shapes(module, data)
+        module = _materialise_lazy_layers(module, data)
     _warn_of_other_encoding(module, data.notes)
-    return in_unit(module, data.notes) if isinstance(data.loss, Standardized) else module
+    return with_unstandardised_outputs(module, data.notes) if isinstance(data.loss, Standardized) else module
 
 
 @torch.no_grad()
-def _with_shapes(module: nn.Module, data: Dataset) -> nn.Module:
+def _materialise_lazy_layers(module: nn.Module, data: Dataset) -> nn.Module:
     """Return a copy after its first call, or the network itself if that fails: ``copy_network`` then has advice."""
     with contextlib.suppress(Exception):  # the network may take other inputs
         few = torch.from_numpy(np.array(data.x_train[:2])).to(
             next(module.parameters(), torch.empty(0)).device
         )
-        args, named = arguments(unpack(few, data.inputs) if data.inputs else {"": few})
+        args, named = network_call_arguments(unpack(few, data.inputs) if data.inputs else {"": few})
         called = deep_copy(module)
         modes = {layer: layer.training for layer in called.modules()}
         called.eval()(*args, **named)
@@ -98,7 +101,7 @@ def _with_shapes(module: nn.Module, data: Dataset) -> nn.Module:
     return module
 
 
-def in_unit(module: nn.Module, notes: Mapping[str, Any]) -> nn.Module:
+def with_unstandardised_outputs(module: nn.Module, notes: Mapping[str, Any]) -> nn.Module:
     """Return a copy of a network with outputs in the targets' unit; the network itself if they are not standardised.
 
     A network from an earlier run has that unit already, and is returned as it is.
@@ -108,28 +111,28 @@ def in_unit(module: nn.Module, notes: Mapping[str, Any]) -> nn.Module:
         notes: ``Dataset.notes``, which hold mean and standard deviation of the targets.
     """
     y = notes.get("y")
-    if not isinstance(y, Mapping) or "std" not in y or has_unit(module):
+    if not isinstance(y, Mapping) or "std" not in y or has_output_rescaling(module):
         return module
     module = copy_network(module)
     module.register_forward_hook(InUnit(y["mean"], y["std"]))
     return module
 
 
-def has_unit(module: nn.Module) -> bool:
+def has_output_rescaling(module: nn.Module) -> bool:
     """Return whether a network, or a part of it, converts its outputs to the unit of the targets."""
     return any(
         isinstance(hook, InUnit) for layer in module.modules() for hook in layer._forward_hooks.values()
     )
 
 
-def remove_unit(module: nn.Module) -> InUnit | None:
+def remove_output_rescaling(module: nn.Module) -> InUnit | None:
     """Let a network return standardised outputs, as its weights alone do; return the conversion that it had."""
     keys = [key for key, hook in module._forward_hooks.items() if isinstance(hook, InUnit)]
     units: list[Any] = [module._forward_hooks.pop(key) for key in keys]
     return next(iter(units), None)
 
 
-def note_encoding(module: nn.Module, notes: Mapping[str, Any]) -> None:
+def record_table_encoding(module: nn.Module, notes: Mapping[str, Any]) -> None:
     """Record in a trained network how the columns of its table were encoded, for later runs that start from it."""
     if "features" in notes:
         for layer in module.modules():
@@ -143,7 +146,7 @@ def _warn_of_other_encoding(module: nn.Module, notes: Mapping[str, Any]) -> None
     if earlier is None or "features" not in notes:
         return
     pairs = zip(json.loads(earlier), notes["features"], strict=False)
-    other = [now["column"] for before, now in pairs if not _encoded_alike(before, now)]
+    other = [now["column"] for before, now in pairs if not _is_same_encoding(before, now)]
     if other:
         warnings.warn(
             f"The network comes from a run on a table, and this table encodes {', '.join(map(repr, other[:8]))} "
@@ -155,7 +158,7 @@ def _warn_of_other_encoding(module: nn.Module, notes: Mapping[str, Any]) -> None
         )
 
 
-def _encoded_alike(before: Mapping[str, Any], now: Mapping[str, Any]) -> bool:
+def _is_same_encoding(before: Mapping[str, Any], now: Mapping[str, Any]) -> bool:
     if before["column"] != now["column"] or list(before.get("categories", ())) != list(
         now.get("categories", ())
     ):

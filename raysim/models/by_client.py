@@ -11,14 +11,14 @@ import torch
 from torch import Tensor, nn
 
 from raysim._clients.neural_network.copying import copy_network
-from raysim._clients.neural_network.functional_call import Output, parts, selected
-from raysim._clients.neural_network.running_statistics import row_of
+from raysim._clients.neural_network.functional_call import Output, output_items, select_logits
+from raysim._clients.neural_network.running_statistics import trained_state_tensors
 from raysim._core.client_kinds import Assign, Kind, ModelWithKinds
 from raysim._core.interfaces import Dataset, Model
 from raysim._core.plugin import ConfigError, Positive
-from raysim.models.building import has_unit, in_unit
+from raysim.models.building import has_output_rescaling, with_unstandardised_outputs
 from raysim.models.custom import AnyModel
-from raysim.models.narrowing import columns_by_name
+from raysim.models.narrowing import flat_indices_by_name
 
 
 @dataclass(frozen=True)
@@ -47,7 +47,7 @@ class ByClient(ModelWithKinds):
         """Require a share for each model, and take ``output`` from them."""
         if not self.models:
             raise ConfigError("ByClient.models is empty. Give a model for each kind of client.")
-        require_kinds(self, self.models)
+        check_model_kinds(self, self.models)
         outputs = {model.output for model in self.models} - {None}
         if len(outputs) > 1:
             raise ConfigError("The models of ByClient differ in output. Return all logits in the same place.")
@@ -59,14 +59,18 @@ class ByClient(ModelWithKinds):
 
     def kinds(self, dataset: Dataset, module: nn.Module) -> list[Kind]:
         """Take the networks apart."""
-        columns = columns_by_name(module)
+        columns = flat_indices_by_name(module)
         kinds = []
         for k, model in enumerate(self.models):
             member = copy_network(module.get_submodule(f"kinds.{k}"))
-            if not row_of(member):
+            if not trained_state_tensors(member):
                 raise ConfigError(f"Model {k} of ByClient has no trainable parameters. Give it at least one.")
-            columns_K = torch.cat([columns[f"kinds.{k}.{name}"].flatten() for name in row_of(member)])
-            member = in_unit(member, dataset.notes) if has_unit(module) else member
+            columns_K = torch.cat(
+                [columns[f"kinds.{k}.{name}"].flatten() for name in trained_state_tensors(member)]
+            )
+            member = (
+                with_unstandardised_outputs(member, dataset.notes) if has_output_rescaling(module) else member
+            )
             kinds.append(Kind(type(model).__name__, member, columns_K))
         return kinds
 
@@ -90,14 +94,14 @@ class Ensemble(nn.Module):
         for member in self.kinds:
             copies = {name: x.clone() for name, x in named.items()}
             out = member(*(x.clone() for x in args), **copies)
-            scores.append(scores_in(out, self.output))
+            scores.append(extract_logits(out, self.output))
         return torch.stack(scores).mean(0)
 
 
-def scores_in(out: Any, output: Output) -> Tensor:
+def extract_logits(out: Any, output: Output) -> Tensor:
     """Return the logits in what a network returned."""
-    out = selected(out, output)
-    out = out if isinstance(out, Tensor) else parts(out).get("logits")
+    out = select_logits(out, output)
+    out = out if isinstance(out, Tensor) else output_items(out).get("logits")
     if not isinstance(out, Tensor):
         raise ConfigError(
             "A network in Widths or ByClient returns several things. Say where its scores are, as in "
@@ -106,7 +110,7 @@ def scores_in(out: Any, output: Output) -> Tensor:
     return out
 
 
-def require_kinds(model: ModelWithKinds, members: Sequence[Model]) -> None:
+def check_model_kinds(model: ModelWithKinds, members: Sequence[Model]) -> None:
     """Refuse shares that do not fit, and kinds within kinds."""
     name = type(model).__name__
     if any(isinstance(member, ModelWithKinds) for member in members):

@@ -39,7 +39,7 @@ class CNN(Model):
 
     def build(self, data: Dataset) -> nn.Module:
         """Build the layers for the size of the data's images."""
-        net = self._layers(data)
+        net = self._build_layers(data)
         if self.norm == "none":
             return net
         names = iter(
@@ -57,7 +57,7 @@ class CNN(Model):
                 layers[name.replace("conv", "norm")] = norm
         return nn.Sequential(layers)
 
-    def _layers(self, data: Dataset) -> nn.Sequential:
+    def _build_layers(self, data: Dataset) -> nn.Sequential:
         inputs, height, width = image(data, "CNN", smallest=4)
         padding = 0 if min(height, width) >= 16 else 2
         first, second = self.channels

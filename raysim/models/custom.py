@@ -11,7 +11,7 @@ from typing import Annotated, Any
 from pydantic import BeforeValidator
 from torch import nn
 
-from raysim._core.callable_components import Called, called_without_fields
+from raysim._core.callable_components import Called, wrap_callable_no_arguments
 from raysim._core.interfaces import Dataset, Model
 from raysim._core.plugin import ConfigError, Opaque, Plugin, shown
 
@@ -62,16 +62,16 @@ def as_model(value: Any) -> Any:
     if isinstance(value, nn.Module):
         return Custom(value)
     if inspect.isfunction(value) or (isinstance(value, type) and issubclass(value, nn.Module)):
-        return called_without_fields(value, OwnNetwork)
+        return wrap_callable_no_arguments(value, OwnNetwork)
     return Custom(value) if isinstance(value, functools.partial) else value
 
 
-def is_users(part: Plugin) -> bool:
+def has_user_network(part: Plugin) -> bool:
     """Return whether a model has a network that raysim did not write. The tests hold raysim's own to PyTorch."""
     if isinstance(part, (Custom, Called)) or not type(part).__module__.startswith("raysim."):
         return True
     fields = (value if isinstance(value, tuple) else (value,) for value in vars(part).values())
-    return any(is_users(inner) for field in fields for inner in field if isinstance(inner, Plugin))
+    return any(has_user_network(inner) for field in fields for inner in field if isinstance(inner, Plugin))
 
 
 AnyModel = Annotated[Model, BeforeValidator(as_model)]

@@ -88,7 +88,7 @@ class _Network(nn.Module):
     def forward(self, tokens: Tensor) -> Tensor:
         """Return logits of the next token at every position."""
         x_BLW = self.embedding(tokens)
-        cos_L1D, sin_L1D = _turns(tokens.shape[1], self.head_width, x_BLW)
+        cos_L1D, sin_L1D = _rotary_cos_sin(tokens.shape[1], self.head_width, x_BLW)
         for block in self.blocks:
             x_BLW = block(x_BLW, cos_L1D, sin_L1D)
         x_BLW = self.norm(x_BLW)
@@ -151,7 +151,7 @@ class _SwiGLU(nn.Module):
         return self.down(F.silu(self.gate(x_BLW)) * self.up(x_BLW))
 
 
-def _turns(L: int, D: int, like: Tensor) -> tuple[Tensor, Tensor]:
+def _rotary_cos_sin(L: int, D: int, like: Tensor) -> tuple[Tensor, Tensor]:
     """Return cosines and signed sines, [L, 1, D], that turn pairs (x_i, x_{i + D/2}) by position * 10000^(-2i/D)."""
     frequency = BASE ** (-torch.arange(0, D, 2, device=like.device) / D)
     angle = torch.arange(L, device=like.device)[:, None, None] * frequency

@@ -47,7 +47,7 @@ class DenseNet121(Model):
 
     def build(self, data: Dataset) -> nn.Module:
         """Build torchvision's layers as a chain, as its own forward function changes its input in place."""
-        return _chain(
+        return _adapt_torchvision_densenet(
             self,
             data,
             torchvision_import.models().densenet121(num_classes=data.outputs),
@@ -97,10 +97,12 @@ class DenseNet(Model):
         net = torchvision_import.models().DenseNet(
             self.growth, self.blocks, channels, num_classes=data.outputs
         )
-        return _chain(self, data, net, len(self.blocks), channels)
+        return _adapt_torchvision_densenet(self, data, net, len(self.blocks), channels)
 
 
-def _chain(model: DenseNet121 | DenseNet, data: Dataset, net: Any, blocks: int, channels: int) -> nn.Module:
+def _adapt_torchvision_densenet(
+    model: DenseNet121 | DenseNet, data: Dataset, net: Any, blocks: int, channels: int
+) -> nn.Module:
     """Replace first layer and normalisation of a torchvision network."""
     colours, _, _ = image(data, type(model).__name__, smallest=2 ** (blocks - 1))
     net.features.conv0 = stem(colours, channels)

@@ -9,7 +9,7 @@ from typing import Any
 import torch
 from torch import nn
 
-from raysim._clients.neural_network.export_check import Inputs, agree, outputs, tolerance
+from raysim._clients.neural_network.export_check import Inputs, are_outputs_close, export_tolerance, outputs
 from raysim._core.plugin import ConfigError
 from raysim.models.decoder import EPSILON, is_decoder
 from raysim.models.transformer import BASE
@@ -28,12 +28,12 @@ _IN_LLAMA = {
 _COMPARED = 64  # positions; each has a score for every token
 
 
-def language_model_in(module: nn.Module) -> Any:
+def find_language_model(module: nn.Module) -> Any:
     """Return the ``Decoder`` or causal language model of transformers that a network is or wraps; else None."""
-    return next((part for part in module.modules() if is_decoder(part) or _is_causal(part)), None)
+    return next((part for part in module.modules() if is_decoder(part) or _is_causal_lm(part)), None)
 
 
-def _is_causal(part: Any) -> bool:
+def _is_causal_lm(part: Any) -> bool:
     if not isinstance(part, getattr(sys.modules.get("transformers.modeling_utils"), "PreTrainedModel", ())):
         return False
     from transformers import MODEL_FOR_CAUSAL_LM_MAPPING
@@ -47,14 +47,14 @@ def for_transformers(module: nn.Module, length: int) -> Any:
     """Return a network's language model in a class of transformers, with the same tensors.
 
     Args:
-        module: a network for which ``language_model_in`` finds one.
+        module: a network for which ``find_language_model`` finds one.
         length: of the windows that it was trained on.
     """
-    part = language_model_in(module)
-    return _as_llama(part, length) if is_decoder(part) else part
+    part = find_language_model(module)
+    return _convert_to_llama(part, length) if is_decoder(part) else part
 
 
-def _as_llama(decoder: Any, length: int) -> Any:
+def _convert_to_llama(decoder: Any, length: int) -> Any:
     from transformers import LlamaConfig, LlamaForCausalLM
 
     block = decoder.blocks[0]
@@ -84,7 +84,7 @@ def _as_llama(decoder: Any, length: int) -> Any:
     return llama
 
 
-def end_texts_with(network: Any, token: int | None) -> None:
+def set_eos_token(network: Any, token: int | None) -> None:
     """Let a network stop generating at this token. A new configuration has the numbers of some other tokenizer."""
     ends = network.generation_config.eos_token_id
     if network.name_or_path and token in (ends if isinstance(ends, list) else [ends]):
@@ -95,20 +95,20 @@ def end_texts_with(network: Any, token: int | None) -> None:
     network.generation_config.pad_token_id = token
 
 
-def made_up_tokens(network: Any, length: int) -> Inputs:
+def synthetic_token_inputs(network: Any, length: int) -> Inputs:
     """Return two rows of tokens from all over a network's vocabulary."""
     size = len(network.get_input_embeddings().weight)
     length = min(length, _COMPARED, getattr(network.config, "max_position_embeddings", None) or length)
     return {"": torch.linspace(0, size - 1, 2 * max(2, length)).long().view(-1, 2).T.contiguous()}
 
 
-def require_same_scores(place: Path, module: nn.Module, inputs: Inputs, failure: str) -> None:
+def require_same_logits(place: Path, module: nn.Module, inputs: Inputs, failure: str) -> None:
     """Raise a ConfigError that begins with ``failure`` unless transformers gets a network's logits from a folder."""
     from transformers import AutoModelForCausalLM
 
     loaded = AutoModelForCausalLM.from_pretrained(place, trust_remote_code=False)
     wanted, got = (outputs(network.eval(), inputs)[:1] for network in (module, loaded))
-    if not agree(wanted, got, tolerance(module)):
+    if not are_outputs_close(wanted, got, export_tolerance(module)):
         raise ConfigError(
             f"{failure}: with transformers the network returns different logits, as its configuration does not "
             "describe all that it computes. Its weights can still be saved as .safetensors."

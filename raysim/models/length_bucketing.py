@@ -35,13 +35,13 @@ def forward(
         mask = {} if attention_mask is None else {"attention_mask": attention_mask}
         return whole(network, input_ids, *args, **mask, **others)
     order = sorted(range(len(sizes)), key=lambda i: -sizes[i])
-    groups = [[i] for i in order] if len(order) <= _ALONE else _groups(order, sizes)
+    groups = [[i] for i in order] if len(order) <= _ALONE else _group_by_length(order, sizes)
     places = [(group, slice(sizes[group[0]])) for group in groups]
     outs = [whole(network, input_ids[at], attention_mask=attention_mask[at]) for at in places]
     return type(outs[0])(logits=torch.cat([out.logits for out in outs])[torch.tensor(order).argsort()])
 
 
-def skip_padding(network: nn.Module) -> None:
+def enable_padding_skipping(network: nn.Module) -> None:
     """Change a network without dropout so that it skips padding on a CPU. Its outputs change only by rounding."""
     for layer in network.modules():
         for name, child in layer._modules.items():
@@ -62,12 +62,12 @@ def _sizes(mask_BL: Tensor | None) -> list[int] | None:
         return None
 
 
-def _groups(order: Sequence[int], sizes: Sequence[int]) -> Iterator[Sequence[int]]:
+def _group_by_length(order: Sequence[int], sizes: Sequence[int]) -> Iterator[Sequence[int]]:
     """Divide texts, the longest first, wherever the padding that this saves is worth another call."""
     saved = lambda at: (sizes[order[0]] - sizes[order[at]]) * (len(order) - at)
     at = max(range(len(order)), key=saved)
     if saved(at) <= _CALL:
         yield order
     else:
-        yield from _groups(order[:at], sizes)
-        yield from _groups(order[at:], sizes)
+        yield from _group_by_length(order[:at], sizes)
+        yield from _group_by_length(order[at:], sizes)

@@ -18,9 +18,9 @@ from raysim._core.interfaces import Dataset, Model
 from raysim._core.machine.torch_internals import Norm
 from raysim._core.plugin import BelowOne, ConfigError, Count, Positive
 from raysim._core.warning_categories import TrainingWarning
-from raysim.models.building import has_unit
+from raysim.models.building import has_output_rescaling
 from raysim.models.custom import AnyModel
-from raysim.models.pretrained import not_in_checkpoints
+from raysim.models.pretrained import tensors_not_in_checkpoints
 
 A, B = "lora_A", "lora_B"
 """Names of an adapter's matrices in its layer."""
@@ -72,19 +72,21 @@ class LoRA(Model):
     def build(self, data: Dataset) -> nn.Module:
         """Freeze the network and add adapters."""
         module = self.model.build(data)
-        new = not_in_checkpoints(module)  # before the copy, so that at most two networks are in memory
+        new = tensors_not_in_checkpoints(
+            module
+        )  # before the copy, so that at most two networks are in memory
         module = copy_network(module).requires_grad_(False)
         for layer in module.modules():
             if isinstance(layer, Norm):
                 layer.eval()
         layers = {name: layer for name, layer in module.named_modules() if _can_adapt(module, name)}
         for name in _match_names("targets", self.targets, layers, "linear layer or convolution"):
-            _adapt(layers[name], self.rank, self.alpha / self.rank, self.dropout)
+            _add_adapter(layers[name], self.rank, self.alpha / self.rank, self.dropout)
         # Tied parameters under all their names.
         parameters = dict(module.named_parameters(remove_duplicate=False))
         for name in _match_names("trained", self.trained, parameters, "parameter"):
             parameters[name].requires_grad_(True)
-        _warn_of_frozen(module, new or [])
+        _warn_of_frozen_new_layers(module, new or [])
         return module
 
     @staticmethod
@@ -93,7 +95,7 @@ class LoRA(Model):
         module = copy_network(module)
         for layer in adapted_layers(module).values():
             change = layer.lora_scale * getattr(layer, B) @ getattr(layer, A).flatten(1)
-            change = change.mT if is_transposed(layer) else change.view_as(layer.weight)
+            change = change.mT if is_transformers_conv1d(layer) else change.view_as(layer.weight)
             whole = (layer.weight + change).detach().to(layer.weight.dtype)
             # Other layers may share the old one.
             layer.weight = nn.Parameter(whole, layer.weight.requires_grad)
@@ -106,7 +108,7 @@ def adapted_layers(module: nn.Module) -> dict[str, Any]:
     return {name: layer for name, layer in module.named_modules() if A in layer._parameters}
 
 
-def _warn_of_frozen(module: nn.Module, new: list[str]) -> None:
+def _warn_of_frozen_new_layers(module: nn.Module, new: list[str]) -> None:
     """Warn of layers whose weights are not pretrained, and which neither train nor have an adapter."""
     parameters = dict(module.named_parameters())
     adapted = adapted_layers(module)
@@ -133,7 +135,7 @@ def remove_adapter(layer: Any) -> None:
         del layer._forward_hooks[key], layer._forward_hooks_with_kwargs[key]
 
 
-def is_transposed(layer: nn.Module) -> bool:
+def is_transformers_conv1d(layer: nn.Module) -> bool:
     """Return whether a layer is transformers' Conv1D, a linear layer with weight [inputs, outputs]."""
     return type(layer).__name__ == "Conv1D" and type(layer).__module__.startswith("transformers.")
 
@@ -147,7 +149,7 @@ def _can_adapt(module: nn.Module, name: str) -> bool:
     if isinstance(layer, nn.Conv2d):
         plain = type(layer).forward is nn.Conv2d.forward
         return plain and layer.groups == 1 and layer.padding_mode == "zeros"
-    return type(layer).forward is nn.Linear.forward or is_transposed(layer)
+    return type(layer).forward is nn.Linear.forward or is_transformers_conv1d(layer)
 
 
 def _match_names(field: str, patterns: tuple[str, ...], named: dict[str, Any], what: str) -> list[str]:
@@ -161,7 +163,7 @@ def _match_names(field: str, patterns: tuple[str, ...], named: dict[str, Any], w
     return [name for name in named if any(fnmatchcase(name, pattern) for pattern in patterns)]
 
 
-def _adapt(layer: Any, rank: int, scale: float, dropout: float) -> None:
+def _add_adapter(layer: Any, rank: int, scale: float, dropout: float) -> None:
     """Add an adapter to a layer, as a forward hook.
 
     A hook keeps the layer's type and weights, which other layers may read. It also keeps torch's encoder layers from
@@ -172,13 +174,15 @@ def _adapt(layer: Any, rank: int, scale: float, dropout: float) -> None:
             "The network of LoRA already has adapters. Train these further with model=Custom(network), or merge them "
             "first: LoRA.merged(network)."
         )
-    weight = layer.weight.mT if is_transposed(layer) else layer.weight
+    weight = layer.weight.mT if is_transformers_conv1d(layer) else layer.weight
     before = nn.Parameter(torch.empty(rank, *weight.shape[1:], device=weight.device))
     nn.init.kaiming_uniform_(before, a=math.sqrt(5))  # as the authors' code and nn.Linear do
     layer.register_parameter(A, before)
     layer.register_parameter(B, nn.Parameter(torch.zeros(len(weight), rank, device=weight.device)))
     layer.lora_scale, layer.lora_dropout = scale, nn.Dropout(dropout)
-    layer.register_forward_hook(_adapted, with_kwargs=True, prepend=has_unit(layer))  # the unit comes last
+    layer.register_forward_hook(
+        _adapted, with_kwargs=True, prepend=has_output_rescaling(layer)
+    )  # the unit comes last
 
 
 def _adapted(layer: Any, inputs: tuple[Tensor, ...], named: dict[str, Tensor], out: Tensor) -> Tensor:

@@ -16,7 +16,7 @@ Activation = Literal["relu", "tanh", "gelu"]
 _ACTIVATIONS = {"relu": nn.ReLU, "tanh": nn.Tanh, "gelu": nn.GELU}
 
 
-def require_layers(model: str, hidden: Hidden) -> None:
+def require_bounded_depth(model: str, hidden: Hidden) -> None:
     """Refuse more than ``MOST_LAYERS`` hidden layers, which would take too long to build."""
     if len(hidden) > MOST_LAYERS:
         raise ConfigError(f"{model}.hidden has {len(hidden):,} layers; the maximum is {MOST_LAYERS:,}.")
@@ -57,7 +57,7 @@ class MLP(Model):
 
     def check(self) -> None:
         """Limit the number of layers."""
-        require_layers("MLP", self.hidden)
+        require_bounded_depth("MLP", self.hidden)
 
     def build(self, data: Dataset) -> nn.Module:
         """Build the layers."""

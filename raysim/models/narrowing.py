@@ -16,7 +16,7 @@ import torch
 from torch import Tensor, nn
 
 from raysim._clients.neural_network.copying import copy_network
-from raysim._clients.neural_network.running_statistics import row_of
+from raysim._clients.neural_network.running_statistics import trained_state_tensors
 from raysim._core.machine.torch_internals import Norm
 from raysim._core.plugin import ConfigError
 
@@ -48,13 +48,13 @@ class Narrow(NamedTuple):
     regrouped: tuple[str, ...] = ()
 
 
-class _Kept(NamedTuple):
+class _KeptUnits(NamedTuple):
     inputs_I: Tensor
     outputs_O: Tensor
 
 
 @torch.no_grad()
-def narrowed(wide: nn.Module, rate: float, patterns: Sequence[str], call: Call) -> Narrow:
+def build_narrow_copy(wide: nn.Module, rate: float, patterns: Sequence[str], call: Call) -> Narrow:
     """Return a copy in which hidden layers with n units or channels have their first ceil(rate n).
 
     Args:
@@ -68,20 +68,22 @@ def narrowed(wide: nn.Module, rate: float, patterns: Sequence[str], call: Call) 
     """
     module = copy_network(wide)
     if rate == 1:
-        return Narrow(module, _columns(wide, {}))
+        return Narrow(module, _kept_flat_indices(wide, {}))
     hidden = _hidden_layers(wide, patterns, call)
     try:
-        kept, expected = _trace_units(wide, rate, hidden, call)
-        regrouped = tuple(name for name in kept if _regroups(wide.get_submodule(name), kept[name]))
+        kept, expected = _trace_kept_units(wide, rate, hidden, call)
+        regrouped = tuple(
+            name for name in kept if _has_changed_norm_groups(wide.get_submodule(name), kept[name])
+        )
         for name, units in kept.items():
-            _shrink(module.get_submodule(name), units)
+            _shrink_layer(module.get_submodule(name), units)
         found = call(copy_network(module).eval())
     except Exception as error:  # a user's network may raise anything
         raise ConfigError(f"Widths cannot run the network at rate {rate:g}: {error}. {_ADVICE}") from error
     fits = found.shape == expected.shape and not expected.isnan().any()
     if not fits or not (regrouped or (found - expected).norm() <= 1e-3 * expected.norm()):
         raise ConfigError(f"At rate {rate:g}, the network's outputs need units that are left out. {_ADVICE}")
-    return Narrow(module, _columns(wide, kept), tuple(sorted(hidden)), regrouped)
+    return Narrow(module, _kept_flat_indices(wide, kept), tuple(sorted(hidden)), regrouped)
 
 
 def _hidden_layers(wide: nn.Module, patterns: Sequence[str], call: Call) -> set[str]:
@@ -103,23 +105,23 @@ def _hidden_layers(wide: nn.Module, patterns: Sequence[str], call: Call) -> set[
     return {name for name in hidden if any(fnmatchcase(name, pattern) for pattern in patterns)}
 
 
-def _trace_units(
+def _trace_kept_units(
     wide: nn.Module, rate: float, hidden: set[str], call: Call
-) -> tuple[dict[str, _Kept], Tensor]:
+) -> tuple[dict[str, _KeptUnits], Tensor]:
     """Return the units that each narrowed layer keeps, and the network's logits without the other units."""
     module = copy_network(wide).eval()
-    kept: dict[str, _Kept] = {}
+    kept: dict[str, _KeptUnits] = {}
 
     def mark_dropped(name: str, layer: nn.Module, args: tuple[Any, ...], out: Tensor) -> Tensor:
-        axis = _axis(layer)
+        axis = _unit_axis(layer)
         lost_IN = args[0].isnan().movedim(axis, 0).flatten(1)
         inputs_I = (~lost_IN.any(1)).nonzero().flatten()
         if not len(inputs_I) or (lost_IN.any(1) != lost_IN.all(1)).any():
             raise ValueError(f"the inputs of the layer '{name}' mix units that stay with others")
-        outputs_O = _outputs(layer, inputs_I, out.shape[axis], rate if name in hidden else 1)
+        outputs_O = _kept_outputs(layer, inputs_I, out.shape[axis], rate if name in hidden else 1)
         if len(inputs_I) == len(lost_IN) and len(outputs_O) == out.shape[axis]:
             return out
-        kept[name] = _Kept(inputs_I, outputs_O)
+        kept[name] = _KeptUnits(inputs_I, outputs_O)
         values = layer.forward(args[0].nan_to_num(0.0)).index_select(axis, outputs_O)
         return torch.full_like(out, math.nan).index_copy_(axis, outputs_O, values)
 
@@ -129,36 +131,36 @@ def _trace_units(
     return kept, call(module)
 
 
-def _axis(layer: nn.Module) -> int:
+def _unit_axis(layer: nn.Module) -> int:
     """The axis of the units in a layer's inputs and outputs."""
     if isinstance(layer, nn.LayerNorm):
         return -len(layer.normalized_shape)
     return -1 if isinstance(layer, nn.Linear) else 1
 
 
-def _outputs(layer: Any, inputs_I: Tensor, units: int, rate: float) -> Tensor:
+def _kept_outputs(layer: Any, inputs_I: Tensor, units: int, rate: float) -> Tensor:
     """The outputs that a layer keeps."""
     if isinstance(layer, _BY_CHANNEL):
         return inputs_I
     if getattr(layer, "groups", 1) == 1:
         return torch.arange(max(1, math.ceil(round(rate * units, 6))))  # 0.07 * 100 is above 7
     size = layer.in_channels // layer.groups
-    if not _whole_groups(inputs_I, size):
+    if not _has_whole_groups(inputs_I, size):
         raise ValueError(f"a convolution would lose part of a group of {size} channels")
     return torch.arange(units).view(layer.groups, -1)[inputs_I[::size] // size].flatten()
 
 
-def _whole_groups(inputs_I: Tensor, size: int) -> bool:
+def _has_whole_groups(inputs_I: Tensor, size: int) -> bool:
     return len((inputs_I // size).unique()) * size == len(inputs_I)
 
 
-def _regroups(layer: nn.Module, kept: _Kept) -> bool:
+def _has_changed_norm_groups(layer: nn.Module, kept: _KeptUnits) -> bool:
     if isinstance(layer, nn.GroupNorm):
-        return not _whole_groups(kept.inputs_I, layer.num_channels // layer.num_groups)
+        return not _has_whole_groups(kept.inputs_I, layer.num_channels // layer.num_groups)
     return isinstance(layer, nn.LayerNorm)
 
 
-def _cut(layer: nn.Module, tensor: Tensor, kept: _Kept) -> Tensor:
+def _slice_kept_units(layer: nn.Module, tensor: Tensor, kept: _KeptUnits) -> Tensor:
     """The part of a layer's parameter or buffer that stays."""
     if tensor.dim() == 0:
         return tensor
@@ -167,12 +169,12 @@ def _cut(layer: nn.Module, tensor: Tensor, kept: _Kept) -> Tensor:
     return rows[:, kept.inputs_I].contiguous() if has_inputs else rows
 
 
-def _shrink(layer: Any, kept: _Kept) -> None:
+def _shrink_layer(layer: Any, kept: _KeptUnits) -> None:
     """Cut a layer's tensors, and the sizes that it states."""
     for name, tensor in (*layer.named_parameters(), *layer.named_buffers()):
         if name not in ("weight", "bias", "running_mean", "running_var", "num_batches_tracked"):
             raise ValueError(f"it does not know how to cut '{name}' of a {type(layer).__name__}")
-        tensor.data = _cut(layer, tensor.data, kept)
+        tensor.data = _slice_kept_units(layer, tensor.data, kept)
     inputs = len(kept.inputs_I)
     outputs = len(kept.outputs_O)
     if isinstance(layer, nn.Linear):
@@ -195,20 +197,22 @@ def _shrink(layer: Any, kept: _Kept) -> None:
         layer.num_features = outputs
 
 
-def columns_by_name(module: nn.Module) -> dict[str, Tensor]:
+def flat_indices_by_name(module: nn.Module) -> dict[str, Tensor]:
     """Return the columns of each tensor in a network's row, in the tensor's shape."""
     columns = {}
     begin = 0
-    for name, tensor in row_of(module).items():
+    for name, tensor in trained_state_tensors(module).items():
         columns[name] = torch.arange(begin, begin + tensor.numel()).view(tensor.shape)
         begin += tensor.numel()
     return columns
 
 
-def _columns(wide: nn.Module, kept: dict[str, _Kept]) -> Tensor:
+def _kept_flat_indices(wide: nn.Module, kept: dict[str, _KeptUnits]) -> Tensor:
     parts = []
-    for name, columns in columns_by_name(wide).items():
+    for name, columns in flat_indices_by_name(wide).items():
         owner = name.rpartition(".")[0]
-        part = _cut(wide.get_submodule(owner), columns, kept[owner]) if owner in kept else columns
+        part = (
+            _slice_kept_units(wide.get_submodule(owner), columns, kept[owner]) if owner in kept else columns
+        )
         parts.append(part.flatten())
     return torch.cat(parts)

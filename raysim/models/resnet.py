@@ -58,7 +58,7 @@ class ResNet(Model):
         """Build torchvision's network with another first layer and normalisation."""
         channels, _, _ = image(data, "ResNet", smallest=2)
         if self.depth in NARROW:
-            net = _narrow(stem(channels, 16, self.stride), NARROW[self.depth], data.outputs)
+            net = _build_narrow_resnet(stem(channels, 16, self.stride), NARROW[self.depth], data.outputs)
             return normalised(net, self.norm, self.groups)
         models = torchvision_import.models()
         net = (models.resnet18 if self.depth == 18 else models.resnet34)(num_classes=data.outputs)
@@ -67,18 +67,18 @@ class ResNet(Model):
         return normalised(net, self.norm, self.groups)
 
 
-def _narrow(first: nn.Conv2d, blocks: int, outputs: int) -> nn.Sequential:
+def _build_narrow_resnet(first: nn.Conv2d, blocks: int, outputs: int) -> nn.Sequential:
     """Build stages of 16, 32 and 64 channels as a chain."""
     layers: list[nn.Module] = [first, nn.BatchNorm2d(16), nn.ReLU()]
     channels = 16
     for width in (16, 32, 64):
         for _ in range(blocks):
-            layers.append(_block(channels, width))
+            layers.append(_build_residual_block(channels, width))
             channels = width
     return nn.Sequential(*layers, nn.AdaptiveAvgPool2d(1), nn.Flatten(), nn.Linear(channels, outputs))
 
 
-def _block(channels: int, width: int) -> nn.Module:
+def _build_residual_block(channels: int, width: int) -> nn.Module:
     """Build a block of two convolutions, which halves the image if it has more channels than the one before."""
     stride = 1
     shorter = None

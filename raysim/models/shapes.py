@@ -31,7 +31,7 @@ def features(data: Dataset, model: str) -> int:
             f"{model} needs inputs of real numbers, got {data.x_train.dtype} {data.x_train.shape}. Use "
             "CharLSTM or CharGRU for tokens, or convert the inputs to float32."
         )
-    _warn_of_labels(data)
+    _warn_of_float_labels(data)
     return math.prod(data.x_train.shape[1:])
 
 
@@ -53,11 +53,11 @@ def image(data: Dataset, model: str, smallest: int) -> tuple[int, int, int]:
             f"{model} needs images of at least {smallest} x {smallest} pixels, got {shape[1]} x {shape[2]}. "
             "Use MLP, or enlarge the images."
         )
-    _warn_of_labels(data)
+    _warn_of_float_labels(data)
     return shape
 
 
-def require_scores_wanted(data: Dataset, model: str) -> None:
+def reject_model_computed_loss(data: Dataset, model: str) -> None:
     """Refuse a loss that networks compute themselves for a model that returns logits.
 
     Args:
@@ -72,7 +72,7 @@ def require_scores_wanted(data: Dataset, model: str) -> None:
 
 
 def _require_one_input(data: Dataset, model: str) -> None:
-    require_scores_wanted(data, model)
+    reject_model_computed_loss(data, model)
     if data.inputs:
         names = ", ".join(given.name for given in data.inputs)
         raise ConfigError(
@@ -82,7 +82,7 @@ def _require_one_input(data: Dataset, model: str) -> None:
         )
 
 
-def _warn_of_labels(data: Dataset) -> None:
+def _warn_of_float_labels(data: Dataset) -> None:
     """Warn if float targets look like labels, as after reading them from a text file."""
     y = data.y_train if isinstance(data.y_train, np.ndarray) else data.y_test  # of data that are not read yet
     if type(data.loss) is not SquaredError or y.shape[1:] != (1,) or (y != np.round(y)).any():

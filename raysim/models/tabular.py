@@ -9,8 +9,8 @@ from torch import Tensor, nn
 
 from raysim._core.interfaces import Dataset, Model
 from raysim._core.plugin import ConfigError, Count
-from raysim.models.mlp import Activation, Hidden, dense, require_layers
-from raysim.models.shapes import require_scores_wanted
+from raysim.models.mlp import Activation, Hidden, dense, require_bounded_depth
+from raysim.models.shapes import reject_model_computed_loss
 
 
 class _Tabular(nn.Module):
@@ -47,11 +47,11 @@ class Tabular(Model):
 
     def check(self) -> None:
         """Limit the number of layers."""
-        require_layers("Tabular", self.hidden)
+        require_bounded_depth("Tabular", self.hidden)
 
     def build(self, data: Dataset) -> nn.Module:
         """Build embeddings and layers for the data's columns."""
-        require_scores_wanted(data, "Tabular")
+        reject_model_computed_loss(data, "Tabular")
         inputs = {given.name: given for given in data.inputs}
         if not data.categories or set(inputs) - {"numbers", "categories"}:
             raise ConfigError(

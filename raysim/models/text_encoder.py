@@ -9,11 +9,11 @@ from typing import Any, ClassVar
 import torch
 from torch import nn
 
-from raysim._clients.neural_network.checks.errors import first_line
+from raysim._clients.neural_network.checks.errors import error_summary_line
 from raysim._core.interfaces import DataError, Dataset, Model
 from raysim._core.plugin import BelowOne, ConfigError
-from raysim.models.length_bucketing import skip_padding
-from raysim.models.pretrained import quiet
+from raysim.models.length_bucketing import enable_padding_skipping
+from raysim.models.pretrained import silence_transformers
 
 
 @dataclass(frozen=True)
@@ -48,10 +48,10 @@ class TextEncoder(Model):
             not data.inputs and (data.x_train[:, -1] == texts["padding"]).any()
         ):  # texts of one length need none
             raise ConfigError("TextEncoder must know which tokens are padding. Leave Pretrained.mask out.")
-        network = self._load_network(texts["pretrained"], _names(data), texts["padding"])
-        _require_fit(network, texts, data.notes["tokens"])
+        network = self._load_network(texts["pretrained"], _output_names(data), texts["padding"])
+        _require_within_model_limits(network, texts, data.notes["tokens"])
         if not self.dropout:
-            skip_padding(network)
+            enable_padding_skipping(network)
         return network.train()
 
     def _load_network(self, source: str, names: list[str], padding: int) -> Any:
@@ -60,9 +60,11 @@ class TextEncoder(Model):
         except ImportError:
             raise ConfigError("TextEncoder needs another package: pip install transformers") from None
         try:
-            with quiet():  # it would report the new head
+            with silence_transformers():  # it would report the new head
                 config = AutoConfig.from_pretrained(source, trust_remote_code=False)
-                rates = [n for n, v in config.to_dict().items() if isinstance(v, float) and _is_dropout(n)]
+                rates = [
+                    n for n, v in config.to_dict().items() if isinstance(v, float) and _is_dropout_setting(n)
+                ]
                 config.update(dict.fromkeys(rates, self.dropout))
                 config.id2label, config.label2id = dict(enumerate(names)), {n: i for i, n in enumerate(names)}
                 config.problem_type = "regression" if len(names) == 1 else "single_label_classification"
@@ -72,23 +74,24 @@ class TextEncoder(Model):
                 ).float()
         except Exception as error:  # the hub's client and the readers of weights have their own errors
             raise DataError(
-                f"The network {source!r} cannot be loaded: {first_line(error)}. Give the tokenizer as Pretrained with "
+                f"The network {source!r} cannot be loaded: {error_summary_line(error)}. "
+                "Give the tokenizer as Pretrained with "
                 "the name of a network on the hub, or with a folder into which both were saved by save_pretrained."
             ) from error
 
 
-def _is_dropout(name: str) -> bool:
+def _is_dropout_setting(name: str) -> bool:
     return "dropout" in name or name.endswith("pdrop")
 
 
-def _names(data: Dataset) -> list[str]:
+def _output_names(data: Dataset) -> list[str]:
     """Return the name of each output: of a class, or of the column to predict."""
     y = data.notes.get("y", {})
     names = y.get("classes", [y["column"]]) if "column" in y else data.notes.get("labels", [])
     return [*map(str, names), *map(str, range(len(names), data.outputs))][: data.outputs]
 
 
-def _require_fit(network: Any, texts: Mapping[str, Any], tokens: int) -> None:
+def _require_within_model_limits(network: Any, texts: Mapping[str, Any], tokens: int) -> None:
     """Refuse more tokens or positions than the network has, before a rare text meets the limit during the run."""
     source = texts["pretrained"]
     length = texts["length"]

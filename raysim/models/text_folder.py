@@ -10,13 +10,13 @@ import torch
 from torch import nn
 
 from raysim._clients.neural_network import torch_generator
-from raysim._clients.neural_network.export_check import agree, explained, outputs
+from raysim._clients.neural_network.export_check import are_outputs_close, explain_export_errors, outputs
 from raysim._core import streams
 from raysim._core.files.atomic_writes import staged_folder
 from raysim._core.plugin import ConfigError
 from raysim.models.building import InUnit
 from raysim.models.lora import LoRA
-from raysim.models.pretrained import quiet
+from raysim.models.pretrained import silence_transformers
 
 _TEXTS = (
     "A first text.",
@@ -45,13 +45,13 @@ def save_classifier(
     failure = f"{folder} was not written, because transformers fails on this network"
     with (
         staged_folder(folder) as place,
-        explained(failure),
-        quiet(),
+        explain_export_errors(failure),
+        silence_transformers(),
         torch_generator.seeded(streams.key("saving")),
     ):
         plain: Any = LoRA.merged(module.eval())
         if unit is not None:
-            _include_unit(plain, unit)
+            _fold_in_output_rescaling(plain, unit)
         plain.save_pretrained(place)
         tokenizer = copy.deepcopy(tokenizer)
         tokenizer.model_max_length, tokenizer.padding_side = length, "right"
@@ -64,7 +64,7 @@ def save_classifier(
             list(_TEXTS), truncation=True, padding=True, return_tensors="pt"
         )
         got = outputs(AutoModelForSequenceClassification.from_pretrained(place), theirs)
-        if not agree(wanted, got if unit is None else [(t - unit.mean) / unit.std for t in got]):
+        if not are_outputs_close(wanted, got if unit is None else [(t - unit.mean) / unit.std for t in got]):
             raise ConfigError(
                 f"{folder} was not written: with transformers the network returns different outputs. Its weights can "
                 "still be saved as .safetensors."
@@ -72,7 +72,7 @@ def save_classifier(
 
 
 @torch.no_grad()
-def _include_unit(network: nn.Module, unit: InUnit) -> None:
+def _fold_in_output_rescaling(network: nn.Module, unit: InUnit) -> None:
     """Scale and shift the last layer, so that it returns targets in their own unit."""
     last = [layer for layer in network.modules() if isinstance(layer, nn.Linear)][-1]
     if getattr(last, "bias", None) is None:

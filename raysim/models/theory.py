@@ -40,10 +40,13 @@ class DeepReLU(Model):
         layers: list[nn.Module] = [nn.Flatten()]
         inputs = features(data, "DeepReLU")
         for _ in range(self.depth):
-            layers += [_linear(torch.randn(self.width, inputs) * (2 / self.width) ** 0.5), nn.ReLU()]
+            layers += [
+                _linear_from_weight(torch.randn(self.width, inputs) * (2 / self.width) ** 0.5),
+                nn.ReLU(),
+            ]
             inputs = self.width
         v = torch.randn(data.outputs, self.width) / data.outputs**0.5
-        return nn.Sequential(*layers, _linear(v, frozen=True))
+        return nn.Sequential(*layers, _linear_from_weight(v, frozen=True))
 
 
 @dataclass(frozen=True)
@@ -70,10 +73,14 @@ class TwoLayer(Model):
     def build(self, data: Dataset) -> nn.Module:
         """Build the neurons and their frozen signs, times the scale."""
         w = torch.randn(self.width, features(data, "TwoLayer"))
-        a = self._signs(data.outputs) * self.width ** (-0.5 if self.scale == "1/sqrt(m)" else -1.0)
-        return nn.Sequential(nn.Flatten(), _linear(w), nn.ReLU(), _linear(a, frozen=True))
+        a = self._draw_output_signs(data.outputs) * self.width ** (
+            -0.5 if self.scale == "1/sqrt(m)" else -1.0
+        )
+        return nn.Sequential(
+            nn.Flatten(), _linear_from_weight(w), nn.ReLU(), _linear_from_weight(a, frozen=True)
+        )
 
-    def _signs(self, outputs: int) -> Tensor:
+    def _draw_output_signs(self, outputs: int) -> Tensor:
         """Draw the signs, [outputs, width]."""
         if self.signs == "positive":
             return torch.ones(outputs, self.width)
@@ -83,7 +90,7 @@ class TwoLayer(Model):
         return 1 - 2.0 * (order % 2)
 
 
-def _linear(weight: Tensor, *, frozen: bool = False) -> nn.Linear:
+def _linear_from_weight(weight: Tensor, *, frozen: bool = False) -> nn.Linear:
     """Return the layer x -> W x."""
     layer = nn.Linear(weight.shape[1], weight.shape[0], bias=False, device="meta")
     layer.weight = nn.Parameter(weight, requires_grad=not frozen)

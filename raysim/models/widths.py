@@ -13,13 +13,13 @@ from torch import Tensor, nn
 
 from raysim._clients.neural_network.copying import copy_network
 from raysim._clients.neural_network.functional_call import FEW
-from raysim._clients.neural_network.packed_inputs import arguments, unpack
+from raysim._clients.neural_network.packed_inputs import network_call_arguments, unpack
 from raysim._core.client_kinds import Assign, ModelWithKinds, Width
 from raysim._core.interfaces import Dataset
 from raysim._core.plugin import ConfigError, Positive
-from raysim.models.by_client import require_kinds, scores_in
+from raysim.models.by_client import check_model_kinds, extract_logits
 from raysim.models.custom import AnyModel
-from raysim.models.narrowing import narrowed
+from raysim.models.narrowing import build_narrow_copy
 
 Rate = Annotated[float, Field(gt=0, le=1)]
 
@@ -60,7 +60,7 @@ class Widths(ModelWithKinds):
             )
         if not self.layers:
             raise ConfigError("Widths.layers is empty. Name the layers that lose outputs, or leave it out.")
-        require_kinds(self, [self.model] * len(self.rates))
+        check_model_kinds(self, [self.model] * len(self.rates))
         object.__setattr__(self, "output", self.model.output)
 
     def build(self, data: Dataset) -> nn.Module:
@@ -69,15 +69,15 @@ class Widths(ModelWithKinds):
 
     def kinds(self, dataset: Dataset, module: nn.Module) -> list[Width]:
         """Cut the network to each rate."""
-        call = functools.partial(self._scores, dataset)
+        call = functools.partial(self._sample_logits, dataset)
         wide = copy_network(module).cpu()
         kinds = []
         for rate in self.rates:
-            narrow, columns_K, hidden, regrouped = narrowed(wide, rate, self.layers, call)
+            narrow, columns_K, hidden, regrouped = build_narrow_copy(wide, rate, self.layers, call)
             kinds.append(Width(f"width {rate:g}", narrow, columns_K, rate, hidden, regrouped))
         return kinds
 
-    def _scores(self, data: Dataset, module: nn.Module) -> Tensor:
+    def _sample_logits(self, data: Dataset, module: nn.Module) -> Tensor:
         few = torch.from_numpy(np.array(data.x_train[:FEW]))
-        args, named = arguments(unpack(few, data.inputs) if data.inputs else {"": few})
-        return scores_in(module(*args, **named), self.output)
+        args, named = network_call_arguments(unpack(few, data.inputs) if data.inputs else {"": few})
+        return extract_logits(module(*args, **named), self.output)

@@ -10,7 +10,7 @@ import torch
 from torch import Tensor
 
 from raysim._core import streams
-from raysim._core.common.norms import directions, rescaled
+from raysim._core.common.norms import directions, rescale_for_safe_norm
 from raysim._core.interfaces import Objective
 from raysim._core.plugin import ConfigError, Count, Positive
 
@@ -80,7 +80,7 @@ class Adversarial(Objective):
     def inputs(self, gradient: Callable[[Tensor], Tensor], x_CB: Tensor, key_C: Tensor) -> Tensor:
         """Return the attacked inputs, [C, B, ...]."""
         x_CBd = x_CB.flatten(2)
-        self._refuse(x_CBd)
+        self._check_input_domain(x_CBd)
         ball = _BALLS[self.norm]
         alpha = self.step_size or 2 * self.radius / self.steps
         at = self._clip_inputs(ball.start(x_CBd, self.radius, key_C)) if self.random_start else x_CBd
@@ -93,7 +93,7 @@ class Adversarial(Objective):
         """Clip to the limits. This moves inputs closer to x, which is within them, so they stay in the ball."""
         return x if self.clip is None else x.clamp(*self.clip)
 
-    def _refuse(self, x_CBd: Tensor) -> None:
+    def _check_input_domain(self, x_CBd: Tensor) -> None:
         if self.norm == "sphere" and bool(((x_CBd.norm(dim=-1) - 1).abs() > 1e-3).any()):
             raise ConfigError(
                 "Adversarial.norm='sphere' needs inputs of norm 1, but this data set has others. Use "
@@ -145,8 +145,8 @@ class _L2:
     @staticmethod
     def project(to: Tensor, x: Tensor, radius: float) -> Tensor:
         """Return the nearest point of the ball."""
-        away = rescaled(to - x)
-        return x + away.rows * away.factor_within(radius)
+        away = rescale_for_safe_norm(to - x)
+        return x + away.rows * away.clipping_factor(radius)
 
 
 class _Cap:
@@ -156,28 +156,28 @@ class _Cap:
     def start(x: Tensor, radius: float, key_C: Tensor) -> Tensor:
         """Return a point in a uniform direction, at a uniform distance."""
         chord = radius * streams.uniform(streams.key(key_C, "length"), *x.shape[1:-1], 1)
-        return _at_chord(x, streams.normal(key_C, *x.shape[1:]), chord)
+        return _sphere_point_at_distance(x, streams.normal(key_C, *x.shape[1:]), chord)
 
     @staticmethod
     def direction(at: Tensor, grad: Tensor) -> Tensor:
         """Return the steepest direction along the sphere, or 0 if the gradient is orthogonal to it."""
-        return directions(_tangent(at, grad))
+        return directions(_tangent_component(at, grad))
 
     @staticmethod
     def project(to: Tensor, x: Tensor, radius: float) -> Tensor:
         """Scale to the sphere, and move points outside the cap to its rim."""
         to = directions(to)
         outside = (to - x).norm(dim=-1, keepdim=True) > radius
-        return torch.where(outside, _at_chord(x, to, torch.full_like(x[..., :1], radius)), to)
+        return torch.where(outside, _sphere_point_at_distance(x, to, torch.full_like(x[..., :1], radius)), to)
 
 
-def _at_chord(x: Tensor, towards: Tensor, chord: Tensor) -> Tensor:
+def _sphere_point_at_distance(x: Tensor, towards: Tensor, chord: Tensor) -> Tensor:
     """Return the point of the sphere at distance ``chord`` from x: cos θ x + sin θ t with chord = 2 sin(θ/2)."""
     angle = 2 * torch.asin(chord / 2)
-    return directions(angle.cos() * x + angle.sin() * directions(_tangent(x, towards)))
+    return directions(angle.cos() * x + angle.sin() * directions(_tangent_component(x, towards)))
 
 
-def _tangent(x: Tensor, v: Tensor) -> Tensor:
+def _tangent_component(x: Tensor, v: Tensor) -> Tensor:
     """Return the part of v orthogonal to x, which has length 1."""
     return v - (v * x).sum(-1, keepdim=True) * x
 

@@ -4,7 +4,7 @@ They update a matrix of flattened models, [C, P], so the same classes train the 
 model (a single row).
 """
 
-from raysim._core.common.name_hints import add_hints
+from raysim._core.common.name_hints import add_hints_to_package
 from raysim._core.layer_settings import Layers
 from raysim.optimizers.adagrad import Adagrad
 from raysim.optimizers.adam import Adam, AdamW
@@ -45,4 +45,4 @@ __all__ = [
     "tangent_features",
 ]
 
-add_hints(__name__)
+add_hints_to_package(__name__)

@@ -54,7 +54,7 @@ class Adam(Optimizer):
 
     def init(self, x_CP: Tensor) -> Rows:
         """Zero means, squares at ``initial`` and, for bias correction, a step counter for each row."""
-        return adam_start(x_CP, self.initial, self.bias_correction)
+        return init_adam_state(x_CP, self.initial, self.bias_correction)
 
     def update(self, x_CP: Tensor, grad_CP: Tensor, state: Rows, lr: float | Tensor) -> None:
         """Take one step; overwrites the gradient."""
@@ -94,7 +94,7 @@ class AdamW(Optimizer):
 
     def init(self, x_CP: Tensor) -> Rows:
         """Zero means and squares, and a step counter for each row."""
-        return adam_start(x_CP, 0.0, counter=True)
+        return init_adam_state(x_CP, 0.0, counter=True)
 
     def update(self, x_CP: Tensor, grad_CP: Tensor, state: Rows, lr: float | Tensor) -> None:
         """Take one step; overwrites the gradient."""
@@ -107,7 +107,7 @@ class AdamW(Optimizer):
         return Scaled("mean", self.beta1, self.beta2, self.eps, shrink=self.weight_decay)
 
 
-def adam_start(x_CP: Tensor, initial: Coefficient, counter: bool) -> Rows:
+def init_adam_state(x_CP: Tensor, initial: Coefficient, counter: bool) -> Rows:
     """Return the state before the first step."""
     rows = {"mean": large_vectors.zeros(x_CP), "square": large_vectors.zeros(x_CP)}
     if not is_zero(initial):

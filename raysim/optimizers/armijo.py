@@ -11,7 +11,7 @@ from pydantic import Field
 from torch import Tensor
 
 from raysim._clients.training.row_arithmetic import add, some
-from raysim._core.common.norms import rescaled
+from raysim._core.common.norms import rescale_for_safe_norm
 from raysim._core.interfaces import Optimizer, Rows
 from raysim._core.optimizer import StepLoss
 from raysim._core.plugin import ConfigError, Count, Positive, Rate, Schedule, shown
@@ -92,12 +92,12 @@ class Armijo(Optimizer):
 
     def update(self, x_CP: Tensor, grad_CP: Tensor, state: Rows, lr: float | Tensor) -> None:
         """Raise an error, since a line search needs the loss."""
-        raise no_loss(self)
+        raise missing_loss_error(self)
 
     def step(self, objective: StepLoss, x_CP: Tensor, state: Rows, lr: float | Tensor) -> Tensor:
         """Search and step, with a separate search for each row."""
         loss_C, grad_CP = objective.value_and_grad(x_CP)
-        _, square_C1, unit_C1 = rescaled(grad_CP, squared=True)
+        _, square_C1, unit_C1 = rescale_for_safe_norm(grad_CP, squared=True)
         moves_C1 = square_C1 * unit_C1 * unit_C1 >= SMALL**2
         step_C1 = self._first(state["step"], moves_C1, lr)
         slope_C1 = self.sigma * square_C1
@@ -107,7 +107,7 @@ class Armijo(Optimizer):
                 break
             state["evaluations"][left_A] += 1
             promised_C1 = step_C1 * unit_C1 * slope_C1 * unit_C1  # in this order nothing overflows
-            worse_A = _worse(objective, x_CP, grad_CP, loss_C, step_C1, promised_C1, left_A)
+            worse_A = _violates_armijo(objective, x_CP, grad_CP, loss_C, step_C1, promised_C1, left_A)
             left_A = left_A[worse_A]
             step_C1[left_A] *= some(self.backtrack, left_A)
         state["step"].copy_(step_C1)
@@ -117,7 +117,7 @@ class Armijo(Optimizer):
 
     def still(self, grad_CP: Tensor) -> str:
         """A warning about gradients that are too small to search along."""
-        return too_small(self, grad_CP)
+        return tiny_gradient_warning(self, grad_CP)
 
     def _first(self, last_C1: Tensor, moves_C1: Tensor, lr: float | Tensor) -> Tensor:
         """The first trial of each row's search; for a row that does not search, its last step size."""
@@ -126,7 +126,7 @@ class Armijo(Optimizer):
         return first_C1 if self.max_step is None else first_C1.clamp_(max=self.max_step)
 
 
-def _worse(
+def _violates_armijo(
     objective: StepLoss,
     x_CP: Tensor,
     grad_CP: Tensor,
@@ -143,7 +143,7 @@ def _worse(
     return ~(value_A <= enough_A)  # also true for a NaN loss
 
 
-def too_small(optimizer: Optimizer, grad_CP: Tensor) -> str:
+def tiny_gradient_warning(optimizer: Optimizer, grad_CP: Tensor) -> str:
     """A warning if all gradients are too small to step along, but not all are zero; "" otherwise."""
     longest = float(grad_CP.abs().max())
     if longest == 0 or (grad_CP.square().sum(1) >= SMALL**2).any():
@@ -155,7 +155,7 @@ def too_small(optimizer: Optimizer, grad_CP: Tensor) -> str:
     )
 
 
-def no_loss(optimizer: Optimizer) -> ConfigError:
+def missing_loss_error(optimizer: Optimizer) -> ConfigError:
     """The error of an optimiser that needs the loss, in a place that has only gradients."""
     return ConfigError(
         f"{type(optimizer).__name__} needs the loss on the step's batch, but here it was only given a gradient. Use it "

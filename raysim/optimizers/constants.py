@@ -119,9 +119,9 @@ def estimate_constants(features: Tensor | np.ndarray, cutoff: float = 1e-6) -> C
     L = curvature_r[-1].item()
     return Constants(
         L=L,
-        L1=max(_largest(x_nod, z_nor), L),  # L1 >= L holds up to rounding
+        L1=max(_largest_moment_eigenvalue(x_nod, z_nor), L),  # L1 >= L holds up to rounding
         mu=curvature_r[0].item(),
-        kappa_tilde=max(_largest(z_nor, z_nor), 1.0),
+        kappa_tilde=max(_largest_moment_eigenvalue(z_nor, z_nor), 1.0),
     )
 
 
@@ -161,7 +161,7 @@ def _whiten_features(x_nod: Tensor, cutoff: float) -> tuple[Tensor, Tensor]:
     return value[kept], z.view(n, outputs, -1)
 
 
-def _largest(a_nod: Tensor, z_nor: Tensor) -> float:
+def _largest_moment_eigenvalue(a_nod: Tensor, z_nor: Tensor) -> float:
     """The largest eigenvalue of E[zᵀ (a aᵀ) z]."""
     weighted = a_nod @ a_nod.mT @ z_nor
     return torch.linalg.eigvalsh(z_nor.flatten(0, 1).T @ weighted.flatten(0, 1) / len(z_nor))[-1].item()

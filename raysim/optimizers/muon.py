@@ -13,11 +13,11 @@ import torch
 from torch import Tensor
 
 from raysim._clients.training.row_arithmetic import add, is_zero
-from raysim._core.common.norms import rescaled
+from raysim._core.common.norms import rescale_for_safe_norm
 from raysim._core.optimizer import SHAPES, Coefficient, Optimizer, Rows, Shapes
 from raysim._core.plugin import BelowOne, ConfigError, NonNegative, Positive, Rate
 from raysim._core.server_step import RunJobs
-from raysim.optimizers.adam import adam_start, adam_step
+from raysim.optimizers.adam import adam_step, init_adam_state
 
 Iterations = tuple[tuple[float, float, float], ...]
 """(a, b, c) of each iteration X ← a X + b (X Xᵀ) X + c (X Xᵀ)² X."""
@@ -97,7 +97,7 @@ class Muon(Optimizer):
                 raise ConfigError(
                     f"{muon}.matrices has {pattern!r}, which matches no matrix that {muon} trains. {known}"
                 )
-        if not any(is_matrix(name, shapes, self.matrices) for name in names):
+        if not any(is_orthogonalised(name, shapes, self.matrices) for name in names):
             why = f"{muon} finds no hidden matrix" if self.matrices is None else f"{muon}.matrices is empty"
             raise ConfigError(
                 f"{why}, so AdamW would train all of its layers. {known} Name some in {muon}.matrices, or use AdamW."
@@ -105,11 +105,11 @@ class Muon(Optimizer):
 
     def init(self, x_CP: Tensor) -> Rows:
         """AdamW's state, in which the matrices use the mean for their momentum."""
-        return adam_start(x_CP, 0.0, counter=True)
+        return init_adam_state(x_CP, 0.0, counter=True)
 
     def update(self, x_CP: Tensor, grad_CP: Tensor, state: Rows, lr: Coefficient) -> None:
         """Take one step; overwrites the gradient."""
-        self.update_in_jobs(x_CP, grad_CP, state, lr, _in_turn)
+        self.update_in_jobs(x_CP, grad_CP, state, lr, _run_sequentially)
 
     def update_in_jobs(
         self, x_CP: Tensor, grad_CP: Tensor, state: Rows, lr: Coefficient, run: RunJobs
@@ -118,7 +118,7 @@ class Muon(Optimizer):
         shapes = vars(self).get(SHAPES) or Shapes({"": torch.Size((1, x_CP.shape[1]))}, frozenset([""]))
         runs, alike, first = [], {}, 0  # runs of adjacent layers with one method; the matrices by shape
         for name, shape in shapes.items():
-            end, matrix = first + shape.numel(), is_matrix(name, shapes, self.matrices)
+            end, matrix = first + shape.numel(), is_orthogonalised(name, shapes, self.matrices)
             if matrix:
                 rows, columns = shape[1:] if name in shapes.experts else (shape[0], shape[1:].numel())
                 alike.setdefault((rows, columns), []).extend(grad_CP[:, first:end].split(rows * columns, 1))
@@ -211,14 +211,14 @@ class MuLoCoMuon(Muon):
         return math.sqrt(rows / columns)
 
 
-def is_matrix(name: str, shapes: Shapes, patterns: tuple[str, ...] | None) -> bool:
+def is_orthogonalised(name: str, shapes: Shapes, patterns: tuple[str, ...] | None) -> bool:
     """Return whether Muon, with these patterns as ``matrices``, makes a parameter's step orthogonal."""
     if patterns is None or not name:
         return name in shapes.hidden
     return len(shapes[name]) > 1 and any(fnmatchcase(name, pattern) for pattern in patterns)
 
 
-def _in_turn(jobs: Iterable[Callable[[], object]]) -> None:
+def _run_sequentially(jobs: Iterable[Callable[[], object]]) -> None:
     for job in jobs:
         job()
 
@@ -227,8 +227,8 @@ def _orthogonalise(
     directions: list[Tensor], rows: int, columns: int, iterations: Iterations, scale: float
 ) -> None:
     """Replace each u, [clients, rows * columns], by scale times X."""
-    measured = rescaled(torch.stack(directions))
-    x = measured.rows.mul_(measured.factor_within(SHORTEST) / SHORTEST).view(-1, rows, columns)
+    measured = rescale_for_safe_norm(torch.stack(directions))
+    x = measured.rows.mul_(measured.clipping_factor(SHORTEST) / SHORTEST).view(-1, rows, columns)
     for a, b, c in iterations:  # by the smaller of X Xᵀ and Xᵀ X, which give the same
         gram = x @ x.mT if rows <= columns else x.mT @ x
         factor = torch.baddbmm(gram, gram, gram, beta=b, alpha=c)

@@ -12,13 +12,13 @@ from pydantic import Field
 from torch import Tensor
 
 from raysim._clients.training.row_arithmetic import add
-from raysim._core.common.norms import rescaled
+from raysim._core.common.norms import rescale_for_safe_norm
 from raysim._core.interfaces import Optimizer, Rows
 from raysim._core.optimizer import StepLoss
 from raysim._core.plugin import Positive, Rate, Schedule, shown
 from raysim._core.warning_categories import TrainingWarning
 from raysim._exchange.experiment_protocol import Experiment
-from raysim.optimizers.armijo import SMALL, no_loss, too_small
+from raysim.optimizers.armijo import SMALL, missing_loss_error, tiny_gradient_warning
 
 
 @dataclass(frozen=True)
@@ -76,18 +76,18 @@ class PolyakStep(Optimizer):
 
     def update(self, x_CP: Tensor, grad_CP: Tensor, state: Rows, lr: float | Tensor) -> None:
         """Raise an error, since the step size depends on the loss."""
-        raise no_loss(self)
+        raise missing_loss_error(self)
 
     def step(self, objective: StepLoss, x_CP: Tensor, state: Rows, lr: float | Tensor) -> Tensor:
         """Take one step, with a separate step size for each row."""
         loss_C, grad_CP = objective.value_and_grad(x_CP)
-        _, square_C1, unit_C1 = rescaled(grad_CP, squared=True)
+        _, square_C1, unit_C1 = rescale_for_safe_norm(grad_CP, squared=True)
         above_C1 = loss_C.unsqueeze(1) - self.minimum
         last_C1 = state["step"]
         moves_C1 = (square_C1 * unit_C1 * unit_C1 >= SMALL**2) & (above_C1 > 0)
         step_C1 = above_C1 / unit_C1 / (self.c * square_C1) / unit_C1
         if not torch.compiler.is_compiling() and ((above_C1 < 0) & (loss_C < 0).unsqueeze(1)).all():
-            self._warn_of_minimum()  # usually because of the rule's terms
+            self._warn_of_loss_minimum()  # usually because of the rule's terms
         later_C1 = (last_C1 > 0) & (self.growth is not None)
         cap_C1 = torch.where(later_C1, (1.0 if self.growth is None else self.growth) * last_C1, lr)
         step_C1 = torch.minimum(step_C1, cap_C1)
@@ -97,9 +97,9 @@ class PolyakStep(Optimizer):
 
     def still(self, grad_CP: Tensor) -> str:
         """A warning about gradients that are too small to step along."""
-        return too_small(self, grad_CP)
+        return tiny_gradient_warning(self, grad_CP)
 
-    def _warn_of_minimum(self) -> None:
+    def _warn_of_loss_minimum(self) -> None:
         warnings.warn(
             "PolyakStep: the loss of all clients that were trained together, with what the rule adds to it, is "
             f"below PolyakStep.minimum={shown(self.minimum)}, so none of them moves. Set minimum to the smallest "

@@ -7,7 +7,7 @@ from typing import Any, ClassVar
 
 from torch import Tensor
 
-from raysim._core.common.norms import rescaled
+from raysim._core.common.norms import rescale_for_safe_norm
 from raysim._core.interfaces import Coefficient, Rows
 from raysim._core.machine.portable_kernels import square_root
 from raysim._core.optimizer import StepLoss
@@ -63,7 +63,7 @@ class SAM(SGD):
 
     def uphill(self, x_CP: Tensor, grad_CP: Tensor) -> Tensor:
         """ε, the move to the point with the highest loss near x, to first order, [C, P]."""
-        measured = rescaled(grad_CP, squared=True)
+        measured = rescale_for_safe_norm(grad_CP, squared=True)
         return measured.rows * (self.rho / square_root(measured.divisor))
 
 
@@ -94,5 +94,5 @@ class ASAM(SAM):
     def uphill(self, x_CP: Tensor, grad_CP: Tensor) -> Tensor:
         """Return the adaptive perturbation ε, [C, P]."""
         size_CP = x_CP.abs() + self.eta
-        measured = rescaled(grad_CP * size_CP, squared=True)
+        measured = rescale_for_safe_norm(grad_CP * size_CP, squared=True)
         return measured.rows.mul(size_CP) * (self.rho / square_root(measured.divisor))

@@ -104,14 +104,14 @@ class ScheduleFreeAdamW(Optimizer):
         y.mul_(one_minus_power(self.beta2, state["step"].add_(1)).rsqrt()).add_(self.eps)
         subtract_quotient(ahead, grad, y, lr)
 
-        c_C1 = _share(state, lr)
+        c_C1 = _update_averaging_weight(state, lr)
         x.addcmul_(ahead, c_C1)
         ahead.mul_(1 - c_C1)
         last.copy_(x)
         return loss_C
 
 
-def _share(state: Rows, lr: Coefficient) -> Tensor:
+def _update_averaging_weight(state: Rows, lr: Coefficient) -> Tensor:
     """Add a step's weight to the sums, and return c. They count in units of the largest weight, which cannot vanish."""
     before_C1 = state["largest_lr"].clone()
     largest_C1 = state["largest_lr"].clamp_(min=lr)

@@ -16,7 +16,7 @@ from raysim._core.plugin import (
     Rate,
     Schedule,
     at_round,
-    counts_steps,
+    is_per_step_schedule,
     shown,
 )
 
@@ -83,7 +83,7 @@ class _OfLength(Schedule):
             )
 
 
-def _require_falling(schedule: Cosine | StableDecay) -> None:
+def _require_decreasing_lr(schedule: Cosine | StableDecay) -> None:
     if schedule.final > schedule.lr:
         raise ConfigError(
             f"{type(schedule).__name__}.final must be at most lr, got final={schedule.final} and lr={schedule.lr}. "
@@ -117,7 +117,7 @@ class Cosine(_OfLength):
     def check(self) -> None:
         """Require one length, and refuse a final learning rate above the first."""
         super().check()
-        _require_falling(self)
+        _require_decreasing_lr(self)
 
     def value(self, round: int) -> float:
         """Return the learning rate, which decreases until T and then stays constant."""
@@ -153,7 +153,7 @@ class StableDecay(_OfLength):
     def check(self) -> None:
         """Require one length, and refuse a final learning rate above the first."""
         super().check()
-        _require_falling(self)
+        _require_decreasing_lr(self)
 
     def value(self, round: int) -> float:
         """Return the learning rate, which is constant, falls until T, and is constant again."""
@@ -209,7 +209,7 @@ class WarmUp(_OfLength):
                 "WarmUp needs then: the learning rate or schedule that follows it, such as then=0.1."
             )
         changes = isinstance(self.then, Schedule) and not isinstance(self.then, Constant)
-        if changes and counts_steps(self.then) != self.by_step:
+        if changes and is_per_step_schedule(self.then) != self.by_step:
             own, other = ("steps", "rounds") if self.by_step else ("rounds", "steps")
             raise ConfigError(
                 f"WarmUp counts {own}, but WarmUp.then, {shown(self.then)}, counts {other}. Use the same for both."

@@ -3,7 +3,7 @@
 To add a mechanism, write a file here and add its name below.
 """
 
-from raysim._core.common.name_hints import add_hints
+from raysim._core.common.name_hints import add_hints_to_package
 from raysim._core.dpsgd import DPSGD
 from raysim._exchange.channel.transforms import Privacy
 from raysim.privacy.clip import AdaptiveClip, Clip
@@ -11,4 +11,4 @@ from raysim.privacy.mechanism import GaussianMechanism
 
 __all__ = ["DPSGD", "AdaptiveClip", "Clip", "GaussianMechanism", "Privacy"]
 
-add_hints(__name__)
+add_hints_to_package(__name__)

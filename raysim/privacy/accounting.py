@@ -41,14 +41,14 @@ PUBLIC, HIDDEN, POISSON = "rho", "hidden", "poisson"
 Neighbours = Literal["replace", "add_or_remove"]
 
 
-def spend(state: MutableMapping[str, Tensor], sigma: float, ids_C: np.ndarray, clients: int) -> None:
+def record_release(state: MutableMapping[str, Tensor], sigma: float, ids_C: np.ndarray, clients: int) -> None:
     """Record a release with noise multiplier ``sigma`` on a cohort that may be known."""
     rho_N = state.get(PUBLIC, torch.zeros(clients, dtype=torch.float64)).clone()
     rho_N[torch.from_numpy(ids_C)] += 1 / (2 * sigma**2)
     state[PUBLIC] = rho_N
 
 
-def spend_hidden(
+def record_subsampled_release(
     state: MutableMapping[str, Tensor], sigma: float, cohort: int, clients: int, drawn: str = HIDDEN
 ) -> None:
     """Record a release with noise multiplier ``sigma`` on a random, secret cohort; ``drawn`` is HIDDEN or POISSON."""
@@ -63,13 +63,13 @@ def spend_hidden(
 
 def epsilon(state: Mapping[str, Tensor], delta: float, neighbours: Neighbours = "replace") -> float | None:
     """Return ε at this δ for the client that lost most; None without the package dp-accounting."""
-    package = accounting()
+    package = import_dp_accounting()
     if package is None:
         return None
     rho = float(state[PUBLIC].max()) if PUBLIC in state else 0.0
-    orders = _orders()
+    orders = _rdp_orders()
     rdp = rho * orders
-    for drawn, one_round in ((HIDDEN, hidden_round), (POISSON, poisson_round)):
+    for drawn, one_round in ((HIDDEN, hidden_cohort_rdp), (POISSON, poisson_cohort_rdp)):
         for sigma, cohort, clients, times in state[drawn].tolist() if drawn in state else ():
             rdp = rdp + times * one_round(sigma, int(cohort), int(clients), neighbours)
     return float(package.rdp.compute_epsilon(orders, rdp, delta)[0])
@@ -86,7 +86,7 @@ def pld_epsilon(state: Mapping[str, Tensor], delta: float, neighbours: Neighbour
     return pld.epsilon(releases, delta)
 
 
-def accounting() -> Any:
+def import_dp_accounting() -> Any:
     """Return the package dp-accounting, or None."""
     try:
         return importlib.import_module("dp_accounting")
@@ -95,14 +95,16 @@ def accounting() -> Any:
 
 
 @functools.lru_cache(maxsize=1)
-def _orders() -> np.ndarray:
-    return accounting().rdp.RdpAccountant().orders
+def _rdp_orders() -> np.ndarray:
+    return import_dp_accounting().rdp.RdpAccountant().orders
 
 
 @functools.lru_cache(maxsize=64)
-def hidden_round(sigma: float, cohort: int, clients: int, neighbours: Neighbours = "replace") -> np.ndarray:
+def hidden_cohort_rdp(
+    sigma: float, cohort: int, clients: int, neighbours: Neighbours = "replace"
+) -> np.ndarray:
     """Return the Rényi divergences, for all orders, of a round with a hidden cohort."""
-    dp = accounting()
+    dp = import_dp_accounting()
     release = dp.GaussianDpEvent(sigma)
     if neighbours == "replace":
         relation = dp.NeighboringRelation.REPLACE_ONE
@@ -110,15 +112,19 @@ def hidden_round(sigma: float, cohort: int, clients: int, neighbours: Neighbours
     else:
         relation = dp.NeighboringRelation.ADD_OR_REMOVE_ONE
         sampled = dp.PoissonSampledDpEvent(cohort / clients, release)
-    return np.minimum(_divergences(release, _orders(), relation), _divergences(sampled, _orders(), relation))
+    return np.minimum(
+        _divergences(release, _rdp_orders(), relation), _divergences(sampled, _rdp_orders(), relation)
+    )
 
 
 @functools.lru_cache(maxsize=64)
-def poisson_round(sigma: float, cohort: int, clients: int, neighbours: Neighbours = "replace") -> np.ndarray:
+def poisson_cohort_rdp(
+    sigma: float, cohort: int, clients: int, neighbours: Neighbours = "replace"
+) -> np.ndarray:
     """Return the Rényi divergences, for all orders, of a round with a hidden Poisson sample of this mean size."""
     if neighbours != "replace":
-        return hidden_round(sigma, cohort, clients, neighbours)
-    dp, alpha = accounting(), _orders()
+        return hidden_cohort_rdp(sigma, cohort, clients, neighbours)
+    dp, alpha = import_dp_accounting(), _rdp_orders()
     half = dp.PoissonSampledDpEvent(cohort / clients, dp.GaussianDpEvent(2 * sigma))
     out, back = (
         _divergences(half, a, dp.NeighboringRelation.ADD_OR_REMOVE_ONE) for a in (2 * alpha, 2 * alpha - 1)
@@ -130,7 +136,9 @@ def _divergences(event: Any, orders: np.ndarray, relation: Any) -> np.ndarray:
     log, before = logging.getLogger("absl"), logging.getLogger("absl").level
     log.setLevel(logging.ERROR)  # it warns of every order that it leaves out
     try:
-        return accounting().rdp.RdpAccountant(orders, neighboring_relation=relation).compose(event).rdp
+        return (
+            import_dp_accounting().rdp.RdpAccountant(orders, neighboring_relation=relation).compose(event).rdp
+        )
     finally:
         log.setLevel(before)
 

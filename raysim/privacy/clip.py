@@ -12,7 +12,7 @@ from pydantic import Field
 from torch import Tensor
 
 from raysim._core import streams
-from raysim._core.common.norms import rescaled
+from raysim._core.common.norms import rescale_for_safe_norm
 from raysim._core.plugin import NonNegative, Positive
 from raysim._exchange.channel.sender import Sender
 from raysim._exchange.channel.server_context import ServerContext
@@ -31,10 +31,10 @@ class Clipping(Privacy):
     def shorten(self, rows_CP: Tensor, sender: Sender) -> Tensor:
         """Scale longer rows to length S in place, and return the original lengths, [C]."""
         limit = self.limit(sender.known)
-        measured = rescaled(rows_CP)
+        measured = rescale_for_safe_norm(rows_CP)
         length_C = (measured.size * measured.unit).squeeze(1)
         sender.report("clipped", (length_C > limit).float())
-        torch.mul(measured.rows, measured.factor_within(limit), out=rows_CP)
+        torch.mul(measured.rows, measured.clipping_factor(limit), out=rows_CP)
         return length_C
 
     def apply(self, rows_CP: Tensor, sender: Sender) -> tuple[Tensor, Tensor | float | None]:

@@ -27,7 +27,7 @@ LEAST, MOST = 0.1, 1e4
 
 
 @functools.lru_cache(maxsize=8192)
-def divergences(rate: float, sigma: float) -> np.ndarray:
+def rdp_per_gradient(rate: float, sigma: float) -> np.ndarray:
     """Return the Rényi divergences of one gradient, for all ``ORDERS``."""
     if rate >= 1 or sigma < LEAST:
         return ORDERS / (2 * sigma**2)
@@ -50,7 +50,7 @@ def _log_moments(rate: float, sigma: float, order_A: np.ndarray) -> np.ndarray:
     return np.maximum(top_A + np.log(np.exp(term_AZ).sum(1)), 0) + 1e-14  # rounded up
 
 
-def _conversion(delta: float) -> np.ndarray:
+def _rdp_to_epsilon_offsets(delta: float) -> np.ndarray:
     """Return what ε exceeds the divergence of each order by."""
     return np.log1p(-1 / ORDERS) - np.log(ORDERS * delta) / (ORDERS - 1)
 
@@ -58,7 +58,7 @@ def _conversion(delta: float) -> np.ndarray:
 def epsilon(rate: float, sigma: float, gradients: float, delta: float) -> float:
     """Return the ε that so many gradients spend."""
     return (
-        max(0.0, float((gradients * divergences(rate, sigma) + _conversion(delta)).min()))
+        max(0.0, float((gradients * rdp_per_gradient(rate, sigma) + _rdp_to_epsilon_offsets(delta)).min()))
         if gradients
         else 0.0
     )
@@ -85,11 +85,11 @@ class Accountant:
     ) -> None:
         self._allowed: dict[float, np.ndarray] = {}
         self._kind_N, kinds = _group_clients(rate_N, *earlier.values())
-        self._each_KA = np.stack([divergences(rate, sigma) for rate in kinds[0].tolist()])
-        self._begun_KA = np.tile(_conversion(delta), (len(self._each_KA), 1))
+        self._each_KA = np.stack([rdp_per_gradient(rate, sigma) for rate in kinds[0].tolist()])
+        self._begun_KA = np.tile(_rdp_to_epsilon_offsets(delta), (len(self._each_KA), 1))
         for other, gradients_K in zip(earlier, kinds[1:], strict=True):
             for k in np.flatnonzero(gradients_K):
-                self._begun_KA[k] += gradients_K[k] * divergences(float(kinds[0][k]), other)
+                self._begun_KA[k] += gradients_K[k] * rdp_per_gradient(float(kinds[0][k]), other)
 
     def worst(self, ids_C: np.ndarray, gradients_C: np.ndarray) -> float:
         """Return the largest ε of some clients that have computed so many gradients with the noise ``sigma``."""
@@ -155,7 +155,7 @@ def _group_clients(*columns: np.ndarray) -> tuple[np.ndarray, list[np.ndarray]]:
     return kind_N, [value_N[first_K] for value_N in columns]
 
 
-def least_noise(
+def min_noise_multiplier(
     rate_N: np.ndarray,
     gradients_N: np.ndarray,
     budget: float,

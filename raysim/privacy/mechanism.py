@@ -16,7 +16,7 @@ from torch import Tensor
 from raysim._core import streams
 from raysim._core.interfaces import RuleTraits
 from raysim._core.plugin import ConfigError, NonNegative, Positive
-from raysim._core.traits import trait
+from raysim._core.traits import get_component_trait
 from raysim._core.warning_categories import PrivacyWarning, UnusedFieldWarning
 from raysim._exchange.channel.sender import Sender
 from raysim._exchange.channel.server_context import ServerContext
@@ -163,7 +163,7 @@ class GaussianMechanism(Privacy):
 
     @property
     def z(self) -> float:
-        """The noise multiplier, either given or computed by ``planned.with_noise``."""
+        """The noise multiplier, either given or computed by ``planned.calibrate_uplink_noise``."""
         assert self.noise_multiplier is not None
         return self.noise_multiplier
 
@@ -191,7 +191,7 @@ class GaussianMechanism(Privacy):
         if self.at != "server" or not (rule.compresses or rule.gathers):
             return
         name = type(rule).__name__
-        if trait(rule, "sends_other_numbers"):
+        if get_component_trait(rule, "sends_other_numbers"):
             raise ConfigError(
                 f"GaussianMechanism protects rows as long as the model, but under {name} clients also send other "
                 "numbers, wherever the noise is added. Use a rule that only sends updates, such as Averaging."
@@ -200,15 +200,15 @@ class GaussianMechanism(Privacy):
             vote = ", or DPSign as vote" if hasattr(rule, "vote") else ""
             raise ConfigError(
                 f"GaussianMechanism.at 'server' needs rows that are at most as long as clipped, but {name} compresses "
-                f"what clients send. Use {self._at_clients}{vote}."
+                f"what clients send. Use {self._client_noise_fields_text}{vote}."
             )
         raise ConfigError(
             f"GaussianMechanism.at 'server' adds noise to sums over clients, but the rule {name} uses single clients' "
-            f"rows. Use {self._at_clients}, or a rule that works on means."
+            f"rows. Use {self._client_noise_fields_text}, or a rule that works on means."
         )
 
     @property
-    def _at_clients(self) -> str:
+    def _client_noise_fields_text(self) -> str:
         """The fields with which the clients add the noise."""
         return "at='client' and clip=Clip(norm=...)" if isinstance(self.clip, AdaptiveClip) else "at='client'"
 
@@ -217,7 +217,7 @@ class GaussianMechanism(Privacy):
         values = self.clip.told(context)
         if self.at == "server":
             return values
-        before = _count(context, "exchanges")
+        before = _next_call_index(context, "exchanges")
         return values | {"exchange": torch.tensor([before])} if before else values
 
     def apply(self, rows_CP: Tensor, sender: Sender) -> tuple[Tensor, Tensor | float | None]:
@@ -235,7 +235,7 @@ class GaussianMechanism(Privacy):
         """Add new noise to every row if the server does."""
         if self.at == "client":
             return row_P
-        key_1 = streams.key(context.key, "noise", _count(context, "released")).reshape(1)
+        key_1 = streams.key(context.key, "noise", _next_call_index(context, "released")).reshape(1)
         noised_1P = row_P.clone().unsqueeze(0)
         add_noise(noised_1P, self.z * self.clipping.limit(context.state) * share, key_1)
         return noised_1P[0]
@@ -247,28 +247,29 @@ class GaussianMechanism(Privacy):
         if self.at == "server" and released != context.rows:
             raise ConfigError(
                 f"GaussianMechanism.at 'server' added noise to {released} means or sums, but clients sent "
-                f"{context.rows} rows each: the rule uses single clients' rows. Use {self._at_clients}, or a rule "
+                f"{context.rows} rows each: the rule uses single clients' rows. "
+                f"Use {self._client_noise_fields_text}, or a rule "
                 "that works on means."
             )
         if context.rows:
-            self._spend(context)
+            self._account_for_release(context)
             self.clip.settle(context)
-        self._note(context)
+        self._record_privacy_metrics(context)
 
     def settle_skipped(self, context: ServerContext) -> None:
         """Record the rows that the server has discarded, if clients do not trust it."""
         if self.at == "client" and context.rows:
-            self._spend(context)
-        self._note(context)
+            self._account_for_release(context)
+        self._record_privacy_metrics(context)
 
-    def _note(self, context: ServerContext) -> None:
+    def _record_privacy_metrics(self, context: ServerContext) -> None:
         if not context.state:  # nothing has been released
             return
         if self.epsilon is not None:
             context.note("noise_multiplier", self.z)
         spent = self.spent(context.state)
         if spent is None:
-            self._warn(context)
+            self._warn_once_per_run(context)
         elif math.isfinite(spent):
             context.note("epsilon", spent)
         if (
@@ -278,7 +279,7 @@ class GaussianMechanism(Privacy):
         ):
             warnings.warn(NO_PLD, UnusedFieldWarning, stacklevel=2)
 
-    def _spend(self, context: ServerContext) -> None:
+    def _account_for_release(self, context: ServerContext) -> None:
         sigma = self.sigma(context.rows)
         if context.keeps:
             context.state["kept"] = torch.tensor(True)
@@ -288,19 +289,21 @@ class GaussianMechanism(Privacy):
         # If all begin and some fail, the size of the cohort tells how many clients there are.
         drawn = len(begun_C) if adds else context.number
         if hidden and context.expected:
-            accounting.spend_hidden(context.state, sigma, context.expected, context.total, accounting.POISSON)
+            accounting.record_subsampled_release(
+                context.state, sigma, context.expected, context.total, accounting.POISSON
+            )
         elif hidden and context.uniform and drawn < context.total:
             sigma = self.sigma(context.rows, fixed_sample=True)
-            accounting.spend_hidden(context.state, sigma, context.number, context.total)
+            accounting.record_subsampled_release(context.state, sigma, context.number, context.total)
             if adds:
                 warnings.warn(DISPLACES, PrivacyWarning, stacklevel=2)
         else:
             heard_C = begun_C if self.at == "client" else context.ids_C
-            accounting.spend(context.state, sigma, heard_C, context.total)
-            if adds and (reason := self._presence_shows(context)):
+            accounting.record_release(context.state, sigma, heard_C, context.total)
+            if adds and (reason := self._presence_leak_reason(context)):
                 context.withdraw(PRESENCE_SHOWS.format(reason, self.accountant, self.delta))
 
-    def _presence_shows(self, context: ServerContext) -> str:
+    def _presence_leak_reason(self, context: ServerContext) -> str:
         """Return how a round with a known cohort tells whether a client exists; "" if it does not."""
         if self.at == "client":
             return "with at='client' the server sees who sends"
@@ -310,14 +313,14 @@ class GaussianMechanism(Privacy):
             return "the cohorts are not secret"
         return ""
 
-    def _warn(self, context: ServerContext) -> None:
+    def _warn_once_per_run(self, context: ServerContext) -> None:
         """Warn once per run, even if it is resumed."""
         if "warned" not in context.state:
             context.state["warned"] = torch.tensor(True)
             warnings.warn(MISSING, PrivacyWarning, stacklevel=2)
 
 
-def _count(context: ServerContext, name: str) -> int:
+def _next_call_index(context: ServerContext, name: str) -> int:
     """Return how often this was called before in this round."""
     before = int(context.state.get(name, torch.tensor(0)))
     context.state[name] = torch.tensor(before + 1)

@@ -10,7 +10,7 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from raysim._clients.round_plan import cohort_ids
+from raysim._clients.round_plan import sample_cohort_ids
 from raysim._core.plugin import ConfigError
 from raysim._exchange.channel.transforms import Transform
 from raysim._exchange.experiment_protocol import Experiment
@@ -59,7 +59,7 @@ class ReleasePlan:
         sim, cohort, rule = simulation, simulation.cohort_size(clients), rule or simulation.rule
         hidden, most = (
             at == "server" and _has_secret_cohorts(sim, clients, rule),
-            _most_rounds(sim, cohort, clients),
+            _participation_bound(sim, cohort, clients),
         )
         return cls(cohort, clients, sim.rounds, most, rule.rows_sent, hidden, type(sim.selection) is Poisson)
 
@@ -76,7 +76,7 @@ class ReleasePlan:
         return mechanism.spent(state) or 0.0
 
 
-def secret_size(simulation: Experiment, clients: int) -> int:
+def secret_poisson_mean_size(simulation: Experiment, clients: int) -> int:
     """Return the mean size of Poisson samples if a mechanism's accounting needs their size to stay secret, or 0."""
     sim = simulation
     noised = any(isinstance(t, GaussianMechanism) and t.at == "server" for t in sim.uplink)
@@ -84,7 +84,7 @@ def secret_size(simulation: Experiment, clients: int) -> int:
     return sim.cohort_size(clients) if secret else 0
 
 
-def _is_skewed(simulation: Experiment) -> bool:
+def _has_skewed_participation(simulation: Experiment) -> bool:
     """Return whether lateness or availability makes some clients likelier to take part, even in every round."""
     return bool(simulation.waiting or (simulation.devices and simulation.devices.availability))
 
@@ -96,19 +96,29 @@ def _has_secret_cohorts(simulation: Experiment, clients: int, rule: Rule) -> boo
     random = kind is Uniform or (kind is Poisson and not (sim.devices and sim.devices.loses))
     keeps = sim.local.remembers or sim.keep or rule.kept_rows
     equal = getattr(rule, "weighting", "uniform") != "examples" and sim.local.work != "equal time"
-    return random and not _is_skewed(sim) and equal and not keeps and sim.cohort_size(clients) < clients
+    return (
+        random
+        and not _has_skewed_participation(sim)
+        and equal
+        and not keeps
+        and sim.cohort_size(clients) < clients
+    )
 
 
-def _most_rounds(simulation: Experiment, cohort: int, clients: int) -> float:
+def _participation_bound(simulation: Experiment, cohort: int, clients: int) -> float:
     rounds, kind = simulation.rounds, type(simulation.selection)
-    if cohort == clients or _is_skewed(simulation) or kind not in (Uniform, Poisson, RoundRobin):
+    if (
+        cohort == clients
+        or _has_skewed_participation(simulation)
+        or kind not in (Uniform, Poisson, RoundRobin)
+    ):
         return rounds
     if kind is RoundRobin:
         return -(-rounds * cohort // clients)
     if kind is Uniform and rounds * clients <= DRAWN:
         times_N = np.zeros(clients)
         for round in range(rounds):
-            times_N[cohort_ids(simulation.seed, round, clients, cohort)] += 1
+            times_N[sample_cohort_ids(simulation.seed, round, clients, cohort)] += 1
         return float(times_N.max())
     from scipy.stats import binom  # imported late, because it takes a second
 
@@ -119,7 +129,7 @@ def _most_rounds(simulation: Experiment, cohort: int, clients: int) -> float:
 # ---- noise for a budget ------------------------------------------------------------------------------------------
 
 
-def plans_noise(simulation: Experiment) -> bool:
+def is_noise_set_by_budget(simulation: Experiment) -> bool:
     """Return whether a privacy budget sets the noise, so that training depends on the number of rounds."""
     privacy = simulation.local.privacy
     if privacy is not None and privacy.epsilon is not None and privacy.noise_multiplier is None:
@@ -127,7 +137,7 @@ def plans_noise(simulation: Experiment) -> bool:
     return any(isinstance(each, GaussianMechanism) and each.epsilon is not None for each in simulation.uplink)
 
 
-def with_noise(simulation: Experiment, clients: int) -> tuple[Transform, ...]:
+def calibrate_uplink_noise(simulation: Experiment, clients: int) -> tuple[Transform, ...]:
     """Return an experiment's uplink, in which every mechanism has the noise that its budget needs.
 
     Args:
@@ -140,17 +150,19 @@ def with_noise(simulation: Experiment, clients: int) -> tuple[Transform, ...]:
     transforms: list[Transform] = []
     for transform in simulation.uplink:
         if isinstance(transform, GaussianMechanism) and transform.epsilon is not None:
-            if accounting.accounting() is None:
+            if accounting.import_dp_accounting() is None:
                 raise ConfigError(
                     "GaussianMechanism.epsilon needs the package dp-accounting. Install it: pip install "
                     "dp-accounting"
                 )
-            transform = _noisy(transform, simulation, clients)
+            transform = _calibrate_mechanism(transform, simulation, clients)
         transforms.append(transform)
     return tuple(transforms)
 
 
-def _noisy(mechanism: GaussianMechanism, simulation: Experiment, clients: int) -> GaussianMechanism:
+def _calibrate_mechanism(
+    mechanism: GaussianMechanism, simulation: Experiment, clients: int
+) -> GaussianMechanism:
     """Return a mechanism with the least noise, to four digits, whose releases stay within its budget."""
     if mechanism.noise_multiplier is not None:
         return mechanism
@@ -169,9 +181,9 @@ def _noisy(mechanism: GaussianMechanism, simulation: Experiment, clients: int) -
     if releases.hidden and not releases.poisson:
         cautious = replace(cautious, neighbours="replace")
     if known.epsilon(cautious) <= budget:
-        most = _least_noise(cautious, known, budget, least, most)
+        most = _search_noise_multiplier(cautious, known, budget, least, most)
         least = most * releases.cohort / releases.clients / 2
-    z = _least_noise(mechanism, releases, budget, least, most)
+    z = _search_noise_multiplier(mechanism, releases, budget, least, most)
     digit = 10.0 ** (math.floor(math.log10(z)) - 3)
     rounded = math.ceil(z / digit)
     while (
@@ -182,7 +194,7 @@ def _noisy(mechanism: GaussianMechanism, simulation: Experiment, clients: int) -
     return noisy
 
 
-def _least_noise(
+def _search_noise_multiplier(
     mechanism: GaussianMechanism, releases: ReleasePlan, budget: float, least: float, most: float
 ) -> float:
     """Return the noise multiplier between two others whose releases spend the budget."""
@@ -208,7 +220,7 @@ def cautions(simulation: Experiment, clients: int) -> list[str]:
     """Return a warning if equal weights would spend much less privacy.
 
     With equal weights the model does not reveal who took part, so a round with a small cohort costs less (see
-    ``accounting``).
+    ``import_dp_accounting``).
 
     Args:
         simulation: the experiment.
@@ -216,7 +228,11 @@ def cautions(simulation: Experiment, clients: int) -> list[str]:
     """
     sim = simulation
     private = next((t for t in sim.uplink if isinstance(t, GaussianMechanism) and t.at == "server"), None)
-    if private is None or accounting.accounting() is None or getattr(sim.rule, "weighting", "") != "examples":
+    if (
+        private is None
+        or accounting.import_dp_accounting() is None
+        or getattr(sim.rule, "weighting", "") != "examples"
+    ):
         return []
     equal = replace(sim.rule, weighting="uniform")  # type: ignore[call-arg]  # it has the field
     now, then = (ReleasePlan.of(sim, clients, "server", rule) for rule in (sim.rule, equal))
@@ -224,7 +240,7 @@ def cautions(simulation: Experiment, clients: int) -> list[str]:
         return []
     private = replace(private, accountant="rdp")  # the only one that can count both
     if private.noise_multiplier is None:
-        private = _noisy(private, sim, clients)
+        private = _calibrate_mechanism(private, sim, clients)
     spent, less = replace(now, rows=1).epsilon(private), replace(then, rows=1).epsilon(private)
     if less > 0.8 * spent:
         return []

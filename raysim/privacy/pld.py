@@ -29,7 +29,7 @@ def epsilon(releases: Iterable[Releases], delta: float) -> float:
     kinds = [each for each in made if each.rate < 1]
     precision = math.fsum(each.times / each.sigma**2 for each in made if each.rate >= 1)
     if precision and not kinds:
-        return _gaussian(math.sqrt(precision), delta)
+        return _exact_gaussian_epsilon(math.sqrt(precision), delta)
     if precision:  # Gaussian mechanisms without sampling compose into one
         kinds.append(Releases(1.0, precision**-0.5, 1))
     if any(each.sigma < LEAST for each in kinds):
@@ -38,7 +38,7 @@ def epsilon(releases: Iterable[Releases], delta: float) -> float:
 
 
 @functools.lru_cache(maxsize=8192)
-def _gaussian(shift: float, delta: float) -> float:
+def _exact_gaussian_epsilon(shift: float, delta: float) -> float:
     """Return the exact ε between N(0, 1) and N(shift, 1), whose loss is normal and needs no grid."""
     from scipy.special import log_ndtr, ndtr  # imported late, like the rest of SciPy
 
@@ -56,13 +56,13 @@ def _gaussian(shift: float, delta: float) -> float:
 
 @functools.lru_cache(maxsize=8192)
 def _composed_epsilon(kinds: tuple[Releases, ...], delta: float) -> float:
-    spacing = max(map(_spacing, kinds))
-    losses = [_one(each.rate, each.sigma, spacing).self_compose(each.times) for each in kinds]
+    spacing = max(map(_discretisation_interval, kinds))
+    losses = [_single_release_pld(each.rate, each.sigma, spacing).self_compose(each.times) for each in kinds]
     total = functools.reduce(lambda a, b: a.compose(b), losses)
     return float(total.get_epsilon_for_delta(delta))
 
 
-def _spacing(releases: Releases) -> float:
+def _discretisation_interval(releases: Releases) -> float:
     """Return the spacing of losses: a small part of their spread, unless that takes too many points."""
     exponent = 10 / releases.sigma + 0.5 / releases.sigma**2  # at ten standard deviations
     largest = math.log1p(releases.rate * math.expm1(exponent))
@@ -70,7 +70,7 @@ def _spacing(releases: Releases) -> float:
 
 
 @functools.lru_cache(maxsize=256)
-def _one(rate: float, sigma: float, spacing: float) -> Any:
+def _single_release_pld(rate: float, sigma: float, spacing: float) -> Any:
     distributions = importlib.import_module("dp_accounting.pld.privacy_loss_distribution")
     return distributions.from_gaussian_mechanism(
         sigma, value_discretization_interval=spacing, sampling_prob=rate

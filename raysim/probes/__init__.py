@@ -3,7 +3,7 @@
 To add one, write a file here and add its name below.
 """
 
-from raysim._core.common.name_hints import add_hints
+from raysim._core.common.name_hints import add_hints_to_package
 from raysim._exchange.evaluation.probe import Probe
 from raysim.probes.consensus import Consensus
 from raysim.probes.deviation import GradientDeviation
@@ -13,4 +13,4 @@ from raysim.probes.variance import GradientVariance
 
 __all__ = ["Consensus", "Drift", "GradientDeviation", "GradientVariance", "NoiseScale", "Probe"]
 
-add_hints(__name__)
+add_hints_to_package(__name__)

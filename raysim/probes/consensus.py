@@ -12,7 +12,7 @@ from raysim._core.server import Server
 from raysim._exchange.channel.clients import Clients
 from raysim._exchange.evaluation.probe import Probe
 from raysim._exchange.rule import Rule
-from raysim.probes.replay import cohort_mean, finite, ratio, squared_distance, squared_norm
+from raysim.probes.replay import cohort_mean, divide_or_nan, finite, squared_distance, squared_norm
 
 
 @dataclass(frozen=True)
@@ -36,7 +36,7 @@ class Consensus(Probe):
             return {"consensus": 0.0, "consensus_relative": 0.0}
         mean_P = cohort_mean(clients, _model, server.x_P)
         distance = cohort_mean(clients, _distance, server.x_P, mean_P).item()
-        relative = ratio(distance, squared_norm(mean_P))
+        relative = divide_or_nan(distance, squared_norm(mean_P))
         return finite({"consensus": distance, "consensus_relative": relative})
 
 

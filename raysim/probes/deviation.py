@@ -16,7 +16,14 @@ from raysim._core.server import Server
 from raysim._exchange.channel.clients import Clients
 from raysim._exchange.evaluation.probe import Probe
 from raysim._exchange.rule import Rule
-from raysim.probes.replay import cohort_mean, finite, models, ratio, shared_values, squared_distance
+from raysim.probes.replay import (
+    cohort_mean,
+    divide_or_nan,
+    finite,
+    models,
+    rule_and_server_as_shared,
+    squared_distance,
+)
 
 if TYPE_CHECKING:
     from pandas import DataFrame
@@ -59,7 +66,7 @@ class GradientDeviation(Probe):
 
     def measure(self, clients: Clients, rule: Rule, server: Server) -> dict[str, float]:
         """Compute the mean model, then every client's gradients; both repeat the local training."""
-        replay = shared_values(rule, server)
+        replay = rule_and_server_as_shared(rule, server)
         mean_P = cohort_mean(clients, models, *replay)
         means = cohort_mean(clients, _deviations, mean_P, *replay).tolist()
         deviation, squared, norm, drift, lipschitz, moved, loss = means
@@ -67,9 +74,9 @@ class GradientDeviation(Probe):
             {
                 "deviation": deviation,
                 "deviation_squared": squared,
-                "deviation_relative": ratio(deviation, norm),
+                "deviation_relative": divide_or_nan(deviation, norm),
                 "drift": drift,
-                "lipschitz": ratio(lipschitz, moved),
+                "lipschitz": divide_or_nan(lipschitz, moved),
                 "deviation_loss": loss,
             }
         )

@@ -12,7 +12,7 @@ from raysim._core.server import Server
 from raysim._exchange.channel.clients import Clients
 from raysim._exchange.evaluation.probe import Probe
 from raysim._exchange.rule import Rule
-from raysim.probes.replay import cohort_mean, finite, models, shared_values, squared_distance
+from raysim.probes.replay import cohort_mean, finite, models, rule_and_server_as_shared, squared_distance
 
 
 @dataclass(frozen=True)
@@ -30,7 +30,7 @@ class Drift(Probe):
 
     def measure(self, clients: Clients, rule: Rule, server: Server) -> dict[str, float]:
         """Compute the mean model, then the distances from it; both repeat the local training."""
-        replay = shared_values(rule, server)
+        replay = rule_and_server_as_shared(rule, server)
         mean_P = cohort_mean(clients, models, *replay)
         return finite({"drift": cohort_mean(clients, _distance, mean_P, *replay).item()})
 

@@ -112,5 +112,9 @@ def _draw_batch(cohort: Cohort, key_C: Tensor, size: int) -> Batch:
     x_CB, y_CB = examples.at(start_C1 + streams.integers(key_C, np.iinfo(np.int64).max, size) % size_C1)
     if examples.augment:
         x_CB = examples.augment(x_CB, streams.key(key_C, "augment"))
-    keyed = cohort.worker.network.keyed or cohort.worker.network.draws or cohort.local.objective is not None
+    keyed = (
+        cohort.worker.network.needs_rng_keys
+        or cohort.worker.network.draws
+        or cohort.local.objective is not None
+    )
     return Batch(x_CB, y_CB, key_C=streams.key(key_C, "step") if keyed else None, normalises=True)

@@ -19,13 +19,16 @@ def cohort_mean(clients: Clients, function: Callable[..., Any], *shared: Any) ->
     return clients.mean(function, *shared, uniform=True, measure=True)
 
 
-def shared_values(rule: Rule, server: Server) -> tuple[Any, ...]:
+def rule_and_server_as_shared(rule: Rule, server: Server) -> tuple[Any, ...]:
     """Return rule and server as shared values."""
     return rule, *server.parts()
 
 
 def models(cohort: Cohort, rule: Rule, *server: Any) -> Tensor:
-    """Return each client's model before the round combines them, [C, P]; arguments as returned by ``shared_values``."""
+    """Return each client's model before the round combines them, [C, P].
+
+    Arguments as returned by ``rule_and_server_as_shared``.
+    """
     return rule.models(cohort, Server.of(*server))
 
 
@@ -39,7 +42,7 @@ def squared_norm(x_P: Tensor) -> float:
     return float(x_P.double().square().sum())
 
 
-def ratio(above: float, below: float) -> float:
+def divide_or_nan(above: float, below: float) -> float:
     """Return a quotient; NaN for a division by 0."""
     return above / below if below else math.nan
 
@@ -49,5 +52,5 @@ def finite(numbers: dict[str, float]) -> dict[str, float]:
     return {name: float(value) for name, value in numbers.items() if math.isfinite(value)}
 
 
-looked, shipped, meaningful = cohort_mean, shared_values, finite
+looked, shipped, meaningful = cohort_mean, rule_and_server_as_shared, finite
 """Names from earlier releases, kept for custom probes."""

@@ -8,12 +8,12 @@ from dataclasses import dataclass
 from torch import Tensor
 
 from raysim._clients.cohort import Cohort
-from raysim._core.common.norms import rescaled
+from raysim._core.common.norms import rescale_for_safe_norm
 from raysim._core.server import Server
 from raysim._exchange.channel.clients import Clients
 from raysim._exchange.evaluation.probe import Probe
 from raysim._exchange.rule import Rule
-from raysim.probes.replay import cohort_mean, finite, ratio, squared_distance, squared_norm
+from raysim.probes.replay import cohort_mean, divide_or_nan, finite, squared_distance, squared_norm
 
 LEAST = 1e-34  # a smaller mean of squares has lost digits in float32
 CANCELLED = 1e-2
@@ -47,13 +47,15 @@ class GradientVariance(Probe):
         return finite(
             {
                 "gradient_variance": variance,
-                "gradient_variance_relative": ratio(variance, norm) if square.item() > LEAST else math.nan,
-                "gradient_cosine": _cosine(clients.number, unit_P, share.item()),
+                "gradient_variance_relative": divide_or_nan(variance, norm)
+                if square.item() > LEAST
+                else math.nan,
+                "gradient_cosine": _mean_pairwise_cosine(clients.number, unit_P, share.item()),
             }
         )
 
 
-def _cosine(number: int, unit_P: Tensor, share: float) -> float:
+def _mean_pairwise_cosine(number: int, unit_P: Tensor, share: float) -> float:
     """Return the mean pairwise cosine from the mean of the unit gradients and the share of clients that have one."""
     some = round(number * share) if math.isfinite(share) else 0
     if some < 2:
@@ -63,7 +65,7 @@ def _cosine(number: int, unit_P: Tensor, share: float) -> float:
 
 def _sums(cohort: Cohort, x_P: Tensor) -> tuple[Tensor, ...]:
     grad_CP = cohort.gradient(x_P, augment=False)
-    measured = rescaled(grad_CP)
+    measured = rescale_for_safe_norm(grad_CP)
     some_C1 = (measured.size != 0).to(grad_CP)
     return grad_CP, measured.rows / measured.divisor, (measured.size * measured.unit).square(), some_C1
 

@@ -1,6 +1,6 @@
 """Aggregation rules. To add one, create a file here and list its name below."""
 
-from raysim._core.common.name_hints import add_hints
+from raysim._core.common.name_hints import add_hints_to_package
 from raysim._exchange.rule import Rule
 from raysim.rules.ad_psgd import ADPSGD
 from raysim.rules.agnostic import AgnosticFL
@@ -154,4 +154,4 @@ __all__ = [
     "StreamingDiLoCo",
 ]
 
-add_hints(__name__)
+add_hints_to_package(__name__)

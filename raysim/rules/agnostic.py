@@ -57,10 +57,10 @@ class AgnosticFL(Rule):
         share_C /= share_C.sum().clamp(min=1)
         delta_P = clients.weighted(local_update, server.x_P, weight_C=share_C.numpy())
         risen_N = weight_N.index_add(0, ids, loss_C, alpha=scale * at_round(self.lr, server.round))
-        return server.step(self.server, -delta_P, weights=on_simplex(risen_N))
+        return server.step(self.server, -delta_P, weights=project_onto_simplex(risen_N))
 
 
-def on_simplex(v_N: Tensor) -> Tensor:
+def project_onto_simplex(v_N: Tensor) -> Tensor:
     """The nearest point whose numbers are at least 0 and sum to 1: max(v - θ, 0) for some θ."""
     falling_N = v_N.double().sort(descending=True).values
     # θ if the largest 1, 2, ... numbers stay above 0

@@ -88,7 +88,7 @@ class Alias:
         inner = [name for name in field_types(self.server) if name not in outer] if self.server else []
         unknown = [name for name in given if name not in (*outer, *inner)]
         if unknown:
-            hint = name_hints.instead(unknown[0], (*outer, *inner), python)
+            hint = name_hints.suggest_replacement(unknown[0], (*outer, *inner), python)
             raise ConfigError(
                 f"{self.name} has no field {shown(unknown[0])}. {hint}Known: {', '.join((*outer, *inner))}."
             )

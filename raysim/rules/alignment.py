@@ -14,13 +14,13 @@ from torch import Tensor
 from raysim import old_names
 from raysim._clients.cohort import Cohort
 from raysim._clients.optimizer_formulas import is_plain
-from raysim._clients.rows.elementwise import combine_into
+from raysim._clients.rows.elementwise import combine_elementwise_into
 from raysim._core.interfaces import Optimizer, Rows
 from raysim._core.local_training import Local
 from raysim._core.optimizer import StepLoss
 from raysim._core.optimizer_calls import (
-    call_step,
-    initial_state,
+    call_optimizer_step,
+    init_optimizer_state,
 )
 from raysim._core.plugin import ConfigError, NonNegative
 from raysim._core.server import Server
@@ -226,7 +226,7 @@ def displaced_points(cohort: Cohort, x_P: Tensor, mean_P: Tensor, beta: float | 
     """The points x + β (∇f_i(x) - ∇f(x)), [C, P]. Asking again for the gradient saves a row for each client."""
     strength = _neutral(cohort).to(x_P) if beta == "neutral" else beta
     rows_CP = cohort.gradient(x_P, again=True)
-    combine_into(rows_CP, rows_CP, ("-", mean_P), ("*", strength), ("+", x_P))
+    combine_elementwise_into(rows_CP, rows_CP, ("-", mean_P), ("*", strength), ("+", x_P))
     return rows_CP
 
 
@@ -311,8 +311,10 @@ class Aligned(Optimizer):
 
     def init(self, x_CP: Tensor) -> Rows:
         """The inner optimiser's state."""
-        return initial_state(self.optimizer, x_CP)
+        return init_optimizer_state(self.optimizer, x_CP)
 
     def step(self, objective: StepLoss, x_CP: Tensor, state: Rows, lr: float | Tensor) -> Tensor:
         """The inner optimiser's step, with the displaced gradient."""
-        return call_step(self.optimizer, Displaced(objective, self.mean_P, self.beta), x_CP, state, lr)
+        return call_optimizer_step(
+            self.optimizer, Displaced(objective, self.mean_P, self.beta), x_CP, state, lr
+        )

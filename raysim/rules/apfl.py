@@ -13,14 +13,14 @@ from raysim._clients.training.single_steps import single_steps
 from raysim._core.interfaces import Optimizer
 from raysim._core.local_training import Local
 from raysim._core.optimizer_calls import (
-    initial_state,
+    init_optimizer_state,
 )
 from raysim._core.plugin import Probability
 from raysim._core.server import Server
 from raysim._exchange.channel.clients import Clients
 from raysim.rules.averaging import Weighted, Weighting
 from raysim.rules.client_models import personal
-from raysim.rules.local_checks import require_gradients, require_one_memory
+from raysim.rules.local_checks import reject_loss_based_optimizer, require_one_memory
 
 
 @dataclass(frozen=True)
@@ -62,7 +62,7 @@ class APFL(Weighted):
 
     def fit(self, clients: int, cohort: int, local: Local) -> None:
         """Refuse optimisers that need the loss, or keep state for one model only."""
-        require_gradients("APFL", local)
+        reject_loss_based_optimizer("APFL", local)
         require_one_memory("APFL", local)
 
     def round(self, clients: Clients, server: Server) -> Server:
@@ -85,7 +85,10 @@ def mixed_update(cohort: Cohort, x_P: Tensor, alpha: float, adaptive: bool) -> T
     """Train both models; returns w_i - w, [C, P]."""
     v_CP, alpha_C1 = personal(cohort, x_P), shares(cohort, x_P, alpha)
     w_CP = x_P.expand(len(cohort), -1).clone()
-    of_w, of_v = initial_state(cohort.step.optimizer, w_CP), initial_state(cohort.step.optimizer, v_CP)
+    of_w, of_v = (
+        init_optimizer_state(cohort.step.optimizer, w_CP),
+        init_optimizer_state(cohort.step.optimizer, v_CP),
+    )
     if adaptive:
         cohort.require_one_step_size()
     for step in single_steps(cohort):

@@ -16,7 +16,7 @@ from raysim._exchange.channel.async_arrivals import Arrivals
 from raysim._exchange.clock.base_classes import SECOND, SecondsOrZero
 from raysim._exchange.experiment_protocol import Experiment
 from raysim.rules.asynchronous import Asynchronous
-from raysim.rules.diloco import outer_step
+from raysim.rules.diloco import nesterov_outer_step
 
 
 @dataclass(frozen=True)
@@ -121,7 +121,7 @@ class AsyncDiLoCo(Asynchronous):
         """Take an outer step for each arrival, or one for a full buffer."""
         s_C = (1.0 + arrivals.staleness_C) ** -self.power
         if self.arrivals > 1:
-            return outer_step(server, -arrivals.sum(s_C / arrivals.number), self.lr, self.momentum)
+            return nesterov_outer_step(server, -arrivals.sum(s_C / arrivals.number), self.lr, self.momentum)
         x_P = server.x_P
         lr = at_round(self.lr, server.round)
         state = server.state

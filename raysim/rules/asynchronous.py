@@ -65,7 +65,7 @@ class Asynchronous(Rule):
         return self.arrive(clients, server)
 
 
-def in_a_round(rule: Rule, cohort: int) -> int:
+def max_parallel_clients(rule: Rule, cohort: int) -> int:
     """Return how many of the ``cohort`` concurrently training clients can be simulated together in one round.
 
     For an asynchronous rule that buffers several results and has no grace time, this is at most the buffer's size.
@@ -75,6 +75,6 @@ def in_a_round(rule: Rule, cohort: int) -> int:
     return cohort
 
 
-def pace_of(rule: Rule, cohort: int) -> float:
+def fraction_finishing_per_round(rule: Rule, cohort: int) -> float:
     """Return the results per round divided by the ``cohort`` clients that train at once; 1 for synchronous rules."""
     return rule.arrivals / cohort if isinstance(rule, Asynchronous) else 1.0

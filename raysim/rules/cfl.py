@@ -72,7 +72,7 @@ class CFL(Clustered):
         ids_C = torch.tensor(clients.ids)
         trained_CP = delta_CP[:, : len(server.x_P) - server.statistics]
         if self.eps1 is None:
-            server = with_products(server, clients.total, ids_C, trained_CP)
+            server = accumulate_inner_products(server, clients.total, ids_C, trained_CP)
         lengths = []
         for k in range(len(models_KP)):
             member_C = cluster_N[ids_C] == k
@@ -95,10 +95,13 @@ class CFL(Clustered):
     def find_leavers(self, server: Server, ids_M: Tensor, delta_MP: Tensor) -> Tensor:
         """Return which members of a cluster form a new one, [M]."""
         if self.eps1 is not None:
-            return smaller_half(cosines_of(_products(delta_MP)))
-        cosine_MM = cosines_of(server.state["products"][ids_M][:, ids_M])
-        half_M = smaller_half(cosine_MM)
-        return half_M & (min(margin(cosine_MM, half_M), margin(cosine_MM, ~half_M)) > MARGIN)
+            return bipartition_mask(cosines_from_gram(_gram_matrix(delta_MP)))
+        cosine_MM = cosines_from_gram(server.state["products"][ids_M][:, ids_M])
+        half_M = bipartition_mask(cosine_MM)
+        return half_M & (
+            min(split_separation_margin(cosine_MM, half_M), split_separation_margin(cosine_MM, ~half_M))
+            > MARGIN
+        )
 
     def personal_models(self, cohort: Cohort, server: Server) -> Tensor:
         """The model of each client's cluster."""
@@ -108,25 +111,25 @@ class CFL(Clustered):
         return server.state["models"][cluster_C].to(cohort.device)
 
 
-def with_products(server: Server, clients: int, ids_C: Tensor, delta_CP: Tensor) -> Server:
+def accumulate_inner_products(server: Server, clients: int, ids_C: Tensor, delta_CP: Tensor) -> Server:
     """Return the server with these updates added to the inner products of all clients' updates, [N, N]."""
     products_NN = server.state.get("products", torch.zeros(clients, clients, dtype=torch.float64)).clone()
-    products_NN[ids_C[:, None], ids_C] += _products(delta_CP)
+    products_NN[ids_C[:, None], ids_C] += _gram_matrix(delta_CP)
     return server.at(server.x_P, products=products_NN)
 
 
-def _products(delta_MP: Tensor) -> Tensor:
+def _gram_matrix(delta_MP: Tensor) -> Tensor:
     delta_MP = delta_MP.double()  # squares may not fit into float32
     return delta_MP @ delta_MP.T
 
 
-def cosines_of(products_MM: Tensor) -> Tensor:
+def cosines_from_gram(products_MM: Tensor) -> Tensor:
     """Return the cosines of M vectors from their inner products; 0 for a vector of zeros."""
     length_M = products_MM.diagonal().sqrt()
     return (products_MM / length_M / length_M[:, None]).nan_to_num(0.0)
 
 
-def smaller_half(cosine_MM: Tensor) -> Tensor:
+def bipartition_mask(cosine_MM: Tensor) -> Tensor:
     """Split M clients in two by complete linkage; return which are in the smaller half, or else the tighter one."""
     from scipy.cluster import hierarchy  # imported late, because it takes long
 
@@ -137,7 +140,7 @@ def smaller_half(cosine_MM: Tensor) -> Tensor:
     return torch.isin(torch.arange(len(cosine_MM)), torch.tensor(half.pre_order()))
 
 
-def margin(cosine_MM: Tensor, half_M: Tensor) -> float:
+def split_separation_margin(cosine_MM: Tensor, half_M: Tensor) -> float:
     """Return by how much, on average, the clients of a half are closer to their nearest in it than to any outside.
 
     A client alone has a cosine of 0 in place of its nearest's: it must oppose the others, and not only be noisy.

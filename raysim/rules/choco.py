@@ -20,7 +20,7 @@ from raysim._exchange.channel.clients import Clients
 from raysim._exchange.channel.sender import Sender
 from raysim._exchange.channel.transforms import Compressor
 from raysim._exchange.rule import Rule
-from raysim.rules.client_models import adapt, begin, kept, observed_mean, own
+from raysim.rules.client_models import adapt, begin, kept, lazy_mean_model, own
 
 
 @dataclass(frozen=True)
@@ -81,7 +81,7 @@ class ChocoSGD(Rule):
         bits_C = None if self.compressor is None else clients.sent_bits_C[np.argsort(clients.ids)]
         clients.mix("message", self.topology.mixing(clients.number, server.round), bits_C)
         clients.run(receive)
-        return server.at(observed_mean(clients))
+        return server.at(lazy_mean_model(clients))
 
 
 def correct(cohort: Cohort, compressor: Compressor | None, consensus: float) -> None:

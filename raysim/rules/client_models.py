@@ -26,12 +26,12 @@ def mean_model(clients: Clients) -> Tensor:
     return clients.mean(looked_at, uniform=True, measure=True)
 
 
-def observed_mean(clients: Clients) -> Tensor | Deferred:
+def lazy_mean_model(clients: Clients) -> Tensor | Deferred:
     """As ``mean_model``, for ``Server.at`` alone: the mean stays on the workers unless it is read."""
     return clients.observed_model(looked_at, measure=True)
 
 
-def average_all(clients: Clients) -> Tensor:
+def average_all_models(clients: Clients) -> Tensor:
     """Replace all models by their mean: each client sends its model and receives the mean."""
     mean_P = clients.mean(own, uniform=True)
     clients.run(adopt, mean_P)

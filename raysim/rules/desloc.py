@@ -17,7 +17,7 @@ from raysim._core.server import Server
 from raysim._exchange.channel.at_server.all_reduce_rounding import Encoded
 from raysim._exchange.channel.channel import Message
 from raysim._exchange.channel.clients import Clients
-from raysim._exchange.channel.exchange import parts_of
+from raysim._exchange.channel.exchange import result_as_tuple
 from raysim._exchange.channel.transforms import Compressor
 from raysim._exchange.experiment_protocol import Experiment
 from raysim._exchange.rule import Rule
@@ -83,7 +83,7 @@ class DESLOC(Rule):
             raise ConfigError("DESLOC averages the moments that workers keep. Set Local.keep_state=True.")
         state = local.optimizer.init(torch.zeros(1, 4))
         for field, names in (("first", FIRST), ("second", SECOND)):
-            if getattr(self, field) and not _moments(state, names):
+            if getattr(self, field) and not _moment_tensors(state, names):
                 raise ConfigError(
                     f"DESLOC.{field} is {getattr(self, field)}, but {local.optimizer!r} has no {field} moment. Use "
                     f"Adam or AdamW, or {field}=None."
@@ -132,7 +132,7 @@ class DESLOC(Rule):
 def _average_in_bfloat16(clients: Clients, names: tuple[str, ...]) -> None:
     """Replace the workers' moments with their means, in 16 bits both ways."""
     # With settings by layer only workers know the shapes, so the sums are rounded here and not by the ring.
-    means = parts_of(clients.mean(rounded_moments, names, uniform=True, encoded=Encoded(Cast(), [])))
+    means = result_as_tuple(clients.mean(rounded_moments, names, uniform=True, encoded=Encoded(Cast(), [])))
     clients.run(
         adopt_moments, names, *(Message(mean.bfloat16().float(), bits=16 * len(mean)) for mean in means)
     )
@@ -140,23 +140,23 @@ def _average_in_bfloat16(clients: Clients, names: tuple[str, ...]) -> None:
 
 def rounded_moments(cohort: Cohort, names: tuple[str, ...]) -> tuple[Tensor, ...]:
     """Return each worker's moments, rounded to bfloat16."""
-    moments = _moments(cohort.optimizer_state(), names)
+    moments = _moment_tensors(cohort.optimizer_state(), names)
     bits = 16 * sum(rows.shape[1] for rows in moments)
     cohort.bits_C = torch.full((len(cohort),), bits, dtype=torch.float64)
     return tuple(rows.bfloat16().float() for rows in moments)
 
 
-def _moments(state: Mapping[str, Tensor], names: tuple[str, ...]) -> list[Tensor]:
+def _moment_tensors(state: Mapping[str, Tensor], names: tuple[str, ...]) -> list[Tensor]:
     """Return the rows with these names; with settings by layer, each group has its own."""
     return [rows for name, rows in state.items() if name.rpartition(".")[2] in names]
 
 
 def update_and_moments(cohort: Cohort, x_P: Tensor, names: tuple[str, ...]) -> tuple[Tensor, ...]:
     """Return each worker's update, [C, P], and its moments after the training."""
-    return cohort.update(x_P), *_moments(cohort.optimizer_state(), names)
+    return cohort.update(x_P), *_moment_tensors(cohort.optimizer_state(), names)
 
 
 def adopt_moments(cohort: Cohort, names: tuple[str, ...], *means: Tensor) -> None:
     """Replace the workers' moments with their means."""
-    for rows, mean in zip(_moments(cohort.optimizer_state(), names), means, strict=True):
+    for rows, mean in zip(_moment_tensors(cohort.optimizer_state(), names), means, strict=True):
         rows.copy_(mean)

@@ -17,7 +17,7 @@ from raysim._core.plugin import ConfigError
 from raysim._core.server import Server
 from raysim._exchange.channel.clients import Clients
 from raysim._exchange.rule import Rule
-from raysim.rules.client_models import begin, observed_mean, own, start_from
+from raysim.rules.client_models import begin, lazy_mean_model, own, start_from
 from raysim.rules.local_checks import require_one_gradient
 
 DENSE = 2000  # largest number of clients for which eigenvalues are computed; it takes a few seconds
@@ -81,8 +81,8 @@ class ExactDiffusion(Rule):
         begin(clients, server, "adapted")
         clients.run(adapt_and_correct)
         matrix = self.topology.mixing(clients.number, server.round)
-        clients.mix("model", stochastic(matrix, 0.5 if self.lazy else 1.0))
-        return server.at(observed_mean(clients))
+        clients.mix("model", lazy_mixing_matrix(matrix, 0.5 if self.lazy else 1.0))
+        return server.at(lazy_mean_model(clients))
 
     def models(self, cohort: Cohort, server: Server) -> Tensor:
         """The corrected models φ_i."""
@@ -100,7 +100,7 @@ def adapt_and_correct(cohort: Cohort) -> None:
     adapted_CP.copy_(new_CP)
 
 
-def stochastic(matrix_NN: csr_array, share: float) -> csr_array:
+def lazy_mixing_matrix(matrix_NN: csr_array, share: float) -> csr_array:
     """(1 - share) I + share W, rounded to multiples of 2^-24, so that its rows sum to exactly 1 in float32.
 
     The corrections accumulate over rounds, and with them any rounding error of the weights: with thirds in float32 the

@@ -9,7 +9,7 @@ from typing import Any, ClassVar
 import torch
 from torch import Tensor
 
-from raysim._clients.optimizer_formulas import keeps_state
+from raysim._clients.optimizer_formulas import is_stateful_optimizer
 from raysim._core.machine import large_vectors
 from raysim._core.optimizer import Optimizer
 from raysim._core.plugin import BelowOne, Rate, Schedule, at_round, shown
@@ -75,16 +75,16 @@ class DiLoCo(Rule):
     def round(self, clients: Clients, server: Server) -> Server:
         """One exchange: workers receive x and send their update."""
         gradient_P = large_vectors.negative(clients.mean(local_update, server.x_P, uniform=True))
-        return outer_step(server, gradient_P, self.lr, self.momentum)
+        return nesterov_outer_step(server, gradient_P, self.lr, self.momentum)
 
 
 def _has_state(optimizer: Optimizer) -> bool:
     """Return whether an optimiser is known to have state; a user's function may return plain SGD."""
     is_function = isinstance(optimizer, OwnOptimizer) and not isinstance(type(optimizer).thing, type)
-    return not is_function and keeps_state(optimizer)
+    return not is_function and is_stateful_optimizer(optimizer)
 
 
-def outer_step(server: Server, gradient_P: Tensor, lr: float | Schedule, momentum: float) -> Server:
+def nesterov_outer_step(server: Server, gradient_P: Tensor, lr: float | Schedule, momentum: float) -> Server:
     """The server after a step of Nesterov SGD: v <- momentum v + g, x <- x - lr (g + momentum v)."""
     velocity_P = large_vectors.add(
         gradient_P, server.state.get("velocity", large_vectors.zeros(gradient_P)), momentum

@@ -18,7 +18,7 @@ from raysim._core.plugin import NonNegative, Positive
 from raysim._core.server import Server
 from raysim._core.warning_categories import TrainingWarning
 from raysim._exchange.channel.clients import Clients
-from raysim._exchange.channel.exchange import require_gatherable
+from raysim._exchange.channel.exchange import require_rows_fit_memory
 from raysim._exchange.experiment_protocol import Experiment
 from raysim._exchange.rule import Rule
 from raysim.rules.client_models import personal
@@ -61,7 +61,7 @@ class FedAMP(Rule):
 
     def round(self, clients: Clients, server: Server) -> Server:
         """One exchange: each client receives its u_i and sends its w_i."""
-        require_gatherable(clients.total, len(server.x_P))
+        require_rows_fit_memory(clients.total, len(server.x_P))
         known_N = server.state.get("known", torch.zeros(clients.total, dtype=torch.bool)).clone()
         models_NP = torch.where(known_N[:, None], server.state.get("models", 0.0), server.x_P)
         ids_C = torch.tensor(clients.ids)

@@ -11,14 +11,14 @@ import torch
 from torch import Tensor
 from torch.nn import functional as F
 
-from raysim._clients.hardware.global_generators import has_own_code
-from raysim._clients.neural_network.classifier_outputs import is_single
+from raysim._clients.hardware.global_generators import contains_user_code
+from raysim._clients.neural_network.classifier_outputs import has_single_output
 from raysim._clients.neural_network.tensors import move_tensors
 from raysim._core import streams
 from raysim._core.plugin import ConfigError, Count, CountOrZero, Positive
 from raysim._core.server import Server
 from raysim._exchange.channel.at_server.server_model import ServerModel
-from raysim._exchange.channel.at_server.server_training import ServerSide
+from raysim._exchange.channel.at_server.server_training import ServerTrainingContext
 from raysim._exchange.channel.clients import Clients
 from raysim._exchange.rule import Rule
 from raysim.rules.averaging import Weighting, local_update
@@ -74,12 +74,14 @@ class FedDF(Rule):
     def round(self, clients: Clients, server: Server) -> Server:
         """One exchange: clients receive x and send their update, and the server sees all of them."""
         delta_CP = clients.rows(local_update, server.x_P)
-        mean_P = server.x_P + mean_of_rows(clients, delta_CP, self.weighting)
+        mean_P = server.x_P + mean_of_gathered_rows(clients, delta_CP, self.weighting)
         if not self.steps:
             return server.at(mean_P)
-        return server.at(trained_by(self, clients, self.distilled, mean_P, server.x_P + delta_CP))
+        return server.at(run_server_training(self, clients, self.distilled, mean_P, server.x_P + delta_CP))
 
-    def distilled(self, clients: Clients | ServerSide, start_P: Tensor, teachers_CP: Tensor) -> Tensor:
+    def distilled(
+        self, clients: Clients | ServerTrainingContext, start_P: Tensor, teachers_CP: Tensor
+    ) -> Tensor:
         """Return the student after its training."""
         x_N, held_x, held_y = self.divided(clients)
         size = min(self.batch_size, len(x_N))
@@ -87,7 +89,7 @@ class FedDF(Rule):
             [streams.choice(clients.key(f"step {s}"), len(x_N), size) for s in range(self.steps)]
         )
         used_M, batch_SB = batch_SB.unique(return_inverse=True)  # teachers see each example once
-        device = device_of(clients)
+        device = server_device(clients)
         x_M, batch_SB, held_x, held_y = move_tensors((x_N[used_M], batch_SB, held_x, held_y), device)
         teachers = map(clients.server_model, teachers_CP)
         target_M = torch.as_tensor(
@@ -114,7 +116,7 @@ class FedDF(Rule):
                 best_P = student.row()
         return student.row()
 
-    def divided(self, clients: Clients | ServerSide) -> tuple[Tensor, Tensor, Tensor]:
+    def divided(self, clients: Clients | ServerTrainingContext) -> tuple[Tensor, Tensor, Tensor]:
         """Return the public inputs to distil on, and the inputs and labels for early stopping."""
         x_N, y_N = clients.public
         if not self.validation:
@@ -128,17 +130,17 @@ class FedDF(Rule):
         return x_N[~held_N], x_N[held_N], y_N[held_N]
 
 
-def trained_by(rule: Rule, clients: Clients, method: Callable[..., Any], *values: Any) -> Any:
+def run_server_training(rule: Rule, clients: Clients, method: Callable[..., Any], *values: Any) -> Any:
     """Return ``method(side, *values)`` on the run's GPU. A user's subclass may need the clients and the CPU."""
-    return method(clients, *values) if has_own_code(rule) else clients.on_gpu(method, *values)
+    return method(clients, *values) if contains_user_code(rule) else clients.on_gpu(method, *values)
 
 
-def device_of(side: Clients | ServerSide) -> torch.device:
+def server_device(side: Clients | ServerTrainingContext) -> torch.device:
     """Return the device of the server's networks."""
-    return side.device if isinstance(side, ServerSide) else torch.device("cpu")
+    return side.device if isinstance(side, ServerTrainingContext) else torch.device("cpu")
 
 
-def mean_of_rows(clients: Clients, rows_CP: Tensor, weighting: Weighting) -> Tensor:
+def mean_of_gathered_rows(clients: Clients, rows_CP: Tensor, weighting: Weighting) -> Tensor:
     """Return the mean of rows that the server has gathered, [P]."""
     if weighting == "uniform":
         return rows_CP.mean(0)
@@ -148,7 +150,7 @@ def mean_of_rows(clients: Clients, rows_CP: Tensor, weighting: Weighting) -> Ten
 
 def comparable_outputs(net: ServerModel, out_B: Tensor) -> Tensor:
     """Return a network's outputs as they are averaged and compared: as logits, if it has a logit for each class."""
-    return net.scores.logits(out_B) if net.classifies and not is_single(out_B) else out_B
+    return net.scores.logits(out_B) if net.classifies and not has_single_output(out_B) else out_B
 
 
 def divergence(out_BK: Tensor, target_BK: Tensor, classes: bool) -> Tensor:

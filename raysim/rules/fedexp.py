@@ -8,7 +8,7 @@ from typing import Any, ClassVar
 from torch import Tensor
 
 from raysim._clients.cohort import Cohort
-from raysim._core.common.norms import rescaled
+from raysim._core.common.norms import rescale_for_safe_norm
 from raysim._core.machine.portable_kernels import square_root
 from raysim._core.plugin import Positive
 from raysim._core.server import Server
@@ -84,5 +84,5 @@ def measured_update(cohort: Cohort, x_P: Tensor) -> Tensor:
 
 
 def _lengths(rows_CP: Tensor) -> Tensor:
-    _, square_C1, unit_C1 = rescaled(rows_CP, squared=True)
+    _, square_C1, unit_C1 = rescale_for_safe_norm(rows_CP, squared=True)
     return (square_root(square_C1) * unit_C1).squeeze(1)

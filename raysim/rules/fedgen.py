@@ -14,7 +14,7 @@ from torch.nn import functional as F
 
 from raysim._clients.cohort import Cohort
 from raysim._clients.neural_network import torch_generator
-from raysim._clients.neural_network.classifier_outputs import Scores, labels_of
+from raysim._clients.neural_network.classifier_outputs import Scores, class_labels
 from raysim._clients.neural_network.client_view import Net
 from raysim._clients.neural_network.tensors import move_tensors
 from raysim._clients.rule_loss import loss
@@ -22,11 +22,11 @@ from raysim._clients.work_counts import FORWARD
 from raysim._core import streams
 from raysim._core.plugin import ConfigError, Count, NonNegative, Positive, Probability
 from raysim._core.server import Server
-from raysim._exchange.channel.at_server.server_training import ServerSide
+from raysim._exchange.channel.at_server.server_training import ServerTrainingContext
 from raysim._exchange.channel.clients import Clients
 from raysim._exchange.rule import Rule
 from raysim.rules.averaging import Weighting
-from raysim.rules.feddf import device_of, mean_of_rows, trained_by
+from raysim.rules.feddf import mean_of_gathered_rows, run_server_training, server_device
 
 WEIGHT_DECAY = 0.01  # of the generator, as in the authors' code
 
@@ -86,12 +86,12 @@ class FedGen(Rule):
             clients.server_model(server.x_P + delta_P).head.requires_grad_(False) for delta_P in delta_CP
         ]
         state = self.trained_generator(clients, server, heads, count_CK.clamp(min=0))
-        return server.at(server.x_P + mean_of_rows(clients, delta_CP, self.weighting), **state)
+        return server.at(server.x_P + mean_of_gathered_rows(clients, delta_CP, self.weighting), **state)
 
     def client_cost(self, clients: Clients, weights: dict[str, Tensor]) -> float:
         """Return the extra work of a step, in steps: two forward passes of G and head, and one gradient of the head."""
         head = len(weights["last"]) * (weights["first"].shape[1] - self.noise)
-        return 2 * FORWARD * _cost(clients, weights, 1.5 * head)
+        return 2 * FORWARD * _relative_training_cost(clients, weights, 1.5 * head)
 
     def update(self, cohort: Cohort, x_P: Tensor, weights: Any, cost: float) -> tuple[Tensor, Tensor]:
         """Return the clients' updates, [C, P], and counts, [C, K]; ``cost`` is from ``client_cost``."""
@@ -125,16 +125,16 @@ class FedGen(Rule):
         if all(
             type(head) is nn.Linear and not (head._forward_hooks or head._forward_pre_hooks) for head in heads
         ):
-            state = trained_by(self, clients, self.after_steps, *values)
+            state = run_server_training(self, clients, self.after_steps, *values)
         else:  # such a head may compute more than its weights say
             state = self.after_steps(clients, *values)
-        cost = _cost(clients, first, len(heads) * heads[0].weight.numel())
+        cost = _relative_training_cost(clients, first, len(heads) * heads[0].weight.numel())
         clients.server_computes(self.steps * self.batch_size * cost)
         return state
 
     def after_steps(
         self,
-        side: Clients | ServerSide,
+        side: Clients | ServerTrainingContext,
         first: dict[str, Tensor],
         moments: list[dict[str, Tensor]],
         lr: float,
@@ -142,7 +142,7 @@ class FedGen(Rule):
         count_CK: Tensor,
     ) -> dict[str, Any]:
         """Return the generator and Adam's moments after the steps of a round, from those before them."""
-        device = device_of(side)
+        device = server_device(side)
         weights = {name: value.to(device, copy=True) for name, value in first.items()}
         trained = [weights[name].requires_grad_() for name in ("first", "scale", "shift", "last", "bias")]
         adam = torch.optim.Adam(trained, lr, weight_decay=WEIGHT_DECAY)
@@ -154,7 +154,7 @@ class FedGen(Rule):
         y_SB = present_L[streams.integers(side.key("labels"), len(present_L), self.steps, self.batch_size)]
         noise_SB = streams.uniform(side.key("noise"), self.steps, self.batch_size, self.noise)
         y_SB, noise_SB, count_CK = move_tensors((y_SB, noise_SB, count_CK), device)
-        errors = _errors_of(heads, device)
+        errors = _head_cross_entropy_fn(heads, device)
         for y_B, noise_B in zip(y_SB, noise_SB, strict=True):
             z_BD = generate_features(weights, y_B, noise_B, training=True)
             error_CB = errors(z_BD, y_B)
@@ -201,19 +201,27 @@ def guided_loss(
     noise_B, other_noise_B, draw_B1 = torch.rand(B, 2 * length + 1, device=x_B.device).split(length, 1)
     other_B = (draw_B1[:, 0] * K).long()
     other_loss_B = F.cross_entropy(
-        _by_class(net.head(generate_features(weights, other_B, other_noise_B))), other_B, reduction="none"
+        _as_class_logits(net.head(generate_features(weights, other_B, other_noise_B))),
+        other_B,
+        reduction="none",
     )
     target_BK = (
-        _by_class(net.head(generate_features(weights, labels_of(y_B), noise_B))).detach().log_softmax(1)
+        _as_class_logits(net.head(generate_features(weights, class_labels(y_B), noise_B)))
+        .detach()
+        .log_softmax(1)
     )
     divergence_B = (target_BK.exp() * (target_BK - logit_BK.log_softmax(1))).sum(1)
     return net.loss(out_B, y_B) + alpha * other_loss_B + beta * divergence_B
 
 
-def _errors_of(heads: list[nn.Linear], device: torch.device) -> Callable[[Tensor, Tensor], Tensor]:
+def _head_cross_entropy_fn(
+    heads: list[nn.Linear], device: torch.device
+) -> Callable[[Tensor, Tensor], Tensor]:
     """Return a function of features [B, D] and labels [B] for each head's cross-entropy, [C, B]."""
     if device.type == "cpu":
-        error = lambda head, z_BD, y_B: F.cross_entropy(_by_class(head.float()(z_BD)), y_B, reduction="none")
+        error = lambda head, z_BD, y_B: F.cross_entropy(
+            _as_class_logits(head.float()(z_BD)), y_B, reduction="none"
+        )
         return lambda z_BD, y_B: torch.stack([error(head, z_BD, y_B) for head in heads])
     # A GPU takes all heads in one product.
     weight_CKD = torch.stack([head.weight for head in heads]).to(device, torch.float32)
@@ -222,17 +230,19 @@ def _errors_of(heads: list[nn.Linear], device: torch.device) -> Callable[[Tensor
 
     def errors(z_BD: Tensor, y_B: Tensor) -> Tensor:
         out_CBK = z_BD @ weight_CKD.mT + bias_C1K
-        error_N = F.cross_entropy(_by_class(out_CBK.flatten(0, 1)), y_B.repeat(len(heads)), reduction="none")
+        error_N = F.cross_entropy(
+            _as_class_logits(out_CBK.flatten(0, 1)), y_B.repeat(len(heads)), reduction="none"
+        )
         return error_N.view(len(heads), -1)
 
     return errors
 
 
-def _by_class(head_B: Tensor) -> Tensor:
+def _as_class_logits(head_B: Tensor) -> Tensor:
     """Return the head's outputs as a logit for each class, [B, K], also if it has one output for two."""
     return Scores.LOGITS.logits(head_B)
 
 
-def _cost(clients: Clients, weights: dict[str, Tensor], more: float) -> float:
+def _relative_training_cost(clients: Clients, weights: dict[str, Tensor], more: float) -> float:
     """Return the operations of training G and so many more weights on an example, relative to the network's."""
     return 6 * (weights["first"].numel() + weights["last"].numel() + more) / clients.flops

@@ -17,7 +17,7 @@ from raysim._core.plugin import ConfigError, NonNegative
 from raysim._core.server import Server
 from raysim._exchange.channel.clients import Clients
 from raysim.rules.averaging import Weighted, Weighting
-from raysim.rules.label_shifts import shifted_loss
+from raysim.rules.label_shifts import logit_shifted_loss
 
 MISSING = 1e-8
 """Stands for the count of a class that a client lacks, whose margin would be infinite."""
@@ -87,4 +87,4 @@ def calibrated_loss(tau: float, net: Net, x_B: Tensor, y_B: Tensor, margin_K: Te
     if not tau:
         return net.loss(net(x_B), y_B)
     has_K = margin_K < 2 * tau  # that of a single example is τ
-    return shifted_loss(net, x_B, y_B, -margin_K, has_K / has_K.sum(), "FedLC")
+    return logit_shifted_loss(net, x_B, y_B, -margin_K, has_K / has_K.sum(), "FedLC")

@@ -11,7 +11,7 @@ from torch import Tensor
 
 from raysim import old_names
 from raysim._clients.cohort import Cohort
-from raysim._clients.optimizer_formulas import as_sgd
+from raysim._clients.optimizer_formulas import as_sgd_formula
 from raysim._clients.regularisers import Term, proximal
 from raysim._clients.training.per_layer_optimizer import ByLayer
 from raysim._core.interfaces import Optimizer
@@ -61,7 +61,7 @@ class FedNova(Weighted):
 
     def fit(self, clients: int, cohort: int, local: Local) -> None:
         """Require SGD, for which a_i is known, with momentum that starts at zero and steps that do not overshoot."""
-        sgd = as_sgd(local.optimizer)
+        sgd = as_sgd_formula(local.optimizer)
         if sgd is None:
             raise ConfigError(
                 "FedNova can compute the local work a_i for SGD alone, but Local.optimizer is "
@@ -77,9 +77,9 @@ class FedNova(Weighted):
                 "FedNova needs steps of the whole network, but Local.head_steps trains one part at a time. Use "
                 "Averaging, or leave head_steps out."
             )
-        self._require_short(at_round(local.optimizer.lr, 0))
+        self._reject_overshooting_lr(at_round(local.optimizer.lr, 0))
 
-    def _require_short(self, lr: float) -> None:
+    def _reject_overshooting_lr(self, lr: float) -> None:
         """Refuse steps that overshoot the global model."""
         rate = lr * self.mu
         if rate >= 1:
@@ -90,21 +90,21 @@ class FedNova(Weighted):
 
     def round(self, clients: Clients, server: Server) -> Server:
         """One exchange: clients receive x and send d_i and a number, a_i or their steps."""
-        self._require_short(clients.lr)  # schedules may increase it
+        self._reject_overshooting_lr(clients.lr)  # schedules may increase it
         direction_P, tau = self.cohort_mean(clients, normalised_update, server.x_P, self.mu)
         return server.step(self.server, -tau * direction_P)
 
     def models(self, cohort: Cohort, server: Server) -> Tensor:
         """The clients' trained models y_i."""
-        return cohort.train(server.x_P, term=_term(self.mu, server.x_P))
+        return cohort.train(server.x_P, term=_proximal_term(self.mu, server.x_P))
 
 
 def normalised_update(cohort: Cohort, x_P: Tensor, mu: float) -> tuple[Tensor, Tensor]:
     """Each client's -d_i, [C, P], and its contribution to τ_eff, [C, 1]."""
-    change_CP = cohort.update(x_P, term=_term(mu, x_P))
+    change_CP = cohort.update(x_P, term=_proximal_term(mu, x_P))
     steps_C, factor_CK1, optimizer = cohort.steps_C, cohort.step.factor_CKG, cohort.local.optimizer
     optimizers = [g.optimizer for g in optimizer.groups] if isinstance(optimizer, ByLayer) else [optimizer]
-    momenta = {(float(sgd.momentum), bool(sgd.gradient)) for sgd in map(as_sgd, optimizers) if sgd}
+    momenta = {(float(sgd.momentum), bool(sgd.gradient)) for sgd in map(as_sgd_formula, optimizers) if sgd}
     if len(momenta) > 1:
         raise ConfigError(
             "FedNova has one a_i for all layers, but Local.layers gives some another momentum. Use the same for all."
@@ -138,5 +138,5 @@ def work(
     return np.array(totals)
 
 
-def _term(mu: float, x_P: Tensor) -> Term | None:
+def _proximal_term(mu: float, x_P: Tensor) -> Term | None:
     return proximal(mu, x_P) if mu else None

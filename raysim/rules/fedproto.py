@@ -11,7 +11,7 @@ from torch import Tensor
 from torch.nn import functional as F
 
 from raysim._clients.cohort import Cohort
-from raysim._clients.neural_network.classifier_outputs import Scores, labels_of
+from raysim._clients.neural_network.classifier_outputs import Scores, class_labels
 from raysim._clients.neural_network.client_view import Net
 from raysim._clients.rule_loss import loss
 from raysim._core.plugin import ConfigError, NonNegative
@@ -67,7 +67,7 @@ class FedProto(Rule):
     def round(self, clients: Clients, server: Server) -> Server:
         """One exchange: clients receive the prototypes and send their own."""
         start_P = begun(server)
-        sent = broadcast(server)
+        sent = prototypes_to_broadcast(server)
         sum_KD, holders_K = clients.sum(local_prototypes, Message(start_P, bits=0), self.lam, *sent)
         new_KD = sum_KD / holders_K.clamp(min=1)[:, None]
         if sent:
@@ -79,7 +79,7 @@ class FedProto(Rule):
 
     def models(self, cohort: Cohort, server: Server) -> Tensor:
         """The x_i after local training."""
-        return train_models(cohort, begun(server), self.lam, *broadcast(server))
+        return train_models(cohort, begun(server), self.lam, *prototypes_to_broadcast(server))
 
     def personal_models(self, cohort: Cohort, server: Server) -> Tensor:
         """The personal models x_i."""
@@ -89,7 +89,7 @@ class FedProto(Rule):
         """Score the client's classes by the distance to their prototypes. A new client uses its head."""
         if self.predicts == "head" or "prototypes" not in server.state:
             return out_BK
-        require_features(z_BD, server.state["prototypes"])
+        require_matching_features(z_BD, server.state["prototypes"])
         own_K = kept("classes", torch.zeros_like(server.state["known"])) > 0
         score_BK = (z_BD[:, None] - server.state["prototypes"]).square().sum(2) / -2
         score_BK = torch.where(own_K, score_BK, score_BK.amin(1, keepdim=True) - MARGIN)
@@ -99,12 +99,12 @@ class FedProto(Rule):
         return torch.where(own_K.any(), ways.index_select(0, way)[0], out_BK)
 
 
-def broadcast(server: Server) -> list[Tensor]:
+def prototypes_to_broadcast(server: Server) -> list[Tensor]:
     """The prototypes, [K, D], and ones for those that exist, [K]; nothing before the first round."""
     return [server.state[name] for name in ("prototypes", "known") if name in server.state]
 
 
-def require_features(z_BD: Tensor, prototypes_KD: Tensor) -> None:
+def require_matching_features(z_BD: Tensor, prototypes_KD: Tensor) -> None:
     """Refuse a network whose features cannot be compared with the prototypes."""
     if z_BD.shape[1:] != prototypes_KD.shape[1:]:
         raise ConfigError(
@@ -113,22 +113,28 @@ def require_features(z_BD: Tensor, prototypes_KD: Tensor) -> None:
         )
 
 
-def near_prototypes(net: Net, x_B: Tensor, y_B: Tensor, prototypes_KD: Tensor, lam_K: Tensor) -> Tensor:
+def prototype_regularised_loss(
+    net: Net, x_B: Tensor, y_B: Tensor, prototypes_KD: Tensor, lam_K: Tensor
+) -> Tensor:
     """The loss of each example; ``lam_K`` is zero for classes without a prototype."""
     z_BD, out_BK = net.features_and_outputs(x_B, before_dropout=True)
-    require_features(z_BD, prototypes_KD)
-    label_B = labels_of(y_B)
+    require_matching_features(z_BD, prototypes_KD)
+    label_B = class_labels(y_B)
     return net.loss(out_BK, y_B) + lam_K[label_B] * (z_BD - prototypes_KD[label_B]).square().mean(1)
 
 
 def by_class(net: Net, x_B: Tensor, y_B: Tensor, classes: int) -> Tensor:
     """Each example's features in the place of its class, [B, K, D]."""
-    return F.one_hot(labels_of(y_B), classes)[:, :, None] * net.features(x_B)[:, None]
+    return F.one_hot(class_labels(y_B), classes)[:, :, None] * net.features(x_B)[:, None]
 
 
 def train_models(cohort: Cohort, start_P: Tensor, lam: float, *received: Tensor) -> Tensor:
     """Train the clients' personal models. They receive the prototypes and which exist, or nothing at first."""
-    pulled = loss(near_prototypes, received[0], lam * received[1], per_example=True) if received else None
+    pulled = (
+        loss(prototype_regularised_loss, received[0], lam * received[1], per_example=True)
+        if received
+        else None
+    )
     return cohort.train(cohort.state.rows("model", start_P), loss=pulled, inplace=True)
 
 

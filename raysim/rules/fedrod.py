@@ -15,14 +15,14 @@ from raysim._clients.training.single_steps import single_steps
 from raysim._core.interfaces import Optimizer
 from raysim._core.local_training import Local
 from raysim._core.optimizer_calls import (
-    initial_state,
+    init_optimizer_state,
 )
 from raysim._core.plugin import ConfigError, NonNegative
 from raysim._core.server import Server
 from raysim._exchange.channel.clients import Clients
 from raysim.rules.averaging import Weighted, Weighting
-from raysim.rules.label_shifts import shifted_loss
-from raysim.rules.local_checks import require_gradients, require_one_memory
+from raysim.rules.label_shifts import logit_shifted_loss
+from raysim.rules.local_checks import reject_loss_based_optimizer, require_one_memory
 
 ABSENT = 1e-30  # the count of a label that a client lacks, since some losses need finite logits
 
@@ -61,7 +61,7 @@ class FedRoD(Weighted):
 
     def fit(self, clients: int, cohort: int, local: Local) -> None:
         """Refuse local training in which one pass cannot serve both heads."""
-        require_gradients("FedRoD", local)
+        reject_loss_based_optimizer("FedRoD", local)
         require_one_memory("FedRoD", local)
         if local.objective is not None:
             raise ConfigError("FedRoD trains two heads on the same inputs. Leave Local.objective out.")
@@ -89,10 +89,10 @@ def balanced_loss(net: Net, x_B: Tensor, y_B: Tensor, prior_K: Tensor, gamma: fl
     """Return the global model's loss of each example, on logits shifted by the client's label prior."""
     if not gamma:
         return net.loss(net(x_B), y_B)
-    return shifted_loss(net, x_B, y_B, prior_K, prior_K.softmax(0), "FedRoD")
+    return logit_shifted_loss(net, x_B, y_B, prior_K, prior_K.softmax(0), "FedRoD")
 
 
-def of_head(net: Net, x_B: Tensor, y_B: Tensor, head: list[str]) -> Tensor:
+def personal_head_loss(net: Net, x_B: Tensor, y_B: Tensor, head: list[str]) -> Tensor:
     """The experiment's loss, with a gradient for the head alone."""
     body = {name: p.detach() for name, p in net.parameters.items() if name not in head}
     return net.loss(net.with_parameters(body)(x_B), y_B)
@@ -103,11 +103,11 @@ def two_heads_update(cohort: Cohort, x_P: Tensor, gamma: float) -> Tensor:
     shared = loss(
         balanced_loss, Each(gamma * cohort.label_counts().clamp(min=ABSENT).log()), gamma, per_example=True
     )
-    personal = loss(of_head, cohort.head_names, per_example=True)
+    personal = loss(personal_head_loss, cohort.head_names, per_example=True)
     h_CP = personal_heads(cohort, x_P)
     w_CP = x_P.expand(len(cohort), -1).clone()
-    of_w = initial_state(cohort.step.optimizer, w_CP)
-    of_h = initial_state(cohort.step.optimizer, h_CP)
+    of_w = init_optimizer_state(cohort.step.optimizer, w_CP)
+    of_h = init_optimizer_state(cohort.step.optimizer, h_CP)
     for step in single_steps(cohort):
         both_CP = w_CP + h_CP
         step.move(w_CP, cohort.gradient(w_CP, step.number, loss=shared), of_w)

@@ -12,7 +12,7 @@ from torch import Tensor
 from raysim._clients.cohort import Cohort
 from raysim._clients.neural_network.client_view import Net
 from raysim._clients.rule_loss import RuleLoss, loss
-from raysim._core.client_kinds import ModelWithKinds, widths_of
+from raysim._core.client_kinds import ModelWithKinds, client_kind_widths
 from raysim._core.plugin import ConfigError
 from raysim._core.server import Server
 from raysim._exchange.channel.clients import Clients
@@ -50,7 +50,7 @@ class FjORD(Weighted):
 
     def round(self, clients: Clients, server: Server) -> Server:
         """One exchange: clients receive their part of x and send its update."""
-        for width in widths_of(clients.kinds):
+        for width in client_kind_widths(clients.kinds):
             if width.regrouped:
                 raise ConfigError(
                     f"FjORD cannot drop some of the channels that the layer '{width.regrouped[0]}' normalises "
@@ -67,7 +67,7 @@ class FjORD(Weighted):
         return cohort.update(x_P, loss=self._loss(cohort))
 
     def _loss(self, cohort: Cohort) -> RuleLoss | None:
-        widths = widths_of(cohort.kinds)
+        widths = client_kind_widths(cohort.kinds)
         within = [width for width in widths if width.rate <= widths[cohort.kind].rate]
         if len(within) < 2:
             return None

@@ -16,8 +16,8 @@ from raysim._core.plugin import ConfigError, Count, CountOrZero
 from raysim._core.server import Server
 from raysim._exchange.channel.clients import Clients
 from raysim._exchange.rule import Rule
-from raysim.rules.client_models import adapt, average_all, begin, kept, observed_mean, own
-from raysim.rules.local_checks import training_loss
+from raysim.rules.client_models import adapt, average_all_models, begin, kept, lazy_mean_model, own
+from raysim.rules.local_checks import require_training_losses
 
 
 @dataclass(frozen=True)
@@ -86,10 +86,10 @@ class Gossip(Rule):
             clients.run(keep_change)
             clients.mix("model", matrix)
             clients.run(add_change)
-            return server.at(observed_mean(clients))
+            return server.at(lazy_mean_model(clients))
         mean_P = clients.observed_model(adapt)
         if self.period and (server.round + 1) % self.period == 0:
-            return server.at(average_all(clients))
+            return server.at(average_all_models(clients))
         clients.mix("model", matrix)
         return server.at(mean_P)  # mixing does not change the mean
 
@@ -147,14 +147,14 @@ class GossipAGA(Rule):
         if counter < period:
             clients.mix("model", self.topology.mixing(clients.number, server.round))
             return server.at(mean_P, period=period, counter=counter)
-        loss = float(training_loss(clients.reports, "GossipAGA").astype(float).mean())
+        loss = float(require_training_losses(clients.reports, "GossipAGA").astype(float).mean())
         first = float(server.state.get("first_loss", loss))
         if server.round < self.warmup:
             first = (first + loss) / 2
         elif loss > 0 and math.isfinite(first / loss):  # otherwise the loss is zero or has diverged
             period = torch.tensor(math.ceil(first / loss * self.period))
         kept = {"first_loss": torch.tensor(first, dtype=torch.float64), "period": period}
-        return server.at(average_all(clients), counter=torch.tensor(0), **kept)
+        return server.at(average_all_models(clients), counter=torch.tensor(0), **kept)
 
 
 def keep_change(cohort: Cohort) -> None:

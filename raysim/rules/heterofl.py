@@ -13,9 +13,9 @@ from torch import Tensor
 from raysim._clients.cohort import Cohort
 from raysim._clients.neural_network.classifier_outputs import Scores
 from raysim._clients.neural_network.client_view import Net
-from raysim._clients.neural_network.running_statistics import row_of
+from raysim._clients.neural_network.running_statistics import trained_state_tensors
 from raysim._clients.rule_loss import Each, RuleLoss, loss
-from raysim._core.client_kinds import Kind, ModelWithKinds, Width, widths_of
+from raysim._core.client_kinds import Kind, ModelWithKinds, Width, client_kind_widths
 from raysim._core.plugin import ConfigError
 from raysim._core.server import Server
 from raysim._exchange.channel.clients import Clients
@@ -69,7 +69,7 @@ class HeteroFL(Weighted):
         delta_P, holders, share_G = self.cohort_mean(clients, self.update_by_label, server.x_P)
         share_GK = holders.view(len(share_G), -1)
         holds_GP = delta_P.new_zeros(len(share_G), len(delta_P))
-        for holds_P, width in zip(holds_GP, widths_of(clients.kinds) or [None], strict=True):
+        for holds_P, width in zip(holds_GP, client_kind_widths(clients.kinds) or [None], strict=True):
             holds_P[slice(None) if width is None else width.columns_K] = 1
         for name in clients.columns.keys() & clients.head_names:
             holds_GKD = holds_GP[:, clients.columns[name]].unflatten(1, (share_GK.shape[1], -1))
@@ -88,7 +88,7 @@ class HeteroFL(Weighted):
             return None
         parts = [
             torch.full((t.numel(),), 1 / kind.rate if _is_narrow(name, kind) else 1.0)
-            for name, t in row_of(kind.module).items()
+            for name, t in trained_state_tensors(kind.module).items()
         ]
         return torch.cat(parts)
 
@@ -103,12 +103,12 @@ class HeteroFL(Weighted):
         for name, layer in cohort.split(delta_CP).items():
             if name in cohort.head_names:
                 layer[~has_CK] = 0  # weight decay has moved them
-        kind_CG = x_P.new_zeros(len(cohort), len(widths_of(cohort.kinds)) or 1)
+        kind_CG = x_P.new_zeros(len(cohort), len(client_kind_widths(cohort.kinds)) or 1)
         kind_CG[:, cohort.kind] = 1
         return delta_CP, (kind_CG[:, :, None] * has_CK[:, None]).flatten(1), kind_CG
 
     def _loss(self, cohort: Cohort) -> RuleLoss | None:
-        widths = widths_of(cohort.kinds)
+        widths = client_kind_widths(cohort.kinds)
         width = widths[cohort.kind] if widths and self.scaler and widths[cohort.kind].rate < 1 else None
         if not self.by_label:
             return loss(functools.partial(scaled_loss, []), width, None, per_example=True) if width else None

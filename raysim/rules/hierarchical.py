@@ -14,7 +14,7 @@ from torch import Tensor
 from raysim._clients.broadcast_table import Table
 from raysim._clients.cohort import Cohort
 from raysim._clients.training.local_training import weighted_sum
-from raysim._core.by_client_name import with_labels
+from raysim._core.by_client_name import series_to_mapping
 from raysim._core.interfaces import Optimizer
 from raysim._core.local_training import Local
 from raysim._core.machine import large_vectors
@@ -24,7 +24,7 @@ from raysim._core.warning_categories import TrainingWarning
 from raysim._exchange.channel.clients import Clients
 from raysim._exchange.channel.transforms import Compressor, contraction
 from raysim._exchange.clock.base_classes import SecondsOrZero
-from raysim._exchange.clock.group_clocks import Link
+from raysim._exchange.clock.group_clocks import GroupServerLink
 from raysim._exchange.experiment_protocol import Experiment
 from raysim._exchange.rule import ClientGroups, Rule
 from raysim.rules.averaging import Weighting, local_update
@@ -92,7 +92,7 @@ class Hierarchical(Rule):
 
     def __post_init__(self) -> None:
         """Keep the names in the index of a Series, then check as usual."""
-        object.__setattr__(self, "groups", with_labels(self.groups))
+        object.__setattr__(self, "groups", series_to_mapping(self.groups))
         super().__post_init__()
 
     @property
@@ -125,10 +125,10 @@ class Hierarchical(Rule):
     def round(self, clients: Clients, server: Server) -> Server:
         """Clients receive their group's model and send their update; at the end of a period, so do the groups."""
         groups = clients.groups
-        link = Link(self.up, self.down, self.latency)
+        link = GroupServerLink(self.up, self.down, self.latency)
         if not server.round:
             self._warn_of_compressors(clients.trained_shapes)
-        kept = dict(server.state.rule) or self._start_state(server, server.x_P, groups.group_N)
+        kept = dict(server.state.rule) or self._period_start_state(server, server.x_P, groups.group_N)
         if not np.array_equal(kept["group"].numpy(), groups.group_N):
             raise ConfigError(
                 f"The clients' groups by Hierarchical.groups={self.groups!r} are not those with which this run began. "
@@ -151,10 +151,10 @@ class Hierarchical(Rule):
         gradient_P = large_vectors.negative(weighted_sum(change_KP, share_G[active_K]))
         after = replace(server, x_P=top_P).step(self.server, gradient_P)
         start_P = groups.send_down(after.x_P, link, self.downlink)
-        begun = self._start_state(replace(after, round=after.round + 1), start_P, groups.group_N)
+        begun = self._period_start_state(replace(after, round=after.round + 1), start_P, groups.group_N)
         return replace(after, state=replace(after.state, rule=begun))
 
-    def _start_state(self, server: Server, start_P: Tensor, group_N: np.ndarray) -> dict[str, Tensor]:
+    def _period_start_state(self, server: Server, start_P: Tensor, group_N: np.ndarray) -> dict[str, Tensor]:
         """Return the state at the start of a period, in which all groups have the model ``start_P``."""
         due = (server.round // self.period + 1) * self.period
         weight_G = torch.zeros(int(group_N.max()) + 1, dtype=torch.float64)

@@ -9,7 +9,7 @@ import torch
 from torch import Tensor
 from torch.nn import functional as F
 
-from raysim._clients.neural_network.classifier_outputs import labels_of
+from raysim._clients.neural_network.classifier_outputs import class_labels
 from raysim._clients.neural_network.client_view import Net
 from raysim._core.plugin import ConfigError
 
@@ -19,7 +19,9 @@ TRIED = 64  # labels on which a loss is tried
 LossOfLogits = Callable[[Tensor, Tensor], Tensor]
 
 
-def shifted_loss(net: Net, x_B: Tensor, y_B: Tensor, shift_K: Tensor, share_K: Tensor, rule: str) -> Tensor:
+def logit_shifted_loss(
+    net: Net, x_B: Tensor, y_B: Tensor, shift_K: Tensor, share_K: Tensor, rule: str
+) -> Tensor:
     """Return each example's loss, [B], with ``shift_K`` added to the network's logits.
 
     Label smoothing asks for a probability of s / K for every other label. It would raise the logit of a rare label
@@ -41,9 +43,11 @@ def shifted_loss(net: Net, x_B: Tensor, y_B: Tensor, shift_K: Tensor, share_K: T
         raise ConfigError(f"{rule} needs a model with exactly one score for each of the {K} classes.")
     loss_of = lambda logit_BK, y_B: net.loss(net.scores.outputs(logit_BK, out_B), y_B)
     logit_BK = logit_BK + shift_K
-    if not net.checked_once("smooths labels", functools.partial(smooths_labels, loss_of, y_B, K, rule)):
+    if not net.checked_once(
+        "smooths labels", functools.partial(is_label_smoothing_loss, loss_of, y_B, K, rule)
+    ):
         return loss_of(logit_BK, y_B)
-    is_label_BK = labels_of(y_B)[:, None] == torch.arange(K, device=y_B.device)
+    is_label_BK = class_labels(y_B)[:, None] == torch.arange(K, device=y_B.device)
     sure_BK = torch.where(is_label_BK, SURE, -SURE)
     target_BK = -torch.func.grad(lambda logit_BK: loss_of(logit_BK, y_B).sum())(sure_BK)
     surplus_BK = torch.where(is_label_BK, 0, target_BK * (1 - K * share_K))
@@ -54,7 +58,7 @@ def shifted_loss(net: Net, x_B: Tensor, y_B: Tensor, shift_K: Tensor, share_K: T
 
 
 @torch.no_grad()
-def smooths_labels(loss_of: LossOfLogits, y_B: Tensor, K: int, rule: str) -> bool:
+def is_label_smoothing_loss(loss_of: LossOfLogits, y_B: Tensor, K: int, rule: str) -> bool:
     """Return whether a loss raises the logits of other labels however low they are.
 
     Raises:

@@ -22,8 +22,8 @@ from raysim._exchange.channel.clients import Clients
 from raysim._exchange.channel.encoding import FLOAT
 from raysim._exchange.experiment_protocol import Experiment
 from raysim._exchange.rule import Rule
-from raysim.rules.client_models import begin, observed_mean, own
-from raysim.rules.local_checks import training_loss
+from raysim.rules.client_models import begin, lazy_mean_model, own
+from raysim.rules.local_checks import require_training_losses
 
 Leaders = tuple[Tensor | Table | None, Tensor | None]
 """The leaders that clients follow during local steps: that of their group and the global one; None for no leader."""
@@ -152,7 +152,7 @@ class Leader(Rule):
         clients.note("leader", ids_G[first])
         clients.note("leader_loss", loss_G[first])
         if self.pull > 0 and clients.number > self.groups and not clients.share_examples:
-            server = _watch_leaders(server, ids_G)
+            server = _track_leader_tenure(server, ids_G)
         meets = self.global_pull > 0 and (server.round + 1) % self.global_every == 0
         top_P = rows_GP[first].clone()
         if self.global_link and clients.clock and (meets or self.groups == 1):
@@ -161,7 +161,7 @@ class Leader(Rule):
             state = {"leaders": rows_GP, "groups": torch.from_numpy(group_N)}
             if self.global_pull > 0:
                 state["global_leader"] = top_P if meets else self._last_leaders(server)[1]
-            return server.at(observed_mean(clients), **state)
+            return server.at(lazy_mean_model(clients), **state)
         near = Table(rows_GP, group_N) if self.pull > 0 else None
         return server.at(clients.observed_model(pull_to_leaders, self, near, top_P if meets else None))
 
@@ -180,7 +180,7 @@ class Leader(Rule):
         return table, server.state["global_leader"] if self.global_pull > 0 else None
 
 
-def _watch_leaders(server: Server, ids_G: np.ndarray) -> Server:
+def _track_leader_tenure(server: Server, ids_G: np.ndarray) -> Server:
     """Return the server with the round since which the groups have had these leaders, and warn if that is long."""
     leaders = ids_G.tolist()
     before, since = server.state.get("unchanged_leaders", ([], 0))
@@ -210,7 +210,7 @@ def train(cohort: Cohort, rule: Leader, leader: Tensor | Table | None, top_P: Te
         return cohort.train(x_CP, inplace=True)
     near = of_clients(cohort, leader)
     if rule.pull_at == "objective":
-        return cohort.train(x_CP, term=attraction(rule, near, top_P), inplace=True)
+        return cohort.train(x_CP, term=leader_proximal_term(rule, near, top_P), inplace=True)
     pull, global_pull = rule.pull, rule.global_pull
     if rule.pull_at == "both":
         has_met = cohort.round % rule.global_every == 0
@@ -227,7 +227,7 @@ def train_and_score(
     x_CP = train(cohort, rule, leader, top_P)
     if rule.score == "full":
         return cohort.loss(x_CP)
-    loss_C = training_loss(cohort.reports, "Leader.score 'running'")
+    loss_C = require_training_losses(cohort.reports, "Leader.score 'running'")
     if rule.window == 1:
         return loss_C
     last_CW = cohort.state.rows("losses", loss_C.new_zeros(rule.window))
@@ -255,7 +255,7 @@ def of_clients(cohort: Cohort, leader: Tensor | Table) -> Tensor:
     return leader.rows_GP[group_C[0]] if (group_C == group_C[0]).all() else cohort.of(leader)
 
 
-def attraction(rule: Leader, near: Tensor, top_P: Tensor | None) -> Term:
+def leader_proximal_term(rule: Leader, near: Tensor, top_P: Tensor | None) -> Term:
     """λ/2 ‖x - x̃_j‖² + λ_G/2 ‖x - x̃‖²."""
     term = proximal(rule.pull, near)
     return term if top_P is None else term + proximal(rule.global_pull, top_P)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from raysim._clients.optimizer_formulas import is_plain, keeps_state, needs_loss
+from raysim._clients.optimizer_formulas import is_plain, is_stateful_optimizer, needs_loss
 from raysim._core.local_training import Local
 from raysim._core.plugin import ConfigError, at_round
 
@@ -18,14 +18,14 @@ def require_one_gradient(rule: str, local: Local) -> None:
             f"{rule} takes one gradient a round, but Local has {got}. Write steps=1, with batch_size=None for the "
             "gradient of all of a client's data."
         )
-    if keeps_state(local.optimizer):
+    if is_stateful_optimizer(local.optimizer):
         raise ConfigError(
             f"{rule} takes plain gradient steps, but {local.optimizer!r} keeps state (momentum, say). Use SGD(lr=...) "
             "without momentum."
         )
 
 
-def require_gradients(rule: str, local: Local) -> None:
+def reject_loss_based_optimizer(rule: str, local: Local) -> None:
     """Refuse optimisers that need the loss as well as the gradient."""
     if needs_loss(local.optimizer):
         raise ConfigError(
@@ -36,7 +36,7 @@ def require_gradients(rule: str, local: Local) -> None:
 
 def require_one_memory(rule: str, local: Local) -> None:
     """Refuse ``keep_state`` for a stateful optimiser: clients train two models but can keep only one state."""
-    if local.keep_state and keeps_state(local.optimizer):
+    if local.keep_state and is_stateful_optimizer(local.optimizer):
         raise ConfigError(
             f"In {rule} clients train two models, but with Local.keep_state they would keep the state of one "
             f"{type(local.optimizer).__name__} for both. Set keep_state=False."
@@ -53,7 +53,7 @@ def require_short_steps(rule: str, lam: float, local: Local) -> None:
         )
 
 
-def training_loss(reports: Mapping[str, Any], reader: str) -> Any:
+def require_training_losses(reports: Mapping[str, Any], reader: str) -> Any:
     """Return the clients' training losses, [C], which a training function need not return."""
     if "train_loss" not in reports:
         raise ConfigError(

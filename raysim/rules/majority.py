@@ -18,7 +18,7 @@ from raysim._core.server import Server
 from raysim._exchange.channel.channel import Message
 from raysim._exchange.channel.clients import Clients
 from raysim._exchange.channel.encoding import FLOAT
-from raysim._exchange.channel.sign_abstention import abstaining, innermost
+from raysim._exchange.channel.sign_abstention import innermost_compressor, with_forced_abstention
 from raysim._exchange.channel.transforms import Compressor
 from raysim._exchange.experiment_protocol import Experiment
 from raysim._exchange.rule import Rule
@@ -94,7 +94,7 @@ class MajorityVote(Rule):
 
     def check(self) -> None:
         """Refuse abstention for votes that do not support it."""
-        inner = innermost(self.vote)
+        inner = innermost_compressor(self.vote)
         if self.zeros == "abstain" and inner.on_zero is None:
             raise ConfigError(
                 f"MajorityVote.zeros is 'abstain', but {type(inner).__name__} either sends zeros as zeros by itself or "
@@ -122,8 +122,8 @@ class MajorityVote(Rule):
     def round(self, clients: Clients, server: Server) -> Server:
         """One exchange: clients receive the last answer and send their votes."""
         x_P = Message(server.x_P, self._bits(server))
-        zeros = self.zeros or innermost(self.vote).on_zero
-        vote = abstaining(self.vote) if zeros == "abstain" else self.vote
+        zeros = self.zeros or innermost_compressor(self.vote).on_zero
+        vote = with_forced_abstention(self.vote) if zeros == "abstain" else self.vote
         sum_P = clients.sum(first_gradient, x_P, compressor=vote)
         clients.ignore_diverged_clients()
         clients.note("vote_margin", sum_P.abs().mean().item() / clients.number)

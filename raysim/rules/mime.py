@@ -9,7 +9,7 @@ import torch
 from torch import Tensor
 
 from raysim._clients.cohort import Cohort
-from raysim._clients.optimizer_formulas import as_sgd
+from raysim._clients.optimizer_formulas import as_sgd_formula
 from raysim._clients.regularisers import Term, correction
 from raysim._clients.training.row_arithmetic import is_zero
 from raysim._core.local_training import Local
@@ -55,7 +55,7 @@ class MimeLite(Weighted):
 
     def fit(self, clients: int, cohort: int, local: Local) -> None:
         """Require SGD without momentum, since clients use the server's."""
-        sgd = as_sgd(local.optimizer)
+        sgd = as_sgd_formula(local.optimizer)
         if sgd is None or sgd.momentum:
             raise ConfigError(
                 "MimeLite's clients step with the server's momentum on plain SGD, but Local.optimizer is "
@@ -73,7 +73,9 @@ class MimeLite(Weighted):
     def models(self, cohort: Cohort, server: Server) -> Tensor:
         """The clients' trained models y_i."""
         beta = self.momentum
-        return cohort.train(server.x_P, term=_term(server_momentum(server), beta), lr=(1 - beta) * cohort.lr)
+        return cohort.train(
+            server.x_P, term=_momentum_gradient_term(server_momentum(server), beta), lr=(1 - beta) * cohort.lr
+        )
 
 
 def server_momentum(server: Server) -> Tensor:
@@ -89,9 +91,9 @@ def mimic(cohort: Cohort, x_P: Tensor, m_P: Tensor, beta: float) -> tuple[Tensor
             "learn with a learning rate of (1 - momentum) lr. Use MimeLite.momentum=0 or Averaging, or leave keep out."
         )
     gradient_CP = cohort.gradient(x_P)
-    return cohort.update(x_P, term=_term(m_P, beta), lr=(1 - beta) * cohort.lr), gradient_CP
+    return cohort.update(x_P, term=_momentum_gradient_term(m_P, beta), lr=(1 - beta) * cohort.lr), gradient_CP
 
 
-def _term(m_P: Tensor, beta: float) -> Term | None:
+def _momentum_gradient_term(m_P: Tensor, beta: float) -> Term | None:
     """The constant β/(1-β) m to add to gradients: (1-β) g + β m = (1-β) (g + β/(1-β) m)."""
     return correction(m_P * (beta / (1 - beta))) if not is_zero(beta) else None

@@ -71,10 +71,10 @@ def contrastive(
     """Return the loss of each example, [B]."""
     z_BD, out_BK = net.features_and_outputs(x_B, before_dropout=True)
     # For two models, -log softmax is the softplus of the difference of the cosines.
-    away_BD = _direction(previous.features(x_B)) - _direction(shared.features(x_B))
-    difference_B = (_direction(z_BD) * away_BD).sum(1)
+    away_BD = _normalise_features(previous.features(x_B)) - _normalise_features(shared.features(x_B))
+    difference_B = (_normalise_features(z_BD) * away_BD).sum(1)
     return net.loss(out_BK, y_B) + mu * F.softplus(difference_B / temperature)
 
 
-def _direction(z_BD: Tensor) -> Tensor:
+def _normalise_features(z_BD: Tensor) -> Tensor:
     return F.normalize(z_BD.flatten(1), eps=1e-8)

@@ -20,7 +20,7 @@ from raysim._exchange.channel.encoding import FLOAT
 from raysim._exchange.channel.sender import Sender
 from raysim._exchange.channel.transforms import Compressor
 from raysim._exchange.rule import Rule
-from raysim.rules.client_models import begin, kept, observed_mean, own
+from raysim.rules.client_models import begin, kept, lazy_mean_model, own
 from raysim.rules.gossip import keep_change
 from raysim.topologies.random_pairs import RandomPairs
 
@@ -86,7 +86,7 @@ class NoLoCo(Rule):
         bits_C = None if self.compressor is None else clients.sent_bits_C[np.argsort(clients.ids)]
         clients.mix(("change", "mixed"), self.topology.mixing(clients.number, server.round), bits_C)
         clients.run(outer_step, at_round(self.lr, server.round), self.momentum, self.pull, self.compressor)
-        return server.at(observed_mean(clients))
+        return server.at(lazy_mean_model(clients))
 
 
 def offer(cohort: Cohort, compressor: Compressor | None = None) -> None:

@@ -8,17 +8,17 @@ from typing import Any, ClassVar
 from torch import Tensor
 
 from raysim._clients.cohort import Cohort
-from raysim._clients.optimizer_formulas import keeps_state
+from raysim._clients.optimizer_formulas import is_stateful_optimizer
 from raysim._clients.training.single_steps import single_steps
 from raysim._core.local_training import Local
 from raysim._core.optimizer_calls import (
-    initial_state,
+    init_optimizer_state,
 )
 from raysim._core.plugin import ConfigError, NonNegative
 from raysim._core.server import Server
 from raysim._exchange.channel.clients import Clients
 from raysim.rules.averaging import Weighted, Weighting
-from raysim.rules.local_checks import require_gradients
+from raysim.rules.local_checks import reject_loss_based_optimizer
 
 
 @dataclass(frozen=True)
@@ -50,8 +50,8 @@ class PerFedAvg(Weighted):
 
     def fit(self, clients: int, cohort: int, local: Local) -> None:
         """Refuse optimisers that need the loss, or that keep their state from round to round."""
-        require_gradients("PerFedAvg", local)
-        if local.keep_state and keeps_state(local.optimizer):
+        reject_loss_based_optimizer("PerFedAvg", local)
+        if local.keep_state and is_stateful_optimizer(local.optimizer):
             raise ConfigError(
                 "PerFedAvg starts the local optimiser anew in each round. Set keep_state=False."
             )
@@ -77,7 +77,7 @@ class PerFedAvg(Weighted):
 def meta_update(cohort: Cohort, x_P: Tensor, alpha: float) -> Tensor:
     """Train, and return w - x, [C, P]."""
     w_CP = x_P.expand(len(cohort), -1).clone()
-    state = initial_state(cohort.step.optimizer, w_CP)
+    state = init_optimizer_state(cohort.step.optimizer, w_CP)
     for step in single_steps(cohort, other_batches=True):
         adapted_CP = w_CP.clone()
         adapted_CP[: step.clients].sub_(step.gradient(w_CP), alpha=alpha)

@@ -12,14 +12,14 @@ from raysim._clients.regularisers import proximal
 from raysim._clients.training.single_steps import single_steps
 from raysim._core.local_training import Local
 from raysim._core.optimizer_calls import (
-    initial_state,
+    init_optimizer_state,
 )
 from raysim._core.plugin import Count, Positive, Rate, at_round
 from raysim._core.server import Server
 from raysim._exchange.channel.clients import Clients
 from raysim.rules.averaging import Weighted, Weighting
 from raysim.rules.client_models import personal
-from raysim.rules.local_checks import require_gradients, require_one_memory, require_short_steps
+from raysim.rules.local_checks import reject_loss_based_optimizer, require_one_memory, require_short_steps
 
 
 @dataclass(frozen=True)
@@ -66,7 +66,7 @@ class PFedMe(Weighted):
 
     def fit(self, clients: int, cohort: int, local: Local) -> None:
         """Refuse optimisers that need the loss or keep state from round to round, and steps that move away from w_i."""
-        require_gradients("PFedMe", local)
+        reject_loss_based_optimizer("PFedMe", local)
         require_one_memory("PFedMe", local)
         require_short_steps("PFedMe", self.lam, local)
 
@@ -90,7 +90,7 @@ def centre_update(cohort: Cohort, x_P: Tensor, lam: float, lr: float, inner_step
     """Train; returns w_i - x, [C, P]. Clients keep their θ_i."""
     centre_CP = x_P.expand(len(cohort), -1).clone()
     theta_CP = centre_CP.clone()
-    state = initial_state(cohort.step.optimizer, theta_CP)
+    state = init_optimizer_state(cohort.step.optimizer, theta_CP)
     for step in single_steps(cohort):
         term = proximal(lam, centre_CP)
         for _ in range(inner_steps):

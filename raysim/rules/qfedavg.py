@@ -9,8 +9,8 @@ import torch
 from torch import Tensor
 
 from raysim._clients.cohort import Cohort
-from raysim._clients.optimizer_formulas import keeps_state, needs_loss
-from raysim._core.common.norms import rescaled
+from raysim._clients.optimizer_formulas import is_stateful_optimizer, needs_loss
+from raysim._core.common.norms import rescale_for_safe_norm
 from raysim._core.local_training import Local
 from raysim._core.plugin import ConfigError, NonNegative, Positive
 from raysim._core.server import Server
@@ -52,7 +52,7 @@ class QFedAvg(Rule):
     def fit(self, clients: int, cohort: int, local: Local) -> None:
         """Without ``lipschitz``, require plain gradient steps, for which L = 1/η."""
         optimizer = local.optimizer
-        if self.lipschitz is None and (needs_loss(optimizer) or keeps_state(optimizer)):
+        if self.lipschitz is None and (needs_loss(optimizer) or is_stateful_optimizer(optimizer)):
             raise ConfigError(
                 "QFedAvg uses L = 1/lr, which holds for plain gradient steps, but Local.optimizer is "
                 f"{optimizer}. Use SGD without momentum, or write QFedAvg.lipschitz."
@@ -68,7 +68,9 @@ def fair_update(cohort: Cohort, x_P: Tensor, q: float, lipschitz: float | None) 
     """Each client's -Δ_k / L, [C, P], and h_k / L, [C, 1]; L cancels in the update."""
     loss_C1 = cohort.loss(x_P).unsqueeze(1) + TINY
     change_CP = cohort.update(x_P)
-    _, square_C1, unit_C1 = rescaled(change_CP, squared=True)  # ||Δw_k||² / L², in the unit squared
+    _, square_C1, unit_C1 = rescale_for_safe_norm(
+        change_CP, squared=True
+    )  # ||Δw_k||² / L², in the unit squared
     bent_C1 = square_C1 * unit_C1
     bent_C1 = (bent_C1 / cohort.lr if lipschitz is None else bent_C1 * lipschitz) * unit_C1
     bent_C1.masked_fill_(square_C1 == 0, 0)  # also with a learning rate of 0

@@ -8,14 +8,14 @@ from raysim._clients.cohort import ONE_STEP_SIZE
 from raysim._clients.optimizer_formulas import needs_loss
 from raysim._core.layer_settings import Group
 from raysim._core.local_training import Local
-from raysim._core.plugin import ConfigError, schedules_in, shown
-from raysim._core.traits import trait
+from raysim._core.plugin import ConfigError, find_schedules, shown
+from raysim._core.traits import get_component_trait
 from raysim._exchange.experiment_protocol import Experiment
 from raysim._exchange.rule import Rule
 from raysim.rules.asynchronous import Asynchronous
 
 
-def fit_recipe(simulation: Experiment, clients: int, cohort: int) -> None:
+def check_training_recipe(simulation: Experiment, clients: int, cohort: int) -> None:
     """Refuse what the rule would ignore or get wrong. ``Cohort`` refuses what only shows when clients train.
 
     Raises:
@@ -23,21 +23,21 @@ def fit_recipe(simulation: Experiment, clients: int, cohort: int) -> None:
     """
     rule = simulation.rule
     local = simulation.local
-    for path, schedule in schedules_in(simulation):  # type: ignore[arg-type]  # it is a plug-in
+    for path, schedule in find_schedules(simulation):  # type: ignore[arg-type]  # it is a plug-in
         if schedule.by_step:
-            _fit_steps(f"{path} is {shown(schedule)}", path.startswith("local."), rule, local)
+            _check_step_schedule(f"{path} is {shown(schedule)}", path.startswith("local."), rule, local)
     if local.layers:
-        _fit_layers(rule, local, clients, cohort)
+        _check_per_layer_settings(rule, local, clients, cohort)
     if local.keep_state and local.optimizer.needs_plain_mean:
-        _fit_kept_mean(simulation, everyone=cohort == clients)
+        _check_iterate_averaging(simulation, everyone=cohort == clients)
 
 
-def _fit_kept_mean(simulation: Experiment, everyone: bool) -> None:
+def _check_iterate_averaging(simulation: Experiment, everyone: bool) -> None:
     """Require that a round replaces each client's model by the plain mean of all, or not at all."""
     rule = simulation.rule
     devices = simulation.devices
     others = {
-        f"the rule {type(rule).__name__}": not trait(rule, "takes_plain_mean", inherited=False),
+        f"the rule {type(rule).__name__}": not get_component_trait(rule, "takes_plain_mean", inherited=False),
         "a server optimiser": getattr(rule, "server", None),
         "Simulation.cohort": not everyone,
         "Simulation.waiting": simulation.waiting,
@@ -46,7 +46,7 @@ def _fit_kept_mean(simulation: Experiment, everyone: bool) -> None:
         "Simulation.downlink": simulation.downlink,
     }
     cause = next((name for name, given in others.items() if given), None)
-    if cause and not trait(rule, "trains_alone", inherited=False):
+    if cause and not get_component_trait(rule, "trains_alone", inherited=False):
         raise ConfigError(
             f"With Local.keep_state, {type(simulation.local.optimizer).__name__} continues from round to round in a "
             "way that needs the plain mean of all clients' models, as under Averaging, and would go wrong with "
@@ -54,7 +54,7 @@ def _fit_kept_mean(simulation: Experiment, everyone: bool) -> None:
         )
 
 
-def _fit_steps(what: str, of_clients: bool, rule: Rule, local: Local) -> None:
+def _check_step_schedule(what: str, of_clients: bool, rule: Rule, local: Local) -> None:
     if not of_clients and (local.steps != 1 or not rule.waits):
         raise ConfigError(
             f"{what}, which counts local steps, but it is read once a round. Give its length in rounds. Steps are "
@@ -67,7 +67,7 @@ def _fit_steps(what: str, of_clients: bool, rule: Rule, local: Local) -> None:
         )
 
 
-def _fit_layers(rule: Rule, local: Local, clients: int, cohort: int) -> None:
+def _check_per_layer_settings(rule: Rule, local: Local, clients: int, cohort: int) -> None:
     for optimizer in (local.optimizer, *(entry.optimizer for entry in local.layers)):
         if optimizer is not None and (needs_loss(optimizer) or optimizer.reported):
             raise ConfigError(
@@ -79,7 +79,9 @@ def _fit_layers(rule: Rule, local: Local, clients: int, cohort: int) -> None:
             optimizer, factor = Group.of(local.optimizer, [entry])
         except ConfigError:  # it may be meant for another entry's optimiser; the network's names decide
             continue
-        if trait(rule, "needs_one_step_size") and (factor != 1 or optimizer.lr != local.optimizer.lr):
+        if get_component_trait(rule, "needs_one_step_size") and (
+            factor != 1 or optimizer.lr != local.optimizer.lr
+        ):
             raise ConfigError(ONE_STEP_SIZE.format(type(rule).__name__))
         try:
             rule.fit(clients, cohort, replace(local, optimizer=optimizer, layers=()))

@@ -12,7 +12,7 @@ import torch
 from torch import Tensor
 
 from raysim._clients.cohort import Cohort
-from raysim._clients.optimizer_formulas import keeps_state, needs_loss
+from raysim._clients.optimizer_formulas import is_stateful_optimizer, needs_loss
 from raysim._clients.regularisers import Term, correction
 from raysim._core import streams
 from raysim._core.local_training import Local
@@ -47,7 +47,7 @@ class Scaffnew(Rule):
 
     def fit(self, clients: int, cohort: int, local: Local) -> None:
         """Require plain SGD steps, and the same mean number of them for all clients."""
-        if needs_loss(local.optimizer) or keeps_state(local.optimizer):
+        if needs_loss(local.optimizer) or is_stateful_optimizer(local.optimizer):
             raise ConfigError(
                 "Scaffnew treats the local update divided by lr as the sum of a client's gradients, which is "
                 f"wrong for {local.optimizer}. Use SGD without momentum as Local.optimizer."
@@ -68,7 +68,7 @@ class Scaffnew(Rule):
 
     def round(self, clients: Clients, server: Server) -> Server:
         """One exchange: clients receive x and s, and send their update."""
-        s_P = mean_sum(server)
+        s_P = server_mean_of_sums(server)
         known = Message(s_P, bits=0) if clients.all_informed else s_P
         change_P = clients.mean(skipping_update, server.x_P, known, uniform=True)
         if np.float32(clients.lr) != 0:
@@ -77,11 +77,11 @@ class Scaffnew(Rule):
 
     def models(self, cohort: Cohort, server: Server) -> Tensor:
         """The x_i before communication."""
-        s_P = mean_sum(server)
+        s_P = server_mean_of_sums(server)
         return cohort.train(server.x_P, term=_term(cohort, client_sums(cohort, s_P), s_P))
 
 
-def mean_sum(server: Server) -> Tensor:
+def server_mean_of_sums(server: Server) -> Tensor:
     """The server's mean s of all s_i."""
     return server.state.get("sum", torch.zeros_like(server.x_P))
 

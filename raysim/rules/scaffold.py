@@ -8,11 +8,11 @@ from typing import Any, ClassVar, Literal
 import torch
 from torch import Tensor
 
-from raysim._clients.client_state import add_to_kept, read_kept
+from raysim._clients.client_state import add_to_state_rows, read_state_rows
 from raysim._clients.cohort import Cohort
-from raysim._clients.optimizer_formulas import keeps_state, needs_loss
+from raysim._clients.optimizer_formulas import is_stateful_optimizer, needs_loss
 from raysim._clients.regularisers import correction
-from raysim._clients.rows.elementwise import combine
+from raysim._clients.rows.elementwise import combine_elementwise
 from raysim._core.local_training import Local
 from raysim._core.plugin import ConfigError, Rate, at_round
 from raysim._core.server import Server
@@ -71,7 +71,7 @@ class Scaffold(Rule):
         if self.option != "II":
             return
         optimizer = local.optimizer
-        if needs_loss(optimizer) or keeps_state(optimizer):
+        if needs_loss(optimizer) or is_stateful_optimizer(optimizer):
             raise ConfigError(
                 "Scaffold.option 'II' treats (x - y) / (K lr) as the mean gradient of K plain SGD steps, which "
                 f"is wrong for {optimizer}. Use SGD without momentum as Local.optimizer, or option 'I'."
@@ -90,13 +90,13 @@ class Scaffold(Rule):
     def round(self, clients: Clients, server: Server) -> Server:
         """One exchange: clients receive x and c, and send the changes of y_i and c_i."""
         if self.option == "fresh":
-            return self._fresh_round(clients, server)
+            return self._round_with_fresh_variates(clients, server)
         c_P = control(server)
         delta_P, renewed_P = clients.mean(corrected_update, server.x_P, c_P, self.option, uniform=True)
         x_P = server.x_P + at_round(self.server_lr, server.round) * delta_P
         return server.at(x_P, control=c_P + clients.participation * renewed_P)
 
-    def _fresh_round(self, clients: Clients, server: Server) -> Server:
+    def _round_with_fresh_variates(self, clients: Clients, server: Server) -> Server:
         """Two exchanges: clients send gradients, receive their mean, and send their update."""
         c_P = clients.mean(full_gradient, server.x_P, uniform=True)
         delta_P = clients.mean(freshly_corrected_update, server.x_P, c_P, uniform=True)
@@ -134,16 +134,16 @@ def freshly_corrected_update(cohort: Cohort, x_P: Tensor, c_P: Tensor) -> Tensor
 def corrected_update(cohort: Cohort, x_P: Tensor, c_P: Tensor, option: str) -> tuple[Tensor, Tensor]:
     """Return each client's local update and the change of its c_i, both [C, P]."""
     state = cohort.state
-    own_CP = read_kept(state, "control", torch.zeros_like(c_P))
-    delta_CP = cohort.update(x_P, term=correction(combine(c_P, ("-", own_CP))))
+    own_CP = read_state_rows(state, "control", torch.zeros_like(c_P))
+    delta_CP = cohort.update(x_P, term=correction(combine_elementwise(c_P, ("-", own_CP))))
     if option == "I":
-        renewed_CP = combine(cohort.gradient(x_P), ("-", own_CP))
+        renewed_CP = combine_elementwise(cohort.gradient(x_P), ("-", own_CP))
     else:  # c_i⁺ - c_i = -c - (y - x) / (K η)
         steps_C1 = torch.from_numpy(cohort.steps_C).to(delta_CP).unsqueeze(1)
         divisor_C1 = -cohort.lr * steps_C1
-        renewed_CP = combine(delta_CP, ("/", divisor_C1), ("-", c_P))
+        renewed_CP = combine_elementwise(delta_CP, ("/", divisor_C1), ("-", c_P))
         if not (delta_CP.is_cpu and divisor_C1.all()):  # a learning rate of 0 shows no gradient
             renewed_CP.masked_fill_(divisor_C1 == 0, 0)
     # add the change as the server receives it, so that c stays the mean of the c_i
-    cohort.on_delivery(lambda parts: add_to_kept(state, "control", parts[1]))
+    cohort.on_delivery(lambda parts: add_to_state_rows(state, "control", parts[1]))
     return delta_CP, renewed_CP

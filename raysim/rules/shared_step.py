@@ -61,19 +61,19 @@ class SharedStep(Rule):
 
     def round(self, clients: Clients, server: Server) -> Server:
         """Two exchanges: clients receive x and send α_i, then receive α and send a row."""
-        step_1 = self._agree_on_step(clients, server)
+        step_1 = self._agree_on_learning_rate(clients, server)
         delta_P = clients.mean(shared_step, server.x_P, step_1, uniform=True)
         return server.step(self.server, -delta_P)
 
     def informed(self, clients: Clients, server: Server) -> Server:
         """Add α, which clients need to train."""
-        return server.at(server.x_P, step=self._agree_on_step(clients, server, measure=True))
+        return server.at(server.x_P, step=self._agree_on_learning_rate(clients, server, measure=True))
 
     def models(self, cohort: Cohort, server: Server) -> Tensor:
         """Each client's x - a α g_i."""
         return server.x_P + shared_step(cohort, server.x_P, server.state["step"])
 
-    def _agree_on_step(self, clients: Clients, server: Server, measure: bool = False) -> Tensor:
+    def _agree_on_learning_rate(self, clients: Clients, server: Server, measure: bool = False) -> Tensor:
         step_C1 = clients.rows(own_step, server.x_P, width=1, measure=measure)
         return (step_C1.mean(0) if self.step == "mean" else step_C1.min(0).values).to(server.x_P)
 

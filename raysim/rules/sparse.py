@@ -67,12 +67,12 @@ class SparseLoCo(Rule):
 
     def check(self) -> None:
         """Refuse a second memory."""
-        _require_no_memory("SparseLoCo", self.compressor)
+        _reject_stateful_compressor("SparseLoCo", self.compressor)
 
     def round(self, clients: Clients, server: Server) -> Server:
         """One exchange: workers receive x and send q_i."""
         _require_plain_statistics("SparseLoCo", clients, server)
-        compressor = with_feedback(self.compressor, self.decay)
+        compressor = with_error_feedback(self.compressor, self.decay)
         if self.mean == "senders":
             q_P = clients.sum(local_update, server.x_P, compressor=OverSenders(compressor))
         else:
@@ -118,7 +118,7 @@ class DeMo(Rule):
 
     def check(self) -> None:
         """Refuse a second memory."""
-        _require_no_memory("DeMo", self.compressor)
+        _reject_stateful_compressor("DeMo", self.compressor)
 
     def fit(self, clients: int, cohort: int, local: Local) -> None:
         """Require a single gradient in a round, and plain SGD, whose other settings would be ignored."""
@@ -132,7 +132,7 @@ class DeMo(Rule):
     def round(self, clients: Clients, server: Server) -> Server:
         """One exchange: workers receive x and send q_i."""
         _require_plain_statistics("DeMo", clients, server)
-        compressor = OverSenders(with_feedback(self.compressor, self.decay))
+        compressor = OverSenders(with_error_feedback(self.compressor, self.decay))
         q_P, lr = clients.sum(gradient_step, server.x_P, compressor=compressor), clients.lr
         if not q_P.sum().isfinite() and not q_P.isfinite().all():  # a sign would hide it
             return server.at(q_P)
@@ -149,14 +149,14 @@ def gradient_step(cohort: Cohort, x_P: Tensor) -> Tensor:
     return cohort.gradient(x_P, step=0).mul_(-cohort.lr)
 
 
-def with_feedback(compressor: Compressor, decay: float) -> Compressor:
+def with_error_feedback(compressor: Compressor, decay: float) -> Compressor:
     """Add error feedback. A basis is linear, so the memory may hold coefficients, and needs no transform back."""
     if isinstance(compressor, InBasis):
         return replace(compressor, compressor=Feedback(compressor.compressor, decay))  # type: ignore[type-var]
     return Feedback(compressor, decay)
 
 
-def _require_no_memory(rule: str, compressor: Compressor) -> None:
+def _reject_stateful_compressor(rule: str, compressor: Compressor) -> None:
     if compressor.remembers:
         raise ConfigError(
             f"{rule} adds error feedback itself, but {rule}.compressor is {compressor!r}, which has its own. Use the "

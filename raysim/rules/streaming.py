@@ -13,7 +13,7 @@ from pydantic import Field
 from torch import Tensor
 
 from raysim._clients.cohort import Cohort
-from raysim._clients.optimizer_formulas import keeps_state
+from raysim._clients.optimizer_formulas import is_stateful_optimizer
 from raysim._core.local_training import Local
 from raysim._core.machine import large_vectors
 from raysim._core.plugin import BelowOne, ConfigError, Count, CountOrZero, Rate, at_round
@@ -98,7 +98,7 @@ class StreamingDiLoCo(Rule):
                 "steps, fewer fragments or a shorter delay."
             )
         interrupted = self.fragments > 1 or self.delay
-        if interrupted and not local.keep_state and (local.is_own or keeps_state(local.optimizer)):
+        if interrupted and not local.keep_state and (local.is_own or is_stateful_optimizer(local.optimizer)):
             raise ConfigError(
                 "In StreamingDiLoCo a worker's optimiser runs on through all exchanges. Set Local.keep_state=True."
             )
@@ -112,10 +112,10 @@ class StreamingDiLoCo(Rule):
             if "velocity" in server.state
             else large_vectors.zeros(x_P)
         )
-        for turn, fragment in enumerate(deal_layers(clients.columns, self.fragments)):
+        for turn, fragment in enumerate(assign_layers_to_fragments(clients.columns, self.fragments)):
             x_K = _take_fragment(x_P, fragment)
             known = Message(x_K, bits=0)  # workers have had it since its last turn
-            encoded = self._encoding_of(clients, fragment)
+            encoded = self._fragment_encoding(clients, fragment)
             change_K = clients.mean(
                 send, self, turn, fragment, known, uniform=True, wait=not self.delay, encoded=encoded
             )
@@ -124,12 +124,12 @@ class StreamingDiLoCo(Rule):
             velocity_K = large_vectors.add(change_K, _take_fragment(velocity_P, fragment), self.momentum)
             x_K = large_vectors.add(x_K, large_vectors.add(change_K, velocity_K, self.momentum), -lr)
             for row_P, value_K in ((x_P, x_K), (velocity_P, velocity_K)):
-                for part, value in zip(fragment, _cut(value_K, fragment), strict=True):
+                for part, value in zip(fragment, _split_fragment(value_K, fragment), strict=True):
                     row_P[part] = value
             clients.run(merge, fragment, x_K, self.mix)
         return server.at(x_P, velocity=velocity_P)
 
-    def _encoding_of(self, clients: Clients, fragment: Fragment) -> Encoded | None:
+    def _fragment_encoding(self, clients: Clients, fragment: Fragment) -> Encoded | None:
         """Return a fragment's encoding, which decides how a ring all-reduce adds it; None without a compressor."""
         if self.compressor is None:
             return None
@@ -141,7 +141,7 @@ class StreamingDiLoCo(Rule):
         return range(turn * local.steps // self.fragments, (turn + 1) * local.steps // self.fragments)
 
 
-def deal_layers(columns: Mapping[str, slice], fragments: int) -> list[Fragment]:
+def assign_layers_to_fragments(columns: Mapping[str, slice], fragments: int) -> list[Fragment]:
     """Deal a network's layers to fragments.
 
     Raises:
@@ -176,7 +176,7 @@ def _take_fragment(rows: Tensor, fragment: Fragment) -> Tensor:
     return torch.cat([rows[..., part] for part in fragment], -1)
 
 
-def _cut(value_K: Tensor, fragment: Fragment) -> tuple[Tensor, ...]:
+def _split_fragment(value_K: Tensor, fragment: Fragment) -> tuple[Tensor, ...]:
     return value_K.split([part.stop - part.start for part in fragment])
 
 
@@ -201,5 +201,5 @@ def train_on(cohort: Cohort, rule: StreamingDiLoCo, turn: int) -> None:
 
 def merge(cohort: Cohort, fragment: Fragment, x_K: Tensor, mix: float) -> None:
     """Set y_i ← (1 - mix) x + mix y_i on the fragment."""
-    for part, value in zip(fragment, _cut(x_K, fragment), strict=True):
+    for part, value in zip(fragment, _split_fragment(x_K, fragment), strict=True):
         own(cohort)[:, part].lerp_(value, 1 - mix)

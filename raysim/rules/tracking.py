@@ -16,7 +16,7 @@ from raysim._core.plugin import ConfigError
 from raysim._core.server import Server
 from raysim._exchange.channel.clients import Clients
 from raysim._exchange.rule import Rule
-from raysim.rules.client_models import begin, kept, observed_mean, own, start_from
+from raysim.rules.client_models import begin, kept, lazy_mean_model, own, start_from
 from raysim.rules.local_checks import require_one_gradient
 
 
@@ -61,7 +61,7 @@ class GradientTracking(Rule):
         matrix = self.topology.mixing(clients.number, server.round)
         clients.run(track)
         clients.mix(("model", "tracker"), matrix)
-        return server.at(observed_mean(clients))
+        return server.at(lazy_mean_model(clients))
 
     def models(self, cohort: Cohort, server: Server) -> Tensor:
         """The models after the step, x_i - η y_i."""

@@ -4,7 +4,7 @@
 and ``chosen_ids.py`` checks what it returns. To add a method, write a file here and add its name below.
 """
 
-from raysim._core.common.name_hints import add_hints
+from raysim._core.common.name_hints import add_hints_to_package
 from raysim.selection.by_size import BySize
 from raysim.selection.oort import Oort
 from raysim.selection.poisson import Poisson
@@ -15,4 +15,4 @@ from raysim.selection.uniform import Uniform
 
 __all__ = ["BySize", "Oort", "Poisson", "PowerOfChoice", "RoundRobin", "Selection", "Uniform"]
 
-add_hints(__name__)
+add_hints_to_package(__name__)

@@ -41,7 +41,9 @@ class Roll:
         return {str(name): i for i, name in enumerate(self.names_N)}
 
 
-def cohort_of(returned: Any, roll: Roll, reach: Reach, who: str) -> tuple[np.ndarray, np.ndarray | None]:
+def parse_selected_cohort(
+    returned: Any, roll: Roll, reach: Reach, who: str
+) -> tuple[np.ndarray, np.ndarray | None]:
     """Return the clients that a selection has chosen by increasing number, and their weights if it gave any.
 
     Args:
@@ -54,7 +56,7 @@ def cohort_of(returned: Any, roll: Roll, reach: Reach, who: str) -> tuple[np.nda
         ConfigError: these are not available clients, each once, with weights above 0.
     """
     what = f"In round {reach.round} the selection {who} returned"
-    ids_C = numbers_of(returned, roll, what)
+    ids_C = resolve_client_ids(returned, roll, what)
     require_available(ids_C, reach, what)
     order = np.argsort(ids_C)
     if not isinstance(returned, Mapping):
@@ -70,13 +72,13 @@ def cohort_of(returned: Any, roll: Roll, reach: Reach, who: str) -> tuple[np.nda
     return ids_C[order], weight_C[order]
 
 
-def numbers_of(clients: Any, roll: Roll, what: str) -> np.ndarray:
+def resolve_client_ids(clients: Any, roll: Roll, what: str) -> np.ndarray:
     """Return the numbers of clients that are given by number, by name or as a mask, int64.
 
     Raises:
         ConfigError: they are given otherwise, or there are no such clients. ``what`` begins the message.
     """
-    given = _array(clients)
+    given = _as_array_or_none(clients)
     if given is not None and given.shape == (0,):
         return np.empty(0, np.int64)
     if given is not None and given.dtype == bool and given.shape == (roll.total,):
@@ -101,7 +103,7 @@ def numbers_of(clients: Any, roll: Roll, what: str) -> np.ndarray:
     return given.astype(np.int64)
 
 
-def _array(clients: Any) -> np.ndarray | None:
+def _as_array_or_none(clients: Any) -> np.ndarray | None:
     """Return a collection as an array; None if it is no collection, or its entries have different shapes."""
     if isinstance(clients, Tensor):
         return clients.detach().cpu().numpy()

@@ -44,7 +44,7 @@ def column(stored: Mapping[str, Tensor], name: str, clients: int) -> np.ndarray:
     return np.broadcast_to(stored[name].numpy() if name in stored else _BEFORE_ANY[name], clients)
 
 
-def with_round(
+def append_round_to_history(
     stored: Mapping[str, Tensor], clients: int, round: int, outcome: CohortOutcome
 ) -> dict[str, Tensor]:
     """Return the history after a round. It is a copy, since the round may yet be undone."""
@@ -57,13 +57,13 @@ def with_round(
     return {name: torch.from_numpy(value_N) for name, value_N in after.items()}
 
 
-def own_state(stored: Mapping[str, Tensor]) -> dict[str, Any]:
+def load_selection_state(stored: Mapping[str, Tensor]) -> dict[str, Any]:
     """Return a copy of a selection's own entries, as numbers and arrays."""
     own = {name.removeprefix(_OWN): value for name, value in stored.items() if name.startswith(_OWN)}
     return {name: own[name].numpy().copy() if own[name].dim() else own[name].item() for name in sorted(own)}
 
 
-def stored_state(state: Mapping[str, Any]) -> dict[str, Tensor]:
+def selection_state_to_tensors(state: Mapping[str, Any]) -> dict[str, Tensor]:
     """Return a selection's own entries as checkpoints store them.
 
     Raises:

@@ -94,14 +94,14 @@ class Oort(Selection):
         number = min(max(math.floor((1 - share) * pool.size + 0.5), pool.size - new), len(ids_E))
         weight_N = np.zeros(pool.total)
         if number:
-            score_E = self._scores(pool, ids_E, preferred)
+            score_E = self._explored_client_scores(pool, ids_E, preferred)
             lowest = self.cutoff * np.partition(score_E, -number)[-number]
             weight_N[ids_E] = np.where(score_E >= lowest, score_E, 0)
         return np.r_[pool.draw(number, weight_N), pool.draw(pool.size - number, pool.speed_N * ~tried_N)]
 
-    def _scores(self, pool: Pool, ids_E: np.ndarray, preferred: float) -> np.ndarray:
+    def _explored_client_scores(self, pool: Pool, ids_E: np.ndarray, preferred: float) -> np.ndarray:
         """Return the scores of clients that were chosen before, all above 0."""
-        utility_E = _utility(pool, ids_E)
+        utility_E = _statistical_utility(pool, ids_E)
         cap = np.quantile(utility_E[utility_E > 0], self.clip) if utility_E.any() else 1.0
         bonus_E = np.sqrt(0.1 * math.log(pool.round + 1) / (pool.last_N[ids_E] + 1))
         score_E = np.minimum(utility_E, cap) / cap + bonus_E
@@ -121,13 +121,13 @@ class Oort(Selection):
         counted = ids_C[~pool.late_N[ids_C]]
         if len(counted) and np.isnan(pool.loss_N[counted]).all():
             warnings.warn(NO_LOSSES, TrainingWarning, stacklevel=2)
-        state["utility"] = state.get("utility", 0.0) + math.fsum(_utility(pool, counted))
+        state["utility"] = state.get("utility", 0.0) + math.fsum(_statistical_utility(pool, counted))
         if pool.round % self.window == 0:
             state["steps"] = state.get("steps", 1) + (state.get("before", 0.0) > state["utility"])
             state["before"], state["utility"] = state["utility"], 0.0
         return state.get("steps", 1) * state.get("step", math.nan)
 
 
-def _utility(pool: Pool, ids_C: np.ndarray) -> np.ndarray:
+def _statistical_utility(pool: Pool, ids_C: np.ndarray) -> np.ndarray:
     """Return the statistical utilities; 0 for clients without a finite loss."""
     return pool.sizes_N[ids_C] * np.nan_to_num(np.abs(pool.loss_N[ids_C]), posinf=0.0)

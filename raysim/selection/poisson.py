@@ -7,7 +7,7 @@ from typing import ClassVar
 
 import numpy as np
 
-from raysim._clients.dpsgd.batches_and_noise import poisson_batch
+from raysim._clients.dpsgd.batches_and_noise import sample_poisson_batch
 from raysim.selection.pool import Pool
 from raysim.selection.selection import Selection
 
@@ -32,4 +32,4 @@ class Poisson(Selection):
 
     def choose(self, pool: Pool) -> np.ndarray:
         """Draw among all clients, and keep those that are available."""
-        return pool.available(poisson_batch(int(pool.key()), pool.total, pool.size / pool.total))
+        return pool.available(sample_poisson_batch(int(pool.key()), pool.total, pool.size / pool.total))

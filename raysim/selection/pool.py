@@ -15,8 +15,8 @@ from raysim._core.plugin import ConfigError, shown
 from raysim._core.warning_categories import PrivacyWarning
 from raysim._exchange.clock.base_classes import SECOND
 from raysim.selection import history
-from raysim.selection.chosen_ids import Roll, numbers_of, require_available
-from raysim.selection.reachable_clients import Reach, by_weight
+from raysim.selection.chosen_ids import Roll, require_available, resolve_client_ids
+from raysim.selection.reachable_clients import Reach, sample_by_weight
 
 UNCOVERED = (
     "Simulation.selection reads the clients' losses, which reach the server without noise and decide who trains. The "
@@ -67,7 +67,7 @@ class Pool:
     @functools.cached_property
     def state(self) -> dict[str, Any]:
         """Numbers and arrays that the selection keeps from round to round, by name. Checkpoints store them."""
-        return history.own_state(self._stored)
+        return history.load_selection_state(self._stored)
 
     # ---- who they are ----------------------------------------------------------------------------------------
 
@@ -108,38 +108,38 @@ class Pool:
         Args:
             clients: numbers or names.
         """
-        return self._reach.among(numbers_of(clients, self._roll, "Pool.available was given"))
+        return self._reach.among(resolve_client_ids(clients, self._roll, "Pool.available was given"))
 
     # ---- their history ---------------------------------------------------------------------------------------
 
     @property
     def times_N(self) -> np.ndarray:
         """In how many rounds each client was chosen."""
-        return self._history("times")
+        return self._history_column("times")
 
     @property
     def last_N(self) -> np.ndarray:
         """The last round in which each client was chosen; -1 if there is none."""
-        return self._history("last")
+        return self._history_column("last")
 
     @property
     def late_N(self) -> np.ndarray:
         """Whether a client's work in that round was discarded, since it was late or lost, or the round was skipped."""
-        return self._history("late")
+        return self._history_column("late")
 
     @property
     def seconds_N(self) -> np.ndarray:
         """Simulated time that each client took in that round until it was done or lost; NaN if there is none."""
         self._require_one_clock()
-        return self._history("seconds")
+        return self._history_column("seconds")
 
     @property
     def loss_N(self) -> np.ndarray:
         """Each client's mean loss over its local steps, in the last round in which it counted; NaN if there is none."""
         self._warn_if_private()
-        return self._history("loss")
+        return self._history_column("loss")
 
-    def _history(self, name: str) -> np.ndarray:
+    def _history_column(self, name: str) -> np.ndarray:
         if not self._remembers:
             raise ConfigError(
                 f"Simulation.selection reads Pool.{name}_N, but no history is kept for it. Write 'remembers = True' in "
@@ -185,7 +185,7 @@ class Pool:
                 f"Pool.draw needs {self.total} finite weights of at least 0, got {shown(weight_N)}. Losses and times "
                 "are NaN until a client has taken part: replace these, as np.nan_to_num does."
             )
-        return by_weight(self.key(), weight * self.available_N, _count(number))
+        return sample_by_weight(self.key(), weight * self.available_N, _validate_draw_count(number))
 
     def draw_by_size(self, number: int, repeats: bool = False) -> np.ndarray:
         """As ``draw`` with ``sizes_N`` as weights, in a time that does not grow with the number of clients.
@@ -194,7 +194,7 @@ class Pool:
             number: how many.
             repeats: whether a client can be drawn again.
         """
-        return self._reach.by_size(self.key(), _count(number), repeats)
+        return self._reach.by_size(self.key(), _validate_draw_count(number), repeats)
 
     def ask_loss(self, clients: Any) -> np.ndarray:
         """Return the loss of the global model on all training examples of each of these clients, once a round.
@@ -205,13 +205,13 @@ class Pool:
         Args:
             clients: numbers or names of available clients.
         """
-        ids_C = numbers_of(clients, self._roll, "Pool.ask_loss was given")
+        ids_C = resolve_client_ids(clients, self._roll, "Pool.ask_loss was given")
         require_available(ids_C, self._reach, "Pool.ask_loss was given")
         self._warn_if_private()
         return self._ask(ids_C) if len(ids_C) else np.empty(0)
 
 
-def _count(number: Any) -> int:
+def _validate_draw_count(number: Any) -> int:
     if not isinstance(number, (int, np.integer)) or number < 0:
         raise ConfigError(f"The pool draws a whole number of clients, at least 0, got {shown(number)}.")
     return int(number)

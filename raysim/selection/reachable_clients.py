@@ -11,7 +11,7 @@ import functools
 import numpy as np
 from torch import Tensor
 
-from raysim._clients.round_plan import Shards, cohort_ids
+from raysim._clients.round_plan import Shards, sample_cohort_ids
 from raysim._core import streams
 from raysim._exchange.clock.base_classes import NEVER, SECOND, NoMoreRounds
 from raysim._exchange.clock.client_times import ClientTimes
@@ -52,7 +52,11 @@ class Reach:
     def has(self, ids_C: np.ndarray) -> np.ndarray:
         """Return whether each of these clients can be chosen, [C] bool."""
         online_C = self._next(ids_C) == self.now
-        return online_C if online_C.all() or self._quick_cohort is not None else self.available_N[ids_C]
+        return (
+            online_C
+            if online_C.all() or self._rejection_sampled_cohort is not None
+            else self.available_N[ids_C]
+        )
 
     def among(self, ids_C: np.ndarray) -> np.ndarray:
         """Return the given clients that can be chosen, and remember the others for ``arrival``."""
@@ -67,14 +71,14 @@ class Reach:
         """
         if self.everyone:
             return 0
-        next_C = self._next(np.concatenate(self._missed)) if self._missed else self._next_N
+        next_C = self._next(np.concatenate(self._missed)) if self._missed else self._next_available_time_N
         next_C = next_C[(next_C > self.now) & (next_C < NEVER)]
         return int(next_C.min()) if len(next_C) else 0
 
     @functools.cached_property
     def available_N(self) -> np.ndarray:
         """Whether each client can be chosen, [N] bool."""
-        online_N = self._next_N == self.now
+        online_N = self._next_available_time_N == self.now
         if online_N.sum() < self.cohort:
             online_N[self._first] = True
         return online_N
@@ -82,8 +86,10 @@ class Reach:
     def uniform(self) -> np.ndarray:
         """Sample a cohort uniformly from the available clients, and return its ids in increasing order."""
         if self.everyone:
-            return cohort_ids(self.seed, self.round, self.total, self.cohort)
-        return np.sort(self._first if self._quick_cohort is None else self._quick_cohort)
+            return sample_cohort_ids(self.seed, self.round, self.total, self.cohort)
+        return np.sort(
+            self._first if self._rejection_sampled_cohort is None else self._rejection_sampled_cohort
+        )
 
     def by_size(self, key: Tensor, number: int, repeats: bool) -> np.ndarray:
         """Draw available clients one after the other, with probability proportional to their numbers of examples.
@@ -97,7 +103,7 @@ class Reach:
         start_N = np.arange(shards.number + 1) if shards.sharing else shards.start_N  # equal sizes if shared
         example = start_N[0] + streams.integers(key, int(start_N[-1] - start_N[0]), TRIES * number).numpy()
         drawn = start_N.searchsorted(example, "right") - 1
-        drawn = drawn if repeats else _distinct(drawn)
+        drawn = drawn if repeats else _unique_in_order(drawn)
         drawn = drawn[self.has(drawn)][:number]
         if len(drawn) == number:
             return drawn
@@ -110,7 +116,7 @@ class Reach:
             example = streams.integers(key, int(weight_N.sum()), missing).numpy()
             return np.r_[drawn, weight_N.cumsum().searchsorted(example, "right")]
         weight_N[drawn] = 0
-        return np.r_[drawn, by_weight(key, weight_N, missing)]
+        return np.r_[drawn, sample_by_weight(key, weight_N, missing)]
 
     def _next(self, ids_C: np.ndarray) -> np.ndarray:
         """Return the time from which each client can take part, [C] in nanoseconds; NEVER if it is not eligible."""
@@ -118,16 +124,16 @@ class Reach:
         return next_C if self.eligible_N is None else np.where(self.eligible_N[ids_C], next_C, NEVER)
 
     @functools.cached_property
-    def _next_N(self) -> np.ndarray:
+    def _next_available_time_N(self) -> np.ndarray:
         return self._next(np.arange(self.total))
 
     @functools.cached_property
-    def _quick_cohort(self) -> np.ndarray | None:
+    def _rejection_sampled_cohort(self) -> np.ndarray | None:
         """A cohort of online clients found by rejection sampling; None if that fails or is no cheaper than a scan."""
         if TRIES * self.cohort >= self.total:
             return None
         key = streams.key(self.seed, self.round, "cohort")
-        drawn = _distinct(streams.integers(key, self.total, TRIES * self.cohort).numpy())
+        drawn = _unique_in_order(streams.integers(key, self.total, TRIES * self.cohort).numpy())
         drawn = drawn[self._next(drawn) == self.now][: self.cohort]
         return drawn if len(drawn) == self.cohort else None
 
@@ -139,15 +145,15 @@ class Reach:
             NoMoreRounds: no client is available, now or later.
         """
         order_N = streams.bits(streams.key(self.seed, self.round, "cohort"), self.total).numpy()
-        first = np.lexsort((order_N, self._next_N))[: self.cohort]
-        first = first[self._next_N[first] < NEVER]
+        first = np.lexsort((order_N, self._next_available_time_N))[: self.cohort]
+        first = first[self._next_available_time_N[first] < NEVER]
         if not len(first):
             who = "no client" if self.eligible_N is None else "no client that may still take part"
-            raise none_left(who, self.now, self.round)
+            raise no_clients_left_error(who, self.now, self.round)
         return first
 
 
-def none_left(who: str, now: int, round: int) -> NoMoreRounds:
+def no_clients_left_error(who: str, now: int, round: int) -> NoMoreRounds:
     """Return the error that ends a run whose clients have all gone offline for good."""
     return NoMoreRounds(
         f"After {now / SECOND:g} s of simulated time {who} will be available again: the run ends after round {round}. "
@@ -155,13 +161,13 @@ def none_left(who: str, now: int, round: int) -> NoMoreRounds:
     )
 
 
-def by_weight(key: Tensor, weight_N: np.ndarray, number: int) -> np.ndarray:
+def sample_by_weight(key: Tensor, weight_N: np.ndarray, number: int) -> np.ndarray:
     """Draw up to ``number`` indices without replacement, each in proportion to its weight, and none of weight 0.
 
     Each index gets an exponentially distributed time whose rate is its weight. The earliest are returned, in order.
     """
     positive = np.flatnonzero(weight_N > 0)
-    log_times = np.log(-np.log(_open_uniform(key, len(weight_N))[positive])) - np.log(
+    log_times = np.log(-np.log(_uniform_open_interval(key, len(weight_N))[positive])) - np.log(
         weight_N[positive].astype(np.float64)
     )
     first = (
@@ -170,11 +176,11 @@ def by_weight(key: Tensor, weight_N: np.ndarray, number: int) -> np.ndarray:
     return positive[first[np.argsort(log_times[first], kind="stable")]]
 
 
-def _open_uniform(key: Tensor, number: int) -> np.ndarray:
+def _uniform_open_interval(key: Tensor, number: int) -> np.ndarray:
     """Return uniform float64 strictly between 0 and 1. ``streams.uniform`` is too coarse for rare events."""
     return ((streams.bits(key, number).numpy().view(np.uint64) >> np.uint64(12)) + 0.5) * 2.0**-52
 
 
-def _distinct(drawn: np.ndarray) -> np.ndarray:
+def _unique_in_order(drawn: np.ndarray) -> np.ndarray:
     """Return the values without duplicates, in the order of their first occurrence."""
     return drawn[np.sort(np.unique(drawn, return_index=True)[1])]

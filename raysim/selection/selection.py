@@ -6,7 +6,7 @@ import inspect
 from collections.abc import Iterable
 from typing import Any, ClassVar
 
-from raysim._core.callable_components import Called, called_without_fields
+from raysim._core.callable_components import Called, wrap_callable_no_arguments
 from raysim._core.plugin import Plugin
 from raysim.selection.pool import Pool
 
@@ -53,4 +53,4 @@ class OwnSelection(Called, Selection):
 
 def as_selection(value: Any) -> Any:
     """Convert a function to a selection; leave other values unchanged."""
-    return called_without_fields(value, OwnSelection) if inspect.isfunction(value) else value
+    return wrap_callable_no_arguments(value, OwnSelection) if inspect.isfunction(value) else value

@@ -3,7 +3,7 @@
 To add one, write a file here and add its name below.
 """
 
-from raysim._core.common.name_hints import add_hints
+from raysim._core.common.name_hints import add_hints_to_package
 from raysim._core.interfaces import Topology
 from raysim.topologies.complete import Complete
 from raysim.topologies.explicit import ExplicitMixing
@@ -37,4 +37,4 @@ __all__ = [
     "spectral_gap",
 ]
 
-add_hints(__name__)
+add_hints_to_package(__name__)

@@ -39,11 +39,11 @@ class Complete(Topology):
     def mixing(self, clients: int, round: int) -> csr_array:
         """Return W, which is the same in every round."""
         self.fit(clients)
-        return _complete(clients)
+        return _complete_mixing_matrix(clients)
 
 
 @kept(1)
-def _complete(clients: int) -> csr_array:
+def _complete_mixing_matrix(clients: int) -> csr_array:
     column = np.tile(np.arange(clients, dtype=np.int32), clients)
     start = np.arange(clients + 1, dtype=np.int32) * clients
     return csr_array((np.full(clients**2, 1 / clients), column, start), shape=(clients, clients))

@@ -10,15 +10,20 @@ from collections.abc import Sequence
 
 import numpy as np
 
-from raysim._core.files.file_paths import are_paths_ruled, existing, matching_paths, whole
-from raysim._core.files.tables.dialect import ABOVE, SEPARATORS, Record, filled_positions
-from raysim._core.files.tables.name_matching import folded
+from raysim._core.files.file_paths import (
+    is_path_rule_active,
+    matching_paths,
+    require_existing_file,
+    resolve_single_path,
+)
+from raysim._core.files.tables.dialect import ABOVE, SEPARATORS, Record, non_blank_positions
+from raysim._core.files.tables.name_matching import normalise_and_casefold
 from raysim._core.files.tables.number_parsing import is_number
 from raysim._core.files.text_files import decode_text
 from raysim._core.plugin import ConfigError, DataError, shown
-from raysim._core.user_code.import_paths import experiment_folders
+from raysim._core.user_code.import_paths import module_search_folders
 from raysim._core.warning_categories import DataWarning
-from raysim.topologies.edge_lists import DIRECTED, MOST, Edges, edges_of
+from raysim.topologies.edge_lists import DIRECTED, MOST, Edges, to_edge_list
 
 Rows = list[list[str]]
 
@@ -36,23 +41,25 @@ def edges_in_file(path: str) -> Edges:
     Raises:
         ConfigError: the file is missing or too large, or a line is no edge.
     """
-    written = _text(path).splitlines()
+    written = _read_edge_file(path).splitlines()
     lines = [_NO_EDGE.sub("", line).strip() for line in written]
     filled = [_ATTRIBUTES.sub("", line) for line in lines if line]
     lower = filled[len(filled) // 2 :]  # it is free of titles
-    separator = _separator(lower)
+    separator = _detect_separator(lower)
     has_colons = all(map(_COLON.match, lower)) and not any(line.count(": ") > 1 for line in lower)
-    split = lambda line: _cells(_COLON.sub(rf"\1{separator}", line) if has_colons else line, separator)
+    split = lambda line: _split_line(_COLON.sub(rf"\1{separator}", line) if has_colons else line, separator)
     records = [(number, split(line)) for number, line in enumerate(lines, 1) if line.strip(separator)]
-    if edges := _of_matrix([cells for _, cells in records], path):
-        return edges_of(edges)
+    if edges := _adjacency_matrix_to_edges([cells for _, cells in records], path):
+        return to_edge_list(edges)
     named = (
-        _named_columns(records) or _without_index(records, written) or _below_column_numbers(records, path)
+        _rows_by_named_header(records)
+        or _drop_index_column(records, written)
+        or _drop_numeric_header(records, path)
     )
-    records = named or _without_counts(_without_titles(records), path)
+    records = named or _drop_count_lines(_drop_title_lines(records), path)
     rows = [cells for _, cells in records]
     if not named and (has_colons or _is_adjacency_list(rows)):
-        return edges_of(_pairs(rows))
+        return to_edge_list(_adjacency_list_to_edges(rows))
     for number, row in records:
         if (
             len(row) < 2
@@ -64,10 +71,10 @@ def edges_in_file(path: str) -> Edges:
             raise ConfigError(
                 f"Graph.edges: {path}, line {number}, is {shown(lines[number - 1])}, but an edge is two nodes. {cure}"
             )
-    return edges_of([row[:3] for row in rows])
+    return to_edge_list([row[:3] for row in rows])
 
 
-def _separator(lines: Sequence[str]) -> str:
+def _detect_separator(lines: Sequence[str]) -> str:
     """Return the separator that most lines have. A comma comes last, since names and numbers may hold one."""
     unquoted = [re.sub('"[^"]*"', "", line) for line in lines]
     uses = {mark: sum(mark in line for line in unquoted) for mark in sorted(SEPARATORS, key="\t;,|".index)}
@@ -75,10 +82,10 @@ def _separator(lines: Sequence[str]) -> str:
     return best if 2 * uses[best] >= sum(" " in line for line in unquoted) and uses[best] else " "
 
 
-def _named_columns(records: list[Record]) -> list[Record]:
+def _rows_by_named_header(records: list[Record]) -> list[Record]:
     """Return the rows below a header that names both ends of an edge, as these and the weight; else none."""
     for at, (_, cells) in enumerate(records[:ABOVE]):
-        header = list(map(folded, cells))
+        header = list(map(normalise_and_casefold, cells))
         ends = [next((i for i, name in enumerate(header) if name in names), -1) for names in _ENDS]
         below = records[at + 1 :]
         if min(ends) >= 0 and not any(cells[ends[0]] in row or len(row) > len(cells) for _, row in below):
@@ -87,7 +94,7 @@ def _named_columns(records: list[Record]) -> list[Record]:
     return []
 
 
-def _without_index(records: list[Record], written: Sequence[str]) -> list[Record]:
+def _drop_index_column(records: list[Record], written: Sequence[str]) -> list[Record]:
     """Return the rows without their numbers if a header leaves these unnamed, as pandas and R do; else none."""
     for at, (number, header) in enumerate(records[: min(ABOVE, len(records) - 1)]):
         below = records[at + 1 :]
@@ -101,14 +108,14 @@ def _without_index(records: list[Record], written: Sequence[str]) -> list[Record
     return []
 
 
-def _below_column_numbers(records: list[Record], path: str) -> list[Record]:
+def _drop_numeric_header(records: list[Record], path: str) -> list[Record]:
     """Return the rows below the header 0,1 that pandas gives to unnamed columns; else none.
 
     That line may also be an edge. It is read as one, with a warning if both readings give a usable graph.
     """
     if len(records) < 2:
         return []
-    (number, header), *below = _without_titles(records)
+    (number, header), *below = _drop_title_lines(records)
     rows = [cells for _, cells in below]
     has_other_header = len(dict(records[:ABOVE]).get(number - 1, ())) == len(header)
     if has_other_header or header != list(map(str, range(len(header)))):
@@ -140,7 +147,7 @@ def _are_connected(first: str, second: str, rows: Rows) -> bool:
     return parts.connected(first, second)
 
 
-def _without_titles(records: list[Record]) -> list[Record]:
+def _drop_title_lines(records: list[Record]) -> list[Record]:
     """As an edge, a line whose words occur nowhere else would be cut off from the graph."""
     below = Counter(cell for _, cells in records for cell in cells)
     for at, (_, cells) in enumerate(records[: min(ABOVE, len(records) - 1)]):
@@ -152,7 +159,7 @@ def _without_titles(records: list[Record]) -> list[Record]:
     return records[-1:] if len(records) == 2 else records
 
 
-def _without_counts(records: list[Record], path: str) -> list[Record]:
+def _drop_count_lines(records: list[Record], path: str) -> list[Record]:
     """Leave out first lines with the number of nodes or edges."""
     for top in (2, 1):
         first = [cell for _, cells in records[:top] for cell in cells]
@@ -172,7 +179,7 @@ def _without_counts(records: list[Record], path: str) -> list[Record]:
     return records
 
 
-def _pairs(rows: Rows) -> list[tuple[str, str]]:
+def _adjacency_list_to_edges(rows: Rows) -> list[tuple[str, str]]:
     return [(row[0], other) for row in rows for other in row[1:] if other]
 
 
@@ -181,7 +188,7 @@ def _is_adjacency_list(rows: Rows) -> bool:
     nodes, widths = {row[0] for row in rows if row}, set(map(len, rows))
     if len(nodes) < len(rows):
         return False
-    links = set(_pairs(rows))
+    links = set(_adjacency_list_to_edges(rows))
     if max(widths, default=0) < 3:
         return nodes == {node for link in links for node in link}
     if all((b, a) in links for a, b in links):
@@ -192,7 +199,7 @@ def _is_adjacency_list(rows: Rows) -> bool:
     )
 
 
-def _of_matrix(rows: Rows, path: str) -> list[tuple[object, ...]]:
+def _adjacency_matrix_to_edges(rows: Rows, path: str) -> list[tuple[object, ...]]:
     """Return the edges of an adjacency matrix, whose rows and columns may have names; none for any other rows."""
     n = len(rows[-1]) if rows else 0
     names: list[str] | range = [row[0] for row in rows[1 - n :] if row]
@@ -220,16 +227,18 @@ def _of_matrix(rows: Rows, path: str) -> list[tuple[object, ...]]:
     return [(names[a], names[b], weight_NN[a, b]) for a, b in np.argwhere(np.triu(weight_NN, 1)).tolist()]
 
 
-def _text(path: str) -> str:
+def _read_edge_file(path: str) -> str:
     if (
-        are_paths_ruled()
+        is_path_rule_active()
     ):  # messages quote lines, and nothing may be opened while such an experiment is checked
         raise ConfigError(
             "Graph.edges is a file, which a browser may not read. List the edges, or use a terminal."
         )
-    folder = next((folder for folder in experiment_folders() if matching_paths(folder / path)), None)
+    folder = next((folder for folder in module_search_folders() if matching_paths(folder / path)), None)
     try:
-        file = existing(whole(path, "Graph.edges", folder), "Give a text file with two nodes on each line.")
+        file = require_existing_file(
+            resolve_single_path(path, "Graph.edges", folder), "Give a text file with two nodes on each line."
+        )
         if file.stat().st_size > _MOST_BYTES:
             raise ValueError(f"it is too large for {MOST:,} edges, which is the limit.")
         return decode_text(file.read_bytes())
@@ -237,7 +246,7 @@ def _text(path: str) -> str:
         raise ConfigError(f"Graph.edges cannot be read from {shown(path)}: {error}") from None
 
 
-def _cells(line: str, separator: str) -> list[str]:
+def _split_line(line: str, separator: str) -> list[str]:
     """Split a line into its nodes and, if it has one, its weight."""
     weight = re.search(r"\{.*'weight': ([^,}]+)", line)
     line = _ATTRIBUTES.sub("", line)
@@ -246,5 +255,5 @@ def _cells(line: str, separator: str) -> list[str]:
         cells = next(csv.reader([line], delimiter=separator, skipinitialspace=True))
     except csv.Error:
         return []
-    cells = cells[: max(filled_positions(cells), default=0) + 1]
+    cells = cells[: max(non_blank_positions(cells), default=0) + 1]
     return [cell.strip() for cell in cells] + ([weight[1]] if weight else [])

@@ -26,7 +26,7 @@ DIRECTED = (
 )
 
 
-def edges_of(given: Any) -> Edges:
+def to_edge_list(given: Any) -> Edges:
     """Return the edges of a networkx graph, a DataFrame, an array, a list of pairs, or a mapping to neighbours.
 
     Raises:
@@ -43,14 +43,14 @@ def edges_of(given: Any) -> Edges:
                 f"Graph.edges must be pairs of nodes, but has {shown(row)}. For an adjacency matrix write "
                 "networkx.from_numpy_array(matrix), and for edges in two rows their transpose."
             )
-    if len({_weight(row) for row in rows}) > 1:
+    if len({_edge_weight_text(row) for row in rows}) > 1:
         warnings.warn(
             "Graph.edges has weights, which are not used: neighbours get Metropolis weights. For weights of your own "
             "use ExplicitMixing. If they are neighbours, put a colon after the first node of each line.",
             DataWarning,
             stacklevel=4,
         )
-    edges = tuple((_node(row[0]), _node(row[1])) for row in rows)
+    edges = tuple((_parse_node(row[0]), _parse_node(row[1])) for row in rows)
     if sum(len(str(node)) for edge in edges for node in edge) > _MOST_LETTERS:
         raise ConfigError(
             f"Graph.edges has names of more than {_MOST_LETTERS:,} characters in all. Shorten them."
@@ -60,7 +60,7 @@ def edges_of(given: Any) -> Edges:
 
 def _rows(given: Any) -> Sequence[Any]:
     if hasattr(given, "is_directed"):
-        return _rows_of_networkx(given)
+        return _networkx_edge_rows(given)
     if hasattr(given, "itertuples"):
         return list(given.itertuples(index=False, name=None))
     if hasattr(given, "tolist"):
@@ -75,7 +75,7 @@ def _rows(given: Any) -> Sequence[Any]:
         ) from None
 
 
-def _rows_of_networkx(graph: Any) -> list[tuple[Any, ...]]:
+def _networkx_edge_rows(graph: Any) -> list[tuple[Any, ...]]:
     for a, b in graph.edges() if graph.is_directed() else ():
         if not graph.has_edge(b, a):
             raise ConfigError(f"Graph.edges has a link from {a!r} to {b!r}, but none back. {DIRECTED}")
@@ -87,12 +87,12 @@ def _rows_of_networkx(graph: Any) -> list[tuple[Any, ...]]:
     return list(graph.edges(data="weight"))
 
 
-def _weight(row: Sequence[Any]) -> str:
+def _edge_weight_text(row: Sequence[Any]) -> str:
     weight = row[2] if len(row) == 3 else None
     return str(weight.get("weight") if isinstance(weight, Mapping) else weight)
 
 
-def _node(node: Any) -> Node:
+def _parse_node(node: Any) -> Node:
     """Return a node as an integer if it is a whole number, or else as its name."""
     if isinstance(node, numbers.Real):
         if not float(node).is_integer():

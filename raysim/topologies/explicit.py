@@ -37,7 +37,7 @@ class ExplicitMixing(Topology):
 
     def __post_init__(self) -> None:
         """Convert arrays and lists to tuples, then check as usual."""
-        _warn_of_labels(self.matrix)
+        _warn_of_named_rows(self.matrix)
         object.__setattr__(self, "matrix", _rows(self.matrix))
         super().__post_init__()
 
@@ -81,14 +81,14 @@ class ExplicitMixing(Topology):
     def mixing(self, clients: int, round: int) -> csr_array:
         """Return W, which is the same in every round."""
         self.fit(clients)
-        return self._csr
+        return self._sparse_matrix
 
     @functools.cached_property
-    def _csr(self) -> csr_array:
+    def _sparse_matrix(self) -> csr_array:
         return read_only(csr_array(np.array(self.matrix)))
 
 
-def _warn_of_labels(matrix: Any) -> None:
+def _warn_of_named_rows(matrix: Any) -> None:
     """Warn of a DataFrame whose rows have names: a topology knows its clients only by number."""
     if hasattr(matrix, "iloc") and list(matrix.index) != list(range(len(matrix))):
         warnings.warn(

@@ -8,7 +8,7 @@ from typing import ClassVar
 from scipy.sparse import csr_array
 
 from raysim._core.interfaces import Topology
-from raysim.topologies.weights import circulant, kept
+from raysim.topologies.weights import circulant_mixing_matrix, kept
 
 
 @dataclass(frozen=True)
@@ -26,7 +26,7 @@ class StaticExponential(Topology):
 
     def mixing(self, clients: int, round: int) -> csr_array:
         """Return W, which is the same in every round."""
-        return _static(clients)
+        return _static_mixing_matrix(clients)
 
 
 @dataclass(frozen=True)
@@ -46,23 +46,23 @@ class OnePeerExponential(Topology):
 
     def period(self, clients: int) -> int:
         """Return the number of rounds after which the matrices repeat."""
-        return max(1, _powers(clients))
+        return max(1, _ceil_log2(clients))
 
     def mixing(self, clients: int, round: int) -> csr_array:
         """Return W of this round."""
-        return _one_peer(clients, 2 ** (round % self.period(clients)))
+        return _one_peer_mixing_matrix(clients, 2 ** (round % self.period(clients)))
 
 
-def _powers(clients: int) -> int:
+def _ceil_log2(clients: int) -> int:
     """Return ⌈log2 n⌉, the number of powers of two below n."""
     return (clients - 1).bit_length()
 
 
 @kept(8)
-def _static(clients: int) -> csr_array:
-    return circulant(clients, [0, *(2**j for j in range(_powers(clients)))])
+def _static_mixing_matrix(clients: int) -> csr_array:
+    return circulant_mixing_matrix(clients, [0, *(2**j for j in range(_ceil_log2(clients)))])
 
 
 @kept(64)
-def _one_peer(clients: int, shift: int) -> csr_array:
-    return circulant(clients, (0, shift))
+def _one_peer_mixing_matrix(clients: int, shift: int) -> csr_array:
+    return circulant_mixing_matrix(clients, (0, shift))

@@ -14,13 +14,13 @@ import numpy as np
 from scipy.sparse import csr_array
 
 from raysim._core.by_client_name import ClientNames
-from raysim._core.files.tables.name_matching import natural_order
+from raysim._core.files.tables.name_matching import natural_argsort
 from raysim._core.interfaces import Topology
 from raysim._core.plugin import ConfigError, shown
 from raysim._core.warning_categories import DataWarning
 from raysim.topologies.edge_files import edges_in_file
-from raysim.topologies.edge_lists import Node, edges_of
-from raysim.topologies.weights import metropolis, read_only
+from raysim.topologies.edge_lists import Node, to_edge_list
+from raysim.topologies.weights import metropolis_mixing_matrix, read_only
 
 
 @dataclass(frozen=True)
@@ -53,12 +53,12 @@ class Graph(Topology):
         if isinstance(self.edges, (str, os.PathLike)):
             edges = edges_in_file(os.fspath(self.edges))
         else:
-            edges = edges_of(self.edges)
+            edges = to_edge_list(self.edges)
         object.__setattr__(self, "edges", edges)
         super().__post_init__()
 
     def __repr__(self) -> str:
-        return f"Graph({len(self._nodes):,} nodes, {(self._weights.nnz - len(self._nodes)) // 2:,} edges)"
+        return f"Graph({len(self._sorted_nodes):,} nodes, {(self._weights.nnz - len(self._sorted_nodes)) // 2:,} edges)"
 
     def check(self) -> None:
         """Require a connected graph."""
@@ -66,19 +66,21 @@ class Graph(Topology):
 
         parts, part_N = connected_components(self._weights, directed=False)
         if parts > 1:
-            apart = self._nodes[int((part_N != part_N[0]).argmax())]
+            apart = self._sorted_nodes[int((part_N != part_N[0]).argmax())]
             raise ConfigError(
-                f"Graph.edges is not connected: it has {parts} parts, so the nodes {self._nodes[0]!r} and {apart!r} "
+                f"Graph.edges is not connected: it has {parts} parts, "
+                f"so the nodes {self._sorted_nodes[0]!r} and {apart!r} "
                 "never agree. Connect the parts."
             )
 
     def fit(self, clients: int) -> None:
         """Require one node per client."""
-        if len(self._nodes) != clients:
-            may_be_header = self.edges[0] == (0, 1) and len(self._nodes) == clients + 1
+        if len(self._sorted_nodes) != clients:
+            may_be_header = self.edges[0] == (0, 1) and len(self._sorted_nodes) == clients + 1
             hint = " If the first edge, 0,1, is a header from pandas, delete it." if may_be_header else ""
             raise ConfigError(
-                f"Graph.edges has {len(self._nodes):,} nodes, {shown(self._nodes)}, but {clients:,} clients train. "
+                f"Graph.edges has {len(self._sorted_nodes):,} nodes, {shown(self._sorted_nodes)}, "
+                f"but {clients:,} clients train. "
                 f"Give one node for each of them.{hint}"
             )
 
@@ -93,18 +95,18 @@ class Graph(Topology):
         Raises:
             ConfigError: the nodes name some clients, but not all.
         """
-        node_N = roster.rows_in([str(node) for node in self._nodes])
-        if node_N is not None and node_N.max() < len(self._nodes):
+        node_N = roster.rows_in([str(node) for node in self._sorted_nodes])
+        if node_N is not None and node_N.max() < len(self._sorted_nodes):
             matched = copy.copy(self)
-            vars(matched)["_weights"] = self._weights_for([self._nodes[i] for i in node_N])
+            vars(matched)["_weights"] = self._mixing_matrix_for([self._sorted_nodes[i] for i in node_N])
             return matched
-        if not roster.lists or self._nodes == list(range(len(self._nodes))):
-            _warn_of_order(roster)
+        if not roster.lists or self._sorted_nodes == list(range(len(self._sorted_nodes))):
+            _warn_of_client_order(roster)
             return self
         if node_N is not None:
             raise ConfigError(
                 f"Graph.edges has no node for client {roster.label(int(node_N.argmax()))}. Its nodes are "
-                f"{shown(self._nodes)}."
+                f"{shown(self._sorted_nodes)}."
             )
         warnings.warn(
             f"Graph.edges names no client, such as {roster.label(0)}. Its sorted nodes go to the clients in their "
@@ -115,28 +117,28 @@ class Graph(Topology):
         return self
 
     @functools.cached_property
-    def _nodes(self) -> list[Node]:
+    def _sorted_nodes(self) -> list[Node]:
         nodes: set[Any] = {node for edge in self.edges for node in edge}
         names = sorted(node for node in nodes if isinstance(node, str))
-        return [*sorted(nodes.difference(names)), *(names[i] for i in natural_order(names))]
+        return [*sorted(nodes.difference(names)), *(names[i] for i in natural_argsort(names))]
 
     @functools.cached_property
     def _weights(self) -> csr_array:
-        return self._weights_for(self._nodes)
+        return self._mixing_matrix_for(self._sorted_nodes)
 
-    def _weights_for(self, nodes: list[Node]) -> csr_array:
+    def _mixing_matrix_for(self, nodes: list[Node]) -> csr_array:
         """Return W with its rows and columns in the order of these nodes."""
         client = {node: i for i, node in enumerate(nodes)}
         client_E2 = np.array([[client[node] for node in edge] for edge in self.edges])
-        return read_only(metropolis(len(nodes), client_E2[:, 0], client_E2[:, 1]))
+        return read_only(metropolis_mixing_matrix(len(nodes), client_E2[:, 0], client_E2[:, 1]))
 
 
-def _warn_of_order(roster: ClientNames) -> None:
+def _warn_of_client_order(roster: ClientNames) -> None:
     """Warn if the user has given numbered clients in another order than that of their numbers."""
     names = [name for each in roster.lists[:1] for name in each if name]
     if len({re.sub("[0-9]+", "", name) for name in names}) != 1:
         return
-    node = next((node for node, i in enumerate(natural_order(names)) if node != i), None)
+    node = next((node for node, i in enumerate(natural_argsort(names)) if node != i), None)
     if node is not None:
         warnings.warn(
             f"Node {node} of Graph.edges is client {names[node]!r}, since numbered nodes follow the order of the "

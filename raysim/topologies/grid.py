@@ -10,7 +10,7 @@ import numpy as np
 from scipy.sparse import csr_array
 
 from raysim._core.interfaces import Topology
-from raysim.topologies.weights import kept, metropolis
+from raysim.topologies.weights import kept, metropolis_mixing_matrix
 
 
 @dataclass(frozen=True)
@@ -29,7 +29,7 @@ class Grid(Topology):
 
     def mixing(self, clients: int, round: int) -> csr_array:
         """Return W, which is the same in every round."""
-        return _grid(clients)
+        return _grid_mixing_matrix(clients)
 
 
 @dataclass(frozen=True)
@@ -48,29 +48,29 @@ class Torus(Topology):
 
     def mixing(self, clients: int, round: int) -> csr_array:
         """Return W, which is the same in every round."""
-        return _torus(clients)
+        return _torus_mixing_matrix(clients)
 
 
-def sides(clients: int) -> tuple[int, int]:
+def grid_dimensions(clients: int) -> tuple[int, int]:
     """Return rows and columns: the two factors closest to each other, rows ≤ columns."""
     rows = next(r for r in range(math.isqrt(clients), 0, -1) if clients % r == 0)
     return rows, clients // rows
 
 
 @kept(8)
-def _grid(clients: int) -> csr_array:
-    id_RC = np.arange(clients).reshape(sides(clients))
+def _grid_mixing_matrix(clients: int) -> csr_array:
+    id_RC = np.arange(clients).reshape(grid_dimensions(clients))
     a = [id_RC[:, :-1], id_RC[:-1]]
     b = [id_RC[:, 1:], id_RC[1:]]
-    return metropolis(clients, _concat_flat(a), _concat_flat(b))
+    return metropolis_mixing_matrix(clients, _concat_flat(a), _concat_flat(b))
 
 
 @kept(8)
-def _torus(clients: int) -> csr_array:
-    id_RC = np.arange(clients).reshape(sides(clients))
+def _torus_mixing_matrix(clients: int) -> csr_array:
+    id_RC = np.arange(clients).reshape(grid_dimensions(clients))
     beside = np.roll(id_RC, -1, axis=1)
     below = np.roll(id_RC, -1, axis=0)
-    return metropolis(clients, _concat_flat([id_RC, id_RC]), _concat_flat([beside, below]))
+    return metropolis_mixing_matrix(clients, _concat_flat([id_RC, id_RC]), _concat_flat([beside, below]))
 
 
 def _concat_flat(parts: list[np.ndarray]) -> np.ndarray:

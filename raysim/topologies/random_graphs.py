@@ -16,7 +16,7 @@ from scipy.sparse import csr_array
 from raysim._core import streams
 from raysim._core.interfaces import Topology
 from raysim._core.plugin import ConfigError, Count, CountOrZero
-from raysim.topologies.weights import kept, metropolis
+from raysim.topologies.weights import kept, metropolis_mixing_matrix
 
 TRIES = 30
 """Maximum number of draws to get a connected graph."""
@@ -64,7 +64,9 @@ class RandomRegular(Topology):
             raise ConfigError(
                 "RandomRegular.degree is 1, which connects clients only in pairs. Use at least 2, better 3."
             )
-        _require_few(self, clients, clients * d / 2, f"degree {max(1, 2 * MOST['RandomRegular'] // clients)}")
+        _reject_too_many_edges(
+            self, clients, clients * d / 2, f"degree {max(1, 2 * MOST['RandomRegular'] // clients)}"
+        )
         self.mixing(clients, 0)
 
     def mixing(self, clients: int, round: int) -> csr_array:
@@ -95,7 +97,7 @@ class ErdosRenyi(Topology):
         pairs = clients * (clients - 1) / 2
         most = MOST["ErdosRenyi"] / max(pairs, 1)
         digit = 10.0 ** math.floor(math.log10(most) - 1)
-        _require_few(
+        _reject_too_many_edges(
             self, clients, self.probability * pairs, f"probability {digit * math.floor(most / digit):.2g}"
         )
         self.mixing(clients, 0)
@@ -111,7 +113,7 @@ def regular_mixing(topology: RandomRegular, clients: int) -> csr_array:
     import networkx as nx
 
     draw = lambda seed: np.array(nx.random_regular_graph(topology.degree, clients, seed).edges, np.int64)
-    return _draw_connected(
+    return _draw_connected_graph(
         topology, clients, draw, "Use a degree of at least 3, another seed, or Ring for degree 2."
     )
 
@@ -123,10 +125,12 @@ def erdos_renyi_mixing(topology: ErdosRenyi, clients: int) -> csr_array:
     advice = f"Use a larger probability, such as {min(1.0, 2 * np.log(max(clients, 2)) / clients):.2g}."
     if clients * math.exp((clients - 1) * math.log1p(-min(p, 0.999))) > LONELY:
         raise ConfigError(f"{topology} leaves some of {clients:,} clients without a neighbour. {advice}")
-    return _draw_connected(topology, clients, lambda seed: _independent_edges(clients, p, seed), advice)
+    return _draw_connected_graph(
+        topology, clients, lambda seed: _draw_independent_edges(clients, p, seed), advice
+    )
 
 
-def _independent_edges(clients: int, probability: float, seed: int) -> np.ndarray:
+def _draw_independent_edges(clients: int, probability: float, seed: int) -> np.ndarray:
     """Draw edges [E, 2] independently, like networkx's ``fast_gnp_random_graph`` but without its graph.
 
     It skips a geometrically distributed number of pairs from edge to edge (Batagelj, Brandes, Efficient Generation of
@@ -146,7 +150,7 @@ def _independent_edges(clients: int, probability: float, seed: int) -> np.ndarra
     return np.frombuffer(edges, np.int64).reshape(-1, 2)
 
 
-def _require_few(topology: Topology, clients: int, edges: float, most: str) -> None:
+def _reject_too_many_edges(topology: Topology, clients: int, edges: float, most: str) -> None:
     """Refuse a graph that would take too much memory and time."""
     name = type(topology).__name__
     if edges > MOST[name]:
@@ -156,7 +160,7 @@ def _require_few(topology: Topology, clients: int, edges: float, most: str) -> N
         )
 
 
-def _draw_connected(
+def _draw_connected_graph(
     topology: RandomRegular | ErdosRenyi, clients: int, draw: Callable[[int], np.ndarray], advice: str
 ) -> csr_array:
     """Return Metropolis weights of the first connected graph among ``draw(seed)`` for fixed seeds."""
@@ -165,7 +169,7 @@ def _draw_connected(
     for attempt in range(TRIES):
         key = streams.key(topology.seed, "topology", attempt)
         edges = draw(int(key) & 0x7FFFFFFF).reshape(-1, 2)
-        matrix = metropolis(clients, edges[:, 0], edges[:, 1])
+        matrix = metropolis_mixing_matrix(clients, edges[:, 0], edges[:, 1])
         if connected_components(matrix, directed=False, return_labels=False) == 1:
             return matrix
     raise ConfigError(f"None of {TRIES} draws of {topology} with {clients} clients is connected. {advice}")

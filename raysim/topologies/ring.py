@@ -8,7 +8,7 @@ from typing import ClassVar
 from scipy.sparse import csr_array
 
 from raysim._core.interfaces import Topology
-from raysim.topologies.weights import circulant, kept
+from raysim.topologies.weights import circulant_mixing_matrix, kept
 
 
 @dataclass(frozen=True)
@@ -27,7 +27,7 @@ class Ring(Topology):
 
     def mixing(self, clients: int, round: int) -> csr_array:
         """Return W, which is the same in every round."""
-        return _ring(clients)
+        return _ring_mixing_matrix(clients)
 
 
 @dataclass(frozen=True)
@@ -43,14 +43,14 @@ class OneSidedRing(Topology):
 
     def mixing(self, clients: int, round: int) -> csr_array:
         """Return W, which is the same in every round."""
-        return _one_sided_ring(clients)
+        return _one_sided_mixing_matrix(clients)
 
 
 @kept(8)
-def _ring(clients: int) -> csr_array:
-    return circulant(clients, (-1, 0, 1))
+def _ring_mixing_matrix(clients: int) -> csr_array:
+    return circulant_mixing_matrix(clients, (-1, 0, 1))
 
 
 @kept(8)
-def _one_sided_ring(clients: int) -> csr_array:
-    return circulant(clients, (0, 1))
+def _one_sided_mixing_matrix(clients: int) -> csr_array:
+    return circulant_mixing_matrix(clients, (0, 1))

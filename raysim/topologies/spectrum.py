@@ -33,7 +33,12 @@ def beta(topology: Topology, clients: int, round: int = 0) -> float:
     """
     topology.fit(clients)
     matrices = [topology.mixing(clients, round + k) for k in range(period(topology, clients))]
-    return min(1.0, _dense(matrices, clients) if clients <= DENSE else _lanczos(matrices, clients))
+    return min(
+        1.0,
+        _mixing_rate_dense(matrices, clients)
+        if clients <= DENSE
+        else _mixing_rate_lanczos(matrices, clients),
+    )
 
 
 def spectral_gap(topology: Topology, clients: int, round: int = 0) -> float:
@@ -54,14 +59,14 @@ def period(topology: Topology, clients: int) -> int:
     return own(clients)
 
 
-def _dense(matrices: list[csr_array], n: int) -> float:
+def _mixing_rate_dense(matrices: list[csr_array], n: int) -> float:
     product = np.eye(n)
     for W in matrices:
         product = W @ product
     return float(np.linalg.norm(product - 1 / n, 2))
 
 
-def _lanczos(matrices: list[csr_array], n: int) -> float:
+def _mixing_rate_lanczos(matrices: list[csr_array], n: int) -> float:
     """Return the largest singular value of W - 11ᵀ/n by Lanczos iteration on AᵀA, from a fixed start."""
 
     def gram(x: np.ndarray) -> np.ndarray:

@@ -9,7 +9,7 @@ import numpy as np
 from scipy.sparse import csr_array
 
 from raysim._core.interfaces import Topology
-from raysim.topologies.weights import kept, metropolis
+from raysim.topologies.weights import kept, metropolis_mixing_matrix
 
 
 @dataclass(frozen=True)
@@ -26,9 +26,9 @@ class Star(Topology):
 
     def mixing(self, clients: int, round: int) -> csr_array:
         """Return W, which is the same in every round."""
-        return _star(clients)
+        return _star_mixing_matrix(clients)
 
 
 @kept(8)
-def _star(clients: int) -> csr_array:
-    return metropolis(clients, np.zeros(clients, np.int64), np.arange(clients))
+def _star_mixing_matrix(clients: int) -> csr_array:
+    return metropolis_mixing_matrix(clients, np.zeros(clients, np.int64), np.arange(clients))

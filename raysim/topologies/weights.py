@@ -42,7 +42,7 @@ def read_only(matrix: csr_array) -> csr_array:
     return matrix
 
 
-def circulant(clients: int, offsets: Iterable[int]) -> csr_array:
+def circulant_mixing_matrix(clients: int, offsets: Iterable[int]) -> csr_array:
     """Return W [n, n] for clients i that send to i + offset for each offset (0 is itself): w_ij = 1 / #offsets.
 
     Args:
@@ -54,14 +54,14 @@ def circulant(clients: int, offsets: Iterable[int]) -> csr_array:
     """
     offset_D = np.unique(np.fromiter(offsets, np.int64) % clients)
     what = f"The mixing matrix of {clients:,} clients with {len(offset_D)} weights each"
-    memory_estimate.require(what, 40.0 * clients * len(offset_D), "Use fewer clients.")
+    memory_estimate.require_enough_memory(what, 40.0 * clients * len(offset_D), "Use fewer clients.")
     column_ND = np.sort((np.arange(clients)[:, None] - offset_D) % clients, axis=1)
     start = np.arange(clients + 1) * len(offset_D)
     weight = np.full(column_ND.size, 1 / len(offset_D))
     return csr_array((weight, column_ND.ravel(), start), shape=(clients, clients))
 
 
-def metropolis(clients: int, a_E: np.ndarray, b_E: np.ndarray) -> csr_array:
+def metropolis_mixing_matrix(clients: int, a_E: np.ndarray, b_E: np.ndarray) -> csr_array:
     """Return Metropolis weights of an undirected graph: w_ij = 1 / max(d_i, d_j), w_ii = 1 - Σ_j w_ij.
 
     The degree d_i includes the client itself, so no w_ii is 0 (Xiao, Boyd, Lall, A Scheme for Robust Distributed

@@ -213,7 +213,7 @@ def test_on_gpus_most_clients_stay_in_their_share_and_shares_stay_even():
 
 def begun(sim, folder):
     url = f"file://{folder}/run"
-    writer.begin(url, sim.to_yaml())
+    writer.write_new_run_files(url, sim.to_yaml())
     return url
 
 

@@ -16,7 +16,7 @@ import torch
 import raysim as rs
 from raysim._actors import transport
 from raysim._actors.ray_worker_group import RayWorkerGroup
-from raysim._actors.transport import Address, Line, LineListener, pickle_value, wrap_for_ray
+from raysim._actors.transport import ActorSocketClient, ActorSocketServer, Address, pickle_value, wrap_for_ray
 from raysim._clients.broadcast_table import LazyTable, Table
 from raysim._coordinator.prepare import prepare
 from raysim._coordinator.run_driver import drive_run
@@ -50,12 +50,12 @@ def answer(call):
 
 @pytest.fixture
 def listener():
-    return LineListener(answer)
+    return ActorSocketServer(answer)
 
 
 @pytest.fixture
 def line(listener):
-    return Line(listener.address)
+    return ActorSocketClient(listener.address)
 
 
 def test_answers_and_errors(line):
@@ -80,12 +80,12 @@ def test_a_late_answer_is_dropped(line):
 
 def test_only_one_caller_with_the_key_is_answered(listener):
     with pytest.raises(Exception, match="digest"):
-        Line(Address(listener.address.path, b"x" * transport.KEY))
-    Line(listener.address).connection.close()
+        ActorSocketClient(Address(listener.address.path, b"x" * transport.KEY))
+    ActorSocketClient(listener.address).connection.close()
     with pytest.raises(OSError, match=r".*"):
-        Line(listener.address)
+        ActorSocketClient(listener.address)
     with pytest.raises(OSError, match=r".*"):
-        Line(Address("/nowhere", b"key"))
+        ActorSocketClient(Address("/nowhere", b"key"))
 
 
 def test_functions_that_others_cannot_import_are_pickled_by_value():
@@ -116,7 +116,9 @@ def test_both_ends_read_the_arrays_of_the_other(listener, line):
 
 def packed(shared, memory):
     plan = prepare(digits()).plan(0)
-    return transport.Requests(Exchange(len, shared, plan, "sum"), {0: plan}, {0: memory}).pack(None)[0]
+    return transport.ActorRequestPacker(Exchange(len, shared, plan, "sum"), {0: plan}, {0: memory}).pack(
+        None
+    )[0]
 
 
 @pytest.mark.skipif(not hasattr(os, "memfd_create"), reason="no shared memory without names here")
@@ -127,7 +129,7 @@ def test_tables_go_through_shared_memory(listener, line):
     assert not beside
     assert len(call) < 3000
     for table, value in zip(tables, ray.cloudpickle.loads(call).values, strict=False):
-        got = transport.unpack_shared(value, listener.memory, ())
+        got = transport.resolve_array_refs(value, listener.memory, ())
         assert torch.equal(got.rows_GP, rows_GP)
         np.testing.assert_array_equal(got.group_N, table.group_N)
 
@@ -158,7 +160,7 @@ def test_results_are_the_same_without_lines_and_without_room_in_memory(rule, ray
         patch.setattr(transport.SharedMemory, "put", small)
         assert same(expected, conducted(sim.replaced(placement=on(1))))
     assert any(refused)
-    monkeypatch.setattr(Line, "__init__", no_line)
+    monkeypatch.setattr(ActorSocketClient, "__init__", no_line)
     assert same(expected, conducted(sim.replaced(placement=on(2))))
 
 

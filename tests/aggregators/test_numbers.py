@@ -10,7 +10,7 @@ import torch
 
 import raysim as rs
 from raysim._core import streams
-from raysim.aggregators.krum import squares
+from raysim.aggregators.krum import pairwise_squared_distances
 from tests.aggregators.rows import KEY, combined, rows
 
 SHAPES = [(1, 7), (2, 5), (5, 1), (8, 13), (9, 40), (30, 3)]
@@ -102,7 +102,7 @@ def test_krum_is_precise_despite_offsets_and_huge_rows(common, far):
     np.testing.assert_allclose(got, expected, rtol=1e-6)
     honest = x_CP[4:].double()
     exact_CC = (honest[:, None] - honest[None]).square().sum(2).fill_diagonal_(math.inf)
-    torch.testing.assert_close(squares(x_CP)[4:, 4:], exact_CC, rtol=1e-9, atol=0)
+    torch.testing.assert_close(pairwise_squared_distances(x_CP)[4:, 4:], exact_CC, rtol=1e-9, atol=0)
     assert (got == x_CP[4:]).all(1).any()
 
 

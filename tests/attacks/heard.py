@@ -6,7 +6,7 @@ import numpy as np
 import torch
 
 import raysim as rs
-from raysim._coordinator.run_driver import coordinator_of
+from raysim._coordinator.run_driver import start_standalone_coordinator
 from raysim._core import streams
 from tests.support.experiments import digits
 
@@ -53,7 +53,7 @@ def some(*uplink, **changes):
 
 def received(sim, function, *more, rounds=3, **how):
     """Return what the server receives from a client function that is called with the initial model and these values."""
-    coordinator = coordinator_of(sim)
+    coordinator = start_standalone_coordinator(sim)
     server = coordinator.server
     found = []
     for round in range(rounds):

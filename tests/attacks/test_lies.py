@@ -7,7 +7,7 @@ import pytest
 import torch
 
 import raysim as rs
-from raysim._coordinator.invariants.run_rounds import play
+from raysim._coordinator.invariants.run_rounds import run_all_rounds
 from raysim._coordinator.prepare import prepare
 from raysim._coordinator.worker_group import LocalWorkerGroup
 from raysim.rules.averaging import local_update
@@ -204,5 +204,7 @@ def test_bits_do_not_depend_on_hosts():
     hostile += (rs.attacks.Mimic(hostile=(7,)), rs.compressors.Feedback(rs.compressors.TopK(fraction=0.1)))
     sim = some(*hostile, rule=rs.rules.Scaffold(), rounds=4)
     ready = prepare(sim)
-    one, two = (play(ready, fleet) for fleet in (LocalWorkerGroup(ready.setup), Hosts(ready.setup, 2)))
+    one, two = (
+        run_all_rounds(ready, fleet) for fleet in (LocalWorkerGroup(ready.setup), Hosts(ready.setup, 2))
+    )
     invariants.assert_same(one, two)

@@ -7,8 +7,8 @@ import pytest
 import torch
 from hypothesis import given, settings, strategies as st
 
-from raysim._clients.batches import Batches, ShardedSet, whole
-from raysim._clients.round_plan import Shards, blocks_by_actor, cohort_ids, plan_round
+from raysim._clients.batches import Batches, ShardedTrainingSet, whole
+from raysim._clients.round_plan import Shards, assign_blocks_to_actors, plan_round, sample_cohort_ids
 from raysim._core import streams
 from raysim._core.local_training import Local
 from raysim.optimizers import SGD
@@ -18,7 +18,7 @@ def stack(sizes, local, width=None, seed=0):
     """Batches of clients with those sizes; example e of the training set is the number e."""
     shards = Shards(np.concatenate([[0], np.cumsum(sizes)]))
     n = int(shards.start_N[-1])
-    examples = ShardedSet(torch.arange(n, dtype=torch.float32)[:, None], torch.arange(n), shards)
+    examples = ShardedTrainingSet(torch.arange(n, dtype=torch.float32)[:, None], torch.arange(n), shards)
     ids = plan_round(local, shards, np.arange(len(sizes)), 0, 100).ids_C
     key_C = streams.key(seed, 0, "client", torch.from_numpy(ids))
     return Batches(local, examples, ids, key_C, width), ids, shards
@@ -98,7 +98,7 @@ def test_whole_pads_with_weight_zero():
 def test_cohorts_are_uniform_and_without_replacement():
     counts = np.zeros(20)
     for r in range(300):
-        ids = cohort_ids(3, r, 20, 5)
+        ids = sample_cohort_ids(3, r, 20, 5)
         assert len(np.unique(ids)) == 5
         counts[ids] += 1
     assert ((counts - 75) ** 2 / (300 * 0.25 * 0.75)).sum() < 45
@@ -118,7 +118,7 @@ def test_actors_get_all_blocks_in_order(sizes, block, actors):
     assert (np.diff(steps) <= 0).all()
     assert sorted(p.ids_C) == list(range(len(sizes)))
     assert max(np.diff(p.bounds)) <= block
-    cut = blocks_by_actor(p, local, shards, actors)
+    cut = assign_blocks_to_actors(p, local, shards, actors)
     assert cut[0][0] == 0
     assert cut[-1][1] == p.blocks
     assert all(a[1] == b[0] for a, b in itertools.pairwise(cut))

@@ -10,7 +10,7 @@ from torch import nn
 from torch.nn import functional as F
 
 import raysim as rs
-from raysim._clients.neural_network.running_statistics import row_of
+from raysim._clients.neural_network.running_statistics import trained_state_tensors
 from raysim._coordinator.coordinator import Coordinator
 from raysim._coordinator.prepare import prepare
 from raysim._coordinator.worker_group import LocalWorkerGroup
@@ -52,7 +52,9 @@ class Nested(ModelWithKinds):
             narrow = network(hidden, self.norm)
             columns = []
             first = 0
-            for wide, own in zip(row_of(module).values(), row_of(narrow).values(), strict=True):
+            for wide, own in zip(
+                trained_state_tensors(module).values(), trained_state_tensors(narrow).values(), strict=True
+            ):
                 numbers = first + torch.arange(wide.numel()).view(wide.shape)
                 columns.append(numbers[corner(own)].flatten())
                 first += wide.numel()
@@ -81,14 +83,14 @@ def finished(sim):
 
 def trained(wide, client, norm):
     narrow = network(HIDDEN_N[client], norm)
-    for name, tensor in row_of(narrow).items():
-        tensor.data.copy_(row_of(wide)[name].data[corner(tensor)])
+    for name, tensor in trained_state_tensors(narrow).items():
+        tensor.data.copy_(trained_state_tensors(wide)[name].data[corner(tensor)])
     optimizer = torch.optim.SGD(narrow.parameters(), lr=0.2)
     for _ in range(2):
         optimizer.zero_grad()
         F.cross_entropy(narrow(X[SHARES[client]]), Y[SHARES[client]]).backward()
         optimizer.step()
-    return row_of(narrow)
+    return trained_state_tensors(narrow)
 
 
 def plain_loop(ready):
@@ -96,14 +98,14 @@ def plain_loop(ready):
     wide = copy.deepcopy(ready.setup.module)
     for round in range(sim.rounds):
         models = {client: trained(wide, client, sim.model.norm) for client in ready.plan(round).ids_C}
-        for name, tensor in row_of(wide).items():
+        for name, tensor in trained_state_tensors(wide).items():
             total = torch.zeros_like(tensor)
             weight = torch.zeros_like(tensor)
             for client, model in models.items():
                 total[corner(model[name])] += SIZES[client] * model[name].data
                 weight[corner(model[name])] += SIZES[client]
             tensor.data.copy_(torch.where(weight > 0, total / weight, tensor.data))
-    return torch.cat([tensor.data.flatten() for tensor in row_of(wide).values()])
+    return torch.cat([tensor.data.flatten() for tensor in trained_state_tensors(wide).values()])
 
 
 class MeanOfModels(Rule):

@@ -9,11 +9,11 @@ from torch import nn
 from torch.utils.data import DataLoader, TensorDataset
 
 import raysim as rs
-from raysim._clients.batches import Batches, ShardedSet
-from raysim._clients.datasets.epoch_position import order_keys
+from raysim._clients.batches import Batches, ShardedTrainingSet
+from raysim._clients.datasets.epoch_position import epoch_shuffle_keys
 from raysim._clients.round_plan import Shards
 from raysim._coordinator.audit.schedule import Auditor
-from raysim._coordinator.rounds.first_message import FirstMessage
+from raysim._coordinator.rounds.first_message import FirstMessageCost
 from raysim._experiment import config
 from tests.rules.test_invariants import RULES
 from tests.support.experiments import digits
@@ -44,7 +44,7 @@ def numbered(**fields):
 @pytest.fixture
 def taken(monkeypatch):
     """The examples that are gathered for training, in their order. The form ``loop`` gathers no padding."""
-    seen, take, measure = [], ShardedSet.take, FirstMessage.of
+    seen, take, measure = [], ShardedTrainingSet.take, FirstMessageCost.of
 
     def watched(examples, index, *args, **kwargs):
         seen.extend(index.tolist() if len(examples.y) == len(OWNER) else ())
@@ -56,8 +56,8 @@ def taken(monkeypatch):
         del seen[before:]
         return message
 
-    monkeypatch.setattr(ShardedSet, "take", watched)
-    monkeypatch.setattr(FirstMessage, "of", unwatched)
+    monkeypatch.setattr(ShardedTrainingSet, "take", watched)
+    monkeypatch.setattr(FirstMessageCost, "of", unwatched)
     monkeypatch.setattr(Auditor, "check", lambda *_, **__: None)  # it takes batches too
     return seen
 
@@ -186,8 +186,10 @@ def test_a_corpus_is_seen_once_across_a_resume(tmp_path):
 
 def test_memory_does_not_grow_with_a_clients_examples():
     shards, ids_C = Shards(np.array([0, 10**12])), np.array([0])
-    batches = Batches(across(), ShardedSet(torch.empty(0), torch.empty(0), shards), ids_C, torch.tensor([0]))
-    last = batches.from_batch(across(), ids_C, np.array([10**12 // 4 - 1]), order_keys(0, ids_C, ""))
+    batches = Batches(
+        across(), ShardedTrainingSet(torch.empty(0), torch.empty(0), shards), ids_C, torch.tensor([0])
+    )
+    last = batches.from_batch(across(), ids_C, np.array([10**12 // 4 - 1]), epoch_shuffle_keys(0, ids_C, ""))
     assert len(last.index_KCB.unique()) == 8
     assert last.index_KCB.max() < 10**12
 

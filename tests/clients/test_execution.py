@@ -10,11 +10,11 @@ from torch import nn
 
 import raysim as rs
 from raysim._clients.backends import Backend, compiled
-from raysim._clients.backends.block_size import choose_block
+from raysim._clients.backends.block_size import choose_block_size
 from raysim._clients.round_plan import plan_round
-from raysim._clients.worker import ClientWorker, Setup
-from raysim._coordinator.run_driver import coordinator_of
-from raysim._exchange.channel.block_reply import reply
+from raysim._clients.worker import ClientWorker, WorkerSetup
+from raysim._coordinator.run_driver import start_standalone_coordinator
+from raysim._exchange.channel.block_reply import run_exchange_on_worker
 from raysim._exchange.channel.exchange import Exchange
 from tests.support.experiments import arrays, digits, same
 
@@ -84,7 +84,7 @@ def test_auto_stacks_only_several_small_clients(width, batch, clients, norm, for
     )
     local, partition = rs.Local(MOMENTUM, steps=2, batch_size=batch), rs.partitions.IID(clients)
     sim = digits(model=rs.models.Custom(net), local=local, partition=partition, cohort=None)
-    assert coordinator_of(sim.replaced(execution=rs.Execution())).prepared.backend == form
+    assert start_standalone_coordinator(sim.replaced(execution=rs.Execution())).prepared.backend == form
 
 
 def test_fastest_is_one_of_the_forms(tmp_path, monkeypatch):
@@ -99,7 +99,7 @@ def test_timing_a_form_does_not_change_the_run():
     sim = digits(rounds=2)
     with warnings.catch_warnings():
         warnings.simplefilter("ignore")
-        coordinator = coordinator_of(sim)
+        coordinator = start_standalone_coordinator(sim)
     for form in ("loop", "stacked", "inplace"):
         seconds = coordinator.worker_group.worker.time_backend(form, coordinator.prepared.plan(0))
         assert 0 < seconds < 60
@@ -155,14 +155,18 @@ def test_training_continues_with_smaller_stacks_when_memory_runs_out(monkeypatch
 def test_blocks_divide_a_cohort_among_up_to_four_actors():
     for cohort in (16, 64, 100, 1000, 10_000):
         for P in (100, 4_810, 50_890, 2_000_000):
-            block = choose_block(cohort, P, "cpu")
+            block = choose_block_size(cohort, P, "cpu")
             assert 1 <= block <= cohort
             assert -(-cohort // block) >= 4
-    assert choose_block(3, 100, "cpu") == 3
-    assert choose_block(1000, 100, "cuda", most=10**6) == 1000
-    assert choose_block(1000, 1 << 19, "cuda", most=10**6) == 500  # a gigabyte of rows
-    assert choose_block(1000, 1 << 24, "cuda", most=10**6) == choose_block(1000, 100, "cuda", most=10) == 250
-    assert choose_block(1000, 100, "cpu", most=10) == 10
+    assert choose_block_size(3, 100, "cpu") == 3
+    assert choose_block_size(1000, 100, "cuda", most=10**6) == 1000
+    assert choose_block_size(1000, 1 << 19, "cuda", most=10**6) == 500  # a gigabyte of rows
+    assert (
+        choose_block_size(1000, 1 << 24, "cuda", most=10**6)
+        == choose_block_size(1000, 100, "cuda", most=10)
+        == 250
+    )
+    assert choose_block_size(1000, 100, "cpu", most=10) == 10
 
 
 def test_frozen_parameters_do_not_change(tmp_path):
@@ -189,7 +193,7 @@ def test_an_update_is_what_training_changed(form, optimizer, steps):
     )
     dataset, shards = sim.load()
     module = sim.initial_model(dataset)
-    host = ClientWorker(Setup(dataset, shards, module, sim.local, sim.seed, form))
+    host = ClientWorker(WorkerSetup(dataset, shards, module, sim.local, sim.seed, form))
     start_P = host.network.initial()
 
     def both(cohort, x_P):
@@ -201,7 +205,7 @@ def test_an_update_is_what_training_changed(form, optimizer, steps):
         return trained - x_P, changed
 
     plan = plan_round(sim.local, shards, np.arange(30), 0, 5)
-    rows = reply(host, Exchange(both, (start_P,), plan, "rows")).rows
+    rows = run_exchange_on_worker(host, Exchange(both, (start_P,), plan, "rows")).rows
     assert len(rows) == 6
     for expected, got in rows:
         torch.testing.assert_close(got, expected, atol=1e-6, rtol=1e-5)

@@ -46,7 +46,7 @@ def test_clients_that_never_take_part_need_no_memory(monkeypatch):
 
 
 def test_expected_number_of_clients_in_a_run():
-    assert memory_estimate.visitors(1000, 1000, 1) == 1000
-    assert memory_estimate.visitors(1000, 1, 1) == 1
-    assert memory_estimate.visitors(100, 50, 2) == 75  # half of the other half
-    assert memory_estimate.visitors(100, 10, 10_000) == 100
+    assert memory_estimate.expected_distinct_clients(1000, 1000, 1) == 1000
+    assert memory_estimate.expected_distinct_clients(1000, 1, 1) == 1
+    assert memory_estimate.expected_distinct_clients(100, 50, 2) == 75  # half of the other half
+    assert memory_estimate.expected_distinct_clients(100, 10, 10_000) == 100

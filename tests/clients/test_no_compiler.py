@@ -26,4 +26,4 @@ def test_a_gpu_without_triton_or_a_compiler_is_known_where_it_is(missing, named,
     monkeypatch.delenv("CC", raising=False)
     monkeypatch.setattr("importlib.util.find_spec", lambda name: None if missing == name else object())
     monkeypatch.setattr("shutil.which", lambda name: None)
-    assert named in compiled.lacks_triton()
+    assert named in compiled.missing_triton_message()

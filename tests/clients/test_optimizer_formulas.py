@@ -6,7 +6,7 @@ import pytest
 import torch
 
 import raysim as rs
-from raysim._clients.optimizer_formulas import Velocity, as_sgd, is_plain
+from raysim._clients.optimizer_formulas import Velocity, as_sgd_formula, is_plain
 from raysim._core.interfaces import Optimizer
 from raysim._core.plugin import Rate
 from tests.support.experiments import digits
@@ -71,7 +71,7 @@ class UnitLength(Optimizer):
     ids=repr,
 )
 def test_as_sgd(optimizer, formula):
-    assert as_sgd(optimizer) == formula
+    assert as_sgd_formula(optimizer) == formula
     assert is_plain(optimizer) == (formula == Velocity())
 
 

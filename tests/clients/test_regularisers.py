@@ -8,7 +8,7 @@ import torch
 
 import raysim as rs
 from raysim._clients.regularisers import Pull, Term, correction, proximal
-from raysim._coordinator.run_driver import coordinator_of
+from raysim._coordinator.run_driver import start_standalone_coordinator
 from tests.support.experiments import arrays, digits
 from tests.support.personal_models import workers_of
 
@@ -136,7 +136,7 @@ def played(form, optimizer, kind, **local):
         local=rs.Local(optimizer_of(rs.optimizers, optimizer)(), **fields),
         execution=rs.Execution(form=form, block=4),
     )
-    coordinator = coordinator_of(sim)
+    coordinator = start_standalone_coordinator(sim)
     server = coordinator.server
     clients = coordinator.clients(plan=coordinator.prepared.plan(0))
     x_CP = clients.rows(trained, server.x_P, kind)

@@ -8,15 +8,20 @@ import pytest
 from hypothesis import given, settings, strategies as st
 
 import raysim as rs
-from raysim._clients.backends.block_size import choose_block, idle_actors, shares_of, without_work
+from raysim._clients.backends.block_size import (
+    choose_block_size,
+    count_work_shares,
+    idle_actor_advice,
+    idle_actors_and_best_block,
+)
 from raysim._clients.round_plan import (
+    PerClientOverrides,
     Shards,
-    Tasks,
-    blocks_by_actor,
-    cohort_ids,
+    assign_blocks_to_actors,
     number_of_blocks,
+    plan_async_round,
     plan_round,
-    plan_tasks,
+    sample_cohort_ids,
 )
 from raysim._core.local_training import Local
 from raysim.optimizers import SGD
@@ -31,7 +36,7 @@ def shards(sizes):
 
 def work(plan, data, actors):
     """Each actor's part of the work, as a multiple of the mean."""
-    parts = [plan.part(*run) for run in blocks_by_actor(plan, EPOCH, data, actors)]
+    parts = [plan.part(*run) for run in assign_blocks_to_actors(plan, EPOCH, data, actors)]
     done = np.array([EPOCH.work_of(data.sizes_N[part.ids_C]).sum() for part in parts])
     return done * actors / done.sum()
 
@@ -41,8 +46,10 @@ def work(plan, data, actors):
 def test_every_gpu_has_an_equal_share(cohort, actors):
     """The largest client has some fifty times as many steps as the smallest."""
     data = shards(np.ceil(np.random.default_rng(0).lognormal(3, 1, cohort)))
-    block = choose_block(cohort, 100, "cuda")
-    plan = plan_round(EPOCH, data, np.arange(cohort), 0, block, shares=shares_of("cuda", actors, None))
+    block = choose_block_size(cohort, 100, "cuda")
+    plan = plan_round(
+        EPOCH, data, np.arange(cohort), 0, block, shares=count_work_shares("cuda", actors, None)
+    )
     sizes = np.diff(plan.bounds)
     assert plan.blocks % actors == 0
     assert sizes.max() <= min(256, sizes.min() + 1)
@@ -70,7 +77,7 @@ def test_any_clients_in_any_shares(sizes, block, shares, neighbours, draw):
         assert np.array_equal(found.weight_C, data.sizes_N[found.ids_C])
         for a, b in itertools.pairwise(found.bounds):
             assert (np.diff(EPOCH.steps_of(data.sizes_N[found.ids_C[a:b]])) <= 0).all()
-        runs = blocks_by_actor(found, EPOCH, data, shares)
+        runs = assign_blocks_to_actors(found, EPOCH, data, shares)
         assert (runs[0][0], runs[-1][1], len(runs)) == (0, found.blocks, shares)
         if len(ids):
             largest = block if found is plan else int(np.diff(plan.bounds).max())
@@ -81,45 +88,50 @@ def test_any_clients_in_any_shares(sizes, block, shares, neighbours, draw):
 def test_arrivals_at_a_rule_that_does_not_wait():
     """Ten clients are done; the cohort, and so the largest block, is far larger."""
     data, ids = shards(np.arange(1, 101)), np.arange(0, 100, 10)
-    plan = plan_tasks(EPOCH, data, ids, 0, 100, Tasks(start_C=ids % 3), shares=8)
+    plan = plan_async_round(EPOCH, data, ids, 0, 100, PerClientOverrides(start_C=ids % 3), shares=8)
     assert work(plan, data, 8).min() > 0
 
 
 def test_the_busiest_actor_has_as_little_as_possible():
     data = shards([40, 4, 4, 4])
     plan = plan_round(EPOCH, data, np.arange(4), 0, 1)
-    assert [blocks_by_actor(plan, EPOCH, data, actors) for actors in (2, 4)] == [
+    assert [assign_blocks_to_actors(plan, EPOCH, data, actors) for actors in (2, 4)] == [
         [(0, 1), (1, 4)],
         [(0, 1), (1, 2), (2, 3), (3, 4)],
     ]
-    assert [begin for begin, end in blocks_by_actor(plan, EPOCH, data, 8) if end > begin] == [0, 1, 2, 3]
+    assert [begin for begin, end in assign_blocks_to_actors(plan, EPOCH, data, 8) if end > begin] == [
+        0,
+        1,
+        2,
+        3,
+    ]
 
 
 def test_a_block_for_idle_actors():
     """16 actors and 4 blocks; nothing to gain with fewer clients than actors."""
-    idle, block = idle_actors(100, 25, 16)
+    idle, block = idle_actors_and_best_block(100, 25, 16)
     assert idle == 12
-    assert idle_actors(100, block, 16)[0] == 0
-    assert idle_actors(3, 3, 4) == (3, 3)
-    assert idle_actors(100, 25, 4)[0] == 0
+    assert idle_actors_and_best_block(100, block, 16)[0] == 0
+    assert idle_actors_and_best_block(3, 3, 4) == (3, 3)
+    assert idle_actors_and_best_block(100, 25, 4)[0] == 0
 
 
 def test_advice_for_clients_of_unequal_size_keeps_half_of_the_actors_busy():
     sizes = np.ceil(np.random.default_rng(0).lognormal(3.4, 1, 10_000)).astype(np.int64)
     data = Shards(np.concatenate([[0], np.cumsum(sizes)]))
-    said = without_work(1000, 50, "cpu", 256, work_N=EPOCH.work_of(sizes))
+    said = idle_actor_advice(1000, 50, "cpu", 256, work_N=EPOCH.work_of(sizes))
     block, actors = (int(re.search(rf"{field}=(\d+)", said)[1]) for field in ("block", "actors"))
 
     def loads(actors, round):
-        plan = plan_round(EPOCH, data, cohort_ids(0, round, 10_000, 1000), round, block)
-        runs = blocks_by_actor(plan, EPOCH, data, actors)
+        plan = plan_round(EPOCH, data, sample_cohort_ids(0, round, 10_000, 1000), round, block)
+        runs = assign_blocks_to_actors(plan, EPOCH, data, actors)
         return [sizes[plan.ids_C[plan.bounds[a] : plan.bounds[b]]].sum() for a, b in runs]
 
     few, all_of_them = (np.array([loads(number, r) for r in range(10)]) for number in (actors, 256))
     assert few.mean() / few.max(1).mean() > 0.7
     assert few.max(1).mean() < 1.3 * all_of_them.max(1).mean()
-    assert "share a block" in without_work(1000, 50, "cpu", 20, work_N=EPOCH.work_of(sizes))
-    assert not without_work(1000, 50, "cpu", 20)
+    assert "share a block" in idle_actor_advice(1000, 50, "cpu", 20, work_N=EPOCH.work_of(sizes))
+    assert not idle_actor_advice(1000, 50, "cpu", 20)
 
 
 def test_dropouts_among_clients_with_models_of_their_own():

@@ -17,12 +17,12 @@ from tests.cluster.launchers import FOLDER
 from tests.support.experiments import digits
 
 if os.environ.get("RAYSIM_TEST_NO_LINES"):  # as between machines, though the nodes of this test are on one
-    from raysim._actors.transport import Line
+    from raysim._actors.transport import ActorSocketClient
 
     def refuse(*_):
         raise OSError
 
-    Line.__init__ = refuse
+    ActorSocketClient.__init__ = refuse
 
 PATIENCE = 300.0  # seconds for anything that another process does
 

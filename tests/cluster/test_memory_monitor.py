@@ -6,7 +6,7 @@ import numpy as np
 import pytest
 
 import raysim as rs
-from raysim._jobs.event_reporting import report_job
+from raysim._jobs.event_reporting import job_reporting_context
 from raysim._jobs.hardware_description import Hardware
 from raysim._jobs.runner import PoolRunner
 from tests.cluster.fake_cloud import SAID, FakeCloud, node_type
@@ -27,7 +27,7 @@ def run_job(address, folder):
                 print(line, file=file)
 
     runner = PoolRunner(rs.Placement(address=address), Hardware(most=2))
-    with report_job("sweep", "", tell=tell), runner.active():
+    with job_reporting_context("sweep", "", tell=tell), runner.active():
         print(SAID, runner.each(lambda _: runner.call(train), range(3)))
 
 

@@ -3,7 +3,7 @@
 import pytest
 
 import raysim as rs
-from raysim._coordinator.legacy.format_5_rules import wrong_rules_in_format_5
+from raysim._coordinator.legacy.format_5_rules import format_5_rule_bugs
 from raysim._coordinator.prepare import prepare
 from tests.rules.test_loss_invariants import experiment
 
@@ -31,6 +31,6 @@ ESTIMATED = {"evaluation": rs.Evaluation(statistics="reestimated")}
     ],
 )
 def test_the_fault_is_named(rule, task, before_head, changes, fault):
-    found = list(wrong_rules_in_format_5(prepare(experiment(rule, task, before_head, **changes))))
+    found = list(format_5_rule_bugs(prepare(experiment(rule, task, before_head, **changes))))
     assert len(found) == bool(fault)
     assert fault in "".join(found)

@@ -6,7 +6,7 @@ import warnings
 import pytest
 
 import raysim as rs
-from raysim._coordinator.legacy.reader_corrections import wrong_augmentation_in_format_4
+from raysim._coordinator.legacy.reader_corrections import format_4_augmentation_bugs
 from raysim._experiment.storage import manifest
 from tests.exchange.clock.test_nothing_is_free import SGD, experiment, frozen_body, plain
 from tests.losses.test_ignored_tokens import Tagger, X, Y
@@ -50,7 +50,9 @@ def test_the_warning_names_the_fault(changes, fault, tmp_path):
     simulation.run(tmp_path)
     assert not said(2)
     for file in tmp_path.glob("checkpoints/*/manifest.json"):
-        file.write_text(json.dumps(manifest.with_digest(json.loads(file.read_text()) | {"format": 4})))
+        file.write_text(
+            json.dumps(manifest.add_format_and_digest(json.loads(file.read_text()) | {"format": 4}))
+        )
     text = said(3)
     assert fault in text
     assert bool(text) == bool(fault)
@@ -63,4 +65,4 @@ def test_augment_after_a_transform(transformed):
     rows = datasets.DatasetDict(train=datasets.Dataset.from_dict({"x": [[0.0]], "y": [0]}))
     rows = rows.with_transform(dict) if transformed else rows
     data = rs.data.HuggingFace(dataset=rows, x="x", y="y", augment=(rs.augmentations.RandomFlip(),))
-    assert len(list(wrong_augmentation_in_format_4(data))) == transformed
+    assert len(list(format_4_augmentation_bugs(data))) == transformed

@@ -6,7 +6,7 @@ from importlib import import_module
 import pytest
 
 import raysim as rs
-from raysim.devices.table_files import table_of
+from raysim.devices.table_files import read_device_table
 from raysim.old_names import OldName
 from tests.support.experiments import digits
 
@@ -45,4 +45,4 @@ def test_row_numbers_with_an_empty_last_column_are_a_warning(tmp_path):
     """The third release read the first cells as an index, and the fourth as clients."""
     (tmp_path / "fleet.csv").write_text("client,latency,note\n0,0,0.5,\n1,1,0.7,\n")
     with pytest.warns(UserWarning, match="row numbers"):
-        table_of(str(tmp_path / "fleet.csv"))
+        read_device_table(str(tmp_path / "fleet.csv"))

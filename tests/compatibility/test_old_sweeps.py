@@ -110,7 +110,7 @@ def test_the_runs_of_a_probe_are_found(old, name, monkeypatch):
     monkeypatch.setattr(
         run_cache.RunCache, "_read_cached", lambda _, file, __: found.append(file) or read(file)
     )
-    found, read, kept = [], run_cache._metrics, set(Path(name).glob("tried/*.parquet"))
+    found, read, kept = [], run_cache._read_metrics, set(Path(name).glob("tried/*.parquet"))
     with warnings.catch_warnings():
         warnings.filterwarnings("ignore", ".*(reported other costs|chosen on test examples|in every round)")
         assert call("regimes", "regimes.yaml", "--folder", name) == 0

@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from raysim._core.plugin import Plugin
-from raysim._core.user_code.fingerprint import first_home
+from raysim._core.user_code.fingerprint import legacy_module_for_digest
 from tests.compatibility.surface import PACKAGES, call, choices, columns, commands, offered, own_members
 
 RELEASES = sorted(Path(__file__).parent.glob("offered_*.json"))
@@ -170,7 +170,7 @@ def test_a_move_keeps_the_digests_of_code_that_names_the_moved_class():
             if (
                 code
                 and thing.__module__.startswith("raysim")
-                and name not in offered.get(first_home(thing), ())
+                and name not in offered.get(legacy_module_for_digest(thing), ())
             ):
                 elsewhere.add(name)
     assert elsewhere == {"Augmentation"}  # the record has it only where a page imported it; it has not moved

@@ -7,7 +7,7 @@ import pytest
 import torch
 
 import raysim as rs
-from raysim._coordinator.run_driver import coordinator_of
+from raysim._coordinator.run_driver import start_standalone_coordinator
 from tests.compressors.examples import ALL
 from tests.compressors.senders import P, largest, rows, sender
 from tests.support.experiments import digits
@@ -130,7 +130,9 @@ def told(cohort, x_P):
 
 def received(compressor, rounds=6, block=3):
     """Yield what the server receives in each round, by client; a third of the clients take part."""
-    coordinator = coordinator_of(digits(uplink=(compressor,), execution=rs.Execution(block=block)))
+    coordinator = start_standalone_coordinator(
+        digits(uplink=(compressor,), execution=rs.Execution(block=block))
+    )
     server = coordinator.server
     for number in range(rounds):
         clients = coordinator.clients(server)

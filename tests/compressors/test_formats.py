@@ -55,13 +55,13 @@ def test_every_float_of_eight_bits_is_that_of_torch(format):
     values = torch.arange(128, dtype=torch.uint8).view(EIGHT[format]).float()
     values = values[values.isfinite()]
     assert small.largest == values.max()
-    assert torch.equal(small.magnitudes(torch.arange(len(values), dtype=torch.int32)), values)
+    assert torch.equal(small.decode_magnitudes(torch.arange(len(values), dtype=torch.int32)), values)
     x = around(values).clamp(max=small.largest)
     assert torch.equal(small.nearest(x.clone()), x.to(EIGHT[format]).view(torch.uint8).int())
 
 
 def test_ties_of_four_bits():
-    nearest = lambda name, x: FORMATS[name].magnitudes(FORMATS[name].nearest(torch.tensor(x))).tolist()
+    nearest = lambda name, x: FORMATS[name].decode_magnitudes(FORMATS[name].nearest(torch.tensor(x))).tolist()
     assert nearest("e2m1", [0.25, 0.75, 1.25, 1.75, 2.5, 3.5, 5.0]) == [0, 1, 1, 2, 2, 4, 4]
     assert nearest("e3m0", [0.125, 0.375, 0.75, 1.5, 3.0, 6.0, 12.0]) == [0, 0.5, 1, 2, 4, 8, 16]
 

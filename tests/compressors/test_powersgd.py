@@ -6,7 +6,7 @@ import torch
 
 import raysim as rs
 from raysim._core import streams
-from raysim.compressors.powersgd import orthonormal
+from raysim.compressors.powersgd import orthonormalise_rows
 from tests.compressors.senders import SHAPES, in_blocks, rows, sender
 from tests.support.experiments import digits
 
@@ -139,7 +139,7 @@ def test_a_matrix_of_lower_rank_is_exact_and_keeps_all_directions(true):
 def test_gram_schmidt_is_orthonormal_for_almost_dependent_rows():
     base = matrix_rows(6, 1, 50)
     near = torch.stack([base, base + 1e-3 * matrix_rows(6, 1, 50, 1), matrix_rows(6, 1, 50, 2), base], 1)
-    out = orthonormal(near.clone())
+    out = orthonormalise_rows(near.clone())
     expected = torch.diag(torch.tensor([1.0, 1, 1, 0])).expand(6, 4, 4)
     torch.testing.assert_close(out @ out.transpose(1, 2), expected, rtol=1e-5, atol=1e-5)
     torch.testing.assert_close(out[:, 0], base / base.norm(dim=1, keepdim=True))

@@ -55,7 +55,7 @@ def test_both_selections_agree(case):
     rank_CP = torch.tensor(rank)
     expected = [sorted(np.argsort(-np.array(r), kind="stable")[:k].tolist()) for r in rank]
     assert exact_topk.largest(rank_CP, k).tolist() == expected
-    assert exact_topk.by_topk(rank_CP, k).tolist() == expected
+    assert exact_topk.select_with_torch_topk(rank_CP, k).tolist() == expected
 
 
 def test_selection_does_not_depend_on_pieces(monkeypatch):

@@ -60,7 +60,7 @@ def rays_own():
 
 def test_the_dashboard_draws_what_raysim_exports_and_what_ray_has():
     ours = {name for name in names() if name.startswith("ray_raysim")}
-    assert ours == ray_metrics.exported_names()  # and nothing that is exported is left out
+    assert ours == ray_metrics.prometheus_metric_names()  # and nothing that is exported is left out
     assert {name for name in names() - ours if "gpus" in name or "gram" in name} <= rays_own()
 
 
@@ -155,7 +155,7 @@ def test_a_run_on_ray_is_scraped_with_all_that_the_dashboard_draws():
     with socket.socket() as s:
         s.bind(("127.0.0.1", 0))
         port = str(s.getsockname()[1])
-    ours = ray_metrics.exported_names()
+    ours = ray_metrics.prometheus_metric_names()
     every = ours | {name for name in names() if "gpus" not in name and "gram" not in name}
     root = str(Path(__file__).parents[2])
     env = os.environ | {"PYTHONPATH": os.pathsep.join([root, os.environ.get("PYTHONPATH", "")])}

@@ -13,8 +13,8 @@ import numpy as np
 import pytest
 
 import raysim as rs
-from raysim._clients.datasets.file_array import in_file
-from raysim._clients.datasets.row_file import SamePath
+from raysim._clients.datasets.file_array import memmap_as_file_array
+from raysim._clients.datasets.row_file import FixedPathResolver
 from raysim._core.interfaces import DataError
 from tests.coordinator.client_actors import KEPT, conducted, on
 from tests.support.experiments import same
@@ -80,7 +80,7 @@ def test_actors_open_the_files_themselves(ray_session, tmp_path, files):
 
 
 @dataclass(frozen=True)
-class SeenBy(SamePath):
+class SeenBy(FixedPathResolver):
     """A file that only one process sees."""
 
     pid: int
@@ -95,6 +95,6 @@ class SeenBy(SamePath):
 def test_an_actor_that_does_not_see_the_file_says_where(ray_session, tmp_path):
     np.save(tmp_path / "x.npy", X)
     place = SeenBy(str(tmp_path / "x.npy"), os.getpid())
-    x = in_file(np.load(tmp_path / "x.npy", mmap_mode="r"), place)
+    x = memmap_as_file_array(np.load(tmp_path / "x.npy", mmap_mode="r"), place)
     with pytest.raises(DataError, match=re.escape(f"No file at {tmp_path}/gone.npy on {platform.node()}")):
         conducted(experiment(rs.data.Arrays(x, Y, x, Y), placement=on(1)))

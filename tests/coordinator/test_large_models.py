@@ -19,14 +19,14 @@ from torch import nn
 import raysim as rs
 from raysim._actors import transport
 from raysim._actors.between_nodes import BetweenNodes
-from raysim._actors.column_slices import add_sums
+from raysim._actors.column_slices import add_sums_in_tree
 from raysim._clients.hardware import memory_estimate
-from raysim._clients.rows.row_store import RowStore
+from raysim._clients.rows.row_store import ClientRowStore
 from raysim._coordinator.preparation import peak_memory
 from raysim._coordinator.prepare import prepare
-from raysim._coordinator.run_driver import coordinator_of
+from raysim._coordinator.run_driver import start_standalone_coordinator
 from raysim._core.plugin import ConfigError
-from raysim._exchange.channel.exchange import Tree, sums_sent
+from raysim._exchange.channel.exchange import SummationTree, count_partial_sums_sent
 from raysim._experiment.storage import checkpoint, row_files
 from raysim._experiment.storage.manifest import CheckpointError
 from raysim._report.events import Ready
@@ -36,7 +36,7 @@ from tests.support.experiments import same
 
 WIDTHS = (1024, 4096, 1024, 10)
 VECTOR = 4 * sum((a + 1) * b for a, b in itertools.pairwise(WIDTHS))
-CASE = large_models.Case(workers=4, batch=2)
+CASE = large_models.LargeModelCase(workers=4, batch=2)
 
 
 def experiment(rule="diloco", rounds=2):
@@ -81,7 +81,7 @@ def test_a_run_with_checkpoints_holds_only_the_vectors_that_it_needs(rule, vecto
 
 
 def test_the_copies_of_a_network_share_their_initial_parameters():
-    run = coordinator_of(experiment())
+    run = start_standalone_coordinator(experiment())
     modules = (run.prepared.setup.module, run.prepared.network.module, run.worker_group.worker.network.module)
     before = run.prepared.initial()
     run.step()
@@ -98,7 +98,7 @@ def test_a_job_that_is_too_small_is_refused_before_the_network_is_called(monkeyp
 
 def test_a_run_that_does_not_fit_is_refused_and_one_that_may_not_is_warned(monkeypatch):
     sim = experiment()
-    needed = peak_memory.footprint(prepare(sim), 0)
+    needed = peak_memory.estimate_peak_memory(prepare(sim), 0)
     assert needed.counted - peak_memory.LIBRARIES - peak_memory.PROCESS == pytest.approx(
         15 * VECTOR, rel=0.01
     )
@@ -129,15 +129,15 @@ def test_actors_give_the_same_bits_also_after_resuming(tmp_path):
 @pytest.mark.parametrize("blocks", [1, 2, 5, 8, 13])
 def test_sums_have_the_same_bits_however_they_are_grouped_and_are_only_read(blocks):
     leaves = np.random.default_rng(0).normal(size=(blocks, 50)).astype(np.float32)
-    before, tree = leaves.copy(), Tree(blocks)
+    before, tree = leaves.copy(), SummationTree(blocks)
     for block, leaf in enumerate(leaves):
         tree.add((0, block), (torch.tensor(leaf),))
     for nodes in range(1, blocks + 1):
         runs = [np.flatnonzero(np.arange(blocks) * nodes // blocks == node) for node in range(nodes)]
-        trees = [add_sums([{(0, int(b)): (leaves[b],)} for b in run], blocks) for run in runs]
+        trees = [add_sums_in_tree([{(0, int(b)): (leaves[b],)} for b in run], blocks) for run in runs]
         sums = [{node: (value.numpy(),) for node, (value,) in own.nodes.items()} for own in trees]
-        assert sum(map(len, sums)) == sums_sent(blocks, nodes)
-        ((total,),) = add_sums(reversed(sums), blocks).unshared_nodes().values()
+        assert sum(map(len, sums)) == count_partial_sums_sent(blocks, nodes)
+        ((total,),) = add_sums_in_tree(reversed(sums), blocks).unshared_nodes().values()
         assert torch.equal(total, tree.total()[0])
         total.zero_()
         np.testing.assert_array_equal(leaves, before)
@@ -180,10 +180,10 @@ def test_a_stored_model_is_sent_again_only_if_a_bit_has_changed():
 
 def some_rows():
     """Rows of several types, which take several pieces, and which not all clients have."""
-    store, generator = RowStore(), torch.Generator().manual_seed(0)
-    store.checkout(np.array([7, 2, 5, 0]), "wide", torch.randn(4, 400_001, generator=generator))
-    store.checkout(np.array([5, 3]), "flags", torch.tensor([[True, False, True], [False, False, True]]))
-    store.checkout(np.array([2]), "count", torch.tensor([3]))
+    store, generator = ClientRowStore(), torch.Generator().manual_seed(0)
+    store.checkout_rows(np.array([7, 2, 5, 0]), "wide", torch.randn(4, 400_001, generator=generator))
+    store.checkout_rows(np.array([5, 3]), "flags", torch.tensor([[True, False, True], [False, False, True]]))
+    store.checkout_rows(np.array([2]), "count", torch.tensor([3]))
     return store
 
 
@@ -195,15 +195,15 @@ def test_files_of_rows_are_those_of_safetensors(tmp_path):
         np.testing.assert_array_equal(theirs[f"holds.{name}"], held)
         np.testing.assert_array_equal(theirs[f"row.{name}"], rows, strict=True)
     for given in (file, safetensors.numpy.save(theirs), checkpoint.rows_packed(store)):
-        other = RowStore()
-        np.testing.assert_array_equal(checkpoint.load_rows(other, [given], 8), ids)
+        other = ClientRowStore()
+        np.testing.assert_array_equal(checkpoint.load_client_state_rows(other, [given], 8), ids)
         np.testing.assert_equal(other.peek(ids), store.peek(ids))
 
 
 @pytest.mark.parametrize("kept", [0, 4, 20, -1])
 def test_a_file_of_rows_that_is_cut_short_is_refused(kept, tmp_path):
     content = io.BytesIO()
-    row_files.write(some_rows(), content)
+    row_files.write_row_file(some_rows(), content)
     (tmp_path / "rows").write_bytes(content.getvalue()[:kept])
     with pytest.raises(CheckpointError, match="cannot be read"):
-        checkpoint.load_rows(RowStore(), [tmp_path / "rows"], 8)
+        checkpoint.load_client_state_rows(ClientRowStore(), [tmp_path / "rows"], 8)

@@ -9,7 +9,7 @@ import pytest
 import raysim as rs
 from raysim._coordinator.launch import drive
 from raysim._coordinator.run_driver import drive_run
-from raysim._coordinator.run_folder.writer import begin
+from raysim._coordinator.run_folder.writer import write_new_run_files
 from raysim._experiment.storage.manifest import CheckpointError
 from tests.coordinator import refusing
 from tests.coordinator.client_actors import KEPT, on
@@ -47,7 +47,7 @@ def test_a_full_disk_of_client_actors(tmp_path):
     full, folder = tmp_path / "full", tmp_path / "run"
     full.touch()
     sim = experiment(full=str(full))
-    begin(folder, "# Not complete: rule exists in Python only.")
+    write_new_run_files(folder, "# Not complete: rule exists in Python only.")
     with pytest.raises(CheckpointError, match=r"round 3 .*No space left.*round 2 is intact"):
         drive_run(sim, folder)
     assert not list(folder.rglob("*.tmp"))

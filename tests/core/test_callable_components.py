@@ -7,7 +7,7 @@ import pytest
 from torch import nn
 
 import raysim as rs
-from raysim._core.callable_components import part_class_for
+from raysim._core.callable_components import component_class_for
 from raysim._core.plugin import field_types
 from raysim.data.user_data import OwnData
 from raysim.models.custom import OwnNetwork
@@ -31,11 +31,17 @@ def net(width: int = 3, scale: float = 1, depth=2, act=nn.ReLU, sizes=[1, 2], pa
 
 
 def layers(**fields):
-    return list(part_class_for(net, OwnNetwork, fields)(**fields).build(None))
+    return list(component_class_for(net, OwnNetwork, fields)(**fields).build(None))
 
 
 def test_parameters_are_fields():
-    assert list(field_types(part_class_for(net, OwnNetwork))) == ["width", "scale", "depth", "sizes", "pair"]
+    assert list(field_types(component_class_for(net, OwnNetwork))) == [
+        "width",
+        "scale",
+        "depth",
+        "sizes",
+        "pair",
+    ]
     assert layers() == ["width=3", "scale=1_0", "depth=2", "act=ReLU", "sizes=[1, 2]", "pair=(1, 2)"]
     assert layers(width=4, bias=False)[-1] == "bias=False"  # any other keyword, as it takes them
     assert layers(act=nn.Tanh)[3] == "act=Tanh"
@@ -45,7 +51,7 @@ def test_parameters_are_fields():
 
 
 def test_they_compare_copy_and_pickle_like_other_parts():
-    model = part_class_for(net, OwnNetwork, ["bias"])(width=4, bias=False)
+    model = component_class_for(net, OwnNetwork, ["bias"])(width=4, bias=False)
     for other in (copy.deepcopy(model), pickle.loads(pickle.dumps(model))):
         assert other == model
         assert type(other) is type(model)
@@ -54,13 +60,13 @@ def test_they_compare_copy_and_pickle_like_other_parts():
 
 def test_some_parameters_cannot_be_fields():
     with refused("'load'"):
-        part_class_for(lambda load: None, OwnData)
+        component_class_for(lambda load: None, OwnData)
     with refused("'x'"):
-        part_class_for(lambda x, /: None, OwnData)
+        component_class_for(lambda x, /: None, OwnData)
     for name in ("check", "thing", "a-b", "lambda", 3):
         with refused(f"net .*{name!r}"):
-            part_class_for(net, OwnNetwork, [name])
-    assert not field_types(part_class_for(lambda name="adult", *, build=1: None, OwnNetwork))
+            component_class_for(net, OwnNetwork, [name])
+    assert not field_types(component_class_for(lambda name="adult", *, build=1: None, OwnNetwork))
 
 
 @pytest.mark.parametrize("form", [tuple, dict, "pairs", "function"])

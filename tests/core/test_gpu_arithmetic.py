@@ -48,7 +48,7 @@ def _read(function):
 def own_settings(monkeypatch):
     """Let the CPU pass for a GPU, and undo what a test sets."""
     monkeypatch.setattr(gpu_arithmetic, "GPUS", ("cpu",))
-    before = gpu_arithmetic._Settings()
+    before = gpu_arithmetic._SavedTorchSettings()
     before.restore()
     yield
     before.restore()

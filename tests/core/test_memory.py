@@ -79,10 +79,10 @@ def test_the_size_check_does_not_change_a_network(monkeypatch):
 
 
 def test_other_errors_pass_unchanged():
-    with pytest.raises(ValueError, match="mine"), memory_estimate.explained("It", "Do."):
+    with pytest.raises(ValueError, match="mine"), memory_estimate.explain_out_of_memory("It", "Do."):
         raise ValueError("mine")
     said = r"It is too large for this machine \(out of memory\). Do."
-    with pytest.raises(rs.ConfigError, match=said), memory_estimate.explained("It", "Do."):
+    with pytest.raises(rs.ConfigError, match=said), memory_estimate.explain_out_of_memory("It", "Do."):
         raise MemoryError
 
 

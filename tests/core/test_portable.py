@@ -10,7 +10,11 @@ from pathlib import Path
 import pytest
 import torch
 
-from raysim._clients.hardware.hardware_fingerprint import difference, kernels, unlike
+from raysim._clients.hardware.hardware_fingerprint import (
+    actor_mismatch_warning,
+    kernel_change_warning,
+    kernels,
+)
 from raysim._core.machine import portable_kernels
 
 pytestmark = pytest.mark.slow
@@ -123,13 +127,13 @@ def test_square_roots(monkeypatch):
 
 def test_different_machines_are_named():
     now = kernels()
-    assert difference(now, now) is None
-    text = difference({**now, "torch": "2.9.1", "processor": "Another"}, now)
+    assert kernel_change_warning(now, now) is None
+    text = kernel_change_warning({**now, "torch": "2.9.1", "processor": "Another"}, now)
     assert f"torch 2.9.1 -> {torch.__version__}" in text
     assert "processor Another -> " in text
     assert "RAYSIM_PORTABLE=1" in text
-    assert unlike([now, now]) is None
-    assert unlike([]) is None
-    text = unlike([now, now, {**now, "processor": "Another"}])
+    assert actor_mismatch_warning([now, now]) is None
+    assert actor_mismatch_warning([]) is None
+    text = actor_mismatch_warning([now, now, {**now, "processor": "Another"}])
     assert "different kernels" in text
     assert "-> Another" in text

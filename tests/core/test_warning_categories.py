@@ -15,9 +15,9 @@ from raysim._clients.hardware import threads
 from raysim._coordinator.listeners.events import EventLog
 from raysim._core.files.tables.table_errors import DATES, TableError, TableWarning
 from raysim._core.warning_categories import GpuMemoryWarning, WarningRecord
-from raysim._experiment.rule_checks import warn_of_unread
+from raysim._experiment.rule_checks import warn_of_unused_fields
 from raysim._jobs import hardware_choice, local_capacity
-from raysim._jobs.study.validation import without_trial_warnings
+from raysim._jobs.study.validation import suppress_trial_warnings
 from raysim._report.events import Warned
 from tests.tuning.parts import LR, Leaky, tiny, training
 
@@ -91,7 +91,7 @@ def test_a_display_follows_only_filters_on_raysims_categories(capsys):
 def test_a_full_gpu_is_a_resource_warning_until_a_run_reports_it():
     assert issubclass(GpuMemoryWarning, ResourceWarning)
     log = EventLog()
-    with log.warnings_added():
+    with log.forward_warnings():
         warnings.warn("full", GpuMemoryWarning, stacklevel=1)
     logged = json.loads(json.dumps(dict(log.events[0])))
     assert logged == {"kind": "warning", "text": "full", "category": "PerformanceWarning"}
@@ -129,11 +129,11 @@ class Pulled(rs.parts.Rule):
 def test_a_search_hides_unused_fields_only_where_it_may_have_switched_them_off():
     switched_off = tiny(rule=Pulled(pull=0.0, every=2))
     with pytest.warns(rs.UnusedFieldWarning):
-        warn_of_unread(switched_off)
-    with without_trial_warnings():  # the suite makes all other warnings errors
-        warn_of_unread(switched_off)
+        warn_of_unused_fields(switched_off)
+    with suppress_trial_warnings():  # the suite makes all other warnings errors
+        warn_of_unused_fields(switched_off)
         with pytest.raises(rs.UnusedFieldWarning):
-            warn_of_unread(tiny(rule=Pulled(every=2)))
+            warn_of_unused_fields(tiny(rule=Pulled(every=2)))
 
 
 def test_the_manual_lists_every_public_category():

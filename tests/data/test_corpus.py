@@ -13,8 +13,8 @@ from torch.nn import functional as F
 
 import raysim as rs
 from raysim._clients.batches import Batches
-from raysim._clients.datasets.examples_on_disk import examples_of
-from raysim._clients.datasets.lazy_permutation import ComputedOrder, shuffled_at
+from raysim._clients.datasets.examples_on_disk import load_training_set
+from raysim._clients.datasets.lazy_permutation import LazyPermutation, permutation_values_at
 from raysim._clients.hardware import memory_estimate
 from raysim._clients.round_plan import Shards
 from raysim._core.files import file_paths
@@ -201,9 +201,9 @@ def test_fields_that_do_not_fit(tmp_path):
 
 def test_lists_of_paths_are_beside_the_experiments_file(tmp_path):
     paths = [raw(tmp_path / name, tokens()) for name in ("a.bin", "b.bin")]
-    data = file_paths.anchor_paths(corpus(["a.bin", "b.bin"]), tmp_path)
+    data = file_paths.resolve_paths_in_folder(corpus(["a.bin", "b.bin"]), tmp_path)
     assert data == corpus(paths)
-    assert file_paths.paths(data) == list(map(str, paths))
+    assert file_paths.paths_in_experiment(data) == list(map(str, paths))
     assert file_paths.with_moved_paths(corpus([tmp_path / "gone" / "a.bin", paths[1]]), data) == data
 
 
@@ -221,15 +221,15 @@ def test_a_compressed_text(tmp_path):
 
 @pytest.mark.parametrize("size", [1, 2, 15, 16, 17, 1000, 40_001])
 def test_a_computed_order_has_every_number_once(size):
-    order = np.asarray(ComputedOrder(size, key=size))
+    order = np.asarray(LazyPermutation(size, key=size))
     np.testing.assert_array_equal(np.sort(order), np.arange(size))
-    np.testing.assert_array_equal(ComputedOrder(size, key=size)[size // 2 :], order[size // 2 :])
+    np.testing.assert_array_equal(LazyPermutation(size, key=size)[size // 2 :], order[size // 2 :])
 
 
 @pytest.mark.parametrize("size", [5, 20])
 def test_computed_orders_begin_with_every_pair_equally_often(size):
     keys = rs.parts.streams.bits(rs.parts.streams.key(0), 40_000).numpy()
-    first, second = shuffled_at(np.arange(2)[:, None], size, keys)
+    first, second = permutation_values_at(np.arange(2)[:, None], size, keys)
     counts = np.bincount(first * size + second, minlength=size**2)[~np.eye(size, dtype=bool).ravel()]
     chi_square = ((counts - counts.mean()) ** 2).sum() / counts.mean()
     assert chi_square < len(counts) + 4 * (2 * len(counts)) ** 0.5
@@ -292,7 +292,7 @@ def test_an_epoch_has_each_window_once_in_a_new_order(tmp_path):
     local, ids = rs.Local(rs.optimizers.SGD(lr=1), epochs=2, batch_size=4), np.array([1, 0])
     assert shards.sizes_N[ids].tolist() == [29, 28]
     both, alone = (
-        Batches(local, examples_of(dataset, shards), ids[a:], torch.tensor([5, 6])[a:]) for a in (0, 1)
+        Batches(local, load_training_set(dataset, shards), ids[a:], torch.tensor([5, 6])[a:]) for a in (0, 1)
     )
     assert torch.equal(both.index_KCB[:14, 1], alone.index_KCB[:, 0])
     first, second = both.index_KCB[:, 0][both.weight_CKB[0] > 0].view(2, 29).tolist()
@@ -301,7 +301,7 @@ def test_an_epoch_has_each_window_once_in_a_new_order(tmp_path):
 
 
 def test_batches_are_drawn_from_more_windows_than_memory_could_order(data):
-    examples = examples_of(data.load(), Shards(np.array([0, 10**15])))
+    examples = load_training_set(data.load(), Shards(np.array([0, 10**15])))
     local = rs.Local(rs.optimizers.SGD(lr=1), steps=100, batch_size=10)
     drawn = Batches(local, examples, np.array([0]), torch.tensor([5])).index_KCB
     assert len(drawn.unique()) == 1000

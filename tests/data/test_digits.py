@@ -33,7 +33,7 @@ def test_training_and_test_images_make_up_the_whole_set():
 
 
 def test_scikit_learns_own_reader_gives_the_same_bits(monkeypatch):
-    read = digits._images.__wrapped__
+    read = digits._load_pixels_and_labels.__wrapped__
     x, y = read()
     monkeypatch.setattr("importlib.util.find_spec", lambda name: None)  # so that its file is not found
     again_x, again_y = read()

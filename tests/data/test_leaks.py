@@ -10,7 +10,7 @@ import torch
 from torch.utils.data import DataLoader, Dataset, Subset, SubsetRandomSampler, TensorDataset
 
 import raysim as rs
-from raysim.data.common.duplicate_rows import count_leaked, find_pooled
+from raysim.data.common.duplicate_rows import count_leaked_test_rows, find_pooled_files
 
 _RNG = np.random.default_rng(0)
 X, Y = _RNG.normal(size=(300, 200)).astype(np.float32), _RNG.integers(2, size=300)
@@ -82,7 +82,7 @@ def test_every_source_is_checked(source, shared, tmp_path, monkeypatch):
 @pytest.mark.parametrize(("share", "copies"), [(1, 1), (1, 3), (0.3, 1)])
 def test_copies_from_before_the_split_are_found(share, copies):
     row_n = np.random.default_rng(0).permutation([*range(1000), *[*range(int(1000 * share))] * copies])
-    assert count_leaked(row_n[200:], row_n[:200]) == np.isin(row_n[:200], row_n[200:]).sum()
+    assert count_leaked_test_rows(row_n[200:], row_n[:200]) == np.isin(row_n[:200], row_n[200:]).sum()
 
 
 def test_independent_draws_raise_no_alarm():
@@ -90,5 +90,5 @@ def test_independent_draws_raise_no_alarm():
     for rows, patterns, skew in itertools.product((60, 300, 5000), (4, 30, 200, 2000, 50_000), (0, 0.7, 1.5)):
         chance_K = np.arange(1.0, patterns + 1) ** -skew
         for row_n in rng.choice(patterns, (20, rows), p=chance_K / chance_K.sum()):
-            assert not count_leaked(row_n[rows // 5 :], row_n[: rows // 5])
-            assert not find_pooled(np.split(row_n, [rows // 4, rows // 2]))
+            assert not count_leaked_test_rows(row_n[rows // 5 :], row_n[: rows // 5])
+            assert not find_pooled_files(np.split(row_n, [rows // 4, rows // 2]))

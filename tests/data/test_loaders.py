@@ -12,9 +12,9 @@ from torch.utils import data as td
 import raysim as rs
 from raysim._clients.datasets.evaluation_sets import CLIENTS_TEST, TEST, VALIDATION
 from raysim._clients.worker import ClientWorker
-from raysim._coordinator.legacy.corrections import wrong_in_format_4
+from raysim._coordinator.legacy.corrections import format_4_bugs
 from raysim._coordinator.prepare import prepare
-from raysim._exchange.evaluation.held_out import who_trains
+from raysim._exchange.evaluation.held_out import training_client_mask
 from raysim._experiment.storage.provenance import comparable_yaml
 from raysim._tools.planning.dry_run import dry_run
 from raysim.data import Loaders, TorchDataset
@@ -162,7 +162,7 @@ def test_clients_keep_their_other_loaders_when_some_are_unseen(seed):
     data = Loaders(LOADERS, LOADERS[1], tests, LOADERS[::-1])
     sim = experiment(data, evaluation=rs.Evaluation(unseen=0.3, function=train), seed=seed)
     assert opened(sim, TEST, None) is LOADERS[1]
-    for client, given in enumerate(np.flatnonzero(who_trains(sim.evaluation, sim.load()[1], seed))):
+    for client, given in enumerate(np.flatnonzero(training_client_mask(sim.evaluation, sim.load()[1], seed))):
         assert opened(sim, "train", client) is LOADERS[given]
         assert opened(sim, CLIENTS_TEST, client) is tests[given]
         assert opened(sim, VALIDATION, client) is LOADERS[2 - given]
@@ -253,7 +253,7 @@ def test_torch_dataset_keeps_each_clients_drop_last():
     sim = experiment(data, local=rs.Local(train=train, batch_size=4))
     assert [len(x) for x, _ in opened(sim, "train", 0)] == [4]
     assert [len(x) for x, _ in opened(sim, "train", 1)] == [4, 4, 1]
-    assert "drop_last" in " ".join(wrong_in_format_4(prepare(sim)))
+    assert "drop_last" in " ".join(format_4_bugs(prepare(sim)))
 
 
 def test_another_batch_size_warns():

@@ -31,7 +31,7 @@ def test_workers_share_one_copy_for_each_seed(kind, file, monkeypatch):
     expected = [sim.load()[0] for sim in sims]
     if kind == "no room":
         monkeypatch.setattr(shared_cache, "MEMORY_SHARE", 0)
-    with job_input_cache.keep_inputs() as kept:
+    with job_input_cache.cache_job_inputs() as kept:
         for sim, data in zip(sims * 2, expected * 2, strict=True):
             job_input_cache.CURRENT.set(copy.deepcopy(kept))  # as a worker gets it
             found = sim.load()[0]
@@ -43,12 +43,12 @@ def test_workers_share_one_copy_for_each_seed(kind, file, monkeypatch):
 
 
 def test_each_caller_hears_the_warnings():
-    with job_input_cache.keep_inputs():
+    with job_input_cache.cache_job_inputs():
         with warnings.catch_warnings():
             warnings.simplefilter("ignore")
-            shared_cache.make_once("a", lambda: warnings.warn("odd rows", stacklevel=1))
+            shared_cache.compute_once_per_job("a", lambda: warnings.warn("odd rows", stacklevel=1))
         with pytest.warns(UserWarning, match="odd rows"):
-            shared_cache.make_once("a", pytest.fail)
+            shared_cache.compute_once_per_job("a", pytest.fail)
 
 
 def test_a_study_reads_once_to_run_and_once_to_be_read(file, tmp_path, monkeypatch, blank_figures):

@@ -228,8 +228,8 @@ def test_a_function_of_undeclared_length_reads_new_epochs_and_their_labels():
 def test_looked_up_orders_are_the_computed_ones(size):
     key_E, place_n = np.array([3, -7, 2**62]), np.tile(np.arange(size), 40)
     which_n = np.arange(len(place_n)) % 3
-    found = lazy_permutation.shuffled_by_few_keys(place_n, size, key_E, which_n)
-    assert (found == lazy_permutation.shuffled_at(place_n, size, key_E[which_n])).all()
+    found = lazy_permutation.permutation_values_few_keys(place_n, size, key_E, which_n)
+    assert (found == lazy_permutation.permutation_values_at(place_n, size, key_E[which_n])).all()
 
 
 def test_the_data_exist_once():

@@ -6,7 +6,7 @@ import numpy as np
 import pandas as pd
 import pytest
 
-from raysim.devices.table_files import column_of, numbers_of, table_of
+from raysim.devices.table_files import column_to_floats, find_column, read_device_table
 
 PLAIN = "client,start,end\n0,1,2.5\n1,3,4\n2,5,6\n"
 FILES = {
@@ -34,9 +34,12 @@ def test_the_same_columns(name, tmp_path):
     with (
         pytest.warns(UserWarning, match="name of a row") if "row names" in name else contextlib.nullcontext()
     ):
-        source, client_n = table_of(str(file)).source, table_of(str(file)).written_n
+        source, client_n = (
+            read_device_table(str(file)).source,
+            read_device_table(str(file)).written_device_ids_n,
+        )
     np.testing.assert_array_equal(client_n, right.client)
     for column in ("start", "end"):
         np.testing.assert_array_equal(
-            numbers_of(source, column_of(source, column), empty=True), right[column]
+            column_to_floats(source, find_column(source, column), empty=True), right[column]
         )

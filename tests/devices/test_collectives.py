@@ -6,7 +6,7 @@ import torch
 from torch import nn
 
 import raysim as rs
-from raysim._exchange.clock.devices import bandwidth_of, column_at
+from raysim._exchange.clock.devices import bandwidth_column_name, parse_bandwidth_column
 from tests.support.experiments import arrays, same
 
 R, C, D = rs.rules, rs.compressors, rs.devices
@@ -179,7 +179,7 @@ def test_each_bandwidth_has_the_time_of_a_run_at_it(rule, collectives, tmp_path)
 
 @pytest.mark.parametrize("rate", [0.5, 999, 1e3, 56e3, 1.25e8, 1e11, 4e15])
 def test_columns_name_their_bandwidth(rate):
-    assert bandwidth_of(column_at(rate)) == pytest.approx(rate)
+    assert parse_bandwidth_column(bandwidth_column_name(rate)) == pytest.approx(rate)
 
 
 @pytest.mark.parametrize(

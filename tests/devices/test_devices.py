@@ -9,7 +9,7 @@ from raysim._core import streams
 from raysim._core.server import ServerState
 from raysim._exchange.clock.base_classes import NEVER, SECOND, Availability, Distribution
 from raysim._exchange.clock.client_times import ClientTimes
-from raysim._exchange.clock.in_flight_clients import Flight
+from raysim._exchange.clock.in_flight_clients import InFlightQueue
 from raysim._experiment import config
 from tests.support.experiments import digits
 
@@ -186,7 +186,7 @@ def test_a_million_devices_take_little_memory():
     )
     local, N = rs.Local(optimizer=rs.optimizers.SGD(lr=0.1), steps=1, batch_size=1), 1_000_000
     times = ClientTimes(devices, local, 0, np.ones(N, np.int64))
-    flight = Flight(times, 1000, *np.full((2, N), SECOND))
+    flight = InFlightQueue(times, 1000, *np.full((2, N), SECOND))
     flight.begin(np.arange(1000), ServerState())
     flight.take(100, 0)
     in_rounds = bytes_each(times, N)

@@ -3,7 +3,7 @@
 import pandas as pd
 import pytest
 
-from raysim.devices.table_files import column_of, table_of
+from raysim.devices.table_files import find_column, read_device_table
 
 
 @pytest.mark.parametrize("orient", ["index", "columns"])
@@ -11,6 +11,6 @@ from raysim.devices.table_files import column_of, table_of
 def test_keys_name_the_devices(names, orient, tmp_path):
     frame = pd.DataFrame({"up_kbps": range(1, len(names) + 1), "down_kbps": 900, "battery": 0.5}, names)
     frame.to_json(tmp_path / "links.json", orient=orient)
-    table = table_of(str(tmp_path / "links.json"))
+    table = read_device_table(str(tmp_path / "links.json"))
     assert list(table.names) == names
-    assert list(column_of(table.source, "up")) == list(frame["up_kbps"])
+    assert list(find_column(table.source, "up")) == list(frame["up_kbps"])

@@ -7,7 +7,7 @@ import pandas as pd
 import pytest
 
 import raysim as rs
-from raysim._clients.client_names import Roster
+from raysim._clients.client_names import ClientRoster
 from raysim._exchange.clock.base_classes import NEVER, SECOND
 from raysim._exchange.clock.client_times import ClientTimes
 from tests.support.experiments import digits
@@ -21,7 +21,7 @@ def table(folder, text, name="table.csv"):
 
 
 def times(clients, names=None, **devices):
-    roster = Roster.of_trainers(np.ones(clients, bool), names)
+    roster = ClientRoster.from_training_clients(np.ones(clients, bool), names)
     local = rs.Local(optimizer=rs.optimizers.SGD(lr=0.1), steps=1)
     return ClientTimes(rs.Devices(**devices), local, 0, np.ones(clients, np.int64), roster)
 

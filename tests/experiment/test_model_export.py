@@ -10,14 +10,14 @@ from safetensors.torch import load_file
 from torch import nn
 
 import raysim as rs
-from raysim._clients.neural_network.export import given_inputs, save_network
-from raysim._clients.neural_network.export_check import onnx_reader
+from raysim._clients.neural_network.export import convert_user_inputs, save_network
+from raysim._clients.neural_network.export_check import load_onnx_model
 from raysim._core.files.atomic_writes import staged_file, staged_folder
 from raysim.data.tables.program_check import require_same_predictions
 from tests.data.tables.sales_data import sales, simulation
 from tests.support.experiments import digits
 
-FEW = lambda: given_inputs(np.arange(10.0).reshape(5, 2))
+FEW = lambda: convert_user_inputs(np.arange(10.0).reshape(5, 2))
 
 
 class Remembering(nn.Module):
@@ -61,7 +61,7 @@ def test_large_weights_move_with_their_program(tmp_path, monkeypatch):
     monkeypatch.setattr("raysim._clients.neural_network.export._WHOLE", 0)
     save_network(net := nn.Linear(2, 500), tmp_path / "a.onnx", FEW)
     assert sorted(file.name for file in tmp_path.iterdir()) == ["a.onnx", "a.onnx.data"]
-    (name,), run = onnx_reader(tmp_path / "a.onnx")
+    (name,), run = load_onnx_model(tmp_path / "a.onnx")
     np.testing.assert_allclose(run({name: FEW()[""].numpy()})[0], net(FEW()[""]).detach(), atol=1e-5)
 
 

@@ -13,9 +13,9 @@ import raysim as rs
 from raysim._core.warning_categories import WarningRecord
 from raysim._experiment.storage import file_io
 from raysim._jobs.event_reporting import (
+    job_reporting_context,
     listen_to_jobs,
     notify,
-    report_job,
     report_start,
     report_wait,
     report_warning,
@@ -91,7 +91,7 @@ def test_regimes_count_their_runs(tmp_path, monkeypatch):
 def test_only_a_jobs_own_file_is_replaced(tmp_path):
     file = tmp_path / FILE
     file.write_text('{"mine": 1}')
-    with report_job("study", "s"):
+    with job_reporting_context("study", "s"):
         report_start(tmp_path)
     assert file.read_text() == '{"mine": 1}'
     with refused("it holds progress.json"):
@@ -102,7 +102,7 @@ def test_only_a_jobs_own_file_is_replaced(tmp_path):
 
 
 def test_a_job_leaves_the_file_to_a_later_one(tmp_path):
-    with report_job("study", "s"):
+    with job_reporting_context("study", "s"):
         report_start(tmp_path)
         later = replace(read_progress(tmp_path), started=time.time() + 1)
         (tmp_path / FILE).write_text(later.to_json())
@@ -123,7 +123,7 @@ def test_the_file_has_the_error_of_a_failed_job(tmp_path):
 
 def test_notices_and_warnings_come_once_by_either_way(recwarn):
     lines = []
-    with report_job("study", "s", tell=lines.append):
+    with job_reporting_context("study", "s", tell=lines.append):
         for _ in range(2):
             notify("a notice")
             notify("a lost run", may_recur=True)

@@ -17,8 +17,8 @@ import raysim as rs
 from raysim._clients.hardware import memory_estimate, threads
 from raysim._coordinator.worker_group import HostLost
 from raysim._jobs import hardware_choice, local_capacity, local_workers, worker_pool
-from raysim._jobs.event_reporting import report_job
-from raysim._jobs.hardware_choice import ManyRuns, choose_hardware
+from raysim._jobs.event_reporting import job_reporting_context
+from raysim._jobs.hardware_choice import JobWorkload, choose_hardware
 from raysim._jobs.hardware_description import Hardware
 from raysim._jobs.runner import PoolRunner
 from tests.jobs.test_any_order import JOBS, require_same, tuned
@@ -35,7 +35,7 @@ def four_cores(monkeypatch, earlier_patches_ignored):
 
 
 def processes(sim=LONG, stacks=6, **fields):
-    return choose_hardware(ManyRuns(sim.placement, iter([[sim]] * stacks), stacks, **fields)).most
+    return choose_hardware(JobWorkload(sim.placement, iter([[sim]] * stacks), stacks, **fields)).most
 
 
 def test_cores_runs_memory_and_the_user_limit_the_processes(four_cores, monkeypatch):
@@ -80,7 +80,7 @@ def test_the_pool_survives_its_calls_and_leaves_no_process(four_cores, monkeypat
     monkeypatch.delenv("OMP_NUM_THREADS", raising=False)
     lines = []
     runner = PoolRunner(rs.Placement(), Hardware(most=2, is_local=True))
-    with report_job("sweep", "", tell=lines.append), runner.active():
+    with job_reporting_context("sweep", "", tell=lines.append), runner.active():
         pids = set()
         until(lambda: pids.update(runner.each(lambda _: runner.call(os.getpid), range(6))) or len(pids) == 2)
         libraries = runner.call(threadpoolctl.threadpool_info)

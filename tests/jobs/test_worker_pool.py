@@ -11,7 +11,7 @@ import warnings
 
 import pytest
 
-from raysim._coordinator.call_context import Reply
+from raysim._coordinator.call_context import CallResult
 from raysim._coordinator.worker_group import HostLost
 from raysim._core.warning_categories import WarningRecord
 from raysim._tools.planning.virtual_clock import VirtualPool, VirtualRunner
@@ -92,7 +92,7 @@ class SmallMachine(VirtualPool):
         if sum(each.message.result for each in busy) <= 10:
             return super()._listen(seconds)
         self.kills += 1
-        return self._on_loss(busy[-1], "out of memory", is_memory=True)
+        return self._on_process_lost(busy[-1], "out of memory", is_memory=True)
 
 
 def on_small_machine(workers):
@@ -126,7 +126,7 @@ def test_each_search_keeps_its_own_filters_of_warnings():
         with warnings.catch_warnings():
             warnings.simplefilter(action)
             sleep(runner, 1)
-            Reply(warnings=(WarningRecord(action),)).unpack()
+            CallResult(warnings=(WarningRecord(action),)).unpack()
 
     with warnings.catch_warnings(record=True) as caught, runner.active():
         runner.each(search, ["always", "ignore"])

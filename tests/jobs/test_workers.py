@@ -13,7 +13,7 @@ import raysim as rs
 from raysim._coordinator.listeners import heartbeat
 from raysim._coordinator.worker_group import HostLost
 from raysim._jobs import ray_workers, worker_pool
-from raysim._jobs.event_reporting import report_job
+from raysim._jobs.event_reporting import job_reporting_context
 from raysim._jobs.hardware_description import Hardware
 from raysim._jobs.runner import PoolRunner
 from tests.support.processes import until
@@ -39,7 +39,7 @@ def test_the_pool_grows_to_its_limit_shrinks_and_survives_its_calls(monkeypatch)
 
         raise Odd(1, 2)
 
-    with report_job("sweep", "", tell=lines.append), runner.active():
+    with job_reporting_context("sweep", "", tell=lines.append), runner.active():
         held = runner.each(lambda _: runner.call(lambda: time.sleep(0.2)) or groups() - before, range(6))
         assert max(held) == 2
         with pytest.raises(RuntimeError, match="1 and 2"):
@@ -96,7 +96,7 @@ def test_a_hung_run_is_named_and_the_advice_frees_it(is_local, tmp_path):
         named.append(str(message))
         os.kill(int(re.search(r"process (\d+)", str(message))[1]), signal.SIGABRT)
 
-    with warnings.catch_warnings(), report_job("sweep", "", tell=lines.append), runner.active():
+    with warnings.catch_warnings(), job_reporting_context("sweep", "", tell=lines.append), runner.active():
         runner.call(lambda: sim.run(None, progress=False).status)  # a first run may compile for long
         warnings.filterwarnings("always", "No round")
         warnings.showwarning = follow_advice

@@ -10,10 +10,10 @@ from torch.nn import functional as F
 
 import raysim as rs
 from raysim import losses
-from raysim._clients.backends.fused import lacks
-from raysim._clients.datasets.examples_on_disk import examples_of
+from raysim._clients.backends.fused import unsupported_reason
+from raysim._clients.datasets.examples_on_disk import load_training_set
 from raysim._clients.execution import choose_backend
-from raysim._clients.neural_network.linear_chain import has_gradient
+from raysim._clients.neural_network.linear_chain import has_analytic_gradient
 from raysim._coordinator.prepare import prepare
 from raysim._core.interfaces import Loss
 from tests.support.experiments import arrays, digits
@@ -161,8 +161,8 @@ def test_all_forms_agree(case):
 @pytest.mark.parametrize("case", ["focal", "several"])
 def test_the_fused_form_refuses_other_losses(case):
     ready = prepare(sim_of(*TRAINED[case]))
-    assert "not CrossEntropy or SquaredError" in lacks(ready.network)
-    examples = examples_of(ready.setup.dataset, ready.shards)
+    assert "not CrossEntropy or SquaredError" in unsupported_reason(ready.network)
+    examples = load_training_set(ready.setup.dataset, ready.shards)
     local = ready.simulation.local
     assert choose_backend(rs.Execution(), ready.network, examples, "cpu", local, 1e15) == "inplace"
     with pytest.raises(rs.ConfigError, match="'fused' cannot train"):
@@ -252,9 +252,9 @@ def test_a_users_loss_with_a_gradient_trains_in_place():
     )  # which looks at a batch several times
     runs = [sim_of(Own(), "labels", form, data=data, local=local).run(None) for form in ("loop", "inplace")]
     torch.testing.assert_close(runs[0].x_P, runs[1].x_P, rtol=1e-4, atol=1e-5)
-    assert not has_gradient(Doubled())
-    assert not has_gradient(losses.ClassWeights(loss=Doubled()))
-    assert not has_gradient(losses.OwnLoss(F.cross_entropy))
+    assert not has_analytic_gradient(Doubled())
+    assert not has_analytic_gradient(losses.ClassWeights(loss=Doubled()))
+    assert not has_analytic_gradient(losses.OwnLoss(F.cross_entropy))
 
 
 # ---- beside other parts --------------------------------------------------------------------------------------------

@@ -34,12 +34,14 @@ def test_training_equals_plain_torch(form):
 
 
 def test_dropout_differs_between_examples():
-    from raysim._clients.neural_network.checks.trial_step import prove_network
+    from raysim._clients.neural_network.checks.trial_step import check_and_wrap_network
 
-    network = prove_network(Judge(0.5), ModelLoss().applied_to(data(torch.ones(60, 6), Y * 0).load()))
+    network = check_and_wrap_network(
+        Judge(0.5), ModelLoss().applied_to(data(torch.ones(60, 6), Y * 0).load())
+    )
     network.train(True)
     x_n = torch.cat([torch.ones(20, 6), torch.zeros(20, 1)], 1)
-    losses = network.outputs(network.split_row(network.initial()), x_n, torch.tensor(5))
+    losses = network.outputs(network.unflatten_parameters(network.initial()), x_n, torch.tensor(5))
     assert len(losses.unique()) > 10
     runs = [with_batches(lambda: Judge(0.5), loss=ModelLoss(), block=block).run(None) for block in (None, 1)]
     torch.testing.assert_close(runs[0].x_P, runs[1].x_P, rtol=1e-4, atol=1e-6)

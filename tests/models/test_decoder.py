@@ -5,7 +5,7 @@ import pytest
 import torch
 
 import raysim as rs
-from raysim._clients.neural_network.checks.trial_step import prove_network
+from raysim._clients.neural_network.checks.trial_step import check_and_wrap_network
 from tests.models.test_transformer import TOKENS, text
 
 THEIR_NAMES = {
@@ -93,7 +93,7 @@ def test_checks_on_short_windows_find_a_token_beyond_the_vocabulary():
     x[5, 33] = TOKENS
     dataset = rs.parts.Dataset(x, y, y, y, rs.losses.CrossEntropy(), TOKENS)
     with pytest.raises(rs.ConfigError, match="embedding"):
-        prove_network(built(width=8, depth=1), dataset)
+        check_and_wrap_network(built(width=8, depth=1), dataset)
 
 
 def test_loop_and_stack_learn_to_count_alike(recwarn):

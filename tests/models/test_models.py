@@ -6,7 +6,7 @@ import torch
 from torch import nn
 
 from raysim._clients.neural_network import torch_generator
-from raysim._clients.neural_network.linear_chain import find_chain
+from raysim._clients.neural_network.linear_chain import find_linear_chain
 from raysim._core import streams
 from raysim._core.interfaces import Dataset
 from raysim._core.losses import CrossEntropy
@@ -234,7 +234,7 @@ def test_fedcnn_initialisation():
 def test_linear_networks_take_the_fast_path():
     for model in (Linear(), Linear(bias=False), MLP(hidden=(5, 4)), MLP(activation="tanh")):
         data = images(3, 4)
-        assert find_chain(model.build(data), data.loss) is not None
+        assert find_linear_chain(model.build(data), data.loss) is not None
 
 
 def test_custom_builds_a_new_network_each_time():

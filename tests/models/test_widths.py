@@ -8,7 +8,7 @@ from torch import nn
 from torch.nn import functional as F
 
 import raysim as rs
-from raysim._clients.neural_network.running_statistics import row_of
+from raysim._clients.neural_network.running_statistics import trained_state_tensors
 from raysim.models import CNN, MLP, ByClient, Custom, Widths
 
 DATA = rs.data.Digits().load()
@@ -56,7 +56,7 @@ def gated():
 
 
 def row(module):
-    return torch.cat([t.detach().flatten() for t in row_of(module).values()])
+    return torch.cat([t.detach().flatten() for t in trained_state_tensors(module).values()])
 
 
 def kinds_of(model):
@@ -86,7 +86,7 @@ def test_a_narrow_network_is_the_wide_one_with_zeros_elsewhere(model):
         x_P = torch.zeros_like(row(wide))
         x_P[kind.columns_K] = row(kind.module)
         masked = copy.deepcopy(wide)
-        nn.utils.vector_to_parameters(x_P, row_of(masked).values())
+        nn.utils.vector_to_parameters(x_P, trained_state_tensors(masked).values())
         torch.testing.assert_close(kind.module.eval()(X), masked.eval()(X))
 
 

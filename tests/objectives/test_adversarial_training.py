@@ -13,13 +13,13 @@ from raysim._clients.backends import Loop, Stacked, compiled
 from raysim._clients.neural_network.batch import Batch
 from raysim._clients.neural_network.functional_call import NetworkFunction
 from raysim._clients.round_plan import plan_round
-from raysim._clients.worker import ClientWorker, Setup
-from raysim._coordinator.invariants.run_rounds import play
+from raysim._clients.worker import ClientWorker, WorkerSetup
+from raysim._coordinator.invariants.run_rounds import run_all_rounds
 from raysim._coordinator.prepare import prepare
 from raysim._coordinator.worker_group import LocalWorkerGroup
 from raysim._core import streams
 from raysim._core.interfaces import Objective, Optimizer
-from raysim._exchange.channel.block_reply import reply
+from raysim._exchange.channel.block_reply import run_exchange_on_worker
 from raysim._exchange.channel.exchange import Exchange
 from raysim.objectives import Adversarial
 from tests.objectives.attacked import attacked
@@ -163,7 +163,7 @@ def test_full_gradients_use_the_original_inputs(form, keep):
     local = rs.Local(rs.optimizers.SGD(lr=0.1), steps=1, objective=Counted(), keep_state=keep)
     sim = digits(local=local, model=rs.models.MLP(hidden=(8,), activation="tanh"))
     dataset, shards = sim.load()
-    host = ClientWorker(Setup(dataset, shards, sim.initial_model(dataset), local, 0, form))
+    host = ClientWorker(WorkerSetup(dataset, shards, sim.initial_model(dataset), local, 0, form))
     start_P = host.network.initial()
 
     def both(cohort, x_P):
@@ -179,7 +179,7 @@ def test_full_gradients_use_the_original_inputs(form, keep):
         return x_CP
 
     plan = plan_round(local, shards, np.arange(30), 0, 5)
-    reply(host, Exchange(both, (start_P,), plan, "none"))
+    run_exchange_on_worker(host, Exchange(both, (start_P,), plan, "none"))
 
 
 @pytest.mark.parametrize(
@@ -210,7 +210,7 @@ def test_bits_do_not_depend_on_actors(norm):
     fields = SPHERE if norm == "sphere" else {}
     ready = prepare(digits(local=adversarial(radius=0.2, norm=norm, steps=3), rounds=3, **fields))
     fleets = LocalWorkerGroup(ready.setup), Hosts(ready.setup, 2)
-    invariants.assert_same(*(play(ready, fleet) for fleet in fleets))
+    invariants.assert_same(*(run_all_rounds(ready, fleet) for fleet in fleets))
 
 
 # ---- what is refused -------------------------------------------------------------------------------------------

@@ -12,7 +12,7 @@ from raysim._clients.neural_network.batch import Batch
 from raysim._clients.neural_network.functional_call import NetworkFunction
 from raysim._clients.regularisers import Term
 from raysim._clients.training.local_training import LocalStep
-from raysim._coordinator.run_driver import coordinator_of
+from raysim._coordinator.run_driver import start_standalone_coordinator
 from raysim._core.losses import CrossEntropy
 from raysim.optimizers import Armijo, PolyakStep
 from tests.compressors.senders import largest
@@ -187,7 +187,7 @@ def aligned():
 
 def played(sim, rounds=2, look=False):
     """What every client's training changes in each round, [rounds, C, P], and the coordinator's reports."""
-    coordinator = coordinator_of(sim)
+    coordinator = start_standalone_coordinator(sim)
     server, rows, told = coordinator.server, [], []
     for r in range(rounds):
         clients = coordinator.clients(plan=coordinator.prepared.plan(r))

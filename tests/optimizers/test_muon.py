@@ -8,7 +8,7 @@ import torch
 from torch import nn
 
 import raysim as rs
-from raysim._clients.neural_network.hidden_matrices import hidden_matrices, stacked_experts
+from raysim._clients.neural_network.hidden_matrices import expert_weight_names, hidden_matrix_names
 from tests.support.experiments import arrays, digits
 from tests.system.reference.steps import Steps
 from tests.tuning import stacks
@@ -163,7 +163,7 @@ def test_experts_are_told_from_filters():
             "shared_experts": nn.utils.parametrizations.weight_norm(nn.Conv1d(4, 5, 3)),
         }
     )
-    assert stacked_experts(model) == {"moe.w", "up.w"}
+    assert expert_weight_names(model) == {"moe.w", "up.w"}
 
 
 def test_trials_of_a_sweep_train_as_one_stack():
@@ -185,8 +185,8 @@ class Vision(nn.Module):
 
 
 def test_hidden_matrices_of_ordinary_networks(tmp_path):
-    assert hidden_matrices(network()) == set(MATRICES)
-    assert hidden_matrices(Vision()) == {
+    assert hidden_matrix_names(network()) == set(MATRICES)
+    assert hidden_matrix_names(Vision()) == {
         "attention.in_proj_weight",
         "attention.out_proj.weight",
         "mix.weight",
@@ -194,9 +194,11 @@ def test_hidden_matrices_of_ordinary_networks(tmp_path):
     (tmp_path / "text.txt").write_text("the cat and the dog; " * 20)
     text = rs.data.Text(str(tmp_path / "text.txt"), length=4).load()
     tied = rs.models.Transformer(width=8, layers=1, positions="learned").build(text)
-    assert hidden_matrices(tied) == {n for n, p in tied.named_parameters() if p.dim() == 2 and "blocks" in n}
+    assert hidden_matrix_names(tied) == {
+        n for n, p in tied.named_parameters() if p.dim() == 2 and "blocks" in n
+    }
     recurrent = rs.models.CharLSTM(hidden=8).build(text)
-    assert hidden_matrices(recurrent) == {n for n, _ in recurrent.named_parameters() if ".weight_" in n}
+    assert hidden_matrix_names(recurrent) == {n for n, _ in recurrent.named_parameters() if ".weight_" in n}
 
 
 @pytest.mark.parametrize("tied", [False, True])
@@ -208,7 +210,7 @@ def test_hidden_matrices_of_transformers(tied):
         (t.LlamaForCausalLM(t.LlamaConfig(**sizes, **both)), ".layers."),
         (t.GPT2LMHeadModel(t.GPT2Config(n_embd=8, n_layer=1, n_head=2, **both)), ".h."),
     ):
-        assert hidden_matrices(model) == {
+        assert hidden_matrix_names(model) == {
             n for n, p in model.named_parameters() if p.dim() == 2 and within in n
         }
 

@@ -17,8 +17,8 @@ from torch import nn
 
 import raysim as rs
 from raysim import parts
-from raysim._clients.rows.personal_layers import whole_model
-from raysim._coordinator.run_driver import coordinator_of
+from raysim._clients.rows.personal_layers import server_model_with_personal_mean
+from raysim._coordinator.run_driver import start_standalone_coordinator
 
 DELTA = 0.05
 FAR = 1e4  # a target so far away that every row and gradient is clipped
@@ -44,10 +44,12 @@ def run(seed, pulls, sizes=1, width=2, inputs=1.0, **fields):
         "evaluate_every": 100,
         "execution": rs.Execution(form="loop" if "model" in fields else "inplace"),
     }
-    coordinator = coordinator_of(rs.Simulation(seed=seed, **(usual | fields)))
+    coordinator = start_standalone_coordinator(rs.Simulation(seed=seed, **(usual | fields)))
     coordinator.begin()
     outcome = coordinator.run()
-    return whole_model(outcome.server) - coordinator.prepared.network.initial(), outcome.rows[-1]
+    return server_model_with_personal_mean(
+        outcome.server
+    ) - coordinator.prepared.network.initial(), outcome.rows[-1]
 
 
 # ---- settings: (planted, seed) -> (score, reported ε) --------------------------------------------------------------

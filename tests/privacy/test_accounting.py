@@ -20,14 +20,14 @@ DELTA = 1e-5
 def public(sigma, rounds, clients=6):
     state = {}
     for _ in range(rounds):
-        accounting.spend(state, sigma, np.arange(clients), clients)
+        accounting.record_release(state, sigma, np.arange(clients), clients)
     return state
 
 
 def hidden(sigma, cohort, clients, rounds):
     state = {}
     for _ in range(rounds):
-        accounting.spend_hidden(state, sigma, cohort, clients)
+        accounting.record_subsampled_release(state, sigma, cohort, clients)
     return state
 
 
@@ -106,7 +106,7 @@ def test_epsilon_bounds_the_worst_neighbours(z, q):
 def test_epsilon_is_that_of_the_client_who_took_part_most():
     state = {}
     for ids in ([0, 1], [1, 2], [1, 0], [3, 2]):
-        accounting.spend(state, 2.0, np.array(ids), 5)
+        accounting.record_release(state, 2.0, np.array(ids), 5)
     assert state["rho"].tolist() == [2 / 8, 3 / 8, 2 / 8, 1 / 8, 0.0]
     assert accounting.epsilon(state, DELTA) == accounting.epsilon(public(2.0, 3), DELTA)
 
@@ -114,10 +114,10 @@ def test_epsilon_is_that_of_the_client_who_took_part_most():
 def test_rounds_of_all_kinds_add_up():
     """Also if noise or cohort change during a run."""
     state = {}
-    accounting.spend(state, 3.0, np.arange(4), 100)
+    accounting.record_release(state, 3.0, np.arange(4), 100)
     for sigma, cohort, times in ((1.0, 4, 2), (2.0, 4, 3), (1.0, 5, 1), (1.0, 4, 2)):
         for _ in range(times):
-            accounting.spend_hidden(state, sigma, cohort, 100)
+            accounting.record_subsampled_release(state, sigma, cohort, 100)
     assert state["hidden"].tolist() == [[1, 4, 100, 4], [2, 4, 100, 3], [1, 5, 100, 1]]
     accountant = composed(dp.GaussianDpEvent(3.0), 1)
     for sigma, cohort, times in ((1.0, 4, 4), (2.0, 4, 3), (1.0, 5, 1)):
@@ -129,8 +129,8 @@ def test_rounds_of_all_kinds_add_up():
 def test_the_previous_state_does_not_change():
     state = public(1.0, 1) | hidden(1.0, 2, 10, 1)
     before = {name: (value, value.clone()) for name, value in state.items()}
-    accounting.spend(state, 1.0, np.arange(6), 6)
-    accounting.spend_hidden(state, 1.0, 2, 10)
+    accounting.record_release(state, 1.0, np.arange(6), 6)
+    accounting.record_subsampled_release(state, 1.0, 2, 10)
     for name, (value, copy) in before.items():
         assert torch.equal(value, copy)
         assert not torch.equal(state[name], copy)
@@ -151,10 +151,10 @@ def test_without_the_package_there_is_no_number(monkeypatch):
 def test_accounting_for_a_round_computes_no_divergence_again(monkeypatch):
     """Those of a hidden cohort take a thousand times as long as the rest."""
     state = {}
-    accounting.spend_hidden(state, 0.7, 10, 1000)
+    accounting.record_subsampled_release(state, 0.7, 10, 1000)
     first = accounting.epsilon(state, DELTA)
     monkeypatch.setattr(accounting, "_divergences", lambda *_: pytest.fail("computed again"))
     for _ in range(30):
-        accounting.spend_hidden(state, 0.7, 10, 1000)
-        accounting.spend(state, 0.7, np.arange(10), 10_000)
+        accounting.record_subsampled_release(state, 0.7, 10, 1000)
+        accounting.record_release(state, 0.7, np.arange(10), 10_000)
         assert accounting.epsilon(state, DELTA) > first

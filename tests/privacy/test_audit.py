@@ -5,8 +5,8 @@ from dataclasses import replace
 import numpy as np
 import pytest
 
-from raysim._coordinator.privacy.guarantee import Guarantee
-from raysim._exchange.channel.round_ledger import Ledger
+from raysim._coordinator.privacy.guarantee import PrivacyGuarantee
+from raysim._exchange.channel.round_ledger import RoundLedger
 from raysim.privacy import GaussianMechanism
 from tests.privacy import audit
 
@@ -22,11 +22,13 @@ def late_clients_pay_nothing(patch):
 
 
 def nothing_is_withdrawn(patch):
-    patch.setattr(Ledger, "withdraw", lambda *_: None)
+    patch.setattr(RoundLedger, "withdraw", lambda *_: None)
 
 
 def measurements_enter_the_model(patch):
-    patch.setattr(Guarantee, "hides_clients", property(lambda _: False, lambda *_: None), raising=False)
+    patch.setattr(
+        PrivacyGuarantee, "hides_clients", property(lambda _: False, lambda *_: None), raising=False
+    )
 
 
 def case(setting, seeds, fault, *marks):

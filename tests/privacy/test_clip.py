@@ -7,7 +7,7 @@ import pytest
 import torch
 
 import raysim as rs
-from raysim._clients.round_plan import cohort_ids
+from raysim._clients.round_plan import sample_cohort_ids
 from raysim._core import streams
 from raysim._core.interfaces import Rule
 from raysim._exchange.channel.server_context import ServerContext
@@ -122,7 +122,7 @@ def test_all_clients_have_equal_weight_in_the_quantile(block):
     result = digits(uplink=(clip,), **fields).run(None)
     S, used = 1.0, []
     for number in range(12):
-        lengths = cohort_ids(0, number, 30, 8) + 1
+        lengths = sample_cohort_ids(0, number, 30, 8) + 1
         used.append(S)
         S *= np.exp(-0.5 * ((lengths <= S).mean() - 0.5))
     np.testing.assert_allclose(result.metrics["clip_norm"].iloc[1:], used, rtol=1e-5)

@@ -12,7 +12,7 @@ from torch.nn import functional as F
 
 import raysim as rs
 from raysim._clients.dpsgd import batches_and_noise, clipped_gradients
-from raysim._coordinator.run_driver import coordinator_of
+from raysim._coordinator.run_driver import start_standalone_coordinator
 from raysim._core import streams
 from raysim._tools.planning.dry_run import start_and_resume
 from raysim.privacy import example_accounting
@@ -44,7 +44,7 @@ def hospitals(privacy=None, optimizer=None, **changes):
 
 def gradients(sim):
     """Each client's gradients in a run, and its metrics."""
-    coordinator = coordinator_of(sim)
+    coordinator = start_standalone_coordinator(sim)
     coordinator.begin()
     coordinator.run()
     counts = (v for name, v in coordinator.server.state.privacy.items() if "epsilon" not in name)
@@ -75,7 +75,7 @@ def by_hand(sim, clip):
 def test_a_step_without_noise_is_that_of_examples_clipped_one_by_one(name, monkeypatch):
     monkeypatch.setitem(clipped_gradients.NUMBERS, "cpu", 3000)  # so that batches are cut into pieces
     sim = one_step(name, DPSGD(clip=0.3, noise_multiplier=0))
-    coordinator = coordinator_of(sim)
+    coordinator = start_standalone_coordinator(sim)
     after, (wanted, long) = coordinator.step().x_P, by_hand(sim, 0.3)
     assert long
     torch.testing.assert_close(after.double(), wanted, rtol=0, atol=1e-6)
@@ -129,7 +129,7 @@ def test_an_objective_sees_each_example_alone():
 
 def test_an_augmentation_sees_each_example_alone():
     sim = one_step("perceptron", DPSGD(0.3, 0))
-    coordinator = coordinator_of(sim)
+    coordinator = start_standalone_coordinator(sim)
     coordinator.worker_group.worker.examples.augment = lambda x_CB, key_C: (
         2 * Mixup().inputs(None, x_CB, key_C)
     )
@@ -148,7 +148,7 @@ def test_a_sweep_trains_each_experiment_privately(tmp_path):
 
 def test_the_noise_is_normal_and_independent():
     noise = torch.empty(3, 100_001)
-    batches_and_noise.write_noise(noise, np.array([5, 6, -7]), torch.tensor([[1.0], [1.0], [3.0]]))
+    batches_and_noise.fill_gaussian_noise(noise, np.array([5, 6, -7]), torch.tensor([[1.0], [1.0], [3.0]]))
     noise[2] /= 3
     halves = torch.cat([noise[:, :50_000], noise[:, 50_001:], noise[:, 1:50_001]]).double()
     torch.testing.assert_close(halves.cov(), torch.eye(9).double(), rtol=0, atol=0.02)
@@ -170,14 +170,14 @@ def test_the_noise_of_a_run_has_the_stated_variance(model):
 def test_batches_are_poisson_samples(size, rate):
     taken = np.zeros((4000, size))
     for row, key in zip(taken, streams.bits(streams.key(0), len(taken)).tolist(), strict=True):
-        np.add.at(row, batches_and_noise.poisson_batch(key, size, rate), 1)
+        np.add.at(row, batches_and_noise.sample_poisson_batch(key, size, rate), 1)
     assert taken.max() == 1
     assert abs(taken.mean(0) - rate).max() < 4 * math.sqrt(rate * (1 - rate) / len(taken))
     assert taken.sum(1).var() == pytest.approx(size * rate * (1 - rate), rel=0.1)
 
 
 def test_a_batch_may_need_several_draws():
-    batch = batches_and_noise.poisson_batch(1, 10**12, 1e-7)
+    batch = batches_and_noise.sample_poisson_batch(1, 10**12, 1e-7)
     assert abs(len(batch) - 1e5) < 1300
     assert (np.diff(batch) > 0).all()
     assert 0.999e12 < batch[-1] < 1e12
@@ -197,7 +197,7 @@ class Curious(rs.parts.Rule):
 
 
 def test_no_noise_is_used_twice_and_every_gradient_is_counted():
-    coordinator = coordinator_of(hospitals(DPSGD(1.0, 50.0), rule=Curious(), rounds=2))
+    coordinator = start_standalone_coordinator(hospitals(DPSGD(1.0, 50.0), rule=Curious(), rounds=2))
     state = coordinator.step(coordinator.step()).state
     assert (torch.cat(list(state.rule.values())).corrcoef() - torch.eye(24)).abs().max() < 0.2
     assert state.privacy["50.0"].tolist() == [8, 8, 8]
@@ -212,7 +212,7 @@ def test_divergences_are_those_of_dp_accounting(rate, sigma):
     event = dp.PoissonSampledDpEvent(rate, dp.GaussianDpEvent(sigma))
     wanted = dp.rdp.RdpAccountant(example_accounting.ORDERS[whole]).compose(event).rdp
     np.testing.assert_allclose(
-        example_accounting.divergences(rate, sigma)[whole], wanted, rtol=1e-6, atol=1e-13
+        example_accounting.rdp_per_gradient(rate, sigma)[whole], wanted, rtol=1e-6, atol=1e-13
     )
 
 
@@ -300,8 +300,8 @@ def test_a_budget_does_not_end_the_trials_of_a_plan():
 
 def test_gradients_with_earlier_noise_keep_their_price():
     """More rounds need more noise, which must not make the earlier ones look cheaper."""
-    first = coordinator_of(hospitals(DPSGD(1.0, epsilon=2.0), rounds=2))
-    longer = coordinator_of(hospitals(DPSGD(1.0, epsilon=2.0), rounds=9))
+    first = start_standalone_coordinator(hospitals(DPSGD(1.0, epsilon=2.0), rounds=2))
+    longer = start_standalone_coordinator(hospitals(DPSGD(1.0, epsilon=2.0), rounds=9))
     server = first.step()
     state = longer.step(server).state.privacy
     sigmas = [float(name) for name in state if "epsilon" not in name]

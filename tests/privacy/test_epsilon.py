@@ -7,7 +7,7 @@ import numpy as np
 import pytest
 
 import raysim as rs
-from raysim._clients.round_plan import cohort_ids
+from raysim._clients.round_plan import sample_cohort_ids
 from tests.support.experiments import digits
 
 AdaptiveClip, Clip, Gaussian = rs.privacy.AdaptiveClip, rs.privacy.Clip, rs.privacy.GaussianMechanism
@@ -45,7 +45,7 @@ def most(rounds, cohort=8, clients=30):
     """Return the largest number of rounds in which a client took part so far."""
     counts = np.zeros(clients, int)
     for round in range(rounds):
-        counts[cohort_ids(0, round, clients, cohort)] += 1
+        counts[sample_cohort_ids(0, round, clients, cohort)] += 1
     return counts.max()
 
 

@@ -8,9 +8,9 @@ import torch
 
 import raysim as rs
 from raysim import parts
-from raysim._coordinator.legacy.format_4_privacy import wrong_privacy_in_format_4
+from raysim._coordinator.legacy.format_4_privacy import format_4_privacy_bugs
 from raysim._coordinator.prepare import prepare
-from raysim._coordinator.privacy.guarantee import Guarantee
+from raysim._coordinator.privacy.guarantee import PrivacyGuarantee
 from raysim._experiment.stopping import Ending
 from tests.privacy.own_parts import Adding, update
 from tests.privacy.test_unrelated_data import FIRST, OPTIONS, experiment
@@ -158,10 +158,10 @@ EARLIER = {
 def test_an_earlier_run_names_its_fault_and_keeps_only_a_true_epsilon(
     sim, fault, holds, tmp_path, monkeypatch
 ):
-    faults = " ".join(wrong_privacy_in_format_4(prepare(sim)))
+    faults = " ".join(format_4_privacy_bugs(prepare(sim)))
     assert fault in faults if fault else not faults
     with monkeypatch.context() as patch:  # those releases stored no verdict
-        patch.setattr(Guarantee, "update_server_state", lambda self, clients, before, after: after)
+        patch.setattr(PrivacyGuarantee, "update_server_state", lambda self, clients, before, after: after)
         sim.replaced(rounds=1).run(tmp_path / "run")
     last = rs.resume(tmp_path / "run", sim.replaced(rounds=3)).metrics.iloc[-1]
     assert np.isfinite(last["example_epsilon" if sim.local.privacy else "epsilon"]) == holds

@@ -9,8 +9,8 @@ import torch
 from scipy.stats import chi2
 
 import raysim as rs
-from raysim._clients.round_plan import cohort_ids
-from raysim._coordinator.run_driver import coordinator_of
+from raysim._clients.round_plan import sample_cohort_ids
+from raysim._coordinator.run_driver import start_standalone_coordinator
 from raysim._core import streams
 from raysim._core.interfaces import Rule
 from tests.privacy.senders import sender
@@ -41,7 +41,7 @@ def naive(sim, z, S, at, uniform):
         return y
 
     for round in range(sim.rounds):
-        ids = cohort_ids(sim.seed, round, len(clients.shares), sim.cohort)
+        ids = sample_cohort_ids(sim.seed, round, len(clients.shares), sim.cohort)
         sizes = np.array([1 if uniform else clients.sizes[i] for i in ids])
         mean = torch.zeros_like(x)
         for i, share in zip(ids, sizes / sizes.sum(), strict=True):
@@ -179,7 +179,7 @@ class Several(Rule):
 
 @pytest.mark.parametrize("at", ["server", "client"])
 def test_all_rows_of_a_round_have_independent_noise(at):
-    coordinator = coordinator_of(at_rest(Several(), gaussian(2.0, 0.5, at=at)))
+    coordinator = start_standalone_coordinator(at_rest(Several(), gaussian(2.0, 0.5, at=at)))
     server = coordinator.server
     clients = coordinator.clients(server)
     got_4P = clients.settled(Several().round(clients, server)).state["got"]

@@ -13,9 +13,9 @@ from torch import nn
 
 import raysim as rs
 from raysim import parts
-from raysim._clients.rows.personal_layers import whole_model
-from raysim._coordinator.privacy.guarantee import Guarantee
-from raysim._coordinator.run_driver import coordinator_of
+from raysim._clients.rows.personal_layers import server_model_with_personal_mean
+from raysim._coordinator.privacy.guarantee import PrivacyGuarantee
+from raysim._coordinator.run_driver import start_standalone_coordinator
 from raysim._experiment import config
 from tests.privacy import own_parts
 from tests.support.invariants import local_for
@@ -59,7 +59,7 @@ def experiment(level, seed=0, before=(), after=(), clip=None, **fields):
 
 def released(sim, level):
     """Return all tensors that a run releases, in their order, and its last ε."""
-    coordinator, seen = coordinator_of(sim), []
+    coordinator, seen = start_standalone_coordinator(sim), []
     exchange = coordinator.worker_group.exchange
 
     def overheard(request):
@@ -75,7 +75,7 @@ def released(sim, level):
     coordinator.begin()
     outcome = coordinator.run()
     server = outcome.server
-    seen += [whole_model(server), *server.state.rule.values(), torch.tensor(server.round)]
+    seen += [server_model_with_personal_mean(server), *server.state.rule.values(), torch.tensor(server.round)]
     return seen, outcome.rows[-1].get(LEVELS[level], np.nan)
 
 
@@ -207,5 +207,5 @@ def test_options(withdrawn, fields):
 
 @pytest.mark.parametrize("option", ["adaptive before", "lengths decide who is late", "own selection"])
 def test_without_the_withdrawal_a_leak_is_seen(option, monkeypatch):
-    monkeypatch.setattr(Guarantee, "withdrawn", lambda *_: {})
+    monkeypatch.setattr(PrivacyGuarantee, "withdrawn", lambda *_: {})
     assert verdict("server", **OPTIONS[option][1]) == "leaks"

@@ -6,7 +6,7 @@ import torch
 from torch import nn
 
 import raysim as rs
-from raysim._clients.batches import ShardedSet
+from raysim._clients.batches import ShardedTrainingSet
 from raysim.probes import NoiseScale
 from tests.support.experiments import digits
 from tests.tuning.regimes.least_squares import SPECTRUM, least_squares
@@ -72,8 +72,10 @@ def test_a_language_model_has_it_in_tokens():
 
 
 def test_it_reads_only_its_batches(monkeypatch):
-    read, at = [], ShardedSet.at
-    monkeypatch.setattr(ShardedSet, "at", lambda self, index: read.append(index.numel()) or at(self, index))
+    read, at = [], ShardedTrainingSet.at
+    monkeypatch.setattr(
+        ShardedTrainingSet, "at", lambda self, index: read.append(index.numel()) or at(self, index)
+    )
     least_squares(examples=5000, clients=2, rounds=1, probes=(NoiseScale(6, batch_size=5),)).run(None)
     assert read[-3:] == [2 * 5] * 3
     assert sum(read) < 50

@@ -5,7 +5,7 @@ import pandas as pd
 import pytest
 
 import raysim as rs
-from raysim._report.bandwidth import tables_of_times
+from raysim._report.bandwidth import time_to_target_tables
 from tests.support.experiments import digits
 
 RATES = [1e4, 1e6]
@@ -74,7 +74,7 @@ def test_cells_tell_of_spread_and_missing_times():
         "unsure": [seed(1), seed(1, loss=2.5)],
         "other": [seed(9, rate="20Mbit")] * 2,
     }
-    (table,) = tables_of_times(runs, {"loss": 2.0}, "links")
+    (table,) = time_to_target_tables(runs, {"loss": 2.0}, "links")
     assert table.columns == ("variant", "20 Mbit/s", "1 Gbit/s")
     assert table.rows == (
         ("slow", "–", "5.00 ± 1.41 s"),
@@ -83,11 +83,11 @@ def test_cells_tell_of_spread_and_missing_times():
         ("other", "9 s", "–"),
     )
     assert table.bold == {(1, 2), (3, 1)}
-    assert not tables_of_times(runs, None, "links")
+    assert not time_to_target_tables(runs, None, "links")
 
 
 def test_many_bandwidths_are_spread_over_tables():
     run = pd.DataFrame({"loss": [1.0]} | {f"sim_seconds_at_{n}Gbit": [1.0] for n in range(9, 0, -1)})
-    tables = tables_of_times({"only": [run]}, {"loss": 2.0}, "links")
+    tables = time_to_target_tables({"only": [run]}, {"loss": 2.0}, "links")
     heads = [table.columns[1:] for table in tables]
     assert heads == [tuple(f"{n + i} Gbit/s" for i in range(3)) for n in (1, 4, 7)]

@@ -125,7 +125,7 @@ def seen():
 
 
 def descriptions(table, name):
-    return [column for group, column in columns.descriptions_of(name, ("low",)) if group.table == table]
+    return [column for group, column in columns.column_descriptions(name, ("low",)) if group.table == table]
 
 
 def test_every_column_has_one_description_and_every_description_a_column(seen):
@@ -157,7 +157,7 @@ def test_directions_are_those_of_the_metrics():
 
 
 def test_a_run_begins_with_a_line_that_reads_well_for_single_things():
-    line = progress._prepared(rs.events.Ready(1, 1, 650, "own", 1, 1200, device="on the CPU"))
+    line = progress._format_ready_event(rs.events.Ready(1, 1, 650, "own", 1, 1200, device="on the CPU"))
     assert line == (
         "1 client, 1,200 training examples, 650 parameters; trained by your own code on the CPU, one client at a time"
     )

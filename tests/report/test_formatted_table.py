@@ -7,7 +7,7 @@ import pandas as pd
 import pytest
 
 from raysim._core.plugin import ConfigError
-from raysim._report.formatted_table import WrittenTable, csv, write
+from raysim._report.formatted_table import WrittenTable, csv, render_tables
 
 TABLE = WrittenTable(
     "tiny: 50 % & more",
@@ -61,9 +61,9 @@ def test_text_has_a_line_for_each_row_however_long():
 
 
 def test_tables_follow_each_other_and_other_formats_are_refused():
-    assert write([TABLE, TABLE], "latex").count(r"\toprule") == 2
+    assert render_tables([TABLE, TABLE], "latex").count(r"\toprule") == 2
     with pytest.raises(ConfigError, match=r"text, markdown, latex, html, got 'excel'"):
-        write([TABLE], "excel")
+        render_tables([TABLE], "excel")
 
 
 def test_text_that_a_spreadsheet_would_compute_is_marked():

@@ -5,13 +5,13 @@ import dataclasses
 import pytest
 
 import raysim as rs
-from raysim._coordinator.legacy.format_4_training import wrong_metrics_in_format_4
+from raysim._coordinator.legacy.format_4_training import format_4_metric_bugs
 from raysim._coordinator.prepare import prepare
-from raysim._experiment.result import was_personal
-from raysim._report.headline_metric import intended_column, ranks_clients
+from raysim._experiment.result import has_stored_personal_models
+from raysim._report.headline_metric import is_ranked_by_client_metric, personalised_column_if_needed
 from tests.jobs.study.families import LR, experiment, gossip, held_out
-from tuning.storage.run_records import as_line
-from tuning.storage.sweep_folder import digest_of
+from tuning.storage.run_records import run_to_json_line
+from tuning.storage.sweep_folder import sweep_text_digest
 from tuning.sweep import plan_of
 
 DITTO = rs.rules.Ditto(lam=1)
@@ -28,7 +28,7 @@ DITTO = rs.rules.Ditto(lam=1)
     ],
 )
 def test_the_measured_models_choose_the_headline(sim, models, column):
-    assert intended_column("loss", [sim.replaced({"evaluation.models": models})]) == column
+    assert personalised_column_if_needed("loss", [sim.replaced({"evaluation.models": models})]) == column
 
 
 def test_without_held_out_examples_everything_says_so():
@@ -52,21 +52,21 @@ def test_a_sweeps_target_is_that_of_the_clients():
     base = held_out(evaluation=rs.Evaluation(test=0.2, validation=0.2))
     plan = plan_of(base, {"rule": [rs.rules.Averaging(), DITTO]}, None, options)
     assert plan.block.at == {"val_client_accuracy": 0.9}
-    assert ranks_clients(plan.text())
-    assert not ranks_clients(plan_of(base, {LR: [0.1]}, None, options).text())
+    assert is_ranked_by_client_metric(plan.text())
+    assert not is_ranked_by_client_metric(plan_of(base, {LR: [0.1]}, None, options).text())
 
 
 def test_folders_of_earlier_releases(tmp_path):
     tuned = held_out().replaced({"evaluation.models": ["server", "tuned"]})
     for i, sim in enumerate([held_out(), gossip(), held_out(rule=DITTO), held_out(keep=["3.*"]), tuned]):
         (tmp_path / "experiment.yaml").write_text(sim.to_yaml())
-        assert was_personal(tmp_path, {}) == (i > 1)
+        assert has_stored_personal_models(tmp_path, {}) == (i > 1)
 
 
 def test_only_the_default_patience_of_personal_runs_was_wrong():
     def faults(metric=None, **changes):
         return list(
-            wrong_metrics_in_format_4(prepare(held_out(stop=[rs.Stop(patience=1, metric=metric)], **changes)))
+            format_4_metric_bugs(prepare(held_out(stop=[rs.Stop(patience=1, metric=metric)], **changes)))
         )
 
     assert faults() == faults("loss", rule=DITTO) == []
@@ -79,10 +79,12 @@ def test_an_earlier_sweep_is_ranked_anew_and_keeps_its_runs_and_columns(tmp_path
     text = (tmp_path / "sweep.yaml").read_text().replace("client_loss", "loss")
     (tmp_path / "sweep.yaml").write_text(text)
     runs = [dataclasses.replace(run, format=4) for run in runs]
-    (tmp_path / "trials.jsonl").write_text("".join(f"{as_line(run, digest_of(text))}\n" for run in runs))
+    (tmp_path / "trials.jsonl").write_text(
+        "".join(f"{run_to_json_line(run, sweep_text_digest(text))}\n" for run in runs)
+    )
     with pytest.warns(UserWarning, match="now ranks by client_loss"):
         found = rs.tuning.sweep(*arguments, folder=tmp_path, resume=True)
     assert found.runs == runs
     assert found.best().rule.lam == 0.01
     assert {"loss", "loss_sd"} <= set(found.table())
-    assert ranks_clients((tmp_path / "sweep.yaml").read_text())
+    assert is_ranked_by_client_metric((tmp_path / "sweep.yaml").read_text())

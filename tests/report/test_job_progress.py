@@ -10,7 +10,7 @@ from rich.cells import cell_len
 
 from raysim._report import job_tracker
 from raysim._report.events import Waiting
-from raysim._report.job_display import draw_progress
+from raysim._report.job_display import render_job_progress
 from raysim._report.job_events import Advanced, PhaseChanged, Planned, Ranked, RunsEnded, Started
 from raysim._report.job_progress import SILENCE, JobProgress
 
@@ -20,7 +20,7 @@ def add(monkeypatch):
     """Adds events, each after so many seconds on a fake clock, and returns the progress."""
     clock = SimpleNamespace(now=0.0, time=time.time, monotonic=lambda: clock.now)
     monkeypatch.setattr(job_tracker, "time", clock)
-    tracker = job_tracker.JobTracker("study", "s")
+    tracker = job_tracker.JobProgressTracker("study", "s")
 
     def add(*events, after=0.0):
         for event in events:
@@ -66,7 +66,7 @@ def test_many_cells_fit_the_terminal_and_those_at_work_stay_visible(add, methods
             label = f"{name}, {condition}"
             best = Ranked(label, "loss", condition, f"{condition}.5", trials=3, settings="lr=0.1, " * 20)
             add(Planned(label, 20, method=name), best)
-    text = draw_progress(add(PhaseChanged(label, "tuning")), 100, height).plain
+    text = render_job_progress(add(PhaseChanged(label, "tuning")), 100, height).plain
     lines = text.splitlines()
     assert len(lines) == rows + 2
     assert max(map(cell_len, lines)) < 100

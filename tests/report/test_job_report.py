@@ -10,7 +10,7 @@ import pytest
 import raysim as rs
 from raysim._report.formatted_table import WrittenTable
 from raysim._report.job_report import JobReport
-from raysim._report.job_summary import print_answer
+from raysim._report.job_summary import print_job_summary
 from tests.jobs.study.small import EXPERIMENT, TEXT
 from tests.support.commands import call
 from tuning import papers
@@ -32,7 +32,7 @@ def wide_terminal(tmp_path, monkeypatch):
 
 def printed_lines(report, capsys, details=False):
     capsys.readouterr()
-    print_answer(report, ["Files: a.png"], details)
+    print_job_summary(report, ["Files: a.png"], details)
     return capsys.readouterr().out.splitlines()
 
 

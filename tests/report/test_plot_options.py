@@ -9,7 +9,7 @@ import pytest
 from matplotlib.figure import Figure
 
 import raysim as rs
-from raysim._report.plots import curves, fit_width
+from raysim._report.plots import curves, resize_figure_to_width
 from tests.support.commands import call
 
 STUDY = """
@@ -51,7 +51,7 @@ def tick_labels(axis):
 )
 def test_every_axis_has_two_labels_or_more_and_none_touches_another(rounds, losses, inches, options):
     runs = {str(number): run(number, *losses) for number in rounds}
-    figure = fit_width(curves(runs, "loss", ["round", "bits_up"], **options), inches)
+    figure = resize_figure_to_width(curves(runs, "loss", ["round", "bits_up"], **options), inches)
     figure.draw_without_rendering()
     for axis in (figure.axes[0].xaxis, figure.axes[0].yaxis, figure.axes[1].xaxis):
         labels = tick_labels(axis)

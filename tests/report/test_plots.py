@@ -12,7 +12,7 @@ import pandas as pd
 import pytest
 
 from raysim._core.plugin import ConfigError
-from raysim._report.plots import curves, literal, overview
+from raysim._report.plots import curves, escape_for_matplotlib, plot_run_overview
 from tests.report.drawn import drawn
 
 
@@ -86,7 +86,7 @@ def test_a_diverged_run_ends_in_a_cross():
 
 
 def test_overview_shows_both_losses_and_accuracy():
-    figure = overview({"quickstart-1": metrics([2.0, 1.0, 0.5])})
+    figure = plot_run_overview({"quickstart-1": metrics([2.0, 1.0, 0.5])})
     loss, accuracy = figure.axes
     assert (loss.get_ylabel(), accuracy.get_ylabel()) == ("loss", "test accuracy, %")
     assert sorted(len(line.get_xdata()) for line in loss.get_lines()) == [2, 3]
@@ -95,7 +95,7 @@ def test_overview_shows_both_losses_and_accuracy():
 
 
 def test_overview_without_accuracy_is_one_panel():
-    assert len(overview({"a": metrics([2.0, 1.0], accuracy=False)}).axes) == 1
+    assert len(plot_run_overview({"a": metrics([2.0, 1.0], accuracy=False)}).axes) == 1
 
 
 def test_more_runs_than_colours_differ_in_style():
@@ -133,8 +133,8 @@ def test_a_users_name_is_shown_as_it_is_in_legends(name):
 
 
 def test_long_names_leave_room_for_the_curves():
-    assert literal("two\r\nlines\tand a tab") == "two lines and a tab"
-    ends = [literal("x" * 300 + end) for end in ("lr=0.1", "lr=0.2")]
+    assert escape_for_matplotlib("two\r\nlines\tand a tab") == "two lines and a tab"
+    ends = [escape_for_matplotlib("x" * 300 + end) for end in ("lr=0.1", "lr=0.2")]
     assert ends[0] != ends[1]
     assert max(map(len, ends)) < 100
     figure = curves({f"{'x' * 300}{i}": metrics([2.0, 1.0]) for i in range(3)}, "loss", ["round"])
@@ -143,7 +143,7 @@ def test_long_names_leave_room_for_the_curves():
 
 
 def test_a_formula_that_is_added_to_a_figure_stays_one():
-    figure = overview({"a": metrics([2.0, 1.0])})
+    figure = plot_run_overview({"a": metrics([2.0, 1.0])})
     figure.axes[0].set_title(r"$\alpha = 1$")
     assert "α" in text_of(figure)
 

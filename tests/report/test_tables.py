@@ -9,7 +9,7 @@ from rich.console import Console
 
 from raysim._core.plugin import ConfigError
 from raysim._report import units
-from raysim._report.tables import comparison, comparison_table, summary
+from raysim._report.tables import compare_cost_to_target, comparison_table, final_and_best_value
 
 
 def run(losses, accuracies):
@@ -25,7 +25,7 @@ LOST = run([2.0, 1.9, math.nan], [0.1, 0.2, 0.1])
 
 
 def test_the_target_is_what_the_weakest_sound_run_reaches():
-    table = comparison({"fast": FAST, "slow": SLOW, "lost": LOST}, "loss")
+    table = compare_cost_to_target({"fast": FAST, "slow": SLOW, "lost": LOST}, "loss")
     assert table["target"].tolist() == [0.4] * 3
     reached = ["final", "best", "round", "bits_up", "seconds"]
     assert table.loc["fast", reached].tolist() == [0.3, 0.2, 10, 16e6, 1.0]
@@ -36,7 +36,7 @@ def test_the_target_is_what_the_weakest_sound_run_reaches():
 
 
 def test_accuracy_is_better_when_higher():
-    table = comparison({"fast": FAST, "slow": SLOW}, "accuracy")
+    table = compare_cost_to_target({"fast": FAST, "slow": SLOW}, "accuracy")
     assert table["target"].tolist() == [0.8] * 2
     assert table["round"].tolist() == [5, 15]
 
@@ -44,7 +44,7 @@ def test_accuracy_is_better_when_higher():
 def test_the_printed_table_says_never_and_diverged():
     console, runs = Console(width=120), {"fast": FAST, "slow": SLOW, "lost": LOST}
     with console.capture() as capture:
-        console.print(comparison_table(comparison(runs, "loss"), "loss"))
+        console.print(comparison_table(compare_cost_to_target(runs, "loss"), "loss"))
     text = capture.get()
     assert "to reach ≤ 0.4000" in text
     lost = next(line for line in text.splitlines() if "lost" in line)
@@ -55,13 +55,13 @@ def test_the_printed_table_says_never_and_diverged():
 
 def test_unknown_or_empty_metrics_are_refused():
     with pytest.raises(ConfigError, match="Known: round, loss"):
-        comparison({"fast": FAST}, "f1")
+        compare_cost_to_target({"fast": FAST}, "f1")
     with pytest.raises(ConfigError, match="nothing to compare"):
-        comparison({"lost": run([math.nan], [math.nan])}, "loss")
+        compare_cost_to_target({"lost": run([math.nan], [math.nan])}, "loss")
 
 
 def test_summary_of_a_run_that_never_was_finite():
-    final, best, round = summary(run([math.nan], [0.1]), "loss")
+    final, best, round = final_and_best_value(run([math.nan], [0.1]), "loss")
     assert math.isnan(final)
     assert math.isnan(best)
     assert round == 0
@@ -88,4 +88,4 @@ def test_summary_of_a_run_that_never_was_finite():
     ],
 )
 def test_numbers_for_people(column, value, text):
-    assert units.with_unit(column, value) == text
+    assert units.format_with_unit(column, value) == text

@@ -10,7 +10,7 @@ from rich.cells import cell_len
 from rich.console import Console
 
 from raysim._report.formatted_table import WrittenTable
-from raysim._report.output_above_progress import output_above
+from raysim._report.output_above_progress import redirect_output_above_display
 
 WORDS = st.lists(
     st.sampled_from(["FedAvg", "uplink", "local.optimizer.lr=0.1,", "日本語", "(+1.2,"]),
@@ -50,7 +50,7 @@ def test_prints_and_log_records_go_above_a_display_and_get_their_streams_back(mo
     monkeypatch.setattr(sys, "stderr", file)
     logger = logging.getLogger("above a display")
     monkeypatch.setattr(logger, "handlers", [logging.StreamHandler(terminal)])
-    with output_above(Console(file=shown, width=10)):
+    with redirect_output_above_display(Console(file=shown, width=10)):
         logger.addHandler(logging.StreamHandler(sys.stdout))
         logger.warning("a record that is [/wider] than the terminal")
         print("redirected", file=sys.stderr)

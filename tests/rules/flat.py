@@ -7,7 +7,7 @@ from torch.nn import functional as F
 from torch.nn.utils import parameters_to_vector, vector_to_parameters
 
 import raysim as rs
-from raysim._clients.round_plan import cohort_ids
+from raysim._clients.round_plan import sample_cohort_ids
 from tests.support.experiments import digits
 
 
@@ -57,7 +57,7 @@ class ByHand:
     def cohort(self, round):
         """Who takes part in a round."""
         number = len(self.shares)
-        return cohort_ids(self.sim.seed, round, number, self.sim.cohort_size(number))
+        return sample_cohort_ids(self.sim.seed, round, number, self.sim.cohort_size(number))
 
     def loss_and_gradient(self, client, at, part=slice(None)):
         """A client's mean loss over a part of its examples, and its gradient."""

@@ -8,7 +8,7 @@ import torch
 from torch import nn
 
 import raysim as rs
-from raysim._exchange.channel.sign_abstention import Abstaining, abstaining
+from raysim._exchange.channel.sign_abstention import Abstaining, with_forced_abstention
 from tests.compressors.examples import ALL, innermost
 from tests.compressors.senders import P, rows, sender
 from tests.rules.flat import ByHand
@@ -225,7 +225,7 @@ def test_without_zeros_nothing_changes(vote):
     """Neither values nor bits of clients who have something to say everywhere."""
     x_CP = rows(4)
     x_CP[x_CP == 0] = 1.0
-    both = [v.apply(x_CP.clone(), sender(4)) for v in (vote, abstaining(vote))]
+    both = [v.apply(x_CP.clone(), sender(4)) for v in (vote, with_forced_abstention(vote))]
     assert torch.equal(both[0][0], both[1][0])
     assert both[0][1] == both[1][1]
 

@@ -6,7 +6,7 @@ import torch
 from torch import nn
 
 import raysim as rs
-from raysim._experiment.rule_checks import warn_of_unread
+from raysim._experiment.rule_checks import warn_of_unused_fields
 from tests.rules.flat import ByHand, average
 from tests.support.experiments import arrays
 
@@ -128,4 +128,4 @@ def test_single_layers_and_a_shorter_second_period_count_too():
         rs.rules.DESLOC(3, 2), optimizer=ADAM, layers=[O.Layers("*bias", optimizer=O.AdamW(0.01))]
     )
     with pytest.warns(UserWarning, match="AdamW then divides by its eps of 1e-08"):
-        warn_of_unread(sim)
+        warn_of_unused_fields(sim)

@@ -4,7 +4,7 @@ import numpy as np
 import pytest
 
 import raysim as rs
-from raysim.rules.diffusion import stochastic
+from raysim.rules.diffusion import lazy_mixing_matrix
 from tests.rules.decentralized import (
     COMPLETE,
     DIRECTED,
@@ -60,7 +60,7 @@ def test_weight_decay_is_part_of_the_gradient():
 @pytest.mark.parametrize("share", [0.5, 1.0])
 def test_rounded_weights_sum_to_exactly_one(topology, share):
     W = topology.mixing(20, 0)
-    exact = stochastic(W, share)
+    exact = lazy_mixing_matrix(W, share)
     np.testing.assert_array_equal(exact.data.astype(np.float32), exact.data)
     np.testing.assert_array_equal(exact.sum(1), np.ones(20))
     np.testing.assert_allclose(exact.toarray(), (1 - share) * np.eye(20) + share * W.toarray(), atol=1e-6)

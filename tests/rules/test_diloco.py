@@ -8,7 +8,7 @@ import torch
 from torch import nn
 
 import raysim as rs
-from raysim._experiment.rule_checks import warn_of_unread
+from raysim._experiment.rule_checks import warn_of_unused_fields
 from tests.rules.flat import ByHand, average
 from tests.support.experiments import arrays, digits
 
@@ -64,5 +64,5 @@ O = rs.optimizers
     ],
 )
 def test_it_warns_if_state_is_lost(local, warns, recwarn):
-    warn_of_unread(digits(rule=rs.rules.DiLoCo(), local=rs.Local(**local, steps=2)))
+    warn_of_unused_fields(digits(rule=rs.rules.DiLoCo(), local=rs.Local(**local, steps=2)))
     assert ["keep_state=True" in str(w.message) for w in recwarn] == [True] * warns

@@ -6,7 +6,7 @@ import torch
 from scipy.optimize import minimize
 
 import raysim as rs
-from raysim.rules.agnostic import on_simplex
+from raysim.rules.agnostic import project_onto_simplex
 from tests.rules.flat import ByHand, on_quadratics, sampled
 from tests.support.experiments import ran
 
@@ -87,7 +87,7 @@ def test_agnostic_learning_equals_naive(cohort, lr, form):
 
 @pytest.mark.parametrize("v", [[0.2, 0.3, 0.5], [5.0, 0.0, 0.0], [0.0, 0.0], [-1.0, 0.7, 0.9, 0.9], [7.0]])
 def test_the_nearest_point_of_the_simplex(v):
-    np.testing.assert_allclose(on_simplex(torch.tensor(v)), nearest(np.array(v)), atol=1e-6)
+    np.testing.assert_allclose(project_onto_simplex(torch.tensor(v)), nearest(np.array(v)), atol=1e-6)
 
 
 # ---- whom they serve -------------------------------------------------------------------------------------------------

@@ -12,8 +12,8 @@ from rich.console import Console
 from torch import nn
 
 import raysim as rs
-from raysim._exchange.channel.exchange import Tree
-from raysim._report.tables import closing_table
+from raysim._exchange.channel.exchange import SummationTree
+from raysim._report.tables import run_summary_table
 from raysim.parts import DataError, Rule, Table, local_update
 from tests.rules.flat import ByHand, average, sampled
 from tests.support.experiments import arrays, same
@@ -167,7 +167,7 @@ def test_sums_by_group_do_not_depend_on_their_order(blocks):
     groups = [torch.randint(6, (3,), generator=draw).unique() for _ in range(blocks)]
     rows, totals = [torch.randn(len(g), 4, generator=draw) for g in groups], []
     for order, borrowed in itertools.product((range(blocks), range(blocks)[::-1]), (True, False)):
-        tree = Tree(blocks)
+        tree = SummationTree(blocks)
         for b in order:
             tree.add((0, b), (groups[b], rows[b] if borrowed else rows[b].clone()), borrowed)
         totals.append(tree.total())
@@ -272,7 +272,7 @@ def test_links_without_a_clock_are_warned_of():
 def test_the_closing_table_has_the_bits_to_the_top_and_the_privacy_spent():
     sim = small(H(2, 2)).replaced({"local.privacy": rs.privacy.DPSGD(clip=1.0, epsilon=4.0)})
     console = Console(record=True, width=120)
-    console.print(closing_table(sim.run(None)))
+    console.print(run_summary_table(sim.run(None)))
     text = console.export_text()
     assert re.search(r"uplink to the top +288 bytes", text)
     assert re.search(r"example epsilon +(3\.99|4\.00)", text)

@@ -7,8 +7,8 @@ import numpy as np
 import pytest
 
 import raysim as rs
-from raysim._clients.round_plan import cohort_ids
-from raysim._coordinator.invariants.run_rounds import play
+from raysim._clients.round_plan import sample_cohort_ids
+from raysim._coordinator.invariants.run_rounds import run_all_rounds
 from raysim._coordinator.prepare import prepare
 from raysim._coordinator.worker_group import LocalWorkerGroup
 from tests.rules.decentralized import problem, sgd, small
@@ -29,7 +29,7 @@ class World:
 
     def __init__(self, sim):
         self.x, self.clients = problem(sim)
-        self.cohorts = [np.array(cohort_ids(sim.seed, r, N, COHORT)) for r in range(ROUNDS)]
+        self.cohorts = [np.array(sample_cohort_ids(sim.seed, r, N, COHORT)) for r in range(ROUNDS)]
 
     def gradient(self, i, x):
         return self.clients[i](x)[1]
@@ -193,7 +193,7 @@ def test_late_clients_equal_a_naive_loop(rule, naive, changes):
     moved = np.linalg.norm(expected - world.x)
     ready = prepare(sim)
     for fleet in (LocalWorkerGroup(ready.setup), Hosts(ready.setup, 3)):
-        x_P = play(ready, fleet)[0].x_P.double().numpy()
+        x_P = run_all_rounds(ready, fleet)[0].x_P.double().numpy()
         assert np.linalg.norm(x_P - expected) < 1e-5 * moved
 
 

@@ -5,7 +5,7 @@ import pytest
 import torch
 
 import raysim as rs
-from raysim._clients.round_plan import cohort_ids
+from raysim._clients.round_plan import sample_cohort_ids
 from raysim._core import streams
 from tests.rules.votes import PLAIN, StochasticSign, moved, voting, with_gradients
 from tests.support.experiments import digits
@@ -29,7 +29,7 @@ def naive(sim, rate):
     x = next(sim.initial_model().parameters()).detach().numpy()[0].astype(np.float64)
     e = np.zeros(D)
     for k in range(sim.rounds):
-        ids, total = cohort_ids(sim.seed, k, N, sim.cohort_size(N)), np.zeros(D)
+        ids, total = sample_cohort_ids(sim.seed, k, N, sim.cohort_size(N)), np.zeros(D)
         for m in ids:
             g = X[m].T @ (X[m] @ x - y[m][:, 0]) / 8
             if rule.vote == PLAIN:

@@ -7,7 +7,7 @@ from torch import nn
 
 import raysim as rs
 from raysim._core.server import Server
-from raysim.probes.replay import shared_values
+from raysim.probes.replay import rule_and_server_as_shared
 from tests.rules.flat import ByHand, on_quadratics, sampled
 from tests.support.experiments import ran
 
@@ -129,10 +129,12 @@ def models_of(sim):
     """A run's last server model, and the model that each client uses, whether it ever took part or not."""
     coordinator, outcome = ran(sim)
     number, server = coordinator.prepared.shards.number, outcome.server
-    clients = coordinator.clients(server, coordinator.prepared.plan_for(np.arange(number), server.round))
+    clients = coordinator.clients(
+        server, coordinator.prepared.plan_round_for_clients(np.arange(number), server.round)
+    )
     rows = coordinator.worker_group.worker.rows
     before = {name: rows.peek(np.arange(number))[name] for name in rows.tensors}
-    models_CP = clients.rows(personal, *shared_values(sim.rule, server), measure=True)
+    models_CP = clients.rows(personal, *rule_and_server_as_shared(sim.rule, server), measure=True)
     after = rows.peek(np.arange(number))
     assert before.keys() == after.keys()
     assert all(np.array_equal(b, a) for n in before for b, a in zip(before[n], after[n], strict=True))

@@ -11,7 +11,7 @@ from torch import nn
 import raysim as rs
 from raysim._coordinator.audit.schedule import Auditor
 from raysim._core.optimizer import Optimizer
-from raysim.rules.streaming import deal_layers
+from raysim.rules.streaming import assign_layers_to_fragments
 from tests.rules.flat import ByHand, average
 from tests.support import invariants
 from tests.support.experiments import arrays
@@ -171,7 +171,7 @@ def test_layers_are_dealt_in_turn():
     names = ["embedding.weight", *(f"model.h.{i}.{p}" for i in (0, 1, 10) for p in ("mlp.0.w", "mlp.2.w"))]
     columns = {name: slice(i, i + 1) for i, name in enumerate([*names, "head.weight", "head.bias"])}
     starts = lambda fragments: [
-        [part.start for part in fragment] for fragment in deal_layers(columns, fragments)
+        [part.start for part in fragment] for fragment in assign_layers_to_fragments(columns, fragments)
     ]
     assert starts(2) == [[0, 3, 4, 7, 8], [1, 2, 5, 6]]
     assert starts(6) == [[0], [1], [3], [4], [6], [7]]

@@ -8,7 +8,7 @@ import torch
 
 import raysim as rs
 from raysim._coordinator.prepare import prepare
-from raysim._coordinator.rounds.rounds import Rounds
+from raysim._coordinator.rounds.rounds import RoundScheduler
 from raysim._experiment import config
 from raysim.parts import Selection
 from tests.selection.small import clients, cohorts
@@ -106,7 +106,7 @@ def test_only_clients_that_are_online_begin(selection):
 
 @each
 def test_only_eligible_clients_take_part_until_there_is_none(selection, monkeypatch):
-    monkeypatch.setattr(Rounds, "eligible", lambda self, server: np.arange(6) >= server.round)
+    monkeypatch.setattr(RoundScheduler, "eligible", lambda self, server: np.arange(6) >= server.round)
     with pytest.warns(UserWarning, match="No client may still take part: the run ends after round 6"):
         result = clients(selection=selection, cohort=3, rounds=10, devices=rs.Devices()).run(None)
     chosen = cohorts(result)
@@ -122,7 +122,7 @@ def test_only_eligible_clients_take_part_until_there_is_none(selection, monkeypa
     ],
 )
 def test_a_run_ends_when_too_few_are_eligible_for_its_rule(changes, left, monkeypatch):
-    monkeypatch.setattr(Rounds, "eligible", lambda self, server: np.arange(6) >= server.round)
+    monkeypatch.setattr(RoundScheduler, "eligible", lambda self, server: np.arange(6) >= server.round)
     with pytest.warns(UserWarning, match=f"Only {left} of 6 clients may still take part"):
         clients(cohort=None, rounds=10, **changes).run(None)
 

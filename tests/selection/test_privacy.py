@@ -63,7 +63,9 @@ def test_the_bound_for_a_replaced_client_holds_and_is_close(z, cohort):
     p, r = (
         np.logaddexp(np.log1p(-q) + norm.logpdf(x, 0, z), np.log(q) + norm.logpdf(x, s, z)) for s in (1, -1)
     )
-    bound = dict(zip(accounting._orders(), accounting.poisson_round(z / 2, cohort, 100), strict=True))
+    bound = dict(
+        zip(accounting._rdp_orders(), accounting.poisson_cohort_rdp(z / 2, cohort, 100), strict=True)
+    )
     true = {
         a: (logsumexp(a * p + (1 - a) * r) + np.log(x[1] - x[0])) / (a - 1)
         for a in (1.5, 2.0, 3.0, 8.0, 20.0)

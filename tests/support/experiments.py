@@ -55,9 +55,9 @@ def same(a, b):
 
 def ran(sim):
     """The coordinator of an experiment that has run to its end, its clients still there; and what it came to."""
-    from raysim._coordinator.run_driver import coordinator_of
+    from raysim._coordinator.run_driver import start_standalone_coordinator
 
-    coordinator = coordinator_of(sim)
+    coordinator = start_standalone_coordinator(sim)
     coordinator.begin()
     return coordinator, coordinator.run()
 

@@ -14,7 +14,7 @@ from raysim._actors.ray_worker_group import RayWorkerGroup
 from raysim._actors.transport import wrap_for_ray
 from raysim._clients.datasets.evaluation_sets import CLIENTS_TEST
 from raysim._clients.worker import ClientWorker
-from raysim._coordinator.invariants.run_rounds import play, play_interrupted
+from raysim._coordinator.invariants.run_rounds import run_all_rounds, run_with_interruptions
 from raysim._coordinator.prepare import prepare
 from raysim._coordinator.worker_group import LocalWorkerGroup
 from raysim._core.placement import Placement
@@ -73,7 +73,7 @@ class Fleets:
         self.pool = self.setup = None
 
     def __call__(self, setup):
-        """The fleet; ``play`` begins by forgetting the rows that its actors keep."""
+        """The fleet; ``run_all_rounds`` begins by forgetting the rows that its actors keep."""
         if self.pool is None:
             self.pool = ActorPool(setup, Placement(actors=2, cpus_per_actor=0.1), lambda text: None, None)
         elif setup is not self.setup:
@@ -96,16 +96,18 @@ def set_up(actor, setup):
 def assert_same_everywhere(sim, folder):
     """One host, and four, two and one after the other: with more hosts than blocks some are new to a round."""
     ready = prepare(sim)
-    expected = play(ready, LocalWorkerGroup(ready.setup))
+    expected = run_all_rounds(ready, LocalWorkerGroup(ready.setup))
     assert not torch.equal(expected[0].x_P, ready.network.initial())
     fleets = [Hosts(ready.setup, 4), Hosts(ready.setup, 2), LocalWorkerGroup(ready.setup)]
-    assert_same(expected, play_interrupted(ready, fleets, folder, max(1, sim.rounds // 3)))
+    assert_same(expected, run_with_interruptions(ready, fleets, folder, max(1, sim.rounds // 3)))
 
 
 def assert_same_on_actors(sim, fleets):
     """This process and client actors on Ray."""
     ready = prepare(sim)
-    assert_same(play(ready, LocalWorkerGroup(ready.setup)), play(ready, fleets(ready.setup)))
+    assert_same(
+        run_all_rounds(ready, LocalWorkerGroup(ready.setup)), run_all_rounds(ready, fleets(ready.setup))
+    )
 
 
 def assert_same(a, b):

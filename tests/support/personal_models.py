@@ -6,7 +6,7 @@ from torch import nn
 from torch.nn import functional as F
 
 import raysim as rs
-from raysim._coordinator.run_driver import coordinator_of
+from raysim._coordinator.run_driver import start_standalone_coordinator
 from tests.support.experiments import arrays, ran
 
 
@@ -37,7 +37,7 @@ class Stepwise:
     """An experiment round by round, with models that clients start from."""
 
     def __init__(self, sim, start_NP=None):
-        self.coordinator = coordinator_of(sim)
+        self.coordinator = start_standalone_coordinator(sim)
         self.server = self.coordinator.server
         if start_NP is not None:
             every = np.arange(len(start_NP))

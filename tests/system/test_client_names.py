@@ -18,11 +18,11 @@ from torch.nn.utils import parameters_to_vector
 from torch.utils.data import DataLoader, TensorDataset
 
 import raysim as rs
-from raysim._coordinator.legacy.format_5_clients import wrong_matches_in_format_5
+from raysim._coordinator.legacy.format_5_clients import format_5_client_matching_bugs
 from raysim._coordinator.prepare import prepare
 from raysim._core.user_code.fingerprint import fingerprint
 from raysim._experiment.storage.client_models import read_client_model
-from raysim._experiment.storage.digests import Digests
+from raysim._experiment.storage.digests import DigestCache
 from raysim._experiment.storage.result_matching import ExperimentRecord
 
 SIZES = [5, 9, 7, 12, 6, 8, 10, 11, 13, 14, 15]
@@ -381,13 +381,13 @@ def test_names_that_fit_no_client(tmp_path):
 @pytest.mark.parametrize("source", [explicit, arrays_with_groups])
 def test_names_are_part_of_an_experiment(source, tmp_path):
     first, other = (experiment(source(Clients(names, tmp_path))) for names in (["a", "b"], ["a", "c"]))
-    record = ExperimentRecord.of(first, Digests())
+    record = ExperimentRecord.of(first, DigestCache())
     assert record.differences(other)
     rebuilt = first.replaced(
         data=dataclasses.replace(first.data), partition=dataclasses.replace(first.partition)
     )
     for again in (rebuilt, copy.deepcopy(first), pickle.loads(pickle.dumps(first))):
-        assert ExperimentRecord.of(again, Digests()).key == record.key
+        assert ExperimentRecord.of(again, DigestCache()).key == record.key
 
 
 @pytest.mark.parametrize("other", ["names", "kinds"])
@@ -410,12 +410,12 @@ def test_records_without_names_still_fit(tmp_path):
     named = experiment(explicit(c))
     assert fingerprint(named.partition.indices).startswith(fingerprint(tuple(c.at.values())))
     unnamed = named.replaced(partition=Explicit(list(c.at.values())))
-    assert not ExperimentRecord.of(unnamed, Digests()).differences(named)
+    assert not ExperimentRecord.of(unnamed, DigestCache()).differences(named)
 
 
 def test_an_earlier_run_hears_of_its_fault(tmp_path):
     def faults(fields, **changes):
-        return " ".join(wrong_matches_in_format_5(prepare(experiment(fields, **changes))))
+        return " ".join(format_5_client_matching_bugs(prepare(experiment(fields, **changes))))
 
     c = Clients(NAMINGS["words"], tmp_path)
     devices = rs.Devices(speed=rs.devices.Column(c.table("client,speed", lambda name: 1), "speed"))

@@ -17,12 +17,12 @@ import typer
 import yaml
 
 import raysim as rs
-from raysim._core.user_code.import_paths import looked_for_in
+from raysim._core.user_code.import_paths import search_modules_in
 from raysim._experiment import config
 from raysim._experiment.config.dotted_paths import merge_changes
 from raysim._tools.cli import app
 from raysim._tools.cli.common import read, read_study
-from raysim.tuning import Regimes, sweep_in
+from raysim.tuning import Regimes, sweep_from_yaml
 from tests.system.docs import DOCS, ROOT, blocks, commands, prose, whole_text, with_details
 
 MANUAL = sorted(DOCS.rglob("*.md"))
@@ -83,11 +83,11 @@ def folder(tmp_path, monkeypatch):
 def load(path):
     """Read an experiment, a study, a sweep or a probe of regimes, as its command would."""
     tree = config.read(text(path))
-    with looked_for_in(path.parent):
+    with search_modules_in(path.parent):
         if "study" in tree:
             return read_study(path)
         if "sweep" in tree:
-            return sweep_in(text(path), [], None, path)
+            return sweep_from_yaml(text(path), [], None, path)
         if "regimes" in tree:
             return Regimes.from_yaml(text(path), [], path.stem)
         return read(path)

@@ -50,7 +50,7 @@ def test_tuned_papers_have_the_same_labels_at_every_size(file, size, tmp_path):
 
 def test_thousands_of_clients_train_far_faster_than_one_after_the_other():
     """Both on one thread. The usual factor is several times this bound, which leaves room for a busy machine."""
-    loop = pytorch_baseline.rate(workloads.WORKLOADS["many"], rounds=2)
+    loop = pytorch_baseline.baseline_updates_per_second(workloads.WORKLOADS["many"], rounds=2)
     assert measure("many", actors=0)["updates_per_s"] > 5 * loop
 
 
@@ -64,7 +64,9 @@ def test_experiments_of_every_size_can_be_made(file, tmp_path):
 @pytest.mark.parametrize("file", PAPERS, ids=lambda file: file.stem)
 def test_experiments_at_the_scale_of_the_paper_can_be_made(file, tmp_path, monkeypatch):
     monkeypatch.chdir(ROOT)
-    assert paper_files.read(paper_files.at_scale(file.relative_to(ROOT))).experiments(Size("full", tmp_path))
+    assert paper_files.read(paper_files.full_scale_paper_file(file.relative_to(ROOT))).experiments(
+        Size("full", tmp_path)
+    )
 
 
 @pytest.mark.parametrize("file", [*PUBLISHED, *AT_SCALE], ids=lambda file: file.stem)

@@ -14,11 +14,11 @@ import torch
 
 import raysim as rs
 from raysim import compressors, models, optimizers, rules, selection
-from raysim._core.callable_components import part_class_for
+from raysim._core.callable_components import component_class_for
 from raysim._core.layer_settings import Layers
-from raysim._core.traits import TRAITS, trait
+from raysim._core.traits import TRAITS, get_component_trait
 from raysim._experiment import config
-from raysim._experiment.rule_checks import warn_of_unread
+from raysim._experiment.rule_checks import warn_of_unused_fields
 from raysim.parts import Rule
 from raysim.selection.selection import OwnSelection
 from tests.support.experiments import arrays, needs_of, same
@@ -172,7 +172,7 @@ def test_a_copy_runs_with_the_same_warnings_and_bits(changes, text):
 def test_a_copy_of_a_model_warns_of_its_groups(cls):
     for each in both({"model": cls(norm="batch", groups=2)}):
         with pytest.warns(UserWarning, match=f"{cls.__name__}.groups is 2, which has no effect"):
-            warn_of_unread(experiment(**each))
+            warn_of_unused_fields(experiment(**each))
 
 
 def test_a_copy_of_table_predicts_new_rows(tmp_path):
@@ -213,7 +213,7 @@ def test_a_field_with_the_name_of_a_trait_stays_a_field(name):
         required(other=1)
     for part in (required(True, 1), optional()):
         assert getattr(part, name) is True
-        stated = trait(part, name)
+        stated = get_component_trait(part, name)
         assert getattr(stated, "__func__", stated) == getattr(kind, name)
 
 
@@ -221,7 +221,7 @@ def test_a_parameter_with_such_a_name_is_still_a_field():
     def first(pool, unused_fields=1):
         return range(unused_fields)
 
-    result = experiment(selection=part_class_for(first, OwnSelection)(unused_fields=3)).run(None)
+    result = experiment(selection=component_class_for(first, OwnSelection)(unused_fields=3)).run(None)
     assert result.metrics.client_updates.iloc[-1] == 6
 
 

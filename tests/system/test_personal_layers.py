@@ -86,14 +86,15 @@ def test_own_models_and_their_mean_are_what_is_evaluated():
     run, outcome = ran(sim)
     layers, N = run.prepared.layout, run.prepared.shards.number
     own = run.worker_group.fetch("personal layers", np.arange(N))
-    whole = layers.join_rows(outcome.server.x_P, own.mean(0))
+    whole = layers.join_shared_and_personal(outcome.server.x_P, own.mean(0))
     result = sim.run(None)
     torch.testing.assert_close(result.x_P, whole, rtol=1e-5, atol=1e-6)
     data, shards = sim.load()
     held, right = shards.held["clients' test"].start_N, []
     for i in range(N):
         torch.nn.utils.vector_to_parameters(
-            layers.join_rows(outcome.server.x_P, own[i]), (net := result.model(client="server")).parameters()
+            layers.join_shared_and_personal(outcome.server.x_P, own[i]),
+            (net := result.model(client="server")).parameters(),
         )
         part = slice(held[i], held[i + 1])
         out = net(torch.from_numpy(data.x_train[part])).argmax(1)

@@ -15,7 +15,7 @@ from raysim._report import columns
 from raysim._tools import describe
 from raysim._tools.cli import COMMANDS, app, main
 from raysim._tools.describe import docstrings, markdown, reference_pages
-from raysim._tools.describe.component_catalogue import namesakes
+from raysim._tools.describe.component_catalogue import components_with_same_name
 from raysim.rules.aliases import ALIASES
 from tests.support.experiments import digits
 from tests.system.docs import DOCS
@@ -26,7 +26,7 @@ GITHUB = MarkdownIt("commonmark").enable(["table", "strikethrough"])
 
 @pytest.fixture(scope="module")
 def written():
-    return reference_pages.pages(COMMANDS)
+    return reference_pages.render_reference_pages(COMMANDS)
 
 
 def shown(text):
@@ -63,7 +63,7 @@ def test_every_part_is_shown_word_for_word(written):
     found = {name: sections(text) for name, text in written.items() if name != "parts.md"}
     for cls in (cls for group in describe.catalogue().values() for cls in group.values()):
         texts = [page[cls.__name__] for page in found.values() if page.get(cls.__name__, "").strip()]
-        assert len(texts) == len(namesakes(cls)), cls
+        assert len(texts) == len(components_with_same_name(cls)), cls
         text = " ".join(texts)
         for piece in re.split(r"\n\n|\n(?=- )", inspect.cleandoc(cls.__doc__)):
             if not piece.startswith(("Args:", "Paper:")):
@@ -100,7 +100,7 @@ def test_formulas_keep_their_lines(written):
 def test_text_stays_text_wherever_a_line_ends(text):
     for before in ("", *("a" * length + " " for length in range(markdown.WIDTH - len(text), markdown.WIDTH))):
         assert shown(markdown.paragraph(markdown.text(before + text))) == before + text
-        assert shown(markdown.items([markdown.text(before + text)])) == before + text
+        assert shown(markdown.bullet_list([markdown.text(before + text)])) == before + text
 
 
 def test_addresses_and_plain_subscripts_get_no_backslash():

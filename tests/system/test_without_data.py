@@ -14,9 +14,9 @@ from torch import nn
 
 import raysim as rs
 from raysim import tuning
-from raysim._coordinator.experiment_figures import draw_experiment, draw_run
+from raysim._coordinator.experiment_figures import draw_experiment, draw_run_setup
 from raysim._core.user_code import import_paths
-from raysim._experiment.storage.moved_files import new_place
+from raysim._experiment.storage.moved_files import find_moved_file
 from raysim.parts import Model
 from tests.compatibility import projects
 from tests.support.commands import call
@@ -118,8 +118,8 @@ def test_another_file_of_the_same_name_is_not_trained_on():
 
 
 def test_no_disk_is_searched(tmp_path):
-    assert new_place("/gone/**/d.npz", "run") == "/gone/**/d.npz"
-    assert new_place("/gone/old/**/d.npz", "run") == f"{tmp_path}/old/**/d.npz"
+    assert find_moved_file("/gone/**/d.npz", "run") == "/gone/**/d.npz"
+    assert find_moved_file("/gone/old/**/d.npz", "run") == f"{tmp_path}/old/**/d.npz"
 
 
 def test_a_sweep_on_arrays_has_its_tables_and_figures():
@@ -142,7 +142,7 @@ def test_figures_of_the_clients(kind):
     simulation.run("run")
     draw_experiment(kind, simulation, "").savefig("right.png", dpi=30)
     shutil.rmtree("old")
-    draw_run(kind, "run", lambda: simulation, "").savefig("drawn.png", dpi=30)
+    draw_run_setup(kind, "run", lambda: simulation, "").savefig("drawn.png", dpi=30)
     assert Path("drawn.png").read_bytes() == Path("right.png").read_bytes()
     assert call("plot", f"--{kind}", "run") == 0
 

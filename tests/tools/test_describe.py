@@ -13,7 +13,7 @@ from raysim._experiment import config
 from raysim._experiment.config.yaml_text import read_yaml
 from raysim._experiment.stopping import Stop
 from raysim._tools import describe
-from raysim._tools.describe.component_catalogue import namesakes
+from raysim._tools.describe.component_catalogue import components_with_same_name
 from raysim.data.tokenizers import Pretrained
 
 EVERY = [cls for group in describe.catalogue().values() for cls in group.values()]
@@ -39,7 +39,7 @@ def test_every_part_is_documented_and_frozen():
 def test_every_part_is_described():
     """Each field has a type in words, and the YAML to paste has its defaults."""
     for cls in EVERY:
-        assert cls in namesakes(describe.find(cls.__name__.lower()))
+        assert cls in components_with_same_name(describe.find(cls.__name__.lower()))
         cards = describe.fields(cls)
         names = {card.name for card in cards}
         assert not any("typing" in card.type or "Annotated" in card.type for card in cards), cls

@@ -8,10 +8,10 @@ from pathlib import Path
 import pytest
 
 import raysim as rs
-from raysim._core.user_code.import_paths import remember_imports
+from raysim._core.user_code.import_paths import snapshot_user_imports
 from raysim._core.warning_categories import InfrastructureWarning
 from raysim._experiment.storage import file_io
-from raysim._experiment.storage.report_files import read_current
+from raysim._experiment.storage.report_files import read_report_if_current
 from tests.jobs.study.small import EXPERIMENT, TEXT
 from tests.support.commands import call
 
@@ -85,13 +85,13 @@ def test_a_folder_draws_its_figure_but_refuses_what_needs_the_file(report, capsy
 def test_opening_a_folder_runs_none_of_its_code_and_writes_nothing(command, block, capsys):
     Path("marking_rule.py").write_text(MARKING_RULE)
     Path("job.yaml").write_text(f"{EXPERIMENT}rule: marking_rule:Mine\n{block}\n")
-    forget = remember_imports()
+    forget = snapshot_user_imports()
     assert call(command, "job.yaml", "--folder", "first") == 0
     forget()
     assert "marking_rule" not in sys.modules
     Path("imported").unlink()
     Path("first").rename("out")
-    stored = read_current("out")
+    stored = read_report_if_current("out")
     assert " ".join(capsys.readouterr().out.split()).endswith(stored.verdict)
     assert rs.read_report("out") == stored
     Path("out/report.json").unlink()

@@ -14,7 +14,7 @@ from raysim._core.interfaces import Topology
 from raysim._core.plugin import ConfigError
 from raysim._experiment import config
 from raysim.topologies import random_graphs, random_push
-from raysim.topologies.random_graphs import _independent_edges
+from raysim.topologies.random_graphs import _draw_independent_edges
 from tests.support.processes import can_end_within
 
 PLAIN = [T.Ring(), T.OneSidedRing(), T.Grid(), T.Torus(), T.StaticExponential(), T.OnePeerExponential(), T.Star(),
@@ -204,7 +204,7 @@ def test_erdos_renyi_has_metropolis_weights_and_its_density():
 @pytest.mark.parametrize("probability", [0.01, 0.3, 0.999, 1.0, 2.0**-53])
 def test_independent_edges_are_those_that_networkx_draws(probability):
     for seed in range(5):
-        edges = _independent_edges(80, probability, seed)
+        edges = _draw_independent_edges(80, probability, seed)
         graph = nx.fast_gnp_random_graph(80, probability, seed)
         assert {frozenset(edge) for edge in edges.tolist()} == {frozenset(edge) for edge in graph.edges}
 

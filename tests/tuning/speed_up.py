@@ -24,7 +24,7 @@ import numpy as np
 import pandas as pd
 
 import raysim as rs
-from raysim._coordinator.preparation.preparation_cache import Reuse
+from raysim._coordinator.preparation.preparation_cache import PreparationCache
 from raysim._jobs import folder_runs, searches
 from raysim._jobs.hardware_description import Hardware
 from raysim._jobs.runner import PoolRunner
@@ -212,10 +212,12 @@ def print_costs(folder):
         base = study.tuning.variants[label].definition.base
         trials = [base.replaced({"local.optimizer.lr": lr}) for lr in (0.06, 0.08, 0.1)]
         further = None
-        with Reuse().active():
+        with PreparationCache().active():
             train([base.replaced(rounds=2)])
-            assert splittable_stacks.is_divisible(trials) == splittable_stacks.may_be_divisible(base)
-            check = count_cpu_seconds(splittable_stacks.is_divisible, trials) / 3
+            assert splittable_stacks.can_split_bit_exactly(trials) == splittable_stacks.is_splittable_config(
+                base
+            )
+            check = count_cpu_seconds(splittable_stacks.can_split_bit_exactly, trials) / 3
             alone = train(trials[:1])
             with contextlib.suppress(NotStackable):
                 further = (train(trials) - alone) / 2

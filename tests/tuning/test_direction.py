@@ -8,7 +8,7 @@ import pytest
 
 import tuning
 from raysim._jobs.study.curves_and_heat_maps import Grid
-from raysim._report.tables import comparison, comparison_table
+from raysim._report.tables import compare_cost_to_target, comparison_table
 from raysim._report.units import direction
 from raysim._tools.cli.compare import compare_runs
 from raysim.rules import Averaging
@@ -120,8 +120,8 @@ RUNS = {
 
 def test_a_comparison_asks():
     with refused(ASKED.format("fairness") + "--mode max or --mode min"):
-        comparison(RUNS, "fairness")
-    table = comparison(RUNS, "fairness", "max")
+        compare_cost_to_target(RUNS, "fairness")
+    table = compare_cost_to_target(RUNS, "fairness", "max")
     assert table["best"].tolist() == [0.9, 0.5]
     assert table["target"].tolist() == [0.5, 0.5]
     assert "≥" in shown(comparison_table(table, "fairness", "max"))

@@ -56,6 +56,6 @@ def test_a_number_is_no_experiment():
 
 def test_a_trial_of_many_seeds_has_a_short_folder():
     trial = type("T", (), {"config": {"point": {"trial": 7, "seeds": ",".join(map(str, range(100)))}}})
-    assert runner.folder_name(trial) == "7-seed-0-to-99"
+    assert runner.trial_folder_name(trial) == "7-seed-0-to-99"
     trial.config["point"]["seeds"] = "3"
-    assert runner.folder_name(trial) == "7-seed-3"
+    assert runner.trial_folder_name(trial) == "7-seed-3"

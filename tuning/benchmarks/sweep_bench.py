@@ -22,7 +22,7 @@ from raysim._core.machine.cores import cores
 from raysim._experiment.simulation import Simulation
 from raysim._tools.bench.measuring import Row, Stopwatch, run_python
 
-from ..ray_tune.schedulers import Asha, tenth
+from ..ray_tune.schedulers import Asha, given_or_tenth_of_rounds
 from ..sweep import Sweep
 
 EXPERIMENT = {
@@ -52,11 +52,14 @@ def by_raysim(experiment: dict[str, Any], scheduler: str | None, folder: Path) -
     return {"seconds": seconds, "rounds": sum(run.round for run in runs), "accuracy": accuracy}
 
 
-def by_hand(
+def time_baseline_script(
     experiment: dict[str, Any], scheduler: str | None, folder: Path, script: str = "plain_sweep.py"
 ) -> Row:
     """Return the same for a script beside this file."""
-    asha = {"grace_period": tenth(None, experiment["rounds"]), "reduction_factor": Asha().reduction}
+    asha = {
+        "grace_period": given_or_tenth_of_rounds(None, experiment["rounds"]),
+        "reduction_factor": Asha().reduction,
+    }
     settings = {name: experiment[name] for name in ("rounds", "cohort", "evaluate_every")}
     settings |= {
         "points": list(itertools.product(*OVER.values())),
@@ -87,9 +90,9 @@ def programs_for(name: str, rival: str | None) -> dict[str, Callable[..., Row]]:
     """Return the programs that can run a kind of sweep, by name."""
     programs: dict[str, Callable[..., Row]] = {"raysim": by_raysim}
     if name == "grid" and rival != "torch" and importlib.util.find_spec("jax"):
-        programs["JAX by hand"] = functools.partial(by_hand, script="jax_sweep.py")
+        programs["JAX by hand"] = functools.partial(time_baseline_script, script="jax_sweep.py")
     if rival != "jax":
-        programs["PyTorch in Ray Tune"] = by_hand
+        programs["PyTorch in Ray Tune"] = time_baseline_script
     return programs
 
 

@@ -49,7 +49,7 @@ def mlp() -> list[Simulation]:
             for lr in (0.01, 0.02, 0.05, 0.1)]  # fmt: skip
 
 
-def time_stack(name: str, simulations: list[Simulation]) -> str:
+def time_vectorised_vs_separate(name: str, simulations: list[Simulation]) -> str:
     """Compare the time of separate runs with that of a stack."""
     separate = lambda: sum(s.run(None, progress=False).uninterrupted().seconds for s in simulations)
     together = lambda: sum(r.seconds for r in Population(simulations).run())
@@ -61,7 +61,7 @@ def time_stack(name: str, simulations: list[Simulation]) -> str:
     )
 
 
-def trivial(**options: object) -> Callable[[str], Sweep]:
+def make_tiny_sweep_runner(**options: object) -> Callable[[str], Sweep]:
     """Return a function that runs 100 experiments of two rounds in a folder."""
     rates = np.geomspace(0.01, 0.5, 100).tolist()
     one = replace(digits(0.1), rounds=2, evaluate_every=2)
@@ -85,10 +85,12 @@ def main() -> None:
     say = lambda line: print(line, flush=True)  # noqa: T201
     warnings.simplefilter("ignore")
     measures: dict[str, Callable[[], str]] = {
-        "digits": lambda: time_stack("digits", [digits(lr) for lr in np.geomspace(0.001, 1, 32).tolist()]),
-        "mlp": lambda: time_stack("mlp", mlp()),
-        "trials": lambda: time_sweep("trials, vectorised", trivial(how="population")),
-        "tune": lambda: time_sweep("trials, through Ray Tune", trivial(how="tune")),
+        "digits": lambda: time_vectorised_vs_separate(
+            "digits", [digits(lr) for lr in np.geomspace(0.001, 1, 32).tolist()]
+        ),
+        "mlp": lambda: time_vectorised_vs_separate("mlp", mlp()),
+        "trials": lambda: time_sweep("trials, vectorised", make_tiny_sweep_runner(how="population")),
+        "tune": lambda: time_sweep("trials, through Ray Tune", make_tiny_sweep_runner(how="tune")),
     }
     for what in parser.parse_args().what:
         say(measures[what]())

@@ -8,7 +8,7 @@ import json
 from collections.abc import Callable, Mapping, Sequence
 
 from raysim._core.plugin import ConfigError
-from raysim._experiment.config.fields import field_at
+from raysim._experiment.config.fields import field_type_and_value
 from raysim._experiment.simulation import Simulation
 
 from ..search.coordinates import Point
@@ -23,9 +23,9 @@ class LegacyTrials:
         self._cache = cache
 
     @functools.cached_property
-    def _experiments(self) -> list[Simulation]:
+    def _stored_experiments(self) -> list[Simulation]:
         experiments = []
-        for text in filter(None, self._cache.texts_of_release_6()):
+        for text in filter(None, self._cache.legacy_experiment_yamls()):
             with contextlib.suppress(ConfigError):  # its code is gone, so its run is of no use
                 experiments.append(Simulation.from_yaml(text))
         return experiments
@@ -41,10 +41,11 @@ class LegacyTrials:
             most: the limit of rounds.
         """
         lengths: dict[str, set[int]] = {}
-        for experiment in self._experiments:
+        for experiment in self._stored_experiments:
             with contextlib.suppress(ConfigError):  # it is of another variant
                 point = {
-                    path: space.encode_value(field_at(experiment, path)[1]) for path, space in spaces.items()
+                    path: space.encode_value(field_type_and_value(experiment, path)[1])
+                    for path, space in spaces.items()
                 }
                 lengths.setdefault(json.dumps(point), {most}).add(min(experiment.rounds, most))
         found = []

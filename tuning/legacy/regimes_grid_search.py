@@ -9,17 +9,17 @@ from collections.abc import Callable
 import pandas as pd
 
 from raysim._experiment.simulation import Simulation
-from raysim.privacy.noise_calibration import plans_noise
+from raysim.privacy.noise_calibration import is_noise_set_by_budget
 
 from ..regimes.experiments import Experiments
 from ..regimes.learning_rate_search import Goal, StepSizeSearch
-from ..regimes.progress import VariantWatch
+from ..regimes.progress import VariantProgressReporter
 from ..regimes.regimes_config import (
     may_shorten_rounds,
     server_optimizer,
 )
 from ..regimes.result import FEW_ROUNDS, Finding, RegimesResult
-from ..regimes.theory import Theory
+from ..regimes.theory import TheoryConstants
 from ..regimes.value_search import TrialRunner
 
 FIRST = 32  # the first value is tried for max_rounds / FIRST rounds; later ones follow from the value before
@@ -40,17 +40,17 @@ class GridSearch:
         self.block = result.block
         self._at = experiments.on_grid
 
-    def run(self, found: Finding, runner: TrialRunner, watch: VariantWatch) -> None:
+    def run(self, found: Finding, runner: TrialRunner, watch: VariantProgressReporter) -> None:
         """Search for the learning rate alone at each value, on a grid."""
         block = self.block
         simulation = found.simulation
         known = found.theory
-        guess = self._first_guess(simulation, known)
+        guess = self._initial_learning_rate(simulation, known)
         horizon = max(1, block.max_rounds // FIRST)
         before = block.values[0]
         for value in block.values:
-            guess *= self._growth(known, before, value)
-            search, lr = self._search_value(found, value, guess, horizon, runner.run_all, watch)
+            guess *= self._expected_lr_ratio(known, before, value)
+            search, lr = self._search_learning_rate_at(found, value, guess, horizon, runner.run_all, watch)
             before = value
             if lr is None:
                 found.partly[value] = search.most()
@@ -63,16 +63,16 @@ class GridSearch:
             if search.edge:
                 found.edges[value] = search.edge
             guess = lr
-            horizon = self._horizon(found, value)
+            horizon = self._rounds_for_next_value(found, value)
 
-    def _search_value(
+    def _search_learning_rate_at(
         self,
         found: Finding,
         value: float,
         guess: float,
         horizon: int,
         run_all: Callable[..., list[pd.DataFrame]],
-        watch: VariantWatch,
+        watch: VariantProgressReporter,
     ) -> tuple[StepSizeSearch, float | None]:
         """Find the best learning rate at one value; again with shorter rounds, while too few lead to the target."""
         block = self.block
@@ -83,7 +83,7 @@ class GridSearch:
         limit = block.max_rounds
         make = functools.partial(self._at, found, value)
         on_stage = functools.partial(watch.report_grid, value)
-        if plans_noise(simulation):  # a shorter run would get less noise
+        if is_noise_set_by_budget(simulation):  # a shorter run would get less noise
             horizon = block.max_rounds
         while True:
             search = StepSizeSearch(make, goal, seeds, block.steps, limit, run_all, on_stage)
@@ -97,7 +97,7 @@ class GridSearch:
             guess = lr
             horizon = 2 * AIM
 
-    def _first_guess(self, simulation: Simulation, known: Theory | None) -> float:
+    def _initial_learning_rate(self, simulation: Simulation, known: TheoryConstants | None) -> float:
         """1 / L_m if it is known, else the experiment's own learning rate."""
         if known is not None and known.exact:
             return known.lr(self.block.values[0])
@@ -105,7 +105,7 @@ class GridSearch:
         assert isinstance(lr, (int, float))
         return float(lr)
 
-    def _growth(self, known: Theory | None, before: float, value: float) -> float:
+    def _expected_lr_ratio(self, known: TheoryConstants | None, before: float, value: float) -> float:
         """The expected ratio of best learning rates from one value to the next.
 
         Without theory it is the square root of the ratio of batch sizes or clients, or its inverse for local steps.
@@ -114,7 +114,7 @@ class GridSearch:
             return known.lr(value) / known.lr(before)
         return (value / before) ** (-0.5 if self.block.axis == "local_steps" else 0.5)
 
-    def _horizon(self, found: Finding, value: float) -> int:
+    def _rounds_for_next_value(self, found: Finding, value: float) -> int:
         """Rounds to try at the next value: as many steps as this value needed, or rounds along local steps."""
         rounds = float(found.best[value][1].max())
         later = [v for v in self.block.values if v > value]

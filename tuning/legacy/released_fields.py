@@ -17,7 +17,7 @@ import numpy as np
 
 from raysim._core.local_training import Local
 from raysim._core.plugin import Plugin
-from raysim._core.user_code.record_comparison import without_uses
+from raysim._core.user_code.record_comparison import strip_dependency_digests
 from raysim._experiment import config
 from raysim._experiment.config import to_plain
 from raysim._experiment.simulation import Simulation
@@ -93,7 +93,7 @@ OF_FORMAT_1: dict[str, set[str]] = {
 """Fields of each class in format 1."""
 
 
-def written_then(value: Any, fields: Mapping[str, set[str]], named: bool = False) -> Any:
+def as_legacy_tree(value: Any, fields: Mapping[str, set[str]], named: bool = False) -> Any:
     """Return an experiment as an earlier release wrote it, without later fields that have their defaults.
 
     Args:
@@ -102,7 +102,7 @@ def written_then(value: Any, fields: Mapping[str, set[str]], named: bool = False
         named: whether a part's name is among its fields.
     """
     if isinstance(value, tuple):
-        return [written_then(part, fields, named=True) for part in value]
+        return [as_legacy_tree(part, fields, named=True) for part in value]
     tree = to_plain(value, named)
     if not isinstance(value, Plugin):
         return tree
@@ -112,7 +112,7 @@ def written_then(value: Any, fields: Mapping[str, set[str]], named: bool = False
         if name not in known and part == default:
             tree.pop(name, None)
         elif isinstance(part, (Plugin, tuple)):
-            tree[name] = written_then(part, fields, named=True)
+            tree[name] = as_legacy_tree(part, fields, named=True)
     return tree
 
 
@@ -141,10 +141,10 @@ def calibration_digests(simulation: Simulation) -> list[str]:
     """Return the digests that earlier releases wrote into calibrations of an experiment."""
     if config.opaque(simulation):
         return ["in Python only"]
-    code = without_uses(provenance.own_code(simulation))
+    code = strip_dependency_digests(provenance.own_code(simulation))
     digests = []
     for released, own in ((OF_FORMAT_1, {}), (OF_FORMAT_2, {"code": code} if code else {})):
-        tree = written_then(simulation, released)
+        tree = as_legacy_tree(simulation, released)
         plain = {name: value for name, value in tree.items() if name not in _NO_MATTER} | own
         for threads in {simulation.placement.threads, simulation.placement.threads or 1}:
             facts = plain | {"sampled": simulation.cohort is not None, "threads": threads}
@@ -153,7 +153,7 @@ def calibration_digests(simulation: Simulation) -> list[str]:
     return digests
 
 
-def calibration(tree: dict[str, Any], local: Local) -> dict[str, Any]:
+def upgrade_calibration(tree: dict[str, Any], local: Local) -> dict[str, Any]:
     """Convert a calibration of an earlier release, which listed each exchange of each kind of round.
 
     Args:

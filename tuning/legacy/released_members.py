@@ -13,26 +13,26 @@ from typing import TYPE_CHECKING, Any
 from raysim import old_names
 
 
-def _find(name: str) -> Any:
+def _import_lazily(name: str) -> Any:
     """Import a name when it is used, since most of these modules import the definition."""
     return resolve_name(f"raysim.tuning.{name}")
 
 
 def _as_method(function: str) -> property:
-    return property(lambda definition: functools.partial(_find(function), definition))
+    return property(lambda definition: functools.partial(_import_lazily(function), definition))
 
 
 def _as_property(function: str) -> property:
-    return property(lambda definition: _find(function)(definition))
+    return property(lambda definition: _import_lazily(function)(definition))
 
 
-def _forward(path: str) -> property:
+def _forwarding_property(path: str) -> property:
     return property(attrgetter(path))
 
 
-def _how(definition: Any) -> str:
+def _legacy_execution_mode(definition: Any) -> str:
     place = definition.base.placement
-    route = _find("sweeps.ray_tune_choice:choose_route")(definition.block, place)
+    route = _import_lazily("sweeps.ray_tune_choice:choose_route")(definition.block, place)
     return "tune" if "tune" in (route, definition.block.how) or place.actors else "population"
 
 
@@ -46,29 +46,33 @@ class ReleasedMembers:
     shown_search: object = None
 
     if not TYPE_CHECKING:
-        _search = property(lambda self: self.shown_search or _find("search.stages:StagedSearch")(self))
-        _lengths = functools.cached_property(lambda self: _find("sweeps.run_lengths:RunLengths")(self))
+        _search = property(
+            lambda self: self.shown_search or _import_lazily("search.stages:StagedSearch")(self)
+        )
+        _lengths = functools.cached_property(
+            lambda self: _import_lazily("sweeps.run_lengths:RunLengths")(self)
+        )
 
         apart = old_names.Attribute("one_trial_per_seed")
         resolved = old_names.Attribute("resolve_metrics")
         revives = old_names.Attribute("uses_pbt")
         stored = old_names.Attribute("read_stored")
 
-        course = _forward("_search.state")
-        due = _forward("_search.due")
-        evaluation = _forward("outline.evaluation")
-        finalists = _forward("_search.state.finalists")
-        length_of = _forward("_lengths.length_of")
-        most_points = _forward("_search.state.max_trials")
-        planned_run = _forward("_lengths.planned_run")
-        points = _forward("_search.points")
-        restart = _forward("_search.restart")
-        samples = _forward("block.sample_count")
-        search = _forward("sampler")
-        total = _forward("_search.total")
-        written_rounds = _forward("outline.written_rounds")
+        course = _forwarding_property("_search.state")
+        due = _forwarding_property("_search.due")
+        evaluation = _forwarding_property("outline.evaluation")
+        finalists = _forwarding_property("_search.state.finalists")
+        length_of = _forwarding_property("_lengths.length_of")
+        most_points = _forwarding_property("_search.state.max_trials")
+        planned_run = _forwarding_property("_lengths.planned_run")
+        points = _forwarding_property("_search.points")
+        restart = _forwarding_property("_search.restart")
+        samples = _forwarding_property("block.sample_count")
+        search = _forwarding_property("sampler")
+        total = _forwarding_property("_search.total")
+        written_rounds = _forwarding_property("outline.written_rounds")
 
-        how = functools.cached_property(_how)
+        how = functools.cached_property(_legacy_execution_mode)
         period = _as_property("ray_tune.reported_metric:common_period")
         stops = _as_property("results.table:has_stop_rules")
 

@@ -12,26 +12,26 @@ from pathlib import Path
 import numpy as np
 import pandas as pd
 
-from raysim._clients.neural_network.checks.trial_step import prove_network
+from raysim._clients.neural_network.checks.trial_step import check_and_wrap_network
 from raysim._clients.neural_network.copying import copy_network
 from raysim._coordinator.legacy import corrections
 from raysim._coordinator.legacy.reused_runs import (
     LAST_FAULTY,
-    warn_of_other_clients,
-    warn_of_own_parts,
-    warn_of_reused,
+    warn_of_buggy_reused_runs,
+    warn_of_changed_clients,
+    warn_of_user_component_bugs,
 )
 from raysim._core.interfaces import DataError
 from raysim._core.plugin import ConfigError
 from raysim._core.warning_categories import ReproducibilityWarning
 from raysim._experiment.simulation import Simulation
-from raysim.models.custom import is_users
+from raysim.models.custom import has_user_network
 
 from ..storage.run_records import UNRECORDED, Run
 from ..sweeps.definition import SweepDefinition
 from ..vectorised import stackable
-from ..vectorised.merge_hyperparameters import same
-from ..vectorised.user_rules import is_guarded
+from ..vectorised.merge_hyperparameters import values_equal
+from ..vectorised.user_rules import needs_runtime_guard
 
 
 class LegacyRuns:
@@ -56,9 +56,13 @@ class LegacyRuns:
             return
         faults: list[str] = []
         with contextlib.suppress(ConfigError, DataError):  # a table of devices may be gone
-            faults += corrections.wrong_in_metrics(simulation)
-        stacked = may_stack and corrections.wrong_in_stacks(simulation) and _could_stack(simulation)
-        if stacked and self._may_have_statistics(simulation):
+            faults += corrections.legacy_metric_bugs(simulation)
+        stacked = (
+            may_stack
+            and corrections.has_vectorised_batch_norm_bug(simulation)
+            and _was_vectorisable(simulation)
+        )
+        if stacked and self._may_have_running_stats(simulation):
             faults.append(
                 f"{type(simulation.rule).__name__} moved the running statistics of batch normalisation like weights, "
                 "if runs were vectorised"
@@ -72,17 +76,17 @@ class LegacyRuns:
                 stacklevel=2,
             )
 
-    def _may_have_statistics(self, simulation: Simulation) -> bool:
+    def _may_have_running_stats(self, simulation: Simulation) -> bool:
         """Return whether the network has running statistics, or cannot be built here. Only a user's is built."""
         model, parts = simulation.model, (simulation.model, simulation.data)
-        if not is_users(model):
+        if not has_user_network(model):
             return getattr(model, "norm", None) == "batch"
-        if any(same(parts, known) for known in self._without_statistics):
+        if any(values_equal(parts, known) for known in self._without_statistics):
             return False
         try:
             dataset, _ = simulation.load()
             module = copy_network(simulation.given_model(dataset))
-            if prove_network(module, dataset, output=model.output).statistics:
+            if check_and_wrap_network(module, dataset, output=model.output).statistics:
                 return True
         except (ConfigError, DataError):
             return True
@@ -90,11 +94,11 @@ class LegacyRuns:
         return False
 
 
-def _could_stack(simulation: Simulation) -> bool:
+def _was_vectorisable(simulation: Simulation) -> bool:
     """Return whether an earlier release could train an experiment in a stack, which had fewer fields then."""
     evaluation = simulation.evaluation
     later = simulation.keep, simulation.devices, evaluation.test, evaluation.unseen, evaluation.metrics
-    return not (any(later) or is_guarded(simulation.rule) or stackable([simulation]))
+    return not (any(later) or needs_runtime_guard(simulation.rule) or stackable([simulation]))
 
 
 def warn_of_legacy_runs(definition: SweepDefinition, kept: Iterable[Run]) -> None:
@@ -103,13 +107,13 @@ def warn_of_legacy_runs(definition: SweepDefinition, kept: Iterable[Run]) -> Non
     kept = list(kept)
     for run, simulation in _runs_up_to_format(UNRECORDED, definition, kept):
         earlier.warn_if_wrong(simulation, may_stack=not run.history)  # only Ray Tune writes a history
-    warn_of_reused(
+    warn_of_buggy_reused_runs(
         earlier.where, (simulation for _, simulation in _runs_up_to_format(LAST_FAULTY, definition, kept))
     )
     if first := next(_runs_up_to_format(6, definition, kept), None):
-        warn_of_other_clients(earlier.where, first[1])
+        warn_of_changed_clients(earlier.where, first[1])
     if first := next(_runs_up_to_format(7, definition, kept), None):
-        warn_of_own_parts(earlier.where, [(7, first[1])])
+        warn_of_user_component_bugs(earlier.where, [(7, first[1])])
 
 
 def warn_of_legacy_costs(folder: Path, table: pd.DataFrame, shown: Path | str) -> None:

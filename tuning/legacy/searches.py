@@ -8,7 +8,7 @@ from collections.abc import Iterable
 from pathlib import Path
 
 from raysim._core.plugin import ConfigError
-from raysim._core.traits import trait
+from raysim._core.traits import get_component_trait
 from raysim._experiment import config
 from raysim._experiment.simulation import Simulation
 from raysim.rules import MimeLite, PFedMe, Scaffold
@@ -16,7 +16,7 @@ from raysim.rules import MimeLite, PFedMe, Scaffold
 from ..storage.run_records import Run
 from ..storage.sweep_folder import Folder
 from ..sweeps.definition import SweepDefinition
-from ..sweeps.sweep_config import with_spaces
+from ..sweeps.sweep_config import config_with_spaces
 
 _SERVER_RATES = {Scaffold: "rule.server_lr", MimeLite: "rule.lr", PFedMe: "rule.beta"}
 
@@ -26,18 +26,18 @@ def is_legacy_search(runs: Iterable[Run]) -> bool:
     return any(run.format <= 7 and run.status != "failed" for run in runs)
 
 
-def is_declared_later(experiment: Simulation, path: str) -> bool:
+def is_newly_tunable_field(experiment: Simulation, path: str) -> bool:
     """Return whether a field is a server's learning rate that its rule did not declare up to release 0.7."""
-    declared = trait(experiment.rule, "tuned_fields")
+    declared = get_component_trait(experiment.rule, "tuned_fields")
     return any(
-        declared is trait(rule(), "tuned_fields") and f"{path}.".startswith(f"{rate}.")
+        declared is get_component_trait(rule(), "tuned_fields") and f"{path}.".startswith(f"{rate}.")
         for rule, rate in _SERVER_RATES.items()
     )
 
 
 def with_legacy_fields(definition: SweepDefinition, place: Path | str) -> SweepDefinition:
     """Return a sweep without the fields that were not declared yet when it began in a folder."""
-    later = {path for path in definition.declared if is_declared_later(definition.base, path)}
+    later = {path for path in definition.declared if is_newly_tunable_field(definition.base, path)}
     stored = Folder(place)
     with contextlib.suppress(ConfigError, KeyError, TypeError), warnings.catch_warnings():
         warnings.simplefilter("ignore")  # damage is reported when the sweep is read
@@ -46,6 +46,6 @@ def with_legacy_fields(definition: SweepDefinition, place: Path | str) -> SweepD
             kept = {
                 path: space.as_mapping() for path, space in definition.spaces.items() if path not in later
             }
-            block = with_spaces(definition.block, kept)
+            block = config_with_spaces(definition.block, kept)
             return SweepDefinition(definition.base, block, definition.name, may_vary_nothing=True)
     return definition

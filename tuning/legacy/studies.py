@@ -11,12 +11,12 @@ from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from raysim._coordinator.legacy.reused_runs import ran_as_written
+from raysim._coordinator.legacy.reused_runs import is_format_without_adjustments
 from raysim._core.plugin import ConfigError
 from raysim._experiment import config
 from raysim._experiment.simulation import Simulation
-from raysim._jobs.study.legacy.studies import CUT, warn_of_faults
-from raysim._jobs.study.run_length import was_cut
+from raysim._jobs.study.legacy.studies import CUT, warn_of_legacy_differences
+from raysim._jobs.study.run_length import is_cut_short_by_budget
 
 from ..search.default_ranges import is_rate_replaced
 from ..storage.run_records import Run
@@ -28,7 +28,7 @@ if TYPE_CHECKING:
 
 def is_earlier(runs: Iterable[Run]) -> bool:
     """Return whether a release up to 0.6 made one of these runs."""
-    return any(ran_as_written(run.format) and run.status != "failed" for run in runs)
+    return any(is_format_without_adjustments(run.format) and run.status != "failed" for run in runs)
 
 
 def legacy_spaces(place: Path | str) -> dict[str, Any] | None:
@@ -41,7 +41,7 @@ def legacy_spaces(place: Path | str) -> dict[str, Any] | None:
     return None
 
 
-def with_legacy_trials(definition: SweepDefinition, place: Path | str) -> SweepDefinition:
+def with_legacy_trial_count(definition: SweepDefinition, place: Path | str) -> SweepDefinition:
     """Return a study's tuning with the fixed number of trials, if it began when that was the default."""
     stored = Folder(place)
     with contextlib.suppress(ConfigError, KeyError, TypeError):  # damage is reported when the sweep is read
@@ -51,7 +51,7 @@ def with_legacy_trials(definition: SweepDefinition, place: Path | str) -> SweepD
     return definition
 
 
-def wrong_fields(
+def describe_tuned_field_changes(
     experiment: Simulation, stored: Collection[str], tuned: Collection[str], fixed: Collection[str]
 ) -> Iterator[str]:
     """Yield how the fields that were tuned differ from those that are now, without the user's own edits."""
@@ -65,23 +65,27 @@ def wrong_fields(
             yield f"the learning rate {path} was not tuned"
 
 
-def has_cut_runs(definition: SweepDefinition, runs: Iterable[Run]) -> bool:
+def has_budget_truncated_runs(definition: SweepDefinition, runs: Iterable[Run]) -> bool:
     """Return whether a budget ended runs of a release up to 0.6 before their noise or a schedule was due."""
-    by_trial = {run.trial: run for run in runs if ran_as_written(run.format) and run.status == "finished"}
+    by_trial = {
+        run.trial: run
+        for run in runs
+        if is_format_without_adjustments(run.format) and run.status == "finished"
+    }
     with contextlib.suppress(ConfigError):  # parts exist in Python only
         return any(
-            was_cut(definition.within_budget(run.values), _within(run, definition))
+            is_cut_short_by_budget(definition.within_budget(run.values), _rows_within_budget(run, definition))
             for run in by_trial.values()
         )
     return False
 
 
-def _within(run: Run, definition: SweepDefinition) -> list[Any]:
+def _rows_within_budget(run: Run, definition: SweepDefinition) -> list[Any]:
     block = definition.block
     return run.deciding_rows(block.metric, definition.mode, block.at) if definition.budget else run.rows
 
 
-def without_evaluations(changes: list[config.Difference], runs: Iterable[Run]) -> list[config.Difference]:
+def drop_evaluation_changes(changes: list[config.Difference], runs: Iterable[Run]) -> list[config.Difference]:
     """Leave out changes of the rounds of evaluation, which variants now share. Runs with others are repeated."""
     periods = ("evaluate_every", "evaluation.every")
     if not is_earlier(runs) or not any(change.path in periods for change in changes):
@@ -91,10 +95,10 @@ def without_evaluations(changes: list[config.Difference], runs: Iterable[Run]) -
     ]
 
 
-def keep_lengths(definition: SweepDefinition, runs: Collection[Run], folder: Path | str) -> None:
+def keep_legacy_run_lengths(definition: SweepDefinition, runs: Collection[Run], folder: Path | str) -> None:
     """Let a sweep that a release up to 0.6 began run its experiments as they are written."""
     if not is_earlier(runs):
         return
     definition.fits_lengths = False
-    if has_cut_runs(definition, runs):
-        warn_of_faults(f"sweep in {folder}", [CUT])
+    if has_budget_truncated_runs(definition, runs):
+        warn_of_legacy_differences(f"sweep in {folder}", [CUT])

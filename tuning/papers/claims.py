@@ -12,10 +12,10 @@ import numpy as np
 import pandas as pd
 
 from raysim import old_names
-from raysim._jobs.study.curves_and_heat_maps import over_seeds
-from raysim._report.paired_statistics import half_width
-from raysim._report.run_scoring import cost_to_target, rows_of
-from raysim._report.tables import counted_value, has_diverged
+from raysim._jobs.study.curves_and_heat_maps import aggregate_over_seeds
+from raysim._report.paired_statistics import confidence_half_width
+from raysim._report.run_scoring import cost_to_target, table_to_metric_rows
+from raysim._report.tables import final_total_or_mean, has_diverged
 from raysim._report.units import direction
 
 from .tuning_uncertainty import GAIN
@@ -83,15 +83,15 @@ class Claim:
         """
         count = len(seeds)
         if self.of_means and count > 1:
-            numbers = [self._of_means([*seeds[:i], *seeds[i + 1 :]]) for i in range(count)]
+            numbers = [self._value_of_seed_means([*seeds[:i], *seeds[i + 1 :]]) for i in range(count)]
         else:
             numbers = [self.value(runs) for runs in seeds]
-        each_S = self._on_scale(numbers)
+        each_S = self._to_comparison_scale(numbers)
         mean = self._mean(seeds)
         if count == 1:
             ends = (mean, mean) if self.exact else (-math.inf, math.inf)
         elif np.isfinite(each_S).all():
-            half = half_width(each_S) * (count - 1 if self.of_means else 1)
+            half = confidence_half_width(each_S) * (count - 1 if self.of_means else 1)
             ends = mean - half, mean + half
         else:
             ends = each_S.min(), each_S.max()
@@ -103,7 +103,7 @@ class Claim:
         if not np.isfinite(each_S).all():
             everything = float(back(-math.inf)), math.inf
             return replace(found, with_tuning=everything) if self._reads_unstable_run(seeds[0]) else found
-        luck = self._luck_of_tuning(seeds)
+        luck = self._tuning_standard_deviation(seeds)
         half = math.hypot(ends[1] - mean, NormalDist().inv_cdf(0.975) * luck)
         return (
             replace(found, with_tuning=(float(back(mean - half)), float(back(mean + half))))
@@ -118,11 +118,13 @@ class Claim:
         return any(gain and gain.is_unstable for gain in gains)
 
     def _mean(self, seeds: Sequence[Runs]) -> float:
-        numbers = [self._of_means(seeds)] if self.of_means else [self.value(runs) for runs in seeds]
+        numbers = (
+            [self._value_of_seed_means(seeds)] if self.of_means else [self.value(runs) for runs in seeds]
+        )
         with np.errstate(invalid="ignore"):  # infinities of both signs
-            return float(self._on_scale(numbers).mean())
+            return float(self._to_comparison_scale(numbers).mean())
 
-    def _luck_of_tuning(self, seeds: Sequence[Runs]) -> float:
+    def _tuning_standard_deviation(self, seeds: Sequence[Runs]) -> float:
         """Return the standard deviation of the mean that comes from the luck of all tuned variants."""
         mean = self._mean(seeds)
         moves = []
@@ -133,12 +135,14 @@ class Claim:
                     moves.append(moved - mean)
         return math.hypot(*moves)
 
-    def _on_scale(self, numbers: Sequence[float]) -> np.ndarray:
+    def _to_comparison_scale(self, numbers: Sequence[float]) -> np.ndarray:
         with np.errstate(divide="ignore"):
             return np.log(numbers) if self.is_ratio else np.array(numbers, float)
 
-    def _of_means(self, seeds: Sequence[Runs]) -> float:
-        return self.value({label: over_seeds([runs[label] for runs in seeds], "mean") for label in seeds[0]})
+    def _value_of_seed_means(self, seeds: Sequence[Runs]) -> float:
+        return self.value(
+            {label: aggregate_over_seeds([runs[label] for runs in seeds], "mean") for label in seeds[0]}
+        )
 
 
 @dataclass(frozen=True)
@@ -180,7 +184,7 @@ class Finding:
     def measured_text(self) -> str:
         """The number with its interval, as text."""
         digits = 3 if self.claim.published is None else 4
-        value, low, high = (_as_text(number, digits) for number in (self.value, self.low, self.high))
+        value, low, high = (_format_number(number, digits) for number in (self.value, self.low, self.high))
         if math.isnan(self.value):
             return value
         if (self.low, self.high) == (-math.inf, math.inf):
@@ -196,16 +200,16 @@ class Finding:
         if self.claim.is_ratio:
             low = low if low > self.low / 1e6 else 0
             high = high if high < self.high * 1e6 else math.inf
-        return f"{_as_text(low)} to {_as_text(high)}"
+        return f"{_format_number(low)} to {_format_number(high)}"
 
     @property
     def refuting_range(self) -> str:
         """Numbers that would have refuted the claim, as text."""
         sides = [(self.claim.above, "at most"), (self.claim.below, "at least")]
-        return " or ".join(f"{word} {_as_text(bound)}" for bound, word in sides if math.isfinite(bound))
+        return " or ".join(f"{word} {_format_number(bound)}" for bound, word in sides if math.isfinite(bound))
 
 
-def _as_text(number: float, digits: int = 3) -> str:
+def _format_number(number: float, digits: int = 3) -> str:
     if math.isnan(number):
         return "no value"
     return f"{number:.{digits}g}".replace("inf", "∞")
@@ -221,7 +225,7 @@ def final(table: pd.DataFrame, metric: str = "loss", last: int = 1) -> float:
     """
     if has_diverged(table):
         return -math.inf if direction(metric) == "max" else math.inf
-    return counted_value(table, metric, None, last)
+    return final_total_or_mean(table, metric, None, last)
 
 
 def reached(table: pd.DataFrame, target: dict[str, float], cost: str = "round") -> float:
@@ -232,7 +236,7 @@ def reached(table: pd.DataFrame, target: dict[str, float], cost: str = "round") 
         target: a metric and its value, such as ``{"loss": 0.1}``.
         cost: column of the cost.
     """
-    found = cost_to_target(rows_of(table, [*target, cost]), target, cost)
+    found = cost_to_target(table_to_metric_rows(table, [*target, cost]), target, cost)
     return math.inf if math.isnan(found) else found
 
 

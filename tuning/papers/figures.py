@@ -42,9 +42,10 @@ def panels(seeds: list[Runs], drawings: Sequence[Drawing]) -> Figure:
     for i, (metric, against, labels, view) in enumerate(drawings):
         panel = figure.add_subplot(rows, columns, i + 1)
         named = labels if isinstance(labels, Mapping) else {label: label for label in labels}
-        runs = dict(_drawn_runs(name, [each[label] for each in seeds]) for name, label in named.items())
+        runs = dict(_runs_to_plot(name, [each[label] for each in seeds]) for name, label in named.items())
         looks = [
-            plots.variant_style(k) | {"label": _with_values(name, tables[0].attrs.get("chosen_text", ""))}
+            plots.variant_style(k)
+            | {"label": _label_with_values(name, tables[0].attrs.get("chosen_text", ""))}
             for k, (name, tables) in enumerate(runs.items())
         ]
         curves_and_heat_maps.draw_curves(panel, runs, (metric, against), looks, view)
@@ -66,7 +67,7 @@ def _add_legends(panels: Sequence[Axes]) -> None:
         )  # fmt: skip
 
 
-def _drawn_runs(name: str, tables: list[pd.DataFrame]) -> tuple[str, list[pd.DataFrame]]:
+def _runs_to_plot(name: str, tables: list[pd.DataFrame]) -> tuple[str, list[pd.DataFrame]]:
     """Return a line's name and runs. In a mean, one diverged seed would hide all others."""
     finite = [table for table in tables if not has_diverged(table)]
     if len(finite) in (0, len(tables)):
@@ -74,5 +75,5 @@ def _drawn_runs(name: str, tables: list[pd.DataFrame]) -> tuple[str, list[pd.Dat
     return f"{name} ({len(tables) - len(finite)} of {len(tables)} diverged)", finite
 
 
-def _with_values(name: str, values: str) -> str:
-    return plots.literal(f"{name}: {values}" if values else name)
+def _label_with_values(name: str, values: str) -> str:
+    return plots.escape_for_matplotlib(f"{name}: {values}" if values else name)

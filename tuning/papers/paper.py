@@ -12,7 +12,7 @@ from raysim import old_names
 from raysim._core.plugin import ConfigError
 from raysim._experiment.simulation import Simulation
 from raysim._jobs.study import curves_and_heat_maps as summary
-from raysim._jobs.study.variants import require_few
+from raysim._jobs.study.variants import require_run_count_limit
 from raysim._report.formatted_table import WrittenTable
 from raysim._report.notebook import image
 
@@ -66,7 +66,7 @@ class Paper:
 
         Claims get the runs of all studies with their chosen values. ``experiments`` has them as the files write them.
         """
-        written = lambda size: _join([study.experiments(size) for study in studies])
+        written = lambda size: _merge_study_entries([study.experiments(size) for study in studies])
         return cls(about, written, tuple(claims), draws, seeds, summary, tuple(studies))
 
     def lacks_data(self, size: Size) -> bool:
@@ -88,9 +88,9 @@ class Paper:
         begin = time.monotonic()
         first, cache = self.experiments(size), cache or RunCache(None, progress=None)
         labels, numbers = list(first), range(seeds or self.seeds_at(size))
-        require_few("This paper", len(labels), len(numbers))
+        require_run_count_limit("This paper", len(labels), len(numbers))
         if self.studies:
-            by_label = _join([study.run(size, cache, len(numbers)) for study in self.studies])
+            by_label = _merge_study_entries([study.run(size, cache, len(numbers)) for study in self.studies])
             tables, stacks = [by_label[label][i] for i in numbers for label in labels], 0
         else:
             every = [first[label].replaced(seed=first[label].seed + i) for i in numbers for label in labels]
@@ -101,7 +101,7 @@ class Paper:
         return Results(self, runs, findings, stacks, time.monotonic() - begin)
 
 
-def _join(of_studies: Sequence[Mapping[str, T]]) -> dict[str, T]:
+def _merge_study_entries(of_studies: Sequence[Mapping[str, T]]) -> dict[str, T]:
     """Return the entries of all studies by their labels, which must differ."""
     counts = Counter(label for each in of_studies for label in each)
     if twice := [label for label, count in counts.items() if count > 1]:
@@ -130,7 +130,7 @@ class Results:
     published = old_names.Attribute("has_published")
 
     def __repr__(self) -> str:
-        return f"<Results of a paper: {self.answer or _many(len(self.findings), 'published number')}>"
+        return f"<Results of a paper: {self.answer or _pluralise(len(self.findings), 'published number')}>"
 
     def _repr_html_(self) -> str:
         figure = image(self.figure(), "The paper's experiments")
@@ -175,12 +175,12 @@ class Results:
             heads = (*heads, "with the tuning variance")
             rows = [(*row, f.tuning_text) for row, f in zip(rows, self.findings, strict=True)]
         number = len(self.runs) * len(self.runs[0])
-        stacks = f" in {_many(self.stacks, 'vectorised group')}" * bool(self.stacks)
-        title = f"{_many(number, 'experiment')}{stacks}, {_many(len(self.runs), 'seed')}"
+        stacks = f" in {_pluralise(self.stacks, 'vectorised group')}" * bool(self.stacks)
+        title = f"{_pluralise(number, 'experiment')}{stacks}, {_pluralise(len(self.runs), 'seed')}"
         return WrittenTable(title, heads, tuple(rows), numbers=False)
 
 
-def _many(number: int, noun: str) -> str:
+def _pluralise(number: int, noun: str) -> str:
     return f"{number} {noun}{'s' * (number != 1)}"
 
 
@@ -192,4 +192,6 @@ def curves(seeds: list[Runs], draws: Sequence[tuple[str, str]], labels: Sequence
         draws: pairs of a metric and the column to draw it against.
         labels: experiments to draw; all if not given.
     """
-    return summary.figure({label: [runs[label] for runs in seeds] for label in labels or seeds[0]}, draws)
+    return summary.draw_variant_curves(
+        {label: [runs[label] for runs in seeds] for label in labels or seeds[0]}, draws
+    )

@@ -6,7 +6,7 @@ from collections.abc import Iterable
 from pathlib import Path
 
 from raysim._core.plugin import ConfigError, shown
-from raysim._core.user_code.import_paths import import_by_path, looked_for_in
+from raysim._core.user_code.import_paths import import_by_path, search_modules_in
 
 from .paper import Paper
 
@@ -43,7 +43,7 @@ def find_papers(names: Iterable[str] = (), folder: Path = FOLDER) -> dict[str, P
     return asked
 
 
-def at_scale(file: Path) -> Path:
+def full_scale_paper_file(file: Path) -> Path:
     """Return the file with the authors' own experiments, or the paper's only file if they need no other.
 
     Args:
@@ -59,7 +59,7 @@ def read(file: Path) -> Paper:
     Raises:
         ConfigError: the file has no such paper.
     """
-    with looked_for_in(file.parent):
+    with search_modules_in(file.parent):
         paper = import_by_path(f"./{file.name}:paper", str(file))
     if not isinstance(paper, Paper):
         raise ConfigError(f"{file}: paper must be a raysim.tuning.papers.Paper, got {shown(paper)}.")

@@ -30,39 +30,39 @@ SIGN = "<!-- written by `raysim papers`"
 PARTS, END = ("overview", "sections"), "<!-- end -->"
 
 
-def file_for(folder: Path) -> Path:
+def results_page_path(folder: Path) -> Path:
     """Return the page for the results of a folder of papers."""
     own = (folder.parent / ("PUBLISHED" if folder == PUBLISHED else "RESULTS")).with_suffix(".md")
-    return next((page for page in (MANUAL, MORE) if _has_parts(_text_of(page), folder)), own)
+    return next((page for page in (MANUAL, MORE) if _has_marked_sections(_read_page(page), folder)), own)
 
 
-def _text_of(page: Path) -> str:
+def _read_page(page: Path) -> str:
     return page.read_text(encoding="utf-8", errors="replace") if page.is_file() else ""
 
 
-def has_own_part(file: Path) -> bool:
+def has_paper_section(file: Path) -> bool:
     """Return whether the manual has a marked part for the paper in this file alone."""
-    return _pattern(file, "results").search(_text_of(MANUAL)) is not None
+    return _section_regex(file, "results").search(_read_page(MANUAL)) is not None
 
 
-def write_own_part(file: Path, results: Results) -> None:
+def write_paper_section(file: Path, results: Results) -> None:
     """Replace the manual's part for one paper, whose figure is beside its file.
 
     Raises:
         ConfigError: the page cannot be written.
     """
-    if not has_own_part(file):
-        raise _lost_marks(MANUAL)
+    if not has_paper_section(file):
+        raise _missing_markers_error(MANUAL)
     figure = Path(os.path.relpath(file.with_suffix(".png"), MANUAL.parent)).as_posix()
-    section = _section(file.stem, results, figure, f", by raysim {version('raysim')}")
-    _save(MANUAL, _with_part(MANUAL.read_text(encoding="utf-8"), file, "results", section))
+    section = _format_paper_section(file.stem, results, figure, f", by raysim {version('raysim')}")
+    _write_page(MANUAL, _replace_section(MANUAL.read_text(encoding="utf-8"), file, "results", section))
 
 
 def write(page: Path, folder: Path, results: Mapping[str, Results]) -> None:
     """Replace the marked parts of a page, or write a whole page if it has none.
 
     Args:
-        page: the file, from ``file_for``.
+        page: the file, from ``results_page_path``.
         folder: the folder with the papers and their figures.
         results: results by name of the paper.
 
@@ -70,56 +70,61 @@ def write(page: Path, folder: Path, results: Mapping[str, Results]) -> None:
         ConfigError: the page cannot be written.
     """
     text = page.read_text(encoding="utf-8") if page.exists() else ""
-    if not _has_parts(text, folder):
+    if not _has_marked_sections(text, folder):
         if page in (MANUAL, MORE):
-            raise _lost_marks(page)
+            raise _missing_markers_error(page)
         text = _empty_page(folder)
     figures = Path(os.path.relpath(folder, page.parent))
     sections = [
-        f"### {name}\n\n{_section(name, each, (figures / f'{name}.png').as_posix())}"
+        f"### {name}\n\n{_format_paper_section(name, each, (figures / f'{name}.png').as_posix())}"
         for name, each in results.items()
     ]
-    for part, content in zip(PARTS, (_overview(folder, results), "\n\n".join(sections)), strict=True):
-        text = _with_part(text, folder, part, content)
-    _save(page, text)
+    for part, content in zip(
+        PARTS, (_format_overview_table(folder, results), "\n\n".join(sections)), strict=True
+    ):
+        text = _replace_section(text, folder, part, content)
+    _write_page(page, text)
 
 
-def _lost_marks(page: Path) -> ConfigError:
+def _missing_markers_error(page: Path) -> ConfigError:
     return ConfigError(
         f"{page} was edited while the experiments ran, and has lost the comments `{SIGN} ... -->` between which "
         "their results go. Restore them and repeat the command; finished runs are not repeated."
     )
 
 
-def _with_part(text: str, source: Path, part: str, content: str) -> str:
-    new = f"{_mark(source, part)}\n\n{content}\n\n{END}"
-    return _pattern(source, part).sub(lambda _: new, text, count=1)
+def _replace_section(text: str, source: Path, part: str, content: str) -> str:
+    new = f"{_section_start_marker(source, part)}\n\n{content}\n\n{END}"
+    return _section_regex(source, part).sub(lambda _: new, text, count=1)
 
 
-def _save(page: Path, text: str) -> None:
+def _write_page(page: Path, text: str) -> None:
     with staged_file(page) as staged:
         staged.write_text(text, encoding="utf-8")
 
 
-def _mark(folder: Path, part: str) -> str:
+def _section_start_marker(folder: Path, part: str) -> str:
     return f"{SIGN}: {part} of {folder.as_posix()} -->"
 
 
-def _pattern(folder: Path, part: str) -> re.Pattern[str]:
+def _section_regex(folder: Path, part: str) -> re.Pattern[str]:
     """A part with its two marks. If its end is missing, the end of the next part does not count."""
-    return re.compile(f"{re.escape(_mark(folder, part))}(?:(?!{SIGN}).)*?{END}", re.S)
+    return re.compile(f"{re.escape(_section_start_marker(folder, part))}(?:(?!{SIGN}).)*?{END}", re.S)
 
 
-def _has_parts(text: str, folder: Path) -> bool:
-    return all(_pattern(folder, part).search(text) for part in PARTS)
+def _has_marked_sections(text: str, folder: Path) -> bool:
+    return all(_section_regex(folder, part).search(text) for part in PARTS)
 
 
 def _empty_page(folder: Path) -> str:
     note = "Values are means over seeds, with Student's 95 % intervals."
-    return "\n\n".join(["# Papers", note, *(f"{_mark(folder, part)}{END}" for part in PARTS)]) + "\n"
+    return (
+        "\n\n".join(["# Papers", note, *(f"{_section_start_marker(folder, part)}{END}" for part in PARTS)])
+        + "\n"
+    )
 
 
-def _overview(folder: Path, results: Mapping[str, Results]) -> str:
+def _format_overview_table(folder: Path, results: Mapping[str, Results]) -> str:
     command = "raysim papers" + " --published --data DIR" * (folder == PUBLISHED)
     software = f"raysim {version('raysim')}, PyTorch {torch.__version__}, Python {platform.python_version()}"
     verdict = lambda paper: paper.summary or paper.about.strip().splitlines()[0]
@@ -130,7 +135,7 @@ def _overview(folder: Path, results: Mapping[str, Results]) -> str:
     return "\n".join(["| paper | verdict | count |", "| --- | --- | --- |", *rows, "", made])
 
 
-def _section(name: str, results: Results, figure: str, by: str = "") -> str:
+def _format_paper_section(name: str, results: Results, figure: str, by: str = "") -> str:
     before, _, after = results.paper.about.strip().partition("\n\nResult: ")
     claim, _, setup = before.partition("\n")
     if results.paper.studies:  # their first line is the authors' claim, which must not read as a finding

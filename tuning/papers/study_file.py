@@ -11,22 +11,22 @@ from typing import Any
 import pandas as pd
 
 from raysim._core.plugin import ConfigError
-from raysim._core.user_code.code_header import code_lines
-from raysim._core.user_code.import_paths import looked_for_in
+from raysim._core.user_code.code_header import format_code_header
+from raysim._core.user_code.import_paths import search_modules_in
 from raysim._experiment import config
-from raysim._experiment.config.sweep_overrides import read_tree
+from raysim._experiment.config.sweep_overrides import read_yaml_with_overrides
 from raysim._experiment.simulation import Simulation
 from raysim._jobs.study.study import Study
 from raysim._report.broken_pipe import console
 from raysim._report.job_display import print_line
 from raysim._report.tables import Runs
-from raysim._report.units import is_total
+from raysim._report.units import is_cumulative_column
 
-from ..regimes.axis import at_value
+from ..regimes.axis import experiment_at_axis_value
 from ..regimes.probe import Regimes
 from ..storage.run_cache import RunCache
 from .experiment_scale import Size
-from .tuning_uncertainty import GAIN, gain_of
+from .tuning_uncertainty import GAIN, estimate_tuning_perturbation
 
 REAL_DATA = ("MNIST", "FashionMNIST", "CIFAR10", "CIFAR100")
 """Data sets that are read from the folder of ``--data``. Without that folder, ``Digits`` replaces them."""
@@ -56,29 +56,29 @@ class StudyFile:
 
     def lacks_data(self, size: Size) -> bool:
         """Return whether digits stand in for the data set that the file names."""
-        return size.data is None and any(_real_data_in(self._tree(())))
+        return size.data is None and any(_find_real_datasets(self._read_config_tree(())))
 
-    def _tree(self, overrides: tuple[str, ...]) -> dict[str, Any]:
+    def _read_config_tree(self, overrides: tuple[str, ...]) -> dict[str, Any]:
         try:
-            return read_tree(self.path.read_text(encoding="utf-8"), list(overrides))
+            return read_yaml_with_overrides(self.path.read_text(encoding="utf-8"), list(overrides))
         except OSError as error:
             raise ConfigError(f"The study {self.path} cannot be read: {error.strerror}.") from None
 
-    def _scale(self, size: Size) -> str:
+    def _effective_size_name(self, size: Size) -> str:
         return "short" if self.lacks_data(size) else size.name
 
     def text(self, size: Size) -> str:
         """Return the YAML at a size, with the places of its data and code."""
-        tree = self._tree(Size(self._scale(size)).pick(self.short, (), self.full))
-        for holder, key in list(_real_data_in(tree)):
-            holder[key] = _from_folder(holder[key], size)
-        return code_lines({}, [str(self.path.parent.absolute())]) + config.write_yaml(tree)
+        tree = self._read_config_tree(Size(self._effective_size_name(size)).pick(self.short, (), self.full))
+        for holder, key in list(_find_real_datasets(tree)):
+            holder[key] = _resolve_dataset_source(holder[key], size)
+        return format_code_header({}, [str(self.path.parent.absolute())]) + config.write_yaml(tree)
 
     def read(self, size: Size, seeds: int | None = None) -> Study | Regimes:
         """Return the study or the search at a size; ``seeds`` replaces the number of a study's compared runs."""
         text, folder = self.text(size), self.path.parent
-        with looked_for_in(folder):
-            if "regimes" in self._tree(()):
+        with search_modules_in(folder):
+            if "regimes" in self._read_config_tree(()):
                 return Regimes.from_yaml(text, name=self.path.stem).anchored(folder)
             return Study.from_yaml(text, name=self.path.stem, seeds=seeds).anchored(folder)
 
@@ -89,8 +89,11 @@ class StudyFile:
             return job.variants
         block = job.block
         return {
-            _label(variant, value): at_value(each, block.axis, value).replaced(
-                {"rounds": block.max_rounds, "local.steps": block.steps_at(value, each.local.steps)}
+            _variant_value_label(variant, value): experiment_at_axis_value(each, block.axis, value).replaced(
+                {
+                    "rounds": block.max_rounds,
+                    "local.steps": block.local_steps_for_batch(value, each.local.steps),
+                }
             )
             for variant, each in job.variants.items()
             for value in block.values
@@ -111,35 +114,37 @@ class StudyFile:
             cache: its folder gets a sub-folder for this file and size.
             seeds: runs of each winner.
         """
-        name = "-".join([self.path.stem, self._scale(size), *["digits"] * self.lacks_data(size)])
+        name = "-".join(
+            [self.path.stem, self._effective_size_name(size), *["digits"] * self.lacks_data(size)]
+        )
         folder = cache.folder and cache.folder.parent / name
         job = self.read(size, seeds)
         if isinstance(job, Regimes):
             job.run(cache.tell, folder, cache.fresh, cache.progress)
-            return _runs_of_winners(job, cache, seeds)
+            return _rerun_best_settings(job, cache, seeds)
         job.run(folder, fresh=cache.fresh, tell=cache.tell, progress=cache.progress)
         if cache.tell:
             cache.tell(job.table("text"))
         elif cache.progress:
             print_line(console(), job.table("text"))
-        return _with_tuning(job)
+        return _runs_with_tuning_info(job)
 
 
-def _label(variant: str, value: float) -> str:
+def _variant_value_label(variant: str, value: float) -> str:
     return f"{variant}, {value:g}"
 
 
-def _real_data_in(node: Any) -> Iterator[tuple[dict[str, Any], str]]:
+def _find_real_datasets(node: Any) -> Iterator[tuple[dict[str, Any], str]]:
     """Yield each mapping and key, at any depth, whose value is a real data set."""
     for key, value in node.items() if isinstance(node, dict) else ():
         name = value.get("name") if isinstance(value, dict) else value
         if str(key).rpartition(".")[2] == "data" and name in REAL_DATA:
             yield node, key
         else:
-            yield from _real_data_in(value)
+            yield from _find_real_datasets(value)
 
 
-def _from_folder(written: str | dict[str, Any], size: Size) -> dict[str, Any]:
+def _resolve_dataset_source(written: str | dict[str, Any], size: Size) -> dict[str, Any]:
     """Return a data set's fields with the folder of real data, or its archive there, or else the stand-in."""
     if size.data is None:
         return {"name": "Digits"}
@@ -150,26 +155,26 @@ def _from_folder(written: str | dict[str, Any], size: Size) -> dict[str, Any]:
     return fields | {"root": str(size.data.absolute())}
 
 
-def _with_tuning(study: Study) -> Runs:
+def _runs_with_tuning_info(study: Study) -> Runs:
     """Return a study's runs, each with what its tuning chose and cost."""
     sweep = study.tuning
     for label, tables in study.runs.items() if sweep else ():
         assert sweep is not None
         ends = pd.DataFrame([run.rows[-1] for run in sweep.variants[label].runs if run.rows])
-        totals = {column: float(ends[column].sum()) for column in ends if is_total(column)}
+        totals = {column: float(ends[column].sum()) for column in ends if is_cumulative_column(column)}
         chosen = sweep.winner_runs(label)[0].values
-        gain = gain_of(sweep, label, tables)
+        gain = estimate_tuning_perturbation(sweep, label, tables)
         for table in tables:
             table.attrs[GAIN] = gain
             table.attrs |= {"chosen": chosen, "chosen_text": sweep.values_text(label), "tuning": totals}
     return study.runs
 
 
-def _runs_of_winners(probe: Regimes, cache: RunCache, seeds: int) -> Runs:
+def _rerun_best_settings(probe: Regimes, cache: RunCache, seeds: int) -> Runs:
     """Run the best settings at each value again, since their own seeds flatter them."""
     cells = [(variant, value) for variant in probe.findings for value in probe.block.values]
     winners = [probe.best_at(value, variant) for variant, value in cells]
     tables = cache.run_all([each.replaced(seed=each.seed + i) for i in range(seeds) for each in winners])
     for table, (variant, value) in zip(tables, cells * seeds, strict=True):
         table.attrs |= {"chosen": probe.findings[variant].settings(value), "target": probe.block.target}
-    return {_label(*cell): tables[i :: len(cells)] for i, cell in enumerate(cells)}
+    return {_variant_value_label(*cell): tables[i :: len(cells)] for i, cell in enumerate(cells)}

@@ -11,17 +11,17 @@ import pandas as pd
 
 from raysim._jobs.study.difference_estimates import Scale
 from raysim._report import run_scoring, units
-from raysim._report.tables import counted_value, has_diverged
+from raysim._report.tables import final_total_or_mean, has_diverged
 
-from ..variants.tuning_variance import TuningLuck
+from ..variants.tuning_variance import TuningVariance
 from ..variants.variant_sweep import VariantSweep
 
 GAIN = "possible_gain"
-"""The key of a ``Gain`` in the ``attrs`` of a run's metrics."""
+"""The key of a ``TuningPerturbation`` in the ``attrs`` of a run's metrics."""
 _LEAST = 1e-12  # share of a loss or cost that is left if the gain has no limit; claims may divide by it
 
 
-class Gain(NamedTuple):
+class TuningPerturbation(NamedTuple):
     """One standard deviation of a tuned variant's luck, as a change of its metrics: column ← factor × column + shift.
 
     Args:
@@ -41,8 +41,8 @@ class Gain(NamedTuple):
     def apply(self, table: pd.DataFrame) -> pd.DataFrame:
         """Return a run's metrics with the gain."""
         names = (
-            [name for name in map(str, table) if units.is_cost(name)]
-            if units.is_cost(self.column)
+            [name for name in map(str, table) if units.is_cost_column(name)]
+            if units.is_cost_column(self.column)
             else [self.column]
         )
         most = 1 if units.unit(self.column) == "fraction" else None
@@ -51,27 +51,35 @@ class Gain(NamedTuple):
         )
 
 
-def gain_of(sweep: VariantSweep, label: str, tables: list[pd.DataFrame]) -> Gain | None:
+def estimate_tuning_perturbation(
+    sweep: VariantSweep, label: str, tables: list[pd.DataFrame]
+) -> TuningPerturbation | None:
     """Return the luck that a study gives a variant, whose compared runs have these metrics; None if it has none."""
     definition = sweep.variants[label].definition
     block = definition.block
     column = block.metric.removeprefix("val_")
-    luck = TuningLuck({label: sweep.variants[label]}).luck_by_label(column)[label]
+    luck = TuningVariance({label: sweep.variants[label]}).luck_by_label(column)[label]
     if not luck or column not in tables[0]:
         return None
     has_worked = math.isfinite(sweep.winner_runs(label)[0].value(block.metric, definition.mode, block.at))
-    is_unstable = has_worked and any(_has_failed(table, run_scoring.target_of(block.at)) for table in tables)
-    level = fmean(counted_value(table, column, None) for table in tables)
+    is_unstable = has_worked and any(
+        _has_missed_or_diverged(table, run_scoring.parse_metric_target(block.at)) for table in tables
+    )
+    level = fmean(final_total_or_mean(table, column, None) for table in tables)
     factor = max(math.exp(-luck), _LEAST)
-    if Scale.of_column(column, definition.mode).is_share and not level > 1:
-        return Gain(column, factor, 1 - factor, block.seeds, is_unstable)
+    if Scale.for_metric_column(column, definition.mode).is_share and not level > 1:
+        return TuningPerturbation(column, factor, 1 - factor, block.seeds, is_unstable)
     is_towards_zero = (definition.mode == "min") != (level < 0)
-    return Gain(column, factor if is_towards_zero else 1 / factor, 0.0, block.seeds, is_unstable)
+    return TuningPerturbation(
+        column, factor if is_towards_zero else 1 / factor, 0.0, block.seeds, is_unstable
+    )
 
 
-def _has_failed(table: pd.DataFrame, target: Mapping[str, float] | None) -> bool:
+def _has_missed_or_diverged(table: pd.DataFrame, target: Mapping[str, float] | None) -> bool:
     """Return whether a compared run misses the target of its tuning, or diverges if there is none."""
     goal = {name.removeprefix("val_"): value for name, value in (target or {}).items()}
     if not goal or any(name not in table for name in goal):
         return has_diverged(table)
-    return math.isnan(run_scoring.cost_to_target(run_scoring.rows_of(table, [*goal, "round"]), goal, "round"))
+    return math.isnan(
+        run_scoring.cost_to_target(run_scoring.table_to_metric_rows(table, [*goal, "round"]), goal, "round")
+    )

@@ -18,7 +18,7 @@ from raysim._core.plugin import ConfigError, shown
 
 from ..search.adaptive import STAGE, AdaptiveSearch, trial_limit
 from ..search.coordinates import Point
-from ..search.scores import as_score
+from ..search.scores import metric_to_score
 from .param_space import ParamSpace
 from .stage_searcher import StageSearcher
 
@@ -121,7 +121,7 @@ class AdaptiveSearcher(StageSearcher):
         self.on_trial_result(trial_id, result)
         self._unfinished.discard(trial_id)
         if trial_id in self._by_trial:
-            self._by_trial[trial_id].score = self._score_of(result.get(self.metric), error)
+            self._by_trial[trial_id].score = self._metric_to_score(result.get(self.metric), error)
 
     def add_evaluated_point(
         self,
@@ -132,8 +132,8 @@ class AdaptiveSearcher(StageSearcher):
         intermediate_values: list[float] | None = None,
     ) -> None:
         """Learn from a trial that ran elsewhere. Call ``set_search_properties`` first."""
-        point = self._require_space().point_of(parameters)
-        self._candidates.append(_Candidate(point, self._score_of(value, error)))
+        point = self._require_space().config_to_point(parameters)
+        self._candidates.append(_Candidate(point, self._metric_to_score(value, error)))
 
     def restore(self, checkpoint_path: str) -> None:
         """Read what ``save`` wrote."""
@@ -142,10 +142,10 @@ class AdaptiveSearcher(StageSearcher):
         self._silent = set(self._unfinished)
         self._deadline = time.monotonic() + RESTART_SECONDS
 
-    def _score_of(self, value: Any, has_failed: bool) -> float:
+    def _metric_to_score(self, value: Any, has_failed: bool) -> float:
         if has_failed or value is None:
             return math.inf
-        return as_score(self.metric, float(value), self.mode)
+        return metric_to_score(self.metric, float(value), self.mode)
 
     def _require_space(self) -> ParamSpace:
         if self._space is None:
@@ -162,7 +162,7 @@ class AdaptiveSearcher(StageSearcher):
     def _start_trial(self, trial_id: str, entry: _Candidate) -> dict[str, Any]:
         self._by_trial[trial_id] = entry
         self._unfinished.add(trial_id)
-        return self._require_space().config_of(entry.point)
+        return self._require_space().point_to_config(entry.point)
 
     def _next_stage(self) -> list[_Candidate]:
         stage = [_Candidate(point) for point in self._next_points()]
@@ -171,13 +171,13 @@ class AdaptiveSearcher(StageSearcher):
 
     def _next_points(self) -> list[Point]:
         space = self._require_space()
-        given = [space.point_of(config) for config in self._first_configs]
+        given = [space.config_to_point(config) for config in self._first_configs]
         start = given[0] if given else {}
         search = AdaptiveSearch(
             space.spaces, start, self._seed, space.holds, leads=given, at_once=self._at_once
         )
         points = [each.point for each in self._candidates if each.score is not None]
-        scores = _mark_explosions([each.score for each in self._candidates if each.score is not None])
+        scores = _set_huge_scores_to_inf([each.score for each in self._candidates if each.score is not None])
         # Restored trials that have been silent for long may still run. A middling score keeps the search off them.
         silent = [each.point for each in self._candidates if each.score is None]
         scores += [statistics.median_low(scores or [math.inf])] * len(silent)
@@ -194,7 +194,7 @@ class AdaptiveSearcher(StageSearcher):
         return search.next_stage(points, scores, min(capacity, self._at_once))
 
 
-def _mark_explosions(scores: list[float]) -> list[float]:
+def _set_huge_scores_to_inf(scores: list[float]) -> list[float]:
     """Return scores in which huge ones are infinite. A loss of 1e20 would hide all other differences from the model."""
     finite = [score for score in scores if score < math.inf] or [0.0]
     usual = max(abs(min(finite)), abs(statistics.median_low(finite)))

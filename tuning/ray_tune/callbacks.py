@@ -12,22 +12,28 @@ from typing import Any
 
 from ray import cloudpickle, tune
 
-from raysim._coordinator.call_context import error_text
+from raysim._coordinator.call_context import format_error
 from raysim._core.files.job_input_cache import Changed
 from raysim._core.plugin import ConfigError
-from raysim._core.user_code.errors import Exited, as_raised
+from raysim._core.user_code.errors import Exited, remote_error_to_raise
 from raysim._core.warning_categories import UnusedFieldWarning, WarningRecord
 from raysim._experiment.storage.folder_lock import Superseded
 from raysim._jobs.event_reporting import notify, report_warning
 from raysim._report.run_scoring import has_diverged
 
-from ..results.progress import Watch
+from ..results.progress import SweepProgressReporter
 from ..search.spaces import label
-from ..storage.run_records import Run, status_of
+from ..storage.run_records import Run, status_from_metrics
 from ..sweeps.definition import NotMeasured, SweepDefinition
 from .reported_metric import JUDGED
 from .supervision import Supervisor
-from .trial_base import Units, identity, member_values, members_of, values_of
+from .trial_base import (
+    Units,
+    hyperparameter_values,
+    stable_trial_id,
+    vectorised_config_indices,
+    vectorised_config_values,
+)
 
 Keep = Callable[..., None]
 """Is called with runs that have ended together."""
@@ -50,7 +56,7 @@ def current_sink() -> Sink | None:
     return _sinks[-1] if _sinks else None
 
 
-def admits_more() -> bool:
+def can_start_another_trial() -> bool:
     """Return whether the sweep that runs in this process takes another trial from its search."""
     return all(sink.supervisor.admit() for sink in _sinks)
 
@@ -128,7 +134,7 @@ class Sink:
         definition: SweepDefinition,
         kept: list[Run],
         keep: Keep,
-        watch: Watch,
+        watch: SweepProgressReporter,
         supervisor: Supervisor,
         stages: Iterable[Units] = (),
     ) -> None:
@@ -148,12 +154,12 @@ class Sink:
         """Add evaluations of a trial, and show its warnings and notes."""
         for entry in json.loads(result.get("warnings", "[]")):
             if isinstance(entry, str):  # a result that an earlier release stored
-                self._warn(WarningRecord(entry))
+                self._report_warning(WarningRecord(entry))
             else:
-                self._warn(WarningRecord(*entry))
+                self._report_warning(WarningRecord(*entry))
         for text in json.loads(result.get("notes", "[]")):
             notify(text)
-        if members := members_of(self._point(trial)):
+        if members := vectorised_config_indices(self._initial_config(trial)):
             self.watch.report_progress(
                 self._name(trial), result.get("round", 0) / self.definition.base.rounds, len(members)
             )
@@ -170,80 +176,88 @@ class Sink:
         """Keep the runs of a trial that has ended."""
         result = trial.last_result or {}
         if "runs" in result and not self.refused:
-            self._end_stack(trial, json.loads(result["runs"]))
+            self._finish_vectorised_trial(trial, json.loads(result["runs"]))
         if self.refused or "status" not in result:
             return
         if result["status"] == "known":
-            self._close(trial)
+            self._remove_from_progress(trial)
             return
         if result["status"] == "finished" and result.get(JUDGED) == "[]":
             text = (
                 f"The scheduler gets no value of {self.definition.block.metric} before a trial's last round, "
                 "so it cannot act. Lower evaluate_every or evaluation.every."
             )
-            self._warn(WarningRecord.of(text, UnusedFieldWarning))
+            self._report_warning(WarningRecord.of(text, UnusedFieldWarning))
         history = json.loads(result["history"])
         values = history[-1][1]
-        number = self._number(trial)
-        seconds = self._seconds(trial)
+        number = self._config_index(trial)
+        seconds = self._seconds_per_run(trial)
         curves = self.curves.get(trial.trial_id, {}).items()
-        self._keep(
-            *(Run(number, s, values, _status(rows, result), rows, seconds, "", history) for s, rows in curves)
+        self._store_new_runs(
+            *(
+                Run(number, s, values, _final_run_status(rows, result), rows, seconds, "", history)
+                for s, rows in curves
+            )
         )
-        self._close(trial)
+        self._remove_from_progress(trial)
 
-    def _end_stack(self, trial: Any, curves: dict[str, list[dict[str, Any]]]) -> None:
-        self._close(trial)
-        seed = int(self._point(trial)["seeds"])
-        seconds = self._seconds(trial)
-        points = member_values(self._point(trial), self.definition)
+    def _finish_vectorised_trial(self, trial: Any, curves: dict[str, list[dict[str, Any]]]) -> None:
+        self._remove_from_progress(trial)
+        seed = int(self._initial_config(trial)["seeds"])
+        seconds = self._seconds_per_run(trial)
+        points = vectorised_config_values(self._initial_config(trial), self.definition)
         each = seconds / max(1, len(curves))
-        self._keep(
-            *(Run(int(i), seed, points[int(i)], status_of(rows), rows, each) for i, rows in curves.items())
+        self._store_new_runs(
+            *(
+                Run(int(i), seed, points[int(i)], status_from_metrics(rows), rows, each)
+                for i, rows in curves.items()
+            )
         )
 
-    def continues(self, trial: Any, lost: str) -> None:
+    def report_trial_restart(self, trial: Any, lost: str) -> None:
         """Say that a trial starts again."""
         if not self.supervisor.is_stopping:
             start = "its checkpoint" if trial.checkpoint else "round 0"
-            members = members_of(self._point(trial))
+            members = vectorised_config_indices(self._initial_config(trial))
             who = (
                 f"a vectorised group of {len(members)} runs"
                 if members
-                else label(values_of(self._point(trial)))
+                else label(hyperparameter_values(self._initial_config(trial)))
             )
             notify(f"{who}: {lost}, and continues from {start}", may_recur=True)
 
     def fail(self, trial: Any) -> None:
         """Keep the traceback of a trial that failed."""
-        if isinstance(cause := _cause(trial), NotMeasured):
+        if isinstance(cause := _last_trial_error(trial), NotMeasured):
             self.refused = str(cause)
             return
         if isinstance(cause, (Changed, Exited)):
-            self.supervisor.fail(as_raised(cause))
+            self.supervisor.fail(remote_error_to_raise(cause))
             return
-        error = error_text(cause) if isinstance(cause, Exception) else _traceback(trial)
-        point = self._point(trial)
-        if members := members_of(point):  # alone, each run shows whether the fault is its own
+        error = format_error(cause) if isinstance(cause, Exception) else _read_trial_traceback(trial)
+        point = self._initial_config(trial)
+        if members := vectorised_config_indices(point):  # alone, each run shows whether the fault is its own
             notify(
                 f"{len(members)} experiments run one by one: their vectorised group failed ({error.splitlines()[-1]})."
             )
-            self._close(trial)
+            self._remove_from_progress(trial)
             return
         for seed in map(int, str(point["seeds"]).split(",")):
             rows = self.curves.get(trial.trial_id, {}).get(seed, [])
-            values = values_of(point)
-            number = self._number(trial)
-            self._keep(Run(number, seed, values, "failed", rows, self._seconds(trial), error))
-        self._close(trial)
+            values = hyperparameter_values(point)
+            number = self._config_index(trial)
+            self._store_new_runs(
+                Run(number, seed, values, "failed", rows, self._seconds_per_run(trial), error)
+            )
+        self._remove_from_progress(trial)
 
-    def _warn(self, record: WarningRecord) -> None:
+    def _report_warning(self, record: WarningRecord) -> None:
         try:
             report_warning(record)
         except UserWarning as error:  # a filter has made it an error, which Ray Tune would wrap in its own
             self.supervisor.fail(error)
 
-    def _keep(self, *runs: Run) -> None:
+    def _store_new_runs(self, *runs: Run) -> None:
         # With more seeds the scheduler may stop a configuration; its stopped runs then replace finished ones.
         new = [
             r for r in runs if r.key not in self.known or r.status == "stopped" or self.definition.uses_pbt
@@ -255,40 +269,40 @@ class Sink:
         except (ConfigError, Superseded) as error:  # the disk is full, or another process owns the folder
             self.supervisor.fail(error)
 
-    def _close(self, trial: Any) -> None:
+    def _remove_from_progress(self, trial: Any) -> None:
         self.watch.gone(self._name(trial))
 
-    def _seconds(self, trial: Any) -> float:
+    def _seconds_per_run(self, trial: Any) -> float:
         """Seconds of each run: an even share of the trial's time."""
         now = time.monotonic()
         whole = (trial.last_result or {}).get("time_total_s") or now - self.started.get(trial.trial_id, now)
-        return whole / len(str(self._point(trial)["seeds"]).split(","))
+        return whole / len(str(self._initial_config(trial)["seeds"]).split(","))
 
-    def _point(self, trial: Any) -> dict[str, Any]:
+    def _initial_config(self, trial: Any) -> dict[str, Any]:
         """The configuration with which the trial started; population-based training changes it."""
         return trial.evaluated_params.get("point") or trial.config["point"]
 
     def _name(self, trial: Any) -> str:
-        return identity(self._point(trial))
+        return stable_trial_id(self._initial_config(trial))
 
-    def _number(self, trial: Any) -> int:
+    def _config_index(self, trial: Any) -> int:
         """Return the configuration's number; configurations drawn by a search are numbered in order."""
-        point = self._point(trial)
+        point = self._initial_config(trial)
         if point.get("trial", -1) >= 0:
             return point["trial"]
         return self.numbers.setdefault(
-            json.dumps(values_of(point)), 1 + max(self.numbers.values(), default=-1)
+            json.dumps(hyperparameter_values(point)), 1 + max(self.numbers.values(), default=-1)
         )
 
 
-def _cause(trial: Any) -> BaseException | None:
+def _last_trial_error(trial: Any) -> BaseException | None:
     """The error that a trial raised last."""
     with contextlib.suppress(Exception):  # its process died, or the user's own error cannot be unpickled
         return cloudpickle.loads(Path(trial.pickled_error_file).read_bytes()).cause
     return None
 
 
-def _traceback(trial: Any) -> str:
+def _read_trial_traceback(trial: Any) -> str:
     """The last failure in Ray Tune's file of a trial, without its headline."""
     file = trial.error_file
     if not file or not Path(file).exists():
@@ -298,7 +312,7 @@ def _traceback(trial: Any) -> str:
     return match[1] if match else text  # messages for users need no traceback
 
 
-def _status(rows: list[dict[str, Any]], result: dict[str, Any]) -> str:
+def _final_run_status(rows: list[dict[str, Any]], result: dict[str, Any]) -> str:
     if has_diverged(rows):
         return "diverged"
     return "finished" if result["status"] == "finished" else "stopped"

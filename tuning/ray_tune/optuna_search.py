@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 import optuna
 from optuna.trial import TrialState
 
-from ..results.optuna_study import as_parameters, distributions_of
+from ..results.optuna_study import to_optuna_distributions, to_optuna_params
 from ..search.spaces import Listed
 from .unique_searcher import ATTEMPTS, STARTUP, Point, Proposals
 
@@ -25,13 +25,13 @@ class OptunaProposals(Proposals):
     ) -> None:
         super().__init__(definition, known, first)
         logging.getLogger("optuna").setLevel(logging.WARNING)
-        self._distributions = distributions_of(self._spaces)
+        self._distributions = to_optuna_distributions(self._spaces)
         self._study = optuna.create_study(
             sampler=optuna.samplers.TPESampler(seed=self._seed, n_startup_trials=STARTUP),
             direction="minimize" if definition.mode == "min" else "maximize",
         )
         for point, value in known:
-            params = as_parameters(self._spaces, point)
+            params = to_optuna_params(self._spaces, point)
             self._study.add_trial(
                 optuna.create_trial(params=params, distributions=self._distributions, value=value)
             )
@@ -57,7 +57,7 @@ class OptunaProposals(Proposals):
         return None
 
     def _note_other(self, trial_id: str, point: Point) -> None:
-        self._study.enqueue_trial(as_parameters(self._spaces, point))
+        self._study.enqueue_trial(to_optuna_params(self._spaces, point))
         self._numbers[trial_id] = self._study.ask(self._distributions).number
 
     def _value(self, path: str, parameter: Any) -> Any:

@@ -17,7 +17,7 @@ from raysim._core.plugin import ConfigError, shown
 
 from ..search.coordinates import Point
 from ..search.spaces import Listed, Range, Space
-from .user_objects import has_range, is_a, read_domain
+from .user_objects import is_tune_instance, is_uniform_or_log_uniform, read_domain
 
 Keys = tuple[Any, ...]
 """The way to a value through nested dictionaries and lists."""
@@ -49,7 +49,7 @@ class ParamSpace:
         self._paths: dict[Keys, str] = {}
         self._choices: dict[str, list[Any]] = {}
         for keys, domain in _find_domains(config, ()):
-            path = _path_of(keys)
+            path = _dotted_path(keys)
             if path in self.spaces:
                 raise ConfigError(f"param_space has {path} twice, nested and with dots. Rename one of them.")
             self._paths[keys] = path
@@ -61,7 +61,7 @@ class ParamSpace:
         self._varied = {keys[0]: config[keys[0]] for keys in self._paths}
 
     def _read_space(self, path: str, domain: Any, first: list[Any]) -> Space:
-        if not is_a(domain, "Categorical"):
+        if not is_tune_instance(domain, "Categorical"):
             return _read_range(path, domain)
         values = [value.item() if isinstance(value, np.generic) else value for value in domain.categories]
         if not values or any(_find_domains(values, (path,))):
@@ -81,7 +81,7 @@ class ParamSpace:
         """Return whether all values of a point are within their domains."""
         return all(self.spaces[path].holds(value) for path, value in point.items())
 
-    def config_of(self, point: Point) -> dict[str, Any]:
+    def point_to_config(self, point: Point) -> dict[str, Any]:
         """Return the entries of ``param_space`` that hold domains, with the values of a point. Tune adds the rest."""
         return self._fill_tree(self._varied, (), point)
 
@@ -96,7 +96,7 @@ class ParamSpace:
             return filled
         return type(tree)(filled.values()) if filled else tree
 
-    def point_of(self, config: dict[str, Any]) -> Point:
+    def config_to_point(self, config: dict[str, Any]) -> Point:
         """Return the point of a configuration, which is nested like ``param_space``.
 
         Raises:
@@ -127,13 +127,13 @@ class ParamSpace:
 def _values_at(keys: Keys, configs: Sequence[dict[str, Any]]) -> list[Any]:
     found = []
     for config in configs:
-        with contextlib.suppress(LookupError, TypeError):  # ``point_of`` reports it
+        with contextlib.suppress(LookupError, TypeError):  # ``config_to_point`` reports it
             found.append(functools.reduce(operator.getitem, keys, config))
     return found
 
 
 def _read_range(path: str, domain: Any) -> Space:
-    if not has_range(domain):
+    if not is_uniform_or_log_uniform(domain):
         raise ConfigError(
             f"param_space: {path} has no range, which the adaptive search needs. Use tune.uniform, loguniform, "
             "randint, lograndint, one of their q forms, or choice."
@@ -151,10 +151,10 @@ def _read_range(path: str, domain: Any) -> Space:
 def _find_domains(tree: Any, keys: Keys) -> Iterator[tuple[Keys, Any]]:
     if isinstance(tree, dict) and "grid_search" in tree:
         raise ConfigError(
-            f"param_space: {_path_of(keys)} is a grid_search, but the adaptive search chooses its own values. "
+            f"param_space: {_dotted_path(keys)} is a grid_search, but the adaptive search chooses its own values. "
             "Use tune.choice."
         )
-    if is_a(tree, "Domain"):
+    if is_tune_instance(tree, "Domain"):
         yield keys, tree
     for key, child in _children(tree):
         yield from _find_domains(child, (*keys, key))
@@ -166,5 +166,5 @@ def _children(tree: Any) -> list[tuple[Any, Any]]:
     return list(enumerate(tree)) if type(tree) in (list, tuple) else []
 
 
-def _path_of(keys: Keys) -> str:
+def _dotted_path(keys: Keys) -> str:
     return ".".join(map(str, keys))

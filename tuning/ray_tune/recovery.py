@@ -12,10 +12,10 @@ from ray.tune.experiment import Trial
 from ray.tune.schedulers import PopulationBasedTraining
 
 from raysim._actors.cluster import ray_internals
-from raysim._actors.cluster.placement_groups import start_failure
+from raysim._actors.cluster.placement_groups import actor_start_failure_reason
 from raysim._coordinator.worker_group import HostLost
 
-from .reported_metric import is_judged
+from .reported_metric import has_fresh_objective
 
 NODE, PROCESS = "lost its node", "lost its process"
 RETRIES = {NODE: 10, PROCESS: 1}
@@ -24,7 +24,7 @@ RETRIES = {NODE: 10, PROCESS: 1}
 
 def loss(error: Exception | None) -> str | None:
     """Return what a trial has lost; None if it has failed by its own fault."""
-    if error is None or start_failure(error):
+    if error is None or actor_start_failure_reason(error):
         return None
     cause = error.cause if isinstance(error, RayTaskError) else error
     if getattr(cause, "preempted", False):
@@ -77,7 +77,11 @@ class LastingPBT(PopulationBasedTraining):
 
     def on_trial_result(self, tune_controller: Any, trial: Any, result: dict[str, Any]) -> str:
         """Let a trial wait for the others only in a round in which it was measured."""
-        return super().on_trial_result(tune_controller, trial, result) if is_judged(result) else self.CONTINUE
+        return (
+            super().on_trial_result(tune_controller, trial, result)
+            if has_fresh_objective(result)
+            else self.CONTINUE
+        )
 
     def choose_trial_to_run(self, tune_controller: Any) -> Any:
         """Return the next trial. If the last one that all waited for has failed, Ray would let them wait for ever."""

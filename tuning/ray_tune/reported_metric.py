@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any
 from ray.tune.experiment import Trial
 from ray.tune.schedulers import AsyncHyperBandScheduler, MedianStoppingRule, TrialScheduler
 
-from raysim._report.run_scoring import Row, is_of_clients, number, value_of_run
+from raysim._report.run_scoring import Row, column_value_or_nan, is_of_clients, score_run
 
 if TYPE_CHECKING:
     from ..sweeps.definition import SweepDefinition
@@ -29,7 +29,7 @@ Curves = Collection[Sequence[Row]]
 """The rows of each seed."""
 
 
-def worst(definition: SweepDefinition) -> float:
+def objective_without_value(definition: SweepDefinition) -> float:
     """Return the objective of a trial without a value."""
     return WORST if definition.mode == "min" else -WORST
 
@@ -37,9 +37,9 @@ def worst(definition: SweepDefinition) -> float:
 def objective(curves: Curves, definition: SweepDefinition) -> float:
     """Return the mean value of a trial's seeds as a finite number."""
     block = definition.block
-    values = [value_of_run(rows, block.metric, definition.mode, block.at) for rows in curves]
+    values = [score_run(rows, block.metric, definition.mode, block.at) for rows in curves]
     mean = math.fsum(values) / len(values)
-    return mean if math.isfinite(mean) else worst(definition)
+    return mean if math.isfinite(mean) else objective_without_value(definition)
 
 
 def rounds_per_report(period: int, rounds: int, reports: int) -> int:
@@ -59,7 +59,7 @@ def common_period(definition: SweepDefinition) -> int:
     return math.lcm(*(rounds for pair in periods for rounds in pair[:counted]))
 
 
-def judged_values(curves: Curves, definition: SweepDefinition, until: int) -> list[tuple[int, float]]:
+def objective_per_report(curves: Curves, definition: SweepDefinition, until: int) -> list[tuple[int, float]]:
     """Return round and objective of the first measurement from each report on, up to a round.
 
     A seed that a stop rule has ended counts with its last value.
@@ -67,7 +67,9 @@ def judged_values(curves: Curves, definition: SweepDefinition, until: int) -> li
     metric = definition.block.metric
     period = common_period(definition)
     step = rounds_per_report(period, definition.base.rounds, definition.block.reports)
-    measured = [{row["round"] for row in rows if not math.isnan(number(row, metric))} for rows in curves]
+    measured = [
+        {row["round"] for row in rows if not math.isnan(column_value_or_nan(row, metric))} for rows in curves
+    ]
     ends = [rows[-1]["round"] for rows in curves]
     judged = []
     report = 0
@@ -79,32 +81,34 @@ def judged_values(curves: Curves, definition: SweepDefinition, until: int) -> li
     return judged
 
 
-def scheduler_values(curves: Curves, definition: SweepDefinition, status: str, round: int) -> str:
+def encode_scheduler_values(curves: Curves, definition: SweepDefinition, status: str, round: int) -> str:
     """Return the entry ``JUDGED`` of a trial's result in a round.
 
     The last round of a finished trial is left out: a stop rule may have ended it where no other trial is measured.
     """
-    judged = judged_values(curves, definition, round - (status in ("finished", "diverged")))
-    return json.dumps([*judged, (round, worst(definition))] if status == "diverged" else judged)
+    judged = objective_per_report(curves, definition, round - (status in ("finished", "diverged")))
+    return json.dumps(
+        [*judged, (round, objective_without_value(definition))] if status == "diverged" else judged
+    )
 
 
-def is_judged(result: dict[str, Any]) -> bool:
+def has_fresh_objective(result: dict[str, Any]) -> bool:
     """Return whether a result has a value that was measured in its own round."""
     return any(round == result["round"] for round, _ in json.loads(result.get(JUDGED, "[]")))
 
 
 class _ByRound(TrialScheduler):
-    """Passes a scheduler of Ray the values of ``judged_values`` in place of the results."""
+    """Passes a scheduler of Ray the values of ``objective_per_report`` in place of the results."""
 
     def __init__(self, *arguments: Any, **options: Any) -> None:
         super().__init__(*arguments, **options)
         self._passed: Counter[str] = Counter()
 
-    def _note(self, controller: Any, trial: Any, result: dict[str, Any]) -> None:
+    def _record_without_deciding(self, controller: Any, trial: Any, result: dict[str, Any]) -> None:
         """Record a value, without a decision."""
         raise NotImplementedError
 
-    def _take_new(self, trial: Any, result: dict[str, Any]) -> list[dict[str, Any]]:
+    def _take_unseen_results(self, trial: Any, result: dict[str, Any]) -> list[dict[str, Any]]:
         new = json.loads(result.get(JUDGED, "[]"))[self._passed[trial.trial_id] :]
         self._passed[trial.trial_id] += len(new)
         return [{"round": round, "objective": value} for round, value in new]
@@ -117,27 +121,27 @@ class _ByRound(TrialScheduler):
 
     def on_trial_result(self, tune_controller: Any, trial: Any, result: dict[str, Any]) -> str:
         """Decide whether a trial continues, if it was measured in this round."""
-        new = self._take_new(trial, result)
-        now = new.pop() if new and is_judged(result) else None
+        new = self._take_unseen_results(trial, result)
+        now = new.pop() if new and has_fresh_objective(result) else None
         for earlier in new:
-            self._note(tune_controller, trial, earlier)
+            self._record_without_deciding(tune_controller, trial, earlier)
         return self.CONTINUE if now is None else super().on_trial_result(tune_controller, trial, now)
 
     def on_trial_complete(self, tune_controller: Any, trial: Any, result: dict[str, Any]) -> None:
         """Record the remaining values of a trial."""
-        for each in self._take_new(trial, result):
-            self._note(tune_controller, trial, each)
+        for each in self._take_unseen_results(trial, result):
+            self._record_without_deciding(tune_controller, trial, each)
 
 
 class AshaByRound(_ByRound, AsyncHyperBandScheduler):
     """Ray's asynchronous successive halving."""
 
-    def _note(self, controller: Any, trial: Any, result: dict[str, Any]) -> None:
+    def _record_without_deciding(self, controller: Any, trial: Any, result: dict[str, Any]) -> None:
         AsyncHyperBandScheduler.on_trial_result(self, controller, trial, result)
 
 
 class MedianByRound(_ByRound, MedianStoppingRule):
     """Ray's median stopping rule."""
 
-    def _note(self, controller: Any, trial: Any, result: dict[str, Any]) -> None:
+    def _record_without_deciding(self, controller: Any, trial: Any, result: dict[str, Any]) -> None:
         MedianStoppingRule.on_trial_complete(self, controller, trial, result)

@@ -28,46 +28,53 @@ from raysim._experiment.storage import file_io
 from raysim._jobs.event_reporting import report_end_of_wait, report_wait, report_warning
 from raysim._jobs.hardware_choice import MOST_PROCESSES
 from raysim._jobs.hardware_description import AS_PLACED, Hardware
-from raysim._report.run_scoring import number
+from raysim._report.run_scoring import column_value_or_nan
 
 from ..search.spaces import Range, share
 from ..storage.run_records import Run, group_by_trial
 from ..sweeps.definition import Key, SweepDefinition
 from ..sweeps.run_lengths import KnownLengths
 from ..sweeps.sweep_config import most_points
-from ..sweeps.sweep_work import OpenSweep, stacks_of
+from ..sweeps.sweep_work import OpenSweep, group_for_vectorising
 from .callbacks import Keep, Recorder, Refusal, Sink, send_results_to
 from .recovery import LastingPBT, retry_lost_trials
-from .reported_metric import JUDGED, AshaByRound, MedianByRound, objective, scheduler_values, worst
-from .schedulers import PBT, Asha, Median, tenth
+from .reported_metric import (
+    JUDGED,
+    AshaByRound,
+    MedianByRound,
+    encode_scheduler_values,
+    objective,
+    objective_without_value,
+)
+from .schedulers import PBT, Asha, Median, given_or_tenth_of_rounds
 from .supervision import Supervisor
 from .sweep_stages import SweepStages, matches_proposals, record_proposals
 from .trainable import SweepTrial
-from .trial_base import Units, identity, values_of
+from .trial_base import Units, hyperparameter_values, stable_trial_id
 from .trial_resources import (
-    bundles_of,
     join_cluster as join_cluster,
     require_capacity as require_capacity,
     resources as resources,
+    trial_bundles,
 )
 from .user_objects import OfRayTune
 from .user_search import GivenScheduler, GivenSearch
 
 
-def _scheduler(definition: SweepDefinition) -> TrialScheduler | None:
+def _build_scheduler(definition: SweepDefinition) -> TrialScheduler | None:
     rounds = definition.base.rounds
     how = definition.scheduler
     if isinstance(how, OfRayTune):
         return GivenScheduler(how.thing, definition.mode)
     if isinstance(how, Asha):
-        grace = min(tenth(how.grace, rounds), rounds)
+        grace = min(given_or_tenth_of_rounds(how.grace, rounds), rounds)
         return AshaByRound("round", max_t=rounds, grace_period=grace, reduction_factor=how.reduction)
     if isinstance(how, Median):
-        return MedianByRound("round", grace_period=tenth(how.grace, rounds))
+        return MedianByRound("round", grace_period=given_or_tenth_of_rounds(how.grace, rounds))
     if isinstance(how, PBT):
         return LastingPBT(
             "round",
-            perturbation_interval=tenth(how.every, rounds),
+            perturbation_interval=given_or_tenth_of_rounds(how.every, rounds),
             quantile_fraction=how.share,
             custom_explore_fn=Explorer(definition, how),
             synch=True,  # otherwise short trials would end before the last one starts
@@ -100,11 +107,11 @@ class Explorer:
             elif isinstance(space, Range):
                 point[path] = space.round_value(point[path] * self.how.factors[int(which * 2)])
             else:
-                point[path] = _neighbour(space.every(), point[path], 1 if which < 0.5 else -1)
+                point[path] = _adjacent_list_value(space.every(), point[path], 1 if which < 0.5 else -1)
         return config | {"point": point}
 
 
-def _neighbour(values: list[Any], value: Any, step: int) -> Any:
+def _adjacent_list_value(values: list[Any], value: Any, step: int) -> Any:
     """Return the item ``step`` (1 or -1) away from ``value`` in a list, going the other way at an end of the list."""
     at = values.index(value)
     if not 0 <= at + step < len(values):
@@ -152,7 +159,7 @@ def run(sweep: OpenSweep, hardware: Hardware = AS_PLACED) -> None:
         sweep.keep(*runs)
 
     with driver_node.serve_files() as driver:
-        fit = functools.partial(_fit, sweep, root, keep_as_tried, tried, driver, hardware)
+        fit = functools.partial(_fit_or_restore_tuner, sweep, root, keep_as_tried, tried, driver, hardware)
         if tune.Tuner.can_restore(str(root / NAME)):
             try:
                 fit([])
@@ -164,17 +171,17 @@ def run(sweep: OpenSweep, hardware: Hardware = AS_PLACED) -> None:
                 report_warning(WarningRecord.of(text, InfrastructureWarning))
             else:
                 # If runs remain, the snapshot lists trials as ended whose results were never stored.
-                if _has_tried_all(sweep):
+                if _has_attempted_all_runs(sweep):
                     return
         # An adaptive search has one loop, whose searcher proposes the trials.
-        for units in [[]] if definition.sampler else _passes(sweep, tried, hardware):
+        for units in [[]] if definition.sampler else _pending_trial_batches(sweep, tried, hardware):
             shutil.rmtree(root / NAME, ignore_errors=True)
             (root / NAME).mkdir(exist_ok=True)
             file_io.write(root / NAME / RECORDS, digest)
             fit(units)
 
 
-def _stages(sweep: OpenSweep, tried: set[Key], hardware: Hardware) -> Iterator[Units]:
+def _adaptive_trial_batches(sweep: OpenSweep, tried: set[Key], hardware: Hardware) -> Iterator[Units]:
     """Yield batches of trial configs for an adaptive search, stage by stage.
 
     The caller must store the runs of one batch before it reads the next, which depends on their results.
@@ -183,12 +190,12 @@ def _stages(sweep: OpenSweep, tried: set[Key], hardware: Hardware) -> Iterator[U
         # The search also has results that came from no trial, such as runs kept from an earlier search.
         tried.update(filter(sweep.search.has_result, sweep.search.due))
         record_proposals(sweep, sweep.folder.path / NAME)
-        yield from _passes(sweep, tried, hardware)
+        yield from _pending_trial_batches(sweep, tried, hardware)
         if not sweep.add_stage():
             return
 
 
-def _passes(sweep: OpenSweep, tried: Collection[Key], hardware: Hardware) -> Iterator[Units]:
+def _pending_trial_batches(sweep: OpenSweep, tried: Collection[Key], hardware: Hardware) -> Iterator[Units]:
     """Yield batches of pending trial configs: first vectorised groups, then the runs of failed groups one by one.
 
     ``tried`` holds the runs that need no trial, and grows with each batch. If a Ray Tune searcher proposes the
@@ -196,21 +203,25 @@ def _passes(sweep: OpenSweep, tried: Collection[Key], hardware: Hardware) -> Ite
     """
     definition = sweep.definition
     if not definition.one_trial_per_seed:
-        yield _units(definition, _last_results(definition, sweep.runs))
+        yield _initial_trial_configs(definition, _finished_trial_results(definition, sweep.runs))
         return
 
     def alone(trial: int, seed: int) -> dict[str, Any]:
         return {"trial": trial, "seeds": str(seed)} | sweep.search.points[trial]
 
     if not definition.base.placement.actors:
-        stacks = stacks_of(sweep, set(sweep.search.due).difference(tried), hardware, explains=True)
+        stacks = group_for_vectorising(
+            sweep, set(sweep.search.due).difference(tried), hardware, explains=True
+        )
         if any(len(keys) > 1 for keys in stacks):
-            yield [_stack_unit(sweep, keys) if len(keys) > 1 else alone(*keys[0]) for keys in stacks]
+            yield [
+                _vectorised_trial_config(sweep, keys) if len(keys) > 1 else alone(*keys[0]) for keys in stacks
+            ]
     if left := [alone(*key) for key in sweep.search.due if key not in tried]:
         yield left
 
 
-def _stack_unit(sweep: OpenSweep, keys: Sequence[Key]) -> dict[str, Any]:
+def _vectorised_trial_config(sweep: OpenSweep, keys: Sequence[Key]) -> dict[str, Any]:
     """Return the Ray Tune config of one trial that trains these runs as a vectorised group."""
     first, seed = keys[0]
     unit = {"trial": first, "seeds": str(seed), "stack": ",".join(str(i) for i, _ in keys)}
@@ -219,7 +230,7 @@ def _stack_unit(sweep: OpenSweep, keys: Sequence[Key]) -> dict[str, Any]:
     return unit
 
 
-def _has_tried_all(sweep: OpenSweep) -> bool:
+def _has_attempted_all_runs(sweep: OpenSweep) -> bool:
     """Return whether all runs have ended or failed."""
     if sweep.definition.sampler is None:
         return len(sweep.runs) >= (len(sweep.search.due) or sweep.search.total)
@@ -230,7 +241,7 @@ def _has_tried_all(sweep: OpenSweep) -> bool:
 def _is_complete(sweep: OpenSweep) -> bool:
     """Return whether no run is left to do. A resumed search may hold more configurations than were asked for."""
     if sweep.definition.sampler:  # it asks again for runs that had failed before it was resumed
-        return _has_tried_all(sweep)
+        return _has_attempted_all_runs(sweep)
     groups = group_by_trial(sweep.runs).values()
     ended = [sum(run.status != "failed" for run in runs) for runs in groups]
     return sum(ended) >= sweep.search.total and all(count == len(sweep.definition.seeds) for count in ended)
@@ -240,12 +251,12 @@ class _NotRestored(Exception):
     """Ray Tune's snapshot is damaged, or was written by another release of Ray."""
 
 
-def _fit(
+def _fit_or_restore_tuner(
     sweep: OpenSweep,
     root: Path,
     keep: Keep,
     tried: set[Key],
-    driver: driver_node.DriverNode,
+    driver: driver_node.DriverNodeHandle,
     hardware: Hardware,
     units: Units,
 ) -> None:
@@ -254,26 +265,26 @@ def _fit(
     kept = sweep.runs
     watch = sweep.watch
     seconds = definition.base.placement.wait
-    wait = reservations.Wait(
-        bundles_of(definition, hardware), seconds, report_wait, "A trial of this sweep", report_end_of_wait
+    wait = reservations.ResourceWait(
+        trial_bundles(definition, hardware), seconds, report_wait, "A trial of this sweep", report_end_of_wait
     )
     supervisor = Supervisor(wait, definition.block.concurrent)
-    sink = Sink(definition, kept, keep, watch, supervisor, _stages(sweep, tried, hardware))
+    sink = Sink(definition, kept, keep, watch, supervisor, _adaptive_trial_batches(sweep, tried, hardware))
     trainable_class = trainable(definition, kept, driver, hardware, lengths=sweep.lengths.known)
     path = str(root / NAME)
     restored = tune.Tuner.can_restore(path)
     try:
         with (
-            _quiet(),
-            _tune_options(definition),
+            _silence_tune_logging(),
+            _set_tune_env_vars(definition),
             send_results_to(sink),
-            retry_lost_trials(sink.continues),
+            retry_lost_trials(sink.report_trial_restart),
             supervisor.handle_signals(),
         ):
             if restored:
                 tune.Tuner.restore(path, trainable_class, resume_unfinished=True, restart_errored=True).fit()
             else:
-                _tuner(definition, root, kept, trainable_class, units, hardware).fit()
+                _build_tuner(definition, root, kept, trainable_class, units, hardware).fit()
     except Exception as error:
         if supervisor.is_stopping:  # the signal has ended Ray too
             raise KeyboardInterrupt from error
@@ -293,7 +304,7 @@ def _fit(
 def trainable(
     definition: SweepDefinition,
     kept: list[Run] | None = None,
-    driver: driver_node.DriverNode | None = None,
+    driver: driver_node.DriverNodeHandle | None = None,
     hardware: Hardware = AS_PLACED,
     lengths: KnownLengths | None = None,
 ) -> type[tune.Trainable]:
@@ -306,13 +317,13 @@ def trainable(
         hardware: what the runs train on.
         lengths: the numbers of rounds within a budget that pilot runs have already measured.
     """
-    ended = {} if definition.uses_pbt else _last_results(definition, kept or [])
+    ended = {} if definition.uses_pbt else _finished_trial_results(definition, kept or [])
     parameters = {
-        "definition": snapshot.with_snapshot(wrap_for_ray(definition)),
+        "definition": snapshot.attach_job_snapshot(wrap_for_ray(definition)),
         "ended": ended,
         "driver": driver,
         "lengths": dict(lengths or {}),
-        "begun": _partial_rows(definition, kept or []),
+        "begun": _rows_of_finished_seeds(definition, kept or []),
         "working_folder": os.getcwd(),
         "hardware": hardware,
     }
@@ -321,7 +332,7 @@ def trainable(
     )
 
 
-def _units(definition: SweepDefinition, ended: Collection[str]) -> Units:
+def _initial_trial_configs(definition: SweepDefinition, ended: Collection[str]) -> Units:
     """Return a Ray Tune config for each configuration with all its seeds, shuffled if trials may be stopped early."""
     seeds = ",".join(map(str, definition.seeds))
     units = [{"trial": i, "seeds": seeds} | point for i, point in enumerate(definition.initial_points)]
@@ -330,8 +341,8 @@ def _units(definition: SweepDefinition, ended: Collection[str]) -> Units:
     # A trial is stopped only if earlier ones were better, so a grid in rising order would run nearly to its end.
 
     def position(unit: dict[str, Any]) -> tuple[bool, float]:
-        return identity(unit) not in ended, share(
-            definition.block.seed, f"order/{json.dumps(values_of(unit))}", 0
+        return stable_trial_id(unit) not in ended, share(
+            definition.block.seed, f"order/{json.dumps(hyperparameter_values(unit))}", 0
         )
 
     return sorted(units, key=position)
@@ -339,7 +350,7 @@ def _units(definition: SweepDefinition, ended: Collection[str]) -> Units:
 
 def _search(definition: SweepDefinition, kept: list[Run]) -> tuple[Any, int]:
     """Return the Ray Tune searcher (the user's, or Optuna's), and the number of trials that it is to propose."""
-    ended = _last_results(definition, kept)
+    ended = _finished_trial_results(definition, kept)
     known = [(result["values"], result["objective"]) for result in ended.values()]
     begun = {json.dumps(run.values): run.values for run in kept}
     first = [point for name, point in begun.items() if name not in ended]
@@ -351,7 +362,7 @@ def _search(definition: SweepDefinition, kept: list[Run]) -> tuple[Any, int]:
     return OptunaProposals(definition, known, first), number
 
 
-def _tuner(
+def _build_tuner(
     definition: SweepDefinition,
     root: Path,
     kept: list[Run],
@@ -377,11 +388,11 @@ def _tuner(
         metric="objective",
         mode=definition.mode,
         num_samples=samples,
-        scheduler=_scheduler(definition),
+        scheduler=_build_scheduler(definition),
         search_alg=search,
         max_concurrent_trials=None if definition.uses_pbt else max_concurrent,
         reuse_actors=True,
-        trial_dirname_creator=folder_name,
+        trial_dirname_creator=trial_folder_name,
     )
     run_config = tune.RunConfig(
         name=NAME,
@@ -400,7 +411,7 @@ def _tuner(
     return tune.Tuner(made, param_space={"point": point}, tune_config=config, run_config=run_config)
 
 
-def folder_name(trial: Any) -> str:
+def trial_folder_name(trial: Any) -> str:
     """Return a short name for a trial's folder."""
     point = trial.config["point"]
     number = point["trial"] if point["trial"] >= 0 else trial.trial_id
@@ -411,7 +422,7 @@ def folder_name(trial: Any) -> str:
 
 
 @contextlib.contextmanager
-def _quiet() -> Iterator[None]:
+def _silence_tune_logging() -> Iterator[None]:
     """Turn off the tables and tracebacks of Ray Tune, which this package prints itself."""
     loggers = [logging.getLogger(name) for name in ("ray.tune", "ray.train", "ray.air")]
     levels = [logger.level for logger in loggers]
@@ -429,7 +440,7 @@ def _quiet() -> Iterator[None]:
 
 
 @contextlib.contextmanager
-def _tune_options(definition: SweepDefinition) -> Iterator[None]:
+def _set_tune_env_vars(definition: SweepDefinition) -> Iterator[None]:
     """Set the options that Ray Tune reads from the environment."""
     options = {"RAY_AIR_NEW_OUTPUT": "0", "RAY_CHDIR_TO_TRIAL_DIR": "0"}
     # Without this option, Ray Tune lets a searcher have only one pending trial at a time.
@@ -447,8 +458,8 @@ def _tune_options(definition: SweepDefinition) -> Iterator[None]:
         os.environ.update(before)
 
 
-def _last_results(definition: SweepDefinition, kept: list[Run]) -> dict[str, dict[str, Any]]:
-    """Return the final Ray Tune result of each trial whose runs have all ended, keyed by the trial's ``identity``."""
+def _finished_trial_results(definition: SweepDefinition, kept: list[Run]) -> dict[str, dict[str, Any]]:
+    """Return the final Ray Tune result of each trial whose runs have all ended, by ``stable_trial_id``."""
     results = {}
     for trial, runs in group_by_trial(run for run in kept if run.status != "failed").items():
         groups = (
@@ -459,14 +470,14 @@ def _last_results(definition: SweepDefinition, kept: list[Run]) -> dict[str, dic
             else []
         )
         for group in groups:
-            number = -1 if definition.block.is_proposed else trial
+            number = -1 if definition.block.has_tune_searcher else trial
             seeds = ",".join(str(run.seed) for run in sorted(group, key=lambda run: run.seed))
             point = {"trial": number, "seeds": seeds} | group[0].values
-            results[identity(point)] = _last_result(definition, group)
+            results[stable_trial_id(point)] = _tune_result_from_runs(definition, group)
     return results
 
 
-def _partial_rows(definition: SweepDefinition, kept: list[Run]) -> dict[str, dict[int, list[Any]]]:
+def _rows_of_finished_seeds(definition: SweepDefinition, kept: list[Run]) -> dict[str, dict[int, list[Any]]]:
     """Return the metric rows of finished seeds, for configurations whose seeds share a trial and have not all ended.
 
     The outer key is the configuration as JSON, and the inner key is the seed.
@@ -480,7 +491,7 @@ def _partial_rows(definition: SweepDefinition, kept: list[Run]) -> dict[str, dic
     }
 
 
-def _last_result(definition: SweepDefinition, runs: list[Run]) -> dict[str, Any]:
+def _tune_result_from_runs(definition: SweepDefinition, runs: list[Run]) -> dict[str, Any]:
     """Rebuild the final Ray Tune result of a trial from its stored runs."""
     curves = [run.rows for run in runs]
     round = max(run.round for run in runs)
@@ -489,9 +500,15 @@ def _last_result(definition: SweepDefinition, runs: list[Run]) -> dict[str, Any]
     return {
         "values": runs[0].values,
         "round": round,
-        "objective": worst(definition) if status == "diverged" else objective(curves, definition),
-        **({JUDGED: scheduler_values(curves, definition, status, round)} if definition.scheduler else {}),
-        "loss": math.fsum(number(run.rows[-1], "loss") for run in runs) / len(runs),
+        "objective": objective_without_value(definition)
+        if status == "diverged"
+        else objective(curves, definition),
+        **(
+            {JUDGED: encode_scheduler_values(curves, definition, status, round)}
+            if definition.scheduler
+            else {}
+        ),
+        "loss": math.fsum(column_value_or_nan(run.rows[-1], "loss") for run in runs) / len(runs),
         "status": "known",
         "done": True,
         "rows": "{}",

@@ -88,7 +88,7 @@ def read(written: Any) -> Scheduler | None:
     return config.build(_KINDS[name], tree, "sweep.scheduler")  # type: ignore[return-value]
 
 
-def as_yaml(scheduler: Scheduler | None) -> Any:
+def scheduler_to_yaml(scheduler: Scheduler | None) -> Any:
     """Return a scheduler as in YAML."""
     if scheduler is None:
         return "none"
@@ -98,6 +98,6 @@ def as_yaml(scheduler: Scheduler | None) -> Any:
     return {"name": type(scheduler).__name__.lower(), **fields}
 
 
-def tenth(given: int | None, rounds: int) -> int:
+def given_or_tenth_of_rounds(given: int | None, rounds: int) -> int:
     """Return a number of rounds, or a tenth of all if none is given."""
     return given or max(1, math.ceil(rounds / 10))

@@ -12,13 +12,13 @@ from ray.exceptions import RayError
 from raysim._coordinator.listeners.events import EventLog
 from raysim._report.events import Warned
 from raysim._report.headline_metric import metrics_table
-from raysim._report.run_scoring import rows_of
+from raysim._report.run_scoring import table_to_metric_rows
 
-from ..storage.run_records import status_of
+from ..storage.run_records import status_from_metrics
 from ..sweeps.run_checks import require_metric
-from ..vectorised.run_together import StackRun, describe_failure, describe_stack
-from .reported_metric import objective, rounds_per_report, worst
-from .trial_base import TrialContext, member_values, members_of
+from ..vectorised.run_together import ResumableGroupRun, describe_group_failure, describe_vectorised_group
+from .reported_metric import objective, objective_without_value, rounds_per_report
+from .trial_base import TrialContext, vectorised_config_indices, vectorised_config_values
 
 
 class StackedTrial:
@@ -36,9 +36,9 @@ class StackedTrial:
     def __init__(self, worker: TrialContext, point: dict[str, Any]) -> None:
         self._worker = worker
         self._definition = worker.definition
-        self._members = members_of(point)
-        values = member_values(point, self._definition).values()
-        self._run = StackRun([worker.simulation(each, int(point["seeds"])) for each in values])
+        self._members = vectorised_config_indices(point)
+        values = vectorised_config_values(point, self._definition).values()
+        self._run = ResumableGroupRun([worker.simulation(each, int(point["seeds"])) for each in values])
         self._log = EventLog()
         self.save = self._run.save
         self.close = self._run.close
@@ -52,8 +52,8 @@ class StackedTrial:
         )
         try:
             with (
-                self._log.warnings_added(),
-                self._worker.driver.read_data_there(),
+                self._log.forward_warnings(),
+                self._worker.driver.read_data_on_driver(),
                 self._worker.reuse.active(),
             ):
                 has_ended = self._run.advance(lambda: next(rounds) >= step)
@@ -61,18 +61,21 @@ class StackedTrial:
             raise
         except Exception as error:
             self.close()
-            return self._result([describe_failure(len(simulations), error)]) | {"done": True, "runs": "{}"}
+            return self._build_tune_result([describe_group_failure(len(simulations), error)]) | {
+                "done": True,
+                "runs": "{}",
+            }
         if not has_ended:
-            return self._result([])
-        curves = [rows_of(metrics_table(rows, False)) for rows in self._run.curves]
+            return self._build_tune_result([])
+        curves = [table_to_metric_rows(metrics_table(rows, False)) for rows in self._run.curves]
         runs = json.dumps(dict(zip(self._members, curves, strict=True)))
         # An adaptive search vectorises runs in every stage, so that is not reported.
-        notes = [] if self._definition.sampler else [describe_stack(simulations)]
-        return self._result(notes) | {"done": True, "runs": runs}
+        notes = [] if self._definition.sampler else [describe_vectorised_group(simulations)]
+        return self._build_tune_result(notes) | {"done": True, "runs": runs}
 
-    def _result(self, notes: list[str]) -> dict[str, Any]:
+    def _build_tune_result(self, notes: list[str]) -> dict[str, Any]:
         definition = self._definition
-        stable = [rows for rows in self._run.curves if status_of(rows) == "finished"]
+        stable = [rows for rows in self._run.curves if status_from_metrics(rows) == "finished"]
         if stable:
             require_metric(definition, dict.fromkeys(column for row in stable[0] for column in row))
         best = min if definition.mode == "min" else max
@@ -80,12 +83,19 @@ class StackedTrial:
         self._log.events.clear()
         return {
             "round": self._run.round,
-            "objective": best((objective([rows], definition) for rows in stable), default=worst(definition)),
+            "objective": best(
+                (objective([rows], definition) for rows in stable),
+                default=objective_without_value(definition),
+            ),
             "warnings": json.dumps(warned),
             "notes": json.dumps(notes),
         }
 
     def load(self, root: Path) -> None:
         """Continue from what ``save`` wrote."""
-        with self._log.warnings_added(), self._worker.driver.read_data_there(), self._worker.reuse.active():
+        with (
+            self._log.forward_warnings(),
+            self._worker.driver.read_data_on_driver(),
+            self._worker.reuse.active(),
+        ):
             self._run.load(root)

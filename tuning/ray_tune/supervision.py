@@ -12,7 +12,7 @@ from typing import Any
 import ray
 
 from raysim._actors.cluster import capacity, ray_internals, reservations
-from raysim._coordinator.listeners.events import interruptible
+from raysim._coordinator.listeners.events import stop_gracefully_on_signal
 from raysim._core.plugin import ConfigError
 
 GRACE = 10.0
@@ -31,7 +31,7 @@ class Supervisor:
         stepped: True once the loop has begun.
     """
 
-    def __init__(self, wait: reservations.Wait, concurrent: int | None = None) -> None:
+    def __init__(self, wait: reservations.ResourceWait, concurrent: int | None = None) -> None:
         self._concurrent = concurrent
         self._grows = capacity.growth() is not None
         self._pending = self._running = 0
@@ -52,7 +52,10 @@ class Supervisor:
     @contextlib.contextmanager
     def handle_signals(self) -> Iterator[None]:
         """Replace Tune's signal handlers, which would end trials without a checkpoint and stay installed."""
-        with ray_internals.NAMES.replace("catch_signals", lambda: self._end), interruptible(self._stop):
+        with (
+            ray_internals.NAMES.replace("catch_signals", lambda: self._end),
+            stop_gracefully_on_signal(self._stop),
+        ):
             yield
 
     def _stop(self) -> None:
@@ -92,10 +95,10 @@ class Supervisor:
             self._wait.reset()
         elif now >= self._next_look:
             self._next_look = now + reservations.LOOK
-            self._look()
+            self._check_pending_placement()
         self.stepped = True
 
-    def _look(self) -> None:
+    def _check_pending_placement(self) -> None:
         job = ray.get_runtime_context().get_job_id()
         groups = ray.util.placement_group_table().items()
         # The id of a placement group ends with that of its job.

@@ -13,13 +13,13 @@ from typing import TYPE_CHECKING, Any
 import torch
 from ray import tune
 
-from raysim._actors.actor_pool import finish_process
+from raysim._actors.actor_pool import run_actor_exit_handlers
 from raysim._actors.cluster import local_ray, ray_internals
-from raysim._actors.cluster.driver_node import DriverNode
+from raysim._actors.cluster.driver_node import DriverNodeHandle
 from raysim._actors.snapshot import exit_handlers, snapshot
 from raysim._clients.hardware import gpu_memory
-from raysim._clients.hardware.threads import use
-from raysim._coordinator.preparation.preparation_cache import Reuse
+from raysim._clients.hardware.threads import set_thread_count
+from raysim._coordinator.preparation.preparation_cache import PreparationCache
 from raysim._coordinator.run_folder.checkpoint_timer import CheckpointTimer
 from raysim._experiment.storage.manifest import CheckpointError
 from raysim._jobs.hardware_description import AS_PLACED, Hardware
@@ -27,7 +27,12 @@ from raysim._jobs.hardware_description import AS_PLACED, Hardware
 from ..sweeps.run_lengths import KnownLengths, RunLengths
 from .single_trial import SingleTrial
 from .stacked_trial import StackedTrial
-from .trial_base import TrialContext, identity as identity, members_of, values_of as values_of
+from .trial_base import (
+    TrialContext,
+    hyperparameter_values as values_of,
+    stable_trial_id as identity,
+    vectorised_config_indices,
+)
 
 if TYPE_CHECKING:
     from ..sweeps.definition import SweepDefinition
@@ -46,7 +51,7 @@ class SweepTrial(tune.Trainable):
         config: dict[str, Any],
         definition: SweepDefinition | None = None,
         ended: dict[str, Any] | None = None,
-        driver: DriverNode | None = None,
+        driver: DriverNodeHandle | None = None,
         begun: dict[str, dict[int, list[Any]]] | None = None,
         working_folder: str = "",
         hardware: Hardware = AS_PLACED,
@@ -67,23 +72,23 @@ class SweepTrial(tune.Trainable):
         assert definition is not None
         if os.path.isdir(working_folder):  # another node may lack it
             os.chdir(working_folder)
-        local_ray.shield_only_this_process()
-        self.driver = driver or DriverNode()
-        use(definition.base.placement.threads)
+        local_ray.unblock_signals_for_children()
+        self.driver = driver or DriverNodeHandle()
+        set_thread_count(definition.base.placement.threads)
         share = hardware.share or definition.block.gpus
         if share and torch.cuda.is_available():
-            gpu_memory.limit(share)
+            gpu_memory.limit_gpu_share(share)
         self.definition = definition
         self.ended = ended or {}
         self.begun = begun or {}
-        reuse = Reuse(1 if definition.one_trial_per_seed else len(definition.seeds))
+        reuse = PreparationCache(1 if definition.one_trial_per_seed else len(definition.seeds))
         self.worker = TrialContext(definition, hardware, self.driver, reuse, RunLengths(definition, lengths))
-        self._take(config)
+        self._set_up_from_config(config)
 
     def reset_config(self, new_config: dict[str, Any]) -> bool:
         """Reuse the process for another trial."""
         self.cleanup()
-        self._take(new_config)
+        self._set_up_from_config(new_config)
         return True
 
     def cleanup(self) -> None:
@@ -94,12 +99,12 @@ class SweepTrial(tune.Trainable):
     def stop(self) -> None:
         """End the last trial of this process."""
         super().stop()
-        finish_process()
+        run_actor_exit_handlers()
 
-    def _take(self, config: dict[str, Any]) -> None:
+    def _set_up_from_config(self, config: dict[str, Any]) -> None:
         point = config["point"]
         self.timer = CheckpointTimer(self.definition.base.checkpoint_seconds)
-        if members := members_of(point):
+        if members := vectorised_config_indices(point):
             known = [self.ended.get(identity(point | {"trial": number})) for number in members]
             self.known = known[0] if all(known) else None
             self.work = StackedTrial(self.worker, point)
@@ -112,9 +117,9 @@ class SweepTrial(tune.Trainable):
         """Run up to the next report."""
         if self.known is not None:  # it ended after Tune's last snapshot
             return dict(self.known)
-        with snapshot.run_in_job():
+        with snapshot.job_call_context():
             result = self.work.step()
-        records = [*json.loads(result["warnings"]), *snapshot.cautions()]
+        records = [*json.loads(result["warnings"]), *snapshot.variable_mismatch_warnings()]
         return result | {"should_checkpoint": self.timer.due, "warnings": json.dumps(records)}
 
     def save(self, checkpoint_dir: str | None = None) -> Any:
@@ -163,5 +168,5 @@ class SweepTrial(tune.Trainable):
     def load_checkpoint(self, checkpoint: Any) -> None:
         """Continue from a checkpoint."""
         if self.known is None:
-            with snapshot.run_in_job():
+            with snapshot.job_call_context():
                 self.work.load(Path(checkpoint))

@@ -6,8 +6,8 @@ import json
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
-from raysim._actors.cluster.driver_node import DriverNode
-from raysim._coordinator.preparation.preparation_cache import Reuse
+from raysim._actors.cluster.driver_node import DriverNodeHandle
+from raysim._coordinator.preparation.preparation_cache import PreparationCache
 from raysim._core.placement import Placement
 from raysim._experiment.simulation import Simulation
 from raysim._jobs.hardware_description import Hardware
@@ -35,35 +35,37 @@ class TrialContext:
 
     definition: SweepDefinition
     hardware: Hardware
-    driver: DriverNode
-    reuse: Reuse
+    driver: DriverNodeHandle
+    reuse: PreparationCache
     lengths: RunLengths
 
     def simulation(self, values: dict[str, Any], seed: int) -> Simulation:
         """Return the experiment of a run."""
-        with self.driver.read_data_there():  # a pilot run must not wait for resources that this trial holds
+        with (
+            self.driver.read_data_on_driver()
+        ):  # a pilot run must not wait for resources that this trial holds
             experiment = self.lengths.planned_run(values, seed, Placement())
-        return self.hardware.place_run(experiment)
+        return self.hardware.with_device_applied(experiment)
 
 
-def values_of(point: dict[str, Any]) -> dict[str, Any]:
+def hyperparameter_values(point: dict[str, Any]) -> dict[str, Any]:
     """Return the coded values of a trial's configuration."""
     return {path: value for path, value in point.items() if path not in NOT_VALUES}
 
 
-def members_of(point: dict[str, Any]) -> list[int]:
+def vectorised_config_indices(point: dict[str, Any]) -> list[int]:
     """Return the numbers of the configurations in a stack; [] if the trial is none."""
     return [int(number) for number in point["stack"].split(",")] if "stack" in point else []
 
 
-def member_values(point: dict[str, Any], definition: SweepDefinition) -> dict[int, dict[str, Any]]:
+def vectorised_config_values(point: dict[str, Any], definition: SweepDefinition) -> dict[int, dict[str, Any]]:
     """Return the coded values of the configurations in a stack, by their numbers."""
     if "stack_values" in point:
-        return dict(zip(members_of(point), json.loads(point["stack_values"]), strict=True))
-    return {number: definition.initial_points[number] for number in members_of(point)}
+        return dict(zip(vectorised_config_indices(point), json.loads(point["stack_values"]), strict=True))
+    return {number: definition.initial_points[number] for number in vectorised_config_indices(point)}
 
 
-def identity(point: dict[str, Any]) -> str:
+def stable_trial_id(point: dict[str, Any]) -> str:
     """Return a trial's identity, which is stable across restarts."""
     trial = point.get("trial", -1)
-    return f"{trial}/{point['seeds']}" if trial >= 0 else json.dumps(values_of(point))
+    return f"{trial}/{point['seeds']}" if trial >= 0 else json.dumps(hyperparameter_values(point))

@@ -51,11 +51,10 @@ def join_cluster(definition: SweepDefinition, hardware: Hardware = AS_PLACED) ->
     if most is None:
         require_capacity(definition, [dict(node) for node in capacity.nodes()], "the cluster", hardware)
         return
-    bundles = bundles_of(definition, hardware)
-    needs = (
-        f"A trial of this sweep needs {capacity.describe_bundles(bundles)} ({_needs(definition, hardware)})"
-    )
-    reservations.require_possible(
+    bundles = trial_bundles(definition, hardware)
+    settings = _describe_trial_resources(definition, hardware)
+    needs = f"A trial of this sweep needs {capacity.describe_bundles(bundles)} ({settings})"
+    reservations.require_feasible_bundles(
         bundles,
         lambda _: (
             f"{needs}. The cluster {most}, but its types of nodes cannot hold that. Use fewer resources."
@@ -63,7 +62,7 @@ def join_cluster(definition: SweepDefinition, hardware: Hardware = AS_PLACED) ->
     )
 
 
-def bundles_of(definition: SweepDefinition, hardware: Hardware) -> list[Bundle]:
+def trial_bundles(definition: SweepDefinition, hardware: Hardware) -> list[Bundle]:
     """The bundles of a trial that reserve something, the largest first."""
     return sorted(
         filter(None, resources(definition, hardware).bundles), key=lambda bundle: -sum(bundle.values())
@@ -84,14 +83,14 @@ def require_capacity(
     Raises:
         ConfigError: the message gives the numbers.
     """
-    bundles = bundles_of(definition, hardware)
-    why = _needs(definition, hardware)
+    bundles = trial_bundles(definition, hardware)
+    why = _describe_trial_resources(definition, hardware)
     for kind in ("GPU", "CPU"):
         need, have = (sum(b.get(kind, 0.0) for b in some) for some in (bundles, nodes))
         if need > have + 1e-9:
             raise ConfigError(
                 f"A trial of this sweep needs {need:g} {kind}s ({why}), but {where} has {have:g}. "
-                f"{_advice(definition.base.placement, kind, have)}"
+                f"{_advice_on_shortage(definition.base.placement, kind, have)}"
             )
     for bundle in bundles:
         node = next((n for n in nodes if bundles_per_node(bundle, n)), None)
@@ -104,7 +103,7 @@ def require_capacity(
             node[kind] -= amount
 
 
-def _needs(definition: SweepDefinition, hardware: Hardware) -> str:
+def _describe_trial_resources(definition: SweepDefinition, hardware: Hardware) -> str:
     place = definition.base.placement
     if not place.actors:
         return f"placement.threads={place.process_cpus}, sweep.gpus={hardware.share:g}"
@@ -118,7 +117,7 @@ def _needs(definition: SweepDefinition, hardware: Hardware) -> str:
     return text + (together if len(definition.seeds) > 1 else "")
 
 
-def _advice(place: Placement, kind: str, have: float) -> str:
+def _advice_on_shortage(place: Placement, kind: str, have: float) -> str:
     if not place.actors:
         return "Use less, or join a larger cluster (placement.address)."
     if kind == "GPU" and have == 0:

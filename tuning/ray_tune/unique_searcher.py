@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any
 from ray.tune.search import Searcher
 
 from ..search.spaces import Listed, Range, Space, share
-from .callbacks import admits_more
+from .callbacks import can_start_another_trial
 
 if TYPE_CHECKING:
     from ..sweeps.definition import SweepDefinition
@@ -44,7 +44,7 @@ class Proposals(Searcher):
         super().__init__(metric="objective", mode=definition.mode)
         self._seed = definition.block.seed + len(known)  # the same seed would draw the same values
         # Coded, since the user's parts may not be fit to pickle.
-        self._spaces = {path: _coded_space(space) for path, space in definition.spaces.items()}
+        self._spaces = {path: _encode_space(space) for path, space in definition.spaces.items()}
         self._first = list(first)
         self._seen = {json.dumps(point) for point in (*first, *(point for point, _ in known))}
 
@@ -56,13 +56,13 @@ class Proposals(Searcher):
 
     def suggest(self, trial_id: str) -> Any:
         """Return a new configuration; None if it should wait for more results."""
-        if not self._first and len(self._seen) >= STARTUP and not admits_more():
+        if not self._first and len(self._seen) >= STARTUP and not can_start_another_trial():
             return None
         try:
             proposed = None if self._first else self._propose(trial_id)
         except Waiting:
             return None
-        point = proposed or (self._first.pop(0) if self._first else next(self._new_points(), None))
+        point = proposed or (self._first.pop(0) if self._first else next(self._untried_points(), None))
         if point is None:
             return Searcher.FINISHED
         if proposed is None:
@@ -85,7 +85,7 @@ class Proposals(Searcher):
     def _note_other(self, trial_id: str, point: Point) -> None:
         """Note a trial that ``_propose`` has not chosen."""
 
-    def _new_points(self) -> Iterator[Point]:
+    def _untried_points(self) -> Iterator[Point]:
         """Yield new configurations: drawn at random, and then in order, since few may be left."""
         draws = range(len(self._seen) * 100, (len(self._seen) + 1) * 100)
         drawn = (
@@ -93,17 +93,17 @@ class Proposals(Searcher):
         )
         yield from (point for point in drawn if json.dumps(point) not in self._seen)
         every = itertools.product(
-            *(_some_values(space, len(self._seen) + 1) for space in self._spaces.values())
+            *(_first_grid_values(space, len(self._seen) + 1) for space in self._spaces.values())
         )
         listed = (dict(zip(self._spaces, values, strict=True)) for values in every)
         yield from (point for point in listed if json.dumps(point) not in self._seen)
 
 
-def _coded_space(space: Space) -> Space:
+def _encode_space(space: Space) -> Space:
     return Listed(tuple(space.every())) if isinstance(space, Listed) else space
 
 
-def _some_values(space: Space, most: int) -> list[Any]:
+def _first_grid_values(space: Space, most: int) -> list[Any]:
     if not isinstance(space, Range):
         return list(space.values)
     step = space.step or (1 if space.whole else space.high - space.low)

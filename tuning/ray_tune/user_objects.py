@@ -28,12 +28,12 @@ class OfRayTune(Plugin):
         return {"kind": self.kind}
 
 
-def is_a(value: Any, name: str) -> bool:
+def is_tune_instance(value: Any, name: str) -> bool:
     """Return whether a value is an instance of Ray Tune's class of this name."""
     return any(cls.__name__ == name and cls.__module__.startswith("ray.tune") for cls in type(value).__mro__)
 
 
-def with_own_terms(block: dict[str, Any]) -> dict[str, Any]:
+def convert_tune_objects(block: dict[str, Any]) -> dict[str, Any]:
     """Return the fields of a sweep with Ray Tune's objects as raysim writes them.
 
     A metric or mode that a searcher or scheduler was built with becomes the sweep's.
@@ -44,16 +44,16 @@ def with_own_terms(block: dict[str, Any]) -> dict[str, Any]:
     block = dict(block)
     if isinstance(block.get("over"), dict):
         block["over"] = _read_spaces(block["over"], "")
-    if is_a(block.get("search"), "BasicVariantGenerator"):
+    if is_tune_instance(block.get("search"), "BasicVariantGenerator"):
         block["search"] = "random"
     for name, kind in (("search", "Searcher"), ("scheduler", "TrialScheduler")):
-        if is_a(thing := block.get(name), kind):
-            block |= _ranking_of(thing, block)
+        if is_tune_instance(thing := block.get(name), kind):
+            block |= _read_metric_and_mode(thing, block)
             block[name] = _read_scheduler(thing) or OfRayTune(type(thing).__name__, thing)
     return block
 
 
-def _ranking_of(thing: Any, block: dict[str, Any]) -> dict[str, Any]:
+def _read_metric_and_mode(thing: Any, block: dict[str, Any]) -> dict[str, Any]:
     own = {"metric": thing.metric, "mode": getattr(thing, "mode", None) or getattr(thing, "_mode", None)}
     own = {name: value for name, value in own.items() if value not in (None, "_metric")}  # Tune's default
     for name, value in own.items():
@@ -68,7 +68,10 @@ def _read_scheduler(thing: Any) -> Any:
     """Return raysim's way to write a scheduler that it must run itself; None for any other."""
     if type(thing).__name__ == "FIFOScheduler":
         return "none"
-    if not (is_a(thing, "PopulationBasedTraining") or is_a(thing, "PopulationBasedTrainingReplay")):
+    if not (
+        is_tune_instance(thing, "PopulationBasedTraining")
+        or is_tune_instance(thing, "PopulationBasedTrainingReplay")
+    ):
         return None
     if type(thing).__name__ != "PopulationBasedTraining":
         raise ConfigError(
@@ -92,45 +95,47 @@ def _read_spaces(over: dict[str, Any], above: str) -> dict[str, Any]:
     read: dict[str, Any] = {}
     for name, written in over.items():
         path = f"{above}{name}"
-        if is_a(written, "Domain"):
+        if is_tune_instance(written, "Domain"):
             read[path] = read_domain(path, written)
         elif isinstance(written, dict) and "grid_search" in written:
             read[path] = {"grid": list(written["grid_search"])}
-        elif isinstance(written, dict) and not written.keys() & KINDS.keys() and _holds_domain(written):
+        elif isinstance(written, dict) and not written.keys() & KINDS.keys() and _has_tune_domain(written):
             read |= _read_spaces(written, f"{path}.")
         else:
             read[path] = written
     return read
 
 
-def _holds_domain(value: Any) -> bool:
+def _has_tune_domain(value: Any) -> bool:
     if isinstance(value, dict):
-        return "grid_search" in value or any(map(_holds_domain, value.values()))
-    return is_a(value, "Domain")
+        return "grid_search" in value or any(map(_has_tune_domain, value.values()))
+    return is_tune_instance(value, "Domain")
 
 
-def has_range(domain: Any) -> bool:
+def is_uniform_or_log_uniform(domain: Any) -> bool:
     """Return whether a domain of numbers is uniform between two ends, or uniform in the logarithm."""
     sampler = domain.get_sampler()
-    if is_a(sampler, "Quantized"):
+    if is_tune_instance(sampler, "Quantized"):
         sampler = sampler.get_sampler()
-    return is_a(sampler, "Uniform") or is_a(sampler, "LogUniform")
+    return is_tune_instance(sampler, "Uniform") or is_tune_instance(sampler, "LogUniform")
 
 
 def read_domain(path: str, domain: Any) -> Any:
     """Return a domain as a ``Range``, or as a choice is written in YAML."""
-    if is_a(domain, "Categorical"):
+    if is_tune_instance(domain, "Categorical"):
         return {"choice": list(domain.categories)}
     sampler, step = domain.get_sampler(), None
-    if is_a(sampler, "Quantized"):
+    if is_tune_instance(sampler, "Quantized"):
         sampler, step = sampler.get_sampler(), sampler.q
-    if not has_range(domain):
+    if not is_uniform_or_log_uniform(domain):
         raise ConfigError(
             f"sweep.over.{path} is a space of Ray Tune without a range, which tables and figures need. Use "
             "tune.uniform, loguniform, randint, lograndint, one of their q forms, choice or grid_search."
         )
-    is_whole = is_a(domain, "Integer")
+    is_whole = is_tune_instance(domain, "Integer")
     high = domain.upper - 1 if is_whole and not step else domain.upper  # as Tune draws them
     if high <= domain.lower:
         return {"choice": [domain.lower]}
-    return Range(float(domain.lower), float(high), is_a(sampler, "LogUniform"), is_whole, step=step)
+    return Range(
+        float(domain.lower), float(high), is_tune_instance(sampler, "LogUniform"), is_whole, step=step
+    )

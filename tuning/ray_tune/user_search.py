@@ -19,14 +19,14 @@ from ray.tune.utils import flatten_dict
 from raysim._core.plugin import ConfigError
 
 from ..search.spaces import Listed, Space
-from .reported_metric import is_judged
+from .reported_metric import has_fresh_objective
 from .unique_searcher import ATTEMPTS, Point, Proposals, Waiting
 
 if TYPE_CHECKING:
     from ..sweeps.definition import SweepDefinition
 
 
-def _as_heard(result: dict[str, Any], metric: str) -> dict[str, Any]:
+def _add_standard_tune_keys(result: dict[str, Any], metric: str) -> dict[str, Any]:
     if "objective" not in result:
         return result
     return result | {metric: result["objective"], "training_iteration": result["round"]}
@@ -45,7 +45,7 @@ class GivenSearch(Proposals):
         super().__init__(definition, known, first)
         self._searcher = copy.deepcopy(searcher)
         self._name = searcher.metric or "objective"
-        domains = {path: _domain(space) for path, space in self._spaces.items()}
+        domains = {path: _to_tune_domain(space) for path, space in self._spaces.items()}
         self._searcher.set_search_properties(self._name, definition.mode, domains)
         for point, value in known:
             with contextlib.suppress(NotImplementedError):  # it then learns from the new trials alone
@@ -58,7 +58,7 @@ class GivenSearch(Proposals):
         """Tell the searcher the result of a trial."""
         if trial_id in self._ids:
             self._searcher.on_trial_complete(
-                self._ids.pop(trial_id), result and _as_heard(result, self._name), error
+                self._ids.pop(trial_id), result and _add_standard_tune_keys(result, self._name), error
             )
 
     def _propose(self, trial_id: str) -> Point | None:
@@ -69,14 +69,14 @@ class GivenSearch(Proposals):
                 raise Waiting
             if config == Searcher.FINISHED:
                 return None
-            point = self._as_point(flatten_dict(config, delimiter="."))
+            point = self._config_to_point(flatten_dict(config, delimiter="."))
             if json.dumps(point) not in self._seen:
                 self._ids[trial_id] = own_id
                 return point
             self._searcher.on_trial_complete(own_id, error=True)
         return None
 
-    def _as_point(self, config: dict[str, Any]) -> Point:
+    def _config_to_point(self, config: dict[str, Any]) -> Point:
         if config.keys() != self._spaces.keys():
             raise ConfigError(
                 f"{type(self._searcher).__name__} proposes {', '.join(config)}, but the sweep varies "
@@ -89,7 +89,7 @@ class GivenSearch(Proposals):
         }
 
 
-def _domain(space: Space) -> Any:
+def _to_tune_domain(space: Space) -> Any:
     if isinstance(space, Listed):
         return tune.choice(list(space.values))
     if space.whole:
@@ -126,13 +126,15 @@ class GivenScheduler(TrialScheduler):
 
     def on_trial_result(self, tune_controller: Any, trial: Any, result: dict[str, Any]) -> str:
         """Decide whether a trial continues, if it was measured in this round."""
-        if not is_judged(result):
+        if not has_fresh_objective(result):
             return self.CONTINUE
-        return self._scheduler.on_trial_result(tune_controller, trial, _as_heard(result, self._name))
+        return self._scheduler.on_trial_result(
+            tune_controller, trial, _add_standard_tune_keys(result, self._name)
+        )
 
     def on_trial_complete(self, tune_controller: Any, trial: Any, result: dict[str, Any]) -> None:
         """Note the end of a trial."""
-        self._scheduler.on_trial_complete(tune_controller, trial, _as_heard(result, self._name))
+        self._scheduler.on_trial_complete(tune_controller, trial, _add_standard_tune_keys(result, self._name))
 
     def on_trial_remove(self, tune_controller: Any, trial: Any) -> None:
         """Note that a trial that waits is removed."""

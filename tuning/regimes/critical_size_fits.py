@@ -31,7 +31,7 @@ BEYOND = 64.0  # critical sizes above this multiple of the largest size count as
 
 
 @dataclass(frozen=True)
-class Fit:
+class CriticalSizeFit:
     """Critical sizes with their intervals.
 
     Args:
@@ -72,7 +72,7 @@ class Fit:
         return float(np.log(self.curve(to) / self.curve(m)) / math.log(to / m))
 
 
-def borders(fit: Fit, low: float, high: float) -> tuple[float, float]:
+def regime_boundaries(fit: CriticalSizeFit, low: float, high: float) -> tuple[float, float]:
     """Return the sizes at which a doubling saves ``LINEAR`` and ``SATURATED`` of the cost, on the fitted curve.
 
     They are 0 below ``low`` and infinite above ``high``. With one critical size they are (m* - 1)/4 and 4 (m* - 1).
@@ -99,7 +99,7 @@ def scaling(m: np.ndarray | float, critical: Sequence[float]) -> np.ndarray:
 
 def fit(
     m: Sequence[float], cost: Sequence[float | np.ndarray], sizes: int, level: float = 0.95, unit: int = 1
-) -> Fit:
+) -> CriticalSizeFit:
     """Fit critical sizes by least squares on logarithms, with intervals by profile likelihood.
 
     With K sizes and p fitted numbers, an interval holds the values of a critical size whose best curve has at most
@@ -134,23 +134,25 @@ def fit(
     top = x.max() * BEYOND
     axis = np.linspace(0, math.log(top), POINTS)
     best = _grid_search(x, y, sizes, axis)
-    least = max(float(_squares(x, y, best)), 1e-16)
+    least = max(float(_sum_squared_residuals(x, y, best)), 1e-16)
     admitted = least * (1 + float(fdtri(1, freedom, level)) / freedom)
     apart, logs = True, best
     if sizes == 2:
         single = _grid_search(x, y, 1, axis).repeat(2)
-        apart = bool(_squares(x, y, single) > admitted)
+        apart = bool(_sum_squared_residuals(x, y, single) > admitted)
         logs = best if apart else single
-    intervals = tuple(_interval(x, y, sizes, place, axis, best, admitted) for place in range(sizes))
+    intervals = tuple(
+        _profile_confidence_interval(x, y, sizes, place, axis, best, admitted) for place in range(sizes)
+    )
     shape = tuple(float(size) for size in np.exp(logs))
     critical = tuple(_open(size, x) for size in shape)
-    scale = math.exp(float(np.mean(y - _shape(x, logs))))
-    scatter = math.sqrt(float(_squares(x, y, logs)) / freedom)
-    limit = max(LOOSE, _by_seeds([c for _, c in kept], freedom))
-    return Fit(critical, intervals, shape, scale, scatter, limit, level, apart, unit)
+    scale = math.exp(float(np.mean(y - _log_cost_curve(x, logs))))
+    scatter = math.sqrt(float(_sum_squared_residuals(x, y, logs)) / freedom)
+    limit = max(LOOSE, _log_cost_seed_noise([c for _, c in kept], freedom))
+    return CriticalSizeFit(critical, intervals, shape, scale, scatter, limit, level, apart, unit)
 
 
-def _by_seeds(costs: Sequence[np.ndarray], freedom: int) -> float:
+def _log_cost_seed_noise(costs: Sequence[np.ndarray], freedom: int) -> float:
     """Scatter of log s that the seeds explain; 0 with one seed."""
     seeds = min(len(c) for c in costs)
     if seeds < 2:
@@ -164,14 +166,14 @@ def _open(size: float, x: np.ndarray) -> float:
     return math.inf if size > x.max() * BEYOND * 0.9 else size
 
 
-def _shape(x: np.ndarray, logs: np.ndarray) -> np.ndarray:
+def _log_cost_curve(x: np.ndarray, logs: np.ndarray) -> np.ndarray:
     """The value of log s(m) - c for logs [..., sizes] of critical sizes: [..., K]."""
     return np.log1p(np.expm1(logs)[..., None] / x).mean(-2)
 
 
-def _squares(x: np.ndarray, y: np.ndarray, logs: np.ndarray) -> np.ndarray:
+def _sum_squared_residuals(x: np.ndarray, y: np.ndarray, logs: np.ndarray) -> np.ndarray:
     """Sum of squared residuals with the best c, for logs [..., sizes]."""
-    residual = y - _shape(x, logs)
+    residual = y - _log_cost_curve(x, logs)
     return np.square(residual - residual.mean(-1, keepdims=True)).sum(-1)
 
 
@@ -180,7 +182,7 @@ def _grid_search(x: np.ndarray, y: np.ndarray, sizes: int, axis: np.ndarray) -> 
     axes, best = [axis] * sizes, np.zeros(sizes)
     for _ in range(ZOOMS):
         grid = np.stack(np.meshgrid(*axes, indexing="ij"), -1)
-        squares = _squares(x, y, grid)
+        squares = _sum_squared_residuals(x, y, grid)
         best = grid[np.unravel_index(int(squares.argmin()), squares.shape)]
         steps = [a[1] - a[0] for a in axes]
         axes = [
@@ -190,27 +192,28 @@ def _grid_search(x: np.ndarray, y: np.ndarray, sizes: int, axis: np.ndarray) -> 
     return np.sort(best)
 
 
-def _interval(
+def _profile_confidence_interval(
     x: np.ndarray, y: np.ndarray, sizes: int, place: int, axis: np.ndarray, best: np.ndarray, admitted: float
 ) -> tuple[float, float]:
     """Return the smallest and largest value of one critical size whose curve is accepted."""
     own = np.sort(np.append(axis, best[place]))
     if sizes == 1:
-        squares = _squares(x, y, own[:, None])
+        squares = _sum_squared_residuals(x, y, own[:, None])
     else:
         other = np.sort(np.append(axis, best[1 - place]))
         grid = np.stack(np.meshgrid(own, other, indexing="ij"), -1)
-        squares = _squares(x, y, grid)
+        squares = _sum_squared_residuals(x, y, grid)
         wrong = grid[..., 0] > grid[..., 1] if place == 0 else grid[..., 0] < grid[..., 1]
         squares = np.where(wrong, math.inf, squares).min(1)
     inside = np.flatnonzero(squares <= admitted)
     low, high = (
-        _crossing(own, squares, admitted, int(i), side) for i, side in ((inside[0], -1), (inside[-1], 1))
+        _interpolate_crossing(own, squares, admitted, int(i), side)
+        for i, side in ((inside[0], -1), (inside[-1], 1))
     )
     return float(np.exp(low)), _open(float(np.exp(high)), x)
 
 
-def _crossing(own: np.ndarray, squares: np.ndarray, admitted: float, i: int, side: int) -> float:
+def _interpolate_crossing(own: np.ndarray, squares: np.ndarray, admitted: float, i: int, side: int) -> float:
     """Return the point where the profile crosses the threshold, interpolated between two grid points."""
     j = i + side
     if not 0 <= j < len(own) or not math.isfinite(squares[j]):

@@ -11,22 +11,26 @@ from raysim._core.placement import Placement
 from raysim._experiment.simulation import Simulation
 from raysim._experiment.stopping import Stop
 from raysim._jobs.study import budgets
-from raysim._jobs.study.legacy.studies import as_written
+from raysim._jobs.study.legacy.studies import legacy_variant
 from raysim._jobs.study.pilot_runs import rounds_within_budget
-from raysim._jobs.study.run_length import ending_after, needs_length, with_length
+from raysim._jobs.study.run_length import (
+    fit_to_budgeted_rounds,
+    needs_length_in_advance,
+    with_rounds_and_schedules,
+)
 from raysim.optimizers.mass import MaSS
-from raysim.privacy.noise_calibration import plans_noise
+from raysim.privacy.noise_calibration import is_noise_set_by_budget
 
-from ..search.default_ranges import without_rates
-from ..search.field_spaces import with_changes
-from .axis import at_value
+from ..search.default_ranges import drop_cost_neutral_fields
+from ..search.field_spaces import with_field_values
+from .axis import experiment_at_axis_value
 from .regimes_config import (
     RegimesConfig,
     server_optimizer,
     with_clients,
 )
 from .result import Finding
-from .theory import Theory
+from .theory import TheoryConstants
 from .trials import Point
 
 
@@ -46,54 +50,69 @@ class Experiments:
     def make(
         self, found: Finding, value: float, point: Point, seed: int, rounds: int, may_estimate: bool = False
     ) -> Simulation:
-        """Return ``unplanned``, written for the length that its budget allows; see ``rounds_within_budget``."""
-        experiment = self.unplanned(found, value, point, seed, rounds)
+        """Return ``make_without_length_plan``, written for the length that its budget allows.
+
+        See ``rounds_within_budget``.
+        """
+        experiment = self.make_without_length_plan(found, value, point, seed, rounds)
         is_open = self._fits_lengths and self.block.target is None and experiment.rounds > 1
-        if not (is_open and needs_length(experiment)):
+        if not (is_open and needs_length_in_advance(experiment)):
             return experiment
-        others = without_rates(point, found.simulation)
+        others = drop_cost_neutral_fields(point, found.simulation)
         key = id(found), value, json.dumps(others, sort_keys=True), seed
         if may_estimate or key not in self._lengths:
-            pilot = self.unplanned(found, value, others, seed, max(rounds, self.block.max_rounds))
+            pilot = self.make_without_length_plan(
+                found, value, others, seed, max(rounds, self.block.max_rounds)
+            )
             self._lengths[key] = rounds_within_budget(
                 pilot, Placement() if may_estimate else None, may_estimate
             )
-        return ending_after(experiment, min(experiment.rounds, self._lengths[key]), found.spaces)
+        return fit_to_budgeted_rounds(experiment, min(experiment.rounds, self._lengths[key]), found.spaces)
 
-    def until_target(self, found: Finding, value: float, point: Point, seed: int, rounds: int) -> Simulation:
+    def make_until_target(
+        self, found: Finding, value: float, point: Point, seed: int, rounds: int
+    ) -> Simulation:
         """Return the experiment of ``make``, which ends at the target also on a grid."""
         experiment = self.make(found, value, point, seed, rounds)
-        return experiment.replaced(stop=self.stop_at_target(experiment))
+        return experiment.replaced(stop=self.stop_rules_with_target(experiment))
 
-    def unplanned(self, found: Finding, value: float, point: Point, seed: int, rounds: int) -> Simulation:
+    def make_without_length_plan(
+        self, found: Finding, value: float, point: Point, seed: int, rounds: int
+    ) -> Simulation:
         """Return the experiment at a value with some settings. It has so many rounds at most, if these are free."""
         block = self.block
-        if plans_noise(found.simulation) and (
+        if is_noise_set_by_budget(found.simulation) and (
             rounds > 1 or block.target is not None
         ):  # a shorter run would get less noise
             rounds = block.max_rounds
         if self.is_on_grid:
             return self.on_grid(found, value, next(iter(point.values())), seed, rounds)
-        experiment = at_value(found.simulation, block.axis, value)
+        experiment = experiment_at_axis_value(found.simulation, block.axis, value)
         changes: dict[str, Any] = {"seed": seed}
         if block.examples_per_round:
-            changes["local.steps"] = block.steps_at(value, experiment.local.steps)
+            changes["local.steps"] = block.local_steps_for_batch(value, experiment.local.steps)
         optimizer = experiment.local.optimizer
-        if isinstance(optimizer, MaSS) and found.theory is not None and self._by_theory(found.theory):
+        if (
+            isinstance(optimizer, MaSS)
+            and found.theory is not None
+            and self._needs_theoretical_momentum(found.theory)
+        ):
             changes["local.optimizer"] = found.theory.mass(value, optimizer)
         settings = {path: found.spaces[path].decode_value(coded) for path, coded in point.items()}
-        experiment = with_changes(experiment.replaced(changes), settings)
-        experiment = experiment.replaced(stop=self.stop_at_target(experiment))
+        experiment = with_field_values(experiment.replaced(changes), settings)
+        experiment = experiment.replaced(stop=self.stop_rules_with_target(experiment))
         return experiment if block.axis == "rounds" else self._with_limit(experiment, rounds, found.spaces)
 
     def _with_limit(self, experiment: Simulation, rounds: int, tuned: Collection[str]) -> Simulation:
         """The experiment within the budget, whose rounds are then a mere limit; or with so many rounds."""
         budget = self.block.budget
         if budget is None or not self._fits_lengths:
-            return as_written(experiment.replaced(rounds=rounds), budget)
-        return budgets.within(with_length(experiment, int(budget.get("rounds", rounds)), tuned), budget)
+            return legacy_variant(experiment.replaced(rounds=rounds), budget)
+        return budgets.limit_to_budget(
+            with_rounds_and_schedules(experiment, int(budget.get("rounds", rounds)), tuned), budget
+        )
 
-    def stop_at_target(self, experiment: Simulation) -> tuple[Stop, ...]:
+    def stop_rules_with_target(self, experiment: Simulation) -> tuple[Stop, ...]:
         """Return the stop rules of an experiment, and one for the target."""
         block = self.block
         if block.target is None:
@@ -108,16 +127,22 @@ class Experiments:
         return experiment if steps is None else experiment.replaced({"local.steps": steps})
 
     def at(
-        self, simulation: Simulation, known: Theory | None, value: float, lr: float, seed: int, rounds: int
+        self,
+        simulation: Simulation,
+        known: TheoryConstants | None,
+        value: float,
+        lr: float,
+        seed: int,
+        rounds: int,
     ) -> Simulation:
         """Return the experiment at one value of the axis, with one learning rate."""
         block, local = self.block, simulation.local
         optimizer = local.optimizer
-        if isinstance(optimizer, MaSS) and known is not None and self._by_theory(known):
+        if isinstance(optimizer, MaSS) and known is not None and self._needs_theoretical_momentum(known):
             optimizer = known.mass(value, optimizer)
         steps, batch = local.steps, local.batch_size
         if block.axis == "batch_size":
-            batch, steps = int(value), self.block.steps_at(value, steps)
+            batch, steps = int(value), self.block.local_steps_for_batch(value, steps)
         elif block.axis == "local_steps":
             steps = int(value)
         else:
@@ -129,5 +154,5 @@ class Experiments:
         local = dataclasses.replace(local, optimizer=optimizer, steps=steps, batch_size=batch)
         return simulation.replaced(local=local, seed=seed, rounds=rounds)
 
-    def _by_theory(self, known: Theory) -> bool:
+    def _needs_theoretical_momentum(self, known: TheoryConstants) -> bool:
         return self.block.momentum == "theory" or (self.block.momentum is None and known.exact)

@@ -11,20 +11,20 @@ from typing import TYPE_CHECKING, Any
 import numpy as np
 from matplotlib.ticker import FuncFormatter, LogLocator, NullLocator
 
-from raysim._experiment.config.fields import value_text
+from raysim._experiment.config.fields import format_field_value
 from raysim._report import plots
 from raysim._report.field_labels import field_labels
 from raysim._report.notebook_figure import Figure
-from raysim._report.plots import literal
+from raysim._report.plots import escape_for_matplotlib
 from raysim._report.units import axis_label, scale
 
 from . import critical_size_fits
-from .advice import cost_words, format_size, table
-from .axis import axis_words
+from .advice import cost_axis_title, format_size, table
+from .axis import axis_display_name
 from .result import Finding, RegimesResult
-from .scaling_law_texts import percent
-from .setting_laws import is_complement, near_best, nearness
-from .trials import Measure
+from .scaling_law_texts import format_percent
+from .setting_laws import is_searched_as_one_minus, near_best_tolerance, trials_near_best
+from .trials import TrialScorer
 
 if TYPE_CHECKING:
     from matplotlib.axes import Axes
@@ -52,18 +52,22 @@ def figure(regimes: RegimesResult) -> Figure:
     out = Figure(figsize=(1.0 + 5.0 * number, 4.6 + 1.6 * rows), layout="constrained")
     panels = out.subplots(1 + rows, number, squeeze=False, sharex="col", height_ratios=(2.4, *[1] * rows))
     for (label, finding), (upper, *lower) in zip(regimes.findings.items(), panels.T, strict=True):
-        _costs(upper, regimes, finding)
+        _draw_cost_panel(upper, regimes, finding)
         for panel, path in zip(lower, finding.spaces if regimes.on_grid else fields, strict=True):
-            _draw_setting(panel, regimes, finding, path, "learning rate" if regimes.on_grid else fields[path])
-        tokens = regimes.in_tokens(finding)
+            _draw_hyperparameter_panel(
+                panel, regimes, finding, path, "learning rate" if regimes.on_grid else fields[path]
+            )
+        tokens = regimes.tokens_per_batch_unit(finding)
         lower[-1].set_xlabel(
-            "tokens in a step of all clients" if tokens else literal(axis_words(regimes.block.axis))
+            "tokens in a step of all clients"
+            if tokens
+            else escape_for_matplotlib(axis_display_name(regimes.block.axis))
         )
         if number > 1:
-            upper.set_title(literal(label))
+            upper.set_title(escape_for_matplotlib(label))
     for panel in panels[:, 1:].flat:
         panel.set_ylabel("")
-    _same_height(list(panels[0]))
+    _share_y_limits(list(panels[0]))
     if regimes.block.cost_column == "rounds" and regimes.block.target is not None:
         _bits(panels[0, -1], regimes)
     handles = {h.get_label(): h for panel in panels.flat for h in panel.get_legend_handles_labels()[0]}
@@ -76,11 +80,11 @@ def figure(regimes: RegimesResult) -> Figure:
     return out
 
 
-def _costs(panel: Axes, regimes: RegimesResult, found: Finding) -> None:
+def _draw_cost_panel(panel: Axes, regimes: RegimesResult, found: Finding) -> None:
     """The cost of the target with fit, theory and noise scale."""
     block, values = regimes.block, sorted(found.best)
-    _axis(panel, _all_values(regimes), regimes.in_tokens(found))
-    panel.set_ylabel(literal(cost_words(block)))
+    _format_log_x_axis(panel, _all_axis_values(regimes), regimes.tokens_per_batch_unit(found))
+    panel.set_ylabel(escape_for_matplotlib(cost_axis_title(block)))
     if not values:
         panel.text(0.5, 0.5, "target not reached", ha="center", va="center", transform=panel.transAxes)
         return
@@ -94,7 +98,7 @@ def _costs(panel: Axes, regimes: RegimesResult, found: Finding) -> None:
     if block.target is None:
         return
     panel.set_yscale("log")
-    _decades(panel, np.append(mean, expected))
+    _format_y_ticks(panel, np.append(mean, expected))
     grid = np.geomspace(block.values[0], block.values[-1], 200)
     if found.theory is not None and found.theory.exact:
         shape = found.theory.critical(found.simulation.local.optimizer)
@@ -106,19 +110,21 @@ def _costs(panel: Axes, regimes: RegimesResult, found: Finding) -> None:
     if found.fit is not None and found.fit.follows:
         look = {"color": _MEASURED, "linewidth": 1.6, "alpha": 0.75, "zorder": 3}
         panel.plot(grid, found.fit.curve(grid), label="fit", **look)
-        _shade(panel, found.fit, _all_values(regimes), bool(regimes.in_tokens(found)))
-        _theoretical(panel, found, _all_values(regimes))
+        _shade_regimes(
+            panel, found.fit, _all_axis_values(regimes), bool(regimes.tokens_per_batch_unit(found))
+        )
+        _draw_theoretical_sizes(panel, found, _all_axis_values(regimes))
     if len(found.noise):
-        _noise_scale(panel, regimes, found)
+        _draw_noise_scale(panel, regimes, found)
 
 
-def _all_values(regimes: RegimesResult) -> tuple[float, ...]:
+def _all_axis_values(regimes: RegimesResult) -> tuple[float, ...]:
     return tuple(sorted({*regimes.block.values, *regimes.block.predict}))
 
 
 def _draw_expected_costs(panel: Axes, regimes: RegimesResult, found: Finding) -> list[float]:
     """Draw what the predicted settings should give, and return the ends of its intervals."""
-    shown, ends = Measure(regimes.block).as_shown, []
+    shown, ends = TrialScorer(regimes.block).score_to_display_value, []
     for value in regimes.block.predict if found.laws and found.laws.hold else ():
         assert found.laws is not None
         middle, *interval = map(shown, found.laws.expected_score(value))
@@ -134,7 +140,7 @@ def _draw_prediction(panel: Axes, value: float, middle: float, interval: Sequenc
     panel.errorbar([value], [middle], reach, fmt="*", label="predicted, with interval", **look)
 
 
-def _noise_scale(panel: Axes, regimes: RegimesResult, found: Finding) -> None:
+def _draw_noise_scale(panel: Axes, regimes: RegimesResult, found: Finding) -> None:
     """A dotted line at the median noise scale, on an axis of batch sizes."""
     median = float(np.median(found.noise)) / found.cohort  # the axis has one client's batch
     if regimes.block.axis == "batch_size" and regimes.block.values[0] < median < regimes.block.values[-1]:
@@ -143,11 +149,17 @@ def _noise_scale(panel: Axes, regimes: RegimesResult, found: Finding) -> None:
         )
 
 
-def _shade(panel: Axes, fit: critical_size_fits.Fit, values: tuple[float, ...], in_tokens: bool) -> None:
+def _shade_regimes(
+    panel: Axes, fit: critical_size_fits.CriticalSizeFit, values: tuple[float, ...], in_tokens: bool
+) -> None:
     """Regimes as bands, and critical sizes with their intervals."""
-    low, high = _limits(values)
+    low, high = _padded_axis_limits(values)
     once = len(fit.critical) == 1 or not fit.apart
-    edges = [low, *(min(max(size, low), high) for size in critical_size_fits.borders(fit, low, high)), high]
+    edges = [
+        low,
+        *(min(max(size, low), high) for size in critical_size_fits.regime_boundaries(fit, low, high)),
+        high,
+    ]
     for i, (a, b) in enumerate(itertools.pairwise(edges)):
         panel.axvspan(a, b, color=_SHADES[i], linewidth=0, zorder=0)
         if math.log(b / a) > 0.13 * math.log(high / low):
@@ -157,15 +169,15 @@ def _shade(panel: Axes, fit: critical_size_fits.Fit, values: tuple[float, ...], 
     for i, (size, symbol) in enumerate(zip(fit.critical, symbols, strict=False)):
         bounds = [fit.intervals[i]] if not (once and len(fit.critical) == 2) else list(fit.intervals)
         ends = min(b[0] for b in bounds) / fit.unit, max(b[1] for b in bounds) / fit.unit
-        text = f"{_mathematical(symbol)} = {format_size(size if in_tokens else size / fit.unit)}"
-        _mark(panel, size / fit.unit, ends, text, _HEIGHT + _ROW * i, (low, high))
+        text = f"{_symbol_to_latex(symbol)} = {format_size(size if in_tokens else size / fit.unit)}"
+        _draw_critical_size(panel, size / fit.unit, ends, text, _HEIGHT + _ROW * i, (low, high))
 
 
-def _theoretical(panel: Axes, found: Finding, values: tuple[float, ...]) -> None:
+def _draw_theoretical_sizes(panel: Axes, found: Finding, values: tuple[float, ...]) -> None:
     """The critical sizes of theory as hollow marks."""
     if found.theory is None or not found.theory.exact or found.fit is None:
         return
-    sizes, (low, high) = found.theory.critical(found.simulation.local.optimizer), _limits(values)
+    sizes, (low, high) = found.theory.critical(found.simulation.local.optimizer), _padded_axis_limits(values)
     rows = range(len(sizes)) if found.fit.apart else [0] * len(sizes)
     look: dict[str, Any] = {"color": _THEORY, "markersize": 8, "fillstyle": "none", "markeredgewidth": 1.6}
     for row, size in zip(rows, sizes, strict=True):
@@ -175,7 +187,7 @@ def _theoretical(panel: Axes, found: Finding, values: tuple[float, ...]) -> None
             )
 
 
-def _mark(
+def _draw_critical_size(
     panel: Axes,
     size: float,
     ends: tuple[float, float],
@@ -198,34 +210,43 @@ def _mark(
     panel.annotate(text, at, (shift, 0), xycoords=across, textcoords="offset points", bbox=box, **look)
 
 
-def _mathematical(symbol: str) -> str:
+def _symbol_to_latex(symbol: str) -> str:
     return {"m*": "$m^*$", "m1*": "$m_1^*$", "m2*": "$m_2^*$"}.get(symbol, "$m_1^* = m_2^*$")
 
 
-def _draw_setting(panel: Axes, regimes: RegimesResult, found: Finding, path: str, words: str) -> None:
+def _draw_hyperparameter_panel(
+    panel: Axes, regimes: RegimesResult, found: Finding, path: str, words: str
+) -> None:
     """The best values of a field and those that are nearly as good, with their law, and 1 / L_m if theory has it."""
     block, values, space = regimes.block, sorted(found.best), found.spaces.get(path)
-    _axis(panel, _all_values(regimes), regimes.in_tokens(found))
-    height = (lambda x: 1 - x) if is_complement(space) else (lambda x: x)
-    panel.set_ylabel(textwrap.fill(literal(f"1 - {words}" if is_complement(space) else words), 15))
+    _format_log_x_axis(panel, _all_axis_values(regimes), regimes.tokens_per_batch_unit(found))
+    height = (lambda x: 1 - x) if is_searched_as_one_minus(space) else (lambda x: x)
+    panel.set_ylabel(
+        textwrap.fill(escape_for_matplotlib(f"1 - {words}" if is_searched_as_one_minus(space) else words), 15)
+    )
     if space is None or not values:
         return
     tried = {value: found.chosen.tried.get(value, found.tried[value][:1]) for value in values}
-    tolerance = nearness(block, tried)
-    near = [(value, trial.point[path]) for value in values for trial in near_best(tried[value], tolerance)]
+    tolerance = near_best_tolerance(block, tried)
+    near = [
+        (value, trial.point[path]) for value in values for trial in trials_near_best(tried[value], tolerance)
+    ]
     if not all(type(x) in (int, float) and height(x) > 0 for _, x in near):
         panel.plot(
-            values, [literal(value_text(found.settings(v)[path])) for v in values], "o", color=_MEASURED
+            values,
+            [escape_for_matplotlib(format_field_value(found.settings(v)[path])) for v in values],
+            "o",
+            color=_MEASURED,
         )
         return
     panel.set_yscale("log")
     heights = [height(x) for _, x in near]
     if len(near) > len(values):
-        label = f"within {percent(tolerance)} of the best"
+        label = f"within {format_percent(tolerance)} of the best"
         panel.plot([v for v, _ in near], heights, "o", color="0.75", markersize=3, label=label)
     best = [height(found.settings(v)[path]) for v in values]
     panel.plot(values, best, "o" if found.laws else "o-", color=_MEASURED, markersize=4.5, linewidth=1.4)
-    grid = np.geomspace(_all_values(regimes)[0], _all_values(regimes)[-1], 100)
+    grid = np.geomspace(_all_axis_values(regimes)[0], _all_axis_values(regimes)[-1], 100)
     if found.laws and found.laws.hold and (law := (setting := found.laws.settings[path]).law):
         curve = [setting.factor(v) * law.at(v) for v in grid]
         panel.plot(grid, curve, color=_MEASURED, linewidth=1.6, alpha=0.75, label="fit")
@@ -238,13 +259,13 @@ def _draw_setting(panel: Axes, regimes: RegimesResult, found: Finding, path: str
         rates = [found.theory.lr(v) for v in grid]
         panel.plot(grid, rates, "--", color=_THEORY, linewidth=1.9, label="theory, $1/L_m$")
         heights += rates
-    _decades(panel, np.array(heights))
+    _format_y_ticks(panel, np.array(heights))
 
 
-def _axis(panel: Axes, values: tuple[float, ...], tokens: int | None) -> None:
+def _format_log_x_axis(panel: Axes, values: tuple[float, ...], tokens: int | None) -> None:
     """A logarithmic axis with the values, or so many tokens for each, as ticks; at most nine or so."""
     panel.set_xscale("log")
-    panel.set_xlim(*_limits(values))
+    panel.set_xlim(*_padded_axis_limits(values))
     shown = values[:: 1 + len(values) // 9]
     panel.set_xticks(shown, [f"{v * tokens:,.0f}" if tokens else f"{v:g}" for v in shown])
     panel.set_xticks([], minor=True)
@@ -253,12 +274,12 @@ def _axis(panel: Axes, values: tuple[float, ...], tokens: int | None) -> None:
     panel.spines[["top", "right"]].set_visible(False)
 
 
-def _limits(values: tuple[float, ...]) -> tuple[float, float]:
+def _padded_axis_limits(values: tuple[float, ...]) -> tuple[float, float]:
     edge = (values[-1] / values[0]) ** 0.04
     return values[0] / edge, values[-1] * edge
 
 
-def _decades(panel: Axes, values: np.ndarray) -> None:
+def _format_y_ticks(panel: Axes, values: np.ndarray) -> None:
     """Plain numbers on the vertical axis."""
     decades = float(np.log10(values.max() / values.min())) if len(values) else 1.0
     plots.make_logarithmic(panel, decades)
@@ -280,7 +301,7 @@ def _bits(panel: Axes, regimes: RegimesResult) -> None:
     right.yaxis.set_minor_locator(NullLocator())
 
 
-def _same_height(panels: list[Axes]) -> None:
+def _share_y_limits(panels: list[Axes]) -> None:
     """The same vertical range for all variants, with room for marks and names."""
     low = min(panel.dataLim.y0 if panel.lines else math.inf for panel in panels)
     limits = [panel.get_ylim() for panel in panels if panel.lines]

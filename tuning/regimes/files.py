@@ -22,14 +22,14 @@ HEAD = "# Predicted by raysim regimes. "
 """Begins each of its files."""
 
 
-def require_capacity(folder: Path | str) -> None:
+def require_no_foreign_files(folder: Path | str) -> None:
     """Refuse a folder that holds other files with these names.
 
     Raises:
         ConfigError: the message lists the files.
     """
-    names = [name for name in file_io.entries(folder) if name in folder_lock.PROBE]
-    if names and not folder_lock.holds_probe(folder):
+    names = [name for name in file_io.list_folder(folder) if name in folder_lock.PROBE]
+    if names and not folder_lock.has_probe_results(folder):
         raise ConfigError(f"{folder_lock.not_empty(folder, names)} Choose another with --folder.")
 
 
@@ -61,7 +61,7 @@ def write_results(folder: Path, regimes: RegimesResult, predicted: Mapping[str, 
     }
     try:
         (folder / "regimes.csv").unlink(missing_ok=True)  # until all files are new
-        _write_predicted(folder / PREDICTED, predicted)
+        _write_predictions(folder / PREDICTED, predicted)
         write(folder / "regimes.json", json.dumps(facts, indent=1))
         write(folder / "regimes.txt", f"{table.text()}\n{text}\n")
         figure(regimes).savefig(folder / "regimes.png", dpi=150)
@@ -72,7 +72,7 @@ def write_results(folder: Path, regimes: RegimesResult, predicted: Mapping[str, 
         ) from None
 
 
-def _write_predicted(folder: Path, predicted: Mapping[str, str]) -> None:
+def _write_predictions(folder: Path, predicted: Mapping[str, str]) -> None:
     for file in folder.glob("*.yaml"):
         if file.read_bytes().startswith(HEAD.encode()):
             file.unlink()

@@ -113,7 +113,7 @@ class Goal:
                 f"The target {self.metric} {self.target:g} is reached before training starts ({abs(value[0]):.4g} "
                 "at the initial model). Choose a harder one."
             )
-        rows = run_scoring.rows_of(table, [self.metric, column])
+        rows = run_scoring.table_to_metric_rows(table, [self.metric, column])
         cost = run_scoring.cost_to_target(
             rows, {self.metric: self.target}, column, self.mode, interpolate=True
         )
@@ -162,20 +162,20 @@ class StepSizeSearch:
         """
         extended: Counter[bool] = Counter()  # before a learning rate has reached the target, and after
         horizon = min(horizon, self.limit)
-        self._try(self.grid.around(guess), horizon)
+        self._run_learning_rates(self.grid.around(guess), horizon)
         while True:
             best = self.best()
-            open_ = [rate for rate in self.rounds if self._is_open(rate, best)]
-            promising = [rate for rate in open_ if best is not None or self._improves(rate)]
-            self.edge = self._edge(best, bool(promising))
+            open_ = [rate for rate in self.rounds if self._can_still_win(rate, best)]
+            promising = [rate for rate in open_ if best is not None or self._is_still_improving(rate)]
+            self.edge = self._grid_end_to_extend(best, bool(promising))
             can_grow = lambda rates: [rate for rate in rates if self._horizons[rate] < self.limit]
             if self.edge and extended[best is None] < EXTENSIONS:
                 extended[best is None] += 1
-                self._try(self.grid.beyond(list(self.rounds), self.edge == "high"), horizon)
+                self._run_learning_rates(self.grid.beyond(list(self.rounds), self.edge == "high"), horizon)
             elif longer := can_grow(promising) or can_grow(open_):
                 if any(self._horizons[rate] == horizon for rate in longer):
                     horizon = min(2 * horizon, self.limit)
-                self._try(longer, horizon)
+                self._run_learning_rates(longer, horizon)
             else:
                 return best
 
@@ -191,26 +191,26 @@ class StepSizeSearch:
         rate = max(number, key=lambda rate: number[rate])
         return rate, number[rate]
 
-    def _edge(self, best: float | None, promising: bool) -> str | None:
+    def _grid_end_to_extend(self, best: float | None, promising: bool) -> str | None:
         """The end beyond which a better rate may lie, judged by the last metric until the target is reached."""
         rates = sorted(self.rounds)
         ahead = min(rates, key=self._last) if best is None else best
         if best is None and not promising:  # no information about either end
             return "low" if rates.index(ahead) < len(rates) / 2 else "high"
-        return run_scoring.edge_of([ahead], rates, ends_at_zero=False)
+        return run_scoring.search_boundary_side([ahead], rates, ends_at_zero=False)
 
     def _last(self, rate: float) -> float:
         """The last metric, lower being better; infinite if a run diverged."""
         last = float(np.mean([self.goal.falling(table)[0][-1] for table in self.tables[rate]]))
         return last if math.isfinite(last) else math.inf
 
-    def _late_runs(self, rate: float) -> list[pd.DataFrame]:
+    def _runs_short_of_target(self, rate: float) -> list[pd.DataFrame]:
         """The metrics of the seeds that have not reached the target."""
         return [t for r, t in zip(self.rounds[rate], self.tables[rate], strict=True) if not math.isfinite(r)]
 
-    def _is_open(self, rate: float, best: float | None) -> bool:
+    def _can_still_win(self, rate: float, best: float | None) -> bool:
         """Return whether more rounds may make a learning rate the best."""
-        late, horizon = self._late_runs(rate), self._horizons[rate]
+        late, horizon = self._runs_short_of_target(rate), self._horizons[rate]
         at_least = float(np.minimum(self.rounds[rate], horizon).mean())
         ahead = best is None or at_least < self.rounds[best].mean()
         is_over = any(
@@ -218,10 +218,10 @@ class StepSizeSearch:
         )  # by a stop rule
         return bool(late) and ahead and not is_over
 
-    def _improves(self, rate: float) -> bool:
-        return any(map(self.goal.improving, self._late_runs(rate)))
+    def _is_still_improving(self, rate: float) -> bool:
+        return any(map(self.goal.improving, self._runs_short_of_target(rate)))
 
-    def _try(self, rates: list[float], horizon: int) -> None:
+    def _run_learning_rates(self, rates: list[float], horizon: int) -> None:
         pairs = [(rate, seed) for rate in rates for seed in self.seeds]
         tables = self.run_all([self.make(rate, seed, horizon) for rate, seed in pairs])
         self.trials += len(pairs)

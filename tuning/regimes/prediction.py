@@ -14,8 +14,14 @@ from raysim._jobs.runner import current_runner
 
 from ..search.spaces import Space
 from .regimes_config import RegimesConfig
-from .scaling_laws import FEWEST, fit_law, widen
-from .setting_laws import Setting, Tried, fit_settings, law_along, seed_noise
+from .scaling_laws import FEWEST, fit_scaling_law, widen_log_interval
+from .setting_laws import (
+    HyperparameterLaw,
+    Tried,
+    fit_hyperparameter_laws,
+    fit_law_for_axis,
+    relative_seed_noise,
+)
 from .trials import Point, Trial, regret
 from .value_search import TrialRunner
 
@@ -34,7 +40,7 @@ def _loss(by_law: Trial, tuned: Trial) -> float:
     return math.inf if math.isinf(by_law.score) else regret(by_law.score, tuned.score)
 
 
-def _is_ahead(trial: Trial, other: Trial) -> bool:
+def _is_significantly_better(trial: Trial, other: Trial) -> bool:
     """Return whether a trial leads another by more than the standard error of their differences."""
     if len(trial.scores) == 1 or math.isinf(trial.score + other.score):
         return trial.score < other.score
@@ -42,7 +48,7 @@ def _is_ahead(trial: Trial, other: Trial) -> bool:
     return bool(lead_S.mean() > lead_S.std(ddof=1) / math.sqrt(len(lead_S)))
 
 
-class Laws:
+class ValidatedScalingLaws:
     """The laws of one variant. Building them runs their test, on seeds that the search has not used.
 
     At every value, the settings of the laws run beside the tuned ones. At the largest, so do those of laws that were
@@ -78,10 +84,12 @@ class Laws:
         self._runner = runner
         self.largest = max(tried)
         is_earlier = runner.earlier is not None
-        self.loss_allowed = block.tolerance or max(block.loss_allowed, seed_noise(tried))
-        self.settings = fit_settings(block, spaces, tried, is_earlier)
+        self.loss_allowed = block.tolerance or max(block.loss_allowed, relative_seed_noise(tried))
+        self.settings = fit_hyperparameter_laws(block, spaces, tried, is_earlier)
         smaller = {value: ranked for value, ranked in tried.items() if value != self.largest}
-        unseen = self._valid_point(fit_settings(block, spaces, smaller, is_earlier), self.largest)
+        unseen = self._settings_within_limits(
+            fit_hyperparameter_laws(block, spaces, smaller, is_earlier), self.largest
+        )
         kept = tried[max(smaller)][0].point
         rivals = [unseen, kept] if runner.admits(self.largest, kept) else [unseen]
 
@@ -93,21 +101,21 @@ class Laws:
             return dict(zip(tried, current_runner().each(run, tried), strict=True))
 
         def points_to_test(value: float) -> list[Point]:
-            both = [self._valid_point(self.settings, value), tried[value][0].point]
+            both = [self._settings_within_limits(self.settings, value), tried[value][0].point]
             return both + rivals if value == self.largest else both
 
         tests = run_at_each(runner, points_to_test)
         self.tested = {value: (trials[0], trials[1]) for value, trials in tests.items()}
         self.left_out, *others = tests[self.largest][2:]
         self.kept = others[0] if others else replace(self.left_out, point=kept, scores=np.array([math.inf]))
-        self._expected = self._advised_trials
+        self._expected = self._trials_of_predicted_settings
         if tester:
             on_test_set = run_at_each(tester, lambda value: [self.point(value)])
             self._expected = {value: trial for value, [trial] in on_test_set.items()}
 
-    def _valid_point(self, settings: Mapping[str, Setting], value: float) -> Point:
+    def _settings_within_limits(self, settings: Mapping[str, HyperparameterLaw], value: float) -> Point:
         """The settings for a value. One that a law has led beyond its field's limits stays where it last was best."""
-        point = {path: setting.kept_at(value) for path, setting in settings.items()}
+        point = {path: setting.last_measured_best(value) for path, setting in settings.items()}
         for path, setting in settings.items():
             if self._runner.admits(value, point | {path: setting.at(value)}):
                 point[path] = setting.at(value)
@@ -116,38 +124,40 @@ class Laws:
     def point(self, value: float) -> Point:
         """Return the predicted settings for a value."""
         if self.keeps:
-            return {path: setting.kept_at(value) for path, setting in self.settings.items()}
-        return self._valid_point(self.settings, value)
+            return {path: setting.last_measured_best(value) for path, setting in self.settings.items()}
+        return self._settings_within_limits(self.settings, value)
 
     @property
-    def left_out_loss(self) -> float:
+    def held_out_prediction_regret(self) -> float:
         """The share by which ``left_out`` is worse than the tuned settings."""
         return _loss(self.left_out, self.tested[self.largest][1])
 
     @property
-    def kept_loss(self) -> float:
+    def unchanged_settings_regret(self) -> float:
         """The same for ``kept``."""
         return _loss(self.kept, self.tested[self.largest][1])
 
     @property
     def keeps(self) -> bool:
         """True if keeping the settings passes the test, unless the laws fit and are ahead."""
-        is_ahead = _is_ahead(self.left_out, self.kept)
-        fits = len(self.misfits) <= 1 and self.largest not in self.misfits
-        return self.kept_loss <= self.loss_allowed and not (is_ahead and fits)
+        is_ahead = _is_significantly_better(self.left_out, self.kept)
+        fits = len(self.poorly_predicted_values) <= 1 and self.largest not in self.poorly_predicted_values
+        return self.unchanged_settings_regret <= self.loss_allowed and not (is_ahead and fits)
 
     @property
-    def misfits(self) -> list[float]:
+    def poorly_predicted_values(self) -> list[float]:
         """The values at which the settings of the laws lose more than twice what is allowed."""
         return [value for value, both in self.tested.items() if _loss(*both) > 2 * self.loss_allowed]
 
     @property
     def hold(self) -> bool:
         """True if there is a prediction: the settings are kept, or the laws pass. One misfit may be chance."""
-        return self.keeps or (self.left_out_loss <= self.loss_allowed and len(self.misfits) <= 1)
+        return self.keeps or (
+            self.held_out_prediction_regret <= self.loss_allowed and len(self.poorly_predicted_values) <= 1
+        )
 
     @property
-    def _advised_trials(self) -> dict[float, Trial]:
+    def _trials_of_predicted_settings(self) -> dict[float, Trial]:
         """The trial with the settings of ``point`` at each measured value."""
         return {value: tuned if self.keeps else by_law for value, (by_law, tuned) in self.tested.items()}
 
@@ -166,7 +176,7 @@ class Laws:
         return self._extrapolate(
             {
                 measured: trial.rounds
-                for measured, trial in self._advised_trials.items()
+                for measured, trial in self._trials_of_predicted_settings.items()
                 if math.isfinite(trial.score)
             },
             value,
@@ -176,17 +186,17 @@ class Laws:
         """Its interval has three parts: the law's own, the seeds' luck, and the law's miss at the largest value."""
         values = list(measured)
         means = [float(each.mean()) for each in measured.values()]
-        law = law_along(self.block, values, means, falls=True)
+        law = fit_law_for_axis(self.block, values, means, falls=True)
         # All values share their seeds, so residuals do not show this part.
         by_seed = np.log(list(measured.values())).mean(0)
         quantile = float(stdtrit(len(by_seed) - 1, (1 + self.block.level) / 2))
         luck = quantile * by_seed.std(ddof=1) / math.sqrt(len(by_seed)) if len(by_seed) > 1 else 0.0
         miss = 0.0
         if len(values) > FEWEST:
-            shorter = fit_law(values[:-1], means[:-1], law.form, self.block.level, falls=True)
+            shorter = fit_scaling_law(values[:-1], means[:-1], law.form, self.block.level, falls=True)
             further = max(0.0, math.log(value / values[-1]) / math.log(values[-1] / values[-2]))
             miss = math.log(shorter.at(values[-1]) / means[-1]) * further
-        ends = widen(law.at(value), law.interval(value), math.hypot(luck, miss))
+        ends = widen_log_interval(law.at(value), law.interval(value), math.hypot(luck, miss))
         if self.keeps and value > self.largest:  # kept settings may gain nothing from a larger size
             ends += (means[-1],)
         return Estimate(law.at(value), min(ends), max(ends))

@@ -35,34 +35,34 @@ import numpy as np
 import pandas as pd
 
 from raysim import old_names
-from raysim._actors.snapshot.snapshot import as_job
-from raysim._clients.hardware.torch_defaults import torch_defaults
-from raysim._coordinator.listeners.events import like_ctrl_c
+from raysim._actors.snapshot.snapshot import with_job_snapshot
+from raysim._clients.hardware.torch_defaults import use_torch_defaults
+from raysim._coordinator.listeners.events import treat_batch_signals_as_ctrl_c
 from raysim._core.common.token_counts import tokens_per_example
-from raysim._core.files.file_paths import absolute, anchor_paths
-from raysim._core.files.folder_names import require_folder_name
+from raysim._core.files.file_paths import make_field_paths_absolute, resolve_paths_in_folder
+from raysim._core.files.folder_names import require_valid_folder_name
 from raysim._core.plugin import ConfigError, shown
 from raysim._core.warning_categories import ResultWarning
 from raysim._experiment import config
 from raysim._experiment.config.dotted_paths import merge_changes
-from raysim._experiment.config.fields import field_at
-from raysim._experiment.config.sweep_overrides import read_tree
+from raysim._experiment.config.fields import field_type_and_value
+from raysim._experiment.config.sweep_overrides import read_yaml_with_overrides
 from raysim._experiment.simulation import Simulation
 from raysim._experiment.storage import file_io, folder_lock, provenance
-from raysim._experiment.storage.report_files import renew_report
+from raysim._experiment.storage.report_files import replace_report_after_job
 from raysim._experiment.storage.url_mirror import working_folder
-from raysim._jobs.event_reporting import report, report_job, report_start
-from raysim._jobs.hardware_choice import ManyRuns
+from raysim._jobs.event_reporting import job_reporting_context, report, report_start
+from raysim._jobs.hardware_choice import JobWorkload
 from raysim._jobs.runner import Runner
 from raysim._jobs.searches import Search, run_searches
 from raysim._jobs.study import budgets
-from raysim._jobs.study.legacy.studies import CUT, warn_of_faults
+from raysim._jobs.study.legacy.studies import CUT, warn_of_legacy_differences
 from raysim._jobs.study.measured_columns import require_measured, runs_locally
-from raysim._jobs.study.run_folders import slugs
-from raysim._jobs.study.run_length import has_decay, planned_privacy
-from raysim._jobs.study.variants import naming_variant, require_few, variant
+from raysim._jobs.study.run_folders import folder_names_by_label
+from raysim._jobs.study.run_length import has_finite_schedule, planned_privacy
+from raysim._jobs.study.variants import prefix_errors_with_variant, require_run_count_limit, variant
 from raysim._report.formatted_table import WrittenTable
-from raysim._report.headline_metric import caution
+from raysim._report.headline_metric import misleading_metric_warning
 from raysim._report.job_events import Planned
 from raysim._report.job_report import JobReport
 
@@ -71,28 +71,28 @@ from ..legacy.runs import warn_of_legacy_costs
 from ..search.default_ranges import with_starting_values
 from ..search.spaces import Range, Space
 from ..storage.run_cache import RunCache
-from ..storage.run_records import in_common
+from ..storage.run_records import shared_selection_column
 from . import advice, critical_size_fits, files, noise_scale, scaling_law_texts
-from .axis import LIKE_A_BATCH, at_value
+from .axis import LIKE_A_BATCH, experiment_at_axis_value
 from .experiments import Experiments
-from .prediction import Laws
-from .progress import VariantWatch
+from .prediction import ValidatedScalingLaws
+from .progress import VariantProgressReporter
 from .regimes_config import (
     RegimesConfig,
+    checked_client_sizes,
+    is_learning_rate_grid_search,
     read,
     require,
-    require_examples,
-    searches_grid,
     server_optimizer,
     with_every_evaluation,
 )
 from .regimes_report import build_report
 from .result import Finding, RegimesResult
-from .stages import is_wide, width_of, work_of
-from .theory import Theory, theory
-from .trials import Measure
-from .value_search import COLD, spaces_of
-from .variant_search import VariantSearch, hold_out, reads_test_set
+from .stages import has_enlarged_stages, search_parallelism, variant_workload
+from .theory import TheoryConstants, theory
+from .trials import TrialScorer
+from .value_search import COLD, initial_search_spaces
+from .variant_search import VariantSearch, reads_test_set, set_up_validation_split
 
 if TYPE_CHECKING:
     from raysim._report.notebook_figure import Figure
@@ -123,26 +123,26 @@ class Regimes:
         self, block: RegimesConfig, variants: Mapping[str, Simulation], name: str = "regimes"
     ) -> None:
         trials = len(block.values) * (block.trials or block.steps.log_grid[2])
-        require_few("This search of regimes", trials * len(variants), block.seeds)
-        metric = in_common(block.metric, [s.evaluation for s in variants.values()])
-        if text := caution("regimes.metric", metric, variants.values()):
+        require_run_count_limit("This search of regimes", trials * len(variants), block.seeds)
+        metric = shared_selection_column(block.metric, [s.evaluation for s in variants.values()])
+        if text := misleading_metric_warning("regimes.metric", metric, variants.values()):
             warnings.warn(text, ResultWarning, stacklevel=2)
-        self._on_grid, self._given = searches_grid(block, variants.values()), dict(variants)
+        self._on_grid, self._given = is_learning_rate_grid_search(block, variants.values()), dict(variants)
         has_steps = all(simulation.local.steps is not None for simulation in variants.values())
         cost = block.cost or (None if has_steps or block.target is None else "rounds")
         self.block = dataclasses.replace(block, metric=metric, cost=cost)
-        budgets.all_within(variants, block.budget, "regimes.budget")
+        budgets.limit_all_to_budget(variants, block.budget, "regimes.budget")
         unlogged = {
             label: s.replaced(loggers=()) for label, s in variants.items()
         }  # there are hundreds of runs
         self.variants = {label: with_every_evaluation(self.block, s) for label, s in unlogged.items()}
         self.name, self.result = name, RegimesResult(name, self.block, on_grid=self._on_grid)
-        require_folder_name("The name of the search", name)
+        require_valid_folder_name("The name of the search", name)
         self._experiments, self._spaces = Experiments(self.block, self._on_grid), {}
         for label, simulation in self.variants.items():
-            with self._name_in_errors(label):
+            with self._label_errors_with_variant(label):
                 require(block, simulation, self._on_grid)
-                self._spaces[label] = self._spaces_of(simulation)
+                self._spaces[label] = self._search_spaces(simulation)
 
     def __repr__(self) -> str:
         state = "run" if self.findings else "not run yet"
@@ -152,12 +152,14 @@ class Regimes:
         """Table and figure, once the search has findings."""
         return self.report().html(self.figure()) if self.findings else None
 
-    def _name_in_errors(self, label: str) -> contextlib.AbstractContextManager[None]:
-        return naming_variant(label) if len(self.variants) > 1 else contextlib.nullcontext()
+    def _label_errors_with_variant(self, label: str) -> contextlib.AbstractContextManager[None]:
+        return prefix_errors_with_variant(label) if len(self.variants) > 1 else contextlib.nullcontext()
 
-    def _spaces_of(self, simulation: Simulation) -> dict[str, Space]:
+    def _search_spaces(self, simulation: Simulation) -> dict[str, Space]:
         if not self._on_grid:
-            return spaces_of(self.block, at_value(simulation, self.block.axis, self.block.values[0]))
+            return initial_search_spaces(
+                self.block, experiment_at_axis_value(simulation, self.block.axis, self.block.values[0])
+            )
         path = "rule.server.lr" if server_optimizer(self.block, simulation) else "local.optimizer.lr"
         return {path: Range(*self.block.steps.log_grid[:2], log=True)}
 
@@ -173,7 +175,7 @@ class Regimes:
         Raises:
             ConfigError: the message names the field, the value given and the values allowed.
         """
-        tree = read_tree(text, overrides or [])
+        tree = read_yaml_with_overrides(text, overrides or [])
         block = tree.pop("regimes", None)
         if not isinstance(block, dict):
             raise ConfigError(
@@ -181,7 +183,7 @@ class Regimes:
                 "batch_size, values: [1, 2, 4, 8], target: 0.1}), or run it alone with: raysim run"
             )
         built = read(block)
-        require_few("This search of regimes", len(built.variants), built.seeds)
+        require_run_count_limit("This search of regimes", len(built.variants), built.seeds)
         if (
             built.axis == "clients"
             and isinstance(tree.get("partition"), dict)
@@ -204,11 +206,14 @@ class Regimes:
         """Return the search with relative paths resolved against the folder of its file, where those files exist."""
         with warnings.catch_warnings():
             warnings.simplefilter("ignore")  # this probe has given them
-            anchored = {label: absolute(anchor_paths(each, folder)) for label, each in self._given.items()}
+            anchored = {
+                label: make_field_paths_absolute(resolve_paths_in_folder(each, folder))
+                for label, each in self._given.items()
+            }
             return Regimes(self.block, anchored, self.name)
 
-    @as_job
-    @torch_defaults()
+    @with_job_snapshot
+    @use_torch_defaults()
     def run(
         self,
         tell: Callable[[str], object] | None = None,
@@ -234,35 +239,37 @@ class Regimes:
         experiments = self.variants.values()
         may_run = all(map(runs_locally, experiments))  # on a cluster, the first runs show a missing metric
         require_measured({"regimes.metric": [self.block.metric]}, experiments, may_run)
-        with like_ctrl_c(), report_job("regimes", self.name, progress, tell):
+        with treat_batch_signals_as_ctrl_c(), job_reporting_context("regimes", self.name, progress, tell):
             if folder is None:
-                self._run(RunCache(None))
+                self._search_all_variants(RunCache(None))
                 return self
-            place = file_io.as_place(folder)
-            files.require_capacity(place)
+            place = file_io.normalise_path_or_url(folder)
+            files.require_no_foreign_files(place)
             with (
-                renew_report(place, self.report),
+                replace_report_after_job(place, self.report),
                 working_folder(place, ("tried", files.PREDICTED, *folder_lock.PROBE)) as working,
             ):
-                self._run(RunCache(working.path, fresh, shown=place, upload=working.store))
+                self._search_all_variants(RunCache(working.path, fresh, shown=place, upload=working.store))
                 warn_of_legacy_costs(working.path, self.table(), place)
                 files.write_results(working.path, self.result, self.predicted_files())
         return self
 
-    def _run(self, cache: RunCache) -> None:
-        findings = {label: self._prepared(label, s) for label, s in self.variants.items()}
+    def _search_all_variants(self, cache: RunCache) -> None:
+        findings = {label: self._prepare_variant(label, s) for label, s in self.variants.items()}
         # Runs with rare evaluations are repeated in any case.
         is_as_given = all(s.evaluate_every == self._given[k].evaluate_every for k, s in self.variants.items())
-        is_earlier = cache.was_begun_as_written(also_before_format_6=is_as_given)
+        is_earlier = cache.has_legacy_tuning_runs(also_before_format_6=is_as_given)
         self._experiments = Experiments(self.block, self._on_grid, fits_lengths=not is_earlier)
         if is_earlier:
-            warn_of_faults(f"search of regimes in {cache.shown}", self._legacy_faults(findings.values()))
+            warn_of_legacy_differences(
+                f"search of regimes in {cache.shown}", self._describe_legacy_errors(findings.values())
+            )
         else:
             for found in findings.values():
-                hold_out(self.block, found)
+                set_up_validation_split(self.block, found)
         self.result = RegimesResult(self.name, self.block, on_grid=self._on_grid)
         earlier = LegacyTrials(cache) if is_earlier else None
-        watches = {label: self._watch_variant(label) for label in findings}
+        watches = {label: self._make_progress_reporter(label) for label in findings}
         report_start(cache.shown)
 
         def search(label: str, runner: Runner) -> None:
@@ -270,19 +277,19 @@ class Regimes:
             run_all = functools.partial(
                 cache.outcomes,
                 runner=runner,
-                may_stack=not is_wide(self.block),
+                may_stack=not has_enlarged_stages(self.block),
                 may_divide=not self._on_grid,
                 labels=label,
             )
             variant = VariantSearch(found, self._experiments, run_all, earlier)
             variant.run(watches[label])
-            steps: list[Callable[[], None]] = [functools.partial(self._judge, found, runner)]
+            steps: list[Callable[[], None]] = [functools.partial(self._fit_regimes_and_noise, found, runner)]
             steps += [variant.fit_laws] if self.block.predict or not self._on_grid else []
             runner.each(lambda step: step(), steps)
             report(Planned(label, 0))
 
-        works = {label: self._work_of(found, cache) for label, found in findings.items()}
-        width = width_of(self.block, self._on_grid)
+        works = {label: self._estimate_workload(found, cache) for label, found in findings.items()}
+        width = search_parallelism(self.block, self._on_grid)
         searches = [
             Search(work, functools.partial(search, label), width=width) for label, work in works.items()
         ]
@@ -291,26 +298,33 @@ class Regimes:
             self.findings[label] = self.findings.pop(label)
         cache.tidy()
 
-    def _legacy_faults(self, findings: Iterable[Finding]) -> Iterator[str]:
+    def _describe_legacy_errors(self, findings: Iterable[Finding]) -> Iterator[str]:
         for found in findings:
             simulation = found.simulation
             if reads_test_set(self.block, simulation) and not found.has_optimum:
                 yield "settings were chosen on test examples"
-            if self.block.budget and (planned_privacy(simulation) or has_decay(simulation)):
+            if self.block.budget and (planned_privacy(simulation) or has_finite_schedule(simulation)):
                 yield CUT
 
-    def _work_of(self, found: Finding, cache: RunCache) -> ManyRuns:
-        first_runs = [self._first_run(found, value) for value in self.block.values]
-        return dataclasses.replace(work_of(self.block, first_runs, self._on_grid), began_on=cache.device())
+    def _estimate_workload(self, found: Finding, cache: RunCache) -> JobWorkload:
+        first_runs = [self._first_experiment_at(found, value) for value in self.block.values]
+        return dataclasses.replace(
+            variant_workload(self.block, first_runs, self._on_grid), began_on=cache.device()
+        )
 
-    def _first_run(self, found: Finding, value: float) -> Simulation:
-        own = {p: space.encode_value(field_at(found.simulation, p)[1]) for p, space in found.spaces.items()}
-        return self._experiments.unplanned(found, value, own, found.simulation.seed, self.block.max_rounds)
+    def _first_experiment_at(self, found: Finding, value: float) -> Simulation:
+        own = {
+            p: space.encode_value(field_type_and_value(found.simulation, p)[1])
+            for p, space in found.spaces.items()
+        }
+        return self._experiments.make_without_length_plan(
+            found, value, own, found.simulation.seed, self.block.max_rounds
+        )
 
-    def _watch_variant(self, label: str) -> VariantWatch:
+    def _make_progress_reporter(self, label: str) -> VariantProgressReporter:
         planned = {value: self._count_trials(label, value) for value in self.block.values}
-        watch = VariantWatch(label, self.block, planned, tests=TESTS * len(planned))
-        watch.report_plan()
+        watch = VariantProgressReporter(label, self.block, planned, tests=TESTS * len(planned))
+        watch.report_planned_runs()
         return watch
 
     def _count_trials(self, label: str, value: float) -> int:
@@ -328,7 +342,7 @@ class Regimes:
             for value in block.values:
                 trials = self._count_trials(label, value)
                 trials += RIVALS if value == block.values[-1] and not self._on_grid else 0
-                yield label, value, self._first_run(found, value), trials + TESTS
+                yield label, value, self._first_experiment_at(found, value), trials + TESTS
 
     @property
     def errors(self) -> list[str]:
@@ -370,12 +384,14 @@ class Regimes:
         Raises:
             ConfigError: the laws do not hold, or the field refuses the value.
         """
-        label, laws = self._holding_laws(variant, value)
+        label, laws = self._require_valid_scaling_laws(variant, value)
         found, given = self.findings[label], self._given[label]
         rounds = math.ceil(ROOM * laws.expected_rounds(value).high)
         made = self._experiments.make(found, value, laws.point(value), given.seed, rounds, may_estimate=True)
         return made.replaced(
-            stop=self._experiments.stop_at_target(made), loggers=given.loggers, name=f"{self.name}-{value}"
+            stop=self._experiments.stop_rules_with_target(made),
+            loggers=given.loggers,
+            name=f"{self.name}-{value}",
         )
 
     def best_at(self, value: float, variant: str | None = None) -> Simulation:
@@ -390,23 +406,24 @@ class Regimes:
         Raises:
             ConfigError: the value has no result.
         """
-        found = self.findings[self._label_of(variant)]
+        found = self.findings[self._resolve_variant_label(variant)]
         if value not in found.tried:
             raise ConfigError(f"There is no result at {shown(value)}. Values with one: {list(found.tried)}.")
         seed = found.simulation.seed + 2 * self.block.seeds  # after those of the trials and of the laws' test
         made = self._experiments.make(found, value, found.settings(value), seed, self.block.max_rounds)
-        return made.replaced(stop=self._experiments.stop_at_target(made))
+        return made.replaced(stop=self._experiments.stop_rules_with_target(made))
 
     def expected(self, value: float, variant: str | None = None) -> tuple[float, float, float]:
         """Return the mean cost of ``predict``'s experiment, or its metric at the budget, with its interval."""
         middle, *ends = map(
-            Measure(self.block).as_shown, self._holding_laws(variant, value)[1].expected_score(value)
+            TrialScorer(self.block).score_to_display_value,
+            self._require_valid_scaling_laws(variant, value)[1].expected_score(value),
         )
         return middle, min(ends), max(ends)
 
     def predicted_files(self) -> dict[str, str]:
         """Return the YAML of each experiment in ``predict`` whose laws hold, by the name of its file."""
-        folders, texts = slugs(list(self.findings)), {}
+        folders, texts = folder_names_by_label(list(self.findings)), {}
         for label, found in self.findings.items():
             for value in self.block.predict if found.laws and found.laws.hold else ():
                 assert found.laws is not None
@@ -421,19 +438,21 @@ class Regimes:
                 )
         return texts
 
-    def _label_of(self, variant: str | None) -> str:
+    def _resolve_variant_label(self, variant: str | None) -> str:
         labels = list(self._require_result().findings)
         if variant not in labels and (variant is not None or len(labels) > 1):
             raise ConfigError(f"Name a variant, one of {', '.join(labels)}; got {shown(variant)}.")
         return variant or labels[0]
 
-    def _holding_laws(self, variant: str | None, value: float) -> tuple[str, Laws]:
-        label = self._label_of(variant)
+    def _require_valid_scaling_laws(
+        self, variant: str | None, value: float
+    ) -> tuple[str, ValidatedScalingLaws]:
+        label = self._resolve_variant_label(variant)
         if type(value) not in (int, float) or not 0 < value < math.inf:
             raise ConfigError(f"The value to predict for must be a positive number, got {shown(value)}.")
         found = self.findings[label]
         if found.laws is None:  # a search on a grid fits them only when they are needed
-            with torch_defaults():
+            with use_torch_defaults():
                 VariantSearch(found, self._experiments, RunCache(None).run_all).fit_laws()
         if found.laws is None or not found.laws.hold:
             raise ConfigError(scaling_law_texts.why_no_prediction(self.block, found))
@@ -451,10 +470,10 @@ class Regimes:
 
     # ---- searching -------------------------------------------------------------------------------------------
 
-    def _prepared(self, label: str, simulation: Simulation) -> Finding:
+    def _prepare_variant(self, label: str, simulation: Simulation) -> Finding:
         """Check a variant's data, and compute what theory predicts for them."""
-        with self._name_in_errors(label):
-            shares_N = require_examples(self.block, simulation)
+        with self._label_errors_with_variant(label):
+            shares_N = checked_client_sizes(self.block, simulation)
             known = theory(simulation, self.block.axis)
             if self.block.momentum == "theory" and known is None:
                 raise ConfigError(
@@ -468,19 +487,21 @@ class Regimes:
             simulation, shares_N, theory=known, length=length, spaces=spaces, has_optimum=has_optimum
         )
 
-    def _judge(self, found: Finding, runner: Runner) -> None:
+    def _fit_regimes_and_noise(self, found: Finding, runner: Runner) -> None:
         """Fit the regimes, and measure the noise."""
         block, sizes, values = self.block, self.result.sizes(found), sorted(found.best)
         if block.target is None:
             return
         if len(found.usable_values) >= sizes + 2:
-            unit = self.result.in_tokens(found) or (1 if values[0] >= 1 else math.ceil(FINE / values[0]))
+            unit = self.result.tokens_per_batch_unit(found) or (
+                1 if values[0] >= 1 else math.ceil(FINE / values[0])
+            )
             costs = [self.result.cost(found, v) for v in found.usable_values]
             found.fit = critical_size_fits.fit(found.usable_values, costs, sizes, block.level, unit)
         if block.noise and values and block.axis in LIKE_A_BATCH:
             best, seed = found.tried[values[0]][0], found.simulation.seed
             rounds = math.ceil(best.rounds[0])
-            run = runner.hardware.place_run(
+            run = runner.hardware.with_device_applied(
                 self._experiments.make(found, values[0], best.point, seed, rounds).replaced(rounds=rounds)
             )
             try:
@@ -490,7 +511,13 @@ class Regimes:
                 found.no_noise = str(error)
 
     def at(
-        self, simulation: Simulation, known: Theory | None, value: float, lr: float, seed: int, rounds: int
+        self,
+        simulation: Simulation,
+        known: TheoryConstants | None,
+        value: float,
+        lr: float,
+        seed: int,
+        rounds: int,
     ) -> Simulation:
         """Return the experiment at one value of the axis, with one learning rate."""
         return self._experiments.at(simulation, known, value, lr, seed, rounds)
@@ -521,7 +548,7 @@ def regimes(
     built, name = read(block), simulation.name or "experiment"
     variants = {}
     for label, changes in built.variants.items():
-        with naming_variant(label):
+        with prefix_errors_with_variant(label):
             variants[label] = simulation.replaced(changes)
     return Regimes(built, variants or {name: simulation}, simulation.name or "regimes").run(
         tell, folder, fresh, progress

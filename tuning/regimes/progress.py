@@ -12,11 +12,11 @@ from raysim._report.job_events import PhaseChanged, Planned, Ranked
 from ..search.spaces import label as describe_point
 from .learning_rate_search import StepSizeSearch
 from .regimes_config import RegimesConfig
-from .trials import Measure
+from .trials import TrialScorer
 from .value_search import ValueSearch
 
 
-class VariantWatch:
+class VariantProgressReporter:
     """Trials may be repeated with more rounds, so the runs to come are counted again after each stage.
 
     Args:
@@ -33,7 +33,7 @@ class VariantWatch:
         self._tests = tests
         self._trials = dict.fromkeys(planned, 0)
 
-    def report_plan(self) -> None:
+    def report_planned_runs(self) -> None:
         """Report the runs to come."""
         left = sum(max(0, planned - self._trials[value]) for value, planned in self._planned.items())
         report(Planned(self._label, (left + self._tests) * self._block.seeds, is_estimate=True))
@@ -46,7 +46,7 @@ class VariantWatch:
         """Report a stage of the search at a value."""
         block = search.block
         best = search.ranked[0]
-        measured = Measure(block).as_shown(best.score)
+        measured = TrialScorer(block).score_to_display_value(best.score)
         self._report_best(
             value,
             trials=len(search.ranked),
@@ -76,7 +76,7 @@ class VariantWatch:
         self, value: float, trials: int, metric: str, measured: float, best: str, settings: str, text: str
     ) -> None:
         self._trials[value] = trials
-        self.report_plan()
+        self.report_planned_runs()
         where = f"{self._block.along} {value}"
         ranked = Ranked(
             self._label,

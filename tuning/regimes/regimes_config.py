@@ -10,26 +10,32 @@ from typing import Annotated, Any, Literal
 import numpy as np
 from pydantic import Field
 
-from raysim._clients.optimizer_formulas import as_sgd, keeps_state
+from raysim._clients.optimizer_formulas import as_sgd_formula, is_stateful_optimizer
 from raysim._core.local_training import Local
 from raysim._core.optimizer import Optimizer
 from raysim._core.plugin import ConfigError, Count, Plugin, Positive, shown
 from raysim._core.warning_categories import TrainingWarning, UnusedFieldWarning
 from raysim._experiment import config
 from raysim._experiment.simulation import Simulation
-from raysim._jobs.study.comparable_metrics import with_evaluations
+from raysim._jobs.study.comparable_metrics import with_evaluation_period
 from raysim._report.run_scoring import is_of_clients
-from raysim._report.units import Mode, better, data_size, is_total, label, with_unit
+from raysim._report.units import Mode, better, format_data_size, format_with_unit, is_cumulative_column, label
 from raysim.optimizers.mass import MaSS
 from raysim.optimizers.sgd import SGD
 from raysim.rules import Averaging
 
-from ..ray_tune.user_objects import with_own_terms
+from ..ray_tune.user_objects import convert_tune_objects
 from ..search.default_ranges import is_rate_replaced
-from ..search.field_spaces import require_effect
+from ..search.field_spaces import reject_ineffective_fields
 from ..search.spaces import Listed
-from ..sweeps.sweep_config import SAMPLES, read_over
-from .axis import PATHS, at_value, require_number, short_name, with_clients as with_clients
+from ..sweeps.sweep_config import SAMPLES, normalise_search_spaces
+from .axis import (
+    PATHS,
+    axis_short_name,
+    experiment_at_axis_value,
+    require_numeric_axis,
+    with_client_count as with_clients,
+)
 from .learning_rate_search import HOW, Grid
 
 PER_FURTHER_FIELD = 14  # fewer trials than in a study, since the search starts from the value before
@@ -115,7 +121,7 @@ class RegimesConfig(Plugin):
 
     def check(self) -> None:
         """Refuse values that do not increase, metrics that cannot be targets, and fields that do not go together."""
-        self._check_measure()
+        self._check_target_or_budget()
         if self.steps != Grid() and (
             self.over or self.trials or self.at_once or self.axis not in PATHS or self.target is None
         ):
@@ -131,7 +137,7 @@ class RegimesConfig(Plugin):
         if self.examples_per_round and self.axis != "batch_size":
             raise ConfigError("examples_per_round belongs to along: batch_size. Leave it out.")
 
-    def _check_measure(self) -> None:
+    def _check_target_or_budget(self) -> None:
         ways = [self.target is not None, self.budget is not None, self.axis == "rounds"]
         if sum(ways) != 1:
             raise ConfigError(
@@ -140,7 +146,7 @@ class RegimesConfig(Plugin):
             )
         if self.target is None and self.cost:
             raise ConfigError("cost is that of a target, and there is none. Leave it out.")
-        if is_total(self.metric) or self.metric == "train_loss":
+        if is_cumulative_column(self.metric) or self.metric == "train_loss":
             raise ConfigError(
                 f"{self.metric} cannot be a target: it is counted, or measured on single batches. Use loss or accuracy "
                 "of the test set, or the metric of a probe."
@@ -154,7 +160,7 @@ class RegimesConfig(Plugin):
     @property
     def axis(self) -> str:
         """The axis by its short name if it has one, else by its path."""
-        return short_name(self.along)
+        return axis_short_name(self.along)
 
     @property
     def path(self) -> str:
@@ -188,9 +194,9 @@ class RegimesConfig(Plugin):
     def number(self, measured: float) -> str:
         """Format a cost, or the metric at a budget, without naming it."""
         if self.target is None:
-            return with_unit(self.metric, measured)
+            return format_with_unit(self.metric, measured)
         if self.cost_column == "bits_up":
-            return data_size(measured)
+            return format_data_size(measured)
         return f"{measured:.3g}" if measured < 100 else f"{measured:,.0f}"
 
     def describe(self, measured: float) -> str:
@@ -199,7 +205,7 @@ class RegimesConfig(Plugin):
             return f"{label(self.metric)} {self.number(measured)}"
         return f"{self.number(measured)} {'of uplink' if self.cost_column == 'bits_up' else self.unit}"
 
-    def steps_at(self, batch: float, steps: int | None) -> int | None:
+    def local_steps_for_batch(self, batch: float, steps: int | None) -> int | None:
         """Return the local steps of a round at a batch size; ``steps`` is the default."""
         examples = self.examples_per_round
         return steps if examples is None else max(1, round(examples / batch))
@@ -220,7 +226,7 @@ def read(tree: dict[str, Any]) -> RegimesConfig:
             f"regimes.steps sets the learning rates to try: {{log_grid: [0.25, 4, 7]}} means 7 from 0.25 to 4 times "
             f"the experiment's. Got {shown(steps)}."
         )
-    tree |= with_own_terms({"over": read_over(tree.get("over") or {})})
+    tree |= convert_tune_objects({"over": normalise_search_spaces(tree.get("over") or {})})
     if isinstance(tree.get("predict"), (int, float)):
         tree["predict"] = [tree["predict"]]
     built = config.build(RegimesConfig, tree, "regimes", named=False)
@@ -231,7 +237,9 @@ def read(tree: dict[str, Any]) -> RegimesConfig:
 def _ignores_local_lr(block: RegimesConfig, simulation: Simulation) -> bool:
     """Return whether clients take one step of SGD, which only scales a gradient, for a server such as Adam."""
     local, server = simulation.local, getattr(simulation.rule, "server", None)
-    is_sgd = isinstance(local.optimizer, SGD) or (local.is_own and as_sgd(local.optimizer) is not None)
+    is_sgd = isinstance(local.optimizer, SGD) or (
+        local.is_own and as_sgd_formula(local.optimizer) is not None
+    )
     gradient = local.steps == 1 and block.axis != "local_steps" and is_sgd
     return gradient and isinstance(server, Optimizer) and not isinstance(server, SGD)
 
@@ -242,7 +250,7 @@ def server_optimizer(block: RegimesConfig, simulation: Simulation) -> Optimizer 
     return server if _ignores_local_lr(block, simulation) and isinstance(server.lr, (int, float)) else None
 
 
-def searches_grid(block: RegimesConfig, simulations: Iterable[Simulation]) -> bool:
+def is_learning_rate_grid_search(block: RegimesConfig, simulations: Iterable[Simulation]) -> bool:
     """Return whether the learning rate alone is searched for, on the grid ``steps``.
 
     That is the search of releases up to 0.5. Blocks that they could run keep it, and so their results and stored runs.
@@ -252,10 +260,10 @@ def searches_grid(block: RegimesConfig, simulations: Iterable[Simulation]) -> bo
     has_newer_field = block.over or block.trials or block.predict or block.at_once
     is_newer = has_newer_field or block.target is None or block.along not in PATHS
     has_cost = block.cost in (None, "iterations", "rounds", "sim_seconds")
-    return not is_newer and has_cost and not any(_why_no_grid(block, each) for each in simulations)
+    return not is_newer and has_cost and not any(_why_grid_is_unusable(block, each) for each in simulations)
 
 
-def _why_no_grid(block: RegimesConfig, simulation: Simulation) -> str:
+def _why_grid_is_unusable(block: RegimesConfig, simulation: Simulation) -> str:
     local, server = simulation.local, server_optimizer(block, simulation)
     if local.train or (local.is_own and "lr" not in vars(local.optimizer)):
         return "only your own code knows the learning rate"
@@ -266,8 +274,8 @@ def _why_no_grid(block: RegimesConfig, simulation: Simulation) -> str:
     return "the experiment has no local.steps" if local.steps is None else ""
 
 
-def _require_step_size(block: RegimesConfig, simulation: Simulation) -> None:
-    if why := _why_no_grid(block, simulation):
+def _check_learning_rate_grid(block: RegimesConfig, simulation: Simulation) -> None:
+    if why := _why_grid_is_unusable(block, simulation):
         raise ConfigError(
             f"regimes.steps cannot be used, since {why}. Leave it out: the search then finds its own ranges."
         )
@@ -280,18 +288,18 @@ def _require_step_size(block: RegimesConfig, simulation: Simulation) -> None:
         )
 
 
-def _loses_state(local: Local) -> bool:
+def _can_lose_optimizer_state(local: Local) -> bool:
     """Return whether the optimiser, or its scheduler, may start afresh in every round."""
-    return not local.keep_state and (keeps_state(local.optimizer) or local.scheduler is not None)
+    return not local.keep_state and (is_stateful_optimizer(local.optimizer) or local.scheduler is not None)
 
 
-def _is_alone(block: RegimesConfig, simulation: Simulation) -> bool:
+def _has_single_client(block: RegimesConfig, simulation: Simulation) -> bool:
     return block.axis == "batch_size" and getattr(simulation.partition, "clients", None) == 1
 
 
-def _warn_of_lost_state(block: RegimesConfig, simulation: Simulation) -> None:
+def _warn_of_optimizer_reset(block: RegimesConfig, simulation: Simulation) -> None:
     """Warn if a single client's optimiser is reset in every round, although rounds only separate evaluations."""
-    if _is_alone(block, simulation) and _loses_state(simulation.local):
+    if _has_single_client(block, simulation) and _can_lose_optimizer_state(simulation.local):
         warnings.warn(
             f"{type(simulation.local.optimizer).__name__} loses its state after every round, which ordinary training "
             "on one machine does not. Write local.keep_state: true.",
@@ -303,9 +311,9 @@ def _warn_of_lost_state(block: RegimesConfig, simulation: Simulation) -> None:
 def may_shorten_rounds(block: RegimesConfig, simulation: Simulation) -> bool:
     """Return whether rounds only separate evaluations, so that the search may give them fewer steps."""
     if (
-        not _is_alone(block, simulation)
+        not _has_single_client(block, simulation)
         or block.cost_column != "iterations"
-        or _loses_state(simulation.local)
+        or _can_lose_optimizer_state(simulation.local)
     ):
         return False
     counts_rounds = simulation.uplink or simulation.downlink or not all(r.target for r in simulation.stop)
@@ -331,7 +339,7 @@ def with_every_evaluation(block: RegimesConfig, simulation: Simulation) -> Simul
         UnusedFieldWarning,
         stacklevel=3,
     )
-    return with_evaluations(
+    return with_evaluation_period(
         simulation, 1, 1 if "evaluation.every" in changes else simulation.evaluation.every or 1
     )
 
@@ -339,9 +347,9 @@ def with_every_evaluation(block: RegimesConfig, simulation: Simulation) -> Simul
 def require(block: RegimesConfig, simulation: Simulation, on_grid: bool = True) -> None:
     """Refuse an experiment that does not fit the block, or the search on a grid."""
     local, clients = simulation.local, getattr(simulation.partition, "clients", None)
-    require_number(simulation, block.axis)
+    require_numeric_axis(simulation, block.axis)
     if on_grid:
-        _require_step_size(block, simulation)
+        _check_learning_rate_grid(block, simulation)
     if local.steps is None and block.cost == "iterations" and block.axis != "local_steps":
         raise ConfigError("Iterations are counted in local steps: write local.steps, or cost: rounds.")
     if local.accumulate > 1 and block.axis == "batch_size":
@@ -375,19 +383,19 @@ def require(block: RegimesConfig, simulation: Simulation, on_grid: bool = True) 
         raise ConfigError(
             "MaSS loses its state after every round, and with few local steps equals SGD. Write local.keep_state: true."
         )
-    _warn_of_lost_state(block, simulation)
-    _require_values(block, simulation)
+    _warn_of_optimizer_reset(block, simulation)
+    _check_axis_values(block, simulation)
 
 
-def _require_values(block: RegimesConfig, simulation: Simulation) -> None:
-    require_effect([simulation], {block.path: Listed(block.values)}, "regimes.along: ")
+def _check_axis_values(block: RegimesConfig, simulation: Simulation) -> None:
+    reject_ineffective_fields([simulation], {block.path: Listed(block.values)}, "regimes.along: ")
     for value in (*block.values, *block.predict):
         if block.axis in PATHS and not isinstance(value, int):
             raise ConfigError(f"The values along {block.along} must be whole numbers, got {value:g}.")
-        at_value(simulation, block.axis, value)  # refuses a larger cohort, for example
+        experiment_at_axis_value(simulation, block.axis, value)  # refuses a larger cohort, for example
 
 
-def require_examples(block: RegimesConfig, simulation: Simulation) -> np.ndarray:
+def checked_client_sizes(block: RegimesConfig, simulation: Simulation) -> np.ndarray:
     """Return the examples of each client; refuse batches that are larger than the smallest client's data."""
     batch = simulation.local.examples_per_step
     if block.axis == "batch_size":

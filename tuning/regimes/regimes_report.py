@@ -13,17 +13,17 @@ import numpy as np
 import pandas as pd
 
 from raysim._experiment.storage import file_io
-from raysim._report.charts import Axis, Chart, ChartGroup, Series, Style, plain_numbers
+from raysim._report.charts import Axis, Chart, ChartGroup, Series, Style, scale_and_round_values
 from raysim._report.field_labels import field_labels
 from raysim._report.formatted_table import WrittenTable
 from raysim._report.job_report import JobReport
-from raysim._report.units import count_text
+from raysim._report.units import format_count
 
 from . import advice
-from .axis import axis_words
+from .axis import axis_display_name
 from .result import Finding, RegimesResult
-from .setting_laws import is_complement
-from .trials import Measure
+from .setting_laws import is_searched_as_one_minus
+from .trials import TrialScorer
 
 _POINTS = 50  # of a fitted curve
 _PREDICTED = "predicted, with interval"
@@ -33,7 +33,7 @@ def build_report(regimes: RegimesResult) -> JobReport:
     """Return the report of a search that has findings."""
     labels_by_line: dict[advice.Line, list[str]] = {}
     for label, found in regimes.findings.items():
-        for line in advice.list_lines(regimes, found):
+        for line in advice.finding_report_lines(regimes, found):
             labels_by_line.setdefault(line, []).append(label)
     texts: dict[str, list[str]] = {"finding": [], "caution": [], "advice": []}
     for (role, text), labels in labels_by_line.items():
@@ -56,14 +56,16 @@ def build_report(regimes: RegimesResult) -> JobReport:
     )
 
 
-def _with_bars(label: str, sizes: Sequence[float], rows: Sequence[Sequence[float]], style: Style) -> Series:
+def _series_with_error_bars(
+    label: str, sizes: Sequence[float], rows: Sequence[Sequence[float]], style: Style
+) -> Series:
     """Return points with bars. Each row begins with the point, and its bar spans the whole row."""
     return Series(
         label,
-        xs=plain_numbers(sizes),
-        ys=plain_numbers(row[0] for row in rows),
-        low=plain_numbers(map(min, rows)),
-        high=plain_numbers(map(max, rows)),
+        xs=scale_and_round_values(sizes),
+        ys=scale_and_round_values(row[0] for row in rows),
+        low=scale_and_round_values(map(min, rows)),
+        high=scale_and_round_values(map(max, rows)),
         style=style,
         colour=int(style == "chosen"),
     )
@@ -73,16 +75,21 @@ def _chart_costs(regimes: RegimesResult, found: Finding) -> Chart:
     block = regimes.block
     sizes = sorted(found.best)
     costs = [regimes.cost(found, size) for size in sizes]
-    series = [_with_bars("measured", sizes, [(each.mean(), *each) for each in costs], "points")]
+    series = [_series_with_error_bars("measured", sizes, [(each.mean(), *each) for each in costs], "points")]
     if found.fit is not None and found.fit.follows:
         grid = np.geomspace(block.values[0], block.values[-1], _POINTS)
-        series.append(Series("fit", plain_numbers(grid), plain_numbers(found.fit.curve(grid))))
+        series.append(
+            Series("fit", scale_and_round_values(grid), scale_and_round_values(found.fit.curve(grid)))
+        )
     if block.predict and found.laws and found.laws.hold:
         larger = sorted(block.predict)
-        rows = [list(map(Measure(block).as_shown, found.laws.expected_score(size))) for size in larger]
-        series.append(_with_bars(_PREDICTED, larger, rows, "chosen"))
-    y = Axis(advice.cost_words(block), is_log=block.target is not None)
-    return Chart("", Axis(axis_words(block.axis), is_log=True), y, tuple(series))
+        rows = [
+            list(map(TrialScorer(block).score_to_display_value, found.laws.expected_score(size)))
+            for size in larger
+        ]
+        series.append(_series_with_error_bars(_PREDICTED, larger, rows, "chosen"))
+    y = Axis(advice.cost_axis_title(block), is_log=block.target is not None)
+    return Chart("", Axis(axis_display_name(block.axis), is_log=True), y, tuple(series))
 
 
 def _chart_settings(regimes: RegimesResult, found: Finding) -> Iterator[Chart]:
@@ -95,24 +102,30 @@ def _chart_settings(regimes: RegimesResult, found: Finding) -> Iterator[Chart]:
         best = [found.settings(size)[path] for size in sizes]
         if not all(isinstance(value, (int, float)) for value in best):
             continue
-        is_near_one = is_complement(found.spaces[path])
-        series = [Series("measured", plain_numbers(sizes), plain_numbers(best), style="points")]
+        is_near_one = is_searched_as_one_minus(found.spaces[path])
+        series = [
+            Series("measured", scale_and_round_values(sizes), scale_and_round_values(best), style="points")
+        ]
         if laws and laws.hold and (law := (setting := laws.settings[path]).law):
             grid = np.geomspace(min(sizes + larger), max(sizes + larger), _POINTS)
             curve = np.array([setting.factor(size) * law.at(size) for size in grid])
             series.append(
-                Series("fit", plain_numbers(grid), plain_numbers(1 - curve if is_near_one else curve))
+                Series(
+                    "fit",
+                    scale_and_round_values(grid),
+                    scale_and_round_values(1 - curve if is_near_one else curve),
+                )
             )
             rows = [
                 (laws.point(size)[path], *(() if laws.keeps else setting.interval(size))) for size in larger
             ]
             if rows:
-                series.append(_with_bars(_PREDICTED, larger, rows, "chosen"))
+                series.append(_series_with_error_bars(_PREDICTED, larger, rows, "chosen"))
         y = Axis(f"best {words}", is_log=bool(min(best) > 0) and not is_near_one)
-        yield Chart("", Axis(axis_words(block.axis), is_log=True), y, tuple(series))
+        yield Chart("", Axis(axis_display_name(block.axis), is_log=True), y, tuple(series))
 
 
-def report_stored_files(place: Path | str) -> JobReport:
+def report_from_stored_files(place: Path | str) -> JobReport:
     """Return what a folder without a current report shows. Fitting its runs again would need the experiment."""
     with contextlib.suppress(ValueError, LookupError, TypeError):
         facts = json.loads(file_io.text(place, "regimes.json") or "")
@@ -134,7 +147,7 @@ def report_stored_files(place: Path | str) -> JobReport:
         )
     count = sum(name.endswith(".parquet") for name in file_io.folder(place).names("tried"))
     verdict = (
-        f"The search has stored {count_text(count, 'run')}, but no result. Regimes are fitted when it ends."
+        f"The search has stored {format_count(count, 'run')}, but no result. Regimes are fitted when it ends."
     )
     return JobReport("regimes", Path(place).absolute().name, verdict)
 
@@ -144,7 +157,12 @@ def _chart_table(name: str, numbers: pd.DataFrame) -> ChartGroup:
     charts = []
     for column, title in (("iterations", "iterations"), ("rounds", "rounds"), ("lr", "best learning rate")):
         series = [
-            Series(str(label), plain_numbers(part[along]), plain_numbers(part[column]), colour=i)
+            Series(
+                str(label),
+                scale_and_round_values(part[along]),
+                scale_and_round_values(part[column]),
+                colour=i,
+            )
             for i, (label, part) in enumerate(numbers.groupby("variant", sort=False))
         ]
         if numbers[column].notna().any():

@@ -11,11 +11,11 @@ from raysim._experiment.simulation import Simulation
 from raysim.optimizers import MaSS
 
 from ..search.spaces import Space
-from .critical_size_fits import Fit
-from .prediction import Laws
+from .critical_size_fits import CriticalSizeFit
+from .prediction import ValidatedScalingLaws
 from .regimes_config import RegimesConfig
-from .theory import Theory
-from .trials import Measure, Point, Trial
+from .theory import TheoryConstants
+from .trials import Point, Trial, TrialScorer
 
 FEW_ROUNDS = 3
 """A target that falls in fewer rounds is placed too coarsely by interpolating between them."""
@@ -55,8 +55,8 @@ class Finding:
     best: dict[float, tuple[float, np.ndarray, list[pd.DataFrame]]] = field(default_factory=dict)
     edges: dict[float, str] = field(default_factory=dict)
     trials: int = 0
-    fit: Fit | None = None
-    theory: Theory | None = None
+    fit: CriticalSizeFit | None = None
+    theory: TheoryConstants | None = None
     noise: np.ndarray = field(default_factory=lambda: np.empty(0))
     no_noise: str = ""
     partly: dict[float, tuple[float, int]] = field(default_factory=dict)
@@ -64,7 +64,7 @@ class Finding:
     shortened: dict[float, int] = field(default_factory=dict)
     spaces: dict[str, Space] = field(default_factory=dict)
     tried: dict[float, list[Trial]] = field(default_factory=dict)
-    laws: Laws | None = None
+    laws: ValidatedScalingLaws | None = None
     client_updates: int = 0
     has_optimum: bool = False
     tuning: Finding | None = None
@@ -112,7 +112,7 @@ class RegimesResult:
         two = isinstance(found.simulation.local.optimizer, MaSS) and self.block.axis == "batch_size"
         return self.block.sizes or (2 if two else 1)
 
-    def in_tokens(self, found: Finding) -> int | None:
+    def tokens_per_batch_unit(self, found: Finding) -> int | None:
         """Return the tokens in a step of all clients at batch size 1; None if the axis is not one of tokens."""
         return found.length * found.cohort if found.length and self.block.axis == "batch_size" else None
 
@@ -125,7 +125,9 @@ class RegimesResult:
         steps = found.simulation.local.steps
         if value in found.tried and "local.steps" in found.spaces:
             return found.settings(value)["local.steps"]
-        return (self.block.steps_at(value, steps) if self.block.axis == "batch_size" else steps) or 0
+        return (
+            self.block.local_steps_for_batch(value, steps) if self.block.axis == "batch_size" else steps
+        ) or 0
 
     def iterations(self, found: Finding, value: float) -> np.ndarray:
         """Return the steps of a client to the target, for each seed; NaN if clients differ in them."""
@@ -133,7 +135,9 @@ class RegimesResult:
 
     def cost(self, found: Finding, value: float) -> np.ndarray:
         """Return the cost of the target for each seed, or the metric at the budget."""
-        return np.array([Measure(self.block).as_shown(score) for score in found.tried[value][0].scores])
+        return np.array(
+            [TrialScorer(self.block).score_to_display_value(score) for score in found.tried[value][0].scores]
+        )
 
     def sim_seconds(self, found: Finding, value: float) -> np.ndarray:
         """Return the simulated seconds to the target for each seed, interpolated between evaluations."""

@@ -4,51 +4,53 @@ from __future__ import annotations
 
 import math
 
-from raysim._experiment.config.fields import value_text
+from raysim._experiment.config.fields import format_field_value
 from raysim._report.field_labels import field_labels
 
-from .axis import axis_words, value_words
-from .prediction import Laws
+from .axis import axis_display_name, format_axis_value
+from .prediction import ValidatedScalingLaws
 from .regimes_config import RegimesConfig
 from .result import Finding
 from .scaling_laws import FEWEST
-from .setting_laws import Setting, is_complement
-from .trials import Measure, Point
+from .setting_laws import HyperparameterLaw, is_searched_as_one_minus
+from .trials import Point, TrialScorer
 
 _FAR = 30.0  # an m0 this far outside the measured values stands for 0 or infinity
 
 
-def point_words(point: Point) -> str:
+def describe_settings(point: Point) -> str:
     """Return settings in words: "learning rate 0.3 and server learning rate 0.01"."""
     words = field_labels(point)
-    *others, last = (f"{words[path]} {_number(value)}" for path, value in point.items())
+    *others, last = (f"{words[path]} {_format_setting_value(value)}" for path, value in point.items())
     return f"{', '.join(others)} and {last}" if others else last
 
 
-def percent(share: float) -> str:
+def format_percent(share: float) -> str:
     """Return a tolerance with two digits: "0.25%", "10%"."""
     return f"{100 * share:.2g}%" if share < 0.1 else f"{share:.0%}"
 
 
-def _number(value: object) -> str:
+def _format_setting_value(value: object) -> str:
     is_plain = isinstance(value, float) and not 0.99 < value < 1
-    return f"{value:.3g}" if is_plain else value_text(value)
+    return f"{value:.3g}" if is_plain else format_field_value(value)
 
 
-def describe_laws(block: RegimesConfig, laws: Laws) -> list[str]:
+def describe_laws(block: RegimesConfig, laws: ValidatedScalingLaws) -> list[str]:
     """Return a line for each field's law, and one for the test."""
     words, values = field_labels(laws.settings), sorted(laws.tested)
-    lines = [f"Scaling laws, with m for the {axis_words(block.axis)} and {block.level:.0%} intervals:"]
-    lines += [f"  {_formula(words[path], setting, values)}" for path, setting in laws.settings.items()]
-    return [*lines, _describe_test(laws.block, laws)]
+    lines = [f"Scaling laws, with m for the {axis_display_name(block.axis)} and {block.level:.0%} intervals:"]
+    lines += [
+        f"  {_format_law_formula(words[path], setting, values)}" for path, setting in laws.settings.items()
+    ]
+    return [*lines, _describe_law_validation(laws.block, laws)]
 
 
-def _formula(name: str, setting: Setting, values: list[float]) -> str:
+def _format_law_formula(name: str, setting: HyperparameterLaw, values: list[float]) -> str:
     law = setting.law
     if law is None:
-        kept = value_text(setting.kept_at(values[-1]))
+        kept = format_field_value(setting.last_measured_best(values[-1]))
         return f"{name}: no law, since it is not always a positive number. {kept} is kept."
-    name = f"1 - {name}" if is_complement(setting.space) else name
+    name = f"1 - {name}" if is_searched_as_one_minus(setting.space) else name
     name = f"{name} / (1 - momentum)" if setting.momentum else name
     shape, low, high = law.shape()
     if law.form == "power":
@@ -63,20 +65,23 @@ def _formula(name: str, setting: Setting, values: list[float]) -> str:
     return f"{name} = {formula}; half of its limit at m = {knee(low)} to {knee(high)}"
 
 
-def _describe_test(block: RegimesConfig, laws: Laws) -> str:
+def _describe_law_validation(block: RegimesConfig, laws: ValidatedScalingLaws) -> str:
     by_law, tuned = laws.left_out, laws.tested[laws.largest][1]
     shown = lambda score: (
-        block.describe(Measure(block).as_shown(score)) if math.isfinite(score) else "no result"
+        block.describe(TrialScorer(block).score_to_display_value(score))
+        if math.isfinite(score)
+        else "no result"
     )
     return (
-        f"Test on new seeds: fitted without {value_words(block.axis, laws.largest)}, the laws give "
-        f"{point_words(by_law.point)} there, and {shown(by_law.score)}. The tuned settings give {shown(tuned.score)}"
-        f"{_lost_words(laws.left_out_loss)}. Keeping the settings of "
-        f"{value_words(block.axis, sorted(laws.tested)[-2])} gives {shown(laws.kept.score)}."
+        f"Test on new seeds: fitted without {format_axis_value(block.axis, laws.largest)}, the laws give "
+        f"{describe_settings(by_law.point)} there, and {shown(by_law.score)}. "
+        f"The tuned settings give {shown(tuned.score)}"
+        f"{_describe_regret(laws.held_out_prediction_regret)}. Keeping the settings of "
+        f"{format_axis_value(block.axis, sorted(laws.tested)[-2])} gives {shown(laws.kept.score)}."
     )
 
 
-def _lost_words(share: float) -> str:
+def _describe_regret(share: float) -> str:
     if not -1 < share < math.inf:
         return ""
     return f", so the laws {'lose' if share >= 0 else 'gain'} {abs(share):.1%}"
@@ -92,33 +97,38 @@ def why_no_prediction(block: RegimesConfig, found: Finding) -> str:
         )
     if laws.hold:
         return ""
-    allowed, where = laws.loss_allowed, value_words(block.axis, laws.largest)
-    if laws.left_out_loss <= allowed:
-        allowed, where = 2 * allowed, f"{axis_words(block.axis)} {' and '.join(map(str, laws.misfits))}"
+    allowed, where = laws.loss_allowed, format_axis_value(block.axis, laws.largest)
+    if laws.held_out_prediction_regret <= allowed:
+        allowed, where = (
+            2 * allowed,
+            f"{axis_display_name(block.axis)} {' and '.join(map(str, laws.poorly_predicted_values))}",
+        )
     return (
-        f"No prediction: the laws do not hold, since their settings lose more than {percent(allowed)} at {where}. "
+        "No prediction: the laws do not hold, "
+        f"since their settings lose more than {format_percent(allowed)} at {where}. "
         "More seeds show whether that is chance; or measure values nearer to the one that you need."
     )
 
 
-def describe_prediction(block: RegimesConfig, laws: Laws, value: float) -> str:
+def describe_prediction(block: RegimesConfig, laws: ValidatedScalingLaws, value: float) -> str:
     """Return the predicted settings for a value, with what they should cost or reach."""
     point, words = laws.point(value), field_labels(laws.settings)
     settings = [
-        f"{words[path]} {_number(point[path])}" + _between(*map(_number, setting.interval(value)))
+        f"{words[path]} {_format_setting_value(point[path])}"
+        + _format_interval(*map(_format_setting_value, setting.interval(value)))
         for path, setting in laws.settings.items()
     ]
-    text = f"For {value_words(block.axis, value)}, use {' and '.join(settings)}."
+    text = f"For {format_axis_value(block.axis, value)}, use {' and '.join(settings)}."
     if laws.keeps:
         text = (
             "The laws do no better than the measured settings, so keep them. "
-            f"For {value_words(block.axis, value)}, use {point_words(point)}."
+            f"For {format_axis_value(block.axis, value)}, use {describe_settings(point)}."
         )
-    expected, *ends = map(Measure(block).as_shown, laws.expected_score(value))
+    expected, *ends = map(TrialScorer(block).score_to_display_value, laws.expected_score(value))
     if math.isnan(expected):
         return text
-    return f"{text} Expect {block.describe(expected)}{_between(*map(block.number, sorted(ends)))}."
+    return f"{text} Expect {block.describe(expected)}{_format_interval(*map(block.number, sorted(ends)))}."
 
 
-def _between(low: str, high: str) -> str:
+def _format_interval(low: str, high: str) -> str:
     return "" if low == high else f" ({low} to {high})"

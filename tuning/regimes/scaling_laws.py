@@ -28,7 +28,7 @@ _BEYOND = 1000.0  # m0 lies within this factor of the measured values
 
 
 @dataclass(frozen=True, eq=False)
-class Law:
+class ScalingLaw:
     """A fitted law, with all others of its form that the measurements admit.
 
     Args:
@@ -51,15 +51,17 @@ class Law:
 
     def at(self, m: float) -> float:
         """Return y at a value of the axis."""
-        return math.exp(self._logs(m)[0])
+        return math.exp(self._log_predictions(m)[0])
 
     def interval(self, m: float) -> tuple[float, float]:
         """Return the smallest and largest y of the admitted curves."""
-        logs_B = self._logs(m)
+        logs_B = self._log_predictions(m)
         return math.exp((logs_B - self.slack_B).min()), math.exp((logs_B + self.slack_B).max())
 
-    def _logs(self, m: float) -> np.ndarray:
-        return self.levels_B + _shape(self.form, self.falls, self.shapes_B, np.array([float(m)]))[:, 0]
+    def _log_predictions(self, m: float) -> np.ndarray:
+        return (
+            self.levels_B + _log_curve_shape(self.form, self.falls, self.shapes_B, np.array([float(m)]))[:, 0]
+        )
 
     def shape(self) -> tuple[float, float, float]:
         """Return the exponent b, or m0, with the ends of its interval."""
@@ -72,7 +74,9 @@ class Law:
         return math.exp(self.levels_B[0])
 
 
-def fit_law(m: Sequence[float], y: Sequence[float], form: Form, level: float, falls: bool = False) -> Law:
+def fit_scaling_law(
+    m: Sequence[float], y: Sequence[float], form: Form, level: float, falls: bool = False
+) -> ScalingLaw:
     """Fit a law to at least ``FEWEST`` positive values; ``level`` is the confidence of its intervals.
 
     A value's weight is proportional to m. Predictions are for larger runs, and no form is exact over the whole axis.
@@ -84,7 +88,7 @@ def fit_law(m: Sequence[float], y: Sequence[float], form: Form, level: float, fa
         shapes_B = np.linspace(-_STEEPEST, _STEEPEST, _POINTS)
     else:
         shapes_B = np.linspace(math.log(m_K.min() / _BEYOND), math.log(m_K.max() * _BEYOND), _POINTS)
-    rest_BK = logs_K - _shape(form, falls, shapes_B, m_K)
+    rest_BK = logs_K - _log_curve_shape(form, falls, shapes_B, m_K)
     levels_B = rest_BK @ weight_K
     squares_B = np.square(rest_BK - levels_B[:, None]) @ weight_K
     freedom = len(m_K) - 2
@@ -96,29 +100,29 @@ def fit_law(m: Sequence[float], y: Sequence[float], form: Form, level: float, fa
     plain_B = rest_BK.var(1)
     either = shapes_B[(squares_B <= admitted) | (plain_B <= plain_B.min() * ratio)]
     ends = float(either.min()), float(either.max())
-    return Law(form, falls, shapes_B[kept_B], levels_B[kept_B], slack_B, float(squares_B.min()), ends)
+    return ScalingLaw(form, falls, shapes_B[kept_B], levels_B[kept_B], slack_B, float(squares_B.min()), ends)
 
 
-def best_law(
+def select_scaling_law(
     m: Sequence[float], y: Sequence[float], expected: Form, level: float, falls: bool = False
-) -> Law:
+) -> ScalingLaw:
     """Return the law of the expected form, unless the other leaves far smaller squared residuals.
 
     A quarter is enough for a cost. A setting's must pass an F test: a wrong power law lets a large run diverge.
     """
     other: Form = "power" if expected == "saturating" else "saturating"
-    usual, rival = (fit_law(m, y, form, level, falls) for form in (expected, other))
+    usual, rival = (fit_scaling_law(m, y, form, level, falls) for form in (expected, other))
     ratio = 4 if falls else float(fdtri(len(m) - 2, len(m) - 2, 0.95))
     return rival if ratio * rival.squares < usual.squares else usual
 
 
-def widen(middle: float, ends: tuple[float, float], more: float) -> tuple[float, float]:
+def widen_log_interval(middle: float, ends: tuple[float, float], more: float) -> tuple[float, float]:
     """Add an independent error of the logarithm to both sides of an interval."""
     below, above = (math.hypot(math.log(end / middle), more) for end in ends)
     return middle * math.exp(-below), middle * math.exp(above)
 
 
-def _shape(form: Form, falls: bool, shapes_B: np.ndarray, m_K: np.ndarray) -> np.ndarray:
+def _log_curve_shape(form: Form, falls: bool, shapes_B: np.ndarray, m_K: np.ndarray) -> np.ndarray:
     """The value of log y without its level: [B, K]."""
     if form == "power":
         return shapes_B[:, None] * np.log(m_K)

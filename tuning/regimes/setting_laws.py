@@ -13,13 +13,13 @@ from typing import Any
 
 import numpy as np
 
-from raysim._report.paired_statistics import interaction_spread
+from raysim._report.paired_statistics import trial_seed_residual_std
 
 from ..search.coordinates import is_learning_rate
 from ..search.spaces import Listed, Range, Space
 from .axis import LIKE_A_BATCH
 from .regimes_config import RegimesConfig
-from .scaling_laws import Law, best_law, fit_law, widen
+from .scaling_laws import ScalingLaw, fit_scaling_law, select_scaling_law, widen_log_interval
 from .trials import Trial, regret
 
 Tried = Mapping[float, Sequence[Trial]]
@@ -33,7 +33,7 @@ _FINEST_COST = 0.05  # the cheapest settings lie just before divergence; the mid
 
 
 @dataclass(frozen=True)
-class Setting:
+class HyperparameterLaw:
     """The law of one field.
 
     Args:
@@ -45,12 +45,12 @@ class Setting:
     """
 
     space: Space
-    law: Law | None
+    law: ScalingLaw | None
     width: float
     best: Mapping[float, Any]
-    momentum: Setting | None = None
+    momentum: HyperparameterLaw | None = None
 
-    def kept_at(self, m: float) -> Any:
+    def last_measured_best(self, m: float) -> Any:
         """Return the best setting of the largest measured value up to m, or of the smallest."""
         return self.best[max((value for value in self.best if value <= m), default=min(self.best))]
 
@@ -60,20 +60,24 @@ class Setting:
 
     def at(self, m: float) -> Any:
         """Return the setting for a value of the axis."""
-        return self.kept_at(m) if self.law is None else self._as_value(self.factor(m) * self.law.at(m))
+        return (
+            self.last_measured_best(m)
+            if self.law is None
+            else self._to_field_value(self.factor(m) * self.law.at(m))
+        )
 
     def interval(self, m: float) -> tuple[Any, Any]:
         """Return the interval of the best setting, which is known only as well as its neighbours differ."""
         if self.law is None:
             return self.at(m), self.at(m)
-        ends = widen(self.law.at(m), self.law.interval(m), _WIDTHS * self.width)
+        ends = widen_log_interval(self.law.at(m), self.law.interval(m), _WIDTHS * self.width)
         if self.momentum:  # the factor is uncertain too
             least, most = self.momentum.interval(m)
-            ends = widen(self.law.at(m), ends, math.log((1 - least) / max(1 - most, 1e-12)) / 2)
-        low, high = sorted(self._as_value(self.factor(m) * end) for end in ends)
+            ends = widen_log_interval(self.law.at(m), ends, math.log((1 - least) / max(1 - most, 1e-12)) / 2)
+        low, high = sorted(self._to_field_value(self.factor(m) * end) for end in ends)
         return low, high
 
-    def _as_value(self, y: float) -> Any:
+    def _to_field_value(self, y: float) -> Any:
         space = self.space
         if isinstance(space, Listed):
             numbers = [value for value in space.every() if _is_positive(value)]
@@ -86,12 +90,12 @@ class Setting:
         return float(f"{y:.3g}")
 
 
-def near_best(ranked: Sequence[Trial], tolerance: float) -> list[Trial]:
+def trials_near_best(ranked: Sequence[Trial], tolerance: float) -> list[Trial]:
     """Return the trials that lose at most a share against the best, which is the first."""
     return [trial for trial in ranked if regret(trial.score, ranked[0].score) <= tolerance]
 
 
-def seed_noise(tried: Tried) -> float:
+def relative_seed_noise(tried: Tried) -> float:
     """Return the share by which the mean scores of two equally good trials may differ: two standard errors.
 
     All trials have the same seeds, so what a seed adds to all of them does not count. It is 0 for one seed.
@@ -100,66 +104,72 @@ def seed_noise(tried: Tried) -> float:
     for ranked in tried.values():
         scores_TS = np.array([trial.scores for trial in ranked[:_LEADERS] if math.isfinite(trial.score)])
         if min(scores_TS.shape) > 1 and ranked[0].score:
-            variances.append((interaction_spread(scores_TS) / ranked[0].score) ** 2 / scores_TS.shape[1])
+            variances.append((trial_seed_residual_std(scores_TS) / ranked[0].score) ** 2 / scores_TS.shape[1])
     return 2 * math.sqrt(2 * np.median(variances)) if variances else 0.0
 
 
-def nearness(block: RegimesConfig, tried: Tried) -> float:
+def near_best_tolerance(block: RegimesConfig, tried: Tried) -> float:
     """Return the share within which a trial counts as near the best."""
-    return block.tolerance or max(seed_noise(tried), _FINEST if block.target is None else _FINEST_COST)
+    return block.tolerance or max(
+        relative_seed_noise(tried), _FINEST if block.target is None else _FINEST_COST
+    )
 
 
-def fit_settings(
+def fit_hyperparameter_laws(
     block: RegimesConfig, spaces: Mapping[str, Space], tried: Tried, is_earlier: bool = False
-) -> dict[str, Setting]:
+) -> dict[str, HyperparameterLaw]:
     """Return a law for each field, from the trials of at least ``FEWEST`` values.
 
     ``is_earlier`` fits each field to the mean of its good values, as suits the search of releases up to 0.6.
     """
-    tolerance = block.loss_allowed if is_earlier else nearness(block, tried)
-    near = {value: near_best(ranked, tolerance) for value, ranked in tried.items()}
-    settings: dict[str, Setting] = {}
+    tolerance = block.loss_allowed if is_earlier else near_best_tolerance(block, tried)
+    near = {value: trials_near_best(ranked, tolerance) for value, ranked in tried.items()}
+    settings: dict[str, HyperparameterLaw] = {}
     for path in sorted(spaces, key=is_learning_rate):  # a learning rate needs the law of its momentum
         best = {value: ranked[0].point[path] for value, ranked in tried.items()}
-        settings[path] = Setting(spaces[path], None, 0.0, best)
-        momentum = None if is_earlier else _momentum_of(path, spaces)
-        good = [_heights(trials, path, spaces[path], momentum) for trials in near.values()]
+        settings[path] = HyperparameterLaw(spaces[path], None, 0.0, best)
+        momentum = None if is_earlier else _paired_momentum_path(path, spaces)
+        good = [_values_to_fit(trials, path, spaces[path], momentum) for trials in near.values()]
         if not all(_is_positive(x) for heights in good for x in heights):
             continue
         logs = list(map(np.log, good))
-        every = [_heights(ranked, path, spaces[path], momentum) for ranked in tried.values()]
+        every = [_values_to_fit(ranked, path, spaces[path], momentum) for ranked in tried.values()]
         rates = every if is_learning_rate(path) else [[] for _ in every]
-        centres = [each.mean() for each in logs] if is_earlier else list(map(_middle, logs, rates))
-        law = law_along(block, list(near), list(map(math.exp, centres)))
+        centres = [each.mean() for each in logs] if is_earlier else list(map(_central_log_value, logs, rates))
+        law = fit_law_for_axis(block, list(near), list(map(math.exp, centres)))
         width = math.sqrt(np.mean([each.var() for each in logs]))
-        settings[path] = Setting(spaces[path], law, width, best, settings[momentum] if momentum else None)
+        settings[path] = HyperparameterLaw(
+            spaces[path], law, width, best, settings[momentum] if momentum else None
+        )
     return {path: settings[path] for path in spaces}
 
 
-def is_complement(space: Space | None) -> bool:
+def is_searched_as_one_minus(space: Space | None) -> bool:
     """Return whether a field x is searched on the scale of 1 - x, as a momentum is."""
     return isinstance(space, Range) and space.complement
 
 
-def _momentum_of(path: str, spaces: Mapping[str, Space]) -> str | None:
+def _paired_momentum_path(path: str, spaces: Mapping[str, Space]) -> str | None:
     """Return the path of the tuned momentum beside a learning rate, or beside its schedule.
 
     Good trials differ far less in the effective learning rate, unless MaSS's secondary rate cancels the momentum.
     """
     optimizer = path.removesuffix(".lr").removesuffix(".lr")
     momentum = f"{optimizer}.momentum"
-    is_pair = isinstance(spaces[path], Range) and is_complement(spaces.get(momentum))
+    is_pair = isinstance(spaces[path], Range) and is_searched_as_one_minus(spaces.get(momentum))
     return momentum if is_pair and f"{optimizer}.secondary" not in spaces else None
 
 
-def _heights(trials: Sequence[Trial], path: str, space: Space, momentum: str | None) -> list[Any]:
+def _values_to_fit(trials: Sequence[Trial], path: str, space: Space, momentum: str | None) -> list[Any]:
     """Return what a field's law describes, for each trial."""
     if momentum:
         return [trial.point[path] / (1 - trial.point[momentum]) for trial in trials]
-    return [1 - trial.point[path] if is_complement(space) else trial.point[path] for trial in trials]
+    return [
+        1 - trial.point[path] if is_searched_as_one_minus(space) else trial.point[path] for trial in trials
+    ]
 
 
-def _middle(logs: np.ndarray, rates: Sequence[Any]) -> float:
+def _central_log_value(logs: np.ndarray, rates: Sequence[Any]) -> float:
     """Return the median of the logarithms of good settings; for a learning rate, at most the middle of their range.
 
     The search dwells just below the cliff of divergence. The range reaches halfway down to the next of the ``rates``
@@ -176,8 +186,12 @@ def _is_positive(value: Any) -> bool:
     return type(value) in (int, float) and value > 0
 
 
-def law_along(block: RegimesConfig, m: Sequence[float], y: Sequence[float], falls: bool = False) -> Law:
+def fit_law_for_axis(
+    block: RegimesConfig, m: Sequence[float], y: Sequence[float], falls: bool = False
+) -> ScalingLaw:
     """Return the law of y in the form that the block names, or that suits its axis."""
     if block.law != "auto" and not falls:
-        return fit_law(m, y, block.law, block.level)
-    return best_law(m, y, "saturating" if block.axis in LIKE_A_BATCH else "power", block.level, falls)
+        return fit_scaling_law(m, y, block.law, block.level)
+    return select_scaling_law(
+        m, y, "saturating" if block.axis in LIKE_A_BATCH else "power", block.level, falls
+    )

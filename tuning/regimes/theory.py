@@ -26,7 +26,7 @@ EXACT = 1e-6  # share of the targets' squares that rounding leaves after an exac
 
 
 @dataclass(frozen=True)
-class Theory:
+class TheoryConstants:
     """Constants of the training data, in units of an experiment's axis.
 
     Args:
@@ -56,7 +56,7 @@ class Theory:
         return 1 / self.constants.at(value * self.batch)[0]
 
 
-def theory(simulation: Simulation, along: str) -> Theory | None:
+def theory(simulation: Simulation, along: str) -> TheoryConstants | None:
     """Return the constants of an experiment's training inputs; None if the theory does not cover it.
 
     Args:
@@ -64,17 +64,17 @@ def theory(simulation: Simulation, along: str) -> Theory | None:
         along: "batch_size"; "cohort", or "clients" of which a fixed share takes part, if each takes a single step a
             round. With several local steps, a round is not a step on a batch.
     """
-    if along not in LIKE_A_BATCH or not _plain(simulation):
+    if along not in LIKE_A_BATCH or not _is_covered_by_theory(simulation):
         return None
     data, shards = simulation.load()
-    batch = _batch(simulation, along, shards.number)
+    batch = _examples_per_axis_unit(simulation, along, shards.number)
     if batch is None:
         return None
-    constants = _constants(simulation.initial_model(data), data)
-    return None if constants is None else Theory(constants[0], constants[1], batch)
+    constants = _compute_data_constants(simulation.initial_model(data), data)
+    return None if constants is None else TheoryConstants(constants[0], constants[1], batch)
 
 
-def _plain(simulation: Simulation) -> bool:
+def _is_covered_by_theory(simulation: Simulation) -> bool:
     """Return True if training matches the theory: plain SGD or MaSS on the loss, with unchanged updates."""
     optimizer, rule = simulation.local.optimizer, simulation.rule
     plain = isinstance(optimizer, MaSS) or (isinstance(optimizer, SGD) and optimizer.momentum == 0)
@@ -86,7 +86,7 @@ def _plain(simulation: Simulation) -> bool:
     return plain and decay == 0 and averages and not changed
 
 
-def _batch(simulation: Simulation, along: str, clients: int) -> float | None:
+def _examples_per_axis_unit(simulation: Simulation, along: str, clients: int) -> float | None:
     """Examples of a step for each unit of the axis; None if a round is not a step on a batch."""
     local = simulation.local
     if along == "batch_size":
@@ -104,7 +104,7 @@ def _batch(simulation: Simulation, along: str, clients: int) -> float | None:
     return None
 
 
-def _constants(module: nn.Module, data: Dataset) -> tuple[Constants, bool] | None:
+def _compute_data_constants(module: nn.Module, data: Dataset) -> tuple[Constants, bool] | None:
     """Constants of the inputs for a linear model with squared loss, else of a sample's tangent features."""
     x = data.x_train
     if not np.issubdtype(x.dtype, np.floating):
@@ -114,7 +114,7 @@ def _constants(module: nn.Module, data: Dataset) -> tuple[Constants, bool] | Non
         rows = x[:EXAMPLES].reshape(min(len(x), EXAMPLES), -1)
         if layers[0].bias is not None:
             rows = np.hstack([rows, np.ones_like(rows[:, :1])])
-        exact = _fits(rows, data.y_train[: len(rows)].reshape(len(rows), -1))
+        exact = _can_interpolate_targets(rows, data.y_train[: len(rows)].reshape(len(rows), -1))
         return (estimate_constants(rows), True) if exact else None
     parameters = sum(p.numel() for p in module.parameters() if p.requires_grad)
     sample = min(SAMPLE, len(x), MEMORY // (8 * data.outputs * parameters))
@@ -124,7 +124,7 @@ def _constants(module: nn.Module, data: Dataset) -> tuple[Constants, bool] | Non
     return estimate_constants(tangent_features(module, x[::every][:sample], chunk=16), CUTOFF), False
 
 
-def _fits(rows: np.ndarray, y: np.ndarray) -> bool:
+def _can_interpolate_targets(rows: np.ndarray, y: np.ndarray) -> bool:
     """Return whether a linear model fits all targets, which SGD with a fixed learning rate needs to converge."""
     rows, y = rows.astype(np.float64), y.astype(np.float64)
     residual = y - rows @ np.linalg.lstsq(rows, y)[0]

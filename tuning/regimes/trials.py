@@ -57,7 +57,7 @@ def regret(score: float, best: float) -> float:
     return (score - best) / abs(best) if best else math.copysign(math.inf, score)
 
 
-class Measure:
+class TrialScorer:
     """Turns runs into trials.
 
     Args:
@@ -73,11 +73,13 @@ class Measure:
     def trial(self, point: Point, experiment: Simulation, tables: Sequence[pd.DataFrame]) -> Trial:
         """Return the trial of an experiment's runs."""
         if self.goal is None:
-            scores = np.array([self._as_score(self._last(table)) for table in tables])
+            scores = np.array([self._metric_to_score(self._last(table)) for table in tables])
             rounds = np.where(np.isfinite(scores), [table["round"].iloc[-1] for table in tables], math.inf)
         else:
             rounds = np.array([self.goal.rounds(table) for table in tables])
-            scores = np.array([self._cost(r, t, experiment) for r, t in zip(rounds, tables, strict=True)])
+            scores = np.array(
+                [self._cost_to_target(r, t, experiment) for r, t in zip(rounds, tables, strict=True)]
+            )
         return Trial(point, rounds, scores, list(tables))
 
     def rank(self, trial: Trial) -> tuple[int, float]:
@@ -89,39 +91,44 @@ class Measure:
         ends = np.mean([self.goal.falling(table)[0][-1] for table in trial.tables])
         return (1, float(ends)) if math.isfinite(ends) else (2, 0.0)
 
-    def is_on_its_way(self, trial: Trial) -> bool:
+    def is_short_of_target(self, trial: Trial) -> bool:
         """Return whether a trial has missed the target without diverging."""
         return self.rank(trial)[0] == 1
 
     def share_of_way(self, trial: Trial) -> float:
-        """Return the mean ``judging.share_of_way`` of a trial that missed the target, and was stable; else 1."""
+        """Return the mean ``progress_towards_target`` of a trial that missed the target, and was stable; else 1."""
         goal = self.goal
         if goal is None or math.isfinite(trial.score) or trial.has_diverged:
             return 1.0
-        runs = [run_scoring.rows_of(table, [goal.metric]) for table in trial.tables]
-        if any(run_scoring.has_exploded(rows, rows[-1:], goal.metric) for rows in runs):
+        runs = [run_scoring.table_to_metric_rows(table, [goal.metric]) for table in trial.tables]
+        if any(run_scoring.has_loss_exploded(rows, rows[-1:], goal.metric) for rows in runs):
             return 1.0
         return float(
-            np.mean([run_scoring.share_of_way(rows, {goal.metric: goal.target}, goal.mode) for rows in runs])
+            np.mean(
+                [
+                    run_scoring.progress_towards_target(rows, {goal.metric: goal.target}, goal.mode)
+                    for rows in runs
+                ]
+            )
         )
 
-    def as_shown(self, score: float) -> float:
+    def score_to_display_value(self, score: float) -> float:
         """Return a score as the cost, or as the value of the metric."""
         if self.goal is not None or not self._rises:
             return score
         return self._is_share - score
 
-    def _as_score(self, value: float) -> float:
+    def _metric_to_score(self, value: float) -> float:
         """For an accuracy it is the error, so that a share of it means as much at 99 % as at 90 %."""
-        return self.as_shown(value) if math.isfinite(value) else math.inf
+        return self.score_to_display_value(value) if math.isfinite(value) else math.inf
 
     def _last(self, table: pd.DataFrame) -> float:
         metric = self._block.metric
         if not has_diverged(table):
             _require_column(table, metric)
-        return run_scoring.value_of_run(run_scoring.rows_of(table, [metric]), metric, "min", "last")
+        return run_scoring.score_run(run_scoring.table_to_metric_rows(table, [metric]), metric, "min", "last")
 
-    def _cost(self, rounds: float, table: pd.DataFrame, experiment: Simulation) -> float:
+    def _cost_to_target(self, rounds: float, table: pd.DataFrame, experiment: Simulation) -> float:
         column = self._block.cost_column
         if math.isinf(rounds) or column == "rounds":
             return rounds

@@ -13,24 +13,24 @@ from typing import NamedTuple
 import pandas as pd
 
 from raysim._core.plugin import ConfigError
-from raysim._experiment.config.fields import field_at, label
+from raysim._experiment.config.fields import field_type_and_value, label
 from raysim._experiment.simulation import Simulation
 from raysim._jobs.runner import current_runner
 from raysim._report import run_scoring
-from raysim.privacy.noise_calibration import plans_noise
+from raysim.privacy.noise_calibration import is_noise_set_by_budget
 
 from ..legacy.probes import LegacyTrials
-from ..legacy.searches import is_declared_later
+from ..legacy.searches import is_newly_tunable_field
 from ..search.adaptive import AdaptiveSearch
-from ..search.axes import Axis, log_position
+from ..search.axes import Axis, value_to_log_position
 from ..search.coordinates import is_learning_rate
 from ..search.default_ranges import fields_to_tune, neutral_values
 from ..search.field_spaces import read_spaces
-from ..search.scores import with_misses
+from ..search.scores import penalise_missed_targets
 from ..search.spaces import Listed, Space
 from .regimes_config import RegimesConfig
-from .stages import stage_size, waves_of
-from .trials import Measure, Point, Trial
+from .stages import concurrent_value_groups, stage_size
+from .trials import Point, Trial, TrialScorer
 
 Found = list[tuple[float, list[Trial]]]
 """The values that have a result so far, each with its trials, the best first."""
@@ -55,7 +55,7 @@ class TrialRunner:
 
     make: Callable[[float, Point, int, int], Simulation]
     run_all: Callable[[Sequence[Simulation]], list[pd.DataFrame]]
-    measure: Measure
+    measure: TrialScorer
     earlier: LegacyTrials | None = None
 
     def trials(self, value: float, points: Sequence[Point], seeds: Sequence[int], rounds: int) -> list[Trial]:
@@ -75,13 +75,13 @@ class TrialRunner:
         return False
 
 
-def spaces_of(block: RegimesConfig, experiment: Simulation) -> dict[str, Space]:
+def initial_search_spaces(block: RegimesConfig, experiment: Simulation) -> dict[str, Space]:
     """Return the spaces at the first value: those of the block, else those that the experiment's parts declare."""
     over = block.over or {
         path: how
         for path, how in fields_to_tune(experiment).items()
         # A stored probe finds its runs only by repeating its search, so its fields must stay the same.
-        if path != block.path and not is_declared_later(experiment, path)
+        if path != block.path and not is_newly_tunable_field(experiment, path)
     }
     spaces = read_spaces(experiment, {path: how for path, how in over.items() if how is not None}, None)
     if block.path in spaces or not spaces:
@@ -107,7 +107,7 @@ class RoundLimit:
         """Return the nearest number of rounds that is allowed."""
         return min(max(1, rounds), self.max_rounds) if self.may_end_early else self.max_rounds
 
-    def rounds_to_beat(self, best: Trial) -> int:
+    def round_cutoff_from_best(self, best: Trial) -> int:
         """Return the rounds after which a trial has clearly lost to another."""
         return self.clip(math.ceil(MARGIN * best.rounds.max()) + 1)
 
@@ -140,7 +140,7 @@ class ValueSearch:
     ) -> None:
         self.ranked: list[Trial] = []
         self.block = block
-        self._measure = Measure(block)
+        self._measure = TrialScorer(block)
         self._sampler = sampler
         self._max_trials = max_trials
         self._limit = limit
@@ -157,10 +157,10 @@ class ValueSearch:
     def tell(self, trials: Iterable[Trial]) -> None:
         """Take trials that were asked for, in any order."""
         for trial in trials:
-            self._results[_name_of(trial.point)] = trial
+            self._results[_point_key(trial.point)] = trial
         ended = [trial for trial in self._results.values() if trial is not None]
         if ended and len(ended) == len(self._results):
-            self._begin_batch(self._requests_for(self._advance(ended)))
+            self._begin_batch(self._requests_for(self._rank_and_propose(ended)))
 
     @property
     def has_ended(self) -> bool:
@@ -168,7 +168,7 @@ class ValueSearch:
         return not self._results
 
     @property
-    def is_lengthening(self) -> bool:
+    def is_extending_trials(self) -> bool:
         """True while it repeats trials with more rounds."""
         return bool(self._repeated)
 
@@ -178,7 +178,8 @@ class ValueSearch:
         best = self.ranked[0]
         if math.isinf(best.score):
             return f"{count}: none has a result yet"
-        return f"{count}: best {label(best.point)}, {self.block.describe(self._measure.as_shown(best.score))}"
+        best_result = self.block.describe(self._measure.score_to_display_value(best.score))
+        return f"{count}: best {label(best.point)}, {best_result}"
 
     def _requests_for(self, points: Iterable[Point]) -> list[TrialRequest]:
         return [TrialRequest(point, self._rounds) for point in points]
@@ -186,23 +187,23 @@ class ValueSearch:
     def _begin_batch(self, requests: Sequence[TrialRequest]) -> None:
         self._queue = list(requests)
         # The order of the requests breaks ties, so the order of the results does not matter.
-        self._results: dict[str, Trial | None] = {_name_of(request.point): None for request in requests}
+        self._results: dict[str, Trial | None] = {_point_key(request.point): None for request in requests}
 
-    def _advance(self, batch: list[Trial]) -> list[Point]:
+    def _rank_and_propose(self, batch: list[Trial]) -> list[Point]:
         """Rank a batch that has ended, and return the settings of the next."""
         others = [trial for trial in self.ranked if trial not in self._repeated]
         longest = batch if self._repeated else []
         self.ranked = sorted(batch + others if longest else others + batch, key=self._measure.rank)
-        self._repeated = self._choose_repeats(longest)
+        self._repeated = self._choose_trials_to_extend(longest)
         if self._repeated:
             self._rounds = self._limit.clip(2 * self._rounds)
             return [trial.point for trial in self._repeated]
         if math.isfinite(self.ranked[0].score):
-            self._rounds = self._limit.rounds_to_beat(self.ranked[0])
+            self._rounds = self._limit.round_cutoff_from_best(self.ranked[0])
         room = self._max_trials - len(self.ranked)
         return self._next_points()[:room] if room > 0 else []
 
-    def _choose_repeats(self, longest: list[Trial]) -> list[Trial]:
+    def _choose_trials_to_extend(self, longest: list[Trial]) -> list[Trial]:
         """Return the better half of the trials that were just repeated, or else of all that were cut short."""
         if not math.isinf(self.ranked[0].score):
             return []
@@ -214,15 +215,17 @@ class ValueSearch:
         measure = self._measure
         ranked = self.ranked
         best = ranked[0]
-        scores = with_misses([trial.score for trial in ranked], list(map(measure.share_of_way, ranked)))
+        scores = penalise_missed_targets(
+            [trial.score for trial in ranked], list(map(measure.share_of_way, ranked))
+        )
         losses = [name for name in best.tables[0] if str(name).endswith("loss")]
-        is_stuck = math.isinf(best.score) and run_scoring.is_stuck(
-            run_scoring.rows_of(best.tables[0], losses), self.block.metric
+        is_stuck = math.isinf(best.score) and run_scoring.has_barely_learnt(
+            run_scoring.table_to_metric_rows(best.tables[0], losses), self.block.metric
         )
         return self._sampler.next_stage([trial.point for trial in ranked], scores, is_stuck=is_stuck)
 
 
-def _name_of(point: Point) -> str:
+def _point_key(point: Point) -> str:
     return json.dumps(point, sort_keys=True)
 
 
@@ -244,45 +247,48 @@ class AxisSearch:
         self._runner = runner
         self._seeds = range(experiment.seed, experiment.seed + block.seeds)
         self._start = {
-            path: space.encode_value(field_at(experiment, path)[1]) for path, space in spaces.items()
+            path: space.encode_value(field_type_and_value(experiment, path)[1])
+            for path, space in spaces.items()
         }
         self._neutral = neutral_values(experiment, spaces)
         # A run may end early if it cannot win any more. With other costs of a round, a longer one still might.
         same_rounds = all(
             is_learning_rate(p) or p.startswith(("local.optimizer.", "rule.server.")) for p in spaces
         )
-        is_fixed = block.target is None or plans_noise(experiment)  # a shorter run would get less noise
+        is_fixed = block.target is None or is_noise_set_by_budget(
+            experiment
+        )  # a shorter run would get less noise
         may_end_early = not is_fixed and (same_rounds or block.cost_column == "rounds")
         self._limit = RoundLimit(block.max_rounds, may_end_early)
 
-    def each_value(
+    def tune_each_value(
         self, on_stage: Callable[[float, ValueSearch], object]
     ) -> Iterator[tuple[float, list[Trial]]]:
         """Yield each value of the axis with its trials, the best first."""
         found: Found = []
 
         def tune(value: float) -> list[Trial]:
-            search = self.search_at(value, found)
+            search = self.make_value_search(value, found)
             while batch := search.ask():
                 search.tell(self._train(value, batch))
-                if not search.is_lengthening:
+                if not search.is_extending_trials:
                     on_stage(value, search)
             return search.ranked
 
-        for wave in waves_of(self._block, len(self._spaces)):
+        for wave in concurrent_value_groups(self._block, len(self._spaces)):
             # Results count only once the whole wave has ended, so no trial depends on which value ends first.
             for value, ranked in zip(wave, current_runner().each(tune, wave), strict=True):
                 if math.isfinite(ranked[0].score):
                     found.append((value, ranked))
                 yield value, ranked
 
-    def search_at(self, value: float, found: Found) -> ValueSearch:
+    def make_value_search(self, value: float, found: Found) -> ValueSearch:
         """Return the search at a value, which starts from the results at smaller ones."""
         block = self._block
         count = block.trial_count if self._runner.earlier else block.trials_for(len(self._spaces))
         if found:
-            spaces, start = self._around_neighbours(value, found)
-            rounds = self._limit.rounds_to_beat(found[-1][1][0])
+            spaces, start = self._ranges_around_previous_best(value, found)
+            rounds = self._limit.round_cutoff_from_best(found[-1][1][0])
         else:
             spaces = self._spaces
             start = self._start
@@ -300,7 +306,7 @@ class AxisSearch:
             seed=0,
             admits=admits,
             neutral=self._neutral,
-            leads=self._leads(value, found),
+            leads=self._warm_start_points(value, found),
             at_once=stage_size(block, count),
         )
         search = ValueSearch(
@@ -332,10 +338,10 @@ class AxisSearch:
         stored = self._runner.earlier.find(self._spaces, make, self._block.max_rounds)
         return [TrialRequest(point, rounds) for point, rounds in stored]
 
-    def _around_neighbours(self, value: float, found: Found) -> tuple[dict[str, Space], Point]:
+    def _ranges_around_previous_best(self, value: float, found: Found) -> tuple[dict[str, Space], Point]:
         """Ranges around the best settings of the value before, as wide as if these might grow in proportion."""
         before, (best, *_) = found[-1]
-        reach = max(NEAR, log_position(value / before))
+        reach = max(NEAR, value_to_log_position(value / before))
         spaces = dict(self._spaces)
         for path, space in self._spaces.items():
             if isinstance(space, Listed):
@@ -346,7 +352,7 @@ class AxisSearch:
                 spaces[path] = replace(space, low=float(low), high=float(high))
         return spaces, best.point
 
-    def _leads(self, value: float, found: Found) -> list[Point]:
+    def _warm_start_points(self, value: float, found: Found) -> list[Point]:
         """The best trials of the value before, moved as far as the best settings have moved up to it."""
         if len(found) < 2:
             return []
@@ -365,7 +371,9 @@ class AxisSearch:
 def fields_at_edge(ranked: list[Trial]) -> dict[str, str]:
     """Return "high" or "low" for each field whose best value is the largest or smallest of several that were tried."""
     sides = {
-        path: run_scoring.edge_of([best], [trial.point[path] for trial in ranked], ends_at_zero=True)
+        path: run_scoring.search_boundary_side(
+            [best], [trial.point[path] for trial in ranked], ends_at_zero=True
+        )
         for path, best in ranked[0].point.items()
     }
     return {path: side for path, side in sides.items() if side}

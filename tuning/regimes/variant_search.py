@@ -12,28 +12,28 @@ from collections.abc import Callable, Sequence
 import numpy as np
 import pandas as pd
 
-from raysim._coordinator.call_context import error_text
+from raysim._coordinator.call_context import format_error
 from raysim._core.plugin import ConfigError
 from raysim._experiment.simulation import Simulation
 from raysim._jobs.runner import current_runner
 from raysim._jobs.study import validation
-from raysim._jobs.study.caveats import on_stop_rules
-from raysim._jobs.study.run_length import describe_misfits
+from raysim._jobs.study.caveats import stop_rule_caveats
+from raysim._jobs.study.run_length import describe_length_mismatches
 from raysim._report.units import better
 
 from ..legacy.probes import LegacyTrials
 from ..legacy.regimes_grid_search import GridSearch
 from ..search.coordinates import is_learning_rate
 from ..vectorised.stack_runs import Outcome
-from .axis import at_value
+from .axis import experiment_at_axis_value
 from .experiments import Experiments
 from .learning_rate_search import HOW
-from .prediction import Laws
-from .progress import VariantWatch
+from .prediction import ValidatedScalingLaws
+from .progress import VariantProgressReporter
 from .regimes_config import RegimesConfig
 from .result import Finding, RegimesResult
 from .scaling_laws import FEWEST
-from .trials import Measure, Trial
+from .trials import Trial, TrialScorer
 from .value_search import AxisSearch, TrialRunner, fields_at_edge
 
 RunAll = Callable[[Sequence[Simulation]], Sequence[Outcome]]
@@ -43,16 +43,16 @@ GAP = 2.0  # factor between the rounds on validation and test examples, from whi
 
 def reads_test_set(block: RegimesConfig, simulation: Simulation) -> bool:
     """Return whether the block's metric is measured on test examples."""
-    is_held = validation.on_validation(block.metric, simulation) == block.metric
+    is_held = validation.validation_column_for(block.metric, simulation) == block.metric
     return not (is_held or validation.has_no_test_set(simulation))
 
 
-def hold_out(block: RegimesConfig, found: Finding) -> None:
+def set_up_validation_split(block: RegimesConfig, found: Finding) -> None:
     """Let a variant be tuned on validation examples and other seeds; where that cannot be, say so."""
     target = None if block.target is None else {block.metric: block.target}
     with contextlib.suppress(ConfigError):  # only test examples have the column
-        found.simulation = validation.stopping_on_validation(found.simulation, target)
-    found.remarks += on_stop_rules({found.simulation.name or "the experiment": found.simulation}, target)
+        found.simulation = validation.with_validation_stop_rules(found.simulation, target)
+    found.remarks += stop_rule_caveats({found.simulation.name or "the experiment": found.simulation}, target)
     if not reads_test_set(block, found.simulation):
         return
     if found.has_optimum:  # holding examples out would change the constants that theory has for the problem
@@ -61,11 +61,11 @@ def hold_out(block: RegimesConfig, found: Finding) -> None:
         )
         return
     try:
-        validation.require_on_validation(block.metric, found.simulation)
-        held = validation.for_tuning(found.simulation, block.seeds)
+        validation.require_validation_column(block.metric, found.simulation)
+        held = validation.prepare_for_tuning(found.simulation, block.seeds)
         with warnings.catch_warnings():
             warnings.simplefilter("ignore")  # the runs show these warnings
-            at_value(held, block.axis, block.values[-1]).load()
+            experiment_at_axis_value(held, block.axis, block.values[-1]).load()
     except ConfigError:
         found.remarks.append(
             f"No validation examples can measure {block.metric}, so settings are chosen on test examples, and the "
@@ -104,35 +104,35 @@ class VariantSearch:
         self._for_tuning = experiments
         if found.tuning is not None:
             block = experiments.block
-            metric = validation.require_on_validation(block.metric, found.simulation)
+            metric = validation.require_validation_column(block.metric, found.simulation)
             held = dataclasses.replace(block, metric=metric, mode=better(block.metric, block.mode, HOW))
             self._for_tuning = Experiments(held, experiments.is_on_grid)
 
-    def _runner(self, make: Callable[..., Simulation], block: RegimesConfig) -> TrialRunner:
+    def _make_trial_runner(self, make: Callable[..., Simulation], block: RegimesConfig) -> TrialRunner:
         def run_and_count(simulations: Sequence[Simulation]) -> list[pd.DataFrame]:
             is_held = block is not self._experiments.block
-            with validation.without_trial_warnings() if is_held else contextlib.nullcontext():
+            with validation.suppress_trial_warnings() if is_held else contextlib.nullcontext():
                 outcomes = self._run_all(simulations)
             for table in (each for each in outcomes if isinstance(each, pd.DataFrame)):
                 self._first_rows.setdefault(is_held, table.iloc[:1])
             tables = [
-                self._without_result(each, is_held) if isinstance(each, Exception) else each
+                self._metrics_for_failed_run(each, is_held) if isinstance(each, Exception) else each
                 for each in outcomes
             ]
             self._found.trials += len(tables)
             self._found.client_updates += sum(int(table["client_updates"].max()) for table in tables)
             return tables
 
-        return TrialRunner(make, run_and_count, Measure(block), self._earlier)
+        return TrialRunner(make, run_and_count, TrialScorer(block), self._earlier)
 
-    def _without_result(self, error: Exception, is_held: bool) -> pd.DataFrame:
+    def _metrics_for_failed_run(self, error: Exception, is_held: bool) -> pd.DataFrame:
         """Note a failed run, and return metrics that end at once without a loss. If all have failed, raise."""
         if is_held not in self._first_rows or isinstance(error, ConfigError):
             raise error
         if not self._found.errors:
             text = "Incomplete: some runs have failed, and may be better. The same command repeats them."
-            self._found.remarks.append(f"{text} The first error:\n{error_text(error).rstrip()}")
-        self._found.errors.append(error_text(error))
+            self._found.remarks.append(f"{text} The first error:\n{format_error(error).rstrip()}")
+        self._found.errors.append(format_error(error))
         return (
             self._first_rows[is_held]
             .reindex([0, 1])
@@ -140,17 +140,17 @@ class VariantSearch:
         )
 
     @property
-    def _tuner(self) -> TrialRunner:
+    def _tuning_trial_runner(self) -> TrialRunner:
         make = functools.partial(self._for_tuning.make, self._found.chosen)
-        return self._runner(make, self._for_tuning.block)
+        return self._make_trial_runner(make, self._for_tuning.block)
 
     @property
-    def _tester(self) -> TrialRunner:
-        return self._runner(
-            functools.partial(self._experiments.until_target, self._found), self._experiments.block
+    def _test_trial_runner(self) -> TrialRunner:
+        return self._make_trial_runner(
+            functools.partial(self._experiments.make_until_target, self._found), self._experiments.block
         )
 
-    def run(self, watch: VariantWatch) -> None:
+    def run(self, watch: VariantProgressReporter) -> None:
         """Find the best settings at each value, and measure them."""
         found = self._found
         experiments = self._for_tuning
@@ -158,36 +158,36 @@ class VariantSearch:
         try:
             if experiments.is_on_grid:
                 GridSearch(RegimesResult("", experiments.block), experiments).run(
-                    found.chosen, self._tuner, watch
+                    found.chosen, self._tuning_trial_runner, watch
                 )
             else:
-                self._tune(found.chosen, watch)
+                self._tune_along_axis(found.chosen, watch)
         except KeyboardInterrupt:  # the values that are tuned have a result too
             with contextlib.suppress(KeyboardInterrupt):
                 self._test_winners()
             raise
         watch.report_phase("testing")
         self._test_winners()
-        self._note_gap()
-        self._note_lengths()
+        self._note_validation_test_gap()
+        self._note_run_length_mismatch()
 
-    def _tune(self, found: Finding, watch: VariantWatch) -> None:
+    def _tune_along_axis(self, found: Finding, watch: VariantProgressReporter) -> None:
         block = self._for_tuning.block
-        first = at_value(found.simulation, block.axis, block.values[0])
-        for value, ranked in AxisSearch(block, first, found.spaces, self._tuner).each_value(
-            watch.report_stage
-        ):
+        first = experiment_at_axis_value(found.simulation, block.axis, block.values[0])
+        for value, ranked in AxisSearch(
+            block, first, found.spaces, self._tuning_trial_runner
+        ).tune_each_value(watch.report_stage):
             best = ranked[0]
             if math.isinf(best.score):
                 found.partly[value] = math.nan, max(int(np.isfinite(trial.scores).sum()) for trial in ranked)
                 self._missed[value] = ranked
                 continue
             found.tried[value] = ranked
-            found.best[value] = self._rate_of(best), best.rounds, best.tables
+            found.best[value] = self._trial_learning_rate(best), best.rounds, best.tables
             if edges := fields_at_edge(ranked):
                 found.edges[value] = next(iter(edges.values()))
 
-    def _rate_of(self, trial: Trial) -> float:
+    def _trial_learning_rate(self, trial: Trial) -> float:
         return trial.point.get(next(filter(is_learning_rate, self._found.spaces), ""), math.nan)
 
     def _test_winners(self) -> None:
@@ -201,39 +201,45 @@ class VariantSearch:
         found.edges = found.tuning.edges
         found.partly = dict(found.tuning.partly)
         nearest = {
-            value: each for value, each in self._missed.items() if self._tuner.measure.is_on_its_way(each[0])
+            value: each
+            for value, each in self._missed.items()
+            if self._tuning_trial_runner.measure.is_short_of_target(each[0])
         }
         tried = dict(sorted((found.tuning.tried | nearest).items()))
-        winners = current_runner().each(lambda value: self._first_stable(value, tried[value]), tried)
+        winners = current_runner().each(
+            lambda value: self._best_trial_stable_on_test(value, tried[value]), tried
+        )
         for (value, ranked), tested in zip(tried.items(), winners, strict=True):
             if value in nearest and math.isinf(tested.score):
                 continue
             found.partly.pop(value, None)
             found.tried[value] = [tested, *(trial for trial in ranked if trial.point != tested.point)]
             if math.isfinite(tested.score):
-                found.best[value] = self._rate_of(tested), tested.rounds, tested.tables
+                found.best[value] = self._trial_learning_rate(tested), tested.rounds, tested.tables
             else:
-                found.partly[value] = self._rate_of(tested), int(np.isfinite(tested.scores).sum())
+                found.partly[value] = self._trial_learning_rate(tested), int(np.isfinite(tested.scores).sum())
         if missed := [f"{value:g}" for value in found.tried if value not in found.best]:
             found.remarks.append(
                 f"At {', '.join(missed)}, the chosen settings miss a result on some of the new seeds."
             )
 
-    def _first_stable(self, value: float, ranked: list[Trial]) -> Trial:
+    def _best_trial_stable_on_test(self, value: float, ranked: list[Trial]) -> Trial:
         """The best learning rate is often near divergence, and may lose on other seeds."""
         block = self._experiments.block
         first = self._found.simulation.seed
         steps = self._found.shortened.get(value)
-        usual = block.steps_at(value, self._found.simulation.local.steps) or 1
+        usual = block.local_steps_for_batch(value, self._found.simulation.local.steps) or 1
         rounds = block.max_rounds * usual // steps if steps else block.max_rounds
         tested = []
         for trial in [trial for trial in ranked if math.isfinite(trial.score)][:RESERVES] or ranked[:1]:
-            tested += self._tester.trials(value, [trial.point], range(first, first + block.seeds), rounds)
+            tested += self._test_trial_runner.trials(
+                value, [trial.point], range(first, first + block.seeds), rounds
+            )
             if not tested[-1].has_diverged:
                 return tested[-1]
         return tested[0]
 
-    def _note_gap(self) -> None:
+    def _note_validation_test_gap(self) -> None:
         """Clients' examples may be harder than the test set, as with augmented copies or noisy labels."""
         found = self._found
         held = self._found.tuning
@@ -254,14 +260,16 @@ class VariantSearch:
                 f"settings suit another one. {cure}"
             )
 
-    def _note_lengths(self) -> None:
+    def _note_run_length_mismatch(self) -> None:
         found = self._found
         block = self._experiments.block
         for value, (_, rounds_S, _) in found.best.items():
             experiment = self._experiments.make(
                 found, value, found.settings(value), found.simulation.seed, block.max_rounds
             )
-            if text := describe_misfits(experiment, rounds_S[:1], counts_rounds=block.axis != "rounds"):
+            if text := describe_length_mismatches(
+                experiment, rounds_S[:1], counts_rounds=block.axis != "rounds"
+            ):
                 how = "end" if block.target is None else "reach the target"
                 found.remarks.append(
                     f"At {value:g}, {text}, whenever the runs {how}. The result depends on that length."
@@ -276,5 +284,7 @@ class VariantSearch:
         tried = {value: found.chosen.tried[value] for value in values}
         if len(tried) > FEWEST:
             seeds = range(found.simulation.seed + block.seeds, found.simulation.seed + 2 * block.seeds)
-            tester = self._tester if found.tuning else None
-            found.laws = Laws(block, found.spaces, tried, self._tuner, seeds, tester)
+            tester = self._test_trial_runner if found.tuning else None
+            found.laws = ValidatedScalingLaws(
+                block, found.spaces, tried, self._tuning_trial_runner, seeds, tester
+            )

@@ -7,14 +7,14 @@ import math
 from raysim._core.plugin import ConfigError
 from raysim._experiment.simulation import Simulation
 from raysim._experiment.stopping import Stop
-from raysim._jobs.study.run_length import describe_misfits
+from raysim._jobs.study.run_length import describe_length_mismatches
 from raysim._report import run_scoring
 from raysim._report.targets import in_words
-from raysim._report.units import count_text, direction, label as column_label, with_unit
-from raysim.privacy.noise_calibration import plans_noise
+from raysim._report.units import direction, format_count, format_with_unit, label as column_label
+from raysim.privacy.noise_calibration import is_noise_set_by_budget
 
 from ..search.spaces import label
-from ..storage.run_records import Run, group_by_trial, nearest
+from ..storage.run_records import Run, closest_value_to_target, group_by_trial
 from ..storage.sweep_outline import SweepOutline
 from ..sweeps.definition import SweepDefinition
 from ..sweeps.run_lengths import experiment_of_run
@@ -25,7 +25,7 @@ class NoBest(ConfigError):
     """Every configuration diverged, failed, missed the target or lacks the metric."""
 
 
-class Best:
+class BestConfiguration:
     """The top-ranked configuration of a sweep, with its experiment and descriptions of its result.
 
     Args:
@@ -54,17 +54,17 @@ class Best:
         The experiment ends in the round at which the run was scored, unless the sweep ranks at a target.
         """
         experiment = experiment_of_run(self._definition, self._run.values, self._run.seed, self._run.length)
-        row = self.early_end()
-        return experiment if row is None else end_at(experiment, row)
+        row = self.early_stop_row()
+        return experiment if row is None else truncate_experiment(experiment, row)
 
-    def early_end(self) -> run_scoring.Row | None:
+    def early_stop_row(self) -> run_scoring.Row | None:
         """Return the row of metrics at which ``experiment`` must stop early; None if it runs to its usual end."""
-        if run_scoring.target_of(self._definition.block.at) or not self._rows[-1]["round"]:
+        if run_scoring.parse_metric_target(self._definition.block.at) or not self._rows[-1]["round"]:
             return None
         is_last = self._rows[-1] is self._run.rows[-1] and self._run.status == "finished"
         return None if is_last else self._rows[-1]
 
-    def describe_lengths(self) -> str:
+    def describe_length_mismatch(self) -> str:
         """Return a warning if privacy noise or a schedule was planned for more rounds than were scored; else ""."""
         at = self._definition.block.at
         if at == "best" or not self._rows or self._run.status == "stopped":
@@ -74,7 +74,7 @@ class Best:
         if done == self._definition.outline.written_rounds(self._run.values):
             return ""
         experiment = experiment_of_run(self._definition, self._run.values, self._run.seed, self._run.length)
-        text = describe_misfits(experiment, [done]) if done < experiment.rounds else ""
+        text = describe_length_mismatches(experiment, [done]) if done < experiment.rounds else ""
         return (
             text
             and f"The best value is that of round {done:,}, but {text}. The result depends on that length."
@@ -87,7 +87,8 @@ class Best:
         runs = len(self._runs)
         mean = self._row[block.metric]
         sd = self._row[f"{block.metric}_sd"]
-        head = f"Best of {count_text(self._configurations, 'configuration')} ({label(self._run.values) or 'as it is'})"
+        tried = format_count(self._configurations, "configuration")
+        head = f"Best of {tried} ({label(self._run.values) or 'as it is'})"
         head += f" by {block.which} {block.metric}: {mean:.6g}"
         if not math.isnan(sd):
             head += f" ± {sd:.3g}"
@@ -113,9 +114,8 @@ class Best:
         first = self._rows[0]["round"]
         last = self._rows[-1]["round"]
         rounds = f"in round {last}" if first == last else f"as the mean of rounds {first} to {last}"
-        sentence = (
-            f"This file has seed {run.seed}, and gives {run_scoring.mean_of(self._rows, metric):.6g} {rounds}"
-        )
+        mean_value = run_scoring.finite_column_mean(self._rows, metric)
+        sentence = f"This file has seed {run.seed}, and gives {mean_value:.6g} {rounds}"
         if run.device == "cuda":
             return [f"{sentence}, but for the rounding of a GPU, which training can amplify."]
         if run.history:  # only a trial of Ray Tune that trains alone has one
@@ -123,9 +123,9 @@ class Best:
         return [f"{sentence}, but for the rounding of vectorised runs, which training can amplify."]
 
 
-def end_at(experiment: Simulation, row: run_scoring.Row) -> Simulation:
+def truncate_experiment(experiment: Simulation, row: run_scoring.Row) -> Simulation:
     """Return a copy of an experiment that trains identically, but stops at the given row of its metrics."""
-    if plans_noise(experiment):  # with fewer rounds, the privacy noise would be calibrated lower
+    if is_noise_set_by_budget(experiment):  # with fewer rounds, the privacy noise would be calibrated lower
         return experiment.replaced(stop=(*experiment.stop, Stop(client_updates=row["client_updates"])))
     return experiment.replaced(rounds=min(experiment.rounds, int(row["round"])))
 
@@ -134,17 +134,17 @@ def why_no_best(runs: list[Run], outline: SweepOutline, where: str = "sweep.at")
     """Explain why no configuration is the best, and what to try; ``where`` is the field with the target or budget."""
     block = outline.block
     ended = [run for run in runs if run.status_at(block.at) in ("finished", "stopped")]
-    if ended and (target := run_scoring.target_of(block.at)):
+    if ended and (target := run_scoring.parse_metric_target(block.at)):
         if any(math.isfinite(run.value(block.metric, outline.mode, block.at)) for run in ended):
             return f"Some seeds reached {in_words(target)}, but other seeds of those settings diverged or failed."
         [metric] = target
         best = max if direction(metric) == "max" else min
-        values = [value for run in ended if math.isfinite(value := nearest(run.rows, target))]
-        closest = f", the best was {with_unit(metric, best(values))}" if values else ""
+        values = [value for run in ended if math.isfinite(value := closest_value_to_target(run.rows, target))]
+        closest = f", the best was {format_with_unit(metric, best(values))}" if values else ""
         return f"No run reached {in_words(target)}{closest}. Raise rounds, or choose an easier target in {where}."
-    if ended and (budget := run_scoring.budget_of(block.at)):
+    if ended and (budget := run_scoring.parse_cost_budget(block.at)):
         return (
-            f"No configuration was measured within {ranking.budget_in_words(budget)} with all its seeds. Raise the "
+            f"No configuration was measured within {ranking.format_budget(budget)} with all its seeds. Raise the "
             f"budget in {where}, or evaluate more often."
         )
     if ended and not any(math.isfinite(run.value(block.metric, outline.mode, block.at)) for run in ended):

@@ -12,14 +12,14 @@ import pandas as pd
 from matplotlib.collections import LineCollection
 from matplotlib.patheffects import withStroke
 
-from raysim._experiment.config.fields import value_text
+from raysim._experiment.config.fields import format_field_value
 from raysim._report import plots
 from raysim._report.field_labels import field_labels
-from raysim._report.figures.axis_range import ON_AN_AXIS, GoodRange, ink_on
+from raysim._report.figures.axis_range import ON_AN_AXIS, RangeWithoutOutliers, readable_text_colour
 from raysim._report.figures.legends import add_legend
 from raysim._report.notebook_figure import Figure
-from raysim._report.plots import literal
-from raysim._report.units import axis_label, is_loss, scale, with_unit
+from raysim._report.plots import escape_for_matplotlib
+from raysim._report.units import axis_label, format_with_unit, is_loss_column, scale
 
 from ..search.spaces import Listed
 from . import table as tables
@@ -31,7 +31,7 @@ if TYPE_CHECKING:
     from ..storage.sweep_outline import SweepOutline
 
 
-class Drawing:
+class SweepPlotter:
     """Shared state and helpers for a sweep's figures: values in one unit, lines with bands, and axes.
 
     Args:
@@ -46,11 +46,13 @@ class Drawing:
         self.table = tables.summary_table(runs, outline)
         for field in outline.spaces:
             if not self.numeric(field):  # pandas would leave null out of groups
-                self.table[field] = [value_text(value) for value in self.table[field]]
-        self.names = {field: literal(words) for field, words in field_labels(outline.spaces).items()}
+                self.table[field] = [format_field_value(value) for value in self.table[field]]
+        self.names = {
+            field: escape_for_matplotlib(words) for field, words in field_labels(outline.spaces).items()
+        }
         means = self.table[self.metric]
         mode = outline.mode
-        self.divisor, unit = scale(self.metric, GoodRange.of(means, mode, ON_AN_AXIS).largest)
+        self.divisor, unit = scale(self.metric, RangeWithoutOutliers.of(means, mode, ON_AN_AXIS).largest)
         at = outline.block.which
         self.label = f"{at} {axis_label(self.metric, unit)}"
         values: dict[int, list[float]] = {}
@@ -61,23 +63,27 @@ class Drawing:
         self.table["_mean"] = means / self.divisor
         for name, end in (("_low", min), ("_high", max)):
             self.table[name] = [end(values[trial]) for trial in self.table["trial"]]
-        cap = self._cap() / self.divisor
-        self.in_colours = GoodRange.of(self.table["_mean"], mode, cap=cap)
-        self.on_axis = GoodRange.of(self.table["_mean"], mode, ON_AN_AXIS, cap)
-        self.ends = self._ends()
+        cap = self._max_plotted_loss() / self.divisor
+        self.in_colours = RangeWithoutOutliers.of(self.table["_mean"], mode, cap=cap)
+        self.on_axis = RangeWithoutOutliers.of(self.table["_mean"], mode, ON_AN_AXIS, cap)
+        self.ends = self._clipping_limits()
         self.table["_height"] = self.table["_mean"].clip(*self.ends)
         self.off = (self.table["_mean"] < self.ends[0]) | (self.table["_mean"] > self.ends[1])
         self.missed = self.table.get("missed", 0) == self.table["runs"]
         self.unranked = self.table[self.metric].isna()
         self.unmeasured = self.unranked & ~self.missed & (self.table["diverged"] + self.table["failed"] == 0)
 
-    def _cap(self) -> float:
+    def _max_plotted_loss(self) -> float:
         """The largest loss to draw: twice that before training."""
         start = [run.rows[0].get(self.metric, math.nan) for run in self.runs if run.rows]
         start = [value for value in start if math.isfinite(value) and value > 0]
-        return 2 * max(start) if start and is_loss(self.metric) and self.outline.mode == "min" else math.inf
+        return (
+            2 * max(start)
+            if start and is_loss_column(self.metric) and self.outline.mode == "min"
+            else math.inf
+        )
 
-    def _ends(self) -> tuple[float, float]:
+    def _clipping_limits(self) -> tuple[float, float]:
         """The heights at which worse values are drawn: a little beyond the good configurations and their seeds."""
         shown = self.on_axis
         if not (shown.below or shown.above):
@@ -93,9 +99,11 @@ class Drawing:
     def describe_best(self, best: Any) -> str:
         """Return the values and the result of the best configuration."""
         labels = field_labels(self.outline.spaces)
-        values = ", ".join(f"{words} = {value_text(best[field])}" for field, words in labels.items())
+        values = ", ".join(f"{words} = {format_field_value(best[field])}" for field, words in labels.items())
         title = "tied for best" if bool(best["tied"]) else "best"
-        return literal(f"{title}: {values}, {with_unit(self.metric, best[self.metric])}", 300)
+        return escape_for_matplotlib(
+            f"{title}: {values}, {format_with_unit(self.metric, best[self.metric])}", 300
+        )
 
     def value(self, run: Run) -> float:
         """Return the value of a run in the figure's unit."""
@@ -105,7 +113,7 @@ class Drawing:
         """Return whether the values of a field are numbers."""
         return pd.api.types.is_numeric_dtype(self.table[field]) and self.table[field].dtype != bool
 
-    def to_axis(self, field: str) -> Any:
+    def value_to_position_map(self, field: str) -> Any:
         """Return a function from values of a field to positions on its axis."""
         if self.numeric(field):
             return lambda values: np.asarray(values, np.float64)
@@ -114,7 +122,7 @@ class Drawing:
 
     def draw_series(self, panel: Any, table: pd.DataFrame, field: str, i: int, name: str = "") -> None:
         """Draw a line with its band; hollow points were stopped by the scheduler, crosses have no value."""
-        place = self.to_axis(field)
+        place = self.value_to_position_map(field)
         colour = plots.COLOURS[i % len(plots.COLOURS)]
         table = table.iloc[np.argsort(place(table[field]), kind="stable")]
         stable = table[np.isfinite(table["_mean"])]
@@ -139,11 +147,11 @@ class Drawing:
             markersize=4,
             zorder=3,
         )
-        self.mark_bad(panel, table, field, colour)
+        self.mark_clipped_and_missing(panel, table, field, colour)
 
-    def mark_bad(self, panel: Any, table: pd.DataFrame, field: str, colour: str) -> None:
+    def mark_clipped_and_missing(self, panel: Any, table: pd.DataFrame, field: str, colour: str) -> None:
         """Draw at the bad end of the axis: triangles for values beyond it, and crosses where there is no value."""
-        place = self.to_axis(field)
+        place = self.value_to_position_map(field)
         off = table[self.off.loc[table.index]]
         unranked = table[self.unranked.loc[table.index]]
         tip = "^" if self.outline.mode == "min" else "v"
@@ -157,12 +165,12 @@ class Drawing:
             first = place(unranked[field]).min()
             is_leftmost = first == place(self.table[field]).min()
             panel.annotate(
-                self.fate(unranked), (first, y[0]), (8 if is_leftmost else -8, 0), xycoords=at,
+                self.why_unranked(unranked), (first, y[0]), (8 if is_leftmost else -8, 0), xycoords=at,
                 textcoords="offset points", ha="left" if is_leftmost else "right",
                 va="center", fontsize="small", color="0.3",
             )  # fmt: skip
 
-    def fate(self, unranked: Any) -> str:
+    def why_unranked(self, unranked: Any) -> str:
         """Return the reason why configurations have no value, such as "diverged or target missed"."""
         words = {
             "diverged": unranked["diverged"],
@@ -174,7 +182,7 @@ class Drawing:
 
     def format_axes(self, panel: Any, field: str) -> None:
         """Set labels, scales and grid."""
-        panel.set(xlabel=self.names[field], ylabel=literal(self.label))
+        panel.set(xlabel=self.names[field], ylabel=escape_for_matplotlib(self.label))
         if self.on_axis.log:
             plots.make_logarithmic(panel, math.log10(self.on_axis.high) - math.log10(self.on_axis.low))
         if self.off.any():
@@ -183,10 +191,10 @@ class Drawing:
             panel.set_title(f"{note}, beyond the axis", loc="right", fontsize="small", color="0.4")
         if not self.numeric(field):
             order = list(dict.fromkeys(self.table.sort_values("trial")[field].astype(str)))
-            words = [literal(value, 40) for value in order]
+            words = [escape_for_matplotlib(value, 40) for value in order]
             panel.set_xticks(range(len(order)), words, rotation=25, ha="right", rotation_mode="anchor")
         self.scale_axis(panel, field, "x")
-        quiet(panel)
+        draw_light_grid(panel)
 
     def is_logarithmic(self, field: str) -> bool:
         """Return whether a field's space is logarithmic, or lists 0 beside numbers of several decades."""
@@ -203,14 +211,14 @@ class Drawing:
     def scale_axis(self, panel: Any, field: str, axis: Literal["x", "y"]) -> None:
         """Give the axis of a field its scale."""
         if self.is_logarithmic(field):
-            plots.make_logarithmic_with_zero(panel, self.table[field].to_numpy(np.float64), axis)
+            plots.set_log_scale_with_zero(panel, self.table[field].to_numpy(np.float64), axis)
 
     def mark_best(self, panel: Any, field: str, worded: bool = True) -> None:
         """Mark the best configuration with a ring, and with ``worded`` describe it."""
         best = self.table.iloc[0]
         if not math.isfinite(best["_mean"]):
             return
-        x = self.to_axis(field)([best[field]])[0]
+        x = self.value_to_position_map(field)([best[field]])[0]
         panel.plot(
             [x], [best["_height"]], "o", color="black", markersize=10, markerfacecolor="none", zorder=4
         )
@@ -234,7 +242,7 @@ class Drawing:
         return out
 
 
-def quiet(panel: Any) -> None:
+def draw_light_grid(panel: Any) -> None:
     """Draw a light grid and no box."""
     panel.grid(color="0.9", linewidth=0.8)
     panel.set_axisbelow(True)
@@ -256,10 +264,10 @@ def figure(runs: list[Run], outline: SweepOutline) -> Figure:
     Returns:
         A figure without a window.
     """
-    drawing = Drawing(runs, outline)
+    drawing = SweepPlotter(runs, outline)
     fields = list(outline.spaces)
     if len(fields) == 1:
-        return _line(drawing, fields[0])
+        return _draw_line_plot(drawing, fields[0])
     if len(fields) == 2:
         if all(isinstance(outline.spaces[field], Listed) for field in fields):
             return _draw_heat_map(drawing, fields)
@@ -267,11 +275,11 @@ def figure(runs: list[Run], outline: SweepOutline) -> Figure:
         if not listed:
             return _draw_scatter(drawing, fields)
         if drawing.table[listed[0]].nunique() <= MAX_LINES:
-            return _lines(drawing, next(f for f in fields if f not in listed), listed[0])
+            return _draw_grouped_line_plot(drawing, next(f for f in fields if f not in listed), listed[0])
     return _draw_small_multiples(drawing, fields)
 
 
-def _line(drawing: Drawing, field: str) -> Figure:
+def _draw_line_plot(drawing: SweepPlotter, field: str) -> Figure:
     """The mean over one field, with a band from the smallest to the largest seed."""
     out = Figure(figsize=(6.4, 4.2), layout="constrained")
     panel = out.subplots()
@@ -281,26 +289,28 @@ def _line(drawing: Drawing, field: str) -> Figure:
     return drawing.add_title(out)
 
 
-def _lines(drawing: Drawing, field: str, by: str) -> Figure:
+def _draw_grouped_line_plot(drawing: SweepPlotter, field: str, by: str) -> Figure:
     """A line over one field for each value of another."""
     out = Figure(figsize=(6.8, 4.2), layout="constrained")
     panel = out.subplots()
     for i, (value, part) in enumerate(drawing.table.groupby(by, sort=True)):
-        drawing.draw_series(panel, part, field, i, f"{drawing.names[by]} = {literal(value_text(value))}")
+        drawing.draw_series(
+            panel, part, field, i, f"{drawing.names[by]} = {escape_for_matplotlib(format_field_value(value))}"
+        )
     drawing.format_axes(panel, field)
     add_legend(out, *panel.get_legend_handles_labels())
     return drawing.add_title(out)
 
 
-def _draw_small_multiples(drawing: Drawing, fields: list[str]) -> Figure:
+def _draw_small_multiples(drawing: SweepPlotter, fields: list[str]) -> Figure:
     """A panel for each field with all configurations, and a line through the best of each value."""
     out = Figure(figsize=(1.0 + 3.6 * len(fields), 3.9), layout="constrained")
     panels = out.subplots(1, len(fields), squeeze=False, sharey=True)[0]
     for panel, field in zip(panels, fields, strict=True):
-        place = drawing.to_axis(field)
+        place = drawing.value_to_position_map(field)
         stable = drawing.table[~drawing.unranked & np.isfinite(drawing.table["_mean"])]
         panel.plot(place(stable[field]), stable["_height"], "o", color="0.75", markersize=4)
-        drawing.mark_bad(panel, drawing.table, field, "0.6")
+        drawing.mark_clipped_and_missing(panel, drawing.table, field, "0.6")
         best = stable.groupby(field)["_height"].agg("min" if drawing.outline.mode == "min" else "max")
         # Otherwise the line would go through every point.
         if drawing.table[field].nunique() < len(drawing.table):
@@ -311,14 +321,14 @@ def _draw_small_multiples(drawing: Drawing, fields: list[str]) -> Figure:
     return drawing.add_title(out)
 
 
-def _draw_heat_map(drawing: Drawing, fields: list[str]) -> Figure:
+def _draw_heat_map(drawing: SweepPlotter, fields: list[str]) -> Figure:
     """A heat map of the means; bright is good, and grey cells diverged or missed the target."""
     x, y = (
         sorted(fields, key=lambda f: not drawing.numeric(f))
         if len(set(map(drawing.numeric, fields))) > 1
         else fields
     )
-    order = {field: _order(drawing, field) for field in (x, y)}
+    order = {field: _listed_value_order(drawing, field) for field in (x, y)}
     fate = drawing.unranked.astype(int) + drawing.missed + 2 * drawing.unmeasured  # positions in _FATES
     fate = fate.mask((fate == 0) & (drawing.table["stopped"] > 0), _FATES.index("stopped"))
     grids = [
@@ -326,7 +336,10 @@ def _draw_heat_map(drawing: Drawing, fields: list[str]) -> Figure:
         for v in ("_mean", "_lost")
     ]
     mean, unranked = (
-        g.reindex(index=_present_in(order[y], g.index), columns=_present_in(order[x], g.columns))
+        g.reindex(
+            index=_filter_present_values(order[y], g.index),
+            columns=_filter_present_values(order[x], g.columns),
+        )
         for g in grids
     )
     width = 2.6 + 0.62 * mean.shape[1]
@@ -335,14 +348,18 @@ def _draw_heat_map(drawing: Drawing, fields: list[str]) -> Figure:
     panel = out.subplots()
     image = _draw_cells(drawing, panel, mean, unranked)
     panel.set(xlabel=drawing.names[x], ylabel=drawing.names[y])
-    panel.set_xticks(range(mean.shape[1]), [literal(value_text(v), 40) for v in mean.columns])
-    panel.set_yticks(range(mean.shape[0]), [literal(value_text(v), 40) for v in mean.index])
+    panel.set_xticks(
+        range(mean.shape[1]), [escape_for_matplotlib(format_field_value(v), 40) for v in mean.columns]
+    )
+    panel.set_yticks(
+        range(mean.shape[0]), [escape_for_matplotlib(format_field_value(v), 40) for v in mean.index]
+    )
     panel.tick_params(length=0)
-    drawing.in_colours.add_colour_bar(image, panel, literal(drawing.label))
+    drawing.in_colours.add_colour_bar(image, panel, escape_for_matplotlib(drawing.label))
     return drawing.add_title(out)
 
 
-def _draw_cells(drawing: Drawing, panel: Any, mean: pd.DataFrame, unranked: pd.DataFrame) -> Any:
+def _draw_cells(drawing: SweepPlotter, panel: Any, mean: pd.DataFrame, unranked: pd.DataFrame) -> Any:
     """Draw the cells of a heat map, with their numbers if there are few."""
     values = np.ma.masked_invalid(mean.to_numpy(np.float64))
     panel.set_facecolor("0.85")
@@ -353,14 +370,14 @@ def _draw_cells(drawing: Drawing, panel: Any, mean: pd.DataFrame, unranked: pd.D
     best = drawing.table["_mean"].iloc[0]
     for (i, j), value in np.ndenumerate(values.filled(math.nan)):
         fate = int(np.nan_to_num(unranked.to_numpy(np.float64)[i, j]))
-        text = drawing.in_colours.cell_text(value) if math.isfinite(value) else _FATES[fate]
+        text = drawing.in_colours.format_cell_value(value) if math.isfinite(value) else _FATES[fate]
         text += "\nstopped" if _FATES[fate] == "stopped" else ""
-        look = {"color": ink_on(image, value), "size": 8 if math.isfinite(value) else 6}
+        look = {"color": readable_text_colour(image, value), "size": 8 if math.isfinite(value) else 6}
         panel.text(j, i, text, ha="center", va="center", weight="bold" if value == best else "normal", **look)
     return image
 
 
-def _draw_scatter(drawing: Drawing, fields: list[str]) -> Figure:
+def _draw_scatter(drawing: SweepPlotter, fields: list[str]) -> Figure:
     """Each configuration as a point in two fields, with its mean as colour."""
     out = Figure(figsize=(6.4, 4.6), layout="constrained")
     panel = out.subplots()
@@ -370,21 +387,21 @@ def _draw_scatter(drawing: Drawing, fields: list[str]) -> Figure:
     points = panel.scatter(stable[x], stable[y], s=60, **look)
     gone = drawing.table[drawing.unranked]
     if len(gone):
-        panel.plot(gone[x], gone[y], "X", color="0.5", markersize=8, label=drawing.fate(gone))
+        panel.plot(gone[x], gone[y], "X", color="0.5", markersize=8, label=drawing.why_unranked(gone))
         add_legend(out, *panel.get_legend_handles_labels())
     panel.set(xlabel=drawing.names[x], ylabel=drawing.names[y])
     drawing.scale_axis(panel, x, "x")
     drawing.scale_axis(panel, y, "y")
-    quiet(panel)
-    drawing.in_colours.add_colour_bar(points, panel, literal(drawing.label))
+    draw_light_grid(panel)
+    drawing.in_colours.add_colour_bar(points, panel, escape_for_matplotlib(drawing.label))
     return drawing.add_title(out)
 
 
-def _present_in(order: list[Any], there: Any) -> list[Any]:
+def _filter_present_values(order: list[Any], there: Any) -> list[Any]:
     return [value for value in order if value in list(there)]
 
 
-def _order(drawing: Drawing, field: str) -> list[Any]:
+def _listed_value_order(drawing: SweepPlotter, field: str) -> list[Any]:
     """Return the listed values of a field as the drawing's table has them."""
     there = dict(zip(drawing.table["trial"], drawing.table[field], strict=True))
     drawn = {json.dumps(run.values[field]): there[run.trial] for run in drawing.runs}
@@ -409,13 +426,15 @@ def parallel_coordinates(runs: list[Run], outline: SweepOutline) -> Figure:
     Returns:
         A figure without a window.
     """
-    drawing = Drawing(runs, outline)
+    drawing = SweepPlotter(runs, outline)
     fields = list(outline.spaces)
     out = Figure(figsize=(2.4 + 1.7 * len(fields), 4.5), layout="constrained")
     panel = out.subplots()
     panel.set(xlim=(-0.1, len(fields) - 0.9), ylim=(0, 1), yticks=[])
-    axes = [_axis(drawing, panel, field) for field in fields]
-    heights = np.stack([_heights(drawing, *pair) for pair in zip(axes, fields, strict=True)], 1)
+    axes = [_add_parallel_axis(drawing, panel, field) for field in fields]
+    heights = np.stack(
+        [_parallel_axis_positions(drawing, *pair) for pair in zip(axes, fields, strict=True)], 1
+    )
     lines = np.stack([np.broadcast_to(np.arange(len(fields)), heights.shape), heights], 2)
     stable = (~drawing.unranked & np.isfinite(drawing.table["_mean"])).to_numpy()
     if not stable.all():
@@ -424,7 +443,7 @@ def parallel_coordinates(runs: list[Run], outline: SweepOutline) -> Figure:
         unranked = LineCollection(list(lines[~stable]), colors="0.8", linewidths=1, label=fate)
         panel.add_collection(unranked)
     if stable.any():
-        _draw_stable(drawing, panel, lines, np.flatnonzero(stable))
+        _draw_ranked_configs(drawing, panel, lines, np.flatnonzero(stable))
     panel.set_xticks(range(len(fields)), [textwrap.fill(drawing.names[field], _LETTERS) for field in fields])
     panel.tick_params(length=0, labeltop=True, labelbottom=False)
     panel.spines[:].set_visible(False)
@@ -432,7 +451,7 @@ def parallel_coordinates(runs: list[Run], outline: SweepOutline) -> Figure:
     return drawing.add_title(out)
 
 
-def _draw_stable(drawing: Drawing, panel: Axes, lines: np.ndarray, order: np.ndarray) -> None:
+def _draw_ranked_configs(drawing: SweepPlotter, panel: Axes, lines: np.ndarray, order: np.ndarray) -> None:
     """Draw the configurations that have a mean; ``order`` lists the best first."""
     values = drawing.table["_mean"].to_numpy(np.float64)
     best = drawing.table.iloc[order[0]]
@@ -444,13 +463,13 @@ def _draw_stable(drawing: Drawing, panel: Axes, lines: np.ndarray, order: np.nda
     panel.plot(
         *lines[order[0]].T, color=colour, linewidth=2.5, path_effects=rim, label=drawing.describe_best(best)
     )
-    drawing.in_colours.add_colour_bar(drawn, panel, literal(drawing.label), pad=0.02)
+    drawing.in_colours.add_colour_bar(drawn, panel, escape_for_matplotlib(drawing.label), pad=0.02)
 
 
-def _axis(drawing: Drawing, panel: Axes, field: str) -> Axes:
+def _add_parallel_axis(drawing: SweepPlotter, panel: Axes, field: str) -> Axes:
     fields = list(drawing.outline.spaces)
     axis = panel.twinx()
-    place = drawing.to_axis(field)
+    place = drawing.value_to_position_map(field)
     values = place(drawing.table[field])
     low = float(np.nanmin(values))
     high = float(np.nanmax(values))
@@ -465,7 +484,10 @@ def _axis(drawing: Drawing, panel: Axes, field: str) -> Axes:
     if len(different) <= (_TICKS if is_listed else 2) or not drawing.numeric(field):
         axis.set_yticks(
             place(different),
-            [f"{v:g}" if drawing.numeric(field) else literal(_short(str(v))) for v in different],
+            [
+                f"{v:g}" if drawing.numeric(field) else escape_for_matplotlib(_shorten_label(str(v)))
+                for v in different
+            ],
         )
         axis.set_yticks([], minor=True)
     axis.spines[["top", "bottom", "right"]].set_visible(False)
@@ -476,9 +498,9 @@ def _axis(drawing: Drawing, panel: Axes, field: str) -> Axes:
     return axis
 
 
-def _heights(drawing: Drawing, axis: Axes, field: str) -> np.ndarray:
+def _parallel_axis_positions(drawing: SweepPlotter, axis: Axes, field: str) -> np.ndarray:
     """Heights, 0 to 1, at which lines cross an axis; those with the same value are spread, better ones above."""
-    values = drawing.to_axis(field)(drawing.table[field])
+    values = drawing.value_to_position_map(field)(drawing.table[field])
     to_height = axis.transScale + axis.transLimits
     height = pd.Series(to_height.transform(np.stack([np.zeros_like(values), values], 1))[:, 1]).round(9)
     alike = height.map(height.value_counts())
@@ -487,7 +509,7 @@ def _heights(drawing: Drawing, axis: Axes, field: str) -> np.ndarray:
     return np.where(alike > 1, height + room * (1 - 2 * share), height)
 
 
-def _short(words: str) -> str:
+def _shorten_label(words: str) -> str:
     """Shorten text to fit between two axes."""
     half = _LETTERS // 2
     return words if len(words) <= _LETTERS else f"{words[:half]}…{words[-half:]}"

@@ -7,22 +7,22 @@ from pathlib import Path
 
 from raysim._core.plugin import ConfigError
 from raysim._experiment.storage import file_io
-from raysim._jobs.study.run_folders import TUNING, inside
+from raysim._jobs.study.run_folders import TUNING, run_folder_in_study
 from raysim._jobs.study.stored_study import report_stored_runs
-from raysim._jobs.study.verdict import quote_few
+from raysim._jobs.study.verdict import quote_first_names
 from raysim._report.job_report import JobReport
 
 from ..legacy.sweeps import warn_of_wrong_table
-from ..regimes.regimes_report import report_stored_files
+from ..regimes.regimes_report import report_from_stored_files
 from ..storage.sweep_folder import VARIANTS, Folder
 from ..storage.sweep_outline import SweepOutline
 from ..sweeps.single_sweep import Sweep
 from ..variants.variant_sweep import VariantSweep, read_variants
 
 
-def build_from_runs(place: Path | str) -> JobReport | None:
+def build_report_from_folder(place: Path | str) -> JobReport | None:
     """Return the report of the job in a folder; None if it holds none."""
-    names = file_io.entries(place)
+    names = file_io.list_folder(place)
     if Folder(place).exists:
         return _read_sweep(place).report()
     if VARIANTS in names:
@@ -30,8 +30,8 @@ def build_from_runs(place: Path | str) -> JobReport | None:
         report = sweep.report()
         return replace(report, cautions=(*cautions, *report.cautions))
     if "tried" in names or "regimes.json" in names:
-        return report_stored_files(place)
-    if VARIANTS in file_io.entries(inside(place, TUNING)):
+        return report_from_stored_files(place)
+    if VARIANTS in file_io.list_folder(run_folder_in_study(place, TUNING)):
         return _report_tuned_study(place)
     return report_stored_runs(place)
 
@@ -51,16 +51,16 @@ def _read_variants(place: Path | str) -> tuple[VariantSweep, list[str]]:
     unread = []
     for label, folder in folders.items():
         try:
-            variants[label] = _read_sweep(inside(place, folder))
+            variants[label] = _read_sweep(run_folder_in_study(place, folder))
         except ConfigError:
             unread.append(label)
     sweep = VariantSweep(name, {label: each.outline for label, each in variants.items()}, place)
     sweep.variants = variants
-    return sweep, [f"The trials of {quote_few(unread)} are missing or damaged."] if unread else []
+    return sweep, [f"The trials of {quote_first_names(unread)} are missing or damaged."] if unread else []
 
 
 def _report_tuned_study(place: Path | str) -> JobReport | None:
-    sweep, cautions = _read_variants(inside(place, TUNING))
+    sweep, cautions = _read_variants(run_folder_in_study(place, TUNING))
     report = report_stored_runs(place, tuned_name=sweep.name)
     if report is None or not sweep.runs:
         return report

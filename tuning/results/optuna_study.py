@@ -12,7 +12,7 @@ from optuna.distributions import BaseDistribution, CategoricalDistribution, Floa
 from optuna.trial import TrialState
 
 from raysim._core.plugin import ConfigError
-from raysim._experiment.config.fields import value_text
+from raysim._experiment.config.fields import format_field_value
 from raysim._report.units import better
 
 from ..search.spaces import Listed, Space
@@ -25,12 +25,12 @@ if TYPE_CHECKING:
 _HOW = "a mapping, such as metrics={'score': 'max'}"
 
 
-def distributions_of(spaces: Mapping[str, Space]) -> dict[str, BaseDistribution]:
+def to_optuna_distributions(spaces: Mapping[str, Space]) -> dict[str, BaseDistribution]:
     """Return the spaces for a search. Listed values are drawn by position: to Optuna, 1, 1.0 and True are the same."""
-    return {path: _distribution(space) for path, space in spaces.items()}
+    return {path: _space_to_distribution(space) for path, space in spaces.items()}
 
 
-def _distribution(space: Space) -> BaseDistribution:
+def _space_to_distribution(space: Space) -> BaseDistribution:
     if isinstance(space, Listed):
         return CategoricalDistribution(range(len(space.values)))
     if space.whole:
@@ -38,8 +38,8 @@ def _distribution(space: Space) -> BaseDistribution:
     return FloatDistribution(space.low, space.high, log=space.log)
 
 
-def as_parameters(spaces: Mapping[str, Space], point: dict[str, Any]) -> dict[str, Any]:
-    """Return a configuration as parameters of ``distributions_of``."""
+def to_optuna_params(spaces: Mapping[str, Space], point: dict[str, Any]) -> dict[str, Any]:
+    """Return a configuration as parameters of ``to_optuna_distributions``."""
 
     def position(space: Listed, value: Any) -> int:
         return [json.dumps(each) for each in space.values].index(json.dumps(value))
@@ -49,7 +49,7 @@ def as_parameters(spaces: Mapping[str, Space], point: dict[str, Any]) -> dict[st
     }
 
 
-def as_study(
+def to_optuna_study(
     runs: list[Run], outline: SweepOutline, metrics: Sequence[str] | Mapping[str, str] | str | None
 ) -> optuna.Study:
     """Return a study with a trial for each configuration; see ``Sweep.to_optuna``."""
@@ -75,13 +75,13 @@ def as_study(
     # A value that only diverges, however far away, would make all others look alike.
     for group in (list(filter(is_whole, rows)), [row for row in rows if not is_whole(row)]):
         tried = {
-            path: _distribution_of(space, [points[row["trial"]][path] for row in group])
+            path: _distribution_covering(space, [points[row["trial"]][path] for row in group])
             for path, space in outline.spaces.items()
             if group
         }
         for row in group:
             params = {
-                path: value_text(value) if isinstance(tried[path], CategoricalDistribution) else value
+                path: format_field_value(value) if isinstance(tried[path], CategoricalDistribution) else value
                 for path, value in points[row["trial"]].items()
             }
             state = TrialState.PRUNED if row["stopped"] else TrialState.FAIL
@@ -94,10 +94,10 @@ def as_study(
     return study
 
 
-def _distribution_of(space: Space, values: list[Any]) -> BaseDistribution:
+def _distribution_covering(space: Space, values: list[Any]) -> BaseDistribution:
     """A distribution that holds the values, which an adaptive search may have taken from outside the space."""
     if not all(type(value) in (int, float) for value in values):
-        return CategoricalDistribution(list(dict.fromkeys(map(value_text, values))))
+        return CategoricalDistribution(list(dict.fromkeys(map(format_field_value, values))))
     low = min(values)
     high = max(values)
     kind = IntDistribution if all(type(value) is int for value in values) else FloatDistribution

@@ -9,11 +9,11 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from raysim._coordinator.listeners.logger_listener import configuration, open_loggers
+from raysim._coordinator.listeners.logger_listener import flat_config_for_loggers, open_loggers
 from raysim._jobs.event_reporting import notify, report, report_warning
 from raysim._report import units
 from raysim._report.job_events import Advanced, PhaseChanged, Planned, Ranked, RunsEnded
-from raysim._report.run_scoring import target_of
+from raysim._report.run_scoring import parse_metric_target
 from raysim.loggers.logger import RunInfo
 
 from ..search import spaces
@@ -27,7 +27,7 @@ if TYPE_CHECKING:
 _PAUSE = 0.2  # seconds between reports on runs in progress
 
 
-class Watch:
+class SweepProgressReporter:
     """Turns what happens in a sweep into events; a context manager around its training.
 
     Args:
@@ -50,8 +50,8 @@ class Watch:
         self._best: int | None = None
         self._reasons: set[str] = set()
 
-    def __enter__(self) -> Watch:
-        self._advise()
+    def __enter__(self) -> SweepProgressReporter:
+        self._advise_on_target_ranking()
         self.report_stage()
         return self
 
@@ -60,10 +60,10 @@ class Watch:
             report(Planned(self._name, 0))
             report(PhaseChanged(self._name, ""))
 
-    def _advise(self) -> None:
+    def _advise_on_target_ranking(self) -> None:
         """Advise on comparing runs that end at a target, whose last values differ only by chance."""
         target = next((rule.target for rule in self.definition.base.stop if rule.target), None)
-        if target and not target_of(self.definition.block.at):
+        if target and not parse_metric_target(self.definition.block.at):
             wanted = ", ".join(f"{metric}: {value:g}" for metric, value in target.items())
             notify(
                 f"Runs end at {{{wanted}}}, so their last {self.definition.block.metric} says little. To rank by "
@@ -72,19 +72,19 @@ class Watch:
                 f"{{{wanted}}}."
             )
 
-    def report_stored(self) -> None:
+    def report_stored_runs(self) -> None:
         """Report the runs that the sweep begins with, and those to come. Failed ones run again."""
         report(
             RunsEnded(self._name, "reused", runs=self._add([r for r in self.runs if r.status != "failed"]))
         )
-        self._report_plan()
+        self._report_planned_runs()
 
     def report_stage(self) -> None:
         """Report that a stage of the search begins."""
-        self._report_plan()
+        self._report_planned_runs()
         report(PhaseChanged(self._name, self.search.phase))
 
-    def _report_plan(self) -> None:
+    def _report_planned_runs(self) -> None:
         is_open = self.definition.block.is_open_ended and not self.search.has_ended
         report(Planned(self._name, max(0, self.search.expected_total - self._ended), is_estimate=is_open))
 
@@ -98,7 +98,7 @@ class Watch:
         """Report the end of a trial."""
         self.report_progress(name, 0.0)
 
-    def report_end(self, run: Run, more: int = 0, is_reused: bool = False) -> None:
+    def report_run_end(self, run: Run, more: int = 0, is_reused: bool = False) -> None:
         """Report a run that has ended; ``more`` of its stack follow."""
         text = ", ".join(filter(None, (self.label, tables.line(run, self.definition, self._reasons))))
         if run.status == "failed":
@@ -114,7 +114,9 @@ class Watch:
             self._trials.setdefault(run.trial, {})[run.seed] = run
         changed = {run.trial for run in runs}
         for trial in changed:
-            self._ranks[trial] = tables.rank_trial(list(self._trials[trial].values()), self._outline)
+            self._ranks[trial] = tables.trial_sort_key_and_mean(
+                list(self._trials[trial].values()), self._outline
+            )
         # Comparing thousands of trials after every run would hold up the job.
         rivals = self._ranks if self._best is None or self._best in changed else [self._best, *changed]
         if rivals:
@@ -128,7 +130,7 @@ class Watch:
 
 @contextmanager
 def log_runs(
-    watch: Watch, folder: Path | str | None, keep: Callable[..., None]
+    watch: SweepProgressReporter, folder: Path | str | None, keep: Callable[..., None]
 ) -> Iterator[Callable[..., None]]:
     """Also send runs to the sweep's loggers: a parent run for the sweep, and a child run for each trial.
 
@@ -151,7 +153,7 @@ def log_runs(
         yield keep
         return
     with open_loggers(
-        definition.name, configuration(recorded_text(definition)), folder, report_warning
+        definition.name, flat_config_for_loggers(recorded_text(definition)), folder, report_warning
     ) as loggers:
         loggers.start(chosen)
         ended = []

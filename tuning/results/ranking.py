@@ -6,19 +6,25 @@ import math
 
 from raysim._core.plugin import ConfigError, shown
 from raysim._report import targets, units
-from raysim._report.run_scoring import At, budget_of, is_of_clients as is_of_clients, target_of, window_of
+from raysim._report.run_scoring import (
+    At,
+    averaging_window_size,
+    is_of_clients as is_of_clients,
+    parse_cost_budget,
+    parse_metric_target,
+)
 
 
-def require_at(at: dict[str, float], where: str) -> None:
+def check_ranking_criterion(at: dict[str, float], where: str) -> None:
     """Refuse a mapping that is no number of evaluations, budget or target; ``where`` is its field."""
-    if len(at) == 1 and target_of(at) and units.direction(*at) is None:
+    if len(at) == 1 and parse_metric_target(at) and units.direction(*at) is None:
         raise ConfigError(
             f"{where} is {shown(at)}. Write last, best, {{last: 5}} for the mean of five evaluations, a budget such "
             "as {bits_up: 1e9}, or a target such as {accuracy: 0.9}; only losses, accuracies and usual metrics can be "
             "targets."
         )
-    if len(at) != 1 or target_of(at):
-        targets.require_target(where, at)
+    if len(at) != 1 or parse_metric_target(at):
+        targets.validate_target(where, at)
         return
     [(name, value)] = at.items()
     if name == "last" and not (value >= 1 and float(value).is_integer()):
@@ -29,23 +35,23 @@ def require_at(at: dict[str, float], where: str) -> None:
         )
 
 
-def budget_in_words(budget: tuple[str, float]) -> str:
+def format_budget(budget: tuple[str, float]) -> str:
     """Format a budget, such as "uplink ≤ 25 kB"."""
-    return f"{units.label(budget[0])} ≤ {units.with_unit(*budget)}"
+    return f"{units.label(budget[0])} ≤ {units.format_with_unit(*budget)}"
 
 
-def qualifier(at: At) -> str:
+def metric_name_prefix(at: At) -> str:
     """Return the words to put before the metric's name."""
     if isinstance(at, str):
         return "final" if at == "last" else "best"
-    if budget := budget_of(at):
-        return f"within {budget_in_words(budget)}:"
-    if window := window_of(at):
-        return f"mean of the last {units.count_text(window, 'evaluation')}:"
+    if budget := parse_cost_budget(at):
+        return f"within {format_budget(budget)}:"
+    if window := averaging_window_size(at):
+        return f"mean of the last {units.format_count(window, 'evaluation')}:"
     return f"at {targets.in_words(at)}:"
 
 
-def measure_in_words(metric: str, at: At) -> str:
+def describe_ranking_metric(metric: str, at: At) -> str:
     """Return what runs are ranked by: "final test loss", "uplink at test accuracy ≥ 90 %"."""
-    words = qualifier(at)
+    words = metric_name_prefix(at)
     return f"{units.label(metric)}, {words[:-1]}" if words.endswith(":") else f"{words} {units.label(metric)}"

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from raysim._experiment.config.fields import value_text
+from raysim._experiment.config.fields import format_field_value
 
 from ..search.coordinates import is_learning_rate
 from ..storage.run_records import Run
@@ -26,15 +26,15 @@ def describe_switched_off(best: Mapping[str, Any], runs: Sequence[Run], neutral:
     off = {
         path: value
         for path, value in best.items()
-        if _is_off(path, value, [run.values.get(path) for run in runs], neutral.get(path, 0))
+        if _is_effectively_neutral(path, value, [run.values.get(path) for run in runs], neutral.get(path, 0))
     }
     if not off:
         return ""
-    values = " and ".join(f"{path}={value_text(value)}" for path, value in off.items())
+    values = " and ".join(f"{path}={format_field_value(value)}" for path, value in off.items())
     return f"Tuning chose {values}. That switches this part of the method off, so the results do not show its effect."
 
 
-def _is_off(path: str, value: Any, tried: list[Any], neutral: Any) -> bool:
+def _is_effectively_neutral(path: str, value: Any, tried: list[Any], neutral: Any) -> bool:
     numbers = [each for each in tried if type(each) in (int, float)]
     if (
         not path.startswith(OF_METHOD)

@@ -9,16 +9,28 @@ from typing import TYPE_CHECKING, Any
 import numpy as np
 import pandas as pd
 
-from raysim._experiment.config.fields import value_text
-from raysim._experiment.stopping import reason_in_brackets, why_over
-from raysim._experiment.storage.field_effects import field_of
+from raysim._experiment.config.fields import format_field_value
+from raysim._experiment.stopping import format_reason_once, why_over
+from raysim._experiment.storage.field_effects import top_level_field
 from raysim._report.formatted_table import WrittenTable
 from raysim._report.paired_statistics import equal
-from raysim._report.run_scoring import edge_of, mean_of, picks_round, target_of
+from raysim._report.run_scoring import (
+    finite_column_mean,
+    is_best_or_budget_criterion,
+    parse_metric_target,
+    search_boundary_side,
+)
 from raysim._report.targets import in_words
-from raysim._report.units import PRIVACY, duration, is_total, label, with_spread, with_unit
+from raysim._report.units import (
+    PRIVACY,
+    duration,
+    format_mean_and_std,
+    format_with_unit,
+    is_cumulative_column,
+    label,
+)
 
-from ..storage.run_records import group_by_trial, nearest
+from ..storage.run_records import closest_value_to_target, group_by_trial
 
 if TYPE_CHECKING:
     from ..storage.run_records import Run
@@ -47,14 +59,14 @@ def trials(
         if reason_of:
             head["reason"] = reason_of(run)
         last = {k: v for k, v in (run.rows[-1] if run.rows else {}).items() if k != "round"}
-        head |= {"value": value, **_value_round(run, outline)}
+        head |= {"value": value, **_scored_round_column(run, outline)}
         rows.append(head | last | {"wall_seconds": run.seconds, "error": run.error})
-    return _as_table(rows, list(outline.spaces))
+    return _to_parquet_safe_frame(rows, list(outline.spaces))
 
 
 def has_stop_rules(definition: SweepDefinition) -> bool:
     """Return whether the experiment has stop rules."""
-    return bool(definition.base.stop) or any(field_of(path) == "stop" for path in definition.spaces)
+    return bool(definition.base.stop) or any(top_level_field(path) == "stop" for path in definition.spaces)
 
 
 def stop_reason(definition: SweepDefinition, run: Run) -> str:
@@ -90,8 +102,8 @@ def summary_table(runs: list[Run], outline: SweepOutline, columns: Sequence[str]
         columns: more columns of the metrics, beside the sweep's own and the ε of private runs.
     """
     measured = {name for run in runs for row in run.rows[-1:] for name in row}
-    more = further_columns(outline, columns, measured)
-    rows = [_row(trial, group, outline, more) for trial, group in group_by_trial(runs).items()]
+    more = extra_column_names(outline, columns, measured)
+    rows = [_summarise_trial(trial, group, outline, more) for trial, group in group_by_trial(runs).items()]
     rows.sort(key=lambda row: row["_rank"])
     metric = outline.block.metric
     best = [
@@ -100,22 +112,22 @@ def summary_table(runs: list[Run], outline: SweepOutline, columns: Sequence[str]
         if row["_rank"][:3] == rows[0]["_rank"][:3] and equal(row[metric], rows[0][metric])
     ]
     tied = {row["trial"] for row in best} if len(best) > 1 else set()
-    edges = ", ".join(_edges(best, rows, outline))
+    edges = ", ".join(_fields_with_best_at_edge(best, rows, outline))
     for row in rows:
         del row["_rank"]
         row["tied"] = row["trial"] in tied
         row["edge"] = edges if row is rows[0] else ""
-    return _as_table(rows, list(outline.spaces))
+    return _to_parquet_safe_frame(rows, list(outline.spaces))
 
 
-def rank_trial(runs: list[Run], outline: SweepOutline) -> tuple[tuple[float, ...], float, str]:
+def trial_sort_key_and_mean(runs: list[Run], outline: SweepOutline) -> tuple[tuple[float, ...], float, str]:
     """Return a key that sorts a configuration as ``summary_table`` does, its mean, and that mean with its unit."""
-    row = _row(runs[0].trial, runs, outline, ())
+    row = _summarise_trial(runs[0].trial, runs, outline, ())
     mean = row[outline.block.metric]
     return row["_rank"], mean, _format_value(outline.block.metric, mean)
 
 
-def further_columns(outline: SweepOutline, columns: Sequence[str], measured: Collection[str]) -> list[str]:
+def extra_column_names(outline: SweepOutline, columns: Sequence[str], measured: Collection[str]) -> list[str]:
     """Return the extra columns shown beside the metric: those asked for, and the privacy columns in ``measured``."""
     named = [*outline.block.columns, *columns, *(name for name in PRIVACY if name in measured)]
     return [name for name in dict.fromkeys(named) if name not in (outline.block.metric, *outline.spaces)]
@@ -125,55 +137,63 @@ def fields_at_edge(table: pd.DataFrame, runs: list[Run], outline: SweepOutline) 
     """Return the fields whose best value in a ``summary_table`` is the smallest or largest that was tried."""
     points = {run.trial: run.values for run in runs}
     best = [table["trial"].iloc[0], *table["trial"][table["tied"]]]
-    return _edges([points[trial] for trial in best], list(points.values()), outline)
+    return _fields_with_best_at_edge([points[trial] for trial in best], list(points.values()), outline)
 
 
-def _edges(best: list[dict[str, Any]], tried: list[dict[str, Any]], outline: SweepOutline) -> tuple[str, ...]:
+def _fields_with_best_at_edge(
+    best: list[dict[str, Any]], tried: list[dict[str, Any]], outline: SweepOutline
+) -> tuple[str, ...]:
     """Return the fields in which the ``best`` configurations have the smallest or largest value of those ``tried``."""
     is_adaptive = outline.block.search == "adaptive"
     return tuple(
         field
         for field in outline.spaces
-        if edge_of([point.get(field) for point in best], [point.get(field) for point in tried], is_adaptive)
+        if search_boundary_side(
+            [point.get(field) for point in best], [point.get(field) for point in tried], is_adaptive
+        )
     )
 
 
-def _of_server(runs: list[Run], outline: SweepOutline) -> dict[str, float]:
+def _server_metric_stats(runs: list[Run], outline: SweepOutline) -> dict[str, float]:
     """Return the mean and standard deviation of the global model's metric, if the sweep ranks by clients' models."""
     block = outline.block
     name = block.metric.replace("client_", "", 1)
     if name == block.metric or not any(name in run.rows[0] for run in runs if run.rows):
         return {}
-    return _in_same_rounds(name, runs, outline)
+    return _stats_at_scored_rounds(name, runs, outline)
 
 
-def _in_same_rounds(name: str, runs: list[Run], outline: SweepOutline) -> dict[str, float]:
+def _stats_at_scored_rounds(name: str, runs: list[Run], outline: SweepOutline) -> dict[str, float]:
     """Return the mean and standard deviation over runs of a column, in the rounds at which each run is scored.
 
     A cumulative cost, such as bytes sent or ε, is read at the last of these rounds.
     """
     block = outline.block
     deciding = [run.deciding_rows(block.metric, outline.mode, block.at) for run in runs]
-    is_cumulative = is_total(name) or name in PRIVACY
-    values = np.array([mean_of(rows[-1:] if is_cumulative else rows, name) for rows in deciding])
+    is_cumulative = is_cumulative_column(name) or name in PRIVACY
+    values = np.array([finite_column_mean(rows[-1:] if is_cumulative else rows, name) for rows in deciding])
     return {
         name: float(values.mean()),
         f"{name}_sd": float(values.std(ddof=1)) if len(runs) > 1 else math.nan,
     }
 
 
-def _value_round(run: Run, outline: SweepOutline) -> dict[str, float]:
+def _scored_round_column(run: Run, outline: SweepOutline) -> dict[str, float]:
     """Return the column ``value_round``, the round at which a run is scored; {} unless ``at`` may pick any round."""
     block = outline.block
-    if not picks_round(block.at):
+    if not is_best_or_budget_criterion(block.at):
         return {}
-    return {"value_round": mean_of(run.deciding_rows(block.metric, outline.mode, block.at), "round")}
+    return {
+        "value_round": finite_column_mean(run.deciding_rows(block.metric, outline.mode, block.at), "round")
+    }
 
 
-def _row(trial: int, runs: list[Run], outline: SweepOutline, more: Sequence[str]) -> dict[str, Any]:
+def _summarise_trial(
+    trial: int, runs: list[Run], outline: SweepOutline, more: Sequence[str]
+) -> dict[str, Any]:
     """Return the summary row of one configuration over its seeds. The entry ``_rank`` is its sort key."""
     block = outline.block
-    target = target_of(outline.block.at)
+    target = parse_metric_target(outline.block.at)
     values = np.array([run.value(block.metric, outline.mode, block.at) for run in runs])
     statuses = [run.status_at(block.at) for run in runs]
     counts = {status: statuses.count(status) for status in ("stopped", "diverged", "failed")}
@@ -199,22 +219,24 @@ def _row(trial: int, runs: list[Run], outline: SweepOutline, more: Sequence[str]
     sign = -1 if outline.mode == "max" and math.isfinite(order) else 1
     order *= sign
     if target and missed == len(runs):
-        order = float(np.mean([_distance(run, target) for run in runs]))
+        order = float(np.mean([_distance_to_target(run, target) for run in runs]))
     # Means over different seeds or rounds cannot be compared, and the better configurations got more of them.
     extent = {_COMPLETE: len(runs), _STOPPED: rounds}.get(kind, 0)
     # Many runs reach a target in the same round, which would leave an adaptive search without a direction.
-    overshoot = _overshoot(runs, outline) if block.search == "adaptive" else 0.0
+    overshoot = _mean_target_overshoot(runs, outline) if block.search == "adaptive" else 0.0
     return {
         "trial": trial,
         **runs[-1].values,
         block.metric: mean,
         f"{block.metric}_sd": sd,
-        **_of_server(runs, outline),
-        **{key: value for name in more for key, value in _in_same_rounds(name, runs, outline).items()},
+        **_server_metric_stats(runs, outline),
+        **{
+            key: value for name in more for key, value in _stats_at_scored_rounds(name, runs, outline).items()
+        },
         "runs": len(runs),
         **counts,
         **({"missed": missed} if target else {}),
-        **_value_round(runs[0], outline),
+        **_scored_round_column(runs[0], outline),
         "rounds_done": rounds,
         "wall_seconds": sum(run.seconds for run in runs),
         "_rank": (
@@ -228,21 +250,21 @@ def _row(trial: int, runs: list[Run], outline: SweepOutline, more: Sequence[str]
     }
 
 
-def _overshoot(runs: list[Run], outline: SweepOutline) -> float:
+def _mean_target_overshoot(runs: list[Run], outline: SweepOutline) -> float:
     """Return by how much the runs exceed the target when they reach it, on average; 0 if there is no target."""
-    for column, value in (target_of(outline.block.at) or {}).items():
-        beyond = abs(_in_same_rounds(column, runs, outline)[column] - value)
+    for column, value in (parse_metric_target(outline.block.at) or {}).items():
+        beyond = abs(_stats_at_scored_rounds(column, runs, outline)[column] - value)
         return beyond if math.isfinite(beyond) else 0.0
     return 0.0
 
 
-def _distance(run: Run, target: dict[str, float]) -> float:
+def _distance_to_target(run: Run, target: dict[str, float]) -> float:
     """Return the distance between a run's best value and a target; infinite if the run has no finite value."""
-    apart = abs(nearest(run.rows, target) - next(iter(target.values())))
+    apart = abs(closest_value_to_target(run.rows, target) - next(iter(target.values())))
     return apart if math.isfinite(apart) else math.inf
 
 
-def _as_table(rows: list[dict[str, Any]], fields: list[str]) -> pd.DataFrame:
+def _to_parquet_safe_frame(rows: list[dict[str, Any]], fields: list[str]) -> pd.DataFrame:
     """Return rows as a DataFrame fit for Parquet: each varied field is all numbers or all text, and keeps None."""
     table = pd.DataFrame(rows)
     for field in fields if rows else ():
@@ -269,7 +291,7 @@ def line(run: Run, definition: SweepDefinition, told: set[str] | None = None) ->
     value = _format_value(metric, run.value(metric, definition.mode, definition.block.at))
     outcome = {
         "finished": _result_text(run, definition.outline, f"{label(metric)} {value}")
-        + reason_in_brackets(stop_reason(definition, run), run.round, set() if told is None else told),
+        + format_reason_once(stop_reason(definition, run), run.round, set() if told is None else told),
         "stopped": f"stopped after round {run.round}, {label(metric)} {value}",
         "diverged": f"diverged in round {run.round}",
         "failed": "failed",
@@ -282,9 +304,10 @@ def _result_text(run: Run, outline: SweepOutline, value: str) -> str:
     block = outline.block
     if math.isfinite(run.value(block.metric, outline.mode, block.at)):
         return value
-    if target := target_of(block.at):
+    if target := parse_metric_target(block.at):
         [metric] = target
-        return f"{in_words(target)} not reached, best {with_unit(metric, nearest(run.rows, target))}"
+        closest = format_with_unit(metric, closest_value_to_target(run.rows, target))
+        return f"{in_words(target)} not reached, best {closest}"
     return f"{label(block.metric)} {NO_VALUE}"
 
 
@@ -308,15 +331,15 @@ def table_with_units(table: pd.DataFrame, outline: SweepOutline, columns: Sequen
     finished = table[(table[["stopped", "diverged", "failed"]] == 0).all(axis=1)]
     if "rounds" not in outline.spaces and len(set(finished["rounds_done"])) > 1:
         title += "; runs ended after different rounds (rounds done: the fewest of its seeds)"
-    more = further_columns(outline, columns, table.columns)
+    more = extra_column_names(outline, columns, table.columns)
     rounds = {"rounds_done": "rounds done"}
     if "value_round" in table:
         rounds = {"value_round": "in round" + " (first seed)" * (len(outline.seeds) > 1)} | rounds
     rows = [
         (
-            *[value_text(row[path]) for path in outline.spaces],
-            metric_cell(metric, row, seeds),
-            *[further_cell(name, row) for name in more],
+            *[format_field_value(row[path]) for path in outline.spaces],
+            format_metric_cell(metric, row, seeds),
+            *[format_extra_cell(name, row) for name in more],
             *[f"{row[c]:,.0f}" if math.isfinite(row[c]) else "–" for c in rounds],
             duration(row["wall_seconds"]),
         )
@@ -335,17 +358,17 @@ def table_with_units(table: pd.DataFrame, outline: SweepOutline, columns: Sequen
 
 def _format_value(metric: str, value: float) -> str:
     """Format a value with its unit, abbreviating huge ones."""
-    return f"{value:.2e}" if _HUGE <= abs(value) < math.inf else with_unit(metric, value)
+    return f"{value:.2e}" if _HUGE <= abs(value) < math.inf else format_with_unit(metric, value)
 
 
-def further_cell(name: str, row: dict[Any, Any]) -> str:
+def format_extra_cell(name: str, row: dict[Any, Any]) -> str:
     """Format an extra column of a ``summary_table`` row with its unit, and its standard deviation if there is one."""
     mean = float(row.get(name, math.nan))
     sd = float(row.get(f"{name}_sd", math.nan))
-    return with_spread(name, mean, sd or math.nan) if math.isfinite(mean) else "–"
+    return format_mean_and_std(name, mean, sd or math.nan) if math.isfinite(mean) else "–"
 
 
-def metric_cell(metric: str, row: dict[Any, Any], seeds: int) -> str:
+def format_metric_cell(metric: str, row: dict[Any, Any], seeds: int) -> str:
     """Format the metric of a ``summary_table`` row as mean ± standard deviation, or say why it has no value."""
     mean = float(row[metric])
     sd = float(row[f"{metric}_sd"])
@@ -364,4 +387,6 @@ def metric_cell(metric: str, row: dict[Any, Any], seeds: int) -> str:
         if row["runs"] < seeds
         else ""
     )
-    return (_format_value(metric, mean) if abs(mean) >= _HUGE else with_spread(metric, mean, sd)) + ended
+    return (
+        _format_value(metric, mean) if abs(mean) >= _HUGE else format_mean_and_std(metric, mean, sd)
+    ) + ended

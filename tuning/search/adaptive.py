@@ -122,7 +122,9 @@ class AdaptiveSearch:
             for shares in (even_draws(self._free, number, self._seed, 0) if box else ())
         ]
         wanted = [self._start, self._start | self.neutral, *self._leads, *drawn]
-        return self._take_new(itertools.chain(wanted, self._around(self._start)), [], number + 1)
+        return self._take_untried_points(
+            itertools.chain(wanted, self._neighbouring_points(self._start)), [], number + 1
+        )
 
     def next_stage(
         self,
@@ -144,16 +146,20 @@ class AdaptiveSearch:
         best, finite = points[int(np.argmin(scores))], sum(map(math.isfinite, scores))
         wanted: Iterable[Point] = ()
         if is_stuck and finite >= 2 and self._free and len(set(scores)) == 1:  # steps vanish in the rounding
-            highest = points[int(Coordinates(self._spaces, points).of_points(points)[:, 0].argmax())]
-            wanted = self._far_away(points, highest, diverges=False, least=3 * FAR)
+            highest = points[int(Coordinates(self._spaces, points).encode_points(points)[:, 0].argmax())]
+            wanted = self._extreme_lr_points(points, highest, diverges=False, least=3 * FAR)
         elif finite < 2 or (is_stuck and len(points) < len(self.first_stage()) + STAGE):
-            wanted = self._far_away(points, best, diverges=finite < 2)
+            wanted = self._extreme_lr_points(points, best, diverges=finite < 2)
             if self.is_wide and finite >= 2 and self._free:
-                wanted = itertools.chain(wanted, self._most_promising(points, scores))
+                wanted = itertools.chain(wanted, self._most_promising_points(points, scores))
         elif self._free:
-            checks = self.last_checks(points, scores, CENTRES)[: size // 3] if self.is_wide else []
-            wanted = itertools.chain(checks, self._most_promising(points, scores))
-        return self._take_new(itertools.chain(wanted, self._around(best)), points, size)
+            checks = (
+                self.points_to_try_before_stop(points, scores, CENTRES)[: size // 3] if self.is_wide else []
+            )
+            wanted = itertools.chain(checks, self._most_promising_points(points, scores))
+        return self._take_untried_points(
+            itertools.chain(wanted, self._neighbouring_points(best)), points, size
+        )
 
     def has_settled(self, points: Sequence[Point], scores: Sequence[float], is_stuck: bool = False) -> bool:
         """Return whether little is left to gain on the best trial; see ``next_stage`` for the arguments."""
@@ -174,9 +180,10 @@ class AdaptiveSearch:
         if self.is_wide and not self._has_last_stage_stalled(scores, tolerance):
             return False
         has_stalled = (
-            len(points) >= min(thorough, STALLED_AFTER * dimensions) and _recent_gain(scores) <= tolerance
+            len(points) >= min(thorough, STALLED_AFTER * dimensions)
+            and _recent_improvement(scores) <= tolerance
         )
-        return has_stalled or _has_flat_top(scores, tolerance)
+        return has_stalled or _has_score_plateau(scores, tolerance)
 
     def _has_last_stage_stalled(self, scores: Sequence[float], tolerance: float) -> bool:
         """The trials of a wide stage lie close together, so their scores agree even while the search moves on."""
@@ -185,31 +192,35 @@ class AdaptiveSearch:
         is_informed = sum(map(math.isfinite, earlier)) > (stages - 1) * self.at_once + CENTRES
         return is_informed and min(earlier) - min(scores) <= tolerance
 
-    def last_checks(self, points: Sequence[Point], scores: Sequence[float], finalists: int) -> list[Point]:
+    def points_to_try_before_stop(
+        self, points: Sequence[Point], scores: Sequence[float], finalists: int
+    ) -> list[Point]:
         """Return what a search that has settled must still try: neutral values, and leaps from its best trials."""
-        order = self.prefer_neutral(points, scores, np.argsort(scores, kind="stable").tolist())
+        order = self.rank_preferring_neutral(points, scores, np.argsort(scores, kind="stable").tolist())
         best = points[order[0]]
-        idle = self._idle_fields(points, scores)
+        idle = self._harmless_neutral_values(points, scores)
         wanted = [points[trial] | idle for trial in order[:finalists]]
         wanted += [best | {path: value} for path, value in self.neutral.items()]
         if len(self._free) > 1:  # with one field, every stage looks into the wider gap
             steps = LocalSteps(self._spaces, points, scores)
-            wanted += filter(steps.is_unexplored, steps.higher_rates(best, doublings=[2]))
+            wanted += filter(steps.is_unexplored, steps.higher_lr_points(best, doublings=[2]))
             # Only after the neutral values, which may show that smaller values are not worth following.
-            if self.is_wide or not self._take_new(wanted, points, 1):
-                good = [points[trial] for trial in _near_best(scores, TOLERANCE)]
+            if self.is_wide or not self._take_untried_points(wanted, points, 1):
+                good = [points[trial] for trial in _indices_near_best(scores, TOLERANCE)]
                 wanted += filter(steps.is_unexplored, steps.beyond(good))
-        return self._take_new(wanted, points, len(wanted))
+        return self._take_untried_points(wanted, points, len(wanted))
 
-    def prefer_neutral(self, points: Sequence[Point], scores: Sequence[float], order: list[int]) -> list[int]:
+    def rank_preferring_neutral(
+        self, points: Sequence[Point], scores: Sequence[float], order: list[int]
+    ) -> list[int]:
         """Return an order of the trials that favours the neutral values of fields without effect.
 
         Promising trials with these values come first. A trial comes last if it was also made with them.
         """
-        idle = self._idle_fields(points, scores)
+        idle = self._harmless_neutral_values(points, scores)
         if not idle:
             return order
-        promising = _near_best(scores, PROMISING)
+        promising = _indices_near_best(scores, PROMISING)
 
         def rank_of(trial: int) -> int:
             twin = points[trial] | idle
@@ -220,7 +231,7 @@ class AdaptiveSearch:
 
         return sorted(order, key=rank_of)
 
-    def _idle_fields(self, points: Sequence[Point], scores: Sequence[float]) -> Point:
+    def _harmless_neutral_values(self, points: Sequence[Point], scores: Sequence[float]) -> Point:
         """The neutral values with which some trial is about as good as the best one.
 
         The learning rate can make up for a field that scales a step, so such a trial proves nothing about that field.
@@ -229,13 +240,13 @@ class AdaptiveSearch:
         neutral = {
             path: value
             for path, value in self.neutral.items()
-            if not coordinates.scales_step(path) or self._changes_nothing(path, points, scores)
+            if not coordinates.is_step_size_field(path) or self._has_no_effect_on_score(path, points, scores)
         }
-        good = [points[trial] for trial in _near_best(scores, NEGLIGIBLE)]
+        good = [points[trial] for trial in _indices_near_best(scores, NEGLIGIBLE)]
         kept = ({path: value for path, value in neutral.items() if point[path] == value} for point in good)
         return max(kept, key=len, default={})
 
-    def _changes_nothing(self, path: str, points: Sequence[Point], scores: Sequence[float]) -> bool:
+    def _has_no_effect_on_score(self, path: str, points: Sequence[Point], scores: Sequence[float]) -> bool:
         """Return whether trials were repeated with a field's neutral value, and all of them kept their scores."""
         agree = [
             math.isclose(score, scores[points.index(twin)], rel_tol=NEGLIGIBLE / 10)
@@ -252,70 +263,80 @@ class AdaptiveSearch:
 
     # ---- where to look -----------------------------------------------------------------------------------------
 
-    def _model(self, points: Sequence[Point], scores: Sequence[float]) -> tuple[Coordinates, ScoreModel]:
+    def _fit_surrogate(
+        self, points: Sequence[Point], scores: Sequence[float]
+    ) -> tuple[Coordinates, ScoreModel]:
         coordinates = Coordinates(self._spaces, points)
-        at_nd, key = coordinates.of_points(points), (self._seed, len(points))
+        at_nd, key = coordinates.encode_points(points), (self._seed, len(points))
         return coordinates, ScoreModel(at_nd, np.array(scores, float), coordinates.speeds_d, key)
 
-    def _candidates(self, coordinates: Coordinates, model: ScoreModel, points: Sequence[Point]) -> np.ndarray:
+    def _sample_candidates(
+        self, coordinates: Coordinates, model: ScoreModel, points: Sequence[Point]
+    ) -> np.ndarray:
         """Coordinates around the best trials and along their valley, some with neutral values: [m, d]."""
         each_m = np.arange(CANDIDATES)
         centres_md = model.best_nd[each_m % min(CENTRES, len(model.best_nd))]
         draws_md = normal_draws((self._seed, len(points), "candidates"), *centres_md.shape)
         # Narrow ranges widen step by step.
-        span = min(1.0, np.ptp(coordinates.of_points(points), axis=0).max())
+        span = min(1.0, np.ptp(coordinates.encode_points(points), axis=0).max())
         moved_md = centres_md + span * draws_md * np.array(REACH)[each_m % len(REACH), None]
-        at_md = coordinates.within(moved_md, self._allowed_positions())
+        at_md = coordinates.within(moved_md, self._valid_position_ranges())
         for i, values in enumerate(self._special_cases):
             some = slice(i, None, 6 * len(self._special_cases) - 1)
             at_md[some] = coordinates.with_values(at_md[some], values)
         along = slice(0, 2 * CANDIDATES // 3)
-        at_md[along, 0] -= (at_md - centres_md)[along, 1:] @ model.process.valley_d[1:]
-        return np.hstack([coordinates.within(at_md, self._allowed_positions())[:, :1], at_md[:, 1:]])
+        at_md[along, 0] -= (at_md - centres_md)[along, 1:] @ model.process.valley_slopes_d[1:]
+        return np.hstack([coordinates.within(at_md, self._valid_position_ranges())[:, :1], at_md[:, 1:]])
 
-    def _most_promising(self, points: Sequence[Point], scores: Sequence[float]) -> Iterator[Point]:
+    def _most_promising_points(self, points: Sequence[Point], scores: Sequence[float]) -> Iterator[Point]:
         """Yield new configurations, each the most promising if those before it have their expected scores."""
-        coordinates, model = self._model(points, scores)
-        at_md = self._candidates(coordinates, model, points)
-        for path, least in self._least_values(points, scores).items():
-            at_md = coordinates.zero_below(at_md, path, least)
+        coordinates, model = self._fit_surrogate(points, scores)
+        at_md = self._sample_candidates(coordinates, model, points)
+        for path, least in self._smallest_useful_values(points, scores).items():
+            at_md = coordinates.snap_small_values_to_zero(at_md, path, least)
         process = model.process
-        best, known = float(process.predict(model.best_nd[:1])[0][0]), set(map(_name, points))
-        is_left_m, chance_m = np.ones(len(at_md), bool), model.chance(at_md)
-        worth_m = chance_m * model.improvement(process, at_md, best)
+        best, known = float(process.predict(model.best_nd[:1])[0][0]), set(map(_point_key, points))
+        is_left_m, chance_m = np.ones(len(at_md), bool), model.probability_of_stability(at_md)
+        worth_m = chance_m * model.expected_improvement(process, at_md, best)
         planned: list[Point] = []
         is_wanted_m = is_left_m
         if len(points) % STAGE < self.at_once:  # also in short stages, only one of three trials explores
-            is_wanted_m = self._to_explore(coordinates, at_md, model.best_nd[0], points)
+            is_wanted_m = self._exploration_candidates(coordinates, at_md, model.best_nd[0], points)
         for _ in at_md:
             if self.is_wide and not (is_wanted_m & is_left_m).any():
                 is_wanted_m = is_left_m
             i = int(np.where(is_left_m, np.where(is_wanted_m, worth_m, -1), -2).argmax())
             is_left_m[i] = False
-            roundings = [p for p in self._roundings(coordinates, at_md[i]) if _name(p) not in known]
+            roundings = [
+                p for p in self._rounded_points_at(coordinates, at_md[i]) if _point_key(p) not in known
+            ]
             if not roundings:
                 continue
-            rounded_rd = coordinates.of_points(roundings)
-            worth_r = model.chance(rounded_rd) * model.improvement(process, rounded_rd, best)
+            rounded_rd = coordinates.encode_points(roundings)
+            worth_r = model.probability_of_stability(rounded_rd) * model.expected_improvement(
+                process, rounded_rd, best
+            )
             r = int((worth_r >= ROUND * worth_r.max()).argmax())
-            known.add(_name(roundings[r]))
+            known.add(_point_key(roundings[r]))
             if self._admits(roundings[r]):
                 yield roundings[r]
                 planned.append(roundings[r])
                 is_wanted_m = is_left_m
                 if self.is_wide:
-                    is_wanted_m = _spread_out(at_md, model.best_nd[0], coordinates.of_points(planned))
+                    is_wanted_m = _diverse_candidates(
+                        at_md, model.best_nd[0], coordinates.encode_points(planned)
+                    )
                 best = min(best, float(process.predict(rounded_rd[r : r + 1])[0][0]))
-                process = process.with_expected_trial(rounded_rd[r])
-                worth_m = chance_m * model.improvement(process, at_md, best)
+                process = process.with_fantasy_observation(rounded_rd[r])
+                worth_m = chance_m * model.expected_improvement(process, at_md, best)
 
-    def _least_values(self, points: Sequence[Point], scores: Sequence[float]) -> dict[str, float]:
+    def _smallest_useful_values(self, points: Sequence[Point], scores: Sequence[float]) -> dict[str, float]:
         """The least value worth trying, for each field on a logarithmic axis that 0 switches off.
 
         It is a tenth of the range's lower end, or of the best value if that clearly beats 0. Without this limit, the
         search would follow a field that does not help through ever smaller values.
         """
-        good = [points[trial] for trial in _near_best(scores, TOLERANCE)]
+        good = [points[trial] for trial in _indices_near_best(scores, TOLERANCE)]
         least = {}
         for path, neutral in self.neutral.items():
             axis = self._axes[path]
@@ -325,7 +346,7 @@ class AdaptiveSearch:
                 least[path] = min(axis.value(axis.low), useful) / 10
         return least
 
-    def _to_explore(
+    def _exploration_candidates(
         self, coordinates: Coordinates, at_md: np.ndarray, best_d: np.ndarray, points: Sequence[Point]
     ) -> np.ndarray:
         """Return the candidates for a stage's first trial: in turn the special case, and each side of the best trial.
@@ -338,7 +359,7 @@ class AdaptiveSearch:
             case = self._special_cases[(lap - 1) % len(self._special_cases)]
             return (coordinates.with_values(at_md, case) == at_md).all(1)
         if not others:
-            return _in_wider_gap(at_md[:, 0] - best_d, coordinates.of_points(points)[:, 0] - best_d)
+            return _wider_gap_mask(at_md[:, 0] - best_d, coordinates.encode_points(points)[:, 0] - best_d)
         if tried < 10 + 4 * others:
             return np.ones(len(at_md), bool)
         turn = 2 * lap + step - 1 if self.neutral else tried // STAGE
@@ -346,27 +367,29 @@ class AdaptiveSearch:
         is_near_m = np.abs(apart_md).max(1) <= 3 * ASIDE
         return is_near_m & ((-1) ** turn * apart_md[:, 1 + turn // 2 % others] >= ASIDE)
 
-    def _roundings(self, coordinates: Coordinates, at_d: np.ndarray) -> list[Point]:
+    def _rounded_points_at(self, coordinates: Coordinates, at_d: np.ndarray) -> list[Point]:
         """The configurations at some coordinates, the roundest first. Neutral values stay exact."""
         is_neutral = lambda values: np.array_equal(coordinates.with_values(at_d[None], values)[0], at_d)
         kept = {path: value for path, value in self.neutral.items() if is_neutral({path: value})}
-        points = [self._start | coordinates.point_at(at_d, halvings) | kept for halvings in range(FINEST + 1)]
-        off = {path: 0.0 for path in coordinates.near_zero(at_d) if self.neutral.get(path) == 0}
+        points = [
+            self._start | coordinates.decode_point(at_d, halvings) | kept for halvings in range(FINEST + 1)
+        ]
+        off = {path: 0.0 for path in coordinates.fields_near_zero(at_d) if self.neutral.get(path) == 0}
         return [point | off for point in points if off] + points
 
-    def _allowed_positions(self) -> dict[str, tuple[float, float]]:
+    def _valid_position_ranges(self) -> dict[str, tuple[float, float]]:
         """The ends of what each range's field allows, beside the other values of the first configuration."""
         if self._limits is None:
             [first, *_] = self.first_stage()
             ranges = [path for path in self._free if not self._axes[path].is_listed]
             ends = lambda path: (
-                self._last_allowed(path, first, -_LIMIT),
-                self._last_allowed(path, first, _LIMIT),
+                self._farthest_valid_position(path, first, -_LIMIT),
+                self._farthest_valid_position(path, first, _LIMIT),
             )
             self._limits = {path: ends(path) for path in ranges}
         return self._limits
 
-    def _last_allowed(self, path: str, point: Point, end: float) -> float:
+    def _farthest_valid_position(self, path: str, point: Point, end: float) -> float:
         axis = self._axes[path]
         is_allowed = lambda position: self._admits(point | {path: axis.value(position)})
         if end < 0 and not axis.space.log and axis.value(axis.low) >= 0:
@@ -379,7 +402,7 @@ class AdaptiveSearch:
             inside, outside = (middle, outside) if is_allowed(middle) else (inside, middle)
         return inside
 
-    def _far_away(
+    def _extreme_lr_points(
         self, points: Sequence[Point], best: Point, diverges: bool, least: int = FAR
     ) -> Iterator[Point]:
         """Yield the start with learning rates far below those tried; and far above, unless the runs diverge."""
@@ -403,19 +426,21 @@ class AdaptiveSearch:
 
     # ---- configurations ----------------------------------------------------------------------------------------
 
-    def _take_new(self, points: Iterable[Point], tried: Sequence[Point], number: int) -> list[Point]:
-        known, new = set(map(_name, tried)), []
+    def _take_untried_points(
+        self, points: Iterable[Point], tried: Sequence[Point], number: int
+    ) -> list[Point]:
+        known, new = set(map(_point_key, tried)), []
         for point in points if number > 0 else ():
-            if _name(point) not in known and self._admits(point):
+            if _point_key(point) not in known and self._admits(point):
                 new.append(point)
-            known.add(_name(point))
+            known.add(_point_key(point))
             if len(new) == number:
                 break
         return new
 
-    def _around(self, centre: Point) -> Iterator[Point]:
+    def _neighbouring_points(self, centre: Point) -> Iterator[Point]:
         """Yield the valid configurations that steps of single fields lead to, the nearest first."""
-        waiting, known = deque([centre]), {_name(centre)}
+        waiting, known = deque([centre]), {_point_key(centre)}
         while waiting:
             point = waiting.popleft()
             for path, side in itertools.product(self._free, (-1, 1)):
@@ -423,14 +448,14 @@ class AdaptiveSearch:
                 if axis.is_logarithmic and point[path] == 0:
                     continue
                 other = point | {path: axis.neighbour(point[path], side, 0)}
-                is_new = _name(other) not in known
-                known.add(_name(other))
+                is_new = _point_key(other) not in known
+                known.add(_point_key(other))
                 if is_new and (axis.is_listed or self._admits(other)):
                     waiting.append(other)
                     yield other
 
 
-def _spread_out(at_md: np.ndarray, best_d: np.ndarray, planned_pd: np.ndarray) -> np.ndarray:
+def _diverse_candidates(at_md: np.ndarray, best_d: np.ndarray, planned_pd: np.ndarray) -> np.ndarray:
     """Return the candidates for the next trial of a wide stage: near enough to the best, and apart from the planned.
 
     Left to itself, a model that is wrong about a cliff would send the whole stage over it.
@@ -441,7 +466,7 @@ def _spread_out(at_md: np.ndarray, best_d: np.ndarray, planned_pd: np.ndarray) -
     return is_apart_m & is_near_m if (is_apart_m & is_near_m).any() else is_near_m
 
 
-def _in_wider_gap(candidates_m: np.ndarray, tried_n: np.ndarray) -> np.ndarray:
+def _wider_gap_mask(candidates_m: np.ndarray, tried_n: np.ndarray) -> np.ndarray:
     """Return which candidates lie in the middle of the wider gap beside the best trial, which is at 0.
 
     Before a steep wall, a smooth model expects the rise too early, and would creep towards it.
@@ -451,7 +476,7 @@ def _in_wider_gap(candidates_m: np.ndarray, tried_n: np.ndarray) -> np.ndarray:
     return np.abs(candidates_m / max(above, below, key=abs) - 0.5) < 0.15
 
 
-def _near_best(scores: Sequence[float], share: float) -> list[int]:
+def _indices_near_best(scores: Sequence[float], share: float) -> list[int]:
     """Return the trials that are behind the best one by at most a share of ``size_of``."""
     if min(scores) == math.inf:
         return []
@@ -459,7 +484,7 @@ def _near_best(scores: Sequence[float], share: float) -> list[int]:
     return [trial for trial, score in enumerate(scores) if score <= limit]
 
 
-def _has_flat_top(scores: Sequence[float], tolerance: float) -> bool:
+def _has_score_plateau(scores: Sequence[float], tolerance: float) -> bool:
     """Return whether three scores are within a tolerance of the best.
 
     Those that are all but equal count as one, since their trials may differ only in a field without effect.
@@ -468,11 +493,11 @@ def _has_flat_top(scores: Sequence[float], tolerance: float) -> bool:
     return bool((np.diff(top) > tolerance / 100).sum() >= 2)
 
 
-def _recent_gain(scores: Sequence[float]) -> float:
+def _recent_improvement(scores: Sequence[float]) -> float:
     """Return by how much the last third of the trials has improved on the others."""
     earlier = min(scores[: len(scores) - len(scores) // 3])
     return earlier - min(scores) if earlier < math.inf else math.inf
 
 
-def _name(point: Point) -> str:
+def _point_key(point: Point) -> str:
     return json.dumps(point, sort_keys=True)

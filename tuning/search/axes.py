@@ -22,14 +22,14 @@ _LARGEST = 30 * PER_DECADE  # beyond 1e30, float32 has little room left
 _LOGS = np.log10(DECADE)
 
 
-def log_position(value: float) -> float:
+def value_to_log_position(value: float) -> float:
     """Return the position of a positive number: 0 for 1, 10 for 10, and whole numbers for the values of ``DECADE``."""
     decade, rest = divmod(math.log10(value), 1)
     return round(PER_DECADE * decade + float(np.interp(rest, _LOGS, range(len(DECADE)))), 6)
 
 
-def log_value(position: float) -> float:
-    """Return the number at a position of ``log_position``, with three digits."""
+def log_position_to_value(position: float) -> float:
+    """Return the number at a position of ``value_to_log_position``, with three digits."""
     decade, rest = divmod(position, PER_DECADE)
     return float(f"{10 ** (decade + np.interp(rest, range(len(DECADE)), _LOGS)):.3g}")
 
@@ -75,9 +75,9 @@ class Axis:
         if isinstance(space, Listed):
             return float([json.dumps(each) for each in self._values].index(json.dumps(value)))
         if space.complement:
-            return -log_position(1 - value)
+            return -value_to_log_position(1 - value)
         if space.log:
-            return log_position(value)
+            return value_to_log_position(value)
         return LINEAR * (value - space.low) / (space.high - space.low)
 
     def value(self, position: float) -> Any:
@@ -87,10 +87,10 @@ class Axis:
             return self._values[min(max(round(position), 0), len(self._values) - 1)]
         position = min(max(position, -_LARGEST), _LARGEST)
         if space.complement:
-            return round(1 - log_value(-min(position, 9 * PER_DECADE)), 12)
+            return round(1 - log_position_to_value(-min(position, 9 * PER_DECADE)), 12)
         unit = (space.high - space.low) / LINEAR
         value = round(space.low + position * unit, DIGITS - math.floor(math.log10(unit)))
-        value = log_value(position) if space.log else value
+        value = log_position_to_value(position) if space.log else value
         step = space.step or (1 if space.whole else 0)
         if step:
             value = float(f"{max(round(value / step), 1 if space.log else -math.inf) * step:.12g}")

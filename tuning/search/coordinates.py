@@ -8,7 +8,7 @@ from typing import Any
 
 import numpy as np
 
-from .axes import LINEAR, PER_DECADE, Axis, log_position
+from .axes import LINEAR, PER_DECADE, Axis, value_to_log_position
 from .spaces import Listed, Space
 
 Point = dict[str, Any]
@@ -39,7 +39,9 @@ class Coordinates:
         free = [path for path, space in spaces.items() if space.size > 1]
         self.paths = sorted(free, key=lambda path: not is_learning_rate(path))
         self._axes = {path: Axis(spaces[path]) for path in self.paths}
-        self._lists = {p: _places(space) for p, space in spaces.items() if isinstance(space, Listed)}
+        self._lists = {
+            p: _encode_listed_values(space) for p, space in spaces.items() if isinstance(space, Listed)
+        }
         self._zeros = {
             path: min([axis.low, *(axis.position(p[path]) for p in tried if p[path] > 0)]) / PER_DECADE
             - BELOW
@@ -54,32 +56,34 @@ class Coordinates:
             speeds += [is_learning_rate(path) or (not isinstance(space, Listed) and space.complement)] * width
         self.speeds_d = np.array(speeds, float) * any(map(is_learning_rate, self.paths))
 
-    def scales_step(self, path: str) -> bool:
+    def is_step_size_field(self, path: str) -> bool:
         """Return whether a field is a learning rate, or a momentum beside one."""
         return bool(self.speeds_d[self._columns[path]].any())
 
-    def of_points(self, points: Sequence[Point]) -> np.ndarray:
+    def encode_points(self, points: Sequence[Point]) -> np.ndarray:
         """Return the coordinates of configurations: [n, d]."""
-        return np.array([np.hstack([self._of_value(p, point[p]) for p in self.paths]) for point in points])
+        return np.array(
+            [np.hstack([self._encode_field_value(p, point[p]) for p in self.paths]) for point in points]
+        )
 
-    def _of_value(self, path: str, value: Any) -> np.ndarray:
+    def _encode_field_value(self, path: str, value: Any) -> np.ndarray:
         axis = self._axes[path]
         if path in self._lists:
             return self._lists[path][round(axis.position(value))]
         if path in self._zeros and value == 0:
             return np.array([self._zeros[path]])
-        return np.array([axis.position(value) / _unit(axis)])
+        return np.array([axis.position(value) / _positions_per_unit(axis)])
 
     def with_values(self, at_md: np.ndarray, values: Point) -> np.ndarray:
         """Return coordinates in which some fields have these values."""
         at_md = at_md.copy()
         for path, value in values.items():
-            at_md[:, self._columns[path]] = self._of_value(path, value)
+            at_md[:, self._columns[path]] = self._encode_field_value(path, value)
         return at_md
 
-    def zero_below(self, at_md: np.ndarray, path: str, least: float) -> np.ndarray:
+    def snap_small_values_to_zero(self, at_md: np.ndarray, path: str, least: float) -> np.ndarray:
         """Return coordinates in which a field on a logarithmic axis is 0 wherever it was below a value."""
-        is_below_m1 = at_md[:, self._columns[path]] < self._of_value(path, least)
+        is_below_m1 = at_md[:, self._columns[path]] < self._encode_field_value(path, least)
         return np.where(is_below_m1, self.with_values(at_md, {path: 0.0}), at_md)
 
     def within(self, at_md: np.ndarray, limits: Mapping[str, tuple[float, float]]) -> np.ndarray:
@@ -87,41 +91,43 @@ class Coordinates:
         at_md = at_md.copy()
         for path, column in self._columns.items():
             if path in self._lists:
-                at_md[:, column] = self._lists[path][self._nearest(path, at_md[:, column])]
+                at_md[:, column] = self._lists[path][self._nearest_choice_indices(path, at_md[:, column])]
             else:
-                at_md[:, column] = at_md[:, column].clip(*np.divide(limits[path], _unit(self._axes[path])))
+                at_md[:, column] = at_md[:, column].clip(
+                    *np.divide(limits[path], _positions_per_unit(self._axes[path]))
+                )
         return at_md
 
-    def _nearest(self, path: str, at_mc: np.ndarray) -> np.ndarray:
+    def _nearest_choice_indices(self, path: str, at_mc: np.ndarray) -> np.ndarray:
         return np.square(at_mc[:, None] - self._lists[path]).sum(-1).argmin(1)
 
-    def near_zero(self, at_d: np.ndarray) -> list[str]:
+    def fields_near_zero(self, at_d: np.ndarray) -> list[str]:
         """Return the fields on logarithmic axes whose coordinate is below all that were tried, but for 0."""
         return [path for path, zero in self._zeros.items() if at_d[self._columns[path]][0] < zero + BELOW]
 
-    def point_at(self, at_d: np.ndarray, halvings: int) -> Point:
+    def decode_point(self, at_d: np.ndarray, halvings: int) -> Point:
         """Return the round values that are nearest to coordinates; see ``Axis.nearest``."""
         point = {}
         for path, column in self._columns.items():
             axis, at_c = self._axes[path], at_d[column]
             if path in self._lists:
-                point[path] = axis.value(self._nearest(path, at_c[None])[0])
+                point[path] = axis.value(self._nearest_choice_indices(path, at_c[None])[0])
             else:
-                point[path] = axis.nearest(float(at_c[0]) * _unit(axis), halvings)
+                point[path] = axis.nearest(float(at_c[0]) * _positions_per_unit(axis), halvings)
         return point
 
 
-def _unit(axis: Axis) -> float:
+def _positions_per_unit(axis: Axis) -> float:
     """The positions in a step of 1."""
     return PER_DECADE if axis.space.log or getattr(axis.space, "complement", False) else LINEAR
 
 
-def _places(space: Listed) -> np.ndarray:
+def _encode_listed_values(space: Listed) -> np.ndarray:
     """The coordinates of a list's values: [values, 1] for different numbers, else [values, values]."""
     values = space.every()
     is_number = lambda value: type(value) in (int, float) and math.isfinite(value)
     if not all(map(is_number, values)) or len(set(values)) < len(values):
         return np.eye(len(values)) / math.sqrt(2)
     if min(values) > 0 and max(values) >= 3 * min(values):
-        return np.array([[log_position(value) / PER_DECADE] for value in values])
+        return np.array([[value_to_log_position(value) / PER_DECADE] for value in values])
     return np.argsort(np.argsort(values))[:, None] / max(1, len(values) - 1)

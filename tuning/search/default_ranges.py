@@ -13,13 +13,13 @@ from typing import Any
 from raysim._core.layer_settings import Layers
 from raysim._core.optimizer import Optimizer
 from raysim._core.plugin import ConfigError, Plugin, Schedule, fields_of, shown
-from raysim._core.traits import trait
+from raysim._core.traits import get_component_trait
 from raysim._core.user_training import OwnCode
 from raysim._core.warning_categories import UnusedFieldWarning
 from raysim._exchange.rule import Rule
 from raysim._experiment import config
 from raysim._experiment.config.dotted_paths import merge_changes
-from raysim._experiment.config.fields import field_at
+from raysim._experiment.config.fields import field_type_and_value
 from raysim._experiment.simulation import Simulation
 from raysim.rules.aliases import ALIASES
 
@@ -43,8 +43,8 @@ def declared_spaces(experiment: Simulation) -> dict[str, Any]:
 
     A field that is 0 or None is switched off, and stays so.
     """
-    declared = dict(_declarations(experiment))
-    is_on = lambda path: _is_number(value := field_at(experiment, path)[1]) and value != 0
+    declared = dict(_declared_tunable_fields(experiment))
+    is_on = lambda path: _is_number(value := field_type_and_value(experiment, path)[1]) and value != 0
     return {path: AUTO if isinstance(how, str) else how for path, how in declared.items() if is_on(path)}
 
 
@@ -67,8 +67,8 @@ def _neutral_candidates(experiment: Simulation, path: str, space: Space) -> list
     where, _, name = path.rpartition(".")
     part = None
     with contextlib.suppress(ConfigError):  # only another varied part has the field
-        part = field_at(experiment, where)[1] if where else None
-    declared = trait(part, "neutral_values") if isinstance(part, Plugin) else {}
+        part = field_type_and_value(experiment, where)[1] if where else None
+    declared = get_component_trait(part, "neutral_values") if isinstance(part, Plugin) else {}
     if unknown := [each for each in declared if each not in (f.name for f in fields_of(type(part)))]:
         raise ConfigError(
             f"{type(part).__name__}.neutral_values names {shown(unknown[0])}, which is no field of it."
@@ -86,28 +86,28 @@ def _neutral_candidates(experiment: Simulation, path: str, space: Space) -> list
     return [float(value), *[_ALMOST_0] * (space.complement and value == 0)]
 
 
-def without_rates(point: dict[str, Any], experiment: Simulation) -> dict[str, Any]:
+def drop_cost_neutral_fields(point: dict[str, Any], experiment: Simulation) -> dict[str, Any]:
     """Return a configuration without learning rates and other declared numbers, which leave a round's cost as it is."""
     declared = declared_spaces(experiment)
     is_rate = lambda path, value: path in declared and type(value) is float and value != 0
     return {path: value for path, value in point.items() if not is_rate(path, value)}
 
 
-def _declarations(experiment: Simulation) -> Iterator[tuple[str, Any]]:
+def _declared_tunable_fields(experiment: Simulation) -> Iterator[tuple[str, Any]]:
     names = sorted((f.name for f in fields_of(Simulation)), key=lambda name: name != "local")
     for name in names:
-        yield from _declared_in(getattr(experiment, name), name, experiment)
+        yield from _tunable_fields_in(getattr(experiment, name), name, experiment)
 
 
-def _declared_in(part: Any, where: str, experiment: Simulation) -> Iterator[tuple[str, Any]]:
+def _tunable_fields_in(part: Any, where: str, experiment: Simulation) -> Iterator[tuple[str, Any]]:
     """Yield the path of each declared field in a part and below it, with its scale or space."""
     if isinstance(part, tuple) and part and isinstance(part[0], Plugin):
         for i, entry in enumerate(part):
-            yield from _declared_in(entry, f"{where}.{i}", experiment)
+            yield from _tunable_fields_in(entry, f"{where}.{i}", experiment)
     if not isinstance(part, Plugin):
         return
     names = [f.name for f in fields_of(type(part))]
-    declared = trait(part, "tuned_fields")
+    declared = get_component_trait(part, "tuned_fields")
     if "tuned_fields" in names and isinstance(vars(part).get("tuned_fields"), dict):
         name = type(part).__name__
         warnings.warn(
@@ -119,8 +119,8 @@ def _declared_in(part: Any, where: str, experiment: Simulation) -> Iterator[tupl
         raise ConfigError(
             f"{type(part).__name__}.tuned_fields names {shown(unknown[0])}, which is no field of it."
         )
-    declared = dict.fromkeys(_learning_rates(part, where, experiment), "log") | declared
-    unused = {name for name, _ in trait(part, "unused_fields")(experiment)}
+    declared = dict.fromkeys(_learning_rate_fields(part, where, experiment), "log") | declared
+    unused = {name for name, _ in get_component_trait(part, "unused_fields")(experiment)}
     for name in dict.fromkeys([*declared, *names]):
         value = getattr(part, name)
         if name in declared and isinstance(value, tuple) and name.endswith("_lr"):  # one for each group
@@ -128,10 +128,10 @@ def _declared_in(part: Any, where: str, experiment: Simulation) -> Iterator[tupl
         elif name in declared and name not in unused and not isinstance(value, Plugin):
             yield f"{where}.{name}", declared[name]
         elif name in declared or not isinstance(value, Schedule):
-            yield from _declared_in(value, f"{where}.{name}", experiment)
+            yield from _tunable_fields_in(value, f"{where}.{name}", experiment)
 
 
-def _learning_rates(part: Plugin, where: str, experiment: Simulation) -> list[str]:
+def _learning_rate_fields(part: Plugin, where: str, experiment: Simulation) -> list[str]:
     """Return a part's fields that are learning rates and take effect."""
     names = [f.name for f in fields_of(type(part))]
     if isinstance(part, OwnCode):  # such as head_lr, or max_lr of OneCycleLR
@@ -151,15 +151,15 @@ def is_rate_replaced(experiment: Simulation) -> bool:
     is_whole = lambda entry: "*" in entry.names and not entry.min_axes and entry.max_axes is None
     by_layers = any(is_whole(entry) and (entry.lr or entry.optimizer) for entry in local.layers)
     by_scheduler = getattr(local.scheduler, "max_lr", None) is not None
-    return by_layers or by_scheduler or trait(experiment.rule, "ignores_local_lr")
+    return by_layers or by_scheduler or get_component_trait(experiment.rule, "ignores_local_lr")
 
 
-def number_inside(experiment: Simulation, path: str) -> str:
+def schedule_base_value_path(experiment: Simulation, path: str) -> str:
     """Return the path of a schedule's height, such as ``local.optimizer.lr.then.lr``; any other path as it is."""
     with contextlib.suppress(ConfigError):
-        value = field_at(experiment, path)[1]
+        value = field_type_and_value(experiment, path)[1]
         if isinstance(value, Schedule):
-            return next(_declared_in(value, path, experiment), (path,))[0]
+            return next(_tunable_fields_in(value, path, experiment), (path,))[0]
     return path
 
 
@@ -174,8 +174,10 @@ def range_around(experiment: Simulation, path: str, reach: float = 1.0) -> Any:
     Raises:
         ConfigError: the field has no number to start from.
     """
-    hint, value = field_at(experiment, path)
-    scale = dict(_declarations(experiment)).get(path) or ("complement" if _NEAR_ONE.search(path) else "log")
+    hint, value = field_type_and_value(experiment, path)
+    scale = dict(_declared_tunable_fields(experiment)).get(path) or (
+        "complement" if _NEAR_ONE.search(path) else "log"
+    )
     if not isinstance(scale, str):
         return scale
     if scale not in SCALES:
@@ -196,13 +198,15 @@ def range_around(experiment: Simulation, path: str, reach: float = 1.0) -> Any:
         start, positions = Range(0.0, 0.9, complement=True), SCALES[scale]
     else:
         start, positions = Range(1.0, 10.0, log=True), SCALES["log"]
-    low, high = (_last_allowed(experiment, path, Axis(start), side * reach * positions) for side in (-1, 1))
+    low, high = (
+        _farthest_valid_value(experiment, path, Axis(start), side * reach * positions) for side in (-1, 1)
+    )
     return dataclasses.replace(start, low=float(low), high=float(high)) if low < high else [value]
 
 
-def _last_allowed(experiment: Simulation, path: str, axis: Axis, distance: float) -> float:
+def _farthest_valid_value(experiment: Simulation, path: str, axis: Axis, distance: float) -> float:
     """The value farthest from the experiment's, up to a distance on an axis, that the field allows."""
-    value = field_at(experiment, path)[1]
+    value = field_type_and_value(experiment, path)[1]
     for tenths in range(10, 0, -1):
         other = axis.value(axis.position(value) + distance * tenths / 10)
         with contextlib.suppress(ConfigError):

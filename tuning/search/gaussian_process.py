@@ -59,18 +59,18 @@ class GaussianProcess:
     signal: float
     noise: float
 
-    def _explain(self, at_md: np.ndarray) -> np.ndarray:
+    def _whitened_cross_covariance(self, at_md: np.ndarray) -> np.ndarray:
         return _matern(at_md @ self.map_dd, self.known_nd) @ self.whitening_nn.T
 
     def predict(self, at_md: np.ndarray) -> tuple[np.ndarray, np.ndarray]:
         """Return the function's mean and standard deviation, without the noise: [m], [m]."""
-        explained_mn = self._explain(at_md)
+        explained_mn = self._whitened_cross_covariance(at_md)
         left_m = np.maximum(1 - np.square(explained_mn).sum(1), _JITTER)
         return explained_mn @ self.whitened_n, self.signal * np.sqrt(left_m)
 
-    def with_expected_trial(self, at_d: np.ndarray) -> GaussianProcess:
+    def with_fantasy_observation(self, at_d: np.ndarray) -> GaussianProcess:
         """Return the process after one more trial, whose value is the expected one."""
-        explained_n = self._explain(at_d[None])[0]
+        explained_n = self._whitened_cross_covariance(at_d[None])[0]
         rest = math.sqrt(max(1 + self.noise - float(explained_n @ explained_n), _JITTER))
         whitening_nn = np.pad(self.whitening_nn, (0, 1))
         whitening_nn[-1] = np.append(-explained_n @ self.whitening_nn, 1) / rest
@@ -78,13 +78,13 @@ class GaussianProcess:
         whitened_n = np.append(self.whitened_n, 0)
         return GaussianProcess(self.map_dd, known_nd, whitening_nn, whitened_n, self.signal, self.noise)
 
-    def excess(self) -> np.ndarray:
+    def leave_one_out_z_scores(self) -> np.ndarray:
         """Return by how many standard deviations each value lies above what the others let one expect: [n]."""
         lengths_n = np.linalg.norm(self.whitening_nn, axis=0)
         return self.whitened_n @ self.whitening_nn / lengths_n / self.signal
 
     @property
-    def valley_d(self) -> np.ndarray:
+    def valley_slopes_d(self) -> np.ndarray:
         """How far each coordinate takes the place of the first."""
         return self.map_dd[:, 0] / self.map_dd[0, 0]
 
@@ -105,7 +105,7 @@ def fit(
     centre = np.zeros(2 * d)
     for step, draws_kp in zip(_STEPS, draws, strict=True):
         priors_kp = np.vstack([centre, centre + step * draws_kp[1:]])
-        maps_kdd, noise_k = _kernels(priors_kp, speeds_d)
+        maps_kdd, noise_k = _kernel_params_from_draws(priors_kp, speeds_d)
         mapped_knd = at_nd @ maps_kdd
         factors_knn = np.linalg.cholesky(_matern(mapped_knd, mapped_knd) + noise_k[:, None, None] * np.eye(n))
         whitened_kn = np.linalg.solve(factors_knn, values_n[None, :, None])[..., 0]
@@ -121,7 +121,7 @@ def fit(
     )
 
 
-def _kernels(priors_kp: np.ndarray, speeds_d: np.ndarray) -> tuple[np.ndarray, np.ndarray]:
+def _kernel_params_from_draws(priors_kp: np.ndarray, speeds_d: np.ndarray) -> tuple[np.ndarray, np.ndarray]:
     """Return maps [k, d, d] and noises [k] for standard normal numbers: d lengths, d - 1 shears and the noise."""
     d = len(speeds_d)
     maps_kdd = np.tile(np.eye(d), (len(priors_kp), 1, 1))

@@ -39,25 +39,28 @@ class LocalSteps:
         self._rates = [
             path for path, axis in self._axes.items() if is_learning_rate(path) and axis.is_logarithmic
         ]
-        self._diverged_nd = self._coordinates.of_points(points)[np.isinf(scores)]
+        self._diverged_nd = self._coordinates.encode_points(points)[np.isinf(scores)]
 
-    def compass(self, centre: Point) -> Iterator[Point]:
+    def compass_search_points(self, centre: Point) -> Iterator[Point]:
         """Yield a step to each side in each field, and leaps to lower and higher learning rates."""
         for number, (path, axis) in enumerate(self._axes.items()):
             step = 1 if number == 0 or axis.is_listed else 2  # the first is the most sensitive
-            yield self._move(centre, path, -step)
-            yield self._move(centre, path, step)
+            yield self._shift_field(centre, path, -step)
+            yield self._shift_field(centre, path, step)
         for first in self._rates[:1]:  # the first seed may have borne a far higher rate than others do
-            yield self._move(centre, first, -DOUBLE)
-        yield from self.higher_rates(centre, doublings=[1, 2, 3, 4])
+            yield self._shift_field(centre, first, -DOUBLE)
+        yield from self.higher_lr_points(centre, doublings=[1, 2, 3, 4])
         for second in self._rates[1:2]:
-            yield self._move(
-                self._move(centre, self._rates[0], -1), second, 2
+            yield self._shift_field(
+                self._shift_field(centre, self._rates[0], -1), second, 2
             )  # along the edge of divergence
-            yield from filter(self.is_safe, [self._move(centre, second, times * DOUBLE) for times in (2, 3)])
-        yield from self._switch_on(centre)
+            yield from filter(
+                self.is_unlikely_to_diverge,
+                [self._shift_field(centre, second, times * DOUBLE) for times in (2, 3)],
+            )
+        yield from self._points_enabling_zero_fields(centre)
 
-    def _switch_on(self, centre: Point) -> Iterator[Point]:
+    def _points_enabling_zero_fields(self, centre: Point) -> Iterator[Point]:
         """Yield the middle and the upper end of each logarithmic range whose field is 0, which no factor can leave.
 
         Otherwise a method would stay its own special case because that was lucky on the first seed.
@@ -67,19 +70,19 @@ class LocalSteps:
                 for position in ((axis.low + axis.high) / 2, axis.high):
                     yield centre | {path: axis.nearest(position, 0)}
 
-    def higher_rates(self, centre: Point, doublings: Sequence[float]) -> Iterator[Point]:
+    def higher_lr_points(self, centre: Point, doublings: Sequence[float]) -> Iterator[Point]:
         """Yield the first learning rate doubled so many times, alone and with half the second, short of divergence.
 
         The model follows a valley in which one rate makes up for the other. That valley often has a shallow dip at a
         low rate of the clients, and its deepest point just before they diverge.
         """
         for times in doublings if self._rates else ():
-            higher = self._move(centre, self._rates[0], times * DOUBLE)
-            if not self.is_safe(higher):
+            higher = self._shift_field(centre, self._rates[0], times * DOUBLE)
+            if not self.is_unlikely_to_diverge(higher):
                 return
             yield higher
             for second in self._rates[1:2]:
-                yield self._move(higher, second, -DOUBLE)
+                yield self._shift_field(higher, second, -DOUBLE)
 
     def beyond(self, good: Sequence[Point]) -> Iterator[Point]:
         """Yield a leap past the lowest and the highest value of some trials, in each range that scales no step.
@@ -87,19 +90,19 @@ class LocalSteps:
         Good trials may agree only because they all have much the same value there.
         """
         for path, axis in self._axes.items():
-            if axis.is_listed or self._coordinates.scales_step(path):
+            if axis.is_listed or self._coordinates.is_step_size_field(path):
                 continue
             for side, extreme in ((-1, min), (1, max)):
-                leap = self._move(extreme(good, key=operator.itemgetter(path)), path, side * LEAP)
+                leap = self._shift_field(extreme(good, key=operator.itemgetter(path)), path, side * LEAP)
                 # A field without any effect would be followed for ever.
                 if leap[path] and axis.low - 3 * LEAP <= axis.position(leap[path]) <= axis.high + 3 * LEAP:
                     yield leap
 
-    def is_safe(self, point: Point) -> bool:
+    def is_unlikely_to_diverge(self, point: Point) -> bool:
         """Return whether no trial diverged that is like a configuration, with smaller or hardly larger steps."""
         if not self._rates:
             return True
-        offsets_nd = self._from_diverged(point)
+        offsets_nd = self._offsets_from_diverged(point)
         offsets_nd[:, 0] += MARGIN
         counts_nd = np.where(self._coordinates.speeds_d > 0, offsets_nd >= 0, np.abs(offsets_nd) <= ALIKE)
         return not counts_nd.all(1).any()
@@ -107,20 +110,22 @@ class LocalSteps:
     def is_unexplored(self, point: Point) -> bool:
         """Return whether no trial is near a configuration."""
         points = [*self._points, point]
-        at_nd = Coordinates(self._spaces, points).of_points(points)  # which puts 0 below the new value too
+        at_nd = Coordinates(self._spaces, points).encode_points(
+            points
+        )  # which puts 0 below the new value too
         return bool(np.abs(at_nd[:-1] - at_nd[-1]).max(1).min() > NEAR)
 
     def distance_to_divergence(self, point: Point) -> float:
         """Return the decades to the nearest trial that diverged, in the fields that scale a step if there are any."""
-        distances_nd = np.abs(self._from_diverged(point))
+        distances_nd = np.abs(self._offsets_from_diverged(point))
         if self._rates:
             distances_nd *= self._coordinates.speeds_d
         return float(distances_nd.max(1).min(initial=math.inf))
 
-    def _from_diverged(self, point: Point) -> np.ndarray:
-        return self._coordinates.of_points([point]) - self._diverged_nd
+    def _offsets_from_diverged(self, point: Point) -> np.ndarray:
+        return self._coordinates.encode_points([point]) - self._diverged_nd
 
-    def _move(self, point: Point, path: str, positions: float) -> Point:
+    def _shift_field(self, point: Point, path: str, positions: float) -> Point:
         axis = self._axes[path]
         if axis.is_logarithmic and point[path] == 0:
             return point

@@ -17,7 +17,7 @@ from ..sweeps.sweep_config import FINALISTS
 from .adaptive import NEGLIGIBLE, STAGE
 from .coordinates import Point
 from .neighbours import LocalSteps
-from .scores import scores_of
+from .scores import score_trials
 from .surrogate_model import size_of
 
 if TYPE_CHECKING:
@@ -46,7 +46,9 @@ def needs_refinement(definition: SweepDefinition, trials: Trials, finalists: Seq
     if np.isinf(scores_fs).any():
         return bool(np.isfinite(scores_fs).any())
     best_fs = scores_fs[:FINALISTS]
-    distance = _local_steps(definition, trials).distance_to_divergence(trials[finalists[0]][0].values)
+    distance = _make_neighbour_generator(definition, trials).distance_to_divergence(
+        trials[finalists[0]][0].values
+    )
     share = min(NOISY, NOISY_AT_CLIFF + NOISY_PER_DECADE * distance)
     return bool(math.sqrt(best_fs.var(1, ddof=1).mean()) > share * abs(best_fs.mean()))
 
@@ -86,10 +88,10 @@ class Refinement:
 
     def add_stage(self, trials: Trials, order: Sequence[int]) -> bool:
         """Add the next stage, given all runs so far and the trials by rank; return whether there is one."""
-        scores = scores_of(trials, self._definition.block, self._definition.mode)
-        steps = _local_steps(self._definition, trials)
+        scores = score_trials(trials, self._definition.block, self._definition.mode)
+        steps = _make_neighbour_generator(self._definition, trials)
         stable = [trial for trial in order if scores[trial] < math.inf and trial not in self.contenders]
-        safe = [trial for trial in stable if steps.is_safe(self._points[trial])]
+        safe = [trial for trial in stable if steps.is_unlikely_to_diverge(self._points[trial])]
         best = order[0]
         if self._neighbours:
             self._race_neighbours([trial for trial in safe if trial in self._neighbours], trials)
@@ -99,36 +101,38 @@ class Refinement:
         if stable and (best not in self.contenders or scores[best] == math.inf):
             # Safety is not worth any price: a run may have been lost for another reason than its learning rate.
             limit = scores[stable[0]] + size_of(np.array(scores))
-            self._promote([trial for trial in safe if scores[trial] <= limit] or stable)
+            self._promote_to_finalists([trial for trial in safe if scores[trial] <= limit] or stable)
             return True
-        if len(self._centres) == MAX_STEPS or not self._has_gained(best, trials):
+        if len(self._centres) == MAX_STEPS or not self._has_last_step_improved(best, trials):
             return False
-        self._step_from(best, steps)
+        self._propose_neighbours(best, steps)
         return True
 
-    def _has_gained(self, best: int, trials: Trials) -> bool:
+    def _has_last_step_improved(self, best: int, trials: Trials) -> bool:
         """Return whether the best trial is well ahead of the last step's centre, or no step was made yet."""
         if not self._centres:
             return True
         before, now = _scores_by_seed(self._definition, trials, [self._centres[-1], best]).mean(1).tolist()
         return before > now + MIN_GAIN * abs(now)
 
-    def _step_from(self, centre: int, steps: LocalSteps) -> None:
+    def _propose_neighbours(self, centre: int, steps: LocalSteps) -> None:
         self._centres.append(centre)
         is_wide = self._definition.block.stage_size > STAGE
-        for point in filter(self._definition.admits, steps.compass(self._points[centre])):
+        for point in filter(self._definition.admits, steps.compass_search_points(self._points[centre])):
             if point not in self._points:
                 self._points.append(point)
             trial = self._points.index(point)
             self._neighbours.append(trial)
-            if is_wide and steps.is_safe(point) and trial not in self._finalists:  # this saves a stage
+            if (
+                is_wide and steps.is_unlikely_to_diverge(point) and trial not in self._finalists
+            ):  # this saves a stage
                 self._finalists.append(trial)
 
     def _race_neighbours(self, ranked: list[int], trials: Trials) -> None:
         if new := [trial for trial in ranked if trial not in self._finalists]:
             self._finalists += new
             return
-        self._promote([trial for trial in ranked if self._differs_from_centre(trial, trials)])
+        self._promote_to_finalists([trial for trial in ranked if self._differs_from_centre(trial, trials)])
         self._neighbours = []
 
     def _differs_from_centre(self, trial: int, trials: Trials) -> bool:
@@ -136,7 +140,7 @@ class Refinement:
         own_s, centre_s = _scores_by_seed(self._definition, trials, [trial, self._centres[-1]])
         return not np.allclose(own_s, centre_s, rtol=NEGLIGIBLE, atol=0)
 
-    def _promote(self, ranked: list[int]) -> None:
+    def _promote_to_finalists(self, ranked: list[int]) -> None:
         self.contenders += ranked[:PROMOTED]
         self._finalists += [trial for trial in ranked[:PROMOTED] if trial not in self._finalists]
 
@@ -146,10 +150,10 @@ def _scores_by_seed(definition: SweepDefinition, trials: Trials, finalists: Sequ
     seeds = min(len(trials[trial]) for trial in finalists)
     single = [[run] for trial in finalists for run in trials[trial][:seeds]]
     return np.reshape(
-        scores_of(dict(enumerate(single)), definition.block, definition.mode), (len(finalists), -1)
+        score_trials(dict(enumerate(single)), definition.block, definition.mode), (len(finalists), -1)
     )
 
 
-def _local_steps(definition: SweepDefinition, trials: Trials) -> LocalSteps:
+def _make_neighbour_generator(definition: SweepDefinition, trials: Trials) -> LocalSteps:
     points = [runs[0].values for runs in trials.values()]
-    return LocalSteps(definition.spaces, points, scores_of(trials, definition.block, definition.mode))
+    return LocalSteps(definition.spaces, points, score_trials(trials, definition.block, definition.mode))

@@ -73,7 +73,9 @@ class Listed(Plugin):
 
     def encode_value(self, value: Any) -> Any:
         """Encode a value for tables: numbers and text unchanged, anything else as a description."""
-        return value if value is None or isinstance(value, (bool, int, float, str)) else _words(value)
+        return (
+            value if value is None or isinstance(value, (bool, int, float, str)) else _format_component(value)
+        )
 
     def decode_value(self, coded: Any) -> Any:
         """Decode a value encoded by ``encode_value``."""
@@ -196,19 +198,21 @@ def read(path: str, written: Any, whole: Callable[[bool], bool]) -> Space:
     if isinstance(written, _SEQUENCES):
         written = {"grid": written}
     if not isinstance(written, dict) or len(written) != 1:
-        raise ConfigError(f"sweep.over.{path} must be one of {_space_syntax()}, got {shown(written)}.")
+        raise ConfigError(f"sweep.over.{path} must be one of {_space_syntax_help()}, got {shown(written)}.")
     kind, values = next(iter(written.items()))
     if kind not in KINDS:
-        raise ConfigError(f"sweep.over.{path}: there is no space {kind!r}. Write one of {_space_syntax()}.")
+        raise ConfigError(
+            f"sweep.over.{path}: there is no space {kind!r}. Write one of {_space_syntax_help()}."
+        )
     if not isinstance(values, _SEQUENCES):
         raise ConfigError(f"sweep.over.{path}: {kind} needs a list, got {shown(values)}.")
     try:
-        return KINDS[kind](_as_python(values), whole)
+        return KINDS[kind](_to_python_scalars(values), whole)
     except ConfigError as error:
         raise ConfigError(f"sweep.over.{path}: {kind} {error}") from None
 
 
-def _as_python(values: Sequence[Any] | np.ndarray) -> tuple[Any, ...]:
+def _to_python_scalars(values: Sequence[Any] | np.ndarray) -> tuple[Any, ...]:
     """NumPy's numbers, as from ``np.logspace``, would reach tables and files as opaque objects."""
     if len(values) > EXPERIMENTS and not isinstance(values, (list, tuple)):  # a range costs nothing to write
         raise ConfigError(f"has {len(values):,} values; at most {EXPERIMENTS:,} are allowed. Use fewer.")
@@ -216,39 +220,39 @@ def _as_python(values: Sequence[Any] | np.ndarray) -> tuple[Any, ...]:
     return tuple(entry.item() if isinstance(entry, np.generic) else entry for entry in entries)
 
 
-def _space_syntax() -> str:
+def _space_syntax_help() -> str:
     return (
         "{grid: [...]}, {log_grid: [low, high, number]}, {choice: [...]}, {uniform: [low, high]}, "
         "{log_uniform: [low, high]}, {log_complement: [low, high]}"
     )
 
 
-def _listed_space(values: tuple[Any, ...], drawn: bool) -> Listed:
+def _parse_value_list(values: tuple[Any, ...], drawn: bool) -> Listed:
     if not values:
         raise ConfigError("is empty. Name at least one value.")
     coded = [json.dumps(value) for value in Listed(values, drawn).every()]
     twin = next((value for value, times in Counter(coded).items() if times > 1), None)
     if twin is not None:
         raise ConfigError(f"has {twin} twice.")
-    numbers = [v for v in values if _number(v)]
+    numbers = [v for v in values if _is_number(v)]
     log = len(numbers) == len(values) > 2 and min(numbers) > 0 and max(numbers) / min(numbers) > 10
     return Listed(values, drawn, log)
 
 
-def _range(values: tuple[Any, ...], whole: Callable[[bool], bool], log: bool) -> Range:
-    has_step = len(values) == 3 and all(map(_number, values)) and 0 < values[2] <= values[1] - values[0]
-    low, high = _ends(values, 2 + has_step, "two numbers, [low, high]", log)
-    return replace(_between(low, high, whole, log), step=values[2] if has_step else None)
+def _parse_range(values: tuple[Any, ...], whole: Callable[[bool], bool], log: bool) -> Range:
+    has_step = len(values) == 3 and all(map(_is_number, values)) and 0 < values[2] <= values[1] - values[0]
+    low, high = _checked_bounds(values, 2 + has_step, "two numbers, [low, high]", log)
+    return replace(_make_range(low, high, whole, log), step=values[2] if has_step else None)
 
 
-def _range_below_one(values: tuple[Any, ...]) -> Range:
-    low, high = _ends(values, 2, "two numbers, [low, high]", log=False)
+def _parse_range_below_one(values: tuple[Any, ...]) -> Range:
+    low, high = _checked_bounds(values, 2, "two numbers, [low, high]", log=False)
     if high >= 1:
         raise ConfigError(f"needs a high end below 1, got {shown(high)}.")
     return Range(float(low), float(high), complement=True)
 
 
-def _between(low: float, high: float, whole: Callable[[bool], bool], log: bool) -> Range:
+def _make_range(low: float, high: float, whole: Callable[[bool], bool], log: bool) -> Range:
     """A range, whose ends are rounded inwards for whole numbers."""
     if not whole(isinstance(low, int) and isinstance(high, int)):
         return Range(float(low), float(high), log)
@@ -259,20 +263,20 @@ def _between(low: float, high: float, whole: Callable[[bool], bool], log: bool) 
     return Range(float(math.ceil(low)), float(math.floor(high)), log, whole=True)
 
 
-def _log_grid(values: tuple[Any, ...], whole: Callable[[bool], bool]) -> Listed:
-    low, high = _ends(values, 3, "[low, high, number of values]", log=True)
+def _parse_log_grid(values: tuple[Any, ...], whole: Callable[[bool], bool]) -> Listed:
+    low, high = _checked_bounds(values, 3, "[low, high, number of values]", log=True)
     number = values[2]
     if not isinstance(number, int) or isinstance(number, bool) or number < 2:
         raise ConfigError(f"needs a number of values, at least 2, got {shown(number)}.")
     if number > EXPERIMENTS:
         raise ConfigError(f"has {shown(number)} values; at most {EXPERIMENTS:,} are allowed. Use fewer.")
-    range_ = _between(low, high, whole, log=True)
+    range_ = _make_range(low, high, whole, log=True)
     points = [range_.round_value(low * (high / low) ** (i / (number - 1))) for i in range(number)]
     return Listed(tuple(dict.fromkeys(points)), log=True)
 
 
-def _ends(values: tuple[Any, ...], number: int, form: str, log: bool) -> tuple[Any, Any]:
-    if len(values) != number or not all(_number(v) for v in values):
+def _checked_bounds(values: tuple[Any, ...], number: int, form: str, log: bool) -> tuple[Any, Any]:
+    if len(values) != number or not all(_is_number(v) for v in values):
         raise ConfigError(f"needs {form}, got {shown(list(values))}.")
     low, high = values[:2]
     if not (math.isfinite(low) and math.isfinite(high) and low < high):
@@ -284,28 +288,28 @@ def _ends(values: tuple[Any, ...], number: int, form: str, log: bool) -> tuple[A
     return low, high
 
 
-def _number(value: Any) -> bool:
+def _is_number(value: Any) -> bool:
     return isinstance(value, (int, float)) and not isinstance(value, bool)
 
 
 KINDS: dict[str, Callable[[tuple[Any, ...], Callable[[bool], bool]], Space]] = {
-    "grid": lambda values, _: _listed_space(values, drawn=False),
-    "choice": lambda values, _: _listed_space(values, drawn=True),
-    "uniform": lambda values, whole: _range(values, whole, log=False),
-    "log_uniform": lambda values, whole: _range(values, whole, log=True),
-    "log_grid": _log_grid,
-    "log_complement": lambda values, _: _range_below_one(values),
+    "grid": lambda values, _: _parse_value_list(values, drawn=False),
+    "choice": lambda values, _: _parse_value_list(values, drawn=True),
+    "uniform": lambda values, whole: _parse_range(values, whole, log=False),
+    "log_uniform": lambda values, whole: _parse_range(values, whole, log=True),
+    "log_grid": _parse_log_grid,
+    "log_complement": lambda values, _: _parse_range_below_one(values),
 }
 
 
-def _words(value: Any) -> str:
+def _format_component(value: Any) -> str:
     """Return a short form of a plug-in, or of its mapping in a file: "FedProx(mu=0.1)"."""
     if isinstance(value, Plugin):
         if not rebuilt_by_name(value):
             return fingerprint(value)
         value = config.to_plain(value)
     if isinstance(value, dict):
-        fields = ", ".join(f"{k}={_words(v)}" for k, v in value.items() if k != "name")
+        fields = ", ".join(f"{k}={_format_component(v)}" for k, v in value.items() if k != "name")
         name = value.get("name", "")
         return f"{name}({fields})" if fields else str(name)
     known = lambda part: isinstance(part, Plugin) and rebuilt_by_name(part)
@@ -347,7 +351,7 @@ def size(spaces: dict[str, Space]) -> float:
     return math.prod(space.size for space in spaces.values())
 
 
-def holds(spaces: dict[str, Space], point: dict[str, Any]) -> bool:
+def spaces_contain_point(spaces: dict[str, Space], point: dict[str, Any]) -> bool:
     """Return whether a search in these spaces could draw a configuration."""
     return point.keys() == spaces.keys() and all(space.holds(point[path]) for path, space in spaces.items())
 

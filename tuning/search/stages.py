@@ -24,7 +24,7 @@ from ..storage.run_records import Run, group_by_trial
 from ..sweeps.sweep_config import FINALISTS, most_points
 from .coordinates import Point
 from .refinement import Refinement, Trials, needs_refinement
-from .scores import scores_of
+from .scores import score_trials
 
 if TYPE_CHECKING:
     from ..sweeps.definition import Key, SweepDefinition
@@ -127,7 +127,7 @@ class StagedSearch:
     @property
     def due(self) -> list[Key]:
         """The (trial, seed) keys of all runs proposed so far, whether or not they have ended, grouped by seed."""
-        return self._list_runs(self._with_further_seeds)
+        return self._list_runs(self._trials_with_extra_seeds)
 
     @property
     def stage(self) -> list[Key]:
@@ -135,7 +135,7 @@ class StagedSearch:
         return [key for key in self.due if key not in self._before_stage]
 
     @property
-    def _with_further_seeds(self) -> list[int]:
+    def _trials_with_extra_seeds(self) -> list[int]:
         return list(dict.fromkeys([*self.state.finalists, *self.state.special]))
 
     def _list_runs(self, finalists: Sequence[int]) -> list[Key]:
@@ -162,7 +162,7 @@ class StagedSearch:
         block = self.definition.block
         is_drawn = block.search in ("random", "quasi")
         planned = block.count_runs(len(self.points) if is_drawn else self.state.max_trials)
-        return planned + max(0, len(self._with_further_seeds) - block.finalists) * block.rechecks
+        return planned + max(0, len(self._trials_with_extra_seeds) - block.finalists) * block.extra_seed_count
 
     @property
     def expected_total(self) -> int:
@@ -224,7 +224,7 @@ class StagedSearch:
             state.stored[trial] = {path: group[0].values[path] for path in definition.spaces}
             if has_same_budget and any(run.seed in further for run in group):
                 state.rechecked.append(trial)
-        state.points = _with_stored(state.points, 0, state.stored)
+        state.points = _merge_stored_points(state.points, 0, state.stored)
         if state.rechecked:
             state.max_trials = max(state.stored) + 1
             del state.points[state.max_trials :]
@@ -271,7 +271,9 @@ class StagedSearch:
         order = summary_table(ended, self.definition.outline)["trial"].tolist()
         trials = group_by_trial(ended)
         if state.refinement is None:
-            if self._awaits_special_case():  # the order in which they end must not change the grouping
+            if (
+                self._has_unfinished_special_case()
+            ):  # the order in which they end must not change the grouping
                 return False
             winners = self._winners_of_special_cases()
             state.special = [trial for trial, point in enumerate(state.points) if point in winners]
@@ -310,29 +312,31 @@ class StagedSearch:
         if len(stored) == size:
             return stored
         trials = group_by_trial(ended)
-        scores = scores_of(trials, block, self.definition.mode)
+        scores = score_trials(trials, block, self.definition.mode)
         best = trials[scores.index(min(scores))][0]
-        column = next(iter(run_scoring.target_of(block.at) or ()), block.metric)
-        is_stuck = run_scoring.is_stuck(best.rows, column)
+        column = next(iter(run_scoring.parse_metric_target(block.at) or ()), block.metric)
+        is_stuck = run_scoring.has_barely_learnt(best.rows, column)
         winners = [point for point in self._winners_of_special_cases() if point not in points]
         # Their trials are kept free whether or not they have ended, since that must not change the search.
         reserved = len(self.special_cases)
         has_converged = block.is_open_ended and sampler.has_settled(points, scores, is_stuck)
         if has_converged and not (state.is_earlier or sampler.is_wide) and trials_left > reserved:
-            checks = sampler.last_checks(points, scores, FINALISTS)[: min(size, trials_left - reserved)]
+            checks = sampler.points_to_try_before_stop(points, scores, FINALISTS)[
+                : min(size, trials_left - reserved)
+            ]
             if checks:
-                return _with_stored(checks, len(points), state.stored)
+                return _merge_stored_points(checks, len(points), state.stored)
         # An earlier release went on for longer, and may have left a stage half done.
         if state.is_earlier and stored and len(points) not in state.stored:
             has_converged = False
         if has_converged or trials_left <= reserved:
-            if self._awaits_special_case() and not stored:
+            if self._has_unfinished_special_case() and not stored:
                 return None
             if winners or has_converged:
-                return _with_stored(winners[:size], len(points), state.stored) or stored[:1]
+                return _merge_stored_points(winners[:size], len(points), state.stored) or stored[:1]
             reserved = 0
         new = sampler.next_stage(points, scores, size, is_stuck)
-        return _with_stored(new[: trials_left - reserved], len(points), state.stored)
+        return _merge_stored_points(new[: trials_left - reserved], len(points), state.stored)
 
     def _next_finalists(self, trials: Trials, order: list[int]) -> list[int]:
         """Return the next trials to rerun on extra seeds; [] if there are none.
@@ -340,19 +344,19 @@ class StagedSearch:
         The best learning rate on one seed is often close to divergence, and may lose on others.
         """
         finalists = self.state.finalists
-        if not self.definition.block.rechecks:
+        if not self.definition.block.extra_seed_count:
             return []
         sampler = self.definition.sampler
         if sampler and not finalists and not self.state.is_earlier:
-            scores = scores_of(trials, self.definition.block, self.definition.mode)
-            order = sampler.prefer_neutral(self.points, scores, order)
+            scores = score_trials(trials, self.definition.block, self.definition.mode)
+            order = sampler.rank_preferring_neutral(self.points, scores, order)
         number = self.definition.block.finalists
         if order[0] not in finalists and len(finalists) < FINALS * number:
             return [trial for trial in order if trial not in finalists][:number]
         further = dict.fromkeys([*self.state.rechecked, *self.state.special])
         return [trial for trial in further if trial not in finalists]
 
-    def _awaits_special_case(self) -> bool:
+    def _has_unfinished_special_case(self) -> bool:
         return not all(case.has_ended for case in self.special_cases)
 
     def _winners_of_special_cases(self) -> list[Point]:
@@ -372,7 +376,7 @@ def as_special_case(definition: SweepDefinition, point: Point | None) -> Point |
     return completed if definition.admits(completed) else None
 
 
-def _with_stored(proposed: list[Point], first: int, stored: dict[int, Point]) -> list[Point]:
+def _merge_stored_points(proposed: list[Point], first: int, stored: dict[int, Point]) -> list[Point]:
     """Return configurations for the trial numbers from ``first`` on: stored ones, with the gaps filled by proposals."""
     others = [point for point in proposed if point not in stored.values()]
     numbers = range(first, first + len(proposed))

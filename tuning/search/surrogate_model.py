@@ -68,7 +68,7 @@ class ScoreModel:
         for brinks in range(BRINKS + 1):
             level = float(np.quantile(warped, PRIOR))
             self.process = fit(at_nd[kept], warped - level, speeds_d, (*key, "scores"))
-            excess = np.where(warped > POOR, self.process.excess(), 0)
+            excess = np.where(warped > POOR, self.process.leave_one_out_z_scores(), 0)
             if brinks == BRINKS or len(kept) <= FEW or excess.max() < OUTLIER:
                 break
             is_sound_n[kept[excess.argmax()]] = False
@@ -76,16 +76,18 @@ class ScoreModel:
         self.best_nd = at_nd[kept][np.argsort(self.process.predict(at_nd[kept])[0], kind="stable")]
         self._sound_nd, self._lost_nd, self._has_rate = at_nd[is_sound_n], at_nd[~is_sound_n], speeds_d[0] > 0
 
-    def chance(self, at_md: np.ndarray) -> np.ndarray:
+    def probability_of_stability(self, at_md: np.ndarray) -> np.ndarray:
         """Return the chance that trials are sound, by the nearest sound and the nearest lost one: [m]."""
         if not len(self._lost_nd):
             return np.ones(len(at_md))
-        sound_md, to_sound_m = self._nearest(at_md, self._sound_nd, -1)
-        lost_md, to_lost_m = self._nearest(at_md, self._lost_nd, 1)
+        sound_md, to_sound_m = self._nearest_trials(at_md, self._sound_nd, -1)
+        lost_md, to_lost_m = self._nearest_trials(at_md, self._lost_nd, 1)
         apart_m = np.linalg.norm(sound_md - lost_md, axis=1) + 1e-9
         return _normal_cdf(STEEP * (to_lost_m - to_sound_m) / apart_m)
 
-    def _nearest(self, at_md: np.ndarray, known_nd: np.ndarray, side: int) -> tuple[np.ndarray, np.ndarray]:
+    def _nearest_trials(
+        self, at_md: np.ndarray, known_nd: np.ndarray, side: int
+    ) -> tuple[np.ndarray, np.ndarray]:
         """The nearest trials and their distances. A trial also speaks for the learning rates on one side of its own."""
         apart_mnd = at_md[:, None] - known_nd
         if self._has_rate:
@@ -93,7 +95,7 @@ class ScoreModel:
         distance_mn = np.linalg.norm(apart_mnd, axis=-1)
         return known_nd[distance_mn.argmin(1)], distance_mn.min(1)
 
-    def improvement(self, process: GaussianProcess, at_md: np.ndarray, best: float) -> np.ndarray:
+    def expected_improvement(self, process: GaussianProcess, at_md: np.ndarray, best: float) -> np.ndarray:
         """Return the expected improvement on a warped score, if the trials are sound: [m]."""
         mean_m, spread_m = process.predict(at_md)
         lead_m = (best - mean_m) / spread_m

@@ -16,21 +16,21 @@ from typing import Any
 
 from raysim._core.interfaces import DataError
 from raysim._core.plugin import ConfigError
-from raysim._core.user_code.fingerprint import but_for_module_names
-from raysim._core.user_code.record_comparison import describe_changes
+from raysim._core.user_code.fingerprint import diff_ignoring_module_names
+from raysim._core.user_code.record_comparison import describe_code_changes
 from raysim._core.warning_categories import PerformanceWarning
 from raysim._experiment import config
 from raysim._experiment.simulation import Simulation
-from raysim._experiment.storage.digests import Digests
+from raysim._experiment.storage.digests import DigestCache
 from raysim._experiment.storage.result_matching import CodeChange, DataChange, ExperimentRecord
 from raysim._jobs.study.variants import StaleRuns
-from raysim._report.units import count_text
+from raysim._report.units import format_count
 
 from ..legacy import studies as legacy_studies, sweeps as legacy_sweeps
 from ..search import spaces
 from ..search.stages import StagedSearch
 from ..sweeps.definition import SweepDefinition
-from .run_records import Run, ended_together, group_by_trial
+from .run_records import Run, group_by_trial, has_all_or_none_stopped
 from .stored_sweep import StoredSweep
 from .sweep_folder import SHORTER
 
@@ -45,9 +45,9 @@ class Records:
         digests: a cache of the digests of code and data that have been computed already.
     """
 
-    def __init__(self, definition: SweepDefinition, digests: Digests | None = None) -> None:
+    def __init__(self, definition: SweepDefinition, digests: DigestCache | None = None) -> None:
         self.definition = definition
-        self.digests = digests or Digests()
+        self.digests = digests or DigestCache()
         self._known: dict[str, ExperimentRecord | None] = {}
 
     def of_point(self, point: Point, built: Simulation | None = None) -> ExperimentRecord | None:
@@ -101,23 +101,23 @@ def match_stored_runs(
         ConfigError: a difference affects every run; the message has its path and both values.
     """
     definition = search.definition
-    legacy_studies.keep_lengths(definition, runs, folder)
+    legacy_studies.keep_legacy_run_lengths(definition, runs, folder)
     records = records or Records(definition)
     stored = StoredSweep(there, text, definition, folder)
-    changes = legacy_sweeps.without_misread(stored.changes(records.digests), stored, runs)
-    changes = [change for change in changes if not _is_overwritten(change, stored)]
-    changes = legacy_studies.without_evaluations(changes, runs)
-    longer = _require_same(changes, stored)
+    changes = legacy_sweeps.drop_reader_fix_changes(stored.changes(records.digests), stored, runs)
+    changes = [change for change in changes if not _is_overridden_by_sweep(change, stored)]
+    changes = legacy_studies.drop_evaluation_changes(changes, runs)
+    longer = _reject_invalidating_changes(changes, stored)
     ended = [run for run in runs if run.status != "failed"]
     if stored.old is not None:
         legacy_sweeps.warn_of_wrong_table(stored.old, [run for run in runs if run.trial >= 0], folder)
     if definition.uses_pbt or (stored.old and stored.old.uses_pbt):
-        _require_same_pbt([*changes, *stored.block_changes()], ended, records, folder)
+        _reject_changes_to_pbt([*changes, *stored.sweep_config_changes()], ended, records, folder)
         return None
-    is_reranked = legacy_sweeps.warn_of_other_metric(stored)
-    ended = legacy_sweeps.with_records(ended, stored, changes, records.digests)
-    ranks_alike = stored.ranks_alike() and not is_reranked
-    if not (changes or is_reranked) and stored.searches_alike():
+    is_reranked = legacy_sweeps.warn_if_metric_changed(stored)
+    ended = legacy_sweeps.add_missing_records(ended, stored, changes, records.digests)
+    ranks_alike = stored.has_same_ranking() and not is_reranked
+    if not (changes or is_reranked) and stored.has_same_search():
         search.restore_trials(runs, stored.has_same_budget())
     while True:
         renumbered = _renumber_runs(ended, search, records, ranks_alike)
@@ -132,8 +132,8 @@ def match_stored_runs(
             stacklevel=2,
         )
         return [run for run in renumbered if run.trial >= 0]
-    _warn_of_repeated(ended, renumbered, search, records, folder)
-    is_same_sweep = not (changes or stored.block_changes() or is_reranked)
+    _warn_of_repeated_runs(ended, renumbered, search, records, folder)
+    is_same_sweep = not (changes or stored.sweep_config_changes() or is_reranked)
     return None if is_same_sweep and _values_by_run(renumbered) == _values_by_run(ended) else renumbered
 
 
@@ -144,17 +144,17 @@ def _values_by_run(runs: list[Run]) -> dict[tuple[int, int], str]:
 # ---- changes of the whole sweep ------------------------------------------------------------------------------------
 
 
-def _is_overwritten(change: config.Difference, stored: StoredSweep) -> bool:
+def _is_overridden_by_sweep(change: config.Difference, stored: StoredSweep) -> bool:
     """Return whether a changed number is irrelevant, because both the old and the new sweep vary that field."""
     both = (
         change.path in stored.new.spaces
-        and stored.stored_block is not None
-        and change.path in stored.stored_block.over
+        and stored.stored_sweep_config is not None
+        and change.path in stored.stored_sweep_config.over
     )
     return both and all(isinstance(value, (int, float)) for value in (change.was, change.now))
 
 
-def _is_varied(change: config.Difference, varied: set[str]) -> bool:
+def _is_swept_field(change: config.Difference, varied: set[str]) -> bool:
     """Return whether the sweep varies the changed field, so that some runs may not depend on the change."""
     path = change.path.replace("[", ".").replace("]", "")
     if isinstance(change, DataChange):
@@ -162,11 +162,11 @@ def _is_varied(change: config.Difference, varied: set[str]) -> bool:
     return any(f"{path}.".startswith(f"{other}.") for other in varied)
 
 
-def _require_same(changes: list[config.Difference], stored: StoredSweep) -> str:
+def _reject_invalidating_changes(changes: list[config.Difference], stored: StoredSweep) -> str:
     """Raise on a change that invalidates all runs, as a likely mistake. Return a text on added rounds, or ""."""
     longer = ""
     folder = stored.folder
-    for change in (change for change in changes if not _is_varied(change, stored.varied_fields)):
+    for change in (change for change in changes if not _is_swept_field(change, stored.varied_fields)):
         if change.path == "rounds" and isinstance(change.was, int) and change.was < change.now:
             longer = str(change)
         elif isinstance(change, DataChange):
@@ -177,7 +177,7 @@ def _require_same(changes: list[config.Difference], stored: StoredSweep) -> str:
         elif isinstance(change, CodeChange):
             raise StaleRuns(
                 f"The code of {change.path}, or something that it uses, has changed since the sweep in {folder} "
-                f"started{describe_changes(str(change.was), change.now)}.",
+                f"started{describe_code_changes(str(change.was), change.now)}.",
                 "Restore it, or choose another --folder.",
             )
         else:
@@ -188,13 +188,13 @@ def _require_same(changes: list[config.Difference], stored: StoredSweep) -> str:
     return longer
 
 
-def _require_same_pbt(
+def _reject_changes_to_pbt(
     changes: list[config.Difference], runs: list[Run], records: Records, folder: Path | str
 ) -> None:
     """Raise on any change to a sweep with population-based training, whose trials continue from each other's models."""
     for run in () if changes else runs:
         record = records.of_run(run)
-        if run.record and record and key_of(run) not in record.keys:
+        if run.record and record and run_record_key(run) not in record.keys:
             changes = changes or _describe_difference(
                 run, records.definition.initial_points[run.trial], records
             )
@@ -209,54 +209,56 @@ def _require_same_pbt(
 # ---- runs ----------------------------------------------------------------------------------------------------------
 
 
-def key_of(run: Run) -> str | None:
+def run_record_key(run: Run) -> str | None:
     """Return the key of a run's record; None if it has none."""
     return ExperimentRecord(**run.record).key if run.record else None
 
 
-def _points_for(runs: list[Run], search: StagedSearch) -> Sequence[Point]:
+def _points_to_match(runs: list[Run], search: StagedSearch) -> Sequence[Point]:
     """Return the sweep's configurations; if none is known in advance, those of stored runs that lie in its spaces."""
     if search.points:
         return search.points
     definition = search.definition
     in_order = sorted(runs, key=lambda run: (run.trial < 0, run.trial))
-    inside = (run.values for run in in_order if spaces.holds(definition.spaces, run.values))
+    inside = (run.values for run in in_order if spaces.spaces_contain_point(definition.spaces, run.values))
     points = ({path: values[path] for path in definition.spaces} for values in inside)
     return list({json.dumps(point): point for point in points}.values())
 
 
-def _numbers_by_key(
+def _trial_indices_by_record_key(
     points: Sequence[Point], runs: list[Run], search: StagedSearch, records: Records
 ) -> dict[str, list[int]]:
     """Map each record key to the indices of its configurations, under any module name the user's script has had."""
     numbers: dict[str, list[int]] = {}
 
     def find_others() -> list[Run]:
-        current = Records(records.definition, records.digests.with_new_prints()) if numbers else records
+        current = (
+            Records(records.definition, records.digests.with_fresh_fingerprints()) if numbers else records
+        )
         for number, record in enumerate(map(current.of_point, points)):
             for key in record.keys if record else ():
                 if number not in numbers.setdefault(key, []):
                     numbers[key].append(number)
-        return [run for run in runs if run.record and key_of(run) not in numbers]
+        return [run for run in runs if run.record and run_record_key(run) not in numbers]
 
     experiments = search.definition.known_experiments(search.points)
     parts = (part for each in experiments for part in config.own_parts(each))
-    but_for_module_names(find_others, (part.thing for part in parts))
+    diff_ignoring_module_names(find_others, (part.thing for part in parts))
     return numbers
 
 
 def _renumber_runs(runs: list[Run], search: StagedSearch, records: Records, ranks_alike: bool) -> list[Run]:
     """Give each run the index and values of a configuration with the same record, or else a negative index."""
     definition = records.definition
-    points = _points_for(runs, search)
-    numbers = _numbers_by_key(points, runs, search, records)
+    points = _points_to_match(runs, search)
+    numbers = _trial_indices_by_record_key(points, runs, search, records)
     due = set(search.due) if definition.sampler else None
     matched: dict[tuple[int, int], Run] = {}
     unused: dict[tuple[str, int], Run] = {}
     for run in sorted(runs, key=lambda run: run.trial < 0):
         if run.status == "stopped" and not ranks_alike:
             continue
-        key = key_of(run)
+        key = run_record_key(run)
         free = [number for number in numbers.get(key or "", ()) if (number, run.seed) not in matched]
         free = [number for number in free if due is None or (number, run.seed) in due]
         if free and (due or run.seed in definition.seeds):
@@ -272,11 +274,13 @@ def _renumber_runs(runs: list[Run], search: StagedSearch, records: Records, rank
     # A scheduler judges the mean over seeds, so a stopped trial is kept only if all its seeds stopped together.
     groups = group_by_trial(matched.values())
     complete_trials = {
-        n for n, group in groups.items() if len(group) == len(definition.seeds) and ended_together(group)
+        n
+        for n, group in groups.items()
+        if len(group) == len(definition.seeds) and has_all_or_none_stopped(group)
     }
     counting = [run for run in matched.values() if run.status != "stopped" or run.trial in complete_trials]
     counting = [
-        run for run in counting if not legacy_sweeps.was_stopped_blindly(run, definition.block.metric)
+        run for run in counting if not legacy_sweeps.was_stopped_without_metric(run, definition.block.metric)
     ]
     return [*counting, *(replace(run, trial=-1 - i) for i, run in enumerate(unused.values()))]
 
@@ -296,12 +300,12 @@ def _values_and_seed(run: Run) -> tuple[str, int]:
     return json.dumps(run.values, sort_keys=True), run.seed
 
 
-def _warn_of_repeated(
+def _warn_of_repeated_runs(
     before: list[Run], placed: list[Run], search: StagedSearch, records: Records, folder: Path | str
 ) -> None:
     """Warn of runs that are repeated although the sweep still has their values."""
     definition = records.definition
-    wanted = {json.dumps(point, sort_keys=True) for point in _points_for(before, search)}
+    wanted = {json.dumps(point, sort_keys=True) for point in _points_to_match(before, search)}
     kept = {_values_and_seed(run) for run in placed if run.trial >= 0}
     counted_before = [run for run in before if run.trial >= 0 and run.status != "stopped"]
     repeated = [
@@ -309,17 +313,17 @@ def _warn_of_repeated(
     ]
     repeated = [run for run in repeated if _values_and_seed(run) not in kept]
     if definition.sampler:  # runs that are not due yet are kept
-        keys = {key_of(run) for run in placed if run.trial >= 0}
+        keys = {run_record_key(run) for run in placed if run.trial >= 0}
         repeated = [
             run
             for run in repeated
-            if key_of(run) not in keys and _describe_difference(run, run.values, records)
+            if run_record_key(run) not in keys and _describe_difference(run, run.values, records)
         ]
     if repeated:
         first = repeated[0]
         why = next(map(str, _describe_difference(first, first.values, records)), "its experiment has changed")
         warnings.warn(
-            f"The sweep in {folder} repeats {count_text(len(repeated), 'run')}. "
+            f"The sweep in {folder} repeats {format_count(len(repeated), 'run')}. "
             f"For {spaces.label(first.values)}, {why}.",
             PerformanceWarning,
             stacklevel=3,

@@ -15,38 +15,38 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 from pyarrow import ArrowException
 
-from raysim._actors.snapshot.snapshot import as_job
+from raysim._actors.snapshot.snapshot import with_job_snapshot
 from raysim._coordinator.legacy.reused_runs import (
-    may_be_wrong,
-    ran_as_written,
-    warn_of_other_clients,
-    warn_of_reused,
+    has_known_bugs_in_format,
+    is_format_without_adjustments,
+    warn_of_buggy_reused_runs,
+    warn_of_changed_clients,
 )
-from raysim._coordinator.run_folder.writer import storable
-from raysim._core.files.file_paths import paths, with_paths
+from raysim._coordinator.run_folder.writer import make_parquet_compatible
+from raysim._core.files.file_paths import paths_in_experiment, with_mapped_paths
 from raysim._core.placement import Placement
 from raysim._core.plugin import ConfigError
-from raysim._core.user_code.code_header import without_folders
-from raysim._core.user_code.record_comparison import without_accepted, without_uses
+from raysim._core.user_code.code_header import strip_code_folders
+from raysim._core.user_code.record_comparison import strip_accepted_changes, strip_dependency_digests
 from raysim._experiment import config
 from raysim._experiment.simulation import Simulation
 from raysim._experiment.storage import file_io, folder_lock, provenance
-from raysim._experiment.storage.digests import READ_BY, Digests
-from raysim._experiment.storage.field_effects import NO_NUMBER, with_defaults
+from raysim._experiment.storage.digests import READ_BY, DigestCache
+from raysim._experiment.storage.field_effects import NO_NUMBER, reset_fields_with_effects
 from raysim._experiment.storage.manifest import FORMAT, file_digest
 from raysim._experiment.storage.moved_files import with_moved_paths
-from raysim._jobs.event_reporting import notify, report, report_job, report_start
-from raysim._jobs.hardware_choice import ManyRuns
+from raysim._jobs.event_reporting import job_reporting_context, notify, report, report_start
+from raysim._jobs.hardware_choice import JobWorkload
 from raysim._jobs.runner import Runner
 from raysim._jobs.searches import Search, run_searches
 from raysim._jobs.trial_checkpoints import remove_checkpoints
 from raysim._report.job_events import PhaseChanged, Planned, RunsEnded
 from raysim._report.tables import has_diverged
 
-from ..legacy.released_fields import OF_FORMAT_1, OF_FORMAT_2, written_then
+from ..legacy.released_fields import OF_FORMAT_1, OF_FORMAT_2, as_legacy_tree
 from ..legacy.runs import LegacyRuns
 from ..vectorised.eligibility import stackable_groups
-from ..vectorised.stack_runs import Outcome, PlannedRun, Store, metrics_of, run_stack
+from ..vectorised.stack_runs import Outcome, PlannedRun, RunResultSink, metrics_or_raise, run_vectorised_group
 from .sweep_folder import IN_DATA_LINE, OWNERS
 
 DIGITS = 16  # length of a digest in a file's name
@@ -90,7 +90,7 @@ class RunCache:
         self.progress = progress
         self._upload = upload
         self.folder, self.found, self.fresh, self.tell = folder and folder / "tried", 0, fresh, tell
-        self._digests = Digests()
+        self._digests = DigestCache()
         self._others: dict[str, list[Path]] | None = None
         self._unread = True  # whether some files lack their experiment's text, as those of early releases do
         self.shown = shown or folder
@@ -99,14 +99,16 @@ class RunCache:
         if self.folder is None:
             return
         if self.folder.exists():
-            names = [name for name in file_io.entries(self.folder) if not folder_lock.is_system_file(name)]
+            names = [
+                name for name in file_io.list_folder(self.folder) if not folder_lock.is_system_file(name)
+            ]
             theirs = [name for name in names if not _is_cache_file(name)]
             if theirs and len(theirs) == len(names):
                 raise ConfigError(
                     f"{folder_lock.not_empty(self.folder, theirs)} Choose another with --folder."
                 )
         else:
-            folder_lock.require_root(self.folder.parent)
+            folder_lock.require_safe_root_folder(self.folder.parent)
         try:
             self.folder.mkdir(parents=True, exist_ok=True)
             if fresh:
@@ -117,7 +119,7 @@ class RunCache:
         except OSError as error:
             raise self._storage_error(error) from None
 
-    @as_job
+    @with_job_snapshot
     def run_all(self, simulations: Sequence[Simulation], labels: Sequence[str] = ()) -> list[pd.DataFrame]:
         """Return the metrics of experiments, in order, from a job of their own; see ``outcomes``."""
         found: dict[int, Outcome] = {}
@@ -126,18 +128,18 @@ class RunCache:
         def search_of(place: Placement) -> Search:
             own = {i: each for i, each in enumerate(simulations) if each.placement == place}
             runs = list(own.values())
-            work = ManyRuns(place, ([each] for each in runs), len(runs), began_on=self.device())
+            work = JobWorkload(place, ([each] for each in runs), len(runs), began_on=self.device())
             train = functools.partial(self.outcomes, runs, labels=[labels[i] for i in own])
             return Search(work, lambda runner: found.update(zip(own, train(runner), strict=True)))
 
-        with report_job("paper", "", self.progress, self.tell):
+        with job_reporting_context("paper", "", self.progress, self.tell):
             for label, number in Counter(labels).items():
                 report(Planned(label, number))
                 report(PhaseChanged(label, "comparing"))
             report_start(None)
             run_searches(map(search_of, dict.fromkeys(each.placement for each in simulations)))
         self.tidy()
-        return [metrics_of(found[i]) for i in range(len(simulations))]
+        return [metrics_or_raise(found[i]) for i in range(len(simulations))]
 
     def outcomes(
         self,
@@ -153,7 +155,7 @@ class RunCache:
             simulations: the experiments.
             runner: that of the job.
             may_stack: False to train each alone.
-            may_divide: as for ``run_stack``.
+            may_divide: as for ``run_vectorised_group``.
             labels: the method of each experiment, or of all, in the job's progress.
 
         Raises:
@@ -175,9 +177,9 @@ class RunCache:
             found.update(ended)
             tables = {texts[i]: each for i, each in ended.items() if isinstance(each, pd.DataFrame)}
             if self.folder:
-                self._write(tables, runner.hardware.device_of(simulations[0].placement))
+                self._write_metrics(tables, runner.hardware.device_of(simulations[0].placement))
             for i, each in ended.items():
-                report(RunsEnded(labels[i], _status_of(each)))
+                report(RunsEnded(labels[i], _outcome_status(each)))
 
         # Equal experiments may train side by side, so each needs its own checkpoint.
         identities = [text + "\n" * texts[:i].count(text) for i, text in enumerate(texts)]
@@ -186,8 +188,8 @@ class RunCache:
         if may_stack:
             groups = stackable_groups([run.simulation for run in left])
             stacks = [[left[i] for i in group] for group, _ in groups]
-        store = Store(keep, self.folder)
-        runner.each(lambda stack: run_stack(runner, stack, store, may_divide=may_divide), stacks)
+        store = RunResultSink(keep, self.folder)
+        runner.each(lambda stack: run_vectorised_group(runner, stack, store, may_divide=may_divide), stacks)
         return [found[i] for i in range(len(simulations))]
 
     def device(self) -> str:
@@ -207,21 +209,23 @@ class RunCache:
         kept = self._cached_files()
         return all(self._read(self._text(each), each, kept) is not None for each in simulations)
 
-    def texts_of_release_6(self) -> Iterator[str]:
+    def legacy_experiment_yamls(self) -> Iterator[str]:
         """Yield the experiments of the runs that releases up to format 6 have stored with them, the oldest first."""
         for file in (
             sorted(self.folder.glob("*.parquet"), key=lambda f: f.stat().st_mtime_ns) if self.folder else ()
         ):
             with contextlib.suppress(OSError, ArrowException, ValueError):  # a damaged file is not used
-                if ran_as_written(_format_of(file)):
+                if is_format_without_adjustments(_read_format_version(file)):
                     yield (pq.read_schema(file).metadata or {}).get(_TEXT, b"").decode()
 
-    def was_begun_as_written(self, also_before_format_6: bool) -> bool:
+    def has_legacy_tuning_runs(self, also_before_format_6: bool) -> bool:
         """Return whether the folder has runs of a release that chose on test examples, and planned no lengths."""
         for file in self.folder.glob("*.parquet") if self.folder else ():
             with contextlib.suppress(OSError, ArrowException, ValueError):  # a damaged file is not used
-                format = _format_of(file)
-                if ran_as_written(format) and (also_before_format_6 or not ran_as_written(format + 1)):
+                format = _read_format_version(file)
+                if is_format_without_adjustments(format) and (
+                    also_before_format_6 or not is_format_without_adjustments(format + 1)
+                ):
                     return True
         return False
 
@@ -233,11 +237,13 @@ class RunCache:
                 f"Runs cannot be stored: {', '.join(hidden)} exists only in Python and could not be recognised later. "
                 "Leave out the folder."
             )
-        text = provenance.experiment_text(_without_paths(with_defaults(simulation, NO_NUMBER)))
-        return without_folders(text) + self._digest_lines(simulation, READ_BY)
+        text = provenance.experiment_text(
+            _strip_data_directories(reset_fields_with_effects(simulation, NO_NUMBER))
+        )
+        return strip_code_folders(text) + self._digest_lines(simulation, READ_BY)
 
     def _digest_lines(self, simulation: Simulation, names: Collection[str]) -> str:
-        digests = self._digests.of_inputs(simulation)
+        digests = self._digests.input_digests(simulation)
         return "".join(f"# {name} {digest}\n" for name, digest in digests.items() if name in names)
 
     def _cached_files(self) -> dict[str, list[Path]]:
@@ -250,55 +256,68 @@ class RunCache:
 
     def _read(self, text: str, simulation: Simulation, kept: dict[str, list[Path]]) -> pd.DataFrame | None:
         """The metrics of an experiment, if this or an earlier release has run it."""
-        if self._others is None and _name(text) not in kept:
+        if self._others is None and _file_name_prefix(text) not in kept:
             files = [file for files in kept.values() for file in files]
-            self._others = _read_again(files, self.folder or "")
+            self._others = _reindex_legacy_files(files, self.folder or "")
             self._unread = len(files) > sum(map(len, self._others.values()))
-        fewer = _without_lines(without_uses(text), _SINCE_FORMAT_6)
+        fewer = _strip_digest_comments(strip_dependency_digests(text), _SINCE_FORMAT_6)
         texts = dict.fromkeys(
-            (without_accepted(text), without_uses(text), fewer, _with_paths(fewer, simulation))
+            (
+                strip_accepted_changes(text),
+                strip_dependency_digests(text),
+                fewer,
+                _legacy_text_with_paths(fewer, simulation),
+            )
         )
         others = [file for each in texts for file in (self._others or {}).get(each, [])]
-        for file in [*kept.get(_name(text), []), *kept.get(_name(without_uses(text)), []), *others]:
+        for file in [
+            *kept.get(_file_name_prefix(text), []),
+            *kept.get(_file_name_prefix(strip_dependency_digests(text)), []),
+            *others,
+        ]:
             if (table := self._read_cached(file, simulation)) is not None:
                 return table
         if not self._unread:
             return None
-        earlier = (file for name in self._earlier_names(simulation) for file in kept.get(name, []))
+        earlier = (file for name in self._legacy_file_names(simulation) for file in kept.get(name, []))
         return next(
             (table for file in earlier if (table := self._read_cached(file, simulation)) is not None), None
         )
 
     def _read_cached(self, file: Path, simulation: Simulation) -> pd.DataFrame | None:
         """The metrics in a file, with a warning if an earlier release computed them wrongly; None if it is damaged."""
-        table = _metrics(file)
+        table = _read_metrics(file)
         if table is None:
             return None
-        format = _format_of(file)
+        format = _read_format_version(file)
         if not format:
             self._earlier.warn_if_wrong(simulation)
-        if ran_as_written(format) and not self._has_warned:  # a probe's runs differ only in sizes
+        if (
+            is_format_without_adjustments(format) and not self._has_warned
+        ):  # a probe's runs differ only in sizes
             self._has_warned = True
-            warn_of_reused(self._earlier.where, [simulation] if may_be_wrong(format) else [])
-            warn_of_other_clients(self._earlier.where, simulation)
+            warn_of_buggy_reused_runs(
+                self._earlier.where, [simulation] if has_known_bugs_in_format(format) else []
+            )
+            warn_of_changed_clients(self._earlier.where, simulation)
         return table
 
-    def _earlier_names(self, simulation: Simulation) -> Iterator[str]:
+    def _legacy_file_names(self, simulation: Simulation) -> Iterator[str]:
         """Names that formats 1 and 2 gave to an experiment's file."""
         plain = simulation.replaced(name="", placement=Placement())
-        code = without_uses(without_folders(provenance.own_code(plain)))
-        then = config.write_yaml(written_then(plain, OF_FORMAT_2))
-        yield _name(f"raysim 0.1.0\n{code}{then}{self._digest_lines(simulation, IN_DATA_LINE)}")
+        code = strip_dependency_digests(strip_code_folders(provenance.own_code(plain)))
+        then = config.write_yaml(as_legacy_tree(plain, OF_FORMAT_2))
+        yield _file_name_prefix(f"raysim 0.1.0\n{code}{then}{self._digest_lines(simulation, IN_DATA_LINE)}")
         plain = plain.replaced(placement=Placement(threads=1))
-        yield _name(f"raysim 0.1.0\n{config.write_yaml(written_then(plain, OF_FORMAT_1))}")
+        yield _file_name_prefix(f"raysim 0.1.0\n{config.write_yaml(as_legacy_tree(plain, OF_FORMAT_1))}")
 
-    def _write(self, tables: dict[str, pd.DataFrame], device: str) -> None:
+    def _write_metrics(self, tables: dict[str, pd.DataFrame], device: str) -> None:
         """Write metrics by their experiments' texts. The files appear together, each with a digest in its name."""
         assert self.folder is not None
-        parts = [self.folder / f"{_name(text)}.part" for text in tables]
+        parts = [self.folder / f"{_file_name_prefix(text)}.part" for text in tables]
         try:
             for part, (text, table) in zip(parts, tables.items(), strict=True):
-                written = pa.Table.from_pandas(storable(table), preserve_index=False)
+                written = pa.Table.from_pandas(make_parquet_compatible(table), preserve_index=False)
                 metadata = {_TEXT: text.encode(), _FORMAT: b"%d" % FORMAT, _DEVICE: device.encode()}
                 pq.write_table(
                     written.replace_schema_metadata((written.schema.metadata or {}) | metadata), part
@@ -319,7 +338,7 @@ class RunCache:
         )
 
 
-def _format_of(file: Path) -> int:
+def _read_format_version(file: Path) -> int:
     return int((pq.read_schema(file).metadata or {}).get(_FORMAT, 0))
 
 
@@ -327,47 +346,53 @@ def _is_cache_file(name: str) -> bool:
     return _NAME.fullmatch(name) is not None
 
 
-def _name(text: str) -> str:
+def _file_name_prefix(text: str) -> str:
     """The first part of a file's name."""
     return hashlib.sha256(text.encode()).hexdigest()[:24]
 
 
-def _without_paths(simulation: Simulation) -> Simulation:
+def _strip_data_directories(simulation: Simulation) -> Simulation:
     """The experiment with the names of its data files in place of their paths: digests identify them."""
     files = provenance.data_paths(simulation)
-    return with_paths(simulation, lambda path: (Path(path).name or path) if path in files else path)
+    return with_mapped_paths(simulation, lambda path: (Path(path).name or path) if path in files else path)
 
 
-def _without_lines(text: str, digests: Collection[str]) -> str:
+def _strip_digest_comments(text: str, digests: Collection[str]) -> str:
     """The text without the comments that hold these digests."""
     prefixes = tuple(f"# {name} " for name in digests)
     return "".join(line for line in text.splitlines(keepends=True) if not line.startswith(prefixes))
 
 
-def _with_paths(text: str, simulation: Simulation) -> str:
+def _legacy_text_with_paths(text: str, simulation: Simulation) -> str:
     """The text for files of earlier releases, which have no digest of the owners, so that the paths must agree."""
-    return text.partition(OWNERS)[0] + "".join(paths(simulation.data))
+    return text.partition(OWNERS)[0] + "".join(paths_in_experiment(simulation.data))
 
 
-def _read_again(files: list[Path], folder: Path | str) -> dict[str, list[Path]]:
+def _reindex_legacy_files(files: list[Path], folder: Path | str) -> dict[str, list[Path]]:
     """Index the files by this release's text of their experiments, which other releases may write differently."""
     by_text: dict[str, list[Path]] = {}
     for file in files:
         with contextlib.suppress(OSError, ArrowException, ConfigError, UnicodeDecodeError):
             text = (pq.read_schema(file).metadata or {}).get(_TEXT, b"").decode()
             comments = [line for line in text.splitlines(keepends=True) if line.startswith("#")]
-            code = _without_lines("".join(comments), READ_BY).splitlines(keepends=True)
+            code = _strip_digest_comments("".join(comments), READ_BY).splitlines(keepends=True)
             if text:
-                simulation = with_defaults(Simulation.from_yaml(text), NO_NUMBER)
+                simulation = reset_fields_with_effects(Simulation.from_yaml(text), NO_NUMBER)
                 again = (
-                    "".join(code) + config.dump(_without_paths(simulation)) + "".join(comments[len(code) :])
+                    "".join(code)
+                    + config.dump(_strip_data_directories(simulation))
+                    + "".join(comments[len(code) :])
                 )
-                key = again if OWNERS in again else _with_paths(again, with_moved_paths(simulation, folder))
-                by_text.setdefault(without_accepted(key), []).append(file)
+                key = (
+                    again
+                    if OWNERS in again
+                    else _legacy_text_with_paths(again, with_moved_paths(simulation, folder))
+                )
+                by_text.setdefault(strip_accepted_changes(key), []).append(file)
     return by_text
 
 
-def _metrics(file: Path) -> pd.DataFrame | None:
+def _read_metrics(file: Path) -> pd.DataFrame | None:
     """Stored metrics; None if the file is damaged."""
     _, dash, digest = file.stem.partition("-")  # format 1 wrote no digest
     try:
@@ -379,7 +404,7 @@ def _metrics(file: Path) -> pd.DataFrame | None:
     return table if "round" in table and {"loss", "bits_up"} & set(table) else None
 
 
-def _status_of(outcome: Outcome) -> str:
+def _outcome_status(outcome: Outcome) -> str:
     if isinstance(outcome, Exception):
         return "failed"
     return "diverged" if has_diverged(outcome) else "finished"

@@ -17,15 +17,13 @@ from raysim._experiment.storage.manifest import FORMAT, Damaged, parse_json, tri
 from raysim._report.run_scoring import (
     At,
     Row,
-    best_rows,
     deciding_rows,
+    finite_column_mean,
     has_diverged,
-    mean_of,
-    rows_of as rows_of,
-    target_of,
-    value_of_run as value_of_run,
+    parse_metric_target,
+    rows_with_best_value,
 )
-from raysim._report.units import Mode, direction, label, with_unit
+from raysim._report.units import Mode, direction, format_with_unit, label
 
 
 @dataclass
@@ -82,7 +80,7 @@ class Run:
             mode: "min" or "max".
             at: see ``judging.At``.
         """
-        return mean_of(self.deciding_rows(metric, mode, at), metric)
+        return finite_column_mean(self.deciding_rows(metric, mode, at), metric)
 
     def deciding_rows(self, metric: str, mode: str, at: At) -> list[Row]:
         """Return the rows whose mean is ``value``."""
@@ -104,7 +102,7 @@ UNRECORDED = 3
 """The format of a stored run that names none: that of the last release that recorded none, or an earlier one."""
 
 
-def as_line(run: Run, sweep: str) -> str:
+def run_to_json_line(run: Run, sweep: str) -> str:
     """Return a run as a line of a file, with a digest of its result.
 
     Args:
@@ -116,7 +114,7 @@ def as_line(run: Run, sweep: str) -> str:
 
 
 def read(line: str) -> tuple[Run, str | None]:
-    """Read a line of ``as_line``; returns the run and the digest of its sweep, which format 1 did not write.
+    """Read a line of ``run_to_json_line``; returns the run and the digest of its sweep, which format 1 did not write.
 
     Raises:
         Damaged: the line differs from what was written.
@@ -147,7 +145,7 @@ def group_by_trial(runs: Iterable[Run]) -> dict[int, list[Run]]:
     return groups
 
 
-def ended_together(runs: list[Run]) -> bool:
+def has_all_or_none_stopped(runs: list[Run]) -> bool:
     """Return whether a scheduler stopped all of a configuration's runs at once, or none.
 
     Their last rounds may still differ by a stop rule, which the rows do not show. Runs that trained together share
@@ -159,13 +157,13 @@ def ended_together(runs: list[Run]) -> bool:
     return all(run.status != "finished" for run in runs) and len({run.seconds for run in stopped}) == 1
 
 
-def nearest(rows: list[dict[str, Any]], target: dict[str, float]) -> float:
+def closest_value_to_target(rows: list[dict[str, Any]], target: dict[str, float]) -> float:
     """Return the value of a target's metric that came nearest to the target; NaN if there is none."""
     [metric] = target
-    return mean_of(best_rows(rows, metric, direction(metric) or "min"), metric)
+    return finite_column_mean(rows_with_best_value(rows, metric, direction(metric) or "min"), metric)
 
 
-def status_of(rows: list[dict[str, Any]]) -> str:
+def status_from_metrics(rows: list[dict[str, Any]]) -> str:
     """Return the status of a run that ended by itself."""
     return "finished" if rows and not has_diverged(rows) else "diverged"
 
@@ -173,18 +171,18 @@ def status_of(rows: list[dict[str, Any]]) -> str:
 # ---- validation and test examples ------------------------------------------------------------------------------
 
 
-def by_validation(metric: str, evaluation: Evaluation) -> str:
+def selection_column(metric: str, evaluation: Evaluation) -> str:
     """Return the column to select by: the validation metric, if examples are held out."""
     return evaluation.on_validation(metric)
 
 
-def in_common(metric: str, evaluations: Iterable[Evaluation]) -> str:
+def shared_selection_column(metric: str, evaluations: Iterable[Evaluation]) -> str:
     """Return the column to select by for several experiments.
 
     Raises:
         ConfigError: only some of them hold validation examples out.
     """
-    columns = {by_validation(metric, evaluation) for evaluation in evaluations}
+    columns = {selection_column(metric, evaluation) for evaluation in evaluations}
     if len(columns) > 1:
         raise ConfigError(
             "Only some variants hold validation examples out, so they would reach different targets. Give all of them "
@@ -193,7 +191,7 @@ def in_common(metric: str, evaluations: Iterable[Evaluation]) -> str:
     return next(iter(columns), metric)
 
 
-def paths_of(runs: list[Run], folder: str = "") -> tuple[str, ...]:
+def run_report_paths(runs: list[Run], folder: str = "") -> tuple[str, ...]:
     """Return the names by which a report refers to runs; ``folder`` is their sweep's within the job's."""
     return tuple(f"{folder}#{run.trial}-{run.seed}" for run in runs)
 
@@ -212,7 +210,7 @@ def selection_bias_note(runs: list[Run], metric: str, at: At, mode: Mode, evalua
         if evaluation.validation:
             advice = f"For clients, client_{metric.partition('_')[2]} is measured on validation examples too."
         return f"Chosen on test examples, so the best result is optimistic. {advice}"
-    if target_of(at):
+    if parse_metric_target(at):
         return ""
     by_trial = group_by_trial(runs)
     whole = {t: group for t, group in by_trial.items() if all(run.status != "stopped" for run in group)}
@@ -226,8 +224,11 @@ def selection_bias_note(runs: list[Run], metric: str, at: At, mode: Mode, evalua
     tests = {t: mean(group, lambda run: run.value(test, mode, at)) for t, group in by_trial.items()}
     if not any(map(math.isfinite, values.values())) or not any(map(math.isfinite, tests.values())):
         return ""
-    chosen = mean(by_trial[best(values)[0]], lambda run: mean_of(run.deciding_rows(metric, mode, at), test))
+    chosen = mean(
+        by_trial[best(values)[0]], lambda run: finite_column_mean(run.deciding_rows(metric, mode, at), test)
+    )
     return (
-        f"Chosen by {label(metric)}; its {label(test)} is {with_unit(test, chosen)}. Choosing on the test set would "
-        f"have claimed {with_unit(test, best(tests)[1])}."
+        f"Chosen by {label(metric)}; its {label(test)} is {format_with_unit(test, chosen)}. "
+        "Choosing on the test set would "
+        f"have claimed {format_with_unit(test, best(tests)[1])}."
     )

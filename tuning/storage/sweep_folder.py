@@ -36,11 +36,11 @@ from raysim._core.warning_categories import InfrastructureWarning
 from raysim._experiment.storage import file_io, folder_lock
 from raysim._experiment.storage.file_io import text, write
 from raysim._experiment.storage.manifest import Damaged
-from raysim._experiment.storage.url_mirror import WorkingFolder, working_folder
+from raysim._experiment.storage.url_mirror import LocalWorkingFolder, working_folder
 from raysim._jobs import trial_checkpoints
 from raysim._jobs.progress_file import is_progress_file
 
-from .run_records import Run, as_line, read
+from .run_records import Run, read, run_to_json_line
 
 DATA = "# data "
 """Prefix of the last line of sweep.yaml, which holds a digest of the data files."""
@@ -72,7 +72,7 @@ class Folder:
 
     def __init__(self, place: Path | str) -> None:
         self.place = place
-        self._working = WorkingFolder(place) if isinstance(place, Path) else None
+        self._working = LocalWorkingFolder(place) if isinstance(place, Path) else None
         self._digest = ""  # of sweep.yaml, which lists every value of a grid, and changes only in ``begin``
 
     @property
@@ -82,14 +82,14 @@ class Folder:
         return self._working.path
 
     @property
-    def _source(self) -> Path | str:
+    def _readable_path(self) -> Path | str:
         return self.path if self._working else self.place
 
     @property
     def _log(self) -> Path:
         return self.path / LOG
 
-    def _store(self, *names: str) -> None:
+    def _sync_to_remote(self, *names: str) -> None:
         """Upload files from the local working copy, if the folder is at a URL."""
         assert self._working is not None, "it was written to"
         self._working.store(*names)
@@ -98,13 +98,15 @@ class Folder:
     def exists(self) -> bool:
         """True if there is a sweep; sweep.yaml alone may be the user's own file."""
         if self._working is None:
-            return {"sweep.yaml", LOG} <= set(file_io.entries(self.place))
+            return {"sweep.yaml", LOG} <= set(file_io.list_folder(self.place))
         return (self.path / "sweep.yaml").is_file() and self._log.is_file()
 
     @property
     def empty(self) -> bool:
         """True if no run of the sweep has ended or started."""
-        return not file_io.content(self._source, LOG) and "tune" not in file_io.entries(self._source)
+        return not file_io.content(self._readable_path, LOG) and "tune" not in file_io.list_folder(
+            self._readable_path
+        )
 
     @property
     def again(self) -> str:
@@ -170,7 +172,7 @@ class Folder:
         """
         if resume and fresh:
             raise ConfigError("--resume continues a sweep and --fresh removes it: leave one of them out.")
-        foreign = [name for name in file_io.entries(self.place) if not self._is_left_over(name)]
+        foreign = [name for name in file_io.list_folder(self.place) if not self._is_ignorable_file(name)]
         if foreign and not self.exists:
             raise ConfigError(
                 f"{folder_lock.not_empty(self.place, foreign)} It holds no sweep. Choose another --folder."
@@ -189,7 +191,7 @@ class Folder:
             "another --folder."
         )
 
-    def _is_left_over(self, name: str) -> bool:
+    def _is_ignorable_file(self, name: str) -> bool:
         """Return whether a file may be left from a start that failed, or is harmless."""
         if is_progress_file(self.place, name):
             return True
@@ -231,12 +233,12 @@ class Folder:
         if fresh:
             self.clear()
         if not self.exists or (self.empty and not resume):
-            self._start(text)
+            self._create_sweep_files(text)
             return []
         if not resume:
             raise self._occupied_error()
-        self._repair()
-        if (runs := fitting(self.text(), self._every_run())) is not None:
+        self._truncate_partial_line()
+        if (runs := fitting(self.text(), self._read_all_runs())) is not None:
             self._replace(text, runs)
         return self.runs()
 
@@ -248,32 +250,32 @@ class Folder:
         """
         finished = lambda runs: sum(run.status == "finished" for run in runs)
         try:
-            if finished(runs) < finished(self._every_run()):
+            if finished(runs) < finished(self._read_all_runs()):
                 with open(self.path / SHORTER, "a", encoding="utf-8") as file:
-                    file.writelines(f"{line}\n" for line in self._lines())
+                    file.writelines(f"{line}\n" for line in self._read_log_lines())
             write(self.path / NEXT, text)
             shutil.rmtree(self.path / "tune", ignore_errors=True)  # it knows only the earlier trials
             for name in _RESULTS:
                 (self.path / name).unlink(missing_ok=True)
-            self._store()
-            write(self._log, "".join(f"{as_line(run, digest_of(text))}\n" for run in runs))
-            self._store()
+            self._sync_to_remote()
+            write(self._log, "".join(f"{run_to_json_line(run, sweep_text_digest(text))}\n" for run in runs))
+            self._sync_to_remote()
             (self.path / NEXT).replace(self.path / "sweep.yaml")
-            self._store()
+            self._sync_to_remote()
         except OSError as error:
             raise ConfigError(
                 f"The sweep's folder {self.place} cannot be written: {error}. Free some space, then: {self.again}"
             ) from None
 
-    def _start(self, text: str) -> None:
+    def _create_sweep_files(self, text: str) -> None:
         try:
             write(self._log, "")
             write(self.path / "sweep.yaml", text)
-            self._store()
+            self._sync_to_remote()
         except OSError as error:
             raise ConfigError(f"The sweep's folder {self.place} cannot be written: {error}.") from None
 
-    def _repair(self) -> None:
+    def _truncate_partial_line(self) -> None:
         """Remove an incomplete last line, which a crash may leave."""
         with open(self._log, "rb+") as file:
             file.truncate(file.read().rfind(b"\n") + 1)
@@ -303,20 +305,20 @@ class Folder:
         Raises:
             ConfigError: the folder holds no sweep.
         """
-        if not self.exists and VARIANTS in file_io.entries(self.place):
+        if not self.exists and VARIANTS in file_io.list_folder(self.place):
             raise ConfigError(
                 f"{self.place} holds a sweep with variants, each in a folder of its own. Give one of these; in Python, "
                 "raysim.tuning.VariantSweep.read reads all."
             )
         if not self.exists:
-            lacks = LOG if "sweep.yaml" in file_io.entries(self.place) else "sweep.yaml"
+            lacks = LOG if "sweep.yaml" in file_io.list_folder(self.place) else "sweep.yaml"
             has_folder = isinstance(self.place, str) or self.place.exists()
             problem = f"it has no {lacks}" if has_folder else "it does not exist"
             raise ConfigError(f"{self.place} is not a sweep's folder: {problem}.")
-        following = text(self._source, NEXT)
-        if following and f'"{digest_of(following)}"' in next(iter(self._lines()), ""):
+        following = text(self._readable_path, NEXT)
+        if following and f'"{sweep_text_digest(following)}"' in next(iter(self._read_log_lines()), ""):
             return following
-        return text(self._source, "sweep.yaml") or ""
+        return text(self._readable_path, "sweep.yaml") or ""
 
     def append(self, *runs: Run) -> None:
         """Write runs to the disk at once.
@@ -325,9 +327,9 @@ class Folder:
             ConfigError: the run cannot be written.
         """
         try:
-            self._digest = self._digest or self._sweep()
+            self._digest = self._digest or self._sweep_yaml_digest()
             with open(self._log, "a", encoding="utf-8") as file:
-                file.write("".join(f"{as_line(run, self._digest)}\n" for run in runs))
+                file.write("".join(f"{run_to_json_line(run, self._digest)}\n" for run in runs))
                 file.flush()
                 os.fsync(file.fileno())
         except OSError as error:
@@ -335,7 +337,7 @@ class Folder:
                 f"{self.place}/{LOG} cannot be written: {error}. Free some space, then: {self.again}"
             ) from None
         try:
-            self._store(LOG)
+            self._sync_to_remote(LOG)
         except StorageError as error:
             warnings.warn(
                 f"{self.place} refuses {LOG}: {error}. The sweep continues; its files are in {self.path}.",
@@ -349,21 +351,21 @@ class Folder:
         Raises:
             ConfigError: they cannot be read, or belong to another sweep than sweep.yaml.
         """
-        return [run for run in self._every_run() if run.trial >= 0]
+        return [run for run in self._read_all_runs() if run.trial >= 0]
 
-    def spare_runs(self) -> list[Run]:
+    def unused_stored_runs(self) -> list[Run]:
         """Return the stored runs that match no current configuration. They are kept, since a change may need them."""
-        return [run for run in self._every_run() if run.trial < 0]
+        return [run for run in self._read_all_runs() if run.trial < 0]
 
-    def _every_run(self) -> list[Run]:
+    def _read_all_runs(self) -> list[Run]:
         """Return all runs, including those that the sweep does not currently need.
 
         Raises:
             ConfigError: as for ``runs``.
         """
         by_key: dict[tuple[int, int], Run] = {}
-        sweep = self._sweep()
-        for number, line in enumerate(self._lines(), 1):
+        sweep = self._sweep_yaml_digest()
+        for number, line in enumerate(self._read_log_lines(), 1):
             try:
                 run, digest = read(line)
             except Damaged as error:
@@ -382,17 +384,17 @@ class Folder:
             by_key[run.key] = run
         return list(by_key.values())
 
-    def _lines(self) -> list[str]:
+    def _read_log_lines(self) -> list[str]:
         try:
-            content = file_io.folder(self._source).read(LOG) or b""
+            content = file_io.folder(self._readable_path).read(LOG) or b""
             return content.decode(errors="replace").split("\n")[:-1]
         except OSError as error:
             raise ConfigError(f"{self.place}/{LOG} cannot be read: {error}.") from None
 
-    def _sweep(self) -> str:
-        return digest_of(self.text())
+    def _sweep_yaml_digest(self) -> str:
+        return sweep_text_digest(self.text())
 
 
-def digest_of(text: str) -> str:
+def sweep_text_digest(text: str) -> str:
     """Return the digest that links runs to their sweep.yaml."""
     return hashlib.sha256(text.encode()).hexdigest()[:16]

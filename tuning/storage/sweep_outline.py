@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Any
 
 from raysim._core.plugin import ConfigError
-from raysim._core.user_code.import_paths import imports_refused
+from raysim._core.user_code.import_paths import forbid_user_imports
 from raysim._exchange.evaluation.evaluation import Evaluation
 from raysim._experiment import config
 from raysim._report.units import Mode, direction
@@ -21,7 +21,7 @@ from raysim._report.units import Mode, direction
 from ..results import comparable
 from ..search import spaces
 from ..search.spaces import Listed, Space
-from ..sweeps.sweep_config import SweepConfig, drawn_points, most_points, read_block
+from ..sweeps.sweep_config import SweepConfig, most_points, parse_sweep_config, predetermined_points
 from .run_records import Run, group_by_trial, selection_bias_note
 from .sweep_folder import Folder
 
@@ -58,7 +58,7 @@ class SweepOutline:
         tree = config.read(text, [])
         if "sweep" not in tree:
             raise ConfigError("sweep.yaml has no block `sweep`, so no sweep wrote it.")
-        block = read_block(tree["sweep"])
+        block = parse_sweep_config(tree["sweep"])
         return cls(
             name=str(tree.get("name") or "sweep"),
             block=block,
@@ -66,15 +66,15 @@ class SweepOutline:
                 path: spaces.read(path, written, lambda ends: ends) for path, written in block.over.items()
             },
             mode=block.mode or direction(block.metric) or "min",
-            seeds=tuple(range(block.seeds + block.rechecks)),
-            evaluation=_evaluation(tree.get("evaluation")),
+            seeds=tuple(range(block.seeds + block.extra_seed_count)),
+            evaluation=_parse_evaluation(tree.get("evaluation")),
             rounds=tree["rounds"] if type(tree.get("rounds")) is int else None,
         )
 
     @property
     def points(self) -> list[dict[str, Any]]:
         """The configurations of a grid or a random search; [] for other searches."""
-        return drawn_points(self.block, self.spaces)
+        return predetermined_points(self.block, self.spaces)
 
     @property
     def uses_pbt(self) -> bool:
@@ -90,7 +90,7 @@ class SweepOutline:
         """Return the number of configurations in the whole sweep, as far as its runs show where a search has ended."""
         trials = group_by_trial(runs)
         has_finalists = any(len(group) > self.block.seeds for group in trials.values())
-        if self.block.is_open_ended and trials and (has_finalists or not self.block.rechecks):
+        if self.block.is_open_ended and trials and (has_finalists or not self.block.extra_seed_count):
             return len(trials)
         return len(self.points) or most_points(self.block, self.spaces)
 
@@ -108,7 +108,8 @@ class SweepOutline:
         """Return warnings of a metric whose meaning a varied field changes."""
         by_function = self.evaluation is None or self.evaluation.function is not None
         texts = (
-            comparable.caution(column, self.spaces, by_function) for column in self.block.deciding_columns
+            comparable.incomparable_metric_warning(column, self.spaces, by_function)
+            for column in self.block.ranking_columns
         )
         return list(filter(None, texts))
 
@@ -135,9 +136,9 @@ def read_sweep(folder: Path) -> tuple[list[Run], SweepOutline]:
     return runs, outline
 
 
-def _evaluation(tree: object) -> Evaluation | None:
+def _parse_evaluation(tree: object) -> Evaluation | None:
     """The experiment's evaluation; None if it names code."""
-    with contextlib.suppress(ConfigError), imports_refused("is code."):
+    with contextlib.suppress(ConfigError), forbid_user_imports("is code."):
         built = config.build(Evaluation, tree if isinstance(tree, dict) else {}, "evaluation")
         assert isinstance(built, Evaluation)
         return built

@@ -9,7 +9,7 @@ from raysim._core.interfaces import DataError
 from raysim._core.plugin import Plugin
 from raysim._experiment import config
 from raysim._experiment.storage import provenance
-from raysim._experiment.storage.digests import Digests
+from raysim._experiment.storage.digests import DigestCache
 from raysim._report.units import direction
 
 from ..ray_tune import schedulers
@@ -22,14 +22,14 @@ from ..sweeps.sweep_config import (
 from .sweep_folder import DATA, IN_DATA_LINE, OWNERS
 
 
-def text_with_digests(definition: SweepDefinition, digests: Digests | None = None) -> str:
+def text_with_digests(definition: SweepDefinition, digests: DigestCache | None = None) -> str:
     """Return sweep.yaml: the sweep, and digests of its experiment's files.
 
     Raises:
         DataError: files that every run needs cannot be read.
     """
     try:
-        inputs = (digests or Digests()).of_inputs(definition.base)
+        inputs = (digests or DigestCache()).input_digests(definition.base)
     except DataError:
         if not any(path.startswith(provenance.READERS) for path in definition.spaces):
             raise
@@ -44,12 +44,12 @@ def recorded_text(definition: SweepDefinition) -> str:
     hidden = config.opaque(definition.base)
     for path, space in definition.spaces.items():
         values = space.values if isinstance(space, Listed) else ()
-        if _is_in_python_only(values, path):
+        if _is_unserialisable(values, path):
             hidden.append(f"sweep.over.{path}")
     if not hidden:
         return provenance.own_code(definition.base) + to_yaml(definition)
     over = {path: space.as_mapping() for path, space in definition.spaces.items()}
-    block = _block_fields(definition) | {"over": over}
+    block = _sweep_config_fields(definition) | {"over": over}
     head = f"# Not complete: {', '.join(hidden)} exists in Python only.\n"
     return head + provenance.comparable_yaml(definition.base) + provenance.comparable_yaml({"sweep": block})
 
@@ -60,14 +60,14 @@ def to_yaml(definition: SweepDefinition) -> str:
     Raises:
         ConfigError: a component exists only in Python.
     """
-    block = _block_fields(definition)
+    block = _sweep_config_fields(definition)
     block["over"] = {path: as_plain_tree(space.as_mapping()) for path, space in definition.spaces.items()}
     mode = definition.block.mode or direction(definition.block.metric)
-    block |= {"mode": mode, "scheduler": schedulers.as_yaml(definition.scheduler)}
+    block |= {"mode": mode, "scheduler": schedulers.scheduler_to_yaml(definition.scheduler)}
     return config.write_yaml(config.picture(definition.base) | {"sweep": block})
 
 
-def _block_fields(definition: SweepDefinition) -> dict[str, Any]:
+def _sweep_config_fields(definition: SweepDefinition) -> dict[str, Any]:
     """The block's fields. Newer ones are left out until they are set, so stored sweeps stay as they are."""
     given = {f.name: getattr(definition.block, f.name) for f in fields(SweepConfig)}
     given |= {"columns": list(definition.block.columns)}
@@ -76,11 +76,11 @@ def _block_fields(definition: SweepDefinition) -> dict[str, Any]:
     return {name: value for name, value in given.items() if name not in unset or value != unset[name]}
 
 
-def _is_in_python_only(value: Any, path: str) -> bool:
+def _is_unserialisable(value: Any, path: str) -> bool:
     """Return whether no file can hold a value of a space, or a list of them."""
     if isinstance(value, Plugin):
         return bool(config.opaque(value, path))
     if isinstance(value, (dict, list, tuple)):
         entries = value.values() if isinstance(value, dict) else value
-        return any(_is_in_python_only(entry, path) for entry in entries)
+        return any(_is_unserialisable(entry, path) for entry in entries)
     return not (value is None or isinstance(config.to_plain(value), (bool, int, float, str)))

@@ -9,20 +9,20 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
-from raysim._core.files.file_paths import absolute, anchor_paths
+from raysim._core.files.file_paths import make_field_paths_absolute, resolve_paths_in_folder
 from raysim._core.plugin import ConfigError
-from raysim._core.user_code.import_paths import looked_for_in
-from raysim._core.user_code.search_folders import code_places
+from raysim._core.user_code.import_paths import search_modules_in
+from raysim._core.user_code.search_folders import candidate_code_folders
 from raysim._exchange.evaluation.metric import Metric
 from raysim._experiment import config
 from raysim._experiment.config.dotted_paths import merge_changes
-from raysim._experiment.config.fields import field_at
-from raysim._experiment.config.sweep_overrides import read_tree as read_tree
+from raysim._experiment.config.fields import field_type_and_value
+from raysim._experiment.config.sweep_overrides import read_yaml_with_overrides as read_tree
 from raysim._experiment.simulation import Simulation
 from raysim._experiment.storage import provenance
-from raysim._experiment.storage.moved_files import with_moved_code, with_moved_paths
+from raysim._experiment.storage.moved_files import read_with_moved_code, with_moved_paths
 from raysim._jobs.study import budgets
-from raysim._jobs.study.comparable_metrics import is_of_loss, shared_metric
+from raysim._jobs.study.comparable_metrics import is_loss_column, loss_independent_metric
 from raysim._report import run_scoring
 from raysim._report.units import Mode, direction
 
@@ -33,19 +33,19 @@ from ..results import comparable
 from ..search import spaces
 from ..search.adaptive import AdaptiveSearch
 from ..search.default_ranges import AUTO, fields_to_tune, neutral_values, with_starting_values
-from ..search.field_spaces import read_spaces, with_changes
+from ..search.field_spaces import read_spaces, with_field_values
 from ..search.spaces import Listed, label
 from ..storage.sweep_outline import SweepOutline
 from .sweep_checks import SweepChecks
 from .sweep_config import (
     SAMPLES as SAMPLES,
     SweepConfig as SweepConfig,
-    drawn_points,
     most_points,
-    read_block as read_block,
-    require_varied,
+    parse_sweep_config as read_block,
+    predetermined_points,
+    require_varied_fields,
 )
-from .sweep_metric import distinct_kinds, with_columns, with_shared_metric
+from .sweep_metric import one_per_evaluation_setup, resolve_metric_columns, with_shared_metric
 
 Key = tuple[int, int]
 """Number of a configuration, and a seed."""
@@ -60,13 +60,13 @@ def base_experiment(tree: dict[str, Any], over: dict[str, Any], is_adaptive: boo
 
     Such a field gets the first value of its space, or its component's example value if it is tuned automatically.
     """
-    if is_adaptive or any(map(_is_automatic, over.values())):
+    if is_adaptive or any(map(_is_auto_space, over.values())):
         tree = with_starting_values(tree)
     try:
         return _build_experiment(tree)
     except ConfigError as first:
         for path, written in over.items():
-            if _is_automatic(written):
+            if _is_auto_space(written):
                 continue
             value = spaces.read(path, written, lambda ends: ends).first
             with contextlib.suppress(ConfigError):  # an invalid path is reported when its space is read
@@ -82,7 +82,7 @@ def base_experiment(tree: dict[str, Any], over: dict[str, Any], is_adaptive: boo
             raise ConfigError(f"{filled}{error}") from None
 
 
-def _is_automatic(written: Any) -> bool:
+def _is_auto_space(written: Any) -> bool:
     return written is None or (isinstance(written, str) and written == AUTO)
 
 
@@ -139,9 +139,9 @@ class SweepDefinition(ReleasedMembers):
         may_vary_nothing: bool = False,
     ) -> None:
         if not may_vary_nothing:
-            require_varied(block)
+            require_varied_fields(block)
         self.name = name or base.name or "sweep"
-        self.base = absolute(base.replaced(name=self.name))
+        self.base = make_field_paths_absolute(base.replaced(name=self.name))
         self.declared: set[str] = set()
         if block.search == "adaptive" and not block.over:
             block = replace(block, over=fields_to_tune(base))
@@ -152,14 +152,14 @@ class SweepDefinition(ReleasedMembers):
         checks = SweepChecks(self.base, block, self.spaces, self.scheduler)
         checks.require_few()
         self.sampler = None
-        self.initial_points = drawn_points(block, self.spaces)
+        self.initial_points = predetermined_points(block, self.spaces)
         if block.search == "adaptive":
             self.sampler = self._build_sampler()
             self.initial_points = self.sampler.first_stage()[: most_points(block, self.spaces)]
             if not self.initial_points:
                 self.simulation(self.first_point)  # raises the reason
         checks.check(len(self.initial_points))
-        self.kinds = distinct_kinds(self.known_experiments()) or [self.base]
+        self.kinds = one_per_evaluation_setup(self.known_experiments()) or [self.base]
         self.shared_metric = self._add_shared_metric()
         self.block = self.resolve_metrics(block)
 
@@ -167,7 +167,7 @@ class SweepDefinition(ReleasedMembers):
         start = {}
         for path, space in self.spaces.items():
             with contextlib.suppress(ConfigError):  # the field exists only in another choice of component
-                start[path] = space.encode_value(field_at(self.base, path)[1])
+                start[path] = space.encode_value(field_type_and_value(self.base, path)[1])
         neutral = neutral_values(self.base, self.spaces)
         return AdaptiveSearch(
             self.spaces, start, self.block.seed, self.admits, neutral, at_once=self.block.at_once
@@ -207,21 +207,25 @@ class SweepDefinition(ReleasedMembers):
     def _add_shared_metric(self) -> str | None:
         """If the sweep varies the loss, add a metric that all runs share to the evaluation, and return its column."""
         by_function = self.base.evaluation.function is not None
-        if by_function or not is_of_loss(self.block.metric) or not comparable.fields_of_loss(self.spaces):
+        if (
+            by_function
+            or not is_loss_column(self.block.metric)
+            or not comparable.fields_changing_loss(self.spaces)
+        ):
             return None
-        shared = shared_metric(self.kinds)
+        shared = loss_independent_metric(self.kinds)
         if not isinstance(shared, Metric):
             return shared
         if shared not in self.base.evaluation.metrics:
             self.base = self.base.replaced({"evaluation.metrics": (*self.base.evaluation.metrics, shared)})
-            self.kinds = distinct_kinds(self.known_experiments()) or [self.base]
+            self.kinds = one_per_evaluation_setup(self.known_experiments()) or [self.base]
         return shared.column
 
     def resolve_metrics(self, block: SweepConfig) -> SweepConfig:
         """Return a copy of the block whose metric names are replaced by the columns that this sweep's runs report."""
-        if self.shared_metric and is_of_loss(block.metric):
+        if self.shared_metric and is_loss_column(block.metric):
             block = with_shared_metric(block, self.shared_metric, self.base)
-        return with_columns(block, self.kinds)
+        return resolve_metric_columns(block, self.kinds)
 
     @classmethod
     def from_yaml(
@@ -251,14 +255,24 @@ class SweepDefinition(ReleasedMembers):
         if block.variants:
             raise ConfigError("This sweep has variants. Read it with raysim.tuning.sweep, or: raysim sweep")
         config.name_it(tree, name, "sweep")
-        with looked_for_in(*([] if folder is None else [folder]), *code_places(text, folder or "")):
+        with search_modules_in(
+            *([] if folder is None else [folder]), *candidate_code_folders(text, folder or "")
+        ):
             base = base_experiment(tree, block.over, block.search == "adaptive")
-            return cls(base if folder is None else anchor_paths(base, folder), block, "", folder, is_stored)
+            return cls(
+                base if folder is None else resolve_paths_in_folder(base, folder),
+                block,
+                "",
+                folder,
+                is_stored,
+            )
 
     @classmethod
     def read_stored(cls, text: str, place: Path | str, overrides: list[str] | None = None) -> SweepDefinition:
         """Read the sweep.yaml of the folder ``place``, updating the paths of files and code that have moved."""
-        definition = with_moved_code(lambda text: cls.from_yaml(text, overrides, is_stored=True), text, place)
+        definition = read_with_moved_code(
+            lambda text: cls.from_yaml(text, overrides, is_stored=True), text, place
+        )
         definition.base = with_moved_paths(definition.base, place)
         if any(path.startswith(provenance.READERS) for path in definition.spaces):
             definition._stored_in = place.absolute() if isinstance(place, Path) else place
@@ -271,9 +285,13 @@ class SweepDefinition(ReleasedMembers):
             point: coded values by field.
             seed: seed to use instead of the experiment's.
         """
-        return self.within_budget(point, seed) if self.fits_lengths else self._as_written(point, seed)
+        return (
+            self.within_budget(point, seed)
+            if self.fits_lengths
+            else self._experiment_without_budget(point, seed)
+        )
 
-    def _as_written(self, point: dict[str, Any], seed: int | None) -> Simulation:
+    def _experiment_without_budget(self, point: dict[str, Any], seed: int | None) -> Simulation:
         values = {path: self.spaces[path].decode_value(value) for path, value in point.items()}
         if seed is not None:
             values["seed"] = seed
@@ -282,16 +300,20 @@ class SweepDefinition(ReleasedMembers):
     @property
     def budget(self) -> run_scoring.Budget | None:
         """The budget in ``at``, if it is one."""
-        return run_scoring.budget_of(self.block.at)
+        return run_scoring.parse_cost_budget(self.block.at)
 
     def within_budget(self, point: dict[str, Any], seed: int | None = None) -> Simulation:
         """Return a configuration's experiment, made to stop at the budget in ``at`` if it depends on its length."""
-        experiment = self._as_written(point, seed)
-        return budgets.within_if_needed(experiment, self.budget, self.spaces) if self.budget else experiment
+        experiment = self._experiment_without_budget(point, seed)
+        return (
+            budgets.limit_to_budget_if_needed(experiment, self.budget, self.spaces)
+            if self.budget
+            else experiment
+        )
 
     def with_values(self, values: dict[str, Any]) -> Simulation:
         """Return the experiment with values by dotted path."""
-        changed = with_changes(self.base, values)
+        changed = with_field_values(self.base, values)
         return changed if self._stored_in is None else with_moved_paths(changed, self._stored_in)
 
     @property
@@ -315,12 +337,12 @@ class SweepDefinition(ReleasedMembers):
     @functools.cached_property
     def seeds(self) -> tuple[int, ...]:
         """Seeds of each configuration's runs, and then those that only finalists get."""
-        return tuple(range(self.base.seed, self.base.seed + self.block.seeds + self.block.rechecks))
+        return tuple(range(self.base.seed, self.base.seed + self.block.seeds + self.block.extra_seed_count))
 
     @property
     def one_trial_per_seed(self) -> bool:
         """True if each seed is a separate Ray Tune trial; schedulers and searches need the mean over seeds."""
-        return self.scheduler is None and not self.block.is_proposed
+        return self.scheduler is None and not self.block.has_tune_searcher
 
     @property
     def uses_pbt(self) -> bool:
@@ -330,6 +352,6 @@ class SweepDefinition(ReleasedMembers):
 
 def with_point(definition: SweepDefinition, experiment: Simulation, point: dict[str, Any]) -> Simulation:
     """Return a copy of ``experiment`` with the values of one of the sweep's configurations."""
-    return with_changes(
+    return with_field_values(
         experiment, {path: definition.spaces[path].decode_value(v) for path, v in point.items()}
     )

@@ -11,24 +11,24 @@ from pathlib import Path
 from typing import Literal, NamedTuple
 
 from raysim._experiment.simulation import Simulation
-from raysim._jobs.hardware_choice import ManyRuns
+from raysim._jobs.hardware_choice import JobWorkload
 from raysim._jobs.hardware_description import Hardware
 
 from ..regimes import Regimes, stages as regime_stages
 from ..regimes.probe import RIVALS, TESTS
 from ..regimes.scaling_laws import FEWEST
-from ..regimes.value_search import spaces_of
+from ..regimes.value_search import initial_search_spaces
 from ..regimes.variant_search import reads_test_set
-from ..results.progress import Watch
+from ..results.progress import SweepProgressReporter
 from ..search.adaptive import AdaptiveSearch
 from ..search.coordinates import Coordinates
 from ..search.stages import Proposal, StagedSearch
 from ..storage.run_records import Run
 from ..storage.sweep_folder import Folder
 from ..variants.special_cases import link_special_cases
-from ..vectorised.eligibility import divide_stacks
+from ..vectorised.eligibility import split_groups_for_processes
 from .definition import SweepDefinition
-from .sweep_work import OpenSweep, stacks_of, work_of
+from .sweep_work import OpenSweep, group_for_vectorising, remaining_workload
 
 # The formula that replaces training, in decades of the first field.
 OPTIMUM = 0.5  # above the start
@@ -57,11 +57,11 @@ class Stage:
     def __post_init__(self) -> None:
         self.depth: int = max((1 + stage.depth for stage in self.after), default=0)
 
-    def stacks_on(self, hardware: Hardware) -> Sequence[int]:
+    def group_sizes_on(self, hardware: Hardware) -> Sequence[int]:
         """Return the sizes of its stacks on some hardware."""
         if self.kind != "grid" or not hardware.share:
             return self.stacks
-        return list(map(len, divide_stacks(map(range, self.stacks), hardware.most)))
+        return list(map(len, split_groups_for_processes(map(range, self.stacks), hardware.most)))
 
 
 class JobPart(NamedTuple):
@@ -77,7 +77,7 @@ class JobPart(NamedTuple):
 
     label: str
     experiment: Simulation
-    works: list[ManyRuns]
+    works: list[JobWorkload]
     stages: list[Stage]
     noisy_stages: list[Stage]
 
@@ -90,52 +90,54 @@ class JobPart(NamedTuple):
 # ---- sweeps ------------------------------------------------------------------------------------------------------
 
 
-def parts_of_sweeps(definitions: Mapping[str, SweepDefinition], are_variants: bool) -> Iterator[JobPart]:
+def estimate_sweep_work(definitions: Mapping[str, SweepDefinition], are_variants: bool) -> Iterator[JobPart]:
     """Yield a part for each sweep of a job. Their real searches propose the stages, and a formula gives the results."""
-    stages = _play_sweeps(definitions, are_variants, is_noisy=False)
+    stages = _dry_run_sweeps(definitions, are_variants, is_noisy=False)
     noisy = stages
     if any(definition.block.is_open_ended for definition in definitions.values()):
-        noisy = _play_sweeps(definitions, are_variants, is_noisy=True)
+        noisy = _dry_run_sweeps(definitions, are_variants, is_noisy=True)
     for label, definition in definitions.items():
-        work = work_of(_open_sweep(definition, are_variants))
+        work = remaining_workload(_make_dry_run_sweep(definition, are_variants))
         yield JobPart(
             label, definition.simulation(definition.first_point), [work], stages[label], noisy[label]
         )
 
 
-def _open_sweep(definition: SweepDefinition, is_variant: bool) -> OpenSweep:
+def _make_dry_run_sweep(definition: SweepDefinition, is_variant: bool) -> OpenSweep:
     """Return a sweep that ranks by the formula's loss, stores nothing, and makes no pilot runs."""
     definition = copy.copy(definition)
     definition.block = replace(definition.block, metric="loss", mode="min", at="last", columns=())
     definition.fits_lengths = False
     search = StagedSearch(definition)
-    watch = Watch(search, [], label=definition.name if is_variant else "")
+    watch = SweepProgressReporter(search, [], label=definition.name if is_variant else "")
     return OpenSweep(definition, runs=[], folder=Folder(Path()), records=None, watch=watch, search=search)
 
 
-def _play_sweeps(
+def _dry_run_sweeps(
     definitions: Mapping[str, SweepDefinition], are_variants: bool, is_noisy: bool
 ) -> dict[str, list[Stage]]:
-    sweeps = {label: _open_sweep(definition, are_variants) for label, definition in definitions.items()}
+    sweeps = {
+        label: _make_dry_run_sweep(definition, are_variants) for label, definition in definitions.items()
+    }
     order = link_special_cases({label: sweep.search for label, sweep in sweeps.items()})
     if any(sweep.route_on() == "tune" or sweep.definition.base.loggers for sweep in sweeps.values()):
         stages = {}
         after: list[Stage] = []
         for label in order:
-            stages[label] = list(_play_stages(sweeps[label], after, is_noisy))
+            stages[label] = list(_dry_run_stages(sweeps[label], after, is_noisy))
             after = stages[label][-1:]
         return stages
     # The most general searches go first, which shows where they wait for their special cases.
-    stages = {label: list(_play_stages(sweeps[label], [], is_noisy)) for label in reversed(order)}
+    stages = {label: list(_dry_run_stages(sweeps[label], [], is_noisy)) for label in reversed(order)}
     for label in order:
         cases = [other for other in order if sweeps[other].search in sweeps[label].search.special_cases]
         if cases:
             after = [stages[each][-1] for each in (label, *cases)]
-            stages[label] += _play_stages(sweeps[label], after, is_noisy)
+            stages[label] += _dry_run_stages(sweeps[label], after, is_noisy)
     return stages
 
 
-def _play_stages(sweep: OpenSweep, after: list[Stage], is_noisy: bool) -> Iterator[Stage]:
+def _dry_run_stages(sweep: OpenSweep, after: list[Stage], is_noisy: bool) -> Iterator[Stage]:
     """Yield the stages of a search until it ends, or waits for a special case."""
     definition = sweep.definition
     if not definition.one_trial_per_seed:
@@ -143,7 +145,7 @@ def _play_stages(sweep: OpenSweep, after: list[Stage], is_noisy: bool) -> Iterat
         return
     begin = time.process_time()
     while batch := sweep.ask():
-        stacks = stacks_of(sweep, {proposal.key for proposal in batch})
+        stacks = group_for_vectorising(sweep, {proposal.key for proposal in batch})
         stage = Stage(
             list(map(len, stacks)),
             after,
@@ -153,16 +155,16 @@ def _play_stages(sweep: OpenSweep, after: list[Stage], is_noisy: bool) -> Iterat
         )
         yield stage
         after = [stage]
-        sweep.search.tell(_make_up_run(definition, proposal, is_noisy) for proposal in batch)
+        sweep.search.tell(_synthetic_run(definition, proposal, is_noisy) for proposal in batch)
         begin = time.process_time()
 
 
-def _make_up_run(definition: SweepDefinition, proposal: Proposal, is_noisy: bool) -> Run:
+def _synthetic_run(definition: SweepDefinition, proposal: Proposal, is_noisy: bool) -> Run:
     """The loss is a bowl, which is steepest along the first field."""
     loss = 1.0
     points = [definition.first_point, proposal.values]
     if definition.sampler and (coordinates := Coordinates(definition.spaces, points)).paths:
-        start_d, at_d = coordinates.of_points(points)
+        start_d, at_d = coordinates.encode_points(points)
         first, *others = (at_d - start_d - OPTIMUM).tolist()
         loss += math.log1p(first**2 + 0.1 * sum(other**2 for other in others))
         if is_noisy and first > CLIFF:
@@ -176,7 +178,7 @@ def _make_up_run(definition: SweepDefinition, proposal: Proposal, is_noisy: bool
 # ---- regimes -----------------------------------------------------------------------------------------------------
 
 
-def parts_of_regimes(regimes: Regimes) -> Iterator[JobPart]:
+def estimate_regimes_work(regimes: Regimes) -> Iterator[JobPart]:
     """Yield a part for each variant and value."""
     planned: dict[str, dict[float, tuple[Simulation, int]]] = {}
     for label, value, experiment, trials in regimes.planned_trials():
@@ -184,7 +186,7 @@ def parts_of_regimes(regimes: Regimes) -> Iterator[JobPart]:
     for label, of_variant in planned.items():
         stages = _stages_by_value(regimes, of_variant)
         first_runs = [experiment for experiment, _ in of_variant.values()]
-        works = [regime_stages.work_of(regimes.block, first_runs, regimes.result.on_grid)]
+        works = [regime_stages.variant_workload(regimes.block, first_runs, regimes.result.on_grid)]
         for value, experiment in zip(of_variant, first_runs, strict=True):
             yield JobPart(
                 f"{label}, {regimes.block.along} {value}", experiment, works, stages[value], stages[value]
@@ -198,7 +200,7 @@ def _stages_by_value(
     block = regimes.block
     is_on_grid = regimes.result.on_grid
     first_run = planned[block.values[0]][0]
-    spaces = {} if is_on_grid else spaces_of(block, first_run)
+    spaces = {} if is_on_grid else initial_search_spaces(block, first_run)
     stages: dict[float, list[Stage]] = {value: [] for value in planned}
 
     def add_stages(sizes_by_value: Mapping[float, Sequence[int]]) -> None:
@@ -207,7 +209,7 @@ def _stages_by_value(
         for value, sizes in sizes_by_value.items():
             after = ends
             for size in sizes:
-                stacks = regime_stages.stack_sizes(block, [planned[value][0]] * size)
+                stacks = regime_stages.vectorised_group_sizes(block, [planned[value][0]] * size)
                 after = [Stage(stacks, after, kind="fixed" if is_on_grid else "adaptive")]
                 stages[value] += after
 
@@ -224,7 +226,7 @@ def _stages_by_value(
         first = min(trials, len(sampler.first_stage()))
         return [first, *(min(size, trials - done) for done in range(first, trials, size))]
 
-    for wave in regime_stages.waves_of(block, len(spaces)):
+    for wave in regime_stages.concurrent_value_groups(block, len(spaces)):
         add_stages({value: divide_trials(value) for value in wave})
     on_test_set = {value: [1] for value in planned if reads_test_set(block, first_run)}
     add_stages(on_test_set)  # the winners

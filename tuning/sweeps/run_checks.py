@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from raysim._coordinator.measuring.guessed_loss_check import is_guessed
+from raysim._coordinator.measuring.guessed_loss_check import is_loss_guessed
 from raysim._core.placement import Placement
 from raysim._core.plugin import ConfigError
-from raysim._jobs.study.measured_columns import Unmeasured, find_unmeasured
+from raysim._jobs.study.measured_columns import MissingColumn, find_missing_column
 from raysim._report import run_scoring
-from raysim._report.headline_metric import caution
-from raysim._report.units import better, is_cost
+from raysim._report.headline_metric import misleading_metric_warning
+from raysim._report.units import better, is_cost_column
 
 from ..ray_tune.user_objects import OfRayTune
 from ..results import comparable
@@ -35,35 +35,35 @@ def require_metric(definition: SweepDefinition, columns: Iterable[str]) -> None:
         ConfigError: the message lists a run's columns, or says how to set the direction.
     """
     known = list(columns)
-    needed = definition.block.deciding_columns
-    if run_scoring.target_of(definition.block.at) and not _lacks_loss(definition, known):
+    needed = definition.block.ranking_columns
+    if run_scoring.parse_metric_target(definition.block.at) and not _lacks_loss(definition, known):
         needed = needed[:1]  # a run without the target's column has missed it
     for column in needed:
         if column not in (*known, "round"):
-            raise not_measured_error(definition, Unmeasured(column, known))
+            raise not_measured_error(definition, MissingColumn(column, known))
     require_direction(definition)
 
 
-def not_measured_error(definition: SweepDefinition, found: Unmeasured) -> NotMeasured:
+def not_measured_error(definition: SweepDefinition, found: MissingColumn) -> NotMeasured:
     """Return the error for a sweep whose metric, budget or target is missing."""
     block = definition.block
     known = [name for name in found.known if name != "round"]
-    advice = Unmeasured(found.column, known).advice()
+    advice = MissingColumn(found.column, known).advice()
     if _lacks_loss(definition, known):
         return NotMeasured(
-            f"The sweep ranks by {' at '.join(block.deciding_columns)}, but raysim cannot tell which loss "
+            f"The sweep ranks by {' at '.join(block.ranking_columns)}, but raysim cannot tell which loss "
             f"fits the function in Local.train. Set Simulation.loss, or rank by one of {', '.join(known)}."
         )
     if found.column == block.metric:
         return NotMeasured(f"sweep.metric is {found.column!r}, which no run measures. {advice}")
-    if run_scoring.target_of(block.at):
+    if run_scoring.parse_metric_target(block.at):
         return NotMeasured(f"sweep.at is a target of {found.column!r}, which no run measures. {advice}")
-    costs = ", ".join(["rounds", *filter(is_cost, known)])
+    costs = ", ".join(["rounds", *filter(is_cost_column, known)])
     return NotMeasured(f"sweep.at is a budget of {found.column}, which no run counts. Known: {costs}.")
 
 
 def _lacks_loss(definition: SweepDefinition, columns: list[str]) -> bool:
-    return "loss" not in columns and is_guessed(definition.base)
+    return "loss" not in columns and is_loss_guessed(definition.base)
 
 
 def require_direction(definition: SweepDefinition) -> None:
@@ -102,13 +102,16 @@ def describe_unused_placement(definition: SweepDefinition, on_gpus: bool = False
 def metric_warnings(definition: SweepDefinition) -> list[str]:
     """Return warnings of a metric that is unknown, judges the wrong model, or changes with a varied field."""
     by_function = definition.base.evaluation.function is not None
-    texts = [caution("The sweep", column, definition.kinds) for column in definition.block.deciding_columns]
+    texts = [
+        misleading_metric_warning("The sweep", column, definition.kinds)
+        for column in definition.block.ranking_columns
+    ]
     texts += [
-        comparable.caution(column, definition.spaces, by_function)
-        for column in definition.block.deciding_columns
+        comparable.incomparable_metric_warning(column, definition.spaces, by_function)
+        for column in definition.block.ranking_columns
     ]
     shown = definition.block.columns
-    if shown and (found := find_unmeasured(shown, list(definition.known_experiments()), may_run=False)):
+    if shown and (found := find_missing_column(shown, list(definition.known_experiments()), may_run=False)):
         texts.append(f"sweep.columns names {found.column!r}, which no run measures. {found.advice()}")
     return list(filter(None, texts))
 
@@ -116,5 +119,7 @@ def metric_warnings(definition: SweepDefinition) -> list[str]:
 def describe_substitution(definition: SweepDefinition) -> str:
     """Return a sentence if the sweep ranks by another metric than the loss that was asked for, else ""."""
     return (
-        comparable.explanation(definition.block.metric, definition.spaces) if definition.shared_metric else ""
+        comparable.explain_ranking_metric(definition.block.metric, definition.spaces)
+        if definition.shared_metric
+        else ""
     )

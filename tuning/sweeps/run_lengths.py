@@ -7,11 +7,11 @@ from typing import Any
 
 from raysim._core.placement import Placement
 from raysim._experiment.simulation import Simulation
-from raysim._experiment.storage.field_effects import field_of
+from raysim._experiment.storage.field_effects import top_level_field
 from raysim._jobs.study import run_length
 from raysim._jobs.study.pilot_runs import rounds_within_budget
 
-from ..search.default_ranges import without_rates
+from ..search.default_ranges import drop_cost_neutral_fields
 from .definition import SweepDefinition
 
 KnownLengths = dict[tuple[str, int], int]
@@ -35,9 +35,9 @@ class RunLengths:
         definition = self._definition
         if not definition.fits_lengths or not _may_have_budget(definition):
             return None
-        if not run_length.needs_length(definition.simulation(point)):
+        if not run_length.needs_length_in_advance(definition.simulation(point)):
             return None
-        others = without_rates(point, definition.base)  # so most configurations share a pilot run
+        others = drop_cost_neutral_fields(point, definition.base)  # so most configurations share a pilot run
         key = json.dumps(others, sort_keys=True), seed
         if key not in self.known:
             pilot = definition.simulation(others if definition.admits(others) else point, seed)
@@ -54,10 +54,16 @@ def experiment_of_run(
 ) -> Simulation:
     """Return the experiment of a configuration and a seed, written for its ``length_of``."""
     experiment = definition.simulation(point, seed)
-    return experiment if length is None else run_length.ending_after(experiment, length, definition.spaces)
+    return (
+        experiment
+        if length is None
+        else run_length.fit_to_budgeted_rounds(experiment, length, definition.spaces)
+    )
 
 
 def _may_have_budget(definition: SweepDefinition) -> bool:
     """False for most sweeps, which then need not build an experiment to find out."""
-    is_varied = any(field_of(path) in ("stop", "uplink") or "privacy" in path for path in definition.spaces)
-    return bool(definition.budget or is_varied or run_length.binding_budgets(definition.base))
+    is_varied = any(
+        top_level_field(path) in ("stop", "uplink") or "privacy" in path for path in definition.spaces
+    )
+    return bool(definition.budget or is_varied or run_length.budgets_limiting_rounds(definition.base))

@@ -6,23 +6,23 @@ import functools
 import itertools
 from collections.abc import Sequence
 
-from raysim._coordinator.call_context import error_text
-from raysim._coordinator.listeners.warning_once import each_warning_once
+from raysim._coordinator.call_context import format_error
+from raysim._coordinator.listeners.warning_once import deduplicate_warnings
 from raysim._core.files.job_input_cache import Changed
 from raysim._core.warning_categories import ResultWarning, UnusedFieldWarning, WarningRecord, is_fatal_warning
 from raysim._jobs import trial_checkpoints
 from raysim._jobs.event_reporting import has_listeners, notify, report_warning
 from raysim._jobs.runner import Runner
 from raysim._jobs.searches import Search
-from raysim._jobs.study.measured_columns import USUAL_COLUMNS, find_unmeasured, runs_locally
-from raysim._report.run_scoring import rows_of, target_of
+from raysim._jobs.study.measured_columns import USUAL_COLUMNS, find_missing_column, runs_locally
+from raysim._report.run_scoring import parse_metric_target, table_to_metric_rows
 
 from ..legacy.runs import warn_of_legacy_runs
 from ..results.progress import log_runs
 from ..search import spaces
 from ..search.stages import Proposal
-from ..storage.run_records import Run, status_of
-from ..vectorised.stack_runs import Outcome, PlannedRun, Store, run_stack
+from ..storage.run_records import Run, status_from_metrics
+from ..vectorised.stack_runs import Outcome, PlannedRun, RunResultSink, run_vectorised_group
 from .definition import Key, SweepDefinition
 from .run_checks import (
     describe_substitution,
@@ -32,10 +32,16 @@ from .run_checks import (
     require_direction,
     require_metric,
 )
-from .sweep_work import OpenSweep, has_runs_without_device, stacks_of, width_of, work_of
+from .sweep_work import (
+    OpenSweep,
+    group_for_vectorising,
+    has_runs_without_device,
+    remaining_workload,
+    search_parallelism,
+)
 
 
-def search_of(sweep: OpenSweep) -> Search:
+def make_search_job(sweep: OpenSweep) -> Search:
     """Return the remaining work of a sweep as a ``Search`` that a job can schedule.
 
     The job must list the searches of the sweep's special cases first, because this one waits for their results.
@@ -47,10 +53,12 @@ def search_of(sweep: OpenSweep) -> Search:
         try_metric(sweep.definition)
     # Loggers hold one sweep at a time.
     is_alone = sweep.route_on() == "tune" or bool(sweep.definition.base.loggers)
-    return Search(work_of(sweep), functools.partial(_run, sweep), is_alone, width_of(sweep))
+    return Search(
+        remaining_workload(sweep), functools.partial(_run_sweep, sweep), is_alone, search_parallelism(sweep)
+    )
 
 
-def _run(sweep: OpenSweep, runner: Runner) -> None:
+def _run_sweep(sweep: OpenSweep, runner: Runner) -> None:
     definition = sweep.definition
     watch = sweep.watch
     hardware = runner.hardware
@@ -67,7 +75,7 @@ def _run(sweep: OpenSweep, runner: Runner) -> None:
             if sweep.route_on(hardware) == "tune":
                 _run_in_tune(sweep, runner)
             else:
-                with each_warning_once(report_warning if has_listeners() else None):
+                with deduplicate_warnings(report_warning if has_listeners() else None):
                     _run_stages(sweep, runner)
     finally:
         sweep.is_over.set()
@@ -90,23 +98,25 @@ def _run_in_tune(sweep: OpenSweep, runner: Runner) -> None:
 
 
 def _run_stages(sweep: OpenSweep, runner: Runner) -> None:
-    while batch := sweep.ask() or _ask_after_special_cases(sweep, runner):
+    while batch := sweep.ask() or _wait_for_variants_and_ask(sweep, runner):
         _run_batch(sweep, runner, batch)
 
 
 def _run_batch(sweep: OpenSweep, runner: Runner, batch: list[Proposal]) -> None:
-    stacks = stacks_of(sweep, {proposal.key for proposal in batch}, runner.hardware, explains=True)
-    runner.each(functools.partial(_run_stack, sweep, runner), stacks)
+    stacks = group_for_vectorising(
+        sweep, {proposal.key for proposal in batch}, runner.hardware, explains=True
+    )
+    runner.each(functools.partial(_run_vectorised_group, sweep, runner), stacks)
 
 
-def _ask_after_special_cases(sweep: OpenSweep, runner: Runner) -> list[Proposal]:
+def _wait_for_variants_and_ask(sweep: OpenSweep, runner: Runner) -> list[Proposal]:
     """Wait for the variants whose best configurations this sweep also tries, then ask for further runs."""
     for case in sweep.special_cases:
         runner.wait_for(case.is_over)
     return sweep.ask()
 
 
-def _run_stack(sweep: OpenSweep, runner: Runner, keys: Sequence[Key]) -> None:
+def _run_vectorised_group(sweep: OpenSweep, runner: Runner, keys: Sequence[Key]) -> None:
     """Train the runs with these (trial, seed) keys as one vectorised group, and store their results."""
     definition = sweep.definition
     watch = sweep.watch
@@ -116,7 +126,7 @@ def _run_stack(sweep: OpenSweep, runner: Runner, keys: Sequence[Key]) -> None:
 
     def keep(outcomes: dict[Key, Outcome], seconds: float) -> None:
         watch.gone(str(keys))
-        sweep.keep(*(_as_run(sweep, key, outcome, seconds) for key, outcome in outcomes.items()))
+        sweep.keep(*(_outcome_to_run(sweep, key, outcome, seconds) for key, outcome in outcomes.items()))
 
     def describe(run: PlannedRun) -> str:
         trial, seed = run.key
@@ -126,24 +136,24 @@ def _run_stack(sweep: OpenSweep, runner: Runner, keys: Sequence[Key]) -> None:
 
     folder = sweep.folder.path if sweep.place or runner.has_workers else None
     # An adaptive search vectorises runs in every stage, so that is not reported.
-    store = Store(keep, folder, notify, describe, announces_stacks=not definition.sampler)
+    store = RunResultSink(keep, folder, notify, describe, announces_stacks=not definition.sampler)
     may_divide = definition.sampler is not None and definition.block.chunk > 1
-    run_stack(
+    run_vectorised_group(
         runner, runs, store, lambda share: watch.report_progress(str(keys), share, len(keys)), may_divide
     )
 
 
-def _as_run(sweep: OpenSweep, key: Key, outcome: Outcome, seconds: float) -> Run:
+def _outcome_to_run(sweep: OpenSweep, key: Key, outcome: Outcome, seconds: float) -> Run:
     """Convert a run's metrics or error into a ``Run``. Errors that must end the whole sweep are raised."""
     values = sweep.search.points[key[0]]
     if isinstance(outcome, Exception):
         if isinstance(outcome, Changed) or is_fatal_warning(outcome):
             raise outcome
-        return Run(*key, values, "failed", seconds=seconds, error=error_text(outcome))
-    rows = rows_of(outcome)
-    if status_of(rows) == "finished":
+        return Run(*key, values, "failed", seconds=seconds, error=format_error(outcome))
+    rows = table_to_metric_rows(outcome)
+    if status_from_metrics(rows) == "finished":
         require_metric(sweep.definition, outcome.columns)
-    return Run(*key, values, status_of(rows), rows, seconds)
+    return Run(*key, values, status_from_metrics(rows), rows, seconds)
 
 
 def try_metric(definition: SweepDefinition) -> None:
@@ -154,11 +164,11 @@ def try_metric(definition: SweepDefinition) -> None:
         KeyboardInterrupt: on Ctrl-C.
     """
     block = definition.block
-    target = target_of(block.at) or {}
+    target = parse_metric_target(block.at) or {}
     usual = (*USUAL_COLUMNS, "val_accuracy") if definition.base.evaluation.validation else USUAL_COLUMNS
     # The first run shows a missing metric or budget too, but a missing target would only count as missed.
-    columns = [column for column in block.deciding_columns if column not in usual or column in target]
+    columns = [column for column in block.ranking_columns if column not in usual or column in target]
     may_run = bool(target) or runs_locally(definition.base)
-    if found := find_unmeasured(columns, definition.kinds, may_run):
+    if found := find_missing_column(columns, definition.kinds, may_run):
         raise not_measured_error(definition, found)
     require_direction(definition)

@@ -15,20 +15,20 @@ from typing import TYPE_CHECKING, Any, overload
 import pandas as pd
 
 from raysim import old_names
-from raysim._actors.snapshot.snapshot import as_job
-from raysim._clients.hardware.torch_defaults import torch_defaults
-from raysim._coordinator.listeners.events import like_ctrl_c
-from raysim._coordinator.run_folder.writer import storable
-from raysim._core.common.name_hints import refuse_member
-from raysim._core.files.folder_names import require_folder_name
+from raysim._actors.snapshot.snapshot import with_job_snapshot
+from raysim._clients.hardware.torch_defaults import use_torch_defaults
+from raysim._coordinator.listeners.events import treat_batch_signals_as_ctrl_c
+from raysim._coordinator.run_folder.writer import make_parquet_compatible
+from raysim._core.common.name_hints import instance_getattr_with_hint
+from raysim._core.files.folder_names import require_valid_folder_name
 from raysim._core.plugin import ConfigError
 from raysim._core.warning_categories import ResultWarning
 from raysim._experiment.simulation import Simulation
 from raysim._experiment.storage import provenance
-from raysim._experiment.storage.digests import Digests
-from raysim._experiment.storage.file_io import as_place, entries, write
-from raysim._experiment.storage.report_files import renew_report
-from raysim._jobs.event_reporting import join_job, report_job, report_start
+from raysim._experiment.storage.digests import DigestCache
+from raysim._experiment.storage.file_io import list_folder, normalise_path_or_url, write
+from raysim._experiment.storage.report_files import replace_report_after_job
+from raysim._jobs.event_reporting import job_reporting_context, join_or_start_job_reporting, report_start
 from raysim._jobs.searches import run_searches
 from raysim._jobs.trial_checkpoints import remove_checkpoints
 from raysim._report import formatted_table
@@ -36,15 +36,15 @@ from raysim._report.formatted_table import Format
 from raysim._report.job_report import JobReport
 
 from ..legacy.searches import with_legacy_fields
-from ..legacy.studies import keep_lengths
+from ..legacy.studies import keep_legacy_run_lengths
 from ..legacy.sweeps import warn_of_wrong_table
 from ..results import table as tables
-from ..results.best import Best, NoBest, why_no_best
-from ..results.progress import Watch
+from ..results.best import BestConfiguration, NoBest, why_no_best
+from ..results.progress import SweepProgressReporter
 from ..results.switched_off import describe_switched_off
 from ..results.verdict import Verdict
 from ..search.default_ranges import neutral_values
-from ..search.field_spaces import require_effect
+from ..search.field_spaces import reject_ineffective_fields
 from ..search.stages import StagedSearch
 from ..storage import resuming
 from ..storage.run_records import Run, group_by_trial
@@ -53,7 +53,7 @@ from ..storage.sweep_outline import SweepOutline
 from ..storage.sweep_yaml import text_with_digests
 from .definition import SweepDefinition
 from .run_checks import metric_warnings, require_runnable
-from .running import search_of
+from .running import make_search_job
 from .sweep_work import OpenSweep
 
 if TYPE_CHECKING:
@@ -87,16 +87,16 @@ class Sweep:
     ) -> None:
         self.definition = definition
         if folder == "auto":
-            require_folder_name("The sweep's name", definition.name)
+            require_valid_folder_name("The sweep's name", definition.name)
             folder = ROOT / definition.name
-        self.folder = None if folder is None else as_place(folder)
+        self.folder = None if folder is None else normalise_path_or_url(folder)
         self.runs: list[Run] = []
         self._why_no_experiment = "This sweep has only an outline, and no experiment."
 
     if not TYPE_CHECKING:  # which would take any name for granted
 
         def __getattr__(self, name: str) -> Any:
-            return refuse_member(self, name)
+            return instance_getattr_with_hint(self, name)
 
     def __repr__(self) -> str:
         fields = ", ".join(self.outline.spaces) or "no hyper-parameter"
@@ -152,7 +152,7 @@ class Sweep:
         Raises:
             ConfigError: there is no sweep.
         """
-        stored = Folder(as_place(folder))
+        stored = Folder(normalise_path_or_url(folder))
         text = stored.text()
         runs = stored.runs()  # first, since this checks that the runs belong to sweep.yaml
         try:
@@ -164,7 +164,7 @@ class Sweep:
             definition = SweepDefinition.read_stored(text, stored.place, overrides)
         except ConfigError as error:
             # Format 1 wrote no block for these. A variant may have no run while others have.
-            is_variant = VARIANTS in entries(str(stored.place).rpartition("/")[0] or ".")
+            is_variant = VARIANTS in list_folder(str(stored.place).rpartition("/")[0] or ".")
             if overrides or not (runs or is_variant) or "\nsweep:" not in text:
                 raise
             loaded = cls(SweepOutline.read(text), folder)
@@ -173,7 +173,7 @@ class Sweep:
             loaded = cls(definition, folder)
             if overrides:
                 return loaded
-            keep_lengths(definition, runs, stored.place)
+            keep_legacy_run_lengths(definition, runs, stored.place)
             loaded.search.restore_trials(runs)
             loaded.search.tell(runs)
             while loaded.search.advance():  # to know how many runs an adaptive search has
@@ -194,8 +194,8 @@ class Sweep:
             return self.outline.block.count_runs(self.outline.count_trials(self.runs))
         return self._search.total
 
-    @as_job
-    @torch_defaults()
+    @with_job_snapshot
+    @use_torch_defaults()
     def run(
         self,
         *,
@@ -208,12 +208,12 @@ class Sweep:
         if resume:
             self.keep_earlier_fields()
         with (
-            like_ctrl_c(),
-            report_job("sweep", self.outline.name, progress, tell),
-            renew_report(self.folder, self.report),
+            treat_batch_signals_as_ctrl_c(),
+            job_reporting_context("sweep", self.outline.name, progress, tell),
+            replace_report_after_job(self.folder, self.report),
             self.hold_open(resume, fresh) as opened,
         ):
-            search = search_of(opened)
+            search = make_search_job(opened)
             report_start(self.folder)
             run_searches([search])
         return self
@@ -227,23 +227,25 @@ class Sweep:
         tell: Callable[[str], Any] | None = None,
         tally: object = None,
         label: str = "",
-        digests: Digests | None = None,
+        digests: DigestCache | None = None,
     ) -> Iterator[OpenSweep]:
-        """Lock the folder and take its runs; at the end write the results. See ``Watch`` and ``Records``.
+        """Lock the folder and take its runs; at the end write the results.
 
         ``progress`` and ``tell`` apply unless the sweep is part of a running job. ``tally`` has no effect.
         """
         search = self.search
         definition = search.definition
         require_runnable(definition)
-        require_effect(definition.known_experiments(), definition.spaces)  # a stored one still opens
+        reject_ineffective_fields(
+            definition.known_experiments(), definition.spaces
+        )  # a stored one still opens
 
         def open_in(folder: Folder, records: resuming.Records | None) -> OpenSweep:
-            watch = Watch(search, self.runs, label)
-            watch.report_stored()
+            watch = SweepProgressReporter(search, self.runs, label)
+            watch.report_stored_runs()
             return OpenSweep(definition, self.runs, folder, records=records, watch=watch, search=search)
 
-        job = join_job("sweep", definition.name, progress, tell)
+        job = join_or_start_job_reporting("sweep", definition.name, progress, tell)
         if self.folder is None:
             with job, tempfile.TemporaryDirectory(prefix="raysim-sweep-") as place:
                 yield open_in(Folder(Path(place)), None)
@@ -266,10 +268,10 @@ class Sweep:
                 yield open_in(there, records)
             except BaseException:
                 with contextlib.suppress(Exception):  # the first error is the one to show
-                    self._write(there)
+                    self._write_results(there)
                 raise
             remove_checkpoints(there.path)
-            self._write(there)
+            self._write_results(there)
 
     def keep_earlier_fields(self) -> None:
         """Leave out the hyper-parameters that were not tuned yet when an earlier release began this sweep."""
@@ -284,7 +286,7 @@ class Sweep:
         there = Folder(self.folder)
         records = resuming.Records(self.search.definition)
         text = text_with_digests(self.search.definition, records.digests)
-        runs = [*there.runs(), *there.spare_runs()]
+        runs = [*there.runs(), *there.unused_stored_runs()]
         placed = resuming.match_stored_runs(
             there.text(), text, self.search, runs, folder=self.folder, records=records
         )
@@ -335,8 +337,8 @@ class Sweep:
             columns: more columns of the metrics, beside those of the block. Private runs show their ε unasked.
         """
         if format is not None:
-            return formatted_table.write([self.printed(None, columns)], format)
-        return tables.summary_table(self._require_runs(), self.outline, _as_names(columns))
+            return formatted_table.render_tables([self.printed(None, columns)], format)
+        return tables.summary_table(self._require_runs(), self.outline, _as_column_names(columns))
 
     def to_optuna(self, metrics: Sequence[str] | Mapping[str, str] | str | None = None) -> optuna.Study:
         """Return an Optuna study with a trial for each configuration, for its plots of importance and Pareto fronts.
@@ -352,9 +354,9 @@ class Sweep:
         """
         if importlib.util.find_spec("optuna") is None:
             raise ConfigError("to_optuna needs Optuna, which is not installed. Run: pip install optuna")
-        from ..results.optuna_study import as_study
+        from ..results.optuna_study import to_optuna_study
 
-        return as_study(self._require_runs(), self.outline, metrics)
+        return to_optuna_study(self._require_runs(), self.outline, metrics)
 
     def trials(self) -> pd.DataFrame:
         """Return a row per run."""
@@ -370,17 +372,17 @@ class Sweep:
     def printed(self, most: int | None = None, columns: Sequence[str] = ()) -> Any:
         """Return a table for rich to print, of the best ``most`` configurations or all."""
         table = self.table(None, columns).iloc[:most]
-        printed = tables.table_with_units(table, self.outline, columns=_as_names(columns))
+        printed = tables.table_with_units(table, self.outline, columns=_as_column_names(columns))
         printed = replace(printed, notes=self.notes())
         return replace(printed, title=f"{printed.title}. {self.missing()}") if self.missing() else printed
 
     def notes(self) -> tuple[str, ...]:
         """Return sentences that qualify the best configuration: a tie, a value at an edge, or others as good."""
         notes = metric_warnings(self._search.definition) if self._search else self.outline.cautions()
-        notes += Verdict(self._require_runs(), self.outline).sentences()
+        notes += Verdict(self._require_runs(), self.outline).caveat_sentences()
         notes.append(self.describe_switched_off())
         with contextlib.suppress(ConfigError):  # there is no best, or its experiment exists in Python only
-            notes.append(self._find_best().describe_lengths())
+            notes.append(self._find_best().describe_length_mismatch())
         return tuple(filter(None, notes))
 
     def describe_switched_off(self) -> str:
@@ -424,7 +426,7 @@ class Sweep:
         Raises:
             NoBest: every configuration diverged, failed or missed the target.
         """
-        if tie := Verdict(self._require_runs(), self.outline).tie():
+        if tie := Verdict(self._require_runs(), self.outline).describe_tie():
             warnings.warn(tie, ResultWarning, stacklevel=2)
         return self._find_best().experiment()
 
@@ -442,10 +444,10 @@ class Sweep:
         """Explain why no configuration is the best, and what to try."""
         return why_no_best(self._require_runs(), self.outline)
 
-    def _find_best(self) -> Best:
+    def _find_best(self) -> BestConfiguration:
         if self._search is None and pd.isna(self.table()[self.outline.block.metric].iloc[0]):
             raise NoBest(self.why_no_best())
-        return Best(self._require_runs(), self.search.definition)
+        return BestConfiguration(self._require_runs(), self.search.definition)
 
     def _require_runs(self) -> list[Run]:
         if not self.runs:
@@ -454,14 +456,14 @@ class Sweep:
 
     # ---- the folder --------------------------------------------------------------------------------------------
 
-    def _write(self, there: Folder) -> None:
+    def _write_results(self, there: Folder) -> None:
         """Tables, the best experiment and the figure."""
         if not self.runs:
             return
         folder = there.path
         try:
-            storable(self.trials()).to_parquet(folder / "trials.parquet")
-            storable(self.curves()).to_parquet(folder / "curves.parquet")
+            make_parquet_compatible(self.trials()).to_parquet(folder / "trials.parquet")
+            make_parquet_compatible(self.curves()).to_parquet(folder / "curves.parquet")
             try:
                 write(folder / "best.yaml", self.best_yaml())
             except NoBest:
@@ -475,5 +477,5 @@ class Sweep:
             ) from None
 
 
-def _as_names(columns: Sequence[str]) -> Sequence[str]:
+def _as_column_names(columns: Sequence[str]) -> Sequence[str]:
     return [columns] if isinstance(columns, str) else columns

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 
 from raysim._core.plugin import ConfigError
 from raysim._experiment.simulation import Simulation
-from raysim._jobs.study.variants import require_few
+from raysim._jobs.study.variants import require_run_count_limit
 
 from ..ray_tune.schedulers import PBT, Scheduler
 from ..search.spaces import Listed, Range, Space
@@ -43,11 +43,11 @@ class SweepChecks:
         """Refuse grids and draws with too many combinations before they are made."""
         listed = [s for s in self.spaces.values() if isinstance(s, Listed) and not s.drawn]
         listed = [] if self.block.search == "adaptive" else listed  # it draws from them
-        drawn = len(listed) < len(self.spaces) or self.block.is_proposed
+        drawn = len(listed) < len(self.spaces) or self.block.has_tune_searcher
         number = math.prod(len(s.values) for s in listed) * (self.block.sample_count if drawn else 1)
-        require_few("This sweep", number, self.block.seeds)
-        require_few("The recheck of this sweep", FINALISTS, self.block.rechecks)
-        require_few("A stage of this sweep", self.block.at_once or 1, self.block.seeds)
+        require_run_count_limit("This sweep", number, self.block.seeds)
+        require_run_count_limit("The recheck of this sweep", FINALISTS, self.block.extra_seed_count)
+        require_run_count_limit("A stage of this sweep", self.block.at_once or 1, self.block.seeds)
 
     def check(self, configurations: int) -> None:
         """Refuse fields that cannot be varied, and options that do not go together."""
@@ -62,7 +62,7 @@ class SweepChecks:
                 "sweep.over.rounds cannot be varied with a scheduler, which compares trials after the same number of "
                 "rounds. Write scheduler: none."
             )
-        self._require_effect()
+        self._reject_ineffective_options()
         if block.search == "optuna" and importlib.util.find_spec("optuna") is None:
             raise ConfigError("sweep.search is optuna, which is not installed. Run: pip install optuna")
         lacks_gpus = route == "tune" and place.device == "cuda" and block.gpus == 0
@@ -74,7 +74,7 @@ class SweepChecks:
         if isinstance(self.scheduler, PBT):
             self._check_pbt(configurations)
 
-    def _require_effect(self) -> None:
+    def _reject_ineffective_options(self) -> None:
         """Refuse options that would change nothing."""
         block = self.block
         listed = not any(space.drawn for space in self.spaces.values())
@@ -92,7 +92,7 @@ class SweepChecks:
             )
 
     def _check_pbt(self, configurations: int) -> None:
-        if self.block.is_proposed:
+        if self.block.has_tune_searcher:
             raise ConfigError("sweep.scheduler pbt changes values itself: use it with search: random.")
         if configurations < 2:
             raise ConfigError("sweep.scheduler pbt needs at least two configurations. Raise sweep.samples.")

@@ -30,15 +30,15 @@ from raysim._core.plugin import (
     CountOrZero,
     NonNegative,
     Plugin,
-    check_field,
     field_types,
     shown,
+    validate_field_value,
 )
 from raysim._experiment import config
-from raysim._experiment.config.registry import suggestion
+from raysim._experiment.config.registry import unknown_name_hint
 from raysim._report import run_scoring
 
-from ..ray_tune.user_objects import OfRayTune, with_own_terms
+from ..ray_tune.user_objects import OfRayTune, convert_tune_objects
 from ..results import ranking
 from ..search import spaces
 from ..search.adaptive import STAGE, trial_limit
@@ -113,7 +113,7 @@ class SweepConfig(Plugin):
     at_once: Count | None = None
 
     @property
-    def is_proposed(self) -> bool:
+    def has_tune_searcher(self) -> bool:
         """True if a searcher of Ray Tune proposes the configurations one by one."""
         return self.search == "optuna" or isinstance(self.search, OfRayTune)
 
@@ -128,7 +128,7 @@ class SweepConfig(Plugin):
         return self.samples if isinstance(self.samples, int) else SAMPLES
 
     @property
-    def rechecks(self) -> int:
+    def extra_seed_count(self) -> int:
         """The number of further seeds for the best configurations."""
         if self.search != "adaptive":
             return 0
@@ -146,18 +146,22 @@ class SweepConfig(Plugin):
 
     def count_runs(self, configurations: int) -> int:
         """Return the number of runs for so many configurations."""
-        return configurations * self.seeds + min(configurations, self.finalists) * self.rechecks
+        return configurations * self.seeds + min(configurations, self.finalists) * self.extra_seed_count
 
     @property
     def which(self) -> str:
         """The qualifier to put before the metric's name, such as "final", "best" or the target."""
-        return ranking.qualifier(self.at)
+        return ranking.metric_name_prefix(self.at)
 
     @property
-    def deciding_columns(self) -> tuple[str, ...]:
+    def ranking_columns(self) -> tuple[str, ...]:
         """The metric, and that of the target or the budget if there is one."""
-        budget = run_scoring.budget_of(self.at)
-        return (self.metric, *(run_scoring.target_of(self.at) or ()), *(budget[:1] if budget else ()))
+        budget = run_scoring.parse_cost_budget(self.at)
+        return (
+            self.metric,
+            *(run_scoring.parse_metric_target(self.at) or ()),
+            *(budget[:1] if budget else ()),
+        )
 
 
 def _require_consistent(block: SweepConfig, name: str) -> None:
@@ -177,22 +181,22 @@ def _require_consistent(block: SweepConfig, name: str) -> None:
         raise ConfigError(f"{name}.trials is auto, which belongs to search: adaptive. Write a number.")
     if not isinstance(block.at, dict):
         return
-    ranking.require_at(block.at, f"{name}.at")
-    if has_scheduler and not run_scoring.window_of(block.at):
-        kind = "target" if run_scoring.target_of(block.at) else "budget"
+    ranking.check_ranking_criterion(block.at, f"{name}.at")
+    if has_scheduler and not run_scoring.averaging_window_size(block.at):
+        kind = "target" if run_scoring.parse_metric_target(block.at) else "budget"
         raise ConfigError(
             f"{name}.at is a {kind}, which trials that a scheduler stops may not have reached. Write scheduler: none."
         )
 
 
-def read_over(over: Any) -> Any:
+def normalise_search_spaces(over: Any) -> Any:
     """Return ``over`` as a mapping, if it is a path or a list of paths."""
     paths = [over] if isinstance(over, str) else over
     is_list = isinstance(paths, (list, tuple)) and all(isinstance(path, str) for path in paths)
     return dict.fromkeys(paths, AUTO) if is_list else over
 
 
-def require_varied(block: SweepConfig) -> None:
+def require_varied_fields(block: SweepConfig) -> None:
     """Refuse a sweep that varies nothing."""
     if not (block.over or block.variants or block.search == "adaptive"):
         raise ConfigError(
@@ -201,28 +205,30 @@ def require_varied(block: SweepConfig) -> None:
         )
 
 
-def read_block(tree: Any, name: str = "sweep") -> SweepConfig:
+def parse_sweep_config(tree: Any, name: str = "sweep") -> SweepConfig:
     """Build the block from YAML's data, or from the arguments of ``sweep``; ``name`` is its path in messages."""
     if not isinstance(tree, dict):
         raise ConfigError(f"{name} must be a mapping with over, got {shown(tree)}.")
-    tree = with_own_terms(tree)
+    tree = convert_tune_objects(tree)
     if "trials" in tree and "samples" in tree:
         raise ConfigError(f"{name}.trials is another name of {name}.samples. Give one of them.")
     tree = {"samples" if key == "trials" else key: value for key, value in tree.items()}
-    tree["over"] = read_over(tree.get("over") or {})
+    tree["over"] = normalise_search_spaces(tree.get("over") or {})
     if isinstance(tree.get("variants"), dict):
         tree["variants"] = {str(label): {} if c is None else c for label, c in tree["variants"].items()}
     for key, value in tree.items():
-        _require_field(name, key, value)
+        _check_config_field(name, key, value)
     built = config.build(SweepConfig, tree, name, named=False)
     _require_consistent(built, name)
     return built
 
 
-def _require_field(name: str, key: Any, value: Any) -> None:
+def _check_config_field(name: str, key: Any, value: Any) -> None:
     known = field_types(SweepConfig)
     if key not in known:
-        advice = value_hints.for_key(str(key), "", known) or suggestion(key, [*known, "trials"])
+        advice = value_hints.hint_for_unknown_key(str(key), "", known) or unknown_name_hint(
+            key, [*known, "trials"]
+        )
         raise ConfigError(f"{name} has no field {shown(key)}. {advice}".strip())
     if key == "search" and isinstance(value, dict):  # a searcher of Ray Tune, as a folder records it
         return
@@ -231,10 +237,10 @@ def _require_field(name: str, key: Any, value: Any) -> None:
             f"{name}.search must be {', '.join(SEARCHES)} or a searcher of Ray Tune, got {shown(value)}. With random, "
             "lists of values make a grid."
         )
-    check_field(SweepConfig, key, value, f"{name}.{key}")
+    validate_field_value(SweepConfig, key, value, f"{name}.{key}")
 
 
-def with_spaces(block: SweepConfig, over: dict[str, Any]) -> SweepConfig:
+def config_with_spaces(block: SweepConfig, over: dict[str, Any]) -> SweepConfig:
     """Return a variant's block. Fields of the search are dropped where it has nothing to search or draw."""
     block = replace(block, over=over, variants={})
     if not over:
@@ -258,7 +264,7 @@ def _is_grid(space: Any) -> bool:
     return isinstance(space, (list, tuple))
 
 
-def drawn_points(block: SweepConfig, varied: dict[str, spaces.Space]) -> list[dict[str, Any]]:
+def predetermined_points(block: SweepConfig, varied: dict[str, spaces.Space]) -> list[dict[str, Any]]:
     """Return the configurations of a sweep that knows all of them in advance; [] for a search."""
     if block.search not in ("random", "quasi"):
         return []

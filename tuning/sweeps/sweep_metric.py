@@ -6,12 +6,16 @@ from collections.abc import Iterable
 from dataclasses import replace
 from typing import Any
 
-from raysim._core.common.equality import same
+from raysim._core.common.equality import values_equal
 from raysim._experiment.simulation import Simulation
 from raysim._report import run_scoring
-from raysim._report.headline_metric import intended_column, is_personal, tests_clients
+from raysim._report.headline_metric import (
+    has_client_test_data,
+    is_personalised_run,
+    personalised_column_if_needed,
+)
 
-from ..storage.run_records import by_validation
+from ..storage.run_records import selection_column
 from .sweep_config import (
     SweepConfig,
 )
@@ -19,12 +23,18 @@ from .sweep_config import (
 _RECENT = 32  # most kinds of runs that a new run is compared with; a missed duplicate only costs time
 
 
-def distinct_kinds(experiments: Iterable[Simulation]) -> list[Simulation]:
+def one_per_evaluation_setup(experiments: Iterable[Simulation]) -> list[Simulation]:
     """Return one of the experiments for each way in which their models are measured."""
     kinds: list[tuple[Any, Simulation]] = []
     for each in experiments:
-        way = each.evaluation, each.evaluate_every, each.loss, is_personal(each), tests_clients(each)
-        if not any(same(way, other) for other, _ in kinds[-_RECENT:]):
+        way = (
+            each.evaluation,
+            each.evaluate_every,
+            each.loss,
+            is_personalised_run(each),
+            has_client_test_data(each),
+        )
+        if not any(values_equal(way, other) for other, _ in kinds[-_RECENT:]):
             kinds.append((way, each))
     return [each for _, each in kinds]
 
@@ -36,16 +46,16 @@ def with_shared_metric(block: SweepConfig, column: str, base: Simulation) -> Swe
     return replace(block, metric=metric, mode=next(modes, None))
 
 
-def with_columns(block: SweepConfig, kinds: list[Simulation]) -> SweepConfig:
+def resolve_metric_columns(block: SweepConfig, kinds: list[Simulation]) -> SweepConfig:
     """Return the block with its metrics as columns: of the models in use, on validation examples if held out."""
     at = block.at
-    if target := run_scoring.target_of(at):
-        at = {_column(kinds, metric): value for metric, value in target.items()}
-    metric = _column(kinds, block.metric)
+    if target := run_scoring.parse_metric_target(at):
+        at = {_metric_column(kinds, metric): value for metric, value in target.items()}
+    metric = _metric_column(kinds, block.metric)
     return replace(block, metric=metric, at=at, mode=block.mode or kinds[0].evaluation.direction(metric))
 
 
-def _column(kinds: list[Simulation], metric: str) -> str:
-    column = intended_column(metric, kinds)
-    columns = {by_validation(column, each.evaluation) for each in kinds}
+def _metric_column(kinds: list[Simulation], metric: str) -> str:
+    column = personalised_column_if_needed(metric, kinds)
+    columns = {selection_column(column, each.evaluation) for each in kinds}
     return columns.pop() if len(columns) == 1 else column

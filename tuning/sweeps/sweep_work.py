@@ -17,21 +17,21 @@ from raysim._core.plugin import ConfigError
 from raysim._experiment.simulation import Simulation
 from raysim._experiment.storage.field_effects import Effect, has_effect
 from raysim._jobs.event_reporting import notify
-from raysim._jobs.hardware_choice import ManyRuns
+from raysim._jobs.hardware_choice import JobWorkload
 from raysim._jobs.hardware_description import AS_PLACED, Hardware
 from raysim._jobs.idle_workers import Width
 from raysim._jobs.local_capacity import MOST_KINDS
 
 from ..legacy.released_members import ReleasedRoutes
-from ..results.progress import Watch
+from ..results.progress import SweepProgressReporter
 from ..search import spaces
 from ..search.adaptive import STAGE
 from ..search.coordinates import Point
 from ..search.stages import Proposal, StagedSearch
-from ..storage.resuming import Records, key_of
+from ..storage.resuming import Records, run_record_key
 from ..storage.run_records import Run
 from ..storage.sweep_folder import Folder
-from ..vectorised.eligibility import divide_stacks, may_differ, stackable_groups
+from ..vectorised.eligibility import can_vary_within_group, split_groups_for_processes, stackable_groups
 from ..vectorised.stack_runs import PlannedRun
 from .definition import Key, SweepDefinition
 from .ray_tune_choice import Route, choose_route
@@ -63,7 +63,7 @@ class OpenSweep(ReleasedRoutes):
         runs: list[Run],
         folder: Folder,
         records: Records | None,
-        watch: Watch,
+        watch: SweepProgressReporter,
         search: StagedSearch | None = None,
     ) -> None:
         self.definition = definition
@@ -80,8 +80,8 @@ class OpenSweep(ReleasedRoutes):
         self._records = records
         self._ended = {run.key for run in runs}
         self._groups: dict[tuple[Key, ...], list[tuple[list[int], str | None]]] = {}
-        spare = folder.spare_runs() if records and definition.sampler else []
-        self._spare = {(key_of(run), run.seed): run for run in spare}
+        spare = folder.unused_stored_runs() if records and definition.sampler else []
+        self._spare = {(run_record_key(run), run.seed): run for run in spare}
 
     @property
     def place(self) -> Path | str | None:
@@ -119,7 +119,7 @@ class OpenSweep(ReleasedRoutes):
             return [([i], None) for i in range(len(keys))]
         if keys not in self._groups:
             experiments = [self.lengths.planned_run(*run) for run in runs]
-            labels = [_shared_floats(point) for point, _ in runs]
+            labels = [_float_grouping_key(point) for point, _ in runs]
             # If the reason named the values, every trial would print a different notice.
             self._groups[keys] = stackable_groups(experiments, labels, with_values=False)
         return self._groups[keys]
@@ -146,7 +146,7 @@ class OpenSweep(ReleasedRoutes):
                 self.runs[:] = [other for other in self.runs if other.key != run.key]
             self._ended.add(run.key)
             self.runs.append(run)
-            self.watch.report_end(run, len(runs) - shown, is_reused)
+            self.watch.report_run_end(run, len(runs) - shown, is_reused)
 
     def ask(self) -> list[Proposal]:
         """Return the runs that the search asks for and the folder lacks. Their results go to ``keep``."""
@@ -168,26 +168,28 @@ class OpenSweep(ReleasedRoutes):
         return True
 
 
-def _shared_values(point: Point) -> Point:
+def _values_shared_in_group(point: Point) -> Point:
     """Return those values of a configuration that must be equal for all runs of a vectorised group."""
     return {
         path: value
         for path, value in point.items()
-        if not (may_differ(path, value) or has_effect(path, Effect.OUTPUT))
+        if not (can_vary_within_group(path, value) or has_effect(path, Effect.OUTPUT))
     }
 
 
-def _shared_floats(point: Point) -> tuple[float, ...]:
-    """Return the fractional floats among ``_shared_values``, as a cheap key for grouping runs.
+def _float_grouping_key(point: Point) -> tuple[float, ...]:
+    """Return the fractional floats among ``_values_shared_in_group``, as a cheap key for grouping runs.
 
     Other values are left out, because two spellings, such as 1 and 1.0, may give the same experiment.
     """
     return tuple(
-        value for value in _shared_values(point).values() if isinstance(value, float) and value % 1 > 0
+        value
+        for value in _values_shared_in_group(point).values()
+        if isinstance(value, float) and value % 1 > 0
     )
 
 
-def stacks_of(
+def group_for_vectorising(
     sweep: OpenSweep, wanted: Collection[Key], hardware: Hardware = AS_PLACED, explains: bool = False
 ) -> list[Sequence[Key]]:
     """Divide the ``wanted`` runs into vectorised groups of at most ``chunk``, so that results are stored between them.
@@ -210,11 +212,11 @@ def stacks_of(
             if explains and reason and len(group) == 1:
                 notify(f"Some runs train one at a time, which is slower: {reason}.")
             stacks += ([keys[k] for k in group[i : i + size]] for i in range(0, len(group), size))
-    pieces = divide_stacks(stacks, hardware.most if is_divided else 1)
+    pieces = split_groups_for_processes(stacks, hardware.most if is_divided else 1)
     return [keys for piece in pieces if (keys := [key for key in piece if key in wanted])]
 
 
-def work_of(sweep: OpenSweep) -> ManyRuns:
+def remaining_workload(sweep: OpenSweep) -> JobWorkload:
     """Describe the remaining runs of a sweep, so that the job can choose hardware for them."""
     definition = sweep.definition
     block = definition.block
@@ -222,15 +224,17 @@ def work_of(sweep: OpenSweep) -> ManyRuns:
     ended = [run for run in sweep.runs if run.status != "failed"]
     route = sweep.route_on()
     seeds = 1 if definition.one_trial_per_seed else len(definition.seeds)
-    runs = math.ceil((sweep.search.total - (0 if block.is_proposed else len(ended))) / seeds)
+    runs = math.ceil((sweep.search.total - (0 if block.has_tune_searcher else len(ended))) / seeds)
     if definition.sampler:
         runs = max(min(runs, block.count_runs(block.stage_size)), int(not sweep.search.has_ended))
     began_on = "any" if has_runs_without_device(ended) else next((run.device for run in reversed(ended)), "")
-    work = ManyRuns(placement, _all_stacks(sweep), max(0, runs), route, block.gpus, began_on, seeds)
+    work = JobWorkload(
+        placement, _expected_run_groups(sweep), max(0, runs), route, block.gpus, began_on, seeds
+    )
     return replace(work, concurrent=block.concurrent, asks_at_once=definition.uses_pbt)
 
 
-def width_of(sweep: OpenSweep) -> Width | None:
+def search_parallelism(sweep: OpenSweep) -> Width | None:
     """Return how many trials and seeds an adaptive search runs at once; None if it has no more trials to propose."""
     block = sweep.definition.block
     state = sweep.search.state
@@ -245,11 +249,11 @@ def has_runs_without_device(kept: list[Run]) -> bool:
     return any(not run.device for run in kept if run.status != "failed")
 
 
-def _all_stacks(sweep: OpenSweep) -> Iterator[list[Simulation]]:
+def _expected_run_groups(sweep: OpenSweep) -> Iterator[list[Simulation]]:
     """Yield the experiments of each vectorised group, for cost estimates. Samples stand in for future proposals."""
     definition = sweep.definition
     if definition.one_trial_per_seed:
-        stacks = stacks_of(sweep, set(sweep.search.due))
+        stacks = group_for_vectorising(sweep, set(sweep.search.due))
         if definition.sampler:  # later stages have smaller stacks, and most of the work
             later = stacks[0][:STAGE]
             trials = sweep.search.state.max_trials - len(sweep.search.points)
@@ -258,7 +262,7 @@ def _all_stacks(sweep: OpenSweep) -> Iterator[list[Simulation]]:
         for keys in stacks:
             trial, seed = keys[0]
             point = sweep.search.points[trial]
-            name = repr(_shared_values(point))
+            name = repr(_values_shared_in_group(point))
             if name not in built:
                 built[name] = definition.simulation(point, seed)
             yield [built[name]] * len(keys)

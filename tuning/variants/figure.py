@@ -11,13 +11,13 @@ from matplotlib.axes import Axes
 from matplotlib.ticker import MaxNLocator
 
 from raysim._jobs.study.conditions import Grid
-from raysim._jobs.study.panels import draw_grid
+from raysim._jobs.study.panels import draw_panel_grid
 from raysim._report import plots
-from raysim._report.charts import Axis, Chart, ChartGroup, Series, plain_numbers
+from raysim._report.charts import Axis, Chart, ChartGroup, Series, scale_and_round_values
 from raysim._report.notebook_figure import Figure
 from raysim._report.units import axis_label, scale
 
-from ..results.figures import quiet
+from ..results.figures import draw_light_grid
 from ..storage.run_records import group_by_trial
 from ..sweeps.single_sweep import Sweep
 
@@ -37,7 +37,7 @@ def best_so_far(found: Sweep) -> np.ndarray:
     return (np.fmax if definition.mode == "max" else np.fmin).accumulate(np.array(means, np.float64))
 
 
-def chart_trials(sweeps: Mapping[str, Sweep]) -> ChartGroup:
+def chart_best_by_trial_count(sweeps: Mapping[str, Sweep]) -> ChartGroup:
     """Return a line for each variant, for a report."""
     curves = {label: best_so_far(found) for label, found in sweeps.items()}
     metric = next(iter(sweeps.values())).outline.block.metric
@@ -46,8 +46,8 @@ def chart_trials(sweeps: Mapping[str, Sweep]) -> ChartGroup:
     series = [
         Series(
             label,
-            xs=plain_numbers(range(1, len(curve) + 1)),
-            ys=plain_numbers(curve, divisor),
+            xs=scale_and_round_values(range(1, len(curve) + 1)),
+            ys=scale_and_round_values(curve, divisor),
             style="line" if len(curve) > 1 else "points",
             colour=i,
         )
@@ -57,10 +57,10 @@ def chart_trials(sweeps: Mapping[str, Sweep]) -> ChartGroup:
     return ChartGroup("sweep", "best result so far against the number of trials", (chart,))
 
 
-def draw_trials(name: str, sweeps: Mapping[str, Sweep], grid: Grid) -> Figure:
+def draw_best_by_trial_count(name: str, sweeps: Mapping[str, Sweep], grid: Grid) -> Figure:
     """Draw a line for each variant, in a panel for each condition. ``name`` is the figure's label, and not drawn."""
-    draw = lambda panel, condition: _draw_panel(panel, grid.under(condition, sweeps), grid)
-    figure = draw_grid(grid, [draw])
+    draw = lambda panel, condition: _draw_panel(panel, grid.entries_for_condition(condition, sweeps), grid)
+    figure = draw_panel_grid(grid, [draw])
     figure.set_label(name)
     return figure
 
@@ -85,20 +85,24 @@ def _draw_panel(panel: Axes, sweeps: Mapping[str, Sweep], grid: Grid) -> None:
             "markevery": ((len(whole) - 1 - turn) % step, step)
         }
         panel.step(
-            np.arange(1, len(whole) + 1), whole / divisor, where="post", label=plots.typeset(label), **style
+            np.arange(1, len(whole) + 1),
+            whole / divisor,
+            where="post",
+            label=plots.escape_label_keeping_math(label),
+            **style,
         )
     metric = axis_label(definition.block.metric, unit)
     panel.set(
         xlabel="trials",
-        ylabel=plots.literal(f"best {metric} so far" if len(grid.conditions) == 1 else metric),
+        ylabel=plots.escape_for_matplotlib(f"best {metric} so far" if len(grid.conditions) == 1 else metric),
     )
     panel.xaxis.set_major_locator(MaxNLocator("auto", integer=True, min_n_ticks=1))
     if len(late):
-        _cut_off_poor_starts(panel, late / divisor, definition.mode)
-    quiet(panel)
+        _clip_y_axis_outliers(panel, late / divisor, definition.mode)
+    draw_light_grid(panel)
 
 
-def _cut_off_poor_starts(panel: Axes, late: np.ndarray, mode: str) -> None:
+def _clip_y_axis_outliers(panel: Axes, late: np.ndarray, mode: str) -> None:
     """Limit the vertical axis if a first trial near divergence would flatten all lines."""
     low, high = panel.get_ylim()
     room = _ROOM * max(

@@ -19,36 +19,36 @@ from raysim._jobs.event_reporting import notify
 from raysim._jobs.searches import Search
 from raysim._jobs.study import validation
 from raysim._jobs.study.conditions import Grid
-from raysim._jobs.study.run_folders import inside, slugs
-from raysim._jobs.study.variants import naming_variant
+from raysim._jobs.study.run_folders import folder_names_by_label, run_folder_in_study
+from raysim._jobs.study.variants import prefix_errors_with_variant
 from raysim._report import run_scoring, units
-from raysim._report.columns import may_be_of_probe
+from raysim._report.columns import may_be_probe_column
 from raysim._report.formatted_table import WrittenTable
-from raysim._report.headline_metric import intended_column
+from raysim._report.headline_metric import personalised_column_if_needed
 
-from ..legacy.studies import legacy_spaces, with_legacy_trials, wrong_fields
-from ..results.best import Best, NoBest, end_at
+from ..legacy.studies import describe_tuned_field_changes, legacy_spaces, with_legacy_trial_count
+from ..results.best import BestConfiguration, NoBest, truncate_experiment
 from ..search.spaces import Listed
 from ..storage.sweep_folder import Folder
 from ..sweeps.definition import SweepDefinition, base_experiment, with_point
-from ..sweeps.sweep_config import SweepConfig, read_block
+from ..sweeps.sweep_config import SweepConfig, parse_sweep_config
 from . import definitions, tuned_fields
 from .special_cases import link_special_cases
 from .tuning_report import TuningReport
-from .tuning_variance import TuningLuck
+from .tuning_variance import TuningVariance
 from .variant_sweep import VariantSweep
 
 
-def complete_variant(
+def build_variant_with_defaults(
     tree: dict[str, Any], label: str, changes: list[dict[str, Any]], tune: dict[str, Any], over: Any
 ) -> Simulation:
     """Build a variant of a tuned study from YAML's data, which may leave out values that are to be tuned."""
-    spaces = _read_tune(tune).over | definitions.own_spaces(label, over)
-    with naming_variant(label):
+    spaces = _parse_tune_config(tune).over | definitions.parse_variant_spaces(label, over)
+    with prefix_errors_with_variant(label):
         return base_experiment(functools.reduce(merge_changes, changes, tree), spaces, is_adaptive=True)
 
 
-def list_alternatives(sweep: VariantSweep) -> Iterator[Simulation]:
+def categorical_alternatives(sweep: VariantSweep) -> Iterator[Simulation]:
     """Yield the experiments among which tuning chooses a part or a switch. They may report other columns."""
     for found in sweep.variants.values():
         listed = [space for space in found.definition.spaces.values() if isinstance(space, Listed)]
@@ -57,9 +57,9 @@ def list_alternatives(sweep: VariantSweep) -> Iterator[Simulation]:
             yield from found.definition.known_experiments()
 
 
-def _read_tune(tune: dict[str, Any]) -> SweepConfig:
+def _parse_tune_config(tune: dict[str, Any]) -> SweepConfig:
     has_scheduler = tune.get("scheduler") not in (None, "none")
-    block = read_block({"search": "quasi" if has_scheduler else "adaptive"} | tune, "study.tune")
+    block = parse_sweep_config({"search": "quasi" if has_scheduler else "adaptive"} | tune, "study.tune")
     return replace(block, samples="auto") if block.search == "adaptive" and block.samples is None else block
 
 
@@ -96,10 +96,16 @@ class StudyTuning:
         budget: dict[str, float] | None,
         grid: Grid | None = None,
     ) -> None:
-        block = _read_tune(tune)
-        self.target = _agree("target", target, run_scoring.target_of(block.at))
-        self.budget = _agree("budget", budget, run_scoring.budget_of(block.at) and block.at)
-        self.at = "last" if run_scoring.budget_of(block.at) or run_scoring.target_of(block.at) else block.at
+        block = _parse_tune_config(tune)
+        self.target = _require_matching_option("target", target, run_scoring.parse_metric_target(block.at))
+        self.budget = _require_matching_option(
+            "budget", budget, run_scoring.parse_cost_budget(block.at) and block.at
+        )
+        self.at = (
+            "last"
+            if run_scoring.parse_cost_budget(block.at) or run_scoring.parse_metric_target(block.at)
+            else block.at
+        )
         self._name = name
         self._written = block
         self._grid = grid
@@ -110,36 +116,47 @@ class StudyTuning:
             block.search == "adaptive" and isinstance(tune["over"], Mapping)
         )
 
-    def begun_by_legacy_release(self, folder: Path | str, labels: Sequence[str]) -> dict[str, dict[str, Any]]:
+    def legacy_spaces_by_variant(
+        self, folder: Path | str, labels: Sequence[str]
+    ) -> dict[str, dict[str, Any]]:
         """Return the spaces of each variant whose tuning in a folder was begun by a release up to 0.6."""
-        found = {label: legacy_spaces(inside(folder, slug)) for label, slug in slugs(list(labels)).items()}
+        found = {
+            label: legacy_spaces(run_folder_in_study(folder, slug))
+            for label, slug in folder_names_by_label(list(labels)).items()
+        }
         return {label: spaces for label, spaces in found.items() if spaces is not None}
 
     def prepare(
         self, variants: Mapping[str, Simulation], earlier: Mapping[str, dict[str, Any]] | None = None
     ) -> None:
-        """Decide what is tuned, for experiments within the budget; see ``begun_by_legacy_release`` for the rest."""
+        """Decide what is tuned, for experiments within the budget; see ``legacy_spaces_by_variant`` for the rest."""
         self._given = dict(variants)
         self._earlier = earlier or {}
-        self._block = self._with_measure(self._written)
+        self._block = self._with_validation_metric(self._written)
         self._spaces = _spaces_of_variants(self._block, variants)
-        self._experiments = {label: self._for_tuning(label, each) for label, each in variants.items()}
+        self._experiments = {
+            label: self._experiment_for_tuning(label, each) for label, each in variants.items()
+        }
         self.fixed: dict[str, list[str]] = {label: [] for label in variants}
         asked = {label: [*self._block.over, *self._spaces.get(label, {})] for label in variants}
         if self._grid is not None:
-            self._fix(tuned_fields.fixed_by_conditions(variants, self._grid, asked))
-        for group in self._by_condition():
-            self._fix(tuned_fields.fixed_by_twins(group, self._tuned_paths(), asked))
+            self._exclude_from_tuning(tuned_fields.fixed_by_conditions(variants, self._grid, asked))
+        for group in self._variants_by_condition():
+            self._exclude_from_tuning(
+                tuned_fields.sole_distinguishing_fields(group, self._tuned_paths(), asked)
+            )
         self.faults: dict[str, list[str]] = {}
         tuned = self._tuned_paths()
         for label, stored in self._earlier.items():
-            self.faults[label] = list(wrong_fields(variants[label], stored, tuned[label], self.fixed[label]))
+            self.faults[label] = list(
+                describe_tuned_field_changes(variants[label], stored, tuned[label], self.fixed[label])
+            )
             if self.faults[label]:  # it goes on as it began
                 self._spaces[label] = stored | {path: None for path in tuned[label] if path not in stored}
                 self.fixed[label] = []
         self._build_sweep(None)
 
-    def _by_condition(self) -> list[dict[str, Simulation]]:
+    def _variants_by_condition(self) -> list[dict[str, Simulation]]:
         if self._grid is None:
             return [self._given]
         groups: dict[str, dict[str, Simulation]] = {}
@@ -151,46 +168,48 @@ class StudyTuning:
     def _tuned_paths(self) -> dict[str, list[str]]:
         paths = {}
         for label, each in self._given.items():
-            with naming_variant(label):
+            with prefix_errors_with_variant(label):
                 own = self._spaces.get(label, {})
-                paths[label] = list(definitions.spaces_of(each, self._block, own, self._adds_declared))
+                paths[label] = list(
+                    definitions.variant_search_spaces(each, self._block, own, self._adds_declared)
+                )
         return paths
 
-    def _fix(self, fields: Mapping[str, list[str]]) -> None:
+    def _exclude_from_tuning(self, fields: Mapping[str, list[str]]) -> None:
         for label, paths in fields.items():
             self.fixed[label] += paths
             self._spaces[label] = self._spaces.get(label, {}) | dict.fromkeys(paths)
 
-    def _with_measure(self, block: SweepConfig) -> SweepConfig:
+    def _with_validation_metric(self, block: SweepConfig) -> SweepConfig:
         """Rank as the study compares, but on validation examples."""
-        at = "last" if run_scoring.budget_of(block.at) else block.at
+        at = "last" if run_scoring.parse_cost_budget(block.at) else block.at
         metric = block.metric
-        if self.target and (not self._has_metric or units.is_cost(metric)):
-            at = {self._held_column(column): value for column, value in self.target.items()}
+        if self.target and (not self._has_metric or units.is_cost_column(metric)):
+            at = {self._validation_column(column): value for column, value in self.target.items()}
             metric = metric if self._has_metric else "client_updates"
-        return replace(block, at=at, metric=self._held_column(metric))
+        return replace(block, at=at, metric=self._validation_column(metric))
 
-    def _held_column(self, column: str) -> str:
+    def _validation_column(self, column: str) -> str:
         experiments = list(self._given.values())
-        column = intended_column(column, experiments)
+        column = personalised_column_if_needed(column, experiments)
         if all(map(validation.has_no_test_set, experiments)):
             return column
-        return validation.require_on_validation(column, experiments[0])
+        return validation.require_validation_column(column, experiments[0])
 
     def _build_sweep(self, folder: Path | str | None, resumes: bool = True) -> None:
-        made = definitions.of_experiments(
+        made = definitions.define_variant_sweeps(
             self._name, self._experiments, self._block, self._spaces, adds_declared=self._adds_declared
         )
         self.sweep = VariantSweep(self._name, made, folder, self._grid)
         for label, found in self.sweep.variants.items():
             if found.folder and resumes and not self._has_trials:
-                found.definition = with_legacy_trials(made[label], found.folder)
+                found.definition = with_legacy_trial_count(made[label], found.folder)
             if resumes:
                 found.keep_earlier_fields()
         self.report = TuningReport(
             sweep=self.sweep,
             variants=self._given,
-            by_condition=self._by_condition(),
+            by_condition=self._variants_by_condition(),
             grid=self._grid,
             fixed=self.fixed,
             earlier=self._earlier,
@@ -198,12 +217,16 @@ class StudyTuning:
             at=self.at,
         )
 
-    def _for_tuning(self, label: str, experiment: Simulation) -> Simulation:
+    def _experiment_for_tuning(self, label: str, experiment: Simulation) -> Simulation:
         """The experiment on seeds that the study does not use, which ends at the target and measures no more."""
-        with naming_variant(label):
-            experiment = validation.for_tuning(experiment, self._block.seeds + self._block.rechecks)
+        with prefix_errors_with_variant(label):
+            experiment = validation.prepare_for_tuning(
+                experiment, self._block.seeds + self._block.extra_seed_count
+            )
             stop = list(experiment.stop)
-            if (target := run_scoring.target_of(self._block.at)) and Stop(target=target) not in stop:
+            if (target := run_scoring.parse_metric_target(self._block.at)) and Stop(
+                target=target
+            ) not in stop:
                 stop.append(Stop(target=target))
             # Probes take time, and keep runs out of stacks.
             return experiment.replaced(
@@ -213,7 +236,7 @@ class StudyTuning:
     def _needs_probes(self, stop: Sequence[Stop]) -> bool:
         """Return whether tuning ranks, shows or stops by a column that a probe might measure."""
         watched = [column for rule in stop for column in (*(rule.target or ()), rule.metric) if column]
-        return any(map(may_be_of_probe, (self._block.metric, *self._block.columns, *watched)))
+        return any(map(may_be_probe_column, (self._block.metric, *self._block.columns, *watched)))
 
     @contextlib.contextmanager
     def hold_open(self, folder: Path | str | None, fresh: bool) -> Iterator[dict[str, Search]]:
@@ -224,15 +247,15 @@ class StudyTuning:
         with self.sweep.hold_open(self.sweep.exists and not fresh, fresh) as searches:
             yield searches
 
-    def require_idle(self, folder: Path) -> None:
+    def require_unlocked_folder(self, folder: Path) -> None:
         """Refuse a folder in which another process is tuning."""
-        for each in (Folder(folder / slug) for slug in slugs(list(self._given)).values()):
+        for each in (Folder(folder / slug) for slug in folder_names_by_label(list(self._given)).values()):
             with each.hold_lock() if each.exists else contextlib.nullcontext():
                 pass
 
     def alternatives(self) -> Iterator[Simulation]:
-        """See ``list_alternatives``."""
-        return list_alternatives(self.sweep)
+        """See ``categorical_alternatives``."""
+        return categorical_alternatives(self.sweep)
 
     @property
     def varies_loss(self) -> bool:
@@ -249,7 +272,7 @@ class StudyTuning:
         self._build_sweep(folder)
         for label in link_special_cases({label: each.search for label, each in self.sweep.variants.items()}):
             found = self.sweep.variants[label]
-            with naming_variant(label):
+            with prefix_errors_with_variant(label):
                 found.read_runs()
             if len(found.runs) < found.total:
                 raise ConfigError(
@@ -273,23 +296,25 @@ class StudyTuning:
         winner = with_point(
             found.search.definition, self._given[label], self.sweep.winner_runs(label)[0].values
         )
-        return winner if label in self._earlier else validation.stopping_on_validation(winner, self.target)
+        return (
+            winner if label in self._earlier else validation.with_validation_stop_rules(winner, self.target)
+        )
 
-    def end_at_best_round(self, label: str) -> Callable[[Simulation], Simulation] | None:
+    def best_round_truncator(self, label: str) -> Callable[[Simulation], Simulation] | None:
         """Return what ends a compared run at the chosen round, if tuning has chosen one before the last."""
         found = self.sweep.variants[label]
         row = None
         if self.at == "best":
             with contextlib.suppress(NoBest):
-                row = Best(found.runs, found.search.definition).early_end()
-        return None if row is None else functools.partial(end_at, row=row)
+                row = BestConfiguration(found.runs, found.search.definition).early_stop_row()
+        return None if row is None else functools.partial(truncate_experiment, row=row)
 
     def numbers(self) -> pd.DataFrame:
         """See ``TuningReport``."""
         return self.report.numbers()
 
     @property
-    def luck(self) -> TuningLuck:
+    def luck(self) -> TuningVariance:
         """See ``TuningReport``."""
         return self.report.luck
 
@@ -306,7 +331,7 @@ class StudyTuning:
         return self.report.describe()
 
 
-def _agree(what: str, of_study: Any, of_tuning: Any) -> Any:
+def _require_matching_option(what: str, of_study: Any, of_tuning: Any) -> Any:
     if of_study and of_tuning and of_study != of_tuning:
         raise ConfigError(
             f"study.{what} is {shown(of_study)}, but study.tune.at is {shown(of_tuning)}. Tuning uses the study's "
@@ -323,5 +348,6 @@ def _spaces_of_variants(block: SweepConfig, variants: Mapping[str, Simulation]) 
                 f"{{'over': {{...}}}}}}, got {shown({label: fields})}. Known: {', '.join(variants)}."
             )
     return {
-        label: definitions.own_spaces(label, fields.get("over")) for label, fields in block.variants.items()
+        label: definitions.parse_variant_spaces(label, fields.get("over"))
+        for label, fields in block.variants.items()
     }

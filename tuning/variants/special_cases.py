@@ -6,9 +6,9 @@ import contextlib
 from collections.abc import Mapping
 from typing import Any
 
-from raysim._core.common.equality import same
+from raysim._core.common.equality import values_equal
 from raysim._core.plugin import ConfigError
-from raysim._experiment.config.fields import field_at
+from raysim._experiment.config.fields import field_type_and_value
 from raysim.optimizers import SGD
 from raysim.rules.averaging import Averaging
 
@@ -36,20 +36,30 @@ def _is_special_case(special: SweepDefinition, general: SweepDefinition) -> bool
     further = general.spaces.keys() - special.spaces.keys()
     if not (special.spaces.keys() < general.spaces.keys() and further <= general.sampler.neutral.keys()):
         return False
-    if not all(_may_be_alike(special, general, name) for name in ("partition", "cohort", "rounds", "model")):
+    if not all(
+        _can_components_match(special, general, name) for name in ("partition", "cohort", "rounds", "model")
+    ):
         return False  # as under other conditions, which is quick to see
     with contextlib.suppress(ConfigError):
-        parts = {owner: field_at(general.base, owner)[1] for owner in {p.rpartition(".")[0] for p in further}}
-        if all(_is_plainer(field_at(special.base, owner)[1], part) for owner, part in parts.items()):
-            values = {path: field_at(general.base, path)[1] for path in special.spaces}
-            return same(special.base.replaced(parts | {"name": general.name}).replaced(values), general.base)
+        parts = {
+            owner: field_type_and_value(general.base, owner)[1]
+            for owner in {p.rpartition(".")[0] for p in further}
+        }
+        if all(
+            _is_simpler_component(field_type_and_value(special.base, owner)[1], part)
+            for owner, part in parts.items()
+        ):
+            values = {path: field_type_and_value(general.base, path)[1] for path in special.spaces}
+            return values_equal(
+                special.base.replaced(parts | {"name": general.name}).replaced(values), general.base
+            )
     return False
 
 
-def _may_be_alike(special: SweepDefinition, general: SweepDefinition, name: str) -> bool:
+def _can_components_match(special: SweepDefinition, general: SweepDefinition, name: str) -> bool:
     is_tuned = any(path.partition(".")[0] == name for path in general.spaces)
-    return is_tuned or same(getattr(special.base, name), getattr(general.base, name))
+    return is_tuned or values_equal(getattr(special.base, name), getattr(general.base, name))
 
 
-def _is_plainer(part: Any, other: Any) -> bool:
+def _is_simpler_component(part: Any, other: Any) -> bool:
     return part is None or type(part) in (Averaging, SGD) or isinstance(other, type(part))

@@ -7,14 +7,14 @@ import itertools
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import Any
 
-from raysim._core.common.equality import same
+from raysim._core.common.equality import values_equal
 from raysim._core.plugin import ConfigError
 from raysim._experiment import config
-from raysim._experiment.config.fields import field_at, value_text
+from raysim._experiment.config.fields import field_type_and_value, format_field_value
 from raysim._experiment.simulation import Simulation
 from raysim._jobs.study.conditions import Grid
 
-from ..search.default_ranges import declared_spaces, number_inside
+from ..search.default_ranges import declared_spaces, schedule_base_value_path
 from ..storage.run_records import Run
 
 
@@ -33,11 +33,11 @@ def fixed_by_conditions(
     for label, condition, variant in cells:
         experiment = variants[label]
         paths = dict.fromkeys(
-            [*declared_spaces(experiment), *(number_inside(experiment, p) for p in over[label])]
+            [*declared_spaces(experiment), *(schedule_base_value_path(experiment, p) for p in over[label])]
         )
         if grid.fields is None:
             row = [variants[other] for other, _, name in cells if name == variant]
-            fixed[label] = [path for path in paths if _differs(path, row)]
+            fixed[label] = [path for path in paths if _has_differing_values(path, row)]
         else:
             # A paper's method, such as FedAdam, takes the fields of its server optimiser as its own.
             names = lambda path: {path, path.replace("rule.server.", "rule."), path.rstrip(".0123456789")}
@@ -45,15 +45,17 @@ def fixed_by_conditions(
     return fixed
 
 
-def _differs(path: str, experiments: Sequence[Simulation]) -> bool:
+def _has_differing_values(path: str, experiments: Sequence[Simulation]) -> bool:
     values = []
     for experiment in experiments:
         with contextlib.suppress(ConfigError):  # another part is in its place
-            values.append(field_at(experiment, path)[1])
-    return not all(same(values[0], value) for value in values[1:])
+            values.append(field_type_and_value(experiment, path)[1])
+    return not all(values_equal(values[0], value) for value in values[1:])
 
 
-def twins(variants: Mapping[str, Simulation], tuned: Mapping[str, Sequence[str]]) -> list[list[str]]:
+def equivalent_variant_groups(
+    variants: Mapping[str, Simulation], tuned: Mapping[str, Sequence[str]]
+) -> list[list[str]]:
     """Return groups of variants that are equal but for the values of the fields that all of them tune."""
     groups: list[list[str]] = []
     models: dict[tuple[str, ...], dict[str, Any]] = {}
@@ -63,9 +65,13 @@ def twins(variants: Mapping[str, Simulation], tuned: Mapping[str, Sequence[str]]
         with contextlib.suppress(
             ConfigError
         ):  # only a varied part has the field, or the values do not fit this one
-            values = models.setdefault(paths, {path: field_at(experiment, path)[1] for path in paths})
+            values = models.setdefault(
+                paths, {path: field_type_and_value(experiment, path)[1] for path in paths}
+            )
             made[label] = experiment.replaced(values | {"name": ""})
-            is_twin = lambda other, own=label: tuned[other] == tuned[own] and same(made[other], made[own])
+            is_twin = lambda other, own=label: (
+                tuned[other] == tuned[own] and values_equal(made[other], made[own])
+            )
             group = next((group for group in groups if is_twin(group[0])), None)
             if group is None:
                 groups.append([label])
@@ -78,10 +84,10 @@ def differing_fields(
     variants: Mapping[str, Simulation], labels: Sequence[str], paths: Sequence[str]
 ) -> list[str]:
     """Return those of the fields in which some variants differ."""
-    return [path for path in paths if _differs(path, [variants[label] for label in labels])]
+    return [path for path in paths if _has_differing_values(path, [variants[label] for label in labels])]
 
 
-def fixed_by_twins(
+def sole_distinguishing_fields(
     variants: Mapping[str, Simulation],
     tuned: Mapping[str, Sequence[str]],
     asked: Mapping[str, Collection[str]],
@@ -96,22 +102,24 @@ def fixed_by_twins(
         asked: those that the user has named, which are tuned in any case.
     """
     fixed: dict[str, list[str]] = {}
-    for group in twins(variants, tuned):
+    for group in equivalent_variant_groups(variants, tuned):
         rate = next(iter(declared_spaces(variants[group[0]])), "")
         by_start: dict[Any, list[str]] = {}
         for label in group:
             is_start = rate.startswith("local.") and rate in tuned[label]
-            by_start.setdefault(field_at(variants[label], rate)[1] if is_start else None, []).append(label)
+            by_start.setdefault(
+                field_type_and_value(variants[label], rate)[1] if is_start else None, []
+            ).append(label)
         for labels in by_start.values():
             paths = differing_fields(variants, labels, tuned[group[0]])
             fixed |= {label: [path for path in paths if path not in asked[label]] for label in labels}
     return fixed
 
 
-def untuned_numbers(experiment: Simulation, known: Collection[str]) -> dict[str, float]:
+def untuned_numeric_fields(experiment: Simulation, known: Collection[str]) -> dict[str, float]:
     """Return the rule's numeric fields that are not among the known ones; of the parts inside it, only those in use."""
     paths = [path for path in config.all_paths(experiment.rule, "rule.") if path not in known]
-    values = {path: field_at(experiment, path)[1] for path in paths}
+    values = {path: field_type_and_value(experiment, path)[1] for path in paths}
     numbers = {path: value for path, value in values.items() if type(value) in (int, float)}
     return {path: value for path, value in numbers.items() if value or path.count(".") == 1}
 
@@ -120,7 +128,7 @@ def describe_untuned(numbers: Mapping[str, float]) -> str:
     """Return a sentence with fields that are not tuned, and what to write; "" if there are none."""
     if not numbers:
         return ""
-    listed = ", ".join(f"{path}={value_text(value)}" for path, value in numbers.items())
+    listed = ", ".join(f"{path}={format_field_value(value)}" for path, value in numbers.items())
     path = next((path for path, value in numbers.items() if value > 0), None)
     example = f"[{path}]" if path else f"{{{next(iter(numbers))}: [0, 0.1, 1]}}"
     return f"Not tuned: {listed}. To tune one, write over: {example} in the variant."

@@ -9,23 +9,23 @@ from dataclasses import dataclass, replace
 import pandas as pd
 
 from raysim._experiment import config
-from raysim._experiment.config.fields import field_at, value_text
+from raysim._experiment.config.fields import field_type_and_value, format_field_value
 from raysim._experiment.simulation import Simulation
 from raysim._jobs.study import validation
 from raysim._jobs.study.conditions import Grid
-from raysim._jobs.study.protocol_text import span_text
+from raysim._jobs.study.protocol_text import format_range
 from raysim._jobs.study.settings_in_prose import join_words
-from raysim._jobs.study.verdict import name_cells, quote_names
+from raysim._jobs.study.verdict import format_cell_labels, quote_names
 from raysim._report import run_scoring, units
 from raysim._report.field_labels import field_labels
-from raysim._report.formatted_table import WrittenTable, cross_table
-from raysim._report.headline_metric import validates
+from raysim._report.formatted_table import WrittenTable, build_pivot_table
+from raysim._report.headline_metric import has_client_validation_data
 
 from ..results import ranking
 from ..results.best import why_no_best
 from . import tuned_fields
-from .tuning_variance import LUCK_RULE, TuningLuck
-from .variant_sweep import EDGE, EDGE_NOTE, VariantSweep, short_names
+from .tuning_variance import LUCK_RULE, TuningVariance
+from .variant_sweep import EDGE, EDGE_NOTE, VariantSweep, unique_path_suffixes
 
 
 @dataclass(frozen=True)
@@ -53,13 +53,17 @@ class TuningReport:
     at: run_scoring.At
 
     @functools.cached_property
-    def luck(self) -> TuningLuck:
+    def luck(self) -> TuningVariance:
         """What the trials say about the luck of the winners."""
-        return TuningLuck({label: each for label, each in self.sweep.variants.items() if each.runs})
+        return TuningVariance({label: each for label, each in self.sweep.variants.items() if each.runs})
 
     def describe_plan(self) -> list[str]:
         """Return the lines to print before tuning begins."""
-        lines = (*self._describe_fields(), *self._describe_twins(), self._describe_held_out())
+        lines = (
+            *self._describe_tuned_fields(),
+            *self._describe_similar_variants(),
+            self._describe_held_out(),
+        )
         return list(filter(None, lines))
 
     def numbers(self) -> pd.DataFrame:
@@ -71,12 +75,12 @@ class TuningReport:
 
     def chosen_values(self) -> WrittenTable:
         """Return each variant's values and number of trials, with sentences that qualify them."""
-        table = self.values_table()
+        table = self.tuned_values_table()
         sentences = [
             *table.notes,
             EDGE_NOTE if any(map(self.sweep.edges, self.sweep.variants)) else "",
             *self.sweep.describe_switched_off(),
-            *self._describe_doubts(quote_names),
+            *self._describe_caveats(quote_names),
             self.sweep.missing(),
         ]
         return replace(table, notes=tuple(filter(None, sentences)))
@@ -84,32 +88,35 @@ class TuningReport:
     def cautions(self) -> list[str]:
         """Return the sentences that qualify the chosen values, each with only a few names."""
         grid = self.grid or Grid.without_conditions(self.variants)
-        return [*self.sweep.cautions(), *self._describe_doubts(functools.partial(name_cells, grid=grid))]
+        return [
+            *self.sweep.cautions(),
+            *self._describe_caveats(functools.partial(format_cell_labels, grid=grid)),
+        ]
 
-    def _describe_doubts(self, name: Callable[[list[str]], str]) -> Iterator[str]:
+    def _describe_caveats(self, name: Callable[[list[str]], str]) -> Iterator[str]:
         """Yield each doubt once, with the variants that it applies to."""
         if unsettled := [label for label in self.sweep.variants if not self.luck.has_settled(label)]:
             yield f"The search had not converged for {name(unsettled)}; more trials may find better values."
-        yield from self._describe_twins()
+        yield from self._describe_similar_variants()
         labels_by_text: dict[str, list[str]] = {}
         for label in self.sweep.variants:
-            for text in filter(None, self._reservations(label)):
+            for text in filter(None, self._variant_caveats(label)):
                 labels_by_text.setdefault(text, []).append(label)
         for text, labels in labels_by_text.items():
             yield f"{name(labels)}: {text}"
 
-    def values_table(self) -> WrittenTable:
+    def tuned_values_table(self) -> WrittenTable:
         """Return each variant's values and number of trials."""
         sweeps = self.sweep.variants
         block = next(iter(self.sweep.variants.values())).outline.block
         trials = {label: str(len({run.trial for run in found.runs})) for label, found in sweeps.items()}
-        cells = {"chosen values": self.sweep.values_text, "fixed": self._fixed_text}
+        cells = {"chosen values": self.sweep.values_text, "fixed": self._describe_fixed_fields}
         if not any(self.fixed.values()):
             del cells["fixed"]
         rows = tuple(
             (label, *(cell(label) or "–" for cell in cells.values()), trials[label]) for label in sweeps
         )
-        measure = ranking.measure_in_words(block.metric, block.at)
+        measure = ranking.describe_ranking_metric(block.metric, block.at)
         title = f"{self.sweep.name}: values chosen on other seeds, by {measure}"
         sentences = [self._describe_held_out()]
         heads = ("variant", *cells, "trials")
@@ -120,13 +127,15 @@ class TuningReport:
         grid = self.grid or Grid.without_conditions(self.variants)
         levels = grid.levels()
         paths = (path for found in self.sweep.variants.values() for path in found.outline.spaces)
-        short = short_names(list(dict.fromkeys(paths)))
+        short = unique_path_suffixes(list(dict.fromkeys(paths)))
         luck = self.luck.luck_by_label()
         texts = {}
         for label, condition, variant in grid.cells():
             edges = self.sweep.edges(label)
             for path, value in self.sweep.winner_runs(label)[0].values.items():
-                texts[variant, short[path], condition] = value_text(value) + (EDGE if path in edges else "")
+                texts[variant, short[path], condition] = format_field_value(value) + (
+                    EDGE if path in edges else ""
+                )
             texts[variant, "trials", condition] = str(len(self.sweep.variants[label].table()))
             texts[variant, "tuning s.d.", condition] = f"{luck[label]:.3f}".replace("inf", "unknown")
         fields = [*short.values(), "trials", "tuning s.d."]
@@ -140,7 +149,7 @@ class TuningReport:
         listed = self.chosen_values()
         title = ". ".join([listed.title, *(note[:-1] for note in listed.notes if note == EDGE_NOTE)])
         notes = tuple(note for note in listed.notes if note != EDGE_NOTE)
-        return replace(cross_table(title, names, cells, transposed=transposed), notes=notes)
+        return replace(build_pivot_table(title, names, cells, transposed=transposed), notes=notes)
 
     def describe(self) -> str:
         """Return the sentences of a paper on how the variants were tuned."""
@@ -150,15 +159,16 @@ class TuningReport:
         paths = list(dict.fromkeys(path for found in sweeps for path in found.outline.spaces))
         seeds = max(len({run.seed for run in found.runs}) for found in sweeps)
         further = f", and the best ones on up to {seeds}" if seeds > block.seeds else ""
-        stages = f", in stages of {units.count_text(block.at_once, 'trial')}" if block.at_once else ""
+        stages = f", in stages of {units.format_count(block.at_once, 'trial')}" if block.at_once else ""
         sentences = [
-            f"Each variant is tuned{' under each condition' if self.grid else ''} with {span_text(numbers['trials'])} "
-            f"trials, by {ranking.measure_in_words(block.metric, block.at)}.",
+            f"Each variant is tuned{' under each condition' if self.grid else ''} with "
+            f"{format_range(numbers['trials'])} "
+            f"trials, by {ranking.describe_ranking_metric(block.metric, block.at)}.",
             f"We tune {join_words(field_labels(paths).values())}, as far as a variant has them."
             if paths
             else "",
             f"The search is {block.search}{stages}; each trial runs on "
-            f"{units.count_text(block.seeds, 'seed')}{further}.",
+            f"{units.format_count(block.seeds, 'seed')}{further}.",
             f"That takes {len(self.sweep.runs):,} runs, on seeds that the comparison does not use.",
             self._describe_held_out(),
             ""
@@ -170,15 +180,15 @@ class TuningReport:
         ]
         return " ".join(filter(None, sentences))
 
-    def _fixed_text(self, label: str) -> str:
+    def _describe_fixed_fields(self, label: str) -> str:
         tuned = [path for found in self.sweep.variants.values() for path in found.outline.spaces]
-        short = short_names(
+        short = unique_path_suffixes(
             list(dict.fromkeys([*tuned, *(p for paths in self.fixed.values() for p in paths)]))
         )
-        values = {path: field_at(self.variants[label], path)[1] for path in self.fixed[label]}
-        return ", ".join(f"{short[path]}={value_text(values[path])}" for path in self.fixed[label])
+        values = {path: field_type_and_value(self.variants[label], path)[1] for path in self.fixed[label]}
+        return ", ".join(f"{short[path]}={format_field_value(values[path])}" for path in self.fixed[label])
 
-    def _reservations(self, label: str) -> Iterator[str]:
+    def _variant_caveats(self, label: str) -> Iterator[str]:
         found = self.sweep.variants[label]
         if pd.isna(found.table()[found.outline.block.metric].iloc[0]):
             yield why_no_best(found.runs, found.outline, "study.target")
@@ -187,7 +197,11 @@ class TuningReport:
         idle = dict(tuned_fields.without_effect(found.runs))
         for path, values in idle.items():
             is_numeric = all(type(value) in (int, float) for value in values)
-            span = f" from {value_text(min(values))} to {value_text(max(values))}" if is_numeric else ""
+            span = (
+                f" from {format_field_value(min(values))} to {format_field_value(max(values))}"
+                if is_numeric
+                else ""
+            )
             yield f"{path} has no effect: its trials tie{span}."
         if not idle and len(table := found.table()) > 1 and table["tied"].all():
             yield f"all trials tie by {units.label(found.outline.block.metric)}, so the first is taken."
@@ -196,14 +210,14 @@ class TuningReport:
 
     def _describe_untuned(self, label: str) -> str:
         known = [*self.sweep.variants[label].outline.spaces, *self.fixed[label]]
-        return tuned_fields.describe_untuned(tuned_fields.untuned_numbers(self.variants[label], known))
+        return tuned_fields.describe_untuned(tuned_fields.untuned_numeric_fields(self.variants[label], known))
 
-    def _describe_fields(self) -> Iterator[str]:
+    def _describe_tuned_fields(self) -> Iterator[str]:
         """Yield a line for each variant, or for each of its cells if they differ."""
         texts = {}
         for label, found in self.sweep.variants.items():
             tuned = f"tunes {', '.join(found.outline.spaces) or 'nothing'}."
-            fixed = f"Fixed: {self._fixed_text(label)}." if self.fixed[label] else ""
+            fixed = f"Fixed: {self._describe_fixed_fields(label)}." if self.fixed[label] else ""
             texts[label] = " ".join(filter(None, (tuned, fixed, self._describe_untuned(label))))
         grid = self.grid or Grid.without_conditions(texts)
         for variant in grid.variants:
@@ -213,10 +227,10 @@ class TuningReport:
                 f'"{variant if is_alike else label}" {text}' for label, text in own.items()
             )
 
-    def _describe_twins(self) -> Iterator[str]:
+    def _describe_similar_variants(self) -> Iterator[str]:
         tuned = {label: list(found.outline.spaces) for label, found in self.sweep.variants.items()}
         for variants in self.by_condition:
-            for group in tuned_fields.twins(variants, tuned):
+            for group in tuned_fields.equivalent_variant_groups(variants, tuned):
                 paths = tuned_fields.differing_fields(variants, group, tuned[group[0]])
                 yield (
                     f"{quote_names(group)} differ only in {', '.join(paths)}, where the search starts, so tuning makes "
@@ -224,13 +238,16 @@ class TuningReport:
                 )
 
     def _describe_held_out(self) -> str:
-        lacking = {label: each for label, each in self.variants.items() if validation.lacks_validation(each)}
+        lacking = {
+            label: each for label, each in self.variants.items() if validation.needs_validation_split(each)
+        }
         if not lacking:
             return ""
         stop = [
             label
             for label, each in lacking.items()
-            if label not in self.earlier and validates(validation.stopping_on_validation(each, self.target))
+            if label not in self.earlier
+            and has_client_validation_data(validation.with_validation_stop_rules(each, self.target))
         ]
         text = f"Tuning holds out {validation.HELD_OUT * 100:g} % of each client's examples."
         if stop:

@@ -14,10 +14,10 @@ import numpy as np
 
 from raysim._jobs.study.difference_estimates import Scale
 from raysim._report import run_scoring, units
-from raysim._report.paired_statistics import interaction_spread
+from raysim._report.paired_statistics import trial_seed_residual_std
 
 from ..search.adaptive import AdaptiveSearch
-from ..search.scores import scores_of
+from ..search.scores import score_trials
 from ..search.spaces import Listed
 from ..search.stages import USUAL_TRIALS, as_special_case
 from ..storage.run_records import Run, group_by_trial
@@ -37,7 +37,7 @@ LUCK_RULE = (
 )
 
 
-def estimate_luck(
+def estimate_tuning_relative_sd(
     scores_T: np.ndarray,
     finalists_FS: np.ndarray,
     fields: int,
@@ -54,28 +54,28 @@ def estimate_luck(
         is_whole_grid: every configuration was tried.
     """
     shortage = 1 if has_settled else max(1, (2 + 8 * fields) / len(scores_T))
-    variance = fields * (MIN_LUCK * shortage) ** 2 + _residual_spread(finalists_FS) ** 2 / 2
+    variance = fields * (MIN_LUCK * shortage) ** 2 + _trial_seed_interaction_sd(finalists_FS) ** 2 / 2
     if is_whole_grid:
         return math.sqrt(variance)
     finite_n = np.sort(scores_T[np.isfinite(scores_T)])
     if len(finite_n) < FINALISTS:
         return math.inf
-    best_n = np.unique(_logarithms(finite_n).round(4))[:FINALISTS]
+    best_n = np.unique(_log_scores(finite_n).round(4))[:FINALISTS]
     return math.sqrt(variance + (np.ptp(best_n) * shortage**2 / 4) ** 2)
 
 
-def _logarithms(scores: np.ndarray) -> np.ndarray:
+def _log_scores(scores: np.ndarray) -> np.ndarray:
     return Scale("min").score(scores)[0]
 
 
-def _residual_spread(finalists_FS: np.ndarray) -> float:
+def _trial_seed_interaction_sd(finalists_FS: np.ndarray) -> float:
     """Where the order of good settings changes from seed to seed, the winner may be a lucky one."""
     stable_FS = finalists_FS[~np.isinf(finalists_FS).any(1) & (np.isfinite(finalists_FS).sum(1) > 1)]
     shared_FS = stable_FS[:, np.isfinite(stable_FS).all(0)]
-    return interaction_spread(_logarithms(shared_FS)) if min(shared_FS.shape) > 1 else 0.0
+    return trial_seed_residual_std(_log_scores(shared_FS)) if min(shared_FS.shape) > 1 else 0.0
 
 
-class TuningLuck:
+class TuningVariance:
     """What the trials of some variants say about their winners.
 
     Args:
@@ -83,7 +83,7 @@ class TuningLuck:
     """
 
     def __init__(self, sweeps: Mapping[str, Sweep]) -> None:
-        self._trials = {label: _Trials(sweep) for label, sweep in sweeps.items()}
+        self._trials = {label: _VariantTrials(sweep) for label, sweep in sweeps.items()}
 
     def has_settled(self, label: str) -> bool:
         """Return whether little is left to gain for a variant."""
@@ -110,7 +110,7 @@ class TuningLuck:
         )
 
 
-class _Trials:
+class _VariantTrials:
     """The trials of one variant."""
 
     def __init__(self, sweep: Sweep) -> None:
@@ -120,8 +120,8 @@ class _Trials:
         self._points = [runs[0].values for runs in self._runs.values()]
         self._finalists = [self._runs[trial] for trial in sweep.table()["trial"].tolist()[:FINALISTS]]
         shared = {trial: runs[: self._block.seeds] for trial, runs in self._runs.items()}
-        self._scores = scores_of(shared, self._block, self.definition.mode)
-        self._is_stuck = run_scoring.is_stuck(self._finalists[0][0].rows, self._block.metric)
+        self._scores = score_trials(shared, self._block, self.definition.mode)
+        self._is_stuck = run_scoring.has_barely_learnt(self._finalists[0][0].rows, self._block.metric)
         # The model also fits the trials of other searches.
         sampler = None if isinstance(self.definition, SweepOutline) else self.definition.sampler
         self._sampler = sampler or AdaptiveSearch(self.definition.spaces, {}, 0, lambda _: True)
@@ -138,7 +138,7 @@ class _Trials:
 
     @property
     def shortage(self) -> tuple[int, int] | None:
-        """See ``TuningLuck.shortage``."""
+        """See ``TuningVariance.shortage``."""
         trials = len(self._points)
         needed = USUAL_TRIALS * (1 + len(self.definition.spaces))
         is_short = trials < min(needed, self._sampler.size) and not self.has_settled
@@ -146,7 +146,7 @@ class _Trials:
 
     @functools.cached_property
     def luck(self) -> float:
-        """See ``estimate_luck``; 0 if there was no choice."""
+        """See ``estimate_tuning_relative_sd``; 0 if there was no choice."""
         if self._sampler.size == 1:
             return 0.0
         is_whole_grid = len(self._points) >= self._sampler.size
@@ -154,51 +154,52 @@ class _Trials:
         if self._is_stuck and not self.has_settled:
             return math.inf
         seeds = sorted({run.seed for runs in self._finalists for run in runs})
-        by_seed = [{run.seed: self._score(run) for run in runs} for runs in self._finalists]
+        by_seed = [{run.seed: self._score_run(run) for run in runs} for runs in self._finalists]
         finalists_FS = np.array([[scores.get(seed, math.nan) for seed in seeds] for scores in by_seed])
         fields = sum(space.size > 1 for space in self.definition.spaces.values())
-        return estimate_luck(
-            self._as_errors(np.array(self._scores)),
-            self._as_errors(finalists_FS),
+        return estimate_tuning_relative_sd(
+            self._scores_to_errors(np.array(self._scores)),
+            self._scores_to_errors(finalists_FS),
             fields,
             self.has_settled,
             is_whole_grid,
         )
 
-    def _as_errors(self, scores: np.ndarray) -> np.ndarray:
+    def _scores_to_errors(self, scores: np.ndarray) -> np.ndarray:
         """A search scores R² and its like by their negative, whereas a verdict goes by their distance from 1."""
         metric = self._block.metric
         is_negated = (
-            Scale.of_column(metric, self.definition.mode).is_share and units.unit(metric) != "fraction"
+            Scale.for_metric_column(metric, self.definition.mode).is_share
+            and units.unit(metric) != "fraction"
         )
         return scores + 1 if is_negated and min(self._scores) >= -1 else scores
 
-    def _score(self, run: Run) -> float:
-        if not math.isfinite(self._value(run, self._block.metric)):
+    def _score_run(self, run: Run) -> float:
+        if not math.isfinite(self._column_at_scored_rounds(run, self._block.metric)):
             return math.inf
-        return scores_of({run.trial: [run]}, self._block, self.definition.mode)[0]
+        return score_trials({run.trial: [run]}, self._block, self.definition.mode)[0]
 
-    def _value(self, run: Run, column: str) -> float:
+    def _column_at_scored_rounds(self, run: Run, column: str) -> float:
         rows = run.deciding_rows(self._block.metric, self.definition.mode, self._block.at)
-        return run_scoring.mean_of(rows, column)
+        return run_scoring.finite_column_mean(rows, column)
 
     def has_fixed_cost(self, column: str) -> bool:
         """Return whether a column is a cost that the chosen values do not affect."""
-        if not units.is_cost(column) or run_scoring.target_of(self._block.at):
+        if not units.is_cost_column(column) or run_scoring.parse_metric_target(self._block.at):
             return False
-        costs = {self._value(runs[0], column) for runs in self._runs.values()}
+        costs = {self._column_at_scored_rounds(runs[0], column) for runs in self._runs.values()}
         return len(set(filter(math.isfinite, costs))) < 2
 
-    def includes(self, other: _Trials) -> bool:
-        """See ``TuningLuck.includes``."""
+    def includes(self, other: _VariantTrials) -> bool:
+        """See ``TuningVariance.includes``."""
         if isinstance(self.definition, SweepOutline) or not other.definition.spaces:
             return False
         winner = other._finalists[0]
         point = as_special_case(self.definition, winner[0].values)
-        theirs = {run.seed: other._score(run) for run in winner}
+        theirs = {run.seed: other._score_run(run) for run in winner}
         ours = [
             run for runs in self._runs.values() for run in runs if run.values == point and run.seed in theirs
         ]
         return bool(ours) and all(
-            math.isclose(self._score(run), theirs[run.seed], rel_tol=ALIKE) for run in ours
+            math.isclose(self._score_run(run), theirs[run.seed], rel_tol=ALIKE) for run in ours
         )

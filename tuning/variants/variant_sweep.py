@@ -19,45 +19,55 @@ from typing import TYPE_CHECKING, Any, overload
 
 import pandas as pd
 
-from raysim._actors.snapshot.snapshot import as_job
-from raysim._clients.hardware.torch_defaults import torch_defaults
-from raysim._coordinator.listeners.events import like_ctrl_c
-from raysim._core.files.folder_names import command, require_folder_name
+from raysim._actors.snapshot.snapshot import with_job_snapshot
+from raysim._clients.hardware.torch_defaults import use_torch_defaults
+from raysim._coordinator.listeners.events import treat_batch_signals_as_ctrl_c
+from raysim._core.files.folder_names import command, require_valid_folder_name
 from raysim._core.plugin import ConfigError
-from raysim._experiment.config.fields import names, value_text
+from raysim._experiment.config.fields import format_field_value, names
 from raysim._experiment.simulation import Simulation
 from raysim._experiment.storage import file_io, folder_lock
-from raysim._experiment.storage.digests import Digests
-from raysim._experiment.storage.report_files import renew_report
-from raysim._jobs.event_reporting import join_job, report, report_job, report_start
+from raysim._experiment.storage.digests import DigestCache
+from raysim._experiment.storage.report_files import replace_report_after_job
+from raysim._jobs.event_reporting import (
+    job_reporting_context,
+    join_or_start_job_reporting,
+    report,
+    report_start,
+)
 from raysim._jobs.progress_file import is_progress_file
 from raysim._jobs.searches import Search, run_searches
-from raysim._jobs.study.comparable_metrics import Meanings
+from raysim._jobs.study.comparable_metrics import MetricComparability
 from raysim._jobs.study.conditions import Grid
 from raysim._jobs.study.pairwise_tests import PairwiseTests
 from raysim._jobs.study.panels import MOST
-from raysim._jobs.study.run_folders import inside, slugs
+from raysim._jobs.study.run_folders import folder_names_by_label, run_folder_in_study
 from raysim._jobs.study.run_outcomes import read_samples
-from raysim._jobs.study.variants import naming_variant
-from raysim._jobs.study.verdict import describe_verdicts, name_cells, quote_few, summarise_verdict
+from raysim._jobs.study.variants import prefix_errors_with_variant
+from raysim._jobs.study.verdict import (
+    describe_verdicts,
+    format_cell_labels,
+    quote_first_names,
+    summarise_verdict,
+)
 from raysim._report import run_scoring, units
 from raysim._report.charts import ChartGroup
-from raysim._report.formatted_table import Format, WrittenTable, write
+from raysim._report.formatted_table import Format, WrittenTable, render_tables
 from raysim._report.job_events import Planned
 from raysim._report.job_report import JobReport
 from raysim._report.paired_statistics import equal
 
 from ..results import ranking, table as tables
 from ..results.best import NoBest
-from ..storage.run_records import Run, group_by_trial, paths_of
+from ..storage.run_records import Run, group_by_trial, run_report_paths
 from ..storage.sweep_folder import VARIANTS, Folder
 from ..storage.sweep_outline import SweepOutline
 from ..sweeps.definition import SweepDefinition
-from ..sweeps.running import search_of
+from ..sweeps.running import make_search_job
 from ..sweeps.single_sweep import NO_RUNS, ROOT, Sweep
 from ..sweeps.sweep_work import OpenSweep
 from .special_cases import link_special_cases
-from .tuning_variance import TuningLuck
+from .tuning_variance import TuningVariance
 
 if TYPE_CHECKING:
     from raysim._report.notebook_figure import Figure
@@ -92,13 +102,13 @@ class VariantSweep:
     ) -> None:
         self._grid = grid if grid and len(grid.conditions) <= MOST else Grid.without_conditions(definitions)
         if folder == "auto":
-            require_folder_name("The sweep's name", name)
+            require_valid_folder_name("The sweep's name", name)
             folder = ROOT / name
         self.name = name
-        self.folder = None if folder is None else file_io.as_place(folder)
-        self._folders = slugs(list(definitions))
+        self.folder = None if folder is None else file_io.normalise_path_or_url(folder)
+        self._folders = folder_names_by_label(list(definitions))
         self.variants = {
-            label: Sweep(definition, self.folder and inside(self.folder, self._folders[label]))
+            label: Sweep(definition, self.folder and run_folder_in_study(self.folder, self._folders[label]))
             for label, definition in definitions.items()
         }
 
@@ -118,9 +128,11 @@ class VariantSweep:
         Raises:
             ConfigError: there is no such sweep.
         """
-        place = file_io.as_place(folder)
+        place = file_io.normalise_path_or_url(folder)
         name, folders = read_variants(place)
-        variants = {label: Sweep.read(inside(place, each), overrides) for label, each in folders.items()}
+        variants = {
+            label: Sweep.read(run_folder_in_study(place, each), overrides) for label, each in folders.items()
+        }
         loaded = cls(name, {label: each.outline for label, each in variants.items()}, place)
         loaded.variants = variants
         return loaded
@@ -128,10 +140,10 @@ class VariantSweep:
     @property
     def exists(self) -> bool:
         """True if its folder holds a sweep with variants."""
-        return self.folder is not None and VARIANTS in file_io.entries(self.folder)
+        return self.folder is not None and VARIANTS in file_io.list_folder(self.folder)
 
-    @as_job
-    @torch_defaults()
+    @with_job_snapshot
+    @use_torch_defaults()
     def run(
         self,
         *,
@@ -143,8 +155,8 @@ class VariantSweep:
     ) -> VariantSweep:
         """Run the remaining runs; see ``sweep`` for the arguments. ``further`` runs follow, for the time left."""
         with (
-            report_job("sweep", self.name, progress, tell),
-            renew_report(self.folder, self.report),
+            job_reporting_context("sweep", self.name, progress, tell),
+            replace_report_after_job(self.folder, self.report),
             self.hold_open(resume, fresh) as searches,
         ):
             report(Planned(list(searches)[-1], further, part="further"))
@@ -160,19 +172,23 @@ class VariantSweep:
 
         ``tell`` applies unless the sweep is part of a running job. ``tally`` has no effect.
         """
-        self._require_capacity(resume, fresh)
+        self._check_folder_usable(resume, fresh)
         if resume:
             for each in self.variants.values():
                 each.keep_earlier_fields()
         labels = link_special_cases({label: each.search for label, each in self.variants.items()})
         opened: dict[str, OpenSweep] = {}
-        digests = Digests()  # variants mostly have the same data
-        with like_ctrl_c(), join_job("sweep", self.name, False, tell), contextlib.ExitStack() as stack:
+        digests = DigestCache()  # variants mostly have the same data
+        with (
+            treat_batch_signals_as_ctrl_c(),
+            join_or_start_job_reporting("sweep", self.name, False, tell),
+            contextlib.ExitStack() as stack,
+        ):
             if not self.exists:  # so that a start that fails leaves a folder which can be resumed
                 self._write_variants()
             for label in labels:
                 each = self.variants[label]
-                with naming_variant(label):
+                with prefix_errors_with_variant(label):
                     held = each.hold_open(
                         resume=resume and each.exists, fresh=fresh, label=label, digests=digests
                     )
@@ -180,16 +196,16 @@ class VariantSweep:
                 cases = each.search.special_cases
                 opened[label].special_cases = [s for s in opened.values() if s.search in cases]
             self._write_variants()
-            yield {label: search_of(each) for label, each in opened.items()}
+            yield {label: make_search_job(each) for label, each in opened.items()}
         self._write_results()
 
-    def _require_capacity(self, resume: bool, fresh: bool) -> None:
+    def _check_folder_usable(self, resume: bool, fresh: bool) -> None:
         if self.folder is None:
             return
         if not self.exists:
             ours = [
                 name
-                for name in file_io.entries(self.folder)
+                for name in file_io.list_folder(self.folder)
                 if not (
                     folder_lock.is_system_file(name)
                     or name == JOB_FILE
@@ -212,20 +228,20 @@ class VariantSweep:
             )
 
     def _write_variants(self) -> None:
-        self._store(VARIANTS, json.dumps({"name": self.name, "variants": self._folders}, indent=1))
+        self._write_file(VARIANTS, json.dumps({"name": self.name, "variants": self._folders}, indent=1))
 
     def _write_results(self) -> None:
         if self.folder is None or not self.runs:
             return
         picture = io.BytesIO()
         self.figure().savefig(picture, format="png", dpi=150)
-        self._store("sweep.png", picture.getvalue())
+        self._write_file("sweep.png", picture.getvalue())
         try:
-            self._store("best.yaml", self.best_yaml())
+            self._write_file("best.yaml", self.best_yaml())
         except NoBest:
             file_io.folder(self.folder).remove("best.yaml")
 
-    def _store(self, name: str, content: str | bytes) -> None:
+    def _write_file(self, name: str, content: str | bytes) -> None:
         if self.folder is None:
             return
         try:
@@ -264,7 +280,7 @@ class VariantSweep:
         As numbers they are one table with a column ``variant``. As text, the table of the winners follows.
         """
         if format is not None:
-            return write(self._written_tables(None, columns), format)
+            return render_tables(self._formatted_tables(None, columns), format)
         return self._join_tables(
             {label: self.variants[label].table(None, columns) for label in self._ranked_labels()}
         )
@@ -277,11 +293,11 @@ class VariantSweep:
 
     def trials(self) -> pd.DataFrame:
         """Return a row per run, with its ``variant``."""
-        return self._join_tables({label: each.trials() for label, each in self._begun().items()})
+        return self._join_tables({label: each.trials() for label, each in self._variants_with_runs().items()})
 
     def curves(self) -> pd.DataFrame:
         """Return the metrics of all runs in one table, with their ``variant``."""
-        return self._join_tables({label: each.curves() for label, each in self._begun().items()})
+        return self._join_tables({label: each.curves() for label, each in self._variants_with_runs().items()})
 
     def _join_tables(self, tables: dict[str, pd.DataFrame]) -> pd.DataFrame:
         """One table, which begins with the variant and all varied fields."""
@@ -292,7 +308,7 @@ class VariantSweep:
         fields = [path for each in self.variants.values() for path in each.definition.spaces if path in table]
         return table.reindex(columns=list(dict.fromkeys(["variant", *fields, *table.columns])))
 
-    def _begun(self) -> dict[str, Sweep]:
+    def _variants_with_runs(self) -> dict[str, Sweep]:
         if not self.runs:
             raise ConfigError(NO_RUNS)
         return {label: each for label, each in self.variants.items() if each.runs}
@@ -306,7 +322,7 @@ class VariantSweep:
             mean = row[definition.block.metric] * (-1 if definition.mode == "max" else 1)
             return (True, 0, 0) if math.isnan(mean) else (False, row.get("missed", 0) / row["runs"], mean)
 
-        return sorted(self._begun(), key=rank)
+        return sorted(self._variants_with_runs(), key=rank)
 
     def winner_runs(self, label: str) -> list[Run]:
         """Return the runs of the configuration in the first row of a variant's table."""
@@ -324,19 +340,19 @@ class VariantSweep:
         edges = self.edges(label)
         # All fields of all variants, so that "lr" means the same in every row.
         paths = [path for each in self.variants.values() for path in each.definition.spaces]
-        short = short_names(list(dict.fromkeys(paths)))
+        short = unique_path_suffixes(list(dict.fromkeys(paths)))
         return ", ".join(
-            f"{short[path]}={value_text(v)}{EDGE * (path in edges)}" for path, v in values.items()
+            f"{short[path]}={format_field_value(v)}{EDGE * (path in edges)}" for path, v in values.items()
         )
 
     def printed(self, most: int | None = None) -> Any:
         """Return for rich to print each variant's best ``most`` configurations, or all, and then the winners."""
         from rich.console import Group
 
-        return Group(*self._written_tables(most, ()))
+        return Group(*self._formatted_tables(most, ()))
 
-    def _written_tables(self, most: int | None, columns: Sequence[str]) -> list[WrittenTable]:
-        swept = self._swept().values()
+    def _formatted_tables(self, most: int | None, columns: Sequence[str]) -> list[WrittenTable]:
+        swept = self._variants_with_spaces().values()
         return [*(each.printed(most, columns) for each in swept), self.winners_table(columns)]
 
     def winners_table(self, columns: Sequence[str] = ()) -> WrittenTable:
@@ -349,47 +365,50 @@ class VariantSweep:
         winners = self.winners(columns)
         outline = self.variants[winners.index[0]].outline
         metric = outline.block.metric
-        more = tables.further_columns(outline, columns, winners.columns)
+        more = tables.extra_column_names(outline, columns, winners.columns)
         rows = []
         for label, row in winners.to_dict("index").items():
             own = self.variants[str(label)].definition
-            result = tables.metric_cell(own.block.metric, row, len(own.seeds))
-            further = [tables.further_cell(name, row) for name in more]
+            result = tables.format_metric_cell(own.block.metric, row, len(own.seeds))
+            further = [tables.format_extra_cell(name, row) for name in more]
             rows.append(
                 (str(label), self.values_text(str(label)) or "–", str(row["trials"]), result, *further)
             )
         heads = ("variant", "best values", "trials", *map(units.label, [metric, *more]))
         best = [i for i, mean in enumerate(winners[metric]) if equal(mean, winners[metric].iloc[0])]
-        title = f"{self.name}: the winner of each variant, by {ranking.measure_in_words(metric, outline.block.at)}"
+        measure = ranking.describe_ranking_metric(metric, outline.block.at)
+        title = f"{self.name}: the winner of each variant, by {measure}"
         runs = [
-            (i, 3, paths_of(self.winner_runs(label), folder + self._folders[label]))
+            (i, 3, run_report_paths(self.winner_runs(label), folder + self._folders[label]))
             for i, label in enumerate(winners.index)
         ]
         return WrittenTable(title, heads, tuple(rows), frozenset((i, 3) for i in best), runs=tuple(runs))
 
     def notes(self) -> tuple[str, ...]:
         """Return sentences that qualify the comparison of the winners."""
-        begun = self._begun()
+        begun = self._variants_with_runs()
         sentences = [EDGE_NOTE] if any(map(self.edges, begun)) else []
         sentences += self.describe_switched_off()
-        if mismatch := self._describe_mismatch():
+        if mismatch := self._describe_metric_mismatch():
             sentences.append(mismatch)
         elif len(next(iter(begun.values())).definition.seeds) > 1:
-            sentences += describe_verdicts([(self._test_winners(), "")])
-        if self._swept():
+            sentences += describe_verdicts([(self._compare_winners_pairwise(), "")])
+        if self._variants_with_spaces():
             sentences.append(OPTIMISM_NOTE)
         return tuple(filter(None, sentences))
 
-    def _swept(self) -> dict[str, Sweep]:
-        return {label: each for label, each in self._begun().items() if each.definition.spaces}
+    def _variants_with_spaces(self) -> dict[str, Sweep]:
+        return {label: each for label, each in self._variants_with_runs().items() if each.definition.spaces}
 
-    def _describe_mismatch(self) -> str:
+    def _describe_metric_mismatch(self) -> str:
         """Return a sentence if the metric means different things for the variants."""
         known = [
-            each.definition for each in self._begun().values() if isinstance(each.definition, SweepDefinition)
+            each.definition
+            for each in self._variants_with_runs().values()
+            if isinstance(each.definition, SweepDefinition)
         ]
         bases = {each.name: each.base for each in known}
-        if fields := bases and Meanings(bases).differing_fields(known[0].block.metric, bases):
+        if fields := bases and MetricComparability(bases).differing_fields(known[0].block.metric, bases):
             what = "tokens" if "data.tokenizer" in fields else "losses"
             return f"The variants have different {what}. Rank by a metric that they share."
         return ""
@@ -399,7 +418,7 @@ class VariantSweep:
         from ..results.sweep_report import (
             SweepReport,  # imported late, because matplotlib takes half a second
         )
-        from .figure import chart_trials
+        from .figure import chart_best_by_trial_count
 
         if not self.runs:
             return JobReport("sweep", self.name, NO_RUNS)
@@ -407,7 +426,7 @@ class VariantSweep:
             replace(
                 SweepReport(each.runs, each.outline).ranking_table(self._folders[label]), notes=each.notes()
             )
-            for label, each in self._swept().items()
+            for label, each in self._variants_with_spaces().items()
         ]
         best = self.variants[self._ranked_labels()[0]]
         cautions = [*self.cautions(), best.outline.choice(best.runs), OPTIMISM_NOTE if details else ""]
@@ -415,11 +434,11 @@ class VariantSweep:
         return JobReport(
             kind="sweep",
             name=self.name,
-            verdict=self._describe_mismatch() or self._describe_winner(table, best.outline),
+            verdict=self._describe_metric_mismatch() or self._describe_winner(table, best.outline),
             table=table,
             cautions=tuple(filter(None, cautions)),
             details=tuple(details),
-            figures=(chart_trials(self._begun()), *self.chart_searches()),
+            figures=(chart_best_by_trial_count(self._variants_with_runs()), *self.chart_searches()),
         )
 
     def _describe_winner(self, table: WrittenTable, outline: SweepOutline) -> str:
@@ -427,10 +446,14 @@ class VariantSweep:
         if not best:
             return self.why_no_best()
         has_experiments = all(isinstance(each.definition, SweepDefinition) for each in self.variants.values())
-        if has_experiments and len(outline.seeds) > 1 and best[0] in (tests := self._test_winners()).best():
+        if (
+            has_experiments
+            and len(outline.seeds) > 1
+            and best[0] in (tests := self._compare_winners_pairwise()).best()
+        ):
             return summarise_verdict(tests)
-        measure = ranking.measure_in_words(outline.block.metric, outline.block.at)
-        return f"Best by {measure}: {quote_few(best)}. The differences have not been tested."
+        measure = ranking.describe_ranking_metric(outline.block.metric, outline.block.at)
+        return f"Best by {measure}: {quote_first_names(best)}. The differences have not been tested."
 
     def cautions(self) -> list[str]:
         """Return sentences on methods that tuning switched off, failed and open trials, and winners at an edge."""
@@ -441,19 +464,23 @@ class VariantSweep:
                 k for k, each in sweeps if len(each.runs) < each.total
             ],
             f"A chosen value of {{}} is at the edge of those tried ({EDGE}); a better one may lie beyond.": list(
-                filter(self.edges, self._begun())
+                filter(self.edges, self._variants_with_runs())
             ),
         }
-        others = [text.format(name_cells(labels, self._grid)) for text, labels in affected.items() if labels]
+        others = [
+            text.format(format_cell_labels(labels, self._grid)) for text, labels in affected.items() if labels
+        ]
         return [*self.describe_switched_off(), *others]
 
     def describe_switched_off(self) -> list[str]:
         """Return a sentence for each way in which winners switch a part of their method off."""
         labels_by_text: dict[str, list[str]] = {}
-        for label, each in self._begun().items():
+        for label, each in self._variants_with_runs().items():
             if text := each.describe_switched_off():
                 labels_by_text.setdefault(text, []).append(label)
-        return [f"{name_cells(labels, self._grid)}: {text}" for text, labels in labels_by_text.items()]
+        return [
+            f"{format_cell_labels(labels, self._grid)}: {text}" for text, labels in labels_by_text.items()
+        ]
 
     def chart_searches(self) -> list[ChartGroup]:
         """Return each variant's trials against its fields, for a report."""
@@ -461,20 +488,20 @@ class VariantSweep:
 
         return [
             replace(SweepReport(each.runs, each.outline).charts(), kind="search", title=label)
-            for label, each in self._swept().items()
+            for label, each in self._variants_with_spaces().items()
         ]
 
-    def _test_winners(self) -> PairwiseTests:
-        begun = self._begun()
+    def _compare_winners_pairwise(self) -> PairwiseTests:
+        begun = self._variants_with_runs()
         outline = next(iter(begun.values())).outline
         metric = outline.block.metric
         curves: dict[str, list[pd.DataFrame]] = {}
         for label, each in begun.items():
             for run in self.winner_runs(label):
                 if run.status != "failed" and run.rows:
-                    curves.setdefault(label, []).append(_curve_until_result(run, each.outline, metric))
-        tuning = TuningLuck(begun)
-        target = run_scoring.target_of(outline.block.at)
+                    curves.setdefault(label, []).append(_curve_up_to_scored_round(run, each.outline, metric))
+        tuning = TuningVariance(begun)
+        target = run_scoring.parse_metric_target(outline.block.at)
         samples = read_samples(curves, metric, target, last=1, luck=tuning.luck_by_label(metric))
         return PairwiseTests(
             metric,
@@ -500,9 +527,9 @@ class VariantSweep:
 
     def figure(self) -> Figure:
         """Draw each variant's best result so far against the number of trials."""
-        from .figure import draw_trials
+        from .figure import draw_best_by_trial_count
 
-        return draw_trials(self.name, self._begun(), self._grid)
+        return draw_best_by_trial_count(self.name, self._variants_with_runs(), self._grid)
 
     def best(self, variant: str | None = None) -> Simulation:
         """Return the best experiment of a variant, or of all; see ``Sweep.best``."""
@@ -521,18 +548,20 @@ class VariantSweep:
         return self.variants[self._ranked_labels()[0]].why_no_best()
 
 
-def _curve_until_result(run: Run, outline: SweepOutline, column: str) -> pd.DataFrame:
+def _curve_up_to_scored_round(run: Run, outline: SweepOutline, column: str) -> pd.DataFrame:
     """Return a run's metrics as a study reads them, with the value by which its sweep ranks it last in a column."""
     block = outline.block
     deciding = run.deciding_rows(block.metric, outline.mode, block.at)
     last = (deciding or run.rows)[-1]
     rows = [row for row in run.rows if row["round"] < last["round"]]
-    table = pd.DataFrame([*rows, {**last, column: run_scoring.mean_of(deciding, block.metric)}], dtype=float)
+    table = pd.DataFrame(
+        [*rows, {**last, column: run_scoring.finite_column_mean(deciding, block.metric)}], dtype=float
+    )
     table.attrs["seed"] = run.seed
     return table
 
 
-def short_names(paths: list[str]) -> dict[str, str]:
+def unique_path_suffixes(paths: list[str]) -> dict[str, str]:
     """Return unambiguous endings of paths. The clients' learning rate is "lr" beside any other."""
     own = [path for path in paths if path.startswith("local.optimizer.lr")]
     of_layers = {path: path.removeprefix("local.") for path in paths if path.startswith("local.layers.")}
@@ -548,6 +577,6 @@ def read_variants(folder: Path | str) -> tuple[str, dict[str, str]]:
     """
     with contextlib.suppress(ValueError, TypeError, KeyError, AttributeError):
         facts = json.loads(file_io.text(folder, VARIANTS) or "")
-        if facts["variants"] and facts["variants"] == slugs(list(facts["variants"])):
+        if facts["variants"] and facts["variants"] == folder_names_by_label(list(facts["variants"])):
             return str(facts["name"]), facts["variants"]
     raise ConfigError(f"{folder} holds no sweep with variants: its {VARIANTS} is missing or damaged.")

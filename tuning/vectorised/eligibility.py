@@ -10,22 +10,22 @@ import torch
 
 from raysim._clients.backends import BACKENDS
 from raysim._core.client_kinds import ModelWithKinds
-from raysim._core.common.equality import same
+from raysim._core.common.equality import values_equal
 from raysim._core.optimizer_calls import (
-    initial_state,
+    init_optimizer_state,
 )
 from raysim._core.plugin import Plugin, Schedule, fields_of, shown
-from raysim._core.traits import trait
+from raysim._core.traits import get_component_trait
 from raysim._exchange.channel.transforms import ALL_ROUNDS, Transform
 from raysim._exchange.rule import Rule
 from raysim._experiment import config
 from raysim._experiment.simulation import Simulation
 from raysim._experiment.stopping import Ending
-from raysim._experiment.storage.field_effects import NO_NUMBER, Effect, fields_without, has_effect
-from raysim._report.headline_metric import has_personal_models, tests_clients
+from raysim._experiment.storage.field_effects import NO_NUMBER, Effect, fields_without_effects, has_effect
+from raysim._report.headline_metric import has_client_test_data, has_personal_models
 from raysim.selection import Uniform
 
-from .user_rules import is_guarded
+from .user_rules import needs_runtime_guard
 
 T = TypeVar("T")
 
@@ -61,21 +61,23 @@ def stackable_groups(
     joinable: dict[Hashable, list[list[int]]] = {}
     latest = None
     for i, (simulation, label) in enumerate(itertools.zip_longest(simulations, labels)):
-        if reason := _why_not_stackable(simulation):
+        if reason := _why_not_vectorisable(simulation):
             groups.append(([i], reason if groups else None))
             continue
         for group in reversed(joinable.setdefault(label, [])):
-            if _difference(simulations[group[0]], simulation) is None:
+            if _incompatible_difference(simulations[group[0]], simulation) is None:
                 group.append(i)
                 break
         else:
             joinable[label].append([i])
-            groups.append((joinable[label][-1], latest and _difference(latest, simulation, with_values)))
+            groups.append(
+                (joinable[label][-1], latest and _incompatible_difference(latest, simulation, with_values))
+            )
             latest = simulation
     return groups
 
 
-def divide_stacks(stacks: Iterable[Sequence[T]], processes: float) -> list[Sequence[T]]:
+def split_groups_for_processes(stacks: Iterable[Sequence[T]], processes: float) -> list[Sequence[T]]:
     """Cut the largest stacks into even pieces, until there is one for each process or each trial is alone."""
     stacks = list(stacks)
     pieces = [1] * len(stacks)
@@ -91,28 +93,28 @@ def divide_stacks(stacks: Iterable[Sequence[T]], processes: float) -> list[Seque
 def stackable(simulations: Sequence[Simulation]) -> str | None:
     """Return the reason why experiments cannot train as one stack; None if none is known before they run."""
     first, *others = simulations
-    return _why_not_stackable(first) or next(
-        filter(None, (_difference(first, other) for other in others)), None
+    return _why_not_vectorisable(first) or next(
+        filter(None, (_incompatible_difference(first, other) for other in others)), None
     )
 
 
-def _difference(a: Simulation, b: Simulation, with_values: bool = True) -> str | None:
+def _incompatible_difference(a: Simulation, b: Simulation, with_values: bool = True) -> str | None:
     """Return a difference of two experiments that a stack cannot have."""
-    for path in _paths(a, b):
-        if reason := _no_number(path, _at(a, path), _at(b, path)):
+    for path in _differing_paths(a, b):
+        if reason := _why_not_numeric_difference(path, _value_at_path(a, path), _value_at_path(b, path)):
             return reason if with_values else f"{path} differs"
-    if a.local.keep_state and not _begin_alike(a, b):
+    if a.local.keep_state and not _has_same_initial_opt_state(a, b):
         return "local.optimizer: the state that clients keep begins differently"
     return None
 
 
 def differences(simulations: Sequence[Simulation]) -> list[str]:
     """Return the dotted paths of fields in which experiments differ."""
-    paths = [path for other in simulations[1:] for path in _paths(simulations[0], other)]
+    paths = [path for other in simulations[1:] for path in _differing_paths(simulations[0], other)]
     return list(dict.fromkeys(paths))
 
 
-def _why_not_stackable(simulation: Simulation) -> str | None:
+def _why_not_vectorisable(simulation: Simulation) -> str | None:
     """Return the reason why an experiment cannot join any stack."""
     return next(_unsupported_values(simulation), None) or next(_unsupported_fields(simulation), None)
 
@@ -124,7 +126,9 @@ def _unsupported_fields(simulation: Simulation) -> Iterator[str]:
         for name, default in config.defaults(part).items():
             path = prefix + name
             if not (
-                name in supported.split() or has_effect(path, NO_NUMBER) or same(getattr(part, name), default)
+                name in supported.split()
+                or has_effect(path, NO_NUMBER)
+                or values_equal(getattr(part, name), default)
             ):
                 yield _REASONS.get(path, f"{path} is not known to work in vectorised runs")
 
@@ -136,7 +140,7 @@ def _unsupported_values(simulation: Simulation) -> Iterator[str]:
     shared = [name for name, backend in BACKENDS.items() if backend.shared_by_trials]
     if simulation.execution.form not in ("auto", *shared):
         yield f"execution.backend is {simulation.execution.form}"
-    if not _stacks(simulation.rule):
+    if not _is_rule_vectorisable(simulation.rule):
         yield f"rule.{type(simulation.rule).__name__} is not known to work in vectorised runs"
     if isinstance(simulation.model, ModelWithKinds):
         yield "its clients have different networks"
@@ -146,82 +150,84 @@ def _unsupported_values(simulation: Simulation) -> Iterator[str]:
         yield "selection chooses clients separately for each experiment"
     if any(rule.seconds for rule in simulation.stop):
         yield "stop.seconds is the time that an experiment takes by itself"
-    yield from _unsupported_copies(simulation)
+    yield from _reasons_for_copying_rows(simulation)
     for probe in simulation.probes:
         yield f"probe {type(probe).__name__} looks at one experiment at a time"
     yield from _unsupported_transforms(simulation.uplink)
 
 
-def _unsupported_copies(simulation: Simulation) -> Iterator[str]:
+def _reasons_for_copying_rows(simulation: Simulation) -> Iterator[str]:
     """Yield the reasons why the rows of one trial's clients would have to be copied."""
     if simulation.devices and simulation.devices.ring_changes:
         yield "its workers fail and join"
-    if _measures_kept_rows(simulation) and Ending(simulation).budgets:
+    if _needs_client_state_for_eval(simulation) and Ending(simulation).budgets:
         yield "runs with both a budget and personal models cannot be vectorised"
 
 
-def _measures_kept_rows(simulation: Simulation) -> bool:
+def _needs_client_state_for_eval(simulation: Simulation) -> bool:
     """Return whether an evaluation may read what clients keep."""
     models = simulation.evaluation.models
     has_own = simulation.rule.own_models or has_personal_models(simulation)
     reads = "tuned" in models or ("own" in models and has_own)
-    return bool(simulation.keep) or (reads and tests_clients(simulation))
+    return bool(simulation.keep) or (reads and has_client_test_data(simulation))
 
 
 def _unsupported_transforms(uplink: Sequence[Transform]) -> Iterator[str]:
     for transform in uplink:
-        if trait(transform, "active_rounds") != ALL_ROUNDS or trait(transform, "joins_cohort"):
+        if get_component_trait(transform, "active_rounds") != ALL_ROUNDS or get_component_trait(
+            transform, "joins_cohort"
+        ):
             yield f"uplink.{type(transform).__name__} changes the clients from round to round"
         if transform.watches or type(transform).told is not Transform.told:
             yield f"uplink.{type(transform).__name__} receives facts about each experiment"
 
 
-def _stacks(rule: Rule) -> bool:
+def _is_rule_vectorisable(rule: Rule) -> bool:
     """Return whether a rule may be tried in a stack. Each of raysim's own must declare it."""
-    if is_guarded(rule):
+    if needs_runtime_guard(rule):
         return True
     says = next(c for c in type(rule).__mro__ if "stacks" in vars(c))
     return rule.stacks and (says is type(rule) or says.__module__.partition(".")[0] != "raysim")
 
 
-def _paths(a: Simulation, b: Simulation) -> Iterator[str]:
+def _differing_paths(a: Simulation, b: Simulation) -> Iterator[str]:
     """Paths at which two experiments differ, as deep as there are fields."""
-    for name, value in fields_without(a, Effect.OUTPUT).items():
-        if name not in ("local", "rule") and not same(value, getattr(b, name)):
+    for name, value in fields_without_effects(a, Effect.OUTPUT).items():
+        if name not in ("local", "rule") and not values_equal(value, getattr(b, name)):
             yield name
-    yield from _below("local", a.local, b.local)
-    yield from _below("rule", a.rule, b.rule)
+    yield from _differing_subpaths("local", a.local, b.local)
+    yield from _differing_subpaths("rule", a.rule, b.rule)
 
 
-def _below(path: str, a: object, b: object) -> Iterator[str]:
-    if same(a, b):
+def _differing_subpaths(path: str, a: object, b: object) -> Iterator[str]:
+    if values_equal(a, b):
         return
     own = fields_of(type(a)) if type(a) is type(b) and isinstance(a, Plugin) else ()
     if own and not isinstance(a, (Transform, Schedule)):
         for f in own:
-            yield from _below(f"{path}.{f.name}", getattr(a, f.name), getattr(b, f.name))
+            yield from _differing_subpaths(f"{path}.{f.name}", getattr(a, f.name), getattr(b, f.name))
     else:
         yield path
 
 
-def _at(simulation: Simulation, path: str) -> object:
+def _value_at_path(simulation: Simulation, path: str) -> object:
     value: object = simulation
     for name in path.split("."):
         value = getattr(value, name)
     return value
 
 
-def may_differ(path: str, value: object) -> bool:
+def can_vary_within_group(path: str, value: object) -> bool:
     """Return whether each run of a stack can have its own value of this kind."""
     return isinstance(value, (float, Schedule)) and path.startswith(("local.optimizer.", "rule."))
 
 
-def _no_number(path: str, a: object, b: object) -> str | None:
-    if may_differ(path, a) and may_differ(path, b):
+def _why_not_numeric_difference(path: str, a: object, b: object) -> str | None:
+    if can_vary_within_group(path, a) and can_vary_within_group(path, b):
         return None
     return f"{path} differs ({shown(a)} and {shown(b)}), and cannot differ among vectorised runs"
 
 
-def _begin_alike(a: Simulation, b: Simulation) -> bool:
-    states = [initial_state(s.local.optimizer, torch.zeros(1, 2)) for s in (a, b)]
+def _has_same_initial_opt_state(a: Simulation, b: Simulation) -> bool:
+    states = [init_optimizer_state(s.local.optimizer, torch.zeros(1, 2)) for s in (a, b)]
     return all(torch.equal(states[0][name], states[1][name]) for name in states[0].keys() & states[1].keys())

@@ -32,22 +32,25 @@ def evaluate_models(worker: ClientWorker, x_TP: Tensor, part: str, apart: bool =
     numbers = chunks(worker.dataset, worker.examples.shards, part)
     if worker.network.chain is None:  # activations of many networks at once may be gigabytes
         return [worker.evaluate(x_P.clone(), numbers, part) for x_P in x_TP]
-    measure_of = _measure_apart if apart else _measure_together
+    measure_of = _per_model_evaluator if apart else _batched_evaluator
     results: list[list[Sums]] = []
     with gpu_arithmetic(worker.device, worker.arithmetic):
         for models in x_TP.split(MODELS):
-            pieces = _by_chunk(worker, numbers, part, measure_of(worker.network, models))
+            pieces = _map_over_chunks(worker, numbers, part, measure_of(worker.network, models))
             results += [list(of_trial) for of_trial in zip(*pieces, strict=True)]
     return results
 
 
-def _by_chunk(
+def _map_over_chunks(
     worker: ClientWorker, numbers: list[int], part: str, measure: Callable[[Tensor, Tensor], Any]
 ) -> list[Any]:
-    """As ``ClientWorker.by_examples``, on all cores. Of a set that is not in memory, each holds one chunk at a time."""
+    """As ``ClientWorker.map_evaluation_chunks``, on all cores.
+
+    Of a set that is not in memory, each holds one chunk at a time.
+    """
     cores = min(threads.for_clients(), len(numbers))
     if cores < 2 or worker.device.type != "cpu":
-        return worker.by_examples(numbers, part, measure)
+        return worker.map_evaluation_chunks(numbers, part, measure)
     at_once = len(numbers) if isinstance(worker.measured.of(part)[0], Tensor) else cores
     pieces = []
     for first in range(0, len(numbers), at_once):
@@ -56,13 +59,13 @@ def _by_chunk(
     return pieces
 
 
-def _measure_together(network: NetworkFunction, x_TP: Tensor) -> Callable[[Tensor, Tensor], list[Sums]]:
+def _batched_evaluator(network: NetworkFunction, x_TP: Tensor) -> Callable[[Tensor, Tensor], list[Sums]]:
     chain = network.chain
     assert chain is not None
-    return lambda x_n, y_n: _sums(network, chain.outputs_of_models(x_TP, x_n), y_n)
+    return lambda x_n, y_n: _sum_loss_and_hits(network, chain.outputs_of_models(x_TP, x_n), y_n)
 
 
-def _measure_apart(network: NetworkFunction, x_TP: Tensor) -> Callable[[Tensor, Tensor], list[Sums]]:
+def _per_model_evaluator(network: NetworkFunction, x_TP: Tensor) -> Callable[[Tensor, Tensor], list[Sums]]:
     """BLAS rounds by the shapes and the alignment of its matrices, so each model has its own copies and products."""
     chain = network.chain
     assert chain is not None
@@ -73,14 +76,14 @@ def _measure_apart(network: NetworkFunction, x_TP: Tensor) -> Callable[[Tensor, 
         products = [[x_cI @ weight_IH for weight_IH in weights] for x_cI in x_n.flatten(1).split(CACHED)]
         sums = []
         for layers, pieces in zip(models, zip(*products, strict=True), strict=True):
-            out_1On = chain.complete_outputs(layers, torch.cat(pieces)[None].mT)
-            sums += _sums(network, out_1On.contiguous(), y_n)
+            out_1On = chain.forward_from_first_layer(layers, torch.cat(pieces)[None].mT)
+            sums += _sum_loss_and_hits(network, out_1On.contiguous(), y_n)
         return sums
 
     return measure
 
 
-def _sums(network: NetworkFunction, out_TOn: Tensor, y_n: Tensor) -> list[Sums]:
+def _sum_loss_and_hits(network: NetworkFunction, out_TOn: Tensor, y_n: Tensor) -> list[Sums]:
     T, n, chain = len(out_TOn), len(y_n), network.chain
     assert chain is not None
     y_Tn = y_n.expand(T, *y_n.shape)

@@ -13,15 +13,15 @@ import numpy as np
 import torch
 
 from raysim._clients.hardware import global_generators
-from raysim._clients.hardware.torch_defaults import torch_defaults
+from raysim._clients.hardware.torch_defaults import use_torch_defaults
 from raysim._clients.neural_network.buffers_and_frozen_weights import NeedsPlainCopies
 from raysim._clients.round_plan import RoundPlan
-from raysim._clients.rows.personal_layers import whole_model
+from raysim._clients.rows.personal_layers import server_model_with_personal_mean
 from raysim._coordinator.audit.on_worker import find_fault
 from raysim._coordinator.audit.schedule import Auditor
-from raysim._coordinator.prepare import Prepared
-from raysim._coordinator.worker_group import pool_scores
-from raysim._core.common.equality import same
+from raysim._coordinator.prepare import PreparedExperiment
+from raysim._coordinator.worker_group import pool_loss_and_accuracy
+from raysim._core.common.equality import values_equal
 from raysim._core.server import Server
 from raysim._exchange.channel.exchange import Exchange
 from raysim._experiment.simulation import Simulation
@@ -31,14 +31,14 @@ from raysim._experiment.storage.manifest import CheckpointError
 from .evaluating import evaluate_models
 from .merge_hyperparameters import NotStackable
 from .stack import VectorisedWorker
-from .trial import Measured, Request, StackMember
-from .user_rules import Guard, is_guarded
+from .trial import Measured, Request, VectorisedTrial
+from .user_rules import UserRuleGuard, needs_runtime_guard
 
 _ROUNDING = ("may_factor", "skips_padding", "sums_updates")
 """The ``NetworkFacts`` that affect rounding. They are checkpointed, so that a resumed group computes the same bits."""
 
 
-class Lockstep:
+class LockstepTrials:
     """Trials that train in lockstep as one vectorised group. The constructor evaluates their initial model.
 
     Args:
@@ -57,7 +57,7 @@ class Lockstep:
 
     def __init__(
         self,
-        prepared: Prepared,
+        prepared: PreparedExperiment,
         simulations: Sequence[Simulation],
         block: int,
         plan: Callable[[int], RoundPlan],
@@ -68,24 +68,24 @@ class Lockstep:
         if not self._worker.worker.backend.stacks:
             raise NotStackable("its network trains one client after the other on this device")
         self._guard = None
-        if is_guarded(simulations[0].rule):
+        if needs_runtime_guard(simulations[0].rule):
             self._worker.guarded_block = prepared.block
-            self._guard = Guard(simulations, self._worker.rows, prepared.P)
+            self._guard = UserRuleGuard(simulations, self._worker.rows, prepared.P)
         self._prepared = replace(prepared, block=block)
         self.trials = [
-            StackMember(
+            VectorisedTrial(
                 replace(self._prepared, simulation=s), i, Server(prepared.initial()), plan, self._worker
             )
             for i, s in enumerate(simulations)
         ]
         self.round = 0
-        self._has_own_code = global_generators.has_own_code(list(simulations))
+        self._has_own_code = global_generators.contains_user_code(list(simulations))
         groups = [[trial] for trial in self.trials] if is_divisible else [self.trials]
         self._auditors = [
             (group, Auditor(replace(self._prepared, simulation=simulations[group[0].number]), len(group)))
             for group in groups
         ]
-        self._audit(self.trials)
+        self._audit_models(self.trials)
         self._evaluate(self.trials)
 
     @property
@@ -93,7 +93,7 @@ class Lockstep:
         """True if no trial has rounds left."""
         return self.round >= self._prepared.simulation.rounds or all(trial.over for trial in self.trials)
 
-    @torch_defaults()
+    @use_torch_defaults()
     def advance(
         self,
         rounds: int,
@@ -109,14 +109,14 @@ class Lockstep:
                 while self.round < until and not self.over:
                     live = [t for t in self.trials if not t.over]
                     begin = time.perf_counter()
-                    _run_round(self._worker, live, pool, self._check_rule)
+                    _run_round(self._worker, live, pool, self._check_user_rule)
                     if self._has_own_code and global_generators.state() != initial_rng_state:
                         raise NotStackable(
                             "a component draws from a global random generator, which each run seeds"
                         )
                     seconds = (time.perf_counter() - begin) / len(live)
                     due = [t for t in live if t.end_round(seconds)]
-                    self._audit(live)
+                    self._audit_models(live)
                     self._evaluate(due)
                     self.round += 1
                     if watch:
@@ -127,9 +127,9 @@ class Lockstep:
                 for trial in self.trials:  # the pool waits for their threads
                     trial.worker_group.close()
                 raise
-        self._check_rule(is_thorough=True)
+        self._check_user_rule(is_thorough=True)
 
-    def _check_rule(self, is_thorough: bool = False) -> None:
+    def _check_user_rule(self, is_thorough: bool = False) -> None:
         if self._guard:
             self._guard.check(is_thorough)
 
@@ -150,7 +150,7 @@ class Lockstep:
             facts = trial.facts() | {"stack": [self.round, len(self.trials)]} | rounding
             checkpoint.save(trial_folder, trial.server, (lambda _: 0) if trial.number else save_rows, facts)
 
-    @torch_defaults()
+    @use_torch_defaults()
     def load(self, root: Path, round: int) -> None:
         """Continue from the checkpoints that ``save`` wrote after this round.
 
@@ -158,37 +158,37 @@ class Lockstep:
             CheckpointError: some are damaged, or of another round.
         """
         for trial in self.trials:
-            saved = checkpoint.latest(root / str(trial.number))
+            saved = checkpoint.latest_checkpoint(root / str(trial.number))
             if saved is None or saved.manifest.get("stack") != [round, len(self.trials)]:
                 raise CheckpointError(f"{root} holds no complete checkpoint of this vectorised group.")
             if not trial.number:
-                checkpoint.load_rows(
+                checkpoint.load_client_state_rows(
                     self._worker.rows, saved.rows(), self._prepared.shards.number * len(self.trials)
                 )
                 self._worker.set_facts(**{name: bool(saved.manifest.get(name)) for name in _ROUNDING})
             trial.restore(saved)
         self.round = round
 
-    def _evaluate(self, trials: list[StackMember]) -> None:
+    def _evaluate(self, trials: list[VectorisedTrial]) -> None:
         """Add a row of metrics to each trial. A data set is evaluated once, for all global models, on first use."""
         for trial in trials:
-            trial.coordinator.complete_layers()
+            trial.coordinator.fill_personal_layers()
 
         @functools.cache
         def measure(part: str) -> list[Measured]:
-            x_TP = torch.stack([whole_model(trial.server) for trial in trials])
+            x_TP = torch.stack([server_model_with_personal_mean(trial.server) for trial in trials])
             by_model = evaluate_models(self._worker.worker, x_TP, part, apart=self._worker.is_divisible)
-            return [pool_scores(sums) for sums in by_model]
+            return [pool_loss_and_accuracy(sums) for sums in by_model]
 
         for i, trial in enumerate(trials):
             trial.record_metrics(lambda part, i=i: measure(part)[i])
 
-    def _audit(self, trials: list[StackMember]) -> None:
+    def _audit_models(self, trials: list[VectorisedTrial]) -> None:
         for group, auditor in self._auditors:
             if members := [trial for trial in group if trial in trials]:
                 self._audit_group(auditor, members)
 
-    def _audit_group(self, auditor: Auditor, trials: list[StackMember]) -> None:
+    def _audit_group(self, auditor: Auditor, trials: list[VectorisedTrial]) -> None:
         """If an audit is due, run it on the model of a trial that has completed the most rounds."""
         server = max((trial.server for trial in trials), key=lambda server: server.round)
         look = functools.partial(find_fault, self._worker.worker)
@@ -199,7 +199,7 @@ class Lockstep:
 
 
 def _run_round(
-    worker: VectorisedWorker, live: list[StackMember], pool: Executor, check: Callable[[], None]
+    worker: VectorisedWorker, live: list[VectorisedTrial], pool: Executor, check: Callable[[], None]
 ) -> None:
     """Run one round of every live trial, batching compatible requests; ``check`` runs before and after each batch."""
     pending = [(trial, trial.begin_round(pool)) for trial in live]
@@ -215,11 +215,13 @@ def _run_round(
     check()
 
 
-def _group_requests(asked: list[tuple[StackMember, Request]]) -> list[list[tuple[StackMember, Request]]]:
+def _group_requests(
+    asked: list[tuple[VectorisedTrial, Request]],
+) -> list[list[tuple[VectorisedTrial, Request]]]:
     """Group the trials' requests to their clients so that each group can be computed as one batch."""
-    groups: list[list[tuple[StackMember, Request]]] = []
+    groups: list[list[tuple[VectorisedTrial, Request]]] = []
     for trial, request in asked:
-        group = next((g for g in groups if _stack(g[0][1], request)), None)
+        group = next((g for g in groups if _can_batch_requests(g[0][1], request)), None)
         if group is None:
             groups.append([(trial, request)])
         else:
@@ -227,7 +229,7 @@ def _group_requests(asked: list[tuple[StackMember, Request]]) -> list[list[tuple
     return groups
 
 
-def _stack(a: Request, b: Request) -> bool:
+def _can_batch_requests(a: Request, b: Request) -> bool:
     """Return whether two requests can be computed as one batch, provided that their shared values can be merged."""
     if isinstance(a, Exchange) and isinstance(b, Exchange):
 
@@ -243,10 +245,12 @@ def _stack(a: Request, b: Request) -> bool:
                 e.uplink,
             )
 
-        same_steps = same(a.plan.tasks.steps_C, b.plan.tasks.steps_C)
-        same_cohort = same(a.plan.ids_C, b.plan.ids_C) and np.array_equal(a.plan.weight_C, b.plan.weight_C)
-        same_keys = a.number == b.number or not global_generators.has_own_code(a.function)
-        return same_cohort and same_steps and same_keys and same(kind(a), kind(b))
+        same_steps = values_equal(a.plan.tasks.steps_C, b.plan.tasks.steps_C)
+        same_cohort = values_equal(a.plan.ids_C, b.plan.ids_C) and np.array_equal(
+            a.plan.weight_C, b.plan.weight_C
+        )
+        same_keys = a.number == b.number or not global_generators.contains_user_code(a.function)
+        return same_cohort and same_steps and same_keys and values_equal(kind(a), kind(b))
     if isinstance(a, Exchange) or isinstance(b, Exchange):
         return False
     return type(a) is type(b) and a.name == b.name

@@ -16,8 +16,8 @@ from torch import Tensor
 
 from raysim._clients.broadcast_table import Table
 from raysim._clients.rows.neighbours import SentRows
-from raysim._clients.training.per_row_hyperparameters import with_columns
-from raysim._core.common.equality import same
+from raysim._clients.training.per_row_hyperparameters import copy_with_per_row_values
+from raysim._core.common.equality import values_equal
 from raysim._core.plugin import Plugin, fields_of
 
 
@@ -25,7 +25,7 @@ class NotStackable(Exception):
     """Experiments cannot train as one stack; the message gives the reason."""
 
 
-class PerTrial:
+class PerTrialValues:
     """A number or vector for each trial.
 
     Args:
@@ -46,7 +46,7 @@ class PerTrial:
 
 
 @dataclasses.dataclass
-class Varied:
+class PerTrialPlugin:
     """A plug-in with fields that differ between trials.
 
     Args:
@@ -59,10 +59,12 @@ class Varied:
 
     def rows(self, first: int, last: int, clients: int) -> Any:
         """Return the plug-in with columns for trials first..last-1 of each client."""
-        return with_columns(self.plugin, **{n: v.rows(first, last, clients) for n, v in self.fields.items()})
+        return copy_with_per_row_values(
+            self.plugin, **{n: v.rows(first, last, clients) for n, v in self.fields.items()}
+        )
 
 
-class Tables:
+class PerTrialTables:
     """A table of rows for each trial; each client receives one row.
 
     Args:
@@ -76,12 +78,12 @@ class Tables:
 
     def rows(self, first: int, last: int, clients: int) -> Table:
         """Return the tables of trials first..last-1 as one."""
-        groups: Any = StackedGroups(self.group_TN[first:last], self.rows_TGP.shape[1])
+        groups: Any = TableRowIndices(self.group_TN[first:last], self.rows_TGP.shape[1])
         return Table(self.rows_TGP[first:last].flatten(0, 1), groups)
 
 
 @dataclasses.dataclass
-class StackedGroups:
+class TableRowIndices:
     """The row of the joined tables that each row of a stack receives.
 
     Args:
@@ -102,13 +104,17 @@ class StackedGroups:
         return self.group_TN[trial_C, ids_C] + trial_C * self.number
 
 
-def rows_of(value: Any, first: int, last: int, clients: int) -> Any:
+def expand_for_trial_rows(value: Any, first: int, last: int, clients: int) -> Any:
     """Return a merged value for the rows of trials first..last-1."""
-    return value.rows(first, last, clients) if isinstance(value, (PerTrial, Varied, Tables)) else value
+    return (
+        value.rows(first, last, clients)
+        if isinstance(value, (PerTrialValues, PerTrialPlugin, PerTrialTables))
+        else value
+    )
 
 
 def merge_values(values: Sequence[Any], device: torch.device, what: str = "a value") -> Any:
-    """Merge the values of all trials; ``rows_of`` returns the result for the rows of a stack.
+    """Merge the values of all trials; ``expand_for_trial_rows`` returns the result for the rows of a stack.
 
     Raises:
         NotStackable: the values differ in a way that cannot be stored per row.
@@ -116,46 +122,48 @@ def merge_values(values: Sequence[Any], device: torch.device, what: str = "a val
     first = values[0]
     if isinstance(first, SentRows):
         raise NotStackable("clients read their neighbours' rows one by one")
-    if all(same(first, v) for v in values[1:]):
+    if all(values_equal(first, v) for v in values[1:]):
         return first
     if any(v is None for v in values):
         raise NotStackable("some of them leave out a part of the update, as with a coefficient of 0")
     if any(type(v) is not type(first) for v in values):
         raise NotStackable(f"{what} is of different kinds ({_type_names(values)})")
     if isinstance(first, float):
-        return PerTrial(torch.tensor(values, dtype=torch.float32).unsqueeze(1), device)
+        return PerTrialValues(torch.tensor(values, dtype=torch.float32).unsqueeze(1), device)
     if isinstance(first, Tensor):
-        return _vectors(values, device, what)
+        return _merge_tensors(values, device, what)
     if isinstance(first, Table) and all(t.rows_GP.shape == first.rows_GP.shape for t in values):
-        return Tables(values, device)
+        return PerTrialTables(values, device)
     if isinstance(first, Plugin):
-        return _plugins(values, device, what)
+        return _merge_plugins(values, device, what)
     raise NotStackable(f"{what} differs, and is no number ({_type_names(values)})")
 
 
-def _vectors(values: Sequence[Tensor], device: torch.device, what: str) -> PerTrial:
+def _merge_tensors(values: Sequence[Tensor], device: torch.device, what: str) -> PerTrialValues:
     first = values[0]
     if any(v.shape != first.shape or v.dtype != first.dtype for v in values) or first.dim() > 1:
         raise NotStackable(f"{what} differs in a tensor of shape {tuple(first.shape)}")
     if not first.dtype.is_floating_point:
         raise NotStackable(f"{what} differs in a tensor of {first.dtype}")
-    return PerTrial(torch.stack([v.reshape(-1) for v in values]), device)
+    return PerTrialValues(torch.stack([v.reshape(-1) for v in values]), device)
 
 
-def _plugins(values: Sequence[Plugin], device: torch.device, what: str) -> Varied:
+def _merge_plugins(values: Sequence[Plugin], device: torch.device, what: str) -> PerTrialPlugin:
     columns = {
         name: merge_values([getattr(v, name) for v in values], device, f"{what}.{name}")
         for name in differing_fields(values)
     }
-    return Varied(values[0], columns)
+    return PerTrialPlugin(values[0], columns)
 
 
 def differing_fields(plugins: Sequence[Any]) -> list[str]:
     """Return the names of fields in which plug-ins of one class differ."""
     names = [f.name for f in fields_of(type(plugins[0]))]
-    if not names and not all(same(plugins[0], p) for p in plugins[1:]):
+    if not names and not all(values_equal(plugins[0], p) for p in plugins[1:]):
         raise NotStackable(f"{type(plugins[0]).__name__} differs, and has no fields that show how")
-    return [n for n in names if any(not same(getattr(plugins[0], n), getattr(p, n)) for p in plugins[1:])]
+    return [
+        n for n in names if any(not values_equal(getattr(plugins[0], n), getattr(p, n)) for p in plugins[1:])
+    ]
 
 
 def _type_names(values: Sequence[Any]) -> str:

@@ -19,30 +19,30 @@ import pandas as pd
 
 from raysim import old_names
 from raysim._clients.backends import BACKENDS
-from raysim._clients.backends.block_size import largest_block
-from raysim._clients.execution import suits_a_stack, usual_batch
+from raysim._clients.backends.block_size import max_block_size
+from raysim._clients.execution import is_worth_vectorising_on_cpu, median_batch_size
 from raysim._clients.hardware.allocator import reusing_memory
-from raysim._clients.hardware.gpu_memory import emptying_cache
+from raysim._clients.hardware.gpu_memory import empty_cache_on_exit
 from raysim._clients.hardware.memory_estimate import STACKED as MEMORY
 from raysim._clients.hardware.threads import threads
-from raysim._clients.hardware.torch_defaults import torch_defaults
+from raysim._clients.hardware.torch_defaults import use_torch_defaults
 from raysim._clients.round_plan import RoundPlan
-from raysim._coordinator.invariants.on_gpu import find_rule_obstacle
-from raysim._coordinator.launch import needs_actor
-from raysim._coordinator.prepare import Prepared, prepare
-from raysim._core.optimizer_calls import state_width
+from raysim._coordinator.invariants.on_gpu import why_rule_may_fail_on_gpu
+from raysim._coordinator.launch import needs_coordinator_actor
+from raysim._coordinator.prepare import PreparedExperiment, prepare
+from raysim._core.optimizer_calls import state_size_per_client
 from raysim._experiment.result import Result
 from raysim._experiment.simulation import Simulation
-from raysim._jobs.trial_checkpoints import FACTS, SingleRun, read_facts, train_to_end
+from raysim._jobs.trial_checkpoints import FACTS, ResumableSingleRun, read_trial_metadata, train_to_end
 from raysim._report.events import Event, Ready
-from raysim._report.headline_metric import is_personal, metrics_table
+from raysim._report.headline_metric import is_personalised_run, metrics_table
 
 from .eligibility import differences, stackable, stackable_groups as stackable_groups
-from .lockstep import Lockstep
+from .lockstep import LockstepTrials
 from .merge_hyperparameters import NotStackable
-from .single_run_check import require_agreement
-from .splittable_stacks import is_divisible
-from .user_rules import count_kept_rows
+from .single_run_check import require_match_with_single_runs
+from .splittable_stacks import can_split_bit_exactly
+from .user_rules import count_client_state_rows
 
 ALONE = 1 << 26  # bytes of a trial; see ``require_gain``
 
@@ -56,7 +56,7 @@ Progress = Callable[[float], object]
 __getattr__ = old_names.names(__name__)
 
 
-@emptying_cache()
+@empty_cache_on_exit()
 def run_group(
     simulations: Sequence[Simulation],
     tell: Tell,
@@ -69,44 +69,44 @@ def run_group(
     With ``may_divide`` they train as a divisible stack if they can, even if there is only one.
     """
     first = simulations[0].replaced(loggers=())
-    advise = lambda event: [tell(line) for line in advice_in(event)]
-    if len(simulations) == 1 and needs_actor(first.placement, None):
+    advise = lambda event: [tell(line) for line in advice_from_event(event)]
+    if len(simulations) == 1 and needs_coordinator_actor(first.placement, None):
         return [first.run(None, progress=False, on_event=advise).uninterrupted().metrics]
-    divisible = may_divide and is_divisible(simulations)
+    divisible = may_divide and can_split_bit_exactly(simulations)
     if len(simulations) == 1 and not divisible:  # a stack undoes no rows either, so its limits apply
-        work = SingleRun(first, advise, undoes_rows=bool(stackable([first])))
+        work = ResumableSingleRun(first, advise, undoes_rows=bool(stackable([first])))
     else:
-        work = StackRun(simulations, watch, divisible)
+        work = ResumableGroupRun(simulations, watch, divisible)
         work.population.require_gain()
     with contextlib.closing(work), reusing_memory():
         train_to_end(work, first, folder)
-        if isinstance(work, StackRun) and work.population.prepared.unused:
+        if isinstance(work, ResumableGroupRun) and work.population.prepared.unused:
             tell(work.population.prepared.unused)
         if len(simulations) == 1 and watch:
             watch(1.0)
-        return [metrics_table(rows, is_personal(first)) for rows in work.curves]
+        return [metrics_table(rows, is_personalised_run(first)) for rows in work.curves]
 
 
-def advice_in(event: Event) -> list[str]:
+def advice_from_event(event: Event) -> list[str]:
     """Return the advice in an event of one of a job's runs, but for that on more GPUs, which the job divides itself."""
     is_advice = isinstance(event, Ready) and not event.on_local_gpu
     return event["advice"] if is_advice else []
 
 
-def describe_stack(simulations: Sequence[Simulation]) -> str:
+def describe_vectorised_group(simulations: Sequence[Simulation]) -> str:
     """Return a line about experiments that have trained together."""
     paths = ", ".join(differences(simulations)) or "nothing"
     return f"{len(simulations)} runs were vectorised: they differ in {paths} alone."
 
 
-def describe_failure(number: int, error: Exception) -> str:
+def describe_group_failure(number: int, error: Exception) -> str:
     """Return a line about experiments whose stack has raised an error."""
     is_refusal = isinstance(error, NotStackable)
     reason = str(error) if is_refusal else f"their vectorised group failed ({type(error).__name__}: {error})"
     return f"{number} experiments run one by one: {reason}."
 
 
-def part_of(
+def make_subtask_progress(
     watch: Callable[[float], object] | None, first: int, number: int, total: int
 ) -> Callable[[float], object]:
     """Return a function that maps the progress of some experiments to overall progress."""
@@ -139,8 +139,8 @@ class Population:
         self._divisible = divisible
         self._planned: RoundPlan | None = None
 
-    @torch_defaults()
-    @emptying_cache()
+    @use_torch_defaults()
+    @empty_cache_on_exit()
     def run(self, watch: Callable[[float], object] | None = None) -> list[Result]:
         """Run all trials to their end.
 
@@ -159,31 +159,33 @@ class Population:
             while len(results) < number:
                 stack = self.begin(len(results))
                 stack.advance(
-                    self.simulations[0].rounds, part_of(watch, len(results), len(stack.trials), number)
+                    self.simulations[0].rounds,
+                    make_subtask_progress(watch, len(results), len(stack.trials), number),
                 )
                 results += [trial.result() for trial in stack.trials]
                 stack.release()
         return results
 
-    @torch_defaults()
-    def begin(self, first: int) -> Lockstep:
+    @use_torch_defaults()
+    def begin(self, first: int) -> LockstepTrials:
         """Return the stack of as many trials from this one on as fit into memory."""
         simulations = self.simulations[first : first + self._most()]
-        return Lockstep(self.prepared, simulations, self._block(), self._plan, self._divisible)
+        return LockstepTrials(self.prepared, simulations, self._rows_per_block(), self._plan, self._divisible)
 
     @functools.cached_property
-    def prepared(self) -> Prepared:
+    def prepared(self) -> PreparedExperiment:
         """The first experiment, prepared in a backend that stacks."""
         sim = self.simulations[0]
-        prepared = prepare(sim, try_rule=find_rule_obstacle)
+        prepared = prepare(sim, try_rule=why_rule_may_fail_on_gpu)
         prepared.require_step()
         # The clients of a single run may be too few for a stack, but here those of all trials share it.
         chosen = prepared.backend == "loop" and sim.execution.form == "auto"
         alone_on_gpu = prepared.device != "cpu" and prepared.block == 1 and not prepared.network.loss.of_batch
         if chosen and (
-            alone_on_gpu or suits_a_stack(prepared.network, usual_batch(prepared.shards, sim.local))
+            alone_on_gpu
+            or is_worth_vectorising_on_cpu(prepared.network, median_batch_size(prepared.shards, sim.local))
         ):
-            stacked = prepare(sim.replaced({"execution.form": "stacked"}), try_rule=find_rule_obstacle)
+            stacked = prepare(sim.replaced({"execution.form": "stacked"}), try_rule=why_rule_may_fail_on_gpu)
             prepared = replace(
                 stacked, block=prepared.block
             )  # a guarded rule gets the blocks of a single run
@@ -191,24 +193,24 @@ class Population:
             raise NotStackable(
                 f"its network trains one client after the other (execution.backend is {prepared.backend})"
             )
-        require_agreement(self.simulations, prepared.device)
+        require_match_with_single_runs(self.simulations, prepared.device)
         return prepared
 
-    def _state(self) -> int:
+    def _optimizer_state_size(self) -> int:
         """Return the size of a row's optimiser state, in the trial where it is largest."""
         x_P = self.prepared.network.initial()
-        return max(state_width(simulation.local.optimizer, x_P) for simulation in self.simulations)
+        return max(state_size_per_client(simulation.local.optimizer, x_P) for simulation in self.simulations)
 
     def _trial_bytes(self, simulation: Simulation) -> float:
         """Return the memory that a trial adds to a stack. The data and the block in training are shared."""
         prepared = replace(self.prepared, simulation=simulation)
         sizes = prepared.sizes
-        unused = simulation.rule.kept_rows - count_kept_rows(simulation.rule)
+        unused = simulation.rule.kept_rows - count_client_state_rows(simulation.rule)
         kept = prepared.shards.number * (sizes.kept_client + sizes.maybe_kept - unused * sizes.model)
         gathered = prepared.cohort if simulation.rule.gathers else 0
         return kept + (gathered + TRIAL_MODELS) * sizes.model
 
-    @torch_defaults()
+    @use_torch_defaults()
     def require_gain(self) -> None:
         """Refuse trials that gain nothing from a stack: compiled loops train them row by row, and they keep many."""
         first = self.simulations[0]
@@ -226,14 +228,14 @@ class Population:
             )
         return most
 
-    def _block(self) -> int:
+    def _rows_per_block(self) -> int:
         """The number of rows in a block: on a GPU, as many clients as in a run, for all trials if these fit."""
         prepared = self.prepared
         row = prepared.P
         if not self._divisible:  # the largest state may be that of another trial
-            row += self._state()
+            row += self._optimizer_state_size()
         steps = int(self.simulations[0].local.steps_of(prepared.shards.sizes_N).max(initial=0))
-        block = largest_block(row, prepared.device, steps, prepared.backend)
+        block = max_block_size(row, prepared.device, steps, prepared.backend)
         if prepared.device == "cpu":
             return block
         return max(block, min(len(self.simulations) * block, self.memory // (4 * row)))
@@ -245,7 +247,7 @@ class Population:
         return self._planned
 
 
-class StackRun:
+class ResumableGroupRun:
     """A stack as a ``Resumable``. Trials that do not fit into memory together train in parts, one after the other."""
 
     def __init__(
@@ -254,7 +256,7 @@ class StackRun:
         self.population = Population(simulations, divisible=divisible)
         self._watch = watch
         self._ended: list[list[dict[str, Any]]] = []  # the rows of the trials in earlier parts
-        self._part: Lockstep | None = None
+        self._part: LockstepTrials | None = None
 
     @property
     def curves(self) -> list[list[dict[str, Any]]]:
@@ -273,7 +275,7 @@ class StackRun:
         number = len(self.population.simulations)
         while len(self._ended) < number:
             part = self._part = self._part or self.population.begin(len(self._ended))
-            watch = part_of(self._watch, len(self._ended), len(part.trials), number)
+            watch = make_subtask_progress(self._watch, len(self._ended), len(part.trials), number)
             part.advance(self.population.simulations[0].rounds, watch, pauses)
             if not part.over:
                 return False
@@ -293,7 +295,7 @@ class StackRun:
 
     def load(self, root: Path) -> None:
         """Continue from what ``save`` wrote."""
-        facts = read_facts(root, ended=str, round=int)
+        facts = read_trial_metadata(root, ended=str, round=int)
         self._ended = json.loads(facts["ended"])
         if facts["round"]:
             self._part = self.population.begin(len(self._ended))

@@ -14,36 +14,36 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from raysim._clients.hardware.threads import threads
-from raysim._clients.hardware.torch_defaults import torch_defaults
-from raysim._coordinator.invariants.on_gpu import find_rule_obstacle
+from raysim._clients.hardware.torch_defaults import use_torch_defaults
+from raysim._coordinator.invariants.on_gpu import why_rule_may_fail_on_gpu
 from raysim._coordinator.prepare import prepare
 from raysim._experiment.simulation import Simulation
 
 from .eligibility import stackable
-from .single_run_check import unproven_parts
-from .user_rules import count_kept_rows, is_guarded
+from .single_run_check import unverified_user_components
+from .user_rules import count_client_state_rows, needs_runtime_guard
 
 
-def may_be_divisible(simulation: Simulation) -> bool:
+def is_splittable_config(simulation: Simulation) -> bool:
     """Return whether an experiment's fields allow it. The rows that clients keep lie in one tensor for all trials."""
-    keeps_rows = count_kept_rows(simulation.rule) or simulation.uplink or simulation.local.keep_state
+    keeps_rows = count_client_state_rows(simulation.rule) or simulation.uplink or simulation.local.keep_state
     if keeps_rows or simulation.placement.device == "cuda":
         return False
-    return not (stackable([simulation]) or unproven_parts(simulation))
+    return not (stackable([simulation]) or unverified_user_components(simulation))
 
 
-@torch_defaults()
-def is_divisible(simulations: Sequence[Simulation]) -> bool:
+@use_torch_defaults()
+def can_split_bit_exactly(simulations: Sequence[Simulation]) -> bool:
     """Return whether a stack is divisible; if so, each part of it is too. This reads the data."""
-    if not all(map(may_be_divisible, simulations)):
+    if not all(map(is_splittable_config, simulations)):
         return False
     with threads(simulations[0].placement.threads):
         blocks = set()
         for sim in simulations:
-            prepared = prepare(sim, try_rule=find_rule_obstacle)
+            prepared = prepare(sim, try_rule=why_rule_may_fail_on_gpu)
             if prepared.backend != "fused" or prepared.sizes.kept_client:
                 return False
             blocks.add(prepared.block)
-    return len(blocks) == 1 or not is_guarded(
+    return len(blocks) == 1 or not needs_runtime_guard(
         simulations[0].rule
     )  # such a rule gets the first trial's blocks

@@ -21,35 +21,47 @@ from raysim._clients.batches import Batches
 from raysim._clients.client_state import ClientState
 from raysim._clients.cohort import Cohort
 from raysim._clients.hardware import threads
-from raysim._clients.hardware.gpu_batch_size import stack_size
-from raysim._clients.hardware.out_of_memory_retry import out_of_memory
+from raysim._clients.hardware.gpu_batch_size import client_batch_size_limit
+from raysim._clients.hardware.out_of_memory_retry import is_out_of_memory
 from raysim._clients.round_plan import RoundPlan
 from raysim._clients.rows.gossip_mixing import Mixing
 from raysim._clients.training.local_training import LocalStep
-from raysim._clients.training.per_layer_optimizer import with_layers
-from raysim._clients.training.per_row_hyperparameters import with_columns
+from raysim._clients.training.per_layer_optimizer import bind_layer_shapes
+from raysim._clients.training.per_row_hyperparameters import copy_with_per_row_values
 from raysim._clients.work_counts import Work
-from raysim._clients.worker import ClientWorker, Setup
+from raysim._clients.worker import ClientWorker, WorkerSetup
 from raysim._core.gpu_arithmetic import with_gpu_arithmetic
 from raysim._core.local_training import Local
 from raysim._core.optimizer import Optimizer
-from raysim._core.plugin import Rate, counts_steps
-from raysim._exchange.channel.block_reply import BlockResult, Parts, memory_key, on_device, run_block
+from raysim._core.plugin import Rate, is_per_step_schedule
+from raysim._exchange.channel.block_reply import (
+    BlockResult,
+    Parts,
+    memory_usage_key,
+    move_value_to_device,
+    run_block,
+)
 from raysim._exchange.channel.exchange import Exchange, Partial, Reduce, name_of
-from raysim._exchange.channel.plain_updates import is_plain_update, may_sum
-from raysim._exchange.channel.server_value_copies import LentValues
+from raysim._exchange.channel.plain_updates import can_sum_in_client_function, only_returns_cohort_update
+from raysim._exchange.channel.server_value_copies import ServerValueCopies
 from raysim.rules.averaging import local_update
 from raysim.rules.fedprox import proximal_update
 
-from .merge_hyperparameters import NotStackable, Varied, differing_fields, merge_values, rows_of
-from .trial import Mix
-from .user_rules import can_merge, is_by_number, require_plain_exchanges
+from .merge_hyperparameters import (
+    NotStackable,
+    PerTrialPlugin,
+    differing_fields,
+    expand_for_trial_rows,
+    merge_values,
+)
+from .trial import GossipRequest
+from .user_rules import can_merge_requests, is_elementwise_function, require_vectorisable_calls
 
 Numbers = tuple[Any, Any, Sequence[Rate]]
 
 
 @dataclass(frozen=True)
-class StackPlan:
+class VectorisedCohortPlan:
     """The cohort of a stack: every client once for each trial, divided into blocks.
 
     Args:
@@ -65,12 +77,12 @@ class StackPlan:
     every: int
 
     @property
-    def kept_ids(self) -> np.ndarray:
+    def client_state_row_ids(self) -> np.ndarray:
         """The numbers of the rows that clients keep."""
         return (self.base.ids_C[:, None] * self.every + self.trials).reshape(-1)
 
     @classmethod
-    def of(cls, base: RoundPlan, trials: np.ndarray, rows: int, every: int) -> StackPlan:
+    def of(cls, base: RoundPlan, trials: np.ndarray, rows: int, every: int) -> VectorisedCohortPlan:
         """Return the stack of some trials in blocks of about ``rows`` rows."""
         T, C = len(trials), len(base.ids_C)
         pieces = -(-T // rows)
@@ -87,7 +99,7 @@ class StackPlan:
         stacked = RoundPlan(base.round, ids, weight, bounds, 0, len(bounds) - 1, base.lr, tasks)
         return cls(base, stacked, trials, every)
 
-    def rectangle(self, begin: int, end: int) -> tuple[int, int, int, int]:
+    def client_and_trial_bounds(self, begin: int, end: int) -> tuple[int, int, int, int]:
         """Return the first client and trial of some rows, and those after the last: (client, client, trial, trial).
 
         The rows begin..end-1 are some trials of one client, or all trials of one or more.
@@ -114,18 +126,18 @@ class StackedCohort(Cohort):
     def __init__(
         self,
         worker: ClientWorker,
-        stack: StackPlan,
+        stack: VectorisedCohortPlan,
         begin: int,
         end: int,
         request: Exchange,
         numbers: Numbers,
     ) -> None:
-        a, b, first, last = stack.rectangle(begin, end)
+        a, b, first, last = stack.client_and_trial_bounds(begin, end)
         self.stack, self.clients, self.trials = stack, b - a, (first, last)
         self.request = request.with_values(map(self.value, request.values))
         """The exchange with the values for these rows."""
         self.merges_trials = len(stack.trials) > 1
-        state = ClientState(worker.rows, stack.kept_ids[begin:end], request.measure)
+        state = ClientState(worker.rows, stack.client_state_row_ids[begin:end], request.measure)
         super().__init__(
             worker,
             stack.rows,
@@ -142,15 +154,15 @@ class StackedCohort(Cohort):
         self.sharing = stack.every
         """The number of trials that are taken to share the work on its batches."""
         optimizer, lr, rates = numbers
-        self._others = ", ".join(optimizer.fields) if isinstance(optimizer, Varied) else ""
+        self._others = ", ".join(optimizer.fields) if isinstance(optimizer, PerTrialPlugin) else ""
         stepping, lr = self.value(optimizer), self.value(lr)
         if isinstance(lr, Tensor):  # for optimisers and rules that read it
-            stepping = with_columns(stepping, lr=lr)
+            stepping = copy_with_per_row_values(stepping, lr=lr)
         self.step = replace(self.step, optimizer=stepping, lr=lr, factor_CKG=self._factors(rates[first:last]))
 
     def _factors(self, rates: Sequence[Rate]) -> np.ndarray | None:
         """Return the size of each row's steps relative to their mean; None if no schedule counts steps."""
-        if not any(map(counts_steps, rates)):
+        if not any(map(is_per_step_schedule, rates)):
             return None
         stretch, steps_C = self.worker.examples.shards.stretch(self.worker.local), self.steps_C[:: len(rates)]
         each = [stretch.factors(rate, np.full(len(steps_C), self.round), steps_C) for rate in rates]
@@ -158,7 +170,7 @@ class StackedCohort(Cohort):
 
     def value(self, value: Any) -> Any:
         """Return a merged value for the rows of this block."""
-        return rows_of(value, *self.trials, self.clients)
+        return expand_for_trial_rows(value, *self.trials, self.clients)
 
     @property
     def local(self) -> Local:
@@ -169,7 +181,7 @@ class StackedCohort(Cohort):
         """
         if self._others:
             raise NotStackable(f"the rule reads the local optimiser, whose {self._others} differs")
-        return with_columns(self.worker.local, optimizer=self.step.optimizer)
+        return copy_with_per_row_values(self.worker.local, optimizer=self.step.optimizer)
 
     def batches(self, a: int, b: int) -> Batches:
         """Return this round's batches of rows a to b, which are the same in every trial."""
@@ -182,7 +194,7 @@ class StackedCohort(Cohort):
         return self._resume_batches(clients.repeated(T).part(begin - first * T, end - first * T), a, b)
 
 
-class Sums:
+class PerTrialAccumulator:
     """Collects what the blocks of a stack return, by trial.
 
     Args:
@@ -191,7 +203,7 @@ class Sums:
         device: the device that holds the rows.
     """
 
-    def __init__(self, plan: StackPlan, reduce: str, device: torch.device) -> None:
+    def __init__(self, plan: VectorisedCohortPlan, reduce: str, device: torch.device) -> None:
         self.plan, self.reduce, self.device = plan, reduce, device
         self.sums: list[Tensor] = []
         self.rows: list[tuple[Tensor, ...]] = []
@@ -209,7 +221,9 @@ class Sums:
         if reduce == "rows":
             self.rows.append(tuple(p.clone() for p in parts))
         else:
-            self._add_weighted(parts, *self.plan.rectangle(cohort.begin, cohort.begin + len(cohort)))
+            self._add_weighted(
+                parts, *self.plan.client_and_trial_bounds(cohort.begin, cohort.begin + len(cohort))
+            )
         self.shapes = [p.shape[1:] for p in parts]
         return ()
 
@@ -223,9 +237,9 @@ class Sums:
         if result.bits_C is not None:
             self.bits.append(result.bits_C)
         self.moved = result.moved
-        self.work = self.work.with_later_steps(result.work) if self.work else result.work
+        self.work = self.work.extend_with_later_steps(result.work) if self.work else result.work
 
-    def add_totals(self) -> None:
+    def add_deferred_sums(self) -> None:
         """Add the sums that ``note`` has kept, once any postponed jobs have filled them."""
         for total in self._totals:
             self.shapes = [total.shape]
@@ -279,14 +293,14 @@ SHARING = 3
 """The trials for which a divisible stack of any size chooses its algorithms."""
 
 
-def _can_postpone(call: Exchange, worker: ClientWorker, trials: int) -> bool:
+def _can_train_trials_in_parallel(call: Exchange, worker: ClientWorker, trials: int) -> bool:
     """Return whether each of so many trials is to train on one core, beside others; the bits are the same.
 
     That spares the cores most of their waiting for each other. The client function must not read its result.
     """
     cores = threads.for_clients()
     busy = trials / (cores * math.ceil(trials / cores))
-    is_plain = is_plain_update(call.function) and may_sum(call, worker)
+    is_plain = only_returns_cohort_update(call.function) and can_sum_in_client_function(call, worker)
     return (
         (is_plain or call.function in (local_update, proximal_update))
         and trials >= cores > 1
@@ -307,7 +321,7 @@ class VectorisedWorker:
 
     def __init__(
         self,
-        setup: Setup,
+        setup: WorkerSetup,
         device: torch.device | str,
         optimizers: Sequence[Optimizer],
         rows: int,
@@ -315,12 +329,14 @@ class VectorisedWorker:
     ) -> None:
         self.setup, self.worker = setup, ClientWorker(setup, device)
         self.device, self.rows, self.arithmetic = self.worker.device, self.worker.rows, setup.arithmetic
-        self.optimizers = [with_layers(optimizer, self.worker.layout.parameters) for optimizer in optimizers]
+        self.optimizers = [
+            bind_layer_shapes(optimizer, self.worker.layout.parameters) for optimizer in optimizers
+        ]
         self.block = rows
         self.is_divisible = is_divisible
         self.guarded_block = 0
         """The clients in a block of a single run, if the rule is guarded; see ``user_rules.py``."""
-        self._plan: StackPlan | None = None
+        self._plan: VectorisedCohortPlan | None = None
         self._planned_rows = rows
         self._postponed: list[Callable[[], None]] | None = None
         self._numbers: tuple[tuple[int, ...], Any] | None = None
@@ -342,13 +358,13 @@ class VectorisedWorker:
         """
         if isinstance(calls[0], Exchange):
             return self._run_exchanges(calls, trials)
-        if isinstance(calls[0], Mix):
-            return self._mix_trials(calls, trials)
+        if isinstance(calls[0], GossipRequest):
+            return self._gossip_average_trials(calls, trials)
         kept = lambda call, trial: call.ids * len(self.optimizers) + trial
         pick = lambda call, trial: self.rows.pick(call.name, kept(call, trial)).cpu()
         return [pick(*each) for each in zip(calls, trials, strict=True)]
 
-    def _mix_trials(self, calls: Sequence[Mix], trials: Sequence[int]) -> list[int]:
+    def _gossip_average_trials(self, calls: Sequence[GossipRequest], trials: Sequence[int]) -> list[int]:
         """Average the rows of each trial with their neighbours, all trials at once; returns the width of the rows."""
         name, T = calls[0].name, len(self.optimizers)
         every = list(zip([call.mixing for call in calls], trials, strict=True))
@@ -368,15 +384,15 @@ class VectorisedWorker:
         first = calls[0]
         self.rows.admit((first.plan.ids_C[:, None] * len(self.optimizers) + np.array(trials)).reshape(-1))
         try:
-            if rows := self._rows_apart(calls):
+            if rows := self._per_trial_block_rows(calls):
                 # Each trial sums by itself, and all share the products of their examples.
                 each = zip(calls, trials, strict=True)
-                stacks = [self._blocks([call], [t], first.plan, rows) for call, t in each]
+                stacks = [self._run_in_blocks([call], [t], first.plan, rows) for call, t in each]
             else:  # a function's own sum would mix the trials
                 as_rows = [replace(first, sums=False), *calls[1:]]
-                stacks = [self._blocks(as_rows, trials, first.plan, self.block)]
-            self._postponed = [] if _can_postpone(first, self.worker, len(stacks)) else None
-            so_far: Sequence[Sums] = ()
+                stacks = [self._run_in_blocks(as_rows, trials, first.plan, self.block)]
+            self._postponed = [] if _can_train_trials_in_parallel(first, self.worker, len(stacks)) else None
+            so_far: Sequence[PerTrialAccumulator] = ()
             for so_far in zip(*stacks, strict=True):
                 self._finish_block(so_far)
             return [partial for sums in so_far for partial in sums.partials(bool(self.rows.tensors))]
@@ -388,26 +404,26 @@ class VectorisedWorker:
                 f"{name_of(first.function)} fails in vectorised runs: {type(error).__name__}: {text}"
             ) from error
 
-    def _rows_apart(self, calls: Sequence[Exchange]) -> int:
+    def _per_trial_block_rows(self, calls: Sequence[Exchange]) -> int:
         """Return the rows of a block if each trial is to have its own blocks; else 0."""
         function = calls[0].function
         if self.guarded_block:
-            require_plain_exchanges(calls)
-            if not is_by_number(function) or any(map(callable, calls[0].shared)):
+            require_vectorisable_calls(calls)
+            if not is_elementwise_function(function) or any(map(callable, calls[0].shared)):
                 if self.guarded_block == 1:
                     raise NotStackable(f"{name_of(function)} is called for one client at a time")
                 return self.guarded_block
-            if not can_merge(calls):
+            if not can_merge_requests(calls):
                 return APART * self.block
         return APART * self.block if self.is_divisible or self._factors(calls[0]) else 0
 
-    def _finish_block(self, of_stacks: Sequence[Sums]) -> None:
+    def _finish_block(self, of_stacks: Sequence[PerTrialAccumulator]) -> None:
         """Run the postponed jobs side by side, and add up the results."""
         if self._postponed:
             threads.run_jobs(self._postponed, threads.for_clients())
             self._postponed.clear()
         for sums in of_stacks:
-            sums.add_totals()
+            sums.add_deferred_sums()
 
     def _factors(self, call: Exchange) -> bool:
         """Return whether the backend would sum the updates of the middle block without rows."""
@@ -415,33 +431,43 @@ class VectorisedWorker:
         # A later exchange keeps the blocks of the first, whose gradients the backend may still have.
         is_later = call.number > 0 and not call.measure and worker.network.facts.skips_padding
         if (
-            not (may_sum(call, worker) or is_later)
+            not (can_sum_in_client_function(call, worker) or is_later)
             or worker.backend_name != "fused"
             or not worker.layout.plain
             or worker.local.keep_state
         ):
             return False
-        bounds = StackPlan.of(call.plan, np.zeros(1, np.int64), APART * self.block, 1).rows.bounds.tolist()
+        bounds = VectorisedCohortPlan.of(
+            call.plan, np.zeros(1, np.int64), APART * self.block, 1
+        ).rows.bounds.tolist()
         middle = len(bounds) // 2
         batches = worker.batches(call.plan, bounds[middle - 1], bounds[middle])
         batches.trials = len(self.optimizers)
         return worker.backend.factors(batches, LocalStep.of(worker.local, 0.0, self.device))
 
-    def _blocks(
+    def _run_in_blocks(
         self, calls: Sequence[Exchange], trials: Sequence[int], base: RoundPlan, rows: int
-    ) -> Iterator[Sums]:
+    ) -> Iterator[PerTrialAccumulator]:
         """Run the exchanges of some trials as one stack, in blocks of so many rows. Yield the sums after each."""
         what = f"the input of {name_of(calls[0].function)}"
         merged = (
             merge_values(each, self.device, what) for each in zip(*[c.values for c in calls], strict=True)
         )
-        request = calls[0].with_values(on_device(value, self.device) for value in merged)
+        request = calls[0].with_values(move_value_to_device(value, self.device) for value in merged)
         lr = merge_values([c.plan.lr for c in calls], self.device)
-        numbers = self._optimizer(tuple(trials)), lr, [self.optimizers[t].lr for t in trials]
-        return self._run_stack(request, self._stack_plan(base, np.array(trials), rows), numbers)
+        numbers = self._merged_optimizer(tuple(trials)), lr, [self.optimizers[t].lr for t in trials]
+        return self._run_merged_request(
+            request, self._cached_cohort_plan(base, np.array(trials), rows), numbers
+        )
 
-    def _run_stack(self, request: Exchange, plan: StackPlan, numbers: Numbers) -> Iterator[Sums]:
-        worker, sums, T = self.worker, Sums(plan, request.reduce, self.device), len(plan.trials)
+    def _run_merged_request(
+        self, request: Exchange, plan: VectorisedCohortPlan, numbers: Numbers
+    ) -> Iterator[PerTrialAccumulator]:
+        worker, sums, T = (
+            self.worker,
+            PerTrialAccumulator(plan, request.reduce, self.device),
+            len(plan.trials),
+        )
 
         def compute(begin: int, end: int) -> None:
             cohort = StackedCohort(worker, plan, begin, end, request, numbers)
@@ -449,35 +475,37 @@ class VectorisedWorker:
             if self.is_divisible:
                 cohort.sharing = SHARING
             try:
-                sums.note(run_block(cohort, self._lend_values(cohort.request), sums.add), end - begin)
+                sums.note(
+                    run_block(cohort, self._with_writable_arguments(cohort.request), sums.add), end - begin
+                )
             except Exception as error:
-                if out_of_memory(error) and cohort.state.changed:
+                if is_out_of_memory(error) and cohort.state.changed:
                     raise NotStackable("memory ran out while clients changed their state") from None
                 raise
 
         def trial(few: RoundPlan) -> ClientState:
-            small = StackPlan.of(few, plan.trials, T * len(few.ids_C), plan.every)
+            small = VectorisedCohortPlan.of(few, plan.trials, T * len(few.ids_C), plan.every)
             cohort = StackedCohort(
                 worker, small, 0, len(small.rows.ids_C), replace(request, measure=True), numbers
             )
-            run_block(cohort, self._lend_values(cohort.request), lambda *_: ())
+            run_block(cohort, self._with_writable_arguments(cohort.request), lambda *_: ())
             return cohort.state
 
-        kind = memory_key(request)
-        clients = stack_size(worker, kind, plan.base, trial)
+        kind = memory_usage_key(request)
+        clients = client_batch_size_limit(worker, kind, plan.base, trial)
         most = clients and (lambda a, b: T * clients(a // T, -(-b // T)))
         for begin, end in itertools.pairwise(plan.rows.bounds.tolist()):
             for _ in worker.stacks.over(kind, begin, end, compute, most, together=T):
                 pass
             yield sums
 
-    def _lend_values(self, request: Exchange) -> Exchange:
+    def _with_writable_arguments(self, request: Exchange) -> Exchange:
         """A guarded rule's client function may write to its arguments, as in a single run."""
         if not self.guarded_block or request.function in (local_update, proximal_update):
             return request
-        return replace(request, shared=LentValues(request.shared).for_block())
+        return replace(request, shared=ServerValueCopies(request.shared).for_block())
 
-    def _stack_plan(self, base: RoundPlan, trials: np.ndarray, rows: int) -> StackPlan:
+    def _cached_cohort_plan(self, base: RoundPlan, trials: np.ndarray, rows: int) -> VectorisedCohortPlan:
         """The plan of the stack, built again only if cohort, weights, trials or blocks change."""
         last = self._plan
         if (
@@ -489,11 +517,11 @@ class VectorisedWorker:
             or not np.array_equal(last.trials, trials)
             or rows != self._planned_rows
         ):
-            self._plan = last = StackPlan.of(base, trials, rows, len(self.optimizers))
+            self._plan = last = VectorisedCohortPlan.of(base, trials, rows, len(self.optimizers))
             self._planned_rows = rows
         return last
 
-    def _optimizer(self, trials: tuple[int, ...]) -> Any:
+    def _merged_optimizer(self, trials: tuple[int, ...]) -> Any:
         """The merged local optimisers of some trials, without their learning rate, which belongs to the round."""
         if self._numbers is None or self._numbers[0] != trials:
             chosen = [self.optimizers[t] for t in trials]
@@ -502,5 +530,5 @@ class VectorisedWorker:
                 for name in differing_fields(chosen)
                 if name != "lr"
             }
-            self._numbers = trials, Varied(chosen[0], fields) if fields else chosen[0]
+            self._numbers = trials, PerTrialPlugin(chosen[0], fields) if fields else chosen[0]
         return self._numbers[1]

@@ -28,15 +28,15 @@ from . import run_together
 from .eligibility import stackable_groups
 from .merge_hyperparameters import NotStackable
 from .run_together import Progress, Tell
-from .splittable_stacks import is_divisible, may_be_divisible
-from .user_rules import is_guarded
+from .splittable_stacks import can_split_bit_exactly, is_splittable_config
+from .user_rules import needs_runtime_guard
 
 Outcome = pd.DataFrame | Exception
 """The metrics of a run, or the error with which it has failed."""
 
 
 class PlannedRun(NamedTuple):
-    """A run to be trained: its key in a ``Store``, its experiment, and a unique string that names its checkpoint."""
+    """A run to be trained: its key in a ``RunResultSink``, its experiment, and the unique name of its checkpoint."""
 
     key: Any
     simulation: Simulation
@@ -49,7 +49,7 @@ def _describe_run(run: PlannedRun) -> str:
 
 
 @dataclass(frozen=True)
-class Store:
+class RunResultSink:
     """The callbacks that receive the results and messages of a search's runs, and the folder for their checkpoints.
 
     Args:
@@ -69,13 +69,13 @@ class Store:
     def announce(self, stack: Sequence[Simulation]) -> None:
         """Say that runs were vectorised, if that is wanted."""
         if self.announces_stacks and len(stack) > 1:
-            self.tell(run_together.describe_stack(stack))
+            self.tell(run_together.describe_vectorised_group(stack))
 
 
-def run_stack(
+def run_vectorised_group(
     runner: Runner,
     runs: Sequence[PlannedRun],
-    store: Store,
+    store: RunResultSink,
     watch: Progress | None = None,
     may_divide: bool = False,
 ) -> None:
@@ -90,22 +90,22 @@ def run_stack(
     """
 
     def run_alone(run: PlannedRun) -> None:
-        run_stack(runner, [run], store, may_divide=may_divide)
+        run_vectorised_group(runner, [run], store, may_divide=may_divide)
 
-    if len(runs) > 1 and _should_divide(runner, runs, store, may_divide):
+    if len(runs) > 1 and _should_split_across_workers(runner, runs, store, may_divide):
         runner.each(run_alone, runs)
         return
-    folder = _folder_of(runner, runs, store)
+    folder = _group_checkpoint_folder(runner, runs, store)
     if folder and (folder / STATE / "checkpoints").exists():
         may_divide = False  # it began as a single run; a stack has a folder for each trial
-    simulations = [runner.hardware.place_run(run.simulation) for run in runs]
+    simulations = [runner.hardware.with_device_applied(run.simulation) for run in runs]
     signals = contextlib.nullcontext() if runner.has_workers else defer_signals()
     with signals:
         try:
             train = functools.partial(
                 _train, simulations, None if runner.has_workers else watch, folder, may_divide
             )
-            tables, notes, seconds = runner.call(train, name=_name_of(runs, store))
+            tables, notes, seconds = runner.call(train, name=_describe_group(runs, store))
         except Exception as error:
             tables, notes, seconds = error, [], 0.0
         for line in notes:
@@ -115,11 +115,11 @@ def run_stack(
             store.keep({run.key: table for run, table in zip(runs, tables, strict=True)}, seconds / len(runs))
         elif len(runs) == 1 and may_divide and _may_succeed_alone(runs[0], tables):
             del tables
-            run_stack(runner, runs, store, watch)
+            run_vectorised_group(runner, runs, store, watch)
         elif len(runs) == 1:
             store.keep({runs[0].key: tables}, seconds)
         else:  # alone, each run shows whether it caused the error
-            store.tell(run_together.describe_failure(len(runs), tables))
+            store.tell(run_together.describe_group_failure(len(runs), tables))
             del tables  # its traceback holds the stack's memory
             runner.each(run_alone, runs)
         if folder:
@@ -131,24 +131,26 @@ def _may_succeed_alone(run: PlannedRun, error: Exception) -> bool:
 
     A user's rule that does not declare ``stacks`` may raise any error if it uses something that this mode lacks.
     """
-    return isinstance(error, NotStackable) or is_guarded(run.simulation.rule)
+    return isinstance(error, NotStackable) or needs_runtime_guard(run.simulation.rule)
 
 
-def _name_of(runs: Sequence[PlannedRun], store: Store) -> str:
+def _describe_group(runs: Sequence[PlannedRun], store: RunResultSink) -> str:
     others = f", and {len(runs) - 1} more in its group" if len(runs) > 1 else ""
     return f"the trial {store.describe(runs[0])}{others}"
 
 
-def _folder_of(runner: Runner, runs: Sequence[PlannedRun], store: Store) -> Path | None:
+def _group_checkpoint_folder(runner: Runner, runs: Sequence[PlannedRun], store: RunResultSink) -> Path | None:
     return checkpoint_folder(store.folder, repr([runner.hardware.device, *(run.identity for run in runs)]))
 
 
-def _has_checkpoint(runner: Runner, runs: Sequence[PlannedRun], store: Store) -> bool:
-    folder = _folder_of(runner, runs, store)
+def _has_checkpoint(runner: Runner, runs: Sequence[PlannedRun], store: RunResultSink) -> bool:
+    folder = _group_checkpoint_folder(runner, runs, store)
     return folder is not None and (folder / STATE).exists()
 
 
-def _should_divide(runner: Runner, runs: Sequence[PlannedRun], store: Store, may_divide: bool) -> bool:
+def _should_split_across_workers(
+    runner: Runner, runs: Sequence[PlannedRun], store: RunResultSink, may_divide: bool
+) -> bool:
     """Return whether to give each run its own worker. That costs more in total, so it needs enough idle workers.
 
     Interrupted runs keep the grouping that they began with, so that they can use their checkpoints.
@@ -157,11 +159,11 @@ def _should_divide(runner: Runner, runs: Sequence[PlannedRun], store: Store, may
         return True
     if not may_divide or runner.count_free_workers() < len(runs) or _has_checkpoint(runner, runs, store):
         return False
-    simulations = [runner.hardware.place_run(run.simulation) for run in runs]
-    if not all(map(may_be_divisible, simulations)):
+    simulations = [runner.hardware.with_device_applied(run.simulation) for run in runs]
+    if not all(map(is_splittable_config, simulations)):
         return False
     try:  # on a worker, since this machine may lack the memory for the data
-        divisible = runner.call(functools.partial(is_divisible, simulations))
+        divisible = runner.call(functools.partial(can_split_bit_exactly, simulations))
     except Exception:  # the runs report it
         return False
     return divisible and runner.count_free_workers() >= len(runs)
@@ -190,18 +192,20 @@ def run_all(
         watch: called with the share of the work that is done, from 0 to 1.
     """
     outcomes: dict[int, Outcome] = {}
-    store = Store(
+    store = RunResultSink(
         lambda ended, _: outcomes.update(ended), None, tell or (lambda _: None), announces_stacks=True
     )
     for group, reason in stackable_groups(simulations):
         if reason and len(group) == 1:
             store.tell(f"1 experiment runs by itself: {reason}.")
-        group_progress = run_together.part_of(watch, len(outcomes), len(group), len(simulations))
-        run_stack(Runner(), [PlannedRun(i, simulations[i]) for i in group], store, group_progress)
-    return [metrics_of(outcomes[i]) for i in range(len(simulations))]
+        group_progress = run_together.make_subtask_progress(
+            watch, len(outcomes), len(group), len(simulations)
+        )
+        run_vectorised_group(Runner(), [PlannedRun(i, simulations[i]) for i in group], store, group_progress)
+    return [metrics_or_raise(outcomes[i]) for i in range(len(simulations))]
 
 
-def metrics_of(outcome: Outcome) -> pd.DataFrame:
+def metrics_or_raise(outcome: Outcome) -> pd.DataFrame:
     """Return a run's metrics, or raise its error."""
     if isinstance(outcome, Exception):
         raise outcome

@@ -19,21 +19,21 @@ from torch import Tensor
 from raysim._clients.datasets.evaluation_sets import TEST, EvalResults, chunks
 from raysim._clients.round_plan import RoundPlan, lr_of_round
 from raysim._clients.rows.gossip_mixing import Mixing
-from raysim._clients.rows.personal_layers import whole_model
+from raysim._clients.rows.personal_layers import server_model_with_personal_mean
 from raysim._clients.worker import ClientWorker
-from raysim._coordinator.audit.on_worker import Audit
+from raysim._coordinator.audit.on_worker import AuditRequest
 from raysim._coordinator.coordinator import Coordinator
 from raysim._coordinator.listeners.events import EventLog
-from raysim._coordinator.prepare import Prepared
-from raysim._coordinator.privacy.guarantee import Guarantee
-from raysim._coordinator.rounds.unused_settings import check_training
+from raysim._coordinator.prepare import PreparedExperiment
+from raysim._coordinator.privacy.guarantee import PrivacyGuarantee
+from raysim._coordinator.rounds.unused_settings import check_for_unused_settings
 from raysim._core.server import Server
 from raysim._exchange.channel.async_arrivals import Arrivals
 from raysim._exchange.channel.clients import Clients
 from raysim._exchange.channel.exchange import Exchange, Partial
 from raysim._exchange.clock.base_classes import NoMoreRounds
 from raysim._experiment.result import Result
-from raysim._experiment.rule_checks import warn_of_unread
+from raysim._experiment.rule_checks import warn_of_unused_fields
 from raysim._experiment.storage.checkpoint import Checkpoint
 from raysim._report.events import Event, Warned
 
@@ -41,7 +41,7 @@ from .merge_hyperparameters import NotStackable
 
 
 @dataclass(frozen=True)
-class Mix:
+class GossipRequest:
     """A request to average rows that clients keep with those of their neighbours.
 
     Args:
@@ -54,7 +54,7 @@ class Mix:
 
 
 @dataclass(frozen=True)
-class Fetch:
+class ClientStateRequest:
     """A request for rows that some clients keep.
 
     Args:
@@ -66,12 +66,12 @@ class Fetch:
     ids: np.ndarray
 
 
-Request = Exchange | Mix | Fetch
+Request = Exchange | GossipRequest | ClientStateRequest
 Measured = tuple[float, float | None]
 """Loss and accuracy on a set."""
 
 
-class Stack(Protocol):
+class VectorisedClients(Protocol):
     """The clients of all trials; see ``stack.py``."""
 
     worker: ClientWorker
@@ -93,7 +93,7 @@ class TrialWorkerGroup:
 
     keeps_rows = False  # the stack keeps the rows in this process, so no dying actor can lose them
 
-    def __init__(self, stack: Stack, number: int) -> None:
+    def __init__(self, stack: VectorisedClients, number: int) -> None:
         self._stack = stack
         self._number = number
         self.requests: SimpleQueue[Request | None] = SimpleQueue()
@@ -107,7 +107,7 @@ class TrialWorkerGroup:
         """Return nothing, since a trial has no folder to record it in."""
         return []
 
-    def _ask(self, request: Request) -> Any:
+    def _send_request_and_wait(self, request: Request) -> Any:
         if not self.in_round:
             return self._stack.replies([request], [self._number])[0]
         if not self.closed:
@@ -119,15 +119,15 @@ class TrialWorkerGroup:
 
     def exchange(self, exchange: Exchange) -> list[Partial]:
         """Run a client function on the cohort."""
-        return [self._ask(exchange)]
+        return [self._send_request_and_wait(exchange)]
 
     def mix(self, name: str, mixing: Mixing) -> int:
         """Average rows of neighbours; returns their width."""
-        return self._ask(Mix(name, mixing))
+        return self._send_request_and_wait(GossipRequest(name, mixing))
 
     def fetch(self, name: str, ids: np.ndarray) -> Tensor:
         """Return rows of some clients."""
-        return self._ask(Fetch(name, ids))
+        return self._send_request_and_wait(ClientStateRequest(name, ids))
 
     def evaluate(self, x_P: Tensor, part: str = TEST, kind: int | None = None) -> Measured:
         """Return what the stack measures for the global models of all trials together; refuse during a round."""
@@ -143,7 +143,7 @@ class TrialWorkerGroup:
         numbers = chunks(worker.dataset, worker.examples.shards, part)
         return EvalResults.from_parts(worker.scores(x_P, numbers, part, outputs))
 
-    def find_fault(self, audit: Audit, x_P: Tensor) -> str:
+    def find_fault(self, audit: AuditRequest, x_P: Tensor) -> str:
         """Return nothing, since the stack is audited as a whole."""
         return ""
 
@@ -164,7 +164,7 @@ class TrialWorkerGroup:
         self.replies.put(None)
 
 
-class StackMember:
+class VectorisedTrial:
     """One experiment of a population.
 
     Args:
@@ -176,12 +176,17 @@ class StackMember:
     """
 
     def __init__(
-        self, prepared: Prepared, number: int, start: Server, plan: Callable[[int], RoundPlan], stack: Stack
+        self,
+        prepared: PreparedExperiment,
+        number: int,
+        start: Server,
+        plan: Callable[[int], RoundPlan],
+        stack: VectorisedClients,
     ) -> None:
         self.number = number
         self.worker_group = TrialWorkerGroup(stack, number)
         self._common_plan = plan
-        self.coordinator = Coordinator(prepared, self.worker_group, EventLog(_pass_warning))
+        self.coordinator = Coordinator(prepared, self.worker_group, EventLog(_forward_warning))
         self.coordinator.server = start
         self.coordinator.rounds.prepared = replace(
             prepared, block=prepared.cohort
@@ -190,8 +195,8 @@ class StackMember:
         self.diverged = False
         self._clients: Clients | Arrivals | None = None
         self._after: Future[Server] | None = None
-        warn_of_unread(prepared.simulation)
-        Guarantee(prepared).warn_of_measurements()
+        warn_of_unused_fields(prepared.simulation)
+        PrivacyGuarantee(prepared).warn_of_restricted_evaluation()
 
     @property
     def server(self) -> Server:
@@ -211,7 +216,7 @@ class StackMember:
 
     def _step(self) -> Server:
         try:
-            self._clients = self._next_clients()
+            self._clients = self._next_cohort()
             return self.coordinator.step(clients=self._clients)
         except NoMoreRounds as error:
             raise NotStackable(f"the clients run out ({str(error).rstrip('.')})") from None
@@ -219,7 +224,7 @@ class StackMember:
             self.worker_group.in_round = False
             self.worker_group.requests.put(None)
 
-    def _next_clients(self) -> Clients | Arrivals:
+    def _next_cohort(self) -> Clients | Arrivals:
         """Return the next cohort. In simulated time each trial has its own clock, and may count other clients."""
         run = self.coordinator
         if run.prepared.times:
@@ -238,21 +243,21 @@ class StackMember:
         assert self._after is not None
         after = self._after.result()
         assert self._clients is not None
-        check_training(self.coordinator.prepared, self._clients, self.server, after)
+        check_for_unused_settings(self.coordinator.prepared, self._clients, self.server, after)
         verdict = self.coordinator.accept(after, self._clients, seconds)
         if verdict == "diverged":
-            self.coordinator.diverge(self._clients)
+            self.coordinator.end_as_diverged(self._clients)
             self.diverged = True
             return False
         if verdict == "over budget":  # the round before was the last one
             self._clients = None
             return self.coordinator.rows[-1]["round"] < self.server.round
-        return self.coordinator.is_evaluated(after.round)
+        return self.coordinator.is_evaluation_round(after.round)
 
     def record_metrics(self, measured: Callable[[str], Measured]) -> None:
         """Record an evaluation of the model, given its loss and accuracy by the name of a set."""
         self.worker_group.measured = measured
-        self.coordinator.measure_model(self._clients)
+        self.coordinator.evaluate_global_model(self._clients)
         self.worker_group.measured = None
 
     def facts(self) -> dict[str, Any]:
@@ -273,20 +278,25 @@ class StackMember:
         run = self.coordinator
         if self.diverged:
             return Result(
-                run.simulation, "diverged", run.rows, whole_model(self.server), None, run.tally.seconds
+                run.simulation,
+                "diverged",
+                run.rows,
+                server_model_with_personal_mean(self.server),
+                None,
+                run.tally.seconds,
             )
         end = run.run(0)
         return Result(
             run.simulation,
             end.status,
             end.rows,
-            whole_model(end.server),
+            server_model_with_personal_mean(end.server),
             None,
             end.seconds,
             reason=end.reason,
         )
 
 
-def _pass_warning(event: Event) -> None:
+def _forward_warning(event: Event) -> None:
     if isinstance(event, Warned):
         event.record.warn(stacklevel=2)

@@ -23,8 +23,8 @@ import torch
 from torch import Tensor
 
 from raysim._clients.regularisers import correction, proximal
-from raysim._clients.rows.row_store import RowStore
-from raysim._core.user_code.bytecode import codes_in
+from raysim._clients.rows.row_store import ClientRowStore
+from raysim._core.user_code.bytecode import nested_code_objects
 from raysim._core.user_code.saved_variables import SavedVariables
 from raysim._core.user_code.watched_variables import WatchedVariables
 from raysim._exchange.channel.exchange import Exchange
@@ -47,7 +47,7 @@ def _is_built_in(cls: type) -> bool:
     return cls.__module__.startswith("raysim.")
 
 
-def _declares(rule: Rule, name: str) -> bool:
+def _has_user_defined_attribute(rule: Rule, name: str) -> bool:
     return any(name in vars(cls) for cls in type(rule).__mro__ if not _is_built_in(cls))
 
 
@@ -55,28 +55,32 @@ def _built_in_base(rule: Rule) -> type:
     return next(filter(_is_built_in, type(rule).__mro__))
 
 
-def is_guarded(rule: Rule) -> bool:
+def needs_runtime_guard(rule: Rule) -> bool:
     """Return whether a rule is the user's, does not declare ``stacks``, and extends no rule that cannot stack."""
-    if _is_built_in(type(rule)) or _declares(rule, "stacks"):
+    if _is_built_in(type(rule)) or _has_user_defined_attribute(rule, "stacks"):
         return False
     return rule.waits and (rule.stacks or _built_in_base(rule) in (Rule, Weighted))
 
 
-def count_kept_rows(rule: Rule) -> int:
+def count_client_state_rows(rule: Rule) -> int:
     """Return ``rule.kept_rows``, but 0 instead of the default if a guarded rule's code asks for no rows."""
-    is_default = _built_in_base(rule) in (Rule, Weighted) and not _declares(rule, "kept_rows")
-    if not (is_default and is_guarded(rule)):
+    is_default = _built_in_base(rule) in (Rule, Weighted) and not _has_user_defined_attribute(
+        rule, "kept_rows"
+    )
+    if not (is_default and needs_runtime_guard(rule)):
         return rule.kept_rows
-    return int(rule.own_models or _names_rows(type(rule)))
+    return int(rule.own_models or _has_client_state_access(type(rule)))
 
 
 @functools.lru_cache(maxsize=64)
-def _names_rows(cls: type) -> bool:
-    codes = (code for function in SavedVariables(cls).functions for code in codes_in(function.__code__))
+def _has_client_state_access(cls: type) -> bool:
+    codes = (
+        code for function in SavedVariables(cls).functions for code in nested_code_objects(function.__code__)
+    )
     return any({"state", "rows"} <= set(code.co_names) for code in codes)
 
 
-class Guard:
+class UserRuleGuard:
     """Ends a stack of guarded rules that do what it has not allowed for.
 
     Args:
@@ -85,11 +89,13 @@ class Guard:
         P: the length of a model.
     """
 
-    def __init__(self, simulations: Sequence[Simulation], rows: RowStore, P: int) -> None:
+    def __init__(self, simulations: Sequence[Simulation], rows: ClientRowStore, P: int) -> None:
         first = simulations[0]
         self._name = type(first.rule).__name__
         self._variables = WatchedVariables([sim.rule for sim in simulations])
-        self._may_keep = count_kept_rows(first.rule) or first.uplink or first.local.keep_state or first.keep
+        self._may_keep = (
+            count_client_state_rows(first.rule) or first.uplink or first.local.keep_state or first.keep
+        )
         self._rows = rows
         self._P = P
 
@@ -105,13 +111,13 @@ class Guard:
             raise NotStackable(f"the clients of {self._name} keep rows. Declare kept_rows in its class")
 
 
-def require_plain_exchanges(calls: Sequence[Exchange]) -> None:
+def require_vectorisable_calls(calls: Sequence[Exchange]) -> None:
     """Raise NotStackable if a stack cannot answer these requests."""
     if any(each is not None for call in calls for each in (call.group_N, call.hold, call.collect, call.kind)):
         raise NotStackable("the rule takes means by group or by kind of client, or delays them")
 
 
-def can_merge(calls: Sequence[Exchange]) -> bool:
+def can_merge_requests(calls: Sequence[Exchange]) -> bool:
     """Return whether the values of several trials' requests are equal, or can become columns and rows."""
     columns = zip(*(call.shared for call in calls), strict=True)
     return all(map(_can_merge_values, columns))
@@ -129,28 +135,28 @@ def _is_constant(value: Any) -> bool:
     return value is None or isinstance(value, (int, float, str))
 
 
-def is_by_number(value: Any, depth: int = 0) -> bool:
+def is_elementwise_function(value: Any, depth: int = 0) -> bool:
     """Return whether a function, with all that it names, cannot tell a column from a number, or rows from a vector."""
     if _is_constant(value) or any(value is known for known in _KNOWN):
         return True
     if not isinstance(value, FunctionType) or depth > 3:
         return False
     defaults = [*(value.__defaults__ or ()), *(value.__kwdefaults__ or {}).values()]
-    names = _globals_if_by_number(value.__code__)
+    names = _globals_if_elementwise(value.__code__)
     if names is None or not all(map(_is_constant, defaults)):
         return False
-    return all(is_by_number(value.__globals__.get(name, ...), depth + 1) for name in names)
+    return all(is_elementwise_function(value.__globals__.get(name, ...), depth + 1) for name in names)
 
 
 @functools.lru_cache(maxsize=256)
-def _globals_if_by_number(code: CodeType) -> set[str] | None:
+def _globals_if_elementwise(code: CodeType) -> set[str] | None:
     steps = list(dis.get_instructions(code))
-    if not all(map(_is_step_by_number, steps)):
+    if not all(map(_is_elementwise_instruction, steps)):
         return None
     return {step.argval for step in steps if step.opname == "LOAD_GLOBAL"}
 
 
-def _is_step_by_number(step: dis.Instruction) -> bool:
+def _is_elementwise_instruction(step: dis.Instruction) -> bool:
     if step.opname in ("LOAD_ATTR", "LOAD_METHOD"):
         return step.argval in _BY_NUMBER.split()
     if step.opname == "BINARY_OP":  # *= changes a column in place, but not a number

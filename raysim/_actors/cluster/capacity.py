@@ -23,7 +23,7 @@ LOG_TAIL = 1 << 18  # bytes of the autoscaler's log that are read
 
 
 @dataclass(frozen=True)
-class Growth:
+class AutoscalingLimits:
     """The largest size of a cluster.
 
     Args:
@@ -37,7 +37,7 @@ class Growth:
     head: dict[str, float] = field(default_factory=dict)
 
     def __str__(self) -> str:
-        total = lambda kind: self._sum(lambda node: node.get(kind, 0))
+        total = lambda kind: self._max_total_over_nodes(lambda node: node.get(kind, 0))
         return f"can grow to {total('CPU'):g} CPUs and {total('GPU'):g} GPUs"
 
     def holds(self, bundles: list[Bundle]) -> bool:
@@ -54,9 +54,9 @@ class Growth:
 
     def room_for(self, bundle: Bundle) -> float:
         """Return how many such bundles the cluster holds at its largest."""
-        return self._sum(lambda node: bundles_per_node(bundle, node))
+        return self._max_total_over_nodes(lambda node: bundles_per_node(bundle, node))
 
-    def _sum(self, of: Callable[[dict[str, float]], float]) -> float:
+    def _max_total_over_nodes(self, of: Callable[[dict[str, float]], float]) -> float:
         """The largest sum of ``of`` over the allowed number of nodes."""
         total, left = float(of(self.head)), self.most
         for value, number in sorted(((of(node), number) for node, number in self.kinds), reverse=True):
@@ -67,7 +67,7 @@ class Growth:
 
 UNLIMITED = 1e9
 """An amount of a resource that no run exceeds."""
-ANYTHING = Growth([({"CPU": UNLIMITED, "GPU": UNLIMITED}, math.inf)])
+ANYTHING = AutoscalingLimits([({"CPU": UNLIMITED, "GPU": UNLIMITED}, math.inf)])
 
 
 def nodes(only: str | None = None) -> list[dict[str, float]]:
@@ -75,7 +75,7 @@ def nodes(only: str | None = None) -> list[dict[str, float]]:
     return [n["Resources"] for n in ray.nodes() if n["Alive"] and only in (None, n["NodeID"])]
 
 
-def growth() -> Growth | None:
+def growth() -> AutoscalingLimits | None:
     """Return the limits of the cluster's autoscaler, or None if they are unknown.
 
     On some platforms Ray's state has them. `ray up` leaves its configuration on the head node, where a coordinator on
@@ -85,17 +85,19 @@ def growth() -> Growth | None:
     config = ray_internals.get_cluster_config()
     if config is not None and config.node_group_configs:
         groups = config.node_group_configs
-        return Growth([(dict(g.resources), math.inf if g.max_count < 0 else g.max_count) for g in groups])
-    limits = _limits()
+        return AutoscalingLimits(
+            [(dict(g.resources), math.inf if g.max_count < 0 else g.max_count) for g in groups]
+        )
+    limits = _read_autoscaler_limits()
     if limits is None:
-        return ANYTHING if _kuberay_scales() else None
+        return ANYTHING if _has_kuberay_autoscaler() else None
     workers = [(kind["resources"], kind["max"]) for kind in limits["types"].values()]
     if workers and not any(resources for resources, _ in workers):
-        return _of_listed(sum(number for _, number in workers))
-    return Growth(workers, math.inf if limits["max"] is None else limits["max"], limits["head"])
+        return _limits_of_static_workers(sum(number for _, number in workers))
+    return AutoscalingLimits(workers, math.inf if limits["max"] is None else limits["max"], limits["head"])
 
 
-def _of_listed(workers: int) -> Growth | None:
+def _limits_of_static_workers(workers: int) -> AutoscalingLimits | None:
     """Machines from a list report their resources only when they have joined; after that the cluster is complete."""
     return ANYTHING if len(nodes()) <= workers else None
 
@@ -111,11 +113,11 @@ def launches() -> tuple[bool, str]:
         return starting, ""
     failed = max(status.failed_launches, key=lambda launch: launch.failed_ts_s or 0)
     kind = failed.ray_node_type_name
-    details = _logged_failure(kind) or failed.details or "see monitor.log on the head"
+    details = _last_node_launch_error(kind) or failed.details or "see monitor.log on the head"
     return starting, f"{kind} did not start: {' '.join(details.split())[:400]}"
 
 
-def _logged_failure(kind: str) -> str:
+def _last_node_launch_error(kind: str) -> str:
     """Return the cloud's last answer for a type of node, if this is the head. Ray's status leaves it out."""
     with (
         contextlib.suppress(OSError, AttributeError, ImportError),
@@ -128,13 +130,13 @@ def _logged_failure(kind: str) -> str:
     return ""
 
 
-def _limits() -> dict[str, Any] | None:
+def _read_autoscaler_limits() -> dict[str, Any] | None:
     with contextlib.suppress(OSError, yaml.YAMLError, AttributeError, TypeError, ValueError, RecursionError):
         return node_facts.autoscaler(ray.get_runtime_context().gcs_address)
     return None
 
 
-def _kuberay_scales() -> bool:
+def _has_kuberay_autoscaler() -> bool:
     """True on the head of a KubeRay cluster with an autoscaler: Ray's own monitor does not run on it."""
     if KUBERAY not in os.environ:
         return False
@@ -143,7 +145,7 @@ def _kuberay_scales() -> bool:
     return head and not node_facts.monitors(context.gcs_address)
 
 
-def room_for(bundles: list[Bundle], may_grow: bool = True) -> float:
+def count_bundle_sets_that_fit(bundles: list[Bundle], may_grow: bool = True) -> float:
     """Return how often the cluster holds these bundles, which begin with the largest.
 
     Of the machines that it may add, those with GPUs count for work on CPUs only if no others can hold it.
@@ -181,7 +183,7 @@ def describe_bundles(bundles: list[Bundle]) -> str:
     )
 
 
-def free_gpus() -> int:
+def count_free_gpus() -> int:
     """Return the number of GPUs that no work has reserved."""
     return int(ray.available_resources().get("GPU", 0) + 1e-6)
 

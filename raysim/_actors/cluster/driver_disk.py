@@ -9,28 +9,28 @@ from typing import Any
 
 import fsspec
 
-from raysim._actors.cluster.driver_node import DriverNode
+from raysim._actors.cluster.driver_node import DriverNodeHandle
 
 PROTOCOL = "raysim-driver"
 
 
-def place_from_here(place: Path | str, driver: DriverNode) -> Path | str:
+def resolve_driver_path(place: Path | str, driver: DriverNodeHandle) -> Path | str:
     """Return how this process reaches a folder that the driver knows by an absolute path or a URL."""
     path = str(place).removeprefix("file://")
-    if driver.is_here or "://" in path:
+    if driver.is_current_node or "://" in path:
         return place
     DriverDisk.driver = driver
     fsspec.register_implementation(PROTOCOL, DriverDisk, clobber=True)
     return f"{PROTOCOL}://{path}"
 
 
-def _on_disk(method: str, *arguments: Any, **named: Any) -> Any:
+def _call_local_filesystem(method: str, *arguments: Any, **named: Any) -> Any:
     return getattr(fsspec.filesystem("file"), method)(*arguments, **named)
 
 
-def _forward_method(method: str) -> Callable[..., Any]:
+def _make_driver_proxy_method(method: str) -> Callable[..., Any]:
     return lambda self, *given, **named: self.driver.call(
-        functools.partial(_on_disk, method, *given, **named)
+        functools.partial(_call_local_filesystem, method, *given, **named)
     )
 
 
@@ -39,16 +39,16 @@ class DriverDisk(fsspec.AbstractFileSystem):
 
     protocol = (PROTOCOL, "file")
     root_marker = "/"
-    driver: DriverNode
+    driver: DriverNodeHandle
 
-    cat_file = _forward_method("cat_file")
-    find = _forward_method("find")
-    ls = _forward_method("ls")
-    makedirs = _forward_method("makedirs")
-    mv = _forward_method("mv")
-    pipe_file = _forward_method("pipe_file")
-    rm_file = _forward_method("rm_file")
-    rmdir = _forward_method("rmdir")
+    cat_file = _make_driver_proxy_method("cat_file")
+    find = _make_driver_proxy_method("find")
+    ls = _make_driver_proxy_method("ls")
+    makedirs = _make_driver_proxy_method("makedirs")
+    mv = _make_driver_proxy_method("mv")
+    pipe_file = _make_driver_proxy_method("pipe_file")
+    rm_file = _make_driver_proxy_method("rm_file")
+    rmdir = _make_driver_proxy_method("rmdir")
 
     def put_file(self, lpath: str, rpath: str, *_: Any, **__: Any) -> None:
         """Copy a file to the driver's node."""

@@ -27,7 +27,7 @@ from raysim._actors.cluster import ray_internals
 from raysim._clients.hardware import memory_estimate
 from raysim._coordinator.listeners.events import BATCH_SIGNALS
 from raysim._core.files.file_systems import reason
-from raysim._core.machine.child_processes import ignore_signal, let_children_end
+from raysim._core.machine.child_processes import ignore_signal, reset_sigterm_after_fork
 from raysim._core.machine.cores import cores
 from raysim._core.plugin import ConfigError
 from raysim._core.warning_categories import InfrastructureWarning
@@ -74,22 +74,26 @@ def start(cpus: int = 1, imports: Sequence[str] = ()) -> None:
     # Ray would also count Apple's GPU, and NVIDIA's beside a torch that cannot use them.
     gpus = torch.cuda.device_count() if torch.cuda.is_available() else 0
     quiet = {"log_to_driver": False, "logging_level": logging.ERROR}
-    resources = {"num_cpus": max(cpus, cores()), "num_gpus": gpus, "object_store_memory": object_store()}
-    with _skip_unused_steps(), _import_while_agents_start(imports):
-        _start_with_retries(resources | _folders() | quiet)
-    end_by_sigkill(ray_internals.global_node)
+    resources = {
+        "num_cpus": max(cpus, cores()),
+        "num_gpus": gpus,
+        "object_store_memory": object_store_bytes(),
+    }
+    with _skip_monitor_processes(), _import_while_agents_start(imports):
+        _start_with_retries(resources | _temp_dir_options() | quiet)
+    make_node_use_sigkill(ray_internals.global_node)
     _started.append(ray.get_runtime_context().gcs_address)
     atexit.register(_shut_down)
 
 
 def _shut_down() -> None:
     """Ray's own exit handler would wait half a second for logs, which this Ray does not forward."""
-    if started_here():
+    if is_ray_started_by_raysim():
         ray.shutdown()
 
 
 @contextmanager
-def _skip_unused_steps() -> Iterator[None]:
+def _skip_monitor_processes() -> Iterator[None]:
     """A Ray that starts within this context has no processes for autoscaling and for forwarding logs."""
     steps = ["start_monitor", "start_log_monitor"]
     # Ray would import the packages of ray[default] only to see that they are installed.
@@ -122,13 +126,13 @@ def _start_with_retries(options: dict[str, Any]) -> None:
 
     for attempt in range(1, ATTEMPTS + 1):
         earlier = set(psutil.pids())
-        patience = _wait_for_slow_agents() if attempt > 1 else nullcontext()
-        with _on_this_machine_only(), without_api_server(), block_batch_signals(), patience:
+        patience = _extend_agent_start_timeout() if attempt > 1 else nullcontext()
+        with _bind_to_localhost(), without_api_server(), block_batch_signals(), patience:
             try:
                 ray.init(address="local", include_dashboard=False, **options)
                 return
             except BaseException as error:
-                _end_failed_start(earlier)
+                _kill_failed_start_processes(earlier)
                 if not isinstance(error, Exception):
                     raise
                 why = reason(error)
@@ -137,7 +141,7 @@ def _start_with_retries(options: dict[str, Any]) -> None:
                 f"Ray did not start, so raysim tries again: {why}.", InfrastructureWarning, stacklevel=2
             )
             continue
-        logs = Path(options.get("_temp_dir", Path(_usual_folder(), "ray")), "session_latest", "logs")
+        logs = Path(options.get("_temp_dir", Path(_default_ray_temp_dir(), "ray")), "session_latest", "logs")
         kept = " until this process ends" if "_temp_dir" in options else ""
         raise ConfigError(
             f"Ray did not start in {ATTEMPTS} attempts: {why}. The usual causes are a busy machine (its load is "
@@ -146,7 +150,7 @@ def _start_with_retries(options: dict[str, Any]) -> None:
         )
 
 
-def _wait_for_slow_agents() -> AbstractContextManager[None]:
+def _extend_agent_start_timeout() -> AbstractContextManager[None]:
     """A Ray that starts within this context gives its agents minutes to start.
 
     A raylet gives up after 15 seconds, which no setting changes, if it must learn its agents' ports from them. So they
@@ -160,7 +164,7 @@ def _wait_for_slow_agents() -> AbstractContextManager[None]:
         with ExitStack() as stack:
             for name in AGENT_PORTS:
                 free = stack.enter_context(socket.create_server(("127.0.0.1", 0)))
-                setattr(ray_internals.parameters_of(node), name, free.getsockname()[1])
+                setattr(ray_internals.node_ray_params(node), name, free.getsockname()[1])
         # The raylet has no option for this port, and always waits for its file. Only the dashboard would use it.
         ray_internals.persist_port(
             node.get_session_dir_path(), node.node_id, "dashboard_agent_listen_port", -1
@@ -170,7 +174,7 @@ def _wait_for_slow_agents() -> AbstractContextManager[None]:
     return ray_internals.NAMES.replace("start_raylet", start_with_ports)
 
 
-def _end_failed_start(earlier: set[int]) -> None:
+def _kill_failed_start_processes(earlier: set[int]) -> None:
     """Kill what a failed start has left running; ``earlier`` are the ids of all processes before it."""
     import psutil
 
@@ -178,28 +182,28 @@ def _end_failed_start(earlier: set[int]) -> None:
     for pid in set(psutil.pids()) - earlier:
         with suppress(psutil.Error, OSError):  # it has ended, or is another user's
             process = psutil.Process(pid)
-            if os.getsid(pid) == os.getsid(0) and _belongs_to_own_ray(process):
+            if os.getsid(pid) == os.getsid(0) and _is_process_of_local_ray(process):
                 process.kill()
                 killed.append(process)
     psutil.wait_procs(killed, timeout=5)
     ray.shutdown()
 
 
-def _belongs_to_own_ray(process: Any) -> bool:
+def _is_process_of_local_ray(process: Any) -> bool:
     """The agents of a dead raylet are orphans, but they use Ray's folder, whose name has this process's id."""
     text = " ".join([*process.cmdline(), *(file.path for file in process.open_files())])
     is_reaper = process.ppid() == os.getpid() and "ray_process_reaper" in text  # on macOS
     return is_reaper or bool(re.search(rf"/session_[\d_-]+_{os.getpid()}/", text))
 
 
-def started_here() -> bool:
+def is_ray_started_by_raysim() -> bool:
     """Return True if the joined Ray is one that ``start`` started."""
     return ray.is_initialized() and ray.get_runtime_context().gcs_address in _started
 
 
-def object_store() -> int | None:
+def object_store_bytes() -> int | None:
     """Return the bytes of Ray's object store in a job with a memory limit, which Ray does not see; else None."""
-    if memory_estimate.physical() >= memory_estimate.physical_bytes():
+    if memory_estimate.physical() >= memory_estimate.physical_memory_bytes():
         return None
     share = int(ray_internals.STORE_SHARE * memory_estimate.physical())
     # Ray refuses a large store that does not fit into shared memory.
@@ -207,13 +211,13 @@ def object_store() -> int | None:
     return max(ray_internals.STORE_MINIMUM, min(share, shared))
 
 
-def _usual_folder() -> str:
+def _default_ray_temp_dir() -> str:
     return os.environ.get("RAY_TMPDIR") or (sys.platform == "linux" and os.environ.get("TMPDIR")) or "/tmp"
 
 
-def _folders() -> dict[str, Any]:
+def _temp_dir_options() -> dict[str, Any]:
     """Return Ray's options for a folder of its own, in a Slurm job or if the usual one is too long for sockets."""
-    usual = _usual_folder()
+    usual = _default_ray_temp_dir()
     if len(os.fsencode(usual)) <= LONGEST_TMPDIR and "SLURM_JOB_ID" not in os.environ:
         return {}
     # Spilled objects may be large, and belong on the job's scratch disk.
@@ -243,19 +247,19 @@ def block_batch_signals() -> Iterator[None]:
         signal.pthread_sigmask(signal.SIG_SETMASK, before)
 
 
-def shield_only_this_process() -> None:
+def unblock_signals_for_children() -> None:
     """In a shielded worker, let the user's code terminate the processes that it starts, such as those of a pool.
 
     The main thread calls this first, and then each other thread that runs such code.
     """
-    let_children_end()
+    reset_sigterm_after_fork()
     blocked = signal.pthread_sigmask(signal.SIG_BLOCK, ())
     if signal.SIGTERM in blocked and threading.current_thread() is threading.main_thread():
         signal.signal(signal.SIGTERM, ignore_signal)
     signal.pthread_sigmask(signal.SIG_UNBLOCK, {signal.SIGTERM})
 
 
-def end_by_sigkill(node: Any) -> None:
+def make_node_use_sigkill(node: Any) -> None:
     """Let a node of Ray end its shielded processes at once; it would send each a SIGTERM and wait.
 
     Its agents also end if this process is killed.
@@ -297,7 +301,7 @@ def _kill_with_children(pid: int) -> None:
                 process.kill()
 
 
-def _on_this_machine_only() -> AbstractContextManager[None]:
+def _bind_to_localhost() -> AbstractContextManager[None]:
     """A Ray that starts within this context listens on 127.0.0.1 only, unless the environment decides otherwise."""
     is_wanted = ray_internals.ENABLE_CLUSTER and "RAY_ENABLE_WINDOWS_OR_OSX_CLUSTER" in os.environ
     return ray_internals.NAMES.replace("ENABLE_CLUSTER", is_wanted)

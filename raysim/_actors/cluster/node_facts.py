@@ -75,7 +75,7 @@ def autoscaler(address: str) -> dict[str, Any] | None:
     """
     for options in monitors(address):
         if "autoscaling-config" in options:
-            return _limits(Path(options["autoscaling-config"]).expanduser())
+            return _read_autoscaler_node_types(Path(options["autoscaling-config"]).expanduser())
     return None
 
 
@@ -93,7 +93,7 @@ def monitors(address: str) -> list[dict[str, str]]:
     return all_options
 
 
-def _limits(file: Path) -> dict[str, Any]:
+def _read_autoscaler_node_types(file: Path) -> dict[str, Any]:
     """Return only the node types that may be added; the rest of the file may hold secrets."""
     import yaml
 

@@ -13,7 +13,7 @@ import psutil
 PAUSE = 0.5  # seconds
 
 
-def reap(raylet: int, *agents: int) -> None:
+def kill_orphans_after_raylet(raylet: int, *agents: int) -> None:
     """Kill these agents and the raylet's later children when it has ended. psutil notices ids that are used again."""
     children: set[psutil.Process] = set()
     for agent in agents:
@@ -31,4 +31,4 @@ def reap(raylet: int, *agents: int) -> None:
 
 
 if __name__ == "__main__":
-    reap(*map(int, sys.argv[1:]))
+    kill_orphans_after_raylet(*map(int, sys.argv[1:]))

@@ -20,9 +20,9 @@ from ray.util.scheduling_strategies import NodeAffinitySchedulingStrategy, Place
 
 from raysim._actors.cluster import capacity, local_ray, reservations, unreserved_placement as seats
 from raysim._actors.cluster.bundles import Bundle, actor_bundles, actors_per_bundle, process_bundle
-from raysim._actors.cluster.unreserved_placement import Seat
+from raysim._actors.cluster.unreserved_placement import ActorSlot
 from raysim._clients.hardware import memory_estimate
-from raysim._coordinator.listeners.events import handlers_kept
+from raysim._coordinator.listeners.events import preserve_signal_handlers
 from raysim._core.machine import portable_kernels
 from raysim._core.machine.cores import cores
 from raysim._core.placement import IN_JOB, Placement
@@ -37,7 +37,7 @@ START = 300.0  # seconds for actors to start: each imports torch, and small mach
 # ---- joining ---
 
 
-@handlers_kept()
+@preserve_signal_handlers()
 def connect(placement: Placement, imports: Sequence[str] = ()) -> None:
     """Join the cluster at ``placement.address``, keep the one already joined, or start Ray on this machine.
 
@@ -47,16 +47,16 @@ def connect(placement: Placement, imports: Sequence[str] = ()) -> None:
         ConfigError: nothing answers at the address, or this process has joined another cluster.
     """
     if ray.is_initialized():
-        _require_same(placement)
+        _require_same_cluster(placement)
         return
     # Ray's future default, without which it warns.
     os.environ.setdefault("RAY_ACCEL_ENV_VAR_OVERRIDE_ON_ZERO", "0")
     address = placement.address or ("auto" if IN_JOB in os.environ else None)
     if address is None:
-        _require_memory(placement)
+        _require_memory_for_actors(placement)
         local_ray.start(math.ceil(placement.actors * placement.cpus_per_actor), imports)
         return
-    require_answer(address)
+    require_reachable_address(address)
     try:
         ray.init(address=address, log_to_driver=False, logging_level=logging.ERROR)
     except (ValueError, ConnectionError) as error:
@@ -66,15 +66,15 @@ def connect(placement: Placement, imports: Sequence[str] = ()) -> None:
         ) from None
 
 
-def _require_memory(placement: Placement) -> None:
-    memory_estimate.require(
+def _require_memory_for_actors(placement: Placement) -> None:
+    memory_estimate.require_enough_memory(
         f"Placement.actors is {placement.actors:,}: that many processes on this machine",
         ACTOR * placement.actors,
         f"Use one per core ({cores()}), or a cluster.",
     )
 
 
-def require_answer(address: str) -> None:
+def require_reachable_address(address: str) -> None:
     """Check that something listens at host:port. Ray itself would try silently for many minutes.
 
     Raises:
@@ -92,21 +92,21 @@ def require_answer(address: str) -> None:
         ) from None
 
 
-def _require_same(placement: Placement) -> None:
+def _require_same_cluster(placement: Placement) -> None:
     """Refuse an address other than that of the cluster which this process has joined."""
     host, colon, port = (placement.address or "").rpartition(":")
     if not colon or not port.isdigit() or IN_JOB in os.environ:
         return
     joined = ray.get_runtime_context().gcs_address
     joined_worker, _, number = joined.rpartition(":")
-    if port != number or not _hosts(host) & _hosts(joined_worker):
+    if port != number or not _resolve_host_addresses(host) & _resolve_host_addresses(joined_worker):
         raise ConfigError(
             f"placement.address is {placement.address!r}, but this process has joined the Ray cluster at {joined}. "
             "Call ray.shutdown() first, use another process, or omit the address to stay on that cluster."
         )
 
 
-def _hosts(name: str) -> set[str]:
+def _resolve_host_addresses(name: str) -> set[str]:
     """All addresses of a host: Ray replaces 127.0.0.1 by the machine's own."""
     with contextlib.suppress(OSError):
         addresses = {str(info[4][0]) for info in socket.getaddrinfo(name, None)} | {name}
@@ -115,7 +115,7 @@ def _hosts(name: str) -> set[str]:
     return {name}
 
 
-def start_failure(error: Exception) -> str:
+def actor_start_failure_reason(error: Exception) -> str:
     """Return why an actor could not start, with the end of its traceback; "" if it died for another reason."""
     unreadable = isinstance(error, RayTaskError) and isinstance(error.cause, RaySystemError)  # its arguments
     if not unreadable and not (isinstance(error, RayActorError) and error.actor_init_failed):
@@ -136,7 +136,7 @@ def inline_bytes() -> int:
 
 
 @dataclass(frozen=True)
-class Reserved:
+class ActorReservation:
     """Bundles reserved for an experiment's client actors.
 
     Args:
@@ -153,9 +153,9 @@ class Reserved:
     own: bool = True
     again: bool = False
     actors: tuple[Any, ...] = ()
-    seats: tuple[Seat, ...] = ()
+    seats: tuple[ActorSlot, ...] = ()
 
-    def is_place_of(self, other: Reserved) -> bool:
+    def has_same_group_and_slots(self, other: ActorReservation) -> bool:
         """Return True if both have the same room."""
         return (self.group and self.group.id, self.seats) == (other.group and other.group.id, other.seats)
 
@@ -166,30 +166,30 @@ class Reserved:
                 ray.util.remove_placement_group(self.group)
 
 
-_lent: list[Reserved] = []
+_lent: list[ActorReservation] = []
 
 
 @contextmanager
-def lent(first: int, again: bool = False) -> Iterator[None]:
+def lend_placement_group(first: int, again: bool = False) -> Iterator[None]:
     """Within this context, client actors use this process's own placement group, from bundle ``first`` on.
 
     With ``again`` they stay for the next run.
     """
     group = ray.util.get_current_placement_group()
     assert group is not None, "this process is in no placement group"
-    _lent.append(Reserved(group, first, own=False, again=again))
+    _lent.append(ActorReservation(group, first, own=False, again=again))
     try:
         yield
     finally:
         _lent.pop()
 
 
-def lent_room() -> Reserved | None:
-    """Return the room of ``lent``; None outside that context."""
+def lent_reservation() -> ActorReservation | None:
+    """Return the room of ``lend_placement_group``; None outside that context."""
     return _lent[-1] if _lent else None
 
 
-def reserve(placement: Placement, tell: reservations.Tell) -> Reserved:
+def reserve(placement: Placement, tell: reservations.Tell) -> ActorReservation:
     """Reserve room for the client actors, or return room that this process has already.
 
     That is room lent to them, or this process's own placement group if it is large enough, as in a user's trial of Ray
@@ -205,14 +205,14 @@ def reserve(placement: Placement, tell: reservations.Tell) -> Reserved:
     """
     if _lent:
         return _lent[-1]
-    group = seats.inherited_group()
-    if group and (inside := seats.in_group(group, placement)):
-        return Reserved(group, own=False, seats=inside)
-    if local_ray.started_here() and not placement.gpus_per_actor and len(capacity.nodes()) == 1:
-        _require_memory(placement)
-        return Reserved(None, seats=seats.beside_this_process(placement.actors))
+    group = seats.inherited_placement_group()
+    if group and (inside := seats.slots_in_placement_group(group, placement)):
+        return ActorReservation(group, own=False, seats=inside)
+    if local_ray.is_ray_started_by_raysim() and not placement.gpus_per_actor and len(capacity.nodes()) == 1:
+        _require_memory_for_actors(placement)
+        return ActorReservation(None, seats=seats.slots_on_current_node(placement.actors))
     try:
-        return Reserved(reserve_actors(placement, tell))
+        return ActorReservation(reserve_actors(placement, tell))
     except ConfigError as error:
         if not group:
             raise
@@ -226,24 +226,31 @@ def reserve(placement: Placement, tell: reservations.Tell) -> Reserved:
 def reserve_actors(placement: Placement, tell: reservations.Tell) -> PlacementGroup:
     """Return a new placement group for the client actors; see ``reserve``."""
     return reservations.reserve(
-        actor_bundles(placement), placement.wait, tell, lambda growth: _too_few(placement, growth)
+        actor_bundles(placement),
+        placement.wait,
+        tell,
+        lambda growth: _cluster_too_small_message(placement, growth),
     )
 
 
 def require_capacity(placement: Placement, needs: list[Bundle]) -> None:
     """Refuse a run whose client actors, or whose one process, the cluster can never hold."""
     if placement.actors:
-        reservations.require_possible(needs, lambda growth: _too_few(placement, growth))
+        reservations.require_feasible_bundles(
+            needs, lambda growth: _cluster_too_small_message(placement, growth)
+        )
     else:
-        reservations.require_possible(needs, lambda growth: _no_node(needs[0], None, growth))
+        reservations.require_feasible_bundles(
+            needs, lambda growth: _no_fitting_node_message(needs[0], None, growth)
+        )
 
 
-def node_for(place: Path | str | None) -> str | None:
+def node_id_for_folder(place: Path | str | None) -> str | None:
     """Return the id of the node that has a folder, which is this one; None if any node can write it."""
     return ray.get_runtime_context().get_node_id() if isinstance(place, Path) else None
 
 
-def reserve_process(
+def reserve_single_process(
     placement: Placement,
     place: Path | str | None,
     tell: reservations.Tell,
@@ -261,12 +268,12 @@ def reserve_process(
         ConfigError: the cluster can never provide it, or nothing became free in time.
     """
     needs = bundle or process_bundle(placement)
-    refuse = lambda growth: _no_node(needs, place, growth)
-    return reservations.reserve([needs], placement.wait, tell, refuse, node_for(place))
+    refuse = lambda growth: _no_fitting_node_message(needs, place, growth)
+    return reservations.reserve([needs], placement.wait, tell, refuse, node_id_for_folder(place))
 
 
-def _no_node(needs: Bundle, place: Path | str | None, growth: str) -> str:
-    here = node_for(place)
+def _no_fitting_node_message(needs: Bundle, place: Path | str | None, growth: str) -> str:
+    here = node_id_for_folder(place)
     nodes = capacity.nodes(here)
     most = {kind: max((n.get(kind, 0) for n in nodes), default=0) for kind in needs}
     where = f"this node, which has the folder {place}," if here else "the largest node of the cluster"
@@ -277,12 +284,12 @@ def _no_node(needs: Bundle, place: Path | str | None, growth: str) -> str:
     )
 
 
-def _too_few(placement: Placement, growth: str) -> str:
+def _cluster_too_small_message(placement: Placement, growth: str) -> str:
     wanted, have = actor_bundles(placement), ray.cluster_resources()
     for kind in ("GPU", "CPU"):
         need = sum(b.get(kind, 0) for b in wanted)
         if need > have.get(kind, 0) + 1e-9:
-            return _too_few_of(placement, kind, need, have.get(kind, 0), growth)
+            return _resource_shortage_message(placement, kind, need, have.get(kind, 0), growth)
     nodes = [{kind: node.get(kind, 0) for kind in ("CPU", "GPU")} for node in capacity.nodes()]
     return (
         f"The placement needs {capacity.describe_bundles(wanted)}, each on one node, but the cluster's nodes have "
@@ -290,16 +297,16 @@ def _too_few(placement: Placement, growth: str) -> str:
     )
 
 
-def _too_few_of(placement: Placement, kind: str, need: float, have: float, growth: str) -> str:
+def _resource_shortage_message(placement: Placement, kind: str, need: float, have: float, growth: str) -> str:
     each = placement.cpus_per_actor if kind == "CPU" else placement.gpus_per_actor
     field = "cpus_per_actor" if kind == "CPU" else "gpus_per_actor"
     advice = f"Use fewer actors or a smaller {field}."
     if kind == "GPU" and have == 0:
         advice = "Leave gpus_per_actor at 0 to use CPUs, or join a cluster with GPUs (placement.address)."
-        if local_ray.started_here():
-            from raysim._clients.hardware.gpu_memory import why_none  # imports torch
+        if local_ray.is_ray_started_by_raysim():
+            from raysim._clients.hardware.gpu_memory import explain_missing_gpu  # imports torch
 
-            growth += f": {why_none()}"
+            growth += f": {explain_missing_gpu()}"
     return (
         f"{placement.actors} actors with {field}={each:g} need {need:g} {kind}s, but the cluster has {have:g}{growth}. "
         f"{advice}"
@@ -311,23 +318,23 @@ def patience(placement: Placement) -> float:
     return START + max(placement.wait, reservations.GROW if capacity.growth() else 0.0)
 
 
-def without_node(placement: Placement, reserved: Reserved) -> set[int]:
+def actors_on_lost_nodes(placement: Placement, reserved: ActorReservation) -> set[int]:
     """Return the client actors whose reserved room was on a node that is lost, and has not found another."""
     if reserved.group is None:
         return set()
     node_of = ray.util.placement_group_table(reserved.group).get("bundles_to_node_id", {})
     lost = {bundle for bundle, node in node_of.items() if not node}
-    return {i for i in range(placement.actors) if _seat(placement, reserved, i).bundle in lost}
+    return {i for i in range(placement.actors) if _slot_of_actor(placement, reserved, i).bundle in lost}
 
 
-def _seat(placement: Placement, reserved: Reserved, i: int) -> Seat:
+def _slot_of_actor(placement: Placement, reserved: ActorReservation, i: int) -> ActorSlot:
     share = actors_per_bundle(placement)
-    return reserved.seats[i] if reserved.seats else Seat(reserved.first + i // share)
+    return reserved.seats[i] if reserved.seats else ActorSlot(reserved.first + i // share)
 
 
-def options(placement: Placement, reserved: Reserved, i: int) -> dict[str, Any]:
+def options(placement: Placement, reserved: ActorReservation, i: int) -> dict[str, Any]:
     """Return the Ray options of client actor ``i``."""
-    seat = _seat(placement, reserved, i)
+    seat = _slot_of_actor(placement, reserved, i)
     threads = str(placement.threads or max(1, int(placement.cpus_per_actor)))
     variables = {"OMP_NUM_THREADS": threads, "MKL_NUM_THREADS": threads, **portable_kernels.variables()}
     if seat.bundle is None:

@@ -4,7 +4,7 @@ import inspect
 import pkgutil
 from typing import Any
 
-from raysim._core.machine.private_names import PrivateNames
+from raysim._core.machine.private_names import LazyPrivateImports
 
 _PATHS = {
     "ENABLE_CLUSTER": "ray._private.ray_constants:ENABLE_RAY_CLUSTER",
@@ -38,7 +38,7 @@ _PATHS = {
     "tag_callbacks": "ray.air._internal.usage:tag_callbacks",
     "next_checkpoint": "ray.train._internal.storage:StorageContext._update_checkpoint_index",
 }
-NAMES = PrivateNames("ray", "2.61", _PATHS)
+NAMES = LazyPrivateImports("ray", "2.61", _PATHS)
 __getattr__ = NAMES.find
 
 FIELDS = {
@@ -56,7 +56,7 @@ FIELDS = {
 """Private fields of Tune's objects that sweeps read or set."""
 
 
-def parameters_of(node: Any) -> Any:
+def node_ray_params(node: Any) -> Any:
     """Return the ``RayParams`` with which a ``Node`` starts its processes."""
     return vars(node)["_ray_params"]
 
@@ -73,4 +73,4 @@ def require_tune_fields() -> None:
     for path, fields in FIELDS.items():
         used = inspect.unwrap(pkgutil.resolve_name(path).__init__).__code__.co_names
         if lost := [field for field in fields if field not in used]:
-            raise NAMES.explain_loss(f"{path}.{lost[0]}")
+            raise NAMES.missing_name_error(f"{path}.{lost[0]}")

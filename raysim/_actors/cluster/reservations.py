@@ -67,12 +67,12 @@ def reserve(
     """
     fits = lambda: capacity.holds(capacity.nodes(on), bundles)
     grows = not fits()
-    require_possible(bundles, refuse, on)
+    require_feasible_bundles(bundles, refuse, on)
     where: dict[str, Any] = {"bundle_label_selector": [{"ray.io/node-id": on}] * len(bundles)} if on else {}
-    group, name = _reserved_by_job(), os.environ.get(GROUP, "")
+    group, name = _existing_job_placement_group(), os.environ.get(GROUP, "")
     queues = group is None and not grows and name
     kind = "GPU" if bundles[0].get("GPU") else "CPU"
-    with in_turn(name, kind, tell, this_job_number()) if queues else nullcontext() as leave:
+    with wait_for_queue_turn(name, kind, tell, this_job_number()) if queues else nullcontext() as leave:
         group = group or ray.util.placement_group(bundles, strategy=STRATEGY, name=name, **where)
 
         def tell_or_leave(text: str) -> None:
@@ -81,7 +81,7 @@ def reserve(
                 leave()
 
         try:
-            waiting = Wait(bundles, wait, tell_or_leave)
+            waiting = ResourceWait(bundles, wait, tell_or_leave)
             while not group.wait(1):  # Ray accepts whole seconds only
                 waiting.check()
         except BaseException:
@@ -90,7 +90,9 @@ def reserve(
     return group
 
 
-def require_possible(bundles: list[Bundle], refuse: Callable[[str], str], on: str | None = None) -> None:
+def require_feasible_bundles(
+    bundles: list[Bundle], refuse: Callable[[str], str], on: str | None = None
+) -> None:
     """Raise ConfigError unless the cluster has nodes for these bundles, or can add some; arguments of ``reserve``."""
     if not capacity.holds(capacity.nodes(on), bundles):
         most = None if on else capacity.growth()
@@ -98,19 +100,19 @@ def require_possible(bundles: list[Bundle], refuse: Callable[[str], str], on: st
             raise ConfigError(refuse(f" and {most}" if most else ""))
 
 
-def is_placed(group: PlacementGroup) -> bool:
+def is_placed_on_live_nodes(group: PlacementGroup) -> bool:
     """Return whether all bundles of a group are on live nodes. Ray looks for other nodes for those that it loses."""
     return placement_group_table(group).get("state") == "CREATED"
 
 
-def _reserved_by_job() -> PlacementGroup | None:
+def _existing_job_placement_group() -> PlacementGroup | None:
     """The placement group that this run's job has reserved before."""
     with contextlib.suppress(ValueError):
         return ray.util.get_placement_group(os.environ.get(GROUP, ""))
     return None
 
 
-class Wait:
+class ResourceWait:
     """A wait for resources, which says what it waits for, and ends after a time that depends on that.
 
     Args:
@@ -154,7 +156,7 @@ class Wait:
             ConfigError: the time is up.
         """
         starting, failure = capacity.launches()
-        reason, limit = self._cause(starting)
+        reason, limit = self._reason_and_time_limit(starting)
         now = time.monotonic()
         if self._reason and reason != self._reason:
             self._begin = now
@@ -165,7 +167,7 @@ class Wait:
         self._failure = failure or self._failure  # Ray forgets it when it tries again
         left = self._begin + limit - now
         if left <= 0:
-            raise ConfigError(self._timeout(limit))
+            raise ConfigError(self._timeout_message(limit))
         if now >= self._due:
             self._due = now + EACH
             self._told = True
@@ -173,7 +175,7 @@ class Wait:
             text += f"; {self._failure}" if self._failure and reason == _MACHINES else ""
             self.tell(text + (f"; at most {left:.0f} s" if left < math.inf else ""))
 
-    def _cause(self, starting: bool) -> tuple[str, float]:
+    def _reason_and_time_limit(self, starting: bool) -> tuple[str, float]:
         """Return what is missing, and the seconds to wait for it."""
         submitted = GROUP in os.environ
         long = max(self.seconds, GROW)
@@ -186,7 +188,7 @@ class Wait:
         # An autoscaler that keeps trying is between two attempts most of the time.
         return (_MACHINES, long) if starting or self._reason == _MACHINES else (_OTHER_WORK, self.seconds)
 
-    def _timeout(self, seconds: float) -> str:
+    def _timeout_message(self, seconds: float) -> str:
         needs = describe_bundles(self.bundles)
         if self._reason == _MACHINES:
             why = self._failure or (
@@ -210,7 +212,7 @@ def this_job_number() -> int:
 
 
 @contextlib.contextmanager
-def in_turn(run: str, kind: str, tell: Tell, number: int) -> Iterator[Callable[[], None]]:
+def wait_for_queue_turn(run: str, kind: str, tell: Tell, number: int) -> Iterator[Callable[[], None]]:
     """Wait until this run is first in its queue, and yield a function that lets the next one pass.
 
     Args:
@@ -222,13 +224,13 @@ def in_turn(run: str, kind: str, tell: Tell, number: int) -> Iterator[Callable[[
     ticket = ray.util.placement_group([SLIVER], name=f"{QUEUE}/{kind}/{number:012d}/{run}")
     leave = lambda: ray.util.remove_placement_group(ticket)
     try:
-        _await_tickets(tickets_before(kind, number), tell)
+        _await_tickets(queue_tickets_ahead(kind, number), tell)
         yield leave
     finally:
         leave()
 
 
-def tickets_before(kind: str, number: int) -> list[tuple[str, PlacementGroup]]:
+def queue_tickets_ahead(kind: str, number: int) -> list[tuple[str, PlacementGroup]]:
     """Return name and ticket of each run that is ahead in a queue, in order."""
     queue, own = f"{QUEUE}/{kind}/", f"{QUEUE}/{kind}/{number:012d}"
     tickets = [

@@ -39,7 +39,7 @@ def survey(address: str, storage: str | None = None) -> dict[str, Any]:
         address: the cluster's, "auto" or host:port.
         storage: path or URL for runs; every node writes a small file to it and reports which nodes' files it sees.
     """
-    open_to(address)
+    ping_head_with_token(address)
     placement_groups.connect(Placement(address=address))
     gcs = ray.get_runtime_context().gcs_address
     alive = [node for node in ray.nodes() if node["Alive"]]
@@ -54,7 +54,7 @@ def survey(address: str, storage: str | None = None) -> dict[str, Any]:
         }
         for node in alive
     }
-    names = reply_names(nodes)
+    names = unique_file_name_per_node(nodes)
     questions: dict[str, Question] = {id: {"machine": ["GPU" in node["has"]]} for id, node in nodes.items()}
     for id, node in nodes.items():
         if node["head"]:
@@ -62,7 +62,9 @@ def survey(address: str, storage: str | None = None) -> dict[str, Any]:
         if storage:
             questions[id]["storage"] = [storage, "leave", names[id]]
     here = subprocess.Popen(
-        [sys.executable, "-c", *program_of({"machine": [False]})], stdout=subprocess.PIPE, text=True
+        [sys.executable, "-c", *survey_script_and_argument({"machine": [False]})],
+        stdout=subprocess.PIPE,
+        text=True,
     )
     answers = ask(questions)
     return {
@@ -77,13 +79,13 @@ def survey(address: str, storage: str | None = None) -> dict[str, Any]:
     }
 
 
-def reply_names(nodes: Iterable[str]) -> dict[str, str]:
+def unique_file_name_per_node(nodes: Iterable[str]) -> dict[str, str]:
     """Return a unique file name for each node, all with the same prefix."""
     mark = secrets.token_hex(4)
     return {id: f"{mark}-{id}" for id in nodes}
 
 
-def open_to(address: str) -> None:
+def ping_head_with_token(address: str) -> None:
     """Send the head a small request, with this process's token if it has one.
 
     Ray's own way to join retries for 20 seconds and does not say that the token was the reason.
@@ -93,34 +95,37 @@ def open_to(address: str) -> None:
     """
     host, _, port = address.rpartition(":")
     if host and port.isdigit():  # "auto" is resolved by ray.init
-        placement_groups.require_answer(address)
+        placement_groups.require_reachable_address(address)
         ray_internals.GcsClient(address=address).internal_kv_get(b"raysim", None, timeout=10)
 
 
 def ask(questions: dict[str, Question]) -> dict[str, dict[str, Any]]:
     """Return each node's answers, or the reason why there are none."""
-    calls = {id: _task_on(id).remote(*program_of(question)) for id, question in questions.items()}
+    calls = {
+        id: _survey_task_for_node(id).remote(*survey_script_and_argument(question))
+        for id, question in questions.items()
+    }
     if calls:
         ray.wait(list(calls.values()), num_returns=len(calls), timeout=PATIENCE)
-    return {id: _answer(call) for id, call in calls.items()}
+    return {id: _get_node_reply(call) for id, call in calls.items()}
 
 
-def _task_on(node: str) -> Any:
+def _survey_task_for_node(node: str) -> Any:
     options: dict[str, Any] = {
         "num_cpus": 0,
         "max_retries": 0,
         "scheduling_strategy": NodeAffinitySchedulingStrategy(node, soft=False),
         "runtime_env": SEEING,
     }
-    return ray.remote(**options)(remote_task())
+    return ray.remote(**options)(make_survey_function())
 
 
-def program_of(question: Question) -> tuple[str, str]:
+def survey_script_and_argument(question: Question) -> tuple[str, str]:
     """Return the program that answers a question on a node, and its argument."""
     return FACTS.read_text(encoding="utf-8"), json.dumps(question)
 
 
-def remote_task() -> Any:
+def make_survey_function() -> Any:
     """Return the task: a nested function, which Ray sends with its code, so that nodes need no raysim."""
 
     def facts(text: str, question: str) -> str:
@@ -134,24 +139,24 @@ def remote_task() -> Any:
     return facts
 
 
-def _answer(call: Any) -> dict[str, Any]:
+def _get_node_reply(call: Any) -> dict[str, Any]:
     try:
         return parse_replies(ray.get(call, timeout=0.1))
     except RayError as error:
         last = str(error).strip().splitlines()[-1:] or [type(error).__name__]
-        return no_answer(f"no answer ({last[0].strip()})")
+        return failed_node_reply(f"no answer ({last[0].strip()})")
 
 
-def no_answer(why: str) -> dict[str, Any]:
+def failed_node_reply(why: str) -> dict[str, Any]:
     """Return the result for a node that did not answer."""
     return {"errors": {"machine": why, "storage": why}}
 
 
 def parse_replies(output: str) -> dict[str, Any]:
-    """Return the answers that ``node_facts.py`` printed, or ``no_answer`` with the last line of its output."""
+    """Return the answers that ``node_facts.py`` printed, or ``failed_node_reply`` with the last line of its output."""
     lines = output.strip().splitlines()
     answers = next((line for line in lines if line.startswith("FOUND")), None)
-    return json.loads(answers[5:]) if answers else no_answer(lines[-1] if lines else "no output")
+    return json.loads(answers[5:]) if answers else failed_node_reply(lines[-1] if lines else "no output")
 
 
 def survey_storage(
@@ -188,7 +193,7 @@ def main(arguments: list[str]) -> None:
     answer: dict[str, Any] = {}
     try:
         if arguments[0] == "open":
-            open_to(arguments[1])
+            ping_head_with_token(arguments[1])
         else:
             answer = survey(*arguments)
     except (ConfigError, AuthenticationError) as error:

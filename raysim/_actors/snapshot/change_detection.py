@@ -29,10 +29,10 @@ from raysim._actors.snapshot.variable_paths import CODE, entries
 from raysim._core.callable_components import Called
 from raysim._core.files.shared_arrays import SMALLEST
 from raysim._core.user_code import traversal
-from raysim._core.user_code.bytecode import use_of
-from raysim._core.user_code.sources import Sources
+from raysim._core.user_code.bytecode import names_referenced_by
+from raysim._core.user_code.sources import FrozenModuleSources
 from raysim._core.user_code.traversal import PLAIN
-from raysim._core.user_code.user_modules import is_own_module
+from raysim._core.user_code.user_modules import is_user_module
 from raysim.data import Arrays
 from raysim.loggers.logger import Logger
 
@@ -44,14 +44,14 @@ _OF_PROCESS = frozenset(
 """Functions and modules through which code reaches state of its process that no checksum covers."""
 
 
-class Checksums:
+class VariableChecksums:
     """The state of some named values, and of the variables in the user's modules.
 
     Attributes:
         obstacle: why a change could go unnoticed; "" if none can.
     """
 
-    def __init__(self, values: Mapping[str, Any], sources: Sources) -> None:
+    def __init__(self, values: Mapping[str, Any], sources: FrozenModuleSources) -> None:
         self.obstacle = ""
         self._values = values
         self._sources = sources
@@ -60,7 +60,7 @@ class Checksums:
         root = _Roots([*values.items(), *self._variables_of_modules()])
         with warnings.catch_warnings():
             warnings.simplefilter("ignore")  # of objects that dislike being pickled
-            for number, (_, value) in enumerate(traversal.walk(root, self._add)):
+            for number, (_, value) in enumerate(traversal.walk_object_graph(root, self._checksum_children)):
                 if number > MOST_OBJECTS:
                     self.obstacle = (
                         self.obstacle or f"{self._owners[id(value)]} holds too many objects to watch"
@@ -68,9 +68,9 @@ class Checksums:
                     break
         self._owners.clear()
 
-    def find_change(self) -> str:
+    def find_changed_variable(self) -> str:
         """Return the name of a variable that has changed since; "" if none has."""
-        now = Checksums(self._values, self._sources)._sums
+        now = VariableChecksums(self._values, self._sources)._sums
         return next((name for name in now | self._sums if now.get(name) != self._sums.get(name)), "")
 
     def _variables_of_modules(self) -> Iterator[tuple[str, Any]]:
@@ -83,11 +83,11 @@ class Checksums:
     def _loaded_modules(self) -> list[ModuleType]:
         return [sys.modules[name] for name in self._sources.files if name in sys.modules]
 
-    def _add(self, value: Any) -> traversal.Parts:
+    def _checksum_children(self, value: Any) -> traversal.Parts:
         """Add an object's parts to the checksums of their variables, and return them."""
         owner = self._owners.get(id(value), "")
         try:
-            parts = [(name or owner, part) for name, part in self._named_parts(value)]
+            parts = [(name or owner, part) for name, part in self._named_children(value)]
         except Exception:  # from the object's own code
             self.obstacle = f"{owner} holds a {type(value).__name__}, which processes cannot share"
             return ()
@@ -100,49 +100,58 @@ class Checksums:
                 self._owners.setdefault(id(part), name)
         return [("", part) for _, part in parts]
 
-    def _named_parts(self, value: Any) -> Iterable[tuple[str, Any]]:
+    def _named_children(self, value: Any) -> Iterable[tuple[str, Any]]:
         """Return the values within a value, each with its name in messages, or "" for that of the whole."""
         kind = type(value)
         if kind is _Roots:
             return value
         if issubclass(kind, (ModuleType, FunctionType)):
-            return self._parts_of_code(value)
+            return self._children_of_code(value)
         if issubclass(kind, type):
-            return _parts_of_class(value)
+            return _children_of_class(value)
         is_ours = (
             str(kind.__module__).startswith("raysim.") and kind is not Arrays and not issubclass(kind, Logger)
         )
-        is_of_user = traversal.is_own_class(kind) and not issubclass(kind, Logger)
+        is_of_user = traversal.is_user_class(kind) and not issubclass(kind, Logger)
         if kind.__new__ is object.__new__ and (is_ours or is_of_user or issubclass(kind, torch.nn.Module)):
-            attributes = traversal.attributes_of(value).items()
+            attributes = traversal.instance_attributes(value).items()
             return [
                 ("", kind),
-                *((f"{kind.__name__}.{k}", v) for k, v in attributes if not _is_cache(kind, k)),
+                *(
+                    (f"{kind.__name__}.{k}", v)
+                    for k, v in attributes
+                    if not _is_library_cached_property(kind, k)
+                ),
             ]
-        return (("", part) for part in _state_of(value))
+        return (("", part) for part in _contained_values(value))
 
-    def _parts_of_code(self, code: Any) -> Iterator[tuple[str, Any]]:
+    def _children_of_code(self, code: Any) -> Iterator[tuple[str, Any]]:
         yield "", code.__name__
-        names = use_of(code.__code__).names if traversal.is_own_function(code) else frozenset()
+        names = names_referenced_by(code.__code__).names if traversal.is_user_function(code) else frozenset()
         if found := _OF_PROCESS & (names | {code.__name__} if isinstance(code, ModuleType) else names):
             self.obstacle = f"your code uses {min(found)}"
-        for each in traversal.variables_of(code):
+        for each in traversal.reachable_globals(code):
             is_direct = each.space is getattr(code, "__globals__", None)
             if each.name in each.space:
                 yield each.name if is_direct else f"{each.space.get('__name__')}.{each.name}", each.value
         if isinstance(code, ModuleType):
             return
-        if not traversal.is_own_function(code) and "<locals>" not in code.__qualname__:
+        if not traversal.is_user_function(code) and "<locals>" not in code.__qualname__:
             yield "", vars(code).get("__wrapped__")  # only a library's closures may hold more of the user's
             return
         yield from (
-            (name, part) for name, part in traversal.closure_of(code).items() if not is_own_module(part)
+            (name, part)
+            for name, part in traversal.closure_variables(code).items()
+            if not is_user_module(part)
         )
         yield from ((f"{code.__name__}.{key}", part) for key, part in vars(code).items())
         yield f"a default argument of {code.__name__}", (code.__defaults__, code.__kwdefaults__)
         if "environ" in names:
-            yield "os.environ", [os.environ.get(text) for text in sorted(use_of(code.__code__).strings)]
-        if names and use_of(code.__code__).computes_imports:
+            yield (
+                "os.environ",
+                [os.environ.get(text) for text in sorted(names_referenced_by(code.__code__).strings)],
+            )
+        if names and names_referenced_by(code.__code__).computes_imports:
             yield from ((module.__name__, module) for module in self._loaded_modules())
 
 
@@ -150,21 +159,23 @@ class _Roots(list[tuple[str, Any]]):
     """The named values that the traversal begins with."""
 
 
-def _parts_of_class(cls: type) -> Iterator[tuple[str, Any]]:
+def _children_of_class(cls: type) -> Iterator[tuple[str, Any]]:
     yield "", cls.__qualname__
     if issubclass(cls, Called):
         yield "", getattr(cls, "thing", None)
-    if traversal.is_own_class(cls) and not issubclass(cls, enum.Enum):
+    if traversal.is_user_class(cls) and not issubclass(cls, enum.Enum):
         yield "", cls.__bases__
-        yield from ((f"{cls.__name__}.{key}", part) for key, part in traversal.members_of(cls).items())
+        yield from (
+            (f"{cls.__name__}.{key}", part) for key, part in traversal.sorted_class_members(cls).items()
+        )
 
 
-def _is_cache(kind: type, name: str) -> bool:
+def _is_library_cached_property(kind: type, name: str) -> bool:
     member = getattr(kind, name, None)
-    return type(member) is functools.cached_property and not traversal.is_own_function(member.func)
+    return type(member) is functools.cached_property and not traversal.is_user_function(member.func)
 
 
-def _state_of(value: Any) -> Iterable[Any]:
+def _contained_values(value: Any) -> Iterable[Any]:
     """Return the values within a container, an array, or an object of a library."""
     kind = type(value)
     if kind in (dict, MappingProxyType):
@@ -172,7 +183,7 @@ def _state_of(value: Any) -> Iterable[Any]:
     if kind in (list, tuple, set, frozenset):
         return [repr(value)] if set(map(type, value)) <= PLAIN else [len(value), *value]
     if kind in CODE or kind is functools.cached_property:
-        return [part for _, part in traversal.parts_of(value) if callable(part)]
+        return [part for _, part in traversal.direct_references(value) if callable(part)]
     if issubclass(kind, _IGNORED) or value is sys.__stdout__ or value is sys.__stderr__:
         return []
     if issubclass(kind, logging.Logger):
@@ -180,14 +191,14 @@ def _state_of(value: Any) -> Iterable[Any]:
     if issubclass(kind, weakref.ref):
         return [value()]
     if issubclass(kind, (np.ndarray, torch.Tensor)):
-        return _parts_of_array(value)
+        return _array_checksum_inputs(value)
     if kind is Arrays:  # runs get copies of its arrays
         return [value.loss, value.augment]
     reduced = dispatch_table[kind](value) if kind in dispatch_table else value.__reduce_ex__(4)
     return [list(part) if isinstance(part, Iterator) else part for part in reduced]
 
 
-def _parts_of_array(value: Any) -> list[Any]:
+def _array_checksum_inputs(value: Any) -> list[Any]:
     if isinstance(value, np.memmap):
         raise TypeError("Its pickle would hold the whole file.")
     if isinstance(value, np.ndarray):

@@ -10,7 +10,7 @@ from typing import Any
 import ray
 from ray.exceptions import RayError
 
-from raysim._actors.snapshot.snapshot import has_own_code
+from raysim._actors.snapshot.snapshot import job_has_user_code
 from raysim._core.machine import open_files
 
 PATIENCE = 10.0  # seconds for exit handlers
@@ -18,19 +18,19 @@ PATIENCE = 10.0  # seconds for exit handlers
 
 def flush_files() -> None:
     """Flush all open files, if the job has code of the user's."""
-    if has_own_code():
+    if job_has_user_code():
         open_files.flush_all()
 
 
-def finish() -> None:
+def run_exit_handlers() -> None:
     """Run the exit handlers of an actor that is about to be killed, and complete its files."""
-    if not has_own_code():
+    if not job_has_user_code():
         return
     atexit.unregister(ray.shutdown)  # the caller waits for an answer
     atexit._run_exitfuncs()
 
 
-def call_in(actors: Iterable[Any], function: Callable[[], None]) -> None:
+def call_in_live_actors(actors: Iterable[Any], function: Callable[[], None]) -> None:
     """Call one of these functions in actors, and wait a little for those that are alive."""
     with contextlib.suppress(RayError, ValueError):  # the cluster is gone
         calls = [actor.__ray_call__.remote(lambda _: function()) for actor in actors]

@@ -30,13 +30,20 @@ import torch
 from torch.utils.data import DataLoader, Dataset
 
 from raysim._actors.pickler import Pickler
-from raysim._actors.snapshot.gpu_dependent_variables import computed_from_gpus
-from raysim._actors.snapshot.variable_paths import CODE, Place, assign, entries, name_of, value_at
-from raysim._core.files.job_input_cache import Changed, Limited
+from raysim._actors.snapshot.gpu_dependent_variables import find_gpu_dependent_names
+from raysim._actors.snapshot.variable_paths import (
+    CODE,
+    Place,
+    assign,
+    entries,
+    name_of,
+    variable_value_at_path,
+)
+from raysim._core.files.job_input_cache import Changed, SizeLimitedWriter
 from raysim._core.plugin import Plugin
 from raysim._core.user_code.fingerprint import fingerprint
-from raysim._core.user_code.import_paths import is_own, is_own_file, path_of
-from raysim._core.user_code.sources import Sources
+from raysim._core.user_code.import_paths import import_path_of, is_own, is_user_file
+from raysim._core.user_code.sources import FrozenModuleSources
 
 LARGEST = 256 << 20  # bytes of all variables that are sent; beyond that, only small ones are
 SMALL = 1 << 16
@@ -48,43 +55,50 @@ _COPIED = (torch.nn.Module, Dataset, DataLoader, Plugin, enum.Enum)
 _HANDLES = (io.IOBase, Connection, weakref.finalize, np.memmap)  # their pickles would be something else
 
 
-class _Group(NamedTuple):
+class _PickledVariableGroup(NamedTuple):
     """Variables that share objects: the digest of each, and the pickled list of their values."""
 
     digests: dict[Place, bytes]
     pickled: bytes
 
 
-class Variables:
+class ModuleVariables:
     """The variables of the imported modules among some sources, as they are now."""
 
-    def __init__(self, sources: Sources) -> None:
+    def __init__(self, sources: FrozenModuleSources) -> None:
         self._modules = sources.loaded
-        self._machine = _machine(self._modules)
+        self._machine = _process_specific_strings(self._modules)
         self._texts = tuple(sources.files[name][1] for name in self._modules)
         self._has_gpu = torch.cuda.is_available()
-        self._groups: list[_Group] = []
+        self._groups: list[_PickledVariableGroup] = []
         self._unsent: dict[Place, tuple[str, bool]] = {}  # each with its mark, and whether it is large
-        libraries = _objects_of_libraries()
-        digests = self._survey(sources, libraries)
+        libraries = _library_object_import_paths()
+        digests = self._digest_sendable_variables(sources, libraries)
         for places in _group_by_shared_objects(digests):
             file = io.BytesIO()
-            _Sender(file, libraries).dump([value_at(place) for place in places])
-            self._groups.append(_Group({place: digests[place].value for place in places}, file.getvalue()))
+            _Sender(file, libraries).dump([variable_value_at_path(place) for place in places])
+            self._groups.append(
+                _PickledVariableGroup({place: digests[place].value for place in places}, file.getvalue())
+            )
         self._digests = {place: digest.value for place, digest in digests.items()}  # in this process
-        self._places = _places_of_objects(digests)
+        self._places = _paths_of_nested_objects(digests)
 
     def place_finder(self) -> Callable[[Any], Place | None]:
         """Return a function that gives the place of an object which all processes have there, and else None.
 
         An experiment refers to such an object by its place. A copy would change the result of ``mode is modes.FAST``.
         """
-        places = {id(value_at(place)): (place, variable) for place, variable in reversed(self._places)}
-        libraries = functools.cache(_objects_of_libraries)
+        places = {
+            id(variable_value_at_path(place)): (place, variable) for place, variable in reversed(self._places)
+        }
+        libraries = functools.cache(_library_object_import_paths)
 
         @functools.cache
         def is_unchanged(variable: Place) -> bool:
-            return _Digest(value_at(variable), libraries(), LARGEST).value == self._digests[variable]
+            return (
+                _Digest(variable_value_at_path(variable), libraries(), LARGEST).value
+                == self._digests[variable]
+            )
 
         def find(value: Any) -> Place | None:
             found = places.get(id(value))
@@ -92,7 +106,9 @@ class Variables:
 
         return find
 
-    def _survey(self, sources: Sources, libraries: dict[int, str]) -> dict[Place, _Digest]:
+    def _digest_sendable_variables(
+        self, sources: FrozenModuleSources, libraries: dict[int, str]
+    ) -> dict[Place, _Digest]:
         """Return the digests of all that can be sent. Of other values the parts are tried."""
         digests = {}
         opened = set()
@@ -112,7 +128,7 @@ class Variables:
                 digests[place] = digest
                 room -= digest.size
             elif not is_code and place[1] in sources.used:
-                self._unsent[place] = _mark(value), digest.is_large
+                self._unsent[place] = _unsent_value_signature(value), digest.is_large
             is_alias = len(place) == 2 and not is_code  # after an import, it may name another object
             if parts and (is_alias or id(value) not in opened):
                 opened.add(id(value))
@@ -125,12 +141,13 @@ class Variables:
         Raises:
             Changed: a function differs and cannot be replaced, or a variable that is too large to send.
         """
-        unlike, unfilled = self._compare_unsent()
-        libraries = _objects_of_libraries()
+        unlike, unfilled = self._find_differing_unsent()
+        libraries = _library_object_import_paths()
         for group in self._groups:
             places = [p for p in group.digests if p[0] in sys.modules and p[:2] not in unfilled]
             if all(
-                _Digest(value_at(place), libraries, LARGEST).value == group.digests[place] for place in places
+                _Digest(variable_value_at_path(place), libraries, LARGEST).value == group.digests[place]
+                for place in places
             ):
                 continue
             try:
@@ -138,20 +155,22 @@ class Variables:
             except Exception:  # from the objects' own code
                 unlike += places
                 continue
-            unlike += [place for place in places if not self._set(place, values[place])]
-            self._digests |= {place: _Digest(value_at(place), libraries, LARGEST).value for place in places}
+            unlike += [place for place in places if not self._try_set_variable(place, values[place])]
+            self._digests |= {
+                place: _Digest(variable_value_at_path(place), libraries, LARGEST).value for place in places
+            }
         return sorted({name_of(place[:2]) for place in (*unlike, *unfilled)})
 
-    def _compare_unsent(self) -> tuple[list[Place], set[Place]]:
+    def _find_differing_unsent(self) -> tuple[list[Place], set[Place]]:
         """Return the variables that differ, and those that may be caches, which must not be filled by half."""
         unlike = []
         unfilled = set()
         for place, (mark, is_large) in self._unsent.items():
-            value = value_at(place)
-            if place[0] not in sys.modules or _mark(value) == mark:
+            value = variable_value_at_path(place)
+            if place[0] not in sys.modules or _unsent_value_signature(value) == mark:
                 continue
             if value is None or (isinstance(value, (dict, list, set)) and not value):
-                unfilled |= _set_together(*place[:2])
+                unfilled |= _variables_assigned_together(*place[:2])
             elif is_large:
                 raise Changed(
                     f"{name_of(place)} is too large to send to other processes, and an import gives it another value "
@@ -161,12 +180,12 @@ class Variables:
             unlike.append(place)
         return unlike, unfilled
 
-    def _set(self, place: Place, value: Any) -> bool:
+    def _try_set_variable(self, place: Place, value: Any) -> bool:
         """Set a variable, and return whether that was possible."""
         try:
-            assign(value_at(place[:-1]), place[-1], self._for_this_machine(place, value))
+            assign(variable_value_at_path(place[:-1]), place[-1], self._localise_value(place, value))
         except (AttributeError, LookupError, TypeError, ValueError):
-            if isinstance(value, CodeType) and is_own_file(value.co_filename):
+            if isinstance(value, CodeType) and is_user_file(value.co_filename):
                 raise Changed(
                     f"{name_of(place[:-1])} has changed since its import, in a way that other processes cannot "
                     "follow. Make the change in its file, and start the program again. Finished runs are kept."
@@ -174,9 +193,9 @@ class Variables:
             return False
         return True
 
-    def _for_this_machine(self, place: Place, sent: Any) -> Any:
+    def _localise_value(self, place: Place, sent: Any) -> Any:
         """Return a value with this process's own device, id and folders, where its import has computed them."""
-        own = value_at(place)
+        own = variable_value_at_path(place)
         if type(own) is not type(sent) or isinstance(sent, (*CODE, ModuleType, tuple)):
             return sent
         if self._has_gpu != torch.cuda.is_available():
@@ -184,20 +203,20 @@ class Variables:
                 like = own if isinstance(own, torch.Tensor) else next(own.parameters(), torch.empty(0))
                 return sent.to(like.device)
             is_device = isinstance(sent, (str, torch.device)) and re.fullmatch(r"cpu|cuda(:\d+)?", str(sent))
-            if is_device or (isinstance(sent, int) and place[-1] in computed_from_gpus(self._texts)):
+            if is_device or (isinstance(sent, int) and place[-1] in find_gpu_dependent_names(self._texts)):
                 return own
         if isinstance(sent, (int, str, PurePath)) and sent != own:
-            return own if _is_counterpart(str(own), str(sent), self._machine, self._modules) else sent
+            return own if _is_same_up_to_machine(str(own), str(sent), self._machine, self._modules) else sent
         for key, part in entries(sent).items() if len(place) < 4 else ():
-            if (fitting := self._for_this_machine((*place, key), part)) is not part:
+            if (fitting := self._localise_value((*place, key), part)) is not part:
                 assign(sent, key, fitting)
         return sent
 
 
-def _places_of_objects(variables: Iterable[Place]) -> list[tuple[Place, Place]]:
+def _paths_of_nested_objects(variables: Iterable[Place]) -> list[tuple[Place, Place]]:
     """Return where the objects in some variables are, each with its variable. Runs copy networks and data anyway."""
     found: dict[int, tuple[Place, Place]] = {}
-    left = [(place, place, value_at(place)) for place in sorted(variables, key=len)]
+    left = [(place, place, variable_value_at_path(place)) for place in sorted(variables, key=len)]
     for place, variable, value in left:
         kind = type(value)
         is_dense = kind is np.ndarray or (kind is torch.Tensor and value.layout == torch.strided)
@@ -211,22 +230,26 @@ def _places_of_objects(variables: Iterable[Place]) -> list[tuple[Place, Place]]:
     return list(found.values())
 
 
-def _machine(modules: list[str]) -> list[str]:
+def _process_specific_strings(modules: list[str]) -> list[str]:
     """Return the texts in which processes rightly differ."""
     files = [PurePath(getattr(sys.modules.get(name), "__file__", None) or "") for name in modules]
     folders = [str(folder) for file in files for folder in (file.parent, file.parent.parent)]
     return [str(os.getpid()), os.uname().nodename, os.path.expanduser("~"), *folders]
 
 
-def _is_counterpart(own: str, sent: str, theirs: list[str], modules: list[str]) -> bool:
-    """Return whether two texts differ only in what ``_machine`` lists, and in the names of temporary files."""
-    pairs = {here: there for here, there in zip(_machine(modules), theirs, strict=True) if len(here) > 1}
+def _is_same_up_to_machine(own: str, sent: str, theirs: list[str], modules: list[str]) -> bool:
+    """Return whether two texts differ only in ``_process_specific_strings`` and in the names of temporary files."""
+    pairs = {
+        here: there
+        for here, there in zip(_process_specific_strings(modules), theirs, strict=True)
+        if len(here) > 1
+    }
     pattern = "|".join(map(re.escape, sorted(pairs, key=len, reverse=True)))
     moved = re.sub(pattern, lambda match: pairs[match[0]], own)
     return re.sub(r"/tmp\w{8}\b", "/tmp", moved) == re.sub(r"/tmp\w{8}\b", "/tmp", sent)
 
 
-def _set_together(module: str, name: str) -> set[Place]:
+def _variables_assigned_together(module: str, name: str) -> set[Place]:
     """Return a variable, and those that a function sets along with it, such as a flag that it is loaded."""
     names = {name}
     for value in vars(sys.modules[module]).values():
@@ -236,7 +259,7 @@ def _set_together(module: str, name: str) -> set[Place]:
     return {(module, each) for each in names}
 
 
-def _mark(value: Any) -> str:
+def _unsent_value_signature(value: Any) -> str:
     """Return what is compared of a value that is not sent."""
     if isinstance(value, np.memmap):
         return f"{os.path.basename(value.filename or '')} {value.shape}"
@@ -262,7 +285,7 @@ def _group_by_shared_objects(digests: dict[Place, _Digest]) -> list[list[Place]]
 # ---- pickles ---------------------------------------------------------------------------------------------------------
 
 
-def _objects_of_libraries() -> dict[int, str]:
+def _library_object_import_paths() -> dict[int, str]:
     """Return import paths by id. A copy of ``os.environ`` or ``random.random`` would be cut off from its library."""
     return {
         id(value): f"{name}:{key}"
@@ -287,7 +310,7 @@ class _Sender(Pickler):
         """Refuse handles. Let a module's lambdas and closures keep its variables, of which they would get copies."""
         if isinstance(obj, _HANDLES):
             raise pickle.PicklingError
-        if isinstance(obj, FunctionType) and not path_of(obj):
+        if isinstance(obj, FunctionType) and not import_path_of(obj):
             module = sys.modules.get(obj.__globals__.get("__name__", ""))
             if module and module.__name__ != "__main__" and vars(module) is obj.__globals__:
                 names = ("__name__", "__qualname__", "__module__", "__defaults__", "__kwdefaults__")
@@ -318,7 +341,7 @@ class _Digest(_Sender):
 
     def __init__(self, value: Any, libraries: dict[int, str], room: int) -> None:
         hashed = hashlib.sha256()
-        file = Limited(hashed.update, room)
+        file = SizeLimitedWriter(hashed.update, room)
         super().__init__(file, libraries)
         self._room = room
         self._count = 0

@@ -19,7 +19,7 @@ from collections.abc import Callable, Iterator
 from typing import Any
 
 from raysim._actors.cluster import ray_internals
-from raysim._core.user_code.import_paths import is_own_file
+from raysim._core.user_code.import_paths import is_user_file
 
 LOOK = 0.2  # seconds between looks at new lines
 PATIENCE = 10.0  # seconds for the last lines; Ray does not return while it looks for a head that is gone
@@ -35,8 +35,8 @@ def shown(job: str) -> Iterator[bool]:
 
     def follow() -> None:
         while not has_ended.wait(LOOK):
-            _show_lines(job)
-        _show_lines(job)
+            _print_forwarded_lines(job)
+        _print_forwarded_lines(job)
 
     thread = threading.Thread(target=follow, name="raysim-prints", daemon=True)
     thread.start()
@@ -47,7 +47,7 @@ def shown(job: str) -> Iterator[bool]:
         thread.join(PATIENCE)
 
 
-def _show_lines(job: str) -> None:
+def _print_forwarded_lines(job: str) -> None:
     with contextlib.suppress(Exception):  # the cluster is gone, or the terminal
         store = ray_internals.key_value_store()
         for key in sorted(store.internal_kv_keys(job.encode(), b"raysim")):
@@ -56,15 +56,15 @@ def _show_lines(job: str) -> None:
             print(text, end="", file=sys.stdout if key.endswith(b"stdout") else sys.stderr, flush=True)
 
 
-def send_to(job: str) -> None:
+def forward_prints_to_job(job: str) -> None:
     """Send what the user's code prints in this process to a job; "" for none."""
-    _Stream.job = job
+    _ForwardingStream.job = job
     for name in ("stdout", "stderr"):
-        if not isinstance(getattr(sys, name), _Stream):
-            setattr(sys, name, _Stream(name))
+        if not isinstance(getattr(sys, name), _ForwardingStream):
+            setattr(sys, name, _ForwardingStream(name))
 
 
-class _Stream:
+class _ForwardingStream:
     """Takes the place of the stream of ``sys`` with this name, which still gets everything."""
 
     job = ""
@@ -81,7 +81,7 @@ class _Stream:
     def write(self, text: str) -> int:
         """Write a text, and send it at the end of its line."""
         files = (frame.f_code.co_filename for frame, _ in traceback.walk_stack(inspect.currentframe()))
-        if self.job and any(map(is_own_file, files)):
+        if self.job and any(map(is_user_file, files)):
             self._line += text
         if "\n" in text:
             self.flush()
@@ -125,7 +125,7 @@ def relay_output(send: Send, levels: dict[str, int]) -> Iterator[None]:
         yield
 
 
-class _RelayedStream(_Stream):
+class _RelayedStream(_ForwardingStream):
     def __init__(self, name: str, send: Send) -> None:
         super().__init__(name)
         self._send = send
@@ -142,11 +142,11 @@ class _RelayedStream(_Stream):
     def flush(self) -> None:
         """Send what is left."""
         if self._line and os.getpid() == self._process:
-            self._send(functools.partial(_show_text, self._name, self._line))
+            self._send(functools.partial(_write_to_sys_stream, self._name, self._line))
         self._line = ""
 
 
-def _show_text(stream: str, text: str) -> None:
+def _write_to_sys_stream(stream: str, text: str) -> None:
     print(text, end="", file=getattr(sys, stream))
 
 

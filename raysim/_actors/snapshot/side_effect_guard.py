@@ -23,13 +23,13 @@ from typing import Any, NoReturn
 import torch
 
 from raysim._actors.snapshot import print_forwarding, snapshot, variable_paths
-from raysim._actors.snapshot.change_detection import Checksums
+from raysim._actors.snapshot.change_detection import VariableChecksums
 from raysim._clients.hardware import global_generators
 from raysim._coordinator import call_context
 from raysim._coordinator.listeners import heartbeat
 from raysim._core.files import job_input_cache
 from raysim._core.user_code import import_paths
-from raysim._core.user_code.sources import is_imported
+from raysim._core.user_code.sources import is_fully_imported
 from raysim._experiment import config
 from raysim._experiment.simulation import Simulation
 
@@ -45,7 +45,7 @@ class FailedOnWorker(Exception):
     """A call has raised an error, which it may not raise in the job's own process."""
 
 
-def parts_of_program(experiments: Sequence[Simulation]) -> dict[str, Any]:
+def user_objects_in_experiments(experiments: Sequence[Simulation]) -> dict[str, Any]:
     """Return the code and objects that the calling program has put into experiments, by unique names."""
     if import_paths.is_command():
         return {}
@@ -58,41 +58,41 @@ def parts_of_program(experiments: Sequence[Simulation]) -> dict[str, Any]:
     return {f"{field} (part {number})": value for number, (field, value) in enumerate(found.values(), 1)}
 
 
-class Guard:
+class SideEffectGuard:
     """Watches the program's parts of some experiments from now on, and wraps calls for workers."""
 
     def __init__(self, experiments: Sequence[Simulation]) -> None:
-        self._parts = parts_of_program(experiments)
-        self._checksums = Checksums(self._parts, snapshot.current_sources())
+        self._parts = user_objects_in_experiments(experiments)
+        self._checksums = VariableChecksums(self._parts, snapshot.current_sources())
         # A worker loads these once, so it recognises them in later calls, and reuses what it has prepared.
         things = [part.thing for sim in experiments for part in config.own_parts(sim.replaced(loggers=()))]
         self._shared = {id(each): each for each in (*self._parts.values(), *things)}
         self._pickled = b""
 
-    def require_movable(self) -> None:
+    def require_picklable(self) -> None:
         """Pickle the parts for workers, or raise ``MustStay``."""
         if self._checksums.obstacle:
             raise MustStay(self._checksums.obstacle)
-        if name := self._checksums.find_change():
+        if name := self._checksums.find_changed_variable():
             raise MustStay(f"your code changes {name}")
         modules = [name for name in snapshot.current_sources().files if name in sys.modules]
         for name in modules:
-            if not is_imported(name):
+            if not is_fully_imported(name):
                 raise MustStay(f"an import of {name} starts the job")
-        self._pickled = _pickle((self._shared, self._parts, modules), {})
+        self._pickled = _pickle_with_shared_refs((self._shared, self._parts, modules), {})
 
     def wrap(self, function: Callable[[], Any]) -> Callable[[], Any]:
         """Return a call for a worker, or raise ``MustStay``."""
-        pickled = _pickle(function, self._shared)
+        pickled = _pickle_with_shared_refs(function, self._shared)
         return functools.partial(
             _call_guarded, self._pickled, pickled, _torch_settings(), print_forwarding.log_levels()
         )
 
 
-def find_patch() -> str:
+def find_monkey_patch() -> str:
     """Return the name of a place in raysim or torch where the program has put a function; workers would lack it."""
     for name, value in _members_of_libraries():
-        if type(value) is FunctionType and import_paths.is_own_file(value.__code__.co_filename):
+        if type(value) is FunctionType and import_paths.is_user_file(value.__code__.co_filename):
             return name
         if type(value) in (dict, OrderedDict) and value and _GLOBAL_HOOKS.fullmatch(name):
             return name
@@ -114,7 +114,7 @@ def _torch_settings() -> dict[str, Any]:
     return {"torch's anomaly detection": torch.is_anomaly_enabled()}
 
 
-def _pickle(value: Any, shared: dict[int, Any]) -> bytes:
+def _pickle_with_shared_refs(value: Any, shared: dict[int, Any]) -> bytes:
     from raysim._actors.pickler import Pickler  # imports Ray
 
     inputs = job_input_cache.CURRENT.get()
@@ -128,7 +128,7 @@ def _pickle(value: Any, shared: dict[int, Any]) -> bytes:
 
     file = io.BytesIO()
     try:
-        Sender(file, {}, snapshot.place_finder()).dump(value)
+        Sender(file, {}, snapshot.variable_path_finder()).dump(value)
     except Exception as error:  # from the objects' own code
         raise MustStay(f"the experiment cannot be pickled ({error})") from None
     return file.getvalue()
@@ -142,28 +142,30 @@ class _Receiver(pickle.Unpickler):
 
     def persistent_load(self, pid: Any) -> Any:
         """Return an object of a module, or one that all calls share."""
-        return variable_paths.value_at(tuple(pid)) if isinstance(pid, list) else self.shared[pid]
+        return (
+            variable_paths.variable_value_at_path(tuple(pid)) if isinstance(pid, list) else self.shared[pid]
+        )
 
 
 @functools.lru_cache(maxsize=1)
-def _load_once(common: bytes) -> Any:
+def _unpickle_cached(common: bytes) -> Any:
     return _Receiver(io.BytesIO(common)).load()
 
 
 def _call_guarded(common: bytes, pickled: bytes, settings: dict[str, Any], levels: dict[str, int]) -> Any:
     receiver = _Receiver(io.BytesIO(pickled))
     try:
-        receiver.shared, parts, modules = _load_once(common)
+        receiver.shared, parts, modules = _unpickle_cached(common)
         for name in modules:
             importlib.import_module(name)
         function = receiver.load()
     except (Exception, SystemExit) as error:  # from the objects' own code
-        _give_up(f"other processes cannot load the experiment ({error})")
-    for name in [*snapshot.unlike_variables(), *dict(settings.items() - _torch_settings().items())]:
-        _give_up(f"{name} differs in other processes")
+        _abort_worker_call(f"other processes cannot load the experiment ({error})")
+    for name in [*snapshot.unsynced_variable_names(), *dict(settings.items() - _torch_settings().items())]:
+        _abort_worker_call(f"{name} differs in other processes")
     with (
-        print_forwarding.relay_output(call_context.send_to_job, levels),
-        _watch_variables(parts | {"the experiment": function}),
+        print_forwarding.relay_output(call_context.send_to_job_process, levels),
+        _abort_if_variables_change(parts | {"the experiment": function}),
     ):
         try:
             return function()
@@ -172,10 +174,10 @@ def _call_guarded(common: bytes, pickled: bytes, settings: dict[str, Any], level
 
 
 @contextlib.contextmanager
-def _watch_variables(values: dict[str, Any]) -> Iterator[None]:
-    checksums = Checksums(values, snapshot.current_sources())
+def _abort_if_variables_change(values: dict[str, Any]) -> Iterator[None]:
+    checksums = VariableChecksums(values, snapshot.current_sources())
     if checksums.obstacle:
-        _give_up(checksums.obstacle)
+        _abort_worker_call(checksums.obstacle)
     generators = global_generators.state()
     due = 0.0
 
@@ -184,10 +186,10 @@ def _watch_variables(values: dict[str, Any]) -> Iterator[None]:
         begin = time.monotonic()
         if not is_storing and begin < due:
             return
-        if name := checksums.find_change():
-            _give_up(f"your code changes {name}")
+        if name := checksums.find_changed_variable():
+            _abort_worker_call(f"your code changes {name}")
         if is_storing and global_generators.state() != generators:  # within a round, they are seeded
-            _give_up("your code changes a global random generator")
+            _abort_worker_call("your code changes a global random generator")
         due = begin + (time.monotonic() - begin) / SHARE
 
     heartbeat.CHECKS.append(compare)
@@ -198,7 +200,7 @@ def _watch_variables(values: dict[str, Any]) -> Iterator[None]:
         compare(is_storing=True)
 
 
-def _give_up(why: str) -> NoReturn:
+def _abort_worker_call(why: str) -> NoReturn:
     """An exception would let the run write to its folder."""
-    call_context.send_to_job(call_context.Reply(error=MustStay(why)))
+    call_context.send_to_job_process(call_context.CallResult(error=MustStay(why)))
     os._exit(0)

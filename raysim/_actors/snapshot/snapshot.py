@@ -1,7 +1,7 @@
 """Captures the user's code and environment at the start of a job, and applies them in the job's other processes.
 
-The job runs within ``taken``. It sends each process one value ``with_snapshot``, and that process makes its calls
-within ``run_in_job``.
+The job runs within ``taken``. It sends each process one value ``attach_job_snapshot``, and that process makes its calls
+within ``job_call_context``.
 """
 
 from __future__ import annotations
@@ -24,34 +24,34 @@ from typing import TYPE_CHECKING, Any, TypeVar, cast
 
 from raysim._actors.snapshot import print_forwarding, variable_paths
 from raysim._clients.hardware import torch_settings
-from raysim._clients.hardware.allocator import give_back_growth
+from raysim._clients.hardware.allocator import release_memory_if_grown
 from raysim._core.files import file_paths, job_input_cache
-from raysim._core.files.job_input_cache import Changed, KeptInputs
+from raysim._core.files.job_input_cache import Changed, JobInputCache
 from raysim._core.machine import open_files
 from raysim._core.plugin import Plugin
 from raysim._core.user_code import environment
-from raysim._core.user_code.errors import errors_carried
-from raysim._core.user_code.fingerprint import hash_arrays_once
+from raysim._core.user_code.errors import keep_tracebacks_picklable
+from raysim._core.user_code.fingerprint import cache_array_fingerprints
 from raysim._core.user_code.record_comparison import ACCEPT
-from raysim._core.user_code.sources import Sources
+from raysim._core.user_code.sources import FrozenModuleSources
 from raysim._core.warning_categories import ReproducibilityWarning, WarningRecord
 
 if TYPE_CHECKING:
-    from raysim._actors.snapshot.module_variables import Variables
+    from raysim._actors.snapshot.module_variables import ModuleVariables
 
 Method = TypeVar("Method", bound=Callable[..., Any])
 
 
-class Snapshot:
+class JobSnapshot:
     """The user's code that an object leads to, and the surroundings of that code."""
 
     def __init__(self) -> None:
         self.name = secrets.token_hex(8)
-        self.sources = Sources()
-        self.variables: Variables | None = None
-        self.inputs: KeptInputs | None = None
+        self.sources = FrozenModuleSources()
+        self.variables: ModuleVariables | None = None
+        self.inputs: JobInputCache | None = None
         self.environment: dict[str, str] = {}
-        self.worker = os.uname().nodename
+        self.hostname = os.uname().nodename
         self.folder = ""
         with contextlib.suppress(FileNotFoundError):  # a notebook can outlive its working folder
             self.folder = os.getcwd()
@@ -65,47 +65,51 @@ class Snapshot:
         """Return the numbers and strings that this process has now in the variables that the user's functions name."""
         found: dict[variable_paths.Place, Any] = {}
         for module, name in self.sources.variables():
-            found.update(variable_paths.settings_in((module, name), variable_paths.value_at((module, name))))
+            found.update(
+                variable_paths.iter_scalar_settings(
+                    (module, name), variable_paths.variable_value_at_path((module, name))
+                )
+            )
         return found
 
 
 @dataclass
-class _Job:
+class _ProcessJobState:
     """This process's part in a job."""
 
-    snapshot: Snapshot
+    snapshot: JobSnapshot
     held: contextlib.ExitStack = field(default_factory=contextlib.ExitStack)
     settings: dict[variable_paths.Place, Any] = field(default_factory=dict)
     unlike: list[str] = field(default_factory=list)
     refusal: str = ""
 
-    def pin_sources(self) -> None:
+    def install_source_import_hook(self) -> None:
         sys.meta_path.insert(0, self.snapshot.sources)
         self.held.callback(sys.meta_path.remove, self.snapshot.sources)
 
 
-_STARTED: ContextVar[_Job | None] = ContextVar("started", default=None)
-_joined: _Job | None = None  # for all threads of an actor
+_STARTED: ContextVar[_ProcessJobState | None] = ContextVar("started", default=None)
+_joined: _ProcessJobState | None = None  # for all threads of an actor
 
 
-def has_own_code() -> bool:
+def job_has_user_code() -> bool:
     """Return whether this thread works for a job with code of the user's."""
     job = _STARTED.get() or _joined
     return bool(job and job.snapshot.sources.words)
 
 
-def current_sources() -> Sources:
+def current_sources() -> FrozenModuleSources:
     """Return the user's modules in the job that this thread works for."""
     job = _STARTED.get() or _joined
-    return job.snapshot.sources if job else Sources()
+    return job.snapshot.sources if job else FrozenModuleSources()
 
 
-def unlike_variables() -> list[str]:
+def unsynced_variable_names() -> list[str]:
     """Return the variables of the job that this process could not get when it joined."""
     return _joined.unlike if _joined else []
 
 
-def cautions() -> list[WarningRecord]:
+def variable_mismatch_warnings() -> list[WarningRecord]:
     """Return warnings on variables that differ in this process from those that the job began with."""
     job = _STARTED.get() or _joined
     if job is None:
@@ -128,48 +132,55 @@ def cautions() -> list[WarningRecord]:
 
 
 @contextlib.contextmanager
-def taken(root: object, is_single: bool = False) -> Iterator[Snapshot]:
+def taken(root: object, is_single: bool = False) -> Iterator[JobSnapshot]:
     """Be a job within the context.
 
     Args:
         root: holds the job's experiments.
         is_single: it is one run, which reads its data once, and may be part of the job around it.
     """
-    snapshot = Snapshot()
+    snapshot = JobSnapshot()
     objects = snapshot.sources.collect(root)
     outer = _STARTED.get()
     if is_single and outer and snapshot.sources.used <= outer.snapshot.sources.words:
         yield outer.snapshot
         return
-    snapshot.environment = environment.named_variables(snapshot.sources.words)
+    snapshot.environment = environment.referenced_env_variables(snapshot.sources.words)
     snapshot.environment |= {name: os.environ[name] for name in (ACCEPT,) if name in os.environ}
-    job = _Job(snapshot)
+    job = _ProcessJobState(snapshot)
     with job.held as held:
-        job.pin_sources()
+        job.install_source_import_hook()
         held.callback(_STARTED.reset, _STARTED.set(job))
         if not is_single:
-            snapshot.inputs = held.enter_context(job_input_cache.keep_inputs(_files_in(objects)))
-            held.enter_context(hash_arrays_once())
+            snapshot.inputs = held.enter_context(
+                job_input_cache.cache_job_inputs(_input_files_of_plugins(objects))
+            )
+            held.enter_context(cache_array_fingerprints())
             job.settings = snapshot.settings()
         del objects
         yield snapshot
-        for record in cautions():
+        for record in variable_mismatch_warnings():
             record.warn(stacklevel=4)
 
 
-def as_job(method: Method) -> Method:
+def with_job_snapshot(method: Method) -> Method:
     """Decorate a method that runs a job, whose experiments its arguments hold; functions among them do not count."""
 
     @functools.wraps(method)
     def run(*arguments: Any, **named: Any) -> Any:
-        with give_back_growth(), taken([each for each in arguments if not callable(each)]):
+        with release_memory_if_grown(), taken([each for each in arguments if not callable(each)]):
             return method(*arguments, **named)
 
     return cast("Method", run)
 
 
-def _files_in(objects: list[Any]) -> list[Path]:
-    paths = {path for each in objects if Plugin in type(each).__mro__ for path in file_paths.paths(each)}
+def _input_files_of_plugins(objects: list[Any]) -> list[Path]:
+    paths = {
+        path
+        for each in objects
+        if Plugin in type(each).__mro__
+        for path in file_paths.paths_in_experiment(each)
+    }
     files = []
     for path in paths:
         with contextlib.suppress(OSError, ValueError):  # the runs report it
@@ -177,40 +188,42 @@ def _files_in(objects: list[Any]) -> list[Path]:
     return files
 
 
-def with_snapshot(value: Any, on_ray: bool = True) -> Any:
+def attach_job_snapshot(value: Any, on_ray: bool = True) -> Any:
     """Wrap a value, so that a process joins this thread's job before it unpickles the value."""
     job = _STARTED.get() or _joined
     if job is None:
         return value
     snapshot = job.snapshot
-    _variables_of(snapshot)
+    _variables_to_send(snapshot)
     if job is not _joined and not job.settings:  # a single run, whose actors will miss the program's changes
         job.settings = snapshot.settings()
-    if on_ray and job is not _joined and has_own_code() and not snapshot.shows_prints:
+    if on_ray and job is not _joined and job_has_user_code() and not snapshot.shows_prints:
         snapshot.shows_prints = job.held.enter_context(print_forwarding.shown(snapshot.name))
-    return _Call(operator.getitem, ((_Call(_join, (snapshot, on_ray)), value), 1))
+    return _CallOnUnpickle(
+        operator.getitem, ((_CallOnUnpickle(_apply_job_snapshot, (snapshot, on_ray)), value), 1)
+    )
 
 
-def place_finder() -> Callable[[Any], variable_paths.Place | None] | None:
-    """Return ``Variables.place_finder`` of this thread's job; None if that sends no variables."""
+def variable_path_finder() -> Callable[[Any], variable_paths.Place | None] | None:
+    """Return ``ModuleVariables.variable_path_finder`` of this thread's job; None if that sends no variables."""
     job = _STARTED.get() or _joined
-    variables = job and _variables_of(job.snapshot)
+    variables = job and _variables_to_send(job.snapshot)
     return variables.place_finder() if variables else None
 
 
-def _variables_of(snapshot: Snapshot) -> Variables | None:
+def _variables_to_send(snapshot: JobSnapshot) -> ModuleVariables | None:
     """Return the variables to send. A job in one process does not pay for them."""
-    from raysim._actors.snapshot.module_variables import Variables  # imports Ray
+    from raysim._actors.snapshot.module_variables import ModuleVariables  # imports Ray
 
     if snapshot.variables is None and snapshot.sources.loaded:
         with warnings.catch_warnings():
             warnings.simplefilter("ignore")  # of objects that dislike being pickled
-            snapshot.variables = Variables(snapshot.sources)
+            snapshot.variables = ModuleVariables(snapshot.sources)
     return snapshot.variables
 
 
 @dataclass(frozen=True)
-class _Call:
+class _CallOnUnpickle:
     """Unpickles as the result of a call."""
 
     function: Callable[..., Any]
@@ -223,8 +236,8 @@ class _Call:
 # ---- its other processes ---------------------------------------------------------------------------------------------
 
 
-def _join(snapshot: Snapshot, on_ray: bool) -> None:
-    """Make this process like the job's own. A refusal waits for ``run_in_job``, or Ray would see a crash."""
+def _apply_job_snapshot(snapshot: JobSnapshot, on_ray: bool) -> None:
+    """Make this process like the job's own. A refusal waits for ``job_call_context``, or Ray would see a crash."""
     global _joined
     last = _STARTED.get() or _joined
     if last and last.snapshot.name == snapshot.name:
@@ -233,20 +246,20 @@ def _join(snapshot: Snapshot, on_ray: bool) -> None:
         _joined.held.close()
     elif snapshot.sources.words:
         gc.freeze()  # the search for open files, after each run, skips the objects of libraries
-    job = _joined = _Job(snapshot)
+    job = _joined = _ProcessJobState(snapshot)
     torch_settings.apply_settings(snapshot.torch_settings)
-    if not has_own_code():
+    if not job_has_user_code():
         return
-    open_files.complete_at_exit()
-    _take_surroundings(job)
-    job.pin_sources()
+    open_files.register_flush_at_exit()
+    _apply_job_environment(job)
+    job.install_source_import_hook()
     if on_ray:
-        print_forwarding.send_to("")  # the job's own process has shown what imports print
+        print_forwarding.forward_prints_to_job("")  # the job's own process has shown what imports print
     for name in snapshot.sources.loaded:
         with contextlib.suppress(Exception, SystemExit):  # the code that needs the module reports it
             importlib.import_module(name)
     if on_ray and snapshot.shows_prints:
-        print_forwarding.send_to(snapshot.name)
+        print_forwarding.forward_prints_to_job(snapshot.name)
     if snapshot.log_level == logging.INFO:  # at DEBUG, libraries would flood the logs of Ray
         logging.basicConfig(level=logging.INFO)
     torch_settings.apply_settings(snapshot.torch_settings)  # the program may have undone what an import sets
@@ -257,9 +270,9 @@ def _join(snapshot: Snapshot, on_ray: bool) -> None:
     job.settings = snapshot.settings() if snapshot.inputs else {}
 
 
-def _take_surroundings(job: _Job) -> None:
+def _apply_job_environment(job: _ProcessJobState) -> None:
     snapshot = job.snapshot
-    is_near = snapshot.worker == os.uname().nodename
+    is_near = snapshot.hostname == os.uname().nodename
     sys.argv[:] = snapshot.arguments
     if is_near and os.path.isdir(snapshot.folder) and "_ray_pkg_" not in os.path.realpath("/proc/self/cwd"):
         os.chdir(snapshot.folder)  # but not out of a folder that Ray has uploaded
@@ -272,8 +285,8 @@ def _take_surroundings(job: _Job) -> None:
 
 
 @contextlib.contextmanager
-def run_in_job() -> Iterator[None]:
-    """Make a call of the job that this process has joined. Its errors are fit to be sent back, for ``as_raised``.
+def job_call_context() -> Iterator[None]:
+    """Make a call of the job that this process has joined. Its errors can be sent back to the caller.
 
     Raises:
         Changed: this process cannot have the job's code or variables.
@@ -283,7 +296,7 @@ def run_in_job() -> Iterator[None]:
     inputs = _joined.snapshot.inputs if _joined else None
     token = job_input_cache.CURRENT.set(inputs if inputs and inputs.folder.exists() else None)
     try:
-        with errors_carried():
+        with keep_tracebacks_picklable():
             yield
     finally:
         job_input_cache.CURRENT.reset(token)

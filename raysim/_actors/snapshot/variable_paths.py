@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from types import CellType, FunctionType, ModuleType, SimpleNamespace
 from typing import Any
 
-from raysim._core.user_code.import_paths import is_own, is_own_file
+from raysim._core.user_code.import_paths import is_own, is_user_file
 
 Place = tuple[Any, ...]
 """The name of a module, and then attributes, keys or positions."""
@@ -29,7 +29,7 @@ def entries(value: Any) -> dict[Any, Any]:
         members = {} if issubclass(kind, enum.EnumMeta) else vars(value)
         return {k: v for k, v in members.items() if is_variable(k, v) and not k.startswith("__annotate")}
     if kind in CODE:
-        return _entries_of_function(value)
+        return _function_variables(value)
     if issubclass(kind, (dict, list, tuple)):
         pairs = value.items() if isinstance(value, dict) else enumerate(value)
         return {k: v for k, v in pairs if type(k) in (str, int)} if len(value) <= MOST_ENTRIES else {}
@@ -38,11 +38,11 @@ def entries(value: Any) -> dict[Any, Any]:
     return {}
 
 
-def _entries_of_function(function: Any) -> dict[Any, Any]:
+def _function_variables(function: Any) -> dict[Any, Any]:
     """The variables of a closure go by their positions."""
     names = ("__code__", "__wrapped__", "fget", "__defaults__", "__kwdefaults__")
     found: dict[Any, Any] = {name: getattr(function, name) for name in names if hasattr(function, name)}
-    if isinstance(function, FunctionType) and is_own_file(function.__code__.co_filename):
+    if isinstance(function, FunctionType) and is_user_file(function.__code__.co_filename):
         found |= vars(function)
         for i, cell in enumerate(function.__closure__ or ()):
             with contextlib.suppress(ValueError):  # not assigned yet
@@ -50,7 +50,7 @@ def _entries_of_function(function: Any) -> dict[Any, Any]:
     return found
 
 
-def value_at(place: Place) -> Any:
+def variable_value_at_path(place: Place) -> Any:
     """Return the value of a variable in this process; None if there is none."""
     value: Any = sys.modules.get(place[0])
     for key in place[1:]:
@@ -71,7 +71,7 @@ def assign(holder: Any, key: Any, value: Any) -> None:
         vars(holder)[key] = value
 
 
-def settings_in(place: Place, value: Any) -> Iterator[tuple[Place, Any]]:
+def iter_scalar_settings(place: Place, value: Any) -> Iterator[tuple[Place, Any]]:
     """Yield the numbers and strings in a variable, down to those of a nested configuration."""
     kind = type(value)
     if kind in (int, float, str):
@@ -79,7 +79,7 @@ def settings_in(place: Place, value: Any) -> Iterator[tuple[Place, Any]]:
     elif len(place) < 4 and not issubclass(kind, ModuleType):
         is_foreign = issubclass(kind, type) and not is_own(value.__module__)
         for key, each in () if is_foreign else entries(value).items():
-            yield from settings_in((*place, key), each)
+            yield from iter_scalar_settings((*place, key), each)
 
 
 def name_of(place: Place) -> str:

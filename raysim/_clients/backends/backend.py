@@ -10,30 +10,30 @@ import torch
 from torch import Tensor
 
 from raysim._clients.backends import gradient_accumulation
-from raysim._clients.backends.gradients import Gradients
+from raysim._clients.backends.gradients import GradientBackend
 from raysim._clients.backends.local_step import BatchObjective
-from raysim._clients.batches import Batches, ShardedSet
-from raysim._clients.hardware.global_generators import has_own_code
+from raysim._clients.batches import Batches, ShardedTrainingSet
+from raysim._clients.hardware.global_generators import contains_user_code
 from raysim._clients.neural_network.batch import Batch
 from raysim._clients.neural_network.functional_call import NetworkFunction
-from raysim._clients.optimizer_formulas import passes_vary
+from raysim._clients.optimizer_formulas import has_variable_pass_count
 from raysim._clients.skipped_work import IDLE
-from raysim._clients.training.local_training import LocalStep, LocalTraining, Trained
+from raysim._clients.training.local_training import LocalStep, LocalTraining, LocalTrainingResult
 from raysim._clients.work_counts import PASSES
 from raysim._core import streams
 from raysim._core.optimizer import Objective, Optimizer, Rows
 from raysim._core.optimizer_calls import (
-    first_clients,
-    initial_state,
-    is_users,
+    init_optimizer_state,
+    is_user_optimizer,
+    state_of_first_clients,
 )
 
 
-class Backend(Gradients):
+class Backend(GradientBackend):
     """Base class of backends, which compute gradients and run local training for a block of clients.
 
     A backend defines ``gradient``, ``value`` and ``input_gradient``, from which the common path takes any step. It may
-    override ``train`` or ``train_steps`` with a faster path, for the steps for which ``is_fast`` holds.
+    override ``train`` or ``train_steps`` with a faster path, for the steps for which ``can_use_fast_path`` holds.
 
     Args:
         network: the network and its loss.
@@ -71,7 +71,7 @@ class Backend(Gradients):
         others = {"objective": self.objective, "augment": batches.augment, "accumulate": batches.at_once}
         return step.features | {name for name, value in others.items() if value is not None}
 
-    def is_fast(self, step: LocalStep, batches: Batches) -> bool:
+    def can_use_fast_path(self, step: LocalStep, batches: Batches) -> bool:
         """Return whether this backend's fast path supports every feature that this training uses."""
         return self.features(step, batches) <= self.fast_features
 
@@ -85,7 +85,7 @@ class Backend(Gradients):
         gradient = lambda x_CB: gradient_accumulation.input_gradient(self, x_CP, replace(batch, x_CB=x_CB))
         key_C = streams.key(batch.key_C, "objective")
         x_CB = (
-            batch.x_CB.clone() if has_own_code(self.objective) else batch.x_CB
+            batch.x_CB.clone() if contains_user_code(self.objective) else batch.x_CB
         )  # it may be a view of the data
         return replace(batch, x_CB=self.objective.inputs(gradient, x_CB, key_C))
 
@@ -99,7 +99,7 @@ class Backend(Gradients):
         return False
 
     def unpadded_gradient(
-        self, at: Tensor, examples: ShardedSet, ids_C: np.ndarray, weight_C: Tensor | None
+        self, at: Tensor, examples: ShardedTrainingSet, ids_C: np.ndarray, weight_C: Tensor | None
     ) -> Tensor | None:
         """Return the gradients on all examples of unequal clients; None if the backend needs a padded batch for that.
 
@@ -116,14 +116,14 @@ class Backend(Gradients):
         return self
 
     @torch.no_grad()
-    def train(self, training: LocalTraining) -> Trained:
+    def train(self, training: LocalTraining) -> LocalTrainingResult:
         """Train a block of clients; the models are left in ``training.x_CP``, unless only their sum is needed."""
         x_CP = training.x_CP
         step = training.step
         begin = training.begin
         if not training.in_place:
             x_CP.copy_(begin)
-        state = initial_state(step.optimizer, x_CP) if training.kept is None else training.kept
+        state = init_optimizer_state(step.optimizer, x_CP) if training.kept is None else training.kept
         for name in step.optimizer.counted:
             state[name].zero_()
         shared_P = begin if begin.dim() == 1 else None
@@ -134,17 +134,17 @@ class Backend(Gradients):
         reported = {
             name: state[name].reshape(len(x_CP), -1)[:, 0].clone() for name in step.optimizer.reported
         }
-        reported |= self._passes_report(step.optimizer, training.batches)
+        reported |= self._pass_count_report(step.optimizer, training.batches)
         return training.build_result(self._loss_report(total_C, training.batches) | reported)
 
     def _loss_report(self, total_C: Tensor, batches: Batches) -> dict[str, Tensor]:
         """Return the mean loss of the steps that clients took, and ``IDLE`` if they could skip some."""
         if self._idle_CK is None:
-            return mean_loss(total_C, batches)
+            return mean_loss_report(total_C, batches)
         taken_C = torch.from_numpy(batches.steps_C).to(total_C) - self._idle_CK.sum(1)
         return {"train_loss": total_C / taken_C.clamp(min=1), IDLE: self._idle_CK}
 
-    def _passes_report(self, optimizer: Optimizer, batches: Batches) -> dict[str, Tensor]:
+    def _pass_count_report(self, optimizer: Optimizer, batches: Batches) -> dict[str, Tensor]:
         """Return the report ``PASSES`` if ``train_steps`` has counted the clients' passes; else an empty dict."""
         if self._passes_C is None:
             return {}
@@ -168,9 +168,13 @@ class Backend(Gradients):
             Each client's losses summed over its steps, [C], without the term.
         """
         total_C = x_CP.new_zeros(len(x_CP))
-        passes_C = torch.zeros_like(total_C, dtype=torch.float64) if passes_vary(step.optimizer) else None
+        passes_C = (
+            torch.zeros_like(total_C, dtype=torch.float64)
+            if has_variable_pass_count(step.optimizer)
+            else None
+        )
         self._passes_C = passes_C
-        may_skip = passes_C is not None and is_users(step.optimizer)
+        may_skip = passes_C is not None and is_user_optimizer(step.optimizer)
         self._idle_CK = total_C.new_zeros(len(x_CP), batches.steps, dtype=torch.bool) if may_skip else None
         for k in range(batches.steps):
             C = batches.active(k)
@@ -178,7 +182,7 @@ class Backend(Gradients):
             if passes_C is not None:
                 on_batch.passes = passes_C, torch.arange(C, device=x_CP.device)
             before_A = passes_C[:C].clone() if passes_C is not None and may_skip else None
-            loss_A = on_batch.take_step(x_CP[:C], first_clients(state, C))
+            loss_A = on_batch.take_step(x_CP[:C], state_of_first_clients(state, C))
             if passes_C is not None and self._idle_CK is not None:
                 self._idle_CK[:C, k] = passes_C[:C] == before_A
                 loss_A = torch.where(self._idle_CK[:C, k], 0, loss_A)
@@ -186,6 +190,6 @@ class Backend(Gradients):
         return total_C
 
 
-def mean_loss(total_C: Tensor, batches: Batches) -> dict[str, Tensor]:
+def mean_loss_report(total_C: Tensor, batches: Batches) -> dict[str, Tensor]:
     """Return ``{"train_loss": ...}`` with each client's summed loss divided by its number of steps, [C]."""
     return {"train_loss": total_C / torch.from_numpy(batches.steps_C).to(total_C)}

@@ -27,7 +27,7 @@ OWN_BLOCKS = 64  # the user's own code is no faster in large blocks, and many sp
 UNEVEN = 2  # factor of lost time, or of needless actors, from which a run gives advice
 
 
-def choose_block(
+def choose_block_size(
     cohort: int, row: int, device: str, steps: int = 2, backend: str = "inplace", most: int = GPU_BLOCK
 ) -> int:
     """Return how many clients a block has at most.
@@ -38,27 +38,27 @@ def choose_block(
         device: "cpu" or "cuda".
         steps: local steps of the client that takes most.
         backend: name of the backend.
-        most: maximum number of clients whose batches fit into memory at once (``memory_estimate.clients_at_once``).
+        most: maximum number of clients whose batches fit into memory at once (``memory_estimate.max_clients_at_once``).
     """
     if backend == "own":
         return max(1, min(cohort // OWN_BLOCKS, cpu_block(row, 2, "loop")))
-    blocks = -(-cohort // largest_block(row, device, steps, backend, most))
+    blocks = -(-cohort // max_block_size(row, device, steps, backend, most))
     if device != "cuda" and cohort >= 4 * BLOCKS:
         blocks = -(-max(blocks, BLOCKS) // BLOCKS) * BLOCKS
     return -(-cohort // blocks)
 
 
-def largest_block(
+def max_block_size(
     row: int, device: str, steps: int = 2, backend: str = "inplace", most: int = GPU_BLOCK
 ) -> int:
-    """Return how many clients a block has at most in a round of any size; arguments as for ``choose_block``."""
+    """Return how many clients a block has at most in a round of any size; arguments as for ``choose_block_size``."""
     if device == "cuda":
         return max(GPU_BLOCK, min(most, GPU_BLOCK_BYTES // (4 * row), GPU_MOST))
     return max(1, min(most, cpu_block(row, steps, backend)))
 
 
 def cpu_block(row: int, steps: int, backend: str = "inplace") -> int:
-    """Return how many rows a block has on a CPU; arguments as for ``choose_block``.
+    """Return how many rows a block has on a CPU; arguments as for ``choose_block_size``.
 
     Rows that take a single step are written and read once at most, so four times as many fit.
     """
@@ -66,7 +66,7 @@ def cpu_block(row: int, steps: int, backend: str = "inplace") -> int:
     return max(1, min(CPU_BLOCK, size // (4 * row)))
 
 
-def shares_of(device: str, actors: int, block: int | None) -> int:
+def count_work_shares(device: str, actors: int, block: int | None) -> int:
     """Return into how many equal shares a round is divided: one for each GPU actor, otherwise one.
 
     Args:
@@ -77,7 +77,7 @@ def shares_of(device: str, actors: int, block: int | None) -> int:
     return max(1, actors) if device == "cuda" and block is None else 1
 
 
-def idle_actors(
+def idle_actors_and_best_block(
     clients: int, block: int, actors: int, shares: int = 1, work_N: np.ndarray | None = None
 ) -> tuple[int, int]:
     """Return how many actors have no work in a round, and the block size that minimises the largest load.
@@ -88,7 +88,7 @@ def idle_actors(
         clients: clients in a round.
         block: clients in a block at most.
         actors: number of actors.
-        shares: see ``shares_of``.
+        shares: see ``count_work_shares``.
         work_N: the work of all clients of the experiment; None if it is equal.
     """
     idle = max(0, actors - number_of_blocks(clients, block, shares))
@@ -96,7 +96,7 @@ def idle_actors(
     if not sizes:
         return idle, block
     # Blocks hold clients by decreasing work. The overhead of a block's torch calls is about the cost of one more.
-    first_block_C = np.cumsum(_typical_work(clients, work_N)) + 1
+    first_block_C = np.cumsum(_typical_relative_work(clients, work_N)) + 1
     evenly = lambda size: -(-number_of_blocks(clients, size) // actors) * (size + 1)
     busiest = lambda size: max(evenly(size), first_block_C[size - 1])
     best = min(sizes, key=lambda size: (busiest(size), -size))
@@ -104,7 +104,7 @@ def idle_actors(
     return idle, best if idle or is_uneven else block
 
 
-def _typical_work(clients: int, work_N: np.ndarray | None) -> np.ndarray:
+def _typical_relative_work(clients: int, work_N: np.ndarray | None) -> np.ndarray:
     """Return the work of each client of a typical cohort relative to the mean, in decreasing order, [C]."""
     if work_N is None:
         return np.ones(clients)
@@ -112,7 +112,7 @@ def _typical_work(clients: int, work_N: np.ndarray | None) -> np.ndarray:
     return work_C / work_C.mean()
 
 
-def without_work(
+def idle_actor_advice(
     clients: int,
     block: int,
     device: str,
@@ -134,7 +134,9 @@ def without_work(
     """
     if not actors:
         return ""
-    idle, better = idle_actors(clients, block, actors, shares_of(device, actors, given), work_N)
+    idle, better = idle_actors_and_best_block(
+        clients, block, actors, count_work_shares(device, actors, given), work_N
+    )
     change = "leave out execution.block" if device == "cuda" else f"set execution.block={better}"
     sentences = []
     if idle:
@@ -153,7 +155,7 @@ def without_work(
         sentences.append(
             f"The largest clients share a block, for which the other actors wait. To spread them, {change}."
         )
-    largest = _typical_work(clients, work_N)[0]
+    largest = _typical_relative_work(clients, work_N)[0]
     enough = math.ceil(clients / largest)
     if UNEVEN * enough <= actors:
         sentences.append(

@@ -18,21 +18,21 @@ GATHERED = 1 << 16
 """Numbers in the inputs that are gathered at once, which should stay in the cache until they are used."""
 
 
-def client_by_client(batches: Batches) -> Iterator[tuple[Tensor, Tensor, Tensor | None]]:
+def iter_batches_by_client(batches: Batches) -> Iterator[tuple[Tensor, Tensor, Tensor | None]]:
     """Yield inputs, targets and key of each client's steps: what ``Batches.at`` has for it, without padding.
 
-    A step of several batches has the examples of all; ``accumulation.batches_of`` divides them.
+    A step of several batches has the examples of all; ``accumulation.iter_client_microbatches`` divides them.
 
     A step's examples may be overwritten once the next step is requested.
     """
     augment = batches.augment
-    for (x_B, y_B), key in zip(_examples(batches), _keys(batches), strict=False):
+    for (x_B, y_B), key in zip(_iter_step_examples(batches), _step_random_keys(batches), strict=False):
         if augment and key is not None:
             x_B = augment(x_B[None], streams.key(key[None], "augment"))[0]
         yield x_B, y_B, key
 
 
-def _keys(batches: Batches) -> Iterable[Tensor | None]:
+def _step_random_keys(batches: Batches) -> Iterable[Tensor | None]:
     """Return the key of each client's steps; None for each if nothing draws from them."""
     steps_C = batches.steps_C
     if not (batches.augment or (batches.keys and batches.draws)):
@@ -44,16 +44,18 @@ def _keys(batches: Batches) -> Iterable[Tensor | None]:
     return _flatten_steps(key_CK, steps_C).unbind()
 
 
-def _examples(batches: Batches) -> Iterator[tuple[Tensor, Tensor]]:
+def _iter_step_examples(batches: Batches) -> Iterator[tuple[Tensor, Tensor]]:
     """Yield each step's examples. Several steps are gathered at once, and a client's full batch only once."""
-    gatherings, steps_C = _gatherings(batches), iter(batches.steps_C)
+    gatherings, steps_C = _group_indices_for_gather(batches), iter(batches.steps_C)
     for number, (index_n, sizes) in enumerate(gatherings):
-        x_n, y_n = batches.examples.take(index_n, then=functools.partial(_next_examples, batches, number + 1))
+        x_n, y_n = batches.examples.take(
+            index_n, then=functools.partial(_upcoming_example_indices, batches, number + 1)
+        )
         for step in zip(x_n.split_with_sizes(sizes), y_n.split_with_sizes(sizes), strict=True):
             yield from [step] * (next(steps_C) if batches.full else 1)
 
 
-def _gatherings(batches: Batches) -> list[tuple[Tensor, list[int]]]:
+def _group_indices_for_gather(batches: Batches) -> list[tuple[Tensor, list[int]]]:
     """Return the positions of the examples that are gathered at once, and the sizes of the batches among them."""
     number_C = np.minimum(batches.steps_C, 1) if batches.full else batches.steps_C
     index_SB = _flatten_steps(batches.index_KCB.transpose(0, 1), number_C)
@@ -75,8 +77,8 @@ def _flatten_steps(values_CK: Tensor, steps_C: np.ndarray) -> Tensor:
     return torch.cat([values_K[:steps] for values_K, steps in zip(values_CK, steps_C, strict=True)])
 
 
-def _next_examples(batches: Batches | None, first: int) -> Iterator[Tensor]:
+def _upcoming_example_indices(batches: Batches | None, first: int) -> Iterator[Tensor]:
     """Yield the examples that will be requested next, also in later blocks, so that they can be read ahead."""
     while batches is not None:
-        yield from (index_n for index_n, _ in _gatherings(batches)[first:])
+        yield from (index_n for index_n, _ in _group_indices_for_gather(batches)[first:])
         batches, first = batches.next(), 0

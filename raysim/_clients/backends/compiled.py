@@ -66,7 +66,7 @@ class Compiled(Stacked):
         if (
             device == "cuda" and torch.cuda.is_available()
         ):  # otherwise this is checked on the machines with GPUs
-            return lacks_triton()
+            return missing_triton_message()
         return ""
 
     def eager_backend(self) -> Backend:
@@ -77,7 +77,7 @@ class Compiled(Stacked):
         self, x_CP: Tensor, state: Rows, batches: Batches, step: LocalStep, start_P: Tensor | None
     ) -> Tensor:
         """Train in compiled chunks, or else step by step."""
-        if not self.is_fast(step, batches) or not self._compiles:
+        if not self.can_use_fast_path(step, batches) or not self._compiles:
             return super().train_steps(x_CP, state, batches, step, start_P)
         steps = batches.steps
         total_C = x_CP.new_zeros(len(x_CP))
@@ -85,19 +85,19 @@ class Compiled(Stacked):
             return total_C
         chunk = 1 if self.objective else max(n for n in range(1, UNROLL + 1) if steps % n == 0)
         run = self._function(step, chunk)
-        lrs = [_column(step.lr, x_CP)]
+        lrs = [_as_column_tensor(step.lr, x_CP)]
         trained_CP = x_CP[:, : x_CP.shape[1] - self.network.statistics]
         term = None if step.term is None else _term_tensors(step.term, trained_CP, step.optimizer.reads)
         for first in range(0, steps, chunk):
-            padded, active = self._chunk(x_CP, batches, range(first, first + chunk))
+            padded, active = self._padded_batches_for_steps(x_CP, batches, range(first, first + chunk))
             if step.factor_CKG is not None:
-                lrs = [_step_sizes(step, k, x_CP) for k in range(first, first + chunk)]
+                lrs = [_learning_rate_columns(step, k, x_CP) for k in range(first, first + chunk)]
             try:
                 # The compiler fuses plain attention; on GPUs, the fast kernels have no batching rule:
                 with sdpa_kernel(SDPBackend.MATH) if x_CP.is_cuda else contextlib.nullcontext():
                     x, new, loss_C = run(x_CP, state, padded, active, lrs, term)
             except RuntimeError as error:
-                if first > 0 or not _cannot_compile(error):
+                if first > 0 or not _is_compiler_error(error):
                     raise
                 reason = str(error).strip().splitlines()[0]
                 warnings.warn(
@@ -117,10 +117,12 @@ class Compiled(Stacked):
         """The compiled function for ``chunk`` steps."""
         key = (step.optimizer, step.clip_norm, chunk)
         if key not in self._compiled:
-            self._compiled[key] = torch.compile(functools.partial(_steps, self, *key[:2]), dynamic=False)
+            self._compiled[key] = torch.compile(
+                functools.partial(_run_step_chunk, self, *key[:2]), dynamic=False
+            )
         return self._compiled[key]
 
-    def _chunk(
+    def _padded_batches_for_steps(
         self, x_CP: Tensor, batches: Batches, steps: range
     ) -> tuple[list[tuple[Tensor | None, ...]], Tensor | None]:
         """The batches of some steps, padded to one shape, and a mask of the clients that train; None if all do."""
@@ -132,7 +134,7 @@ class Compiled(Stacked):
         return padded, torch.stack([(number_C < batches.active(k)).unsqueeze(1) for k in steps])
 
 
-def lacks_triton() -> str:
+def missing_triton_message() -> str:
     """Return a message if torch.compile lacks a requirement on a machine with a GPU; "" otherwise."""
     if importlib.util.find_spec("triton") is None:
         return "The package triton is not installed, which torch.compile needs on a GPU"
@@ -150,27 +152,27 @@ def has_compiler() -> bool:
     return True
 
 
-def _cannot_compile(error: RuntimeError) -> bool:
+def _is_compiler_error(error: RuntimeError) -> bool:
     """Return whether a compiler failed or is missing, which can only be detected on the machine that trains."""
     full = isinstance(getattr(error, "inner_exception", None), (MemoryError, torch.OutOfMemoryError))
     return isinstance(error, torch_internals.ShortenTraceback) and not full
 
 
-def _column(a: Coefficient, x_CP: Tensor) -> Tensor:
+def _as_column_tensor(a: Coefficient, x_CP: Tensor) -> Tensor:
     return a if isinstance(a, Tensor) else torch.full((1, 1), a, device=x_CP.device)
 
 
-def _step_sizes(step: LocalStep, k: int, x_CP: Tensor) -> Tensor | tuple[Tensor, ...]:
+def _learning_rate_columns(step: LocalStep, k: int, x_CP: Tensor) -> Tensor | tuple[Tensor, ...]:
     """The learning rate of step k, or one for each group of layers, as columns of a shape that never changes."""
     lr = step.at(k).lr
-    column = lambda a: _column(a, x_CP).expand(len(x_CP), 1).contiguous()
+    column = lambda a: _as_column_tensor(a, x_CP).expand(len(x_CP), 1).contiguous()
     return tuple(map(column, lr)) if isinstance(lr, tuple) else column(lr)
 
 
 def _term_tensors(term: Term, x_CP: Tensor, whole: bool) -> tuple[Any, ...]:
     """A term's fields as tensors; centres only if the term's constants are needed."""
-    centres = tuple((_column(s, x_CP), _rows(z, x_CP)) for s, z in term.centres) if whole else ()
-    return _column(term.scale, x_CP), _rows(term.linear, x_CP), centres
+    centres = tuple((_as_column_tensor(s, x_CP), _rows(z, x_CP)) for s, z in term.centres) if whole else ()
+    return _as_column_tensor(term.scale, x_CP), _rows(term.linear, x_CP), centres
 
 
 def _rows(linear: Tensor | None, x_CP: Tensor) -> Tensor:
@@ -184,7 +186,7 @@ def _pad_batch(batch: Batch, rows: int) -> tuple[Tensor | None, ...]:
     return parts if len(fill) == len(batch.y_CB) else tuple(None if t is None else t[fill] for t in parts)
 
 
-def _steps(
+def _run_step_chunk(
     backend: Stacked,
     optimizer: Optimizer,
     clip_norm: float | None,

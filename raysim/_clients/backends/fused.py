@@ -18,33 +18,39 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from raysim._clients.backends.backend import Backend, mean_loss
+from raysim._clients.backends.backend import Backend, mean_loss_report
 from raysim._clients.backends.fused_formulas import (
     PLAIN,
-    Formulas,
-    column,
-    factors,
-    has_formula,
-    linear_step,
-    moments,
-    numbers,
-    rows_of,
+    OptimizerFormulaArrays,
+    as_linear_sgd_step,
+    as_padded_numpy_rows,
+    formula_coefficients,
+    has_kernel_formula,
+    learning_rate_factors,
+    optimizer_moments,
+    per_client_column,
 )
-from raysim._clients.backends.gradient_accumulation import key_of
-from raysim._clients.backends.gradient_cache import KeptGradients
+from raysim._clients.backends.gradient_accumulation import microbatch_random_key
+from raysim._clients.backends.gradient_cache import GradientCache
 from raysim._clients.backends.inplace import InPlace
 from raysim._clients.backends.loop import Loop
-from raysim._clients.batches import Batches, ShardedSet
-from raysim._clients.datasets.examples_on_disk import gather_examples
+from raysim._clients.batches import Batches, ShardedTrainingSet
+from raysim._clients.datasets.examples_on_disk import iter_loaded_examples
 from raysim._clients.hardware import threads
 from raysim._clients.neural_network.batch import Batch
 from raysim._clients.neural_network.functional_call import NetworkFunction
-from raysim._clients.neural_network.linear_chain import chain_of
-from raysim._clients.neural_network.tracing.recording import NoStages, find_stages
+from raysim._clients.neural_network.linear_chain import chain_from_stages
+from raysim._clients.neural_network.tracing.recording import NoStages, trace_stage_graph
 from raysim._clients.neural_network.tracing.stages import Dropout, Embedding, Gather, Graph, TokenShift
 from raysim._clients.optimizer_formulas import Velocity
 from raysim._clients.regularisers import Term
-from raysim._clients.training.local_training import LocalStep, LocalTraining, Models, Trained, weighted_sum
+from raysim._clients.training.local_training import (
+    LocalStep,
+    LocalTraining,
+    LocalTrainingResult,
+    Models,
+    weighted_sum,
+)
 from raysim._clients.training.per_layer_optimizer import ByLayer
 from raysim._clients.training.per_row_hyperparameters import VARIED
 from raysim._core import streams
@@ -53,9 +59,9 @@ from raysim._core.optimizer import Objective, Rows
 from raysim._core.plugin import ConfigError
 
 if TYPE_CHECKING:
-    from raysim._clients.numba_kernels.distinct_examples import Steps
-    from raysim._clients.numba_kernels.factored_first_layer import FactoredLayer, LinearStep
-    from raysim._clients.numba_kernels.program import Program
+    from raysim._clients.numba_kernels.distinct_examples import ClientBatches
+    from raysim._clients.numba_kernels.factored_first_layer import FactoredLayer, SharedSgdStep
+    from raysim._clients.numba_kernels.program import CompiledNetwork
 
 PADDED = 1.1
 """The largest client's examples over the mean, from which the loops take the gradients of a block."""
@@ -64,7 +70,7 @@ _NO_STAGES = (
 )
 
 
-def stages_of(network: NetworkFunction, training: bool = True) -> Graph:
+def network_stage_graph(network: NetworkFunction, training: bool = True) -> Graph:
     """Return the stages in which this backend trains a network, or computes it outside training.
 
     Raises:
@@ -72,22 +78,22 @@ def stages_of(network: NetworkFunction, training: bool = True) -> Graph:
     """
     if type(network.loss) not in (CrossEntropy, SquaredError):
         raise NoStages(f"the loss is {name_of(network.loss)}, not CrossEntropy or SquaredError")
-    return find_stages(network, training)
+    return trace_stage_graph(network, training)
 
 
-def lacks(network: NetworkFunction) -> str:
+def unsupported_reason(network: NetworkFunction) -> str:
     """Return the reason why this backend cannot train a network, for a message; "" if it can."""
     try:
-        stages_of(network)
+        network_stage_graph(network)
     except NoStages as error:
         return str(error)
     return ""
 
 
-def _outside_training(network: NetworkFunction) -> Graph | None:
+def _eval_mode_stages(network: NetworkFunction) -> Graph | None:
     """Return the stages for losses and gradients on all data; None if they would need keys, or if there are none."""
     try:
-        graph = stages_of(network, training=False)
+        graph = network_stage_graph(network, training=False)
     except NoStages:
         return None
     return None if any(isinstance(stage, Dropout) for stage in graph.stages) else graph
@@ -108,44 +114,48 @@ class Fused(Backend):
     def __init__(self, network: NetworkFunction, objective: Objective | None = None) -> None:
         super().__init__(network, objective)
         try:
-            self._graph = stages_of(network)
+            self._graph = network_stage_graph(network)
         except NoStages as error:
             raise ConfigError(_NO_STAGES.format(error)) from None
         # torch's threads keep spinning after each operation and would slow down ours
         torch.set_num_threads(1)
         graph = self._graph
-        self._outside = graph if network.chain else _outside_training(network)
+        self._outside = graph if network.chain else _eval_mode_stages(network)
         alike = self._outside is not None and self._outside.nodes == graph.nodes and not graph.constants
-        chain = network.chain or (chain_of(graph.stages, network.loss) if alike else None)
+        chain = network.chain or (chain_from_stages(graph.stages, network.loss) if alike else None)
         self._other = InPlace(network, objective, chain) if chain else Loop(network, objective)
         self._single = not chain and not any(isinstance(stage, Embedding) for stage in graph.stages)
-        self._programs: dict[tuple[bool, frozenset[int]], Program] = {}
-        self._kept = KeptGradients()
+        self._programs: dict[tuple[bool, frozenset[int]], CompiledNetwork] = {}
+        self._kept = GradientCache()
 
     @classmethod
     def refusal(cls, network: NetworkFunction, device: str) -> str:
         """Refuse a GPU, and layers or losses for which there are no loops."""
         if device != "cpu":
             return "Execution.backend 'fused' runs on CPUs, and this experiment on a GPU. Use 'auto' instead."
-        reason = lacks(network)
+        reason = unsupported_reason(network)
         return reason and _NO_STAGES.format(reason)
 
-    def _program(self, training: bool, frozen: Sequence[slice] | None = None) -> Program | None:
+    def _compiled_program(
+        self, training: bool, frozen: Sequence[slice] | None = None
+    ) -> CompiledNetwork | None:
         """The compiled stages for a mode; None if the network does something outside training that they cannot."""
-        from raysim._clients.numba_kernels.program import Program
+        from raysim._clients.numba_kernels.program import CompiledNetwork
 
         graph = self._graph if training else self._outside
         held = frozenset(columns.start for columns in frozen or ())
         few = self.network.few
         if graph and few is not None and (training, held) not in self._programs:
-            self._programs[training, held] = Program(graph, few.shape[1:], self.network.statistics, held)
+            self._programs[training, held] = CompiledNetwork(
+                graph, few.shape[1:], self.network.statistics, held
+            )
         return self._programs.get((training, held))
 
     # ---- gradients -------------------------------------------------------------------------------------------
 
     def gradient(self, x_CP: Tensor, batch: Batch) -> tuple[Tensor, Tensor]:
         """Return loss and gradient, from the compiled loops where they take single gradients."""
-        return self._compiled_gradient(x_CP, batch, self.gradient_rows) or self._other.gradient(x_CP, batch)
+        return self._compiled_gradient(x_CP, batch, self.gradient_buffer) or self._other.gradient(x_CP, batch)
 
     def value(self, x_CP: Tensor, batch: Batch) -> Tensor:
         """Return the loss, computed the same way as in ``gradient``."""
@@ -165,7 +175,7 @@ class Fused(Backend):
         return (super() if self._single else self._other).total_gradient(x_P, batch, weight_C)
 
     def unpadded_gradient(
-        self, at: Tensor, examples: ShardedSet, ids_C: np.ndarray, weight_C: Tensor | None
+        self, at: Tensor, examples: ShardedTrainingSet, ids_C: np.ndarray, weight_C: Tensor | None
     ) -> Tensor | None:
         """See ``Backend``. For linear layers with little padding, torch's products are as fast."""
         if examples.shards.sharing:  # equal shares need no padding
@@ -174,8 +184,10 @@ class Fused(Backend):
             return kept_CP
         size_C1 = examples.shards.sizes_N[ids_C, None].astype(np.int64)
         pays = self._single or size_C1.max() >= PADDED * size_C1.mean()
-        program = self._program(training=False) if pays and self.network.facts.skips_padding else None
-        arrays = program and self._arrays(examples, program)
+        program = (
+            self._compiled_program(training=False) if pays and self.network.facts.skips_padding else None
+        )
+        arrays = program and self._training_set_arrays(examples, program)
         if program is None or arrays is None:
             return None
         place_B = np.arange(size_C1.max())
@@ -196,12 +208,14 @@ class Fused(Backend):
         self, x_CP: Tensor, batch: Batch, memory: Callable[[Tensor], Tensor]
     ) -> tuple[Tensor, Tensor] | None:
         """Compute loss and gradient; None if the loops cannot take the batch."""
-        program = self._program(batch.key_C is not None) if self._single and batch.y_CB.numel() else None
+        program = (
+            self._compiled_program(batch.key_C is not None) if self._single and batch.y_CB.numel() else None
+        )
         if program is None:
             return None
         C, B = batch.y_CB.shape[:2]
         arrays = self._laid_out(batch.x_CB.flatten(0, 1), batch.y_CB.flatten(0, 1), program)
-        size_C1 = _real_examples(batch)
+        size_C1 = _unpadded_example_counts(batch)
         if arrays is None or size_C1 is None:
             return None
         grad_CP = memory(x_CP)
@@ -214,11 +228,11 @@ class Fused(Backend):
     # ---- local training --------------------------------------------------------------------------------------
 
     @torch.no_grad()
-    def train(self, training: LocalTraining) -> Trained:
+    def train(self, training: LocalTraining) -> LocalTrainingResult:
         """Train the clients one after another, each through all of its steps."""
         if not self._supports(training.batches, training.step):
             return (super() if self._single else self._other).train(training)
-        if summed := self._summed_steps(training) or self._factored_steps(training):
+        if summed := self._try_summed_sgd_step(training) or self._try_factored_training(training):
             return summed
         if not training.change:
             return super().train(training)
@@ -228,8 +242,10 @@ class Fused(Backend):
         if state is None:
             numbers_differ = isinstance(step.lr, Tensor) or getattr(step.optimizer, VARIED, ())
             state = step.optimizer.init(x_CP if numbers_differ else x_CP[:1])
-        total_C = self._run(x_CP, _starts(training), state, training.batches, step)
-        return training.build_result(mean_loss(total_C, training.batches))
+        total_C = self._run_training_kernels(
+            x_CP, _start_row_addresses(training), state, training.batches, step
+        )
+        return training.build_result(mean_loss_report(total_C, training.batches))
 
     def train_steps(
         self, x_CP: Tensor, state: Rows, batches: Batches, step: LocalStep, start_P: Tensor | None
@@ -237,63 +253,65 @@ class Fused(Backend):
         """Run all steps of each client in its row, in place."""
         if not self._supports(batches, step):
             return super().train_steps(x_CP, state, batches, step, start_P)
-        return self._run(x_CP, None, state, batches, step)
+        return self._run_training_kernels(x_CP, None, state, batches, step)
 
-    def _summed_steps(self, training: LocalTraining) -> Trained | None:
-        """As ``InPlace.summed_steps``. Torch takes a call for each model, so the loops take several models."""
+    def _try_summed_sgd_step(self, training: LocalTraining) -> LocalTrainingResult | None:
+        """As ``InPlace.try_summed_sgd_step``. Torch takes a call for each model, so the loops take several models."""
         start = training.start
         batches = training.batches
         other = self._other
         if not isinstance(other, InPlace) or training.step.frozen:
             return None
         if not isinstance(start, Models) or (start.model_C == start.model_C[0]).all():
-            return other.summed_steps(training)
-        alpha = other.single_step(training)
+            return other.try_summed_sgd_step(training)
+        alpha = other.single_sgd_step_scale(training)
         if alpha is None or training.weight_C is None:
             return None
-        from raysim._clients.numba_kernels.training import TOGETHER, sum_gradients
+        from raysim._clients.numba_kernels.training import TOGETHER, sum_client_gradients
 
-        program = self._program(batches.keys)
+        program = self._compiled_program(batches.keys)
         assert program is not None  # see ``_supports``
         C, P = training.x_CP.shape
         size_C = np.ascontiguousarray(_sizes(batches)[0][:, 0])
         total_P = training.x_CP.new_zeros(P).numpy()  # torch aligns it
         loss_C = np.empty(C, np.float32)
-        starts = _starts(training)
+        starts = _start_row_addresses(training)
         given = starts.address_C, np.float32(alpha) * training.weight_C.numpy(), total_P, loss_C
         for clients, arrays, index_KCB in self._example_arrays(batches, program):
-            network = program.with_memory(max(TOGETHER, index_KCB.shape[2]))
-            sum_gradients(network, tuple(arrays), (index_KCB[0], size_C), *given, clients)
-        return Trained({"train_loss": torch.from_numpy(loss_C)}, torch.from_numpy(total_P))
+            network = program.allocate_for_thread(max(TOGETHER, index_KCB.shape[2]))
+            sum_client_gradients(network, tuple(arrays), (index_KCB[0], size_C), *given, clients)
+        return LocalTrainingResult({"train_loss": torch.from_numpy(loss_C)}, torch.from_numpy(total_P))
 
     def factors(self, batches: Batches, step: LocalStep) -> bool:
         """See ``Backend``."""
-        return self._supports(batches, step) and self._plan_factors(batches, step) is not None
+        return self._supports(batches, step) and self._plan_factored_first_layer(batches, step) is not None
 
-    def _plan_factors(
+    def _plan_factored_first_layer(
         self, batches: Batches, step: LocalStep
-    ) -> tuple[FactoredLayer, Steps, LinearStep] | None:
+    ) -> tuple[FactoredLayer, ClientBatches, SharedSgdStep] | None:
         """Return the first layer and the training as it takes it, if it can be factored and that pays."""
-        from raysim._clients.numba_kernels.distinct_examples import Steps
+        from raysim._clients.numba_kernels.distinct_examples import ClientBatches
 
         if self._first_layer is None or not self.features(step, batches) <= {"term", "factor_CKG"}:
             return None
-        linear = linear_step(step)
+        linear = as_linear_sgd_step(step)
         if linear is None:
             return None
         size_CK, steps_C = _sizes(batches)
         index_KCB = batches.index_KCB.contiguous().numpy()
-        steps = Steps(index_KCB, np.ascontiguousarray(size_CK), steps_C, batches.reachable_C, batches.trials)
-        return (self._first_layer, steps, linear) if self._first_layer.pays(steps) else None
+        steps = ClientBatches(
+            index_KCB, np.ascontiguousarray(size_CK), steps_C, batches.sampling_pool_size_C, batches.trials
+        )
+        return (self._first_layer, steps, linear) if self._first_layer.is_worth_factoring(steps) else None
 
     @cached_property
     def _first_layer(self) -> FactoredLayer | None:
-        from raysim._clients.numba_kernels.factored_first_layer import FactoredLayer, can_factor
+        from raysim._clients.numba_kernels.factored_first_layer import FactoredLayer, can_factor_first_layer
 
         is_allowed = self.network.facts.may_factor and not self.network.statistics
-        return FactoredLayer(self._graph) if is_allowed and can_factor(self._graph) else None
+        return FactoredLayer(self._graph) if is_allowed and can_factor_first_layer(self._graph) else None
 
-    def _factored_steps(self, training: LocalTraining) -> Trained | None:
+    def _try_factored_training(self, training: LocalTraining) -> LocalTrainingResult | None:
         """Return the weighted sum of updates from a common start by ``factored_first_layer.py``, or None."""
         batches = training.batches
         start = training.start
@@ -305,11 +323,11 @@ class Fused(Backend):
         if not isinstance(start, Tensor) or start.shape != (self.network.P,) or start.dtype != torch.float32:
             return None
         start_P = start.detach().contiguous()
-        found = self._plan_factors(batches, training.step)
+        found = self._plan_factored_first_layer(batches, training.step)
         if found is None or not _is_proximal(training.step.term, start_P):
             return None
         layer, steps, step = found
-        program = self._program(batches.keys)
+        program = self._compiled_program(batches.keys)
         assert program is not None  # see ``_supports``
         if not layer.examples.holds(batches.examples, steps):
             while batches.postponed:  # these jobs need the examples that are there
@@ -323,23 +341,25 @@ class Fused(Backend):
             job()
         else:
             batches.postponed.append(job)
-        return Trained({"train_loss": loss_C}, total_P)
+        return LocalTrainingResult({"train_loss": loss_C}, total_P)
 
     def release(self) -> None:
         """Free the memory for gradients, and the copied examples."""
         super().release()
-        self._kept = KeptGradients()
+        self._kept = GradientCache()
         if layer := vars(self).get("_first_layer"):
             layer.release()
 
     def _supports(self, batches: Batches, step: LocalStep) -> bool:
         """Return whether the compiled loops can take these steps on these examples."""
-        known = self.is_fast(step, batches)
-        known = known and has_formula(step.optimizer, lr_changes=step.factor_CKG is not None)
-        program = self._program(batches.keys) if known else None
-        return program is not None and self._arrays(batches.examples, program) is not None
+        known = self.can_use_fast_path(step, batches)
+        known = known and has_kernel_formula(step.optimizer, lr_changes=step.factor_CKG is not None)
+        program = self._compiled_program(batches.keys) if known else None
+        return program is not None and self._training_set_arrays(batches.examples, program) is not None
 
-    def _arrays(self, examples: ShardedSet, program: Program) -> _Arrays | None:
+    def _training_set_arrays(
+        self, examples: ShardedTrainingSet, program: CompiledNetwork
+    ) -> _ExampleArrays | None:
         """The training set in the loops' layout, made once; None if its types or shapes do not fit them."""
         if getattr(self, "_read", (None,))[0] is not examples:
             x = examples.x
@@ -351,7 +371,7 @@ class Fused(Backend):
             self._read = examples, self._laid_out(x, y, program)
         return self._read[1]
 
-    def _laid_out(self, x: Tensor, y: Tensor, program: Program) -> _Arrays | None:
+    def _laid_out(self, x: Tensor, y: Tensor, program: CompiledNetwork) -> _ExampleArrays | None:
         few = self.network.few
         outputs = program.outputs
         if x.dtype != torch.float32 or not x.is_cpu or few is None or x.shape[1:] != few.shape[1:]:
@@ -359,15 +379,17 @@ class Fused(Backend):
         x_NI = x.detach().reshape(len(x), -1).contiguous().numpy()
         if isinstance(self.network.loss, CrossEntropy):
             fits = y.dim() == 1 and y.dtype == torch.int64 and 0 <= int(y.min()) <= int(y.max()) < outputs
-            return _Arrays(x_NI, y.contiguous().numpy(), np.empty((0, 0), np.float32)) if fits else None
+            return (
+                _ExampleArrays(x_NI, y.contiguous().numpy(), np.empty((0, 0), np.float32)) if fits else None
+            )
         y_NO = y.reshape(len(y), -1)
         fits = y.dtype == torch.float32 and y_NO.shape[1] == outputs
-        return _Arrays(x_NI, np.empty(0, np.int64), y_NO.contiguous().numpy()) if fits else None
+        return _ExampleArrays(x_NI, np.empty(0, np.int64), y_NO.contiguous().numpy()) if fits else None
 
-    def _run(
+    def _run_training_kernels(
         self,
         x_CP: Tensor,
-        starts: _Starts | None,
+        starts: _StartRowAddresses | None,
         state: Rows,
         batches: Batches,
         step: LocalStep,
@@ -378,14 +400,14 @@ class Fused(Backend):
         """
         torch.autograd.graph.increment_version([x_CP, *state.values()])  # torch does not see the loops write
         C, P = x_CP.shape
-        program = self._program(batches.keys, step.frozen)
+        program = self._compiled_program(batches.keys, step.frozen)
         T = P - self.network.statistics
         assert program is not None  # see ``_supports``
         term = step.term or Term()
         pull = step.pull
         loss_C = np.zeros(C, np.float32)
         size_CK, steps_C = _sizes(batches)
-        formulas = Formulas(step, state, C, T, P)
+        formulas = OptimizerFormulaArrays(step, state, C, T, P)
         at_once = min(batches.at_once or batches.width, batches.width)
         batches_per_step = math.ceil(batches.width / at_once)
         scale = formulas.decay + term.scale
@@ -394,10 +416,17 @@ class Fused(Backend):
             scale = term.scale
             whole_gradient = (float(step.clip_norm or 0), batches_per_step, *formulas.runs())
         arguments = (
-            (rows_of(x_CP), starts.address_C if starts else np.empty(0, np.int64), *formulas.moments),
+            (
+                as_padded_numpy_rows(x_CP),
+                starts.address_C if starts else np.empty(0, np.int64),
+                *formulas.moments,
+            ),
             formulas.numbers,
-            (column(scale, C), _shared_rows(term.linear, T)),
-            (column(pull.strength if pull else 0, C), _shared_rows(pull and pull.towards, P)),
+            (per_client_column(scale, C), _as_read_rows_array(term.linear, T)),
+            (
+                per_client_column(pull.strength if pull else 0, C),
+                _as_read_rows_array(pull and pull.towards, P),
+            ),
             loss_C,
             whole_gradient,
         )
@@ -409,15 +438,15 @@ class Fused(Backend):
         return torch.from_numpy(loss_C)
 
     def _example_arrays(
-        self, batches: Batches, program: Program
-    ) -> Iterator[tuple[tuple[int, int], _Arrays, np.ndarray]]:
+        self, batches: Batches, program: CompiledNetwork
+    ) -> Iterator[tuple[tuple[int, int], _ExampleArrays, np.ndarray]]:
         """Ranges of clients, arrays that hold their examples, and the examples of each step, [K, C, B]."""
-        arrays = self._arrays(batches.examples, program)
+        arrays = self._training_set_arrays(batches.examples, program)
         assert arrays is not None
         if batches.examples.in_memory:
             yield (0, len(batches.steps_C)), arrays, batches.index_KCB.contiguous().numpy()
             return
-        for clients, x, y, index_KCB in gather_examples(batches):
+        for clients, x, y, index_KCB in iter_loaded_examples(batches):
             arrays = self._laid_out(x, y, program)
             if arrays is None:
                 raise ValueError(
@@ -426,14 +455,14 @@ class Fused(Backend):
             yield clients, arrays, index_KCB
 
 
-class _Starts(NamedTuple):
+class _StartRowAddresses(NamedTuple):
     """The address of the row that each client starts from, [C], and the tensors that must outlive its use."""
 
     address_C: np.ndarray
     memory: object
 
     @classmethod
-    def of(cls, rows: Tensor | Sequence[Tensor], row_C: np.ndarray, P: int) -> _Starts:
+    def of(cls, rows: Tensor | Sequence[Tensor], row_C: np.ndarray, P: int) -> _StartRowAddresses:
         """Locate each client's row, in one tensor or in a tensor for each row."""
         if isinstance(rows, Tensor):
             rows = rows.reshape(-1, P).contiguous()
@@ -448,20 +477,20 @@ class _Starts(NamedTuple):
         return cls(address_V[row_C], rows)
 
 
-def _starts(training: LocalTraining) -> _Starts:
+def _start_row_addresses(training: LocalTraining) -> _StartRowAddresses:
     start = training.start
     C, P = training.x_CP.shape
     if isinstance(start, Models):
-        return _Starts.of(start.table.rows, start.model_C, P)
-    return _Starts.of(start, np.arange(C) % (start.numel() // P), P)
+        return _StartRowAddresses.of(start.table.rows, start.model_C, P)
+    return _StartRowAddresses.of(start, np.arange(C) % (start.numel() // P), P)
 
 
-def _shared_rows(t: Tensor | None, P: int) -> np.ndarray:
+def _as_read_rows_array(t: Tensor | None, P: int) -> np.ndarray:
     """Rows to read: one for each client, or a few that clients use in turn; no rows for None."""
     return np.empty((0, P), np.float32) if t is None else t.reshape(-1, P).contiguous().numpy()
 
 
-class _Arrays(NamedTuple):
+class _ExampleArrays(NamedTuple):
     """Inputs [N, I], and either labels [N] or targets [N, O]; the other is empty."""
 
     x_NI: np.ndarray
@@ -489,19 +518,21 @@ def _tokens_as_floats(x: Tensor, graph: Graph) -> Tensor:
 def _step_keys(batches: Batches, A: int) -> Tensor:
     """The key of each client's batches, [C, K A], for steps of A batches."""
     key_CK = streams.key(batches.key_C[:, None], "step", torch.arange(batches.steps))
-    return torch.stack([key_of(key_CK, number) for number in range(A)], 2).flatten(1)
+    return torch.stack([microbatch_random_key(key_CK, number) for number in range(A)], 2).flatten(1)
 
 
-def _train(program: Program, examples: int, given: Sequence[Any], clients: tuple[int, int]) -> None:
+def _train(program: CompiledNetwork, examples: int, given: Sequence[Any], clients: tuple[int, int]) -> None:
     """Train a range of clients on batches of at most this many examples. Each thread takes the next client."""
     from raysim._clients.numba_kernels.training import train
 
-    threads.share_items(clients, lambda left: train(program.with_memory(examples), *given, left))
+    threads.split_among_threads(
+        clients, lambda left: train(program.allocate_for_thread(examples), *given, left)
+    )
 
 
 def _write_gradients(
-    program: Program,
-    arrays: _Arrays,
+    program: CompiledNetwork,
+    arrays: _ExampleArrays,
     batch: tuple[np.ndarray, np.ndarray, Tensor | None],
     at: Tensor,
     grad_CP: Tensor,
@@ -518,15 +549,15 @@ def _write_gradients(
     index_CB, size_C1, key_C = batch
     C, P = grad_CP.shape
     loss_C = np.zeros(C, np.float32)
-    starts = _Starts.of(at.detach(), np.arange(C) % (at.numel() // P), P)
+    starts = _StartRowAddresses.of(at.detach(), np.arange(C) % (at.numel() // P), P)
     key_CKD = program.keys(key_C if key_C is None else key_C[:, None])
     given = (
         tuple(arrays),
         (index_CB[None], size_C1, np.ones(C, np.int64), key_CKD),
-        (rows_of(grad_CP), starts.address_C, *moments(PLAIN, {}, C, P)),
-        (*numbers(Velocity(), -1.0, {}, C), factors(None)),
-        (column(0.0, C), _shared_rows(None, P)),
-        (column(0.0, C), _shared_rows(None, P)),
+        (as_padded_numpy_rows(grad_CP), starts.address_C, *optimizer_moments(PLAIN, {}, C, P)),
+        (*formula_coefficients(Velocity(), -1.0, {}, C), learning_rate_factors(None)),
+        (per_client_column(0.0, C), _as_read_rows_array(None, P)),
+        (per_client_column(0.0, C), _as_read_rows_array(None, P)),
         loss_C,
         None,
     )
@@ -534,7 +565,7 @@ def _write_gradients(
     return loss_C
 
 
-def _real_examples(batch: Batch) -> np.ndarray | None:
+def _unpadded_example_counts(batch: Batch) -> np.ndarray | None:
     """Examples of each client before the padding, [C, 1]; None unless their weights are those of a plain mean."""
     C, B = batch.y_CB.shape[:2]
     weight_CB = batch.weight_CB

@@ -10,13 +10,13 @@ from collections.abc import Sequence
 
 import torch
 
-from raysim._clients.backends.fused import stages_of
-from raysim._clients.backends.fused_formulas import has_formula
+from raysim._clients.backends.fused import network_stage_graph
+from raysim._clients.backends.fused_formulas import has_kernel_formula
 from raysim._clients.neural_network.functional_call import NetworkFunction
 from raysim._clients.neural_network.tracing.recording import NoStages
 from raysim._clients.neural_network.tracing.stages import FROZEN, Convolution, LinearStage, Stage
 from raysim._core.local_training import Local
-from raysim._core.plugin import counts_steps
+from raysim._core.plugin import is_per_step_schedule
 
 COMPILED_FROM = 1.5e9
 """Operations in a round, about 30 ms, above which loading compiled loops pays off.
@@ -38,7 +38,7 @@ REORDERING, CACHED, LOADING = 600, 1 << 16, 80
 """Operations to reorder a filter's weight in a step; weights that stay in the cache; to load others for an example."""
 
 
-def against_fused(network: NetworkFunction, local: Local, batch: float) -> str:
+def reason_to_avoid_fused(network: NetworkFunction, local: Local, batch: float) -> str:
     """Return why another backend is to train a network on a CPU in rounds of any length; "" if there is none.
 
     Args:
@@ -47,15 +47,17 @@ def against_fused(network: NetworkFunction, local: Local, batch: float) -> str:
         batch: examples in a usual batch.
     """
     try:
-        stages = stages_of(network).stages
+        stages = network_stage_graph(network).stages
     except NoStages as error:
         return str(error)
     optimizers = [local.optimizer, *filter(None, (entry.optimizer for entry in local.layers))]
-    lr_changes = counts_steps(local.optimizer.lr) or bool(local.layers)
-    if part := local.objective or next((o for o in optimizers if not has_formula(o, lr_changes)), None):
+    lr_changes = is_per_step_schedule(local.optimizer.lr) or bool(local.layers)
+    if part := local.objective or next(
+        (o for o in optimizers if not has_kernel_formula(o, lr_changes)), None
+    ):
         return f"the compiled loops have no formula for {type(part).__name__}"
     moments = sum(rows.shape[1] > 1 for rows in local.optimizer.init(torch.zeros(1, 2)).values())
-    if _time_saved(stages, batch, moments) <= 0:
+    if _estimate_saving_per_step(stages, batch, moments) <= 0:
         return f"torch's kernels are as fast for layers this large, on batches of {batch:,.0f}"
     return ""
 
@@ -71,17 +73,19 @@ def suits_fused(network: NetworkFunction, local: Local, batch: float, passes: fl
         otherwise: the backend that would train it.
     """
     if otherwise == "inplace":  # which has no steps through torch's layers
-        return 6 * network.P * passes >= COMPILED_FROM and not against_fused(network, local, batch)
-    if against_fused(network, local, batch):
+        return 6 * network.P * passes >= COMPILED_FROM and not reason_to_avoid_fused(network, local, batch)
+    if reason_to_avoid_fused(network, local, batch):
         return False
     products = sum(
-        stage.products for stage in stages_of(network).stages if isinstance(stage, (LinearStage, Convolution))
+        stage.products
+        for stage in network_stage_graph(network).stages
+        if isinstance(stage, (LinearStage, Convolution))
     )
     work = passes * (6 * products + STEP / max(batch, 1))
     return work >= (FROM_THE_LOOP if otherwise == "loop" or network.P > TINY else COMPILED_FROM)
 
 
-def _time_saved(stages: Sequence[Stage], batch: float, moments: int) -> float:
+def _estimate_saving_per_step(stages: Sequence[Stage], batch: float, moments: int) -> float:
     """Return the time, in operations, that ``fused`` saves in a client's step; below zero if torch is faster."""
     saved = STEP * max(1, len(stages) / STAGES)
     for stage in stages:

@@ -12,22 +12,22 @@ MEMORY, BLOCKS = 1 << 27, 64
 """Bytes and blocks that are kept at most. Other gradients are computed again, with the same bits."""
 
 
-class _Block(NamedTuple):
+class _CachedBlockGradients(NamedTuple):
     examples: object
     ids_C: np.ndarray
     at: Tensor
     grad_CP: Tensor
 
 
-class KeptGradients:
+class GradientCache:
     """The gradients of the latest blocks, by their training set, their clients and their point."""
 
     def __init__(self) -> None:
-        self._blocks: list[_Block] = []
+        self._blocks: list[_CachedBlockGradients] = []
 
     def keep(self, examples: object, ids_C: np.ndarray, at: Tensor, grad_CP: Tensor) -> None:
         """Keep rows to which nothing else refers, in place of the oldest ones."""
-        self._blocks.append(_Block(examples, ids_C.copy(), at.clone(), grad_CP))
+        self._blocks.append(_CachedBlockGradients(examples, ids_C.copy(), at.clone(), grad_CP))
         while (
             len(self._blocks) > BLOCKS
             or sum(block.grad_CP.nbytes + block.at.nbytes for block in self._blocks) > MEMORY

@@ -15,15 +15,15 @@ import torch
 from torch import Tensor, nn
 
 from raysim._clients.backends import Backend, Loop
-from raysim._clients.batches import ShardedSet
-from raysim._clients.datasets.examples_on_disk import examples_of
-from raysim._clients.hardware.out_of_memory_retry import out_of_memory
+from raysim._clients.batches import ShardedTrainingSet
+from raysim._clients.datasets.examples_on_disk import load_training_set
+from raysim._clients.hardware.out_of_memory_retry import is_out_of_memory
 from raysim._clients.neural_network.batch import Batch
-from raysim._clients.neural_network.checks.errors import failing_layer
-from raysim._clients.neural_network.functional_call import FEW, NetworkFunction, trial_parameters
+from raysim._clients.neural_network.checks.errors import find_failing_layer
+from raysim._clients.neural_network.functional_call import FEW, NetworkFunction, perturbed_parameters
 from raysim._clients.neural_network.tensors import as_tensor
 from raysim._clients.round_plan import Shards
-from raysim._clients.user_training.plain_network import function_of
+from raysim._clients.user_training.plain_network import make_network_function
 from raysim._core import streams
 from raysim._core.gpu_arithmetic import Arithmetic, gpu_arithmetic
 from raysim._core.interfaces import Dataset
@@ -35,14 +35,14 @@ LOSS, GRADIENT = 1e-3, 1e-2
 PIECE = 1 << 20  # numbers of a gradient that are kept for the comparison; see ``_count_sketch``
 
 
-class Obstacle(NamedTuple):
+class VectorisationObstacle(NamedTuple):
     """Why a network cannot train as a stack, and whether that is for lack of a batching rule on this device."""
 
     text: str
     lacks_rule: bool = False
 
 
-def failure_on(
+def device_failure_reason(
     device: str, module: nn.Module, network: NetworkFunction, dataset: Dataset, shards: Shards
 ) -> str:
     """Return the reason why a device cannot compute a network's gradient; "" if it can.
@@ -58,18 +58,20 @@ def failure_on(
     """
     few = as_tensor(dataset.x_train[:FEW])
     try:
-        moved_network = function_of(module, dataset.loss, device, network.facts, few)
+        moved_network = make_network_function(module, dataset.loss, device, network.facts, few)
         if network.facts.uncalled:  # the user's functions do, and find their device
             return ""
-        examples = examples_of(dataset, shards, moved_network.device, streamed=True)
-        x_2P, batch = _two_clients(moved_network, examples)
+        examples = load_training_set(dataset, shards, moved_network.device, streamed=True)
+        x_2P, batch = _make_two_client_probe(moved_network, examples)
         Loop(moved_network).gradient(x_2P, batch)[1].cpu()
     except Exception as error:
-        return _reason(error).text
+        return _obstacle_from_error(error).text
     return ""
 
 
-def can_stack(network: NetworkFunction, examples: ShardedSet, backend: Backend, target: str = "") -> bool:
+def can_stack(
+    network: NetworkFunction, examples: ShardedTrainingSet, backend: Backend, target: str = ""
+) -> bool:
     """Return whether a network can train in a backend that takes all clients at once; warn if it cannot.
 
     Devices have kernels of their own, and some lack a batching rule. So the device that trains makes the final
@@ -91,9 +93,9 @@ def can_stack(network: NetworkFunction, examples: ShardedSet, backend: Backend, 
                 network.autocast = False
                 reason = disagreement(network, examples, backend)
     except Exception as error:
-        if not out_of_memory(error):  # a single client, which needs less, may still fit
+        if not is_out_of_memory(error):  # a single client, which needs less, may still fit
             raise
-        reason = _reason(error)
+        reason = _obstacle_from_error(error)
     finally:
         network.target, network.autocast = here, autocast
     if reason is None or (target not in ("", here) and reason.lacks_rule):
@@ -106,16 +108,18 @@ def can_stack(network: NetworkFunction, examples: ShardedSet, backend: Backend, 
     return False
 
 
-def disagreement(network: NetworkFunction, examples: ShardedSet, backend: Backend) -> Obstacle | None:
+def disagreement(
+    network: NetworkFunction, examples: ShardedTrainingSet, backend: Backend
+) -> VectorisationObstacle | None:
     """Return the reason why a network cannot train as a stack, for a warning; None if it can.
 
     With autocast, gradients are not compared with those of single clients.
     """
     if network.hooked:  # a trial may not show it: a hook that clips does nothing to most gradients
-        return Obstacle(f"its parameter '{network.hooked[0]}' has a hook on its gradient")
-    x_CP, batch = _two_clients(network, examples)
-    alone = None if network.autocast else _Alone.of(network, x_CP, batch)
-    stack = functools.partial(_in_order, backend, x_CP, batch)
+        return VectorisationObstacle(f"its parameter '{network.hooked[0]}' has a hook on its gradient")
+    x_CP, batch = _make_two_client_probe(network, examples)
+    alone = None if network.autocast else _SingleClientReference.of(network, x_CP, batch)
+    stack = functools.partial(_gradients_in_client_order, backend, x_CP, batch)
     off = lambda order, got: alone and alone.distances(order, got)
     with warnings.catch_warnings(record=True) as caught:
         warnings.simplefilter("always")
@@ -125,58 +129,64 @@ def disagreement(network: NetworkFunction, examples: ShardedSet, backend: Backen
         except ConfigError:
             raise
         except Exception as error:  # the network passed its checks, so the stack caused this error
-            reason = _reason(error)
-            return Obstacle(reason.text + _where(network, lambda: stack(ORDERS[0])), reason.lacks_rule)
+            reason = _obstacle_from_error(error)
+            return VectorisationObstacle(
+                reason.text + _describe_failing_layer(network, lambda: stack(ORDERS[0])), reason.lacks_rule
+            )
     slow = [re.search(r"aten::\w+", str(w.message)) for w in caught if "performance drop" in str(w.message)]
     if slow:  # vmap falls back to a loop that is slower than ours
         operation = slow[0][0] if slow[0] else "one of its operations"
-        return _missing_rule(operation + _where(network, lambda: stack(ORDERS[0])))
+        return _no_batching_rule_obstacle(
+            operation + _describe_failing_layer(network, lambda: stack(ORDERS[0]))
+        )
     if alone is None or all(map(alone.is_close, ORDERS, together)):
         return None
     # Normalisation by a few examples, and ReLUs that switch, amplify rounding until gradients differ by half.
-    noise = alone.distances(ORDERS[0], Loop(network).gradient(x_CP * _nudge(x_CP), batch))
+    noise = alone.distances(ORDERS[0], Loop(network).gradient(x_CP * _perturbation_factors(x_CP), batch))
     if all(alone.is_close(order, far, noise) for order, far in zip(ORDERS, together, strict=True)):
         tested = replace(batch, key_C=None)  # outside training there is no such excuse
-        alone = _Alone.of(network, x_CP, tested)
+        alone = _SingleClientReference.of(network, x_CP, tested)
         with network.parameters.unknown(), contextlib.suppress(RuntimeError):
             if alone.is_close(ORDERS[0], alone.distances(ORDERS[0], backend.gradient(x_CP, tested))):
                 return None
-    return Obstacle("its gradients differ from those of a client alone")
+    return VectorisationObstacle("its gradients differ from those of a client alone")
 
 
-def _nudge(x_CP: Tensor) -> Tensor:
+def _perturbation_factors(x_CP: Tensor) -> Tensor:
     """Factors that change parameters by about a hundred times their rounding, [P]."""
     return 1 + 1e-5 * torch.arange(x_CP.shape[1], device=x_CP.device).cos()
 
 
-def _where(network: NetworkFunction, attempt: Callable[[], Any]) -> str:
+def _describe_failing_layer(network: NetworkFunction, attempt: Callable[[], Any]) -> str:
     """The layer in which a stack fails or makes torch warn, for the message; "" if that is in the backward pass."""
     with warnings.catch_warnings():
         warnings.simplefilter("ignore")
         warnings.filterwarnings("error", ".*performance drop")
-        layer = failing_layer(network.module, attempt)
+        layer = find_failing_layer(network.module, attempt)
     return layer and f", in {layer}"
 
 
-def _missing_rule(operation: str) -> Obstacle:
-    return Obstacle(f"torch has no batching rule for {operation}", lacks_rule=True)
+def _no_batching_rule_obstacle(operation: str) -> VectorisationObstacle:
+    return VectorisationObstacle(f"torch has no batching rule for {operation}", lacks_rule=True)
 
 
-def _reason(error: Exception) -> Obstacle:
+def _obstacle_from_error(error: Exception) -> VectorisationObstacle:
     """The first sentence of an error; torch's advice after it does not apply here."""
     text = str(error).strip() or type(error).__name__
     if missing := re.search(r"(?i)batching rule.*(aten::\w+)", text):
-        return _missing_rule(missing[1])
+        return _no_batching_rule_obstacle(missing[1])
     if ".item()" in text:
-        return Obstacle("its computation branches on the values of a tensor, which differ between clients")
-    return Obstacle(re.split(r"\.\s+(?=[A-Z])", text.splitlines()[0])[0])
+        return VectorisationObstacle(
+            "its computation branches on the values of a tensor, which differ between clients"
+        )
+    return VectorisationObstacle(re.split(r"\.\s+(?=[A-Z])", text.splitlines()[0])[0])
 
 
 ORDERS = ([0, 1], [1, 0], [1])
 """Stacks of rows to test, in two orders and two sizes."""
 
 
-def _two_clients(network: NetworkFunction, examples: ShardedSet) -> tuple[Tensor, Batch]:
+def _make_two_client_probe(network: NetworkFunction, examples: ShardedTrainingSet) -> tuple[Tensor, Batch]:
     """Two rows of different parameters, and a batch with the first four examples of two clients.
 
     The second client's last example is padding, which a loop leaves out, unless the loss takes a batch as a whole.
@@ -186,18 +196,24 @@ def _two_clients(network: NetworkFunction, examples: ShardedSet) -> tuple[Tensor
         torch.from_numpy(a[ids])[:, None] for a in (examples.shards.start_N, examples.shards.sizes_N)
     )
     x_CB, y_CB = examples.at(start + torch.arange(4) % size)
-    key_C = streams.key(0, "agreement", torch.arange(2, device=examples.device)) if network.keyed else None
+    key_C = (
+        streams.key(0, "agreement", torch.arange(2, device=examples.device))
+        if network.needs_rng_keys
+        else None
+    )
     weight_CB = None
     if not network.loss.of_batch:
         weight_CB = torch.tensor([[1 / 4] * 4, [1 / 3] * 3 + [0.0]], device=examples.device)
     batch = Batch(x_CB, y_CB, weight_CB, key_C)
     x_2P = torch.empty(2, network.P, device=network.device)
     for c, x_P in enumerate(x_2P):
-        x_P.copy_(trial_parameters(network, c))
+        x_P.copy_(perturbed_parameters(network, c))
     return x_2P, batch
 
 
-def _in_order(backend: Backend, x_2P: Tensor, batch: Batch, order: list[int]) -> tuple[Tensor, Tensor]:
+def _gradients_in_client_order(
+    backend: Backend, x_2P: Tensor, batch: Batch, order: list[int]
+) -> tuple[Tensor, Tensor]:
     """Return losses and gradients of one of ``ORDERS``. The rows change places, since a copy may be large."""
 
     def swap() -> None:
@@ -225,7 +241,7 @@ def _count_sketch(rows_CP: Tensor) -> Tensor:
     return total
 
 
-class _Alone(NamedTuple):
+class _SingleClientReference(NamedTuple):
     """Losses [C] and folded gradients of single clients, and for which of them both are finite."""
 
     loss_C: Tensor
@@ -233,7 +249,7 @@ class _Alone(NamedTuple):
     finite_C: Tensor
 
     @classmethod
-    def of(cls, network: NetworkFunction, x_CP: Tensor, batch: Batch) -> _Alone:
+    def of(cls, network: NetworkFunction, x_CP: Tensor, batch: Batch) -> _SingleClientReference:
         """Compute them in a loop."""
         loop = Loop(network)
         each = (loop.gradient(x_CP[c : c + 1], batch.rows(c, c + 1)) for c in range(len(x_CP)))

@@ -9,14 +9,14 @@ from raysim._clients.neural_network.batch import Batch
 from raysim._clients.neural_network.functional_call import NetworkFunction
 from raysim._clients.rule_loss import BlockLoss
 from raysim._clients.training.local_training import weighted_sum
-from raysim._clients.training.per_layer_optimizer import by_layer_in
+from raysim._clients.training.per_layer_optimizer import find_per_layer_optimizer
 from raysim._core.optimizer import Optimizer, Rows
 
 Saved = tuple[tuple[Tensor, Tensor], ...]
 """Views of tensors, each with a copy of its values."""
 
 
-class Gradients:
+class GradientBackend:
     """Computes losses and gradients of rows.
 
     Args:
@@ -42,7 +42,7 @@ class Gradients:
         raise NotImplementedError
 
     def rule_gradient(self, x_CP: Tensor, batch: Batch, loss: BlockLoss) -> tuple[Tensor, Tensor]:
-        """As ``gradient``, of a rule's loss. Only the backends that ``backend_for_loss`` returns have it."""
+        """As ``gradient``, of a rule's loss. Only the backends that ``backend_for_rule_loss`` returns have it."""
         raise NotImplementedError
 
     def rule_value(self, x_CP: Tensor, batch: Batch, loss: BlockLoss) -> Tensor:
@@ -53,7 +53,7 @@ class Gradients:
         """Gradient of each example's loss by its input, [C, B, ...]."""
         raise NotImplementedError
 
-    def gradient_rows(self, x_CP: Tensor) -> Tensor:
+    def gradient_buffer(self, x_CP: Tensor) -> Tensor:
         """Uninitialised memory for gradients of ``x_CP``, which all steps share: allocating it would take longer."""
         if self._gradients.shape[0] < len(x_CP) or self._gradients.device != x_CP.device:
             self.release()
@@ -61,14 +61,14 @@ class Gradients:
         return self._gradients[: len(x_CP)]
 
     def release(self) -> None:
-        """Free the memory of ``gradient_rows``."""
+        """Free the memory of ``gradient_buffer``."""
         self._gradients = torch.empty(0)
 
     def without_gradient(self, optimizer: Optimizer, x_CP: Tensor, state: Rows) -> Saved:
         """Save the parameters in ``unused``, and the optimiser's state for each of their numbers."""
         if not self.unused:
             return ()
-        if layers := by_layer_in(optimizer):
+        if layers := find_per_layer_optimizer(optimizer):
             by_layer = layers.state_of(state)
             views = [x_CP[place] for place in self.unused]
             views += [
@@ -89,7 +89,7 @@ class Gradients:
         """Every row's outputs for its by_layer inputs [C, B, ...], outside training: [C, B, ...]."""
         return torch.stack([self.network.eval_outputs(x_P, x_B) for x_P, x_B in zip(x_CP, x_CB, strict=True)])
 
-    def each_once(self, batch: Batch) -> Tensor:
+    def unit_example_weights(self, batch: Batch) -> Tensor:
         """Weights [C, B] for the sum of a client's losses. Padding matters only where examples are mixed."""
         if batch.weight_CB is not None and (self.network.statistics or self.network.facts.plain):
             return (batch.weight_CB > 0).to(batch.weight_CB)

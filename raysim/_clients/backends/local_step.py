@@ -16,7 +16,7 @@ from torch import Tensor
 from torch.linalg import vector_norm
 
 from raysim._clients.backends import gradient_accumulation
-from raysim._clients.backends.gradients import Gradients, Saved
+from raysim._clients.backends.gradients import GradientBackend, Saved
 from raysim._clients.dpsgd.poisson_batch import Lot
 from raysim._clients.neural_network.batch import Batch
 from raysim._clients.regularisers import Term
@@ -26,14 +26,14 @@ from raysim._clients.work_counts import FORWARD
 from raysim._core import streams
 from raysim._core.optimizer import Optimizer, Rows
 from raysim._core.optimizer_calls import (
-    call_step,
+    call_optimizer_step,
 )
 
 _ADDED = 1e-6  # epsilon added to a gradient's norm, as in PyTorch
 
 
-def step_gradient(
-    backend: Gradients, x_CP: Tensor, batch: Batch, step: LocalStep
+def compute_step_gradient(
+    backend: GradientBackend, x_CP: Tensor, batch: Batch, step: LocalStep
 ) -> tuple[Tensor, Tensor, Tensor | None]:
     """Compute the gradient that an optimiser gets at ``x_CP``.
 
@@ -65,18 +65,20 @@ def finish_gradient(
         join: regroups the pieces as the optimiser takes them.
     """
     if step.term is not None:
-        _add_term(step.term, pieces, gradients, T)
+        _add_regulariser_gradient(step.term, pieces, gradients, T)
     for columns in step.frozen or ():
         (grad_CP,) = gradients  # only the common path freezes layers, and it has whole rows
         grad_CP[:, columns] = 0
     if join is not None:
         gradients = join(gradients)
     if step.clip_norm is not None:
-        _clip(gradients, step.clip_norm)
+        _clip_gradient_norms(gradients, step.clip_norm)
     return gradients
 
 
-def _add_term(term: Term, pieces: Sequence[Tensor], gradients: Sequence[Tensor], T: int) -> None:
+def _add_regulariser_gradient(
+    term: Term, pieces: Sequence[Tensor], gradients: Sequence[Tensor], T: int
+) -> None:
     """Add the regularisation term's gradient to the first ``T`` columns, which are the trained ones, in place."""
     first = 0
     for x, gradient in zip(pieces, gradients, strict=True):
@@ -88,7 +90,7 @@ def _add_term(term: Term, pieces: Sequence[Tensor], gradients: Sequence[Tensor],
         first += x.shape[1]
 
 
-def _clip(gradients: Sequence[Tensor], largest: float) -> None:
+def _clip_gradient_norms(gradients: Sequence[Tensor], largest: float) -> None:
     """Limit the norm of each client's gradient as ``clip_grad_norm_`` does, without waiting for a GPU."""
     norms = [vector_norm(piece, dim=1, keepdim=True) for piece in gradients]
     norm_C1 = norms[0] if len(norms) == 1 else vector_norm(torch.cat(norms, 1), dim=1, keepdim=True)
@@ -97,7 +99,7 @@ def _clip(gradients: Sequence[Tensor], largest: float) -> None:
         piece.mul_(factor_C1)
 
 
-def finish_step(step: LocalStep, x_CP: Tensor, skipped: Saved, after_CS: Tensor | None) -> None:
+def apply_post_step_updates(step: LocalStep, x_CP: Tensor, skipped: Saved, after_CS: Tensor | None) -> None:
     """After the optimiser's update, restore parameters without a gradient, set running statistics, apply the pull."""
     for view, values in skipped:
         view.copy_(values)
@@ -107,7 +109,7 @@ def finish_step(step: LocalStep, x_CP: Tensor, skipped: Saved, after_CS: Tensor 
         step.pull.apply(x_CP)
 
 
-def skips_unused(optimizer: Optimizer, term: Term | None) -> bool:
+def can_skip_unused_parameters(optimizer: Optimizer, term: Term | None) -> bool:
     """Return whether a step leaves out the parameters that have no gradient.
 
     As in ``torch.optim``, neither weight decay nor momentum moves them. A term is a gradient for all parameters, and
@@ -126,7 +128,7 @@ class BatchObjective:
         step: the local step, with its own learning rate.
     """
 
-    backend: Gradients
+    backend: GradientBackend
     batch: Batch
     step: LocalStep
     loss_C: Tensor | None = None  # at the first point evaluated, without the term: this is reported
@@ -138,7 +140,7 @@ class BatchObjective:
         default_factory=list
     )  # subsets from ``picked``, made before a gradient was taken for all clients
 
-    def _count(self, passes: float) -> None:
+    def _count_passes(self, passes: float) -> None:
         """Add ``passes`` to these clients' counts of network passes, if they are being counted."""
         if self.passes is not None:
             passes_C, index_A = self.passes
@@ -147,7 +149,7 @@ class BatchObjective:
     def take_step(self, x_CP: Tensor, state: Rows) -> Tensor:
         """Take the step in place, and return the loss before it, [C], without the term."""
         optimizer = self.step.optimizer
-        if skips_unused(optimizer, self.step.term):
+        if can_skip_unused_parameters(optimizer, self.step.term):
             self.moving = (optimizer, x_CP, state)
         with contextlib.ExitStack() as stack:
             if self.step.frozen:  # the state too, which may hold another point, as in schedule-free methods
@@ -155,13 +157,13 @@ class BatchObjective:
                     stack.enter_context(
                         freeze_columns(rows, self.step.frozen if rows.shape == x_CP.shape else ())
                     )
-            loss_C = call_step(optimizer, self, x_CP, state, self.step.lr)
+            loss_C = call_optimizer_step(optimizer, self, x_CP, state, self.step.lr)
             if self.loss_C is None:
-                self._join_picked(x_CP)
-            finish_step(self.step, x_CP, self.skipped, self.after_CS)
+                self._merge_subset_results(x_CP)
+            apply_post_step_updates(self.step, x_CP, self.skipped, self.after_CS)
         return loss_C if self.loss_C is None else self.loss_C
 
-    def _join_picked(self, x_CP: Tensor) -> None:
+    def _merge_subset_results(self, x_CP: Tensor) -> None:
         """Collect losses and running statistics if the optimiser took gradients only for subsets of the clients.
 
         Each client gets those of its first gradient.
@@ -176,20 +178,20 @@ class BatchObjective:
 
     def value_and_grad(self, x_CP: Tensor) -> tuple[Tensor, Tensor]:
         """Loss [C] and gradient [C, P] at ``x_CP``."""
-        self._count(1)
-        loss_C, grad_CP, after_CS = step_gradient(self.backend, x_CP, self.batch, self.step)
+        self._count_passes(1)
+        loss_C, grad_CP, after_CS = compute_step_gradient(self.backend, x_CP, self.batch, self.step)
         if self.loss_C is None:
             self.loss_C = loss_C
             self.after_CS = after_CS
             self.skipped = self.backend.without_gradient(*self.moving) if self.moving else ()
         if isinstance(self.batch, Lot):  # its loss is not private, so optimisers do not learn it
             return torch.full_like(loss_C, torch.nan), grad_CP
-        return self._with_term(loss_C, x_CP), grad_CP
+        return self._loss_with_regulariser(loss_C, x_CP), grad_CP
 
     def value(self, x_CP: Tensor) -> Tensor:
         """Loss [C] at ``x_CP``."""
-        self._count(FORWARD)
-        return self._with_term(
+        self._count_passes(FORWARD)
+        return self._loss_with_regulariser(
             gradient_accumulation.value(self.backend, x_CP, self.batch, self.step.loss), x_CP
         )
 
@@ -198,7 +200,7 @@ class BatchObjective:
         assert self.batch.key_C is not None, "``Cohort`` gives keys to the steps of a user's own optimiser"
         return streams.key(self.batch.key_C, "optimizer", purpose)
 
-    def _with_term(self, loss_C: Tensor, x_CP: Tensor) -> Tensor:
+    def _loss_with_regulariser(self, loss_C: Tensor, x_CP: Tensor) -> Tensor:
         """Return the loss plus the regularisation term, [C].
 
         The term's constants are included only for optimisers that use the loss's value, rather than compare losses.

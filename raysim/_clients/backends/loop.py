@@ -9,20 +9,20 @@ from typing import Any, ClassVar
 import torch
 from torch import Tensor
 
-from raysim._clients.backends.backend import Backend, mean_loss
-from raysim._clients.backends.client_batches import client_by_client
-from raysim._clients.backends.gradient_accumulation import batches_of
-from raysim._clients.backends.local_step import finish_step, skips_unused
-from raysim._clients.backends.per_tensor_step import LayerPieces, Pieces
+from raysim._clients.backends.backend import Backend, mean_loss_report
+from raysim._clients.backends.client_batches import iter_batches_by_client
+from raysim._clients.backends.gradient_accumulation import iter_client_microbatches
+from raysim._clients.backends.local_step import apply_post_step_updates, can_skip_unused_parameters
+from raysim._clients.backends.per_tensor_step import PerLayerSegments, RowSegments
 from raysim._clients.neural_network.batch import Batch
 from raysim._clients.neural_network.functional_call import ClientLoss
 from raysim._clients.optimizer_formulas import by_coordinate
-from raysim._clients.rule_loss import BlockLoss, loss_of_client
-from raysim._clients.training.local_training import LocalStep, LocalTraining, Trained
+from raysim._clients.rule_loss import BlockLoss, client_loss_context
+from raysim._clients.training.local_training import LocalStep, LocalTraining, LocalTrainingResult
 from raysim._clients.training.per_layer_optimizer import ByLayer
 from raysim._core.optimizer import Optimizer, Rows
 from raysim._core.optimizer_calls import (
-    initial_state,
+    init_optimizer_state,
 )
 
 
@@ -46,7 +46,7 @@ class Loop(Backend):
 
     def __init__(self, *arguments: Any, **options: Any) -> None:
         super().__init__(*arguments, **options)
-        self._pieces: dict[bool, Pieces] = {}
+        self._pieces: dict[bool, RowSegments] = {}
 
     def release(self) -> None:
         """Free the memory for gradients."""
@@ -54,7 +54,7 @@ class Loop(Backend):
         self._pieces.clear()
 
     @torch.no_grad()
-    def train(self, training: LocalTraining) -> Trained:
+    def train(self, training: LocalTraining) -> LocalTrainingResult:
         """Take one client after the other through all its steps, in one row that the network's parameters view.
 
         Objectives and optimisers that evaluate the loss themselves work on all clients at once, step by step.
@@ -63,34 +63,34 @@ class Loop(Backend):
         batches = training.batches
         kept = training.kept
         network = self.network
-        if not self.is_fast(step, batches) or not batches.steps:
+        if not self.can_use_fast_path(step, batches) or not batches.steps:
             return super().train(training)
         x_CP = training.x_CP
         first = step.rows(0, 1).optimizer
         # A block of a large model has a single client, which needs no second row.
         x_1P = x_CP if len(x_CP) == 1 else x_CP.new_empty(1, network.P)
-        pieces = self._pieces_for(first, x_CP.device)
+        pieces = self._step_layout_for_optimizer(first, x_CP.device)
         network.on_cpu.active = True
         network.train(batches.keys)
-        steps = client_by_client(batches)
+        steps = iter_batches_by_client(batches)
         total_C = x_CP.new_zeros(len(x_CP))
         reported = {name: torch.empty_like(total_C) for name in first.reported}
         x_P = x_1P[0]
         rows = zip(x_CP, training.begin.expand_as(x_CP), total_C, strict=True)
-        with network.parameters.at(network.split_row(x_P), train=True) as parameters:
+        with network.parameters.at(network.unflatten_parameters(x_P), train=True) as parameters:
             for c, (end_P, begin_P, total) in enumerate(rows):
                 now = step.rows(c, c + 1)
                 x_P.copy_(begin_P)
                 state = (
-                    initial_state(now.optimizer, x_1P)
+                    init_optimizer_state(now.optimizer, x_1P)
                     if kept is None
                     else {n: r[c : c + 1] for n, r in kept.items()}
                 )
                 for name in first.counted:
                     state[name].zero_()
                 client_steps = itertools.islice(steps, batches.steps_C[c])
-                with loss_of_client(step.loss, c) as loss_at:
-                    self._take_steps(
+                with client_loss_context(step.loss, c) as loss_at:
+                    self._train_one_client(
                         parameters, pieces, x_1P, state, client_steps, now, total, batches.at_once, loss_at
                     )
                 if training.change:
@@ -99,20 +99,22 @@ class Loop(Backend):
                     end_P.copy_(x_P)
                 for name, value_C in reported.items():
                     value_C[c] = state[name].flatten()[0]
-        return training.build_result(mean_loss(total_C, batches) | reported)
+        return training.build_result(mean_loss_report(total_C, batches) | reported)
 
-    def _pieces_for(self, optimizer: Optimizer, device: torch.device) -> Pieces | LayerPieces:
+    def _step_layout_for_optimizer(
+        self, optimizer: Optimizer, device: torch.device
+    ) -> RowSegments | PerLayerSegments:
         if isinstance(optimizer, ByLayer):
-            return LayerPieces(self.network, optimizer)
+            return PerLayerSegments(self.network, optimizer)
         whole = not by_coordinate(optimizer, device)
         if whole not in self._pieces:
-            self._pieces[whole] = Pieces(self.network, whole)
+            self._pieces[whole] = RowSegments(self.network, whole)
         return self._pieces[whole]
 
-    def _take_steps(
+    def _train_one_client(
         self,
         parameters: dict[str, Tensor],
-        pieces: Pieces | LayerPieces,
+        pieces: RowSegments | PerLayerSegments,
         x_1P: Tensor,
         state: Rows,
         steps: Iterator[tuple[Tensor, Tensor, Tensor | None]],
@@ -124,23 +126,25 @@ class Loop(Backend):
         """Train the row that ``parameters`` view on a client's batches, and add its losses to ``total``."""
         network = self.network
         draws = network.draws or loss_at is not None
-        skips = skips_unused(step.optimizer, step.term)
+        skips = can_skip_unused_parameters(step.optimizer, step.term)
         cut: Any = pieces.of(x_1P, state)
         for k, (x_B, y_B, key) in enumerate(steps):
             key = key if draws else None
             if at_once is None:
                 loss, gradients, after_S = network.gradients(parameters, x_B, y_B, key, loss_at=loss_at)
             else:
-                batches = batches_of(network, x_B, y_B, key, at_once)
-                loss, gradients, after_S = self._sum_gradients(parameters, x_1P, batches, loss_at)
+                batches = iter_client_microbatches(network, x_B, y_B, key, at_once)
+                loss, gradients, after_S = self._accumulate_microbatch_gradients(
+                    parameters, x_1P, batches, loss_at
+                )
             self.unused = [(slice(None), network.columns[name]) for name in network.unused]
             skipped = self.without_gradient(step.optimizer, x_1P, state) if skips else ()
             pieces.update(cut, gradients, step.at(k))
             del gradients  # before the next ones are computed
-            finish_step(step, x_1P, skipped, after_S)
+            apply_post_step_updates(step, x_1P, skipped, after_S)
             total.add_(loss)
 
-    def _sum_gradients(
+    def _accumulate_microbatch_gradients(
         self,
         parameters: dict[str, Tensor],
         x_1P: Tensor,
@@ -179,11 +183,11 @@ class Loop(Backend):
         network = self.network
         losses = []
         key_C = network.prepared_for(batch, alone=True)
-        grad_CP = self.gradient_rows(x_CP)
+        grad_CP = self.gradient_buffer(x_CP)
         self.unused = []  # a network may branch on its inputs
         for c, (x_P, of_client) in enumerate(zip(x_CP, _clients(batch), strict=True)):
-            key = _at(batch.key_C if loss else key_C, c)
-            with loss_of_client(loss, c) as loss_at:
+            key = _client_entry_or_none(batch.key_C if loss else key_C, c)
+            with client_loss_context(loss, c) as loss_at:
                 losses.append(network.gradient(x_P, *of_client, key, grad_CP[c], loss_at))
             self.unused += [(slice(c, c + 1), network.columns[name]) for name in network.unused]
         return torch.stack(losses), grad_CP
@@ -195,8 +199,8 @@ class Loop(Backend):
         key_C = self.network.prepared_for(batch, alone=True)
         losses = []
         for c, (x_P, of_client) in enumerate(zip(x_CP, _clients(batch), strict=True)):
-            with network.parameters.at(network.split_row(x_P)) as state:
-                losses.append(network.loss_at(state, *of_client, _at(key_C, c)))
+            with network.parameters.at(network.unflatten_parameters(x_P)) as state:
+                losses.append(network.loss_at(state, *of_client, _client_entry_or_none(key_C, c)))
         return torch.stack(losses)
 
     @torch.no_grad()
@@ -206,21 +210,29 @@ class Loop(Backend):
         network.prepared_for(batch, alone=True)
         losses = []
         for c, (x_P, of_client) in enumerate(zip(x_CP, _clients(batch), strict=True)):
-            with network.parameters.at(network.split_row(x_P)) as state, loss.of_client(c) as loss_at:
-                losses.append(loss_at(state, *of_client, _at(batch.key_C, c)))
+            with (
+                network.parameters.at(network.unflatten_parameters(x_P)) as state,
+                loss.of_client(c) as loss_at,
+            ):
+                losses.append(loss_at(state, *of_client, _client_entry_or_none(batch.key_C, c)))
         return torch.stack(losses)
 
     def input_gradient(self, x_CP: Tensor, batch: Batch) -> Tensor:
         """Gradient of the sum of a client's losses: an example's loss does not depend on the others."""
         network = self.network
         key_C = self.network.prepared_for(batch, alone=True)
-        one_CB = self.each_once(batch)
+        one_CB = self.unit_example_weights(batch)
 
         def of_client(c: int, x_P: Tensor) -> Tensor:
             x_B = batch.x_CB[c].detach().requires_grad_()
-            with torch.enable_grad(), network.parameters.at(network.split_row(x_P)):
+            with torch.enable_grad(), network.parameters.at(network.unflatten_parameters(x_P)):
                 total = network.loss_at(
-                    network.split_row(x_P), x_B, batch.y_CB[c], one_CB[c], _at(key_C, c), by_example=True
+                    network.unflatten_parameters(x_P),
+                    x_B,
+                    batch.y_CB[c],
+                    one_CB[c],
+                    _client_entry_or_none(key_C, c),
+                    by_example=True,
                 )
                 return torch.autograd.grad(total, x_B, materialize_grads=True)[0]
 
@@ -241,5 +253,5 @@ def _clients(batch: Batch) -> Iterator[tuple[Tensor, Tensor, Tensor | None]]:
         yield (x_CB[c, :size], y_CB[c, :size], None) if plain else (x_CB[c], y_CB[c], weight_CB[c])
 
 
-def _at(values_C: Tensor | None, c: int) -> Tensor | None:
+def _client_entry_or_none(values_C: Tensor | None, c: int) -> Tensor | None:
     return None if values_C is None else values_C[c]

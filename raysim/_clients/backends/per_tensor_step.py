@@ -18,7 +18,7 @@ from raysim._clients.training.local_training import LocalStep
 from raysim._clients.training.per_layer_optimizer import ByLayer
 from raysim._core.optimizer import Rows
 from raysim._core.optimizer_calls import (
-    call_update,
+    call_optimizer_update,
 )
 
 LARGE = 1 << 15
@@ -26,7 +26,7 @@ LARGE_ON_GPUS = 1 << 20
 """Numbers in a parameter from which copying its gradient takes longer than the calls for another piece."""
 
 
-class Pieces:
+class RowSegments:
     """The pieces of a network's rows, with memory for the gradients of those that are joined.
 
     Args:
@@ -68,18 +68,18 @@ class Pieces:
         """Take a step in what ``of`` returned, with a gradient for each tensor of the row; these may be overwritten."""
         if self._small:
             torch._foreach_copy_(self._places, [gradients[i] for i in self._small])
-        large = iter(_writable([gradients[i] for i in self._large], self._hooked))
+        large = iter(_unaliased_gradient_rows([gradients[i] for i in self._large], self._hooked))
         grads = [next(large) if joined is None else joined for joined in self._joined]
         finish_gradient(step, [x for x, _, _ in pieces], grads, self._trained)
         for (x, state, others), grad, part in zip(pieces, grads, self._columns, strict=True):
             # Every piece must find a step counter as it was before the step.
             if part is not self._columns[-1]:
                 others = {name: rows.clone() for name, rows in others.items()}
-            call_update(step.optimizer, x, grad, state | others if others else state, step.lr)
+            call_optimizer_update(step.optimizer, x, grad, state | others if others else state, step.lr)
 
 
-class LayerPieces:
-    """As ``Pieces``, for settings by layer: the optimiser has its own parts, and takes the gradients as they are.
+class PerLayerSegments:
+    """As ``RowSegments``, for settings by layer: the optimiser has its own parts, and takes the gradients as they are.
 
     Args:
         network: the network.
@@ -100,15 +100,17 @@ class LayerPieces:
         gradients: Sequence[Tensor],
         step: LocalStep,
     ) -> None:
-        """See ``Pieces.update``."""
+        """See ``RowSegments.update``."""
         views, parts = pieces
         optimizer = self._optimizer
-        grads = _writable(gradients[: len(views)], self._hooked)
-        joined = finish_gradient(step, views, grads, optimizer.columns[-1].stop, optimizer.join_gradients)
+        grads = _unaliased_gradient_rows(gradients[: len(views)], self._hooked)
+        joined = finish_gradient(
+            step, views, grads, optimizer.columns[-1].stop, optimizer.concat_gradients_by_group
+        )
         optimizer.take(parts, joined, step.lr)
 
 
-def _writable(gradients: Sequence[Tensor], hooked: bool) -> list[Tensor]:
+def _unaliased_gradient_rows(gradients: Sequence[Tensor], hooked: bool) -> list[Tensor]:
     """Return gradients as rows that share no memory.
 
     Autograd returns one tensor for both parameters of a sum, and a hook may keep the one that it has seen.

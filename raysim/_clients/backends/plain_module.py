@@ -9,7 +9,7 @@ import torch
 from raysim._clients.backends.backend import Backend
 from raysim._clients.backends.loop import Loop
 from raysim._clients.neural_network.functional_call import NetworkFunction
-from raysim._clients.training.local_training import LocalTraining, Trained
+from raysim._clients.training.local_training import LocalTraining, LocalTrainingResult
 from raysim._clients.user_training.plain_network import PlainNetwork
 from raysim._core.optimizer import Objective
 
@@ -23,20 +23,20 @@ class Plain(Loop):
         super().__init__(network, objective)
         assert isinstance(network, PlainNetwork)
         network.in_run = True
-        self._one_copy = network.one_copy
+        self._one_copy = network.reuse_one_module_copy
 
-    def train(self, training: LocalTraining) -> Trained:
+    def train(self, training: LocalTraining) -> LocalTrainingResult:
         """Give each client in turn a new copy of the network, which keeps its state from step to step."""
         reports = []
         for c in range(len(training.x_CP)):
             with self._one_copy():
-                reports.append(Backend.train(self, _of_client(training, c)).reports)
+                reports.append(Backend.train(self, _single_client_training(training, c)).reports)
         return training.build_result(
             {name: torch.cat([each[name] for each in reports]) for name in reports[0]}
         )
 
 
-def _of_client(training: LocalTraining, c: int) -> LocalTraining:
+def _single_client_training(training: LocalTraining, c: int) -> LocalTraining:
     one = slice(c, c + 1)
     begin = training.begin
     return replace(

@@ -13,13 +13,13 @@ from torch.func import grad, grad_and_value, vmap
 
 from raysim._clients.backends.backend import Backend
 from raysim._clients.neural_network.batch import Batch
-from raysim._clients.neural_network.layers.stacked_attention import leave_masks_unread
+from raysim._clients.neural_network.layers.stacked_attention import disable_hf_mask_skipping
 from raysim._clients.neural_network.layers.stacked_functions import stackable
 
 T = TypeVar("T")
 
 
-def _through_network(method: Callable[..., T]) -> Callable[..., T]:
+def _with_vmap_context(method: Callable[..., T]) -> Callable[..., T]:
     """Decorate a method that calls the network on a stack of clients."""
 
     @functools.wraps(method)
@@ -42,14 +42,14 @@ class Stacked(Backend):
 
     def __init__(self, *arguments: Any, **options: Any) -> None:
         super().__init__(*arguments, **options)
-        leave_masks_unread()
+        disable_hf_mask_skipping()
 
-    @_through_network
+    @_with_vmap_context
     def gradient(self, x_CP: Tensor, batch: Batch) -> tuple[Tensor, Tensor]:
         """Return losses and gradients from one backward pass for all rows."""
         key_C = self.network.prepared_for(batch, alone=False)
-        batch = self._with_weights(batch)
-        axes = _client_axes(batch, key_C)
+        batch = self._ensure_example_weights(batch)
+        axes = _vmap_in_dims(batch, key_C)
         rows = (x_CP, batch.x_CB, batch.y_CB, batch.weight_CB, key_C)
         if not self.network.statistics:
             grad_CP, loss_C = vmap(grad_and_value(self._loss), in_dims=axes)(*rows)
@@ -59,51 +59,57 @@ class Stacked(Backend):
         grad_CP[:, -self.network.statistics :] = after_CS
         return loss_C, grad_CP
 
-    @_through_network
+    @_with_vmap_context
     @torch.no_grad()
     def value(self, x_CP: Tensor, batch: Batch) -> Tensor:
         """Return the losses from one forward pass for all rows."""
         key_C = self.network.prepared_for(batch, alone=False)
-        batch = self._with_weights(batch)
-        value = vmap(self._loss, in_dims=_client_axes(batch, key_C))
+        batch = self._ensure_example_weights(batch)
+        value = vmap(self._loss, in_dims=_vmap_in_dims(batch, key_C))
         return value(x_CP, batch.x_CB, batch.y_CB, batch.weight_CB, key_C)
 
-    @_through_network
+    @_with_vmap_context
     def input_gradient(self, x_CP: Tensor, batch: Batch) -> Tensor:
         """Gradient of the sum of a client's losses: an example's loss does not depend on the others."""
         key_C = self.network.prepared_for(batch, alone=False)
-        one_CB = self.each_once(batch)
-        gradient = vmap(grad(self._sum_at), in_dims=(0, 0, 0, 0, None if key_C is None else 0))
+        one_CB = self.unit_example_weights(batch)
+        gradient = vmap(grad(self._summed_example_loss), in_dims=(0, 0, 0, 0, None if key_C is None else 0))
         return gradient(batch.x_CB, x_CP, batch.y_CB, one_CB, key_C)
 
-    def _with_weights(self, batch: Batch) -> Batch:
+    def _ensure_example_weights(self, batch: Batch) -> Batch:
         """The batch with weights, if the network has running statistics: in a stack that is the faster way."""
         if batch.weight_CB is not None or not self.network.statistics:
             return batch
-        return replace(batch, weight_CB=self.each_once(batch) / batch.y_CB.shape[1])
+        return replace(batch, weight_CB=self.unit_example_weights(batch) / batch.y_CB.shape[1])
 
-    @_through_network
+    @_with_vmap_context
     @torch.no_grad()
     def outputs(self, x_CP: Tensor, x_CB: Tensor) -> Tensor:
         """Return the outputs from one forward pass for all rows."""
         self.network.prepared_for(Batch(x_CB, x_CB), alone=False)
-        return vmap(lambda x_P, x_B: self.network.outputs(self.network.split_row(x_P), x_B, None))(x_CP, x_CB)
+        return vmap(lambda x_P, x_B: self.network.outputs(self.network.unflatten_parameters(x_P), x_B, None))(
+            x_CP, x_CB
+        )
 
     def _loss(
         self, x_P: Tensor, x_B: Tensor, y_B: Tensor, weight_B: Tensor | None, key: Tensor | None
     ) -> Tensor:
-        return self.network.loss_at(self.network.split_row(x_P), x_B, y_B, weight_B, key)
+        return self.network.loss_at(self.network.unflatten_parameters(x_P), x_B, y_B, weight_B, key)
 
     def _loss_and_statistics(
         self, x_P: Tensor, x_B: Tensor, y_B: Tensor, weight_B: Tensor | None, key: Tensor | None
     ) -> tuple[Tensor, Tensor]:
-        state = self.network.split_row(x_P)
+        state = self.network.unflatten_parameters(x_P)
         return self.network.loss_at(state, x_B, y_B, weight_B, key), self.network.running.after(state)
 
-    def _sum_at(self, x_B: Tensor, x_P: Tensor, y_B: Tensor, one_B: Tensor, key: Tensor | None) -> Tensor:
-        return self.network.loss_at(self.network.split_row(x_P), x_B, y_B, one_B, key, by_example=True)
+    def _summed_example_loss(
+        self, x_B: Tensor, x_P: Tensor, y_B: Tensor, one_B: Tensor, key: Tensor | None
+    ) -> Tensor:
+        return self.network.loss_at(
+            self.network.unflatten_parameters(x_P), x_B, y_B, one_B, key, by_example=True
+        )
 
 
-def _client_axes(batch: Batch, key_C: Tensor | None) -> tuple[int | None, ...]:
+def _vmap_in_dims(batch: Batch, key_C: Tensor | None) -> tuple[int | None, ...]:
     """The client axis of each of ``_loss``'s arguments."""
     return 0, 0, 0, None if batch.weight_CB is None else 0, None if key_C is None else 0

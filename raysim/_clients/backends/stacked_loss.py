@@ -13,7 +13,7 @@ from torch.func import vmap
 from raysim._clients.backends.backend import Backend
 from raysim._clients.backends.loop import Loop
 from raysim._clients.backends.stacked import Stacked
-from raysim._clients.hardware.out_of_memory_retry import out_of_memory
+from raysim._clients.hardware.out_of_memory_retry import is_out_of_memory
 from raysim._clients.neural_network.batch import Batch
 from raysim._clients.neural_network.layers.stacked_functions import stackable
 from raysim._clients.rule_loss import BlockLoss
@@ -24,7 +24,7 @@ LARGE = 1 << 16
 """Parameters of a perceptron from which a loop is faster on a CPU, since one client stays in the cache."""
 
 
-def backend_for_loss(backend: Backend, clients: int) -> Backend:
+def backend_for_rule_loss(backend: Backend, clients: int) -> Backend:
     """Return the backend that computes a rule's loss, since those without autograd know only their built-in loss."""
     if isinstance(backend, Loop):
         return backend
@@ -51,9 +51,9 @@ class StackedLoss(Loop):
             try:
                 with warnings.catch_warnings():
                     warnings.filterwarnings("ignore", ".*performance drop")
-                    return self.network.strictly(self._in_stacks, x_CP, batch, loss)
+                    return self.network.strictly(self._vectorised_loss_and_gradient, x_CP, batch, loss)
             except Exception as error:  # the loop raises it again if the function itself is wrong
-                if out_of_memory(error):
+                if is_out_of_memory(error):
                     raise
                 loss.observed.stacks = False
         return super().rule_gradient(x_CP, batch, loss)
@@ -65,19 +65,21 @@ class StackedLoss(Loop):
         # A line search compares these losses with those of the gradient, and may still need that gradient's memory.
         return StackedLoss(self.network).rule_gradient(x_CP, batch, loss)[0]
 
-    def _in_stacks(self, x_CP: Tensor, batch: Batch, loss: BlockLoss) -> tuple[Tensor, Tensor]:
+    def _vectorised_loss_and_gradient(
+        self, x_CP: Tensor, batch: Batch, loss: BlockLoss
+    ) -> tuple[Tensor, Tensor]:
         network = self.network
         network.prepared_for(batch, alone=False)
         loss_C = x_CP.new_empty(len(x_CP))
-        grad_CP = self.gradient_rows(x_CP)
+        grad_CP = self.gradient_buffer(x_CP)
         self.unused = []
         padded = loss.per_example and network.device.type != "cpu"
-        for clients, rows, stack in _stacks_of(batch, padded):
+        for clients, rows, stack in _group_clients_by_batch_size(batch, padded):
             parts = zip(network.names, x_CP[rows].split(network.sizes, 1), network.shapes, strict=True)
             state = {name: part.view(len(clients), *shape).detach() for name, part, shape in parts}
             trained = [state[name].requires_grad_() for name in network.columns]
             with torch.enable_grad():
-                loss_A, *after = self._losses(state, stack, loss.of(clients))
+                loss_A, *after = self._losses_and_statistics(state, stack, loss.of(clients))
                 grads = torch.autograd.grad(loss_A.sum(), trained, allow_unused=True)
             loss_C[rows] = loss_A.detach()
             for (name, columns), grad in zip(network.columns.items(), grads, strict=True):
@@ -91,7 +93,9 @@ class StackedLoss(Loop):
                 grad_CP[rows, -network.statistics :] = after[0]
         return loss_C, grad_CP
 
-    def _losses(self, state: dict[str, Tensor], batch: Batch, loss: BlockLoss) -> tuple[Tensor, ...]:
+    def _losses_and_statistics(
+        self, state: dict[str, Tensor], batch: Batch, loss: BlockLoss
+    ) -> tuple[Tensor, ...]:
         """Return the losses [A], and the running statistics after the batch [A, S] if there are any."""
         network = self.network
 
@@ -103,7 +107,7 @@ class StackedLoss(Loop):
             key: Tensor | None,
             entries: list[Tensor],
         ) -> tuple[Tensor, ...]:
-            loss_at = loss.with_values(loss.values.in_stack(entries), counted=not loss.place_C[0])
+            loss_at = loss.with_values(loss.values.arguments_under_vmap(entries), counted=not loss.place_C[0])
             value = loss_at(state, x_B, y_B, weight_B, key)
             return (value, network.running.after(state)) if network.statistics else (value,)
 
@@ -117,7 +121,9 @@ class StackedLoss(Loop):
             return stacked(*given)
 
 
-def _stacks_of(batch: Batch, padded: bool) -> Iterator[tuple[list[int], slice | Tensor, Batch]]:
+def _group_clients_by_batch_size(
+    batch: Batch, padded: bool
+) -> Iterator[tuple[list[int], slice | Tensor, Batch]]:
     """Yield clients, their rows and their examples: all of them if ``padded``, otherwise for each size of batch."""
     if padded or batch.weight_CB is None:
         yield list(range(len(batch.y_CB))), slice(None), batch

@@ -13,21 +13,26 @@ from typing import Any
 import torch
 from torch import Tensor, nn
 
-from raysim._clients.backends.client_batches import client_by_client
+from raysim._clients.backends.client_batches import iter_batches_by_client
 from raysim._clients.backends.loop import Loop
 from raysim._clients.hardware import global_generators
-from raysim._clients.neural_network.buffers_and_frozen_weights import as_real
-from raysim._clients.neural_network.functional_call import NetworkFunction, tensor_named
-from raysim._clients.training.local_training import LocalStep, LocalTraining, Trained, state_name
+from raysim._clients.neural_network.buffers_and_frozen_weights import view_complex_as_real
+from raysim._clients.neural_network.functional_call import NetworkFunction, get_parameter_or_buffer
+from raysim._clients.training.local_training import (
+    LocalStep,
+    LocalTraining,
+    LocalTrainingResult,
+    optimizer_state_name,
+)
 from raysim._clients.user_training import client_context as states
 from raysim._clients.user_training.client_context import Client
 from raysim._clients.user_training.client_loaders import ClientLoaders
 from raysim._clients.user_training.client_loss import Received
-from raysim._clients.user_training.client_modules import Modules
-from raysim._clients.user_training.function_call import Caller
-from raysim._clients.user_training.function_device import DevicePair, FunctionDevice
-from raysim._clients.user_training.regularisers import Additions
-from raysim._clients.user_training.training_loop import TorchStepper
+from raysim._clients.user_training.client_modules import ClientModuleFactory
+from raysim._clients.user_training.function_call import TrainFunctionCaller
+from raysim._clients.user_training.function_device import FunctionDeviceFinder, ModelAndDataDevices
+from raysim._clients.user_training.regularisers import ClientRegularisers
+from raysim._clients.user_training.training_loop import TorchOptimizerLoop
 from raysim._clients.work_counts import PASSES, STEPS
 from raysim._core.function_arguments import OPTIMIZER, SCHEDULER
 from raysim._core.gpu_arithmetic import Arithmetic
@@ -80,17 +85,19 @@ class Own(Loop):
     ) -> None:
         super().__init__(network)
         self._local = local
-        self._modules = Modules(module, network)
-        self._caller = Caller(local, loaders) if local.train else None
-        self._devices = FunctionDevice(network.device, arithmetic, loaders.has_arrays, trains=True)
+        self._modules = ClientModuleFactory(module, network)
+        self._caller = TrainFunctionCaller(local, loaders) if local.train else None
+        self._devices = FunctionDeviceFinder(network.device, arithmetic, loaders.has_arrays, trains=True)
         self._trains_copies = False
-        self._stepper = TorchStepper(local, network) if isinstance(local.optimizer, OwnOptimizer) else None
+        self._stepper = (
+            TorchOptimizerLoop(local, network) if isinstance(local.optimizer, OwnOptimizer) else None
+        )
         self._has_moved = False
         self._tries = 2  # the first call may leave traces of imports
         self._keeps = local.remembers
 
     @torch.no_grad()
-    def train(self, training: LocalTraining) -> Trained:
+    def train(self, training: LocalTraining) -> LocalTrainingResult:
         """Give each client in turn a new module, with the global generators seeded by its key."""
         clients = training.clients
         batches = training.batches
@@ -105,11 +112,11 @@ class Own(Loop):
                 f"A torch optimiser or a training function cannot train with {', '.join(sorted(lacking))}. Use one of "
                 "raysim's optimisers."
             )
-        steps = client_by_client(batches)
+        steps = iter_batches_by_client(batches)
         key_C = clients.key("own code").cpu()
         device = self.network.device
         found: list[dict[str, float]] = []
-        with global_generators.restored():
+        with global_generators.restore_generators_on_exit():
             for c, (end_P, begin_P) in enumerate(zip(x_CP, training.begin.expand_as(x_CP), strict=True)):
                 tries = self._caller is not None and not clients.round and self._tries > 0
                 train = functools.partial(self._train, training, c, begin_P, key_C[c], steps)
@@ -117,11 +124,11 @@ class Own(Loop):
                 found.append(numbers)
                 if tries:
                     self._warn_unless_repeated(model, begin_P, train)
-                if self._must_move(clients.round, numbers):
-                    self._warn_unless_moved(model, begin_P)
+                if self._is_update_expected(clients.round, numbers):
+                    self._warn_if_parameters_unchanged(model, begin_P)
                 self._finish(model, begin_P, end_P, training.change)
                 if kept:
-                    states.store(clients.state, c, kept, device)
+                    states.store_client_state(clients.state, c, kept, device)
         names = dict.fromkeys(name for numbers in found for name in numbers)
         of = lambda name: torch.tensor([numbers.get(name, math.nan) for numbers in found], device=device)
         return training.build_result({name: of(name) for name in names})
@@ -135,13 +142,16 @@ class Own(Loop):
         steps: Iterator[tuple[Tensor, Tensor, Any]],
         watched: bool = False,
     ) -> tuple[nn.Module, dict[str, Any], dict[str, float]]:
-        """Train the block's client c. Return its model, what it keeps, and its metrics; see ``Caller.call``."""
-        attempt = functools.partial(self._train_on, training, c, begin_P, key, steps, watched)
+        """Train the block's client c. Return its model, what it keeps, and its metrics.
+
+        See ``TrainFunctionCaller.call``.
+        """
+        attempt = functools.partial(self._train_client_module, training, c, begin_P, key, steps, watched)
         if self._caller is None:
-            return attempt(DevicePair(self.network.device, self.network.device))
+            return attempt(ModelAndDataDevices(self.network.device, self.network.device))
         return self._devices.call(attempt)
 
-    def _train_on(
+    def _train_client_module(
         self,
         training: LocalTraining,
         c: int,
@@ -149,68 +159,70 @@ class Own(Loop):
         key: Tensor,
         steps: Iterator[tuple[Tensor, Tensor, Any]],
         watched: bool,
-        devices: DevicePair,
+        devices: ModelAndDataDevices,
         repeated: bool = False,
     ) -> tuple[nn.Module, dict[str, Any], dict[str, float]]:
         model, tensors = self._modules.new(begin_P, devices.model)
         step = training.step.rows(c, c + 1)
         received = Received(self._modules, step.loss, self._caller is not None, devices.model)
         client, kept = self._client(training, c, received, devices.model)
-        frozen = self._freeze(tensors, step)
-        additions = Additions(self._modules, tensors, step.term, step.pull)
+        frozen = self._freeze_parameters(tensors, step)
+        additions = ClientRegularisers(self._modules, tensors, step.term, step.pull)
         global_generators.seed(key)
         if self._caller is None:
             with torch.enable_grad(), self._modules.seed_module(model, key):
-                numbers = self._with_optimizer(model, client, steps, step, additions, kept)
-            self._modules.check_rest(model)
+                numbers = self._train_with_torch_optimizer(model, client, steps, step, additions, kept)
+            self._modules.check_untracked_changes(model)
         else:
             hooks = additions.in_steps(self._trains_copies)
-            initial = functools.partial(self.network.split_row, begin_P)
+            initial = functools.partial(self.network.unflatten_parameters, begin_P)
             seeded = self._modules.seed_module(model, key)
             with (
                 torch.enable_grad(),
                 seeded,
                 hooks.install_hooks(),
-                additions.forgotten_on_error(),
-                self._lend_optimizer(model, client, step, kept) as made,
+                additions.roll_back_on_error(),
+                self._optimizer_context(model, client, step, kept) as made,
             ):
                 numbers = self._caller.call(training, c, client, model, initial, made, watched, devices.items)
-            self._modules.unmerge(model)
-            self._modules.check_rest(model)
+            self._modules.undo_eval_weight_merge(model)
+            self._modules.check_untracked_changes(model)
             # Only the end of a call shows whether it trains a copy in the model's place. The last call is the guess.
-            if hooks.is_misplaced and not repeated:
+            if hooks.is_copy_guess_wrong and not repeated:
                 self._trains_copies = not self._trains_copies
                 additions.forget()
-                return self._train_on(training, c, begin_P, key, steps, watched, devices, repeated=True)
+                return self._train_client_module(
+                    training, c, begin_P, key, steps, watched, devices, repeated=True
+                )
             received.require_used()
             additions.require_applied(hooks, model, begin_P)
             if watched and not self._caller.has_left_traces:  # another call follows
                 additions.forget()
-        self._require_unchanged(frozen, model, begin_P)
+        self._require_frozen_unchanged(frozen, model, begin_P)
         if kept or client.state:
             kept["client"] = client.state
         return model, kept, numbers
 
     @contextlib.contextmanager
-    def _lend_optimizer(
+    def _optimizer_context(
         self, model: nn.Module, client: Client, step: LocalStep, kept: dict[str, Any]
     ) -> Iterator[dict[str, Any]]:
         """Yield the optimiser and the scheduler for a training function, and keep their states afterwards."""
         if self._stepper is None:
             yield {}
             return
-        kept = self._kept_for(step, kept)
+        kept = self._stored_optimizer_state(step, kept)
         optimizer, scheduler = self._stepper.create(model, client, float(step.lr), kept)
         yield {OPTIMIZER: optimizer, SCHEDULER: scheduler}
         self._stepper.keep(optimizer, scheduler, getattr(scheduler, "last_epoch", 0), kept)
 
-    def _kept_for(self, step: LocalStep, kept: dict[str, Any]) -> dict[str, Any]:
+    def _stored_optimizer_state(self, step: LocalStep, kept: dict[str, Any]) -> dict[str, Any]:
         """Return where the state of the optimiser is kept. Each choice of layers has its own."""
         if step.frozen is not None and self._local.keep_state:
-            return kept.setdefault(state_name(step.frozen), {})
+            return kept.setdefault(optimizer_state_name(step.frozen), {})
         return kept
 
-    def _freeze(self, tensors: list[Tensor], step: LocalStep) -> list[str]:
+    def _freeze_parameters(self, tensors: list[Tensor], step: LocalStep) -> list[str]:
         """Take the gradient from the parameters that must not move, and return their names."""
         if step.frozen is None:
             return []
@@ -225,9 +237,9 @@ class Own(Loop):
                 names.append(name)
         return names
 
-    def _require_unchanged(self, frozen: list[str], model: nn.Module, begin_P: Tensor) -> None:
+    def _require_frozen_unchanged(self, frozen: list[str], model: nn.Module, begin_P: Tensor) -> None:
         for name in frozen:
-            now = as_real(tensor_named(model, name)).flatten()
+            now = view_complex_as_real(get_parameter_or_buffer(model, name)).flatten()
             before = begin_P[self.network.columns[name]].to(now)
             if not torch.allclose(now, before, rtol=0, atol=0, equal_nan=True):
                 raise ConfigError(
@@ -248,13 +260,13 @@ class Own(Loop):
         client.state.update(kept.get("client", {}))
         return client, kept
 
-    def _with_optimizer(
+    def _train_with_torch_optimizer(
         self,
         model: nn.Module,
         client: Client,
         steps: Iterator[tuple[Tensor, Tensor, Any]],
         step: LocalStep,
-        additions: Additions,
+        additions: ClientRegularisers,
         kept: dict[str, Any],
     ) -> dict[str, float]:
         """Train with a torch optimiser, and return the metrics."""
@@ -262,7 +274,7 @@ class Own(Loop):
         if not client.steps:
             return {STEPS: 0}
         batches = ((x_B, y_B) for x_B, y_B, _ in itertools.islice(steps, client.steps))
-        kept = self._kept_for(step, kept)
+        kept = self._stored_optimizer_state(step, kept)
         total, gradients = self._stepper.train(model, client, batches, step, additions, kept)
         return {
             "train_loss": float(total) / client.steps,
@@ -286,7 +298,7 @@ class Own(Loop):
         if again_P.sub_(first_P).nan_to_num_(0, 0, 0).norm() > allowed:
             warnings.warn(_DOES_NOT_REPEAT, ReproducibilityWarning, stacklevel=2)
 
-    def _must_move(self, round: int, numbers: dict[str, float]) -> bool:
+    def _is_update_expected(self, round: int, numbers: dict[str, float]) -> bool:
         """Return whether it is a mistake if a client's parameters stay. A warm-up may begin with an lr of 0."""
         local = self._local
         warms_up = isinstance(local.optimizer.lr, Schedule) or (
@@ -296,7 +308,7 @@ class Own(Loop):
             return False
         return self._caller is not None or (bool(numbers[STEPS]) and not self._has_moved)
 
-    def _warn_unless_moved(self, model: nn.Module, begin_P: Tensor) -> None:
+    def _warn_if_parameters_unchanged(self, model: nn.Module, begin_P: Tensor) -> None:
         """Warn if no parameter has changed. Running statistics change in every forward pass, so they do not count."""
         parameters = self.network.P - self.network.statistics
         if not torch.equal(self._row(model)[:parameters], begin_P[:parameters]):

@@ -13,7 +13,7 @@ PLACE = "place in examples"
 """Name of the rows with a client's last round, its steps before that round, and its steps after it."""
 
 
-def steps_before(
+def advance_step_counters(
     state: ClientState, round_C: np.ndarray, steps_C: np.ndarray, device: torch.device, phase: str = ""
 ) -> np.ndarray:
     """Return the steps that each client took in its earlier rounds, [C], and note those of this round.
@@ -30,6 +30,6 @@ def steps_before(
     return before_C
 
 
-def order_keys(seed: int, ids_C: np.ndarray, purpose: str = "") -> Tensor:
+def epoch_shuffle_keys(seed: int, ids_C: np.ndarray, purpose: str = "") -> Tensor:
     """Return keys for the orders of the clients' epochs, which are the same in all rounds: [C], on the CPU."""
     return streams.key(seed, "across rounds", torch.from_numpy(ids_C), purpose)

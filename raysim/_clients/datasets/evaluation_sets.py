@@ -9,11 +9,11 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from raysim._clients.batches import ShardedSet
+from raysim._clients.batches import ShardedTrainingSet
 from raysim._clients.datasets.examples_on_disk import StreamedExamples
 from raysim._clients.datasets.file_array import AnyArray, CorpusArray, FileArray, LazyArray
 from raysim._clients.hardware.memory_alignment import ALIGN, align_tensor
-from raysim._clients.hardware.memory_estimate import bytes_of_outputs, outputs_at_once
+from raysim._clients.hardware.memory_estimate import max_examples_at_once, output_bytes_per_example
 from raysim._clients.neural_network.tensors import as_tensor
 from raysim._clients.round_plan import Shards
 from raysim._core.interfaces import Dataset, NamedSet
@@ -26,7 +26,7 @@ SCORES = 1 << 26
 """Most bytes of logits in a chunk of a text corpus; more would make evaluation the peak of a run's memory."""
 
 
-class MeasuredSets:
+class EvaluationSets:
     """The test and held-out sets of a worker, served in chunks on its device.
 
     Args:
@@ -36,15 +36,17 @@ class MeasuredSets:
             streamed.
     """
 
-    def __init__(self, dataset: Dataset, examples: ShardedSet, streamed: bool = False) -> None:
+    def __init__(self, dataset: Dataset, examples: ShardedTrainingSet, streamed: bool = False) -> None:
         x, y = dataset.x_test, as_tensor(dataset.y_test, "cpu" if streamed else examples.device)
         stays = streamed or isinstance(x, FileArray)
         self._sets: dict[str, tuple[Tensor | AnyArray, Tensor | LazyArray]] = {
             TEST: (x if stays else align_tensor(as_tensor(x, examples.device)), y)
         }
-        for part, named in named_sets(dataset).items():  # always streamed, so that they cost a GPU no memory
+        for part, named in extra_test_sets(
+            dataset
+        ).items():  # always streamed, so that they cost a GPU no memory
             self._sets[part] = named.x, as_tensor(named.y)
-        self.examples, self._chunk = examples, examples_in_chunk(dataset)
+        self.examples, self._chunk = examples, evaluation_chunk_size(dataset)
 
     def size(self, part: str, number: int) -> int:
         """Number of examples in one chunk of a set."""
@@ -78,14 +80,14 @@ class MeasuredSets:
         return self._sets[part]
 
 
-def named_sets(dataset: Dataset) -> dict[str, NamedSet]:
+def extra_test_sets(dataset: Dataset) -> dict[str, NamedSet]:
     """Return the data set's additional test sets, with a prefix that keeps their names apart from the built-in sets."""
     return {f"{TEST} {name}": named for name, named in dataset.test_sets.items()}
 
 
 def targets_by_set(dataset: Dataset) -> dict[str, np.ndarray]:
     """The targets of the test set and of all further ones."""
-    return {TEST: dataset.y_test} | {part: named.y for part, named in named_sets(dataset).items()}
+    return {TEST: dataset.y_test} | {part: named.y for part, named in extra_test_sets(dataset).items()}
 
 
 def _read(x_n: AnyArray, at: slice, device: torch.device) -> Tensor:
@@ -103,14 +105,14 @@ def chunks(dataset: Dataset, shards: Shards, part: str) -> list[int]:
         number = int(start_N[-1] - start_N[0])
     else:
         number = len(targets_by_set(dataset)[part])
-    return list(range(-(-number // examples_in_chunk(dataset))))
+    return list(range(-(-number // evaluation_chunk_size(dataset))))
 
 
-def examples_in_chunk(dataset: Dataset) -> int:
+def evaluation_chunk_size(dataset: Dataset) -> int:
     """Number of examples that are evaluated at once."""
     if isinstance(dataset.x_train, CorpusArray):
-        return min(CHUNK, max(1, SCORES // bytes_of_outputs(dataset)))
-    return min(CHUNK, outputs_at_once(dataset))
+        return min(CHUNK, max(1, SCORES // output_bytes_per_example(dataset)))
+    return min(CHUNK, max_examples_at_once(dataset))
 
 
 @dataclass(frozen=True)

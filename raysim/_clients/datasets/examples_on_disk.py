@@ -16,7 +16,7 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from raysim._clients.batches import Batches, ShardedSet
+from raysim._clients.batches import Batches, ShardedTrainingSet
 from raysim._clients.datasets.file_array import AnyArray, CorpusArray, FileArray, LazyArray
 from raysim._clients.neural_network.tensors import as_tensor
 from raysim._clients.round_plan import Shards
@@ -25,7 +25,7 @@ from raysim._core.interfaces import Dataset
 AHEAD = 4 << 20  # bytes of inputs that are read ahead; at least one batch
 
 
-class StreamedExamples(ShardedSet):
+class StreamedExamples(ShardedTrainingSet):
     """The training set with its inputs in a file or in memory, and its batches on a device.
 
     Targets are in memory, unless they are read with the inputs from the user's data sets. Then ``y`` has no values.
@@ -114,9 +114,9 @@ class StreamedExamples(ShardedSet):
         return x.to(self._device, non_blocking=pinned), y.to(self._device, non_blocking=pinned)
 
 
-def examples_of(
+def load_training_set(
     dataset: Dataset, shards: Shards, device: torch.device | str = "cpu", streamed: bool = False
-) -> ShardedSet:
+) -> ShardedTrainingSet:
     """The training set on a device.
 
     Args:
@@ -127,7 +127,7 @@ def examples_of(
     """
     if streamed or isinstance(dataset.x_train, FileArray):
         return StreamedExamples(dataset.x_train, dataset, shards, torch.device(device))
-    return ShardedSet(
+    return ShardedTrainingSet(
         as_tensor(dataset.x_train, device), as_tensor(dataset.y_train, device), shards, dataset.augment
     )
 
@@ -148,30 +148,30 @@ class LoadedExamples(NamedTuple):
     index_KCB: np.ndarray
 
 
-def gather_examples(batches: Batches) -> Iterator[LoadedExamples]:
+def iter_loaded_examples(batches: Batches) -> Iterator[LoadedExamples]:
     """The examples of a block's clients in a round, some clients at a time, for loops that train client by client."""
     examples, index_KCB = batches.examples, np.zeros(batches.index_KCB.shape, np.int64)
-    for number, (a, b, example_n, place_KCB) in enumerate(_shares(batches)):
+    for number, (a, b, example_n, place_KCB) in enumerate(_split_into_client_ranges(batches)):
         index_KCB[:, a:b] = place_KCB
         x, y = examples.take(
-            torch.from_numpy(example_n), then=lambda n=number: _next_examples(batches, n + 1)
+            torch.from_numpy(example_n), then=lambda n=number: _upcoming_example_indices(batches, n + 1)
         )
         yield LoadedExamples((a, b), x, y, index_KCB)
 
 
-def _next_examples(batches: Batches | None, first: int) -> Iterator[Tensor]:
+def _upcoming_example_indices(batches: Batches | None, first: int) -> Iterator[Tensor]:
     """Yield the example positions of each range of clients from ``first`` on, then those of the next blocks."""
     while batches is not None:
-        for number, (_, _, example_n, _) in enumerate(_shares(batches)):
+        for number, (_, _, example_n, _) in enumerate(_split_into_client_ranges(batches)):
             if number >= first:
                 yield torch.from_numpy(example_n)
         batches, first = batches.next(), 0
 
 
-def _shares(batches: Batches) -> Iterator[tuple[int, int, np.ndarray, np.ndarray]]:
+def _split_into_client_ranges(batches: Batches) -> Iterator[tuple[int, int, np.ndarray, np.ndarray]]:
     """Ranges of clients (a, b), the examples that they see, and each step's positions among these, [K, b - a, B]."""
     assert isinstance(batches.examples, StreamedExamples)
-    index_KCB, steps_C, size_C = batches.index_KCB.numpy(), batches.steps_C, batches.reachable_C
+    index_KCB, steps_C, size_C = batches.index_KCB.numpy(), batches.steps_C, batches.sampling_pool_size_C
     most = AHEAD // batches.examples.row_bytes
     end_C = np.cumsum(np.minimum(steps_C * batches.width, size_C))
     a = 0

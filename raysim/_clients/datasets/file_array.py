@@ -13,8 +13,8 @@ from typing import Any, TypeVar
 
 import numpy as np
 
-from raysim._clients.datasets.lazy_permutation import AnyOrder, ComputedOrder
-from raysim._clients.datasets.row_file import SAMPLE, RowFile, SamePath
+from raysim._clients.datasets.lazy_permutation import AnyOrder, LazyPermutation
+from raysim._clients.datasets.row_file import SAMPLE, FixedPathResolver, RowFile
 from raysim._core.interfaces import DataError
 from raysim._core.plugin import ConfigError
 
@@ -39,7 +39,7 @@ class FileArray:
         self, file: RowFile, order_n: AnyOrder | None = None, changes: tuple[Change, ...] = ()
     ) -> None:
         self.file, self.order_n, self.changes = file, order_n, changes
-        one = self._apply_changes(file.read(np.zeros(1, np.int64)))
+        one = self._apply_transforms(file.read(np.zeros(1, np.int64)))
         self.shape = (file.shape[0] if order_n is None else len(order_n), *one.shape[1:])
         self.dtype, self.ndim, self.size = one.dtype, one.ndim, int(np.prod(self.shape, dtype=np.int64))
 
@@ -60,7 +60,7 @@ class FileArray:
         each = max(1, PIECE // max(1, abs(self.file.strides[0])))
         for begin in range(0, len(at_n), each):
             some = slice(begin, begin + each)
-            out[some] = self._apply_changes(self.file.read(at_n[some]))
+            out[some] = self._apply_transforms(self.file.read(at_n[some]))
         return out
 
     def __getitem__(self, key: Any) -> np.ndarray:
@@ -104,19 +104,19 @@ class FileArray:
 
     def min(self) -> Any:
         """Return the smallest element."""
-        return self._extremes[0]
+        return self._min_max_with_positions[0]
 
     def max(self) -> Any:
         """Return the largest element."""
-        return self._extremes[1]
+        return self._min_max_with_positions[1]
 
     def argmin(self) -> int:
         """First position of the lowest number in the flattened array."""
-        return self._extremes[2]
+        return self._min_max_with_positions[2]
 
     def argmax(self) -> int:
         """First position of the highest number in the flattened array."""
-        return self._extremes[3]
+        return self._min_max_with_positions[3]
 
     def digest(self) -> bytes:
         """SHA-256 of the file's bytes, the order, and the result of the changes for a few rows."""
@@ -130,14 +130,14 @@ class FileArray:
             raise IndexError(f"there are {len(self)} rows, but the index has one beyond them")
         return index_n if self.order_n is None else self.order_n[index_n]
 
-    def _apply_changes(self, rows: np.ndarray) -> np.ndarray:
+    def _apply_transforms(self, rows: np.ndarray) -> np.ndarray:
         for change in self.changes:
             rows = change(rows)
         return rows
 
     @functools.cached_property
-    def _extremes(self) -> tuple[Any, Any, int, int]:
-        return of_whole(self, "extremes", _extremes)
+    def _min_max_with_positions(self) -> tuple[Any, Any, int, int]:
+        return compute_on_full_array(self, "extremes", _min_max_with_positions)
 
 
 class LazyArray(FileArray):
@@ -186,18 +186,18 @@ class LazyArray(FileArray):
 
     def reordered(self, order_n: np.ndarray) -> LazyArray:
         """See ``FileArray``."""
-        return self._with(self.read, self.like, self._at(order_n), self.highest)
+        return self._new_of_same_type(self.read, self.like, self._at(order_n), self.highest)
 
     def changed(self, change: Callable[..., np.ndarray], *beside: LazyArray) -> LazyArray:
         """The array with a function applied to its rows, and to those of other arrays in the same order."""
         arrays = (self, *beside)
         like = change(*(np.zeros((1, *a.shape[1:]), a.dtype) for a in arrays))[:0]
         assert self.order_n is not None
-        return self._with(
-            functools.partial(_read_and_change, change, [a.read for a in arrays]), like, self.order_n
+        return self._new_of_same_type(
+            functools.partial(_read_and_transform, change, [a.read for a in arrays]), like, self.order_n
         )
 
-    def _with(
+    def _new_of_same_type(
         self, read: Change, like: np.ndarray, order_n: AnyOrder, highest: int | None = None
     ) -> LazyArray:
         return LazyArray(read, like, order_n, highest)
@@ -218,7 +218,7 @@ class LazyArray(FileArray):
         return digest.digest()
 
     @functools.cached_property
-    def _extremes(self) -> tuple[Any, Any, int, int]:
+    def _min_max_with_positions(self) -> tuple[Any, Any, int, int]:
         (index_n, rows), width = self.few(), self.size // len(self)
         low, high = (int(index_n[i // width] * width + i % width) for i in (rows.argmin(), rows.argmax()))
         return rows.min(), rows.max(), low, high
@@ -253,24 +253,26 @@ class CorpusArray(LazyArray):
 
     def reordered(self, order_n: AnyOrder) -> LazyArray:
         """See ``FileArray``."""
-        unordered = isinstance(self.order_n, ComputedOrder) and self.order_n.key is None
-        if unordered and isinstance(order_n, ComputedOrder):
-            return self._with(self.read, self.like, order_n, self.highest)
+        unordered = isinstance(self.order_n, LazyPermutation) and self.order_n.key is None
+        if unordered and isinstance(order_n, LazyPermutation):
+            return self._new_of_same_type(self.read, self.like, order_n, self.highest)
         return super().reordered(np.asarray(order_n))
 
     def digest(self) -> bytes:
         """SHA-256 of the files' digest, of the order and of a few rows."""
-        if not isinstance(self.order_n, ComputedOrder):
+        if not isinstance(self.order_n, LazyPermutation):
             return hashlib.sha256(self.files + super().digest()).digest()
         return hashlib.sha256(self.files + str(self.order_n.key).encode() + self.few()[1].tobytes()).digest()
 
-    def _with(
+    def _new_of_same_type(
         self, read: Change, like: np.ndarray, order_n: AnyOrder, highest: int | None = None
     ) -> LazyArray:
         return CorpusArray(read, like, order_n, highest, self.files)
 
 
-def _read_and_change(change: Callable[..., np.ndarray], reads: list[Change], at_n: np.ndarray) -> np.ndarray:
+def _read_and_transform(
+    change: Callable[..., np.ndarray], reads: list[Change], at_n: np.ndarray
+) -> np.ndarray:
     return change(*(read(at_n) for read in reads))
 
 
@@ -278,7 +280,7 @@ AnyArray = np.ndarray | FileArray
 """An array, in memory or in a file."""
 
 
-def in_file(array: Any, place: Callable[[], Path] | None = None) -> FileArray | None:
+def memmap_as_file_array(array: Any, place: Callable[[], Path] | None = None) -> FileArray | None:
     """A memory-mapped array as one that stays in its file; None for any other object.
 
     Also None if the array was changed only in this process, if its file no longer exists, or if its rows are not
@@ -304,7 +306,7 @@ def in_file(array: Any, place: Callable[[], Path] | None = None) -> FileArray | 
     start = np.frombuffer(whole, np.uint8).__array_interface__["data"][0]
     offset = array.__array_interface__["data"][0] - start
     offset += array.offset - array.offset % mmap.ALLOCATIONGRANULARITY
-    place = place or SamePath(os.path.abspath(array.filename))
+    place = place or FixedPathResolver(os.path.abspath(array.filename))
     file = RowFile(place, np.asarray(array), offset)
     try:
         file.open()
@@ -320,7 +322,7 @@ def in_pieces(array: AnyArray, size: int | None = None) -> Iterator[np.ndarray]:
         yield array[begin : begin + each]
 
 
-def of_whole(array: AnyArray, what: str, compute: Callable[[Any], T]) -> T:
+def compute_on_full_array(array: AnyArray, what: str, compute: Callable[[Any], T]) -> T:
     """``compute(array)`` for a function that needs all rows. For a file in its own order the result is cached.
 
     Args:
@@ -333,7 +335,7 @@ def of_whole(array: AnyArray, what: str, compute: Callable[[Any], T]) -> T:
     return array.file.once((what, array.shape, array.dtype, array.changes), lambda: compute(array))
 
 
-def _extremes(array: FileArray) -> tuple[Any, Any, int, int]:
+def _min_max_with_positions(array: FileArray) -> tuple[Any, Any, int, int]:
     """Lowest and highest number, and their positions in the flattened array."""
     per_piece, begin = [], 0
     for piece in in_pieces(array):

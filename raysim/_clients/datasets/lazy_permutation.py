@@ -14,7 +14,7 @@ ROUNDS = 6
 SMALLEST_SIDE = 4  # smaller squares have too few ways to mix
 
 
-def shuffled_at(place: np.ndarray, size: np.ndarray | int, key: np.ndarray | int) -> np.ndarray:
+def permutation_values_at(place: np.ndarray, size: np.ndarray | int, key: np.ndarray | int) -> np.ndarray:
     """Return the numbers at some places of the random order of 0..size-1 that a key gives.
 
     A number is a point of a square with at least ``size`` points. Each round moves it along one axis by a hash of its
@@ -39,7 +39,7 @@ def shuffled_at(place: np.ndarray, size: np.ndarray | int, key: np.ndarray | int
     return number_n.reshape(arrays[0].shape)
 
 
-def shuffled_by_few_keys(
+def permutation_values_few_keys(
     place_n: np.ndarray, size: int, key_E: np.ndarray, which_n: np.ndarray
 ) -> np.ndarray:
     """Return ``shuffled_at(place_n, size, key_E[which_n])``; with many places for each key, several times as fast.
@@ -48,7 +48,7 @@ def shuffled_by_few_keys(
     """
     side = max(math.ceil(math.sqrt(size)), SMALLEST_SIDE)
     if len(key_E) * side > place_n.size:
-        return shuffled_at(place_n, size, key_E[which_n])
+        return permutation_values_at(place_n, size, key_E[which_n])
     count_R1S = np.arange(side) * ROUNDS + np.arange(1, ROUNDS + 1)[:, None, None]
     shift_RT = (streams.mix(key_E[:, None] + count_R1S * streams.GOLDEN) % side).reshape(ROUNDS, -1)
     wrapped = np.tile(np.arange(side), 2)
@@ -70,7 +70,7 @@ def shuffled_by_few_keys(
 
 
 @dataclass(frozen=True)
-class ComputedOrder:
+class LazyPermutation:
     """An order of 0..size-1 that takes no memory, and is indexed like a vector of int64.
 
     Args:
@@ -90,7 +90,7 @@ class ComputedOrder:
         """Return the numbers of a slice, or those at some positions."""
         if isinstance(place, slice):
             place = np.arange(*place.indices(self.size))
-        return place if self.key is None else shuffled_at(place, self.size, self.key)
+        return place if self.key is None else permutation_values_at(place, self.size, self.key)
 
     def __array__(self, dtype: Any = None, copy: bool | None = None) -> np.ndarray:
         order_n = np.empty(self.size, dtype or np.int64)
@@ -99,5 +99,5 @@ class ComputedOrder:
         return order_n
 
 
-AnyOrder = np.ndarray | ComputedOrder
+AnyOrder = np.ndarray | LazyPermutation
 """Positions of examples, stored or computed."""

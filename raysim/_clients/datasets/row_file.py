@@ -27,7 +27,7 @@ T = TypeVar("T")
 
 
 @dataclass(frozen=True)
-class SamePath:
+class FixedPathResolver:
     """The path of a file that is the same on every machine."""
 
     path: str
@@ -51,16 +51,16 @@ class RowFile:
         self.shape, self.dtype, self.strides = rows.shape, rows.dtype, rows.strides
         self._few = np.linspace(0, len(rows) - 1, SAMPLE).astype(np.int64)
         self._sample = rows[self._few].tobytes()
-        self._forget()
+        self._reset_process_state()
 
     def __getstate__(self) -> dict[str, Any]:
         return {k: v for k, v in vars(self).items() if k not in ("_opened", "_known")}
 
     def __setstate__(self, state: dict[str, Any]) -> None:
         vars(self).update(state)
-        self._forget()
+        self._reset_process_state()
 
-    def _forget(self) -> None:
+    def _reset_process_state(self) -> None:
         self._opened: int | None = None
         self._written = 0
         self._known: dict[Hashable, Any] = {}
@@ -81,7 +81,7 @@ class RowFile:
             same = self.read(self._few).tobytes() == self._sample
         except (OSError, DataError) as error:
             self._opened = None
-            raise DataError(self._unreadable(path, error)) from None
+            raise DataError(self._read_error_message(path, error)) from None
         if not same:
             self._opened = None
             raise DataError(
@@ -141,7 +141,7 @@ class RowFile:
             digest.update(self.read(some).tobytes())
         return digest.digest()
 
-    def _unreadable(self, path: Path, error: Exception) -> str:
+    def _read_error_message(self, path: Path, error: Exception) -> str:
         if isinstance(error, FileNotFoundError):
             return (
                 f"No file at {path} on {platform.node()}. Data on disk are read by every machine that computes: put "

@@ -10,8 +10,8 @@ from dataclasses import dataclass, replace
 
 import numpy as np
 
-from raysim._clients.datasets.lazy_permutation import shuffled_by_few_keys
-from raysim._clients.work_counts import examples_in
+from raysim._clients.datasets.lazy_permutation import permutation_values_few_keys
+from raysim._clients.work_counts import count_examples_in_steps
 from raysim._core import streams
 from raysim._core.local_training import Local
 
@@ -20,7 +20,7 @@ UNDECLARED_EPOCHS = 1000
 
 
 @dataclass(frozen=True)
-class Sharing:
+class TrainingSetSharing:
     """How workers share the training set.
 
     Args:
@@ -45,7 +45,7 @@ class Sharing:
             return share_C
         if local.undeclared:
             return UNDECLARED_EPOCHS * share_C
-        return examples_in(steps_C, share_C, local)
+        return count_examples_in_steps(steps_C, share_C, local)
 
     def sequences(self, local: Local, key: int, ids_C: np.ndarray, first_C: np.ndarray) -> ExampleSequences:
         """Return the sequences of some workers; see ``ExampleSequences`` for the arguments."""
@@ -69,7 +69,7 @@ class ExampleSequences:
         first_C: how many examples each of them has read before.
     """
 
-    sharing: Sharing
+    sharing: TrainingSetSharing
     key: int
     epoch: int
     ids_C: np.ndarray
@@ -92,20 +92,20 @@ class ExampleSequences:
         place_CB[place_CB >= sharing.examples] -= sharing.examples
         first = epoch_CB.min()
         key_E = self._hash(np.arange(first, epoch_CB.max() + 1))
-        return shuffled_by_few_keys(place_CB, sharing.examples, key_E, epoch_CB - first)
+        return permutation_values_few_keys(place_CB, sharing.examples, key_E, epoch_CB - first)
 
     def _hash(self, number_n: np.ndarray) -> np.ndarray:
         """Return ``streams.bits`` of the key at these positions."""
         return streams.mix(self.key + (number_n + 1) * streams.GOLDEN)
 
-    def epoch_shares(self) -> np.ndarray:
+    def current_epoch_indices(self) -> np.ndarray:
         """Return the positions of each worker's share of the epoch that it is in, [C, M]."""
         share = self.sharing.share
         epoch_C = self.first_C * self.sharing.workers // self.epoch
         whole_epochs = replace(self, epoch=share * self.sharing.workers, first_C=epoch_C * share)
         return whole_epochs.at(np.arange(share))
 
-    def share_of_pass(self, number: int) -> list[int]:
+    def first_worker_pass_indices(self, number: int) -> list[int]:
         """Return the positions of the examples in one of the first worker's next passes, counted from 0."""
         share = self.sharing.share
         return self.at(number * share + np.arange(share))[0].tolist()

@@ -23,14 +23,14 @@ _STEPS = np.arange(1, 1 + PAIRS, dtype=np.uint64) * _GOLDEN
 _SHIFTS = [np.uint64(shift) for shift in (30, 27, 31, 24, 11)]
 
 
-def _from(key_C: np.ndarray, first: int) -> np.ndarray:
+def _offset_keys(key_C: np.ndarray, first: int) -> np.ndarray:
     """Return the keys whose hashes are those of some int64 keys from position ``first`` on, as uint64."""
     return key_C.view(np.uint64) + np.uint64(first * streams.GOLDEN % (1 << 64))
 
 
 def _bits(key_C: np.ndarray, first: int, count: int) -> np.ndarray:
     """Return at most ``PAIRS`` numbers of ``streams.bits`` from position ``first`` on, as uint64 [C, count]."""
-    z = _STEPS[:count] + _from(key_C, first)[:, None]
+    z = _STEPS[:count] + _offset_keys(key_C, first)[:, None]
     z ^= z >> _SHIFTS[0]
     z *= _MUL1
     z ^= z >> _SHIFTS[1]
@@ -39,7 +39,7 @@ def _bits(key_C: np.ndarray, first: int, count: int) -> np.ndarray:
     return z
 
 
-def poisson_batch(key: int, examples: int, rate: float) -> np.ndarray:
+def sample_poisson_batch(key: int, examples: int, rate: float) -> np.ndarray:
     """Return the positions of a batch that has each of so many examples independently with probability ``rate``.
 
     The gaps between them are geometric, so the work grows with the batch and not with the client's data.
@@ -59,7 +59,7 @@ def poisson_batch(key: int, examples: int, rate: float) -> np.ndarray:
     return positions[: positions.searchsorted(examples)]
 
 
-def write_noise(noise_CP: Tensor, key_C: np.ndarray, std_C1: Tensor) -> None:
+def fill_gaussian_noise(noise_CP: Tensor, key_C: np.ndarray, std_C1: Tensor) -> None:
     """Fill each row with N(0, std²) from its key, by Box-Muller.
 
     A hash gives a number in each half of the row. It has 40 bits for their radius, which reaches 7.5 standard
@@ -69,7 +69,7 @@ def write_noise(noise_CP: Tensor, key_C: np.ndarray, std_C1: Tensor) -> None:
     clients = max(1, most // half)
     for a, first in itertools.product(range(0, len(noise_CP), clients), range(0, half, most)):
         rows, end = slice(a, a + clients), min(first + most, half)
-        radius, angle = _halves(key_C[rows], first, end - first, noise_CP.device)
+        radius, angle = _split_hash_bits(key_C[rows], first, end - first, noise_CP.device)
         radius = square_root(radius.add_(0.5).mul_(2.0**-40).log_().mul_(-2)).mul_(std_C1[rows])
         angle.mul_(2 * math.pi * 2.0**-24)
         torch.mul(radius, angle.cos(), out=noise_CP[rows, first:end])
@@ -77,11 +77,13 @@ def write_noise(noise_CP: Tensor, key_C: np.ndarray, std_C1: Tensor) -> None:
         second.copy_(angle.sin_().mul_(radius)[:, : second.shape[1]])
 
 
-def _halves(key_C: np.ndarray, first: int, count: int, device: torch.device) -> tuple[Tensor, Tensor]:
+def _split_hash_bits(
+    key_C: np.ndarray, first: int, count: int, device: torch.device
+) -> tuple[Tensor, Tensor]:
     """Return the upper 40 and the lower 24 bits of some hashes of each key, as float32 [C, count]."""
     if device.type == "cpu":
         z = _bits(key_C, first, count)
         high, low = (z >> _SHIFTS[3]).view(np.int64), z.astype(np.int32) & 0xFFFFFF
         return torch.from_numpy(high.astype(np.float32)), torch.from_numpy(low.astype(np.float32))
-    hashes = streams.bits(torch.from_numpy(_from(key_C, first).view(np.int64)).to(device), count)
+    hashes = streams.bits(torch.from_numpy(_offset_keys(key_C, first).view(np.int64)).to(device), count)
     return ((hashes >> 24) & ((1 << 40) - 1)).float(), (hashes & 0xFFFFFF).float()

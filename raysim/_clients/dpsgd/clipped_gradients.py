@@ -17,11 +17,16 @@ import torch
 from torch import Tensor
 from torch.func import grad_and_value, vmap
 
-from raysim._clients.hardware.out_of_memory_retry import out_of_memory
-from raysim._clients.neural_network.functional_call import ClientLoss, NetworkFunction, trial_parameters
-from raysim._clients.neural_network.layers.stacked_attention import leave_masks_unread
+from raysim._clients.hardware.out_of_memory_retry import is_out_of_memory
+from raysim._clients.neural_network.functional_call import ClientLoss, NetworkFunction, perturbed_parameters
+from raysim._clients.neural_network.layers.stacked_attention import disable_hf_mask_skipping
 from raysim._clients.neural_network.layers.stacked_functions import stackable
-from raysim._clients.neural_network.per_example_gradients import Dense, Gradients, Unsuited, example_gradients
+from raysim._clients.neural_network.per_example_gradients import (
+    DenseGradients,
+    Gradients,
+    Unsuited,
+    example_gradients,
+)
 from raysim._clients.rule_loss import BlockLoss
 from raysim._core import streams
 
@@ -35,7 +40,7 @@ Found = tuple[Tensor, dict[str, Gradients]]
 Way = Callable[[Tensor, Tensor, Tensor, Tensor | None], Found]
 
 
-class ClippedSums:
+class ClippedGradientSummer:
     """Adds up clipped gradients of a network.
 
     Args:
@@ -51,12 +56,12 @@ class ClippedSums:
     def __init__(self, network: NetworkFunction, x_n: Tensor, y_n: Tensor) -> None:
         self.network, self.way, self.at_once = network, self.in_a_loop, 1
         self._few = (x_n, y_n)
-        leave_masks_unread()
+        disable_hf_mask_skipping()
         autocast, network.autocast = network.autocast, False  # bfloat16 is too coarse to compare
         try:
-            x_P, activations = trial_parameters(network), int(network.activations())
+            x_P, activations = perturbed_parameters(network), int(network.activations())
             for way in () if network.hooked else (self.by_layer, self.by_vmap):
-                if numbers := self._try_way(way, x_P, x_n, y_n):
+                if numbers := self._probe_gradient_method(way, x_P, x_n, y_n):
                     self.way = way
                     self.at_once = max(1, NUMBERS[network.device.type] // (activations + numbers))
                     break
@@ -77,13 +82,16 @@ class ClippedSums:
         try:
             loss, found = self.way(x_P, x_B, y_B, key)
         except Unsuited:  # a branch that the trial did not take
-            keys = _keys(key, len(y_B))
+            keys = _per_example_random_keys(key, len(y_B))
             each = lambda b: (x_B[b : b + 1], y_B[b : b + 1], None if keys is None else keys[b])
-            losses = [self._add(total_P, self.in_a_loop(x_P, *each(b)), clip, scale) for b in range(len(y_B))]
+            losses = [
+                self._clip_and_accumulate(total_P, self.in_a_loop(x_P, *each(b)), clip, scale)
+                for b in range(len(y_B))
+            ]
             return torch.stack(losses).sum()
-        return self._add(total_P, (loss, found), clip, scale)
+        return self._clip_and_accumulate(total_P, (loss, found), clip, scale)
 
-    def add_of_rule(
+    def add_clipped_for_rule_loss(
         self,
         total_P: Tensor,
         x_P: Tensor,
@@ -98,7 +106,7 @@ class ClippedSums:
         """
         x_B, y_B, key = batch
         at_once = max(1, NUMBERS[self.network.device.type] // self.network.P)
-        stacks = self._can_stack
+        stacks = self._can_vectorise
         total = x_P.new_zeros(())
         with loss.of_client(0) as loss_at:
             for number, (x_n, y_n) in enumerate(zip(x_B.split(at_once), y_B.split(at_once), strict=True)):
@@ -107,25 +115,29 @@ class ClippedSums:
                     try:
                         found = self.by_vmap(x_P, x_n, y_n, own, loss_at)
                     except Exception as error:  # the loop raises it again if the function itself is wrong
-                        if out_of_memory(error):
+                        if is_out_of_memory(error):
                             raise
                         loss.observed.stacks = False
                     else:
-                        total += self._add(total_P, found, clip, scale)
+                        total += self._clip_and_accumulate(total_P, found, clip, scale)
                         continue
                 for example in zip(x_n.split(1), y_n.split(1), streams.bits(own, len(y_n)), strict=True):
-                    total += self._add(total_P, self.in_a_loop(x_P, *example, loss_at), clip, scale)
+                    total += self._clip_and_accumulate(
+                        total_P, self.in_a_loop(x_P, *example, loss_at), clip, scale
+                    )
         return total
 
     @functools.cached_property
-    def _can_stack(self) -> bool:
+    def _can_vectorise(self) -> bool:
         network = self.network
-        return not network.hooked and bool(self._try_way(self.by_vmap, trial_parameters(network), *self._few))
+        return not network.hooked and bool(
+            self._probe_gradient_method(self.by_vmap, perturbed_parameters(network), *self._few)
+        )
 
-    def _add(self, total_P: Tensor, found: Found, clip: float, scale: float) -> Tensor:
+    def _clip_and_accumulate(self, total_P: Tensor, found: Found, clip: float, scale: float) -> Tensor:
         loss, gradients = found
-        factor_B = (clip / _norms(gradients.values())).clamp_(max=1).mul_(scale)
-        totals = self.network.split_row(total_P)
+        factor_B = (clip / _per_example_gradient_norms(gradients.values())).clamp_(max=1).mul_(scale)
+        totals = self.network.unflatten_parameters(total_P)
         for name, of_examples in gradients.items():
             of_examples.add_to(totals[name], factor_B)
         return loss
@@ -139,7 +151,7 @@ class ClippedSums:
             raise Unsuited
         network.train(True)
         network.on_cpu.active = not network.facts.replaced  # replaced functions have no formulas
-        with network.parameters.at(network.split_row(x_P), train=True) as state:
+        with network.parameters.at(network.unflatten_parameters(x_P), train=True) as state:
             loss = lambda: network.loss_at(state, x_B, y_B, None, key, by_example=True) * len(y_B)
             return network.strictly(example_gradients, loss, state, len(y_B))
 
@@ -155,8 +167,10 @@ class ClippedSums:
         each = vmap(grad_and_value(loss), in_dims=(None, 0, 0, None if key is None else 0))
         # Torch's recurrent layers for CPUs cannot share their weights among the members of a stack.
         with stackable(network.device, network.autocast, "cuda" if network.recurrent else network.target):
-            grads, loss_B = network.strictly(each, network.split_row(x_P), x_B, y_B, _keys(key, len(y_B)))
-        return loss_B.sum(), {name: Dense(grad_B) for name, grad_B in grads.items()}
+            grads, loss_B = network.strictly(
+                each, network.unflatten_parameters(x_P), x_B, y_B, _per_example_random_keys(key, len(y_B))
+            )
+        return loss_B.sum(), {name: DenseGradients(grad_B) for name, grad_B in grads.items()}
 
     def in_a_loop(
         self, x_P: Tensor, x_1: Tensor, y_1: Tensor, key: Tensor | None, loss_at: ClientLoss | None = None
@@ -165,13 +179,15 @@ class ClippedSums:
         network = self.network
         network.train(True)
         network.on_cpu.active = True
-        with network.parameters.at(network.split_row(x_P), train=True) as state:
+        with network.parameters.at(network.unflatten_parameters(x_P), train=True) as state:
             loss, grads, _ = network.gradients(state, x_1, y_1, key, loss_at=loss_at)
-        return loss.detach(), {name: Dense(g.unsqueeze(0)) for name, g in zip(state, grads, strict=True)}
+        return loss.detach(), {
+            name: DenseGradients(g.unsqueeze(0)) for name, g in zip(state, grads, strict=True)
+        }
 
     # ---- the trial ---------------------------------------------------------------------------------------------
 
-    def _try_way(self, way: Way, x_P: Tensor, x_n: Tensor, y_n: Tensor) -> int:
+    def _probe_gradient_method(self, way: Way, x_P: Tensor, x_n: Tensor, y_n: Tensor) -> int:
         """Return how many numbers a method stores per example's gradient; 0 if it fails or differs from autograd."""
         network = self.network
         key = streams.key(0, "clipped", device=network.device) if network.draws else None
@@ -184,21 +200,21 @@ class ClippedSums:
                     x_P, x_n[1:].clone(), y_n[1:], key
                 )  # another axis may be as long as one of the two batches
                 _, gradients = way(x_P, x_n.clone(), y_n, key)
-            norm_n = _norms(gradients.values())
+            norm_n = _per_example_gradient_norms(gradients.values())
             for b, unit_n in enumerate(torch.eye(len(y_n), device=x_P.device)):
-                apart_P = self._by_autograd(way, x_P, x_n, y_n, key, unit_n, b)
+                apart_P = self._autograd_example_gradient(way, x_P, x_n, y_n, key, unit_n, b)
                 norm = torch.linalg.vector_norm(apart_P)
                 for name, of_examples in gradients.items():
-                    of_examples.add_to(network.split_row(apart_P)[name], -unit_n)
+                    of_examples.add_to(network.unflatten_parameters(apart_P)[name], -unit_n)
                 if not torch.linalg.vector_norm(apart_P) + (norm_n[b] - norm).abs() <= CLOSE * norm:
                     return 0
         except Exception as error:  # the network passed its checks, so the way caused this error
-            if out_of_memory(error):  # another way would draw other dropout masks
+            if is_out_of_memory(error):  # another way would draw other dropout masks
                 raise
             return 0
         return sum(t.numel() for g in gradients.values() for t in g if isinstance(t, Tensor)) // len(y_n) + 1
 
-    def _by_autograd(
+    def _autograd_example_gradient(
         self, way: Way, x_P: Tensor, x_n: Tensor, y_n: Tensor, key: Tensor | None, unit_n: Tensor, b: int
     ) -> Tensor:
         """Return the gradient of example b, with the random numbers that it has in a way."""
@@ -207,17 +223,17 @@ class ClippedSums:
         if way == self.by_layer:
             network.gradient(x_P, x_n.clone(), y_n, unit_n, key, grad_P)
         else:
-            keys = _keys(key, len(y_n))
+            keys = _per_example_random_keys(key, len(y_n))
             own = None if keys is None else keys[b]
             network.gradient(x_P, x_n[b : b + 1].clone(), y_n[b : b + 1], None, own, grad_P)
         return grad_P
 
 
-def _keys(key: Tensor | None, examples: int) -> Tensor | None:
+def _per_example_random_keys(key: Tensor | None, examples: int) -> Tensor | None:
     """Return a key for each example."""
     return None if key is None else streams.bits(key, examples)
 
 
-def _norms(gradients: Iterable[Gradients]) -> Tensor:
+def _per_example_gradient_norms(gradients: Iterable[Gradients]) -> Tensor:
     """Return the norm of each example's gradient of all parameters, [B]."""
     return functools.reduce(torch.add, (of_examples.squares() for of_examples in gradients)).sqrt()

@@ -13,8 +13,8 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from raysim._clients.batches import Batches, ShardedSet
-from raysim._clients.dpsgd.batches_and_noise import poisson_batch
+from raysim._clients.batches import Batches, ShardedTrainingSet
+from raysim._clients.dpsgd.batches_and_noise import sample_poisson_batch
 from raysim._clients.neural_network.batch import Batch
 from raysim._core import streams
 from raysim._core.local_training import Local
@@ -23,7 +23,7 @@ GRADIENTS = "private gradients"
 """With the number of the exchange, the name under which clients report how many they computed in it."""
 
 
-class Drawn(NamedTuple):
+class SampledPoissonBatches(NamedTuple):
     """A batch for each of some clients.
 
     Args:
@@ -39,7 +39,7 @@ class Drawn(NamedTuple):
     noise_C: np.ndarray
 
 
-class Sampler:
+class PoissonBatchSampler:
     """Draws and counts the batches of a block's clients in one exchange.
 
     Args:
@@ -49,7 +49,7 @@ class Sampler:
         key_C: their keys for this exchange. Noise that is used twice could be subtracted.
     """
 
-    def __init__(self, local: Local, examples: ShardedSet, ids_C: np.ndarray, key_C: Tensor) -> None:
+    def __init__(self, local: Local, examples: ShardedTrainingSet, ids_C: np.ndarray, key_C: Tensor) -> None:
         assert local.privacy is not None
         self.local, self.privacy, self.examples = local, local.privacy, examples
         self._start_C, self._size_C = examples.shards.start_N[ids_C], examples.shards.sizes_N[ids_C]
@@ -57,14 +57,16 @@ class Sampler:
         self.drawn_C = np.zeros(len(ids_C), np.int64)
         """Batches that each client has drawn."""
 
-    def draw(self, place_A: np.ndarray) -> Drawn:
+    def draw(self, place_A: np.ndarray) -> SampledPoissonBatches:
         """Return the next batch of the clients at these places of the block."""
         key_A = streams.key(self._key_C[place_A], torch.from_numpy(self.drawn_C[place_A]))
         self.drawn_C[place_A] += 1
         (batch_A, network_A, noise_A), size_A = streams.bits(key_A, 3).numpy().T.copy(), self._size_C[place_A]
         expected_A = np.minimum(size_A, self.local.examples_per_step or size_A)
-        batches = map(poisson_batch, batch_A.tolist(), size_A.tolist(), (expected_A / size_A).tolist())
-        return Drawn(list(map(np.add, self._start_C[place_A], batches)), expected_A, network_A, noise_A)
+        batches = map(sample_poisson_batch, batch_A.tolist(), size_A.tolist(), (expected_A / size_A).tolist())
+        return SampledPoissonBatches(
+            list(map(np.add, self._start_C[place_A], batches)), expected_A, network_A, noise_A
+        )
 
 
 @dataclass
@@ -76,7 +78,7 @@ class Lot(Batch):
         place_C: the places of these clients in its block.
     """
 
-    sampler: Sampler = field(kw_only=True)
+    sampler: PoissonBatchSampler = field(kw_only=True)
     place_C: np.ndarray = field(kw_only=True)
 
     def rows(self, a: int, b: int) -> Lot:
@@ -100,7 +102,9 @@ class Lots(Batches):
         key_C: their keys for this round on the CPU, from which an optimiser may draw.
     """
 
-    def __init__(self, sampler: Sampler, place_C: np.ndarray, steps_C: np.ndarray, key_C: Tensor) -> None:
+    def __init__(
+        self, sampler: PoissonBatchSampler, place_C: np.ndarray, steps_C: np.ndarray, key_C: Tensor
+    ) -> None:
         self.sampler, self.place_C, self.key_C, self.keys = sampler, place_C, key_C, False
         self.steps_C, self.steps = steps_C, int(steps_C.max(initial=0))
 

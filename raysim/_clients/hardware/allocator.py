@@ -24,32 +24,32 @@ USUAL = {MMAP_THRESHOLD: 32 * MB, TRIM_THRESHOLD: 64 * MB, TOP_PAD: MB // 8}
 """The limits that glibc adopts by itself in a process that frees large blocks."""
 GROWTH = 8 * MB
 """Of a process, from which a collection of garbage is worth its tenth of a second."""
-_least = math.inf  # resident bytes, since ``give_back_growth`` last collected
+_least = math.inf  # resident bytes, since ``release_memory_if_grown`` last collected
 _OPEN: list[None] = []  # the contexts of ``reusing_memory``
 
 
-def _glibc() -> ctypes.CDLL | None:
+def _load_glibc() -> ctypes.CDLL | None:
     """Return the C library, unless it is another one or the user has tuned it."""
     tuned = any(name.startswith("MALLOC_") and name.endswith("_") for name in os.environ)
     tuned = tuned or "glibc.malloc" in os.environ.get("GLIBC_TUNABLES", "")
     return ctypes.CDLL(None) if platform.libc_ver()[0] == "glibc" and not tuned else None
 
 
-def reuse_memory() -> None:
+def retain_freed_memory() -> None:
     """Keep freed memory for later allocations from now on."""
-    if library := _glibc():
+    if library := _load_glibc():
         for parameter, value in REUSING.items():
             library.mallopt(parameter, value)
 
 
-def give_back() -> None:
+def release_freed_memory() -> None:
     """Return to the system what is no longer in use, such as the copies of a large network after its checks."""
     gc.collect()  # networks refer to themselves
-    trim()
+    release_free_heap()
 
 
 @contextlib.contextmanager
-def give_back_growth() -> Iterator[None]:
+def release_memory_if_grown() -> Iterator[None]:
     """Give memory back after the context, if the process has grown in it and in earlier ones.
 
     Python collects garbage by the number of objects, not by their bytes. After torch's import, a cycle that holds a
@@ -61,7 +61,7 @@ def give_back_growth() -> Iterator[None]:
         yield
     finally:
         if resident() > _least + GROWTH:
-            give_back()
+            release_freed_memory()
             _least = resident()
 
 
@@ -76,22 +76,22 @@ def resident() -> int:
         return peak * (1 if sys.platform == "darwin" else 1024)
 
 
-def trim() -> None:
+def release_free_heap() -> None:
     """Return the heap's free pages to the system."""
-    if library := _glibc():
+    if library := _load_glibc():
         library.malloc_trim(0)
 
 
 @contextlib.contextmanager
 def reusing_memory() -> Iterator[None]:
     """Keep freed memory within the context, and return it to the system after the outermost one."""
-    reuse_memory()
+    retain_freed_memory()
     _OPEN.append(None)
     try:
         yield
     finally:
         _OPEN.pop()
-        if not _OPEN and (library := _glibc()):
+        if not _OPEN and (library := _load_glibc()):
             for parameter, value in USUAL.items():
                 library.mallopt(parameter, value)
             library.malloc_trim(0)

@@ -14,9 +14,9 @@ from typing import Any, Protocol, runtime_checkable
 import torch
 from torch import Tensor
 
-from raysim._clients.hardware.allocator import trim
-from raysim._clients.hardware.out_of_memory_retry import out_of_memory
-from raysim._clients.hardware.server_on_device import StateOnDevice, on_host
+from raysim._clients.hardware.allocator import release_free_heap
+from raysim._clients.hardware.out_of_memory_retry import is_out_of_memory
+from raysim._clients.hardware.server_on_device import StateOnDevice, move_to_cpu
 from raysim._clients.hardware.threads import run_jobs
 from raysim._clients.optimizer_formulas import by_coordinate
 from raysim._clients.worker import ClientWorker
@@ -35,7 +35,7 @@ LARGE_MODEL = 2 * SLICE
 
 
 @runtime_checkable
-class DividesItsStep(Protocol):
+class ParallelStepOptimizer(Protocol):
     """An optimiser whose step has large parts that do not depend on each other."""
 
     def update_in_jobs(
@@ -60,15 +60,19 @@ class CoreStepper(Stepper):
     ) -> Stepped:
         """See ``Stepper``. If the experiment gives torch several threads, these already divide the step."""
         if x_P.nbytes >= large_vectors.LARGE:
-            trim()  # the copies of model and state take the place of the gradients of training
-        if _is_usual(optimizer, x_P, grad_P) and torch.get_num_threads() == 1:
-            if isinstance(optimizer, DividesItsStep):
-                return self._in_jobs(optimizer, x_P, grad_P, _complete_state(optimizer, x_P, state), lr)
+            release_free_heap()  # the copies of model and state take the place of the gradients of training
+        if _is_large_builtin_cpu_step(optimizer, x_P, grad_P) and torch.get_num_threads() == 1:
+            if isinstance(optimizer, ParallelStepOptimizer):
+                return self._step_in_parallel_jobs(
+                    optimizer, x_P, grad_P, _state_with_defaults(optimizer, x_P, state), lr
+                )
             if by_coordinate(optimizer, x_P.device):
-                return self._in_slices(optimizer, x_P, grad_P, _complete_state(optimizer, x_P, state), lr)
+                return self._step_in_slices(
+                    optimizer, x_P, grad_P, _state_with_defaults(optimizer, x_P, state), lr
+                )
         return super().step(optimizer, x_P, grad_P, state, lr)
 
-    def _in_slices(
+    def _step_in_slices(
         self, optimizer: Optimizer, x_P: Tensor, grad_P: Tensor, state: Rows, lr: float
     ) -> Stepped:
         """Copy and step each slice while it is in the cache."""
@@ -85,23 +89,23 @@ class CoreStepper(Stepper):
             return counters
 
         bounds = [*range(0, len(x_P) - SLICE + 1, SLICE), len(x_P)]
-        counters = self._run(
+        counters = self._run_jobs(
             functools.partial(step_slice, slice(*ends)) for ends in itertools.pairwise(bounds)
         )
         return Stepped(new_P, state | wide | counters[0])
 
-    def _in_jobs(
-        self, optimizer: DividesItsStep, x_P: Tensor, grad_P: Tensor, state: Rows, lr: float
+    def _step_in_parallel_jobs(
+        self, optimizer: ParallelStepOptimizer, x_P: Tensor, grad_P: Tensor, state: Rows, lr: float
     ) -> Stepped:
         given = (x_P, grad_P, *state.values())
-        x_1P, grad_1P, *rows = self._run(
+        x_1P, grad_1P, *rows = self._run_jobs(
             functools.partial(large_vectors.copy, row.unsqueeze(0)) for row in given
         )
         named = dict(zip(state, rows, strict=True))
-        optimizer.update_in_jobs(x_1P, grad_1P, named, lr, self._run)
+        optimizer.update_in_jobs(x_1P, grad_1P, named, lr, self._run_jobs)
         return Stepped(x_1P[0], {name: value[0] for name, value in named.items()})
 
-    def _run(self, jobs: Iterable[Callable[[], Any]]) -> list[Any]:
+    def _run_jobs(self, jobs: Iterable[Callable[[], Any]]) -> list[Any]:
         return run_jobs(jobs, self.threads)
 
 
@@ -126,20 +130,20 @@ class DeviceStepper(CoreStepper):
     ) -> Stepped:
         """See ``Stepper``."""
         worker = self._worker
-        if worker.server.has_left or not _is_usual(optimizer, x_P, grad_P):
+        if worker.server.has_left or not _is_large_builtin_cpu_step(optimizer, x_P, grad_P):
             return super().step(optimizer, x_P, grad_P, state, lr)
         for _ in range(2):  # the second time without the clients' buffers
             try:
                 with gpu_arithmetic(worker.device, worker.arithmetic):
-                    return self._on_device(optimizer, x_P, grad_P, state, lr)
+                    return self._step_on_device(optimizer, x_P, grad_P, state, lr)
             except RuntimeError as error:
-                if not out_of_memory(error):
+                if not is_out_of_memory(error):
                     raise
             worker.release()
         worker.server.leave()
         return super().step(optimizer, x_P, grad_P, state, lr)
 
-    def _on_device(
+    def _step_on_device(
         self, optimizer: Optimizer, x_P: Tensor, grad_P: Tensor, state: Mapping[str, Tensor], lr: float
     ) -> Stepped:
         kept = self._worker.server
@@ -147,20 +151,20 @@ class DeviceStepper(CoreStepper):
         def copy_row(row: Tensor) -> Tensor:
             return row.to(self._worker.device, copy=True).unsqueeze(0)
 
-        x_1P = copy_row(kept.instead_of(x_P))
-        before = _complete_state(
+        x_1P = copy_row(kept.device_copy_if_current(x_P))
+        before = _state_with_defaults(
             optimizer, x_1P[0], state.tensors if isinstance(state, StateOnDevice) else state
         )
         rows = {name: copy_row(before[name]) for name in _state_names(optimizer, x_P)}
         optimizer.update(x_1P, copy_row(grad_P), rows, lr)
-        new_P = on_host(x_1P[0])
+        new_P = move_to_cpu(x_1P[0])
         kept.state = StateOnDevice(before | {name: value[0] for name, value in rows.items()})
         if self._keeps_model:
-            kept.keep_model(new_P, x_1P[0])
+            kept.cache_device_model(new_P, x_1P[0])
         return Stepped(new_P, kept.state)
 
 
-def _is_usual(optimizer: Optimizer, x_P: Tensor, grad_P: Tensor) -> bool:
+def _is_large_builtin_cpu_step(optimizer: Optimizer, x_P: Tensor, grad_P: Tensor) -> bool:
     """Return whether one of raysim's optimisers steps a large vector on the CPU along another like it."""
     parts = [optimizer, *(value for value in vars(optimizer).values() if isinstance(value, Optimizer))]
     if not all(type(part).__module__.startswith("raysim.optimizers.") for part in parts):
@@ -173,7 +177,7 @@ def _state_names(optimizer: Optimizer, x_P: Tensor) -> list[str]:
     return list(optimizer.init(x_P[:1].unsqueeze(0)))
 
 
-def _complete_state(optimizer: Optimizer, x_P: Tensor, state: Mapping[str, Tensor]) -> Rows:
+def _state_with_defaults(optimizer: Optimizer, x_P: Tensor, state: Mapping[str, Tensor]) -> Rows:
     """Return the optimiser's state, with initial values for the entries that it lacks."""
     if state.keys() >= set(_state_names(optimizer, x_P)):
         return dict(state)

@@ -31,7 +31,7 @@ _LEGACY: Any = np.random  # the functions of NumPy's global generator
 _MORE_PARTS: ContextVar[tuple[str, ...]] = ContextVar("more parts of seeds", default=())
 
 
-def has_own_code(value: Any) -> bool:
+def contains_user_code(value: Any) -> bool:
     """Return whether a component or function, or any inside it, comes from outside raysim.
 
     Data and models do not count: they run before the rounds, and a network draws from its client's key.
@@ -39,17 +39,17 @@ def has_own_code(value: Any) -> bool:
     if isinstance(value, Tensor):
         return False
     if isinstance(value, (tuple, list)):
-        return any(map(has_own_code, value))
+        return any(map(contains_user_code, value))
     if isinstance(value, functools.partial):
-        return has_own_code((value.func, *value.args, *value.keywords.values()))
+        return contains_user_code((value.func, *value.args, *value.keywords.values()))
     if isinstance(value, types.MethodType):
-        return has_own_code((value.__func__, value.__self__))
+        return contains_user_code((value.__func__, value.__self__))
     if isinstance(value, (Data, Model)) or not (callable(value) or isinstance(value, Plugin)):
         return False
     if not str(getattr(value, "__module__", "")).startswith("raysim."):
         return True
     fields = dataclasses.fields(value) if dataclasses.is_dataclass(value) else ()
-    return any(has_own_code(getattr(value, field.name, None)) for field in fields)
+    return any(contains_user_code(getattr(value, field.name, None)) for field in fields)
 
 
 @functools.cache
@@ -61,7 +61,7 @@ def _create_cuda_generators() -> None:
 
 
 @contextlib.contextmanager
-def restored(locked: bool = True) -> Iterator[None]:
+def restore_generators_on_exit(locked: bool = True) -> Iterator[None]:
     """Restore all global generators on leaving the context. If ``locked``, other threads wait until then."""
     _create_cuda_generators()
     with torch_generator.hold_lock() if locked else contextlib.nullcontext():
@@ -80,15 +80,15 @@ def restored(locked: bool = True) -> Iterator[None]:
 
 
 @contextlib.contextmanager
-def seeded(*parts: int | str | Tensor) -> Iterator[None]:
+def seed_generators_inside(*parts: int | str | Tensor) -> Iterator[None]:
     """Seed all generators inside the context with a hash of ``parts``, and restore them afterwards."""
-    with restored():
+    with restore_generators_on_exit():
         seed(*parts)
         yield
 
 
 def seed(*parts: int | str | Tensor) -> None:
-    """Seed all generators with a hash of ``parts``. Call this inside ``restored``."""
+    """Seed all generators with a hash of ``parts``. Call this inside ``restore_generators_on_exit``."""
     # All three are Mersenne Twisters: one seed would give them the same numbers.
     of_torch, of_numpy, of_python = (
         key % (1 << 63) for key in streams.integer_keys((*parts, *_MORE_PARTS.get()), 3)
@@ -100,7 +100,7 @@ def seed(*parts: int | str | Tensor) -> None:
 
 
 @contextlib.contextmanager
-def other_seeds() -> Iterator[None]:
+def use_alternative_seeds() -> Iterator[None]:
     """Seed the generators differently within the context, which shows whether a result depends on them."""
     token = _MORE_PARTS.set(("other",))
     try:
@@ -116,7 +116,7 @@ def state() -> tuple[Any, ...]:
     return torch.get_rng_state().numpy().tobytes(), words, of_numpy, random.getstate()
 
 
-def repeatable(call: Callable[[], T], arrays: Callable[[T], Any], what: str, cure: str) -> T:
+def call_and_check_repeatable(call: Callable[[], T], arrays: Callable[[T], Any], what: str, cure: str) -> T:
     """Return the result of a call before the rounds, and warn if it depends on the state of the global generators.
 
     The call is not seeded, since programs may seed it themselves, and their stored runs must find the same data again.
@@ -129,7 +129,7 @@ def repeatable(call: Callable[[], T], arrays: Callable[[T], Any], what: str, cur
     """
     before, result = state(), call()
     if state() != before and sum(array.nbytes for array in arrays(result)) <= TWICE:
-        with restored():
+        with restore_generators_on_exit():
             pairs = zip(arrays(result), arrays(call()), strict=False)
             same = all(np.asarray(a).tobytes() == np.asarray(b).tobytes() for a, b in pairs)
         if not same:

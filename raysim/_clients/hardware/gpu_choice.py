@@ -11,11 +11,11 @@ import numpy as np
 import torch
 from torch.nn.attention import SDPBackend, sdpa_kernel
 
-from raysim._clients.backends.block_size import largest_block
-from raysim._clients.backends.fused_choice import COMPILED_FROM, against_fused
-from raysim._clients.execution import Execution, usual_batch
+from raysim._clients.backends.block_size import max_block_size
+from raysim._clients.backends.fused_choice import COMPILED_FROM, reason_to_avoid_fused
+from raysim._clients.execution import Execution, median_batch_size
 from raysim._clients.hardware.flop_formulas import FORMULAS
-from raysim._clients.hardware.memory_estimate import clients_at_once
+from raysim._clients.hardware.memory_estimate import max_clients_at_once
 from raysim._clients.neural_network.functional_call import NetworkFunction
 from raysim._clients.neural_network.tensors import as_tensor
 from raysim._clients.round_plan import Shards, number_of_blocks
@@ -55,8 +55,10 @@ class _Operations(TorchDispatchMode):
         kwargs = kwargs or {}
         packet = getattr(function, "overloadpacket", function)
         is_builtin = function.namespace in ("aten", "prims", "higher_order")
-        if not (is_builtin or self._as_released or packet in self._of_torch) and _has_kernel(function, args):
-            return self._look_inside(function, args, kwargs)
+        if not (is_builtin or self._as_released or packet in self._of_torch) and _has_dense_cpu_kernel(
+            function, args
+        ):
+            return self._count_inside_custom_op(function, args, kwargs)
         if self._inside and is_builtin:  # there matmul and linear arrive whole
             with self:
                 result = function.decompose(*args, **kwargs)
@@ -70,7 +72,7 @@ class _Operations(TorchDispatchMode):
             self.flops += self._of_torch[packet](*args, **kwargs, out_val=result)
         return result
 
-    def _look_inside(self, function: Any, args: Any, kwargs: Any) -> Any:
+    def _count_inside_custom_op(self, function: Any, args: Any, kwargs: Any) -> Any:
         """Call a library's own operation, and count those of torch in its kernel."""
         self._inside += 1
         try:
@@ -80,7 +82,7 @@ class _Operations(TorchDispatchMode):
             self._inside -= 1
 
 
-def _has_kernel(function: Any, args: Any) -> bool:
+def _has_dense_cpu_kernel(function: Any, args: Any) -> bool:
     """Return whether an operation gets dense tensors on the CPU, and has a kernel for them."""
     tensors = [arg for arg in args if isinstance(arg, torch.Tensor)]
     is_plain = all(t.is_cpu and t.layout == torch.strided and not t.is_quantized for t in tensors)
@@ -88,7 +90,9 @@ def _has_kernel(function: Any, args: Any) -> bool:
     return bool(tensors) and is_plain and any(map(function.has_kernel_for_dispatch_key, keys))
 
 
-def operations(network: NetworkFunction, dataset: Dataset, as_released: bool = False) -> tuple[int, int]:
+def count_ops_and_flops(
+    network: NetworkFunction, dataset: Dataset, as_released: bool = False
+) -> tuple[int, int]:
     """Return how many operations a network starts, and how many floating-point operations they are for one example."""
     if network.facts.uncalled:  # a guess: each weight is used once
         weights = list(network.module.parameters())
@@ -113,16 +117,16 @@ def _count_operations(as_released: bool) -> Iterator[_Operations]:
             yield counter
 
 
-def has_frozen(network: NetworkFunction) -> bool:
+def has_frozen_parameters(network: NetworkFunction) -> bool:
     """Return whether some parameters of a network are not trained."""
     return any(name not in network.names for name, _ in network.module.named_parameters())
 
 
-def _forward_and_back(network: NetworkFunction, dataset: Dataset, as_released: bool) -> int:
+def _forward_backward_flops(network: NetworkFunction, dataset: Dataset, as_released: bool) -> int:
     """Return the floating-point operations of both passes for one example."""
     network.train(False)
     with (
-        network.parameters.at(network.split_row(network.initial()), train=True) as state,
+        network.parameters.at(network.unflatten_parameters(network.initial()), train=True) as state,
         torch.enable_grad(),
         _count_operations(as_released) as counter,
     ):
@@ -143,10 +147,10 @@ def training_flops(network: NetworkFunction, dataset: Dataset, as_released: bool
     torch.backends.mha.set_fastpath_enabled(False)
     try:
         with sdpa_kernel(SDPBackend.MATH):  # torch has no formulas for the fused kernels of CPUs
-            if has_frozen(network):
+            if has_frozen_parameters(network):
                 with contextlib.suppress(RuntimeError):  # it may have no gradient outside training
-                    return _forward_and_back(network, dataset, as_released)
-            return 3 * operations(network, dataset, as_released)[1]
+                    return _forward_backward_flops(network, dataset, as_released)
+            return 3 * count_ops_and_flops(network, dataset, as_released)[1]
     finally:
         torch.backends.mha.set_fastpath_enabled(fast)
 
@@ -165,7 +169,7 @@ class RoundTimes(NamedTuple):
     is_compiled: bool
 
 
-def worth_gpu(
+def is_gpu_worthwhile(
     network: NetworkFunction,
     dataset: Dataset,
     shards: Shards,
@@ -179,12 +183,12 @@ def worth_gpu(
     """
     if execution.form == "fused":
         return False
-    times = estimate_round(network, dataset, shards, local, cohort, execution)
+    times = estimate_round_times(network, dataset, shards, local, cohort, execution)
     cores = CORES if times.is_compiled else 1
     return times.on_core > 0 and times.on_core / cores >= times.on_gpu
 
 
-def estimate_round(
+def estimate_round_times(
     network: NetworkFunction,
     dataset: Dataset,
     shards: Shards,
@@ -195,13 +199,17 @@ def estimate_round(
     """Return the times of a round in which ``cohort`` clients train."""
     steps_N = local.steps_of(shards.sizes_N)
     batch_N = np.minimum(shards.sizes_N, local.examples_per_step or shards.sizes_N)
-    number, flops = operations(network, dataset)
+    number, flops = count_ops_and_flops(network, dataset)
     work = 3.0 * flops * cohort * float((steps_N * batch_N).mean())
     alone = execution.form == "loop" or network.loss.of_batch
-    block = largest_block(network.P, "cuda", most=clients_at_once(dataset, local, shards.sizes_N, "cuda"))
+    block = max_block_size(
+        network.P, "cuda", most=max_clients_at_once(dataset, local, shards.sizes_N, "cuda")
+    )
     stacks = cohort if alone else number_of_blocks(cohort, block)
     launches = LAUNCHES * number * int(steps_N.max()) * local.accumulate * stacks
-    compiled = network.chain is not None or not against_fused(network, local, usual_batch(shards, local))
+    compiled = network.chain is not None or not reason_to_avoid_fused(
+        network, local, median_batch_size(shards, local)
+    )
     if execution.form == "fused" or work < COMPILED_FROM:
         work = 0.0
     return RoundTimes(work / CORE_FLOPS, launches * LAUNCH_S, compiled)

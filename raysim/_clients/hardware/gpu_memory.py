@@ -19,7 +19,7 @@ Reports range from 300 to 700 MB, by GPU and release of CUDA. torch's limit does
 """
 
 
-def why_none() -> str:
+def explain_missing_gpu() -> str:
     """Return why torch has no GPU in this process, as a clause that follows "but" in a message."""
     if sys.platform == "darwin":
         return "raysim uses CUDA only, not Apple's GPU"
@@ -30,7 +30,7 @@ def why_none() -> str:
     return "torch finds no GPU (see nvidia-smi and CUDA_VISIBLE_DEVICES; the driver may be too old for this torch)"
 
 
-def limit(share: float) -> None:
+def limit_gpu_share(share: float) -> None:
     """Limit this process to a share of its GPU, its CUDA context included.
 
     Args:
@@ -41,7 +41,7 @@ def limit(share: float) -> None:
     torch.cuda.set_per_process_memory_fraction(float(max(share / 2, share - CONTEXT / total)))
 
 
-def usable(device: torch.device) -> int | None:
+def usable_bytes(device: torch.device) -> int | None:
     """Bytes that tensors of this process may take on a GPU, the same for equal GPUs and shares; None for a CPU."""
     if device.type != "cuda":
         return None
@@ -54,7 +54,7 @@ def allocated_bytes(device: torch.device) -> int:
     return torch.cuda.memory_allocated(device) if device.type == "cuda" else 0
 
 
-def available() -> tuple[int, int]:
+def available_gpu_bytes() -> tuple[int, int]:
     """Return the bytes of the GPU that tensors can still take, those in torch's cache included, and its total."""
     free, total = torch.cuda.mem_get_info()
     return free + torch.cuda.memory_reserved() - torch.cuda.memory_allocated(), total
@@ -71,7 +71,7 @@ def empty_cache(collect: bool = True) -> None:
 
 
 @contextlib.contextmanager
-def emptying_cache() -> Iterator[None]:
+def empty_cache_on_exit() -> Iterator[None]:
     """Empty the cache at the end of the context, so that later runs and other processes can use the memory."""
     try:
         yield
@@ -79,16 +79,16 @@ def emptying_cache() -> Iterator[None]:
         empty_cache()
 
 
-def measure_peak(device: torch.device, work: Callable[[], T]) -> tuple[T, int]:
+def measure_peak_memory(device: torch.device, work: Callable[[], T]) -> tuple[T, int]:
     """Run some work; return its result and the peak of the additional GPU memory that it used, in bytes."""
     before = allocated_bytes(device)
     torch.cuda.reset_peak_memory_stats(device)
     return work(), torch.cuda.max_memory_allocated(device) - before
 
 
-def summary(device: torch.device) -> str:
+def describe_gpu_memory(device: torch.device) -> str:
     """Return a clause for error messages with the peak and usable GPU memory of this process; "" for a CPU."""
-    may = usable(device)
+    may = usable_bytes(device)
     if may is None:
         return ""
     return f", of which this process has used {torch.cuda.max_memory_allocated(device) / 1e9:.1f} of {may / 1e9:.1f} GB"

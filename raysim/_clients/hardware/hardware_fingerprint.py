@@ -30,20 +30,20 @@ def kernels(device: str = "cpu") -> dict[str, str]:
         "processor": "any x86-64" if portable_kernels.ACTIVE else processor(),
         "vectors": torch.backends.cpu.get_cpu_capability(),
     }
-    return facts | (_gpu() if device == "cuda" and torch.cuda.is_available() else {})
+    return facts | (_gpu_fingerprint() if device == "cuda" and torch.cuda.is_available() else {})
 
 
 GPU = ("gpu", "driver", "cuda", "cudnn")
 """Names of the facts about a GPU."""
 
 
-def _gpu() -> dict[str, str]:
+def _gpu_fingerprint() -> dict[str, str]:
     cuda = torch.version.cuda or f"ROCm {torch.version.hip}"
-    facts = torch.cuda.get_device_name(), driver(), cuda, torch.backends.cudnn.version()
+    facts = torch.cuda.get_device_name(), nvidia_driver_version(), cuda, torch.backends.cudnn.version()
     return dict(zip(GPU, map(str, facts), strict=True))
 
 
-def driver() -> str:
+def nvidia_driver_version() -> str:
     """Version of NVIDIA's driver on this machine; "unknown" for others."""
     try:
         text = Path("/proc/driver/nvidia/version").read_text()
@@ -54,10 +54,10 @@ def driver() -> str:
 
 
 ON_GPUS = (*GPU, "precision", "algorithms")
-"""Names of the facts that ``on_gpus`` returns."""
+"""Names of the facts that ``gpu_run_fingerprint`` returns."""
 
 
-def on_gpus(found: Iterable[dict[str, str]], execution: Execution) -> dict[str, str]:
+def gpu_run_fingerprint(found: Iterable[dict[str, str]], execution: Execution) -> dict[str, str]:
     """Return the facts that determine the bits of a run on GPUs; on CPUs only "gpu", which is "none".
 
     Args:
@@ -87,17 +87,18 @@ def require_portable() -> None:
         )
 
 
-def difference(before: dict[str, str], now: dict[str, str]) -> str | None:
+def kernel_change_warning(before: dict[str, str], now: dict[str, str]) -> str | None:
     """A warning if a run is resumed with other kernels than it began with; None if they are the same."""
     if before == now:
         return None
     return (
-        f"The run began on other hardware or libraries ({_pairs(before, now)}): its results will agree within "
-        f"rounding, but not to the last bit. {_advice(before, now)}"
+        f"The run began on other hardware or libraries ({_describe_changes(before, now)}): "
+        "its results will agree within "
+        f"rounding, but not to the last bit. {_mismatch_advice(before, now)}"
     )
 
 
-def unlike(found: list[dict[str, str]]) -> str | None:
+def actor_mismatch_warning(found: list[dict[str, str]]) -> str | None:
     """A warning if client actors have different kernels; None if they are the same.
 
     Args:
@@ -107,8 +108,9 @@ def unlike(found: list[dict[str, str]]) -> str | None:
     if other is None:
         return None
     return (
-        f"Client actors run on machines with different kernels ({_pairs(found[0], other)}): the last bits of the "
-        f"result depend on which actor trains which client. {_advice(found[0], other)}"
+        f"Client actors run on machines with different kernels ({_describe_changes(found[0], other)}): "
+        "the last bits of the "
+        f"result depend on which actor trains which client. {_mismatch_advice(found[0], other)}"
     )
 
 
@@ -116,14 +118,14 @@ def _changed_keys(before: dict[str, str], now: dict[str, str]) -> list[str]:
     return [name for name in {**before, **now} if before.get(name) != now.get(name)]
 
 
-def _pairs(before: dict[str, str], now: dict[str, str]) -> str:
+def _describe_changes(before: dict[str, str], now: dict[str, str]) -> str:
     return ", ".join(
         f"{name} {before.get(name, 'unknown')} -> {now.get(name, 'unknown')}"
         for name in _changed_keys(before, now)
     )
 
 
-def _advice(before: dict[str, str], now: dict[str, str]) -> str:
+def _mismatch_advice(before: dict[str, str], now: dict[str, str]) -> str:
     if any(name in ON_GPUS for name in _changed_keys(before, now)):
         return "GPUs give bit-identical results only if their model, driver, libraries and precision are the same."
     return f"For the same bits on every x86-64 CPU, set {portable_kernels.ASKED}=1 before the run begins."

@@ -17,7 +17,7 @@ def align_tensor(tensor: Tensor) -> Tensor:
     return tensor.clone() if tensor.data_ptr() % ALIGN else tensor
 
 
-def padded(width: int, dtype: torch.dtype = torch.float32) -> int:
+def aligned_row_stride(width: int, dtype: torch.dtype = torch.float32) -> int:
     """Return the row stride, in elements, with which every row of this width is aligned."""
     unit = ALIGN // dtype.itemsize
     return -(-width // unit) * unit

@@ -28,7 +28,7 @@ _TOO_LARGE = re.compile(
 """Messages of torch and numpy for sizes that exceed memory, in errors of several types."""
 
 
-def physical_bytes() -> float:
+def physical_memory_bytes() -> float:
     """Bytes of this machine's memory; infinite if unknown."""
     with contextlib.suppress(AttributeError, ValueError, OSError):
         return float(os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_PHYS_PAGES"))
@@ -37,19 +37,19 @@ def physical_bytes() -> float:
 
 def physical() -> float:
     """Bytes of memory that this process may use: the machine's, or the limit of its container or job."""
-    return min(physical_bytes(), memory_limit.limit())
+    return min(physical_memory_bytes(), memory_limit.limit())
 
 
-def owner() -> str:
+def memory_limit_source() -> str:
     """Return "this job" or "this machine", whichever sets the limit of ``physical``, for messages."""
     return (
         "this job"
-        if memory_limit.limit() < physical_bytes() and "SLURM_JOB_ID" in os.environ
+        if memory_limit.limit() < physical_memory_bytes() and "SLURM_JOB_ID" in os.environ
         else "this machine"
     )
 
 
-def require(what: str, needed: float, advice: str) -> None:
+def require_enough_memory(what: str, needed: float, advice: str) -> None:
     """Check that this machine has enough memory.
 
     Args:
@@ -62,12 +62,13 @@ def require(what: str, needed: float, advice: str) -> None:
     """
     if needed > physical():
         raise ConfigError(
-            f"{what} would need at least {_size(needed)} of memory, but {owner()} has {_size(physical())}. {advice}"
+            f"{what} would need at least {_size(needed)} of memory, "
+            f"but {memory_limit_source()} has {_size(physical())}. {advice}"
         )
 
 
 @contextlib.contextmanager
-def explained(what: str, advice: str) -> Iterator[None]:
+def explain_out_of_memory(what: str, advice: str) -> Iterator[None]:
     """Turn failed allocations within this context into a ConfigError; other errors pass unchanged.
 
     Args:
@@ -83,11 +84,11 @@ def explained(what: str, advice: str) -> Iterator[None]:
             raise
         reason = " ".join(str(error).split()) or "out of memory"
         raise ConfigError(
-            f"{what} is too large for this machine ({_first_sentence(reason)}). {advice}"
+            f"{what} is too large for this machine ({_allocation_error_excerpt(reason)}). {advice}"
         ) from None
 
 
-def visitors(clients: int, cohort: int, rounds: int) -> int:
+def expected_distinct_clients(clients: int, cohort: int, rounds: int) -> int:
     """Expected number of clients that take part in a run at least once.
 
     Args:
@@ -102,7 +103,7 @@ def visitors(clients: int, cohort: int, rounds: int) -> int:
     )
 
 
-def require_kept(clients: int, numbers: int) -> None:
+def require_client_state_fits(clients: int, numbers: int) -> None:
     """Check that the state that clients keep from round to round fits into memory.
 
     Args:
@@ -114,33 +115,33 @@ def require_kept(clients: int, numbers: int) -> None:
     """
     what = f"The state that {clients:,} clients keep from round to round, {numbers:,} numbers each, "
     advice = "Use fewer clients or a smaller network, or a rule whose clients keep no models of their own."
-    require(what, 4.0 * clients * numbers, advice)
+    require_enough_memory(what, 4.0 * clients * numbers, advice)
 
 
-def bytes_of_outputs(dataset: Dataset) -> int:
+def output_bytes_per_example(dataset: Dataset) -> int:
     """Bytes of a model's outputs for one example: a language model has some 50,000 numbers for every token."""
     tokens = math.prod(dataset.y_train.shape[1:]) if dataset.y_train.dtype.kind in "iu" else 1
     return 4 * tokens * dataset.outputs
 
 
-def outputs_at_once(dataset: Dataset) -> int:
+def max_examples_at_once(dataset: Dataset) -> int:
     """Return the maximum number of examples whose outputs are computed at once."""
-    return max(1, OUTPUTS // bytes_of_outputs(dataset))
+    return max(1, OUTPUTS // output_bytes_per_example(dataset))
 
 
-def clients_at_once(dataset: Dataset, local: Local, sizes_N: np.ndarray, device: str = "cpu") -> int:
+def max_clients_at_once(dataset: Dataset, local: Local, sizes_N: np.ndarray, device: str = "cpu") -> int:
     """Return the maximum number of clients whose outputs are computed at once in a local step.
 
     A GPU computes many clients at once, so there the inputs count too; they are padded to the largest batch.
     """
     largest = int(sizes_N.max(initial=1))
-    examples = outputs_at_once(dataset)
+    examples = max_examples_at_once(dataset)
     if device == "cuda":
-        examples = OUTPUTS // (bytes_of_outputs(dataset) + 4 * math.prod(dataset.x_train.shape[1:]))
+        examples = OUTPUTS // (output_bytes_per_example(dataset) + 4 * math.prod(dataset.x_train.shape[1:]))
     return examples // min(largest, local.batch_size or largest)
 
 
-def require_steps(local: Local, sizes_C: np.ndarray) -> None:
+def require_example_order_fits(local: Local, sizes_C: np.ndarray) -> None:
     """Check that the order of a client's examples in a round fits into memory, which takes 8 bytes for each.
 
     Args:
@@ -159,10 +160,10 @@ def require_steps(local: Local, sizes_C: np.ndarray) -> None:
     each = 1 if local.batch_size is None else batch
     field = "steps" if local.epochs is None else "epochs"
     what = f"Local.{field} is {getattr(local, field):,}: the order of the examples in a round"
-    require(what, 8.0 * steps * each, "Take fewer steps in a round, and more rounds.")
+    require_enough_memory(what, 8.0 * steps * each, "Take fewer steps in a round, and more rounds.")
 
 
-def _first_sentence(text: str) -> str:
+def _allocation_error_excerpt(text: str) -> str:
     """The part of an error's message that has the requested size, on one line."""
     match = re.search(r"you tried to allocate \d+ bytes", text)
     return match[0] if match else text[:120]

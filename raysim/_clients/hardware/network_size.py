@@ -58,7 +58,9 @@ def size_of(parameters: Iterable[Tensor]) -> Size:
 
 
 @contextlib.contextmanager
-def counted_first(build: Callable[[], nn.Module], require: Callable[[Size], None]) -> Iterator[None]:
+def check_size_while_building(
+    build: Callable[[], nn.Module], require: Callable[[Size], None]
+) -> Iterator[None]:
     """Check the size of the network that is built within this context, as soon as it turns out to be large.
 
     Of nested contexts, only the outermost checks.
@@ -70,7 +72,7 @@ def counted_first(build: Callable[[], nn.Module], require: Callable[[Size], None
     with contextlib.ExitStack() as stack:
         if hasattr(os, "fork") and not _watched.get():
             stack.callback(_watched.reset, _watched.set(True))
-            stack.enter_context(_Watch(lambda: require(_counted_apart(build))))
+            stack.enter_context(_Watch(lambda: require(_count_in_forked_process(build))))
         yield
 
 
@@ -84,14 +86,14 @@ class _Watch(TorchFunctionMode):
 
     def __torch_function__(self, func: Any, types: Any, args: Any = (), kwargs: Any = None) -> Any:
         kwargs = kwargs or {}
-        self._left -= 4 * _numbers(func, args, kwargs)
+        self._left -= 4 * _allocated_element_count(func, args, kwargs)
         if self._left < 0:
             self._left = math.inf
             self._check()
         return func(*args, **kwargs)
 
 
-def _numbers(func: Any, args: Any, kwargs: dict[str, Any]) -> int:
+def _allocated_element_count(func: Any, args: Any, kwargs: dict[str, Any]) -> int:
     """Return how many numbers an operation allocates or fills; 0 for those that networks are not built with."""
     name = getattr(func, "__name__", "")
     if name in _FILLS or name == "clone":
@@ -127,7 +129,7 @@ def _count_parameters(build: Callable[[], nn.Module]) -> Size:
         return Size(found.parameters, 0, found.nbytes)  # they may yet be frozen
 
 
-def _counted_apart(build: Callable[[], nn.Module]) -> Size:
+def _count_in_forked_process(build: Callable[[], nn.Module]) -> Size:
     """Count in a forked process; return zeros if it gives no answer."""
     reader, writer = Pipe(duplex=False)
     with reader, writer, contextlib.suppress(OSError, EOFError):
@@ -136,7 +138,7 @@ def _counted_apart(build: Callable[[], nn.Module]) -> Size:
             child = os.fork()
         if not child:
             try:
-                _detach(writer.fileno())
+                _isolate_forked_process(writer.fileno())
                 writer.send(_count_parameters(build))
             finally:
                 os.kill(os.getpid(), signal.SIGKILL)  # without running the parent's clean-up
@@ -150,7 +152,7 @@ def _counted_apart(build: Callable[[], nn.Module]) -> Size:
     return Size(0, 0, 0)
 
 
-def _detach(kept: int) -> None:
+def _isolate_forked_process(kept: int) -> None:
     """Keep a forked process from its parent's terminal, files, sockets and threads, but for one file descriptor."""
     nothing = os.open(os.devnull, os.O_RDWR)
     for descriptor in set(map(int, os.listdir("/dev/fd"))) - {kept}:

@@ -25,7 +25,7 @@ _TOO_MANY = re.compile("canUse32BitIndexMath|32-bit index math|(less|more) than 
 """Messages of CUDA's kernels for a tensor of 2^31 numbers or more."""
 
 
-class Stacks:
+class AdaptiveBatcher:
     """Runs work in batches of clients or examples, and halves the batch size whenever memory runs out.
 
     Args:
@@ -72,16 +72,16 @@ class Stacks:
         a, failed, left, again = begin, 0, False, (-1, -1)
         while a < end:
             largest = min(self.most.get(kind, end - begin), end - begin if most is None else most(a, end))
-            b = _end(a, end, largest, together)
+            b = _balanced_batch_end(a, end, largest, together)
             try:
                 result, reason = [attempt(a, b)], ""
             except Exception as error:
-                if not out_of_memory(error):
+                if not is_out_of_memory(error):
                     raise
                 result, reason = [], str(error)
             if not result:  # the error is gone, and with it the references to the batch's tensors
-                text = too_large(unit, self.device, reason)
-                if self._free() and again != (a, b):  # uncollected garbage held the memory
+                text = out_of_memory_message(unit, self.device, reason)
+                if self._free_memory() and again != (a, b):  # uncollected garbage held the memory
                     again = a, b
                     continue
                 failed = failed or b - a
@@ -106,7 +106,7 @@ class Stacks:
         (result,) = self.over("", 0, 1, lambda a, b: work())
         return result
 
-    def _free(self) -> bool:
+    def _free_memory(self) -> bool:
         """Free all reclaimable memory; return whether the garbage collector released tensors on a GPU."""
         self.release()
         before = gpu_memory.allocated_bytes(self.device)
@@ -116,7 +116,7 @@ class Stacks:
         return gpu_memory.allocated_bytes(self.device) < before
 
 
-def _end(a: int, end: int, most: int, together: int) -> int:
+def _balanced_batch_end(a: int, end: int, most: int, together: int) -> int:
     """Return the end of the batch that begins at ``a``, so that the batches up to ``end`` have about equal sizes."""
     if most < together or end - a < together:
         end, together = min(end, (a // together + 1) * together), 1
@@ -125,14 +125,14 @@ def _end(a: int, end: int, most: int, together: int) -> int:
     return a + together * -(-units // stacks)
 
 
-def out_of_memory(error: BaseException) -> bool:
+def is_out_of_memory(error: BaseException) -> bool:
     """Return whether an error means that GPU or CPU memory ran out, or that a tensor exceeds 32-bit indexing."""
     return isinstance(error, (MemoryError, torch.OutOfMemoryError)) or (
         isinstance(error, RuntimeError) and bool(_FULL.search(str(error)) or _TOO_MANY.search(str(error)))
     )
 
 
-def too_large(unit: Unit, device: torch.device, reason: str) -> str:
+def out_of_memory_message(unit: Unit, device: torch.device, reason: str) -> str:
     """The message when a single client or example does not fit into memory.
 
     Args:
@@ -141,7 +141,7 @@ def too_large(unit: Unit, device: torch.device, reason: str) -> str:
         reason: the error of the allocation.
     """
     where = "this machine" if device.type == "cpu" else f"the GPU ({device})"
-    took = gpu_memory.summary(device)
+    took = gpu_memory.describe_gpu_memory(device)
     smaller = "a smaller Local.batch_size, a smaller network" if unit == "client" else "a smaller network"
     if _TOO_MANY.search(reason):
         return f"A single {unit} passes CUDA's limit of 2^31 numbers. Use {smaller}, or placement.device=cpu."

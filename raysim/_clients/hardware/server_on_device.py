@@ -27,7 +27,7 @@ class StateOnDevice(Mapping[str, Tensor]):
         self.tensors = tensors
 
     def __getitem__(self, name: str) -> Tensor:
-        self.tensors[name] = on_host(self.tensors[name])
+        self.tensors[name] = move_to_cpu(self.tensors[name])
         return self.tensors[name]
 
     def __iter__(self) -> Iterator[str]:
@@ -55,13 +55,13 @@ class ServerOnDevice:
         self._copy_P: Tensor | None = None
         self._version = 0
 
-    def keep_model(self, model_P: Tensor, copy_P: Tensor) -> None:
+    def cache_device_model(self, model_P: Tensor, copy_P: Tensor) -> None:
         """Remember that a model on the CPU has this copy on the GPU."""
         self._model_P = model_P
         self._copy_P = copy_P
         self._version = model_P._version
 
-    def instead_of(self, value: Any) -> Any:
+    def device_copy_if_current(self, value: Any) -> Any:
         """Return the copy on the GPU if the value is the model and has not been written to; otherwise the value."""
         unchanged = value is not None and value is self._model_P and value._version == self._version
         return self._copy_P if unchanged else value
@@ -81,7 +81,7 @@ class ServerOnDevice:
         warnings.warn(NO_ROOM, GpuMemoryWarning, stacklevel=2)
 
 
-def on_host(row: Tensor) -> Tensor:
+def move_to_cpu(row: Tensor) -> Tensor:
     """Return a tensor on the CPU. A large one is copied into the run's pool of reusable buffers."""
     if row.is_cpu:
         return row

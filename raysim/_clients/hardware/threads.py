@@ -28,7 +28,7 @@ def for_clients() -> int:
     return 1 if getattr(_here, "is_job", False) else _clients
 
 
-def share_items(items: tuple[int, int], work: Callable[..., object], *given: Any) -> None:
+def split_among_threads(items: tuple[int, int], work: Callable[..., object], *given: Any) -> None:
     """Call ``work(*given, left)`` in each thread for clients, to work on a range of items.
 
     ``left`` holds the next item that no thread has taken, and the one after the last; see ``arrays.claim``.
@@ -36,7 +36,7 @@ def share_items(items: tuple[int, int], work: Callable[..., object], *given: Any
     left = np.array(items, np.int64)
     most = for_clients()
     number = min(most, len(range(*items)))
-    others = [_pool(most - 1).submit(work, *given, left) for _ in range(1, number)]
+    others = [_client_thread_pool(most - 1).submit(work, *given, left) for _ in range(1, number)]
     try:
         work(*given, left)
     finally:
@@ -46,7 +46,7 @@ def share_items(items: tuple[int, int], work: Callable[..., object], *given: Any
 
 
 @cache
-def _pool(number: int) -> ThreadPoolExecutor:
+def _client_thread_pool(number: int) -> ThreadPoolExecutor:
     return ThreadPoolExecutor(number, thread_name_prefix="clients")
 
 
@@ -62,10 +62,10 @@ def run_jobs(jobs: Iterable[Callable[[], T]], number: int) -> list[T]:
 @cache
 def _job_pool(number: int) -> ThreadPoolExecutor:
     """Return threads that stay, since BLAS allocates its buffers again in each new one."""
-    return ThreadPoolExecutor(number, "jobs", _begin_jobs)
+    return ThreadPoolExecutor(number, "jobs", _init_job_thread)
 
 
-def _begin_jobs() -> None:
+def _init_job_thread() -> None:
     torch.set_num_threads(1)
     _here.is_job = True
 
@@ -76,8 +76,8 @@ def usable_cores() -> int:
     return min(asked, cores()) if asked > 1 else 1  # torch does not know of quotas
 
 
-def use(asked: int | None) -> tuple[int, int]:
-    """Set the number of threads; returns the previous numbers, for ``put_back``.
+def set_thread_count(asked: int | None) -> tuple[int, int]:
+    """Set the number of threads; returns the previous numbers, for ``restore_thread_counts``.
 
     Args:
         asked: None for one thread in torch, and torch's default for clients: one for each core, or OMP_NUM_THREADS,
@@ -90,7 +90,7 @@ def use(asked: int | None) -> tuple[int, int]:
     return before
 
 
-def put_back(before: tuple[int, int]) -> None:
+def restore_thread_counts(before: tuple[int, int]) -> None:
     """Restore the previous numbers."""
     global _clients
     _clients = before[1]
@@ -99,9 +99,9 @@ def put_back(before: tuple[int, int]) -> None:
 
 @contextmanager
 def threads(asked: int | None) -> Iterator[None]:
-    """Use this number of threads within the context; see ``use``."""
-    before = use(asked)
+    """Use this number of threads within the context; see ``set_thread_count``."""
+    before = set_thread_count(asked)
     try:
         yield
     finally:
-        put_back(before)
+        restore_thread_counts(before)

@@ -19,7 +19,7 @@ _BEFORE: list[torch.dtype] = []
 
 
 @contextlib.contextmanager
-def torch_defaults() -> Iterator[None]:
+def use_torch_defaults() -> Iterator[None]:
     """Within this context new tensors are float32 and on the CPU by default, with gradients and without autocast."""
     with _LOCK:
         _BEFORE.append(torch.get_default_dtype())
@@ -30,7 +30,7 @@ def torch_defaults() -> Iterator[None]:
             torch.inference_mode(False) if inference else contextlib.nullcontext(),
             _without_default_device(),
             _without_autocast(),
-            _with_denormals(),
+            _suspend_flush_denormal(),
         ):
             yield
     finally:
@@ -64,7 +64,7 @@ def _without_autocast() -> Iterator[None]:
 
 
 @contextlib.contextmanager
-def _with_denormals() -> Iterator[None]:
+def _suspend_flush_denormal() -> Iterator[None]:
     """Suspend ``torch.set_flush_denormal``, which holds for one thread, and so for only some of a run's work."""
     if sys.float_info.min / 2 != 0:
         yield
@@ -93,14 +93,14 @@ def _without_default_device() -> Iterator[None]:
     if not any(isinstance(mode, DeviceContext) for mode in modes):
         yield
         return
-    _set_modes([mode for mode in modes if not isinstance(mode, DeviceContext)])
+    _set_torch_function_modes([mode for mode in modes if not isinstance(mode, DeviceContext)])
     try:
         yield
     finally:
-        _set_modes(modes)
+        _set_torch_function_modes(modes)
 
 
-def _set_modes(modes: list[Any]) -> None:
+def _set_torch_function_modes(modes: list[Any]) -> None:
     while count_modes():
         pop_mode()
     for mode in modes:

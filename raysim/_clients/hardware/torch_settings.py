@@ -34,7 +34,7 @@ _FUNCTIONS = {
 def read_settings() -> dict[str, Any]:
     """Return the settings that this version of torch has."""
     found = {}
-    for name, (read, _) in _accessors().items():
+    for name, (read, _) in _setting_accessors().items():
         with contextlib.suppress(AttributeError, RuntimeError):
             found[name] = read()
     return found
@@ -43,19 +43,19 @@ def read_settings() -> dict[str, Any]:
 def apply_settings(settings: dict[str, Any]) -> None:
     """Give this process the result of ``read_settings`` in another one, as far as its build of torch allows."""
     own = read_settings()
-    for name, (_, write) in _accessors().items():
+    for name, (_, write) in _setting_accessors().items():
         if name in own and settings.get(name, own[name]) != own[name]:
             with contextlib.suppress(RuntimeError, ValueError), warnings.catch_warnings(record=True):
                 write(settings[name])
 
 
-def _accessors() -> dict[str, tuple[Callable[[], Any], Callable[[Any], object]]]:
+def _setting_accessors() -> dict[str, tuple[Callable[[], Any], Callable[[Any], object]]]:
     found: dict[str, tuple[Callable[[], Any], Callable[[Any], object]]] = {
         "nnpack": (_is_nnpack_enabled, torch.backends.nnpack.set_flags),
         "deterministic": (torch.get_deterministic_debug_mode, torch.set_deterministic_debug_mode),
     }
     for name in _FLAGS:
-        found[name] = functools.partial(_backend, name), functools.partial(_set_flag, name)
+        found[name] = functools.partial(_torch_backend_module, name), functools.partial(_set_flag, name)
     for read, write in _FUNCTIONS.items():
         found[read] = functools.partial(_call, read), functools.partial(_call, write)
     return found
@@ -68,14 +68,14 @@ def _is_nnpack_enabled() -> bool:
     return is_enabled
 
 
-def _backend(name: str) -> Any:
+def _torch_backend_module(name: str) -> Any:
     return functools.reduce(getattr, name.split("."), torch.backends)
 
 
 def _call(name: str, *arguments: Any) -> Any:
-    return _backend(name)(*arguments)
+    return _torch_backend_module(name)(*arguments)
 
 
 def _set_flag(name: str, value: Any) -> None:
     holder, _, last = name.rpartition(".")
-    setattr(_backend(holder), last, value)
+    setattr(_torch_backend_module(holder), last, value)

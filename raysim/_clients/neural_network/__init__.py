@@ -1,8 +1,8 @@
 """Checks a user's network, and calls it as a function of parameters, inputs and a random key.
 
 ``prepare`` in _coordinator/prepare.py has the order: ``Simulation.initial_model`` builds and copies the network,
-``prove_network`` checks it, and ``choose_execution`` picks a backend. _clients/worker.py makes the copy that trains,
-and _coordinator/audit compares it with PyTorch. A network that fails a check trains in ordinary module copies
+``check_and_wrap_network`` checks it, and ``choose_execution`` picks a backend. _clients/worker.py makes the copy that
+trains, and _coordinator/audit compares it with PyTorch. A network that fails a check trains in ordinary module copies
 (user_training/plain_network.py). A *row* is one client's flat parameter vector.
 
 Checks before a run:

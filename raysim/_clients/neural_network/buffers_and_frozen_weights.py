@@ -3,8 +3,8 @@
 Nobody declares them. A run begins without any, and a client that changes one raises ``StateChanged``; the run then
 begins again with it (``_coordinator/restarts.py``). So what never changes takes no memory in rows, and no traffic.
 
-Rows are float32, whatever the type of the tensor; ``cast_part`` is the way back. A complex tensor has a last axis of 2
-in a row.
+Rows are float32, whatever the type of the tensor; ``cast_from_float32`` is the way back. A complex tensor has a last
+axis of 2 in a row.
 
 Some buffers get their first values from data, and are infinite or of another shape until then, as the observers of
 quantisation are. No change can be computed from that, so a row begins with ``UNSET`` in their place.
@@ -21,7 +21,7 @@ from typing import Any
 import torch
 from torch import Tensor, nn
 
-from raysim._clients.neural_network.running_statistics import VARIANCE, row_of
+from raysim._clients.neural_network.running_statistics import VARIANCE, trained_state_tensors
 from raysim._core.plugin import ConfigError
 
 EXACT = 2**24
@@ -39,8 +39,8 @@ TYPES = {str(t): t for t in (*_INTEGERS, torch.complex64, torch.complex128)}
 
 
 @dataclass(frozen=True)
-class SharedState:
-    """The tensors that a row holds besides those of ``row_of``, by name.
+class ExtraStateTensors:
+    """The tensors that a row holds besides those of ``trained_state_tensors``, by name.
 
     Args:
         unfrozen: frozen parameters that training makes trainable. Rules treat them like other parameters.
@@ -62,7 +62,7 @@ class SharedState:
     plain: str = ""
 
     @classmethod
-    def from_json(cls, tree: Mapping[str, Any] | None) -> SharedState | None:
+    def from_json(cls, tree: Mapping[str, Any] | None) -> ExtraStateTensors | None:
         """Read the fields from a checkpoint, which has None for the fast backends and for earlier releases."""
         if tree is None:
             return None
@@ -76,13 +76,13 @@ class SharedState:
             tree.get("plain", ""),
         )
 
-    def merged_with(self, other: SharedState) -> SharedState:
+    def merged_with(self, other: ExtraStateTensors) -> ExtraStateTensors:
         """Return the tensors of both, in an order that does not depend on which was found first."""
         unfrozen = {*self.unfrozen, *other.unfrozen}
         irregular = {*self.irregular, *other.irregular}
         averaged = {*self.averaged, *other.averaged} - unfrozen - irregular
         unset = {name: shape for name, shape in (*self.unset, *other.unset) if name in averaged}
-        return SharedState(
+        return ExtraStateTensors(
             tuple(sorted(unfrozen)),
             tuple(sorted(averaged)),
             self.drops_buffers,
@@ -92,16 +92,16 @@ class SharedState:
             self.plain or other.plain,
         )
 
-    def with_kept(self, module: nn.Module, patterns: Sequence[str]) -> SharedState:
+    def with_per_client_tensors(self, module: nn.Module, patterns: Sequence[str]) -> ExtraStateTensors:
         """Add the tensors of those patterns of ``Simulation.keep`` that name only buffers and frozen parameters."""
-        row = row_of(module)
+        row = trained_state_tensors(module)
         others = [pattern for pattern in patterns if not any(fnmatchcase(name, pattern) for name in row)]
         kept = [
             name
-            for name, tensor in tensors_of(module).items()
-            if any(fnmatchcase(name, pattern) for pattern in others) and fits_a_row(tensor)
+            for name, tensor in parameters_and_buffers(module).items()
+            if any(fnmatchcase(name, pattern) for pattern in others) and is_float32_representable(tensor)
         ]
-        return self.merged_with(SharedState(averaged=tuple(kept)))
+        return self.merged_with(ExtraStateTensors(averaged=tuple(kept)))
 
 
 class StateChanged(ConfigError):
@@ -112,7 +112,7 @@ class StateChanged(ConfigError):
         state: what rows must hold.
     """
 
-    def __init__(self, name: str, state: SharedState) -> None:
+    def __init__(self, name: str, state: ExtraStateTensors) -> None:
         super().__init__(name, state)
         self.name = name
         self.state = state
@@ -128,25 +128,25 @@ class NeedsPlainCopies(StateChanged):
     """raysim's own copy of a network does not compute what the network does. ``state.plain`` says how they differ."""
 
     @classmethod
-    def because(cls, reason: str, state: SharedState | None) -> NeedsPlainCopies:
+    def because(cls, reason: str, state: ExtraStateTensors | None) -> NeedsPlainCopies:
         """Return the error for a run whose rows have held this state so far."""
-        return cls("", SharedState(plain=reason).merged_with(state or SharedState()))
+        return cls("", ExtraStateTensors(plain=reason).merged_with(state or ExtraStateTensors()))
 
     def __str__(self) -> str:
         return f"{self.state.plain} This run cannot begin again. Start it with execution.backend 'own'."
 
 
-def tensors_of(module: nn.Module) -> dict[str, Tensor]:
+def parameters_and_buffers(module: nn.Module) -> dict[str, Tensor]:
     """Return all parameters and buffers by name; a tied one has only its first name."""
     return {**dict(module.named_parameters()), **dict(module.named_buffers())}
 
 
-def special_types(named: Mapping[str, Tensor]) -> dict[str, str]:
+def special_dtype_keys(named: Mapping[str, Tensor]) -> dict[str, str]:
     """Return the key in ``TYPES`` of each tensor that has one."""
     return {name: str(tensor.dtype) for name, tensor in named.items() if str(tensor.dtype) in TYPES}
 
 
-def fits_a_row(tensor: Tensor) -> bool:
+def is_float32_representable(tensor: Tensor) -> bool:
     """Return whether changes of a tensor can be computed in float32."""
     if tensor.layout != torch.strided or tensor.is_complex() or tensor.is_quantized:
         return False
@@ -154,12 +154,12 @@ def fits_a_row(tensor: Tensor) -> bool:
     return bool((values.isfinite() if tensor.is_floating_point() else values.abs() <= EXACT).all())
 
 
-def as_real(tensor: Tensor) -> Tensor:
+def view_complex_as_real(tensor: Tensor) -> Tensor:
     """Return a tensor with the shape that it has in a row."""
     return torch.view_as_real(tensor.resolve_conj()) if tensor.is_complex() else tensor
 
 
-def is_unset(part: Tensor) -> bool:
+def is_unset_placeholder(part: Tensor) -> bool:
     """Return whether a part of a row still stands for an initial value. Means of ``UNSET`` may be rounded."""
     if not part.numel():
         return False
@@ -167,7 +167,7 @@ def is_unset(part: Tensor) -> bool:
     return math.isclose(first, UNSET, rel_tol=1e-3) and bool((part / first - 1).abs().max() < 1e-3)
 
 
-def is_set(buffer: Tensor, initial: Tensor, shape: Sequence[int]) -> bool:
+def is_buffer_initialised(buffer: Tensor, initial: Tensor, shape: Sequence[int]) -> bool:
     """Return whether a buffer has this shape, and has replaced all of its initial values that are not finite."""
     if buffer.shape != tuple(shape):
         return False
@@ -178,14 +178,14 @@ def is_set(buffer: Tensor, initial: Tensor, shape: Sequence[int]) -> bool:
     return not left.any()
 
 
-def loads_any_shape(module: nn.Module, name: str) -> bool:
+def has_custom_state_loading(module: nn.Module, name: str) -> bool:
     """Return whether a buffer's layer has its own way to load a ``state_dict``; torch's refuses another shape."""
     layer = module.get_submodule(name.rpartition(".")[0])
     overridden = type(layer)._load_from_state_dict not in _STRICT_LOADERS
     return overridden or bool(layer._load_state_dict_pre_hooks)
 
 
-def cast_part(name: str, part: Tensor, dtype: torch.dtype) -> Tensor:
+def cast_from_float32(name: str, part: Tensor, dtype: torch.dtype) -> Tensor:
     """Return a part of a row in its tensor's type: the nearest integer (ties to even), or True above one half."""
     if dtype == torch.bool:
         return part > 0.5
@@ -202,12 +202,12 @@ def cast_part(name: str, part: Tensor, dtype: torch.dtype) -> Tensor:
 @torch.no_grad()
 def load(module: nn.Module, named: Mapping[str, Tensor]) -> None:
     """Copy the parts of a row into a module. Frozen parameters get new memory, since copies may share theirs."""
-    tensors = tensors_of(module)
+    tensors = parameters_and_buffers(module)
     for name, part in named.items():
         tensor = tensors[name]
-        if is_unset(part):
+        if is_unset_placeholder(part):
             continue
-        value = cast_part(name, part, tensor.dtype)
+        value = cast_from_float32(name, part, tensor.dtype)
         if value.shape != tensor.shape:
             tensor.data = tensor.new_empty(value.shape)
         elif isinstance(tensor, nn.Parameter) and not tensor.requires_grad:

@@ -33,12 +33,12 @@ class Scores(enum.IntEnum):
             out_B = out_B.clamp(min=_LEAST).log()
         if self is Scores.SIGMOIDS:
             out_B = torch.logit(out_B, 1e-7)
-        return F.pad(out_B.reshape(-1, 1), (1, 0)) if is_single(out_B) else out_B
+        return F.pad(out_B.reshape(-1, 1), (1, 0)) if has_single_output(out_B) else out_B
 
     def outputs(self, logit_BK: Tensor, like_B: Tensor) -> Tensor:
         """Return what the network returns for these logits, in the shape of its outputs ``like_B``."""
         out_B = logit_BK
-        if is_single(like_B):
+        if has_single_output(like_B):
             out_B = (logit_BK[:, 1] - logit_BK[:, 0]).reshape(-1, *like_B.shape[1:])
         if self is Scores.LOG_PROBABILITIES:
             return out_B.log_softmax(-1)
@@ -47,18 +47,18 @@ class Scores(enum.IntEnum):
         return out_B.sigmoid() if self is Scores.SIGMOIDS else out_B
 
 
-def is_single(out_B: Tensor) -> bool:
+def has_single_output(out_B: Tensor) -> bool:
     """Return whether there is one output for each example."""
     return out_B.shape[1:] in ((), (1,))
 
 
-def labels_of(y_B: Tensor) -> Tensor:
+def class_labels(y_B: Tensor) -> Tensor:
     """Return the classes of examples, int64 [B]. For a single output, the targets may be floats, or a column."""
     return y_B.reshape(-1).long()
 
 
 @dataclass
-class LastLayer:
+class LastLayerRecord:
     """The name of the last ``nn.Linear`` that a network has called, and the outputs of that or a later convolution."""
 
     name: str | None = None
@@ -66,9 +66,9 @@ class LastLayer:
 
 
 @contextlib.contextmanager
-def watch_last_layer(module: nn.Module) -> Iterator[LastLayer]:
+def watch_last_layer(module: nn.Module) -> Iterator[LastLayerRecord]:
     """Record the last layer of the calls in this context."""
-    last = LastLayer()
+    last = LastLayerRecord()
 
     def note(name: str, layer: nn.Module, args: Any, out_B: Tensor) -> None:
         last.name = name if isinstance(layer, nn.Linear) else last.name
@@ -81,14 +81,14 @@ def watch_last_layer(module: nn.Module) -> Iterator[LastLayer]:
         yield last
 
 
-def find_scores(out_B: Tensor, head_B: Tensor | None, tolerance: float) -> Scores:
+def infer_output_kind(out_B: Tensor, head_B: Tensor | None, tolerance: float) -> Scores:
     """Return the meaning of some outputs, given those of the last linear layer if there is one."""
     near = lambda a, b: bool(((a - b).abs() < tolerance).all())
     if head_B is not None and torch.equal(head_B, out_B):
         return Scores.LOGITS
-    if not is_single(out_B) and near(out_B.logsumexp(-1), 0):
+    if not has_single_output(out_B) and near(out_B.logsumexp(-1), 0):
         return Scores.LOG_PROBABILITIES
-    if not is_single(out_B) and near(out_B.sum(-1), 1) and out_B.min() >= 0:
+    if not has_single_output(out_B) and near(out_B.sum(-1), 1) and out_B.min() >= 0:
         return Scores.PROBABILITIES
     if head_B is None or head_B.numel() != out_B.numel():
         return Scores.LOGITS

@@ -14,12 +14,12 @@ import torch
 from torch import Tensor, nn
 from torch.func import functional_call
 
-from raysim._clients.neural_network.classifier_outputs import Scores, find_scores, watch_last_layer
-from raysim._clients.neural_network.functional_call import HALF, NetworkFunction, tensor_named
+from raysim._clients.neural_network.classifier_outputs import Scores, infer_output_kind, watch_last_layer
+from raysim._clients.neural_network.functional_call import HALF, NetworkFunction, get_parameter_or_buffer
 from raysim._clients.neural_network.layers.before_dropout import Undropped
 from raysim._clients.neural_network.random_functions import KeyedRandomness
 from raysim._core import streams
-from raysim._core.losses import require_per_example, unwritten
+from raysim._core.losses import clone_if_loss_may_mutate, require_per_example_loss
 from raysim._core.machine.torch_internals import current_mode, suspend_mode
 from raysim._core.plugin import ConfigError
 
@@ -30,7 +30,7 @@ NO_HEAD = (
 T = TypeVar("T")
 
 
-class Head(NamedTuple):
+class NetworkHead(NamedTuple):
     """The end of a network.
 
     Attributes:
@@ -42,22 +42,24 @@ class Head(NamedTuple):
     scores: Scores = Scores.LOGITS
 
 
-_heads: weakref.WeakKeyDictionary[NetworkFunction, Head] = weakref.WeakKeyDictionary()
+_heads: weakref.WeakKeyDictionary[NetworkFunction, NetworkHead] = weakref.WeakKeyDictionary()
 
 
-def find_head(network: NetworkFunction) -> Head:
+def find_head(network: NetworkFunction) -> NetworkHead:
     """Return how a network ends. The first call runs it, so make that outside ``vmap`` and ``parameters.at``."""
     if network not in _heads:
-        _heads[network] = _head_by_running(network)
+        _heads[network] = _find_head_by_forward_pass(network)
     return _heads[network]
 
 
-def _head_by_running(network: NetworkFunction) -> Head:
+def _find_head_by_forward_pass(network: NetworkFunction) -> NetworkHead:
     if network.few is None or network.facts.uncalled or network.loss.of_network:
-        return Head()
+        return NetworkHead()
     with watch_last_layer(network.module) as last:
         out_B = network.eval_outputs(network.initial(), network.few.to(network.device, copy=True))
-    return Head(last.name, find_scores(out_B, last.out_B, 2e-2 if network.dtype in HALF else 1e-4))
+    return NetworkHead(
+        last.name, infer_output_kind(out_B, last.out_B, 2e-2 if network.dtype in HALF else 1e-4)
+    )
 
 
 def head_names(network: NetworkFunction) -> list[str]:
@@ -69,14 +71,14 @@ def head_names(network: NetworkFunction) -> list[str]:
     return [name for name in network.columns if network.parameters.named[name] in own]
 
 
-def _without_keyed_draws() -> AbstractContextManager[Any]:
+def _suspend_keyed_randomness() -> AbstractContextManager[Any]:
     """Suspend a loss's ``KeyedRandomness``, which slows every call of torch. A network that draws enters its own."""
     keyed = isinstance(current_mode(), KeyedRandomness)
     return suspend_mode() if keyed else contextlib.nullcontext()
 
 
 @dataclass
-class Calls:
+class NetworkCallCounts:
     """Counts the calls of a network, and their examples with and without a gradient."""
 
     number: int = 0
@@ -101,7 +103,7 @@ class Net:
         self,
         network: NetworkFunction,
         state: dict[str, Tensor],
-        head: Head,
+        head: NetworkHead,
         key: Tensor | None = None,
         real_B: Tensor | None = None,
     ) -> None:
@@ -111,11 +113,11 @@ class Net:
         self._state = state
         self._head = head
         self._key = key if network.draws else None
-        self.calls = Calls()
+        self.calls = NetworkCallCounts()
 
     def __call__(self, x_B: Tensor) -> Tensor:
         """Return the outputs for inputs [B, ...]. In training, each call has its own dropout."""
-        with self._precision():
+        with self._autocast_context():
             out_B = self._outputs(x_B)
         self.calls.number += 1
         if torch.is_grad_enabled():
@@ -142,8 +144,8 @@ class Net:
         note = lambda layer, args, named: seen.append(undropped.source(args[0] if args else named["input"]))
         with contextlib.ExitStack() as hooks:
             hooks.enter_context(self._head_layer().register_forward_pre_hook(note, with_kwargs=True))
-            if before_dropout and self._may_drop():
-                hooks.enter_context(undropped.follow_calls(self._module))
+            if before_dropout and self._is_dropout_active():
+                hooks.enter_context(undropped.track_forward_calls(self._module))
             out_BK = self(x_B)
         if not seen:
             raise ConfigError(NO_HEAD)
@@ -157,19 +159,23 @@ class Net:
         """Return the head's outputs for features, [B, K], without what follows it, such as a softmax."""
         layer = self._head_layer()
         prefix = f"{self._head.name}." if self._head.name else ""
-        own = {name.removeprefix(prefix): t for name, t in self._tensors().items() if name.startswith(prefix)}
-        with self._precision():
+        own = {
+            name.removeprefix(prefix): t
+            for name, t in self._parameters_by_name().items()
+            if name.startswith(prefix)
+        }
+        with self._autocast_context():
             return functional_call(layer, own, (z_BD.to(self._network.dtype),)).float()
 
     def loss(self, out_BK: Tensor, y_B: Tensor) -> Tensor:
         """Return the experiment's loss of each example, [B]. A loss of whole batches is repeated for each."""
         loss = self._network.loss
-        out_BK = unwritten(loss, out_BK)
-        y_B = unwritten(loss, y_B)
+        out_BK = clone_if_loss_may_mutate(loss, out_BK)
+        y_B = clone_if_loss_may_mutate(loss, y_B)
         if loss.of_batch:
             return loss.whole_batch(out_BK, y_B).sum().expand(len(y_B))
         loss_B = loss.per_example(out_BK, y_B)
-        require_per_example(loss, loss_B, len(y_B))
+        require_per_example_loss(loss, loss_B, len(y_B))
         return loss_B
 
     @property
@@ -197,7 +203,7 @@ class Net:
         """Return the result of a check of the network or its loss, which is the same for all clients and steps."""
         return self._network.checked_once((what,), check)
 
-    def _may_drop(self) -> bool:
+    def _is_dropout_active(self) -> bool:
         return self._module.training and self._network.draws
 
     def _outputs(self, x_B: Tensor) -> Tensor:
@@ -206,12 +212,12 @@ class Net:
         key = self._key
         if key is not None and self.calls.number:
             key = streams.key(key, "call", self.calls.number)
-        with _without_keyed_draws(), self._network.on_cpu.grey_channels_last():
+        with _suspend_keyed_randomness(), self._network.on_cpu.greyscale_as_channels_last():
             return self._network.outputs(self._state, x_B, key, self._real_B)
 
-    def _tensors(self) -> dict[str, Tensor]:
+    def _parameters_by_name(self) -> dict[str, Tensor]:
         """Return the parameters under all of their names, in the network's types."""
-        typed = self._network.parameters.cast_parts(self._state)
+        typed = self._network.parameters.cast_to_network_dtypes(self._state)
         tensors = {name: typed[name] for name in self._network.columns}
         return tensors | {alias: tensors[name] for alias, name in self._network.tied.items()}
 
@@ -220,7 +226,7 @@ class Net:
             raise ConfigError(NO_HEAD)
         return self._module.get_submodule(self._head.name)
 
-    def _precision(self) -> AbstractContextManager[Any]:
+    def _autocast_context(self) -> AbstractContextManager[Any]:
         if not self._network.autocast:
             return contextlib.nullcontext()
         return torch.autocast(self._network.device.type, torch.bfloat16)
@@ -230,16 +236,16 @@ class ModuleNet(Net):
     """The same for an ordinary copy of the network, which is called as it is and kept as ``module``."""
 
     def __init__(self, network: NetworkFunction, module: nn.Module) -> None:
-        self._own = {name: tensor_named(module, name) for name in network.names}
+        self._own = {name: get_parameter_or_buffer(module, name) for name in network.names}
         super().__init__(network, self._own, find_head(network))
         self.module = self._module = module
 
-    def _may_drop(self) -> bool:
+    def _is_dropout_active(self) -> bool:
         return self._module.training
 
     def _outputs(self, x_B: Tensor) -> Tensor:
         if self._state is self._own:
-            return self._network.outputs_of(self.module, x_B)
-        tensors = self._tensors()
+            return self._network.outputs_of_module(self.module, x_B)
+        tensors = self._parameters_by_name()
         call = lambda *args, **named: functional_call(self.module, tensors, args, named, tie_weights=False)
-        return self._network.outputs_of(call, x_B)
+        return self._network.outputs_of_module(call, x_B)

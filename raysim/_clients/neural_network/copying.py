@@ -22,12 +22,16 @@ import torch
 from torch import Tensor, nn
 from torch.nn.parameter import is_lazy
 
-from raysim._clients.neural_network.checks.errors import first_line
-from raysim._clients.neural_network.gradient_hooks import Hooks, hooks_of, register
+from raysim._clients.neural_network.checks.errors import error_summary_line
+from raysim._clients.neural_network.gradient_hooks import (
+    ParameterHooks,
+    parameter_hooks,
+    register_gradient_hooks,
+)
 from raysim._clients.neural_network.train_eval_modes import (
-    has_custom_switch,
-    start_training,
-    switch_uses_tensors,
+    enter_train_mode,
+    mode_switch_uses_tensors,
+    overrides_train_or_eval,
 )
 from raysim._core.plugin import ConfigError
 
@@ -45,31 +49,32 @@ def copy_network(module: nn.Module, share_frozen: bool = False) -> nn.Module:
     Raises:
         ConfigError: the network cannot be copied or trained; names the layer or parameter.
     """
-    _refuse_scripts(module)
-    _refuse_lazy(module)
+    _reject_torchscript(module)
+    _reject_lazy_modules(module)
     for name, t in [*module.named_parameters(), *module.named_buffers()]:
-        _refuse_storage(name, t)
-    _refuse_shared_memory(module)
+        _reject_meta_or_sparse(name, t)
+    _reject_aliased_parameters(module)
     try:
-        copied = move(deep_copy(module, share_frozen), torch.device("cpu"))
+        copied = move_network(deep_copy(module, share_frozen), torch.device("cpu"))
     except Exception as error:  # a layer may hold anything
         raise ConfigError(
-            f"The model {type(module).__name__} cannot be copied ({first_line(error)}), but every client needs its own "
-            f"copy. {_advice(module)}"
+            f"The model {type(module).__name__} cannot be copied ({error_summary_line(error)}), "
+            "but every client needs its own "
+            f"copy. {_copy_failure_advice(module)}"
         ) from None
-    if not all(layer.training for layer in module.modules()) and computes_in_switch(module):
-        start_training(copied)  # or adapters would stay merged, with their first values
+    if not all(layer.training for layer in module.modules()) and mode_switch_uses_weights(module):
+        enter_train_mode(copied)  # or adapters would stay merged, with their first values
     return copied
 
 
-def computes_in_switch(module: nn.Module) -> bool:
+def mode_switch_uses_weights(module: nn.Module) -> bool:
     """Return whether ``train()`` or ``eval()`` computes with a network's tensors, as adapters that merge do."""
-    if not any(map(has_custom_switch, module.modules())):
+    if not any(map(overrides_train_or_eval, module.modules())):
         return False
-    return switch_uses_tensors(copy_sharing(module, module.parameters()))
+    return mode_switch_uses_tensors(copy_sharing_parameters(module, module.parameters()))
 
 
-def move(module: nn.Module, device: torch.device) -> nn.Module:
+def move_network(module: nn.Module, device: torch.device) -> nn.Module:
     """Move a network to a device, with the tensors that its layers hold without registering them as buffers."""
     for layer in module.modules():
         for name, value in list(vars(layer).items()):
@@ -86,16 +91,16 @@ def deep_copy(module: nn.Module, share_frozen: bool = False) -> nn.Module:
         module: the network.
         share_frozen: see ``copy_network``.
     """
-    return copy_sharing(module, shareable(module) if share_frozen else ())
+    return copy_sharing_parameters(module, shareable_parameters(module) if share_frozen else ())
 
 
-def shareable(module: nn.Module) -> list[nn.Parameter]:
+def shareable_parameters(module: nn.Module) -> list[nn.Parameter]:
     """Return the parameters whose memory copies can share: the frozen ones, unless ``eval()`` may write to them."""
     frozen = [p for p in module.parameters() if not p.requires_grad]
-    return [] if frozen and computes_in_switch(module) else frozen
+    return [] if frozen and mode_switch_uses_weights(module) else frozen
 
 
-def copy_sharing(module: nn.Module, shared: Iterable[nn.Parameter]) -> nn.Module:
+def copy_sharing_parameters(module: nn.Module, shared: Iterable[nn.Parameter]) -> nn.Module:
     """Return what ``deep_copy`` does, with the memory of these parameters in common."""
     functions: dict[int, types.FunctionType] = {}
     seen: set[int] = set()
@@ -103,27 +108,31 @@ def copy_sharing(module: nn.Module, shared: Iterable[nn.Parameter]) -> nn.Module
     for value in (value for layer in module.modules() for value in vars(layer).values()):
         if type(value) in (dict, OrderedDict, set) and not value:
             empty[id(value)] = type(value)()
-        elif _is_computed(value):  # torch copies none; pruning and weight_norm compute theirs in each call
+        elif _is_non_leaf_tensor(
+            value
+        ):  # torch copies none; pruning and weight_norm compute theirs in each call
             empty[id(value)] = value.detach().clone()
         else:
             _collect_functions(value, functions, seen)
-    hooks = {p: of_p for p in module.parameters() if any(of_p := hooks_of(p))}
+    hooks = {p: of_p for p in module.parameters() if any(of_p := parameter_hooks(p))}
     _collect_functions(hooks, functions, seen)
     cells: dict[int, types.CellType] = {}  # functions may share them
-    copies = {key: _empty_copy(function, cells) for key, function in functions.items()}
+    copies = {key: _copy_with_empty_closure(function, cells) for key, function in functions.items()}
     memo: dict[int, Any] = copies | empty
     for b in filter(is_lazy, module.buffers()):  # torch copies only lazy parameters
         memo[id(b)] = nn.UninitializedBuffer(False, b.device, b.dtype)  # type: ignore[call-arg]
     memo |= {id(p): nn.Parameter(p.data, p.requires_grad) for p in shared if type(p) is nn.Parameter}
     copied = copy.deepcopy(module, memo)
     for key, function in functions.items():
-        _fill(copies[key], function, memo)
+        _fill_closure_and_defaults(copies[key], function, memo)
     for p in module.parameters():
         new = memo.get(id(p), p)  # a network with its own way of copying may share it
         if new is not p and type(p) is nn.Parameter:
             vars(new).update({name: _copy_value(value, memo) for name, value in vars(p).items()})
         if new is not p and p in hooks:
-            register(new, Hooks(*([_copy_value(hook, memo) for hook in kind] for kind in hooks[p])))
+            register_gradient_hooks(
+                new, ParameterHooks(*([_copy_value(hook, memo) for hook in kind] for kind in hooks[p]))
+            )
     return copied
 
 
@@ -134,7 +143,7 @@ def _describe_layer(name: str, layer: nn.Module) -> str:
     return f"layer '{name}' ({type(layer).__name__})" if name else f"a {type(layer).__name__}"
 
 
-def _refuse_scripts(module: nn.Module) -> None:
+def _reject_torchscript(module: nn.Module) -> None:
     for name, layer in module.named_modules():
         if isinstance(layer, torch.jit.ScriptModule):
             raise ConfigError(
@@ -144,11 +153,13 @@ def _refuse_scripts(module: nn.Module) -> None:
             )
 
 
-def require_plain_layers(module: nn.Module) -> None:
+def reject_unsupported_layers(module: nn.Module) -> None:
     """Refuse layers that only train in plain copies of the network."""
     for name, layer in module.named_modules():
-        if any(map(_is_computed, vars(layer).values())):
-            raise ConfigError(f"The model holds a tensor that is computed from parameters. {_advice(module)}")
+        if any(map(_is_non_leaf_tensor, vars(layer).values())):
+            raise ConfigError(
+                f"The model holds a tensor that is computed from parameters. {_copy_failure_advice(module)}"
+            )
         if isinstance(layer, (nn.DataParallel, nn.parallel.DistributedDataParallel)):
             raise ConfigError(
                 f"The model has {_describe_layer(name, layer)}, which distributes a batch over devices. The wrapped "
@@ -161,11 +172,11 @@ def require_plain_layers(module: nn.Module) -> None:
             )
 
 
-def _is_computed(value: Any) -> bool:
+def _is_non_leaf_tensor(value: Any) -> bool:
     return isinstance(value, Tensor) and not value.is_leaf
 
 
-def _refuse_lazy(module: nn.Module) -> None:
+def _reject_lazy_modules(module: nn.Module) -> None:
     for name, layer in module.named_modules():
         tensors = [*layer._parameters.values(), *layer._buffers.values()]
         if any(is_lazy(t) for t in tensors if t is not None):
@@ -175,7 +186,7 @@ def _refuse_lazy(module: nn.Module) -> None:
             )
 
 
-def _refuse_storage(name: str, t: Tensor) -> None:
+def _reject_meta_or_sparse(name: str, t: Tensor) -> None:
     if t.is_meta:
         raise ConfigError(
             f"The model's '{name}' is on the meta device and has no values. Create the network on the CPU and load its "
@@ -187,15 +198,15 @@ def _refuse_storage(name: str, t: Tensor) -> None:
         )
 
 
-def _refuse_shared_memory(module: nn.Module) -> None:
+def _reject_aliased_parameters(module: nn.Module) -> None:
     """Refuse different parameters in the same memory: an optimiser of torch would change both, a row only one.
 
     One parameter under two names is allowed.
     """
     every = [*module.named_parameters(), *module.named_buffers()]
-    for group in _by_memory([(n, t) for n, t in every if t.numel() and t.layout == torch.strided]):
+    for group in _group_by_storage([(n, t) for n, t in every if t.numel() and t.layout == torch.strided]):
         for (name, a), (other, b) in itertools.pairwise(group):
-            if (a.requires_grad or b.requires_grad) and _overlap(a, b):
+            if (a.requires_grad or b.requires_grad) and _overlap_in_memory(a, b):
                 raise ConfigError(
                     f"The model's '{name}' and '{other}' are different tensors in the same memory, so a step on one "
                     "would also change the other. Use one nn.Parameter in both places, and transpose or slice it in "
@@ -203,7 +214,7 @@ def _refuse_shared_memory(module: nn.Module) -> None:
                 )
 
 
-def _by_memory(tensors: list[tuple[str, Tensor]]) -> list[list[tuple[str, Tensor]]]:
+def _group_by_storage(tensors: list[tuple[str, Tensor]]) -> list[list[tuple[str, Tensor]]]:
     """Group tensors that share a storage, ordered by their offset in it."""
     groups: dict[tuple[torch.device, int], list[tuple[str, Tensor]]] = {}
     for name, t in tensors:
@@ -211,14 +222,14 @@ def _by_memory(tensors: list[tuple[str, Tensor]]) -> list[list[tuple[str, Tensor
     return [sorted(g, key=lambda item: item[1].storage_offset()) for g in groups.values() if len(g) > 1]
 
 
-def _overlap(a: Tensor, b: Tensor) -> bool:
+def _overlap_in_memory(a: Tensor, b: Tensor) -> bool:
     """Return whether two tensors of the same storage have an element in common."""
     places = torch.arange(a.untyped_storage().nbytes() // a.element_size())
     of = lambda t: places.as_strided(t.shape, t.stride(), t.storage_offset()).reshape(-1)
     return bool(torch.isin(of(a), of(b)).any())
 
 
-def _advice(module: nn.Module) -> str:
+def _copy_failure_advice(module: nn.Module) -> str:
     """Return advice for a network that cannot be copied."""
     for name, layer in module.named_modules():
         computed = [n for n, v in vars(layer).items() if isinstance(v, Tensor) and not v.is_leaf]
@@ -250,13 +261,13 @@ def _collect_functions(value: Any, found: dict[int, types.FunctionType], seen: s
     if id(value) in seen or isinstance(value, (nn.Module, Tensor, int, str)):
         return
     seen.add(id(value))
-    if isinstance(value, types.FunctionType) and _may_refer(value):
+    if isinstance(value, types.FunctionType) and _may_reference_network(value):
         found[id(value)] = value
-    for part in _parts(value):
+    for part in _referenced_values(value):
         _collect_functions(part, found, seen)
 
 
-def _may_refer(function: types.FunctionType) -> bool:
+def _may_reference_network(function: types.FunctionType) -> bool:
     """Return whether a function may refer to the network.
 
     Others stay as they are: pickle finds a library's function by its name, but would send a copy with its globals.
@@ -266,10 +277,10 @@ def _may_refer(function: types.FunctionType) -> bool:
     return bool(function.__closure__) or not all(isinstance(value, constants) for value in defaults)
 
 
-def _parts(value: Any) -> Iterator[Any]:
+def _referenced_values(value: Any) -> Iterator[Any]:
     """Yield the values that a function, partial or container refers to."""
     if isinstance(value, types.FunctionType):
-        yield from (cell.cell_contents for cell in value.__closure__ or () if _has_value(cell))
+        yield from (cell.cell_contents for cell in value.__closure__ or () if _is_cell_filled(cell))
         yield from value.__defaults__ or ()
     elif isinstance(value, functools.partial):
         yield from (value.func, *value.args, *value.keywords.values())
@@ -277,15 +288,17 @@ def _parts(value: Any) -> Iterator[Any]:
         yield from value.values() if isinstance(value, Mapping) else value
 
 
-def _has_value(cell: types.CellType) -> bool:
+def _is_cell_filled(cell: types.CellType) -> bool:
     try:
         return cell.cell_contents is not cell
     except ValueError:  # the name was never assigned
         return False
 
 
-def _empty_copy(function: types.FunctionType, cells: dict[int, types.CellType]) -> types.FunctionType:
-    """Return a function with the same code, and a closure that ``_fill`` fills."""
+def _copy_with_empty_closure(
+    function: types.FunctionType, cells: dict[int, types.CellType]
+) -> types.FunctionType:
+    """Return a function with the same code, and a closure that ``_fill_closure_and_defaults`` fills."""
     own = tuple(cells.setdefault(id(cell), types.CellType()) for cell in function.__closure__ or ()) or None
     copied = types.FunctionType(function.__code__, function.__globals__, function.__name__, None, own)
     copied.__kwdefaults__, copied.__qualname__ = function.__kwdefaults__, function.__qualname__
@@ -294,12 +307,14 @@ def _empty_copy(function: types.FunctionType, cells: dict[int, types.CellType]) 
     return copied
 
 
-def _fill(copied: types.FunctionType, function: types.FunctionType, memo: dict[int, Any]) -> None:
+def _fill_closure_and_defaults(
+    copied: types.FunctionType, function: types.FunctionType, memo: dict[int, Any]
+) -> None:
     """Copy defaults and closure, with the copied layers in place of the original ones."""
     if function.__defaults__:
         copied.__defaults__ = tuple(_copy_value(value, memo) for value in function.__defaults__)
     for cell, old in zip(copied.__closure__ or (), function.__closure__ or (), strict=True):
-        if _has_value(old):
+        if _is_cell_filled(old):
             cell.cell_contents = _copy_value(old.cell_contents, memo)
 
 
@@ -309,11 +324,11 @@ def _copy_value(value: Any, memo: dict[int, Any]) -> Any:
         return memo[id(value)]
     if isinstance(value, types.MethodType) and id(value.__self__) in memo:
         return types.MethodType(value.__func__, memo[id(value.__self__)])
-    parts = list(_parts(value)) if isinstance(value, (*CONTAINERS, functools.partial)) else []
+    parts = list(_referenced_values(value)) if isinstance(value, (*CONTAINERS, functools.partial)) else []
     return copy.deepcopy(value, memo) if any(_copy_value(part, memo) is not part for part in parts) else value
 
 
-def use_torch_kernels(module: nn.Module) -> None:
+def disable_hub_kernels(module: nn.Module) -> None:
     """Turn off the kernels that pretrained networks download from the hub once they are on a GPU.
 
     Actors may have no internet access, these kernels cannot be stacked, and results would depend on their version.

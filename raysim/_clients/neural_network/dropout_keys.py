@@ -21,7 +21,7 @@ KEYS = 1 << 20
 """Keys that are hashed and sent at once."""
 
 
-class _Draw(NamedTuple):
+class _MaskSpec(NamedTuple):
     """What tells the masks of a step apart: the parts of their key after the step's, and ``mask``'s arguments."""
 
     parts: tuple[int, ...]
@@ -29,7 +29,7 @@ class _Draw(NamedTuple):
     values: tuple[float, ...]
 
 
-class _Masks(NamedTuple):
+class _PrecomputedMasks(NamedTuple):
     """The flat masks [K, C, n] of K steps and C clients, from a first step and a first client on."""
 
     step: int
@@ -64,21 +64,21 @@ class StepKeys:
         self._room = room
         self._sent = range(0)
         self._key_KC = torch.empty(0)
-        self._masks: dict[_Draw, _Masks] = {}
+        self._masks: dict[_MaskSpec, _PrecomputedMasks] = {}
 
-    def of_first(self, step: int, clients: int) -> Tensor:
+    def keys_of_first_clients(self, step: int, clients: int) -> Tensor:
         """Return the keys of the first clients in a step, [clients]."""
-        key_C = self._of_all(step)[:clients]
+        key_C = self._keys_of_all_clients(step)[:clients]
         _origins[key_C] = (self, step, range(clients))
         return key_C
 
     def of_client(self, step: int, c: int) -> Tensor:
         """Return the key of one client in a step."""
-        key = self._of_all(step)[c]
+        key = self._keys_of_all_clients(step)[c]
         _origins[key] = (self, step, range(c, c + 1))
         return key
 
-    def masks(self, draw: _Draw, step: int, clients: range, size: int) -> Tensor:
+    def masks(self, draw: _MaskSpec, step: int, clients: range, size: int) -> Tensor:
         """Return some clients' flat masks in a step, [C, size].
 
         Positions count example by example, so the mask of a smaller batch is the beginning of a larger one's.
@@ -97,18 +97,18 @@ class StepKeys:
         key_KC = streams.key(key_KC, *draw.parts).to(self._device, non_blocking=True)
         mask_KCn = streams.masks_of(key_KC, draw.p, draw.values, size)
         if ahead > 1:
-            self._masks[draw] = _Masks(step, clients.start, mask_KCn)
+            self._masks[draw] = _PrecomputedMasks(step, clients.start, mask_KCn)
         return mask_KCn[0]
 
-    def _of_all(self, step: int) -> Tensor:
+    def _keys_of_all_clients(self, step: int) -> Tensor:
         if step not in self._sent:
-            first = step - step % self._window
-            self._sent = range(first, min(first + self._window, self._steps_C[0]))
+            first = step - step % self._steps_per_transfer
+            self._sent = range(first, min(first + self._steps_per_transfer, self._steps_C[0]))
             self._key_KC = self._hash(self._sent, self.key_C).to(self._device, non_blocking=True)
         return self._key_KC[step - self._sent.start]
 
     @property
-    def _window(self) -> int:
+    def _steps_per_transfer(self) -> int:
         return max(1, KEYS // len(self.key_C))
 
     @staticmethod
@@ -136,10 +136,10 @@ def _flat_masks(key: Tensor, parts: list[int], p: float, values: list[float], si
     if key not in _origins:
         return streams.masks_of(streams.key(key, *parts), p, values, size)
     keys, step, clients = _origins[key]
-    return keys.masks(_Draw(tuple(parts), p, tuple(values)), step, clients, size).view(*key.shape, size)
+    return keys.masks(_MaskSpec(tuple(parts), p, tuple(values)), step, clients, size).view(*key.shape, size)
 
 
-def _flat_masks_of_stack(info: Any, axes: Sequence[int], key_C: Tensor, *others: Any) -> tuple[Tensor, int]:
+def _flat_masks_vmap_rule(info: Any, axes: Sequence[int], key_C: Tensor, *others: Any) -> tuple[Tensor, int]:
     return _flat_masks(key_C, *others), axes[0]
 
 
@@ -147,4 +147,4 @@ def _flat_masks_of_stack(info: Any, axes: Sequence[int], key_C: Tensor, *others:
 _library = torch.library.Library("raysim", "FRAGMENT")
 _library.define("step_mask(Tensor key, int[] parts, float p, float[] values, int size) -> Tensor")
 _library.impl("step_mask", _flat_masks, "CompositeExplicitAutograd")
-torch.library.register_vmap("raysim::step_mask", _flat_masks_of_stack, lib=_library)
+torch.library.register_vmap("raysim::step_mask", _flat_masks_vmap_rule, lib=_library)

@@ -11,21 +11,21 @@ import numpy as np
 import torch
 from torch import Tensor, nn
 
-from raysim._clients.neural_network.checks.errors import first_line
+from raysim._clients.neural_network.checks.errors import error_summary_line
 from raysim._clients.neural_network.copying import deep_copy
 from raysim._clients.neural_network.export_check import (
     Inputs,
-    agree,
-    explained,
-    identical,
-    onnx_reader,
+    are_outputs_close,
+    are_tensors_identical,
+    explain_export_errors,
+    export_tolerance,
+    load_onnx_model,
     outputs,
-    tolerance,
 )
-from raysim._clients.neural_network.packed_inputs import arguments, unpack
-from raysim._clients.neural_network.running_statistics import row_of
+from raysim._clients.neural_network.packed_inputs import network_call_arguments, unpack
+from raysim._clients.neural_network.running_statistics import trained_state_tensors
 from raysim._clients.neural_network.tensors import as_tensor
-from raysim._core.common.placeholder_data import require_arrays
+from raysim._core.common.placeholder_data import require_real_arrays
 from raysim._core.files.atomic_writes import staged_file
 from raysim._core.interfaces import Dataset
 from raysim._core.plugin import ConfigError
@@ -55,23 +55,25 @@ def save_network(module: nn.Module, path: Path, inputs: Callable[[], Inputs]) ->
     suffix = path.suffix.lower()
     if suffix not in SUFFIXES:
         raise ConfigError(f"A network is saved as {KINDS}, got {path.name!r}. Use one of these suffixes.")
-    row = row_of(module)
+    row = trained_state_tensors(module)
     module.eval()
     few = {} if suffix == ".safetensors" else inputs()
     with staged_file(path) as file:
         if suffix == ".safetensors":
             _save_weights(module, file, row)
         else:
-            program = (_saved_pt2 if suffix == ".pt2" else _saved_onnx)(module, file, few)
-            _require_same(module, program, few, path.name)
+            program = (_save_and_reload_pt2 if suffix == ".pt2" else _save_and_reload_onnx)(module, file, few)
+            _require_matching_outputs(module, program, few, path.name)
 
 
-def given_inputs(inputs: Any) -> Inputs:
+def convert_user_inputs(inputs: Any) -> Inputs:
     """Convert a user's inputs: an array, a tensor, or several by keyword. As in training, floats become float32."""
     named = inputs if isinstance(inputs, Mapping) else {"": inputs}
     try:
         few = {
-            name: torch.as_tensor(_few(x if isinstance(x, Tensor) else np.asarray(x))).detach().cpu()
+            name: torch.as_tensor(_first_examples(x if isinstance(x, Tensor) else np.asarray(x)))
+            .detach()
+            .cpu()
             for name, x in named.items()
         }
     except (TypeError, ValueError, ZeroDivisionError) as error:
@@ -82,10 +84,10 @@ def given_inputs(inputs: Any) -> Inputs:
     return {name: t.float() if t.dtype == torch.float64 else t for name, t in few.items()}
 
 
-def inputs_of(module: nn.Module, dataset: Dataset) -> Inputs:
+def example_inputs(module: nn.Module, dataset: Dataset) -> Inputs:
     """Return a few examples as the network takes them: by keyword, or series without the channel of images."""
-    require_arrays(dataset, "Exporting a program", "Pass some, as in save(path, inputs=x[:3])")
-    few = as_tensor(_few(dataset.x_test if len(dataset.x_test) else dataset.x_train))
+    require_real_arrays(dataset, "Exporting a program", "Pass some, as in save(path, inputs=x[:3])")
+    few = as_tensor(_first_examples(dataset.x_test if len(dataset.x_test) else dataset.x_train))
     if dataset.inputs:
         return unpack(few, dataset.inputs)
     if few.dim() == 4 and few.shape[1] == 1:
@@ -96,7 +98,7 @@ def inputs_of(module: nn.Module, dataset: Dataset) -> Inputs:
     return {"": few}
 
 
-def _few(data: Any) -> Any:
+def _first_examples(data: Any) -> Any:
     """Return the first examples, repeated if there are too few."""
     return data[[i % len(data) for i in range(_TRIED)]]
 
@@ -122,17 +124,19 @@ def _save_weights(module: nn.Module, file: Path, trained: Mapping[str, Tensor]) 
             f"{file.name} was not written: {lost[0]!r} was trained, but is not in the network's state_dict(). Save "
             "the network as .pt2 or .onnx, or take result.weights()."
         )
-    with explained(f"{file.name} cannot be written", advice):
-        save_file(untied(state), file)
+    with explain_export_errors(f"{file.name} cannot be written", advice):
+        save_file(untie_shared_tensors(state), file)
         with safe_open(file, "pt") as saved:
-            wrong = [name for name, t in state.items() if not identical(t, saved.get_tensor(name))]
+            wrong = [
+                name for name, t in state.items() if not are_tensors_identical(t, saved.get_tensor(name))
+            ]
     if wrong:
         raise ConfigError(
             f"{file.name} was not written: {wrong[0]!r} is read back with other values. {advice}"
         )
 
 
-def untied(state: Mapping[str, Tensor]) -> dict[str, Tensor]:
+def untie_shared_tensors(state: Mapping[str, Tensor]) -> dict[str, Tensor]:
     """Return tensors as safetensors takes them: contiguous, and copied if they share memory with an earlier one."""
     seen, own = set[int](), {}
     for name, t in state.items():
@@ -152,25 +156,28 @@ def _export_program(module: nn.Module, inputs: Inputs) -> torch.export.ExportedP
         config: Any = getattr(layer, "config", None)
         if getattr(config, "use_cache", False):
             config.use_cache = False
-    args, named = arguments(_first(inputs, _TRACED))
+    args, named = network_call_arguments(_first(inputs, _TRACED))
     batch = {0: torch.export.Dim("batch")}
     shapes: Any = torch.export.ShapesCollection()  # the types of torch 2.13 omit it as an argument of export
     for t in (*args, *named.values()):
         shapes[t] = batch
-    with explained(_NOT_EXPORTED), torch.no_grad():
+    with explain_export_errors(_NOT_EXPORTED), torch.no_grad():
         return torch.export.export(module, args, named, dynamic_shapes=shapes)
 
 
-def _saved_pt2(module: nn.Module, file: Path, inputs: Inputs) -> Program:
+def _save_and_reload_pt2(module: nn.Module, file: Path, inputs: Inputs) -> Program:
     exported = _export_program(module, inputs)
-    with explained(_NOT_EXPORTED), file.open("wb") as written:
+    with explain_export_errors(_NOT_EXPORTED), file.open("wb") as written:
         torch.export.save(exported, written)
-    with explained(f"{file.name} was not written, because torch cannot load it"), file.open("rb") as saved:
+    with (
+        explain_export_errors(f"{file.name} was not written, because torch cannot load it"),
+        file.open("rb") as saved,
+    ):
         program = torch.export.load(saved).module()
     return lambda few: outputs(program, few)
 
 
-def _saved_onnx(module: nn.Module, file: Path, inputs: Inputs) -> Program:
+def _save_and_reload_onnx(module: nn.Module, file: Path, inputs: Inputs) -> Program:
     try:
         import onnx
         import onnxscript  # noqa: F401 (torch's exporter needs it)
@@ -178,30 +185,32 @@ def _saved_onnx(module: nn.Module, file: Path, inputs: Inputs) -> Program:
         raise ConfigError("ONNX export needs two packages: pip install onnx onnxscript") from None
     exported = _export_program(module, inputs)
     size = sum(t.nbytes for t in (*module.parameters(), *module.buffers()))
-    with explained(_NOT_EXPORTED):
+    with explain_export_errors(_NOT_EXPORTED):
         program = torch.onnx.export(exported, dynamo=True, verbose=False)
         assert program is not None
         program.save(file, external_data=size > _WHOLE)
-    with explained(f"{file.name} was not written, because it cannot be loaded", "Save the network as .pt2."):
+    with explain_export_errors(
+        f"{file.name} was not written, because it cannot be loaded", "Save the network as .pt2."
+    ):
         onnx.checker.check_model(file)
-        names, run = onnx_reader(file)
+        names, run = load_onnx_model(file)
 
     def run_onnx(few: Inputs) -> list[Tensor]:
-        args, named = arguments(few)
+        args, named = network_call_arguments(few)
         feed = {name: t.numpy() for name, t in zip(names, [*args, *named.values()], strict=True)}
         return [torch.as_tensor(out) for out in run(feed)]
 
     return run_onnx
 
 
-def _require_same(module: nn.Module, program: Program, inputs: Inputs, name: str) -> None:
+def _require_matching_outputs(module: nn.Module, program: Program, inputs: Inputs, name: str) -> None:
     """Refuse a program with other outputs than the network, for more examples than it was traced with, or for one."""
-    close = tolerance(module)
-    with explained(
+    close = export_tolerance(module)
+    with explain_export_errors(
         f"{name} was not written, because it fails on {len(next(iter(inputs.values())))} examples"
     ):
-        same = agree(outputs(module, inputs), program(inputs), close)
-    if not same or not _agree_on_one(module, program, _first(inputs, 1), name):
+        same = are_outputs_close(outputs(module, inputs), program(inputs), close)
+    if not same or not _matches_on_one_example(module, program, _first(inputs, 1), name):
         raise ConfigError(
             f"{name} was not written: the exported network returns different outputs, for example because it draws "
             "random numbers outside training, or depends on the number of examples. Its weights can still be saved "
@@ -209,7 +218,7 @@ def _require_same(module: nn.Module, program: Program, inputs: Inputs, name: str
         )
 
 
-def _agree_on_one(module: nn.Module, program: Program, one: Inputs, name: str) -> bool:
+def _matches_on_one_example(module: nn.Module, program: Program, one: Inputs, name: str) -> bool:
     """Compare outputs for a single example, whatever their shapes: ``squeeze()`` removes its axis too."""
     flat = lambda tensors: [t.flatten() for t in tensors]
     try:
@@ -217,9 +226,11 @@ def _agree_on_one(module: nn.Module, program: Program, one: Inputs, name: str) -
     except Exception:  # the network itself needs several examples
         return True
     try:
-        return agree(wanted, flat(program(one)), tolerance(module))
+        return are_outputs_close(wanted, flat(program(one)), export_tolerance(module))
     except Exception as error:  # the reader may raise anything
         warnings.warn(
-            f"{name} needs two examples or more; one gives {first_line(error)}.", ResultWarning, stacklevel=2
+            f"{name} needs two examples or more; one gives {error_summary_line(error)}.",
+            ResultWarning,
+            stacklevel=2,
         )
         return True

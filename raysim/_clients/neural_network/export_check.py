@@ -12,8 +12,8 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from raysim._clients.neural_network.checks.errors import first_line, tensors_in
-from raysim._clients.neural_network.packed_inputs import arguments
+from raysim._clients.neural_network.checks.errors import error_summary_line, nested_tensors
+from raysim._clients.neural_network.packed_inputs import network_call_arguments
 from raysim._core.plugin import ConfigError
 
 Inputs = Mapping[str, Tensor]
@@ -28,17 +28,17 @@ _ZERO = 1e-5  # what rounding leaves of outputs that cancel
 @torch.no_grad()
 def outputs(module: Any, inputs: Inputs) -> list[Tensor]:
     """Return all tensors that a network returns. It gets copies of the inputs, since it may change them."""
-    args, named = arguments({name: t.clone() for name, t in inputs.items()})
-    return tensors_in(module(*args, **named))
+    args, named = network_call_arguments({name: t.clone() for name, t in inputs.items()})
+    return nested_tensors(module(*args, **named))
 
 
-def tolerance(module: torch.nn.Module) -> float:
+def export_tolerance(module: torch.nn.Module) -> float:
     """Return the relative difference of outputs that rounding explains in this network."""
     half = any(p.dtype in (torch.bfloat16, torch.float16) for p in module.parameters())
     return _CLOSE_IN_HALF if half else CLOSE
 
 
-def agree(wanted: Sequence[Tensor], got: Sequence[Tensor], close: float = CLOSE) -> bool:
+def are_outputs_close(wanted: Sequence[Tensor], got: Sequence[Tensor], close: float = CLOSE) -> bool:
     """Return whether outputs have the same shapes, and differ by at most ``close`` times the largest finite one."""
     if [t.shape for t in wanted] != [t.shape for t in got]:
         return False
@@ -49,13 +49,13 @@ def agree(wanted: Sequence[Tensor], got: Sequence[Tensor], close: float = CLOSE)
     return True
 
 
-def identical(a: Tensor, b: Tensor) -> bool:
+def are_tensors_identical(a: Tensor, b: Tensor) -> bool:
     """Return whether ``b``, in the precision of ``a``, has its shape and values. NaN equals NaN."""
     b = b.to(a.device, a.dtype)
     return torch.equal(a, b) or (a.shape == b.shape and bool(((a == b) | (a.isnan() & b.isnan())).all()))
 
 
-def onnx_reader(file: Path) -> tuple[list[str], Callable[[dict[str, np.ndarray]], list[Any]]]:
+def load_onnx_model(file: Path) -> tuple[list[str], Callable[[dict[str, np.ndarray]], list[Any]]]:
     """Load an ONNX file with onnxruntime or, if that is not installed, with onnx's reference evaluator.
 
     Returns:
@@ -77,7 +77,9 @@ def onnx_reader(file: Path) -> tuple[list[str], Callable[[dict[str, np.ndarray]]
 
 
 @contextmanager
-def explained(what: str, advice: str = "Its weights can still be saved as .safetensors.") -> Iterator[None]:
+def explain_export_errors(
+    what: str, advice: str = "Its weights can still be saved as .safetensors."
+) -> Iterator[None]:
     """Turn errors of other packages' writers and readers into a ConfigError, and hide their warnings."""
     try:
         with warnings.catch_warnings():
@@ -86,4 +88,4 @@ def explained(what: str, advice: str = "Its weights can still be saved as .safet
     except (ConfigError, OSError):
         raise
     except Exception as error:  # network, writer and reader may raise anything
-        raise ConfigError(f"{what}: {first_line(error)}. {advice}") from error
+        raise ConfigError(f"{what}: {error_summary_line(error)}. {advice}") from error

@@ -29,26 +29,34 @@ from raysim import old_names
 from raysim._clients.neural_network.batch import Batch
 from raysim._clients.neural_network.buffers_and_frozen_weights import (
     UNSET,
-    SharedState,
-    as_real,
-    cast_part,
-    is_set,
-    is_unset,
+    ExtraStateTensors,
+    cast_from_float32,
+    is_buffer_initialised,
+    is_unset_placeholder,
+    view_complex_as_real,
 )
 from raysim._clients.neural_network.checks.errors import ON_TWO_DEVICES
-from raysim._clients.neural_network.copying import copy_network, move, require_plain_layers
-from raysim._clients.neural_network.gradient_hooks import names_with_hooks, run_post_hooks
+from raysim._clients.neural_network.copying import copy_network, move_network, reject_unsupported_layers
+from raysim._clients.neural_network.gradient_hooks import names_with_hooks, run_post_accumulate_hooks
 from raysim._clients.neural_network.layers.cpu_layers import CpuLayers
 from raysim._clients.neural_network.layers.cuda_to_cpu import WithoutGpu
 from raysim._clients.neural_network.layers.function_overrides import ReplacedFunctions
-from raysim._clients.neural_network.layers.recurrent import IN_HALF_ON_CPUS, ON_GPUS, keep_weights_in_place
-from raysim._clients.neural_network.layers.stacked_attention import leave_masks_unread
-from raysim._clients.neural_network.layers.stacked_functions import in_half, stackable
-from raysim._clients.neural_network.linear_chain import find_chain
-from raysim._clients.neural_network.packed_inputs import arguments, unpack
-from raysim._clients.neural_network.random_functions import KeyedRandomness, replace_dropout, with_key
-from raysim._clients.neural_network.running_statistics import RunningStatistics, require_statistics, row_of
-from raysim._clients.neural_network.train_eval_modes import held_layers
+from raysim._clients.neural_network.layers.recurrent import (
+    IN_HALF_ON_CPUS,
+    ON_GPUS,
+    disable_flatten_parameters,
+)
+from raysim._clients.neural_network.layers.stacked_attention import disable_hf_mask_skipping
+from raysim._clients.neural_network.layers.stacked_functions import stackable, wrap_in_bfloat16
+from raysim._clients.neural_network.linear_chain import find_linear_chain
+from raysim._clients.neural_network.packed_inputs import network_call_arguments, unpack
+from raysim._clients.neural_network.random_functions import KeyedRandomness, replace_dropout, use_dropout_key
+from raysim._clients.neural_network.running_statistics import (
+    RunningStatistics,
+    reject_unsupported_norms,
+    trained_state_tensors,
+)
+from raysim._clients.neural_network.train_eval_modes import layers_kept_in_eval
 from raysim._core import streams
 from raysim._core.gpu_arithmetic import Strictly
 from raysim._core.interfaces import Input, Loss
@@ -56,9 +64,9 @@ from raysim._core.losses import (
     HIDDEN,
     CrossEntropy,
     MarkedCrossEntropy,
+    clone_if_loss_may_mutate,
     name_of,
-    require_per_example,
-    unwritten,
+    require_per_example_loss,
 )
 from raysim._core.plugin import ConfigError
 
@@ -115,7 +123,7 @@ class NetworkFacts:
     unused: tuple[str, ...] = ()
     labels: tuple[int, ...] = ()
     uncalled: str = ""
-    state: SharedState | None = None
+    state: ExtraStateTensors | None = None
     keeps_form: bool = False
     may_factor: bool = True
     skips_padding: bool = True
@@ -123,7 +131,7 @@ class NetworkFacts:
 
     @property
     def plain(self) -> str:
-        """Why the network must train in ordinary module copies; "" if it need not. See ``SharedState``."""
+        """Why the network must train in ordinary module copies; "" if it need not. See ``ExtraStateTensors``."""
         return self.state.plain if self.state else ""
 
     def to_json(self) -> dict[str, Any]:
@@ -142,7 +150,7 @@ class NetworkFacts:
             series=bool(tree.get("series", False)),
             inputs=tuple(Input(name, tuple(shape), dtype) for name, shape, dtype in tree.get("inputs", ())),
             output=tree.get("output"),
-            state=SharedState.from_json(tree.get("state")),
+            state=ExtraStateTensors.from_json(tree.get("state")),
             replaced=bool(tree.get("replaced", False)),
             unused=tuple(tree.get("unused", ())),
             labels=tuple(tree.get("labels", ())),
@@ -186,22 +194,22 @@ class NetworkFunction:
         self.target = self.device.type
         self.module = copy_network(module, share_frozen=True)
         if facts.state is None:
-            require_plain_layers(module)
-            require_statistics(module)
-        state = facts.state or SharedState()
+            reject_unsupported_layers(module)
+            reject_unsupported_norms(module)
+        state = facts.state or ExtraStateTensors()
         for name in state.unfrozen:
-            tensor_named(self.module, name).requires_grad_(True)
+            get_parameter_or_buffer(self.module, name).requires_grad_(True)
         if facts.state is not None:
             for layer in self.module.modules():
                 if isinstance(layer, (nn.Embedding, nn.EmbeddingBag)):
                     layer.sparse = False  # for the gradients that rules and probes ask for
-        keep_weights_in_place(self.module)
-        move(self.module, self.device)
+        disable_flatten_parameters(self.module)
+        move_network(self.module, self.device)
         self.strictly = Strictly(self.device)
         self._needs_default_device = False
         self.dropouts = replace_dropout(self.module)
         self.running = RunningStatistics(self.module)
-        named = row_of(self.module)
+        named = trained_state_tensors(self.module)
         trained = [name for name, t in named.items() if t.requires_grad]
         if not trained:
             raise ConfigError(
@@ -209,14 +217,14 @@ class NetworkFunction:
             )
         self.averaged = state.averaged
         """Names of the last tensors of a row, which have no gradient and are averaged like running statistics."""
-        named |= {name: tensor_named(self.module, name) for name in self.averaged}
+        named |= {name: get_parameter_or_buffer(self.module, name) for name in self.averaged}
         kinds = {named[name].dtype for name in trained}
         self.dtype = kinds.pop() if facts.state is not None and len(kinds) == 1 else torch.float32
         """The dtype of floating-point inputs: float32, or the parameters' common dtype if user code trains them."""
         self.names = list(named)
         self.unset = {name: torch.Size(shape) for name, shape in state.unset}
         """The shapes of those averaged buffers that get their first values in training."""
-        self.shapes = [self.unset.get(name, as_real(t).shape) for name, t in named.items()]
+        self.shapes = [self.unset.get(name, view_complex_as_real(t).shape) for name, t in named.items()]
         self.sizes = [shape.numel() for shape in self.shapes]
         self.P = sum(self.sizes)
         ends = itertools.pairwise(itertools.accumulate(self.sizes, initial=0))
@@ -226,17 +234,17 @@ class NetworkFunction:
         """The parameters that got no gradient in the last call of ``gradient``."""
         # The number of columns at the end of a row that hold running statistics:
         self.statistics = sum(self.sizes[len(trained) :])
-        self.chain = None if facts.uncalled or facts.inputs else find_chain(self.module, loss, inputs)
+        self.chain = None if facts.uncalled or facts.inputs else find_linear_chain(self.module, loss, inputs)
         if self.averaged or self.dtype != torch.float32:
             self.chain = None
         self.few = inputs
-        self.held = held_layers(self.module)
+        self.held = layers_kept_in_eval(self.module)
         self.hooked = names_with_hooks(self.module)
-        self._layers = _layers_to_switch(self.module)
+        self._layers = _layers_with_default_train(self.module)
         self.recurrent = any(isinstance(m, (nn.RNNBase, nn.RNNCellBase)) for m in self.module.modules())
-        self.tied = _tied(self.module, trained)
+        self.tied = _tied_parameter_aliases(self.module, trained)
         self.on_cpu = CpuLayers(self.module, device)
-        self.parameters = ClientParameters(self.module, self.names, self.averaged, list(self.unset))
+        self.parameters = ParameterSwapper(self.module, self.names, self.averaged, list(self.unset))
         self.module.requires_grad_(False)
         self.set_facts(facts)
 
@@ -255,7 +263,7 @@ class NetworkFunction:
             self._verdicts[what] = check()
         return self._verdicts[what]
 
-    def require_calls(self, what: str) -> None:
+    def require_callable_network(self, what: str) -> None:
         """Raise ConfigError if raysim cannot call the network, which ``what`` needs."""
         if self.facts.uncalled:
             raise ConfigError(
@@ -277,10 +285,10 @@ class NetworkFunction:
             length = few.shape[1]
             few = few[:, :1]
         call = lambda: self.eval_outputs(self.initial(), few.to(self.device, copy=True))
-        return length * layer_outputs(self.module, call, weight) / len(few)
+        return length * count_activations(self.module, call, weight) / len(few)
 
     @property
-    def keyed(self) -> bool:
+    def needs_rng_keys(self) -> bool:
         """Whether local steps need random keys, which also mark a batch as one to train on."""
         return self.chain is None
 
@@ -299,35 +307,35 @@ class NetworkFunction:
     def part(self, name: str, tensor: Tensor) -> Tensor:
         """Return the values that a row stores for a named tensor, not yet cast; ``UNSET`` if it has none yet."""
         shape = self.unset.get(name)
-        if shape is None or is_set(tensor, self.parameters.unset[name], shape):
-            return as_real(tensor.detach())
+        if shape is None or is_buffer_initialised(tensor, self.parameters.unset[name], shape):
+            return view_complex_as_real(tensor.detach())
         return torch.full(shape, UNSET, dtype=torch.float32, device=tensor.device)
 
-    def split_row(self, x_P: Tensor) -> dict[str, Tensor]:
+    def unflatten_parameters(self, x_P: Tensor) -> dict[str, Tensor]:
         """Return views of a row by parameter name."""
         parts = torch.split(x_P, self.sizes)
         return {n: part.view(s) for n, part, s in zip(self.names, parts, self.shapes, strict=True)}
 
     @property
-    def by_token(self) -> bool:
+    def is_loss_per_token(self) -> bool:
         """Whether a batch's loss is a mean over the labels that are not -100, so that examples differ in weight."""
         return bool(self.facts.labels) or isinstance(self.loss, MarkedCrossEntropy)
 
     def tokens(self, x: Tensor, y: Tensor) -> Tensor:
-        """Return how many labels of each example are not -100, if ``by_token``: [B] or [C, B]."""
+        """Return how many labels of each example are not -100, if ``is_loss_per_token``: [B] or [C, B]."""
         labels = x[..., slice(*self.facts.labels)] if self.facts.labels else y
         return (labels != HIDDEN).sum(-1)
 
     def mean(self, loss_B: Tensor, x_B: Tensor, y_B: Tensor, weight_B: Tensor | None = None) -> Tensor:
         """Return a batch's loss from those of its examples, as torch does; arguments as for ``loss_at``."""
-        if not self.by_token:
+        if not self.is_loss_per_token:
             return loss_B.mean() if weight_B is None else (loss_B * weight_B).sum()
         tokens_B = self.tokens(x_B, y_B) * (1.0 if weight_B is None else weight_B)
         return (loss_B * tokens_B).sum() / tokens_B.sum().clamp(min=1e-30)  # all may be padding
 
     def shares(self, x_B: Tensor, y_B: Tensor, size: int) -> list[float]:
         """Split a step's examples into micro-batches of this size, and return the weight of each in the loss."""
-        if not self.by_token:
+        if not self.is_loss_per_token:
             return [len(y) / len(y_B) for y in y_B.split(size)]
         tokens_B = self.tokens(x_B, y_B).cpu()
         return [int(some.sum()) / int(tokens_B.sum()) for some in tokens_B.split(size)]
@@ -361,26 +369,28 @@ class NetworkFunction:
                     f"{name_of(self.loss)} takes a batch as a whole, but here its examples have weights. Set "
                     "execution.backend to 'loop' or 'auto', which do not pad batches, and leave Local.objective out."
                 )
-            return self.on_device(self.loss.whole_batch, outputs, unwritten(self.loss, y_B)).sum()
-        if weight_B is None and self.on_cpu.takes_mean(self.loss, outputs, y_B):
+            return self.on_device(
+                self.loss.whole_batch, outputs, clone_if_loss_may_mutate(self.loss, y_B)
+            ).sum()
+        if weight_B is None and self.on_cpu.can_use_mean_cross_entropy(self.loss, outputs, y_B):
             return F.cross_entropy(outputs, y_B)
-        loss_B = self.on_device(self.loss.per_example, outputs, unwritten(self.loss, y_B))
-        require_per_example(self.loss, loss_B, len(x_B))
+        loss_B = self.on_device(self.loss.per_example, outputs, clone_if_loss_may_mutate(self.loss, y_B))
+        require_per_example_loss(self.loss, loss_B, len(x_B))
         if by_example:
             return loss_B.mean() if weight_B is None else (loss_B * weight_B).sum()
         return self.mean(loss_B, x_B, y_B, weight_B)
 
-    def outputs_of(self, module: Callable[..., Any], x_B: Tensor) -> Any:
+    def outputs_of_module(self, module: Callable[..., Any], x_B: Tensor) -> Any:
         """Return the outputs of an ordinary copy of the network, which is called as it is."""
-        args, named = arguments(self.inputs(x_B.clone()))  # it may write to its inputs
+        args, named = network_call_arguments(self.inputs(x_B.clone()))  # it may write to its inputs
         with torch.autocast(self.device.type, torch.bfloat16) if self.autocast else contextlib.nullcontext():
-            out = selected(module(*args, **named), self.facts.output)
+            out = select_logits(module(*args, **named), self.facts.output)
         out = out.float() if isinstance(out, Tensor) and out.dtype in HALF else out
         return out.expand(len(x_B)) if self.loss.of_network else out
 
     def loss_of(self, module: nn.Module, x_B: Tensor, y_B: Tensor) -> Tensor:
         """Return the mean loss of an ordinary copy of the network on a batch."""
-        out = self.outputs_of(module, x_B)
+        out = self.outputs_of_module(module, x_B)
         if self.loss.of_batch:
             return self.loss.whole_batch(out, y_B.clone()).sum()
         if type(self.loss) is CrossEntropy and y_B.dim() == 1:
@@ -397,7 +407,7 @@ class NetworkFunction:
         self, state: dict[str, Tensor], x_B: Tensor, key: Tensor | None, real_B: Tensor | None, whole: bool
     ) -> Any:
         """As ``outputs``; with ``whole``, the network's own loss is that of the batch, repeated for each example."""
-        call = lambda x_B, key: selected(self.raw_output(state, x_B, key, real_B), self.facts.output)
+        call = lambda x_B, key: select_logits(self.raw_output(state, x_B, key, real_B), self.facts.output)
         if not self.loss.of_network:
             out = call(x_B, key)
         elif whole:
@@ -418,7 +428,7 @@ class NetworkFunction:
             x_B: inputs, [B, ...].
             key: for random numbers in training, which differ between examples; None outside training.
         """
-        leave_masks_unread()
+        disable_hf_mask_skipping()
         of_example = lambda x, b: call(
             x.unsqueeze(0), None if key is None else streams.key(key, "example", b)
         )
@@ -438,7 +448,7 @@ class NetworkFunction:
             key: see ``loss_at``.
             real_B: which examples are real and count in statistics of the batch; None if all are.
         """
-        self.require_calls("A rule, selection, attack or probe that computes losses or gradients")
+        self.require_callable_network("A rule, selection, attack or probe that computes losses or gradients")
         return self.on_device(self._raw_output, state, x_B, key, real_B)
 
     def on_device(self, function: Callable[..., T], *args: Any) -> T:
@@ -466,7 +476,7 @@ class NetworkFunction:
         if present:  # functional_call would take a tenth of a small network's step
             state = {}
         else:
-            state = self.parameters.cast_parts(state)
+            state = self.parameters.cast_to_network_dtypes(state)
             state = state | {alias: state[name] for alias, name in self.tied.items()}
         if key is not None and not present:
             state = state | {f"{name}.key": key for name in self.dropouts}
@@ -474,17 +484,20 @@ class NetworkFunction:
             layer.use = 0
         if self.facts.writes_inputs:
             x_B = x_B.clone()
-        args, named = arguments(self.inputs(x_B))
+        args, named = network_call_arguments(self.inputs(x_B))
         axes = self.facts.draws if self.module.training else self.facts.evaluation_draws
         direct = lambda: self.module(*args, **named)
-        call = direct if not state else lambda: call_with(self.module, state, args, named)
-        with self._trainable(), with_key(self.dropouts.values(), key if present else None):
+        call = direct if not state else lambda: call_with_state(self.module, state, args, named)
+        with (
+            self._recurrent_layer_context(),
+            use_dropout_key(self.dropouts.values(), key if present else None),
+        ):
             if not axes:
                 return call()
             with KeyedRandomness(streams.key(EVALUATION, device=x_B.device) if key is None else key, axes):
                 return call()
 
-    def _trainable(self) -> AbstractContextManager[Any]:
+    def _recurrent_layer_context(self) -> AbstractContextManager[Any]:
         """Return a context in which recurrent layers train on each device, in each mode and precision."""
         if not self.recurrent:
             return contextlib.nullcontext()
@@ -493,7 +506,7 @@ class NetworkFunction:
         if self.target == "cpu":
             return ReplacedFunctions(IN_HALF_ON_CPUS) if half else contextlib.nullcontext()
         return ReplacedFunctions(
-            {f: in_half(gpu_f, kind) for f, gpu_f in ON_GPUS.items()} if half else ON_GPUS
+            {f: wrap_in_bfloat16(gpu_f, kind) for f, gpu_f in ON_GPUS.items()} if half else ON_GPUS
         )
 
     def inputs(self, x_B: Tensor) -> dict[str, Tensor]:
@@ -542,12 +555,12 @@ class NetworkFunction:
 
         The columns of running statistics receive their values after the batch.
         """
-        with self.parameters.at(self.split_row(x_P.detach()), train=True) as state:
+        with self.parameters.at(self.unflatten_parameters(x_P.detach()), train=True) as state:
             loss, grads, after_S = self.gradients(state, x_B, y_B, key, weight_B, loss_at)
         if all(g.is_contiguous() for g in grads):
             torch.cat([g.detach().view(-1) for g in grads], out=grad_P)
         else:  # channels last: flattening would copy them once more
-            for part, g in zip(self.split_row(grad_P).values(), grads, strict=True):
+            for part, g in zip(self.unflatten_parameters(grad_P).values(), grads, strict=True):
                 part.copy_(g.detach())
         if after_S is not None:
             grad_P[-self.statistics :] = after_S
@@ -575,7 +588,7 @@ class NetworkFunction:
                     "The rule's loss has no gradient. Compute it from net, without detach or no_grad."
                 )
             grads = torch.autograd.grad(loss, tensors, allow_unused=True)
-            return loss, list(map(run_post_hooks, tensors, grads)) if self.hooked else grads
+            return loss, list(map(run_post_accumulate_hooks, tensors, grads)) if self.hooked else grads
 
         with torch.enable_grad():
             loss, found = self.strictly(by)
@@ -596,7 +609,7 @@ class NetworkFunction:
     @torch.no_grad()
     def evaluate(self, x_P: Tensor, x_n: Tensor, y_n: Tensor) -> tuple[float, float | None, int]:
         """Return the summed loss, the number of correct outputs (None if undefined) and the number of examples."""
-        loss_n, hits_n = self.loss_and_hits(self.eval_outputs(x_P, x_n), y_n)
+        loss_n, hits_n = self.loss_and_correctness(self.eval_outputs(x_P, x_n), y_n)
         total = lambda value_n: value_n.sum(dtype=torch.float64).item()
         return total(loss_n), None if hits_n is None else total(hits_n), len(y_n)
 
@@ -605,16 +618,20 @@ class NetworkFunction:
         """Return outputs for inputs [n, ...], in evaluation mode."""
         self.train(False)
         self.on_cpu.active = True
-        with self.parameters.at(self.split_row(x_P)) as state:
+        with self.parameters.at(self.unflatten_parameters(x_P)) as state:
             return self.outputs(state, x_n, None)
 
-    def loss_and_hits(self, out_n: Tensor, y_n: Tensor) -> tuple[Tensor, Tensor | None]:
+    def loss_and_correctness(self, out_n: Tensor, y_n: Tensor) -> tuple[Tensor, Tensor | None]:
         """Return each example's loss, [n], and whether its output is right (None if accuracy is undefined)."""
-        hits_n = self.on_device(self.loss.hits, unwritten(self.loss, out_n), unwritten(self.loss, y_n))
-        return self.on_device(self.loss.per_example, out_n, unwritten(self.loss, y_n)), hits_n
+        hits_n = self.on_device(
+            self.loss.hits,
+            clone_if_loss_may_mutate(self.loss, out_n),
+            clone_if_loss_may_mutate(self.loss, y_n),
+        )
+        return self.on_device(self.loss.per_example, out_n, clone_if_loss_may_mutate(self.loss, y_n)), hits_n
 
 
-class ClientParameters:
+class ParameterSwapper:
     """Swaps one client's values into the network's ``nn.Parameter`` objects while that client computes.
 
     A network may use a parameter without its layer: from a list or a ``functools.partial`` made in ``__init__``, or
@@ -631,7 +648,7 @@ class ClientParameters:
     def __init__(
         self, module: nn.Module, names: Sequence[str], averaged: Sequence[str] = (), unset: Sequence[str] = ()
     ) -> None:
-        self.named = {name: tensor_named(module, name) for name in names}
+        self.named = {name: get_parameter_or_buffer(module, name) for name in names}
         self.unset = {name: self.named[name].clone() for name in unset}
         """The initial values that ``UNSET`` stands for."""
         self._module = module
@@ -643,10 +660,14 @@ class ClientParameters:
         self.present: dict[str, Tensor] | None = None
         """What the current context of ``at`` yielded: the network has these values already."""
 
-    def cast_parts(self, named: Mapping[str, Tensor]) -> dict[str, Tensor]:
+    def cast_to_network_dtypes(self, named: Mapping[str, Tensor]) -> dict[str, Tensor]:
         """Cast the parts of a row to the network's dtypes, and copy those that the network may write to."""
-        copies = {name: cast_part(name, named[name], dtype).clone() for name, dtype in self._copied.items()}
-        initial = {name: value.clone() for name, value in self.unset.items() if is_unset(named[name])}
+        copies = {
+            name: cast_from_float32(name, named[name], dtype).clone() for name, dtype in self._copied.items()
+        }
+        initial = {
+            name: value.clone() for name, value in self.unset.items() if is_unset_placeholder(named[name])
+        }
         return {**named, **copies, **initial}
 
     @contextmanager
@@ -660,31 +681,31 @@ class ClientParameters:
         for name in self._averaged:  # a layer may have replaced its buffer in the last call
             owner, _, attribute = name.rpartition(".")
             setattr(self._module.get_submodule(owner), attribute, self.named[name])
-        self._set(list(self.cast_parts(named).values()), train)
+        self._assign_parameter_data(list(self.cast_to_network_dtypes(named).values()), train)
         self.present = present = dict(self.named)
         try:
             yield present
         finally:
             self.present = None
-            self._set(self.initial, False)
+            self._assign_parameter_data(self.initial, False)
 
     def unknown(self) -> AbstractContextManager[dict[str, Tensor]]:
         """Set the parameters to NaN inside the context, which shows whether the network uses them directly."""
         return self.at({name: p.new_full((), torch.nan).expand_as(p) for name, p in self.named.items()})
 
-    def _set(self, values: Sequence[Tensor], train: bool) -> None:
+    def _assign_parameter_data(self, values: Sequence[Tensor], train: bool) -> None:
         for (name, p), value in zip(self.named.items(), values, strict=True):
             p.data = value
             p.requires_grad_(train and name not in self._averaged)
 
 
 SHARE = 0.1
-"""Noise in ``trial_parameters``, relative to 1 / sqrt(inputs of a unit), which keeps the scale of activations."""
+"""Noise in ``perturbed_parameters``, relative to 1 / sqrt(inputs of a unit), which keeps the scale of activations."""
 DRAWN = 4099
 """Length of the noise vector that is tiled over a row; a prime, so that units get different noise."""
 
 
-def trial_parameters(network: NetworkFunction, number: int = 0) -> Tensor:
+def perturbed_parameters(network: NetworkFunction, number: int = 0) -> Tensor:
     """Return the network's initial parameters with a little noise, [P], to try it before training.
 
     The initial parameters may hide what a network computes, for example before a layer or scale that starts at zero.
@@ -693,7 +714,7 @@ def trial_parameters(network: NetworkFunction, number: int = 0) -> Tensor:
         network: the network.
         number: selects one of several draws.
     """
-    noise_P = _noise(number).repeat(-(-network.P // DRAWN))[: network.P]
+    noise_P = _cached_normal_noise(number).repeat(-(-network.P // DRAWN))[: network.P]
     for part, shape in zip(torch.split(noise_P, network.sizes), network.shapes, strict=True):
         part.mul_(SHARE / math.sqrt(max(1, math.prod(shape[1:]))) if len(shape) > 1 else SHARE)
     x_P = network.initial()
@@ -703,11 +724,11 @@ def trial_parameters(network: NetworkFunction, number: int = 0) -> Tensor:
 
 
 @lru_cache(maxsize=8)
-def _noise(number: int) -> Tensor:
+def _cached_normal_noise(number: int) -> Tensor:
     return streams.normal(streams.key(number, "trial"), DRAWN)
 
 
-def parts(out: Any) -> dict[str | int, Any]:
+def output_items(out: Any) -> dict[str | int, Any]:
     """Return the items of a network's output as a dictionary, by key, attribute or position."""
     if isinstance(out, Mapping):
         return dict(out)
@@ -716,12 +737,12 @@ def parts(out: Any) -> dict[str | int, Any]:
     return {name: value for name, value in getattr(out, "__dict__", {}).items() if not name.startswith("_")}
 
 
-def selected(out: Any, output: Output) -> Any:
+def select_logits(out: Any, output: Output) -> Any:
     """Return the scores in what a network returned; a single tensor is the scores."""
-    return out if output is None or isinstance(out, Tensor) else parts(out)[output]
+    return out if output is None or isinstance(out, Tensor) else output_items(out)[output]
 
 
-def call_with(module: nn.Module, state: dict[str, Tensor], args: Any, named: Any) -> Any:
+def call_with_state(module: nn.Module, state: dict[str, Tensor], args: Any, named: Any) -> Any:
     """Call a network with these tensors in place of its own."""
     if isinstance(module, nn.DataParallel):  # which functional_call rejects
         module = module.module
@@ -729,7 +750,7 @@ def call_with(module: nn.Module, state: dict[str, Tensor], args: Any, named: Any
     return functional_call(module, state, args, named, tie_weights=False)
 
 
-def _layers_to_switch(module: nn.Module) -> list[nn.Module]:
+def _layers_with_default_train(module: nn.Module) -> list[nn.Module]:
     """Return all layers if setting ``training`` is all that ``train`` does; [] if any layer overrides it."""
     layers = list(module.modules())
     plain = (
@@ -739,7 +760,7 @@ def _layers_to_switch(module: nn.Module) -> list[nn.Module]:
     return layers if all(plain) else []
 
 
-def _tied(module: nn.Module, names: list[str]) -> dict[str, str]:
+def _tied_parameter_aliases(module: nn.Module, names: list[str]) -> dict[str, str]:
     """Return a map from each further name of a tied parameter to its first name.
 
     A layer that is used under two names counts once: ``functional_call`` would treat it as two, and leave the
@@ -756,13 +777,13 @@ def _tied(module: nn.Module, names: list[str]) -> dict[str, str]:
     return tied
 
 
-def tensor_named(module: nn.Module, name: str) -> Tensor:
+def get_parameter_or_buffer(module: nn.Module, name: str) -> Tensor:
     """Return a parameter or buffer of a network."""
     owner, _, attribute = name.rpartition(".")
     return getattr(module.get_submodule(owner), attribute)
 
 
-def layer_outputs(
+def count_activations(
     module: nn.Module, call: Callable[[], object], weight: Callable[[nn.Module], int] = lambda layer: 1
 ) -> int:
     """Return the number of activations of a network's leaf layers during a call, each times its layer's weight."""

@@ -15,7 +15,7 @@ from torch import Tensor, nn
 from raysim._clients.neural_network.checks.errors import ON_TWO_DEVICES
 
 
-class Hooks(NamedTuple):
+class ParameterHooks(NamedTuple):
     """The hooks of a parameter.
 
     Args:
@@ -27,31 +27,31 @@ class Hooks(NamedTuple):
     after: list[Callable[..., Any]]
 
 
-def hooks_of(p: Tensor) -> Hooks:
+def parameter_hooks(p: Tensor) -> ParameterHooks:
     """Return the hooks of a parameter."""
-    return Hooks(
+    return ParameterHooks(
         *(list((held or {}).values()) for held in (p._backward_hooks, p._post_accumulate_grad_hooks))
     )
 
 
 def names_with_hooks(module: nn.Module) -> list[str]:
     """Return the names of the trainable parameters that have hooks."""
-    return [name for name, p in module.named_parameters() if p.requires_grad and any(hooks_of(p))]
+    return [name for name, p in module.named_parameters() if p.requires_grad and any(parameter_hooks(p))]
 
 
-def register(p: Tensor, hooks: Hooks) -> None:
+def register_gradient_hooks(p: Tensor, hooks: ParameterHooks) -> None:
     """Give a copy of a parameter its hooks, even if it has been frozen since it got them."""
     trained = p.requires_grad
     p.requires_grad_(True)
     for hook in hooks.before:
-        wrapped = isinstance(hook, functools.partial) and hook.func is _on_any_device
-        p.register_hook(hook if wrapped else functools.partial(_on_any_device, hook))
+        wrapped = isinstance(hook, functools.partial) and hook.func is _call_hook_on_any_device
+        p.register_hook(hook if wrapped else functools.partial(_call_hook_on_any_device, hook))
     for hook in hooks.after:
         p.register_post_accumulate_grad_hook(hook)
     p.requires_grad_(trained)
 
 
-def _on_any_device(hook: Callable[[Tensor], Tensor | None], gradient: Tensor) -> Tensor | None:
+def _call_hook_on_any_device(hook: Callable[[Tensor], Tensor | None], gradient: Tensor) -> Tensor | None:
     """Call a hook whose own tensors, such as a mask, did not move to the device with the network."""
     try:
         return hook(gradient)
@@ -63,22 +63,22 @@ def _on_any_device(hook: Callable[[Tensor], Tensor | None], gradient: Tensor) ->
     return (there if changed is None else changed).to(gradient.device)
 
 
-def run_post_hooks(p: Tensor, gradient: Tensor | None) -> Tensor | None:
+def run_post_accumulate_hooks(p: Tensor, gradient: Tensor | None) -> Tensor | None:
     """Return a gradient as ``backward`` would leave it in ``p.grad``; ``autograd.grad`` calls only the other hooks."""
     if gradient is None or not p._post_accumulate_grad_hooks:
         return gradient
     p.grad = gradient.clone()
     try:
         with torch.no_grad():
-            for hook in hooks_of(p).after:
+            for hook in parameter_hooks(p).after:
                 hook(p)
         return p.grad
     finally:
         p.grad = None
 
 
-def reduce_parameter(p: nn.Parameter) -> Any:
+def pickle_parameter_with_hooks(p: nn.Parameter) -> Any:
     """Tell ``pickle`` how to rebuild a parameter with its hooks."""
-    plain, hooks = p.__reduce_ex__(2), hooks_of(p)
+    plain, hooks = p.__reduce_ex__(2), parameter_hooks(p)
     # As the state, hooks are pickled after the parameter, so they may refer to its network.
-    return (*plain, hooks, None, None, register) if any(hooks) else plain
+    return (*plain, hooks, None, None, register_gradient_hooks) if any(hooks) else plain

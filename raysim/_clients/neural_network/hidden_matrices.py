@@ -16,13 +16,17 @@ EXPERTS = re.compile(r"expert[s_]|moe", re.IGNORECASE)
 FILTERS = (nn.Conv1d, nn.ConvTranspose1d)
 
 
-def hidden_matrices(network: nn.Module) -> frozenset[str]:
+def hidden_matrix_names(network: nn.Module) -> frozenset[str]:
     """Return the names of the parameters with two or more axes that are neither embeddings nor the output layer."""
     layers = {name: layer for name, layer in network.named_modules() if _matrices(layer)}
     tables = [layer for layer in layers.values() if isinstance(layer, (nn.Embedding, nn.EmbeddingBag))]
     heads = [layer for name, layer in layers.items() if name.rpartition(".")[2] in HEADS]
     last = next((name for name in reversed(layers) if layers[name] not in tables), None)
-    if not heads and last is not None and not _ends_a_block(network, last, {t.embedding_dim for t in tables}):
+    if (
+        not heads
+        and last is not None
+        and not _is_block_output_layer(network, last, {t.embedding_dim for t in tables})
+    ):
         heads = [layers[last]]
     others = [*tables, *heads, *(layer for layer in layers.values() if isinstance(layer, NORMS))]
     # By identity, since the output layer may share its weight with an embedding.
@@ -31,7 +35,7 @@ def hidden_matrices(network: nn.Module) -> frozenset[str]:
     return frozenset(name for name, p in network.named_parameters() if id(p) in hidden)
 
 
-def stacked_experts(network: nn.Module) -> frozenset[str]:
+def expert_weight_names(network: nn.Module) -> frozenset[str]:
     """Return the names of the parameters [experts, rows, columns].
 
     A filter [out, in, width] has three axes too, and may be a plain parameter. So names must tell of experts.
@@ -56,7 +60,7 @@ def _matrices(layer: nn.Module) -> list[Tensor]:
     return [p for name, p in own if matrix(name, p) and not TABLE.search(name)]
 
 
-def _ends_a_block(network: nn.Module, name: str, widths: set[int]) -> bool:
+def _is_block_output_layer(network: nn.Module, name: str, widths: set[int]) -> bool:
     """Return whether a layer writes to the embeddings' stream in a numbered block: the scores come from a table."""
     numbered = any(part.isdigit() for part in name.split(".")[:-1])
     return numbered and any(len(p) in widths for p in _matrices(network.get_submodule(name)))

@@ -22,7 +22,7 @@ from torch.nn import functional as F
 from raysim._clients.neural_network.batch import Batch
 from raysim._clients.neural_network.tracing.stages import NONE, Activation, LinearStage, Stage
 from raysim._core.interfaces import Coefficient, Loss
-from raysim._core.losses import unwritten
+from raysim._core.losses import clone_if_loss_may_mutate
 
 ACTIVATIONS = {
     nn.ReLU: (torch.relu_, lambda grad, output: torch.ops.aten.threshold_backward(grad, output, 0)),
@@ -65,7 +65,7 @@ class Layer:
         return weight, rows_CP[:, start : start + self.outputs] if self.bias else None
 
 
-class Chain:
+class LinearChain:
     """Forward and backward pass of a chain of linear layers, for a batch of clients at once.
 
     Args:
@@ -100,9 +100,9 @@ class Chain:
         Returns:
             The loss at the weights before the update, [C].
         """
-        return _mean(self.accumulate_each(weights, targets, beta, alpha, batch), batch)
+        return _mean(self.accumulate_with_example_losses(weights, targets, beta, alpha, batch), batch)
 
-    def accumulate_each(
+    def accumulate_with_example_losses(
         self,
         weights: list[tuple[Tensor, Tensor | None]],
         targets: list[tuple[Tensor, Tensor | None]],
@@ -124,12 +124,12 @@ class Chain:
             weight, target = weights[l][0], targets[l]
             below_CBI = torch.bmm(z_COB.mT, weight) if l else None  # before the weight may change
             if not self.layers[l].frozen:
-                _accumulate(target, z_COB, inputs[l], beta, factor)
+                _accumulate_layer_gradient(target, z_COB, inputs[l], beta, factor)
             if below_CBI is not None:
-                z_COB = _through(self.layers[l - 1].activation, below_CBI, inputs[l]).mT
+                z_COB = _activation_backward(self.layers[l - 1].activation, below_CBI, inputs[l]).mT
         return loss_CB
 
-    def add_clipped(
+    def add_clipped_gradients(
         self,
         weights: list[tuple[Tensor, Tensor | None]],
         targets: list[tuple[Tensor, Tensor | None]],
@@ -150,12 +150,12 @@ class Chain:
                 input_CB = torch.linalg.vector_norm(inputs[l], dim=2).square_().add_(int(self.layers[l].bias))
                 square_CB.addcmul_(z_COB.square().sum(1), input_CB)
             if l:
-                z_COB = _through(
+                z_COB = _activation_backward(
                     self.layers[l - 1].activation, torch.bmm(z_COB.mT, weights[l][0]), inputs[l]
                 ).mT
         factor_C1B = (clip / square_CB.sqrt_()).clamp_(max=1).mul_(batch.weight_CB).unsqueeze(1)
         for target, z_COB, h_CBI in trained:
-            _accumulate(target, z_COB.mul_(factor_C1B), h_CBI, 1, None)
+            _accumulate_layer_gradient(target, z_COB.mul_(factor_C1B), h_CBI, 1, None)
         return _mean(loss_CB, batch)
 
     def outputs(self, weights: list[tuple[Tensor, Tensor | None]], x_CB: Tensor) -> Tensor:
@@ -167,9 +167,9 @@ class Chain:
         layers = self.views(x_TP)
         weight_THI = layers[0][0]
         h_THn = (weight_THI.flatten(0, 1) @ x_n.flatten(1).mT).view(*weight_THI.shape[:2], -1)
-        return self.complete_outputs(layers, h_THn)
+        return self.forward_from_first_layer(layers, h_THn)
 
-    def complete_outputs(self, layers: list[tuple[Tensor, Tensor | None]], h_THn: Tensor) -> Tensor:
+    def forward_from_first_layer(self, layers: list[tuple[Tensor, Tensor | None]], h_THn: Tensor) -> Tensor:
         """Finish ``outputs_of_models``, given the first layer's outputs without bias, which are overwritten."""
         (_, bias_TH), *others = layers
         if bias_TH is not None:
@@ -193,7 +193,7 @@ class Chain:
         z_COB = loss_and_gradient(self.loss, out_COB, batch.y_CB)[1]
         for l in range(len(self.layers) - 1, 0, -1):
             below_CBI = torch.bmm(z_COB.mT, weights[l][0])
-            z_COB = _through(self.layers[l - 1].activation, below_CBI, inputs[l]).mT
+            z_COB = _activation_backward(self.layers[l - 1].activation, below_CBI, inputs[l]).mT
         return torch.bmm(z_COB.mT, weights[0][0]).view_as(batch.x_CB)
 
     def _forward(
@@ -221,7 +221,7 @@ def _mean(loss_CB: Tensor, batch: Batch) -> Tensor:
     return loss_CB.mean(1) if batch.weight_CB is None else (loss_CB * batch.weight_CB).sum(1)
 
 
-def _accumulate(
+def _accumulate_layer_gradient(
     target: tuple[Tensor, Tensor | None],
     z_COB: Tensor,
     h_CBI: Tensor,
@@ -259,12 +259,12 @@ def _add_scaled(target: Tensor, value: Tensor, beta: float, alpha: float) -> Non
     target.add_(value, alpha=alpha)
 
 
-def _through(activation: type[nn.Module] | None, grad: Tensor, output: Tensor) -> Tensor:
+def _activation_backward(activation: type[nn.Module] | None, grad: Tensor, output: Tensor) -> Tensor:
     """Return the gradient with respect to an activation's input from the gradient with respect to its output."""
     return grad if activation is None else ACTIVATIONS[activation][1](grad, output)
 
 
-def find_chain(module: nn.Module, loss: Loss, x_n: Tensor | None = None) -> Chain | None:
+def find_linear_chain(module: nn.Module, loss: Loss, x_n: Tensor | None = None) -> LinearChain | None:
     """Return a network as a chain, or None if it is not one.
 
     A chain is an ``nn.Sequential`` of an optional Flatten, Linear layers and simple activations, all of them torch's
@@ -281,12 +281,12 @@ def find_chain(module: nn.Module, loss: Loss, x_n: Tensor | None = None) -> Chai
     if parts and is_plain(parts[0], nn.Flatten) and parts[0].start_dim == 1:
         x_n = x_n if x_n is None else parts[0](x_n)
         parts = parts[1:]
-    return None if x_n is not None and x_n.dim() != 2 else _find_layers(parts, loss)
+    return None if x_n is not None and x_n.dim() != 2 else _chain_from_modules(parts, loss)
 
 
-def _find_layers(parts: list[nn.Module], loss: Loss) -> Chain | None:
+def _chain_from_modules(parts: list[nn.Module], loss: Loss) -> LinearChain | None:
     """Return linear layers and the activations between them as a chain; None if there is anything else."""
-    if not has_gradient(loss):
+    if not has_analytic_gradient(loss):
         return None
     layers: list[Layer] = []
     seen, offset = set(), 0
@@ -312,10 +312,10 @@ def _find_layers(parts: list[nn.Module], loss: Loss) -> Chain | None:
             return None
     if not layers or layers[-1].activation:
         return None
-    return Chain(layers, loss)
+    return LinearChain(layers, loss)
 
 
-def chain_of(stages: Sequence[Stage], loss: Loss) -> Chain | None:
+def chain_from_stages(stages: Sequence[Stage], loss: Loss) -> LinearChain | None:
     """Return the traced stages of a network with a custom ``forward`` as a chain; None if they are not one."""
     kinds, layers = {Activation(kind.__name__.lower()): kind for kind in ACTIVATIONS}, list[Layer]()
     for stage in stages:
@@ -325,7 +325,7 @@ def chain_of(stages: Sequence[Stage], loss: Loss) -> Chain | None:
             layers[-1] = replace(layers[-1], activation=kinds[stage])
         else:
             return None
-    return Chain(layers, loss) if layers and not layers[-1].activation else None
+    return LinearChain(layers, loss) if layers and not layers[-1].activation else None
 
 
 def is_plain(module: nn.Module, kind: type[nn.Module]) -> bool:
@@ -351,7 +351,7 @@ def _weights(layer: nn.Linear) -> list[nn.Parameter]:
     return list(named.values())
 
 
-def has_gradient(loss: Loss) -> bool:
+def has_analytic_gradient(loss: Loss) -> bool:
     """Return whether a loss, and every loss in it, has a ``with_gradient`` that matches its ``per_example``.
 
     A user's subclass may override ``per_example`` and inherit the old gradient.
@@ -360,16 +360,16 @@ def has_gradient(loss: Loss) -> bool:
     gradient = definer("with_gradient")
     fits = all(issubclass(gradient, definer(name)) for name in ("per_example", "per_position"))
     inner = (part for part in vars(loss).values() if isinstance(part, Loss))
-    return gradient is not Loss and fits and all(map(has_gradient, inner))
+    return gradient is not Loss and fits and all(map(has_analytic_gradient, inner))
 
 
 def loss_and_gradient(loss: Loss, out_COB: Tensor, y_CB: Tensor) -> tuple[Tensor, Tensor]:
     """Call ``loss.with_gradient``, with a copy of the targets if a user's loss may write to them."""
-    return loss.with_gradient(out_COB, unwritten(loss, y_CB))
+    return loss.with_gradient(out_COB, clone_if_loss_may_mutate(loss, y_CB))
 
 
-def joint_gradient(
-    chain: Chain, models_VP: Tensor, ends: list[int], x_n: Tensor, y_n: Tensor, share_n: Tensor
+def multi_model_gradient_sum(
+    chain: LinearChain, models_VP: Tensor, ends: list[int], x_n: Tensor, y_n: Tensor, share_n: Tensor
 ) -> tuple[Tensor, Tensor]:
     """Return Σ_n s_n ∇f_n, [P], with the gradient of each example at its own model, and each example's loss, [n].
 
@@ -388,7 +388,7 @@ def joint_gradient(
     h_nI, inputs = x_n.flatten(1), list[Tensor]()
     for layer, (weight_VOI, bias_VO) in zip(chain.layers, views, strict=True):
         inputs.append(h_nI)
-        h_nI = _joint_forward(layer, weight_VOI, bias_VO, h_nI, pieces)
+        h_nI = _multi_model_layer_forward(layer, weight_VOI, bias_VO, h_nI, pieces)
     loss_1n, z_1On = loss_and_gradient(chain.loss, h_nI.mT.unsqueeze(0), y_n.unsqueeze(0))
     z_On, total_1P = z_1On[0] * share_n, models_VP.new_empty(1, models_VP.shape[1])
     for l in range(len(chain.layers) - 1, -1, -1):
@@ -401,11 +401,11 @@ def joint_gradient(
             below_nI = torch.empty_like(inputs[l])
             for v, piece in enumerate(pieces):
                 torch.mm(z_On[:, piece].mT, views[l][0][v], out=below_nI[piece])
-            z_On = _through(chain.layers[l - 1].activation, below_nI, inputs[l]).mT
+            z_On = _activation_backward(chain.layers[l - 1].activation, below_nI, inputs[l]).mT
     return total_1P[0], loss_1n[0]
 
 
-def _joint_forward(
+def _multi_model_layer_forward(
     layer: Layer, weight_VOI: Tensor, bias_VO: Tensor | None, h_nI: Tensor, pieces: list[slice]
 ) -> Tensor:
     """Return one layer's outputs, [n, out], where the examples in ``pieces[v]`` use the weights of model v."""

@@ -54,7 +54,7 @@ def pack(arrays: Mapping[str, np.ndarray]) -> tuple[np.ndarray, tuple[Input, ...
     return np.concatenate(rows, axis=1), inputs
 
 
-def join(
+def append_packed_input(
     x: np.ndarray, inputs: Sequence[Input], name: str, array: np.ndarray
 ) -> tuple[np.ndarray, tuple[Input, ...]]:
     """Append an input to packed rows, and return them with their new description.
@@ -72,7 +72,7 @@ def join(
     return rows, (*inputs, Input(name, array.shape[1:], _dtype_name(array)))
 
 
-def columns(inputs: Sequence[Input]) -> dict[str, slice]:
+def input_column_ranges(inputs: Sequence[Input]) -> dict[str, slice]:
     """Return the columns of each input in a row."""
     ends = itertools.accumulate((math.prod(given.shape) for given in inputs), initial=0)
     return {given.name: slice(a, b) for given, (a, b) in zip(inputs, itertools.pairwise(ends), strict=True)}
@@ -80,14 +80,14 @@ def columns(inputs: Sequence[Input]) -> dict[str, slice]:
 
 def unpack(x_B: Tensor, inputs: Sequence[Input]) -> dict[str, Tensor]:
     """Return the inputs in a batch of rows [B, width] by name, [B, ...] each, contiguous for calls of ``view``."""
-    at = columns(inputs)
+    at = input_column_ranges(inputs)
     return {
         given.name: x_B[:, at[given.name]].reshape(-1, *given.shape).to(_DTYPES[given.dtype]).contiguous()
         for given in inputs
     }
 
 
-def arguments(named: Mapping[str, Tensor]) -> tuple[tuple[Tensor, ...], dict[str, Tensor]]:
+def network_call_arguments(named: Mapping[str, Tensor]) -> tuple[tuple[Tensor, ...], dict[str, Tensor]]:
     """Return a network's positional and keyword arguments; an input named "" is positional."""
     return tuple(t for name, t in named.items() if not name), {n: t for n, t in named.items() if n}
 

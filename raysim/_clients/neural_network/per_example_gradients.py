@@ -25,14 +25,14 @@ class Unsuited(Exception):
     """The network uses a parameter in a way for which there is no formula here."""
 
 
-class Dense(NamedTuple):
+class DenseGradients(NamedTuple):
     """A parameter's gradient for each example, [B, *shape]."""
 
     grad_B: Tensor
 
     def squares(self) -> Tensor:
         """Return each example's squared norm, [B]."""
-        return _squares(self.grad_B.reshape(len(self.grad_B), -1))
+        return _squared_row_norms(self.grad_B.reshape(len(self.grad_B), -1))
 
     def add_to(self, total: Tensor, factor_B: Tensor) -> None:
         """Add the gradients, each times its factor, to a tensor of the parameter's shape."""
@@ -43,7 +43,7 @@ class Dense(NamedTuple):
         return self.grad_B
 
 
-class Products(NamedTuple):
+class OuterProductGradients(NamedTuple):
     """Gradients Σ_t z_t h_t^T of a matrix or of a convolution's filters.
 
     Args:
@@ -57,35 +57,35 @@ class Products(NamedTuple):
     shape: torch.Size
 
     def squares(self) -> Tensor:
-        """As ``Dense.squares``."""
+        """As ``DenseGradients.squares``."""
         z, h = self.z_BTO, self.h_BTI
         if z.shape[1] == 1:
-            return _squares(z[:, 0]) * _squares(h[:, 0])
+            return _squared_row_norms(z[:, 0]) * _squared_row_norms(h[:, 0])
         return (torch.bmm(z, z.mT) * torch.bmm(h, h.mT)).sum((1, 2)).clamp_(min=0)
 
     def add_to(self, total: Tensor, factor_B: Tensor) -> None:
-        """As ``Dense.add_to``."""
+        """As ``DenseGradients.add_to``."""
         z_On, h_nI = (self.z_BTO * factor_B.view(-1, 1, 1)).flatten(0, 1).mT, self.h_BTI.flatten(0, 1)
         if len(self.shape) == 2:
             total.addmm_(z_On, h_nI)
         else:
-            total.add_(self._as_weights((z_On @ h_nI).unsqueeze(0))[0].view_as(total))
+            total.add_(self._reshape_like_filters((z_On @ h_nI).unsqueeze(0))[0].view_as(total))
 
     def dense(self) -> Tensor:
-        """As ``Dense.dense``."""
-        return self._as_weights(torch.bmm(self.z_BTO.mT, self.h_BTI))
+        """As ``DenseGradients.dense``."""
+        return self._reshape_like_filters(torch.bmm(self.z_BTO.mT, self.h_BTI))
 
-    def cheapest(self) -> Products | Dense:
+    def cheapest_representation(self) -> OuterProductGradients | DenseGradients:
         """Return the gradients themselves where they are smaller than the products of all pairs of positions."""
         (_, T, O), I = self.z_BTO.shape, self.h_BTI.shape[2]
-        return Dense(self.dense()) if T > 1 and T * (I + O) > I * O else self
+        return DenseGradients(self.dense()) if T > 1 and T * (I + O) > I * O else self
 
-    def _as_weights(self, grad_BOI: Tensor) -> Tensor:
+    def _reshape_like_filters(self, grad_BOI: Tensor) -> Tensor:
         outputs, channels, *kernel = self.shape
         return grad_BOI.view(-1, outputs, *kernel, channels).movedim(-1, 2).contiguous()
 
 
-class Lookups(NamedTuple):
+class EmbeddingGradients(NamedTuple):
     """Gradients of an embedding with so many rows: z_t is added to the row of token t."""
 
     z_BTO: Tensor
@@ -93,28 +93,28 @@ class Lookups(NamedTuple):
     rows: int
 
     def squares(self) -> Tensor:
-        """As ``Dense.squares``."""
+        """As ``DenseGradients.squares``."""
         same_BTT = self.token_BT.unsqueeze(1) == self.token_BT.unsqueeze(2)
         return (torch.bmm(self.z_BTO, self.z_BTO.mT) * same_BTT).sum((1, 2)).clamp_(min=0)
 
     def add_to(self, total: Tensor, factor_B: Tensor) -> None:
-        """As ``Dense.add_to``."""
+        """As ``DenseGradients.add_to``."""
         total.index_add_(0, self.token_BT.flatten(), (self.z_BTO * factor_B.view(-1, 1, 1)).flatten(0, 1))
 
     def dense(self) -> Tensor:
-        """As ``Dense.dense``."""
+        """As ``DenseGradients.dense``."""
         (B, _, O), device = self.z_BTO.shape, self.z_BTO.device
         row_BT = self.token_BT + self.rows * torch.arange(B, device=device).unsqueeze(1)
         grad_nO = self.z_BTO.new_zeros(B * self.rows, O)
         return grad_nO.index_add_(0, row_BT.flatten(), self.z_BTO.flatten(0, 1)).view(B, self.rows, O)
 
 
-Gradients = Dense | Products | Lookups
+Gradients = DenseGradients | OuterProductGradients | EmbeddingGradients
 Formula = Callable[[Tensor], Gradients]
 """From the gradient by a function's output to the gradients of one of its parameters."""
 
 
-def _squares(rows_Bn: Tensor) -> Tensor:
+def _squared_row_norms(rows_Bn: Tensor) -> Tensor:
     return torch.linalg.vector_norm(rows_Bn, dim=1).square_()
 
 
@@ -145,19 +145,21 @@ def example_gradients(
     for z, (_, formulas) in zip(found, calls, strict=False):
         for name, formula in formulas if z is not None else ():
             uses.setdefault(name, []).append(formula(z.float()))
-    return total.detach(), {name: _sum_uses(parts) for name, parts in uses.items()}
+    return total.detach(), {name: _sum_gradients_over_uses(parts) for name, parts in uses.items()}
 
 
-def _sum_uses(uses: list[Gradients]) -> Gradients:
+def _sum_gradients_over_uses(uses: list[Gradients]) -> Gradients:
     """Return the gradients of a parameter from those of its uses. The norm is that of their sum."""
     first = uses[0]
-    products = [u for u in uses if isinstance(u, Products) and isinstance(first, Products)]
+    products = [
+        u for u in uses if isinstance(u, OuterProductGradients) and isinstance(first, OuterProductGradients)
+    ]
     if len(uses) > 1 and len(products) == len(uses):
         z_BTO, h_BTI = (torch.cat(parts, 1) for parts in zip(*(u[:2] for u in products), strict=True))
-        first = Products(z_BTO, h_BTI, products[0].shape)
+        first = OuterProductGradients(z_BTO, h_BTI, products[0].shape)
     elif len(uses) > 1:
-        return Dense(sum((use.dense() for use in uses[1:]), first.dense()))
-    return first.cheapest() if isinstance(first, Products) else first
+        return DenseGradients(sum((use.dense() for use in uses[1:]), first.dense()))
+    return first.cheapest_representation() if isinstance(first, OuterProductGradients) else first
 
 
 class _Watching(TorchFunctionMode):
@@ -194,7 +196,7 @@ class _Watching(TorchFunctionMode):
 # ---- formulas, with the arguments of torch's functions -------------------------------------------------------------
 
 
-class _Call(NamedTuple):
+class _RecordedCall(NamedTuple):
     """A call of one of torch's functions.
 
     Args:
@@ -206,20 +208,27 @@ class _Call(NamedTuple):
     output: Callable[[], Tensor] | None = None
 
 
-def _positions(t: Tensor, width: int) -> Tensor:
+def _flatten_position_axes(t: Tensor, width: int) -> Tensor:
     """Return [B, ..., width] as [B, T, width]."""
     return t.detach().float().reshape(len(t), -1, width)
 
 
-def _linear(input: Tensor, weight: Tensor, bias: Tensor | None = None) -> _Call:
+def _record_linear(input: Tensor, weight: Tensor, bias: Tensor | None = None) -> _RecordedCall:
     if weight.dim() != 2 or (bias is not None and bias.shape != weight.shape[:1]):
-        return _Call()
+        return _RecordedCall()
     O, I = weight.shape
-    matrix = lambda z: Products(_positions(z, O), _positions(input, I), weight.shape)
-    return _Call([(weight, matrix), (bias, lambda z: Dense(z if z.dim() == 2 else _positions(z, O).sum(1)))])
+    matrix = lambda z: OuterProductGradients(
+        _flatten_position_axes(z, O), _flatten_position_axes(input, I), weight.shape
+    )
+    return _RecordedCall(
+        [
+            (weight, matrix),
+            (bias, lambda z: DenseGradients(z if z.dim() == 2 else _flatten_position_axes(z, O).sum(1))),
+        ]
+    )
 
 
-def _convolution(
+def _record_convolution(
     input: Tensor,
     weight: Tensor,
     bias: Tensor | None = None,
@@ -227,11 +236,13 @@ def _convolution(
     padding: Any = 0,
     dilation: Any = 1,
     groups: int = 1,
-) -> _Call:
+) -> _RecordedCall:
     if groups != 1 or input.dim() != weight.dim():
-        return _Call()
+        return _RecordedCall()
     O, channels, *kernel = weight.shape
-    windows = functools.cache(lambda: _windows(input.detach().float(), kernel, stride, padding, dilation))
+    windows = functools.cache(
+        lambda: _unfold_patches(input.detach().float(), kernel, stride, padding, dilation)
+    )
 
     def output() -> Tensor:
         h_BTI, size = windows()
@@ -240,16 +251,16 @@ def _convolution(
         )
         return (out_BOT if bias is None else out_BOT.add_(bias.detach().unsqueeze(1))).view(-1, O, *size)
 
-    by_position = lambda z: _positions(z.movedim(1, -1), O)
-    filters = lambda z: Products(by_position(z), windows()[0], weight.shape)
+    by_position = lambda z: _flatten_position_axes(z.movedim(1, -1), O)
+    filters = lambda z: OuterProductGradients(by_position(z), windows()[0], weight.shape)
     # The windows are needed anyway, and a CPU convolves an image with few channels slowly.
     first = input.is_cpu and channels < FEW_CHANNELS and not input.requires_grad
     plain = all(p is None or p.is_leaf for p in (weight, bias))  # others need their gradient
-    formulas = [(weight, filters), (bias, lambda z: Dense(by_position(z).sum(1)))]
-    return _Call(formulas, output if first and plain else None)
+    formulas = [(weight, filters), (bias, lambda z: DenseGradients(by_position(z).sum(1)))]
+    return _RecordedCall(formulas, output if first and plain else None)
 
 
-def _windows(
+def _unfold_patches(
     x: Tensor, kernel: list[int], stride: Any, padding: Any, dilation: Any
 ) -> tuple[Tensor, torch.Size]:
     """Return what a convolution reads at each position, [B, T, I] with channels last, and the size of its output."""
@@ -268,7 +279,7 @@ def _windows(
     return positions_last.reshape(len(h), -1, size.numel()).mT, size
 
 
-def _embedding(
+def _record_embedding(
     input: Tensor,
     weight: Tensor,
     padding_idx: int | None = None,
@@ -276,47 +287,49 @@ def _embedding(
     norm_type: float = 2.0,
     scale_grad_by_freq: bool = False,
     sparse: bool = False,
-) -> _Call:
+) -> _RecordedCall:
     def rows(z: Tensor) -> Gradients:
-        token_BT, z_BTO = input.reshape(len(z), -1).long(), _positions(z, weight.shape[1])
+        token_BT, z_BTO = input.reshape(len(z), -1).long(), _flatten_position_axes(z, weight.shape[1])
         if padding_idx is not None:
             z_BTO = z_BTO * (token_BT != padding_idx % len(weight)).unsqueeze(2)
-        found = Lookups(z_BTO, token_BT, len(weight))
-        return Dense(found.dense()) if token_BT.shape[1] ** 2 > weight.numel() else found
+        found = EmbeddingGradients(z_BTO, token_BT, len(weight))
+        return DenseGradients(found.dense()) if token_BT.shape[1] ** 2 > weight.numel() else found
 
-    return _Call() if max_norm is not None or scale_grad_by_freq else _Call([(weight, rows)])
+    return _RecordedCall() if max_norm is not None or scale_grad_by_freq else _RecordedCall([(weight, rows)])
 
 
-def _layer_norm(
+def _record_layer_norm(
     input: Tensor,
     normalized_shape: Sequence[int],
     weight: Tensor | None = None,
     bias: Tensor | None = None,
     eps: float = 1e-5,
-) -> _Call:
-    summed = lambda t: Dense(_positions(t, math.prod(normalized_shape)).sum(1).view(-1, *normalized_shape))
+) -> _RecordedCall:
+    summed = lambda t: DenseGradients(
+        _flatten_position_axes(t, math.prod(normalized_shape)).sum(1).view(-1, *normalized_shape)
+    )
     plain = lambda: F.layer_norm(input.detach().float(), normalized_shape, eps=eps)
-    return _Call([(weight, lambda z: summed(z * plain())), (bias, summed)])
+    return _RecordedCall([(weight, lambda z: summed(z * plain())), (bias, summed)])
 
 
-def _group_norm(
+def _record_group_norm(
     input: Tensor,
     num_groups: int,
     weight: Tensor | None = None,
     bias: Tensor | None = None,
     eps: float = 1e-5,
-) -> _Call:
-    summed = lambda t: Dense(t.reshape(*t.shape[:2], -1).sum(2))
+) -> _RecordedCall:
+    summed = lambda t: DenseGradients(t.reshape(*t.shape[:2], -1).sum(2))
     plain = lambda: F.group_norm(input.detach().float(), num_groups, eps=eps)
-    return _Call([(weight, lambda z: summed(z * plain())), (bias, summed)])
+    return _RecordedCall([(weight, lambda z: summed(z * plain())), (bias, summed)])
 
 
-_FUNCTIONS: dict[Any, Callable[..., _Call]] = {
-    F.linear: _linear,
-    F.conv1d: _convolution,
-    F.conv2d: _convolution,
-    F.conv3d: _convolution,
-    F.embedding: _embedding,
-    F.layer_norm: _layer_norm,
-    F.group_norm: _group_norm,
+_FUNCTIONS: dict[Any, Callable[..., _RecordedCall]] = {
+    F.linear: _record_linear,
+    F.conv1d: _record_convolution,
+    F.conv2d: _record_convolution,
+    F.conv3d: _record_convolution,
+    F.embedding: _record_embedding,
+    F.layer_norm: _record_layer_norm,
+    F.group_norm: _record_group_norm,
 }

@@ -24,7 +24,7 @@ from torch.nn import functional as F
 
 from raysim._clients.neural_network import dropout_keys
 from raysim._clients.neural_network.layers.function_overrides import ReplacedFunctions
-from raysim._clients.neural_network.layers.recurrent import is_packed
+from raysim._clients.neural_network.layers.recurrent import is_packed_sequence_call
 from raysim._core import streams
 from raysim._core.plugin import ConfigError
 
@@ -32,7 +32,9 @@ ALPHA = 1.7580993408473766
 """Alpha dropout sets dropped units to -ALPHA, the limit of SELU (Klambauer et al. 2017, arXiv:1706.02515)."""
 
 
-def examples_first(axis: int, shape: Sequence[int], draw: Callable[[tuple[int, ...]], Tensor]) -> Tensor:
+def draw_batch_axis_first(
+    axis: int, shape: Sequence[int], draw: Callable[[tuple[int, ...]], Tensor]
+) -> Tensor:
     """Return random numbers drawn with ``axis`` outermost, so that an example's do not depend on the batch size.
 
     Args:
@@ -75,7 +77,7 @@ class StreamDropout(nn.Module):
         if len(self.axes) > 1:
             parts, axis = ((streams.key(*parts), self.use) if self.use else parts), self.axes[self.use]
             self.use = (self.use + 1) % len(self.axes)
-        mask = lambda *values: examples_first(
+        mask = lambda *values: draw_batch_axis_first(
             axis, x.shape, lambda s: dropout_keys.mask(parts, self.p, values, *s)
         )
         if self.p == 1:
@@ -84,20 +86,20 @@ class StreamDropout(nn.Module):
             return x / mask(math.inf, 1 - self.p)
         return x * mask(0.0, 1.0).to(x.dtype) / (1 - self.p)
 
-    def drawing_from(self, key: Tensor) -> StreamDropout:
+    def copy_with_key(self, key: Tensor) -> StreamDropout:
         """Return a new layer with the masks that this one has for a key."""
         layer = StreamDropout(self.p, self.layer)
         layer.axes, layer.key = self.axes, key
         return layer
 
 
-def with_key(layers: Collection[StreamDropout], key: Tensor | None) -> AbstractContextManager[None]:
+def use_dropout_key(layers: Collection[StreamDropout], key: Tensor | None) -> AbstractContextManager[None]:
     """Return a context in which the layers draw from this key; with None they keep their present keys."""
-    return _with_key(layers, key) if layers and key is not None else nullcontext()
+    return _swap_dropout_keys(layers, key) if layers and key is not None else nullcontext()
 
 
 @contextmanager
-def _with_key(layers: Collection[StreamDropout], key: Tensor) -> Iterator[None]:
+def _swap_dropout_keys(layers: Collection[StreamDropout], key: Tensor) -> Iterator[None]:
     before = [layer._buffers["key"] for layer in layers]
     for layer in layers:
         layer._buffers["key"] = key  # setting the attribute takes twenty times as long
@@ -192,7 +194,7 @@ class KeyedRandomness(ReplacedFunctions):
         if not shape:
             return draw(parts, 1)[0]
         axis = self.axes[number] if number < len(self.axes) else 0
-        return examples_first(axis, shape, lambda s: draw(parts, *s))
+        return draw_batch_axis_first(axis, shape, lambda s: draw(parts, *s))
 
 
 # Every replacement gets the KeyedRandomness first, then the arguments of torch's function.
@@ -204,7 +206,7 @@ def _size(size: tuple[Any, ...], named: dict[str, Any]) -> tuple[int, ...]:
     return tuple(size[0]) if len(size) == 1 and not isinstance(size[0], int) else tuple(size)
 
 
-def _cast_as_asked(values: Tensor, like: Tensor | None, named: dict[str, Any]) -> Tensor:
+def _to_requested_dtype_device(values: Tensor, like: Tensor | None, named: dict[str, Any]) -> Tensor:
     """Convert numbers to the dtype and device that the caller requests."""
     dtype = named.get("dtype") or (torch.get_default_dtype() if like is None else like.dtype)
     device = named.get("device") or (like.device if like is not None else values.device)
@@ -212,19 +214,19 @@ def _cast_as_asked(values: Tensor, like: Tensor | None, named: dict[str, Any]) -
 
 
 def _rand(draws: KeyedRandomness, *size: Any, **named: Any) -> Tensor:
-    return _cast_as_asked(draws.uniform(_size(size, named)), None, named)
+    return _to_requested_dtype_device(draws.uniform(_size(size, named)), None, named)
 
 
 def _randn(draws: KeyedRandomness, *size: Any, **named: Any) -> Tensor:
-    return _cast_as_asked(draws.normal(_size(size, named)), None, named)
+    return _to_requested_dtype_device(draws.normal(_size(size, named)), None, named)
 
 
 def _rand_like(draws: KeyedRandomness, x: Tensor, **named: Any) -> Tensor:
-    return _cast_as_asked(draws.uniform(x.shape), x, named)
+    return _to_requested_dtype_device(draws.uniform(x.shape), x, named)
 
 
 def _randn_like(draws: KeyedRandomness, x: Tensor, **named: Any) -> Tensor:
-    return _cast_as_asked(draws.normal(x.shape), x, named)
+    return _to_requested_dtype_device(draws.normal(x.shape), x, named)
 
 
 def _bernoulli(draws: KeyedRandomness, x: Tensor, p: float | None = None, *, generator: Any = None) -> Tensor:
@@ -268,7 +270,7 @@ def _randperm(draws: KeyedRandomness, n: int, **named: Any) -> Tensor:
 
 
 def _dropout(draws: KeyedRandomness, x: Tensor, p: float, train: bool) -> Tensor:
-    return x if not train or p == 0 else x * _scale(draws, x.shape, p, x.dtype)
+    return x if not train or p == 0 else x * _scaled_dropout_mask(draws, x.shape, p, x.dtype)
 
 
 def _functional_dropout(
@@ -280,33 +282,35 @@ def _functional_dropout(
 
 
 def _dropout_(draws: KeyedRandomness, x: Tensor, p: float, train: bool) -> Tensor:
-    return x if not train or p == 0 else x.mul_(_scale(draws, x.shape, p, x.dtype))
+    return x if not train or p == 0 else x.mul_(_scaled_dropout_mask(draws, x.shape, p, x.dtype))
 
 
-def _scale(draws: KeyedRandomness, shape: Sequence[int], p: float, dtype: torch.dtype) -> Tensor:
+def _scaled_dropout_mask(
+    draws: KeyedRandomness, shape: Sequence[int], p: float, dtype: torch.dtype
+) -> Tensor:
     """Return the factors of a dropout: 0 and 1 / (1 - p), divided in float32."""
-    factors = draws.keeps(shape, p, _inverse(1 - p) if p < 1 else 0.0)
+    factors = draws.keeps(shape, p, _float32_reciprocal(1 - p) if p < 1 else 0.0)
     return factors if dtype == torch.float32 else factors.to(dtype)
 
 
 @functools.lru_cache(maxsize=64)
-def _inverse(share: float) -> float:
+def _float32_reciprocal(share: float) -> float:
     return float(np.float32(1) / np.float32(share))
 
 
-def _features(x: Tensor) -> tuple[int, ...]:
+def _channel_mask_shape(x: Tensor) -> tuple[int, ...]:
     return (*x.shape[:2], *[1] * (x.dim() - 2))
 
 
 def _feature_dropout(draws: KeyedRandomness, x: Tensor, p: float, train: bool) -> Tensor:
-    return x if not train or p == 0 else x * _scale(draws, _features(x), p, x.dtype)
+    return x if not train or p == 0 else x * _scaled_dropout_mask(draws, _channel_mask_shape(x), p, x.dtype)
 
 
 def _feature_dropout_(draws: KeyedRandomness, x: Tensor, p: float, train: bool) -> Tensor:
     return x.copy_(_feature_dropout(draws, x, p, train))
 
 
-def _alpha(draws: KeyedRandomness, x: Tensor, p: float, shape: Sequence[int]) -> Tensor:
+def _apply_alpha_dropout(draws: KeyedRandomness, x: Tensor, p: float, shape: Sequence[int]) -> Tensor:
     if p == 1:
         return x * 0
     keep = draws.keeps(shape, p).to(x.dtype)
@@ -315,11 +319,11 @@ def _alpha(draws: KeyedRandomness, x: Tensor, p: float, shape: Sequence[int]) ->
 
 
 def _alpha_dropout(draws: KeyedRandomness, x: Tensor, p: float, train: bool) -> Tensor:
-    return x if not train or p == 0 else _alpha(draws, x, p, x.shape)
+    return x if not train or p == 0 else _apply_alpha_dropout(draws, x, p, x.shape)
 
 
 def _feature_alpha_dropout(draws: KeyedRandomness, x: Tensor, p: float, train: bool) -> Tensor:
-    return x if not train or p == 0 else _alpha(draws, x, p, _features(x))
+    return x if not train or p == 0 else _apply_alpha_dropout(draws, x, p, _channel_mask_shape(x))
 
 
 def _alpha_dropout_(draws: KeyedRandomness, x: Tensor, p: float, train: bool) -> Tensor:
@@ -333,7 +337,7 @@ def _feature_alpha_dropout_(draws: KeyedRandomness, x: Tensor, p: float, train: 
 def _native_dropout(draws: KeyedRandomness, x: Tensor, p: float, train: bool | None) -> tuple[Tensor, Tensor]:
     if not train or p == 0:
         return x, torch.ones_like(x, dtype=torch.bool)
-    factors = _scale(draws, x.shape, p, x.dtype)
+    factors = _scaled_dropout_mask(draws, x.shape, p, x.dtype)
     return x * factors, factors > 0
 
 
@@ -355,7 +359,7 @@ def _rrelu_(draws: KeyedRandomness, x: Tensor, *rest: Any, **named: Any) -> Tens
     return x.copy_(_rrelu(draws, x, *rest, **named))
 
 
-def _attention(
+def _attention_with_dropout(
     draws: KeyedRandomness,
     query: Tensor,
     key: Tensor,
@@ -387,7 +391,7 @@ def _attention(
     return _dropout(draws, weights, dropout_p, True) @ value
 
 
-def _recurrent(function: Callable[..., Any]) -> Callable[..., Any]:
+def _rnn_with_keyed_dropout(function: Callable[..., Any]) -> Callable[..., Any]:
     """Return a replacement for ``torch.lstm``, ``gru`` or ``rnn`` with dropout between its layers.
 
     Torch computes all layers in one call and draws the masks inside. The replacement calls torch layer by layer, with
@@ -395,7 +399,7 @@ def _recurrent(function: Callable[..., Any]) -> Callable[..., Any]:
     """
 
     def run(draws: KeyedRandomness, x: Tensor, *rest: Any) -> Any:
-        packed = is_packed(rest)
+        packed = is_packed_sequence_call(rest)
         hx, weights, bias, layers, p, train, both = rest[1:] if packed else rest[:-1]
         if not train or p == 0 or layers == 1:
             return function(x, *rest)
@@ -408,7 +412,7 @@ def _recurrent(function: Callable[..., Any]) -> Callable[..., Any]:
         for k in range(layers):
             if k > 0:
                 x = x * (draws.keeps(x.shape, p) / (1 - p) if p < 1 else 0.0)
-            begin = _states(hx, slice(k * rows, (k + 1) * rows))
+            begin = _layer_initial_states(hx, slice(k * rows, (k + 1) * rows))
             x, *end = function(x, begin, weights[k * per : (k + 1) * per], bias, 1, 0.0, True, both, rest[-1])
             ends.append(end)
         return x, *(torch.cat(parts) for parts in zip(*ends, strict=True))
@@ -416,7 +420,7 @@ def _recurrent(function: Callable[..., Any]) -> Callable[..., Any]:
     return run
 
 
-def _states(hx: Any, rows: slice) -> Any:
+def _layer_initial_states(hx: Any, rows: slice) -> Any:
     """Return the initial states of one layer; an LSTM has two."""
     return hx[rows] if isinstance(hx, Tensor) else tuple(part[rows] for part in hx)
 
@@ -435,7 +439,7 @@ _REPLACEMENTS: dict[Any, Callable[..., Any]] = {
     Tensor.uniform_: _uniform_,
     Tensor.normal_: _normal_,
     Tensor.exponential_: _exponential_,
-    F.scaled_dot_product_attention: _attention,
+    F.scaled_dot_product_attention: _attention_with_dropout,
     F.dropout: _functional_dropout,
     torch.dropout: _dropout,
     torch.dropout_: _dropout_,
@@ -449,7 +453,8 @@ _REPLACEMENTS: dict[Any, Callable[..., Any]] = {
     torch.rrelu: _rrelu,
     torch.rrelu_: _rrelu_,
     **{
-        function: _recurrent(function) for function in (torch.lstm, torch.gru, torch.rnn_tanh, torch.rnn_relu)
+        function: _rnn_with_keyed_dropout(function)
+        for function in (torch.lstm, torch.gru, torch.rnn_tanh, torch.rnn_relu)
     },
 }
 _WITHOUT_DRAWS = {

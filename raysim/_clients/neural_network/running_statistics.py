@@ -19,7 +19,7 @@ from torch.nn import functional as F
 from raysim._clients.neural_network.layers.masked_normalisation import (
     Moments,
     masked_batch_norm,
-    over_examples,
+    weighted_batch_sum,
 )
 from raysim._core.machine.torch_internals import BatchNorm, InstanceNorm, Norm
 from raysim._core.plugin import ConfigError
@@ -31,16 +31,16 @@ TORCHS = {nn.BatchNorm1d.forward, nn.InstanceNorm1d.forward, nn.SyncBatchNorm.fo
 """Forward functions that this module replaces; a subclass with another one may compute anything."""
 
 
-def updating_norms(module: nn.Module) -> dict[str, Norm]:
+def updating_norm_layers(module: nn.Module) -> dict[str, Norm]:
     """Return the layers that update running statistics in training, by name; layers in evaluation mode do not.
 
     Layers with their own ``forward`` or without momentum are left out: their buffers count as ordinary buffers.
     """
-    layers = _tracking_norms(module).items()
+    layers = _norms_tracking_statistics(module).items()
     return {n: layer for n, layer in layers if layer.momentum is not None and type(layer).forward in TORCHS}
 
 
-def _tracking_norms(module: nn.Module) -> dict[str, Norm]:
+def _norms_tracking_statistics(module: nn.Module) -> dict[str, Norm]:
     return {
         name: layer
         for name, layer in module.named_modules()
@@ -48,10 +48,10 @@ def _tracking_norms(module: nn.Module) -> dict[str, Norm]:
     }
 
 
-def row_of(module: nn.Module) -> dict[str, Tensor]:
+def trained_state_tensors(module: nn.Module) -> dict[str, Tensor]:
     """Return the tensors in a client's row, by name and in order: trainable parameters, then running statistics."""
     row: dict[str, Tensor] = {name: p for name, p in module.named_parameters() if p.requires_grad}
-    for name, layer in updating_norms(module).items():
+    for name, layer in updating_norm_layers(module).items():
         row |= {f"{name}.{part}".lstrip("."): getattr(layer, part) for part in PARTS}
     return row
 
@@ -72,14 +72,14 @@ class RunningStatistics:
     """
 
     def __init__(self, module: nn.Module) -> None:
-        self._layers, self._real_B = updating_norms(module), None
+        self._layers, self._real_B = updating_norm_layers(module), None
         self._after: dict[str, Moments] = {}
         self._continues = False
         self.called: list[str] = []  # layers in the order of their calls in this forward pass
         self._watched, self._seen = "", list[Tensor]()
         self.alone = dict[str, bool]()  # layers with a single value per channel in this forward pass
         for name, layer in self._layers.items():
-            layer.forward = functools.partial(self._forward, name)
+            layer.forward = functools.partial(self._functional_norm_forward, name)
 
     @property
     def names(self) -> list[str]:
@@ -109,13 +109,13 @@ class RunningStatistics:
         finally:
             self._watched = ""
 
-    def normalises_examples(self, name: str) -> bool:
+    def is_instance_norm(self, name: str) -> bool:
         """Return whether a layer normalises each example separately."""
         return isinstance(self._layers[name], InstanceNorm)
 
-    def _moments(self, name: str, x: Tensor, mean_F: Tensor) -> Tensor:
+    def _input_moments(self, name: str, x: Tensor, mean_F: Tensor) -> Tensor:
         off_BFL = x.detach().double().reshape(*x.shape[:2], -1) - mean_F.view(-1, 1)
-        if self.normalises_examples(name):
+        if self.is_instance_norm(name):
             return torch.cat([off_BFL.mean(2), off_BFL.var(2)], 1)
         return torch.cat([off_BFL.mean(2), off_BFL.square().mean(2)], 1)
 
@@ -132,7 +132,7 @@ class RunningStatistics:
         self.alone.clear()
 
     @contextlib.contextmanager
-    def several_passes(self) -> Iterator[None]:
+    def accumulate_across_passes(self) -> Iterator[None]:
         """Let each forward pass in this context continue from the running statistics of the last, as in torch."""
         self.begin(None)
         self._continues = True
@@ -158,21 +158,21 @@ class RunningStatistics:
         """Record the calls of these layers in an ordinary copy of the network, which update their own statistics."""
         for name in self._layers:
             layer = module.get_submodule(name)
-            layer.forward = functools.partial(self._by_torch, name, layer)
+            layer.forward = functools.partial(self._native_norm_forward, name, layer)
 
-    def _by_torch(self, name: str, layer: Any, x: Tensor) -> Tensor:
-        """Call torch's own ``forward`` in training, except for a single value per channel (see ``_forward``)."""
+    def _native_norm_forward(self, name: str, layer: Any, x: Tensor) -> Tensor:
+        """Call torch's own ``forward`` in training, except for a single value per channel."""
         self.called.append(name)
         if self._watched == name:
-            self._seen.append(self._moments(name, x, layer.running_mean))
+            self._seen.append(self._input_moments(name, x, layer.running_mean))
         if not layer.training:
-            return _by_running(layer, x, _running_moments(layer))
+            return _normalise_by_running_stats(layer, x, _running_moments(layer))
         if x.numel() == x.shape[1]:
             self.alone[name] = True
-            return _only_bias(layer, x)
+            return _normalise_single_value(layer, x)
         return type(layer).forward(layer, x)
 
-    def _forward(self, name: str, x: Tensor) -> Tensor:
+    def _functional_norm_forward(self, name: str, x: Tensor) -> Tensor:
         """Compute a layer; one that is called twice updates its statistics twice.
 
         A single value per channel equals its mean, so only the layer's bias remains (torch raises an error in
@@ -183,19 +183,19 @@ class RunningStatistics:
         kept = self._after.get(name) or _running_moments(layer)
         self.called.append(name)
         if self._watched == name:
-            self._seen.append(self._moments(name, x, kept[0]))
+            self._seen.append(self._input_moments(name, x, kept[0]))
         if not layer.training:
-            return _by_running(layer, x, kept)
+            return _normalise_by_running_stats(layer, x, kept)
         if self._real_B is None and x.numel() == x.shape[1]:
             self.alone[name] = True
-            return _only_bias(layer, x)
+            return _normalise_single_value(layer, x)
         compute = _instance_norm if isinstance(layer, InstanceNorm) else _batch_norm
-        real_B = None if self._real_B is None else _spread(self._real_B, len(x))
+        real_B = None if self._real_B is None else _repeat_example_mask(self._real_B, len(x))
         out, self._after[name] = compute(layer, x, kept, real_B, layer.momentum or 0.0)
         return out
 
 
-def require_statistics(module: nn.Module) -> None:
+def reject_unsupported_norms(module: nn.Module) -> None:
     """Raise ConfigError for normalisation layers that can only train in ordinary copies of the network."""
     for name, layer in module.named_modules():
         if isinstance(layer, BatchNorm) and layer.running_mean is None:
@@ -203,7 +203,7 @@ def require_statistics(module: nn.Module) -> None:
                 f"The model's layer '{name or type(layer).__name__}' is batch normalisation without running "
                 "statistics, so the test outputs of an example depend on the rest of its batch."
             )
-    for name, layer in _tracking_norms(module).items():
+    for name, layer in _norms_tracking_statistics(module).items():
         name = name or type(layer).__name__
         if layer.momentum is None:
             raise ConfigError(f"The model's layer '{name}' averages over all batches so far (momentum=None).")
@@ -218,7 +218,7 @@ def _running_moments(layer: Norm) -> Moments:
     return layer.running_mean.detach(), layer.running_var.detach()
 
 
-def _only_bias(layer: Norm, x: Tensor) -> Tensor:
+def _normalise_single_value(layer: Norm, x: Tensor) -> Tensor:
     """Normalise a single value per channel."""
     # The weight gets a gradient of zero, as under vmap: without any, momentum would not move it.
     out, shape = x - x, (-1, *[1] * (x.dim() - 2))
@@ -226,12 +226,12 @@ def _only_bias(layer: Norm, x: Tensor) -> Tensor:
     return out if layer.bias is None else out + layer.bias.view(shape)
 
 
-def _spread(real_B: Tensor, rows: int) -> Tensor:
+def _repeat_example_mask(real_B: Tensor, rows: int) -> Tensor:
     """Repeat the mask for a layer whose input has several consecutive rows per example, as after ``flatten(0, 1)``."""
     return real_B if len(real_B) == rows else real_B.unsqueeze(1).expand(-1, rows // len(real_B)).reshape(-1)
 
 
-def _by_running(layer: Norm, x: Tensor, kept: Moments) -> Tensor:
+def _normalise_by_running_stats(layer: Norm, x: Tensor, kept: Moments) -> Tensor:
     """Normalise by running statistics. Compression or noise may have made variances negative."""
     mean_F, var_F = kept
     return F.batch_norm(x, mean_F, var_F.clamp(min=0), layer.weight, layer.bias, False, 0.0, layer.eps)
@@ -258,5 +258,7 @@ def _instance_norm(
     out = F.instance_norm(x, None, None, layer.weight, layer.bias, True, 0.0, layer.eps)
     var_BF, mean_BF = torch.var_mean(x.detach().flatten(2).float(), 2)
     share_B = var_BF.new_ones(len(x)) if real_B is None else real_B.float()
-    moved = lambda old_F, now_BF: torch.lerp(old_F, over_examples(share_B, now_BF) / share_B.sum(), momentum)
+    moved = lambda old_F, now_BF: torch.lerp(
+        old_F, weighted_batch_sum(share_B, now_BF) / share_B.sum(), momentum
+    )
     return out, (moved(kept[0], mean_BF), moved(kept[1], var_BF))

@@ -13,7 +13,7 @@ from raysim._core.machine.torch_internals import DropoutNd, Norm
 from raysim._core.warning_categories import TrainingWarning
 
 
-def held_layers(module: nn.Module) -> list[nn.Module]:
+def layers_kept_in_eval(module: nn.Module) -> list[nn.Module]:
     """Return layers that stay in evaluation mode because the user put them there, as in a frozen backbone.
 
     If the whole network is in evaluation mode, only its normalisation layers stay in it.
@@ -25,22 +25,22 @@ def held_layers(module: nn.Module) -> list[nn.Module]:
     ]
 
 
-def start_training(module: nn.Module) -> None:
-    """Call ``train()``, and put the layers of ``held_layers`` back."""
-    held = held_layers(module)
+def enter_train_mode(module: nn.Module) -> None:
+    """Call ``train()``, and put the layers of ``layers_kept_in_eval`` back."""
+    held = layers_kept_in_eval(module)
     module.train()
     for layer in held:
         layer.training = False
 
 
-def has_custom_switch(layer: nn.Module) -> bool:
+def overrides_train_or_eval(layer: nn.Module) -> bool:
     """Return whether a layer's ``train()`` or ``eval()`` may do more than set ``training``."""
     kind = type(layer)
     overridden = kind.train is not nn.Module.train or kind.eval is not nn.Module.eval
     return overridden or "train" in vars(layer) or "eval" in vars(layer)
 
 
-def switch_uses_tensors(module: nn.Module) -> bool:
+def mode_switch_uses_tensors(module: nn.Module) -> bool:
     """Return whether a change of mode computes with tensors. It is stopped before that, and spoils the network."""
     try:
         with _NoArithmetic():
@@ -75,16 +75,16 @@ def warn_of_evaluation_mode(module: nn.Module, trained: Collection[str], shown: 
         shown: a copy after ``train()``, in which layers that the network itself holds are still in evaluation mode.
     """
     held, switched = (
-        set(held_layers(module)),
+        set(layers_kept_in_eval(module)),
         {name for name, layer in shown.named_modules() if layer.training},
     )
     if any(name.endswith("lora_A") for name in trained):  # LoRA freezes statistics in either mode
         held = {layer for layer in held if not isinstance(layer, Norm)}
-    for prefix, block in _blocks(module, ""):
+    for prefix, block in _outermost_eval_blocks(module, ""):
         if prefix and not any(name.startswith(f"{prefix}.") for name in trained):
             continue
         for name, layer in block.named_modules(prefix=prefix):
-            if layer in held and name in switched and (effect := _effect(layer)):
+            if layer in held and name in switched and (effect := _describe_eval_effect(layer)):
                 warnings.warn(
                     f"The model{f' has a part {prefix!r} that' if prefix else ''} is in evaluation mode, so its layer "
                     f"'{name}' {effect} while clients train. Call .train() on the network first. To keep such layers "
@@ -95,17 +95,17 @@ def warn_of_evaluation_mode(module: nn.Module, trained: Collection[str], shown: 
                 return
 
 
-def _blocks(module: nn.Module, name: str) -> Iterator[tuple[str, nn.Module]]:
+def _outermost_eval_blocks(module: nn.Module, name: str) -> Iterator[tuple[str, nn.Module]]:
     """Yield the outermost layers that are in evaluation mode and contain others."""
     children = dict(module.named_children())
     if children and not module.training:
         yield name, module
     else:
         for own, child in children.items():
-            yield from _blocks(child, f"{name}.{own}".lstrip("."))
+            yield from _outermost_eval_blocks(child, f"{name}.{own}".lstrip("."))
 
 
-def _effect(layer: nn.Module) -> str:
+def _describe_eval_effect(layer: nn.Module) -> str:
     if isinstance(layer, Norm) and layer.running_mean is not None:
         return "keeps its running statistics frozen"
     return "drops nothing" if isinstance(layer, DropoutNd) and vars(layer)["p"] > 0 else ""

@@ -17,7 +17,7 @@ def address(array):
     return np.int64(array.ctypes.data)
 
 
-def _view(number: Any) -> Any:
+def _make_address_viewer(number: Any) -> Any:
     """Return a compiled function (address, length) -> a view of the numbers of this type there."""
     kind = types.Array(number, 1, "C")
 
@@ -33,15 +33,15 @@ def _view(number: Any) -> Any:
     return intrinsic(lambda context, address, length: (kind(types.int64, types.int64), emit))
 
 
-numbers_at, doubles_at = _view(types.float32), _view(types.float64)
+numbers_at, doubles_at = _make_address_viewer(types.float32), _make_address_viewer(types.float64)
 integers_at, positions_at = (
-    _view(types.int64),
-    _view(types.uint32),
+    _make_address_viewer(types.int64),
+    _make_address_viewer(types.uint32),
 )  # Numba need not look for positions below zero
 
 
 @intrinsic
-def _claim(context: Any, counter: Any) -> Any:
+def _atomic_fetch_increment(context: Any, counter: Any) -> Any:
     """Return the int64 at an address and add one to it, so that no two threads get the same number."""
 
     def emit(context: Any, b: Any, signature: Any, given: Any) -> Any:
@@ -51,7 +51,7 @@ def _claim(context: Any, counter: Any) -> Any:
     return types.int64(types.int64), emit
 
 
-claim: Any = _claim  # Numba supplies its first argument
+claim: Any = _atomic_fetch_increment  # Numba supplies its first argument
 
 
 @inner

@@ -1,7 +1,8 @@
 """Compile the loops once per machine, with the same arithmetic on all machines.
 
-Numba copies a function into each of its callers and optimises it again there. So the large ones are ``separate``, and
-none but the outermost counts references to arrays: together this saves most of the time that compiling takes.
+Numba copies a function into each of its callers and optimises it again there. So the large ones are
+``compile_without_inlining``, and none but the outermost counts references to arrays: together this saves most of the
+time that compiling takes.
 """
 
 from __future__ import annotations
@@ -31,7 +32,7 @@ inlined = njit(inline="always")
 """Decorator of small functions that do, and so become part of their callers."""
 
 
-class Callee:
+class LazyCompiledFunction:
     """A function that compiled functions call by its address. It is compiled or loaded when that is first needed."""
 
     def __init__(self, function: Callable[..., None], signature: Any) -> None:
@@ -41,7 +42,7 @@ class Callee:
     @cached_property
     def address(self) -> int:
         """Where its machine code is."""
-        with _LOCK, _in_folder(), _by_one_process(self.name):
+        with _LOCK, _use_cache_folder(), _compile_lock(self.name):
             options: Any = {"error_model": "numpy", "_nrt": False}
             compile = cfunc(self._signature, cache=FOLDER is not None, **options)
             _CALLEES.append(compile(self._function))
@@ -52,25 +53,25 @@ _CALLEES: list[Any] = []  # keeps their machine code alive
 _LOCK = threading.Lock()  # the folder is a setting of the whole process
 
 
-def separate(*arguments: Any) -> Callable[[Callable[..., Any]], Any]:
+def compile_without_inlining(*arguments: Any) -> Callable[[Callable[..., Any]], Any]:
     """Return a decorator of functions that take numbers of these types and return nothing; callers link to them."""
 
     def decorate(function: Callable[..., Any]) -> Any:
         name, signature = f"raysim_{function.__name__}", types.void(*arguments)
-        binding.add_symbol(name, Callee(function, signature).address)
+        binding.add_symbol(name, LazyCompiledFunction(function, signature).address)
         return types.ExternalFunction(name, signature)
 
     return decorate
 
 
-def entry_point(function: Callable[..., Any]) -> Callable[..., Any]:
+def jit_entry_point(function: Callable[..., Any]) -> Callable[..., Any]:
     """Decorator of functions that are called from Python; they are cached with everything that they call."""
-    with _in_folder():
+    with _use_cache_folder():
         compiled: Any = njit(cache=FOLDER is not None, **OPTIONS)(function)
     compile = compiled.compile
 
     def alone(types: Any) -> Any:
-        with _by_one_process(function.__name__, str(types)):
+        with _compile_lock(function.__name__, str(types)):
             return compile(types)
 
     compiled.compile = alone
@@ -78,7 +79,7 @@ def entry_point(function: Callable[..., Any]) -> Callable[..., Any]:
 
 
 @contextlib.contextmanager
-def _in_folder() -> Iterator[None]:
+def _use_cache_folder() -> Iterator[None]:
     """Numba reads the folder of its cache when a function is decorated."""
     previous, config.CACHE_DIR = config.CACHE_DIR, str(FOLDER)
     try:
@@ -88,7 +89,7 @@ def _in_folder() -> Iterator[None]:
 
 
 @contextlib.contextmanager
-def _by_one_process(name: str, types: str = "") -> Iterator[None]:
+def _compile_lock(name: str, types: str = "") -> Iterator[None]:
     """Let one process compile a function for given types while others on this machine wait, and then load it."""
     done = FOLDER and FOLDER / f"{name}-{hashlib.sha256(types.encode()).hexdigest()[:16]}.done"
     if done is None or done.exists():

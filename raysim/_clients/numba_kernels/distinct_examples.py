@@ -14,7 +14,7 @@ import torch
 
 from raysim._clients.hardware import threads
 from raysim._clients.numba_kernels.factored_loops import list_examples
-from raysim._clients.numba_kernels.sparse_inputs import GROUP, Listed, list_others
+from raysim._clients.numba_kernels.sparse_inputs import GROUP, SparseInputs, fill_sparse_inputs
 
 DENSE, LISTED, LISTING = 1.7, 4.3, 37
 """Time of both large products, in multiplications for each weight and each input, or each listed one; to list one."""
@@ -26,7 +26,7 @@ Ranges = Iterable[tuple[tuple[int, int], Examples, np.ndarray]]
 
 
 @dataclass(frozen=True, eq=False)
-class Steps:
+class ClientBatches:
     """The batches of some clients.
 
     Args:
@@ -44,25 +44,25 @@ class Steps:
     trials: int
 
     @cached_property
-    def visits_C(self) -> np.ndarray:
+    def examples_drawn_C(self) -> np.ndarray:
         """Examples in all batches of each client."""
         K = self.size_CK.shape[1]
         listed_C = (self.size_CK * (np.arange(K) < self.steps_C[:, None])).sum(1)
         return listed_C + self.size_CK[:, -1] * np.maximum(self.steps_C - K, 0)
 
     @property
-    def slots_C(self) -> np.ndarray:
+    def max_distinct_examples_C(self) -> np.ndarray:
         """The most different examples that each client can see."""
-        return np.minimum(self.visits_C, self.examples_C)
+        return np.minimum(self.examples_drawn_C, self.examples_C)
 
-    def equals(self, other: Steps) -> bool:
+    def equals(self, other: ClientBatches) -> bool:
         """Return whether both have the same batches."""
         names = ("steps_C", "size_CK", "index_KCB")
         is_same = all(np.array_equal(getattr(self, name), getattr(other, name)) for name in names)
         return is_same and self.trials == other.trials
 
 
-class SeenExamples(NamedTuple):
+class DistinctExamples(NamedTuple):
     """The examples of some clients by slot; see ``factored_loops.py``.
 
     Args:
@@ -88,7 +88,7 @@ class SeenExamples(NamedTuple):
     gram_C: np.ndarray
 
 
-class BlockExamples:
+class BlockExampleBuffers:
     """The examples of one block after the other, in the same memory.
 
     Args:
@@ -101,21 +101,21 @@ class BlockExamples:
         listed: the inputs that differ from it; empty unless they are few.
     """
 
-    steps: Steps
-    seen: SeenExamples
+    steps: ClientBatches
+    seen: DistinctExamples
     usual: np.float32
-    listed: Listed
+    listed: SparseInputs
 
     def __init__(self, padded: int) -> None:
         self._padded = padded
         self._source: object = None
         self._memory: dict[tuple[str, int], torch.Tensor] = {}
 
-    def holds(self, source: object, steps: Steps) -> bool:
+    def holds(self, source: object, steps: ClientBatches) -> bool:
         """Return whether another trial has just read these examples."""
         return steps.trials > 1 and self._source is source and self.steps.equals(steps)
 
-    def read(self, source: object, steps: Steps, ranges: Ranges) -> None:
+    def read(self, source: object, steps: ClientBatches, ranges: Ranges) -> None:
         """Take the examples of some steps from a training set."""
         self._source = None
         others_C = np.zeros(len(steps.steps_C), np.int64)
@@ -125,10 +125,10 @@ class BlockExamples:
                 first_I = examples[0][place_KCB[0, 0, 0]]
                 self.usual = np.float32(np.sort(first_I).item(len(first_I) // 2))
             batches = steps.index_KCB, place_KCB, steps.size_CK, steps.steps_C
-            threads.share_items(
+            threads.split_among_threads(
                 clients, list_examples, tuple(examples), batches, self.seen, self.usual, others_C
             )
-        self.listed = self._list_others(others_C, steps.trials)
+        self.listed = self._build_sparse_inputs(others_C, steps.trials)
         self.steps = steps
         self._source = source
 
@@ -140,12 +140,12 @@ class BlockExamples:
             self._memory[key] = torch.empty(size * 5 // 4, dtype=dtype)
         return self._memory[key].numpy()[:size].reshape(shape)
 
-    def _allocate(self, steps: Steps, like: Examples) -> SeenExamples:
-        slots_C = steps.slots_C
+    def _allocate(self, steps: ClientBatches, like: Examples) -> DistinctExamples:
+        slots_C = steps.max_distinct_examples_C
         first_C = np.append(0, slots_C.cumsum())
         gram_C = np.append(0, (slots_C**2).cumsum())
         M = int(first_C[-1])
-        return SeenExamples(
+        return DistinctExamples(
             x_MI=self.reuse("inputs", (M, like[0].shape[1])),
             label_M=np.empty(M if len(like[1]) else 0, np.int64),
             y_MO=np.empty((M, like[2].shape[1]), np.float32),
@@ -157,14 +157,14 @@ class BlockExamples:
             gram_C=gram_C,
         )
 
-    def _list_others(self, others_C: np.ndarray, trials: int) -> Listed:
+    def _build_sparse_inputs(self, others_C: np.ndarray, trials: int) -> SparseInputs:
         seen = self.seen
         share = others_C.sum() / seen.x_MI.size
         is_sparse = LISTED * share + LISTING / (trials * self._padded) < DENSE
         room_C = others_C if is_sparse else others_C[:0]
         M, I = seen.x_MI.shape
         groups = math.ceil(I / GROUP) if is_sparse else 0
-        listed = Listed(
+        listed = SparseInputs(
             row_L=self.reuse("rows", (room_C.sum(),), torch.int32),
             value_L=self.reuse("values", (room_C.sum(),)),
             begin_GM=self.reuse("begins", (groups, M), torch.int64),
@@ -172,9 +172,9 @@ class BlockExamples:
         )
         if is_sparse:
             begin_C = room_C.cumsum() - room_C
-            threads.share_items(
+            threads.split_among_threads(
                 (0, len(room_C)),
-                list_others,
+                fill_sparse_inputs,
                 seen.x_MI,
                 self.usual,
                 seen.first_C,

@@ -15,7 +15,7 @@ from numba.core import cgutils
 from numba.extending import intrinsic
 
 from raysim._clients.numba_kernels.compile import inlined, inner
-from raysim._clients.numba_kernels.tiled_matmul import LANES, load_first, splat
+from raysim._clients.numba_kernels.tiled_matmul import LANES, load_partial_vector, splat
 
 LN2, LIMIT = math.log(2), 700.0  # beyond it e^x overflows or is almost zero
 POWERS = 2.0 ** np.arange(-1020, 1021)
@@ -35,7 +35,7 @@ def exp(x):
 
 
 @intrinsic
-def _exp_of_row(context: Any, x: Any, number: Any, largest: Any) -> Any:
+def _exp_minus_max(context: Any, x: Any, number: Any, largest: Any) -> Any:
     """Return the address of ``exp(x[j] - largest)`` as float64, with the same bits, for up to ``LANES`` float32.
 
     Each series is a long chain of operations that wait for each other. In a vector they all take the time of one.
@@ -46,7 +46,7 @@ def _exp_of_row(context: Any, x: Any, number: Any, largest: Any) -> Any:
         doubles = ir.VectorType(ir.DoubleType(), LANES)
         integers = ir.VectorType(ir.IntType(64), LANES)
         memory = cgutils.alloca_once(b, doubles)
-        x = b.fsub(b.fpext(load_first(b, x, number), doubles), splat(b, largest))
+        x = b.fsub(b.fpext(load_partial_vector(b, x, number), doubles), splat(b, largest))
         floor = cgutils.get_or_insert_function(
             b.module, ir.FunctionType(doubles, [doubles]), "llvm.floor.v16f64"
         )
@@ -63,7 +63,7 @@ def _exp_of_row(context: Any, x: Any, number: Any, largest: Any) -> Any:
     return int64(int64, int64, float64), emit
 
 
-exp_of_row: Any = _exp_of_row  # Numba supplies its first argument
+exp_of_row: Any = _exp_minus_max  # Numba supplies its first argument
 
 
 @inner
@@ -108,7 +108,7 @@ FAR = np.float32(60)  # beyond it nothing changes that matters, and products wou
 
 
 @inlined
-def _parts(x):
+def _exp_range_reduction(x):
     """2^k and e^r - 1 for x = k ln 2 + r, with x limited to ±``FAR``."""
     x = FAR if x > FAR else x
     x = -FAR if x < -FAR else x
@@ -122,12 +122,12 @@ def _parts(x):
 @inlined
 def exp32(x):
     """e^x."""
-    power, rest = _parts(x)
+    power, rest = _exp_range_reduction(x)
     return fma(power, rest, power)
 
 
 @inlined
 def expm1(x):
     """e^x - 1."""
-    power, rest = _parts(x)
+    power, rest = _exp_range_reduction(x)
     return fma(power, rest, power - ONE)

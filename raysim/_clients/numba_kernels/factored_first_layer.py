@@ -19,12 +19,12 @@ from torch import Tensor
 
 from raysim._clients.hardware import threads
 from raysim._clients.neural_network.tracing.stages import NONE, Graph, LinearStage, Node
-from raysim._clients.numba_kernels.distinct_examples import BlockExamples, Steps
-from raysim._clients.numba_kernels.factored_loops import sum_changes, train_clients
+from raysim._clients.numba_kernels.distinct_examples import BlockExampleBuffers, ClientBatches
+from raysim._clients.numba_kernels.factored_loops import sum_weight_updates, train_factored_clients
 from raysim._clients.numba_kernels.layers.linear import SPARSE
-from raysim._clients.numba_kernels.program import Program, mostly_zeros
-from raysim._clients.numba_kernels.program_builder import whole_number
-from raysim._clients.numba_kernels.sparse_inputs import add_changes
+from raysim._clients.numba_kernels.program import CompiledNetwork, has_sparse_gradient
+from raysim._clients.numba_kernels.program_builder import round_up_to_multiple
+from raysim._clients.numba_kernels.sparse_inputs import add_sparse_weight_updates
 from raysim._clients.numba_kernels.tiled_matmul import LANES
 from raysim._clients.training.local_training import weighted_sum
 
@@ -40,11 +40,11 @@ OUTPUT, CALLS = 60, 2e7
 """The same for each output of the layer, which is copied several times; and for the further calls of a block."""
 
 
-class LinearStep(NamedTuple):
+class SharedSgdStep(NamedTuple):
     """A step of SGD that is the same for all clients.
 
     Args:
-        formula: as for ``factored_loops.train_clients``.
+        formula: as for ``factored_loops.train_factored_clients``.
         decay: multiple of the parameters that is added to the gradient.
         proximal: the same of their change since the start.
     """
@@ -55,7 +55,7 @@ class LinearStep(NamedTuple):
 
 
 class FactoredLayer:
-    """A network whose first layer ``can_factor`` accepts."""
+    """A network whose first layer ``can_factor_first_layer`` accepts."""
 
     def __init__(self, graph: Graph) -> None:
         layer = graph.stages[0]
@@ -63,21 +63,23 @@ class FactoredLayer:
         self._layer = layer
         biases = 0 if layer.bias == NONE else layer.outputs
         self._columns = slice(layer.weight, layer.weight + layer.products + biases)
-        self._padded = whole_number(layer.outputs, LANES)
-        self._skips = int(mostly_zeros(graph.stages[1:]))
-        self._rest = Program(_without_first(graph, self._columns), (layer.outputs,), 0, passes=True)
+        self._padded = round_up_to_multiple(layer.outputs, LANES)
+        self._skips = int(has_sparse_gradient(graph.stages[1:]))
+        self._rest = CompiledNetwork(
+            _graph_without_first_layer(graph, self._columns), (layer.outputs,), 0, passes=True
+        )
         self.release()
 
     def release(self) -> None:
         """Free the memory that is kept from one block to the next."""
-        self.examples = BlockExamples(self._padded)
+        self.examples = BlockExampleBuffers(self._padded)
 
-    def pays(self, steps: Steps) -> bool:
+    def is_worth_factoring(self, steps: ClientBatches) -> bool:
         """Return whether these steps take less time than with a copy of the layer, and fit into ``MEMORY``."""
         I = self._layer.inputs
         H = self._layer.outputs
-        visits_C = steps.visits_C
-        slots_C = steps.slots_C
+        visits_C = steps.examples_drawn_C
+        slots_C = steps.max_distinct_examples_C
         pairs_C = slots_C * (slots_C - (visits_C == slots_C) * steps.size_CK[:, 0]) / 2
         added_C = I * (COPY * slots_C + PRODUCT * pairs_C) / steps.trials
         added_C += H * slots_C * (visits_C - slots_C / 2 + STEP * steps.steps_C) + H * OUTPUT * visits_C
@@ -88,7 +90,7 @@ class FactoredLayer:
     def sum_updates(
         self,
         start_P: np.ndarray,
-        step: LinearStep,
+        step: SharedSgdStep,
         key_CKD: np.ndarray,
         weight_C: Tensor,
         into: tuple[Tensor, Tensor],
@@ -98,7 +100,7 @@ class FactoredLayer:
         Args:
             start_P: the model that all clients start from.
             step: their step.
-            key_CKD: see ``Program.keys``.
+            key_CKD: see ``CompiledNetwork.keys``.
             weight_C: their weights.
             into: receives the weighted sum of their updates, [P], and each one's mean loss, [C].
         """
@@ -108,7 +110,7 @@ class FactoredLayer:
     def _train(
         self,
         start_P: np.ndarray,
-        step: LinearStep,
+        step: SharedSgdStep,
         key_CKD: np.ndarray,
         weight_C: Tensor,
         total_P: np.ndarray,
@@ -138,17 +140,19 @@ class FactoredLayer:
             (weight_C.contiguous().numpy(), d_MH, small_CS, loss_C),
         )
         batch = block.steps.index_KCB.shape[2]
-        threads.share_items((0, C), lambda left: train_clients(self._rest.with_memory(batch), *given, left))
+        threads.split_among_threads(
+            (0, C), lambda left: train_factored_clients(self._rest.allocate_for_thread(batch), *given, left)
+        )
         sum_S = weighted_sum(torch.from_numpy(small_CS), weight_C).numpy()
         e, d_H, change_R = sum_S[0], sum_S[1 : 1 + H], sum_S[1 + H :]
         total_P[: own.start] = change_R[: own.start]
         total_P[own.stop :] = change_R[own.start :]
         total_P[own][layer.products :] = e * bias + d_H[: len(bias)]
-        self._sum_changes(w_HI, e, d_MH, d_H, total_P[own][: layer.products].reshape(H, -1))
+        self._sum_weight_updates(w_HI, e, d_MH, d_H, total_P[own][: layer.products].reshape(H, -1))
         loss_C /= block.steps.steps_C.astype(np.float32)
 
     def _laid_out(self, w_HI: np.ndarray, bias: np.ndarray) -> tuple[np.ndarray, np.ndarray]:
-        """Return the weights as ``train_clients`` takes them, and what it adds to their product with the inputs."""
+        """Return the weights as ``train_factored_clients`` takes them, and the offset of the layer's outputs."""
         block = self.examples
         H, I = w_HI.shape
         is_sparse = len(block.listed.begin_GM) > 0
@@ -160,7 +164,7 @@ class FactoredLayer:
         offset_H[: len(bias)] += bias
         return panels.reshape(-1), offset_H
 
-    def _sum_changes(
+    def _sum_weight_updates(
         self, w_HI: np.ndarray, e: np.float32, d_MH: np.ndarray, d_H: np.ndarray, total_HI: np.ndarray
     ) -> None:
         """Total <- e w + Σ_j d_j x_jᵀ, where d_H is the sum of the d_j."""
@@ -170,26 +174,28 @@ class FactoredLayer:
             pieces = max(1, min(threads.for_clients(), I // SPARSE))
             matrices = block.seen.x_MI, d_MH, w_HI.reshape(-1), e, total_HI
             columns = I // SPARSE // pieces * SPARSE
-            threads.share_items((0, pieces), sum_changes, *matrices, self._skips, columns)
+            threads.split_among_threads((0, pieces), sum_weight_updates, *matrices, self._skips, columns)
             return
         total_IH = block.reuse("weights", (I, self._padded))
         total_IH[:, :H] = block.usual * d_H
-        threads.share_items((0, len(block.listed.begin_GM)), add_changes, block.listed, d_MH, total_IH)
+        threads.split_among_threads(
+            (0, len(block.listed.begin_GM)), add_sparse_weight_updates, block.listed, d_MH, total_IH
+        )
         total_HI[:] = total_IH[:, :H].T
         if e:
             total_HI += e * w_HI
 
 
-def can_factor(graph: Graph) -> bool:
+def can_factor_first_layer(graph: Graph) -> bool:
     """Return whether a wide linear layer, which is trained as a whole, is the only one that takes the inputs."""
     layer = graph.stages[0] if graph.nodes else None
-    if not isinstance(layer, LinearStage) or graph.uses()[0] != 1:
+    if not isinstance(layer, LinearStage) or graph.result_use_counts()[0] != 1:
         return False
     is_trained = layer.weight >= 0 and layer.bias in (NONE, layer.weight + layer.products)
     return is_trained and layer.products >= WIDE
 
 
-def _without_first(graph: Graph, columns: slice) -> Graph:
+def _graph_without_first_layer(graph: Graph, columns: slice) -> Graph:
     """Return the stages behind the first, for rows without its columns."""
     nodes = []
     for stage, inputs in graph.nodes[1:]:

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from numba import types
 
-from raysim._clients.numba_kernels.compile import entry_point
+from raysim._clients.numba_kernels.compile import jit_entry_point
 
 _pread = types.ExternalFunction("pread", types.intp(types.int32, types.intp, types.intp, types.int64))
 
 
-@entry_point
+@jit_entry_point
 def read_rows(file, offset, stride, at_n, address, width):
     """Read rows to an address in memory; adjacent rows are read at once.
 

@@ -18,7 +18,7 @@ from numba.extending import intrinsic
 
 from raysim._clients.neural_network.tracing.stages import FROZEN
 from raysim._clients.numba_kernels.arrays import address, numbers_at
-from raysim._clients.numba_kernels.compile import Callee, inlined, inner
+from raysim._clients.numba_kernels.compile import LazyCompiledFunction, inlined, inner
 
 
 def fields(integers: str, floats: str = "") -> np.dtype:
@@ -51,25 +51,27 @@ def record(integers: str = "", floats: str = "") -> np.dtype:
     return fields(f"x y dx dy size passes trains_weight trains_bias {integers}", floats)
 
 
-def kernel(stage: np.dtype) -> Callable[[Callable[..., None]], Callee]:
+def kernel(stage: np.dtype) -> Callable[[Callable[..., None]], LazyCompiledFunction]:
     """Return a decorator of a kernel for this type of record."""
-    return lambda function: Callee(function, types.void(from_dtype(stage), from_dtype(PASS), int64))
+    return lambda function: LazyCompiledFunction(
+        function, types.void(from_dtype(stage), from_dtype(PASS), int64)
+    )
 
 
 @inner
-def at(now, place, i):
+def example_address(now, place, i):
     """Return the address of a place in memory, for example i."""
     return now.memory + 4 * (place + (i * now.row if place >= now.shared else 0))
 
 
 @inlined
-def view_at(now, place, i, size):
+def example_buffer_view(now, place, i, size):
     """Return a view of example i's numbers at a place in memory."""
-    return numbers_at(at(now, place, i), size)
+    return numbers_at(example_address(now, place, i), size)
 
 
 @inner
-def weights_at(now, column):
+def parameter_address(now, column):
     """Return the address of a parameter, in the client's row or among the constants."""
     return now.w + 4 * column if column >= 0 else now.constants + 4 * (FROZEN - column)
 

@@ -33,7 +33,7 @@ def cross_entropy(out, label_B):
 
 
 @inner
-def squared_error(out, y_BO):
+def squared_error_and_gradient(out, y_BO):
     """Half the mean squared distance of a batch; the outputs are overwritten with its gradient."""
     (B, O), total = out.shape, 0.0
     for i in range(B):
@@ -45,6 +45,6 @@ def squared_error(out, y_BO):
 
 
 @inner
-def mean_loss(out, label_B, y_BO):
+def mean_loss_and_gradient(out, label_B, y_BO):
     """Mean loss of a batch with labels or with targets; the outputs are overwritten with its gradient."""
-    return cross_entropy(out, label_B) if len(label_B) else squared_error(out, y_BO)
+    return cross_entropy(out, label_B) if len(label_B) else squared_error_and_gradient(out, y_BO)

@@ -7,7 +7,7 @@ import numpy as np
 from raysim._clients.numba_kernels.arrays import address, copy
 from raysim._clients.numba_kernels.compile import inlined, inner
 from raysim._clients.numba_kernels.forward_backward import backward, forward
-from raysim._clients.numba_kernels.losses import mean_loss
+from raysim._clients.numba_kernels.losses import mean_loss_and_gradient
 
 PLAIN, VELOCITY, MEAN, BOUNDED, SUM = range(5)
 PIECE = 1024
@@ -15,7 +15,7 @@ PIECE = 1024
 
 
 @inner
-def move(w, velocity, grad, numbers, lr):
+def momentum_sgd_step(w, velocity, grad, numbers, lr):
     """V <- momentum v + g, then w <- w - lr (a g + b v)."""
     momentum, a, b, _ = numbers
     for j in range(len(w)):
@@ -40,7 +40,7 @@ def square(rule, squares, grad, beta2):
 
 
 @inner
-def scaled_move(w, mean, squares, grad, numbers, lr, corrections):
+def adam_step(w, mean, squares, grad, numbers, lr, corrections):
     """M <- beta1 m + (1 - beta1) g, then w <- (1 - lr shrink) w - lr m' / (sqrt(v') + eps)."""
     beta1, _, eps, shrink = numbers
     c1, ratio = corrections
@@ -71,7 +71,7 @@ def corrections(numbers, t):
 
 
 @inner
-def begin_from(source, target):
+def copy_unless_same(source, target):
     """Copy unless both are the same. The compiler would use no vectors in a loop over two arrays that are."""
     if address(source) != address(target):
         copy(source, target)
@@ -81,22 +81,22 @@ def begin_from(source, target):
 def update(formula, heavy, corrected, at, w, before, moments, grad):
     """Move a piece of the parameters by a rule with moments; arguments as for ``step``."""
     (rule, lr, numbers), (first, second) = formula, moments
-    begin_from(at, w)
+    copy_unless_same(at, w)
     if heavy:  # the backward pass has updated the velocity
         for j in range(len(w)):
             w[j] -= lr * numbers[2] * first[j]
         return
-    begin_from(before[0], first)
+    copy_unless_same(before[0], first)
     if rule == VELOCITY:
-        move(w, first, grad, numbers, lr)
+        momentum_sgd_step(w, first, grad, numbers, lr)
         return
-    begin_from(before[1], second)
+    copy_unless_same(before[1], second)
     square(rule, second, grad, numbers[1])
-    scaled_move(w, first, second, grad, numbers, lr, corrected)
+    adam_step(w, first, second, grad, numbers, lr, corrected)
 
 
 @inner
-def finish(w, strength, towards, begin):
+def pull_and_subtract_start(w, strength, towards, begin):
     """Pull a piece of the parameters, and subtract where they began; each of the two rows may be empty."""
     for j in range(len(towards)):
         w[j] += strength * (towards[j] - w[j])
@@ -109,7 +109,7 @@ def step(network, parameters, state, formula, term, pull, batch, grad, t):
     """Take one step; returns the batch's mean loss, without the term.
 
     Args:
-        network: see ``Program.with_memory``; its rows hold the batch's inputs.
+        network: see ``Program.allocate_for_thread``; its rows hold the batch's inputs.
         parameters: where the step begins, [P]; the row for its result, which may be the same; and a row to subtract
             from the result, or an empty one.
         state: velocity or running mean, and running square, [P] each, before the step; and rows for them after it,
@@ -134,7 +134,7 @@ def step(network, parameters, state, formula, term, pull, batch, grad, t):
         source, target, beta, alpha = before[0], first, numbers[0], one
     copy(at[T:], after)
     forward(stages, now[0], at, len(y))
-    loss = mean_loss(rows[: len(y), out:end], label, y)
+    loss = mean_loss_and_gradient(rows[: len(y), out:end], label, y)
     backward(stages, now[0], source, target, beta, alpha)
     for j in range(len(b)):
         target[j] += alpha * b[j]
@@ -144,7 +144,7 @@ def step(network, parameters, state, formula, term, pull, batch, grad, t):
         if rule != PLAIN:
             old, new = (before[0][a:e], before[1][a:e]), (first[a:e], second[a:e])
             update(formula, heavy, corrected, at[a:e], w[a:e], old, new, grad[a:e])
-        finish(w[a:e], strength, z[a:e], begin[a:e])
+        pull_and_subtract_start(w[a:e], strength, z[a:e], begin[a:e])
     copy(after, w[T:])
-    finish(w[T:], strength, z[T:], at[T:] if change else begin[T:])
+    pull_and_subtract_start(w[T:], strength, z[T:], at[T:] if change else begin[T:])
     return loss

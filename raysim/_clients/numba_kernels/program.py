@@ -35,23 +35,23 @@ from raysim._clients.numba_kernels.layers import (
     pooling,
     softmax,
 )
-from raysim._clients.numba_kernels.layers.data_movement import arrange
-from raysim._clients.numba_kernels.program_builder import Builder, Values
+from raysim._clients.numba_kernels.layers.data_movement import add_reorder_stage
+from raysim._clients.numba_kernels.program_builder import ActivationLayout, ProgramBuilder
 from raysim._clients.numba_kernels.tiled_matmul import LANES
 from raysim._core import streams
 
 PLACE: dict[type, Callable[..., None]] = {
     stages.LinearStage: linear.place,
-    stages.Convolution: convolution.place,
-    stages.Pooling: pooling.place,
+    stages.Convolution: convolution.add_convolution_stage,
+    stages.Pooling: pooling.add_pooling_stage,
     stages.Normalisation: normalisation.place,
-    stages.Activation: activations.place,
+    stages.Activation: activations.add_activation_stage,
     stages.Dropout: dropout.place,
-    stages.Softmax: softmax.place,
-    stages.Embedding: embedding.place,
-    stages.Gather: data_movement.place_selection,
-    stages.Concatenation: data_movement.place_concatenation,
-    stages.Combination: binary_operations.place,
+    stages.Softmax: softmax.add_softmax_stage,
+    stages.Embedding: embedding.add_embedding_stage,
+    stages.Gather: data_movement.add_gather_stage,
+    stages.Concatenation: data_movement.add_concat_stage,
+    stages.BinaryOpStage: binary_operations.add_binary_stage,
     stages.TokenShift: lambda builder, stage: None,  # the backend shifts the training set once
 }
 """Kind of stage -> the function that adds it."""
@@ -59,7 +59,7 @@ SPARSE = 0.4
 """Probability of dropout from which skipping its zeros pays."""
 
 
-class Program:
+class CompiledNetwork:
     """The compiled stages of a network.
 
     Args:
@@ -78,15 +78,15 @@ class Program:
         held: frozenset[int] = frozenset(),
         passes: bool = False,
     ) -> None:
-        builder = Builder(math.prod(shape), held, passes)
-        _place_graph(builder, graph)
+        builder = ProgramBuilder(math.prod(shape), held, passes)
+        _add_graph_stages(builder, graph)
         self._constants = torch.cat([torch.empty(0), *(t.detach().reshape(-1) for t in graph.constants)])
-        arrange(builder, np.arange(builder.size))
+        add_reorder_stage(builder, np.arange(builder.size))
         self.inputs, self.outputs, self.statistics = builder.inputs, builder.size, statistics
         self.dropouts, self._built = builder.dropouts, builder.finish()
         self.dx = self._built.dx
 
-    def with_memory(self, examples: int) -> tuple[Any, ...]:
+    def allocate_for_thread(self, examples: int) -> tuple[Any, ...]:
         """Return the network for one thread of ``training.py``, with new memory for batches of this size.
 
         That is the table of stages; a ``PASS``, [1]; each example's numbers, [B, row], which begin with its inputs;
@@ -119,12 +119,12 @@ class Program:
         return np.stack(keys, -1)
 
 
-def _place_graph(builder: Builder, graph: Graph) -> None:
+def _add_graph_stages(builder: ProgramBuilder, graph: Graph) -> None:
     """Add all stages. The last one that takes a result gets its memory, and those before it get copies."""
-    uses = graph.uses()
+    uses = graph.result_use_counts()
     results = {0: builder.last}
     number = 0
-    for chain in graph.chains():
+    for chain in graph.split_into_chains():
         inputs = []
         for result in chain[0].inputs:
             builder.last = results[result]
@@ -132,34 +132,36 @@ def _place_graph(builder: Builder, graph: Graph) -> None:
             if uses[result]:
                 data_movement.fork(builder)
             inputs.append(builder.last)
-        _place_chain(builder, [node.stage for node in chain], *inputs)
+        _add_chain_stages(builder, [node.stage for node in chain], *inputs)
         number += len(chain)
         results[number] = builder.last
 
 
-def _place_chain(builder: Builder, chain: list[Stage], first: Values, *others: Values) -> None:
+def _add_chain_stages(
+    builder: ProgramBuilder, chain: list[Stage], first: ActivationLayout, *others: ActivationLayout
+) -> None:
     builder.last = first
-    todo = _pooled_early(chain)
+    todo = _hoist_max_pooling(chain)
     more: list[Any] = list(others)
     while todo:
         stage = todo.pop(0)
         if isinstance(stage, Convolution) and stage.is_depthwise:
-            depthwise.place(builder, stage)
+            depthwise.add_depthwise_stage(builder, stage)
             continue
-        if isinstance(stage, Convolution) and todo and _pools(todo[0], stage.outputs):
+        if isinstance(stage, Convolution) and todo and _is_max_pool(todo[0], stage.outputs):
             more = [todo.pop(0)]
         elif isinstance(stage, LinearStage):
-            more = [mostly_zeros(todo)]
+            more = [has_sparse_gradient(todo)]
         PLACE[type(stage)](builder, stage, *more)
         more = []
 
 
-def _pools(stage: Stage, channels: int) -> bool:
+def _is_max_pool(stage: Stage, channels: int) -> bool:
     """Return whether a stage is max pooling of this many channels."""
     return isinstance(stage, Pooling) and stage.share_Q is None and stage.channels == channels
 
 
-def _pooled_early(found: Sequence[Stage]) -> list[Stage]:
+def _hoist_max_pooling(found: Sequence[Stage]) -> list[Stage]:
     """Move max pooling before the stages that leave the largest number the largest; they then have less to do."""
     moved: list[Stage] = []
     for stage in found:
@@ -174,7 +176,7 @@ def _pooled_early(found: Sequence[Stage]) -> list[Stage]:
     return moved
 
 
-def mostly_zeros(following: Sequence[Stage]) -> bool:
+def has_sparse_gradient(following: Sequence[Stage]) -> bool:
     """Return whether about half of the gradient that these stages pass back is zero."""
     near = itertools.takewhile(lambda stage: isinstance(stage, (Activation, Dropout)), following)
     return any(stage == Activation("relu") or getattr(stage, "p", 0) >= SPARSE for stage in near)

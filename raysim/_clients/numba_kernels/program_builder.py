@@ -8,11 +8,11 @@ from typing import Any
 import numpy as np
 
 from raysim._clients.neural_network.tracing.stages import NONE
-from raysim._clients.numba_kernels.compile import Callee
+from raysim._clients.numba_kernels.compile import LazyCompiledFunction
 from raysim._clients.numba_kernels.tiled_matmul import LANES
 
 
-def whole_number(number: int, of: int) -> int:
+def round_up_to_multiple(number: int, of: int) -> int:
     """Round up to a multiple."""
     return -(-number // of) * of
 
@@ -23,7 +23,7 @@ def channels_last(channels: int, pixels: int) -> np.ndarray:
 
 
 @dataclass(eq=False)
-class Memory:
+class Buffer:
     """Room for float32 numbers, which are zero at first. Kernels may read and write a vector beyond the last.
 
     Args:
@@ -38,7 +38,7 @@ class Memory:
 
 
 @dataclass(eq=False)
-class Values:
+class ActivationLayout:
     """The numbers of an example between two stages.
 
     Args:
@@ -49,21 +49,21 @@ class Values:
     """
 
     order: np.ndarray
-    x: Memory
-    dx: Memory
+    x: Buffer
+    dx: Buffer
     trained: bool = False
 
 
 @dataclass
-class _Stage:
+class _StageRecord:
     record: np.dtype
     fields: dict[str, Any]
-    kernels: tuple[Callee, Callee | None]
+    kernels: tuple[LazyCompiledFunction, LazyCompiledFunction | None]
     whole: bool
 
 
 @dataclass
-class Builder:
+class ProgramBuilder:
     """The stages so far.
 
     Attributes:
@@ -79,7 +79,7 @@ class Builder:
     dropouts: list[tuple[tuple[int | str, ...], ...]] = field(default_factory=list)
 
     def __post_init__(self) -> None:
-        self._stages = list[_Stage]()
+        self._stages = list[_StageRecord]()
         self.last = self.values(np.arange(self.inputs))
         self._first = self.last
         self._first.x.each = True
@@ -90,16 +90,16 @@ class Builder:
         """Numbers in the outputs of the last stage."""
         return len(self.last.order)
 
-    def values(self, order: np.ndarray, size: int = 0) -> Values:
+    def values(self, order: np.ndarray, size: int = 0) -> ActivationLayout:
         """Return memory for a stage's outputs in this order; ``size`` if they are spread over more numbers."""
-        return Values(order, Memory(size or len(order)), Memory(size or len(order)))
+        return ActivationLayout(order, Buffer(size or len(order)), Buffer(size or len(order)))
 
     def add(
         self,
         record: np.dtype,
-        forward: Callee,
-        backward: Callee,
-        out: Values | None = None,
+        forward: LazyCompiledFunction,
+        backward: LazyCompiledFunction,
+        out: ActivationLayout | None = None,
         trains: bool = False,
         whole: bool = False,
         **fields: Any,
@@ -113,7 +113,7 @@ class Builder:
             out: its outputs; None if they replace its inputs.
             trains: whether a further input needs gradients.
             whole: whether it takes a batch at once.
-            **fields: of its record: numbers, ``Memory`` for its place, and arrays for their address.
+            **fields: of its record: numbers, ``Buffer`` for its place, and arrays for their address.
         """
         last = self.last
         out = out or last
@@ -127,33 +127,33 @@ class Builder:
         fields |= {"dx": last.dx if last.trained else 0, "dy": out.dx if needed else 0}
         if out is last:
             fields["dx"] = fields["dy"]
-        self._stages.append(_Stage(record, fields, (forward, backward if needed else None), whole))
+        self._stages.append(_StageRecord(record, fields, (forward, backward if needed else None), whole))
         out.trained |= needed
         self.last = out
 
-    def _keep_across_batches(self) -> None:
+    def _give_examples_private_buffers(self) -> None:
         """Give each example its own copy of what is written before a stage that takes the batch, and read after it."""
-        first_used: dict[Memory, int] = {}
+        first_used: dict[Buffer, int] = {}
         batches = 0
         for stage in self._stages:
             batches += stage.whole
             for memory in stage.fields.values():
-                if isinstance(memory, Memory) and first_used.setdefault(memory, batches) != batches:
+                if isinstance(memory, Buffer) and first_used.setdefault(memory, batches) != batches:
                     memory.each = True
 
-    def finish(self) -> Built:
+    def finish(self) -> BuiltProgram:
         """Compile the kernels or load them, and place all memory. The loss replaces the outputs by their gradient."""
         self.last.x.each = True
         for stage in self._stages:
             stage.fields = {name: self.last.x if v is self.last.dx else v for name, v in stage.fields.items()}
-        self._keep_across_batches()
-        used = (v for stage in self._stages for v in stage.fields.values() if isinstance(v, Memory))
+        self._give_examples_private_buffers()
+        used = (v for stage in self._stages for v in stage.fields.values() if isinstance(v, Buffer))
         memories, end, shared = dict.fromkeys([self._first.x, *used]), 0, 0
         for each in (False, True):
             shared = end
             for memory in memories:
                 if memory.each == each:
-                    memory.place, end = end, end + whole_number(memory.size, LANES) + LANES
+                    memory.place, end = end, end + round_up_to_multiple(memory.size, LANES) + LANES
         # An odd number of the cache's lines, so that examples do not all map to the same sets
         row = LANES * ((end - shared) // LANES | 1)
         arrays: list[np.ndarray] = []
@@ -162,7 +162,7 @@ class Builder:
             if isinstance(value, np.ndarray):
                 arrays.append(np.ascontiguousarray(value))
                 return arrays[-1].ctypes.data
-            return value.place if isinstance(value, Memory) else value
+            return value.place if isinstance(value, Buffer) else value
 
         table = []
         for stage in self._stages:
@@ -172,11 +172,11 @@ class Builder:
             table.append([number(record), *(k.address if k else 0 for k in stage.kernels), stage.whole])
         dx = self.last.x if self._first.dx is self.last.dx else self._first.dx
         table_S4 = np.array(table, np.int64).reshape(-1, 4)
-        return Built(table_S4, shared, row, self.last.x.place - shared, dx.place - shared, arrays)
+        return BuiltProgram(table_S4, shared, row, self.last.x.place - shared, dx.place - shared, arrays)
 
 
 @dataclass(frozen=True)
-class Built:
+class BuiltProgram:
     """All stages of a network.
 
     Args:

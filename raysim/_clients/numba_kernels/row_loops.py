@@ -5,7 +5,7 @@ from __future__ import annotations
 import numpy as np
 
 from raysim._clients.numba_kernels.arrays import address, claim, clear, copy, numbers_at, positions_at
-from raysim._clients.numba_kernels.compile import entry_point, inner
+from raysim._clients.numba_kernels.compile import inner, jit_entry_point
 
 ADD, SUBTRACT, MULTIPLY = b"+-*"
 PIECE = 256
@@ -15,7 +15,7 @@ GROUPS = 4
 
 
 @inner
-def operate(sign, x, y):
+def apply_arithmetic_in_place(sign, x, y):
     """X <- x + y, x - y, x y or x / y."""
     if sign == ADD:
         for j in range(len(x)):
@@ -31,8 +31,8 @@ def operate(sign, x, y):
             x[j] /= y[j]
 
 
-@entry_point
-def combine_rows(target_C, operand_VC, is_number_V, sign_V, P, part):
+@jit_entry_point
+def evaluate_row_expression(target_C, operand_VC, is_number_V, sign_V, P, part):
     """Compute some clients' rows from V operands, from left to right.
 
     Args:
@@ -56,13 +56,13 @@ def combine_rows(target_C, operand_VC, is_number_V, sign_V, P, part):
             for v in range(len(sign_V)):
                 y = address(repeated) + 4 * v * PIECE if is_number_V[v] else operand_VC[v, c] + 4 * first
                 if v:
-                    operate(sign_V[v], x, numbers_at(y, len(x)))
+                    apply_arithmetic_in_place(sign_V[v], x, numbers_at(y, len(x)))
                 elif y != address(x):
                     copy(numbers_at(y, len(x)), x)
 
 
 @inner
-def magnitude(bits):
+def magnitude_bits(bits):
     """Return a float32 without its sign bit, as an integer."""
     return np.int32(bits & 0x7FFFFFFF)
 
@@ -87,7 +87,7 @@ def kth_largest(ranks, k):
 
 
 @inner
-def list_candidates(bits, maxima, least, ranks, places):
+def list_top_k_candidates(bits, maxima, least, ranks, places):
     """Write the ranks that reach ``least`` and their places, and return their number. This overwrites the maxima."""
     groups = 0
     for group in range(len(maxima)):
@@ -98,15 +98,15 @@ def list_candidates(bits, maxima, least, ranks, places):
     for first in range(0, len(bits), len(maxima)):
         for i in range(groups):
             place = first + maxima[i]
-            if place < len(bits) and magnitude(bits[place]) >= least:
-                ranks[count] = magnitude(bits[place])
+            if place < len(bits) and magnitude_bits(bits[place]) >= least:
+                ranks[count] = magnitude_bits(bits[place])
                 places[count] = place
                 count += 1
     return count
 
 
-@entry_point
-def select_largest(row_C, P, at_Ck, part):
+@jit_entry_point
+def top_k_indices(row_C, P, at_Ck, part):
     """Write the positions of the k largest magnitudes in the rows at some addresses; ties go to the first.
 
     A row's numbers are dealt out to groups. The k-th largest of their maxima is at most that of the row, and few
@@ -124,9 +124,9 @@ def select_largest(row_C, P, at_Ck, part):
         for first in range(0, P, len(maxima)):
             bits = positions_at(row_C[c] + 4 * first, min(len(maxima), P - first))
             for j in range(len(bits)):
-                maxima[j] = max(maxima[j], magnitude(bits[j]))
+                maxima[j] = max(maxima[j], magnitude_bits(bits[j]))
         least = kth_largest(maxima, k)
-        candidates = list_candidates(positions_at(row_C[c], P), maxima, least, ranks, places)
+        candidates = list_top_k_candidates(positions_at(row_C[c], P), maxima, least, ranks, places)
         least = kth_largest(ranks[:candidates], k)
         ties = k - count_above(ranks[:candidates], least)
         taken = 0

@@ -14,20 +14,20 @@ from numba import int64
 
 from raysim._clients.numba_kernels import tiled_matmul
 from raysim._clients.numba_kernels.arrays import address, claim, integers_at, numbers_at
-from raysim._clients.numba_kernels.compile import entry_point, inner, separate
+from raysim._clients.numba_kernels.compile import compile_without_inlining, inner, jit_entry_point
 from raysim._clients.numba_kernels.tiled_matmul import LANES, LISTED
 
-mark_others: Any = tiled_matmul.mark_others
+mark_others: Any = tiled_matmul.non_background_bitmask
 count_bits: Any = tiled_matmul.count_bits
 prefetch: Any = tiled_matmul.prefetch
-lowest_bit: Any = tiled_matmul.lowest_bit
-listed_rows: Any = tiled_matmul.listed_rows  # Numba supplies their first argument
+lowest_bit: Any = tiled_matmul.lowest_set_bit
+listed_rows: Any = tiled_matmul.gather_or_scatter_rows  # Numba supplies their first argument
 SPREAD, COLLECT = 1, 0
 GROUP = 128
 """Inputs whose weights stay in the first-level cache while a client's examples use them. This changes no sum."""
 
 
-class Listed(NamedTuple):
+class SparseInputs(NamedTuple):
     """The numbers s that are not zero: by client, then by group of inputs, then by slot. All arrays may be empty.
 
     Args:
@@ -44,7 +44,7 @@ class Listed(NamedTuple):
 
 
 @inner
-def count_others(x, usual):
+def count_non_background(x, usual):
     """Return how many numbers differ from the usual one."""
     count = 0
     for first in range(0, len(x), 64):
@@ -52,8 +52,8 @@ def count_others(x, usual):
     return count
 
 
-@entry_point
-def list_others(x_MI, usual, first_C, begin_C, padded, listed, part):
+@jit_entry_point
+def fill_sparse_inputs(x_MI, usual, first_C, begin_C, padded, listed, part):
     """Fill the lists of some clients, given where each begins. See ``training.train`` for ``part``."""
     I = x_MI.shape[1]
     row_L, value_L, begin_GM, end_GM = listed
@@ -80,8 +80,8 @@ def list_others(x_MI, usual, first_C, begin_C, padded, listed, part):
                 end_GM[group, m] = place
 
 
-@separate(*[int64] * 9)
-def by_slot(spreads, slots, begins, ends, rows, values, of_slots, of_inputs, padded):
+@compile_without_inlining(*[int64] * 9)
+def sparse_gather_or_scatter(spreads, slots, begins, ends, rows, values, of_slots, of_inputs, padded):
     """For so many slots: add each one's row to those of its inputs, or theirs to its, times the listed values."""
     begin_n = integers_at(begins, slots)
     end_n = integers_at(ends, slots)
@@ -98,28 +98,30 @@ def by_slot(spreads, slots, begins, ends, rows, values, of_slots, of_inputs, pad
 
 
 @inner
-def multiply_group(spreads, listed, group, first, of_slots_nH, of_inputs):
-    """Call ``by_slot`` for a group of inputs, and for the slots from ``first`` on."""
+def multiply_input_group(spreads, listed, group, first, of_slots_nH, of_inputs):
+    """Call ``sparse_gather_or_scatter`` for a group of inputs, and for the slots from ``first`` on."""
     slots, padded = of_slots_nH.shape
     begins = address(listed.begin_GM[group]) + 8 * first
     ends = address(listed.end_GM[group]) + 8 * first
     rows = address(listed.row_L)
     values = address(listed.value_L)
-    by_slot(spreads, slots, begins, ends, rows, values, address(of_slots_nH), of_inputs, padded)
+    sparse_gather_or_scatter(
+        spreads, slots, begins, ends, rows, values, address(of_slots_nH), of_inputs, padded
+    )
 
 
 @inner
-def add_outputs(listed, first, w_IH, z_nH):
+def add_sparse_forward(listed, first, w_IH, z_nH):
     """Add s w to z, which has a row for each slot from ``first`` on."""
     for group in range(len(listed.begin_GM)):
-        multiply_group(COLLECT, listed, group, first, z_nH, address(w_IH))
+        multiply_input_group(COLLECT, listed, group, first, z_nH, address(w_IH))
 
 
-@entry_point
-def add_changes(listed, d_MH, total_IH, part):
+@jit_entry_point
+def add_sparse_weight_updates(listed, d_MH, total_IH, part):
     """Add Σ_j s_j d_j^T to the total, for some groups of inputs."""
     while True:
         group = claim(address(part))
         if group >= part[1]:
             return
-        multiply_group(SPREAD, listed, group, 0, d_MH, address(total_IH))
+        multiply_input_group(SPREAD, listed, group, 0, d_MH, address(total_IH))

@@ -26,25 +26,25 @@ ZEROS = ir.Constant(VECTOR, [0.0] * LANES)
 
 WIDE = binding.get_host_cpu_features().get("avx512f", False)  # 32 registers of 16 numbers, not 16 of 8
 DOTS = (4, 4) if WIDE else (3, 2)
-"""Rows of each matrix in a tile of ``dots``."""
+"""Rows of each matrix in a tile of ``add_dot_product_tile``."""
 ROWS = 8 if WIDE else 6
-"""Rows in a tile of ``mixtures``, which has 16 columns."""
+"""Rows in a tile of ``gemm_tile``, which has 16 columns."""
 RUN = 128 if WIDE else 64
-"""Columns in a tile of ``sparse_mixture``, which has one row."""
+"""Columns in a tile of ``sparse_gemm_row``, which has one row."""
 MARKS = 16
-"""Rows whose factors ``marks`` has room for."""
+"""Rows whose factors ``nonzero_bitmask_address`` has room for."""
 TALL, PLACES = 8 if WIDE else 6, 8
-"""Rows in a tile of ``products`` with 16 columns, and with 8."""
+"""Rows in a tile of ``accumulate_products`` with 16 columns, and with 8."""
 PIXELS = 9
-"""Rows in a tile of ``by_lane``: those of a 3 x 3 filter."""
+"""Rows in a tile of ``per_channel_product_tile``: those of a 3 x 3 filter."""
 PIECES = 10
-"""Pieces of 8 numbers in a tile of ``add_scaled``, or half as many."""
+"""Pieces of 8 numbers in a tile of ``add_scaled_pieces``, or half as many."""
 LISTED = 4
-"""Vectors in a tile of ``listed_rows``."""
+"""Vectors in a tile of ``gather_or_scatter_rows``."""
 
 
 @intrinsic
-def dots(
+def add_dot_product_tile(
     context: Any, rows: Any, columns: Any, length: Any, x: Any, lx: Any, w: Any, lw: Any, z: Any, lz: Any
 ) -> Any:
     """Add <x[m], w[n]> to z[m, n] for ``rows`` rows of x and ``columns`` rows of w, at most ``DOTS``."""
@@ -55,14 +55,14 @@ def dots(
             for N in range(1, DOTS[1] + 1):
                 fits = b.and_(b.icmp_signed("==", rows, INT(M)), b.icmp_signed("==", columns, INT(N)))
                 with b.if_then(fits):
-                    _dots(b, M, N, length, (x, lx), (w, lw), (z, lz))
+                    _emit_dot_product_tile(b, M, N, length, (x, lx), (w, lw), (z, lz))
         return context.get_dummy_value()
 
     return types.void(*[types.int64] * 9), emit
 
 
 @intrinsic
-def mixtures(
+def gemm_tile(
     context: Any, rows: Any, columns: Any, number: Any, a: Any, am: Any, ak: Any, y: Any, ly: Any,
     s: Any, c: Any, lc: Any, beta: Any, alpha: Any,
 ) -> Any:  # fmt: skip
@@ -78,20 +78,20 @@ def mixtures(
             fits = b.icmp_signed("==", rows, INT(M))
             whole = b.icmp_signed(">=", columns, INT(LANES))
             with b.if_then(b.and_(fits, whole)):
-                _mixtures(b, M, number, (a, am, ak), (y, ly), (s, c, lc), (beta, alpha), None)
+                _emit_gemm_tile(b, M, number, (a, am, ak), (y, ly), (s, c, lc), (beta, alpha), None)
             with b.if_then(b.and_(fits, b.not_(whole))):
                 mask = _first(b, columns)
-                _mixtures(b, M, number, (a, am, ak), (y, ly), (s, c, lc), (beta, alpha), mask)
+                _emit_gemm_tile(b, M, number, (a, am, ak), (y, ly), (s, c, lc), (beta, alpha), mask)
         return context.get_dummy_value()
 
     return types.void(*[types.int64] * 11, types.float32, types.float32), emit
 
 
 @intrinsic
-def marks(context: Any, rows: Any, number: Any, a: Any, am: Any, ak: Any) -> Any:
+def nonzero_bitmask_address(context: Any, rows: Any, number: Any, a: Any, am: Any, ak: Any) -> Any:
     """Return the address of an integer for each of at most ``MARKS`` rows m: its bit k is set unless a[m, k] = 0.
 
-    The integers are overwritten by the next call. a is given as for ``mixtures``, with a ``number`` of columns.
+    The integers are overwritten by the next call. a is given as for ``gemm_tile``, with a ``number`` of columns.
     """
 
     def emit(context: Any, b: Builder, signature: Any, arguments: list[Value]) -> Value:
@@ -101,7 +101,7 @@ def marks(context: Any, rows: Any, number: Any, a: Any, am: Any, ak: Any) -> Any
             b.store(INT(0), bits)
             with cgutils.for_range(b, number) as k:
                 counts = b.fcmp_unordered(
-                    "!=", _number(b, _behind(b, a, (am, m.index), (ak, k.index))), FLOAT(0)
+                    "!=", _load_float(b, _offset_address(b, a, (am, m.index), (ak, k.index))), FLOAT(0)
                 )
                 b.store(b.or_(b.load(bits, typ=INT), b.shl(b.zext(counts, INT), k.index)), bits)
             b.store(b.load(bits, typ=INT), b.gep(memory, [m.index], source_etype=INT))
@@ -111,31 +111,31 @@ def marks(context: Any, rows: Any, number: Any, a: Any, am: Any, ak: Any) -> Any
 
 
 @intrinsic
-def sparse_mixture(
+def sparse_gemm_row(
     context: Any, marked: Any, row: Any, a: Any, ak: Any, y: Any, ly: Any, s: Any, c: Any, beta: Any, alpha: Any
 ) -> Any:  # fmt: skip
-    """As ``mixtures`` for one row and ``RUN`` columns, but only over the k that ``marks`` set for this row."""
+    """As ``gemm_tile`` for one row and ``RUN`` columns, but only over the k in this row's mask of non-zeros."""
 
     def emit(context: Any, b: Builder, signature: Any, arguments: list[Value]) -> Value:
         marked, row, a, ak, y, ly, s, c, beta, alpha = arguments
-        bits, left = _integer(b, marked, row), cgutils.alloca_once(b, INT)
+        bits, left = _load_integer(b, marked, row), cgutils.alloca_once(b, INT)
         b.store(bits, left)
-        sums = [_Sum(b) for _ in range(RUN // LANES)]
+        sums = [_VectorAccumulator(b) for _ in range(RUN // LANES)]
         with cgutils.for_range(b, b.ctpop(bits)):
             bits = b.load(left, typ=INT)
             k = b.cttz(bits, cgutils.true_bit)
             b.store(b.and_(bits, b.sub(bits, INT(1))), left)  # without the lowest
-            factor = splat(b, _number(b, _behind(b, a, (ak, k))))
+            factor = splat(b, _load_float(b, _offset_address(b, a, (ak, k))))
             for j, total in enumerate(sums):
-                total.add(factor, _load(b, _behind(b, y, (ly, k), (INT(LANES), j))))
-        _combine(b, sums, (s, c, INT(LANES)), (beta, alpha), None)
+                total.add(factor, _load_vector(b, _offset_address(b, y, (ly, k), (INT(LANES), j))))
+        _emit_scaled_update(b, sums, (s, c, INT(LANES)), (beta, alpha), None)
         return context.get_dummy_value()
 
     return types.void(*[types.int64] * 8, types.float32, types.float32), emit
 
 
 @intrinsic
-def products(
+def accumulate_products(
     context: Any, rows: Any, columns: Any, number: Any, a: Any, a_at: Any, k_at: Any, y: Any, ly: Any, biased: Any,
     z: Any, z_at: Any,
 ) -> Any:  # fmt: skip
@@ -149,22 +149,22 @@ def products(
         rows, columns, *others = arguments
         with b.if_else(b.icmp_signed(">", columns, INT(HALF))) as (wide, narrow):
             with wide:
-                _products(b, TALL, VECTOR, rows, *others)
+                _emit_product_tile(b, TALL, VECTOR, rows, *others)
             with narrow:
-                _products(b, PLACES, SHORT, rows, *others)
+                _emit_product_tile(b, PLACES, SHORT, rows, *others)
         return context.get_dummy_value()
 
     return types.void(*[types.int64] * 11), emit
 
 
 @intrinsic
-def by_lane(
+def per_channel_product_tile(
     context: Any, rows: Any, number: Any, a: Any, a_at: Any, k_at: Any, y: Any, ly: Any, biased: Any, z: Any, z_at: Any
 ) -> Any:  # fmt: skip
-    """As ``products`` for ``PIXELS`` rows of 8 columns, where a has a number for each column too."""
+    """As ``accumulate_products`` for ``PIXELS`` rows of 8 columns, where a has a number for each column too."""
 
     def emit(context: Any, b: Builder, signature: Any, arguments: list[Value]) -> Value:
-        _products(b, PIXELS, SHORT, *arguments, is_by_lane=True)
+        _emit_product_tile(b, PIXELS, SHORT, *arguments, is_by_lane=True)
         return context.get_dummy_value()
 
     return types.void(*[types.int64] * 10), emit
@@ -177,11 +177,11 @@ def add_rows(context: Any, columns: Any, rows: Any, x: Any, y: Any) -> Any:
     def emit(context: Any, b: Builder, signature: Any, arguments: list[Value]) -> Value:
         columns, rows, x, y = arguments
         with cgutils.for_range_slice(b, INT(0), columns, INT(HALF)) as (c, _):
-            total = _Sum(b, SHORT, _load(b, _behind(b, y, (c, 1)), kind=SHORT))
+            total = _VectorAccumulator(b, SHORT, _load_vector(b, _offset_address(b, y, (c, 1)), kind=SHORT))
             with cgutils.for_range(b, rows) as loop:
-                row = _load(b, _behind(b, x, (columns, loop.index), (c, 1)), kind=SHORT)
+                row = _load_vector(b, _offset_address(b, x, (columns, loop.index), (c, 1)), kind=SHORT)
                 total.add(splat(b, FLOAT(1.0), HALF), row)
-            _store(b, total.value, _behind(b, y, (c, 1)))
+            _store_vector(b, total.value, _offset_address(b, y, (c, 1)))
         return context.get_dummy_value()
 
     return types.void(*[types.int64] * 4), emit
@@ -194,20 +194,23 @@ def sum_scaled_rows(context: Any, columns: Any, items: Any, factors: Any, number
     def emit(context: Any, b: Builder, signature: Any, arguments: list[Value]) -> Value:
         columns, items, factors, number, x, y = arguments
         with cgutils.for_range_slice(b, INT(0), columns, INT(HALF)) as (c, _):
-            total = _Sum(b, SHORT)
+            total = _VectorAccumulator(b, SHORT)
             with cgutils.for_range(b, number) as loop:
-                factor = splat(b, _number(b, _behind(b, factors, (loop.index, 1))), HALF)
+                factor = splat(b, _load_float(b, _offset_address(b, factors, (loop.index, 1))), HALF)
                 total.add(
-                    factor, _load(b, _behind(b, x, (_integer(b, items, loop.index), 1), (c, 1)), kind=SHORT)
+                    factor,
+                    _load_vector(
+                        b, _offset_address(b, x, (_load_integer(b, items, loop.index), 1), (c, 1)), kind=SHORT
+                    ),
                 )
-            _store(b, total.value, _behind(b, y, (c, 1)))
+            _store_vector(b, total.value, _offset_address(b, y, (c, 1)))
         return context.get_dummy_value()
 
     return types.void(*[types.int64] * 6), emit
 
 
 @intrinsic
-def add_scaled(
+def add_scaled_pieces(
     context: Any, pieces: Any, target: Any, t_at: Any, source: Any, s_at: Any, items: Any, factors: Any, number: Any
 ) -> Any:  # fmt: skip
     """Target[t_at[j]] += Σ_i factors[i] source[items[i] + s_at[j]] for pieces j of 8 numbers, at most ``PIECES``.
@@ -219,16 +222,16 @@ def add_scaled(
         pieces, *others = arguments
         with b.if_else(b.icmp_signed("<=", pieces, INT(PIECES // 2))) as (few, many):
             with few:
-                _add_scaled(b, PIECES // 2, *others)
+                _emit_add_scaled_tile(b, PIECES // 2, *others)
             with many:
-                _add_scaled(b, PIECES, *others)
+                _emit_add_scaled_tile(b, PIECES, *others)
         return context.get_dummy_value()
 
     return types.void(*[types.int64] * 8), emit
 
 
 @intrinsic
-def listed_rows(
+def gather_or_scatter_rows(
     context: Any, spreads: Any, vectors: Any, number: Any, rows: Any, factors: Any, one: Any, many: Any
 ) -> Any:
     """One += Σ_i factors[i] many[rows[i]], or if it ``spreads``, many[rows[i]] += factors[i] one for each i.
@@ -242,14 +245,14 @@ def listed_rows(
             with b.if_then(
                 b.and_(b.icmp_signed("==", vectors, INT(V)), b.icmp_signed("==", spreads, INT(way)))
             ):
-                _listed_rows(b, bool(way), V, *others)
+                _emit_gather_scatter_tile(b, bool(way), V, *others)
         return context.get_dummy_value()
 
     return types.void(*[types.int64] * 7), emit
 
 
 @intrinsic
-def mark_others(context: Any, x: Any, number: Any, usual: Any) -> Any:
+def non_background_bitmask(context: Any, x: Any, number: Any, usual: Any) -> Any:
     """Return an integer whose bit k is set if x[k] is not the usual value, for a ``number`` of k, 64 at most."""
 
     def emit(context: Any, b: Builder, signature: Any, arguments: list[Value]) -> Value:
@@ -257,7 +260,9 @@ def mark_others(context: Any, x: Any, number: Any, usual: Any) -> Any:
         bits = INT(0)
         for k in range(0, 64, LANES):
             mask = _first(b, b.sub(number, INT(k)))
-            differ = b.fcmp_unordered("!=", _load(b, _behind(b, x, (INT(k), 1)), mask), splat(b, usual))
+            differ = b.fcmp_unordered(
+                "!=", _load_vector(b, _offset_address(b, x, (INT(k), 1)), mask), splat(b, usual)
+            )
             some = b.zext(b.bitcast(b.and_(differ, mask), ir.IntType(LANES)), INT)
             bits = b.or_(bits, b.shl(some, INT(k)))
         return bits
@@ -266,7 +271,7 @@ def mark_others(context: Any, x: Any, number: Any, usual: Any) -> Any:
 
 
 @intrinsic
-def lowest_bit(context: Any, bits: Any) -> Any:
+def lowest_set_bit(context: Any, bits: Any) -> Any:
     """Return the position of the lowest bit that is set."""
     return types.uint64(types.uint64), lambda context, b, signature, given: b.cttz(given[0], cgutils.true_bit)
 
@@ -283,21 +288,21 @@ def largest(context: Any, columns: Any, places: Any, number: Any, z: Any, lz: An
 
     def emit(context: Any, b: Builder, signature: Any, arguments: list[Value]) -> Value:
         columns, places, number, z, lz, h, at = arguments
-        first, maximum = _integer(b, places, 0), cgutils.alloca_once(b, SHORT)
+        first, maximum = _load_integer(b, places, 0), cgutils.alloca_once(b, SHORT)
         spots = ir.VectorType(LANE, HALF)
         spot = cgutils.alloca_once(b, spots)
         with cgutils.for_range_slice(b, INT(0), columns, INT(HALF)) as (o, _):
-            b.store(_load(b, _behind(b, z, (lz, first), (o, 1)), kind=SHORT), maximum)
+            b.store(_load_vector(b, _offset_address(b, z, (lz, first), (o, 1)), kind=SHORT), maximum)
             b.store(splat(b, b.trunc(first, LANE), HALF), spot)
             with cgutils.for_range_slice(b, INT(1), number, INT(1)) as (i, _):
-                place, best = _integer(b, places, i), b.load(maximum, typ=SHORT)
-                value = _load(b, _behind(b, z, (lz, place), (o, 1)), kind=SHORT)
+                place, best = _load_integer(b, places, i), b.load(maximum, typ=SHORT)
+                value = _load_vector(b, _offset_address(b, z, (lz, place), (o, 1)), kind=SHORT)
                 larger = b.or_(b.fcmp_ordered(">", value, best), b.fcmp_unordered("uno", value, value))
                 b.store(b.select(larger, value, best), maximum)
                 place = splat(b, b.trunc(place, LANE), HALF)
                 b.store(b.select(larger, place, b.load(spot, typ=spots)), spot)
-            _store(b, b.load(maximum, typ=SHORT), _behind(b, h, (o, 1)))
-            _store(b, b.load(spot, typ=spots), _behind(b, at, (o, 1)))
+            _store_vector(b, b.load(maximum, typ=SHORT), _offset_address(b, h, (o, 1)))
+            _store_vector(b, b.load(spot, typ=spots), _offset_address(b, at, (o, 1)))
         return context.get_dummy_value()
 
     return types.void(*[types.int64] * 7), emit
@@ -316,17 +321,20 @@ def prefetch(context: Any, address: Any) -> Any:
     return types.void(types.int64), emit
 
 
-def _products(
+def _emit_product_tile(
     b: Builder, M: int, kind: Any, rows: Value, number: Value, a: Value, a_at: Value, k_at: Value, y: Value, ly: Value,
     biased: Value, z: Value, z_at: Value, *, is_by_lane: bool = False,
 ) -> None:  # fmt: skip
-    """A tile of ``products`` with M rows."""
+    """A tile of ``accumulate_products`` with M rows."""
     has_bias, zeros = b.icmp_signed("!=", biased, INT(0)), ir.Constant(kind, [0.0] * kind.count)
-    begin, y = b.select(has_bias, _load(b, y, kind=kind), zeros), _behind(b, y, (ly, biased))
-    sums = [_Sum(b, kind, begin) for _ in range(M)]
-    bases = [_behind(b, a, (_integer(b, a_at, m), 1)) for m in range(M)]
+    begin, y = b.select(has_bias, _load_vector(b, y, kind=kind), zeros), _offset_address(b, y, (ly, biased))
+    sums = [_VectorAccumulator(b, kind, begin) for _ in range(M)]
+    bases = [_offset_address(b, a, (_load_integer(b, a_at, m), 1)) for m in range(M)]
     with cgutils.for_range(b, number) as loop:
-        row, k = _load(b, _behind(b, y, (ly, loop.index)), kind=kind), _integer(b, k_at, loop.index)
+        row, k = (
+            _load_vector(b, _offset_address(b, y, (ly, loop.index)), kind=kind),
+            _load_integer(b, k_at, loop.index),
+        )
         for base, total in zip(bases, sums, strict=True):
             pointer = b.gep(b.inttoptr(base, FLOAT.as_pointer()), [k], source_etype=FLOAT)
             if is_by_lane:
@@ -335,73 +343,75 @@ def _products(
                 total.add(splat(b, b.load(pointer, typ=FLOAT), kind.count), row)
     for m, total in enumerate(sums):
         with b.if_then(b.icmp_signed("<", INT(m), rows), likely=True):
-            target = _behind(b, z, (_integer(b, z_at, m), 1))
+            target = _offset_address(b, z, (_load_integer(b, z_at, m), 1))
             with b.if_else(has_bias) as (overwrite, add):
                 with overwrite:
-                    _store(b, total.value, target)
+                    _store_vector(b, total.value, target)
                 with add:
-                    _store(b, b.fadd(_load(b, target, kind=kind), total.value), target)
+                    _store_vector(b, b.fadd(_load_vector(b, target, kind=kind), total.value), target)
 
 
-def _add_scaled(
+def _emit_add_scaled_tile(
     b: Builder, J: int, target: Value, t_at: Value, source: Value, s_at: Value, items: Value, factors: Value,
     number: Value,
 ) -> None:  # fmt: skip
-    """A tile of ``add_scaled`` with J pieces."""
+    """A tile of ``add_scaled_pieces`` with J pieces."""
     targets, sources = (
-        [_behind(b, base, (_integer(b, places, j), 1)) for j in range(J)]
+        [_offset_address(b, base, (_load_integer(b, places, j), 1)) for j in range(J)]
         for base, places in ((target, t_at), (source, s_at))
     )
-    sums = [_Sum(b, SHORT, _load(b, at, kind=SHORT)) for at in targets]
+    sums = [_VectorAccumulator(b, SHORT, _load_vector(b, at, kind=SHORT)) for at in targets]
     with cgutils.for_range(b, number) as loop:
-        item = _integer(b, items, loop.index)
-        factor = splat(b, _number(b, _behind(b, factors, (loop.index, 1))), HALF)
+        item = _load_integer(b, items, loop.index)
+        factor = splat(b, _load_float(b, _offset_address(b, factors, (loop.index, 1))), HALF)
         for j in range(J):
-            sums[j].add(factor, _load(b, _behind(b, sources[j], (item, 1)), kind=SHORT))
+            sums[j].add(factor, _load_vector(b, _offset_address(b, sources[j], (item, 1)), kind=SHORT))
     for j in range(J):
-        _store(b, sums[j].value, targets[j])
+        _store_vector(b, sums[j].value, targets[j])
 
 
-def _listed_rows(
+def _emit_gather_scatter_tile(
     b: Builder, spreads: bool, V: int, number: Value, rows: Value, factors: Value, one: Value, many: Value
 ) -> None:
-    """A tile of ``listed_rows`` with V vectors."""
-    places = [_behind(b, one, (INT(LANES), j)) for j in range(V)]
-    sums = [_Sum(b, VECTOR, _load(b, place)) for place in places]
+    """A tile of ``gather_or_scatter_rows`` with V vectors."""
+    places = [_offset_address(b, one, (INT(LANES), j)) for j in range(V)]
+    sums = [_VectorAccumulator(b, VECTOR, _load_vector(b, place)) for place in places]
     with cgutils.for_range(b, number) as loop:
-        distance = b.load(b.inttoptr(_behind(b, rows, (loop.index, 1)), LANE.as_pointer()), typ=LANE)
-        row = _behind(b, many, (b.zext(distance, INT), 1))
-        factor = splat(b, _number(b, _behind(b, factors, (loop.index, 1))))
+        distance = b.load(b.inttoptr(_offset_address(b, rows, (loop.index, 1)), LANE.as_pointer()), typ=LANE)
+        row = _offset_address(b, many, (b.zext(distance, INT), 1))
+        factor = splat(b, _load_float(b, _offset_address(b, factors, (loop.index, 1))))
         for j, total in enumerate(sums):
-            place = _behind(b, row, (INT(LANES), j))
+            place = _offset_address(b, row, (INT(LANES), j))
             if spreads:
-                _store(b, _fma(b, factor, total.value, _load(b, place)), place)
+                _store_vector(b, _fma(b, factor, total.value, _load_vector(b, place)), place)
             else:
-                total.add(factor, _load(b, place))
+                total.add(factor, _load_vector(b, place))
     if not spreads:
         for total, place in zip(sums, places, strict=True):
-            _store(b, total.value, place)
+            _store_vector(b, total.value, place)
 
 
-def _number(b: Builder, address: Value) -> Value:
+def _load_float(b: Builder, address: Value) -> Value:
     return b.load(b.inttoptr(address, FLOAT.as_pointer()), typ=FLOAT)
 
 
-def _integer(b: Builder, numbers: Value, i: int | Value) -> Value:
+def _load_integer(b: Builder, numbers: Value, i: int | Value) -> Value:
     """The i-th of the integers at this address."""
     i = INT(i) if isinstance(i, int) else i
     return b.load(b.inttoptr(b.add(numbers, b.shl(i, INT(3))), INT.as_pointer()), typ=INT)
 
 
-def _dots(b: Builder, M: int, N: int, length: Value, x: Any, w: Any, z: Any) -> None:
-    """A tile of ``dots`` with M rows and N columns."""
-    sums = [[_Sum(b) for _ in range(N)] for _ in range(M)]
+def _emit_dot_product_tile(b: Builder, M: int, N: int, length: Value, x: Any, w: Any, z: Any) -> None:
+    """A tile of ``add_dot_product_tile`` with M rows and N columns."""
+    sums = [[_VectorAccumulator(b) for _ in range(N)] for _ in range(M)]
     rows, columns = (
-        [_behind(b, base, (step, m)) for m in range(size)] for (base, step), size in ((x, M), (w, N))
+        [_offset_address(b, base, (step, m)) for m in range(size)] for (base, step), size in ((x, M), (w, N))
     )
 
     def add(at: Value, mask: Value | None = None) -> None:
-        xs, ws = ([_load(b, _behind(b, p, (at, 1)), mask) for p in ps] for ps in (rows, columns))
+        xs, ws = (
+            [_load_vector(b, _offset_address(b, p, (at, 1)), mask) for p in ps] for ps in (rows, columns)
+        )
         for m in range(M):
             for n in range(N):
                 sums[m][n].add(xs[m], ws[n])
@@ -411,43 +421,45 @@ def _dots(b: Builder, M: int, N: int, length: Value, x: Any, w: Any, z: Any) -> 
         add(at)
     with b.if_then(b.icmp_signed("<", whole, length)):
         add(whole, _first(b, b.sub(length, whole)))
-    totals = _totals(b, [total.value for row in sums for total in row])
+    totals = _horizontal_sums(b, [total.value for row in sums for total in row])
     for m in range(M):
-        place = _behind(b, z[0], (z[1], m))
-        row = _pick(b, totals, totals, list(range(m * N, (m + 1) * N)))
-        _store(b, b.fadd(_load(b, place, kind=row.type), row), place)
+        place = _offset_address(b, z[0], (z[1], m))
+        row = _shuffle_lanes(b, totals, totals, list(range(m * N, (m + 1) * N)))
+        _store_vector(b, b.fadd(_load_vector(b, place, kind=row.type), row), place)
 
 
-def _mixtures(
+def _emit_gemm_tile(
     b: Builder, M: int, number: Value, a: Any, y: Any, c: Any, numbers: Any, mask: Value | None
 ) -> None:
-    """A tile of ``mixtures`` with M rows."""
+    """A tile of ``gemm_tile`` with M rows."""
     (a, am, ak), (y, ly) = a, y
-    sums = [_Sum(b) for _ in range(M)]
+    sums = [_VectorAccumulator(b) for _ in range(M)]
     with cgutils.for_range(b, number) as loop:
-        row = _load(b, _behind(b, y, (ly, loop.index)), mask)
+        row = _load_vector(b, _offset_address(b, y, (ly, loop.index)), mask)
         for m in range(M):
-            sums[m].add(splat(b, _number(b, _behind(b, a, (am, m), (ak, loop.index)))), row)
-    _combine(b, sums, c, numbers, mask)
+            sums[m].add(splat(b, _load_float(b, _offset_address(b, a, (am, m), (ak, loop.index)))), row)
+    _emit_scaled_update(b, sums, c, numbers, mask)
 
 
-def _combine(b: Builder, sums: list[_Sum], c: Any, numbers: Any, mask: Value | None) -> None:
+def _emit_scaled_update(
+    b: Builder, sums: list[_VectorAccumulator], c: Any, numbers: Any, mask: Value | None
+) -> None:
     """Target <- beta source + alpha sums, for vectors that are equally far apart."""
     (source, target, lc), (beta, alpha), M = c, numbers, len(sums)
     alpha, zero = splat(b, alpha), b.fcmp_ordered("==", beta, FLOAT(0.0))
     beta = splat(b, beta)
-    places = [_behind(b, target, (lc, m)) for m in range(M)]
+    places = [_offset_address(b, target, (lc, m)) for m in range(M)]
     with b.if_else(zero) as (overwrite, onto):
         with overwrite:
             for m in range(M):
-                _store(b, b.fmul(alpha, sums[m].value), places[m], mask)
+                _store_vector(b, b.fmul(alpha, sums[m].value), places[m], mask)
         with onto:
             for m in range(M):
-                old = b.fmul(beta, _load(b, _behind(b, source, (lc, m)), mask))
-                _store(b, _fma(b, alpha, sums[m].value, old), places[m], mask)
+                old = b.fmul(beta, _load_vector(b, _offset_address(b, source, (lc, m)), mask))
+                _store_vector(b, _fma(b, alpha, sums[m].value, old), places[m], mask)
 
 
-class _Sum:
+class _VectorAccumulator:
     """A vector sum, which the compiler keeps in a register."""
 
     def __init__(self, b: Builder, kind: Any = VECTOR, begin: Value | None = None) -> None:
@@ -472,7 +484,7 @@ def _fma(b: Builder, x: Value, y: Value, z: Value) -> Value:
     return _call(b, f"llvm.fma.v{x.type.count}f32", x.type, x, y, z)
 
 
-def _behind(b: Builder, address: Value, *steps: tuple[Value, int | Value]) -> Value:
+def _offset_address(b: Builder, address: Value, *steps: tuple[Value, int | Value]) -> Value:
     """An address plus the sum of (distance, times) steps, in numbers."""
     for distance, times in steps:
         times = INT(times) if isinstance(times, int) else times
@@ -480,7 +492,7 @@ def _behind(b: Builder, address: Value, *steps: tuple[Value, int | Value]) -> Va
     return address
 
 
-def _load(b: Builder, address: Value, mask: Value | None = None, kind: Any = VECTOR) -> Value:
+def _load_vector(b: Builder, address: Value, mask: Value | None = None, kind: Any = VECTOR) -> Value:
     """Load a vector; masked numbers are zero, and their memory is not read."""
     pointer = b.inttoptr(address, kind.as_pointer())
     if mask is None:
@@ -488,12 +500,12 @@ def _load(b: Builder, address: Value, mask: Value | None = None, kind: Any = VEC
     return _call(b, "llvm.masked.load.v16f32.p0", VECTOR, pointer, LANE(4), mask, ZEROS)
 
 
-def load_first(b: Builder, address: Value, number: Value) -> Value:
+def load_partial_vector(b: Builder, address: Value, number: Value) -> Value:
     """Load so many numbers into a vector; the others are zero."""
-    return _load(b, address, _first(b, number))
+    return _load_vector(b, address, _first(b, number))
 
 
-def _store(b: Builder, value: Value, address: Value, mask: Value | None = None) -> None:
+def _store_vector(b: Builder, value: Value, address: Value, mask: Value | None = None) -> None:
     pointer = b.inttoptr(address, value.type.as_pointer())
     if mask is None:
         b.store(value, pointer, align=4)
@@ -514,7 +526,7 @@ def _first(b: Builder, number: Value) -> Value:
     return b.icmp_signed("<", lanes, splat(b, number))
 
 
-def _totals(b: Builder, vectors: list[Value]) -> Value:
+def _horizontal_sums(b: Builder, vectors: list[Value]) -> Value:
     """The sums of at most 16 vectors, one in each lane. A sum adds its upper half to the lower until one lane is left.
 
     The halves of two vectors share an addition, which takes a third of the instructions.
@@ -523,10 +535,10 @@ def _totals(b: Builder, vectors: list[Value]) -> Value:
         low = [lane for lane in range(2 * LANES) if not lane & half]
         high = [lane + half for lane in low]
         pairs = itertools.zip_longest(vectors[::2], vectors[1::2], fillvalue=ZEROS)
-        vectors = [b.fadd(_pick(b, x, y, low), _pick(b, x, y, high)) for x, y in pairs]
+        vectors = [b.fadd(_shuffle_lanes(b, x, y, low), _shuffle_lanes(b, x, y, high)) for x, y in pairs]
     return vectors[0]
 
 
-def _pick(b: Builder, x: Value, y: Value, lanes: list[int]) -> Value:
+def _shuffle_lanes(b: Builder, x: Value, y: Value, lanes: list[int]) -> Value:
     """Some lanes of two vectors, numbered through both."""
     return b.shuffle_vector(x, y, ir.Constant(ir.VectorType(LANE, len(lanes)), lanes))

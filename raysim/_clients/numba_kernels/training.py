@@ -9,14 +9,19 @@ from __future__ import annotations
 import numpy as np
 
 from raysim._clients.numba_kernels.arrays import address, claim, copy, numbers_at
-from raysim._clients.numba_kernels.compile import entry_point, inlined, inner
+from raysim._clients.numba_kernels.compile import inlined, inner, jit_entry_point
 from raysim._clients.numba_kernels.forward_backward import backward, forward
-from raysim._clients.numba_kernels.losses import mean_loss
-from raysim._clients.numba_kernels.optimizer_steps import finish, step
-from raysim._clients.numba_kernels.two_pass_steps import LANES, clear_held, clip_factor, move_layers
+from raysim._clients.numba_kernels.losses import mean_loss_and_gradient
+from raysim._clients.numba_kernels.optimizer_steps import pull_and_subtract_start, step
+from raysim._clients.numba_kernels.two_pass_steps import (
+    LANES,
+    clip_factor,
+    step_parameter_groups,
+    zero_frozen_gradients,
+)
 
 TOGETHER = 96
-"""Examples of clients with the same model that ``sum_gradients`` takes at once, unless one client has more."""
+"""Examples of clients with the same model that ``sum_client_gradients`` takes at once, unless one client has more."""
 CACHED = 1 << 18
 """Parameters up to which steps use an aligned row in between: a block's rows begin amid a line of the cache."""
 AHEAD = 64
@@ -24,7 +29,7 @@ AHEAD = 64
 
 
 @inlined
-def room_for(network, examples):
+def allocate_batch_buffers(network, examples):
     """Memory for a batch: the network's rows, which begin with the inputs; labels; and targets."""
     (_, label_N, y_NO), rows = examples, network[2]
     B = len(rows)
@@ -32,7 +37,7 @@ def room_for(network, examples):
 
 
 @inner
-def gather(examples, places, room, first):
+def gather_batch_examples(examples, places, room, first):
     """Copy the examples at these positions into a batch's memory, from its row ``first`` on."""
     (x_NI, label_N, y_NO), (x, label, y) = examples, room
     for i in range(len(places)):
@@ -44,7 +49,7 @@ def gather(examples, places, room, first):
 
 
 @inner
-def locate(x_NI, places, address_B, first):
+def write_input_addresses(x_NI, places, address_B, first):
     """Write the addresses of the inputs at these positions, from entry ``first`` on; return where they end."""
     for i in range(len(places)):
         address_B[first + i] = address(x_NI[places[i]])
@@ -52,20 +57,20 @@ def locate(x_NI, places, address_B, first):
 
 
 @inlined
-def row_of(rows, c):
+def client_row(rows, c):
     """Client c's row, of rows for each client or of rows that clients use in turn; empty if there are none."""
     return rows[c % len(rows)] if len(rows) else rows.reshape(-1)
 
 
 @inlined
-def whole_gradient(network, examples, places, room, keys_AD, at, term, grad):
+def accumulate_step_gradient(network, examples, places, room, keys_AD, at, term, grad):
     """Write the gradient of a step's mean loss and its term, batch by batch; returns the loss, without the term.
 
     Args:
         network: see ``train``; its memory is that of a batch.
         examples: see ``train``.
         places: positions of the step's examples.
-        room: see ``room_for``.
+        room: see ``allocate_batch_buffers``.
         keys_AD: the keys of dropouts in each batch; empty if there are none.
         at: the parameters, [P].
         term: see ``step``.
@@ -75,11 +80,11 @@ def whole_gradient(network, examples, places, room, keys_AD, at, term, grad):
     copy(at[len(at) - len(after) :], after)
     for first in range(0, len(places), len(rows)):
         n = min(len(rows), len(places) - first)
-        gather(examples, places[first : first + n], room, 0)
+        gather_batch_examples(examples, places[first : first + n], room, 0)
         this.keys = address(keys_AD[first // len(rows)]) if len(keys_AD) else 0
         forward(stages, now[0], at, n)
         share = n / len(places)
-        loss += share * mean_loss(rows[:n, out:end], room[1][:n], room[2][:n])
+        loss += share * mean_loss_and_gradient(rows[:n, out:end], room[1][:n], room[2][:n])
         backward(
             stages, now[0], grad if first else at, grad, np.float32(1) if first else s, np.float32(share)
         )
@@ -88,12 +93,12 @@ def whole_gradient(network, examples, places, room, keys_AD, at, term, grad):
     return loss
 
 
-@entry_point
+@jit_entry_point
 def train(network, examples, batches, rows, formula, term, pull, loss_C, whole, part):
     """Take all steps of some clients.
 
     Args:
-        network: see ``Program.with_memory``.
+        network: see ``Program.allocate_for_thread``.
         examples: inputs [N, I], and labels [N] or targets [N, O]; the other is empty.
         batches: examples of each step, [K, C, B]; their number, [C, K]; number of steps of each client, [C]; and
             the keys of dropouts, [C, K A, D] for steps of A batches, or empty.
@@ -106,12 +111,12 @@ def train(network, examples, batches, rows, formula, term, pull, loss_C, whole, 
         pull: strengths a, [C], and rows z of a move x <- x + a (z - x) after every step; no rows for no move.
         loss_C: receives the sum of each client's losses.
         whole: None, or for steps that need their whole gradient: its largest norm, or 0; A; and the runs of
-            ``move_layers``, with numbers for each client. Each case is compiled by itself.
+            ``step_parameter_groups``, with numbers for each client. Each case is compiled by itself.
         part: [2], the next client that no thread has taken, and the one after the last.
     """
     (index_KCB, size_CK, steps_C, key_CKD), (x_CP, start_C, first, second, fresh, P) = batches, rows
     (rule, numbers_C5, taken_C, factor_CKG), (s_C, linear), (a_C, towards) = formula, term, pull
-    (K, _, B), room, this = index_KCB.shape, room_for(network, examples), network[1][0]
+    (K, _, B), room, this = index_KCB.shape, allocate_batch_buffers(network, examples), network[1][0]
     grad_P, coming_B = np.empty(P, np.float32), np.empty(B, np.int64)
     own, sums = (np.empty_like(fresh[0]), np.empty_like(fresh[1])), np.empty(LANES, np.float32)
     aligned_P = np.empty(min(P, CACHED) + 16, np.float32)
@@ -120,7 +125,7 @@ def train(network, examples, batches, rows, formula, term, pull, loss_C, whole, 
     while following < part[1]:
         c = following
         following = c if steps_C[c] else claim(address(part))
-        w, own_term, own_pull = x_CP[c, :P], (s_C[c], row_of(linear, c)), (a_C[c], row_of(towards, c))
+        w, own_term, own_pull = x_CP[c, :P], (s_C[c], client_row(linear, c)), (a_C[c], client_row(towards, c))
         begin = numbers_at(start_C[c], P) if len(start_C) else w[:0]
         moments = first[c, :P] if len(first) else own[0], second[c, :P] if len(second) else own[1]
         before = moments[0] if len(first) else fresh[0], moments[1] if len(second) else fresh[1]
@@ -135,14 +140,16 @@ def train(network, examples, batches, rows, formula, term, pull, loss_C, whole, 
             following = claim(address(part)) if last else c
             then, d, coming = (0, following, 0) if last else (min(k + 1, K - 1), c, 0)
             if d < part[1]:
-                coming = locate(examples[0], index_KCB[then, d, : size_CK[d, then]], coming_B, 0)
+                coming = write_input_addresses(
+                    examples[0], index_KCB[then, d, : size_CK[d, then]], coming_B, 0
+                )
             this.coming, this.ahead = address(coming_B), coming
             w = x_CP[c, :P] if last else between
             parameters = begin if k == 0 and len(begin) else between, w, begin if last else begin[:0]
             state, factor_G = (moments if k else before, moments), factor_KG[min(k, len(factor_KG) - 1)]
             t = taken_C[c] + k + 1 if len(taken_C) else 0
             if whole is None:
-                gather(examples, index_KCB[now, c, :n], room, 0)
+                gather_batch_examples(examples, index_KCB[now, c, :n], room, 0)
                 this.keys = address(key_CKD[c, k]) if len(key_CKD) else 0
                 how = rule, numbers[0] * factor_G[0], (numbers[1], numbers[2], numbers[3], numbers[4])
                 batch = room[1][:n], room[2][:n]
@@ -151,20 +158,20 @@ def train(network, examples, batches, rows, formula, term, pull, loss_C, whole, 
                 most, A, runs_R4, numbers_CR5 = whole
                 keys_AD = key_CKD[c, k * A : (k + 1) * A] if len(key_CKD) else key_CKD.reshape(0, 0)
                 places, T = index_KCB[now, c, :n], P - len(network[4])
-                loss_C[c] += whole_gradient(
+                loss_C[c] += accumulate_step_gradient(
                     network, examples, places, room, keys_AD, parameters[0], own_term, grad_P
                 )
                 if most:
-                    clear_held(runs_R4, grad_P)
+                    zero_frozen_gradients(runs_R4, grad_P)
                 factor = clip_factor(grad_P[:T], most, sums) if most else np.float32(1)
                 runs, lr = (runs_R4, numbers_CR5[c]), (numbers[0], factor_G)
-                move_layers(parameters, state, runs, lr, own_pull, grad_P, factor, t)
+                step_parameter_groups(parameters, state, runs, lr, own_pull, grad_P, factor, t)
                 copy(network[4], w[T:])
-                finish(w[T:], a_C[c], own_pull[1][T:], parameters[2][T:])
+                pull_and_subtract_start(w[T:], a_C[c], own_pull[1][T:], parameters[2][T:])
 
 
 @inner
-def end_of_group(start_C, size_C, first, last, most):
+def end_of_same_model_group(start_C, size_C, first, last, most):
     """Return the end of the clients from ``first`` on that have the same model, and ``most`` examples at most."""
     end, n = first, 0
     while end < last and start_C[end] == start_C[first] and n + size_C[end] <= most:
@@ -172,8 +179,8 @@ def end_of_group(start_C, size_C, first, last, most):
     return end
 
 
-@entry_point
-def sum_gradients(network, examples, batch, start_C, factor_C, total_P, loss_C, part):
+@jit_entry_point
+def sum_client_gradients(network, examples, batch, start_C, factor_C, total_P, loss_C, part):
     """Add the gradients of some clients, each at its own model and times its factor, without a row for each.
 
     Args:
@@ -187,16 +194,16 @@ def sum_gradients(network, examples, batch, start_C, factor_C, total_P, loss_C, 
         part: the clients begin..end-1.
     """
     (index_CB, size_C), (first, last), one = batch, part, np.float32(1)
-    (stages, now, rows, (begin, stop), _), room = network, room_for(network, examples)
+    (stages, now, rows, (begin, stop), _), room = network, allocate_batch_buffers(network, examples)
     (_, label, y), out, most, I = room, rows[:, begin:stop], len(rows), examples[0].shape[1]
     coming_B, this = np.empty(most + AHEAD, np.int64), now[0]
     while first < last:
-        end, n, coming = end_of_group(start_C, size_C, first, last, most), 0, 0
+        end, n, coming = end_of_same_model_group(start_C, size_C, first, last, most), 0, 0
         for c in range(first, end):
-            gather(examples, index_CB[c, : size_C[c]], room, n)
+            gather_batch_examples(examples, index_CB[c, : size_C[c]], room, n)
             n += size_C[c]
-        for c in range(end, end_of_group(start_C, size_C, end, last, most)):
-            coming = locate(examples[0], index_CB[c, : size_C[c]], coming_B, coming)
+        for c in range(end, end_of_same_model_group(start_C, size_C, end, last, most)):
+            coming = write_input_addresses(examples[0], index_CB[c, : size_C[c]], coming_B, coming)
         if end < last and start_C[end] != start_C[first]:
             for o in range(min(AHEAD, len(total_P) // I)):  # rows of the next model, as long as the inputs
                 coming_B[coming] = start_C[end] + 4 * o * I
@@ -206,7 +213,7 @@ def sum_gradients(network, examples, batch, start_C, factor_C, total_P, loss_C, 
         a = 0
         for c in range(first, end):
             b = a + size_C[c]
-            loss_C[c] = mean_loss(out[a:b], label[a:b], y[a:b])
+            loss_C[c] = mean_loss_and_gradient(out[a:b], label[a:b], y[a:b])
             for i in range(a, b):
                 for j in range(stop - begin):
                     out[i, j] *= factor_C[c]

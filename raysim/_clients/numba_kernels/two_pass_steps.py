@@ -13,9 +13,9 @@ from raysim._clients.numba_kernels.compile import inlined, inner
 from raysim._clients.numba_kernels.optimizer_steps import (
     PIECE,
     PLAIN,
-    begin_from,
+    copy_unless_same,
     corrections,
-    finish,
+    pull_and_subtract_start,
     update,
 )
 
@@ -26,8 +26,8 @@ HELD = -1
 
 
 @inner
-def clear_held(runs_R4, grad):
-    """Set the gradient of the runs that do not move to zero; see ``move_layers``."""
+def zero_frozen_gradients(runs_R4, grad):
+    """Set the gradient of the runs that do not move to zero; see ``step_parameter_groups``."""
     for r in range(len(runs_R4)):
         if runs_R4[r, 1] == HELD:
             clear(grad[runs_R4[r - 1, 0] if r else 0 : runs_R4[r, 0]])
@@ -49,21 +49,21 @@ def clip_factor(grad, most, sums):
 
 
 @inner
-def descend(w, grad, lr):
+def sgd_step(w, grad, lr):
     """W <- w - lr g."""
     for j in range(len(w)):
         w[j] -= lr * grad[j]
 
 
 @inner
-def scale_and_decay(grad, factor, at, decay):
+def scale_and_add_weight_decay(grad, factor, at, decay):
     """G <- factor g + decay x."""
     for j in range(len(grad)):
         grad[j] = factor * grad[j] + decay * at[j]
 
 
 @inlined
-def move_layers(parameters, state, runs, lr, pull, grad, factor, t):
+def step_parameter_groups(parameters, state, runs, lr, pull, grad, factor, t):
     """Move the trained numbers along factor times the gradient, each run of them by its own formula.
 
     Args:
@@ -89,18 +89,18 @@ def move_layers(parameters, state, runs, lr, pull, grad, factor, t):
         numbers = own[0], own[1], own[2], own[3]
         corrected = corrections(numbers, t * runs_R4[r, 3])
         if rule == HELD:
-            begin_from(at[start:end], w[start:end])
-            finish(w[start:end], strength, z[:0], begin[start:end])
+            copy_unless_same(at[start:end], w[start:end])
+            pull_and_subtract_start(w[start:end], strength, z[:0], begin[start:end])
             start = end
         for a in range(start, end, PIECE):
             e = min(end, a + PIECE)
             if factor != 1 or own[4] != 0:
-                scale_and_decay(grad[a:e], factor, at[a:e], own[4])
+                scale_and_add_weight_decay(grad[a:e], factor, at[a:e], own[4])
             if rule != PLAIN:
                 old, new = (before[0][a:e], before[1][a:e]), (first[a:e], second[a:e])
                 update((rule, size, numbers), False, corrected, at[a:e], w[a:e], old, new, grad[a:e])
             else:
-                begin_from(at[a:e], w[a:e])
-                descend(w[a:e], grad[a:e], size)
-            finish(w[a:e], strength, z[a:e], begin[a:e])
+                copy_unless_same(at[a:e], w[a:e])
+                sgd_step(w[a:e], grad[a:e], size)
+            pull_and_subtract_start(w[a:e], strength, z[a:e], begin[a:e])
         start = end

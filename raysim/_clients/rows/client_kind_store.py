@@ -8,67 +8,67 @@ from typing import TypeVar
 import numpy as np
 from torch import Tensor
 
-from raysim._clients.rows.row_store import Kept, RowStore
+from raysim._clients.rows.row_store import ClientRowStore, Kept
 
 T = TypeVar("T")
 
 
-def stored_name(kind: int, name: str) -> str:
+def checkpoint_row_name(kind: int, name: str) -> str:
     """Return the name under which a checkpoint has the rows of a kind."""
     return f"kind {kind}/{name}"
 
 
-class KindRows(RowStore):
-    """Shows the stores of all kinds under ``stored_name``. Each has slots only for its own clients.
+class KindRows(ClientRowStore):
+    """Shows the stores of all kinds under ``checkpoint_row_name``. Each has slots only for its own clients.
 
     Args:
         stores: one for each kind.
         kind_N: the kind of each client.
     """
 
-    def __init__(self, stores: Sequence[RowStore], kind_N: np.ndarray) -> None:
+    def __init__(self, stores: Sequence[ClientRowStore], kind_N: np.ndarray) -> None:
         self._stores = stores
         self._kind_N = kind_N
         super().__init__(stores[0].device)
 
-    def _by_stored_name(self, entries: Callable[[RowStore], Mapping[str, T]]) -> dict[str, T]:
+    def _merge_by_checkpoint_name(self, entries: Callable[[ClientRowStore], Mapping[str, T]]) -> dict[str, T]:
         named = {}
         for kind, store in enumerate(self._stores):
-            named |= {stored_name(kind, name): value for name, value in entries(store).items()}
+            named |= {checkpoint_row_name(kind, name): value for name, value in entries(store).items()}
         return named
 
-    def _find(self, stored: str) -> tuple[RowStore, str]:
+    def _resolve_checkpoint_name(self, stored: str) -> tuple[ClientRowStore, str]:
         kind, _, name = stored.removeprefix("kind ").partition("/")
         return self._stores[int(kind)], name
 
     @property
     def tensors(self) -> dict[str, Tensor]:  # type: ignore[override]
         """The memory of all rows."""
-        return self._by_stored_name(lambda store: store.tensors)
+        return self._merge_by_checkpoint_name(lambda store: store.tensors)
 
     @property
     def widths(self) -> dict[str, int]:  # type: ignore[override]
         """Their lengths."""
-        return self._by_stored_name(lambda store: store.widths)
+        return self._merge_by_checkpoint_name(lambda store: store.widths)
 
     def clear(self) -> None:
-        """See ``RowStore``."""
+        """See ``ClientRowStore``."""
         for store in self._stores:
             store.clear()
 
     def look(self, ids_C: np.ndarray, name: str) -> Tensor:
-        """See ``RowStore``."""
-        store, name = self._find(name)
+        """See ``ClientRowStore``."""
+        store, name = self._resolve_checkpoint_name(name)
         return store.look(ids_C, name)
 
     def pick(self, name: str, ids: np.ndarray, columns: slice | None = None) -> Tensor:
-        """See ``RowStore``."""
-        store, name = self._find(name)
+        """See ``ClientRowStore``."""
+        store, name = self._resolve_checkpoint_name(name)
         return store.pick(name, ids, columns)
 
     def holds(self, ids: np.ndarray, name: str) -> np.ndarray:
-        """See ``RowStore``."""
-        store, name = self._find(name)
+        """See ``ClientRowStore``."""
+        store, name = self._resolve_checkpoint_name(name)
         return store.holds(ids, name)
 
     def has_spare(self, name: str) -> bool:
@@ -76,22 +76,22 @@ class KindRows(RowStore):
         return False
 
     def ids_with_rows(self) -> np.ndarray:
-        """See ``RowStore``."""
+        """See ``ClientRowStore``."""
         return np.sort(np.concatenate([store.ids_with_rows() for store in self._stores]))
 
     def peek(self, ids: Sequence[int] | np.ndarray, owners: Sequence[str] | None = None) -> Kept:
-        """See ``RowStore``."""
-        return self._by_stored_name(lambda store: store.peek(ids, owners))
+        """See ``ClientRowStore``."""
+        return self._merge_by_checkpoint_name(lambda store: store.peek(ids, owners))
 
     def give(self, ids: Sequence[int] | np.ndarray) -> Kept:
-        """See ``RowStore``."""
-        return self._by_stored_name(lambda store: store.give(ids))
+        """See ``ClientRowStore``."""
+        return self._merge_by_checkpoint_name(lambda store: store.give(ids))
 
     def take(self, ids: np.ndarray, rows: Kept) -> None:
-        """See ``RowStore``."""
+        """See ``ClientRowStore``."""
         for kind, store in enumerate(self._stores):
             own = self._kind_N[ids] == kind
-            prefix = stored_name(kind, "")
+            prefix = checkpoint_row_name(kind, "")
             kept = {}
             for name, (held, values) in rows.items():
                 if name.startswith(prefix):

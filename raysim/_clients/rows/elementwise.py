@@ -38,10 +38,12 @@ Operand = Tensor | ScatteredRows | float
 Operation = tuple[Literal["+", "-", "*", "/"], Operand]
 
 
-def suits_loops(rows: Tensor) -> bool:
+def is_worth_numba_kernel(rows: Tensor) -> bool:
     """Return whether compiled loops are to work on these rows. The gain alone does not pay for loading Numba."""
     return (
-        _is_plain(rows) and rows.shape[-1] >= LONG and "raysim._clients.numba_kernels.program" in sys.modules
+        _is_readable_by_address(rows)
+        and rows.shape[-1] >= LONG
+        and "raysim._clients.numba_kernels.program" in sys.modules
     )
 
 
@@ -51,26 +53,30 @@ def row_addresses(rows_CP: Tensor | ScatteredRows) -> np.ndarray:
     return all_NP.data_ptr() + 4 * all_NP.stride(0) * slot_C
 
 
-def combine(first: Tensor | ScatteredRows, *operations: Operation) -> Tensor:
+def combine_elementwise(first: Tensor | ScatteredRows, *operations: Operation) -> Tensor:
     """Return new rows [C, P], computed from left to right: ``combine(a, ("-", b), ("*", c))`` is (a - b) c."""
-    shape = np.broadcast_shapes(_shape(first), *(_shape(operand) for _, operand in operations))
-    rows_CP = _memory(first).new_empty(shape)
-    combine_into(rows_CP, first, *operations)
+    shape = np.broadcast_shapes(
+        _operand_shape(first), *(_operand_shape(operand) for _, operand in operations)
+    )
+    rows_CP = _backing_tensor(first).new_empty(shape)
+    combine_elementwise_into(rows_CP, first, *operations)
     return rows_CP
 
 
-def combine_into(
+def combine_elementwise_into(
     target: Tensor | ScatteredRows, first: Tensor | ScatteredRows, *operations: Operation
 ) -> None:
-    """As ``combine``, into given rows. They may be ``first``, but must not overlap another operand."""
+    """As ``combine_elementwise``, into given rows. They may be ``first``, but must not overlap another operand."""
     operands = [first, *(operand for _, operand in operations)]
-    if suits_loops(_memory(target)) and all(_is_plain(_memory(operand)) for operand in operands):
-        _combine_in_loops(target, operands, "=" + "".join(sign for sign, _ in operations))
+    if is_worth_numba_kernel(_backing_tensor(target)) and all(
+        _is_readable_by_address(_backing_tensor(operand)) for operand in operands
+    ):
+        _combine_with_numba(target, operands, "=" + "".join(sign for sign, _ in operations))
         return
-    rows_CP = _gather(target)
-    result = _gather(first)
+    rows_CP = _gather_if_scattered(target)
+    result = _gather_if_scattered(first)
     for sign, operand in operations:
-        result = _BY_TORCH[sign](result.expand_as(rows_CP), _gather(operand), out=rows_CP)
+        result = _BY_TORCH[sign](result.expand_as(rows_CP), _gather_if_scattered(operand), out=rows_CP)
     if isinstance(target, ScatteredRows):
         target.all_NP[target.slot_C] = result.to(rows_CP)
     elif result is not target:
@@ -79,44 +85,48 @@ def combine_into(
 
 def set_to_zero(rows_CP: Tensor) -> None:
     """Overwrite rows with zeros."""
-    if suits_loops(rows_CP):
-        _combine_in_loops(rows_CP, [0.0], "=")
+    if is_worth_numba_kernel(rows_CP):
+        _combine_with_numba(rows_CP, [0.0], "=")
     else:
         rows_CP.zero_()
 
 
-def _combine_in_loops(target: Tensor | ScatteredRows, operands: list[Operand], signs: str) -> None:
-    from raysim._clients.numba_kernels.row_loops import combine_rows
+def _combine_with_numba(target: Tensor | ScatteredRows, operands: list[Operand], signs: str) -> None:
+    from raysim._clients.numba_kernels.row_loops import evaluate_row_expression
 
-    C, P = _shape(target)
-    spread = [each if isinstance(each, ScatteredRows) else _memory(each).expand(C, P) for each in operands]
-    if any(_shape(each) != (C, P) for each in spread):  # the loop would read other memory
-        raise ValueError(f"Rows of shapes {[_shape(each) for each in operands]} do not fit {(C, P)}.")
+    C, P = _operand_shape(target)
+    spread = [
+        each if isinstance(each, ScatteredRows) else _backing_tensor(each).expand(C, P) for each in operands
+    ]
+    if any(_operand_shape(each) != (C, P) for each in spread):  # the loop would read other memory
+        raise ValueError(f"Rows of shapes {[_operand_shape(each) for each in operands]} do not fit {(C, P)}.")
     operand_VC = np.array([row_addresses(each) for each in spread])
-    is_number_V = np.array([_memory(each).stride(1) == 0 for each in spread])
+    is_number_V = np.array([_backing_tensor(each).stride(1) == 0 for each in spread])
     sign_V = np.frombuffer(signs.encode(), np.uint8)
-    torch.autograd.graph.increment_version(_memory(target))  # torch does not see the loop write
-    threads.share_items((0, C), combine_rows, row_addresses(target), operand_VC, is_number_V, sign_V, P)
+    torch.autograd.graph.increment_version(_backing_tensor(target))  # torch does not see the loop write
+    threads.split_among_threads(
+        (0, C), evaluate_row_expression, row_addresses(target), operand_VC, is_number_V, sign_V, P
+    )
 
 
-def _is_plain(values: Tensor) -> bool:
+def _is_readable_by_address(values: Tensor) -> bool:
     """Return whether a loop can read these values by the addresses of their rows."""
     if not values.is_cpu or values.dtype != torch.float32 or values.requires_grad:
         return False
     return values.dim() == 0 or values.stride(-1) == 1
 
 
-def _memory(operand: Operand) -> Tensor:
+def _backing_tensor(operand: Operand) -> Tensor:
     if isinstance(operand, ScatteredRows):
         return operand.all_NP
     return operand if isinstance(operand, Tensor) else torch.tensor(operand, dtype=torch.float32)
 
 
-def _gather(operand: T | ScatteredRows) -> T | Tensor:
+def _gather_if_scattered(operand: T | ScatteredRows) -> T | Tensor:
     return operand.all_NP[operand.slot_C] if isinstance(operand, ScatteredRows) else operand
 
 
-def _shape(operand: Operand) -> tuple[int, ...]:
+def _operand_shape(operand: Operand) -> tuple[int, ...]:
     if isinstance(operand, ScatteredRows):
         return len(operand.slot_C), operand.all_NP.shape[1]
-    return tuple(_memory(operand).shape)
+    return tuple(_backing_tensor(operand).shape)

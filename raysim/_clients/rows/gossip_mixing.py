@@ -16,7 +16,7 @@ from scipy.sparse import csr_array
 from torch import Tensor
 from torch.nn import functional as F
 
-from raysim._clients.rows.row_store import RowStore
+from raysim._clients.rows.row_store import ClientRowStore
 
 CHUNK = 2 << 20  # bytes of rows mixed at a time: smaller chunks cost calls, larger ones leave the cache
 TABLE = 32 << 20  # bytes of own and neighbours' rows that are copied side by side at a time
@@ -67,12 +67,12 @@ class Mixing:
         return np.bincount(np.searchsorted(self.ids_C, sent), minlength=len(self.ids_C))
 
 
-def count_turns(own: int, halo: int, row_bytes: float) -> int:
+def count_halo_transfer_chunks(own: int, halo: int, row_bytes: float) -> int:
     """Return the turns in which a worker with so many rows of its own gets so many of others."""
     return max(1, math.ceil(halo * row_bytes / max(HALO, own * row_bytes)))
 
 
-def columns_of(turn: tuple[int, int], store: RowStore, name: str) -> slice:
+def chunk_column_slice(turn: tuple[int, int], store: ClientRowStore, name: str) -> slice:
     """Return the columns of the rows ``name`` that a turn covers, with the padding in the last."""
     number, turns = turn
     width = store.tensors[name].shape[1]
@@ -81,7 +81,7 @@ def columns_of(turn: tuple[int, int], store: RowStore, name: str) -> slice:
 
 
 def mix(
-    store: RowStore,
+    store: ClientRowStore,
     name: str,
     mixing: Mixing,
     halo_ids: Sequence[np.ndarray] = (),
@@ -98,7 +98,7 @@ def mix(
     """
     turn = mixing.turn
     slots = store.require_slots(mixing.ids_C, name)
-    old, new = store.tensors[name], store.spare(name)
+    old, new = store.tensors[name], store.scratch_buffer(name)
     order = np.argsort(slots)
     mixing, slots = mixing.part(order), slots[order]
     far = np.isin(mixing.neighbour_E, np.concatenate([np.empty(0, np.int64), *halo_ids]))
@@ -106,7 +106,7 @@ def mix(
     np.logical_or.at(outer, np.repeat(np.arange(len(slots)), np.diff(mixing.start_C)), far)
     inner, edge = np.flatnonzero(~outer), np.flatnonzero(outer)
     if len(edge):
-        columns = columns_of(turn, store, name)
+        columns = chunk_column_slice(turn, store, name)
         _mix_with_halo(new[:, columns], slots[edge], store, name, columns, mixing.part(edge), halo_ids, halo)
     if turn[0] + 1 < turn[1]:
         return
@@ -122,7 +122,7 @@ def mix(
 def _mix_with_halo(
     new_RK: Tensor,
     slots: np.ndarray,
-    store: RowStore,
+    store: ClientRowStore,
     name: str,
     columns: slice,
     mixing: Mixing,
@@ -161,10 +161,10 @@ def _mix_rows(new_RP: Tensor, slots: np.ndarray, table_RP: Tensor, row_E: np.nda
             mode="sum",
             per_sample_weights=weight[first:last],
         )
-        _put(new_RP, slots[a:b], mixed_CP)
+        _write_rows_to_slots(new_RP, slots[a:b], mixed_CP)
 
 
-def _put(new_RP: Tensor, slots: np.ndarray, rows_CP: Tensor) -> None:
+def _write_rows_to_slots(new_RP: Tensor, slots: np.ndarray, rows_CP: Tensor) -> None:
     if (np.diff(slots) == 1).all():
         new_RP[slots[0] : slots[0] + len(slots)] = rows_CP
     else:

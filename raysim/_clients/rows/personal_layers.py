@@ -27,14 +27,14 @@ from raysim._core.interfaces import RuleTraits
 from raysim._core.local_training import Local
 from raysim._core.optimizer import Coefficient, Optimizer, Rows
 from raysim._core.optimizer_calls import (
-    call_update,
-    initial_state,
-    join_states,
-    part_of,
+    call_optimizer_update,
+    init_optimizer_state,
+    join_optimizer_states,
+    optimizer_substate,
 )
 from raysim._core.plugin import ConfigError, Count, Opaque, Rate
 from raysim._core.server import Server
-from raysim._core.traits import trait
+from raysim._core.traits import get_component_trait
 
 ROWS = "personal layers"
 """Name of the rows that hold the clients' personal parameters."""
@@ -80,9 +80,9 @@ def fit_layers(keep: Sequence[str], rule: RuleTraits, local: Local) -> None:
         )
 
 
-def kept_by_rule(rule: RuleTraits, network: NetworkFunction) -> tuple[str, ...]:
+def default_personal_parameters(rule: RuleTraits, network: NetworkFunction) -> tuple[str, ...]:
     """Return the parameters that a rule leaves with the clients if ``Simulation.keep`` names none."""
-    if not trait(rule, "keeps_head"):
+    if not get_component_trait(rule, "keeps_head"):
         return ()
     head = head_names(network)
     if not 0 < len(head) < len(network.columns):
@@ -93,7 +93,7 @@ def kept_by_rule(rule: RuleTraits, network: NetworkFunction) -> tuple[str, ...]:
     return tuple(head)
 
 
-def layout_of(network: NetworkFunction, keep: Sequence[str]) -> Layout:
+def make_row_layout(network: NetworkFunction, keep: Sequence[str]) -> Layout:
     """Return the layout of rows when clients keep the layers that match ``Simulation.keep``."""
     return PersonalLayers(network, keep) if keep else Layout(network)
 
@@ -151,7 +151,7 @@ class PersonalLayers(Layout):
 
     def whole(self, rows: Tensor, state: ClientState) -> Tensor:
         """See ``Layout``."""
-        return self.join_rows(rows, self.personal_rows(state))
+        return self.join_shared_and_personal(rows, self.personal_rows(state))
 
     def store(self, whole_CP: Tensor, state: ClientState) -> Tensor:
         """See ``Layout``."""
@@ -162,7 +162,7 @@ class PersonalLayers(Layout):
         """See ``Layout``."""
         return self.store(train(self.whole(start, state), change=False), state).sub_(start)
 
-    def join_rows(self, shared: Tensor, own: Tensor) -> Tensor:
+    def join_shared_and_personal(self, shared: Tensor, own: Tensor) -> Tensor:
         """Join shared and personal parameters into whole rows, in new memory.
 
         Args:
@@ -200,23 +200,30 @@ class PersonalLayers(Layout):
                 "Averaging or another rule, or leave keep out."
             )
         if isinstance(pull, Shift):
-            pull = Shift.by(self._zero_pad(pull.towards))
+            pull = Shift.by(self._zero_pad_personal_columns(pull.towards))
         elif pull is not None:
-            pull = Pull(self._numbers(pull.strength), self._zero_pad(pull.towards))
+            pull = Pull(
+                self._expand_over_shared_columns(pull.strength), self._zero_pad_personal_columns(pull.towards)
+            )
         if term is not None:
-            centres = tuple((self._numbers(s), self._zero_pad(z)) for s, z in term.centres)
-            linear = None if term.linear is None else self._zero_pad(term.linear)
-            term = Term(self._numbers(term.scale), linear, centres)
+            centres = tuple(
+                (self._expand_over_shared_columns(s), self._zero_pad_personal_columns(z))
+                for s, z in term.centres
+            )
+            linear = None if term.linear is None else self._zero_pad_personal_columns(term.linear)
+            term = Term(self._expand_over_shared_columns(term.scale), linear, centres)
         return super().spread(optimizer, term, pull)
 
-    def _numbers(self, value: float | Tensor) -> Tensor:
+    def _expand_over_shared_columns(self, value: float | Tensor) -> Tensor:
         """Repeat a number or a column [C, 1] over the shared columns of a full model, with zeros in the others."""
         column = value if isinstance(value, Tensor) else torch.tensor([value], device=self.own_K.device)
-        return self._zero_pad(column.to(torch.float32).expand(*column.shape[:-1], len(self.shared_S)))
+        return self._zero_pad_personal_columns(
+            column.to(torch.float32).expand(*column.shape[:-1], len(self.shared_S))
+        )
 
-    def _zero_pad(self, shared: Tensor) -> Tensor:
+    def _zero_pad_personal_columns(self, shared: Tensor) -> Tensor:
         """Rows of shared parameters extended to whole rows, with zeros for the others."""
-        return self.join_rows(shared, shared.new_zeros(len(self.own_K)))
+        return self.join_shared_and_personal(shared, shared.new_zeros(len(self.own_K)))
 
 
 STEP, HEAD = "head_step", "head."
@@ -251,7 +258,9 @@ class HeadFirst(Optimizer):
 
     def init(self, x_CP: Tensor) -> Rows:
         """The optimiser's state, twice, and the number of steps that each client has taken in this round."""
-        state = join_states({prefix: initial_state(self.optimizer, x_CP) for prefix in ("", HEAD)})
+        state = join_optimizer_states(
+            {prefix: init_optimizer_state(self.optimizer, x_CP) for prefix in ("", HEAD)}
+        )
         state[STEP] = x_CP.new_zeros(len(x_CP), 1)
         return state
 
@@ -262,11 +271,17 @@ class HeadFirst(Optimizer):
             n.removeprefix(HEAD): r for n, r in state.items() if n != STEP and n.startswith(HEAD) == head
         }
         with freeze_columns(x_CP, self.body if head else self.head):
-            call_update(self.optimizer, x_CP, grad_CP, part_of(state, active_state, HEAD if head else ""), lr)
+            call_optimizer_update(
+                self.optimizer,
+                x_CP,
+                grad_CP,
+                optimizer_substate(state, active_state, HEAD if head else ""),
+                lr,
+            )
         state[STEP] += 1
 
 
-def whole_model(server: Server) -> Tensor:
+def server_model_with_personal_mean(server: Server) -> Tensor:
     """Return the full model, [P]: the server's shared parameters and the mean of the clients' personal ones."""
     personal, shared_S = server.state.personal, server.x_P
     if personal is None:

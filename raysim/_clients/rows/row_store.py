@@ -20,8 +20,13 @@ from torch import Tensor
 from torch.nn import functional as F
 
 from raysim._clients.hardware import gpu_memory, memory_estimate
-from raysim._clients.hardware.memory_alignment import padded
-from raysim._clients.rows.elementwise import ScatteredRows, combine, combine_into, suits_loops
+from raysim._clients.hardware.memory_alignment import aligned_row_stride
+from raysim._clients.rows.elementwise import (
+    ScatteredRows,
+    combine_elementwise,
+    combine_elementwise_into,
+    is_worth_numba_kernel,
+)
 from raysim._core.machine import large_vectors
 from raysim._core.plugin import ConfigError
 
@@ -31,7 +36,7 @@ LONG = 1 << 14
 """Numbers from which a call for each row is faster than ``index_copy_``, which copies number by number."""
 
 
-class RowStore:
+class ClientRowStore:
     """Named rows by client id.
 
     Args:
@@ -55,33 +60,35 @@ class RowStore:
         self._held: dict[str, np.ndarray] = {}  # slots that hold a row
         self._spares: dict[str, Tensor] = {}
 
-    def checkout(self, ids_C: np.ndarray, name: str, fill: Tensor) -> tuple[Tensor, Tensor | slice | None]:
+    def checkout_rows(
+        self, ids_C: np.ndarray, name: str, fill: Tensor
+    ) -> tuple[Tensor, Tensor | slice | None]:
         """Rows ``name`` of the clients, and the slots to write them back to; None for a view.
 
         Clients without the row start with ``fill``: one row [P] for all of them, or rows [C, P].
         """
-        slots = self._create_missing(ids_C, name, fill)
+        slots = self._create_missing_rows(ids_C, name, fill)
         if self.device.type == "cpu" or not (np.diff(slots) == 1).all():
             return self._at(name, slots)
         some = slice(int(slots[0]), int(slots[0]) + len(slots))
         return self.tensors[name][some].to(self.device, copy=True)[:, : self.widths[name]], some
 
     def locate(self, ids_C: np.ndarray, name: str, fill: Tensor) -> ScatteredRows:
-        """As ``checkout``, but return the rows where they are."""
-        slots = self._create_missing(ids_C, name, fill)
+        """As ``checkout_rows``, but return the rows where they are."""
+        slots = self._create_missing_rows(ids_C, name, fill)
         return ScatteredRows(self.tensors[name][:, : self.widths[name]], slots)
 
-    def _create_missing(self, ids_C: np.ndarray, name: str, fill: Tensor) -> np.ndarray:
+    def _create_missing_rows(self, ids_C: np.ndarray, name: str, fill: Tensor) -> np.ndarray:
         """Give each client a row ``name`` unless it has one, and return their slots."""
         self.admit(self.expected)  # all clients of a round at once, so that blocks become views
         self.expected = self.expected[:0]
         self.admit(ids_C)
         if name not in self.tensors:
-            self._new(name, fill)
+            self._allocate_row_tensor(name, fill)
         slots = self.slots(ids_C)
         held_C = self._held[name][slots]
         if not held_C.all():
-            self._begin(name, slots, ~held_C, fill)
+            self._initialise_new_slots(name, slots, ~held_C, fill)
         return slots
 
     def look(self, ids_C: np.ndarray, name: str) -> Tensor:
@@ -94,7 +101,11 @@ class RowStore:
             return self.tensors[name][slots[0] : slots[0] + len(slots), :width].to(self.device), None
         index = torch.from_numpy(slots).to(self.home)
         store = self.tensors[name]
-        rows_CP = combine(ScatteredRows(store, slots)) if suits_loops(store) else store.index_select(0, index)
+        rows_CP = (
+            combine_elementwise(ScatteredRows(store, slots))
+            if is_worth_numba_kernel(store)
+            else store.index_select(0, index)
+        )
         return rows_CP.to(self.device)[:, :width], index
 
     def borrow(self, ids_C: np.ndarray, name: str, fill: Tensor) -> Tensor:
@@ -107,17 +118,17 @@ class RowStore:
         if held_C.all():
             return self._at(name, slots)[0].clone()
         if held_C.any():
-            self._fits(name, fill)
-            rows_CP[self._mask(held_C)] = self.pick(name, ids_C[held_C]).to(self.device)
+            self._check_fill_width(name, fill)
+            rows_CP[self._mask_to_device(held_C)] = self.pick(name, ids_C[held_C]).to(self.device)
         return rows_CP
 
     def write(self, name: str, rows_CP: Tensor, slots: Tensor | slice) -> None:
-        """Write back a copy that ``checkout`` returned."""
+        """Write back a copy that ``checkout_rows`` returned."""
         store, width = self.tensors[name], rows_CP.shape[1]
         if isinstance(slots, slice):
             store[slots, :width].copy_(rows_CP)
-        elif suits_loops(rows_CP) and suits_loops(store):
-            combine_into(ScatteredRows(store[:, :width], slots.cpu().numpy()), rows_CP)
+        elif is_worth_numba_kernel(rows_CP) and is_worth_numba_kernel(store):
+            combine_elementwise_into(ScatteredRows(store[:, :width], slots.cpu().numpy()), rows_CP)
         elif rows_CP.is_cpu and store.is_cpu and width >= LONG:
             for slot, row_P in zip(slots.tolist(), rows_CP, strict=True):
                 store[slot, :width].copy_(row_P)
@@ -142,7 +153,7 @@ class RowStore:
             ConfigError: one of them has no such row.
         """
         slots = self._find_slots(ids)
-        held = self._in_use(slots, name)
+        held = self._occupied_slot_mask(slots, name)
         if not held.all():
             without = ids[~held]
             raise ConfigError(
@@ -151,7 +162,7 @@ class RowStore:
             )
         return slots
 
-    def _in_use(self, slots: np.ndarray, name: str) -> np.ndarray:
+    def _occupied_slot_mask(self, slots: np.ndarray, name: str) -> np.ndarray:
         return (slots >= 0) & self._held[name][slots] if name in self.tensors else slots < -1
 
     def pick(self, name: str, ids: np.ndarray, columns: slice | None = None) -> Tensor:
@@ -161,7 +172,7 @@ class RowStore:
             return self.tensors[name][:, columns].index_select(0, index)
         return self.tensors[name].index_select(0, index)[:, : self.widths[name]]
 
-    def spare(self, name: str) -> Tensor:
+    def scratch_buffer(self, name: str) -> Tensor:
         """Memory of the size of rows ``name``, reused because allocating it costs more than the computation."""
         if name not in self._spares or self._spares[name].shape != self.tensors[name].shape:
             self._spares.pop(name, None)  # before the new one is allocated
@@ -169,11 +180,11 @@ class RowStore:
         return self._spares[name]
 
     def has_spare(self, name: str) -> bool:
-        """Return whether ``spare`` can return memory without allocating it."""
+        """Return whether ``scratch_buffer`` can return memory without allocating it."""
         return name in self._spares
 
     def swap(self, name: str, new: Tensor) -> None:
-        """Make memory from ``spare`` the new rows ``name``."""
+        """Make memory from ``scratch_buffer`` the new rows ``name``."""
         self._spares[name], self.tensors[name] = self.tensors[name], new
 
     # ---- to other workers and to disk --------------------------------------------------------------------------
@@ -185,7 +196,7 @@ class RowStore:
 
     def holds(self, ids: np.ndarray, name: str) -> np.ndarray:
         """Return whether each of these clients has a row ``name``, bool."""
-        return self._in_use(self._find_slots(ids), name)
+        return self._occupied_slot_mask(self._find_slots(ids), name)
 
     def give(self, ids: Sequence[int] | np.ndarray) -> Kept:
         """Return the rows of these clients for another worker, and delete them here."""
@@ -224,32 +235,32 @@ class RowStore:
             if not held.any():
                 continue
             mine = torch.from_numpy(slots[held])
-            for some in pieces(len(mine), values.shape[1]):
+            for some in split_rows_for_copy(len(mine), values.shape[1]):
                 given = torch.from_numpy(np.array(values[some]))
                 if name not in self.tensors:
-                    self._new(name, given[0])
+                    self._allocate_row_tensor(name, given[0])
                 self.write(name, given, mine[some])
             self._held[name][slots[held]] = True
         return [values.shape[1] for held, values in rows.values() if held.any()]
 
     # ---- slots -----------------------------------------------------------------------------------------------
 
-    def _new(self, name: str, like: Tensor) -> None:
+    def _allocate_row_tensor(self, name: str, like: Tensor) -> None:
         width, rows = like.shape[-1], self._capacity()
         clients, widths = max(rows, self.clients), sum(self.widths.values()) + width
         if not self.bytes_on_device(widths, clients):
             self.leave_device()
         if self.home.type == "cpu":
-            memory_estimate.require_kept(clients, widths)
+            memory_estimate.require_client_state_fits(clients, widths)
         if self.home.type != "cpu" or width * like.itemsize >= large_vectors.LARGE:
             rows = clients  # growing takes room for the old and the new tensor
         nothing = torch.empty(0, dtype=like.dtype, device=self.home)
-        self.tensors[name] = large_vectors.zeros(nothing, (rows, padded(width, like.dtype)))
+        self.tensors[name] = large_vectors.zeros(nothing, (rows, aligned_row_stride(width, like.dtype)))
         self.widths[name], self._held[name] = width, np.zeros(rows, bool)
 
     def bytes_on_device(self, width: int, clients: int = 0) -> int:
         """Bytes on a GPU for rows of ``width`` numbers of this many clients; 0 if they stay in the worker's memory."""
-        needed, most = 4 * max(clients, self.clients) * width, gpu_memory.usable(self.home)
+        needed, most = 4 * max(clients, self.clients) * width, gpu_memory.usable_bytes(self.home)
         return 0 if self.home.type == "cpu" or (most is not None and needed > most // 2) else needed
 
     def leave_device(self) -> bool:
@@ -261,9 +272,9 @@ class RowStore:
             self.tensors[name] = rows.cpu()
         return True
 
-    def _begin(self, name: str, slots: np.ndarray, new_C: np.ndarray, fill: Tensor) -> None:
+    def _initialise_new_slots(self, name: str, slots: np.ndarray, new_C: np.ndarray, fill: Tensor) -> None:
         """Write the fill to the slots that hold no row yet."""
-        self._fits(name, fill)
+        self._check_fill_width(name, fill)
         rows_CP = fill.to(self.device, self.tensors[name].dtype).expand(len(slots), -1)
         mine = slots[new_C]
         self._held[name][mine] = True
@@ -273,18 +284,18 @@ class RowStore:
             is_shared = fill.dim() == 1 and rows_CP.is_cpu
             self.write(
                 name,
-                rows_CP[: len(mine)] if is_shared else rows_CP[self._mask(new_C)],
+                rows_CP[: len(mine)] if is_shared else rows_CP[self._mask_to_device(new_C)],
                 torch.from_numpy(mine),
             )
 
-    def _fits(self, name: str, fill: Tensor) -> None:
+    def _check_fill_width(self, name: str, fill: Tensor) -> None:
         if fill.shape[-1] != self.widths[name]:
             raise ConfigError(
                 f"The clients' rows {name!r} have {self.widths[name]} numbers, but the fill for a new client has "
                 f"{fill.shape[-1]}. Pass a fill of the same length to every call of state.rows({name!r}, fill)."
             )
 
-    def _mask(self, mask_C: np.ndarray) -> Tensor:
+    def _mask_to_device(self, mask_C: np.ndarray) -> Tensor:
         return torch.from_numpy(mask_C).to(self.device)
 
     def _capacity(self) -> int:
@@ -302,12 +313,12 @@ class RowStore:
         for name, old in self.tensors.items():
             if grown > len(old):
                 more = grown - len(old)
-                self.tensors[name] = self._with_more_rows(old, grown)
+                self.tensors[name] = self._grow_row_tensor(old, grown)
                 self._held[name] = np.concatenate([self._held[name], np.zeros(more, bool)])
         self.slot.update(zip(new, slots, strict=True))  # once there is memory for them
         del self._free[: len(new)]
 
-    def _with_more_rows(self, old: Tensor, rows: int) -> Tensor:
+    def _grow_row_tensor(self, old: Tensor, rows: int) -> Tensor:
         """Return so many rows, the new ones zero. A CPU has room behind them, which takes no memory until used."""
         width = old.shape[1]
         if not old.is_cpu or not width:
@@ -321,7 +332,7 @@ class RowStore:
         return room[:rows]
 
 
-def pieces(rows: int, width: int) -> Iterator[slice]:
+def split_rows_for_copy(rows: int, width: int) -> Iterator[slice]:
     """Cut some rows into pieces that are cheap to copy: a few megabytes, or a single row."""
     step = max(1, (1 << 20) // max(1, width))
     return (slice(first, min(first + step, rows)) for first in range(0, rows, step))

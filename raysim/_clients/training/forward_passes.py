@@ -12,11 +12,11 @@ from torch.func import vmap
 
 from raysim._clients.batches import Positions
 from raysim._clients.hardware import global_generators
-from raysim._clients.hardware.out_of_memory_retry import out_of_memory
-from raysim._clients.neural_network.classifier_outputs import labels_of
+from raysim._clients.hardware.out_of_memory_retry import is_out_of_memory
+from raysim._clients.neural_network.classifier_outputs import class_labels
 from raysim._clients.neural_network.client_view import Net
 from raysim._clients.neural_network.layers.stacked_functions import stackable
-from raysim._clients.rule_loss import RuleValues
+from raysim._clients.rule_loss import RuleLossArguments
 from raysim._clients.worker import ClientWorker
 from raysim._core.plugin import ConfigError
 
@@ -30,7 +30,7 @@ NO_LABELS = (
 )
 
 
-def outputs_on(worker: ClientWorker, x_CP: Tensor, x_N: Tensor) -> Tensor:
+def model_outputs_on_inputs(worker: ClientWorker, x_CP: Tensor, x_N: Tensor) -> Tensor:
     """Return the outputs of whole models on the same inputs, [C, N, ...]."""
     backend = worker.backend.eager_backend()
     together = len(x_CP) if backend.stacks else 1
@@ -47,7 +47,7 @@ def sums_over_examples(
     key_C: Tensor,
     x_CP: Tensor,
     function: Callable[..., Any],
-    values: RuleValues,
+    values: RuleLossArguments,
 ) -> tuple[Any, float]:
     """Return the result of ``Cohort.sum`` at whole models, and the forward passes of each example.
 
@@ -58,22 +58,22 @@ def sums_over_examples(
         try:
             with warnings.catch_warnings():
                 warnings.filterwarnings("ignore", ".*performance drop")
-                return worker.network.strictly(_sum_in_stack, worker, positions, x_CP, function, values)
+                return worker.network.strictly(_sum_vectorised, worker, positions, x_CP, function, values)
         except (
             Exception
         ) as error:  # such as a draw or a branch under vmap; the loop raises a real mistake again
-            if out_of_memory(error):
+            if is_out_of_memory(error):
                 raise
-    return _sum_by_client(worker, positions, key_C, x_CP, function, values)
+    return _sum_client_by_client(worker, positions, key_C, x_CP, function, values)
 
 
-def _sum_by_client(
+def _sum_client_by_client(
     worker: ClientWorker,
     positions: Positions,
     key_C: Tensor,
     x_CP: Tensor,
     function: Callable[..., Any],
-    values: RuleValues,
+    values: RuleLossArguments,
 ) -> tuple[Any, float]:
     network = worker.network
     network.on_cpu.active = True
@@ -83,8 +83,8 @@ def _sum_by_client(
     for c, (padded_n, real_n) in enumerate(zip(*positions, strict=True)):
         index_n = padded_n[real_n]
         with (
-            global_generators.seeded(key_C[c]),
-            network.parameters.at(network.split_row(x_CP[c])) as state,
+            global_generators.seed_generators_inside(key_C[c]),
+            network.parameters.at(network.unflatten_parameters(x_CP[c])) as state,
             values.of_client(c) as own,
         ):
             net = Net(network, state, values.head)
@@ -92,16 +92,23 @@ def _sum_by_client(
             for index_B in index_n.split(AT_ONCE[worker.device.type]):
                 rows = function(net, *worker.examples.at(index_B), *own)
                 several = isinstance(rows, tuple)
-                sums = [_require_rows(part, len(index_B)).sum(0) for part in (rows if several else [rows])]
+                sums = [
+                    _require_per_example_values(part, len(index_B)).sum(0)
+                    for part in (rows if several else [rows])
+                ]
                 total = list(map(torch.add, total, sums)) if total else sums
         totals.append(total)
-        passes.append(_examples_passed(net, own, values) / len(index_n))
+        passes.append(_count_forwarded_examples(net, own, values) / len(index_n))
     parts = tuple(torch.stack(part) for part in zip(*totals, strict=True))
     return parts if several else parts[0], passes[0]
 
 
-def _sum_in_stack(
-    worker: ClientWorker, positions: Positions, x_CP: Tensor, function: Callable[..., Any], values: RuleValues
+def _sum_vectorised(
+    worker: ClientWorker,
+    positions: Positions,
+    x_CP: Tensor,
+    function: Callable[..., Any],
+    values: RuleLossArguments,
 ) -> tuple[Any, float]:
     """Compute the sums of all clients at once, on padded batches."""
     network = worker.network
@@ -110,11 +117,13 @@ def _sum_in_stack(
     passed = []
 
     def of_client(x_P: Tensor, x_B: Tensor, y_B: Tensor, real_B: Tensor, entries: list[Tensor]) -> Any:
-        net = Net(network, network.split_row(x_P), values.head)
-        own = values.in_stack(entries)
+        net = Net(network, network.unflatten_parameters(x_P), values.head)
+        own = values.arguments_under_vmap(entries)
         rows = function(net, x_B, y_B, *own)
-        passed.append(_examples_passed(net, own, values))
-        add_up = lambda part: _require_rows(part, len(x_B)).movedim(0, -1).where(real_B, 0).sum(-1)
+        passed.append(_count_forwarded_examples(net, own, values))
+        add_up = lambda part: (
+            _require_per_example_values(part, len(x_B)).movedim(0, -1).where(real_B, 0).sum(-1)
+        )
         return tuple(map(add_up, rows)) if isinstance(rows, tuple) else add_up(rows)
 
     total = None
@@ -132,13 +141,13 @@ def _sum_in_stack(
     return total, sum(passed) / largest
 
 
-def _examples_passed(net: Net, own: list[Any], values: RuleValues) -> int:
+def _count_forwarded_examples(net: Net, own: list[Any], values: RuleLossArguments) -> int:
     """Return how many examples have passed a client's network, and the frozen models among its values."""
     nets = [net, *(own[place] for place in values.frozen)]
     return sum(each.calls.forward + each.calls.trained for each in nets)
 
 
-def _require_rows(rows: Any, examples: int) -> Tensor:
+def _require_per_example_values(rows: Any, examples: int) -> Tensor:
     """Return what the function in ``Cohort.sum`` gave, as float32; raise ConfigError unless it is [B, ...]."""
     if not isinstance(rows, Tensor) or rows.shape[:1] != (examples,):
         got = list(rows.shape) if isinstance(rows, Tensor) else type(rows).__name__
@@ -151,7 +160,7 @@ def _require_rows(rows: Any, examples: int) -> Tensor:
 
 def label_counts(worker: ClientWorker, positions: Positions, classes: int) -> Tensor:
     """Return each client's number of training examples with each label, float32 [C, K]; K is 2 for one output."""
-    worker.network.require_calls("Counting labels")
+    worker.network.require_callable_network("Counting labels")
     y_n = worker.examples.y
     binary = classes == 1 and y_n.shape[1:] in ((), (1,))
     if not binary and (y_n.dim() != 1 or y_n.is_floating_point()):
@@ -162,7 +171,7 @@ def label_counts(worker: ClientWorker, positions: Positions, classes: int) -> Te
         raise ConfigError(NO_LABELS)
     counts_CK = torch.zeros(len(label_C), classes)
     for counts_K, y_B in zip(counts_CK, label_C, strict=True):
-        counts_K.copy_(torch.bincount(labels_of(y_B), minlength=classes))
+        counts_K.copy_(torch.bincount(class_labels(y_B), minlength=classes))
     return counts_CK.to(worker.device)
 
 

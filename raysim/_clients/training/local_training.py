@@ -18,9 +18,9 @@ from raysim._clients.broadcast_table import Table
 from raysim._clients.client_state import ClientState
 from raysim._clients.optimizer_formulas import needs_loss
 from raysim._clients.regularisers import Pull, Term
-from raysim._clients.round_plan import Tasks
+from raysim._clients.round_plan import PerClientOverrides
 from raysim._clients.rule_loss import BlockLoss
-from raysim._clients.training.per_row_hyperparameters import cut
+from raysim._clients.training.per_row_hyperparameters import slice_hyperparameters
 from raysim._clients.work_counts import Work
 from raysim._core.local_training import Local
 from raysim._core.machine import large_vectors
@@ -88,8 +88,8 @@ class LocalStep:
         """The steps of clients a..b-1."""
         return replace(
             self,
-            optimizer=cut(self.optimizer, a, b),
-            lr=cut(self.lr, a, b),
+            optimizer=slice_hyperparameters(self.optimizer, a, b),
+            lr=slice_hyperparameters(self.lr, a, b),
             term=self.term and self.term.rows(a, b),
             pull=self.pull and self.pull.rows(a, b),
             factor_CKG=None if self.factor_CKG is None else self.factor_CKG[a:b],
@@ -111,7 +111,7 @@ class LocalStep:
         """Step ``k`` of these clients, with its own learning rate as ``lr``."""
         if self.factor_CKG is None:
             return self
-        lrs = tuple(self.lr * coefficient(factor_C, self.device) for factor_C in self.factor_CKG[:, k].T)
+        lrs = tuple(self.lr * scalar_or_column(factor_C, self.device) for factor_C in self.factor_CKG[:, k].T)
         lr = lrs[0] if len(lrs) == 1 else lrs
         return replace(self, lr=lr, factor_CKG=None)
 
@@ -125,7 +125,7 @@ def freeze_columns(x_CP: Tensor, frozen: Sequence[slice]) -> Iterator[None]:
         x_CP[:, columns] = values
 
 
-def coefficient(value_C: np.ndarray, device: torch.device | str) -> Coefficient:
+def scalar_or_column(value_C: np.ndarray, device: torch.device | str) -> Coefficient:
     """Return a number for each client as a column [C, 1]; as a plain number if all are equal."""
     if len(value_C) == 1 or (value_C == value_C[0]).all():
         return float(value_C[0])
@@ -144,31 +144,31 @@ class Models(NamedTuple):
     model_C: np.ndarray
 
     @property
-    def rows_VP(self) -> Tensor:
+    def model_matrix_VP(self) -> Tensor:
         """All V starting models as one matrix, [V, P]."""
         return self.table.rows_GP
 
     def of_clients(self) -> Tensor:
         """Each client's model, [C, P]; one row [P] where it is the same for all."""
         if (self.model_C == self.model_C[0]).all():
-            return self.rows_VP[self.model_C[0]]
-        return self.rows_VP[torch.from_numpy(self.model_C).to(self.rows_VP.device)]
+            return self.model_matrix_VP[self.model_C[0]]
+        return self.model_matrix_VP[torch.from_numpy(self.model_C).to(self.model_matrix_VP.device)]
 
     def in_order(self) -> tuple[Tensor, list[int]]:
         """The models in the order of their clients, and where the clients of each end."""
         begins = np.flatnonzero(np.r_[True, np.diff(self.model_C) != 0])
         ends = [*begins[1:].tolist(), len(self.model_C)]
-        if np.array_equal(self.model_C[begins], np.arange(len(self.rows_VP))):
-            return self.rows_VP, ends
-        return self.rows_VP[torch.from_numpy(self.model_C[begins])], ends
+        if np.array_equal(self.model_C[begins], np.arange(len(self.model_matrix_VP))):
+            return self.model_matrix_VP, ends
+        return self.model_matrix_VP[torch.from_numpy(self.model_C[begins])], ends
 
 
-class Participants(Protocol):
+class CohortView(Protocol):
     """The attributes of a ``Cohort`` that user-defined training code may read."""
 
     round: int
     ids_C: np.ndarray
-    tasks: Tasks
+    tasks: PerClientOverrides
     state: ClientState
     work: Work
 
@@ -200,7 +200,7 @@ class LocalTraining:
     kept: Rows | None = None
     change: bool = False
     weight_C: Tensor | None = None
-    clients: Participants | None = None
+    clients: CohortView | None = None
 
     @cached_property
     def begin(self) -> Tensor:
@@ -212,16 +212,16 @@ class LocalTraining:
         """True if the rows that clients start from are those that are trained."""
         return isinstance(self.start, Tensor) and self.start.data_ptr() == self.x_CP.data_ptr()
 
-    def build_result(self, reports: dict[str, Tensor]) -> Trained:
+    def build_result(self, reports: dict[str, Tensor]) -> LocalTrainingResult:
         """Return the reports and, if requested, the weighted sum of the trained rows in ``x_CP``."""
         if self.weight_C is None:
-            return Trained(reports, None)
+            return LocalTrainingResult(reports, None)
         if len(self.x_CP) == 1:
-            return Trained(reports, self.x_CP[0].mul_(self.weight_C[0]))
-        return Trained(reports, weighted_sum(self.x_CP, self.weight_C))
+            return LocalTrainingResult(reports, self.x_CP[0].mul_(self.weight_C[0]))
+        return LocalTrainingResult(reports, weighted_sum(self.x_CP, self.weight_C))
 
 
-class Trained(NamedTuple):
+class LocalTrainingResult(NamedTuple):
     """The result of local training, apart from the trained rows.
 
     Args:
@@ -237,10 +237,10 @@ class Trained(NamedTuple):
 def weighted_sum(rows: Tensor, weight_C: Tensor) -> Tensor:
     """Return Σ_c weight_C[c] * rows[c] for ``rows`` [C, ...]."""
     if len(rows) == 1:  # a block of a large model, for which BLAS makes two passes
-        return torch.mul(rows[0], weight_C[0], out=large_vectors.for_result(rows[0], weight_C[0]))
+        return torch.mul(rows[0], weight_C[0], out=large_vectors.elementwise_out_buffer(rows[0], weight_C[0]))
     return torch.mv(rows.flatten(1).t(), weight_C).view(rows.shape[1:])
 
 
-def state_name(frozen: tuple[slice, ...] | None) -> str:
+def optimizer_state_name(frozen: tuple[slice, ...] | None) -> str:
     """Return the name under which optimiser state persists; each set of frozen layers has a separate state."""
     return "optimizer" if frozen is None else f"optimizer without {zlib.crc32(repr(frozen).encode()):x}"

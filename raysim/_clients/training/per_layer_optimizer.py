@@ -10,14 +10,14 @@ import torch
 from torch import Tensor
 
 from raysim._clients.optimizer_formulas import by_coordinate
-from raysim._core.layer_settings import Group, groups_of
+from raysim._core.layer_settings import Group, resolve_parameter_groups
 from raysim._core.local_training import Local
 from raysim._core.optimizer import SHAPES, Coefficient, Optimizer, Rows, Shapes
 from raysim._core.optimizer_calls import (
-    call_update,
-    initial_state,
-    join_states,
-    part_of,
+    call_optimizer_update,
+    init_optimizer_state,
+    join_optimizer_states,
+    optimizer_substate,
 )
 from raysim._core.plugin import Plugin
 
@@ -27,7 +27,7 @@ LARGE = 1 << 16
 """Size from which a parameter is a part of its own, and is not copied. The names of kept state depend on it."""
 
 
-def with_layers(part: T, shapes: Shapes, fit: bool = True) -> T:
+def bind_layer_shapes(part: T, shapes: Shapes, fit: bool = True) -> T:
     """Return an optimiser, or a part that holds some, as a copy in which ``Optimizer.layers_of`` knows these layers.
 
     Raises:
@@ -40,7 +40,9 @@ def with_layers(part: T, shapes: Shapes, fit: bool = True) -> T:
         return part
     if fit and isinstance(part, Optimizer):
         part.fit_layers(shapes)
-    inner = {name: with_layers(v, shapes, fit) for name, v in vars(part).items() if isinstance(v, Optimizer)}
+    inner = {
+        name: bind_layer_shapes(v, shapes, fit) for name, v in vars(part).items() if isinstance(v, Optimizer)
+    }
     if not inner and not isinstance(part, Optimizer):
         return part
     copied = object.__new__(type(part))  # copy.copy would call a user's own __reduce__
@@ -48,7 +50,7 @@ def with_layers(part: T, shapes: Shapes, fit: bool = True) -> T:
     return copied
 
 
-class Part(NamedTuple):
+class OptimizerParamGroup(NamedTuple):
     """Parameters that an optimiser takes as one row.
 
     Args:
@@ -79,7 +81,9 @@ class ByLayer(Optimizer):
 
     def __init__(self, local: Local, shapes: Shapes) -> None:
         self.main, self.lr = local.optimizer, local.optimizer.lr
-        each = groups_of(self.main, local.layers, {name: len(shape) for name, shape in shapes.items()})
+        each = resolve_parameter_groups(
+            self.main, local.layers, {name: len(shape) for name, shape in shapes.items()}
+        )
         self.groups: list[Group] = [group for i, group in enumerate(each) if group not in each[:i]]
         self.one_step_size = all(g.lr_factor == 1 and g.optimizer.lr == self.lr for g in self.groups)
         """True if all layers have the learning rate of ``Local.optimizer``."""
@@ -87,7 +91,7 @@ class ByLayer(Optimizer):
         names, sizes = list(shapes), [shape.numel() for shape in shapes.values()]
         ends = itertools.pairwise(itertools.accumulate(sizes, initial=0))
         self.columns = list(itertools.starmap(slice, ends))
-        self.parts: list[Part] = []
+        self.parts: list[OptimizerParamGroup] = []
         for g, group in enumerate(self.groups):
             # Settings may split one optimiser's layers into groups, so it judges them together.
             alike = (
@@ -98,8 +102,10 @@ class ByLayer(Optimizer):
             apart = group.optimizer.layerwise or by_coordinate(group.optimizer)
             large = [i for i in mine if apart and sizes[i] >= LARGE]
             for layers in filter(None, [*([i] for i in large), [i for i in mine if i not in large]]):
-                optimizer = with_layers(group.optimizer, shapes.only(names[i] for i in layers), fit=False)
-                self.parts.append(Part(optimizer, g, layers, [sizes[i] for i in layers]))
+                optimizer = bind_layer_shapes(
+                    group.optimizer, shapes.only(names[i] for i in layers), fit=False
+                )
+                self.parts.append(OptimizerParamGroup(optimizer, g, layers, [sizes[i] for i in layers]))
 
     def __eq__(self, other: object) -> bool:
         return self is other
@@ -112,30 +118,38 @@ class ByLayer(Optimizer):
     def init(self, x_CP: Tensor) -> Rows:
         """The state of all parts; its names begin with the part's number."""
         states = (
-            initial_state(part.optimizer, _concat_views(self._views(x_CP, part))) for part in self.parts
+            init_optimizer_state(part.optimizer, _concat_views(self._group_column_views(x_CP, part)))
+            for part in self.parts
         )
-        return join_states({f"{p}.": state for p, state in enumerate(states)})
+        return join_optimizer_states({f"{p}.": state for p, state in enumerate(states)})
 
-    def by_part(self, state: Rows) -> list[Rows]:
+    def split_state_by_group(self, state: Rows) -> list[Rows]:
         """Return the state of each part, by the names that its optimiser knows."""
         found: list[Rows] = [{} for _ in self.parts]
         for name, rows in state.items():
             p, _, own = name.partition(".")
             if p.isdigit():  # an optimiser around this one may have more
                 found[int(p)][own] = rows
-        return [part_of(state, rows, f"{p}.") for p, rows in enumerate(found)]
+        return [optimizer_substate(state, rows, f"{p}.") for p, rows in enumerate(found)]
 
     def update(self, x_CP: Tensor, grad_CP: Tensor, state: Rows, lr: Any) -> None:
         """Take one step; overwrites the gradient."""
-        self.take(self.cut(x_CP, state), self.join_gradients([grad_CP[:, part] for part in self.columns]), lr)
+        self.take(
+            self.cut(x_CP, state),
+            self.concat_gradients_by_group([grad_CP[:, part] for part in self.columns]),
+            lr,
+        )
 
-    def join_gradients(self, gradients: Sequence[Tensor]) -> list[Tensor]:
+    def concat_gradients_by_group(self, gradients: Sequence[Tensor]) -> list[Tensor]:
         """Return the gradient of each part, from one [C, size] for each parameter."""
         return [_concat_views([gradients[i] for i in part.layers]) for part in self.parts]
 
     def cut(self, x_CP: Tensor, state: Rows) -> list[tuple[list[Tensor], Rows]]:
         """Return for each part views of its parameters, and its state."""
-        return [(self._views(x_CP, p), own) for p, own in zip(self.parts, self.by_part(state), strict=True)]
+        return [
+            (self._group_column_views(x_CP, p), own)
+            for p, own in zip(self.parts, self.split_state_by_group(state), strict=True)
+        ]
 
     def take(
         self,
@@ -146,21 +160,23 @@ class ByLayer(Optimizer):
         """Take a step in what ``cut`` returned, with the gradient of each part."""
         for part, (views, state), grad in zip(self.parts, cut, gradients, strict=True):
             x = _concat_views(views)
-            call_update(part.optimizer, x, grad, state, lr[part.group] if isinstance(lr, tuple) else lr)
+            call_optimizer_update(
+                part.optimizer, x, grad, state, lr[part.group] if isinstance(lr, tuple) else lr
+            )
             if len(views) > 1:
                 torch._foreach_copy_(views, x.split_with_sizes(part.sizes, 1))
 
     def state_of(self, state: Rows) -> list[Rows]:
         """Return for each parameter views of the state that has a number for each of its entries."""
         found: list[Rows] = [{} for _ in self.columns]
-        for part, own in zip(self.parts, self.by_part(state), strict=True):
+        for part, own in zip(self.parts, self.split_state_by_group(state), strict=True):
             for name, rows in own.items():
                 if rows.shape[1:] == (sum(part.sizes),):
                     for i, view in zip(part.layers, rows.split_with_sizes(part.sizes, 1), strict=True):
                         found[i][name] = view
         return found
 
-    def _views(self, x_CP: Tensor, part: Part) -> list[Tensor]:
+    def _group_column_views(self, x_CP: Tensor, part: OptimizerParamGroup) -> list[Tensor]:
         return [x_CP[:, self.columns[i]] for i in part.layers]
 
 
@@ -168,9 +184,11 @@ def _concat_views(views: Sequence[Tensor]) -> Tensor:
     return views[0] if len(views) == 1 else torch.cat(list(views), 1)
 
 
-def by_layer_in(optimizer: Optimizer) -> ByLayer | None:
+def find_per_layer_optimizer(optimizer: Optimizer) -> ByLayer | None:
     """Return the settings by layer that an optimiser applies, itself or through one inside it; None if none."""
     if isinstance(optimizer, ByLayer):
         return optimizer
-    inner = (by_layer_in(value) for value in vars(optimizer).values() if isinstance(value, Optimizer))
+    inner = (
+        find_per_layer_optimizer(value) for value in vars(optimizer).values() if isinstance(value, Optimizer)
+    )
     return next(filter(None, inner), None)

@@ -14,7 +14,7 @@ from torch import Tensor
 
 from raysim._core.optimizer import SHAPES
 from raysim._core.optimizer_calls import (
-    with_tensors,
+    map_optimizer_tensors,
 )
 from raysim._core.plugin import Plugin
 
@@ -24,7 +24,7 @@ _OF_CLIENTS = (
 )
 
 
-def with_columns(plugin: Any, **fields: Any) -> Any:
+def copy_with_per_row_values(plugin: Any, **fields: Any) -> Any:
     """Copy a plug-in, with per-row values [C, 1] or plug-ins that hold them in these fields. Nothing is checked."""
     changed = object.__new__(type(plugin))  # without values derived from the plain numbers
     for f in dataclasses.fields(plugin):
@@ -36,22 +36,24 @@ def with_columns(plugin: Any, **fields: Any) -> Any:
     return changed
 
 
-def cut(value: Any, a: int, b: int) -> Any:
+def slice_hyperparameters(value: Any, a: int, b: int) -> Any:
     """Slice per-row hyperparameters to rows a..b-1, in a tensor or inside a plug-in; return other values unchanged."""
     if isinstance(value, float):
         return value
     if isinstance(value, Tensor):
         return value[a:b] if value.dim() == 2 else value
     if marked := getattr(value, _OF_CLIENTS, None):
-        return _mark_rows(value, lambda tensor: tensor[a:b] if id(tensor) in marked else None)
+        return _copy_with_marked_tensors(value, lambda tensor: tensor[a:b] if id(tensor) in marked else None)
     names = getattr(value, VARIED, ())
     if not names or not isinstance(value, Plugin):
         return value
-    return with_columns(value, **{name: cut(getattr(value, name), a, b) for name in names})
+    return copy_with_per_row_values(
+        value, **{name: slice_hyperparameters(getattr(value, name), a, b) for name in names}
+    )
 
 
-def with_client_rows(optimizer: Any, clients: int, P: int, common: Collection[int]) -> Any:
-    """Return a rule's optimiser with its per-client tensors marked, so that ``cut`` slices them.
+def mark_per_client_tensors(optimizer: Any, clients: int, P: int, common: Collection[int]) -> Any:
+    """Return a rule's optimiser with its per-client tensors marked, so that ``slice_hyperparameters`` slices them.
 
     Args:
         optimizer: the optimiser that a client function made.
@@ -64,10 +66,10 @@ def with_client_rows(optimizer: Any, clients: int, P: int, common: Collection[in
         has_rows = tensor.shape[:1] == (clients,) and tensor.shape != (P,)
         return tensor if has_rows and id(tensor) not in common else None
 
-    return _mark_rows(optimizer, rows_in)
+    return _copy_with_marked_tensors(optimizer, rows_in)
 
 
-def _mark_rows(optimizer: Any, rows_in: Callable[[Tensor], Tensor | None]) -> Any:
+def _copy_with_marked_tensors(optimizer: Any, rows_in: Callable[[Tensor], Tensor | None]) -> Any:
     """Copy an optimiser with each tensor replaced by ``rows_in(tensor)`` and marked, unless that is None."""
     marked = set()
 
@@ -78,6 +80,6 @@ def _mark_rows(optimizer: Any, rows_in: Callable[[Tensor], Tensor | None]) -> An
         marked.add(id(rows))
         return rows
 
-    copied = with_tensors(optimizer, mark)
+    copied = map_optimizer_tensors(optimizer, mark)
     vars(copied)[_OF_CLIENTS] = marked
     return copied if marked else optimizer

@@ -11,11 +11,11 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from raysim._clients.batches import Batches, ShardedSet
+from raysim._clients.batches import Batches, ShardedTrainingSet
 from raysim._clients.datasets.shared_examples import ExampleSequences
 from raysim._clients.neural_network.functional_call import NetworkFunction
-from raysim._clients.round_plan import Shards, Tasks
-from raysim._clients.work_counts import Extra
+from raysim._clients.round_plan import PerClientOverrides, Shards
+from raysim._clients.work_counts import ExtraWork
 from raysim._clients.worker import ClientWorker
 from raysim._core.local_training import Local
 from raysim._core.plugin import ConfigError
@@ -34,13 +34,13 @@ class Phase:
     """
 
     local: Local
-    given: ShardedSet | None
+    given: ShardedTrainingSet | None
 
     @classmethod
     def of(
         cls,
         worker: ClientWorker,
-        tasks: Tasks,
+        tasks: PerClientOverrides,
         epochs: int | None,
         steps: int | range | None,
         on: Given | None,
@@ -58,7 +58,7 @@ class Phase:
                 "number of steps or of epochs; a range is for a part of the round's own steps."
             )
         local = worker.local
-        _require_free_length(local, tasks)
+        _reject_fixed_length_settings(local, tasks)
         length = steps if epochs is None else epochs
         if length is not None:
             if not isinstance(length, Integral) or length < 1:
@@ -67,9 +67,9 @@ class Phase:
                 bool(local.shuffle) if epochs else local.shuffle
             )  # whole epochs leave no position to resume from
             local = replace(local, shuffle=shuffle, steps=steps and int(steps), epochs=epochs and int(epochs))
-        return cls(local, None if on is None else _examples(worker, on))
+        return cls(local, None if on is None else _wrap_given_examples(worker, on))
 
-    def require_targets(self, worker: ClientWorker, has_loss: bool) -> None:
+    def check_given_targets(self, worker: ClientWorker, has_loss: bool) -> None:
         """Raise ConfigError if the experiment's loss would get targets unlike the data's in shape or dtype."""
         if self.given is None or has_loss:
             return
@@ -83,7 +83,7 @@ class Phase:
 
     def steps_of(self, worker: ClientWorker, ids_C: np.ndarray) -> np.ndarray:
         """Return the local steps of some clients, [C]."""
-        examples, owner_C = self._source(worker, ids_C)
+        examples, owner_C = self._examples_and_shard_ids(worker, ids_C)
         steps_C = self.local.steps_of(examples.shards.sizes_N[owner_C])
         if (np.diff(steps_C) > 0).any():  # ``Batches`` needs the clients with the most steps first
             raise ConfigError("This rule trains for a number of epochs. Use Local.epochs instead of steps.")
@@ -107,31 +107,33 @@ class Phase:
             sequences: what clients that share the training set read next.
         """
         local = self.local
-        examples, owner_C = self._source(worker, ids_C)
+        examples, owner_C = self._examples_and_shard_ids(worker, ids_C)
         draws = worker.network.draws or local.objective is not None
-        keys = worker.network.keyed or draws
+        keys = worker.network.needs_rng_keys or draws
         batches = Batches(local, examples, owner_C, key_C, None, keys, draws, sequences=sequences)
         if place is None or not local.keeps_place:
             return batches
         return batches.from_batch(local, examples.shards.start_N[owner_C], *place)
 
-    def _source(self, worker: ClientWorker, ids_C: np.ndarray) -> tuple[ShardedSet, np.ndarray]:
+    def _examples_and_shard_ids(
+        self, worker: ClientWorker, ids_C: np.ndarray
+    ) -> tuple[ShardedTrainingSet, np.ndarray]:
         """Return the examples to train on, and the index of each client's shard in them, [C]."""
         if self.given is None:
             return worker.examples, ids_C
         return self.given, np.zeros_like(ids_C)
 
-    def work(self, gradients: float) -> Extra:
+    def work(self, gradients: float) -> ExtraWork:
         """Return the phase's work for simulated time, if each step takes ``gradients`` gradients."""
         size = None if self.given is None else len(self.given.y)
-        return Extra(
+        return ExtraWork(
             gradients, self.local.epochs or 0, self.local.steps or 0, size, self.local.shuffles_across_rounds
         )
 
 
-def _require_free_length(local: Local, tasks: Tasks) -> None:
+def _reject_fixed_length_settings(local: Local, tasks: PerClientOverrides) -> None:
     """Raise ConfigError if the rule is asynchronous or a setting of ``Local`` fixes how long clients train."""
-    require_waiting(tasks)
+    require_synchronous_rule(tasks)
     for field, is_set, cure in (
         ("train", local.train, "Give Local an optimiser instead"),
         ("head_steps", local.head_steps, "Leave it out"),
@@ -144,7 +146,7 @@ def _require_free_length(local: Local, tasks: Tasks) -> None:
             )
 
 
-def require_waiting(tasks: Tasks) -> None:
+def require_synchronous_rule(tasks: PerClientOverrides) -> None:
     """Raise ConfigError under an asynchronous rule, whose simulated clock can only time the usual local steps."""
     if tasks.version_C is not None:
         raise ConfigError(
@@ -153,9 +155,9 @@ def require_waiting(tasks: Tasks) -> None:
         )
 
 
-def given_inputs(worker: ClientWorker, x_N: Tensor, what: str) -> Tensor:
+def validate_rule_inputs(worker: ClientWorker, x_N: Tensor, what: str) -> Tensor:
     """Check that a rule's inputs have the shape of the data's, and return them on the worker's device."""
-    worker.network.require_calls(what)
+    worker.network.require_callable_network(what)
     few = worker.network.few
     assert few is not None
     if not isinstance(x_N, Tensor) or x_N.shape[1:] != few.shape[1:] or not x_N.numel():
@@ -166,17 +168,19 @@ def given_inputs(worker: ClientWorker, x_N: Tensor, what: str) -> Tensor:
     return x_N.detach().to(worker.device, few.dtype if x_N.is_floating_point() else x_N.dtype).contiguous()
 
 
-def _examples(worker: ClientWorker, on: Given) -> ShardedSet:
+def _wrap_given_examples(worker: ClientWorker, on: Given) -> ShardedTrainingSet:
     """Check the (inputs, targets) that a rule gave, and return them as a training set with a single shard."""
     if not isinstance(on, (tuple, list)) or len(on) != 2:
         raise ConfigError(f"Cohort.train needs on=(inputs, targets), got {type(on).__name__}.")
-    x_N = given_inputs(worker, on[0], "Cohort.train(on=...)")
+    x_N = validate_rule_inputs(worker, on[0], "Cohort.train(on=...)")
     y_N = x_N.new_empty(len(x_N), 0) if on[1] is None else torch.as_tensor(on[1])
     if y_N.shape[:1] != x_N.shape[:1]:
         raise ConfigError(
             f"Cohort.train(on=...) got {len(x_N)} inputs, but targets of shape {list(y_N.shape)}."
         )
-    return ShardedSet(x_N, y_N.detach().to(worker.device).contiguous(), Shards(np.array([0, len(x_N)])))
+    return ShardedTrainingSet(
+        x_N, y_N.detach().to(worker.device).contiguous(), Shards(np.array([0, len(x_N)]))
+    )
 
 
 def frozen_columns(

@@ -9,20 +9,20 @@ import torch
 from torch import Tensor
 
 from raysim._clients.backends.backend import Backend
-from raysim._clients.backends.local_step import finish_step, step_gradient
+from raysim._clients.backends.local_step import apply_post_step_updates, compute_step_gradient
 from raysim._clients.batches import Batches
 from raysim._clients.cohort import Cohort
-from raysim._clients.datasets.epoch_position import order_keys, steps_before
+from raysim._clients.datasets.epoch_position import advance_step_counters, epoch_shuffle_keys
 from raysim._clients.neural_network.batch import Batch
 from raysim._clients.regularisers import Term
 from raysim._clients.round_plan import ALIKE
 from raysim._clients.training.local_training import LocalStep
-from raysim._clients.training.per_row_hyperparameters import cut
+from raysim._clients.training.per_row_hyperparameters import slice_hyperparameters
 from raysim._clients.training.row_arithmetic import is_zero
 from raysim._core.optimizer import Coefficient, Rows
 from raysim._core.optimizer_calls import (
-    call_update,
-    first_clients,
+    call_optimizer_update,
+    state_of_first_clients,
 )
 
 SECOND_DRAW = 1 << 48  # added to the round, for keys that no other round has
@@ -56,7 +56,7 @@ class SingleStep:
 
     def of(self, value: Coefficient) -> Coefficient:
         """These clients' part of a column or of rows; a number unchanged."""
-        return cut(value, 0, self.clients)
+        return slice_hyperparameters(value, 0, self.clients)
 
     @torch.no_grad()
     def gradient(self, at_CP: Tensor, term: Term | None = None) -> Tensor:
@@ -67,7 +67,9 @@ class SingleStep:
         at_CP = at_CP[: self.clients]
         backend = self._backend
         step = self._step if term is None else replace(self._step, term=term.rows(0, self.clients))
-        loss_C, grad_CP, _ = step_gradient(backend, at_CP, backend.perturbed(at_CP, self._batch), step)
+        loss_C, grad_CP, _ = compute_step_gradient(
+            backend, at_CP, backend.perturbed(at_CP, self._batch), step
+        )
         if not self.gradients:
             self.loss_C = loss_C
         self.gradients += 1
@@ -76,14 +78,14 @@ class SingleStep:
     @torch.no_grad()
     def move(self, x_CP: Tensor, grad_CP: Tensor, state: Rows) -> None:
         """Take a step of the local optimiser in ``x_CP`` and in its state; ``grad_CP`` may be overwritten."""
-        first = first_clients(state, self.clients)
+        first = state_of_first_clients(state, self.clients)
         x_CP = x_CP[: self.clients]
         optimizer = self._step.optimizer
         # These gradients mix several models' and terms, so only weight decay is a reason to skip parameters.
         decays = not is_zero(getattr(optimizer, "weight_decay", 0.0))
         skipped = self._backend.without_gradient(optimizer, x_CP, first) if decays else ()
-        call_update(optimizer, x_CP, grad_CP[: self.clients], first, self.lr)
-        finish_step(self._step, x_CP, skipped, None)
+        call_optimizer_update(optimizer, x_CP, grad_CP[: self.clients], first, self.lr)
+        apply_post_step_updates(self._step, x_CP, skipped, None)
 
 
 def _second_draw(cohort: Cohort) -> Batches:
@@ -91,7 +93,7 @@ def _second_draw(cohort: Cohort) -> Batches:
     worker = cohort.worker
     if worker.local.privacy or not worker.local.shuffle:  # each gradient draws its own batch, or none does
         return first
-    key_C = worker.keys_on_cpu(cohort.round + SECOND_DRAW, cohort.ids_C, ALIKE)
+    key_C = worker.client_random_keys_on_cpu(cohort.round + SECOND_DRAW, cohort.ids_C, ALIKE)
     sequences = cohort.sequences("" if first.full else "second draw")
     second = Batches(
         worker.local,
@@ -107,8 +109,8 @@ def _second_draw(cohort: Cohort) -> Batches:
     if sequences or not worker.local.keeps_place:
         return second
     round_C = cohort.tasks.rounds(cohort.round, len(cohort))
-    first_C = steps_before(cohort.state, round_C, cohort.steps_C, cohort.device)
-    order_C = order_keys(worker.seed, cohort.ids_C, "second draw")
+    first_C = advance_step_counters(cohort.state, round_C, cohort.steps_C, cohort.device)
+    order_C = epoch_shuffle_keys(worker.seed, cohort.ids_C, "second draw")
     return second.from_batch(worker.local, worker.examples.shards.start_N[cohort.ids_C], first_C, order_C)
 
 

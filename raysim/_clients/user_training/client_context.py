@@ -78,22 +78,22 @@ def load(rows: ClientState, c: int, device: torch.device, to: torch.device | Non
     length = int(_lengths(rows, device)[c, 0])
     if not length:
         return None
-    data = _words(rows, length, device)[c].cpu().numpy().view(np.uint8)[:length]
+    data = _byte_storage_rows(rows, length, device)[c].cpu().numpy().view(np.uint8)[:length]
     tensors = safetensors.torch.load(data.tobytes())
-    return _value(json.loads(tensors[TREE].numpy().tobytes()), tensors, to or device)
+    return _decode_state_tree(json.loads(tensors[TREE].numpy().tobytes()), tensors, to or device)
 
 
-def store(rows: ClientState, c: int, value: Any, device: torch.device) -> None:
+def store_client_state(rows: ClientState, c: int, value: Any, device: torch.device) -> None:
     """Keep a value for the block's client c.
 
     Raises:
         ConfigError: it holds something else than tensors and plain values.
     """
     tensors: dict[str, Tensor] = {}
-    tree = json.dumps(_tree(value, tensors, "", 0)).encode()
+    tree = json.dumps(_encode_state_tree(value, tensors, "", 0)).encode()
     data = safetensors.torch.save(tensors | {TREE: torch.frombuffer(bytearray(tree), dtype=torch.uint8)})
     words = np.frombuffer(bytearray(data + bytes(-len(data) % 4)), np.int32)
-    _words(rows, len(data), device)[c, : len(words)].copy_(torch.from_numpy(words))
+    _byte_storage_rows(rows, len(data), device)[c, : len(words)].copy_(torch.from_numpy(words))
     _lengths(rows, device)[c, 0] = len(data)
 
 
@@ -101,7 +101,7 @@ def _lengths(rows: ClientState, device: torch.device) -> Tensor:
     return rows.rows(LENGTH, torch.zeros(1, dtype=torch.int64, device=device))
 
 
-def _words(rows: ClientState, length: int, device: torch.device) -> Tensor:
+def _byte_storage_rows(rows: ClientState, length: int, device: torch.device) -> Tensor:
     """Return the rows for so many bytes. Widths are rounded up by a quarter at most, so that few kinds exist."""
     words = max(256, -(-length // 4))
     unit = 1 << (words.bit_length() - 3)
@@ -109,9 +109,9 @@ def _words(rows: ClientState, length: int, device: torch.device) -> Tensor:
     return rows.rows(f"{LENGTH} {width}", torch.zeros(1, dtype=torch.int32, device=device).expand(width))
 
 
-def _tree(value: Any, tensors: dict[str, Tensor], where: str, depth: int) -> Any:
+def _encode_state_tree(value: Any, tensors: dict[str, Tensor], where: str, depth: int) -> Any:
     """Return a value as JSON, in which a list begins with its kind, and put its tensors into ``tensors``."""
-    inner = lambda part, key: _tree(part, tensors, f"{where}[{shown(key)}]", depth + 1)
+    inner = lambda part, key: _encode_state_tree(part, tensors, f"{where}[{shown(key)}]", depth + 1)
     if depth > DEEPEST:
         raise ConfigError(f"client.state is nested deeper than {DEEPEST} levels, or contains itself.")
     if isinstance(value, np.generic):
@@ -128,7 +128,7 @@ def _tree(value: Any, tensors: dict[str, Tensor], where: str, depth: int) -> Any
         pairs = ([inner(key, key), inner(part, key)] for key, part in value.items())
         return ["counter" if isinstance(value, Counter) else "dict", *pairs]
     if isinstance(value, (list, tuple, deque)):
-        return [*_heading(value), *map(inner, value, range(len(value)))]
+        return [*_sequence_type_header(value), *map(inner, value, range(len(value)))]
     owner, _, path = where.partition("]")
     name = f"client.state{path}" if "client" in owner else f"The state of the {owner[2:-1]}, at {path},"
     cure = " Keep its state_dict() instead." if hasattr(value, "state_dict") else ""
@@ -138,7 +138,7 @@ def _tree(value: Any, tensors: dict[str, Tensor], where: str, depth: int) -> Any
     )
 
 
-def _heading(value: list[Any] | tuple[Any, ...] | deque[Any]) -> list[Any]:
+def _sequence_type_header(value: list[Any] | tuple[Any, ...] | deque[Any]) -> list[Any]:
     """Return the kind of a sequence, and what else than its items is needed to make it again."""
     if isinstance(value, deque):
         return ["deque", value.maxlen]
@@ -149,13 +149,13 @@ def _heading(value: list[Any] | tuple[Any, ...] | deque[Any]) -> list[Any]:
 
 
 @functools.cache
-def _named_tuple(name: str, fields: tuple[str, ...]) -> type:
+def _make_namedtuple_class(name: str, fields: tuple[str, ...]) -> type:
     """Return a class like the user's, which is not imported: a checkpoint must not choose code to run."""
     return namedtuple(name, fields, rename=True)
 
 
-def _value(tree: Any, tensors: dict[str, Tensor], device: torch.device) -> Any:
-    """Return the value that ``_tree`` described."""
+def _decode_state_tree(tree: Any, tensors: dict[str, Tensor], device: torch.device) -> Any:
+    """Return the value that ``_encode_state_tree`` described."""
     if not isinstance(tree, list):
         return tree
     kind, *parts = tree
@@ -163,14 +163,17 @@ def _value(tree: Any, tensors: dict[str, Tensor], device: torch.device) -> Any:
         tensor = tensors[str(parts[0])].to(device if kind == "device" else "cpu", copy=True)  # aligned
         return tensor.numpy() if kind == "array" else tensor
     if kind in ("dict", "counter"):
-        pairs = {_value(key, tensors, device): _value(part, tensors, device) for key, part in parts}
+        pairs = {
+            _decode_state_tree(key, tensors, device): _decode_state_tree(part, tensors, device)
+            for key, part in parts
+        }
         return Counter(pairs) if kind == "counter" else pairs
     if kind == "deque":
         longest, *items = parts
-        return deque((_value(item, tensors, device) for item in items), longest)
+        return deque((_decode_state_tree(item, tensors, device) for item in items), longest)
     if kind == "named":
         name, fields, *items = parts
-        named = _named_tuple(name, tuple(fields))
-        return named(*(_value(item, tensors, device) for item in items))
-    values = [_value(part, tensors, device) for part in parts]
+        named = _make_namedtuple_class(name, tuple(fields))
+        return named(*(_decode_state_tree(item, tensors, device) for item in items))
+    values = [_decode_state_tree(part, tensors, device) for part in parts]
     return values if kind == "list" else tuple(values)

@@ -12,25 +12,25 @@ import torch
 from torch import Tensor
 from torch.utils import data as torch_data
 
-from raysim._clients.batches import ShardedSet
-from raysim._clients.datasets.evaluation_sets import CHUNK, TEST, named_sets
-from raysim._clients.datasets.examples_on_disk import examples_of
+from raysim._clients.batches import ShardedTrainingSet
+from raysim._clients.datasets.evaluation_sets import CHUNK, TEST, extra_test_sets
+from raysim._clients.datasets.examples_on_disk import load_training_set
 from raysim._clients.datasets.shared_examples import ExampleSequences
 from raysim._clients.neural_network.tensors import as_tensor
 from raysim._clients.round_plan import Shards
 from raysim._clients.user_training import generator_seeding
 from raysim._clients.user_training.function_device import CPU
-from raysim._clients.user_training.loader import TRAIN, Dealing, StoredItems, collate, loader_of
+from raysim._clients.user_training.loader import TRAIN, Dealing, StoredItems, collate, make_dataloader
 from raysim._clients.user_training.subsets import Examples
 from raysim._core import streams
-from raysim._core.common.placeholder_data import why_unread
+from raysim._core.common.placeholder_data import placeholder_reason
 from raysim._core.interfaces import Dataset
 from raysim._core.local_training import Local
 from raysim._core.plugin import ConfigError
 
 
 @dataclass(frozen=True)
-class WholeBatches:
+class DropLastDataset:
     """A data set that came in a loader with ``drop_last``."""
 
     data: Any
@@ -57,8 +57,8 @@ class ClientLoaders:
         self._shards = {TRAIN: shards, **shards.held}
         self._local = local
         self._inputs = inputs
-        self._on_cpu: ShardedSet | None = None
-        self._unread = bool(why_unread(dataset))
+        self._on_cpu: ShardedTrainingSet | None = None
+        self._unread = bool(placeholder_reason(dataset))
         self._has_own_items = dataset.items is not None or dataset.test_items is not None
 
     def use(self, dataset: Dataset) -> None:
@@ -72,7 +72,7 @@ class ClientLoaders:
         return not self._unread
 
     @property
-    def are_given(self) -> bool:
+    def has_user_data_objects(self) -> bool:
         """Whether the data are the user's own objects, which raysim does not read."""
         return self._unread
 
@@ -80,7 +80,7 @@ class ClientLoaders:
         """Return whether the data have a set of this name."""
         if part == TEST:
             return not self._unread or self._dataset.test_items is not None
-        return part in self._shards or part in named_sets(self._dataset)
+        return part in self._shards or part in extra_test_sets(self._dataset)
 
     def size(self, part: str, client: int) -> int:
         """Return the number of a client's examples in a set."""
@@ -101,7 +101,7 @@ class ClientLoaders:
         client: int | None,
         key: Tensor,
         device: torch.device = CPU,
-        examples: ShardedSet | None = None,
+        examples: ShardedTrainingSet | None = None,
         sequences: ExampleSequences | None = None,
     ) -> Iterator[Any]:
         """Yield the loader for one call of a function; None if there are no such examples.
@@ -115,41 +115,50 @@ class ClientLoaders:
             sequences: for ``TRAIN``, what the client reads in this round if it shares the training set.
         """
         if sequences is not None:
-            loader = self._shared_loader(sequences, key, device, examples)
+            loader = self._loader_over_shared_set(sequences, key, device, examples)
         else:
-            loader = self._fixed_loader(part, client, key, device, examples)
-        with generator_seeding.seed_all(
-            generator_seeding.found_in(loader) if self._has_own_items else {}, key
+            loader = self._fixed_examples_loader(part, client, key, device, examples)
+        with generator_seeding.seed_generators(
+            generator_seeding.find_generators(loader) if self._has_own_items else {}, key
         ):
             yield loader
 
-    def _fixed_loader(
-        self, part: str, client: int | None, key: Tensor, device: torch.device, examples: ShardedSet | None
+    def _fixed_examples_loader(
+        self,
+        part: str,
+        client: int | None,
+        key: Tensor,
+        device: torch.device,
+        examples: ShardedTrainingSet | None,
     ) -> Any:
         """Return a loader over examples that are the same in every round, or None."""
-        loader = self._data(part, client, key, device, examples) if self.has(part) else None
-        drops = isinstance(loader, WholeBatches)
-        if isinstance(loader, WholeBatches):
+        loader = self._dataset_for_split(part, client, key, device, examples) if self.has(part) else None
+        drops = isinstance(loader, DropLastDataset)
+        if isinstance(loader, DropLastDataset):
             loader = loader.data
-        if self._needs_batches(loader):
+        if self._needs_batching(loader):
             trains = part == TRAIN
             whole = trains or isinstance(loader, torch_data.IterableDataset)
             batch_size = self._local.batch_size or (None if whole else CHUNK)
-            loader = loader_of(
+            loader = make_dataloader(
                 loader, batch_size, trains and bool(self._local.shuffle), key, trains and drops
             )
         return loader
 
-    def _shared_loader(
-        self, sequences: ExampleSequences, key: Tensor, device: torch.device, examples: ShardedSet | None
+    def _loader_over_shared_set(
+        self,
+        sequences: ExampleSequences,
+        key: Tensor,
+        device: torch.device,
+        examples: ShardedTrainingSet | None,
     ) -> torch_data.DataLoader:
         """Return a loader whose data set is the client's share, so that functions see what they do on a shard."""
-        rows = sequences.share_of_pass(0)
+        rows = sequences.first_worker_pass_indices(0)
         drops = False
         if self._dataset.items is None:
             data = self._stored_items(rows, key, device, examples)
         else:
-            items, drops = self._shared_items
+            items, drops = self._shared_training_items
             data = Examples(items, rows)
         size = self._local.batch_size
         sampler = Dealing(sequences, data.deal, repeats=size is None)
@@ -158,20 +167,20 @@ class ClientLoaders:
         )
 
     @functools.cached_property
-    def _shared_items(self) -> tuple[Any, bool]:
+    def _shared_training_items(self) -> tuple[Any, bool]:
         """The user's own items of the whole training set, and whether they came in a loader with ``drop_last``."""
         assert self._dataset.items is not None
         items = self._dataset.items(0, int(self._shards[TRAIN].start_N[-1]))
-        data = items.data if isinstance(items, WholeBatches) else items
+        data = items.data if isinstance(items, DropLastDataset) else items
         is_stream = getattr(type(data), "__getitem__", None) is torch_data.Dataset.__getitem__
-        if is_stream or not self._needs_batches(data):
+        if is_stream or not self._needs_batching(data):
             raise ConfigError(
                 f"The partition Shared deals single examples, which it cannot take from a {type(data).__name__}. Give "
                 "a Dataset with an index as the data, or use the partition IID."
             )
         return data, data is not items
 
-    def _needs_batches(self, data: Any) -> bool:
+    def _needs_batching(self, data: Any) -> bool:
         """Return whether these are single examples. A list may hold batches, so ``Local.batch_size`` decides."""
         if data is None:
             return False
@@ -180,8 +189,13 @@ class ClientLoaders:
         indexed = hasattr(data, "__getitem__") and not isinstance(data, (tuple, Mapping))
         return indexed and self._local.batch_size is not None
 
-    def _data(
-        self, part: str, client: int | None, key: Tensor, device: torch.device, examples: ShardedSet | None
+    def _dataset_for_split(
+        self,
+        part: str,
+        client: int | None,
+        key: Tensor,
+        device: torch.device,
+        examples: ShardedTrainingSet | None,
     ) -> Any:
         dataset = self._dataset
         if part == TEST:
@@ -189,7 +203,7 @@ class ClientLoaders:
                 return dataset.test_items()
             return self._rows(dataset.x_test, dataset.y_test, range(len(dataset.y_test)), device)
         if part not in self._shards:
-            named = named_sets(dataset)[part]
+            named = extra_test_sets(dataset)[part]
             return self._rows(named.x, named.y, range(len(named.y)), device)
         assert client is not None
         rows = range(*self._shards[part].start_N[client : client + 2].tolist())
@@ -202,13 +216,13 @@ class ClientLoaders:
         return self._stored_items(rows, key, device, examples)
 
     def _stored_items(
-        self, rows: Sequence[int], key: Tensor, device: torch.device, examples: ShardedSet | None
+        self, rows: Sequence[int], key: Tensor, device: torch.device, examples: ShardedTrainingSet | None
     ) -> StoredItems:
         """Return rows of the training arrays as items on a device."""
         assert examples is not None
         if device.type == examples.device.type:
             return self._training_rows(examples, rows, key)
-        self._on_cpu = self._on_cpu or examples_of(self._dataset, self._shards[TRAIN])
+        self._on_cpu = self._on_cpu or load_training_set(self._dataset, self._shards[TRAIN])
         return self._training_rows(self._on_cpu, rows, key.cpu())
 
     def _rows(self, x: Any, y: Any, rows: range, device: torch.device) -> StoredItems:
@@ -217,7 +231,7 @@ class ClientLoaders:
 
         return StoredItems(take, rows, self._inputs)
 
-    def _training_rows(self, examples: ShardedSet, rows: Sequence[int], key: Tensor) -> StoredItems:
+    def _training_rows(self, examples: ShardedTrainingSet, rows: Sequence[int], key: Tensor) -> StoredItems:
         def take(at: list[int], step: int) -> tuple[Tensor, Tensor]:
             index_B = torch.tensor(at, device=examples.device if examples.in_memory else "cpu")
             x_B, y_B = examples.take(index_B, keep=True)

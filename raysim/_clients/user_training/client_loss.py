@@ -10,7 +10,7 @@ from torch import Tensor, nn
 from raysim._clients.neural_network.client_view import ModuleNet
 from raysim._clients.neural_network.tensors import move_tensors
 from raysim._clients.rule_loss import BlockLoss
-from raysim._clients.user_training.client_modules import Modules
+from raysim._clients.user_training.client_modules import ClientModuleFactory
 from raysim._clients.user_training.pass_counter import MARK
 from raysim._core.plugin import ConfigError
 
@@ -31,7 +31,7 @@ class Received:
     """
 
     def __init__(
-        self, modules: Modules, loss: BlockLoss | None, by_function: bool, device: torch.device
+        self, modules: ClientModuleFactory, loss: BlockLoss | None, by_function: bool, device: torch.device
     ) -> None:
         self._device = device
         self._modules = modules
@@ -41,7 +41,7 @@ class Received:
         self._values: list[Any] = []
         if loss is not None:
             entries = loss.values.entries(int(loss.place_C[0]))
-            values = loss.values.for_client(entries, lambda _, x_P: self._frozen_net(x_P))
+            values = loss.values.arguments_for_client(entries, lambda _, x_P: self._frozen_net(x_P))
             self._values = values if device == modules.network.device else move_tensors(values, device)
 
     def _frozen_net(self, x_P: Tensor) -> ModuleNet:

@@ -13,7 +13,7 @@ import torch
 from torch import Tensor
 
 
-class Copies:
+class CopiedParameterMap:
     """The parameter of the model that each parameter of an optimiser was copied from.
 
     Args:
@@ -29,7 +29,11 @@ class Copies:
         """Return the index of a parameter's original, or None. The first call must come before its first step."""
         if parameter not in self._index:
             # Equal parameters, such as biases of zero, are taken in their order.
-            index = min(_equal_to(parameter, self._originals), key=self._uses.__getitem__, default=None)
+            index = min(
+                _indices_of_equal_tensors(parameter, self._originals),
+                key=self._uses.__getitem__,
+                default=None,
+            )
             self._index[parameter] = index
             self._uses[index] += 1
         return self._index[parameter]
@@ -42,13 +46,13 @@ class Copies:
             alike: whether it is harmless to mistake one of two parameters for the other.
         """
         for parameter, index in self._index.items():
-            ends = _equal_to(parameter, trained)
+            ends = _indices_of_equal_tensors(parameter, trained)
             if ends and (index is None or not any(alike(index, end) for end in ends)):
                 return False
         return True
 
 
-def _equal_to(tensor: Tensor, others: list[Tensor]) -> list[int]:
+def _indices_of_equal_tensors(tensor: Tensor, others: list[Tensor]) -> list[int]:
     return [
         i
         for i, other in enumerate(others)

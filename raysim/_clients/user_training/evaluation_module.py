@@ -6,10 +6,12 @@ import torch
 from torch import Tensor, nn
 
 from raysim._clients.neural_network.copying import deep_copy
-from raysim._clients.user_training.client_modules import Modules
+from raysim._clients.user_training.client_modules import ClientModuleFactory
 
 
-def separate_module(modules: Modules, x_P: Tensor, device: torch.device | None = None) -> nn.Module:
+def isolated_eval_module(
+    modules: ClientModuleFactory, x_P: Tensor, device: torch.device | None = None
+) -> nn.Module:
     """Return a new module in evaluation mode with the values of a whole row. It shares no memory with the run."""
     module, _ = modules.new(x_P, device)
     if not all(parameter.requires_grad for parameter in module.parameters()):

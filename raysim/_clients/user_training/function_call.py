@@ -19,9 +19,9 @@ from raysim._clients.user_training import generator_seeding
 from raysim._clients.user_training.client_context import Client
 from raysim._clients.user_training.client_loaders import ClientLoaders, length_of
 from raysim._clients.user_training.loader import TRAIN, StoredItems
-from raysim._clients.user_training.pass_counter import Passes
-from raysim._clients.user_training.reachable_objects import visible_state
-from raysim._clients.user_training.return_values import read_result
+from raysim._clients.user_training.pass_counter import PassCounter
+from raysim._clients.user_training.reachable_objects import reachable_state_snapshot
+from raysim._clients.user_training.return_values import load_weights_and_metrics
 from raysim._clients.work_counts import EXAMPLES, PASSES, STEPS
 from raysim._core import function_arguments, streams
 from raysim._core.local_training import Local
@@ -50,16 +50,16 @@ _HELD = {
 """For each further loader that a function may take: its set, and how an experiment gets one."""
 
 
-def _traces(reach: object) -> tuple[object, object]:
+def _side_effect_snapshot(reach: object) -> tuple[object, object]:
     """Return a value that changes with the objects in reach, and whenever this thread writes to a file or a socket."""
     try:
         written = re.findall(r"wchar: \d+", Path("/proc/thread-self/io").read_text())
     except OSError:  # only Linux counts them, so any call may have
         written = object()
-    return visible_state(reach), written
+    return reachable_state_snapshot(reach), written
 
 
-class Caller:
+class TrainFunctionCaller:
     """Calls the function in ``Local.train``.
 
     Args:
@@ -76,7 +76,7 @@ class Caller:
         self._loaders = loaders
         self._function = local.train.bound()
         self._code = local.train.code()
-        self._generators = generator_seeding.found_in(self._code)
+        self._generators = generator_seeding.find_generators(self._code)
         self.has_left_traces = False
         """Whether the last watched call has changed something outside the model, such as a variable or a file."""
         self._held: dict[str, str] = {}
@@ -89,7 +89,7 @@ class Caller:
                     f"{cure}."
                 )
             # Examples that raysim holds out must not reach a function that can do without them.
-            if name or (argument in binding.optional and loaders.are_given):
+            if name or (argument in binding.optional and loaders.has_user_data_objects):
                 self._held[argument] = part
 
     def call(
@@ -121,7 +121,7 @@ class Caller:
         sequences = batches.sequences and batches.sequences.of(slice(c, c + 1))
         size = loaders.size(TRAIN, client.id)
         with contextlib.ExitStack() as stack:
-            stack.enter_context(generator_seeding.seed_all(self._generators, key, "function"))
+            stack.enter_context(generator_seeding.seed_generators(self._generators, key, "function"))
             loader = stack.enter_context(
                 loaders.open_loader(TRAIN, client.id, key, items, batches.examples, sequences)
             )
@@ -132,27 +132,29 @@ class Caller:
                 for argument, part in self._held.items()
             }
             batch = loaders.batch(loader, client.id)
-            passes = Passes(batch)
+            passes = PassCounter(batch)
             reach = [self._code, loader, held]
-            before = watched and _traces(reach)
+            before = watched and _side_effect_snapshot(reach)
             with passes.count_calls(model):
                 returned = self._function(model, loader, client=client, device=client.device, **held, **made)
-            self.has_left_traces = watched and _traces(reach) != before
+            self.has_left_traces = watched and _side_effect_snapshot(reach) != before
         if not passes.steps:
             assert training.clients is not None
             training.clients.work.uncounted = NOT_SEEN
-        steps, seen = self._steps(passes, loader, client, size, batch)
-        return read_result(returned, model, initial, size, passes.copies) | {
+        steps, seen = self._count_steps_and_examples(passes, loader, client, size, batch)
+        return load_weights_and_metrics(returned, model, initial, size, passes.copies) | {
             STEPS: steps,
             EXAMPLES: seen,
-            PASSES: passes.in_a_step,
+            PASSES: passes.passes_per_step,
         }
 
-    def _steps(self, passes: Passes, loader: Any, client: Client, size: int, batch: int) -> tuple[int, int]:
+    def _count_steps_and_examples(
+        self, passes: PassCounter, loader: Any, client: Client, size: int, batch: int
+    ) -> tuple[int, int]:
         """Return the steps that a client has taken, and their examples."""
         local = self._local
         data = getattr(loader, "dataset", None)
-        drawn, seen = data.drawn_counts(batch) if isinstance(data, StoredItems) else (0, 0)
+        drawn, seen = data.batches_and_examples_drawn(batch) if isinstance(data, StoredItems) else (0, 0)
         in_epoch = length_of(loader) or -(-size // batch)
         declared = client.steps if local.steps else (local.epochs or 1) * in_epoch
         steps = passes.steps or passes.gradients or drawn or declared

@@ -12,8 +12,8 @@ from typing import NamedTuple, TypeVar
 
 import torch
 
-from raysim._clients.hardware.out_of_memory_retry import out_of_memory
-from raysim._clients.neural_network.checks.errors import ON_TWO_DEVICES, first_line
+from raysim._clients.hardware.out_of_memory_retry import is_out_of_memory
+from raysim._clients.neural_network.checks.errors import ON_TWO_DEVICES, error_summary_line
 from raysim._core.gpu_arithmetic import Arithmetic, Strictly, gpu_arithmetic
 from raysim._core.plugin import ConfigError
 from raysim._core.warning_categories import PerformanceWarning
@@ -35,14 +35,14 @@ _TRAINS_ON = {
 }
 
 
-class DevicePair(NamedTuple):
+class ModelAndDataDevices(NamedTuple):
     """Where a function gets its model, and the items of raysim's arrays. The user's own items are never moved."""
 
     model: torch.device
     items: torch.device
 
 
-class FunctionDevice:
+class FunctionDeviceFinder:
     """Finds the devices with which one function works, beginning with the worker's.
 
     Args:
@@ -58,13 +58,16 @@ class FunctionDevice:
         self._trains = trains
         self._strictly = Strictly(GPU)
         self._has_worked = False
-        self._order = [DevicePair(CPU, CPU), DevicePair(GPU, CPU)]
+        self._order = [ModelAndDataDevices(CPU, CPU), ModelAndDataDevices(GPU, CPU)]
         if device.type != "cpu":
             # Items on the CPU are what plain PyTorch has: only they can be pinned, or read by a loader's workers.
             items = (device, CPU) if has_arrays else (device,)
-            self._order = [*(DevicePair(device, each) for each in items), DevicePair(CPU, CPU)]
+            self._order = [
+                *(ModelAndDataDevices(device, each) for each in items),
+                ModelAndDataDevices(CPU, CPU),
+            ]
 
-    def call(self, attempt: Callable[[DevicePair], T]) -> T:
+    def call(self, attempt: Callable[[ModelAndDataDevices], T]) -> T:
         """Return the result of the first attempt that does not fail because of a device.
 
         The devices of the first call that works come first from then on. Later calls do not change the order, since a
@@ -73,32 +76,35 @@ class FunctionDevice:
         errors: list[Exception] = []
         for devices in self._order:
             if errors and devices.model != CPU and not torch.cuda.is_available():
-                raise _with_cure(errors[0], _WITHOUT_GPU)
+                raise _error_with_advice(errors[0], _WITHOUT_GPU)
             try:
-                result = self._call_on(devices, attempt)
+                result = self._call_on_devices(devices, attempt)
             except Exception as error:
-                if not _is_about_devices(error):
+                if not _is_device_error(error):
                     raise
                 errors.append(error)
                 continue
-            self._note(devices, errors)
+            self._record_working_devices(devices, errors)
             return result
-        raise _with_cure(errors[0], _ON_BOTH)
+        raise _error_with_advice(errors[0], _ON_BOTH)
 
-    def _call_on(self, devices: DevicePair, attempt: Callable[[DevicePair], T]) -> T:
+    def _call_on_devices(
+        self, devices: ModelAndDataDevices, attempt: Callable[[ModelAndDataDevices], T]
+    ) -> T:
         with gpu_arithmetic(devices.model, self._arithmetic):
             if self._trains and devices.model != CPU:
                 return self._strictly(attempt, devices)
             return attempt(devices)
 
-    def _note(self, devices: DevicePair, errors: list[Exception]) -> None:
+    def _record_working_devices(self, devices: ModelAndDataDevices, errors: list[Exception]) -> None:
         if not self._has_worked:
             self._order.sort(key=lambda each: each != devices)
             self._has_worked = True
         if errors and self._trains and devices.model != self._device:
             here, there = ("CPU", "GPU") if self._device == CPU else ("GPU", "CPU")
             warnings.warn(
-                f"The function in Local.train fails with the model on the {here} ({first_line(errors[0])}), so it "
+                f"The function in Local.train fails with the model on the {here} "
+                f"({error_summary_line(errors[0])}), so it "
                 f"trains on the {there}. {_TRAINS_ON[devices.model.type]}",
                 PerformanceWarning,
                 stacklevel=3,
@@ -106,14 +112,14 @@ class FunctionDevice:
         errors.clear()  # their frames hold the models of the attempts
 
 
-def _is_about_devices(error: Exception) -> bool:
+def _is_device_error(error: Exception) -> bool:
     text = str(error)
-    if isinstance(error, ConfigError) or out_of_memory(error) or "device-side assert" in text:
+    if isinstance(error, ConfigError) or is_out_of_memory(error) or "device-side assert" in text:
         return False
     return bool(ON_TWO_DEVICES.search(text) or re.search(r"cuda|\bGPU", text, re.IGNORECASE))
 
 
-def _with_cure(error: Exception, cure: str) -> Exception:
+def _error_with_advice(error: Exception, cure: str) -> Exception:
     """Return the error with its type and traceback, and the cure in the first line of its text."""
     first, _, rest = str(error).partition("\n")
     error.args = (f"{first.rstrip('. ')}. {cure}\n{rest}".rstrip(),)

@@ -13,7 +13,7 @@ import torch
 from torch import Tensor
 from torch.utils.data import DataLoader
 
-from raysim._clients.user_training.reachable_objects import reached_from
+from raysim._clients.user_training.reachable_objects import walk_reachable_objects
 from raysim._core import streams
 
 _KINDS = (torch.Generator, np.random.Generator, np.random.RandomState, random.Random, DataLoader)
@@ -29,23 +29,23 @@ Found = dict[int | str, Any]
 
 
 @contextlib.contextmanager
-def seed_all(found: Found, key: Tensor, purpose: str = "loader") -> Iterator[None]:
+def seed_generators(found: Found, key: Tensor, purpose: str = "loader") -> Iterator[None]:
     """Seed generators inside the context, and restore them afterwards."""
     with contextlib.ExitStack() as undo:
         for place, each in found.items():
             if isinstance(each, DataLoader):
-                _end_workers(each)
-                undo.callback(_end_workers, each)
+                _stop_dataloader_workers(each)
+                undo.callback(_stop_dataloader_workers, each)
             else:
-                _seed(each, int(streams.key(key, purpose, place)) % (1 << 63), undo)
+                _seed_generator(each, int(streams.key(key, purpose, place)) % (1 << 63), undo)
         yield
 
 
-def found_in(root: Any) -> Found:
+def find_generators(root: Any) -> Found:
     """Return the generators that a loader or function can reach, except the global ones."""
-    found: Found = dict(enumerate(_in_near_attributes(root)))
+    found: Found = dict(enumerate(_find_generators_and_loaders(root)))
     known = set(map(id, found.values()))
-    for path, value in reached_from(root):
+    for path, value in walk_reachable_objects(root):
         if isinstance(value, _KINDS) and id(value) not in known and not isinstance(value, _SKIPPED):
             found[path] = value
     is_global = lambda each: each is torch.default_generator or each is _OF_NUMPY or each is _OF_PYTHON
@@ -53,16 +53,16 @@ def found_in(root: Any) -> Found:
 
 
 def is_generator(found: Any) -> bool:
-    """Return whether a value of ``found_in`` is a generator."""
+    """Return whether a value of ``find_generators`` is a generator."""
     return not isinstance(found, DataLoader)
 
 
-def _end_workers(loader: DataLoader) -> None:
+def _stop_dataloader_workers(loader: DataLoader) -> None:
     """Workers are seeded when they start, so persistent ones may last for one call only."""
     loader._iterator = None
 
 
-def _seed(generator: Any, seed: int, undo: contextlib.ExitStack) -> None:
+def _seed_generator(generator: Any, seed: int, undo: contextlib.ExitStack) -> None:
     if isinstance(generator, torch.Generator):
         undo.callback(generator.set_state, generator.get_state())
         generator.manual_seed(seed)
@@ -78,7 +78,7 @@ def _seed(generator: Any, seed: int, undo: contextlib.ExitStack) -> None:
         generator.seed(seed)
 
 
-def _in_near_attributes(loader: Any) -> Iterator[Any]:
+def _find_generators_and_loaders(loader: Any) -> Iterator[Any]:
     """Yield each generator and ``DataLoader`` in an object's attributes once, the nearest first.
 
     Released runs seed these by their number in this order, so it must stay.

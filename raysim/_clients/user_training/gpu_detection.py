@@ -10,34 +10,38 @@ from typing import Any
 
 from torch import Tensor
 
-from raysim._clients.neural_network.layers.cuda_to_cpu import is_gpu
-from raysim._clients.user_training.reachable_objects import parts_of, reached_from
+from raysim._clients.neural_network.layers.cuda_to_cpu import is_cuda_device
+from raysim._clients.user_training.reachable_objects import direct_references, walk_reachable_objects
 from raysim._core.user_code.import_paths import is_own
 
 
-def names_gpu(root: Any) -> bool:
+def refers_to_gpu(root: Any) -> bool:
     """Return whether an object reaches a tensor on a GPU, a CUDA device or its name, or a call of ``.cuda()``.
 
     This is a guess: the code may never get there, and a library may choose a GPU unseen.
     """
-    for _, value in reached_from(root):
+    for _, value in walk_reachable_objects(root):
         if isinstance(value, Tensor) and value.is_cuda:
             return True
-        if isinstance(value, types.FunctionType) and is_own(value.__module__) and _in_code(value.__code__):
+        if (
+            isinstance(value, types.FunctionType)
+            and is_own(value.__module__)
+            and _code_refers_to_gpu(value.__code__)
+        ):
             return True
-        if any(is_gpu(part) for _, part in parts_of(value)):
+        if any(is_cuda_device(part) for _, part in direct_references(value)):
             return True
     return False
 
 
 @functools.lru_cache(1024)
-def _in_code(code: types.CodeType) -> bool:
+def _code_refers_to_gpu(code: types.CodeType) -> bool:
     """Leave out what only asks about a GPU: ``torch.cuda``, and ``== "cuda"``."""
     steps = list(dis.get_instructions(code))
     for before, step in itertools.pairwise(steps):
         if step.opname in ("LOAD_ATTR", "LOAD_METHOD") and step.argval == "cuda":
             if before.argval not in ("torch", "backends"):
                 return True
-        elif before.opname == "LOAD_CONST" and is_gpu(before.argval) and step.opname != "COMPARE_OP":
+        elif before.opname == "LOAD_CONST" and is_cuda_device(before.argval) and step.opname != "COMPARE_OP":
             return True
-    return any(_in_code(inner) for inner in code.co_consts if isinstance(inner, types.CodeType))
+    return any(_code_refers_to_gpu(inner) for inner in code.co_consts if isinstance(inner, types.CodeType))

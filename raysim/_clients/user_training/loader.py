@@ -49,7 +49,7 @@ class StoredItems(Dataset):
         return item
 
     def __getitems__(self, indices: list[int]) -> Sequence[Any]:
-        items = self._items(indices)
+        items = self._gather_items(indices)
         self._batches, self._in_batches = self._batches + 1, self._in_batches + len(indices)
         return items
 
@@ -57,18 +57,18 @@ class StoredItems(Dataset):
         """Serve as many other rows from now on."""
         self._rows = rows
 
-    def drawn_counts(self, batch_size: int) -> tuple[int, int]:
+    def batches_and_examples_drawn(self, batch_size: int) -> tuple[int, int]:
         """Return how many batches and examples were drawn. Single items count in whole batches of this size."""
         more = self._singles // batch_size  # a look at the first item is no step
         return self._batches + more, self._in_batches + more * batch_size
 
     def _item(self, index: Any) -> Any:
         if isinstance(index, slice) or getattr(index, "ndim", 0) or isinstance(index, list):
-            batch = self._items(torch.arange(self._size)[index].tolist())  # as a TensorDataset does
+            batch = self._gather_items(torch.arange(self._size)[index].tolist())  # as a TensorDataset does
             return batch.x, batch.y
-        return self._items([int(index)])[0]
+        return self._gather_items([int(index)])[0]
 
-    def _items(self, indices: list[int]) -> Gathered:
+    def _gather_items(self, indices: list[int]) -> Gathered:
         size = self._size
         if indices and not -size <= min(indices) <= max(indices) < size:
             raise IndexError(f"This client has {size} examples, but {max(indices, key=abs)} was asked for.")
@@ -147,12 +147,14 @@ class Dealing(Sampler):
 
     def __iter__(self) -> Iterator[int]:
         if self._passes and not self._repeats:
-            self._deal(self._sequences.share_of_pass(self._passes))
+            self._deal(self._sequences.first_worker_pass_indices(self._passes))
         self._passes += 1
         yield from range(len(self))
 
 
-def loader_of(data: Any, batch_size: int | None, shuffle: bool, key: Tensor, drop_last: bool) -> DataLoader:
+def make_dataloader(
+    data: Any, batch_size: int | None, shuffle: bool, key: Tensor, drop_last: bool
+) -> DataLoader:
     """Return a loader with batches as ``Local`` describes them. Without a size, a stream makes its own batches."""
     if isinstance(data, IterableDataset):
         if type(data).__getitem__ is Dataset.__getitem__ or not isinstance(data, Sized):

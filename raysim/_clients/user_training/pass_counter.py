@@ -13,7 +13,7 @@ from torch import Tensor, nn
 from torch.autograd.graph import register_multi_grad_hook
 from torch.utils.hooks import unserializable_hook
 
-from raysim._clients.neural_network.functional_call import parts
+from raysim._clients.neural_network.functional_call import output_items
 from raysim._clients.work_counts import FORWARD
 
 MARK = "_raysim_counts"
@@ -24,10 +24,10 @@ COPIES = 4
 _OF_HOOKS = (
     ".*when there are global hooks on modules"  # a warning of compiled modules, which is not about this hook
 )
-_counting: list[Passes] = []
+_counting: list[PassCounter] = []
 
 
-class Passes:
+class PassCounter:
     """What has gone through a network.
 
     Args:
@@ -57,7 +57,7 @@ class Passes:
         return max(self._gradients)
 
     @property
-    def in_a_step(self) -> float:
+    def passes_per_step(self) -> float:
         """All passes for each step, where a forward and a backward pass together count 1."""
         return 1 + FORWARD * (self.forward / self.backward - 1) if self.backward else 1.0
 
@@ -70,7 +70,7 @@ class Passes:
             warnings.filterwarnings("ignore", _OF_HOOKS)
         tables = vars(nn.modules.module)
         hooks, with_kwargs = tables["_global_forward_hooks"], tables["_global_forward_hooks_with_kwargs"]
-        hooks[HOOK], with_kwargs[HOOK] = _hook, True
+        hooks[HOOK], with_kwargs[HOOK] = _forward_counting_hook, True
         _counting.append(self)
         trained = [p for p in model.parameters() if p.requires_grad]
         handles = [
@@ -98,10 +98,10 @@ class Passes:
 
     def count_forward(self, args: Any, kwargs: Any, out: Any) -> None:
         """Count a forward pass, and later the backward passes through its outputs."""
-        examples = next((len(t) for t in _tensors((args, kwargs)) if t.dim()), self._batch)
+        examples = next((len(t) for t in _nested_tensors((args, kwargs)) if t.dim()), self._batch)
         self.forward += examples
-        back = functools.partial(self._back, examples)
-        outputs = [t for t in _tensors(out) if t.grad_fn is not None]
+        back = functools.partial(self._count_backward, examples)
+        outputs = [t for t in _nested_tensors(out) if t.grad_fn is not None]
         if len(outputs) == 1:  # several times as fast
             outputs[0].register_hook(back)
         elif outputs:
@@ -110,31 +110,31 @@ class Passes:
     def _count_gradient(self, end: int, gradient: Any) -> None:
         self._gradients[end] += 1
 
-    def _back(self, examples: int, gradient: Any) -> None:
+    def _count_backward(self, examples: int, gradient: Any) -> None:
         self.steps += 1
         self.full += examples == self._batch
         self.backward += examples
 
 
-def copies() -> list[nn.Module]:
-    """Return ``Passes.copies`` of the training function that is running; none outside one."""
+def current_network_copies() -> list[nn.Module]:
+    """Return ``PassCounter.current_network_copies`` of the training function that is running; none outside one."""
     return _counting[-1].copies if _counting else []
 
 
-def count_copies() -> None:
-    """Set ``Passes.counts_copies`` for the training function that is running."""
+def enable_counting_of_copies() -> None:
+    """Set ``PassCounter.counts_copies`` for the training function that is running."""
     if _counting:
         _counting[-1].counts_copies = True
 
 
-def _hook(module: nn.Module, args: Any, kwargs: Any, out: Any) -> None:
+def _forward_counting_hook(module: nn.Module, args: Any, kwargs: Any, out: Any) -> None:
     if not torch.compiler.is_compiling() and _counting[-1].note(module):
         _counting[-1].count_forward(args, kwargs, out)
 
 
-def _tensors(value: Any, depth: int = 4) -> Iterator[Tensor]:
+def _nested_tensors(value: Any, depth: int = 4) -> Iterator[Tensor]:
     if isinstance(value, Tensor):
         yield value
     elif depth:
-        for part in parts(value).values():
-            yield from _tensors(part, depth - 1)
+        for part in output_items(value).values():
+            yield from _nested_tensors(part, depth - 1)

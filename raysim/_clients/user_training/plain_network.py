@@ -20,14 +20,14 @@ from raysim._clients.neural_network.batch import Batch
 from raysim._clients.neural_network.functional_call import (
     EVALUATION,
     ClientLoss,
-    ClientParameters,
     NetworkFacts,
     NetworkFunction,
-    call_with,
+    ParameterSwapper,
+    call_with_state,
 )
 from raysim._clients.neural_network.layers.cpu_layers import CpuLayers
-from raysim._clients.neural_network.packed_inputs import arguments
-from raysim._clients.user_training.client_modules import Modules
+from raysim._clients.neural_network.packed_inputs import network_call_arguments
+from raysim._clients.user_training.client_modules import ClientModuleFactory
 from raysim._core import streams
 from raysim._core.interfaces import Loss
 from raysim._core.machine.torch_internals import Norm
@@ -39,7 +39,7 @@ LOST_CHANGE = (
 )
 
 
-def function_of(
+def make_network_function(
     module: nn.Module,
     loss: Loss,
     device: torch.device | str = "cpu",
@@ -59,7 +59,7 @@ class PlainNetwork(NetworkFunction):
         self.chain = None
         self.dropouts = {}
         self.on_cpu = CpuLayers(nn.Identity(), self.device)
-        self._modules = Modules(module, self)
+        self._modules = ClientModuleFactory(module, self)
         self.module = self._modules.original
         self.parameters = _InCopies(self, self.module, self.names, self.averaged, list(self.unset))
         self._kept: nn.Module | None = None
@@ -67,12 +67,12 @@ class PlainNetwork(NetworkFunction):
         self._training = True
         self._normalises = False
         self.in_run = False
-        """True if a gradient with a key outside ``one_copy`` is a step that a rule takes, and no trial."""
+        """True if a gradient with a key outside ``reuse_one_module_copy`` is a step that a rule takes, and no trial."""
 
     # ---- copies ----------------------------------------------------------------------------------------------
 
     @contextlib.contextmanager
-    def one_copy(self) -> Iterator[None]:
+    def reuse_one_module_copy(self) -> Iterator[None]:
         """Use one copy for all steps in this context, which are one client's local training.
 
         Raises:
@@ -82,7 +82,7 @@ class PlainNetwork(NetworkFunction):
         try:
             yield
             if self._kept is not None:
-                self._modules.check_rest(self._kept)
+                self._modules.check_untracked_changes(self._kept)
         finally:
             self._keeps = False
             self._kept = None
@@ -98,7 +98,7 @@ class PlainNetwork(NetworkFunction):
         if keeps:
             self._kept = module
         tensors = self._modules.tensors(module)
-        self._modules.write_named(named, tensors)
+        self._modules.load_named_tensors(named, tensors)
         state = dict(zip(self.names, tensors, strict=True))
         before = self.module, self.parameters.present
         self.module, self.parameters.present = module, state
@@ -125,7 +125,7 @@ class PlainNetwork(NetworkFunction):
         self._normalises = batch.normalises
         return batch.key_C
 
-    def _switch(self) -> None:
+    def _set_copy_mode(self) -> None:
         """Put the copy, which began in training mode, into the mode of this call."""
         if self._training or not self.module.training:
             return
@@ -144,17 +144,21 @@ class PlainNetwork(NetworkFunction):
             with self.with_values(state) as present:
                 return self._raw_output(present, x_B, key, real_B)
         self.running.begin(None)
-        self._switch()
-        args, named = arguments(self.inputs(x_B.clone()))  # it may write to its inputs
+        self._set_copy_mode()
+        args, named = network_call_arguments(self.inputs(x_B.clone()))  # it may write to its inputs
         key = streams.key(EVALUATION) if key is None else key.cpu()
-        with self._trainable(), global_generators.seeded(key), self._modules.seed_module(self.module, key):
+        with (
+            self._recurrent_layer_context(),
+            global_generators.seed_generators_inside(key),
+            self._modules.seed_module(self.module, key),
+        ):
             if state is self.parameters.present:
                 return self.module(*args, **named)
-            return call_with(self.module, self._other_parameters(state), args, named)
+            return call_with_state(self.module, self._trained_tensors_by_name(state), args, named)
 
-    def _other_parameters(self, state: dict[str, Tensor]) -> dict[str, Tensor]:
+    def _trained_tensors_by_name(self, state: dict[str, Tensor]) -> dict[str, Tensor]:
         """Return the trained tensors of a state under all their names. Buffers stay the copy's, since they change."""
-        typed = self.parameters.cast_parts(state)
+        typed = self.parameters.cast_to_network_dtypes(state)
         tensors = {name: typed[name] for name in self.columns}
         return tensors | {alias: tensors[name] for alias, name in self.tied.items()}
 
@@ -200,22 +204,22 @@ class PlainNetwork(NetworkFunction):
         loss_at: ClientLoss | None = None,
     ) -> Tensor:
         """See ``NetworkFunction``. In local training, ``x_P`` gets the changes that the call makes to parameters."""
-        values = self.split_row(x_P.detach())
+        values = self.unflatten_parameters(x_P.detach())
         with self.with_values(values) as state:
             module = self.module
             module.zero_grad()
             with torch.enable_grad():
                 loss = self.strictly(self._backward, loss_at or self.loss_at, state, x_B, y_B, weight_B, key)
-        self._modules.check_gradients(module)
+        self._modules.check_unfrozen_parameters(module)
         tensors = dict(zip(self.names, self._modules.tensors(module), strict=True))
         self.unused = [name for name in self.columns if tensors[name].grad is None]
         with torch.no_grad():
-            self._read_gradient(tensors, self.split_row(grad_P))
+            self._read_gradient(tensors, self.unflatten_parameters(grad_P))
             if module is self._kept:
                 trained = [tensors[name] for name in self.columns]
                 torch._foreach_copy_([values[name] for name in self.columns], trained)
             elif self._training or self._normalises:
-                self._modules.check_rest(module)
+                self._modules.check_untracked_changes(module)
             if self.in_run and module is not self._kept and key is not None:
                 self._require_unchanged(tensors, values)
         return loss.detach()
@@ -243,7 +247,7 @@ class PlainNetwork(NetworkFunction):
                 part.copy_(tensor.grad.to_dense())
 
 
-class _InCopies(ClientParameters):
+class _InCopies(ParameterSwapper):
     """The parameters of a ``PlainNetwork``, whose values go into a copy."""
 
     def __init__(self, network: PlainNetwork, module: nn.Module, *names: Sequence[str]) -> None:
@@ -251,5 +255,5 @@ class _InCopies(ClientParameters):
         self._network = network
 
     def at(self, named: Mapping[str, Tensor], train: bool = False) -> Any:
-        """See ``ClientParameters``."""
+        """See ``ParameterSwapper``."""
         return self._network.with_values(named)

@@ -11,28 +11,28 @@ from typing import Any
 import torch
 from torch import Tensor, nn
 
-from raysim._clients.neural_network.copying import copy_sharing, shareable
-from raysim._clients.neural_network.gradient_hooks import hooks_of
+from raysim._clients.neural_network.copying import copy_sharing_parameters, shareable_parameters
+from raysim._clients.neural_network.gradient_hooks import parameter_hooks
 
 _CONSTANTS = (type(None), bool, int, float, str, torch.dtype, torch.device, type, types.BuiltinFunctionType)
 _TABLES = ("_parameters", "_buffers", "_modules")
 _COPYING = ("__deepcopy__", "__reduce__", "__reduce_ex__", "__getstate__", "__new__", "__slots__")
 
 
-def copier(module: nn.Module) -> Callable[[], nn.Module]:
+def make_module_copier(module: nn.Module) -> Callable[[], nn.Module]:
     """Return a function that makes what ``deep_copy`` does with ``share_frozen``. The module must not change."""
     layers = list(module.modules())
     tensors = [*module.parameters(), *module.buffers()]
     values = [value for layer in layers for value in vars(layer).values() if not _is_constant(value)]
     plain = all(map(_is_plain_layer, layers)) and all(map(_is_plain_tensor, tensors))
-    shared = shareable(module)
+    shared = shareable_parameters(module)
     if (
         not plain
         or len(shared) < sum(not p.requires_grad for p in module.parameters())
-        or _repeats([id(value) for value in values])
-        or _repeats([b.untyped_storage().data_ptr() for b in module.buffers()])
+        or _has_duplicates([id(value) for value in values])
+        or _has_duplicates([b.untyped_storage().data_ptr() for b in module.buffers()])
     ):
-        return functools.partial(copy_sharing, module, shared)
+        return functools.partial(copy_sharing_parameters, module, shared)
     containers = [
         [name for name, value in vars(layer).items() if not _is_constant(value)] for layer in layers
     ]
@@ -62,7 +62,7 @@ def _copy_tensor(tensor: Tensor) -> Tensor:
     return nn.Parameter(tensor.data.clone() if tensor.requires_grad else tensor.data, tensor.requires_grad)
 
 
-def _repeats(numbers: list[int]) -> bool:
+def _has_duplicates(numbers: list[int]) -> bool:
     return len(set(numbers)) < len(numbers)
 
 
@@ -92,5 +92,5 @@ def _is_plain_tensor(tensor: Tensor) -> bool:
     if tensor.layout != torch.strided or vars(tensor):
         return False
     if type(tensor) is nn.Parameter:
-        return not any(hooks_of(tensor))
+        return not any(parameter_hooks(tensor))
     return type(tensor) is Tensor and not tensor.requires_grad

@@ -20,15 +20,15 @@ _MOST = 20_000  # objects
 _SMALL = 1 << 16  # bytes of an array whose content is compared
 
 
-def reached_from(root: Any) -> Iterator[tuple[str, Any]]:
-    """Yield the objects of ``traversal.walk`` with their paths, but no examples."""
-    return traversal.walk(root, parts_of, _MOST)
+def walk_reachable_objects(root: Any) -> Iterator[tuple[str, Any]]:
+    """Yield the objects of ``traversal.walk_object_graph`` with their paths, but no examples."""
+    return traversal.walk_object_graph(root, direct_references, _MOST)
 
 
-def visible_state(root: Any) -> list[Any]:
+def reachable_state_snapshot(root: Any) -> list[Any]:
     """Return a value that changes when code counts, appends or assigns anywhere in the reach of an object."""
     state: list[Any] = []
-    for path, value in reached_from(root):
+    for path, value in walk_reachable_objects(root):
         state.append(path)
         if isinstance(value, Tensor):
             state.append(None if value.is_inference() else value._version)
@@ -36,7 +36,7 @@ def visible_state(root: Any) -> list[Any]:
             state.append(zlib.crc32(value.tobytes()) if value.nbytes <= _SMALL else None)
         elif isinstance(value, (*CONTAINERS, set)):
             state.append(len(value))
-        state += [part if type(part) in PLAIN else _identity(part) for _, part in parts_of(value)]
+        state += [part if type(part) in PLAIN else _identity(part) for _, part in direct_references(value)]
     return state
 
 
@@ -44,12 +44,12 @@ def _identity(value: Any) -> int | None:
     return id(value) if isinstance(value, (Tensor, np.ndarray, np.generic, *CONTAINERS)) else None
 
 
-def parts_of(value: Any) -> traversal.Parts:
+def direct_references(value: Any) -> traversal.Parts:
     """Return what an object refers to directly, unless it holds examples."""
     if isinstance(value, _CLOSED):
         return ()
     if isinstance(value, (*CONTAINERS, set, frozenset)) and len(value) > _LONGEST:
         first = next(iter(value.values() if isinstance(value, dict) else value))
         if not (callable(first) or isinstance(first, torch_data.Dataset) or hasattr(first, "shuffle")):
-            return traversal.attributes_of(value).items()
-    return traversal.parts_of(value)
+            return traversal.instance_attributes(value).items()
+    return traversal.direct_references(value)

@@ -12,17 +12,17 @@ import torch
 from torch import Tensor, nn
 from torch.optim.optimizer import register_optimizer_step_post_hook, register_optimizer_step_pre_hook
 
-from raysim._clients.neural_network.buffers_and_frozen_weights import as_real, cast_part
+from raysim._clients.neural_network.buffers_and_frozen_weights import cast_from_float32, view_complex_as_real
 from raysim._clients.regularisers import Pull, Shift, Term
-from raysim._clients.user_training.client_modules import Modules
-from raysim._clients.user_training.copied_parameters import Copies
+from raysim._clients.user_training.client_modules import ClientModuleFactory
+from raysim._clients.user_training.copied_parameters import CopiedParameterMap
 from raysim._core.plugin import ConfigError
 
 Chosen = dict[int, Tensor]
 """Parameters of the model or of a copy, by their index among the tensors of a row."""
 
 
-class Additions:
+class ClientRegularisers:
     """What a rule adds to one client's steps.
 
     Args:
@@ -32,7 +32,9 @@ class Additions:
         pull: a move after each step; None for none.
     """
 
-    def __init__(self, modules: Modules, tensors: list[Tensor], term: Term | None, pull: Pull | None) -> None:
+    def __init__(
+        self, modules: ClientModuleFactory, tensors: list[Tensor], term: Term | None, pull: Pull | None
+    ) -> None:
         self._modules, self._tensors, self.term, self.pull = modules, tensors, term, pull
         self._trained = tensors[: len(modules.network.columns)]
         self._shifted: set[int] = set()
@@ -60,8 +62,8 @@ class Additions:
         for i, p in chosen.items():
             if p.requires_grad:
                 part = grad_1P[0, columns[i]].view(network.shapes[i])
-                more = cast_part("", part, p.dtype).to(p)
-                p.grad = _sum(p, more, sparse=isinstance(optimizer, torch.optim.SparseAdam))
+                more = cast_from_float32("", part, p.dtype).to(p)
+                p.grad = _add_to_gradient(p, more, sparse=isinstance(optimizer, torch.optim.SparseAdam))
         return self.term.whole_value(x_1P)[0]
 
     @torch.no_grad()
@@ -81,10 +83,10 @@ class Additions:
         x_1P = self._row(moved)
         pull.apply(x_1P)
         network = self._modules.network
-        parts = list(network.split_row(x_1P[0]).values())
+        parts = list(network.unflatten_parameters(x_1P[0]).values())
         for i, tensor in moved.items():
             # Through .data, since another optimiser's backward pass may still hold running statistics.
-            real = as_real(tensor.data)
+            real = view_complex_as_real(tensor.data)
             if real.is_floating_point() and network.names[i] not in network.unset:
                 real.copy_(parts[i])
 
@@ -94,7 +96,7 @@ class Additions:
             self.pull.strength.fill_(1)
 
     @contextlib.contextmanager
-    def forgotten_on_error(self) -> Iterator[None]:
+    def roll_back_on_error(self) -> Iterator[None]:
         """Forget a training that fails inside the context, since it may be repeated on another device."""
         try:
             yield
@@ -102,20 +104,20 @@ class Additions:
             self.forget()
             raise
 
-    def in_steps(self, of_copies: bool) -> Steps:
+    def in_steps(self, of_copies: bool) -> OptimizerStepHooks:
         """Return the hooks for a training function, which trains the model's own parameters or copies of them."""
-        return Steps(self, self._trained, of_copies)
+        return OptimizerStepHooks(self, self._trained, of_copies)
 
-    def require_applied(self, steps: Steps, model: nn.Module, begin_P: Tensor) -> None:
+    def require_applied(self, steps: OptimizerStepHooks, model: nn.Module, begin_P: Tensor) -> None:
         """Refuse a model that has been trained without the additions. A client may well take no step at all."""
         if self.term is None and self.pull is None:
             return
         trained = self._modules.tensors(model)[: len(self._trained)]
         if steps.applied:
-            right = steps.copies is None or steps.copies.is_consistent(trained, self._alike)
+            right = steps.copies is None or steps.copies.is_consistent(trained, self._have_same_regularisers)
         else:
-            initial = self._modules.network.split_row(begin_P).values()
-            pairs = zip(map(as_real, trained), initial, strict=False)
+            initial = self._modules.network.unflatten_parameters(begin_P).values()
+            pairs = zip(map(view_complex_as_real, trained), initial, strict=False)
             right = all(torch.equal(p, begin.to(p)) for p, begin in pairs)
         if not right:
             raise ConfigError(
@@ -124,7 +126,7 @@ class Additions:
                 "with torch.optim, or use a rule that only needs the clients' updates, such as Averaging."
             )
 
-    def _alike(self, i: int, j: int) -> bool:
+    def _have_same_regularisers(self, i: int, j: int) -> bool:
         """Return whether two parameters have the same additions."""
         columns = list(self._modules.network.columns.values())
         values = [self.term.scale, self.term.linear] if self.term else []
@@ -134,7 +136,7 @@ class Additions:
         return all(torch.equal(row[..., columns[i]], row[..., columns[j]]) for row in rows)
 
 
-def _sum(p: Tensor, more: Tensor, sparse: bool) -> Tensor:
+def _add_to_gradient(p: Tensor, more: Tensor, sparse: bool) -> Tensor:
     """Return a parameter's gradient plus a dense one. If ``sparse``, only the rows that either of them has."""
     if sparse:
         return more.to_sparse(1) if p.grad is None else p.grad + more.to_sparse(p.grad.sparse_dim())
@@ -145,7 +147,7 @@ def _sum(p: Tensor, more: Tensor, sparse: bool) -> Tensor:
     return p.grad.add_(more)
 
 
-class Steps:
+class OptimizerStepHooks:
     """Hooks around the steps of torch optimisers, which may call closures and other optimisers.
 
     Args:
@@ -157,9 +159,9 @@ class Steps:
         applied: steps that had the additions.
     """
 
-    def __init__(self, additions: Additions, parameters: list[Tensor], of_copies: bool) -> None:
+    def __init__(self, additions: ClientRegularisers, parameters: list[Tensor], of_copies: bool) -> None:
         self.applied = 0
-        self.copies = Copies(parameters) if of_copies else None
+        self.copies = CopiedParameterMap(parameters) if of_copies else None
         self._additions = additions
         self._index = {id(p): i for i, p in enumerate(parameters)}
         self._depth = 0
@@ -168,7 +170,7 @@ class Steps:
         self._used: dict[int, tuple[Any, weakref.ref[Tensor], int]] = {}
 
     @property
-    def is_misplaced(self) -> bool:
+    def is_copy_guess_wrong(self) -> bool:
         """Whether ``of_copies`` was wrong. Copies trained beside the model (meta-learning) get no term or pull."""
         return self._any_step and self._own_step == (self.copies is not None)
 
@@ -178,10 +180,13 @@ class Steps:
         if self._additions.term is None and self._additions.pull is None:
             yield
             return
-        with register_optimizer_step_pre_hook(self._before), register_optimizer_step_post_hook(self._after):
+        with (
+            register_optimizer_step_pre_hook(self._pre_step_hook),
+            register_optimizer_step_post_hook(self._post_step_hook),
+        ):
             yield
 
-    def _of(self, optimizer: Any) -> Chosen:
+    def _regularised_parameters(self, optimizer: Any) -> Chosen:
         parameters = [p for group in optimizer.param_groups for p in group["params"]]
         own = {self._index[id(p)]: p for p in parameters if id(p) in self._index}
         self._any_step = True
@@ -190,21 +195,21 @@ class Steps:
             return own
         return {i: p for p in parameters if (i := self.copies.index(p)) is not None}
 
-    def _has_term(self, p: Tensor, optimizer: Any) -> bool:
+    def _is_term_already_added(self, p: Tensor, optimizer: Any) -> bool:
         """Return whether another optimiser has taken a step with this very gradient."""
         if p.grad is None or id(p) not in self._used:
             return False
         other, gradient, version = self._used[id(p)]
         return other is not optimizer and gradient() is p.grad and version == p.grad._version
 
-    def _before(self, optimizer: Any, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Any:
-        mine = self._of(optimizer)
+    def _pre_step_hook(self, optimizer: Any, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Any:
+        mine = self._regularised_parameters(optimizer)
         self._depth += bool(mine)
         if not mine or self._depth > 1:  # as Lookahead calls its inner optimiser: the outer step has the term
             return None
 
         def add() -> Tensor | float:
-            lacking = {i: p for i, p in mine.items() if not self._has_term(p, optimizer)}
+            lacking = {i: p for i, p in mine.items() if not self._is_term_already_added(p, optimizer)}
             return self._additions.add_gradient(lacking, optimizer)
 
         closure = kwargs.get("closure", args[1] if len(args) > 1 else None)
@@ -221,8 +226,8 @@ class Steps:
             return (args[0], with_term, *args[2:]), kwargs
         return args, kwargs | {"closure": with_term}
 
-    def _after(self, optimizer: Any, args: Any, kwargs: Any) -> None:
-        mine = self._of(optimizer)
+    def _post_step_hook(self, optimizer: Any, args: Any, kwargs: Any) -> None:
+        mine = self._regularised_parameters(optimizer)
         self._depth -= bool(mine)
         if not mine or self._depth:
             return

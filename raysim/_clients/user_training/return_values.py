@@ -14,7 +14,7 @@ from typing import Any, TypeGuard
 import numpy as np
 from torch import Tensor, nn
 
-from raysim._clients.user_training.returned_weights import load, weights_in
+from raysim._clients.user_training.returned_weights import extract_state_dict, load
 from raysim._core.plugin import ConfigError
 from raysim._core.value_conversion import FLOATS
 from raysim._core.warning_categories import ResultWarning, TrainingWarning
@@ -26,7 +26,7 @@ _WEIGHTS = re.compile(r"|((local|best)_)?(model|net|w|(model_)?(weights|params|p
 Numbers = dict[str, float]
 
 
-def read_result(
+def load_weights_and_metrics(
     returned: Any,
     model: nn.Module,
     initial: Callable[[], Mapping[str, Tensor]],
@@ -47,11 +47,11 @@ def read_result(
     Raises:
         ConfigError: it returned a network with other layers, whose weights would be lost, or too many numbers.
     """
-    if isinstance(returned, Mapping) and len(returned) > MOST and weights_in(returned, model) is None:
-        count = sum(number(value) is not None for value in returned.values())
+    if isinstance(returned, Mapping) and len(returned) > MOST and extract_state_dict(returned, model) is None:
+        count = sum(as_scalar_or_none(value) is not None for value in returned.values())
         if count > MOST:
             raise ConfigError(f"The function in Local.train returns {count} numbers; the limit is {MOST}.")
-    reader = _Reader(model, size)
+    reader = _ResultParser(model, size)
     counts_examples = _is_integer(returned) and returned > 0 and returned % size == 0
     found = reader.read(returned, "examples" if counts_examples else "", DEEPEST)
     if isinstance(returned, nn.Module) and reader.weights is None:
@@ -83,7 +83,7 @@ def read_result(
     return {name: value if abs(value) < FLOATS else unfit(name) for name, value in list(found.items())[:MOST]}
 
 
-class _Reader:
+class _ResultParser:
     """Takes a result apart. It keeps the first ``weights`` in it, and describes in ``lost`` what it cannot use."""
 
     def __init__(self, model: nn.Module, size: int) -> None:
@@ -98,34 +98,34 @@ class _Reader:
         """Return the numbers in a value, whose name is "" if it has none."""
         if value is None:
             return {}
-        if (single := number(value)) is not None:
-            return {_column(name or "loss"): single}
-        if (weights := weights_in(value, self._model)) is not None:
+        if (single := as_scalar_or_none(value)) is not None:
+            return {_safe_column_name(name or "loss"): single}
+        if (weights := extract_state_dict(value, self._model)) is not None:
             if self.weights is None and _WEIGHTS.fullmatch(name):
                 self.weights = weights
                 self.networks = [value] if isinstance(value, nn.Module) else []
                 return {}
         elif isinstance(value, nn.Module):
             self.other_network = type(value).__name__
-        elif depth and (entries := _entries(value)) is not None:
+        elif depth and (entries := _named_entries(value)) is not None:
             prefix = "" if name in ("", "metrics") else f"{name}_"
             return self._read_entries([(f"{prefix}{key}", part) for key, part in entries.items()], depth)
-        elif depth and not name and self._is_tuple(value):
-            return self._read_entries(self._name_parts(value), depth)
-        elif depth and self._is_history(value):
+        elif depth and not name and self._is_heterogeneous_sequence(value):
+            return self._read_entries(self._name_tuple_items(value), depth)
+        elif depth and self._is_metric_history(value):
             epochs = [self.read(part, name, depth - 1) for part in value]
             columns = dict.fromkeys(column for epoch in epochs for column in epoch)
             return {c: float(np.mean([epoch[c] for epoch in epochs if c in epoch])) for c in columns}
         self.lost.append(f"the entry {name!r}" if name else f"a {type(value).__name__}")
         return {}
 
-    def _is_tuple(self, value: Any) -> bool:
+    def _is_heterogeneous_sequence(self, value: Any) -> bool:
         """Return whether the parts of a value mean different things; a list may begin with the weights."""
         if isinstance(value, list) and value:
-            return weights_in(value[0], self._model) is not None
+            return extract_state_dict(value[0], self._model) is not None
         return isinstance(value, tuple)
 
-    def _is_history(self, value: Any) -> bool:
+    def _is_metric_history(self, value: Any) -> bool:
         """Return whether a value has results by epoch or batch. Arrays of other shapes may be weights or labels."""
         if isinstance(value, (Tensor, np.ndarray)):
             floats = value.is_floating_point() if isinstance(value, Tensor) else value.dtype.kind == "f"
@@ -134,9 +134,12 @@ class _Reader:
             )
         if not isinstance(value, (list, tuple)):
             return False
-        return all(number(part) is not None or not isinstance(part, (Tensor, np.ndarray)) for part in value)
+        return all(
+            as_scalar_or_none(part) is not None or not isinstance(part, (Tensor, np.ndarray))
+            for part in value
+        )
 
-    def _name_parts(self, parts: Any) -> list[tuple[str, Any]]:
+    def _name_tuple_items(self, parts: Any) -> list[tuple[str, Any]]:
         """Name the parts of a tuple: an integer counts examples, and other numbers are the loss and the accuracy."""
         names = [""] * len(parts)
         numeric = [i for i, part in enumerate(parts) if self._is_numeric(part)]
@@ -162,24 +165,24 @@ class _Reader:
     def _is_numeric(self, value: Any) -> bool:
         if isinstance(value, tuple):
             return False
-        return number(value) is not None or (
-            self._is_history(value) and all(number(v) is not None for v in value)
+        return as_scalar_or_none(value) is not None or (
+            self._is_metric_history(value) and all(as_scalar_or_none(v) is not None for v in value)
         )
 
     def _read_entries(self, entries: list[tuple[str, Any]], depth: int) -> Numbers:
         found: Numbers = {}
         # Plain numbers come first, so that nothing nested takes their columns.
-        for name, value in sorted(entries, key=lambda entry: number(entry[1]) is None):
+        for name, value in sorted(entries, key=lambda entry: as_scalar_or_none(entry[1]) is None):
             more = self.read(value, name, depth - 1)
             if any(found[column] != more[column] for column in found.keys() & more.keys()):
                 self.lost.append("two names for one column")
-            if number(value) is None:
+            if as_scalar_or_none(value) is None:
                 more = {column: more[column] for column in more if column not in found}
             found |= more
         return found
 
 
-def _entries(value: Any) -> Mapping[Any, Any] | None:
+def _named_entries(value: Any) -> Mapping[Any, Any] | None:
     """Return the parts of a value that names them."""
     if isinstance(value, Mapping):
         return value
@@ -195,7 +198,7 @@ def _is_integer(value: Any) -> TypeGuard[int]:
     return isinstance(value, numbers.Integral) and not isinstance(value, bool)
 
 
-def number(value: Any) -> float | None:
+def as_scalar_or_none(value: Any) -> float | None:
     """Return a number, or a tensor or array of one, as a float; None for anything else."""
     if isinstance(value, Tensor):
         return float(value.detach()) if value.numel() == 1 else None
@@ -204,7 +207,7 @@ def number(value: Any) -> float | None:
     return float(value) if isinstance(value, (numbers.Real, np.bool_)) else None
 
 
-def _column(name: Any) -> str:
+def _safe_column_name(name: Any) -> str:
     """Return a name that no other column has, and that tables and files can hold."""
     word = re.sub(r"\W+", "_", str(name)).strip("_")[:60]
     return f"train_{word.removeprefix('train_')}"

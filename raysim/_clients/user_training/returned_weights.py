@@ -12,7 +12,11 @@ import torch
 from torch import Tensor, nn
 from torch.nn.parameter import is_lazy
 
-from raysim._clients.neural_network.buffers_and_frozen_weights import as_real, cast_part, loads_any_shape
+from raysim._clients.neural_network.buffers_and_frozen_weights import (
+    cast_from_float32,
+    has_custom_state_loading,
+    view_complex_as_real,
+)
 from raysim._core.warning_categories import TrainingWarning
 
 _WRAPPERS = re.compile(r"^((module|_module|_orig_mod)\.)+")  # of DataParallel, Opacus and torch.compile
@@ -23,7 +27,7 @@ FEWEST = 8  # numbers from which that share is estimated
 PARALLEL = 0.999  # a cosine
 
 
-def weights_in(value: Any, model: nn.Module) -> dict[str, Tensor] | None:
+def extract_state_dict(value: Any, model: nn.Module) -> dict[str, Tensor] | None:
     """Return the weights by the names of the model's ``state_dict``; None if the value is something else.
 
     The result is empty if the value only refers to the model's own tensors.
@@ -43,13 +47,15 @@ def weights_in(value: Any, model: nn.Module) -> dict[str, Tensor] | None:
         return None
     if not any(part.ndim for part in arrays.values()):
         return None
-    return _by_name(arrays, model, have_names=isinstance(value, Mapping))
+    return _match_state_dict_names(arrays, model, have_names=isinstance(value, Mapping))
 
 
-def _by_name(arrays: dict[str, Any], model: nn.Module, have_names: bool) -> dict[str, Tensor] | None:
+def _match_state_dict_names(
+    arrays: dict[str, Any], model: nn.Module, have_names: bool
+) -> dict[str, Tensor] | None:
     state = {name: part for name, part in model.state_dict().items() if isinstance(part, Tensor)}
-    memory = {_address(part) for part in state.values()} - {0}
-    if all(_address(part) in memory for part in arrays.values()):
+    memory = {_memory_address(part) for part in state.values()} - {0}
+    if all(_memory_address(part) in memory for part in arrays.values()):
         return {}
     if have_names:
         if _AVERAGED not in state:
@@ -64,11 +70,11 @@ def _by_name(arrays: dict[str, Any], model: nn.Module, have_names: bool) -> dict
     def fits(name: str, part: Any) -> bool:
         if name not in state:
             return False
-        return state[name].shape == part.shape or (name in buffers and loads_any_shape(model, name))
+        return state[name].shape == part.shape or (name in buffers and has_custom_state_loading(model, name))
 
     for names in orders:
         if len(names) == len(arrays) and all(map(fits, names, arrays.values())):
-            return {name: _tensor(part) for name, part in zip(names, arrays.values(), strict=True)}
+            return {name: _to_tensor(part) for name, part in zip(names, arrays.values(), strict=True)}
     return None
 
 
@@ -97,15 +103,20 @@ def load(
     layers = (
         layer for copy in copies for layer in copy.modules() if layer is copy or type(layer) is type(model)
     )
-    states = [state, *(each for each in (layer.state_dict() for layer in layers) if _is_like(each, state))]
+    states = [
+        state,
+        *(each for each in (layer.state_dict() for layer in layers) if _has_same_shapes(each, state)),
+    ]
     is_a_network = any(all(_equal(weights[n], each[n].to(state[n])) for n in names) for each in states)
     if not is_a_network:
-        begin = {name: cast_part("", initial[name], state[name].dtype) for name in names}
-        begin_P, returned_P = _row(begin, names), _row(weights, names)
-        trained = next((each for each in states if not torch.equal(_row(each, names), begin_P)), None)
+        begin = {name: cast_from_float32("", initial[name], state[name].dtype) for name in names}
+        begin_P, returned_P = _flatten_tensors(begin, names), _flatten_tensors(weights, names)
+        trained = next(
+            (each for each in states if not torch.equal(_flatten_tensors(each, names), begin_P)), None
+        )
         if trained is None:
-            _warn_if_small(returned_P, begin_P, who)
-        elif _are_no_weights(returned_P, begin_P, _row(trained, names), who):
+            _warn_if_not_weights(returned_P, begin_P, who)
+        elif _are_not_weights(returned_P, begin_P, _flatten_tensors(trained, names), who):
             weights = {
                 name: value.to(state[name]) for name, value in trained.items() if isinstance(value, Tensor)
             }
@@ -113,21 +124,23 @@ def load(
     model.load_state_dict(changed, strict=False)
 
 
-def _is_like(other: Mapping[str, Any], state: Mapping[str, Any]) -> bool:
+def _has_same_shapes(other: Mapping[str, Any], state: Mapping[str, Any]) -> bool:
     shapes = lambda each: {name: getattr(value, "shape", None) for name, value in each.items()}
     return not any(map(is_lazy, other.values())) and shapes(other) == shapes(state)
 
 
-def _row(tensors: Mapping[str, Tensor], names: list[str]) -> Tensor:
-    return torch.cat([as_real(tensors[name].detach().to_dense()).flatten().float().cpu() for name in names])
+def _flatten_tensors(tensors: Mapping[str, Tensor], names: list[str]) -> Tensor:
+    return torch.cat(
+        [view_complex_as_real(tensors[name].detach().to_dense()).flatten().float().cpu() for name in names]
+    )
 
 
-def _are_no_weights(returned_P: Tensor, begin_P: Tensor, end_P: Tensor, who: str) -> bool:
+def _are_not_weights(returned_P: Tensor, begin_P: Tensor, end_P: Tensor, who: str) -> bool:
     """Return whether arrays are a network's change or something else, such as gradients; warn of the latter."""
     change_P = end_P - begin_P
     if any(torch.allclose(sign * returned_P, change_P, atol=1e-7) for sign in (1, -1)):
         return True
-    if not _lacks_start(returned_P, begin_P, change_P):
+    if not _lacks_initial_weights(returned_P, begin_P, change_P):
         return False
     if abs(_cosine(returned_P, change_P)) < PARALLEL:  # otherwise it is the change per step or learning rate
         warnings.warn(
@@ -140,10 +153,12 @@ def _are_no_weights(returned_P: Tensor, begin_P: Tensor, end_P: Tensor, who: str
     return True
 
 
-def _warn_if_small(returned_P: Tensor, begin_P: Tensor, who: str) -> None:
+def _warn_if_not_weights(returned_P: Tensor, begin_P: Tensor, who: str) -> None:
     """Warn of arrays that may be no weights, if there is no trained network to take in their place."""
     share = float(returned_P.norm() / begin_P.norm())
-    if share < SMALL or (share < 0.5 and _lacks_start(returned_P, begin_P, torch.zeros_like(begin_P))):
+    if share < SMALL or (
+        share < 0.5 and _lacks_initial_weights(returned_P, begin_P, torch.zeros_like(begin_P))
+    ):
         warnings.warn(
             f"{who} returns weights that are far smaller than the model's, and they become the client's model. If they "
             "are differences or gradients, return the trained weights instead.",
@@ -152,7 +167,7 @@ def _warn_if_small(returned_P: Tensor, begin_P: Tensor, who: str) -> None:
         )
 
 
-def _lacks_start(returned_P: Tensor, begin_P: Tensor, change_P: Tensor) -> bool:
+def _lacks_initial_weights(returned_P: Tensor, begin_P: Tensor, change_P: Tensor) -> bool:
     """Return whether a is certainly near 0 in the least-squares fit of returned = a · begin + b · change.
 
     Weights have an a near 1, also if they are averaged over steps, clipped, or noisy. Zeros are left out, so that this
@@ -180,9 +195,9 @@ def _equal(a: Tensor, b: Tensor) -> bool:
     return a.layout == b.layout == torch.strided and torch.equal(a, b)
 
 
-def _address(value: Any) -> int:
+def _memory_address(value: Any) -> int:
     return value.data_ptr() if isinstance(value, Tensor) and value.layout == torch.strided else 0
 
 
-def _tensor(value: Any) -> Tensor:
+def _to_tensor(value: Any) -> Tensor:
     return value if isinstance(value, Tensor) else torch.from_numpy(np.array(value))

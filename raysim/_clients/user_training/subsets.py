@@ -46,10 +46,10 @@ class Examples(torch_data.Subset):
             raise AttributeError(name)
         value = getattr(self.dataset, name)
         if inspect.ismethod(value):
-            return self._method(name, value)
+            return self._wrap_dataset_method(name, value)
         if name.startswith(_OF_CLASSES):
             return value
-        own = self._own(value)
+        own = self._select_subset_entries(value)
         if own is not value:
             vars(self)[name] = own  # a loop may read it for every example
         return own
@@ -58,7 +58,7 @@ class Examples(torch_data.Subset):
         """Set what the data set has, such as ``transform``, on the data set, where its items read it."""
         if name in ("dataset", "indices") or not hasattr(self.dataset, name):
             super().__setattr__(name, value)
-        elif self._own(before := getattr(self.dataset, name)) is before:
+        elif self._select_subset_entries(before := getattr(self.dataset, name)) is before:
             setattr(self.dataset, name, value)
         else:
             warnings.warn(
@@ -71,30 +71,32 @@ class Examples(torch_data.Subset):
     def __getitem__(self, idx: Any) -> Any:
         """Return an item, or a column by its name, as data sets of Hugging Face do."""
         if isinstance(idx, str):
-            return _rows_at(self.dataset[idx], list(self.indices))
+            return _select_rows(self.dataset[idx], list(self.indices))
         return super().__getitem__(idx)
 
     def __getitems__(self, indices: list[int]) -> list[Any]:
         """Return several items. torch requires this method beside the other."""
         return super().__getitems__(indices)
 
-    def _method(self, name: str, method: Callable[..., Any]) -> Callable[..., Any]:
+    def _wrap_dataset_method(self, name: str, method: Callable[..., Any]) -> Callable[..., Any]:
         if not _OF_INDICES.isdisjoint(inspect.signature(method).parameters):
             raise AttributeError(
                 f"loader.dataset.{name} takes an index, which would be that of another example. {_ALL}"
             )
-        return functools.wraps(method)(lambda *given, **named: self._own(method(*given, **named)))
+        return functools.wraps(method)(
+            lambda *given, **named: self._select_subset_entries(method(*given, **named))
+        )
 
-    def _own(self, value: Any) -> Any:
+    def _select_subset_entries(self, value: Any) -> Any:
         """Return the entries of these examples, also of columns in a tuple or mapping; other values as they are."""
         size = len(self.dataset)  # type: ignore[arg-type]  # it has an index
         if isinstance(value, Mapping):
-            if value and all(_has_rows(column, size) for column in value.values()):
-                return {name: _rows_at(column, list(self.indices)) for name, column in value.items()}
-        elif type(value) is tuple and value and all(_has_rows(column, size) for column in value):
-            return tuple(_rows_at(column, list(self.indices)) for column in value)
-        elif _has_rows(value, size):
-            return _rows_at(value, list(self.indices))
+            if value and all(_has_entry_per_example(column, size) for column in value.values()):
+                return {name: _select_rows(column, list(self.indices)) for name, column in value.items()}
+        elif type(value) is tuple and value and all(_has_entry_per_example(column, size) for column in value):
+            return tuple(_select_rows(column, list(self.indices)) for column in value)
+        elif _has_entry_per_example(value, size):
+            return _select_rows(value, list(self.indices))
         return value
 
 
@@ -107,7 +109,7 @@ class Joined(torch_data.ConcatDataset):
         values = [getattr(data, name) for data in self.datasets]
         first = values[0]
         sizes = np.diff([0, *self.cumulative_sizes]).tolist()
-        if not name.startswith(_OF_CLASSES) and all(map(_has_rows, values, sizes)):
+        if not name.startswith(_OF_CLASSES) and all(map(_has_entry_per_example, values, sizes)):
             if isinstance(first, Tensor):
                 return torch.cat(values)
             return np.concatenate(values) if hasattr(first, "shape") else list(itertools.chain(*values))
@@ -117,7 +119,7 @@ class Joined(torch_data.ConcatDataset):
         raise AttributeError(f"The partition gives this client examples of data sets that differ in {name}.")
 
 
-def _has_rows(value: Any, size: int) -> bool:
+def _has_entry_per_example(value: Any, size: int) -> bool:
     """Return whether a value has an entry for each of so many examples."""
     if isinstance(value, Sequence):
         return not isinstance(value, (str, bytes)) and len(value) == size
@@ -125,7 +127,7 @@ def _has_rows(value: Any, size: int) -> bool:
     return isinstance(shape, tuple) and shape[:1] == (size,)
 
 
-def _rows_at(value: Any, indices: list[int]) -> Any:
+def _select_rows(value: Any, indices: list[int]) -> Any:
     if hasattr(value, "iloc"):  # of pandas
         return value.iloc[indices].reset_index(drop=True)
     if hasattr(value, "select") and hasattr(value, "column_names"):  # of Hugging Face

@@ -15,13 +15,13 @@ from torch.optim.lr_scheduler import ReduceLROnPlateau
 from raysim._clients.neural_network.functional_call import NetworkFunction
 from raysim._clients.training.local_training import LocalStep
 from raysim._clients.user_training.client_context import Client
-from raysim._clients.user_training.regularisers import Additions
+from raysim._clients.user_training.regularisers import ClientRegularisers
 from raysim._core.local_training import Local
 from raysim._core.plugin import ConfigError, shown
 from raysim._core.user_training import OwnOptimizer
 
 
-class TorchStepper:
+class TorchOptimizerLoop:
     """Creates the user's optimiser and scheduler for each client, and takes the steps.
 
     Args:
@@ -34,7 +34,7 @@ class TorchStepper:
         self._local, self._network = local, network
         self._optimizer = local.optimizer.of_model()
         self._scheduler = local.scheduler and local.scheduler.bound()
-        self._settings = repr([_numbers_in(local.optimizer), _numbers_in(local.scheduler)])
+        self._settings = repr([_numeric_fields(local.optimizer), _numeric_fields(local.scheduler)])
 
     def train(
         self,
@@ -42,7 +42,7 @@ class TorchStepper:
         client: Client,
         batches: Iterable[tuple[Tensor, Tensor]],
         step: LocalStep,
-        additions: Additions,
+        additions: ClientRegularisers,
         kept: dict[str, Any],
     ) -> tuple[Tensor, int]:
         """Train a module. Return its losses summed over the steps, without the term, and the number of gradients.
@@ -57,15 +57,17 @@ class TorchStepper:
         """
         optimizer, scheduler = self.create(model, client, float(step.lr), kept)
         rates = [group.get("lr") for group in optimizer.param_groups]
-        wants_closure, total = _wants_closure(type(optimizer)), torch.zeros((), device=client.device)
+        wants_closure, total = _needs_closure(type(optimizer)), torch.zeros((), device=client.device)
         gradients = steps = 0
-        _switch(optimizer, "train")
+        _set_optimizer_mode(optimizer, "train")
         for k, (x_B, y_B) in enumerate(batches):
             if step.factor_CKG is not None:
                 for group, rate in zip(optimizer.param_groups, rates, strict=True):
                     group["lr"] = rate * float(step.factor_CKG[0, k, 0])
             losses: list[Tensor] = []
-            closure = functools.partial(self._gradient, model, client, x_B, y_B, additions, losses)
+            closure = functools.partial(
+                self._compute_step_gradient, model, client, x_B, y_B, additions, losses
+            )
             if wants_closure:
                 optimizer.step(closure)
             else:
@@ -77,7 +79,7 @@ class TorchStepper:
             total += losses[0]
             gradients += len(losses)
             steps += 1
-        _switch(optimizer, "eval")
+        _set_optimizer_mode(optimizer, "eval")
         self.keep(optimizer, scheduler, kept.get("steps", 0) + steps, kept)
         return total, gradients
 
@@ -90,13 +92,13 @@ class TorchStepper:
             if scheduler is not None:  # its constructor makes its functions again
                 kept["scheduler"] = {k: v for k, v in scheduler.state_dict().items() if not callable(v)}
 
-    def _gradient(
+    def _compute_step_gradient(
         self,
         model: nn.Module,
         client: Client,
         x_B: Tensor,
         y_B: Tensor,
-        additions: Additions,
+        additions: ClientRegularisers,
         losses: list[Tensor],
     ) -> Tensor:
         """Compute a step's gradient, append its loss to ``losses``, and return the loss with the term."""
@@ -117,7 +119,7 @@ class TorchStepper:
 
     def create(self, model: nn.Module, client: Client, lr: float, kept: dict[str, Any]) -> tuple[Any, Any]:
         """Return the optimiser and the scheduler or None, with the state that the client has kept."""
-        optimizer: Any = _create_checked("optimizer", lambda: self._optimizer(model, client, lr))
+        optimizer: Any = _create_and_check_type("optimizer", lambda: self._optimizer(model, client, lr))
         own = {id(p) for p in model.parameters()}
         if not any(id(p) in own for group in optimizer.param_groups for p in group["params"]):
             raise ConfigError(
@@ -125,7 +127,7 @@ class TorchStepper:
                 "so the client would learn nothing. Write lambda model: torch.optim.SGD(model.parameters(), ...)."
             )
         make = self._scheduler
-        scheduler = make and _create_checked("scheduler", lambda: make(optimizer, client=client))
+        scheduler = make and _create_and_check_type("scheduler", lambda: make(optimizer, client=client))
         if isinstance(scheduler, ReduceLROnPlateau) and not self._local.train:
             raise ConfigError(
                 "Local.scheduler takes a step after every batch, but ReduceLROnPlateau needs a validation loss. Use "
@@ -134,11 +136,11 @@ class TorchStepper:
         if "optimizer" in kept and kept.get("settings", self._settings) != self._settings:
             _restore_with_new_settings(optimizer, scheduler, kept)
         elif "optimizer" in kept:
-            _restore(optimizer, scheduler, kept)
+            _restore_optimizer_state(optimizer, scheduler, kept)
         return optimizer, scheduler
 
 
-def _restore(optimizer: Any, scheduler: Any, kept: dict[str, Any]) -> None:
+def _restore_optimizer_state(optimizer: Any, scheduler: Any, kept: dict[str, Any]) -> None:
     rates = [group.get("lr") for group in optimizer.param_groups]
     optimizer.load_state_dict(kept["optimizer"])
     if scheduler is not None:
@@ -169,14 +171,14 @@ def _restore_with_new_settings(optimizer: Any, scheduler: Any, kept: dict[str, A
         group.update(new)
 
 
-def _numbers_in(part: Any) -> list[Any]:
+def _numeric_fields(part: Any) -> list[Any]:
     """Return those of a part's fields that are numbers, or lists of them."""
     is_number = lambda value: isinstance(value, (int, float))
     values = vars(part).values() if part is not None else ()
     return [v for v in values if is_number(v) or (isinstance(v, tuple) and all(map(is_number, v)))]
 
 
-def _create_checked(field: str, create: Callable[[], Any]) -> Any:
+def _create_and_check_type(field: str, create: Callable[[], Any]) -> Any:
     """Create the user's optimiser or scheduler for a field of ``Local``, and check that it is one."""
     try:
         made = create()
@@ -190,13 +192,13 @@ def _create_checked(field: str, create: Callable[[], Any]) -> Any:
 
 
 @functools.cache
-def _wants_closure(kind: Any) -> bool:
+def _needs_closure(kind: Any) -> bool:
     """Return whether an optimiser's step cannot do without a closure, as that of LBFGS."""
     closure = inspect.signature(kind.step).parameters.get("closure")
     return closure is not None and closure.default is closure.empty
 
 
-def _switch(optimizer: Any, mode: str) -> None:
+def _set_optimizer_mode(optimizer: Any, mode: str) -> None:
     """Tell an optimiser that has modes, as a schedule-free one, that training begins or ends."""
     if callable(getattr(optimizer, "train", None)) and callable(getattr(optimizer, "eval", None)):
         getattr(optimizer, mode)()

@@ -13,10 +13,10 @@ from torch import Tensor, nn
 
 from raysim._clients.hardware import global_generators
 from raysim._clients.neural_network.checks.errors import equal
-from raysim._clients.neural_network.checks.model_loss import check_single_examples
-from raysim._clients.neural_network.checks.plain_pytorch_steps import PlainSteps, StepBatch
+from raysim._clients.neural_network.checks.model_loss import warn_if_loss_not_mean
+from raysim._clients.neural_network.checks.plain_pytorch_steps import PyTorchReference, StepBatch
 from raysim._clients.neural_network.copying import copy_network
-from raysim._clients.neural_network.functional_call import NetworkFunction, trial_parameters
+from raysim._clients.neural_network.functional_call import NetworkFunction, perturbed_parameters
 from raysim._clients.neural_network.layers.cuda_to_cpu import WithoutGpu
 from raysim._clients.neural_network.tensors import as_tensor
 from raysim._clients.user_training import generator_seeding
@@ -46,18 +46,20 @@ def require_faithful_copy(given: nn.Module, network: NetworkFunction, dataset: D
     step = StepBatch(
         as_tensor(dataset.x_train[at]), as_tensor(dataset.y_train[at]), streams.key(0, "torch check")
     )
-    copy = PlainSteps(copy_network(given, share_frozen=not network.facts.plain), network)
+    copy = PyTorchReference(copy_network(given, share_frozen=not network.facts.plain), network)
     if network.loss.of_network and not network.loss.of_batch and not network.facts.plain:
         with WithoutGpu():
-            check_single_examples(copy, dataset, step.x_B)
+            warn_if_loss_not_mean(copy, dataset, step.x_B)
     if any(t.device.type != "cpu" for t in (*given.parameters(), *given.buffers())):
         return
-    own = PlainSteps(given, network)
-    x_P = trial_parameters(network)
-    expected = _gradient(own, x_P, step)
-    if not expected or equal(expected, _gradient(copy, x_P, step), SAME):
+    own = PyTorchReference(given, network)
+    x_P = perturbed_parameters(network)
+    expected = _try_gradient(own, x_P, step)
+    if not expected or equal(expected, _try_gradient(copy, x_P, step), SAME):
         return
-    if not equal(expected, _gradient(own, x_P, step), SAME):  # it does not repeat, so nothing can be compared
+    if not equal(
+        expected, _try_gradient(own, x_P, step), SAME
+    ):  # it does not repeat, so nothing can be compared
         return
     layer = own.differing_layer(copy, x_P, step)
     raise ConfigError(
@@ -68,14 +70,14 @@ def require_faithful_copy(given: nn.Module, network: NetworkFunction, dataset: D
     )
 
 
-def _gradient(plain: PlainSteps, x_P: Tensor, step: StepBatch) -> list[Tensor]:
+def _try_gradient(plain: PyTorchReference, x_P: Tensor, step: StepBatch) -> list[Tensor]:
     """Return a list with the gradient; an empty one if PyTorch cannot compute it."""
-    held = generator_seeding.found_in(plain.module) if plain.network.facts.plain else {}
+    held = generator_seeding.find_generators(plain.module) if plain.network.facts.plain else {}
     try:
         with (
             warnings.catch_warnings(),
-            global_generators.seeded("audit"),
-            generator_seeding.seed_all(held, streams.key(0)),
+            global_generators.seed_generators_inside("audit"),
+            generator_seeding.seed_generators(held, streams.key(0)),
         ):
             warnings.simplefilter("ignore")
             return [plain.gradient(x_P, step)]

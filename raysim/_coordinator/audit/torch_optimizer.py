@@ -22,7 +22,7 @@ MOVE, DECAY = 3e-3, 1e-4
 """Shares of the parameters' length by which the first gradient and the weight decay move them."""
 
 
-class TorchOptimizer:
+class ReferenceOptimizer:
     """Takes steps on a module's parameters.
 
     Args:
@@ -38,7 +38,7 @@ class TorchOptimizer:
         self.same: Any = None
 
     @contextlib.contextmanager
-    def new_state(self) -> Iterator[None]:
+    def temporary_state(self) -> Iterator[None]:
         """Keep momenta within this context only."""
         try:
             yield
@@ -51,15 +51,15 @@ class TorchOptimizer:
         parameters = [p for p in tensors if p.grad is not None]
         gradients = [p.grad for p in tensors if p.grad is not None]
         if self.same is None:
-            length = _length(parameters)
-            slope = _length(gradients)
+            length = _total_norm(parameters)
+            slope = _total_norm(gradients)
             if not parameters or not math.isfinite(length + slope):
                 return False
-            self.same = self._settings(length, slope, sum(p.numel() for p in parameters))
-        (self._adam if self._like is None else self._sgd)(parameters, gradients)
+            self.same = self._choose_hyperparameters(length, slope, sum(p.numel() for p in parameters))
+        (self._apply_adamw_step if self._like is None else self._apply_sgd_step)(parameters, gradients)
         return True
 
-    def _settings(self, length: float, slope: float, numbers: int) -> SGD | AdamW:
+    def _choose_hyperparameters(self, length: float, slope: float, numbers: int) -> SGD | AdamW:
         # The gradient of a loss near zero is mostly rounding, which a larger step would magnify.
         lr = min(MOVE * length / slope, 1.0) if length and slope else 1.0
         if self._like is None:
@@ -69,13 +69,13 @@ class TorchOptimizer:
         momentum, ahead, _, decay = self._like
         return SGD(lr, 0.5 * bool(momentum), bool(momentum and ahead), DECAY / lr * bool(decay))
 
-    def _sgd(self, parameters: list[Tensor], gradients: list[Tensor]) -> None:
+    def _apply_sgd_step(self, parameters: list[Tensor], gradients: list[Tensor]) -> None:
         fields = {name: getattr(self.same, name) for name in ("lr", "momentum", "nesterov", "weight_decay")}
         velocities = [self._state.get(p) for p in parameters]
         sgd(parameters, gradients, velocities, foreach=False, dampening=0, maximize=False, **fields)
         self._state.update(zip(parameters, velocities, strict=True))
 
-    def _adam(self, parameters: list[Tensor], gradients: list[Tensor]) -> None:
+    def _apply_adamw_step(self, parameters: list[Tensor], gradients: list[Tensor]) -> None:
         fields = {name: getattr(self.same, name) for name in ("lr", "beta1", "beta2", "eps", "weight_decay")}
         fields |= {"decoupled_weight_decay": True, "amsgrad": False, "maximize": False, "foreach": False}
         for p, gradient in zip(parameters, gradients, strict=True):
@@ -85,5 +85,5 @@ class TorchOptimizer:
             adam([p], [gradient], [mean], [square], [], [steps], **fields)
 
 
-def _length(tensors: list[Tensor]) -> float:
+def _total_norm(tensors: list[Tensor]) -> float:
     return math.hypot(*(float(t.norm()) for t in tensors))

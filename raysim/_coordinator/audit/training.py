@@ -15,19 +15,23 @@ import torch
 from torch import Tensor
 
 from raysim._clients.backends import Backend
-from raysim._clients.backends.client_batches import client_by_client
-from raysim._clients.backends.gradient_accumulation import batches_of
+from raysim._clients.backends.client_batches import iter_batches_by_client
+from raysim._clients.backends.gradient_accumulation import iter_client_microbatches
 from raysim._clients.batches import Batches
 from raysim._clients.hardware import global_generators
-from raysim._clients.hardware.out_of_memory_retry import out_of_memory
-from raysim._clients.neural_network.checks.errors import first_line
-from raysim._clients.neural_network.checks.plain_pytorch_steps import PlainSteps, StepBatch, is_in_half
+from raysim._clients.hardware.out_of_memory_retry import is_out_of_memory
+from raysim._clients.neural_network.checks.errors import error_summary_line
+from raysim._clients.neural_network.checks.plain_pytorch_steps import (
+    PyTorchReference,
+    StepBatch,
+    uses_half_precision,
+)
 from raysim._clients.neural_network.functional_call import DRAWN
 from raysim._clients.neural_network.running_statistics import PARTS
 from raysim._clients.round_plan import ALIKE
 from raysim._clients.training.local_training import LocalStep, LocalTraining
 from raysim._clients.worker import ClientWorker
-from raysim._coordinator.audit.torch_optimizer import TorchOptimizer
+from raysim._coordinator.audit.torch_optimizer import ReferenceOptimizer
 from raysim._core.optimizer import Velocity
 from raysim._core.plugin import ConfigError
 
@@ -40,13 +44,13 @@ ELSEWHERE = 1e-3
 """Relative change of the parameters after which a fault must show again. Rounding would not."""
 
 
-def nudge_row(x_P: Tensor, share: float) -> Tensor:
+def perturb_weights(x_P: Tensor, share: float) -> Tensor:
     """Return a row whose numbers are changed by up to this share of their size."""
     factors = 1 + share * torch.arange(DRAWN, device=x_P.device).cos()
     return factors.repeat(-(-len(x_P) // DRAWN))[: len(x_P)].mul_(x_P)
 
 
-class _End(NamedTuple):
+class _TrainingResult(NamedTuple):
     """The client's mean loss, and the change of its row, [P]."""
 
     loss: Tensor
@@ -69,10 +73,12 @@ class TrainingAudit:
         backend = worker.backend.eager_backend()
         self._backend: Backend = type(backend)(network) if backend.objective else backend
         ids_C = ids_C if backend.stacks else ids_C[-1:]
-        self._batches = _real_batches(worker, ids_C, round)
+        self._batches = _sample_round_batches(worker, ids_C, round)
         own = self._batches.part(len(ids_C) - 1, len(ids_C))
-        self._steps = [StepBatch(x_B.clone(), y_B.clone(), key) for x_B, y_B, key in client_by_client(own)]
-        self._optimizer = TorchOptimizer(like)
+        self._steps = [
+            StepBatch(x_B.clone(), y_B.clone(), key) for x_B, y_B, key in iter_batches_by_client(own)
+        ]
+        self._optimizer = ReferenceOptimizer(like)
         self._in_half = False
 
     def find_fault(self, x_P: Tensor) -> str:
@@ -84,28 +90,32 @@ class TrainingAudit:
         are_copies = (len(x_B) > 1 and bool((x_B == x_B[0]).all()) for x_B, _, _ in self._steps)
         if self._network.statistics and any(are_copies):  # normalised, they would be nothing but rounding
             return ""
-        return self._fault_at(x_P) and self._fault_at(nudge_row(x_P, ELSEWHERE))
+        return self._find_mismatch_at_weights(x_P) and self._find_mismatch_at_weights(
+            perturb_weights(x_P, ELSEWHERE)
+        )
 
-    def _fault_at(self, x_P: Tensor) -> str:
-        expected = self._by_torch(x_P)
+    def _find_mismatch_at_weights(self, x_P: Tensor) -> str:
+        expected = self._train_with_plain_torch(x_P)
         if expected is None:
             return ""
         try:
-            off_L = torch.stack([self._distances(expected, end) for end in self._by_form(x_P)]).amax(0)
+            off_L = torch.stack(
+                [self._result_distances(expected, end) for end in self._train_with_backend(x_P)]
+            ).amax(0)
         except ConfigError:  # a refusal, which the run itself gives if it meets such a batch
             return ""
         except Exception as error:  # PyTorch trained the network, so the backend is the cause
-            if out_of_memory(error):
+            if is_out_of_memory(error):
                 raise
-            return first_line(error)
-        limit_L = least_L = self._least_limits(x_P, expected)
+            return error_summary_line(error)
+        limit_L = least_L = self._minimum_tolerances(x_P, expected)
         for nudge in (NUDGE, -NUDGE):  # a ReLU at its kink switches in one of two directions
             if (off_L <= limit_L).all():
                 return ""
-            other = self._by_torch(nudge_row(x_P, nudge))
+            other = self._train_with_plain_torch(perturb_weights(x_P, nudge))
             if other is None:
                 return ""
-            limit_L = torch.maximum(limit_L, least_L + 3 * self._measure_rounding(expected, other))
+            limit_L = torch.maximum(limit_L, least_L + 3 * self._estimate_rounding_error(expected, other))
         excess_L = (off_L / limit_L).nan_to_num(torch.inf)
         # A wrong gradient spoils those of the layers before it, and after a step all others a little.
         worst = int(excess_L[1:].argmax())
@@ -113,7 +123,7 @@ class TrainingAudit:
             return f"'{self._network.names[worst]}' has other values after local steps"
         return "the loss differs" if excess_L[0] > 1 else ""
 
-    def _least_limits(self, x_P: Tensor, expected: _End) -> Tensor:
+    def _minimum_tolerances(self, x_P: Tensor, expected: _TrainingResult) -> Tensor:
         """Return the distances that are rounding in any network."""
         network = self._network
         moved = expected.change_P[: network.P - network.statistics].norm()
@@ -121,68 +131,72 @@ class TrainingAudit:
         share_L = torch.tensor([0, *network.sizes], device=x_P.device).div(network.P).sqrt()
         size_L = self._lengths(expected) + 0.1 * share_L * moved
         # A small loss is a difference of large logits.
-        start_L = self._lengths(_End(x_P.new_tensor(10.0), x_P))
-        after = network.split_row(x_P + expected.change_P) if network.statistics else {}
+        start_L = self._lengths(_TrainingResult(x_P.new_tensor(10.0), x_P))
+        after = network.unflatten_parameters(x_P + expected.change_P) if network.statistics else {}
         for layer in network.running.names:  # a mean of zero has the rounding of the values that cancel in it
             mean, variance = (f"{layer}.{part}".lstrip(".") for part in PARTS)
             start_L[1 + network.names.index(mean)] += 10 * after[variance].abs().sum().sqrt()
         return (SAME_IN_HALF if self._in_half else SAME) * size_L + 1e-6 * start_L + 1e-7
 
-    def _measure_rounding(self, expected: _End, other: _End) -> Tensor:
+    def _estimate_rounding_error(self, expected: _TrainingResult, other: _TrainingResult) -> Tensor:
         """Return the distances between two results of PyTorch. Where one tensor is uncertain, others may be too."""
-        off_L = self._distances(expected, other)
+        off_L = self._result_distances(expected, other)
         size_L = self._lengths(expected)
         trained = slice(1, 1 + len(self._network.columns))
         share = off_L[trained].norm() / size_L[trained].norm().clamp(min=1e-30)
         return torch.maximum(off_L, share * size_L)
 
-    def _lengths(self, end: _End) -> Tensor:
+    def _lengths(self, end: _TrainingResult) -> Tensor:
         """Return the size of the loss, then the length of each tensor of a row, [1 + tensors]."""
         return torch.stack([end.loss.abs(), *torch._foreach_norm(end.change_P.split(self._network.sizes))])
 
-    def _distances(self, one: _End, other: _End) -> Tensor:
-        return self._lengths(_End(one.loss - other.loss, one.change_P - other.change_P))
+    def _result_distances(self, one: _TrainingResult, other: _TrainingResult) -> Tensor:
+        return self._lengths(_TrainingResult(one.loss - other.loss, one.change_P - other.change_P))
 
-    def _by_torch(self, x_P: Tensor) -> _End | None:
+    def _train_with_plain_torch(self, x_P: Tensor) -> _TrainingResult | None:
         """Train a plain copy; None if PyTorch cannot, or if the result is not finite."""
         modules = self._worker.modules
         module, tensors = modules.new(x_P)
         self._network.running.follow(module)
-        plain = PlainSteps(module, self._network)
+        plain = PyTorchReference(module, self._network)
         losses = []
-        with torch.enable_grad(), global_generators.seeded("audit"), self._optimizer.new_state():
+        with (
+            torch.enable_grad(),
+            global_generators.seed_generators_inside("audit"),
+            self._optimizer.temporary_state(),
+        ):
             for step in self._steps:
-                loss = self._gradient(plain, step)
+                loss = self._backward_on_batch(plain, step)
                 if loss is None or not self._optimizer.step(tensors):
                     return None
                 losses.append(loss)
-        modules.check_gradients(module)
+        modules.check_unfrozen_parameters(module)
         module.zero_grad()
-        modules.check_rest(module)
+        modules.check_untracked_changes(module)
         change_P = torch.empty_like(x_P)
         modules.read(modules.tensors(module), change_P)
-        end = _End(torch.stack(losses).mean(), change_P.sub_(x_P))
+        end = _TrainingResult(torch.stack(losses).mean(), change_P.sub_(x_P))
         return end if bool((end.loss + end.change_P.sum()).isfinite()) else None
 
-    def _gradient(self, plain: PlainSteps, step: StepBatch) -> Tensor | None:
+    def _backward_on_batch(self, plain: PyTorchReference, step: StepBatch) -> Tensor | None:
         """Give the module's parameters the gradient of a step, and return its loss; None if that fails."""
         plain.module.zero_grad()
         losses = []
         try:
-            for x_B, y_B, key, share in batches_of(
+            for x_B, y_B, key, share in iter_client_microbatches(
                 self._network, *step, self._batches.at_once or len(step.y_B)
             ):
                 loss = share * plain.loss(StepBatch(x_B, y_B, key))
-                self._in_half = self._in_half or is_in_half(loss)
+                self._in_half = self._in_half or uses_half_precision(loss)
                 loss.backward()
                 losses.append(loss.detach())
         except Exception as error:  # a user's network may raise anything
-            if out_of_memory(error):
+            if is_out_of_memory(error):
                 raise
             return None
         return torch.stack(losses).sum()
 
-    def _by_form(self, x_P: Tensor) -> Iterator[_End]:
+    def _train_with_backend(self, x_P: Tensor) -> Iterator[_TrainingResult]:
         """Train as ``Averaging`` does: with a sum of the changes, where rows allow that.
 
         A sum with a factored layer takes other loops than rows do, so then both are tried.
@@ -194,7 +208,7 @@ class TrainingAudit:
         if sums and self._backend.factors(self._batches, step):
             yield self._train(x_P, step, sums=False)
 
-    def _train(self, x_P: Tensor, step: LocalStep, sums: bool) -> _End:
+    def _train(self, x_P: Tensor, step: LocalStep, sums: bool) -> _TrainingResult:
         clients = len(self._batches.steps_C)
         weight_C = None
         if sums:
@@ -208,13 +222,13 @@ class TrainingAudit:
             change=True,
             weight_C=weight_C,
         )
-        with global_generators.seeded("audit"):
+        with global_generators.seed_generators_inside("audit"):
             reports, total_P = self._backend.train(training)
         change_P = training.x_CP[-1] if total_P is None else total_P.mul_(2)
-        return _End(reports["train_loss"][-1], change_P)
+        return _TrainingResult(reports["train_loss"][-1], change_P)
 
 
-def _real_batches(worker: ClientWorker, ids_C: np.ndarray, round: int) -> Batches:
+def _sample_round_batches(worker: ClientWorker, ids_C: np.ndarray, round: int) -> Batches:
     """Return a few consecutive batches of a round, which end with the last client's short one if it has one."""
     network = worker.network
     key_C = worker.keys(round, ids_C, ALIKE)
@@ -222,7 +236,15 @@ def _real_batches(worker: ClientWorker, ids_C: np.ndarray, round: int) -> Batche
     steps_C = worker.local.steps_of(worker.examples.shards.sizes_N[ids_C])
     sequences = worker.sequences(worker.local, round, ids_C, steps_C)
     batches = Batches(
-        worker.local, worker.examples, ids_C, key_C, width, network.keyed, network.draws, steps_C, sequences
+        worker.local,
+        worker.examples,
+        ids_C,
+        key_C,
+        width,
+        network.needs_rng_keys,
+        network.draws,
+        steps_C,
+        sequences,
     )
     batches.augment = None  # a user's transform would draw other numbers the second time
     batches.trials = (

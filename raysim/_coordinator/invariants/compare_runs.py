@@ -24,7 +24,7 @@ TOLERANCE = 3e-4
 MARGIN = 10
 
 
-def nudge_model(x_P: Tensor, start: int) -> Tensor:
+def perturb_initial_model(x_P: Tensor, start: int) -> Tensor:
     """Return an initial model with other last bits for each number; the model itself for 0."""
     if not start:
         return x_P.clone()
@@ -32,7 +32,7 @@ def nudge_model(x_P: Tensor, start: int) -> Tensor:
     return x_P + 1e-6 * scale * streams.normal(streams.key(start, "last bits"), len(x_P))
 
 
-def observe_metrics(rounds: Sequence[Mapping[str, float]]) -> Observed:
+def metric_histories(rounds: Sequence[Mapping[str, float]]) -> Observed:
     """Return the course of each metric."""
     names = dict.fromkeys(name for row in rounds for name in row)
     courses = {name: [row.get(name, math.nan) for row in rounds] for name in names}
@@ -41,33 +41,40 @@ def observe_metrics(rounds: Sequence[Mapping[str, float]]) -> Observed:
     }
 
 
-def exact_difference(expected: Observed, found: Observed) -> str:
+def describe_bitwise_difference(expected: Observed, found: Observed) -> str:
     """Return a clause about the first result that differs in any bit; "" if none does."""
-    return next((_describe(name, gap) for name in found if (gap := _gaps(expected, found, name)[0])), "")
+    return next(
+        (
+            _describe_difference(name, gap)
+            for name in found
+            if (gap := _relative_differences(expected, found, name)[0])
+        ),
+        "",
+    )
 
 
-def clear_difference(expect: Callable[[int], Observed], find: Callable[[int], Observed]) -> str:
+def describe_gap_beyond_rounding(expect: Callable[[int], Observed], find: Callable[[int], Observed]) -> str:
     """Return a clause about the first result that differs by more than rounding explains; "" if none does.
 
     Args:
-        expect: runs the experiment from a start; see ``nudge_model``.
+        expect: runs the experiment from a start; see ``perturb_initial_model``.
         find: runs it in the other way.
     """
     expect = functools.cache(expect)
     find = functools.cache(find)
     for name in expect(0):
-        first_2 = least_2 = _gaps(expect(0), find(0), name)
+        first_2 = least_2 = _relative_differences(expect(0), find(0), name)
         bound_2 = np.full(2, TOLERANCE)
         for start in range(1, STARTS):
             if (least_2 > bound_2).any():
-                bound_2 = np.maximum(bound_2, MARGIN * _gaps(expect(0), expect(start), name))
-                least_2 = np.minimum(least_2, _gaps(expect(start), find(start), name))
+                bound_2 = np.maximum(bound_2, MARGIN * _relative_differences(expect(0), expect(start), name))
+                least_2 = np.minimum(least_2, _relative_differences(expect(start), find(start), name))
         if (least_2 > bound_2).any():
-            return _describe(name, first_2[0])
+            return _describe_difference(name, first_2[0])
     return ""
 
 
-def _gaps(expected: Observed, found: Observed, name: str) -> np.ndarray:
+def _relative_differences(expected: Observed, found: Observed, name: str) -> np.ndarray:
     """Return the relative difference by its norm, and by its median, which a few unstable weights do not change."""
     if name not in expected or name not in found or expected[name].shape != found[name].shape:
         return np.full(2, math.inf)
@@ -82,5 +89,5 @@ def _gaps(expected: Observed, found: Observed, name: str) -> np.ndarray:
     return np.array([float(apart.norm() / size.norm()), float((apart / size).median())])
 
 
-def _describe(name: str, gap: float) -> str:
+def _describe_difference(name: str, gap: float) -> str:
     return f"{name} differs" if math.isinf(gap) else f"{name} differs by {100 * gap:.3g} %"

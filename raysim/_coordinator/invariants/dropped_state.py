@@ -19,7 +19,7 @@ from torch import Tensor
 from raysim._clients.client_state import ClientState
 from raysim._clients.cohort import Cohort
 from raysim._core.server import Server, ServerState
-from raysim._core.user_code.bytecode import codes_in, use_of
+from raysim._core.user_code.bytecode import names_referenced_by, nested_code_objects
 from raysim._exchange.channel.sender import Sender
 
 INTO_ROWS = (
@@ -36,7 +36,7 @@ _READS = (ServerState.__getitem__.__code__,)
 
 
 @dataclass
-class _Held:
+class _WatchedTensor:
     """A tensor of state, while the user's function that has got it runs."""
 
     name: str
@@ -45,12 +45,12 @@ class _Held:
     first: Tensor
 
     @property
-    def is_written(self) -> bool:
+    def has_been_written(self) -> bool:
         """Whether anything has written to it, even the same values."""
         return self.rows._version != self.version or not torch.equal(self.rows, self.first)
 
 
-class StateTrace:
+class StateWriteTracer:
     """What some functions of the user's do with the state of clients, optimisers and the server.
 
     Args:
@@ -58,12 +58,12 @@ class StateTrace:
     """
 
     def __init__(self, functions: Iterable[FunctionType]) -> None:
-        self._codes = {code for function in functions for code in codes_in(function.__code__)}
+        self._codes = {code for function in functions for code in nested_code_objects(function.__code__)}
         self._files = {code.co_filename for code in (*self._codes, *_FILLS, *_TRAININGS, *_READS)}
         self._lines: dict[CodeType, set[int]] = {}
         self._frames: list[FrameType] = []
-        self._held: list[_Held] = []
-        self._variables: dict[tuple[int, str], _Held] = {}  # by the id of a frame, and a name in it
+        self._held: list[_WatchedTensor] = []
+        self._variables: dict[tuple[int, str], _WatchedTensor] = {}  # by the id of a frame, and a name in it
         self._written: set[str] = set()
         self._suspects: dict[str, str] = {}  # why each should have been written
         self._asked: set[str] = set()  # of the server's state
@@ -76,13 +76,13 @@ class StateTrace:
     def following(self) -> Iterator[None]:
         """Follow the functions within the context."""
         debugger = sys.gettrace()
-        sys.settrace(self._on_call)
+        sys.settrace(self._trace_call)
         try:
             yield
         finally:
             sys.settrace(debugger)
 
-    def note_server(self, server: Server) -> None:
+    def record_server_state(self, server: Server) -> None:
         """Note the server after a round."""
         self._stored |= set(server.state)
         for name, value in server.state.rule.items():
@@ -90,7 +90,7 @@ class StateTrace:
             self._idle[name] = self._idle.get(name, True) and is_idle and not value._version
         self._stored |= {"optimizer"} if server.state.optimizer else set()
 
-    def find_dropped(self, moved: Collection[str]) -> tuple[str, str] | None:
+    def find_unsaved_state(self, moved: Collection[str]) -> tuple[str, str] | None:
         """Return a clause about state that is never stored, and the cure.
 
         A method may store it only in later rounds, so nothing counts unless the run has reached every line.
@@ -98,7 +98,7 @@ class StateTrace:
         Args:
             moved: state that has changed during the run, perhaps by raysim's own code.
         """
-        if any(_lines_of(code) - lines for code, lines in self._lines.items()):
+        if any(_lines_with_side_effects(code) - lines for code, lines in self._lines.items()):
             return None
         for name, why in self._suspects.items():
             if name not in self._written and name not in moved:
@@ -113,13 +113,13 @@ class StateTrace:
             )
         return None
 
-    def _on_call(self, frame: FrameType, event: str, value: Any) -> Any:
+    def _trace_call(self, frame: FrameType, event: str, value: Any) -> Any:
         code = frame.f_code
         if code.co_filename not in self._files:  # faster to look up than code
             return None
         if code in self._codes and not code.co_filename.startswith("<string"):  # not a dataclass's methods
-            self._enter(frame)
-            return self._in_own_function
+            self._enter_user_frame(frame)
+            return self._trace_user_function
         caller = frame.f_back
         while caller and "_collections_abc" in caller.f_code.co_filename:  # Mapping.get
             caller = caller.f_back
@@ -129,89 +129,89 @@ class StateTrace:
             self._asked.add(name := frame.f_locals["name"])
             self._defaults.setdefault(name, frame.f_back and frame.f_back.f_locals.get("default"))
         if code in _TRAININGS:
-            self._suspect(frame.f_locals["start"], "from which the clients train")
-        return self._on_return if code in _FILLS or code is Server.step.__code__ else None
+            self._flag_as_maybe_unsaved(frame.f_locals["start"], "from which the clients train")
+        return self._trace_return if code in _FILLS or code is Server.step.__code__ else None
 
-    def _enter(self, frame: FrameType) -> None:
+    def _enter_user_frame(self, frame: FrameType) -> None:
         self._frames.append(frame)
         self._lines.setdefault(frame.f_code, set())
-        state = frame.f_locals.get(_name_of_state(frame))
+        state = frame.f_locals.get(_optimizer_state_arg_name(frame))
         for name, rows in state.items() if isinstance(state, dict) else ():
-            if name in use_of(frame.f_code).strings:
-                self._hold(f"the optimiser's state {name!r}", rows)
+            if name in names_referenced_by(frame.f_code).strings:
+                self._watch_tensor(f"the optimiser's state {name!r}", rows)
 
-    def _on_return(self, frame: FrameType, event: str, value: Any) -> Any:
+    def _trace_return(self, frame: FrameType, event: str, value: Any) -> Any:
         if event == "return" and isinstance(value, Server):
             self._has_optimizer |= bool(value.state.optimizer)
         elif event == "return" and isinstance(value, Tensor):
-            self._on_rows(frame, value)
-        return self._on_return
+            self._on_client_state_read(frame, value)
+        return self._trace_return
 
-    def _on_rows(self, frame: FrameType, rows: Tensor) -> None:
+    def _on_client_state_read(self, frame: FrameType, rows: Tensor) -> None:
         given = frame.f_locals
         name = f"the clients' state {given['name']!r}"
         fill = given.get("fill_P")
         is_again = any(each.rows is rows for each in self._held)
         if is_again and fill is not None and fill.shape == rows.shape and not torch.equal(fill, rows):
-            self._suspect(rows, "and the second argument of rows is only its first value")
+            self._flag_as_maybe_unsaved(rows, "and the second argument of rows is only its first value")
         if not is_again:
-            self._hold(name, rows)
+            self._watch_tensor(name, rows)
 
-    def _hold(self, name: str, rows: Any) -> None:
+    def _watch_tensor(self, name: str, rows: Any) -> None:
         if isinstance(rows, Tensor) and rows.numel():
-            self._held.append(_Held(name, rows, rows._version, rows.clone()))
+            self._held.append(_WatchedTensor(name, rows, rows._version, rows.clone()))
             if not rows.any():
                 self._suspects.setdefault(name, ZERO)
             elif self._suspects.get(name) == ZERO:
                 self._written.add(name)
 
-    def _suspect(self, rows: Any, why: str) -> None:
+    def _flag_as_maybe_unsaved(self, rows: Any, why: str) -> None:
         for each in self._held:
             if each.rows is rows:
                 self._suspects.setdefault(each.name, why)
 
-    def _in_own_function(self, frame: FrameType, event: str, value: Any) -> Any:
+    def _trace_user_function(self, frame: FrameType, event: str, value: Any) -> Any:
         self._lines[frame.f_code].add(frame.f_lineno)
         if self._held:
-            self._compare_variables(frame)
+            self._detect_rebound_variables(frame)
         if event == "return":
-            self._leave(frame)
-        return self._in_own_function
+            self._exit_user_frame(frame)
+        return self._trace_user_function
 
-    def _compare_variables(self, frame: FrameType) -> None:
+    def _detect_rebound_variables(self, frame: FrameType) -> None:
         """A variable that held state and gets new rows of that shape was meant to update it."""
         for name, value in frame.f_locals.items():
             was = self._variables.pop((id(frame), name), None)
             now = next((each for each in self._held if each.rows is value), None)
             if now:
                 self._variables[id(frame), name] = now
-            elif was and _is_other_value(value, was.rows):
+            elif was and _is_same_shape_but_unequal(value, was.rows):
                 self._suspects[was.name] = f"since {frame.f_code.co_name} only assigns to '{name}'"
 
-    def _leave(self, frame: FrameType) -> None:
+    def _exit_user_frame(self, frame: FrameType) -> None:
         self._variables = {key: held for key, held in self._variables.items() if key[0] != id(frame)}
         self._frames.remove(frame)
-        state = frame.f_locals.get(_name_of_state(frame))
+        state = frame.f_locals.get(_optimizer_state_arg_name(frame))
         for name, rows in state.items() if isinstance(state, dict) else ():
             if all(rows is not each.rows for each in self._held):  # an optimiser may replace its entries
                 self._written.add(f"the optimiser's state {name!r}")
-        self._written |= {each.name for each in self._held if each.is_written}
+        self._written |= {each.name for each in self._held if each.has_been_written}
         if not self._frames:
             self._held.clear()
 
 
-def _is_other_value(value: Any, rows: Tensor) -> bool:
+def _is_same_shape_but_unequal(value: Any, rows: Tensor) -> bool:
     return isinstance(value, Tensor) and value.shape == rows.shape and not torch.equal(value.to(rows), rows)
 
 
-def _name_of_state(frame: FrameType) -> str:
+def _optimizer_state_arg_name(frame: FrameType) -> str:
     """Return the argument ``state`` if the frame is of an optimiser's ``update`` or ``step``; else ""."""
     code = frame.f_code
     is_step = code.co_name in ("update", "step") and code.co_argcount == 5
     return code.co_varnames[3] if is_step else ""
 
 
-def _lines_of(code: CodeType) -> set[int]:
+def _lines_with_side_effects(code: CodeType) -> set[int]:
     """Return the lines that call or store something, apart from those that lead straight to ``raise``."""
     starts = dict(dis.findlinestarts(code))
     line = code.co_firstlineno

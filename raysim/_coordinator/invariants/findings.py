@@ -10,8 +10,13 @@ from dataclasses import dataclass, replace
 from typing import Any, Literal
 
 from raysim._coordinator.invariants.compare_runs import MODEL
-from raysim._coordinator.invariants.invariants import BY_KEYS, CHEAP, Breach, Invariant
-from raysim._coordinator.invariants.small_experiment import METHOD, Specimen, leave_no_trace, variables_of
+from raysim._coordinator.invariants.invariants import BY_KEYS, CHEAP, Invariant, Violation
+from raysim._coordinator.invariants.small_experiment import (
+    METHOD,
+    SmallExperiment,
+    snapshot_user_variables,
+    suppress_side_effects,
+)
 from raysim._core.warning_categories import TrainingWarning
 from raysim._experiment import config
 from raysim._experiment.simulation import Simulation
@@ -63,34 +68,34 @@ def own_parts(simulation: Simulation) -> dict[str, str]:
     }
 
 
-def check_invariants(specimen: Specimen, invariants: Mapping[str, Invariant]) -> Iterator[Finding]:
+def check_invariants(specimen: SmallExperiment, invariants: Mapping[str, Invariant]) -> Iterator[Finding]:
     """Yield a finding for each invariant. If runs do not repeat or diverge, nothing can be compared."""
     obstacle = "" if specimen.expected[MODEL].isfinite().all() else "the run diverges"
     for name, invariant in invariants.items():
         outcome = obstacle or invariant(specimen)
-        if not isinstance(outcome, Breach):
+        if not isinstance(outcome, Violation):
             yield Finding(name, "not tried" if outcome else "holds", evidence=outcome or "")
             continue
-        yield Finding(name, "broken", _blame(specimen, invariant), *outcome)
+        yield Finding(name, "broken", _find_violating_component(specimen, invariant), *outcome)
         if name == "repeating":
             obstacle = "runs do not repeat"
 
 
-def _blame(specimen: Specimen, invariant: Invariant) -> str:
+def _find_violating_component(specimen: SmallExperiment, invariant: Invariant) -> str:
     """Return the first part without which the invariant holds, or else all of the user's."""
     parts = own_parts(specimen.simulation)
     suspects = list(parts)
     # Without its rule, an experiment may not use the other parts in the same way, so the rule comes last.
     for path in sorted(parts, key=lambda path: path.startswith("rule")) if len(parts) > 1 else ():
         with contextlib.suppress(Exception):  # the others may not run without it
-            rest = _without(specimen.simulation, path)
-            if not isinstance(invariant(Specimen(rest, specimen.variables)), Breach):
+            rest = _with_default_component(specimen.simulation, path)
+            if not isinstance(invariant(SmallExperiment(rest, specimen.variables)), Violation):
                 suspects = [each for each in parts if each.startswith("rule")] if path == "rule" else [path]
                 break
     return " or ".join(f"{parts[path]} in {path}" for path in suspects) or "The experiment"
 
 
-def _without(sim: Simulation, path: str) -> Simulation:
+def _with_default_component(sim: Simulation, path: str) -> Simulation:
     """Return the experiment with a plain part of raysim's in place of the one at this path."""
     field, *inner = re.findall(r"\w+", path)
     plain: Any = Averaging() if field == "rule" else config.defaults(sim).get(field)
@@ -112,14 +117,14 @@ def warn_of_broken_invariants(simulations: Iterable[Simulation]) -> None:
     for sim in simulations:
         methods.setdefault(tuple(own_parts(sim).items()), sim)
     for parts, sim in methods.items():
-        if not parts or sim.local.train or (variables := variables_of([sim])).lasting:
+        if not parts or sim.local.train or (variables := snapshot_user_variables([sim])).lasting:
             continue
         findings = []
         with (
             contextlib.suppress(Exception, SystemExit),
-            leave_no_trace(variables),
+            suppress_side_effects(variables),
         ):  # the runs report their errors
-            findings = list(check_invariants(Specimen.of(sim, variables, QUICK), CHEAP))
+            findings = list(check_invariants(SmallExperiment.of(sim, variables, QUICK), CHEAP))
         for finding in findings:
             if finding.status == "broken" and finding.cure != BY_KEYS:  # other draws are as good
                 warnings.warn(

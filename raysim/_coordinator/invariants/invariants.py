@@ -1,4 +1,4 @@
-"""The invariants. Each returns None if it holds, a ``Breach`` if it does not, or the reason why it was not tried."""
+"""The invariants. Each returns None if it holds, a ``Violation`` if it does not, or the reason why it was not tried."""
 
 from __future__ import annotations
 
@@ -13,10 +13,20 @@ import torch
 
 from raysim._clients.hardware import global_generators
 from raysim._clients.neural_network.copying import copy_network
-from raysim._coordinator.invariants.compare_runs import MODEL, clear_difference, exact_difference
-from raysim._coordinator.invariants.dropped_state import StateTrace
-from raysim._coordinator.invariants.run_rounds import play_interrupted
-from raysim._coordinator.invariants.small_experiment import ROUNDS, STATE, FewExamples, Specimen, observe
+from raysim._coordinator.invariants.compare_runs import (
+    MODEL,
+    describe_bitwise_difference,
+    describe_gap_beyond_rounding,
+)
+from raysim._coordinator.invariants.dropped_state import StateWriteTracer
+from raysim._coordinator.invariants.run_rounds import run_with_interruptions
+from raysim._coordinator.invariants.small_experiment import (
+    ROUNDS,
+    STATE,
+    FewExamples,
+    SmallExperiment,
+    observe_run_state,
+)
 from raysim._coordinator.worker_group import LocalWorkerGroup
 from raysim._core.interfaces import Topology
 from raysim._core.local_training import Local
@@ -25,14 +35,14 @@ from raysim.optimizers import SGD
 from raysim.selection import Uniform
 
 
-class Breach(NamedTuple):
+class Violation(NamedTuple):
     """What was seen, as a clause, and the cure, in sentences."""
 
     evidence: str
     cure: str
 
 
-Invariant = Callable[[Specimen], Breach | str | None]
+Invariant = Callable[[SmallExperiment], Violation | str | None]
 BY_KEYS = (
     "It draws from a global random generator, so its numbers depend on the blocks. Draw from keys, as in "
     "parts.streams.normal(cohort.key('noise'), P)."
@@ -43,26 +53,28 @@ BY_CLIENT = (
 )
 
 
-def _breach(setting: str, difference: str, cure: str) -> Breach | None:
-    return Breach(f"{setting}, {difference}", cure) if difference else None
+def _violation_if_different(setting: str, difference: str, cure: str) -> Violation | None:
+    return Violation(f"{setting}, {difference}", cure) if difference else None
 
 
-def _is_state(name: str) -> bool:
+def _is_state_entry_name(name: str) -> bool:
     return name.startswith(STATE.partition("{")[0])
 
 
-def repeats(specimen: Specimen) -> Breach | None:
+def check_second_run_repeats(specimen: SmallExperiment) -> Violation | None:
     """A second run gives the same bits."""
     cure = (
         "Draw random numbers from keys, and not from a generator without a seed or from the clock. Do not write to "
         "examples."
     )
-    return _breach(
-        "in a second run", exact_difference(specimen.expected, specimen.run(specimen.prepared)), cure
+    return _violation_if_different(
+        "in a second run",
+        describe_bitwise_difference(specimen.expected, specimen.run(specimen.prepared)),
+        cure,
     )
 
 
-def resumes(specimen: Specimen) -> Breach | None:
+def check_resume_is_exact(specimen: SmallExperiment) -> Violation | None:
     """A run that goes on from checkpoints, with parts that have forgotten everything else, gives the same bits."""
     prepared = specimen.prepared
     specimen.variables.restore()
@@ -73,33 +85,39 @@ def resumes(specimen: Specimen) -> Breach | None:
     )
     with tempfile.TemporaryDirectory(prefix="raysim-") as folder:
         try:
-            played = play_interrupted(prepared, worker_groups, Path(folder), 1, specimen.variables.restore)
+            played = run_with_interruptions(
+                prepared, worker_groups, Path(folder), 1, specimen.variables.restore
+            )
         except Exception as error:
-            return Breach(f"after a checkpoint, {describe_error(error)}", cure)
-    found = observe(prepared, worker_groups[-1], played, prepared.initial())
-    return _breach("after a checkpoint", exact_difference(specimen.expected, found), cure)
+            return Violation(f"after a checkpoint, {describe_error(error)}", cure)
+    found = observe_run_state(prepared, worker_groups[-1], played, prepared.initial())
+    return _violation_if_different(
+        "after a checkpoint", describe_bitwise_difference(specimen.expected, found), cure
+    )
 
 
-def ignores_blocks(specimen: Specimen) -> Breach | str | None:
+def check_block_size_invariance(specimen: SmallExperiment) -> Violation | str | None:
     """Clients give the same results one by one as in a block."""
     prepared = specimen.prepared
     if specimen.simulation.execution.block == 1:
         return "execution.block is 1"
     together = prepared if prepared.block > 1 else replace(prepared, block=3)
     try:
-        difference = clear_difference(specimen.runner(together), specimen.runner(replace(prepared, block=1)))
+        difference = describe_gap_beyond_rounding(
+            specimen.runner(together), specimen.runner(replace(prepared, block=1))
+        )
     except Exception as error:
         difference = describe_error(error)
     if not difference:
         return None
-    with global_generators.other_seeds():
-        draws = not prepared.simulation.local.is_own and exact_difference(
+    with global_generators.use_alternative_seeds():
+        draws = not prepared.simulation.local.is_own and describe_bitwise_difference(
             specimen.expected, specimen.run(prepared)
         )
-    return Breach(f"with one client in a block, {difference}", BY_KEYS if draws else BY_CLIENT)
+    return Violation(f"with one client in a block, {difference}", BY_KEYS if draws else BY_CLIENT)
 
 
-def ignores_ids(specimen: Specimen) -> Breach | str | None:
+def check_client_id_invariance(specimen: SmallExperiment) -> Violation | str | None:
     """Renumbered clients give the same model, if all take part and nothing is random."""
     sim = specimen.simulation
     prepared = specimen.prepared
@@ -115,26 +133,28 @@ def ignores_ids(specimen: Specimen) -> Breach | str | None:
         other = specimen.prepare(sim.replaced({"partition.shift": 2}))
     except ConfigError:
         return "the experiment needs random batches or cohorts"
-    counts = lambda name: name == MODEL or _is_state(name)
-    difference = clear_difference(specimen.runner(plain, counts), specimen.runner(other, counts))
+    counts = lambda name: name == MODEL or _is_state_entry_name(name)
+    difference = describe_gap_beyond_rounding(specimen.runner(plain, counts), specimen.runner(other, counts))
     # A method may give ids a meaning, or depend on an order. Only a mix-up of the two changes with both.
     by_id = replace(plain, channel=replace(plain.channel, by_id=True))
-    if difference and not clear_difference(specimen.runner(plain, counts), specimen.runner(by_id, counts)):
+    if difference and not describe_gap_beyond_rounding(
+        specimen.runner(plain, counts), specimen.runner(by_id, counts)
+    ):
         return "the method gives the clients' ids a meaning"
     seed = sim.seed + 1
     reseeded = replace(
         plain, setup=replace(plain.setup, seed=seed), channel=replace(plain.channel, seed=seed)
     )
-    if difference and exact_difference(specimen.run(plain), specimen.run(reseeded)):
+    if difference and describe_bitwise_difference(specimen.run(plain), specimen.run(reseeded)):
         return "random numbers go by the clients' ids"
     cure = (
         "The rows of clients.rows and clients.weights follow clients.ids, which is not sorted. Index tables of all "
         "clients by clients.ids or cohort.ids_C. If the method gives ids a meaning, pass skip=['renumbering']."
     )
-    return _breach("with the clients renumbered", difference, cure)
+    return _violation_if_different("with the clients renumbered", difference, cure)
 
 
-def ignores_statistics(specimen: Specimen) -> Breach | str | None:
+def check_running_stats_invariance(specimen: SmallExperiment) -> Violation | str | None:
     """The trained weights do not depend on running statistics, unless a network runs in evaluation mode."""
     prepared = specimen.prepared
     sim = prepared.simulation
@@ -152,11 +172,13 @@ def ignores_statistics(specimen: Specimen) -> Breach | str | None:
         "A model's last columns are running statistics. Take norms, angles and distances of cohort.trained(rows); at "
         "the server, leave out the last server.statistics columns."
     )
-    difference = clear_difference(*(specimen.runner(each, MODEL.__eq__) for each in (prepared, other)))
-    return _breach("with another momentum of batch normalisation", difference, cure)
+    difference = describe_gap_beyond_rounding(
+        *(specimen.runner(each, MODEL.__eq__) for each in (prepared, other))
+    )
+    return _violation_if_different("with another momentum of batch normalisation", difference, cure)
 
 
-def averages_losses(specimen: Specimen) -> Breach | str | None:
+def check_loss_is_batch_mean(specimen: SmallExperiment) -> Violation | str | None:
     """A rule's loss on a batch does not double if each example is in it twice."""
     sim = specimen.simulation
     name = "the metric train_loss"
@@ -174,33 +196,35 @@ def averages_losses(specimen: Specimen) -> Breach | str | None:
         return "the rule needs its own steps and batches"
     cure = "Return the loss of each example, or their mean. raysim takes a single number for a mean."
     return (
-        Breach("with each example twice, the training loss grows as a sum does", cure)
+        Violation("with each example twice, the training loss grows as a sum does", cure)
         if twice / once > 1.5
         else None
     )
 
 
-def ignores_probes(specimen: Specimen) -> Breach | str | None:
+def check_probes_have_no_effect(specimen: SmallExperiment) -> Violation | str | None:
     """Probes change no result and no count."""
     prepared = specimen.prepared
     if not prepared.simulation.probes:
         return "there are no probes"
     found = specimen.run(replace(prepared, simulation=prepared.simulation.replaced(probes=())))
     cure = "Pass measure=True in each of the probe's exchanges, and leave the server as it is."
-    return _breach("without probes", exact_difference(specimen.expected, found), cure)
+    return _violation_if_different(
+        "without probes", describe_bitwise_difference(specimen.expected, found), cure
+    )
 
 
-def writes_results(specimen: Specimen) -> Breach | None:
+def check_updates_are_stored(specimen: SmallExperiment) -> Violation | None:
     """Weights and state change where the code means to change them."""
-    trace = StateTrace(specimen.variables.functions)
+    trace = StateWriteTracer(specimen.variables.functions)
     if specimen.variables.functions:
         with trace.following():
-            specimen.run(specimen.prepared, watch=lambda _, before, after: trace.note_server(after))
+            specimen.run(specimen.prepared, watch=lambda _, before, after: trace.record_server_state(after))
     first, last = specimen.first_rows, specimen.last_rows
     moved = [name for name, rows in first.items() if not torch.equal(rows, last[name])]
-    if dropped := trace.find_dropped(moved):
-        return Breach(*dropped)
-    moved += [name for name, value in specimen.expected.items() if _is_state(name) and value.any()]
+    if dropped := trace.find_unsaved_state(moved):
+        return Violation(*dropped)
+    moved += [name for name, value in specimen.expected.items() if _is_state_entry_name(name) and value.any()]
     has_moved = specimen.expected[MODEL].any() or any("'optimizer" not in name for name in moved)
     if (
         has_moved
@@ -208,13 +232,13 @@ def writes_results(specimen: Specimen) -> Breach | None:
         or not any(clients.stepped for clients in specimen.cohorts)
     ):
         return None
-    return Breach(
+    return Violation(
         f"no weight changes in {ROUNDS} rounds",
         "In an optimiser, write x_CP -= step, and not x_CP = x_CP - step. In a rule, return server.at(new_P).",
     )
 
 
-def mixes_evenly(specimen: Specimen) -> Breach | str | None:
+def check_mixing_is_stochastic(specimen: SmallExperiment) -> Violation | str | None:
     """The rows of a topology's matrices sum to 1; or the columns, if it is ``one_way``."""
     graphs = [part for part in vars(specimen.prepared.simulation.rule).values() if isinstance(part, Topology)]
     for graph in graphs:
@@ -223,7 +247,7 @@ def mixes_evenly(specimen: Specimen) -> Breach | str | None:
             axis, line = (0, "column") if graph.one_way else (1, "row")
             if not np.allclose(matrix.sum(axis), 1):
                 cure = "Use weights whose rows and columns sum to 1, such as Metropolis weights."
-                return Breach(f"a {line} of the mixing matrix of round {round} does not sum to 1", cure)
+                return Violation(f"a {line} of the mixing matrix of round {round} does not sum to 1", cure)
     return None if graphs else "the rule has no topology"
 
 
@@ -233,13 +257,13 @@ def describe_error(error: Exception) -> str:
 
 
 CHEAP: dict[str, Invariant] = {
-    "repeating": repeats,
-    "resuming": resumes,
-    "blocks": ignores_blocks,
-    "writing": writes_results,
-    "statistics": ignores_statistics,
-    "measuring": ignores_probes,
-    "mixing": mixes_evenly,
+    "repeating": check_second_run_repeats,
+    "resuming": check_resume_is_exact,
+    "blocks": check_block_size_invariance,
+    "writing": check_updates_are_stored,
+    "statistics": check_running_stats_invariance,
+    "measuring": check_probes_have_no_effect,
+    "mixing": check_mixing_is_stochastic,
 }
 """The invariants that need no second preparation, and that jobs try."""
-INVARIANTS = CHEAP | {"averaging": averages_losses, "renumbering": ignores_ids}
+INVARIANTS = CHEAP | {"averaging": check_loss_is_batch_mean, "renumbering": check_client_id_invariance}

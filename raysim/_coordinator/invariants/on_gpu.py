@@ -13,8 +13,12 @@ from typing import Any
 from torch import Tensor
 
 from raysim._coordinator.invariants.invariants import describe_error
-from raysim._coordinator.invariants.small_experiment import Specimen, leave_no_trace, variables_of
-from raysim._core.user_code.bytecode import codes_in
+from raysim._coordinator.invariants.small_experiment import (
+    SmallExperiment,
+    snapshot_user_variables,
+    suppress_side_effects,
+)
+from raysim._core.user_code.bytecode import nested_code_objects
 from raysim._core.user_code.saved_variables import SavedVariables
 from raysim._exchange.rule import Rule
 from raysim._experiment.simulation import Simulation
@@ -23,31 +27,31 @@ _OF_CPU = re.compile(r"torch|np|numpy|scipy|cpu|streams|\w+_C")
 """Names by which code usually gets values that are on the CPU."""
 
 
-def find_rule_obstacle(sim: Simulation) -> str:
+def why_rule_may_fail_on_gpu(sim: Simulation) -> str:
     """Return why an experiment's rule may not work on this process's GPU, or ""."""
     name = type(sim.rule).__name__
-    variables = variables_of([sim])
+    variables = snapshot_user_variables([sim])
     if variables.lasting:
         return f"{name} cannot be tried on it without leaving traces, because of its '{variables.lasting}'"
     of_rule = SavedVariables(sim.rule)
-    codes = [code for function in of_rule.functions for code in codes_in(function.__code__)]
+    codes = [code for function in of_rule.functions for code in nested_code_objects(function.__code__)]
     # The methods of ``Rule`` run at the server, which is on the CPU either way.
     reached: dict[CodeType, set[int]] = {code: set() for code in codes if not hasattr(Rule, code.co_name)}
     try:
-        with leave_no_trace(variables), _note_lines(reached):
-            Specimen.of(sim, variables, device="cuda")
+        with suppress_side_effects(variables), _trace_executed_lines(reached):
+            SmallExperiment.of(sim, variables, device="cuda")
     except Exception as error:
         return f"in a short trial of {name} on it, {describe_error(error)}"
     holds_tensors = any(isinstance(value, Tensor) for value in of_rule.values)
     for code, lines in reached.items():
-        for line, word in _names_by_line(code):
+        for line, word in _referenced_names_by_line(code):
             if line not in lines and (holds_tensors or _OF_CPU.fullmatch(word)):
                 return f"a short trial of {name} did not reach line {line} in {code.co_name}, which may need the CPU"
     return ""
 
 
 @contextlib.contextmanager
-def _note_lines(reached: dict[CodeType, set[int]]) -> Iterator[None]:
+def _trace_executed_lines(reached: dict[CodeType, set[int]]) -> Iterator[None]:
     def trace(frame: FrameType, event: str, value: Any) -> Any:
         if frame.f_code.co_filename not in files or frame.f_code not in reached:
             return None
@@ -63,7 +67,7 @@ def _note_lines(reached: dict[CodeType, set[int]]) -> Iterator[None]:
         sys.settrace(debugger)
 
 
-def _names_by_line(code: CodeType) -> Iterator[tuple[int, str]]:
+def _referenced_names_by_line(code: CodeType) -> Iterator[tuple[int, str]]:
     """Yield the attributes and global variables that some code names."""
     starts = dict(dis.findlinestarts(code))
     line = code.co_firstlineno

@@ -10,7 +10,7 @@ from typing import NamedTuple
 from raysim._clients.hardware import global_generators
 from raysim._coordinator.coordinator import Coordinator
 from raysim._coordinator.measuring.examples_seen import examples_seen
-from raysim._coordinator.prepare import Prepared
+from raysim._coordinator.prepare import PreparedExperiment
 from raysim._coordinator.worker_group import RunWorkerGroup
 from raysim._core.server import Server
 from raysim._exchange.channel.async_arrivals import Arrivals
@@ -21,34 +21,37 @@ Watch = Callable[[Clients | Arrivals, Server, Server], object]
 """Is called with a round's cohort, and with the server before and after the round."""
 
 
-class Play(NamedTuple):
+class RoundsResult(NamedTuple):
     """The server after some rounds, and what each of them measured and counted."""
 
     server: Server
     rounds: list[dict[str, float]]
 
 
-def play(
-    prepared: Prepared, worker_group: RunWorkerGroup, start: Server | None = None, watch: Watch | None = None
-) -> Play:
+def run_all_rounds(
+    prepared: PreparedExperiment,
+    worker_group: RunWorkerGroup,
+    start: Server | None = None,
+    watch: Watch | None = None,
+) -> RoundsResult:
     """Run all rounds, from the initial model or another one, on a worker group that forgets its rows first."""
     worker_group.load_rows([])
-    return _go_on(
+    return _continue_rounds(
         prepared,
         worker_group,
-        Play(start or Server(prepared.initial()), []),
+        RoundsResult(start or Server(prepared.initial()), []),
         prepared.simulation.rounds,
         watch,
     )
 
 
-def play_interrupted(
-    prepared: Prepared,
+def run_with_interruptions(
+    prepared: PreparedExperiment,
     worker_groups: Sequence[RunWorkerGroup],
     folder: Path,
     every: int,
     forget: Callable[[], None] = lambda: None,
-) -> Play:
+) -> RoundsResult:
     """Run all rounds on one worker group after the other, each from the checkpoint of the last.
 
     Args:
@@ -59,26 +62,32 @@ def play_interrupted(
         forget: removes what a new process would not have.
     """
     worker_groups[0].load_rows([])
-    played = _go_on(prepared, worker_groups[0], Play(Server(prepared.initial()), []), every)
+    played = _continue_rounds(prepared, worker_groups[0], RoundsResult(Server(prepared.initial()), []), every)
     for number, (last, worker_group) in enumerate(itertools.pairwise(worker_groups), 2):
         saved = checkpoint.save(folder, played.server, last.save_rows, {})
         forget()
         worker_group.load_rows(saved.rows())
         until = prepared.simulation.rounds if number == len(worker_groups) else number * every
-        played = _go_on(prepared, worker_group, Play(saved.server(prepared.P), played.rounds), until)
+        played = _continue_rounds(
+            prepared, worker_group, RoundsResult(saved.server(prepared.P), played.rounds), until
+        )
     return played
 
 
-def _go_on(
-    prepared: Prepared, worker_group: RunWorkerGroup, played: Play, until: int, watch: Watch | None = None
-) -> Play:
+def _continue_rounds(
+    prepared: PreparedExperiment,
+    worker_group: RunWorkerGroup,
+    played: RoundsResult,
+    until: int,
+    watch: Watch | None = None,
+) -> RoundsResult:
     sim = prepared.simulation
     run = Coordinator(prepared, worker_group)
     run.server = played.server
     rounds = list(played.rounds)
     while run.server.round < until:
         before = run.server
-        with global_generators.seeded(sim.seed, before.round, "server"):
+        with global_generators.seed_generators_inside(sim.seed, before.round, "server"):
             clients = run.clients()
             run.probe(clients, after=False)
             run.server = run.step(before, clients)
@@ -88,4 +97,4 @@ def _go_on(
         rounds.append(clients.measured() | counts)
         if watch:
             watch(clients, before, run.server)
-    return Play(run.server, rounds)
+    return RoundsResult(run.server, rounds)

@@ -16,15 +16,20 @@ import torch
 from raysim._clients.hardware import global_generators
 from raysim._clients.hardware.gpu_choice import training_flops
 from raysim._clients.hardware.threads import threads
-from raysim._clients.hardware.torch_defaults import torch_defaults
-from raysim._clients.neural_network.buffers_and_frozen_weights import SharedState
-from raysim._clients.rows.row_store import RowStore
+from raysim._clients.hardware.torch_defaults import use_torch_defaults
+from raysim._clients.neural_network.buffers_and_frozen_weights import ExtraStateTensors
+from raysim._clients.rows.row_store import ClientRowStore
 from raysim._coordinator import restarts
-from raysim._coordinator.invariants.compare_runs import MODEL, Observed, nudge_model, observe_metrics
-from raysim._coordinator.invariants.run_rounds import Play, Watch, play
-from raysim._coordinator.preparation.preparation_cache import Reuse
-from raysim._coordinator.prepare import Prepared, prepare
-from raysim._coordinator.rounds.unused_settings import check_training
+from raysim._coordinator.invariants.compare_runs import (
+    MODEL,
+    Observed,
+    metric_histories,
+    perturb_initial_model,
+)
+from raysim._coordinator.invariants.run_rounds import RoundsResult, Watch, run_all_rounds
+from raysim._coordinator.preparation.preparation_cache import PreparationCache
+from raysim._coordinator.prepare import PreparedExperiment, prepare
+from raysim._coordinator.rounds.unused_settings import check_for_unused_settings
 from raysim._coordinator.worker_group import LocalWorkerGroup
 from raysim._core import streams
 from raysim._core.interfaces import Dataset, Partition
@@ -38,7 +43,7 @@ from raysim._exchange.channel.exchange import Exchange, Partial
 from raysim._exchange.evaluation.evaluation import Evaluation
 from raysim._experiment.simulation import Simulation
 from raysim.data.partitions import IID
-from raysim.data.partitions.shared import find_shared
+from raysim.data.partitions.shared import find_shared_partition
 
 ROUNDS = 4
 STEPS = 3
@@ -80,7 +85,7 @@ class FewExamples(Partition):
         return few[self.shift :] + few[: self.shift]
 
 
-def shrink(sim: Simulation, level: int, device: str = "cpu") -> Simulation:
+def shrink_experiment(sim: Simulation, level: int, device: str = "cpu") -> Simulation:
     """Return a small copy. From level 1 it keeps its steps, from 2 its clients, from 3 its examples."""
     local = sim.local
     changes: dict[str, Any] = {}
@@ -95,7 +100,7 @@ def shrink(sim: Simulation, level: int, device: str = "cpu") -> Simulation:
         changes["cohort"] = None if has_all else 0.7
     if level < 3:
         # Some invariants renumber or repeat the examples of each client, who must own them for that.
-        shared = find_shared(sim.partition)
+        shared = find_shared_partition(sim.partition)
         partition = IID(shared.clients) if shared and shared is sim.partition else sim.partition
         changes["partition"] = FewExamples(partition, has_all_clients=level == 2)
     backend = "auto" if sim.execution.form in ("compiled", "fastest", "fused") else sim.execution.form
@@ -112,13 +117,13 @@ def shrink(sim: Simulation, level: int, device: str = "cpu") -> Simulation:
     )
 
 
-def variables_of(simulations: Sequence[Simulation]) -> SavedVariables:
+def snapshot_user_variables(simulations: Sequence[Simulation]) -> SavedVariables:
     """Save what the parts of some experiments can change."""
     return SavedVariables([getattr(sim, field) for sim in simulations for field in METHOD])
 
 
 @contextlib.contextmanager
-def leave_no_trace(variables: SavedVariables) -> Iterator[None]:
+def suppress_side_effects(variables: SavedVariables) -> Iterator[None]:
     """Run the user's code without prints, logs or warnings, and undo its draws and its changes of variables."""
     with contextlib.ExitStack() as stack:
         stack.callback(variables.restore)
@@ -127,9 +132,9 @@ def leave_no_trace(variables: SavedVariables) -> Iterator[None]:
         stack.enter_context(contextlib.redirect_stdout(io.StringIO()))
         stack.enter_context(warnings.catch_warnings())
         warnings.simplefilter("ignore")
-        stack.enter_context(global_generators.restored(locked=False))
-        stack.enter_context(Reuse().active())
-        stack.enter_context(torch_defaults())
+        stack.enter_context(global_generators.restore_generators_on_exit(locked=False))
+        stack.enter_context(PreparationCache().active())
+        stack.enter_context(use_torch_defaults())
         stack.enter_context(threads(1))
         yield
 
@@ -137,7 +142,7 @@ def leave_no_trace(variables: SavedVariables) -> Iterator[None]:
 class _PerturbingWorkerGroup(LocalWorkerGroup):
     """Changes the last bits of sums, as another order of addition does. Quantised rows hide a nudge of the model."""
 
-    def __init__(self, prepared: Prepared, start: int) -> None:
+    def __init__(self, prepared: PreparedExperiment, start: int) -> None:
         super().__init__(prepared.setup, prepared.device)
         self._start = start
 
@@ -150,8 +155,8 @@ class _PerturbingWorkerGroup(LocalWorkerGroup):
         return partials
 
 
-class Specimen:
-    """A small experiment that has run once. Use it inside ``leave_no_trace``.
+class SmallExperiment:
+    """A small experiment that has run once. Use it inside ``suppress_side_effects``.
 
     Args:
         simulation: the small experiment.
@@ -170,9 +175,9 @@ class Specimen:
         self.variables = variables
         self.level = 0
         self._most_flops = most_flops
-        restarts.repeat_attempt(self._run_first)
+        restarts.retry_on_new_shared_state(self._prepare_and_run_baseline)
 
-    def _run_first(self, found: SharedState) -> None:
+    def _prepare_and_run_baseline(self, found: ExtraStateTensors) -> None:
         self._found = found
         self.prepared = prepared = self.prepare(self.simulation)
         if np.isfinite(self._most_flops):
@@ -189,25 +194,25 @@ class Specimen:
         worker_group = LocalWorkerGroup(prepared.setup, prepared.device)
 
         def watch(clients: Clients | Arrivals, before: Server, after: Server) -> None:
-            check_training(prepared, clients, before, after)
+            check_for_unused_settings(prepared, clients, before, after)
             self.cohorts.append(clients)
             if not before.round:
-                self.first_rows = observe_rows(worker_group.worker.rows, clients.ids)
+                self.first_rows = snapshot_client_state(worker_group.worker.rows, clients.ids)
 
         with warnings.catch_warnings(record=True) as caught:
             warnings.simplefilter("always", UserWarning)
             self.expected = self.run(prepared, 0, worker_group, watch)
         self.warnings = list(dict.fromkeys(str(each.message) for each in caught))
-        self.last_rows = observe_rows(worker_group.worker.rows, self.cohorts[0].ids)
+        self.last_rows = snapshot_client_state(worker_group.worker.rows, self.cohorts[0].ids)
 
     @classmethod
     def of(
         cls, sim: Simulation, variables: SavedVariables, most_flops: float = np.inf, device: str = "cpu"
-    ) -> Specimen:
+    ) -> SmallExperiment:
         """Return the smallest copy that runs: parts may need their steps or clients, and fail in any way without."""
         for level in range(4):
             try:
-                specimen = cls(shrink(sim, level, device), variables, most_flops)
+                specimen = cls(shrink_experiment(sim, level, device), variables, most_flops)
             except Exception as error:
                 if level == 3 or isinstance(error, (TooLarge, DataError)):
                     raise
@@ -217,10 +222,10 @@ class Specimen:
         raise AssertionError("the last level returns or raises")
 
     @classmethod
-    def with_own_steps(cls, sim: Simulation, variables: SavedVariables) -> Specimen:
+    def with_original_local_steps(cls, sim: Simulation, variables: SavedVariables) -> SmallExperiment:
         """Return the smallest copy that takes as many local steps as the experiment, if that is affordable."""
         specimen = cls.of(sim, variables)
-        steps = sim.local.steps or specimen.steps_of_epochs(sim)
+        steps = sim.local.steps or specimen.estimate_local_steps(sim)
         if specimen.level or steps <= STEPS + sim.local.head_steps or sim.local.train:
             return specimen
         small = specimen.simulation
@@ -229,31 +234,35 @@ class Specimen:
             return cls(small.replaced(local=local), variables, AFFORDABLE)
         return specimen
 
-    def steps_of_epochs(self, sim: Simulation) -> int:
+    def estimate_local_steps(self, sim: Simulation) -> int:
         """Return about how many steps a client of the whole experiment takes in its epochs."""
         size = len(self.prepared.setup.dataset.y_train) // getattr(sim.partition, "clients", 1)
         return (sim.local.epochs or 1) * -(-size // (sim.local.batch_size or max(size, 1)))
 
-    def prepare(self, simulation: Simulation) -> Prepared:
+    def prepare(self, simulation: Simulation) -> PreparedExperiment:
         """Prepare a variant of the small experiment."""
         self.variables.restore()
         return prepare(simulation, found=self._found)
 
     def run(
         self,
-        prepared: Prepared,
+        prepared: PreparedExperiment,
         start: int = 0,
         worker_group: LocalWorkerGroup | None = None,
         watch: Watch | None = None,
     ) -> Observed:
-        """Run a variant from a start; see ``nudge_model``."""
+        """Run a variant from a start; see ``perturb_initial_model``."""
         self.variables.restore()
         worker_group = worker_group or _PerturbingWorkerGroup(prepared, start)
-        x_P = nudge_model(prepared.initial(), start)
-        return observe(prepared, worker_group, play(prepared, worker_group, Server(x_P.clone()), watch), x_P)
+        x_P = perturb_initial_model(prepared.initial(), start)
+        return observe_run_state(
+            prepared, worker_group, run_all_rounds(prepared, worker_group, Server(x_P.clone()), watch), x_P
+        )
 
-    def runner(self, prepared: Prepared, keeps: Callable[[str], bool] = bool) -> Callable[[int], Observed]:
-        """Return an argument of ``clear_difference``, for the results whose names it keeps."""
+    def runner(
+        self, prepared: PreparedExperiment, keeps: Callable[[str], bool] = bool
+    ) -> Callable[[int], Observed]:
+        """Return an argument of ``describe_gap_beyond_rounding``, for the results whose names it keeps."""
 
         def run(start: int) -> Observed:
             observed = self.expected if prepared is self.prepared and not start else self.run(prepared, start)
@@ -262,20 +271,23 @@ class Specimen:
         return run
 
 
-def observe(
-    prepared: Prepared, worker_group: LocalWorkerGroup, played: Play, initial_P: torch.Tensor
+def observe_run_state(
+    prepared: PreparedExperiment,
+    worker_group: LocalWorkerGroup,
+    played: RoundsResult,
+    initial_P: torch.Tensor,
 ) -> Observed:
     """Return the change of the trained weights, the state of clients and server, and the metrics."""
-    rows = observe_rows(worker_group.worker.rows, np.arange(prepared.shards.number))
-    rows |= observe_server(played.server, initial_P, prepared.statistics)
+    rows = snapshot_client_state(worker_group.worker.rows, np.arange(prepared.shards.number))
+    rows |= snapshot_server(played.server, initial_P, prepared.statistics)
     return (
         {MODEL: prepared.layout.trained(played.server.x_P - initial_P)}
         | rows
-        | observe_metrics(played.rounds)
+        | metric_histories(played.rounds)
     )
 
 
-def observe_server(server: Server, initial_P: torch.Tensor, statistics: int) -> Observed:
+def snapshot_server(server: Server, initial_P: torch.Tensor, statistics: int) -> Observed:
     """Return the floats in a rule's state, sorted, so that the order of clients in them does not matter.
 
     Of models only the change counts, or their size would hide a difference.
@@ -290,7 +302,7 @@ def observe_server(server: Server, initial_P: torch.Tensor, statistics: int) -> 
     return found
 
 
-def observe_rows(store: RowStore, ids: np.ndarray) -> Observed:
+def snapshot_client_state(store: ClientRowStore, ids: np.ndarray) -> Observed:
     """Return what these clients keep."""
     return {
         ROWS.format(name): torch.from_numpy(rows) for name, (_, rows) in store.peek(ids).items() if len(rows)

@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from dataclasses import replace
 from typing import Any
 
-from raysim._clients.neural_network.checks.trial_step import KnownFacts
+from raysim._clients.neural_network.checks.trial_step import CachedNetworkFacts
 from raysim._clients.neural_network.functional_call import NetworkFacts
 from raysim._coordinator.preparation.resume_choices import ResumeChoices
 from raysim._experiment.simulation import Simulation
@@ -14,7 +14,7 @@ from raysim._experiment.storage.checkpoint import Checkpoint
 from raysim.rules import AsyncDiLoCo
 
 
-def read_choices(manifest: Mapping[str, Any]) -> ResumeChoices:
+def read_resume_choices(manifest: Mapping[str, Any]) -> ResumeChoices:
     """Return what a checkpoint's manifest records of device, backend, block and networks."""
     backend = manifest.get("form")
     # Early formats have no device; only CPUs run the form "fused".
@@ -25,15 +25,17 @@ def read_choices(manifest: Mapping[str, Any]) -> ResumeChoices:
     network = manifest.get("network")
     if network is None:
         return ResumeChoices(began_on_gpu, device, backend, manifest.get("block"))
-    kinds = tuple((_read_facts(kind), kind["form"]) for kind in network.get("kinds", ()))
-    return ResumeChoices(began_on_gpu, device, backend, manifest.get("block"), _read_facts(network), kinds)
+    kinds = tuple((_parse_network_facts(kind), kind["form"]) for kind in network.get("kinds", ()))
+    return ResumeChoices(
+        began_on_gpu, device, backend, manifest.get("block"), _parse_network_facts(network), kinds
+    )
 
 
-def _read_facts(tree: Mapping[str, Any]) -> KnownFacts:
-    return KnownFacts(NetworkFacts.from_json(tree), "unused" not in tree, "labels" not in tree)
+def _parse_network_facts(tree: Mapping[str, Any]) -> CachedNetworkFacts:
+    return CachedNetworkFacts(NetworkFacts.from_json(tree), "unused" not in tree, "labels" not in tree)
 
 
-def with_rounds_as_begun(simulation: Simulation, last: Checkpoint | None) -> Simulation:
+def with_legacy_round_definition(simulation: Simulation, last: Checkpoint | None) -> Simulation:
     """Return the experiment that continues a checkpoint.
 
     The server's state decides, since the checkpoints of a resumed run have today's format. Only a server that steps

@@ -18,21 +18,21 @@ import numpy as np
 from safetensors.numpy import load_file, save_file
 
 from raysim._clients.neural_network import torch_generator
-from raysim._coordinator.legacy.format_4_privacy import wrong_privacy_in_format_4
-from raysim._coordinator.legacy.format_4_training import wrong_costs_in_format_4, wrong_metrics_in_format_4
-from raysim._coordinator.legacy.format_5_clients import wrong_matches_in_format_5, wrong_own_code_in_format_5
-from raysim._coordinator.legacy.format_5_rules import wrong_rules_in_format_5
-from raysim._coordinator.legacy.format_6_clients import wrong_in_format_6
-from raysim._coordinator.legacy.format_7_user_components import wrong_in_format_7
-from raysim._coordinator.legacy.reader_corrections import wrong_augmentation_in_format_4
+from raysim._coordinator.legacy.format_4_privacy import format_4_privacy_bugs
+from raysim._coordinator.legacy.format_4_training import format_4_metric_bugs, format_4_training_bugs
+from raysim._coordinator.legacy.format_5_clients import format_5_client_matching_bugs, format_5_user_code_bugs
+from raysim._coordinator.legacy.format_5_rules import format_5_rule_bugs
+from raysim._coordinator.legacy.format_6_clients import format_6_bugs
+from raysim._coordinator.legacy.format_7_user_components import format_7_bugs
+from raysim._coordinator.legacy.reader_corrections import format_4_augmentation_bugs
 from raysim._core import streams
 from raysim._core.losses import Standardized
 from raysim._core.plugin import Plugin
-from raysim._core.traits import trait
-from raysim._core.user_code.bytecode import use_of
+from raysim._core.traits import get_component_trait
+from raysim._core.user_code.bytecode import names_referenced_by
 from raysim._core.user_code.saved_variables import SavedVariables
 from raysim._core.warning_categories import ReproducibilityWarning
-from raysim._exchange.channel.sign_abstention import innermost
+from raysim._exchange.channel.sign_abstention import innermost_compressor
 from raysim._exchange.rule import Rule
 from raysim._experiment.storage.checkpoint import Checkpoint
 from raysim._experiment.storage.manifest import Origin
@@ -40,11 +40,11 @@ from raysim.aggregators import Bucketing
 from raysim.data.augmentations.augmentation import Augmented
 from raysim.devices import Barrier
 from raysim.devices.column import Column
-from raysim.devices.table_files import header_of, table_of
+from raysim.devices.table_files import find_header, read_device_table
 from raysim.devices.units import split
 from raysim.losses import ClassWeights
 from raysim.models import building
-from raysim.models.custom import is_users
+from raysim.models.custom import has_user_network
 from raysim.optimizers import SAM
 from raysim.rules import (
     AsyncDiLoCo,
@@ -65,7 +65,7 @@ from raysim.rules import (
 )
 
 if TYPE_CHECKING:
-    from raysim._coordinator.prepare import Prepared
+    from raysim._coordinator.prepare import PreparedExperiment
     from raysim._exchange.clock.devices import Devices
     from raysim._experiment.simulation import Simulation
 
@@ -76,7 +76,7 @@ _BY_COORDINATE = ("Mean", "Median", "TrimmedMean")
 """Aggregators that compare no whole rows."""
 
 
-def upgrade_checkpoint(last: Checkpoint, prepared: Prepared, place: Path | str) -> Checkpoint:
+def upgrade_checkpoint(last: Checkpoint, prepared: PreparedExperiment, place: Path | str) -> Checkpoint:
     """Return a checkpoint as this release uses it.
 
     Warn if the release that began the run computed something wrong, since the run then has another end than it
@@ -89,14 +89,14 @@ def upgrade_checkpoint(last: Checkpoint, prepared: Prepared, place: Path | str) 
     """
     format = last.manifest.get("format", 1)
     faults = [
-        *(_wrong_in_format_1(last, prepared) if format < 2 else ()),
-        *(_wrong_in_format_2(prepared) if format < 3 else ()),
-        *(_wrong_in_format_3(prepared) if format < 4 else ()),
-        *(wrong_in_format_4(prepared) if format < 5 else ()),
-        *(wrong_in_format_5(prepared) if format < 6 else ()),
-        *(wrong_in_format_6(prepared) if format < 7 else ()),
-        *(wrong_in_format_7(prepared.simulation, prepared.network.statistics > 0) if format < 8 else ()),
-        *(wrong_in_format_8(prepared.simulation.rule, prepared.statistics > 0) if format < 9 else ()),
+        *(_format_1_bugs(last, prepared) if format < 2 else ()),
+        *(_format_2_bugs(prepared) if format < 3 else ()),
+        *(_format_3_bugs(prepared) if format < 4 else ()),
+        *(format_4_bugs(prepared) if format < 5 else ()),
+        *(format_5_bugs(prepared) if format < 6 else ()),
+        *(format_6_bugs(prepared) if format < 7 else ()),
+        *(format_7_bugs(prepared.simulation, prepared.network.statistics > 0) if format < 8 else ()),
+        *(format_8_bugs(prepared.simulation.rule, prepared.statistics > 0) if format < 9 else ()),
     ]
     for fault in faults:
         warnings.warn(
@@ -107,35 +107,41 @@ def upgrade_checkpoint(last: Checkpoint, prepared: Prepared, place: Path | str) 
             stacklevel=3,
         )
     return (
-        _without_statistics(last, prepared.P, prepared.statistics)
+        _drop_running_stats_residuals(last, prepared.P, prepared.statistics)
         if format < 3 and prepared.statistics
         else last
     )
 
 
-def wrong_in_format_4(prepared: Prepared) -> Iterator[str]:
+def format_4_bugs(prepared: PreparedExperiment) -> Iterator[str]:
     """Yield what the releases up to format 4 got wrong in an experiment."""
-    yield from wrong_privacy_in_format_4(prepared)
-    yield from wrong_metrics_in_format_4(prepared)
-    yield from wrong_costs_in_format_4(prepared)
-    yield from wrong_augmentation_in_format_4(prepared.simulation.data)
+    yield from format_4_privacy_bugs(prepared)
+    yield from format_4_metric_bugs(prepared)
+    yield from format_4_training_bugs(prepared)
+    yield from format_4_augmentation_bugs(prepared.simulation.data)
 
 
-def wrong_in_format_5(prepared: Prepared) -> Iterator[str]:
+def format_5_bugs(prepared: PreparedExperiment) -> Iterator[str]:
     """Yield what the releases up to format 5 got wrong in an experiment. Audits find wrong networks."""
-    yield from wrong_own_code_in_format_5(prepared)
-    yield from wrong_matches_in_format_5(prepared)
-    yield from wrong_rules_in_format_5(prepared)
+    yield from format_5_user_code_bugs(prepared)
+    yield from format_5_client_matching_bugs(prepared)
+    yield from format_5_rule_bugs(prepared)
 
 
-def wrong_in_format_8(rule: Rule, has_statistics: bool = False) -> Iterator[str]:
+def format_8_bugs(rule: Rule, has_statistics: bool = False) -> Iterator[str]:
     """Yield what the releases up to format 8 got wrong. Only an ``arrive`` that branches can ignore some results."""
     names = {
-        name for function in SavedVariables(type(rule)).functions for name in use_of(function.__code__).names
+        name
+        for function in SavedVariables(type(rule)).functions
+        for name in names_referenced_by(function.__code__).names
     }
     if names & {"mix", "neighbours"} and names & {"weights", "weighted"} and "ids" not in names:
         yield "clients.weights had another order than the rows of a mixing matrix"
-    if has_statistics and not trait(rule, "several_models") and names & {"server_model", "module", "train"}:
+    if (
+        has_statistics
+        and not get_component_trait(rule, "several_models")
+        and names & {"server_model", "module", "train"}
+    ):
         yield "the clients' models reached the rule without their running statistics, if it asked for them"
     arrive = getattr(rule, "arrive", None)
     if not isinstance(arrive, MethodType) or arrive.__module__.startswith("raysim."):
@@ -144,14 +150,14 @@ def wrong_in_format_8(rule: Rule, has_statistics: bool = False) -> Iterator[str]
         yield "results that the rule left unread, if any, were not counted, and could reach it in a later round"
 
 
-def wrong_in_metrics(simulation: Simulation) -> Iterator[str]:
+def legacy_metric_bugs(simulation: Simulation) -> Iterator[str]:
     """Yield what all earlier releases got wrong in an experiment's metrics, as far as is known without its data."""
-    yield from _wrong_rules_in_format_3(simulation.replaced(record=None) if simulation.record else simulation)
+    yield from _format_3_rule_bugs(simulation.replaced(record=None) if simulation.record else simulation)
     if simulation.devices is not None:
-        yield from _wrong_times_in_format_3(simulation, simulation.devices)
+        yield from _format_3_timing_bugs(simulation, simulation.devices)
 
 
-def wrong_in_stacks(simulation: Simulation) -> bool:
+def has_vectorised_batch_norm_bug(simulation: Simulation) -> bool:
     """Return whether running statistics went wrong if format 3 trained an experiment in a stack of trials.
 
     Stacks gave them to the rule like weights. That is harmless if the rule adds the clients' mean change, or lets
@@ -160,10 +166,10 @@ def wrong_in_stacks(simulation: Simulation) -> bool:
     rule = simulation.rule
     if any(transform.covers for transform in simulation.uplink):
         return False
-    if _is_own(rule) or isinstance(rule, (Downpour, FedDyn)):
+    if _is_user_component(rule) or isinstance(rule, (Downpour, FedDyn)):
         return True
     if isinstance(rule, Robust):
-        return _used_statistics(rule)
+        return _is_affected_by_running_stats(rule)
     adds_the_mean = {
         DiLoCo: {"lr": 1, "momentum": 0},
         MimeLite: {"lr": 1},
@@ -174,8 +180,8 @@ def wrong_in_stacks(simulation: Simulation) -> bool:
     return any(getattr(rule, name) != value for name, value in adds_the_mean.get(type(rule), {}).items())
 
 
-def _wrong_in_format_1(last: Checkpoint, prepared: Prepared) -> Iterator[str]:
-    if _abstains(prepared.simulation):
+def _format_1_bugs(last: Checkpoint, prepared: PreparedExperiment) -> Iterator[str]:
+    if _can_send_zero_signs(prepared.simulation):
         yield "Sign sent +1 for a number that is exactly zero, instead of 0"
     for file in last.rows():
         rows = load_file(file)
@@ -186,9 +192,11 @@ def _wrong_in_format_1(last: Checkpoint, prepared: Prepared) -> Iterator[str]:
             return
 
 
-def _wrong_in_format_2(prepared: Prepared) -> Iterator[str]:
+def _format_2_bugs(prepared: PreparedExperiment) -> Iterator[str]:
     simulation, statistics = prepared.simulation, prepared.statistics > 0
-    if statistics and (simulation.uplink or simulation.downlink or _used_statistics(simulation.rule)):
+    if statistics and (
+        simulation.uplink or simulation.downlink or _is_affected_by_running_stats(simulation.rule)
+    ):
         yield "running statistics of batch normalisation were compressed, compared or moved like weights"
     if statistics and simulation.evaluation.statistics == "reestimated":
         yield "running statistics were measured too large"
@@ -203,14 +211,14 @@ def _wrong_in_format_2(prepared: Prepared) -> Iterator[str]:
     if any(rule.budget for rule in simulation.stop):
         yield "a run ended after the round that exceeded its budget, instead of before it"
     if simulation.devices is not None:
-        yield from _wrong_times_in_format_2(simulation, simulation.devices)
+        yield from _format_2_timing_bugs(simulation, simulation.devices)
 
 
-def _wrong_times_in_format_2(simulation: Simulation, devices: Devices) -> Iterator[str]:
+def _format_2_timing_bugs(simulation: Simulation, devices: Devices) -> Iterator[str]:
     rule, hurries = simulation.rule, not isinstance(simulation.waiting, (Barrier, type(None)))
     if isinstance(rule, (FedGA, GradAlign, SharedStep)):
         yield "a gradient that clients knew already took simulated time again"
-    if _is_own(rule):
+    if _is_user_component(rule):
         yield "the time and the downloads of a user's rule were counted wrongly for single steps and for arrays"
     drawn = any(getattr(part, "continuous", False) for part in (devices.speed, devices.jitter))
     if not drawn and (hurries or devices.availability or not rule.waits):
@@ -218,21 +226,21 @@ def _wrong_times_in_format_2(simulation: Simulation, devices: Devices) -> Iterat
     if hurries or devices.availability or devices.dropout:
         if simulation.downlink or rule.own_downlink:
             yield "a message to all clients was counted twice for late ones, and forgotten in a skipped round"
-        if _abstains(simulation) or any(map(_is_own, simulation.uplink)):
+        if _can_send_zero_signs(simulation) or any(map(_is_user_component, simulation.uplink)):
             yield "clients whose messages differ in length were all timed by one of them"
 
 
-def _wrong_in_format_3(prepared: Prepared) -> Iterator[str]:
+def _format_3_bugs(prepared: PreparedExperiment) -> Iterator[str]:
     simulation, augment = prepared.simulation, prepared.setup.dataset.augment
-    yield from _wrong_training_in_format_3(prepared)
-    yield from _wrong_rules_in_format_3(simulation)
+    yield from _format_3_training_bugs(prepared)
+    yield from _format_3_rule_bugs(simulation)
     if augment is not None:
-        yield from _wrong_images_in_format_3(simulation, augment)
+        yield from _format_3_image_bugs(simulation, augment)
     if simulation.devices is not None:
-        yield from _wrong_times_in_format_3(simulation, simulation.devices)
+        yield from _format_3_timing_bugs(simulation, simulation.devices)
 
 
-def _wrong_training_in_format_3(prepared: Prepared) -> Iterator[str]:
+def _format_3_training_bugs(prepared: PreparedExperiment) -> Iterator[str]:
     simulation, network, optimizer = (
         prepared.simulation,
         prepared.network,
@@ -244,7 +252,7 @@ def _wrong_training_in_format_3(prepared: Prepared) -> Iterator[str]:
         yield "hooks on dropout layers were not called"
     if network.facts.unused and getattr(optimizer, "weight_decay", 0):
         yield "weight decay shrank parameters that get no gradient"
-    if unit_was_doubled(prepared):
+    if is_target_scale_applied_twice(prepared):
         yield "the unit of the targets was applied twice to a network from an earlier run"
     if prepared.setup.dataset.notes.get("transparent_images"):
         yield "transparent pixels of images had the colour that is hidden below them"
@@ -254,16 +262,21 @@ def _wrong_training_in_format_3(prepared: Prepared) -> Iterator[str]:
         yield "inputs were moved in a wrong direction if their gradient was shorter than 1e-19"
 
 
-def _wrong_rules_in_format_3(simulation: Simulation) -> Iterator[str]:
+def _format_3_rule_bugs(simulation: Simulation) -> Iterator[str]:
     rule = simulation.rule
     sizes = [getattr(part, name, 0) for part in simulation.uplink for name in ("factor", "scale", "std")]
     if any(isinstance(size, (int, float)) and abs(size) > 1e15 for size in sizes):
         yield "rows longer than 1e19 were dropped instead of clipped"
     if simulation.record and (isinstance(rule, FedDyn) or (isinstance(rule, FedExP) and rule.average)):
         yield "recorded cosines were taken with the change of the evaluated model"
-    if _is_own(rule) and (simulation.downlink or any(not t.on_data for t in simulation.uplink)):
+    if _is_user_component(rule) and (simulation.downlink or any(not t.on_data for t in simulation.uplink)):
         yield "functions with one name shared a compressor's memory, and matrices were not compressed"
-    if _is_own(rule) and rule.waits and simulation.local.steps == 1 and _sends_tables(rule):
+    if (
+        _is_user_component(rule)
+        and rule.waits
+        and simulation.local.steps == 1
+        and _may_send_table_messages(rule)
+    ):
         yield "clients that took a single step may have started from the wrong row of a Table"
     if any(stop.patience and (stop.metric or "").startswith("train_") for stop in simulation.stop):
         yield "patience on a number that clients report was used up twice in a round"
@@ -275,14 +288,14 @@ def _wrong_rules_in_format_3(simulation: Simulation) -> Iterator[str]:
         yield "dynamic numbers of local steps were rounded to the nearest instead of down"
 
 
-def _sends_tables(rule: Rule) -> bool:
+def _may_send_table_messages(rule: Rule) -> bool:
     """Return whether a rule's round names ``Table``; what it sends is only known when it runs."""
     return "Table" in getattr(getattr(rule.round, "__code__", None), "co_names", ())
 
 
-def _wrong_images_in_format_3(simulation: Simulation, augment: Any) -> Iterator[str]:
+def _format_3_image_bugs(simulation: Simulation, augment: Any) -> Iterator[str]:
     rule = simulation.rule
-    whole = isinstance(rule, (GradAlign, FedGA, SequentialGradAlign, MimeLite)) or _is_own(rule)
+    whole = isinstance(rule, (GradAlign, FedGA, SequentialGradAlign, MimeLite)) or _is_user_component(rule)
     if whole or simulation.local.batch_size is None or (isinstance(rule, Scaffold) and rule.option == "I"):
         yield "gradients on all of a client's examples were not augmented"
     augment = augment.args[0] if isinstance(augment, functools.partial) and augment.args else augment
@@ -291,7 +304,7 @@ def _wrong_images_in_format_3(simulation: Simulation, augment: Any) -> Iterator[
         yield "transforms of colours cut training images to the range from 0 to 1"
 
 
-def _wrong_times_in_format_3(simulation: Simulation, devices: Devices) -> Iterator[str]:
+def _format_3_timing_bugs(simulation: Simulation, devices: Devices) -> Iterator[str]:
     rule, waiting = simulation.rule, simulation.waiting
     if devices.queues:
         yield "messages queued at the server's link instead of sharing it"
@@ -301,34 +314,44 @@ def _wrong_times_in_format_3(simulation: Simulation, devices: Devices) -> Iterat
         and (devices.down is not None or isinstance(devices.latency, Plugin))
     ):
         yield "a neighbour's row took no time on the receiver's link after the neighbour was done"
-    needs_several = isinstance(rule, Robust) or _is_own(rule) or (waiting is not None and _is_own(waiting))
+    needs_several = (
+        isinstance(rule, Robust)
+        or _is_user_component(rule)
+        or (waiting is not None and _is_user_component(waiting))
+    )
     if getattr(waiting, "at_least", 1) > 1 or (rule.waits and needs_several and (waiting or devices.loses)):
         yield "clients that arrived in time for a skipped round were counted as late, without their bits"
     if waiting and devices.availability:
         yield "clients that were offline for a whole round were counted as having received the model"
-    if any(_unit_was_missed(getattr(devices, field), field) for field in ("up", "down", "latency")):
+    if any(_has_unparsed_column_unit(getattr(devices, field), field) for field in ("up", "down", "latency")):
         yield "the unit in a column's header was not recognised"
 
 
-def _unit_was_missed(part: object, field: str) -> bool:
+def _has_unparsed_column_unit(part: object, field: str) -> bool:
     """Return whether a column has a unit elsewhere than in brackets or after a separator at the end of its header."""
     if not isinstance(part, Column) or part.unit(field) == 1:
         return False
     header = (
-        header_of(table_of(part.path, part.clients).source, part.column).strip().replace("\u00b5", "\u03bc")
+        find_header(read_device_table(part.path, part.clients).source, part.column)
+        .strip()
+        .replace("\u00b5", "\u03bc")
     )
     return not re.search(rf".[_ ]{re.escape(split(header)[1])}$|[)\]]$", header)
 
 
-def unit_was_doubled(prepared: Prepared) -> bool:
+def is_target_scale_applied_twice(prepared: PreparedExperiment) -> bool:
     """Return whether the network had the unit of standardised targets before this run gave it that."""
-    if not isinstance(prepared.setup.dataset.loss, Standardized) or not is_users(prepared.simulation.model):
+    if not isinstance(prepared.setup.dataset.loss, Standardized) or not has_user_network(
+        prepared.simulation.model
+    ):
         return False
     with torch_generator.seeded(streams.key(prepared.simulation.seed, "model")):
-        return building.has_unit(prepared.simulation.model.build(prepared.setup.dataset))
+        return building.has_output_rescaling(prepared.simulation.model.build(prepared.setup.dataset))
 
 
-def as_corrected(then: Origin, now: Origin, prepared: Prepared, format: int) -> Origin:
+def update_legacy_fingerprints(
+    then: Origin, now: Origin, prepared: PreparedExperiment, format: int
+) -> Origin:
     """Return what a run began with, with today's fingerprints of what the release with its format got wrong."""
     if format > 3:
         return then
@@ -336,21 +359,29 @@ def as_corrected(then: Origin, now: Origin, prepared: Prepared, format: int) -> 
         images = {name: now["data"][name] for name in ("x_train", "x_test")}
         if all(then["data"].get(name, {}).get("kind") == new["kind"] for name, new in images.items()):
             then = {**then, "data": then["data"] | images, "outputs": now["outputs"], "corrected": True}
-    return {**then, "outputs": now["outputs"], "corrected": True} if unit_was_doubled(prepared) else then
+    return (
+        {**then, "outputs": now["outputs"], "corrected": True}
+        if is_target_scale_applied_twice(prepared)
+        else then
+    )
 
 
-def _abstains(simulation: Simulation) -> bool:
+def _can_send_zero_signs(simulation: Simulation) -> bool:
     """Return whether clients send signs that may be zero."""
     vote = getattr(simulation.rule, "vote", None)
-    votes = [innermost(vote)] if vote is not None and getattr(simulation.rule, "zeros", None) is None else []
+    votes = (
+        [innermost_compressor(vote)]
+        if vote is not None and getattr(simulation.rule, "zeros", None) is None
+        else []
+    )
     return any(getattr(part, "on_zero", None) == "abstain" for part in (*simulation.uplink, *votes))
 
 
-def _is_own(part: object) -> bool:
+def _is_user_component(part: object) -> bool:
     return not type(part).__module__.startswith("raysim.")
 
 
-def _used_statistics(rule: Rule) -> bool:
+def _is_affected_by_running_stats(rule: Rule) -> bool:
     """Return whether running statistics in clients' rows changed what a rule computes."""
     if isinstance(rule, Robust):
         aggregator = rule.aggregator
@@ -359,10 +390,10 @@ def _used_statistics(rule: Rule) -> bool:
         return type(aggregator).__name__ not in _BY_COORDINATE
     if isinstance(rule, Scaffold) and rule.option == "I":
         return True
-    return (_is_own(rule) and rule.waits) or type(rule).__name__ in _COMPARING
+    return (_is_user_component(rule) and rule.waits) or type(rule).__name__ in _COMPARING
 
 
-def _without_statistics(last: Checkpoint, P: int, statistics: int) -> Checkpoint:
+def _drop_running_stats_residuals(last: Checkpoint, P: int, statistics: int) -> Checkpoint:
     """Copy a checkpoint without the compressors' memory of running statistics, which are now sent uncompressed.
 
     They are the last ``statistics`` of the ``P`` parameters that server and clients share.

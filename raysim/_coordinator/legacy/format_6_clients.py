@@ -8,11 +8,11 @@ from collections.abc import Iterator
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
-from raysim._clients.neural_network.checks.outputs import describe_second_sigmoid
+from raysim._clients.neural_network.checks.outputs import describe_double_sigmoid
 from raysim._clients.neural_network.classifier_outputs import Scores
 from raysim._clients.neural_network.client_view import find_head
-from raysim._core.files.read_on_driver import on_driver
-from raysim._core.files.tables.name_matching import natural_order
+from raysim._core.files.read_on_driver import runs_on_driver
+from raysim._core.files.tables.name_matching import natural_argsort
 from raysim._core.interfaces import DataError, Dataset
 from raysim._core.plugin import ConfigError
 from raysim._core.warning_categories import ReproducibilityWarning
@@ -24,15 +24,15 @@ from raysim.metrics.scores import OfClasses
 from raysim.topologies import Graph
 
 if TYPE_CHECKING:
-    from raysim._coordinator.prepare import Prepared
+    from raysim._coordinator.prepare import PreparedExperiment
     from raysim._experiment.simulation import Simulation
 
 ORDER = "clients were sorted letter by letter, so that client_10 came before client_2"
 FILES = "test files, or a file with the rows of the others, were trained on"
 
 
-@on_driver
-def data_of_format_6(simulation: Simulation) -> tuple[Dataset, str] | None:
+@runs_on_driver
+def load_data_as_format_6(simulation: Simulation) -> tuple[Dataset, str] | None:
     """Return the data as those releases read them, with their fault; None if they are today's."""
     data, partition = simulation.data, simulation.partition
     while partition is not None and not isinstance(partition, ByGroup):
@@ -51,10 +51,10 @@ def data_of_format_6(simulation: Simulation) -> tuple[Dataset, str] | None:
     return None
 
 
-def wrong_in_format_6(prepared: Prepared) -> Iterator[str]:
+def format_6_bugs(prepared: PreparedExperiment) -> Iterator[str]:
     """Yield the faults that a run had, and that do not show in its data."""
     sim = prepared.simulation
-    if fault := describe_second_sigmoid(prepared.network):  # it cannot be corrected within a run
+    if fault := describe_double_sigmoid(prepared.network):  # it cannot be corrected within a run
         warnings.warn(fault, ReproducibilityWarning, stacklevel=2)
     has_metrics = any(isinstance(metric, OfClasses) for metric in sim.evaluation.metrics)
     if has_metrics and find_head(prepared.network).scores in (Scores.PROBABILITIES, Scores.SIGMOIDS):
@@ -62,5 +62,5 @@ def wrong_in_format_6(prepared: Prepared) -> Iterator[str]:
     for graph in vars(sim.rule).values():
         if isinstance(graph, Graph) and not prepared.setup.dataset.owners and prepared.shards.names_N is None:
             names = sorted({node for edge in graph.edges for node in edge if isinstance(node, str)})
-            if natural_order(names) != list(range(len(names))):
+            if natural_argsort(names) != list(range(len(names))):
                 yield "the nodes of the graph were sorted letter by letter, so that n10 came before n2"

@@ -8,9 +8,9 @@ from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from raysim._coordinator.legacy.format_6_clients import data_of_format_6
-from raysim._core.files.file_paths import matching_paths, paths
-from raysim._core.files.folder_names import expanded
+from raysim._coordinator.legacy.format_6_clients import load_data_as_format_6
+from raysim._core.files.file_paths import matching_paths, paths_in_experiment
+from raysim._core.files.folder_names import expand_user_path
 from raysim._core.interfaces import Data, DataError, Dataset
 from raysim._core.plugin import ConfigError
 from raysim._core.warning_categories import ReproducibilityWarning
@@ -22,7 +22,7 @@ from raysim.data.tokens.legacy.text import FAULTS, legacy_readings
 if TYPE_CHECKING:
     from raysim._experiment.simulation import Simulation
     from raysim._experiment.storage.checkpoint import Checkpoint
-    from raysim._experiment.storage.manifest import Fingerprint, Origin
+    from raysim._experiment.storage.manifest import ArrayFingerprint, Origin
 
 _IN_IMAGES = "images that are transparent or stored rotated"
 _CORRECTED: list[tuple[int, type[Data], str]] = [
@@ -40,7 +40,7 @@ _ONLY_IN_LOWER_CASE: dict[type[Data], tuple[str, ...]] = {
 }
 
 
-def misread(data: Data, format: int) -> str:
+def describe_legacy_misreading(data: Data, format: int) -> str:
     """Return what the release with this format misread in such data; "" if nothing."""
     data = getattr(data, "data", data)  # what UnitSphere scales
     if format <= 5 and isinstance(data, Loaders) and data.was_miscounted():
@@ -57,14 +57,14 @@ def _has_upper_case_suffix(data: Data) -> bool:
     skipped = _ONLY_IN_LOWER_CASE.get(type(data))
     if skipped is None:
         return False
-    places = [place for path in paths(data) for place in matching_paths(expanded(path))]
+    places = [place for path in paths_in_experiment(data) for place in matching_paths(expand_user_path(path))]
     files = [file for place in places for file in files_below(place)]
     if isinstance(data, Corpus):  # it also filters the matches of a pattern
         files += places
     return any(file.suffix.lower() in skipped and not file.suffix.islower() for file in files)
 
 
-def wrong_augmentation_in_format_4(data: Data) -> Iterator[str]:
+def format_4_augmentation_bugs(data: Data) -> Iterator[str]:
     """Yield the fault of the releases up to format 4 with a data set that has its own transform."""
     if isinstance(data, HuggingFace) and data.augment and data.dataset is not None:
         splits = data.dataset.values() if isinstance(data.dataset, Mapping) else [data.dataset]
@@ -72,9 +72,11 @@ def wrong_augmentation_in_format_4(data: Data) -> Iterator[str]:
             yield "augment had no effect after the data set's own transform"
 
 
-def data_to_resume_on(place: Path | str, simulation: Simulation, last: Checkpoint | None) -> Dataset | None:
+def load_legacy_data_for_resume(
+    place: Path | str, simulation: Simulation, last: Checkpoint | None
+) -> Dataset | None:
     """Return the data as the release that began a run read them, with a warning; None if today's are to be used."""
-    found = None if last is None else data_as_begun(simulation, last.manifest.get("origin"))
+    found = None if last is None else find_matching_legacy_data(simulation, last.manifest.get("origin"))
     if found is None:
         return None
     read, fault = found
@@ -88,7 +90,7 @@ def data_to_resume_on(place: Path | str, simulation: Simulation, last: Checkpoin
     return read
 
 
-def data_as_begun(simulation: Simulation, then: Origin | None) -> tuple[Dataset, str] | None:
+def find_matching_legacy_data(simulation: Simulation, then: Origin | None) -> tuple[Dataset, str] | None:
     """Return the earlier reading that a run began with, and its fault; None if it is today's, or the files changed.
 
     Args:
@@ -97,31 +99,33 @@ def data_as_begun(simulation: Simulation, then: Origin | None) -> tuple[Dataset,
     """
     if then is not None and "format" in then:
         return None
-    readings = _legacy_readings(simulation)
-    today = _fingerprints(simulation, None) if readings else None
+    readings = _legacy_dataset_variants(simulation)
+    today = _try_data_fingerprints(simulation, None) if readings else None
     if then is not None and today is not None and today.items() <= then["data"].items():
         return None
     for i, (read, _) in enumerate(readings):
-        prints = _fingerprints(simulation, read)
+        prints = _try_data_fingerprints(simulation, read)
         if prints is not None and (then is None or prints.items() <= then["data"].items()):
             # Loading has reordered the arrays of the first reading.
-            return None if prints == today else _legacy_readings(simulation)[i]
+            return None if prints == today else _legacy_dataset_variants(simulation)[i]
     return None
 
 
-def _legacy_readings(simulation: Simulation) -> list[tuple[Dataset, str]]:
+def _legacy_dataset_variants(simulation: Simulation) -> list[tuple[Dataset, str]]:
     texts = [(read, FAULTS) for read in legacy_readings(simulation.data)]
-    return [*texts, *filter(None, [data_of_format_6(simulation)])]
+    return [*texts, *filter(None, [load_data_as_format_6(simulation)])]
 
 
-def _fingerprints(simulation: Simulation, read: Dataset | None) -> dict[str, Fingerprint] | None:
+def _try_data_fingerprints(
+    simulation: Simulation, read: Dataset | None
+) -> dict[str, ArrayFingerprint] | None:
     with contextlib.suppress(ConfigError, DataError), warnings.catch_warnings():
         warnings.simplefilter("ignore")  # the run shows them
-        return provenance.of_data(*simulation.load(read))
+        return provenance.fingerprint_data(*simulation.load(read))
     return None
 
 
-def with_corrected_data(place: Path | str, then: Origin, now: Origin, fault: str) -> Origin:
+def update_data_origin_and_warn(place: Path | str, then: Origin, now: Origin, fault: str) -> Origin:
     """Return the start of a run with today's data, and warn.
 
     Args:

@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager
 from typing import TYPE_CHECKING, Any
 
-from raysim._core.machine.child_processes import let_children_end
+from raysim._core.machine.child_processes import reset_sigterm_after_fork
 from raysim._report.events import STOP, Event, Listener, Warned
 
 if TYPE_CHECKING:
@@ -59,7 +59,7 @@ class EventLog(Listener):
             self.events.append(event)
 
     @contextmanager
-    def warnings_added(self) -> Iterator[None]:
+    def forward_warnings(self) -> Iterator[None]:
         """Pass Python's warnings on as events, since an actor's standard error is far from the user.
 
         Each text is passed on once. Warnings before an exception are passed on too.
@@ -67,7 +67,7 @@ class EventLog(Listener):
         caught: list[warnings.WarningMessage] = []
         try:
             with warnings.catch_warnings(record=True) as caught:
-                hear_warnings()
+                reset_warning_filters()
                 yield
         finally:
             for w in caught:
@@ -144,14 +144,16 @@ class Hook(Listener):
             raise self._error
 
 
-def hear_warnings() -> None:
+def reset_warning_filters() -> None:
     """Show each warning once, except those about unclosed files and processes, which Python hides by default too."""
     warnings.simplefilter("default")
     warnings.filterwarnings("ignore", "unclosed|subprocess|Implicitly cleaning", ResourceWarning)
 
 
 @contextmanager
-def interruptible(stop: Callable[[], Any], numbers: Sequence[int] = ENDING_SIGNALS) -> Iterator[None]:
+def stop_gracefully_on_signal(
+    stop: Callable[[], Any], numbers: Sequence[int] = ENDING_SIGNALS
+) -> Iterator[None]:
     """Within the context the first of these signals calls ``stop``, and the next one has its usual effect.
 
     SIGUSR1 is only a warning, so the SIGTERM that follows it does not interrupt a checkpoint. Signals other than Ctrl-C
@@ -160,9 +162,11 @@ def interruptible(stop: Callable[[], Any], numbers: Sequence[int] = ENDING_SIGNA
     if threading.current_thread() is not threading.main_thread():
         yield
         return
-    let_children_end()
+    reset_sigterm_after_fork()
     before = {number: signal.getsignal(number) for number in numbers}
-    before = {number: handler for number, handler in before.items() if _replaceable(number, handler)}
+    before = {
+        number: handler for number, handler in before.items() if _can_replace_signal_handler(number, handler)
+    }
     stopped = False
 
     def usual() -> None:
@@ -185,12 +189,12 @@ def interruptible(stop: Callable[[], Any], numbers: Sequence[int] = ENDING_SIGNA
         usual()
 
 
-def like_ctrl_c() -> AbstractContextManager[None]:
+def treat_batch_signals_as_ctrl_c() -> AbstractContextManager[None]:
     """Return a context in which the signals of batch systems act like Ctrl-C, for work that consists of many runs."""
-    return interruptible(_press_ctrl_c, BATCH_SIGNALS)
+    return stop_gracefully_on_signal(_invoke_sigint_handler, BATCH_SIGNALS)
 
 
-def _press_ctrl_c() -> None:
+def _invoke_sigint_handler() -> None:
     handler = signal.getsignal(signal.SIGINT)
     if not callable(handler):  # shells ignore it for commands in the background
         raise KeyboardInterrupt
@@ -198,7 +202,7 @@ def _press_ctrl_c() -> None:
 
 
 @contextmanager
-def handlers_kept() -> Iterator[None]:
+def preserve_signal_handlers() -> Iterator[None]:
     """Restore this process's signal handlers on exit, because Ray installs its own for SIGTERM."""
     before = {number: signal.getsignal(number) for number in ENDING_SIGNALS}
     try:
@@ -210,7 +214,7 @@ def handlers_kept() -> Iterator[None]:
                     signal.signal(number, handler)
 
 
-def _replaceable(number: int, handler: Any) -> bool:
+def _can_replace_signal_handler(number: int, handler: Any) -> bool:
     """Return whether a signal's handler may be replaced: that of SIGINT, the default, or Ray's, which kills at once."""
     is_from_ray = str(getattr(handler, "__module__", "")).startswith("ray.")
     return number == signal.SIGINT or handler == signal.SIG_DFL or is_from_ray

@@ -9,7 +9,7 @@ CHECKS: list[Callable[[bool], None]] = []
 """Called with False after each round, and with True before a run stores its progress."""
 
 
-def beat() -> None:
+def record_heartbeat() -> None:
     """Record that a round has ended, and run the ``CHECKS``."""
     _BEAT.set()
     run_checks(is_storing=False)
@@ -21,7 +21,7 @@ def run_checks(is_storing: bool = True) -> None:
         check(is_storing)
 
 
-def take_beat() -> bool:
+def consume_heartbeat() -> bool:
     """Return whether a round has ended since the last call, and clear the flag."""
     was_set = _BEAT.is_set()
     _BEAT.clear()

@@ -28,9 +28,11 @@ def line(run: str, event: Mapping[str, Any], round: int | None = None) -> str:
         "level": "warning" if bad else "info",
         "run": run,
         "event": event["kind"],
-        "round": _plain(event.get("round", round)),
+        "round": _to_json_value(event.get("round", round)),
     }
-    rest = {str(key): _plain(value) for key, value in event.items() if key not in head and key != "kind"}
+    rest = {
+        str(key): _to_json_value(value) for key, value in event.items() if key not in head and key != "kind"
+    }
     return json.dumps(head | rest, allow_nan=False)
 
 
@@ -56,14 +58,14 @@ def read(line: str) -> dict[str, Any]:
     return parsed
 
 
-def _plain(value: Any) -> Any:
+def _to_json_value(value: Any) -> Any:
     """Return a value that JSON can hold."""
     if hasattr(value, "tolist"):  # a numpy or torch scalar
         value = value.tolist()
     if isinstance(value, float) and not math.isfinite(value):
         return None
     if isinstance(value, Mapping):
-        return {str(key): _plain(item) for key, item in value.items()}
+        return {str(key): _to_json_value(item) for key, item in value.items()}
     if isinstance(value, (list, tuple)):
-        return [_plain(item) for item in value]
+        return [_to_json_value(item) for item in value]
     return value if value is None or isinstance(value, (str, bool, int, float)) else str(value)

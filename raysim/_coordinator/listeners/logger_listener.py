@@ -27,7 +27,7 @@ from raysim._experiment.config.yaml_text import read_yaml
 from raysim._experiment.result import run_name
 from raysim._experiment.storage import file_io, manifest, provenance
 from raysim._report.events import Evaluated, Event, Listener, Resumed, Warned
-from raysim._report.plots import overview
+from raysim._report.plots import plot_run_overview
 from raysim._report.result_protocol import EndedRun
 from raysim.loggers.logger import Logger, LoggerRun, Row, RunInfo
 
@@ -71,7 +71,9 @@ class RunLogging(Listener):
     ) -> None:
         self._place, self._tell, self._at_once = place, tell, at_once
         self._own, self._loggers = group is None, group or Loggers()
-        info = RunInfo(run_name(place, simulation), configuration(provenance.experiment_text(simulation)))
+        info = RunInfo(
+            run_name(place, simulation), flat_config_for_loggers(provenance.experiment_text(simulation))
+        )
         self._run = self._loggers.run(simulation.loggers, info, place)
 
     def on_event(self, event: Event, run: Any = None) -> None:
@@ -81,21 +83,21 @@ class RunLogging(Listener):
         if isinstance(event, Evaluated):
             self._run.log([event.numbers])
         if self._at_once:
-            self._warn()
+            self._report_logger_errors()
 
     def on_result(self, result: EndedRun) -> None:
         """Forward the status and the learning curves, and wait for the run's own loggers."""
         self._run.end(result.status, learning_curve(result.label, result.metrics))
         if self._own:
             self._loggers.close()
-        self._warn()
+        self._report_logger_errors()
 
     def on_error(self, error: BaseException, run: Any = None) -> None:
         """Close the run as failed or stopped."""
         if self._own:
             self._loggers.close(error)
 
-    def _warn(self) -> None:
+    def _report_logger_errors(self) -> None:
         for problem in self._loggers.problems():
             self._tell(Warned(*problem))
 
@@ -112,9 +114,9 @@ class Loggers:
     def __init__(
         self, group: RunInfo | None = None, place: Path | str | None = None, *, fresh: bool = False
     ) -> None:
-        self._threads: dict[str, _Thread] = {}
+        self._threads: dict[str, _LoggerThread] = {}
         self._groups: dict[str, _RunInLogger] = {}
-        self._group, self._ids = group, _Ids(place, fresh=fresh)
+        self._group, self._ids = group, _LoggerRunIds(place, fresh=fresh)
         self._runs: list[LoggedRun] = []  # runs that have not ended
         self._figures: dict[str, bytes] = {}  # for the study or sweep itself
         self._closed = False
@@ -130,7 +132,7 @@ class Loggers:
         Raises:
             ConfigError: a logger needs a package that is not installed, or is not set up.
         """
-        info, ids = replace(info, group=self._group.name if self._group else ""), _Ids(place)
+        info, ids = replace(info, group=self._group.name if self._group else ""), _LoggerRunIds(place)
         run = LoggedRun(
             [
                 _RunInLogger(self._threads[name], name, info, ids, self._groups.get(name))
@@ -152,7 +154,7 @@ class Loggers:
         for logger in new.values():
             logger.require()
         for name, logger in new.items():
-            self._threads[name] = _Thread(logger)
+            self._threads[name] = _LoggerThread(logger)
             if self._group:
                 self._groups[name] = _RunInLogger(self._threads[name], name, self._group, self._ids)
         return list(named)
@@ -228,7 +230,12 @@ class _RunInLogger:
     """
 
     def __init__(
-        self, thread: _Thread, name: str, info: RunInfo, ids: _Ids, group: _RunInLogger | None = None
+        self,
+        thread: _LoggerThread,
+        name: str,
+        info: RunInfo,
+        ids: _LoggerRunIds,
+        group: _RunInLogger | None = None,
     ) -> None:
         self._thread, self._name, self._info, self._ids, self._group = thread, name, info, ids, group
         self._rows: deque[Row] = deque()
@@ -237,30 +244,30 @@ class _RunInLogger:
 
     def log(self, rows: Sequence[Row]) -> None:
         self._rows.extend(rows)  # a slow logger gets several at once
-        self._thread.do(self._send)
+        self._thread.enqueue_task(self._send)
 
     def resume(self, place: Path | str, round: int) -> None:
-        self._thread.do(lambda: self._catch_up(place, round))
+        self._thread.enqueue_task(lambda: self._log_missing_rows(place, round))
 
     def end(self, status: str, figures: Mapping[str, bytes]) -> None:
-        self._thread.do(lambda: self._close(status, figures))
+        self._thread.enqueue_task(lambda: self._close_logger_run(status, figures))
 
     # ---- in the logger's thread ------------------------------------------------------------------------------
 
     def _send(self) -> None:
         rows = [self._rows.popleft() for _ in range(len(self._rows))]
         if rows:
-            self._add(self._open_run(rows[0]["round"]), rows)
+            self._log_new_rows(self._open_run(rows[0]["round"]), rows)
 
-    def _catch_up(self, place: Path | str, round: int) -> None:
+    def _log_missing_rows(self, place: Path | str, round: int) -> None:
         """Log the missing rows up to this round. A logger that cannot report its rows is assumed to have them all."""
         new = self._run is None and not self._ids.get(self._name)
         run = self._open_run(0 if new else round + 1)
         if new or run.last_round >= 0:
-            rows, _ = manifest.intact_metrics(place)
-            self._add(run, [row for row in rows if row["round"] <= round])
+            rows, _ = manifest.read_intact_metrics(place)
+            self._log_new_rows(run, [row for row in rows if row["round"] <= round])
 
-    def _add(self, run: LoggerRun, rows: Sequence[Row]) -> None:
+    def _log_new_rows(self, run: LoggerRun, rows: Sequence[Row]) -> None:
         """Log the rows that are new: after a crash or the loss of workers some rounds are computed again."""
         new = [row for row in rows if row["round"] > run.last_round]
         self._round = rows[-1]["round"] if rows else self._round
@@ -268,7 +275,7 @@ class _RunInLogger:
             run.last_round = self._round
             run.log(new)
 
-    def _close(self, status: str, figures: Mapping[str, bytes]) -> None:
+    def _close_logger_run(self, status: str, figures: Mapping[str, bytes]) -> None:
         run = self._open_run() if self._group else self._run  # runs of a group are shown even without rows
         if run:
             run.close(status, self._round, figures)
@@ -282,22 +289,22 @@ class _RunInLogger:
         return self._run
 
 
-class _Thread:
+class _LoggerThread:
     """A logger's thread: does its tasks in order until one fails, and ends with the process."""
 
     def __init__(self, logger: Logger) -> None:
         self.logger, self._problem = logger, ""
         self._title = f"The logger {type(logger).__name__}"
         self._tasks: SimpleQueue[Callable[[], object] | None] = SimpleQueue()
-        self._thread = threading.Thread(target=self._work, name=self._title, daemon=True)
+        self._thread = threading.Thread(target=self._process_tasks, name=self._title, daemon=True)
         self._thread.start()
 
-    def do(self, task: Callable[[], object]) -> None:
+    def enqueue_task(self, task: Callable[[], object]) -> None:
         """Add a task."""
         if self._thread.is_alive():
             self._tasks.put(task)
 
-    def _work(self) -> None:
+    def _process_tasks(self) -> None:
         while (task := self._tasks.get()) is not None:
             try:
                 task()
@@ -329,7 +336,7 @@ class _Thread:
             )
 
 
-class _Ids:
+class _LoggerRunIds:
     """Each logger's identifier for the run, study or sweep in a folder: read on first use, and stored in it.
 
     Args:
@@ -395,7 +402,7 @@ def open_loggers(
         tell(problem)
 
 
-def configuration(text: str) -> dict[str, Any]:
+def flat_config_for_loggers(text: str) -> dict[str, Any]:
     """Return the fields of an experiment's or sweep's file by dotted path, without the loggers."""
     tree = read_yaml(text)
     return flat({name: value for name, value in tree.items() if name != "loggers"})
@@ -403,7 +410,7 @@ def configuration(text: str) -> dict[str, Any]:
 
 def learning_curve(label: str, metrics: DataFrame) -> dict[str, bytes]:
     """Return the figure of a run by its name; none for a single row."""
-    return {"learning_curve": png(overview({label: metrics}))} if len(metrics) > 1 else {}
+    return {"learning_curve": png(plot_run_overview({label: metrics}))} if len(metrics) > 1 else {}
 
 
 def png(figure: Figure) -> bytes:

@@ -17,7 +17,7 @@ from raysim._clients.hardware.allocator import resident
 from raysim._report.events import Ended, Evaluated, Event, Listener, Ready, Resumed, RoundDone
 
 if TYPE_CHECKING:
-    from raysim._coordinator.outcome import Tally
+    from raysim._coordinator.outcome import RunningTotals
 
 ASCII = "".join(map(chr, range(32, 127)))  # Ray allows no other characters in tags: "é" becomes "%C3%A9"
 PERIOD = 1.0  # minimum seconds between updates, since there may be thousands of rounds per second
@@ -39,7 +39,7 @@ COUNTERS = {
 }
 
 
-def exported_names() -> set[str]:
+def prometheus_metric_names() -> set[str]:
     """Return the metrics' names in Prometheus."""
     return {f"ray_{name}" for name in GAUGES} | {f"ray_{name}_total" for name in COUNTERS}
 
@@ -70,7 +70,7 @@ class Telemetry(Listener):
     def on_event(self, event: Event, run: Any = None) -> None:
         """Handle an event, and update the metrics if an update is due."""
         if isinstance(event, (Evaluated, RoundDone, Resumed)):
-            self._count(event.round, run.tally, again=isinstance(event, Resumed))
+            self._increment_counters(event.round, run.tally, again=isinstance(event, Resumed))
         if isinstance(event, Ended):  # the process ends soon
             self._export([])
             return
@@ -84,7 +84,7 @@ class Telemetry(Listener):
             self.due = now + PERIOD
             self._export(getattr(run.worker_group, "actors", []))
 
-    def _count(self, round: int, tally: Tally, again: bool) -> None:
+    def _increment_counters(self, round: int, tally: RunningTotals, again: bool) -> None:
         """Add the work done since the last event; none if the run went back to an earlier round."""
         now: dict[str, float] = {
             name: round if name == "round" else getattr(tally, name) for name in self.seen
@@ -103,12 +103,12 @@ class Telemetry(Listener):
             if (number := more[name.removeprefix("raysim_")]) > 0:
                 counter.inc(number, self.tags)
         self.latest["raysim_coordinator_bytes"] = resident()
-        self._ask(actors)
+        self._poll_actor_memory(actors)
         for name, value in self.latest.items():
             if math.isfinite(value):  # Ray drops others
                 self.gauges[name].set(value, self.tags)
 
-    def _ask(self, actors: list[Any]) -> None:
+    def _poll_actor_memory(self, actors: list[Any]) -> None:
         """Collect the memory that client actors reported since the last call, and ask again without blocking."""
         import ray
         from ray.exceptions import RayError

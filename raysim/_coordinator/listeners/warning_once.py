@@ -11,7 +11,7 @@ from raysim._core.warning_categories import WarningRecord
 
 
 @contextlib.contextmanager
-def each_warning_once(
+def deduplicate_warnings(
     show: Callable[[WarningRecord], object] | None = None, seen: set[str] | None = None
 ) -> Iterator[None]:
     """Within the context, drop warnings for users whose text has been shown. The user's filters still apply.

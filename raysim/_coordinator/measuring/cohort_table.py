@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any
 import numpy as np
 
 from raysim._exchange.channel.async_arrivals import Arrivals
-from raysim._exchange.channel.exchange import Exchange, WorkerGroup, ask
+from raysim._exchange.channel.exchange import Exchange, WorkerGroup, run_uncounted_exchange
 from raysim._exchange.channel.sender import hostile_ids
 from raysim._exchange.clock.base_classes import SECOND
 from raysim._exchange.evaluation.personal_models import training_loss
@@ -15,28 +15,34 @@ from raysim._exchange.evaluation.personal_models import training_loss
 if TYPE_CHECKING:
     import pandas as pd
 
-    from raysim._coordinator.prepare import Prepared
+    from raysim._coordinator.prepare import PreparedExperiment
     from raysim._core.server import Server
     from raysim._exchange.channel.clients import Clients
 
 
 def losses(
-    prepared: Prepared, worker_group: WorkerGroup, ids_C: np.ndarray, server: Server, ended: bool = False
+    prepared: PreparedExperiment,
+    worker_group: WorkerGroup,
+    ids_C: np.ndarray,
+    server: Server,
+    ended: bool = False,
 ) -> np.ndarray:
     """Return the loss of the global model on each client's training examples, [C]; clients may repeat."""
     if not len(ids_C) or prepared.network.facts.uncalled:
         return np.full(len(ids_C), np.nan)
     ids, place_C = np.unique(ids_C, return_inverse=True)
-    plan = prepared.plan_for(ids, server.round)
+    plan = prepared.plan_round_for_clients(ids, server.round)
     if ended:
         plan = plan.after(server.round)
     shared = server.x_P, dict(server.state.kinds)
-    reports = ask(worker_group, Exchange(training_loss, shared, plan, "none", measure=True)).reports
+    reports = run_uncounted_exchange(
+        worker_group, Exchange(training_loss, shared, plan, "none", measure=True)
+    ).reports
     return reports["loss"][np.argsort(plan.ids_C)][place_C]
 
 
-def cohort_table(
-    prepared: Prepared,
+def build_cohort_table(
+    prepared: PreparedExperiment,
     worker_group: WorkerGroup,
     clients: Clients | Arrivals,
     before: Server,
@@ -69,7 +75,7 @@ def cohort_table(
         columns["sim_seconds"] = (clients.done.end_C - clients.done.begin_C) / SECOND
         columns["staleness"] = clients.staleness_C
     elif clients.clock:
-        columns |= {"sim_seconds": clients.clock.taken_C / SECOND, "late": False}
+        columns |= {"sim_seconds": clients.clock.elapsed_ns_C / SECOND, "late": False}
     table = pd.DataFrame(columns, index=range(clients.number))
     if not isinstance(clients, Arrivals) and clients.late is not None and clients.clock:
         (ids_C, taken_C), (late_C, bits_C) = clients.late, clients.clock.uncounted
@@ -77,10 +83,10 @@ def cohort_table(
             {"client": ids_C, "bits_up": bits_C, "sim_seconds": taken_C / SECOND, "late": late_C}
         )
         table = pd.concat([table, late]) if len(table) else late.reindex(columns=table.columns)
-    return _finish_table(table, prepared, after.round)
+    return _finalise_cohort_table(table, prepared, after.round)
 
 
-def _finish_table(table: pd.DataFrame, prepared: Prepared, round: int) -> pd.DataFrame:
+def _finalise_cohort_table(table: pd.DataFrame, prepared: PreparedExperiment, round: int) -> pd.DataFrame:
     """Sort the table, add the columns that do not depend on the round, and fix the column types."""
     table = table.sort_values("client", kind="stable", ignore_index=True)
     simulation, ids_C = prepared.simulation, table["client"].to_numpy(np.int64)

@@ -20,7 +20,7 @@ from raysim._clients.datasets.evaluation_sets import (
     TEST,
     UNSEEN,
     VALIDATION,
-    named_sets,
+    extra_test_sets,
     targets_by_set,
 )
 from raysim._clients.datasets.file_array import LazyArray
@@ -28,42 +28,46 @@ from raysim._clients.neural_network.functional_call import FEW, NetworkFunction
 from raysim._clients.neural_network.running_statistics import VARIANCE
 from raysim._clients.neural_network.tensors import as_tensor
 from raysim._clients.round_plan import Shards
-from raysim._clients.rows.personal_layers import PersonalLayers, whole_model
-from raysim._clients.user_training.plain_network import function_of
+from raysim._clients.rows.personal_layers import PersonalLayers, server_model_with_personal_mean
+from raysim._clients.user_training.plain_network import make_network_function
 from raysim._coordinator.measuring.guessed_loss_check import check_guessed_loss
-from raysim._coordinator.prepare import Prepared
+from raysim._coordinator.prepare import PreparedExperiment
 from raysim._coordinator.worker_group import HostLost, RunWorkerGroup
 from raysim._core import streams
 from raysim._core.plugin import ConfigError, shown
 from raysim._core.server import PersonalState, Server
-from raysim._core.traits import trait
+from raysim._core.traits import get_component_trait
 from raysim._core.warning_categories import ResultWarning, TrainingWarning
 from raysim._exchange.channel.clients import Clients, personal_parameters
-from raysim._exchange.channel.exchange import Exchange, Partial, ask
+from raysim._exchange.channel.exchange import Exchange, Partial, run_uncounted_exchange
 from raysim._exchange.evaluation import personal_models
-from raysim._exchange.evaluation.batch_statistics import layers_in_order, moments, set_statistics
+from raysim._exchange.evaluation.batch_statistics import (
+    moments,
+    norm_layers_in_call_order,
+    write_layer_statistics,
+)
 from raysim._exchange.evaluation.client_kind_models import (
     OF_CLIENTS,
-    factors_name,
+    drop_statistics_entries,
     model_of_kind,
-    statistics_name,
-    without_statistics,
+    statistics_state_key,
+    weight_factors_state_key,
 )
 from raysim._exchange.evaluation.client_metrics import (
-    ClientNumbers,
-    by_client,
-    count_diverged,
-    of_model,
-    tell_undefined,
+    PerClientMetric,
+    compute_per_client_metrics,
+    count_diverged_clients,
+    warn_of_undefined_metrics,
+    wrap_model_metrics,
 )
 from raysim._exchange.evaluation.client_names import client_names
 from raysim._exchange.evaluation.evaluation import Evaluation
 from raysim._exchange.evaluation.label_skew import label_skew
-from raysim._exchange.evaluation.metric import COLUMNS, needs_outputs, outputs_for
+from raysim._exchange.evaluation.metric import COLUMNS, convert_outputs_for_metric, needs_all_outputs_at_once
 from raysim._exchange.evaluation.probe import Probe
 from raysim._exchange.rule import Rule
-from raysim._experiment.stopping import stop_cautions
-from raysim._report.headline_metric import has_personal_models, tests_clients
+from raysim._experiment.stopping import stop_rule_warnings
+from raysim._report.headline_metric import has_client_test_data, has_personal_models
 from raysim._report.units import direction
 
 if TYPE_CHECKING:
@@ -89,14 +93,14 @@ class Evaluator:
         worker_group: the workers of its clients.
     """
 
-    def __init__(self, prepared: Prepared, worker_group: RunWorkerGroup) -> None:
+    def __init__(self, prepared: PreparedExperiment, worker_group: RunWorkerGroup) -> None:
         self.prepared = prepared
         self.worker_group = worker_group
         self.settings = prepared.simulation.evaluation
         self.held = prepared.shards.held
         metrics = self.settings.metrics
         self.directions = {"loss": "min", "accuracy": "max"} | {m.column: m.better for m in metrics}
-        self.models = _measured_models(prepared)
+        self.models = _models_to_evaluate(prepared)
         if self.settings.statistics == "reestimated" and not prepared.network.running.names:
             raise ConfigError(
                 "Evaluation.statistics is 'reestimated', but this network has no batch normalisation whose running "
@@ -109,12 +113,12 @@ class Evaluator:
                     ResultWarning,
                     stacklevel=2,
                 )
-        self.ids = _sample(prepared)
+        self.ids = _sample_evaluation_clients(prepared)
         self._warned: set[str] = set()
         guess = check_guessed_loss(prepared)
         self._left_out = guess.left_out
         self._pending_warnings = [
-            text for text in (guess.warning, *stop_cautions(prepared.simulation)) if text
+            text for text in (guess.warning, *stop_rule_warnings(prepared.simulation)) if text
         ]
         overlap = (
             prepared.kinds and sum(each.statistics for each in prepared.kinds.checked) > prepared.statistics
@@ -125,7 +129,7 @@ class Evaluator:
     def with_layers(self, server: Server) -> Server:
         """Return the server with what completes its model: the mean personal layers, or the data on client kinds."""
         if self.prepared.kinds:
-            return _with_kinds(server, self._of_kinds)
+            return _with_client_kind_state(server, self._constant_client_kind_state)
         layers = self.prepared.layout
         if not isinstance(layers, PersonalLayers):
             return server
@@ -133,12 +137,16 @@ class Evaluator:
         return dataclasses.replace(server, state=dataclasses.replace(server.state, personal=personal))
 
     @functools.cached_property
-    def _of_kinds(self) -> dict[str, Tensor]:
+    def _constant_client_kind_state(self) -> dict[str, Tensor]:
         """The entries of ``ServerState.kinds`` that never change: weight factors, and the kind of each client."""
         kinds = self.prepared.kinds
         assert kinds is not None
-        factors = map(trait(self.prepared.simulation.rule, "weight_factors"), kinds)
-        entries = {factors_name(g): factor_K for g, factor_K in enumerate(factors) if factor_K is not None}
+        factors = map(get_component_trait(self.prepared.simulation.rule, "weight_factors"), kinds)
+        entries = {
+            weight_factors_state_key(g): factor_K
+            for g, factor_K in enumerate(factors)
+            if factor_K is not None
+        }
         return entries | {OF_CLIENTS: torch.from_numpy(kinds.kind_N)}
 
     def with_statistics(self, server: Server) -> Server:
@@ -149,40 +157,44 @@ class Evaluator:
         prepared = self.prepared
         if self.settings.statistics == "averaged" or not prepared.statistics:
             return server
-        server = before_evaluation(server)
+        server = without_reestimated_stats(server)
         replaced = {AVERAGED: server.x_P[-prepared.statistics :].clone()}
         server = dataclasses.replace(server, state=dataclasses.replace(server.state, replaced=replaced))
-        x_P = self._reestimate(prepared.network, whole_model(server).clone(), server.round, SERVER)
-        for kind, network in self._normalising_kinds.items():
+        x_P = self._reestimate_batch_norm(
+            prepared.network, server_model_with_personal_mean(server).clone(), server.round, SERVER
+        )
+        for kind, network in self._networks_with_separate_stats.items():
             assert prepared.kinds is not None
             x_K = model_of_kind(prepared.kinds.cut(x_P, kind), server, kind)
-            x_K = self._reestimate(network, x_K, server.round, kind)
-            server = _with_kinds(server, {statistics_name(kind): x_K[-network.statistics :].clone()})
+            x_K = self._reestimate_batch_norm(network, x_K, server.round, kind)
+            server = _with_client_kind_state(
+                server, {statistics_state_key(kind): x_K[-network.statistics :].clone()}
+            )
         return server.at(prepared.layout.shared(x_P))
 
     @functools.cached_property
-    def _normalising_kinds(self) -> dict[int, NetworkFunction]:
+    def _networks_with_separate_stats(self) -> dict[int, NetworkFunction]:
         """The networks of the client kinds whose batch-norm statistics may differ from the server's, by kind."""
         kinds = self.prepared.kinds
         if kinds is None:
             return {}
         return {
-            g: function_of(kind.module, self.prepared.network.loss, facts=kinds.checked[g].facts)
+            g: make_network_function(kind.module, self.prepared.network.loss, facts=kinds.checked[g].facts)
             for g, kind in enumerate(kinds)
             if kinds.checked[g].statistics and len(kind.columns_K) < kinds.P
         }
 
-    def _reestimate(self, network: NetworkFunction, x_P: Tensor, done: int, kind: int) -> Tensor:
+    def _reestimate_batch_norm(self, network: NetworkFunction, x_P: Tensor, done: int, kind: int) -> Tensor:
         """Overwrite the batch-norm statistics in ``x_P`` [P] with those of all training examples, and return it.
 
         ``x_P`` is the model of the server or of one kind of client, and ``done`` is the number of completed rounds.
         """
         few = as_tensor(self.prepared.setup.dataset.x_train[:FEW])
-        for layer in layers_in_order(network, x_P, few):
+        for layer in norm_layers_in_call_order(network, x_P, few):
             if kind != SERVER or f"{layer}.{VARIANCE}".lstrip(".") in self.prepared.layout.names:
                 for _ in range(2):  # a second pass begins at the right mean
                     moment_2F = self._mean(moments, x_P, layer, done=done, kind=kind)
-                    if set_statistics(network, x_P, layer, moment_2F):
+                    if write_layer_statistics(network, x_P, layer, moment_2F):
                         break
         return x_P
 
@@ -195,10 +207,12 @@ class Evaluator:
         kind: int = SERVER,
     ) -> Tensor:
         """Mean of a client function over all clients, uniform or weighted by examples; not counted as traffic."""
-        plan = self.prepared.plan_for(np.arange(self.prepared.shards.number), 0).after(done)
+        plan = self.prepared.plan_round_for_clients(np.arange(self.prepared.shards.number), 0).after(done)
         weight_C = np.ones(len(plan.ids_C)) if uniform else np.diff(self.prepared.shards.start_N)[plan.ids_C]
         plan = dataclasses.replace(plan, weight_C=weight_C / weight_C.sum())
-        return self._ask_clients(Exchange(function, shared, plan, "mean", measure=True, kind=kind)).parts[0]
+        return self._run_exchange_with_retries(
+            Exchange(function, shared, plan, "mean", measure=True, kind=kind)
+        ).parts[0]
 
     def measure(
         self, server: Server, ends: Callable[[Mapping[str, float]], bool]
@@ -222,23 +236,23 @@ class Evaluator:
             return row, None
         training = self._training_clients(server) if CLIENTS_TEST in self.held else []
         unseen = self._unseen_clients(server) if UNSEEN in self.held else []
-        self._warn_once([*training, *unseen])
+        self._warn_of_invalid_metrics([*training, *unseen])
         training = [numbers for numbers in training if numbers.metric not in self._left_out]
         unseen = [numbers for numbers in unseen if numbers.metric not in self._left_out]
-        for numbers in (*training, *_most_personal(training), *unseen):
+        for numbers in (*training, *_most_personalised_metrics(training), *unseen):
             spread = numbers.part != VALIDATION or numbers.model == CLIENT
             better = self.directions.get(numbers.metric) or self.settings.direction(numbers.metric)
             row |= numbers.summary(better or direction(numbers.metric), spread)
         if not training and not unseen:
             return row, None
-        row |= self._clients_by_kind(_most_personal(training))
+        row |= self._mean_metrics_by_client_kind(_most_personalised_metrics(training))
         return row, self._table(server.round, training, unseen)
 
-    def _warn_once(self, numbers: list[ClientNumbers]) -> None:
+    def _warn_of_invalid_metrics(self, numbers: list[PerClientMetric]) -> None:
         """Warn once about undefined metrics, and once about each kind of model that diverges."""
         if not self._warned:
-            tell_undefined(numbers)
-        for model, count in count_diverged(numbers).items():
+            warn_of_undefined_metrics(numbers)
+        for model, count in count_diverged_clients(numbers).items():
             if model not in self._warned:
                 warnings.warn(
                     f"The {model} models of {count} clients are no longer finite, which counts as an accuracy of 0. "
@@ -246,17 +260,19 @@ class Evaluator:
                     TrainingWarning,
                     stacklevel=2,
                 )
-        self._warned |= {"undefined", *count_diverged(numbers)}
+        self._warned |= {"undefined", *count_diverged_clients(numbers)}
 
     # ---- the global model ----------------------------------------------------------------------------------
 
     def of_server(self, server: Server) -> dict[str, float]:
         """Return the global model's metrics on the test sets and on all validation examples, by column."""
-        x_P = whole_model(server)
-        row = self._pooled_metrics(x_P, TEST)
+        x_P = server_model_with_personal_mean(server)
+        row = self._valid_metrics_on_split(x_P, TEST)
         if VALIDATION in self.held:
-            row |= {f"val_{name}": value for name, value in self._pooled_metrics(x_P, VALIDATION).items()}
-        return row | self._on_named_sets(x_P)
+            row |= {
+                f"val_{name}": value for name, value in self._valid_metrics_on_split(x_P, VALIDATION).items()
+            }
+        return row | self._evaluate_extra_test_sets(x_P)
 
     def of_kinds(self, server: Server) -> dict[str, float]:
         """Return the test metrics of each client kind's submodel of the global model, by column."""
@@ -268,22 +284,22 @@ class Evaluator:
         return row
 
     def _of_kind(self, server: Server, kind: int) -> dict[str, float]:
-        return self._on_set(server.x_P, TEST, kind)
+        return self._evaluate_on_split(server.x_P, TEST, kind)
 
-    def _unseen_clients(self, server: Server) -> list[ClientNumbers]:
+    def _unseen_clients(self, server: Server) -> list[PerClientMetric]:
         """Metrics of the global model for the clients that never train."""
-        return self.on_clients(whole_model(server), UNSEEN)
+        return self.on_clients(server_model_with_personal_mean(server), UNSEEN)
 
-    def _on_named_sets(self, x_P: Tensor) -> dict[str, float]:
+    def _evaluate_extra_test_sets(self, x_P: Tensor) -> dict[str, float]:
         """Return a model's metrics on the additional, named test sets, by column."""
         data = self.prepared.setup.dataset
         row = {}
-        for name, (part, named) in zip(data.test_sets, named_sets(data).items(), strict=True):
+        for name, (part, named) in zip(data.test_sets, extra_test_sets(data).items(), strict=True):
             try:
                 found = (
-                    means(*self.worker_group.evaluate(x_P, part))
+                    mean_loss_and_accuracy(*self.worker_group.evaluate(x_P, part))
                     if named.accuracy_as
-                    else self._pooled_metrics(x_P, part)
+                    else self._valid_metrics_on_split(x_P, part)
                 )
             except IndexError as error:
                 raise ConfigError(
@@ -293,92 +309,96 @@ class Evaluator:
         # If names clash, the user's metric keeps the column.
         return {column: value for column, value in row.items() if column not in self.directions}
 
-    def _pooled_metrics(self, x_P: Tensor, part: str) -> dict[str, float]:
+    def _valid_metrics_on_split(self, x_P: Tensor, part: str) -> dict[str, float]:
         """A model's metrics on a whole set of examples, except those that rely on a wrongly guessed loss."""
-        return {name: value for name, value in self._on_set(x_P, part).items() if name not in self._left_out}
+        return {
+            name: value
+            for name, value in self._evaluate_on_split(x_P, part).items()
+            if name not in self._left_out
+        }
 
-    def _on_set(self, x_P: Tensor, part: str, kind: int | None = None) -> dict[str, float]:
+    def _evaluate_on_split(self, x_P: Tensor, part: str, kind: int | None = None) -> dict[str, float]:
         """Return loss, accuracy and other metrics of a model [P] on the whole data split named ``part``."""
         data = self.prepared.setup.dataset
         examples = (
             int(self.held[part].sizes_N.sum()) if part in self.held else len(targets_by_set(data)[part])
         )
-        if not needs_outputs(self.settings.metrics, data, examples):
-            row = means(*self.worker_group.evaluate(x_P, part, kind))
+        if not needs_all_outputs_at_once(self.settings.metrics, data, examples):
+            row = mean_loss_and_accuracy(*self.worker_group.evaluate(x_P, part, kind))
             derived: dict[str, Any] = {
                 m.column: m.of_cross_entropy(row["loss"]) for m in self.settings.metrics
             }
             return row | derived
         scores = self.worker_group.scores(x_P, part, True, kind)
-        y = torch.from_numpy(self._targets(part))
+        y = torch.from_numpy(self._split_targets(part))
         assert scores.out_n is not None
         metrics = {"loss": float(scores.loss_n.mean(dtype=np.float64))}
         if scores.hits_n is not None:
             metrics["accuracy"] = float(scores.hits_n.mean(dtype=np.float64))
         out = torch.from_numpy(scores.out_n)
         return metrics | {
-            m.column: float(m.measure(outputs_for(m, self.prepared.network, out), y))
+            m.column: float(m.measure(convert_outputs_for_metric(m, self.prepared.network, out), y))
             for m in self.settings.metrics
         }
 
-    def _targets(self, part: str) -> np.ndarray:
+    def _split_targets(self, part: str) -> np.ndarray:
         data = self.prepared.setup.dataset
         if part not in self.held:
             return targets_by_set(data)[part]
         start_N = self.held[part].start_N
         return data.y_train[start_N[0] : start_N[-1]]
 
-    def on_clients(self, x_P: Tensor, part: str) -> list[ClientNumbers]:
+    def on_clients(self, x_P: Tensor, part: str) -> list[PerClientMetric]:
         """Return the global model's metrics on each client's examples of the data split named ``part``."""
         scores = self.worker_group.scores(x_P, part, bool(self.settings.metrics))
-        y_n = self._targets(part) if self.settings.metrics else np.empty(0)
-        scores_by_client = by_client(
+        y_n = self._split_targets(part) if self.settings.metrics else np.empty(0)
+        scores_by_client = compute_per_client_metrics(
             scores, self.held[part], y_n, self.settings.metrics, self.prepared.network
         )
         chosen = slice(None) if part == UNSEEN else self.ids
         sizes_C = self.held[part].sizes_N[chosen]
-        return of_model(
+        return wrap_model_metrics(
             "server", part, {name: value_N[chosen] for name, value_N in scores_by_client.items()}, sizes_C
         )
 
     # ---- per-client models -----------------------------------------------------------------------------------
 
-    def _training_clients(self, server: Server) -> list[ClientNumbers]:
+    def _training_clients(self, server: Server) -> list[PerClientMetric]:
         """Return each model's metrics for the evaluated clients that take part in training."""
-        x_P = whole_model(server)
+        x_P = server_model_with_personal_mean(server)
         personal = tuple(m for m in self.models if m != "server")
         is_lazy = isinstance(self.prepared.setup.dataset.x_train, LazyArray)
         if is_lazy and len(self.ids) < self.prepared.shards.number and not self.prepared.kinds:
             # Scores of whole sets would read the examples of all clients.
-            numbers = self._client_models(server, self.models)
+            numbers = self._evaluate_client_models(server, self.models)
             return [n for n in numbers if not (personal and n.model == "server" and n.part == VALIDATION)]
         numbers = self.on_clients(x_P, CLIENTS_TEST) if "server" in self.models else []
         if VALIDATION in self.held and not personal:
             numbers += self.on_clients(x_P, VALIDATION)
         if personal:
-            numbers += self._client_models(server, personal)
+            numbers += self._evaluate_client_models(server, personal)
         return numbers
 
-    def _client_models(self, server: Server, models: tuple[str, ...]) -> list[ClientNumbers]:
+    def _evaluate_client_models(self, server: Server, models: tuple[str, ...]) -> list[PerClientMetric]:
         """Metrics of models that clients keep or fine-tune."""
         prepared = self.prepared
         parts = tuple(p for p in (CLIENTS_TEST, VALIDATION) if p in self.held)
-        plan = prepared.plan_for(self.ids, server.round).after(server.round)
+        plan = prepared.plan_round_for_clients(self.ids, server.round).after(server.round)
         reports = {}
         # One exchange per model, or each would start from the state and random numbers that the last one left.
         for model in models:
             shared = model, parts, self.settings.metrics, prepared.simulation.rule, *server.parts()
             exchange = Exchange(personal_models.report_metrics, shared, plan, "none", measure=True)
-            reports |= self._ask_clients(exchange).reports
+            reports |= self._run_exchange_with_retries(exchange).reports
         order = np.argsort(plan.ids_C)
         numbers = []
         for model, part in itertools.product(models, parts):
-            keys = {name: personal_models.key(model, part, name) for name in self.directions}
+            keys = {name: personal_models.metric_report_key(model, part, name) for name in self.directions}
             columns = {name: reports[key][order] for name, key in keys.items() if key in reports}
-            numbers += of_model(model, part, columns, self.held[part].sizes_N[self.ids])
+            numbers += wrap_model_metrics(model, part, columns, self.held[part].sizes_N[self.ids])
         return numbers
 
-    def _clients_by_kind(self, numbers: list[ClientNumbers]) -> dict[str, float]:
+    def _mean_metrics_by_client_kind(self, numbers: list[PerClientMetric]) -> dict[str, float]:
         """The means of these metrics over the test examples of each kind's clients."""
         kinds = self.prepared.kinds
         if kinds is None:
@@ -391,11 +411,11 @@ class Evaluator:
             row |= {f"kind{g}_{name}": value for name, value in found.items()}
         return row
 
-    def _ask_clients(self, exchange: Exchange) -> Partial:
+    def _run_exchange_with_retries(self, exchange: Exchange) -> Partial:
         """Run an exchange and return the clients' reply. Retry if an actor dies and no client state is lost."""
         for attempt in range(RETRIES):
             try:
-                return ask(self.worker_group, exchange)
+                return run_uncounted_exchange(self.worker_group, exchange)
             except HostLost:
                 if self.worker_group.keeps_rows or attempt == RETRIES - 1:
                     raise
@@ -403,7 +423,9 @@ class Evaluator:
 
     # ---- the table -------------------------------------------------------------------------------------------
 
-    def _table(self, round: int, training: list[ClientNumbers], unseen: list[ClientNumbers]) -> pd.DataFrame:
+    def _table(
+        self, round: int, training: list[PerClientMetric], unseen: list[PerClientMetric]
+    ) -> pd.DataFrame:
         """One row for each evaluated client. Those that never train come last."""
         import pandas as pd  # imported late, because it takes half a second
 
@@ -423,7 +445,7 @@ class Evaluator:
         numbers_C: np.ndarray,
         shards: Shards,
         ids_C: np.ndarray,
-        numbers: list[ClientNumbers],
+        numbers: list[PerClientMetric],
     ) -> pd.DataFrame:
         import pandas as pd
 
@@ -440,28 +462,28 @@ class Evaluator:
         return pd.DataFrame(facts | {column.column: column.value_C for column in numbers})
 
 
-def before_evaluation(server: Server) -> Server:
+def without_reestimated_stats(server: Server) -> Server:
     """Return the server as the last round left it, without the statistics that an evaluation has estimated since."""
     averaged_S = server.state.replaced.get(AVERAGED)
     if averaged_S is None:
         return server
-    state = dataclasses.replace(server.state, replaced={}, kinds=without_statistics(server.state.kinds))
+    state = dataclasses.replace(server.state, replaced={}, kinds=drop_statistics_entries(server.state.kinds))
     x_P = torch.cat([server.x_P[: -len(averaged_S)], averaged_S])
     return dataclasses.replace(server, x_P=x_P, state=state)
 
 
-def _with_kinds(server: Server, entries: Mapping[str, Tensor]) -> Server:
+def _with_client_kind_state(server: Server, entries: Mapping[str, Tensor]) -> Server:
     state = dataclasses.replace(server.state, kinds={**server.state.kinds, **entries})
     return dataclasses.replace(server, state=state)
 
 
-def _most_personal(training: list[ClientNumbers]) -> list[ClientNumbers]:
+def _most_personalised_metrics(training: list[PerClientMetric]) -> list[PerClientMetric]:
     """Return the metrics of the most personalised model, renamed "client" so that methods can be compared."""
     model = max((numbers.model for numbers in training), key=MODELS.index, default=None)
     return [dataclasses.replace(numbers, model=CLIENT) for numbers in training if numbers.model == model]
 
 
-def require_apart(evaluation: Evaluation, row: Mapping[str, Any], more: Mapping[str, Any]) -> None:
+def reject_duplicate_columns(evaluation: Evaluation, row: Mapping[str, Any], more: Mapping[str, Any]) -> None:
     """Raise ConfigError if a test set or the evaluation function shares a column name with a rule or a probe.
 
     ``row`` has the evaluation's columns, and ``more`` those of rules and probes.
@@ -480,12 +502,12 @@ def require_apart(evaluation: Evaluation, row: Mapping[str, Any], more: Mapping[
                 )
 
 
-def means(loss: float, accuracy: float | None) -> dict[str, float]:
+def mean_loss_and_accuracy(loss: float, accuracy: float | None) -> dict[str, float]:
     """Return loss and accuracy as metrics, omitting accuracy where it is undefined."""
     return {"loss": loss} | ({} if accuracy is None else {"accuracy": accuracy})
 
 
-def _measured_models(prepared: Prepared) -> tuple[str, ...]:
+def _models_to_evaluate(prepared: PreparedExperiment) -> tuple[str, ...]:
     """Return the requested models that exist.
 
     Raises:
@@ -495,7 +517,7 @@ def _measured_models(prepared: Prepared) -> tuple[str, ...]:
     wanted = prepared.simulation.evaluation
     has_personal = rule.own_models or has_personal_models(prepared.simulation) or prepared.kinds is not None
     models = tuple(m for m in dict.fromkeys(wanted.models) if m != "own" or has_personal)
-    if tests_clients(prepared.simulation) and not models:
+    if has_client_test_data(prepared.simulation) and not models:
         raise ConfigError(
             f"Evaluation.models is {list(wanted.models)}, but {type(rule).__name__} leaves clients no models of their "
             "own. Add 'server' or 'tuned', or use a rule that does, such as Ditto."
@@ -503,7 +525,7 @@ def _measured_models(prepared: Prepared) -> tuple[str, ...]:
     return models
 
 
-def _sample(prepared: Prepared) -> np.ndarray:
+def _sample_evaluation_clients(prepared: PreparedExperiment) -> np.ndarray:
     """Return the ids of the clients to evaluate, in increasing order."""
     number = prepared.shards.number
     wanted = prepared.simulation.evaluation.clients
@@ -513,19 +535,20 @@ def _sample(prepared: Prepared) -> np.ndarray:
     return streams.choice(streams.key(prepared.simulation.seed, "measured"), number, size).numpy()
 
 
-def measure(probes: list[Probe], clients: Clients, rule: Rule, server: Server) -> dict[str, float]:
+def run_probes(probes: list[Probe], clients: Clients, rule: Rule, server: Server) -> dict[str, float]:
     """Measurements of probes that all run before the round, or all after it."""
     seen: dict[str, float] = {}
     if any(not probe.after for probe in probes):
         server = rule.informed(clients, server)
     for probe in probes:
         seen |= {
-            name: _plain(probe, name, value) for name, value in probe.measure(clients, rule, server).items()
+            name: _probe_value_to_scalar(probe, name, value)
+            for name, value in probe.measure(clients, rule, server).items()
         }
     return seen
 
 
-def _plain(probe: Probe, name: str, value: Any) -> Any:
+def _probe_value_to_scalar(probe: Probe, name: str, value: Any) -> Any:
     """Convert a probe's measurement to a Python scalar; raise ConfigError for a reserved name or a non-scalar."""
     if name in COLUMNS:
         raise ConfigError(

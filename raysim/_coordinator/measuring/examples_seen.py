@@ -11,7 +11,7 @@ from collections import defaultdict
 
 import numpy as np
 
-from raysim._clients.work_counts import EXAMPLES, Work, examples_in
+from raysim._clients.work_counts import EXAMPLES, Work, count_examples_in_steps
 from raysim._core.local_training import Local
 from raysim._exchange.channel.async_arrivals import Arrivals
 from raysim._exchange.channel.clients import Clients
@@ -22,16 +22,16 @@ def examples_seen(clients: Clients | Arrivals, local: Local, sizes_N: np.ndarray
     if not clients.number:
         return 0
     if not isinstance(clients, Clients) or clients.kinds is None:
-        return _seen_by(clients, slice(None), clients.works, local, sizes_N)
+        return _count_examples_of_clients(clients, slice(None), clients.works, local, sizes_N)
     kind_C = clients.kinds.kind_N[clients.ids]
     seen = 0
     for kind in set(kind_C.tolist()):
         works = [work.of_kind(kind) for work in clients.works]
-        seen += _seen_by(clients, kind_C == kind, works, local, sizes_N)
+        seen += _count_examples_of_clients(clients, kind_C == kind, works, local, sizes_N)
     return seen
 
 
-def _seen_by(
+def _count_examples_of_clients(
     clients: Clients | Arrivals,
     some: np.ndarray | slice,
     works: list[Work],
@@ -43,7 +43,7 @@ def _seen_by(
     passes = sum(work.passes > 0 for work in works)
     seen = passes and passes * int(sizes_C.sum())
     for extra in (extra for work in works for extra in work.extra if extra.trains):
-        seen += int(extra.amounts(sizes_C, local.examples_per_step)[1].sum())
+        seen += int(extra.batch_and_example_counts(sizes_C, local.examples_per_step)[1].sum())
     seen -= sum(int(work.skipped_4C[3, some].sum()) for work in works if work.skipped_4C is not None)
     if EXAMPLES in clients.reports:  # a user's training function chooses its batches and reports the count
         return seen + int(np.nansum(clients.reports[EXAMPLES][some], dtype=np.float64))
@@ -52,23 +52,27 @@ def _seen_by(
     steps = range(int(steps_C.max()))
     if any(work.rounds for work in works):
         return (
-            seen + _in_steps(steps, steps_C, sizes_C, local) - _unseen([w for w in works if w.rounds], some)
+            seen
+            + _count_examples_in_steps(steps, steps_C, sizes_C, local)
+            - _count_skipped_examples([w for w in works if w.rounds], some)
         )
     by_steps = defaultdict(list)
     for work in works:
         by_steps[frozenset(k for k, gradients in enumerate(work.steps) if gradients)].append(work)
     for k in frozenset().union(*by_steps):
-        seen += _in_steps(range(k, k + 1), steps_C, sizes_C, local)
-    return seen - sum(_unseen(alike, some) for alike in by_steps.values())
+        seen += _count_examples_in_steps(range(k, k + 1), steps_C, sizes_C, local)
+    return seen - sum(_count_skipped_examples(alike, some) for alike in by_steps.values())
 
 
-def _in_steps(steps: range, steps_C: np.ndarray, sizes_C: np.ndarray, local: Local) -> int:
+def _count_examples_in_steps(steps: range, steps_C: np.ndarray, sizes_C: np.ndarray, local: Local) -> int:
     """Return the number of examples in a range of local steps, summed over clients with ``steps_C`` steps each."""
-    until = lambda step: int(examples_in(np.minimum(steps_C, step), sizes_C, local).sum()) if step else 0
+    until = lambda step: (
+        int(count_examples_in_steps(np.minimum(steps_C, step), sizes_C, local).sum()) if step else 0
+    )
     return until(steps.stop) - until(steps.start)
 
 
-def _unseen(works: list[Work], some: np.ndarray | slice) -> int:
+def _count_skipped_examples(works: list[Work], some: np.ndarray | slice) -> int:
     """Return the number of examples that the selected clients skipped in all these exchanges over the same batches."""
     each = [work.skipped_4C[2, some] for work in works if work.skipped_4C is not None]
     return int(np.min(each, 0).sum()) if len(each) == len(works) else 0

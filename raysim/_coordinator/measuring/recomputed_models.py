@@ -12,22 +12,22 @@ from torch import Tensor
 
 from raysim._clients.cohort import Cohort
 from raysim._clients.hardware.threads import threads
-from raysim._coordinator.legacy.checkpoint_choices import read_choices
-from raysim._coordinator.legacy.reader_corrections import data_to_resume_on
+from raysim._coordinator.legacy.checkpoint_choices import read_resume_choices
+from raysim._coordinator.legacy.reader_corrections import load_legacy_data_for_resume
 from raysim._coordinator.prepare import prepare
-from raysim._coordinator.run_folder.resuming import resumed_origin
+from raysim._coordinator.run_folder.resuming import load_and_verify_run_origin
 from raysim._coordinator.worker_group import LocalWorkerGroup
 from raysim._core.placement import Placement
 from raysim._core.plugin import ConfigError
 from raysim._core.server import Server
-from raysim._exchange.channel.exchange import Exchange, ask
+from raysim._exchange.channel.exchange import Exchange, run_uncounted_exchange
 from raysim._exchange.evaluation.personal_models import whole_models
 from raysim._exchange.rule import Rule
 from raysim._experiment.simulation import Simulation
 from raysim._experiment.storage.client_models import open_checkpoint
 
 
-def recomputed_model(sim: Simulation, place: Path | str, round: int, client: int, model: str) -> Tensor:
+def recompute_client_model(sim: Simulation, place: Path | str, round: int, client: int, model: str) -> Tensor:
     """Return a client's "own" or "tuned" model after a round, [P], computed in this process as evaluation does.
 
     Raises:
@@ -37,8 +37,10 @@ def recomputed_model(sim: Simulation, place: Path | str, round: int, client: int
         with warnings.catch_warnings():
             warnings.simplefilter("ignore")  # the run has given them
             here = replace(sim, placement=Placement(threads=sim.placement.threads))
-            prepared = prepare(here, read_choices(found.manifest), data_to_resume_on(place, here, found))
-            resumed_origin(place, folder, found, prepared)
+            prepared = prepare(
+                here, read_resume_choices(found.manifest), load_legacy_data_for_resume(place, here, found)
+            )
+            load_and_verify_run_origin(place, folder, found, prepared)
         if not 0 <= client < prepared.shards.number:
             raise ConfigError(
                 f"Client {client} does not exist, or never trains. "
@@ -47,8 +49,10 @@ def recomputed_model(sim: Simulation, place: Path | str, round: int, client: int
         worker_group = LocalWorkerGroup(prepared.setup, prepared.device)
         worker_group.load_rows(found.rows())
         shared = model, sim.rule, *found.server(prepared.P).parts()
-        plan = prepared.plan_for(np.array([client]), round).after(round)
-        x_P = ask(worker_group, Exchange(_models, shared, plan, "rows", measure=True)).parts[0][0]
+        plan = prepared.plan_round_for_clients(np.array([client]), round).after(round)
+        x_P = run_uncounted_exchange(
+            worker_group, Exchange(_models, shared, plan, "rows", measure=True)
+        ).parts[0][0]
         return prepared.kinds.cut(x_P, int(prepared.kinds.kind_N[client])) if prepared.kinds else x_P
 
 

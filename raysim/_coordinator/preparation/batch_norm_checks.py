@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from raysim._experiment.simulation import Simulation
 
 
-def fit_statistics(
+def check_running_stats_support(
     sim: Simulation, network: NetworkFunction, dataset: Dataset, shards: Shards, shared: int
 ) -> None:
     """Refuse rules that would spoil running statistics, and warn about other settings that affect them.
@@ -70,7 +70,7 @@ def fit_statistics(
         )
     size = sim.local.batch_size
     alone_N = shards.sizes_N == 1 if size is None else (shards.sizes_N % size == 1) | (size == 1)
-    if alone_N.any() and not sim.local.is_own and (alone := _without_variance(network, dataset)):
+    if alone_N.any() and not sim.local.is_own and (alone := _single_value_norm_layers(network, dataset)):
         warnings.warn(
             f"{int(np.count_nonzero(alone_N))} of {shards.number} clients have a batch of one example, in which "
             f"the layer '{alone[0]}' sees one value per channel and normalises it to zero. Such steps learn "
@@ -81,9 +81,9 @@ def fit_statistics(
 
 
 @torch.no_grad()
-def _without_variance(network: NetworkFunction, dataset: Dataset) -> list[str]:
+def _single_value_norm_layers(network: NetworkFunction, dataset: Dataset) -> list[str]:
     """Return the layers that get a single value per channel when a batch has one example."""
     network.train(True)
-    state, key = network.split_row(network.initial()), streams.key(0, "alone")
+    state, key = network.unflatten_parameters(network.initial()), streams.key(0, "alone")
     network.outputs(state, as_tensor(dataset.x_train[:1].copy()), key)
     return list(network.running.alone)

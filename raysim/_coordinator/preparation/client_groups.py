@@ -8,20 +8,20 @@ from typing import TYPE_CHECKING
 import numpy as np
 
 from raysim._clients.round_plan import Shards
-from raysim._core.files.read_on_driver import on_driver
-from raysim._core.files.tables.name_matching import tidy
+from raysim._core.files.read_on_driver import runs_on_driver
+from raysim._core.files.tables.name_matching import normalise_spaces_and_accents
 from raysim._core.interfaces import Data, Dataset
 from raysim._core.plugin import ConfigError, DataError, shown
 from raysim._exchange.channel.exchange import ROWS_LIMIT
-from raysim._exchange.evaluation.client_names import owner_names, roster_of
-from raysim._exchange.evaluation.held_out import who_trains
+from raysim._exchange.evaluation.client_names import build_client_roster, client_names_from_owners
+from raysim._exchange.evaluation.held_out import training_client_mask
 from raysim.rules.leader import groups_of
 
 if TYPE_CHECKING:
     from raysim._experiment.simulation import Simulation
 
 
-def client_groups(sim: Simulation, dataset: Dataset, shards: Shards, P: int) -> np.ndarray | None:
+def assign_client_groups(sim: Simulation, dataset: Dataset, shards: Shards, P: int) -> np.ndarray | None:
     """Return the group of each client that trains, numbered from 0 without gaps, [N]; None if the rule has none.
 
     Args:
@@ -36,13 +36,13 @@ def client_groups(sim: Simulation, dataset: Dataset, shards: Shards, P: int) -> 
     asked, field = sim.rule.two_level_groups, f"{type(sim.rule).__name__}.groups"
     if asked is None:
         return None
-    trains_N = who_trains(sim.evaluation, shards, sim.seed)
+    trains_N = training_client_mask(sim.evaluation, shards, sim.seed)
     if isinstance(asked, int):
         given_N = groups_of(shards.number, asked)
     elif isinstance(asked, str):
-        given_N = _from_column(sim, dataset, shards, field, asked)
+        given_N = _groups_from_data_column(sim, dataset, shards, field, asked)
     elif isinstance(asked, Mapping):
-        given_N = np.array(roster_of(dataset, shards, trains_N).in_order(asked, field))
+        given_N = np.array(build_client_roster(dataset, shards, trains_N).in_order(asked, field))
     else:
         if len(asked) != len(trains_N):
             raise ConfigError(
@@ -59,20 +59,25 @@ def client_groups(sim: Simulation, dataset: Dataset, shards: Shards, P: int) -> 
     return group_N.astype(np.int64)
 
 
-def _from_column(sim: Simulation, dataset: Dataset, shards: Shards, field: str, column: str) -> np.ndarray:
+def _groups_from_data_column(
+    sim: Simulation, dataset: Dataset, shards: Shards, field: str, column: str
+) -> np.ndarray:
     try:
-        of_owner = {tidy(name): value for name, value in _by_owner(sim.data, column).items()}
+        of_owner = {
+            normalise_spaces_and_accents(name): value
+            for name, value in _column_values_by_client(sim.data, column).items()
+        }
     except (ConfigError, DataError) as error:
         raise type(error)(f"{field} is the column {shown(column)}: {error}") from None
-    names_N = owner_names(dataset, shards)
+    names_N = client_names_from_owners(dataset, shards)
     if names_N is None:
         raise ConfigError(
             f"{field} is the column {shown(column)}, but the partition {type(sim.partition).__name__} gives clients "
             "the examples of several owners. Use the partition ByGroup, or a number of groups."
         )
-    return np.array([of_owner[tidy(name)] for name in names_N], object)
+    return np.array([of_owner[normalise_spaces_and_accents(name)] for name in names_N], object)
 
 
-@on_driver
-def _by_owner(data: Data, column: str) -> Mapping[str, str]:
+@runs_on_driver
+def _column_values_by_client(data: Data, column: str) -> Mapping[str, str]:
     return data.by_owner(column)

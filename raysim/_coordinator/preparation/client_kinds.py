@@ -11,15 +11,15 @@ import numpy as np
 from torch import nn
 
 from raysim._clients.client_kinds import CheckedNetwork, Kinds
-from raysim._clients.client_names import Roster
+from raysim._clients.client_names import ClientRoster
 from raysim._clients.hardware import global_generators
 from raysim._clients.hardware.gpu_choice import training_flops
 from raysim._clients.neural_network import buffers_and_frozen_weights
-from raysim._clients.neural_network.checks.trial_step import KnownFacts
+from raysim._clients.neural_network.checks.trial_step import CachedNetworkFacts
 from raysim._clients.neural_network.copying import copy_network
 from raysim._clients.neural_network.functional_call import NetworkFunction
 from raysim._clients.row_layout import Layout
-from raysim._clients.worker import share_initial
+from raysim._clients.worker import share_initial_parameters
 from raysim._coordinator.preparation.network_choice import network_of
 from raysim._core.client_kinds import Kind, ModelWithKinds, assign_kinds
 from raysim._core.interfaces import Dataset
@@ -30,7 +30,7 @@ if TYPE_CHECKING:
     from raysim._experiment.simulation import Simulation
 
 
-class BuiltKind(NamedTuple):
+class ClientKindNetwork(NamedTuple):
     """A kind with its checked network, its backend, its clients per block, and its operations on one example."""
 
     kind: Kind
@@ -40,7 +40,9 @@ class BuiltKind(NamedTuple):
     flops: int
 
 
-def require_fixed_rows(sim: Simulation, state: buffers_and_frozen_weights.SharedState | None) -> None:
+def reject_added_state_tensors(
+    sim: Simulation, state: buffers_and_frozen_weights.ExtraStateTensors | None
+) -> None:
     """Refuse tensors that have joined the rows during training, since no kind has columns for them."""
     names = (*state.unfrozen, *state.averaged) if state else ()
     if names and isinstance(sim.model, ModelWithKinds):
@@ -50,14 +52,14 @@ def require_fixed_rows(sim: Simulation, state: buffers_and_frozen_weights.Shared
         )
 
 
-def built_kinds(
+def build_client_kind_networks(
     sim: Simulation,
     dataset: Dataset,
     module: nn.Module,
     server: NetworkFunction,
     execution: Callable[[str | None, nn.Module, NetworkFunction], tuple[str, int, list[str]]],
-    recorded: Sequence[tuple[KnownFacts, str]],
-) -> list[BuiltKind]:
+    recorded: Sequence[tuple[CachedNetworkFacts, str]],
+) -> list[ClientKindNetwork]:
     """Return the clients' networks with the server's initial values; [] if all clients have the server's.
 
     Args:
@@ -70,7 +72,7 @@ def built_kinds(
     """
     if not isinstance(sim.model, ModelWithKinds):
         return []
-    with global_generators.seeded(sim.seed, "kinds"):
+    with global_generators.seed_generators_inside(sim.seed, "kinds"):
         kinds = sim.model.kinds(dataset, copy_network(module))
     initial_P = server.initial()
     built = []
@@ -78,18 +80,18 @@ def built_kinds(
         known, begun = recorded[number] if len(recorded) == len(kinds) else (None, None)
         own = copy_network(kind.module)
         network = network_of(sim, own, dataset, known, server.facts.state)
-        _require_columns(kind, network, server)
-        buffers_and_frozen_weights.load(own, network.split_row(initial_P[kind.columns_K]))
-        network = network_of(sim, own, dataset, KnownFacts(network.facts), server.facts.state)
-        share_initial(network, own)
+        _validate_submodel_indices(kind, network, server)
+        buffers_and_frozen_weights.load(own, network.unflatten_parameters(initial_P[kind.columns_K]))
+        network = network_of(sim, own, dataset, CachedNetworkFacts(network.facts), server.facts.state)
+        share_initial_parameters(network, own)
         Layout(network).local(sim.local)  # refuses settings for layers that the network does not have
         backend, block, _ = execution(begun, own, network)
         flops = 0 if network.facts.uncalled else training_flops(network, dataset)
-        built.append(BuiltKind(replace(kind, module=own), network, backend, block, flops))
+        built.append(ClientKindNetwork(replace(kind, module=own), network, backend, block, flops))
     return built
 
 
-def _require_columns(kind: Kind, network: NetworkFunction, server: NetworkFunction) -> None:
+def _validate_submodel_indices(kind: Kind, network: NetworkFunction, server: NetworkFunction) -> None:
     columns_K = kind.columns_K
     trained = network.P - network.statistics
     distinct = len(columns_K) == len(columns_K.unique()) == network.P
@@ -102,7 +104,9 @@ def _require_columns(kind: Kind, network: NetworkFunction, server: NetworkFuncti
         )
 
 
-def kinds_of(sim: Simulation, built: list[BuiltKind], P: int, speed_N: np.ndarray, roster: Roster) -> Kinds:
+def assign_client_kinds(
+    sim: Simulation, built: list[ClientKindNetwork], P: int, speed_N: np.ndarray, roster: ClientRoster
+) -> Kinds:
     """Return the kinds of a run whose server has P parameters, and whose devices have these speeds."""
     assert isinstance(sim.model, ModelWithKinds)
     cost_G = np.array([each.flops for each in built], float)

@@ -12,12 +12,12 @@ from typing import TYPE_CHECKING, Any
 import torch
 from torch import nn
 
-from raysim._clients.backends.gradient_check import failure_on
+from raysim._clients.backends.gradient_check import device_failure_reason
 from raysim._clients.hardware import gpu_memory
-from raysim._clients.hardware.gpu_choice import worth_gpu
+from raysim._clients.hardware.gpu_choice import is_gpu_worthwhile
 from raysim._clients.neural_network.functional_call import NetworkFunction
 from raysim._clients.round_plan import Shards
-from raysim._clients.user_training.gpu_detection import names_gpu
+from raysim._clients.user_training.gpu_detection import refers_to_gpu
 from raysim._coordinator.preparation.resume_choices import ResumeChoices
 from raysim._core.function_arguments import DEVICE
 from raysim._core.interfaces import Dataset
@@ -25,7 +25,7 @@ from raysim._core.machine import portable_kernels
 from raysim._core.placement import Placement
 from raysim._core.plugin import ConfigError
 from raysim._core.user_training import FIELDS
-from raysim._report.units import data_size
+from raysim._report.units import format_data_size
 
 if TYPE_CHECKING:
     from raysim._experiment.simulation import Simulation
@@ -33,7 +33,7 @@ if TYPE_CHECKING:
 TRIED = ("data", "partition", "model", "loss", "evaluation", "stop", "loggers", "public")
 """Fields whose custom code is tested on the GPU before a run, finds its device, or never runs there."""
 RuleTrial = Callable[["Simulation"], str]
-"""``find_rule_obstacle``. Callers pass it in, since it prepares an experiment itself."""
+"""``why_rule_may_fail_on_gpu``. Callers pass it in, since it prepares an experiment itself."""
 MPS = ("CUDA_MPS_PIPE_DIRECTORY", "/tmp/nvidia-mps")
 """Environment variable and default folder of NVIDIA's Multi-Process Service."""
 
@@ -41,7 +41,7 @@ MPS = ("CUDA_MPS_PIPE_DIRECTORY", "/tmp/nvidia-mps")
 # ---- choosing --------------------------------------------------------------------------------------------------------
 
 
-def device_of(place: Placement) -> str:
+def device_from_placement(place: Placement) -> str:
     """Return the device of the clients, "cpu" or "cuda", or "auto" if it depends on the experiment.
 
     Raises:
@@ -51,7 +51,8 @@ def device_of(place: Placement) -> str:
         return "cuda" if place.gpus_per_actor > 0 else "cpu"
     if place.device == "cuda" and not torch.cuda.is_available():
         raise ConfigError(
-            f"Placement.device is 'cuda', but {gpu_memory.why_none()}. Use device: cpu, or see `raysim doctor`."
+            f"Placement.device is 'cuda', but {gpu_memory.explain_missing_gpu()}. Use device: cpu, "
+            "or see `raysim doctor`."
         )
     return place.device
 
@@ -86,10 +87,13 @@ def choose_device(
     if resumed:
         return ("cuda" if resumed.began_on_gpu else "cpu"), ""
     cohort = simulation.cohort_size(shards.number)
-    is_meant = written_for_gpu(simulation, given)
-    if not (is_meant or worth_gpu(network, dataset, shards, simulation.local, cohort, simulation.execution)):
+    is_meant = is_user_code_written_for_gpu(simulation, given)
+    if not (
+        is_meant
+        or is_gpu_worthwhile(network, dataset, shards, simulation.local, cohort, simulation.execution)
+    ):
         return "cpu", ""
-    reason = find_obstacle(simulation, module, network, dataset, shards, is_meant, try_rule)
+    reason = reason_to_avoid_gpu(simulation, module, network, dataset, shards, is_meant, try_rule)
     if not reason:
         return "cuda", ""
     return (
@@ -98,7 +102,7 @@ def choose_device(
     )
 
 
-def find_obstacle(
+def reason_to_avoid_gpu(
     sim: Simulation,
     module: nn.Module,
     network: NetworkFunction,
@@ -107,18 +111,21 @@ def find_obstacle(
     is_meant: bool,
     try_rule: RuleTrial | None = None,
 ) -> str:
-    """Return why an experiment should avoid this process's GPU, or ""; ``is_meant`` is from ``written_for_gpu``."""
-    untried = _untried_parts(sim, is_meant)
+    """Return why an experiment should avoid this process's GPU, or "".
+
+    ``is_meant`` is from ``is_user_code_written_for_gpu``.
+    """
+    untried = _components_untested_on_gpu(sim, is_meant)
     for where in untried:
         if not (try_rule and where.startswith("rule")):
             return f"{where} has code of your own, which may need the CPU"
-    reason = _gpu_busy_reason() or failure_on("cuda", module, network, dataset, shards)
+    reason = _gpu_busy_reason() or device_failure_reason("cuda", module, network, dataset, shards)
     if reason or not (untried and try_rule):
         return reason
     return network.checked_once(("rule", type(sim.rule), repr(sim.rule)), lambda: try_rule(sim))
 
 
-def written_for_gpu(simulation: Simulation, given: nn.Module | None = None) -> bool:
+def is_user_code_written_for_gpu(simulation: Simulation, given: nn.Module | None = None) -> bool:
     """Return whether the user's training would take a GPU in plain PyTorch, however little work it has.
 
     That is so if the network, the loss or the training function names one, or if the function asks for a device.
@@ -134,7 +141,7 @@ def written_for_gpu(simulation: Simulation, given: nn.Module | None = None) -> b
         if DEVICE in train.filled_parameters().needed:
             return True
         code += [train.code(), simulation.data]  # a ClientApp of Flower is among the data
-    return any(map(names_gpu, code))
+    return any(map(refers_to_gpu, code))
 
 
 def has_usable_gpu() -> bool:
@@ -150,7 +157,7 @@ def has_usable_gpu() -> bool:
     return torch.cuda.is_available()
 
 
-def _untried_parts(simulation: Simulation, is_meant: bool) -> list[str]:
+def _components_untested_on_gpu(simulation: Simulation, is_meant: bool) -> list[str]:
     """Return the paths of the custom parts that may create tensors on the CPU.
 
     If the script ``is_meant`` for a GPU, so is its training code.
@@ -171,19 +178,23 @@ def _untried_parts(simulation: Simulation, is_meant: bool) -> list[str]:
 def _gpu_busy_reason() -> str:
     """Return a reason to avoid the GPU if other programs use its memory."""
     try:
-        free, total = gpu_memory.available()
+        free, total = gpu_memory.available_gpu_bytes()
         if 2 * free < total:  # an earlier run may not have been collected yet
             gpu_memory.empty_cache()
-            free, total = gpu_memory.available()
+            free, total = gpu_memory.available_gpu_bytes()
     except RuntimeError:  # another process uses it exclusively
         return "another process reserves it"
-    return f"only {data_size(8 * free)} of its {data_size(8 * total)} are free" if 2 * free < total else ""
+    return (
+        f"only {format_data_size(8 * free)} of its {format_data_size(8 * total)} are free"
+        if 2 * free < total
+        else ""
+    )
 
 
 # ---- GPUs at hand ----------------------------------------------------------------------------------------------------
 
 
-def shared_gpus(place: Placement, backend: str = "") -> str:
+def gpu_sharing_advice(place: Placement, backend: str = "") -> str:
     """Return advice if several actors share a GPU unnecessarily.
 
     Args:
@@ -191,7 +202,7 @@ def shared_gpus(place: Placement, backend: str = "") -> str:
         backend: the backend; "loop" leaves a GPU idle so often that another process can use it.
     """
     sharing = math.floor(1 / place.gpus_per_actor + 1e-9) if place.gpus_per_actor else 1
-    if min(sharing, place.actors) < 2 or backend == "loop" or has_mps():
+    if min(sharing, place.actors) < 2 or backend == "loop" or has_nvidia_mps():
         return ""
     return (
         f"{min(sharing, place.actors)} actors share a GPU and take turns on it. One actor for each GPU is faster "
@@ -199,13 +210,13 @@ def shared_gpus(place: Placement, backend: str = "") -> str:
     )
 
 
-def has_mps() -> bool:
+def has_nvidia_mps() -> bool:
     """Return whether NVIDIA's Multi-Process Service, which lets processes share a GPU, seems to run here."""
     variable, default = MPS
     return Path(os.environ.get(variable, default), "control").exists()
 
 
-def gpus_around() -> int:
+def count_available_gpus() -> int:
     """Return the number of GPUs of the cluster, or of this machine, without those here that torch cannot use."""
     ray = sys.modules.get("ray")
     if ray is None or not ray.is_initialized():

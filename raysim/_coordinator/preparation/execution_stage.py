@@ -15,17 +15,17 @@ from raysim._clients.round_plan import (
     Shards,
 )
 from raysim._coordinator.audit.network_copy_check import require_faithful_copy
-from raysim._coordinator.preparation.client_kinds import BuiltKind, built_kinds
-from raysim._coordinator.preparation.device import RuleTrial, choose_device, device_of
-from raysim._coordinator.preparation.network_stage import Networks
+from raysim._coordinator.preparation.client_kinds import ClientKindNetwork, build_client_kind_networks
+from raysim._coordinator.preparation.device import RuleTrial, choose_device, device_from_placement
+from raysim._coordinator.preparation.network_stage import BuiltNetwork
 from raysim._coordinator.preparation.resume_choices import ResumeChoices
 from raysim._core.interfaces import Dataset
 from raysim._core.warning_categories import TrainingWarning
 from raysim._experiment.simulation import Simulation
-from raysim.models.custom import is_users
+from raysim.models.custom import has_user_network
 
 
-class Computing(NamedTuple):
+class ExecutionChoices(NamedTuple):
     """How clients train, in the fields of ``Prepared``. ``kinds`` has their networks, if they differ."""
 
     device: str
@@ -33,32 +33,32 @@ class Computing(NamedTuple):
     backend: str
     block: int
     backends: tuple[str, ...]
-    kinds: list[BuiltKind]
+    kinds: list[ClientKindNetwork]
 
 
-def choose_computing(
+def choose_device_and_backend(
     sim: Simulation,
     dataset: Dataset,
     shards: Shards,
-    networks: Networks,
+    networks: BuiltNetwork,
     resumed: ResumeChoices | None,
     try_rule: RuleTrial | None = None,
-) -> Computing:
+) -> ExecutionChoices:
     """Choose how clients train. A resumed run keeps its backend and block on the same kind of device."""
     given, module, network = networks
-    device = device_of(sim.placement)
+    device = device_from_placement(sim.placement)
     unused = ""
     if device == "auto":
         device, unused = choose_device(sim, module, network, dataset, shards, resumed, given, try_rule)
     kept = (resumed or ResumeChoices()).for_device(device)
     choose_backend = functools.partial(_choose_backend, sim, dataset, shards, device, resumed is not None)
-    if kinds := built_kinds(sim, dataset, module, network, choose_backend, kept.kinds):
+    if kinds := build_client_kind_networks(sim, dataset, module, network, choose_backend, kept.kinds):
         largest = max(kinds, key=lambda each: each.network.P)
-        return Computing(
+        return ExecutionChoices(
             device, unused, largest.backend, kept.block or largest.block, (largest.backend,), kinds
         )
     backend, block, backends = choose_backend(kept.backend, given, network)
-    return Computing(device, unused, backend, kept.block or block, tuple(backends), [])
+    return ExecutionChoices(device, unused, backend, kept.block or block, tuple(backends), [])
 
 
 def _choose_backend(
@@ -90,9 +90,9 @@ def _choose_backend(
         backends = feasible_backends(
             backends_to_time(network, device, sim.execution.precision), network, dataset, shards, device
         )
-    if is_users(sim.model) and not sim.local.is_own and not is_resumed:
+    if has_user_network(sim.model) and not sim.local.is_own and not is_resumed:
         network.checked_once(("copy",), lambda: require_faithful_copy(given, network, dataset))
-        _warn_of_decay(sim, network.facts.unused)
+        _warn_of_decay_on_unused_weights(sim, network.facts.unused)
     if network.hooked and backend not in ("own", "private"):  # an earlier release may have chosen another
         backends = ["loop"]
     if backends == ["loop"] and backend != "loop":
@@ -102,7 +102,7 @@ def _choose_backend(
     return backend, block, backends
 
 
-def _warn_of_decay(sim: Simulation, unused: Sequence[str]) -> None:
+def _warn_of_decay_on_unused_weights(sim: Simulation, unused: Sequence[str]) -> None:
     """Warn of weight decay outside local training, which cannot know which parameters had a gradient."""
     parts = (sim.rule, *vars(sim.rule).values())
     if unused and any(getattr(part, "weight_decay", 0) for part in parts):

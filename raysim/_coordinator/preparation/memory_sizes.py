@@ -13,11 +13,11 @@ import torch
 from raysim._clients.client_kinds import Kinds
 from raysim._clients.datasets.file_array import FileArray
 from raysim._clients.neural_network.functional_call import NetworkFunction
-from raysim._clients.rows.personal_layers import layout_of
+from raysim._clients.rows.personal_layers import make_row_layout
 from raysim._core.interfaces import Dataset
 from raysim._core.machine import large_vectors
 from raysim._core.optimizer import Optimizer
-from raysim._core.optimizer_calls import state_width
+from raysim._core.optimizer_calls import state_size_per_client
 from raysim._exchange.experiment_protocol import Experiment
 from raysim._exchange.rule import Rule
 
@@ -52,7 +52,7 @@ class ByteSizes:
     data: float = 0.0
     frozen: float = 0.0
 
-    def with_kinds(self, kinds: Kinds) -> ByteSizes:
+    def adjusted_for_client_kinds(self, kinds: Kinds) -> ByteSizes:
         """Return the sizes for clients with parts of the model: the mean one keeps rows, and each kind has buffers."""
         share_G = [len(kind.columns_K) / kinds.P for kind in kinds]
         mean = float(kinds.clients_G @ share_G) / len(kinds.kind_N)
@@ -64,13 +64,15 @@ class ByteSizes:
         )
 
 
-def sizes_of(experiment: Experiment, network: NetworkFunction, dataset: Dataset) -> ByteSizes:
+def estimate_byte_sizes(experiment: Experiment, network: NetworkFunction, dataset: Dataset) -> ByteSizes:
     """Count the sizes of an experiment with this network and data."""
     local = experiment.local
     model = 4.0 * network.P
-    state = 4.0 * state_width(local.optimizer, network.initial())
+    state = 4.0 * state_size_per_client(local.optimizer, network.initial())
     gradients = 2 if local.accumulate > 1 else 1  # that of a batch, and the sum over a step
-    server_rows, step_rows = _server_rows(experiment.rule, layout_of(network, experiment.keep).P)
+    server_rows, step_rows = _count_server_vectors(
+        experiment.rule, make_row_layout(network, experiment.keep).P
+    )
     return ByteSizes(
         model=model,
         training_client=model * (1 + gradients) + (0.0 if local.keep_state else state),
@@ -78,23 +80,23 @@ def sizes_of(experiment: Experiment, network: NetworkFunction, dataset: Dataset)
         maybe_kept=model * (experiment.rule.kept_rows + len(experiment.uplink)),
         server=model * server_rows,
         server_step=model * step_rows,
-        data=_bytes_in_memory(dataset),
+        data=_dataset_bytes_in_memory(dataset),
         frozen=sum(p.nbytes for name, p in network.module.named_parameters() if name not in network.names),
     )
 
 
-def _server_rows(rule: Rule, P: int) -> tuple[float, float]:
+def _count_server_vectors(rule: Rule, P: int) -> tuple[float, float]:
     """Return the rows that the server keeps, and those that its step takes besides."""
     optimizer = getattr(rule, "server", ...)
     if optimizer is None:
         return 1, 2
     if not isinstance(optimizer, Optimizer):  # other rules are taken to keep a momentum
         return 2, 3
-    state_rows = state_width(optimizer, large_vectors.zeros(torch.empty(0), (P,))) / P
+    state_rows = state_size_per_client(optimizer, large_vectors.zeros(torch.empty(0), (P,))) / P
     return 1 + state_rows, 3 + state_rows
 
 
-def _bytes_in_memory(dataset: Dataset) -> int:
+def _dataset_bytes_in_memory(dataset: Dataset) -> int:
     arrays = [dataset.x_train, dataset.y_train, dataset.x_test, dataset.y_test]
     arrays += [test_set.x for test_set in dataset.test_sets.values()]
     arrays += [fields["x_train"] for fields in dataset.from_round.values() if "x_train" in fields]

@@ -6,30 +6,30 @@ import copy
 import warnings
 from collections.abc import Callable, Iterator
 
-from raysim._clients.client_names import Roster
+from raysim._clients.client_names import ClientRoster
 from raysim._clients.round_plan import (
     Shards,
 )
 from raysim._clients.row_layout import Layout
-from raysim._coordinator.preparation.client_groups import client_groups
+from raysim._coordinator.preparation.client_groups import assign_client_groups
 from raysim._core.interfaces import Dataset
-from raysim._core.plugin import schedules_in, shown
-from raysim._core.traits import trait
+from raysim._core.plugin import find_schedules, shown
+from raysim._core.traits import get_component_trait
 from raysim._core.warning_categories import PrivacyWarning, TrainingWarning, UnusedFieldWarning
-from raysim._exchange.channel.at_server.in_id_order import names_mixing
+from raysim._exchange.channel.at_server.in_id_order import rule_uses_gossip
 from raysim._exchange.channel.channel import Channel
 from raysim._exchange.clock.client_times import ClientTimes
 from raysim._exchange.clock.devices import Devices
 from raysim._experiment.simulation import Simulation
 from raysim.privacy import noise_calibration
-from raysim.rules.asynchronous import pace_of
+from raysim.rules.asynchronous import fraction_finishing_per_round
 from raysim.selection import compatibility_checks
 
 
-def with_named_nodes(sim: Simulation, roster: Roster) -> Simulation:
+def match_graph_to_client_names(sim: Simulation, roster: ClientRoster) -> Simulation:
     """Return an equal experiment whose graph, if it has one, is matched with the names of the clients."""
     for name, part in vars(sim.rule).items():
-        match = trait(part, "in_client_order")
+        match = get_component_trait(part, "in_client_order")
         if match and (matched := match(roster)) is not part:
             rule, sim = copy.copy(sim.rule), copy.copy(sim)
             object.__setattr__(rule, name, matched)
@@ -38,21 +38,21 @@ def with_named_nodes(sim: Simulation, roster: Roster) -> Simulation:
 
 
 def build_channel(
-    sim: Simulation, dataset: Dataset, shards: Shards, layout: Layout, roster: Roster, is_resumed: bool
+    sim: Simulation, dataset: Dataset, shards: Shards, layout: Layout, roster: ClientRoster, is_resumed: bool
 ) -> Channel:
     """Return the channel of a run, after warning of settings that make its rounds or messages useless."""
     channel = Channel(
         sim.seed,
-        roster.with_numbers(noise_calibration.with_noise(sim, shards.number)),
+        roster.replace_names_with_ids(noise_calibration.calibrate_uplink_noise(sim, shards.number)),
         sim.downlink,
         tuple(layout.shapes),
         layout.statistics,
         tuple(layout.names),
-        client_groups(sim, dataset, shards, layout.P),
+        assign_client_groups(sim, dataset, shards, layout.P),
         own_rule=not type(sim.rule).__module__.startswith("raysim."),
-        by_id=names_mixing(sim.rule),
+        by_id=rule_uses_gossip(sim.rule),
     )
-    for caution in (*channel.cautions(), *_find_idle_rounds(sim, shards, is_resumed)):
+    for caution in (*channel.cautions(), *_zero_schedule_warnings(sim, shards, is_resumed)):
         warnings.warn(caution, TrainingWarning, stacklevel=2)
     for caution in noise_calibration.cautions(sim, shards.number):
         warnings.warn(caution, PrivacyWarning, stacklevel=2)
@@ -63,8 +63,8 @@ def build_channel(
     return channel
 
 
-def build_times(
-    sim: Simulation, shards: Shards, roster: Roster, count_flops: Callable[[], int]
+def build_simulated_client_times(
+    sim: Simulation, shards: Shards, roster: ClientRoster, count_flops: Callable[[], int]
 ) -> ClientTimes | None:
     """Return the simulated time that clients take; None if the experiment simulates none."""
     if sim.devices is None and sim.rule.waits:
@@ -77,7 +77,7 @@ def build_times(
     return ClientTimes(devices, sim.local, sim.seed, shards.sizes_N, roster)
 
 
-def _find_idle_rounds(simulation: Simulation, shards: Shards, resumed: bool) -> Iterator[str]:
+def _zero_schedule_warnings(simulation: Simulation, shards: Shards, resumed: bool) -> Iterator[str]:
     """Yield a warning for each schedule that reaches 0 before the last round.
 
     Args:
@@ -86,8 +86,11 @@ def _find_idle_rounds(simulation: Simulation, shards: Shards, resumed: bool) -> 
         resumed: the run may have more rounds than it began with. In other runs only schedules by step are examined,
             whose length in rounds is easy to misjudge.
     """
-    rounds, pace = simulation.rounds, pace_of(simulation.rule, simulation.cohort_size(shards.number))
-    for path, schedule in schedules_in(simulation):
+    rounds, pace = (
+        simulation.rounds,
+        fraction_finishing_per_round(simulation.rule, simulation.cohort_size(shards.number)),
+    )
+    for path, schedule in find_schedules(simulation):
         if not resumed and not schedule.by_step:
             continue
         stretch, first = shards.stretch(simulation.local, pace), rounds

@@ -10,16 +10,16 @@ import math
 import warnings
 from typing import NamedTuple
 
-from raysim._clients.datasets.evaluation_sets import examples_in_chunk
+from raysim._clients.datasets.evaluation_sets import evaluation_chunk_size
 from raysim._clients.hardware import memory_estimate
 from raysim._clients.round_plan import number_of_blocks
 from raysim._coordinator.preparation.memory_sizes import LIBRARIES, PROCESS, RAY
-from raysim._coordinator.preparation.minimum_memory import CHECKS, ERROR, step_bytes
-from raysim._coordinator.prepare import Prepared
+from raysim._coordinator.preparation.minimum_memory import CHECKS, ERROR, estimate_step_bytes
+from raysim._coordinator.prepare import PreparedExperiment
 from raysim._core.warning_categories import PerformanceWarning
 
 
-class Footprint(NamedTuple):
+class PeakMemory(NamedTuple):
     """Bytes at the peak of a run, in all its processes on this machine.
 
     Args:
@@ -31,7 +31,7 @@ class Footprint(NamedTuple):
     guessed: float
 
 
-def footprint(prepared: Prepared, near: int) -> Footprint:
+def estimate_peak_memory(prepared: PreparedExperiment, near: int) -> PeakMemory:
     """Estimate the memory of a run.
 
     Args:
@@ -61,34 +61,35 @@ def footprint(prepared: Prepared, near: int) -> Footprint:
         working = max(training, sizes.model + sizes.server_step)
     rounds = sizes.model + sizes.server + clients * sizes.kept_client + working  # with the module
     checks = CHECKS * sizes.model + sizes.frozen
-    return Footprint(
+    return PeakMemory(
         counted=fixed + max(rounds, checks),
-        guessed=clients * sizes.maybe_kept + busy_workers * _activations(prepared),
+        guessed=clients * sizes.maybe_kept + busy_workers * _activation_bytes(prepared),
     )
 
 
-def _activations(prepared: Prepared) -> float:
+def _activation_bytes(prepared: PreparedExperiment) -> float:
     """Return the bytes of a step's activations, or of the outputs in an evaluation if these are more."""
     data = prepared.setup.dataset
-    outputs = memory_estimate.bytes_of_outputs(data)
-    step = step_bytes(prepared.network.activations(), data, prepared.batch)
-    return max(step, 2 * outputs * min(len(data.x_test), examples_in_chunk(data)))
+    outputs = memory_estimate.output_bytes_per_example(data)
+    step = estimate_step_bytes(prepared.network.activations(), data, prepared.batch)
+    return max(step, 2 * outputs * min(len(data.x_test), evaluation_chunk_size(data)))
 
 
-def check_peak_memory(prepared: Prepared, near: int) -> int:
-    """Return the estimate in bytes, with a warning if this machine has less; arguments as for ``footprint``.
+def check_peak_memory(prepared: PreparedExperiment, near: int) -> int:
+    """Return the estimate in bytes, with a warning if this machine has less; arguments as for ``estimate_peak_memory``.
 
     Raises:
         ConfigError: it has too little, even if the estimate is too high.
     """
-    needed = footprint(prepared, near)
+    needed = estimate_peak_memory(prepared, near)
     has = memory_estimate.physical()
     what = f"This run, with {prepared.network.P:,} parameters,"
     advice = "Use a smaller network, fewer clients that keep state, or actors on several machines."
-    memory_estimate.require(what, needed.counted / ERROR, advice)
+    memory_estimate.require_enough_memory(what, needed.counted / ERROR, advice)
     if sum(needed) > has:
         warnings.warn(
-            f"{what} will need about {sum(needed) / 1e9:.1f} GB of memory, and {memory_estimate.owner()} has "
+            f"{what} will need about {sum(needed) / 1e9:.1f} GB of memory, "
+            f"and {memory_estimate.memory_limit_source()} has "
             f"{has / 1e9:.1f} GB. {advice}",
             PerformanceWarning,
             stacklevel=2,

@@ -7,10 +7,10 @@ from collections.abc import Callable, Iterator
 from contextvars import ContextVar
 from typing import TYPE_CHECKING, Any, Literal, TypeVar, get_args
 
-from raysim._core.common.equality import same
-from raysim._exchange.channel.transforms import poisons
-from raysim._experiment.storage.field_effects import Effect, fields_without
-from raysim.data.common.shared_cache import make_once, name_by_content
+from raysim._core.common.equality import values_equal
+from raysim._exchange.channel.transforms import can_poison_data
+from raysim._experiment.storage.field_effects import Effect, fields_without_effects
+from raysim.data.common.shared_cache import compute_once_per_job, content_cache_key
 
 if TYPE_CHECKING:
     from raysim._experiment.simulation import Simulation
@@ -20,10 +20,10 @@ Piece = Literal["data", "fingerprints", "network"]
 _LATER = Effect.ROUND | Effect.ROUNDING | Effect.MEASURING | Effect.END | Effect.OUTPUT
 _MAY_DIFFER = {"data": _LATER | Effect.NETWORK, "fingerprints": _LATER | Effect.NETWORK, "network": _LATER}
 """Effects of the fields that a piece does not depend on."""
-_CURRENT: ContextVar[Reuse | None] = ContextVar("reuse", default=None)
+_CURRENT: ContextVar[PreparationCache | None] = ContextVar("reuse", default=None)
 
 
-class Reuse:
+class PreparationCache:
     """The pieces of the last experiments that were prepared.
 
     Args:
@@ -45,21 +45,21 @@ class Reuse:
 
     def get(self, piece: Piece, sim: Simulation, make: Callable[[], T]) -> T:
         """Return the piece of an experiment that is equal in all that matters, or else make it."""
-        key = list(fields_without(sim, _MAY_DIFFER[piece]).values())
-        if any(map(poisons, sim.uplink)):
+        key = list(fields_without_effects(sim, _MAY_DIFFER[piece]).values())
+        if any(map(can_poison_data, sim.uplink)):
             key.append(sim.uplink)
         kept = self._kept[piece]
-        if found := [value for other, value in kept if same(key, other)]:
+        if found := [value for other, value in kept if values_equal(key, other)]:
             return found[0]
         for each in self._kept.values() if piece == "data" else [kept]:  # a network holds a view of its data
             del each[self._most - 1 :]
-        name = name_by_content(piece, key) if piece == "fingerprints" else None
-        kept.insert(0, (key, make_once(name, make)))
+        name = content_cache_key(piece, key) if piece == "fingerprints" else None
+        kept.insert(0, (key, compute_once_per_job(name, make)))
         return kept[0][1]
 
 
 def get_or_make(piece: Piece, sim: Simulation, make: Callable[[], T]) -> T:
-    """Return ``make()``, or within ``Reuse.active`` an earlier result."""
+    """Return ``make()``, or within ``PreparationCache.active`` an earlier result."""
     reuse = _CURRENT.get()
     # The user's functions may change the data sets that they get, and own code decides what a row holds.
     apart = sim.local.train or sim.evaluation.function or (piece == "network" and sim.local.is_own)

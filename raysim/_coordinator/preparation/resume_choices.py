@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass, replace
 
-from raysim._clients.neural_network.checks.trial_step import KnownFacts
+from raysim._clients.neural_network.checks.trial_step import CachedNetworkFacts
 
 
 @dataclass(frozen=True)
@@ -24,8 +24,8 @@ class ResumeChoices:
     device: str | None = None
     backend: str | None = None
     block: int | None = None
-    network: KnownFacts | None = None
-    kinds: tuple[tuple[KnownFacts, str], ...] = ()
+    network: CachedNetworkFacts | None = None
+    kinds: tuple[tuple[CachedNetworkFacts, str], ...] = ()
 
     def for_device(self, device: str) -> ResumeChoices:
         """Return the choices that still hold on a kind of device."""

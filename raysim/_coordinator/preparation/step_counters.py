@@ -14,11 +14,11 @@ from torch import Tensor, nn
 
 from raysim._clients.hardware import global_generators
 from raysim._clients.neural_network.checks.errors import equal
-from raysim._clients.neural_network.checks.plain_pytorch_steps import PlainSteps, StepBatch
-from raysim._clients.neural_network.checks.trial_step import few_examples
+from raysim._clients.neural_network.checks.plain_pytorch_steps import PyTorchReference, StepBatch
+from raysim._clients.neural_network.checks.trial_step import sample_check_examples
 from raysim._clients.neural_network.copying import deep_copy
 from raysim._clients.neural_network.functional_call import NetworkFunction
-from raysim._clients.neural_network.train_eval_modes import start_training
+from raysim._clients.neural_network.train_eval_modes import enter_train_mode
 from raysim._clients.round_plan import Shards
 from raysim._core.interfaces import Dataset
 from raysim._core.plugin import ConfigError
@@ -35,27 +35,32 @@ def require_warm_up_ends(
     sim: Simulation, module: nn.Module, network: NetworkFunction, dataset: Dataset, shards: Shards
 ) -> None:
     """Refuse a counter that changes nothing during a local training, but would if it counted all steps of the run."""
-    if not network.facts.plain or sim.execution.form == "own" or sim.local.is_own or not _counters(module):
+    if (
+        not network.facts.plain
+        or sim.execution.form == "own"
+        or sim.local.is_own
+        or not _find_step_counters(module)
+    ):
         return
     steps = int(sim.local.steps_of(shards.sizes_N).max())
     trainings = sim.rounds * sim.cohort_size(shards.number)
     if trainings < 2 or not steps:
         return
     copy = deep_copy(module)
-    start_training(copy)
-    batch = StepBatch(*few_examples(dataset), None)
+    enter_train_mode(copy)
+    batch = StepBatch(*sample_check_examples(dataset), None)
 
     def loss(model: nn.Module) -> list[Tensor]:
-        with global_generators.seeded("counters"):
-            return [PlainSteps(model, network).loss(batch)]
+        with global_generators.seed_generators_inside("counters"):
+            return [PyTorchReference(model, network).loss(batch)]
 
     first = loss(copy)
     if not all(equal(loss(copy), first) for _ in range(steps - 1)):
         return
     # New copies differ only in their counters; calls may also have changed buffers and generators.
     advanced = deep_copy(module)
-    start_training(advanced)
-    counters = _counters(advanced)
+    enter_train_mode(advanced)
+    counters = _find_step_counters(advanced)
     skipped = min(steps * trainings - 1, MOST_SKIPPED)
     for counter in counters.values():
         next(itertools.islice(counter, skipped, skipped), None)
@@ -72,7 +77,7 @@ def require_warm_up_ends(
         )
 
 
-def _counters(module: nn.Module) -> dict[str, Iterator[float]]:
+def _find_step_counters(module: nn.Module) -> dict[str, Iterator[float]]:
     return {
         f"{layer_name}.{name}".lstrip("."): value
         for layer_name, layer in module.named_modules()

@@ -16,7 +16,7 @@ from raysim._clients.row_layout import Layout
 from raysim._core import streams
 from raysim._core.local_training import Local
 from raysim._core.optimizer import Optimizer
-from raysim._core.optimizer_calls import call_step, initial_state, is_users
+from raysim._core.optimizer_calls import call_optimizer_step, init_optimizer_state, is_user_optimizer
 from raysim._core.user_code.saved_variables import SavedVariables
 from raysim._core.warning_categories import TrainingWarning
 
@@ -28,12 +28,14 @@ MIXES = (
 )
 
 
-def block_for_optimizer(local: Local, layout: Layout, block: int, backend: str, is_resumed: bool) -> int:
+def safe_block_size_for_optimizer(
+    local: Local, layout: Layout, block: int, backend: str, is_resumed: bool
+) -> int:
     """Return 1 with a warning if the local optimiser mixes its clients, and else ``block``."""
     optimizers = [local.optimizer, *filter(None, (entry.optimizer for entry in local.layers))]
-    own = [optimizer for optimizer in optimizers if is_users(optimizer)]
+    own = [optimizer for optimizer in optimizers if is_user_optimizer(optimizer)]
     is_alone = block == 1 or (backend == "loop" and not local.objective and not needs_loss(local.optimizer))
-    if is_alone or local.is_own or not own or not _mixes_clients(local, layout):
+    if is_alone or local.is_own or not own or not _has_cross_client_updates(local, layout):
         return block
     effect = "So clients train one by one, which is slower."
     if is_resumed:
@@ -44,7 +46,7 @@ def block_for_optimizer(local: Local, layout: Layout, block: int, backend: str, 
     return block if is_resumed else 1
 
 
-def _mixes_clients(local: Local, layout: Layout) -> bool:
+def _has_cross_client_updates(local: Local, layout: Layout) -> bool:
     """Return whether a client's steps change with the weights of another one."""
     variables = SavedVariables(local)
     if variables.lasting:
@@ -57,8 +59,11 @@ def _mixes_clients(local: Local, layout: Layout) -> bool:
     def first_row(factor: float, steps: int) -> Tensor:
         x_CT = (x_2T - 0.5) * torch.tensor([[1.0], [factor]])
         try:
-            with global_generators.seeded("two clients"), contextlib.redirect_stdout(io.StringIO()):
-                return _take_steps(optimizer, x_CT, steps)[0].nan_to_num()
+            with (
+                global_generators.seed_generators_inside("two clients"),
+                contextlib.redirect_stdout(io.StringIO()),
+            ):
+                return _run_test_optimizer_steps(optimizer, x_CT, steps)[0].nan_to_num()
         finally:
             variables.restore()
 
@@ -77,15 +82,15 @@ def _mixes_clients(local: Local, layout: Layout) -> bool:
 
 
 @torch.no_grad()
-def _take_steps(optimizer: Optimizer, x_CT: Tensor, steps: int) -> Tensor:
-    state = initial_state(optimizer, x_CT)
+def _run_test_optimizer_steps(optimizer: Optimizer, x_CT: Tensor, steps: int) -> Tensor:
+    state = init_optimizer_state(optimizer, x_CT)
     for _ in range(steps):
-        call_step(optimizer, Bowl(torch.arange(len(x_CT))), x_CT, state, 0.1)
+        call_optimizer_step(optimizer, QuarticTestLoss(torch.arange(len(x_CT))), x_CT, state, 0.1)
     return x_CT
 
 
 @dataclass(frozen=True)
-class Bowl:
+class QuarticTestLoss:
     """The ``StepLoss`` Σ x⁴ / 4, whose curvature differs from place to place."""
 
     ids_C: Tensor
@@ -98,9 +103,9 @@ class Bowl:
         """See ``StepLoss``."""
         return torch.stack([x_P.square().square().sum() / 4 for x_P in x_CP])
 
-    def picked(self, index_A: Tensor) -> Bowl:
+    def picked(self, index_A: Tensor) -> QuarticTestLoss:
         """See ``StepLoss``."""
-        return Bowl(self.ids_C[index_A])
+        return QuarticTestLoss(self.ids_C[index_A])
 
     def key(self, purpose: str) -> Tensor:
         """See ``StepLoss``."""

@@ -14,7 +14,7 @@ import numpy as np
 import torch
 
 from raysim._clients.dpsgd.poisson_batch import GRADIENTS
-from raysim._clients.round_plan import Tasks
+from raysim._clients.round_plan import PerClientOverrides
 from raysim._core import streams
 from raysim._core.local_training import Local
 from raysim._core.plugin import ConfigError
@@ -25,8 +25,14 @@ from raysim._exchange.channel.privacy_read_tracking import EXAMPLE_EPSILON
 from raysim._exchange.clock.base_classes import NoMoreRounds
 from raysim._exchange.experiment_protocol import Experiment
 from raysim._exchange.rule import Rule
-from raysim.privacy.accounting import accounting
-from raysim.privacy.example_accounting import Accountant, PLDAccountant, epsilon, least_noise, pld_epsilon
+from raysim.privacy.accounting import import_dp_accounting
+from raysim.privacy.example_accounting import (
+    Accountant,
+    PLDAccountant,
+    epsilon,
+    min_noise_multiplier,
+    pld_epsilon,
+)
 from raysim.privacy.noise_calibration import ReleasePlan
 from raysim.rules.asynchronous import Asynchronous
 
@@ -35,7 +41,7 @@ HOLDS = "holds "  # with a column of ε, the entry of the state that guarantee.p
 WORST = "epsilon"  # the other entries of the state are each client's gradients, by noise multiplier
 
 
-def with_example_noise(simulation: Experiment, sizes_N: np.ndarray) -> Local:
+def calibrate_dpsgd_noise(simulation: Experiment, sizes_N: np.ndarray) -> Local:
     """Return an experiment's local training, with the noise that the budget of ``Local.privacy`` needs.
 
     Raises:
@@ -43,33 +49,35 @@ def with_example_noise(simulation: Experiment, sizes_N: np.ndarray) -> Local:
     """
     local = simulation.local
     privacy = local.privacy
-    if privacy is not None and privacy.accountant == "pld" and accounting() is None:
+    if privacy is not None and privacy.accountant == "pld" and import_dp_accounting() is None:
         raise ConfigError(
             "DPSGD.accountant 'pld' needs the package dp-accounting. Install it: pip install dp-accounting"
         )
     if privacy is None or privacy.epsilon is None or privacy.noise_multiplier is not None:
         return local
-    gradients_N = _planned_steps(simulation, sizes_N) * _per_step(simulation)
+    gradients_N = _planned_steps_per_client(simulation, sizes_N) * _gradients_per_step(simulation)
     spent = pld_epsilon if privacy.accountant == "pld" else epsilon
-    sigma = least_noise(_rates(local, sizes_N), gradients_N, privacy.epsilon, privacy.delta, spent)
+    sigma = min_noise_multiplier(
+        _batch_sampling_rates(local, sizes_N), gradients_N, privacy.epsilon, privacy.delta, spent
+    )
     return replace(local, privacy=replace(privacy, noise_multiplier=sigma))
 
 
-def _rates(local: Local, sizes_N: np.ndarray) -> np.ndarray:
+def _batch_sampling_rates(local: Local, sizes_N: np.ndarray) -> np.ndarray:
     return np.minimum(sizes_N, local.examples_per_step or sizes_N) / sizes_N
 
 
-def _per_step(simulation: Experiment) -> int:
+def _gradients_per_step(simulation: Experiment) -> int:
     return simulation.rule.gradients_per_step * simulation.local.optimizer.gradients
 
 
-def _planned_steps(simulation: Experiment, sizes_N: np.ndarray) -> np.ndarray:
+def _planned_steps_per_client(simulation: Experiment, sizes_N: np.ndarray) -> np.ndarray:
     """Return each client's local steps in the run, if it takes part as often as any."""
     sim = simulation
     rule = simulation.rule
     N = len(sizes_N)
     if isinstance(rule, Asynchronous):
-        rounds = _most_arrivals(sim.rounds * rule.arrivals, N, sim.cohort_size(N))
+        rounds = _likely_max_client_arrivals(sim.rounds * rule.arrivals, N, sim.cohort_size(N))
     else:
         rounds = int(ReleasePlan.of(sim, N, "client").most)
     if type(rule).drawn_steps is not Rule.drawn_steps:
@@ -81,7 +89,7 @@ def _planned_steps(simulation: Experiment, sizes_N: np.ndarray) -> np.ndarray:
     return rounds * sim.local.steps_of(sizes_N)
 
 
-def _most_arrivals(arrivals: int, clients: int, working: int) -> int:
+def _likely_max_client_arrivals(arrivals: int, clients: int, working: int) -> int:
     """Return how often the busiest of equally fast clients arrives, in most runs."""
     if working == clients:
         return math.ceil(arrivals / clients)
@@ -90,7 +98,7 @@ def _most_arrivals(arrivals: int, clients: int, working: int) -> int:
     return int(binom.ppf(1 - 0.1 / clients, arrivals, 1 / clients))
 
 
-class ExampleSpending:
+class DpsgdBudgetTracker:
     """Keeps the accounts of a run with ``Local.privacy``, in ``ServerState.privacy``.
 
     Args:
@@ -103,13 +111,13 @@ class ExampleSpending:
         assert local.privacy is not None
         self.simulation = simulation
         self.privacy = local.privacy
-        self._rate_N = _rates(local, sizes_N)
+        self._rate_N = _batch_sampling_rates(local, sizes_N)
         self._steps_N = local.steps_of(sizes_N)
-        self._per_step = _per_step(simulation)
+        self._per_step = _gradients_per_step(simulation)
         self._name = repr(float(self.privacy.sigma))
         self._accountant: Accountant | None = None
 
-    def _accounts(self, server: Server) -> tuple[Accountant, np.ndarray]:
+    def _accountant_and_gradient_counts(self, server: Server) -> tuple[Accountant, np.ndarray]:
         """Return the accountant, and each client's gradients with this run's noise so far."""
         privacy = self.privacy
         state = server.state.privacy
@@ -133,7 +141,7 @@ class ExampleSpending:
         """
         if self.privacy.epsilon is None:
             return None
-        accountant, done_N = self._accounts(server)
+        accountant, done_N = self._accountant_and_gradient_counts(server)
         after_N = done_N + self._per_step * (self._steps_N if steps_1 is None else steps_1)
         able_N = accountant.affords(after_N, self.privacy.epsilon)
         if not able_N.any() and not server.round:
@@ -153,7 +161,7 @@ class ExampleSpending:
         clients: Clients | Arrivals,
         before: Server,
         after: Server,
-        tasks: Callable[[np.ndarray, int], Tasks],
+        tasks: Callable[[np.ndarray, int], PerClientOverrides],
     ) -> Server:
         """Return the server with the round's privacy cost added to its accounts, and note the metrics.
 
@@ -168,8 +176,8 @@ class ExampleSpending:
             counted_C += np.nan_to_num(clients.reports.pop(name)).astype(np.int64)
         if not self.privacy.sigma:
             return after
-        ids_C, gradients_C = self._with_late(clients, counted_C, tasks)
-        accountant, done_N = self._accounts(before)
+        ids_C, gradients_C = self._include_late_clients(clients, counted_C, tasks)
+        accountant, done_N = self._accountant_and_gradient_counts(before)
         done_N = done_N.copy()
         state = before.state.privacy
         np.add.at(done_N, ids_C, gradients_C)  # a client may arrive twice
@@ -179,8 +187,11 @@ class ExampleSpending:
         spent = {self._name: torch.from_numpy(done_N), WORST: torch.tensor(worst, dtype=torch.float64)}
         return replace(after, state=replace(after.state, privacy={**state, **spent}))
 
-    def _with_late(
-        self, clients: Clients | Arrivals, counted_C: np.ndarray, tasks: Callable[[np.ndarray, int], Tasks]
+    def _include_late_clients(
+        self,
+        clients: Clients | Arrivals,
+        counted_C: np.ndarray,
+        tasks: Callable[[np.ndarray, int], PerClientOverrides],
     ) -> tuple[np.ndarray, np.ndarray]:
         """Return all clients that began a round, and their gradients."""
         ids_C = clients.ids
@@ -191,7 +202,7 @@ class ExampleSpending:
         else:
             given_C = clients.given_steps_C
         if len(late) or self.privacy.epsilon is not None:
-            self._require_as_planned(counted_C, self._steps_N[ids_C] if given_C is None else given_C)
+            self._reject_undeclared_gradients(counted_C, self._steps_N[ids_C] if given_C is None else given_C)
         if not len(late):
             return ids_C, counted_C
         begun = np.sort(np.r_[ids_C, late])
@@ -199,7 +210,7 @@ class ExampleSpending:
         steps = self._steps_N[late] if given is None else given[begun.searchsorted(late)]
         return np.r_[ids_C, late], np.r_[counted_C, self._per_step * steps]
 
-    def _require_as_planned(self, counted_C: np.ndarray, steps_C: np.ndarray) -> None:
+    def _reject_undeclared_gradients(self, counted_C: np.ndarray, steps_C: np.ndarray) -> None:
         """Refuse a rule or an optimiser that computes more gradients than it declares."""
         over_C = counted_C > self._per_step * steps_C
         if over_C.any():

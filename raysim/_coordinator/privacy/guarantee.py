@@ -17,11 +17,11 @@ from dataclasses import replace
 import torch
 
 from raysim._clients.rows.personal_layers import PersonalLayers
-from raysim._coordinator.legacy.format_4_privacy import wrong_epsilon
-from raysim._coordinator.prepare import Prepared
+from raysim._coordinator.legacy.format_4_privacy import legacy_epsilon_bugs
+from raysim._coordinator.prepare import PreparedExperiment
 from raysim._coordinator.privacy.example_privacy import HOLDS
-from raysim._coordinator.privacy.rule_leak_detection import watch_rule
-from raysim._coordinator.privacy.unprotected_settings import epsilon_columns, privacy_leaks
+from raysim._coordinator.privacy.rule_leak_detection import watch_rule_for_leaks
+from raysim._coordinator.privacy.unprotected_settings import epsilon_columns, find_privacy_leaks
 from raysim._core.server import PersonalState, Server
 from raysim._core.warning_categories import NoGuaranteeWarning, ResultWarning, UnusedFieldWarning
 from raysim._exchange.channel.async_arrivals import Arrivals
@@ -39,26 +39,27 @@ REESTIMATED = (
 )
 
 
-class Guarantee:
+class PrivacyGuarantee:
     """Tracks, in ``ServerState.privacy``, whether each reported column of ε is still a valid guarantee.
 
     Attributes:
         hides_clients: whether whole clients are protected, so that the global model gets no un-noised means.
     """
 
-    def __init__(self, prepared: Prepared) -> None:
+    def __init__(self, prepared: PreparedExperiment) -> None:
         self._prepared = prepared
         self._columns = epsilon_columns(prepared.simulation)
         self.hides_clients = EPSILON in self._columns
 
     @functools.cached_property
-    def _in_settings(self) -> dict[str, str]:
+    def _leak_reasons_from_config(self) -> dict[str, str]:
         """For each column of ε, the first reason why the experiment's settings break it; "" if there is none."""
         return {
-            column: next(privacy_leaks(self._prepared.simulation, column), "") for column in self._columns
+            column: next(find_privacy_leaks(self._prepared.simulation, column), "")
+            for column in self._columns
         }
 
-    def warn_of_measurements(self) -> None:
+    def warn_of_restricted_evaluation(self) -> None:
         """Warn if privacy keeps the mean of personal layers, or re-estimated statistics, out of the global model."""
         simulation = self._prepared.simulation
         if self.hides_clients and self._prepared.layout.personal:
@@ -66,7 +67,7 @@ class Guarantee:
         if self.hides_clients and simulation.evaluation.statistics == "reestimated":
             warnings.warn(REESTIMATED, UnusedFieldWarning, stacklevel=2)
 
-    def with_initial_layers(self, server: Server) -> Server:
+    def with_initial_personal_layers(self, server: Server) -> Server:
         """Return the server with initial values for the personal layers, whose mean would leak clients' data."""
         layout = self._prepared.layout
         if not isinstance(layout, PersonalLayers):
@@ -75,7 +76,7 @@ class Guarantee:
         personal = PersonalState(self._prepared.network.initial().cpu()[columns_K], columns_K)
         return replace(server, state=replace(server.state, personal=personal))
 
-    def watch_clients(
+    def watch_for_privacy_leaks(
         self, clients: Clients | Arrivals
     ) -> contextlib.AbstractContextManager[Clients | Arrivals]:
         """Return a context that yields the clients for the rule, watched for reads that break a claimed ε."""
@@ -84,7 +85,7 @@ class Guarantee:
         simulation = self._prepared.simulation
         if simulation.local.work == "equal time":  # a client's steps depend on who else takes part
             clients.cohort_shows = True
-        return watch_rule(simulation.rule, clients)
+        return watch_rule_for_leaks(simulation.rule, clients)
 
     def update_server_state(self, clients: Clients | Arrivals, before: Server, after: Server) -> Server:
         """Return the server with a record of whether each ε still holds after a round. Warn of those that fail."""
@@ -97,7 +98,7 @@ class Guarantee:
             clients.withdraw((EXAMPLE_EPSILON,), reason)
         state = dict(after.state.privacy)
         for column in self._columns:
-            reason = self._in_settings[column] or clients.withdrawn.get(column)
+            reason = self._leak_reasons_from_config[column] or clients.withdrawn.get(column)
             if reason:
                 clients.withdraw((column,), reason)
                 warnings.warn(
@@ -105,17 +106,21 @@ class Guarantee:
                     NoGuaranteeWarning,
                     stacklevel=2,
                 )
-            state[HOLDS + column] = torch.tensor(not reason and self._holds(before, column))
+            state[HOLDS + column] = torch.tensor(not reason and self._is_epsilon_valid(before, column))
         return replace(after, state=replace(after.state, privacy=state))
 
     def withdrawn(self, server: Server, clients: Clients | Arrivals | None = None) -> dict[str, float]:
         """Return NaN for each column of ε that does not hold for a server, or after these clients' round."""
         lately = clients.withdrawn if clients else {}  # the server of a diverged round is discarded
-        return {name: math.nan for name in self._columns if name in lately or not self._holds(server, name)}
+        return {
+            name: math.nan
+            for name in self._columns
+            if name in lately or not self._is_epsilon_valid(server, name)
+        }
 
-    def _holds(self, server: Server, column: str) -> bool:
+    def _is_epsilon_valid(self, server: Server, column: str) -> bool:
         verdict = server.state.privacy.get(HOLDS + column)
         if verdict is not None:
             return bool(verdict)
         # Rounds without a verdict are those of an earlier release.
-        return not server.round or not any(wrong_epsilon(self._prepared, column))
+        return not server.round or not any(legacy_epsilon_bugs(self._prepared, column))

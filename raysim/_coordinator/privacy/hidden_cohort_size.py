@@ -9,7 +9,7 @@ from typing import Any
 import numpy as np
 
 from raysim._exchange.channel.clients import Clients
-from raysim._exchange.channel.exchange import Exchange, Partial, parts_of
+from raysim._exchange.channel.exchange import Exchange, Partial, result_as_tuple
 from raysim._exchange.channel.transforms import Compressor
 
 
@@ -22,7 +22,7 @@ class SecretCohort(Clients):
         if options.get("measure") or not options.get("uniform"):
             return mean
         factor = self.number / self.plan.expected
-        parts = tuple(part * factor if part.shape == (self._P,) else part for part in parts_of(mean))
+        parts = tuple(part * factor if part.shape == (self._P,) else part for part in result_as_tuple(mean))
         return parts if isinstance(mean, tuple) else parts[0]
 
 

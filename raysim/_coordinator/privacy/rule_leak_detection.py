@@ -14,8 +14,8 @@ from raysim._exchange.channel.privacy_read_tracking import (
     BOTH,
     EPSILON,
     WatchedReports,
-    broken_by,
-    watch_reads,
+    epsilons_voided_by_report,
+    proxy_attribute_reads,
 )
 from raysim._exchange.rule import Rule
 from raysim.rules.client_models import looked_at
@@ -51,10 +51,10 @@ CURE = "Use a rule that needs only the rows that clients send"
 
 
 @contextlib.contextmanager
-def watch_rule(rule: Rule, clients: Clients | Arrivals) -> Iterator[Clients | Arrivals]:
+def watch_rule_for_leaks(rule: Rule, clients: Clients | Arrivals) -> Iterator[Clients | Arrivals]:
     """Yield the clients for a rule's round, and withdraw on their ledger each ε that the rule breaks."""
     clients.looks.clear()  # those of probes
-    yield watch_reads(clients, functools.partial(_read, rule, clients))
+    yield proxy_attribute_reads(clients, functools.partial(_read, rule, clients))
     for function, measure in clients.looks:
         # Under DP-SGD, only measurements can use examples without paying. Models that clients keep are paid for.
         columns = BOTH if measure and function is not looked_at else (EPSILON,)
@@ -65,7 +65,7 @@ def watch_rule(rule: Rule, clients: Clients | Arrivals) -> Iterator[Clients | Ar
 def _read(rule: Rule, clients: Clients | Arrivals, name: str) -> Any:
     value = getattr(clients, name)
     if name == "reports":
-        return WatchedReports(value, functools.partial(_read_report, rule, clients))
+        return WatchedReports(value, functools.partial(_withdraw_epsilon_on_read, rule, clients))
     if name not in _HARMLESS:
         reason = f"{type(rule).__name__} uses clients.{name}, which has no noise. {CURE}"
         clients.withdraw(BOTH if name in _EXAMPLES else (EPSILON,), reason)
@@ -74,9 +74,10 @@ def _read(rule: Rule, clients: Clients | Arrivals, name: str) -> Any:
     return value
 
 
-def _read_report(rule: Rule, clients: Clients | Arrivals, name: str) -> None:
+def _withdraw_epsilon_on_read(rule: Rule, clients: Clients | Arrivals, name: str) -> None:
     if isinstance(rule, FedExP) and name == LENGTH:  # of rows as the server has received them
         return
     clients.withdraw(
-        broken_by(name), f"{type(rule).__name__} reads the clients' {name} without noise. {CURE}"
+        epsilons_voided_by_report(name),
+        f"{type(rule).__name__} reads the clients' {name} without noise. {CURE}",
     )

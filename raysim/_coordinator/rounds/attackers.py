@@ -6,9 +6,9 @@ import warnings
 
 import numpy as np
 
-from raysim._clients.round_plan import cohort_ids
+from raysim._clients.round_plan import sample_cohort_ids
 from raysim._core import streams
-from raysim._core.traits import trait
+from raysim._core.traits import get_component_trait
 from raysim._core.warning_categories import TrainingWarning
 from raysim._exchange.channel.sender import hostile_ids
 from raysim._exchange.channel.transforms import ALL_ROUNDS, Attack, Transform
@@ -19,7 +19,7 @@ from raysim.selection.reachable_clients import Reach
 LIKELY = 0.05  # a run warns if the probability that no Byzantine client takes part exceeds this
 
 
-class Attackers:
+class AttackerParticipation:
     """Tracks the attacks that are limited to some rounds, or whose clients force their way into the cohort.
 
     Args:
@@ -34,8 +34,8 @@ class Attackers:
         self._joining: list[tuple[range, np.ndarray]] = []
         self._drawn: dict[int, tuple[range, np.ndarray]] = {}
         for index, attack in enumerate(uplink):
-            rounds = trait(attack, "active_rounds")
-            joins = trait(attack, "joins_cohort")
+            rounds = get_component_trait(attack, "active_rounds")
+            joins = get_component_trait(attack, "joins_cohort")
             if not isinstance(attack, Attack) or (rounds == ALL_ROUNDS and not joins):
                 continue
             ids_H = hostile_ids(attack.hostile, clients, experiment.seed)
@@ -47,7 +47,7 @@ class Attackers:
     def cohort(self, reach: Reach) -> tuple[np.ndarray, bool]:
         """Return a uniform cohort after Byzantine clients have joined it, and whether all were equally likely."""
         ids_C = reach.uniform()
-        joining = self._joining_in(reach.round)
+        joining = self._attackers_joining_round(reach.round)
         if not joining or len(ids_C) == reach.total:
             return ids_C, reach.everyone
         ids_H = np.unique(np.concatenate(joining))
@@ -61,16 +61,16 @@ class Attackers:
         going = honest[streams.choice(streams.key(key, "go"), len(honest), number).numpy()]
         return np.union1d(np.setdiff1d(ids_C, going), coming), False
 
-    def _joining_in(self, round: int) -> list[np.ndarray]:
+    def _attackers_joining_round(self, round: int) -> list[np.ndarray]:
         return [ids_H for rounds, ids_H in self._joining if round in rounds]
 
-    def warn_of_absence(self) -> None:
+    def warn_if_attackers_may_be_absent(self) -> None:
         """Warn of each attack that may end before any of its clients has taken part."""
         sim = self._experiment
         can_join = sim.rule.waits and is_uniform(sim.selection)
         advice = "Set During.joins, or attack" if can_join else "Attack"
         for index, (rounds, ids_H) in self._drawn.items():
-            if rounds.stop <= sim.rounds and self._may_miss(rounds, ids_H, can_join):
+            if rounds.stop <= sim.rounds and self._may_miss_attack_rounds(rounds, ids_H, can_join):
                 warnings.warn(
                     f"Simulation.uplink[{index}] attacks from round {rounds.start + 1} to {rounds.stop}, but its "
                     f"Byzantine clients may all miss these rounds. {advice} for more rounds.",
@@ -78,15 +78,15 @@ class Attackers:
                     stacklevel=2,
                 )
 
-    def _may_miss(self, rounds: range, ids_H: np.ndarray, uniform: bool) -> bool:
+    def _may_miss_attack_rounds(self, rounds: range, ids_H: np.ndarray, uniform: bool) -> bool:
         """Return whether the Byzantine clients ``ids_H`` will, or are likely to, miss all of these rounds."""
         sim = self._experiment
         size = sim.cohort_size(self._clients)
         foreseen = uniform and not (sim.devices and sim.devices.availability)
         for round in rounds:
-            present = self._joining_in(round)
+            present = self._attackers_joining_round(round)
             if foreseen:
-                present.append(cohort_ids(sim.seed, round, self._clients, size))
+                present.append(sample_cohort_ids(sim.seed, round, self._clients, size))
             if any(np.isin(ids_H, ids).any() for ids in present):
                 return False
         starting = size if sim.rule.waits or 0 in rounds else getattr(sim.rule, "arrivals", 1)

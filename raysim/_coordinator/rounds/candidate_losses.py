@@ -11,11 +11,11 @@ from torch import Tensor
 
 from raysim._clients.cohort import Cohort
 from raysim._clients.work_counts import Work
-from raysim._coordinator.prepare import Prepared
+from raysim._coordinator.prepare import PreparedExperiment
 from raysim._core.client_kinds import Kind
 from raysim._core.plugin import ConfigError
 from raysim._core.server import Server
-from raysim._core.traits import trait
+from raysim._core.traits import get_component_trait
 from raysim._exchange.channel.channel import Message
 from raysim._exchange.channel.clients import Clients
 from raysim._exchange.channel.encoding import FLOAT
@@ -23,7 +23,7 @@ from raysim._exchange.channel.exchange import WorkerGroup
 from raysim._exchange.clock.round_clock import RoundClock, Span
 
 
-class Candidates:
+class CandidateLossQuery:
     """The part of a round before its training. It costs nothing unless the selection asks for losses.
 
     Args:
@@ -36,7 +36,7 @@ class Candidates:
         asked: the handle on the candidates; None if there are none.
     """
 
-    def __init__(self, prepared: Prepared, worker_group: WorkerGroup, server: Server) -> None:
+    def __init__(self, prepared: PreparedExperiment, worker_group: WorkerGroup, server: Server) -> None:
         self.prepared, self.worker_group, self.server, self._begin = (
             prepared,
             worker_group,
@@ -65,7 +65,7 @@ class Candidates:
                 f"{type(prepared.simulation.rule).__name__} each group has another. Use a selection that reads past "
                 "losses, such as Oort."
             )
-        plan = prepared.plan_for(ids_C, server.round)
+        plan = prepared.plan_round_for_clients(ids_C, server.round)
         clock = prepared.times and RoundClock(prepared.times, plan, server.state, leave=True)
         channel = replace(prepared.channel, uplink=())  # its transforms are for updates
         asked = self.asked = Clients(
@@ -73,7 +73,7 @@ class Candidates:
         )
         # A rule with its own downlink keeps all clients up to date, and counts the bits for that itself.
         model = Message(server.x_P, bits=0) if prepared.simulation.rule.own_downlink else server.x_P
-        factors = trait(prepared.simulation.rule, "weight_factors") if prepared.kinds else None
+        factors = get_component_trait(prepared.simulation.rule, "weight_factors") if prepared.kinds else None
         loss_C = (
             asked.rows(functools.partial(candidate_loss, factors=factors), model, width=1)[:, 0]
             .double()
@@ -86,17 +86,17 @@ class Candidates:
         self._bits_up, self._bits_down = FLOAT * replies, asked.bits_down
         order = np.argsort(plan.ids_C)
         return np.where(
-            self.still_there(ids_C), loss_C[order[plan.ids_C.searchsorted(ids_C, sorter=order)]], np.nan
+            self.still_online_mask(ids_C), loss_C[order[plan.ids_C.searchsorted(ids_C, sorter=order)]], np.nan
         )
 
-    def supply(self, ids_C: np.ndarray) -> None:
+    def send_model_to_non_candidates(self, ids_C: np.ndarray) -> None:
         """Send the candidates' model to those of the chosen clients that were no candidates."""
         if not self.asked or not len(others := np.setdiff1d(ids_C, self.asked.ids)):
             return
         bits = int(self.asked.received_by(others).sum())
         self._bits_down += bits
         if self.prepared.times and bits:
-            plan = self.prepared.plan_for(others, self.server.round)
+            plan = self.prepared.plan_round_for_clients(others, self.server.round)
             clock = RoundClock(self.prepared.times, plan, self.server.state, leave=True)
             clock.exchange(self.asked.received_by(plan.ids_C), Work(), None)
             clock.end()
@@ -105,25 +105,25 @@ class Candidates:
     def idle(self, until: int) -> None:
         """Wait until a time, unless it has passed."""
         if self.prepared.times and until > self.server.state.now:
-            empty = self.prepared.plan_for(np.empty(0, np.int64), self.server.round)
+            empty = self.prepared.plan_round_for_clients(np.empty(0, np.int64), self.server.round)
             clock = RoundClock(self.prepared.times, empty, self.server.state, until)
             clock.end()
-            self._advance(clock)
+            self._update_server_clock(clock)
 
-    def still_there(self, ids_C: np.ndarray) -> np.ndarray:
+    def still_online_mask(self, ids_C: np.ndarray) -> np.ndarray:
         """Return whether each client has stayed since the round began, [C] bool."""
         times = self.prepared.times
         if not (self.asked and times and times.devices.availability):
             return np.ones(len(ids_C), bool)
-        return self._left(ids_C) > self.server.state.now + times.margin
+        return self._departure_times(ids_C) > self.server.state.now + times.margin
 
-    def charge(self, clients: Clients) -> None:
+    def add_query_costs(self, clients: Clients) -> None:
         """Add these costs to those of the round's cohort."""
         clients.add_bits(self._bits_up, self._bits_down)
         if clients.clock:
             clients.clock.spans[:0] = self._spans
 
-    def _left(self, ids_C: np.ndarray) -> np.ndarray:
+    def _departure_times(self, ids_C: np.ndarray) -> np.ndarray:
         times = self.prepared.times
         assert times is not None
         return times.left(ids_C, times.next(ids_C, self._begin))
@@ -132,15 +132,15 @@ class Candidates:
         """Go on to the time at which all of a clock's clients are done or have left, and return how many are done."""
         times, done = clock.times, len(clock.ids_C)
         if times.devices.availability:
-            left_C = self._left(clock.ids_C)
-            early_C = times.moment(left_C) < times.moment(clock.ready_C)
+            left_C = self._departure_times(clock.ids_C)
+            early_C = times.rounded_time(left_C) < times.rounded_time(clock.ready_C)
             clock.ready_C, done = np.where(early_C, left_C, clock.ready_C), done - int(early_C.sum())
             clock.now = max(self.server.state.now, int(clock.ready_C.max()))
         self._spans += [(what, ids, a, np.minimum(b, clock.ready_C)) for what, ids, a, b in clock.spans]
-        self._advance(clock)
+        self._update_server_clock(clock)
         return done
 
-    def _advance(self, clock: RoundClock) -> None:
+    def _update_server_clock(self, clock: RoundClock) -> None:
         self.server = replace(self.server, state=replace(self.server.state, clock=clock.state))
 
 

@@ -17,13 +17,13 @@ import numpy as np
 from raysim._clients.round_plan import RoundPlan
 from raysim._clients.work_counts import Work
 from raysim._exchange.channel.clients import Clients
-from raysim._exchange.channel.exchange import Exchange, Partial, ask
-from raysim._exchange.channel.round_ledger import sent_bits
+from raysim._exchange.channel.exchange import Exchange, Partial, run_uncounted_exchange
+from raysim._exchange.channel.round_ledger import bits_sent_per_client
 from raysim._exchange.channel.transforms import Compressor
 
 
 @dataclass(frozen=True)
-class FirstMessage:
+class FirstMessageCost:
     """The work and message length of clients in an exchange in which they send something.
 
     Args:
@@ -39,15 +39,17 @@ class FirstMessage:
     width: int = 0
 
     @classmethod
-    def of(cls, clients: Clients, exchange: Exchange, compressor: Compressor | None = None) -> FirstMessage:
+    def of(
+        cls, clients: Clients, exchange: Exchange, compressor: Compressor | None = None
+    ) -> FirstMessageCost:
         """Measure the message of an exchange. Its clients train, but send nothing and keep nothing."""
         request = clients.asked(exchange, compressor, sends=True)
-        reply = ask(clients.worker_group, replace(request, measure=True))
+        reply = run_uncounted_exchange(clients.worker_group, replace(request, measure=True))
         varies = reply.bits_C is not None  # without transforms: a client function that counts its own bits
         if request.uplink:
             varies = any(stage.transform.lengths_vary for stage in request.uplink)
         varies = varies or clients.kinds is not None
-        return cls(np.atleast_1d(sent_bits(reply)), reply.work, varies, reply.width)
+        return cls(np.atleast_1d(bits_sent_per_client(reply)), reply.work, varies, reply.width)
 
 
 class _Sending(BaseException):
@@ -63,7 +65,7 @@ class BeginningClients(Clients):
         options: more arguments of ``Clients``.
     """
 
-    message: FirstMessage | None = None
+    message: FirstMessageCost | None = None
 
     def __init__(self, *given: Any, senders: RoundPlan, **options: Any) -> None:
         super().__init__(*given, **options)
@@ -77,14 +79,16 @@ class BeginningClients(Clients):
         before = self.received
         if sends and exchange.reduce != "none" and not exchange.measure:
             plan = replace(self._senders, weight_C=np.ones(len(self._senders.ids_C)))
-            self.message = FirstMessage.of(self, replace(exchange, plan=plan), compressor)
+            self.message = FirstMessageCost.of(self, replace(exchange, plan=plan), compressor)
             self._uplink.count(Partial(bits_C=self.message.bits_C, width=self.message.width), sends=True)
             if self.clock:
                 self.clock.exchange(self.received - before, self.message.work, self.message.bits_C)
             raise _Sending
-        reply = ask(self.worker_group, replace(self.asked(exchange, compressor, sends=False), measure=True))
+        reply = run_uncounted_exchange(
+            self.worker_group, replace(self.asked(exchange, compressor, sends=False), measure=True)
+        )
         if self.statistics:
-            self.statistics.take_out(reply)
+            self.statistics.extract_statistics_changes(reply)
         if not exchange.measure:
             self.count([reply], sends=False)
             if self.clock:
@@ -92,7 +96,7 @@ class BeginningClients(Clients):
         return [reply]
 
 
-def up_to_first_message(
+def run_until_first_message(
     round: Callable[[Clients], object], beginning: Callable[[RoundPlan], BeginningClients], plan: RoundPlan
 ) -> BeginningClients:
     """Return the cohort at its first message, or at the end of the round if it sends none.

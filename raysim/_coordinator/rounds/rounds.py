@@ -13,31 +13,31 @@ from typing import Any, TypeVar, cast
 
 import numpy as np
 
-from raysim._clients.round_plan import ALIKE, RoundPlan, Tasks
+from raysim._clients.round_plan import ALIKE, PerClientOverrides, RoundPlan
 from raysim._coordinator.preparation.initial_models import initial_models
-from raysim._coordinator.prepare import Prepared
-from raysim._coordinator.privacy.example_privacy import ExampleSpending
+from raysim._coordinator.prepare import PreparedExperiment
+from raysim._coordinator.privacy.example_privacy import DpsgdBudgetTracker
 from raysim._coordinator.privacy.hidden_cohort_size import EmptyCohort, SecretCohort
 from raysim._coordinator.privacy.unprotected_settings import epsilon_columns
-from raysim._coordinator.rounds.attackers import Attackers
-from raysim._coordinator.rounds.candidate_losses import Candidates
+from raysim._coordinator.rounds.attackers import AttackerParticipation
+from raysim._coordinator.rounds.candidate_losses import CandidateLossQuery
 from raysim._core.plugin import ConfigError
 from raysim._core.server import Server
-from raysim._core.traits import trait
+from raysim._core.traits import get_component_trait
 from raysim._core.warning_categories import TrainingWarning
 from raysim._exchange.channel.async_arrivals import Arrivals
-from raysim._exchange.channel.at_server.batch_norm_averaging import ServerStatistics
-from raysim._exchange.channel.at_server.lazy_means import HeldSums
+from raysim._exchange.channel.at_server.batch_norm_averaging import ServerRunningStatistics
+from raysim._exchange.channel.at_server.lazy_means import WorkerHeldSums
 from raysim._exchange.channel.clients import Clients
 from raysim._exchange.channel.exchange import WorkerGroup
 from raysim._exchange.channel.privacy_read_tracking import EPSILON
 from raysim._exchange.clock.base_classes import SECOND, NoMoreRounds
 from raysim._exchange.clock.round_clock import RoundClock
 from raysim._exchange.evaluation.client_names import client_names
-from raysim.privacy.noise_calibration import secret_size
+from raysim.privacy.noise_calibration import secret_poisson_mean_size
 from raysim.selection import Uniform, history
-from raysim.selection.chosen_ids import Roll, cohort_of
-from raysim.selection.compatibility_checks import needs_everyone
+from raysim.selection.chosen_ids import Roll, parse_selected_cohort
+from raysim.selection.compatibility_checks import component_needing_all_clients
 from raysim.selection.pool import Pool, Protected
 from raysim.selection.reachable_clients import Reach
 
@@ -53,7 +53,7 @@ LOSSES_READ = (
 )
 
 
-class Rounds:
+class RoundScheduler:
     """Schedules rounds without simulated time: the selection chooses the cohort, and all its clients reply.
 
     Args:
@@ -61,7 +61,7 @@ class Rounds:
         worker_group: the workers of its clients.
     """
 
-    def __init__(self, prepared: Prepared, worker_group: WorkerGroup) -> None:
+    def __init__(self, prepared: PreparedExperiment, worker_group: WorkerGroup) -> None:
         self.prepared = prepared
         self.worker_group = worker_group
         sim = prepared.simulation
@@ -70,17 +70,17 @@ class Rounds:
             prepared.shards.number, lambda: client_names(prepared.setup.dataset, prepared.shards)
         )
         self._protected: Protected = _privacy_unit(prepared)
-        self._spending = sim.local.privacy and ExampleSpending(
+        self._spending = sim.local.privacy and DpsgdBudgetTracker(
             sim, prepared.setup.local, prepared.shards.sizes_N
         )
-        self._expected = secret_size(sim, prepared.shards.number)
+        self._expected = secret_poisson_mean_size(sim, prepared.shards.number)
         self._pool: Pool | None = None  # of the round in progress
         self._candidates: Clients | None = None  # the clients that reported losses for that round's selection
-        self._held_sums = HeldSums(worker_group)
-        self._attackers = Attackers(sim, prepared.channel.uplink, prepared.shards.number)
-        self._attackers.warn_of_absence()
+        self._held_sums = WorkerHeldSums(worker_group)
+        self._attackers = AttackerParticipation(sim, prepared.channel.uplink, prepared.shards.number)
+        self._attackers.warn_if_attackers_may_be_absent()
 
-    def defer_model(self, clients: Clients | Arrivals) -> None:
+    def leave_model_on_actors(self, clients: Clients | Arrivals) -> None:
         """Let a model that the rule only observes stay on the actors, in a round that is not evaluated.
 
         Running statistics and the record of each round read the model anyway.
@@ -109,14 +109,16 @@ class Rounds:
         if type(selection) is Uniform:  # fast path: a pool and its checks would slow down small rounds
             ids, uniform = self._attackers.cohort(reach)
             plan = self._plan(ids, server.round, uniform)
-            self._announce_next_round(plan)
+            self._announce_next_round_plan(plan)
             return self.begin_cohort(plan, server)
-        candidates = Candidates(self.prepared, self.worker_group, server)
+        candidates = CandidateLossQuery(self.prepared, self.worker_group, server)
         pool = Pool(
             reach, self._roll, server.state.selection, selection.remembers, candidates.losses, self._protected
         )
-        ids, weight = cohort_of(selection.choose(pool), self._roll, reach, type(selection).__name__)
-        ids, weight = self._drop_offline(ids, weight, reach, candidates)
+        ids, weight = parse_selected_cohort(
+            selection.choose(pool), self._roll, reach, type(selection).__name__
+        )
+        ids, weight = self._drop_offline_clients(ids, weight, reach, candidates)
         plan = self._plan(ids, server.round, uniform=False)
         plan = replace(plan, expected=self._expected if reach.everyone else 0)
         if weight is not None:
@@ -127,12 +129,12 @@ class Rounds:
             clients = self.begin_cohort(plan, candidates.server)
         finally:
             self._candidates = None
-        candidates.charge(clients)
+        candidates.add_query_costs(clients)
         if pool.losses_read:
             clients.withdraw((EPSILON,), LOSSES_READ)
         return clients
 
-    def _announce_next_round(self, plan: RoundPlan) -> None:
+    def _announce_next_round_plan(self, plan: RoundPlan) -> None:
         """Tell the client actors the next round's plan in advance, if it depends on nothing but the seed."""
         prepared = self.prepared
         expect = getattr(self.worker_group, "expect_round", None)
@@ -146,7 +148,7 @@ class Rounds:
             expect(functools.partial(prepared.plan, plan.round + 1))
 
     def _plan(self, ids: np.ndarray, round: int, uniform: bool) -> RoundPlan:
-        plan = self.prepared.plan_for(ids, round, self.tasks(ids, round))
+        plan = self.prepared.plan_round_for_clients(ids, round, self.tasks(ids, round))
         return plan if uniform else replace(plan, uniform=False)
 
     def reach(self, server: Server) -> Reach:
@@ -161,7 +163,7 @@ class Rounds:
         number = prepared.shards.number if eligible_N is None else int(eligible_N.sum())
         if number == prepared.shards.number:
             eligible_N = None
-        elif needs_everyone(sim.rule, sim.local, sim.devices) or not self.enough(
+        elif component_needing_all_clients(sim.rule, sim.local, sim.devices) or not self.enough(
             min(number, prepared.cohort)
         ):
             who = f"Only {number} of {prepared.shards.number} clients" if number else "No client"
@@ -179,15 +181,15 @@ class Rounds:
             eligible_N,
         )
 
-    def _drop_offline(
-        self, ids: np.ndarray, weight: np.ndarray | None, reach: Reach, candidates: Candidates
+    def _drop_offline_clients(
+        self, ids: np.ndarray, weight: np.ndarray | None, reach: Reach, candidates: CandidateLossQuery
     ) -> tuple[np.ndarray, np.ndarray | None]:
         """Return those of the chosen clients that begin to train, with their weights; none if they are too few."""
-        candidates.supply(ids[candidates.still_there(ids)])
-        online = candidates.still_there(ids)
+        candidates.send_model_to_non_candidates(ids[candidates.still_online_mask(ids)])
+        online = candidates.still_online_mask(ids)
         if not self.enough(int(online.sum())):
             online[:] = False
-            if len(ids) or not trait(
+            if len(ids) or not get_component_trait(
                 self.prepared.simulation.selection, "may_choose_nobody", inherited=False
             ):
                 warnings.warn(TOO_FEW, TrainingWarning, stacklevel=2)
@@ -207,7 +209,7 @@ class Rounds:
             return False
         return True
 
-    def tasks(self, ids: np.ndarray, round: int) -> Tasks:
+    def tasks(self, ids: np.ndarray, round: int) -> PerClientOverrides:
         """Return the numbers of local steps of a round's clients, if they differ from those of ``Local``."""
         return self.prepared.tasks(len(ids), round)
 
@@ -215,7 +217,7 @@ class Rounds:
         """Return the handle on a cohort that begins to train."""
         return self.clients(plan, server)
 
-    def skip_round(
+    def finish_empty_round(
         self, clients: Clients, server: Server, run: Callable[[Clients, Server], Server]
     ) -> Server:
         """Return the server after a round in which no client is counted.
@@ -228,7 +230,7 @@ class Rounds:
         after = clients.skipped(server)
         if not clients.plan.expected:
             return after
-        plan = self.prepared.plan_for(
+        plan = self.prepared.plan_round_for_clients(
             np.zeros(1, np.int64), server.round, self.prepared.tasks(1, server.round)
         )
         plan = replace(plan, uniform=False, expected=clients.plan.expected)
@@ -247,9 +249,11 @@ class Rounds:
         self._pool = None
         if pool is None or not isinstance(clients, Clients):
             return after
-        kept = history.stored_state(pool.state)
+        kept = history.selection_state_to_tensors(pool.state)
         if self.prepared.simulation.selection.remembers:
-            kept |= history.with_round(before.state.selection, pool.total, before.round, _outcome(clients))
+            kept |= history.append_round_to_history(
+                before.state.selection, pool.total, before.round, _cohort_outcome(clients)
+            )
         return replace(after, state=replace(after.state, selection=kept))
 
     def clients(
@@ -276,9 +280,9 @@ class Rounds:
             prepared.statistics
             and rule.waits
             and not prepared.channel.protects
-            and not trait(rule, "several_models")
+            and not get_component_trait(rule, "several_models")
         ):
-            statistics = ServerStatistics(server.x_P, prepared.statistics, prepared.channel.own_rule)
+            statistics = ServerRunningStatistics(server.x_P, prepared.statistics, prepared.channel.own_rule)
         options = {"statistics": statistics, "recording": self.recording} | options
         if plan.expected and kind is Clients:
             kind = cast("Callable[..., C]", SecretCohort)
@@ -301,7 +305,7 @@ class Rounds:
         return clients
 
 
-def _privacy_unit(prepared: Prepared) -> Protected:
+def _privacy_unit(prepared: PreparedExperiment) -> Protected:
     """Return whose privacy the run claims: "examples" or "clients". None for no claim, or a withdrawable ε."""
     sim = prepared.simulation
     if sim.local.privacy:
@@ -312,11 +316,11 @@ def _privacy_unit(prepared: Prepared) -> Protected:
     return None
 
 
-def _outcome(clients: Clients) -> history.CohortOutcome:
+def _cohort_outcome(clients: Clients) -> history.CohortOutcome:
     """Return ids, lateness, losses and seconds of a round's clients: first the counted ones, then the late ones."""
     late, taken = clients.late or (np.empty(0, np.int64), np.empty(0))
     unknown = np.full(clients.number, np.nan)
-    seconds_C = np.r_[clients.clock.taken_C if clients.clock else unknown, taken] / SECOND
+    seconds_C = np.r_[clients.clock.elapsed_ns_C if clients.clock else unknown, taken] / SECOND
     loss_C = np.r_[clients.reports.get("train_loss", unknown), np.full(len(late), np.nan)]
     is_late_C = np.arange(len(loss_C)) >= clients.number
     return history.CohortOutcome(np.r_[clients.ids, late], is_late_C, loss_C, seconds_C)

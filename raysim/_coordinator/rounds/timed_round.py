@@ -11,14 +11,14 @@ from dataclasses import replace
 
 import numpy as np
 
-from raysim._clients.round_plan import RoundPlan, Tasks
-from raysim._coordinator.prepare import Prepared
-from raysim._coordinator.rounds.first_message import BeginningClients, up_to_first_message
-from raysim._coordinator.rounds.rounds import Rounds
+from raysim._clients.round_plan import PerClientOverrides, RoundPlan
+from raysim._coordinator.prepare import PreparedExperiment
+from raysim._coordinator.rounds.first_message import BeginningClients, run_until_first_message
+from raysim._coordinator.rounds.rounds import RoundScheduler
 from raysim._core.server import Server, copy_server
 from raysim._core.warning_categories import TrainingWarning
 from raysim._exchange.channel.async_arrivals import Arrivals
-from raysim._exchange.channel.at_server.in_id_order import as_rule_sees
+from raysim._exchange.channel.at_server.in_id_order import clients_view_for_rule
 from raysim._exchange.channel.clients import Clients
 from raysim._exchange.channel.exchange import WorkerGroup
 from raysim._exchange.clock.base_classes import require_time
@@ -33,10 +33,10 @@ SKIPPED = (
 )
 
 
-class TimedRounds(Rounds):
-    """Rounds of rules that wait for clients whose devices take time. Arguments as for ``Rounds``."""
+class TimedRounds(RoundScheduler):
+    """Rounds of rules that wait for clients whose devices take time. Arguments as for ``RoundScheduler``."""
 
-    def __init__(self, prepared: Prepared, worker_group: WorkerGroup) -> None:
+    def __init__(self, prepared: PreparedExperiment, worker_group: WorkerGroup) -> None:
         super().__init__(prepared, worker_group)
         assert prepared.times is not None
         self.times: ClientTimes = prepared.times
@@ -46,13 +46,13 @@ class TimedRounds(Rounds):
         require_time(server.state.now)
         return super().next(server)
 
-    def tasks(self, ids: np.ndarray, round: int) -> Tasks:
+    def tasks(self, ids: np.ndarray, round: int) -> PerClientOverrides:
         """Return the steps of a round's clients, which may depend on their speeds."""
         local = self.prepared.simulation.local
         if local.work != "equal time" or not len(ids):
             return super().tasks(ids, round)
         assert local.steps is not None
-        return Tasks(steps_C=equal_time_steps(self.times.step(ids, round), local.steps))
+        return PerClientOverrides(steps_C=equal_time_steps(self.times.step(ids, round), local.steps))
 
     def begin_cohort(self, plan: RoundPlan, server: Server) -> Clients:
         """Return the handle on the cohort's clients whose updates count in this round, with their clock."""
@@ -62,14 +62,14 @@ class TimedRounds(Rounds):
         if not sim.waiting and not times.devices.loses:
             return self.clients(plan, server, RoundClock(times, plan, server.state, stay=sim.rule.everyone))
         if len(plan.ids_C):
-            return self._counted_clients(plan, server)
+            return self._clients_finishing_in_time(plan, server)
         clients = self.clients(
             plan, server, RoundClock(times, plan, server.state), late=(plan.ids_C, np.empty(0))
         )
         clients.note("late", 0)
         return clients
 
-    def _counted_clients(self, plan: RoundPlan, server: Server) -> Clients:
+    def _clients_finishing_in_time(self, plan: RoundPlan, server: Server) -> Clients:
         """Return the clients that are counted in a round that may end before all finish; see ``first_message.py``.
 
         The other clients discard their work in this round. If it is skipped, so do those whose messages arrived in
@@ -85,12 +85,12 @@ class TimedRounds(Rounds):
         def begin_round(clients: Clients) -> None:
             given = Server(server.x_or_deferred, server.round, server.state, prepared.statistics)
             given = copy_server(given, with_state=True) if prepared.channel.own_rule else given
-            sim.rule.round(as_rule_sees(clients, prepared.channel.by_id), given)
+            sim.rule.round(clients_view_for_rule(clients, prepared.channel.by_id), given)
 
-        begun = up_to_first_message(begin_round, begin_clients, plan)
+        begun = run_until_first_message(begin_round, begin_clients, plan)
         assert begun.clock is not None
         begin_C = times.next(ids_C, begin)
-        arrival_C = begin_C if begun.message is None else begun.clock.arrival_C
+        arrival_C = begin_C if begun.message is None else begun.clock.finish_time_C
         end_C, lost_C = times.task_outcomes(ids_C, begin_C, arrival_C, plan.round)
         counted_C, end = (sim.waiting or Barrier()).counted(end_C, lost_C, ids_C, begin)
         arrived_C = counted_C
@@ -98,7 +98,7 @@ class TimedRounds(Rounds):
             warnings.warn(SKIPPED, TrainingWarning, stacklevel=2)
             arrived_C, counted_C = ~lost_C & (end_C <= end), np.zeros(len(ids_C), bool)
         late_C, unused_C = ~arrived_C, arrived_C & ~counted_C
-        began_C = arrived_C | (times.moment(begin_C) < times.moment(end))
+        began_C = arrived_C | (times.rounded_time(begin_C) < times.rounded_time(end))
         last_C = (end_C == end) & (end_C == arrival_C)
         if begun.message is not None and last_C.any():  # by the clock that adds up the parts of a message
             end = int(begun.clock.ready_C[last_C].max())

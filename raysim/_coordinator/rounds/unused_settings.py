@@ -8,15 +8,15 @@ import torch
 
 from raysim._clients.optimizer_formulas import is_plain
 from raysim._clients.work_counts import STEPS
-from raysim._coordinator.prepare import Prepared
-from raysim._core.optimizer_calls import is_users
+from raysim._coordinator.prepare import PreparedExperiment
+from raysim._core.optimizer_calls import is_user_optimizer
 from raysim._core.plugin import ConfigError
 from raysim._core.server import Server
 from raysim._core.user_training import NOT_ON_ROWS
 from raysim._core.warning_categories import TrainingWarning, UnusedFieldWarning
 from raysim._exchange.channel.async_arrivals import Arrivals
 from raysim._exchange.channel.clients import Clients
-from raysim._experiment.rule_checks import warn_of_no_steps
+from raysim._experiment.rule_checks import warn_of_unused_step_settings
 
 ONLY_GRADIENTS = (
     "{rule} only asks its clients for gradients, so Local.optimizer takes no step, and of {optimizer!r} nothing but "
@@ -31,14 +31,16 @@ STILL_STATISTICS = (
 )
 
 
-def check_training(prepared: Prepared, clients: Clients | Arrivals, before: Server, after: Server) -> None:
+def check_for_unused_settings(
+    prepared: PreparedExperiment, clients: Clients | Arrivals, before: Server, after: Server
+) -> None:
     """Reject a round that bypassed the user's training code, and warn of settings that the first rounds ignored."""
     sim = prepared.simulation
     took_gradients = clients.passed or clients.stepped
     if sim.local.is_own and took_gradients and STEPS not in clients.reports:
         raise ConfigError(NOT_ON_ROWS)
     if not before.round and clients.passed and not clients.stepped:
-        warn_of_no_steps(sim, prepared.network.draws)
+        warn_of_unused_step_settings(sim, prepared.network.draws)
     # A rule may only collect gradients in its first round.
     if not took_gradients or after.round != min(2, sim.rounds):
         return
@@ -51,13 +53,13 @@ def check_training(prepared: Prepared, clients: Clients | Arrivals, before: Serv
         )
     if sim.rule.personal and sim.rule.own_models and any(work.trains for work in clients.works):
         return  # the clients' models are evaluated, and each has its own running statistics
-    if (prepared.channel.own_rule or is_users(sim.local.optimizer)) and _has_still_statistics(
+    if (prepared.channel.own_rule or is_user_optimizer(sim.local.optimizer)) and _has_unchanged_running_stats(
         prepared, after
     ):
         warnings.warn(STILL_STATISTICS, TrainingWarning, stacklevel=2)
 
 
-def _has_still_statistics(prepared: Prepared, server: Server) -> bool:
+def _has_unchanged_running_stats(prepared: PreparedExperiment, server: Server) -> bool:
     """Return whether the weights have changed while the batch-norm statistics still have their initial values."""
     S = prepared.statistics
     if (

@@ -11,7 +11,7 @@ from raysim._experiment.storage import checkpoint, file_io, manifest, reading
 TOTALS = ("seconds", "client_updates", "bits_up", "bits_down")
 
 
-def record_end(place: Path | str | None, status: str, error: str) -> None:
+def mark_crashed_run_as_ended(place: Path | str | None, status: str, error: str) -> None:
     """If run.json says that the run is running, write that it has ended at its last checkpoint.
 
     Args:
@@ -25,7 +25,7 @@ def record_end(place: Path | str | None, status: str, error: str) -> None:
         facts = reading.read_status(place)
         if facts["status"] != "running":
             return
-        last = next(checkpoint.manifests(place), {})
+        last = next(checkpoint.iter_checkpoint_manifests(place), {})
         facts |= {name: last.get("tally", {}).get(name, 0) for name in TOTALS}
         facts |= {"status": status, "round": last.get("round", 0), "error": error}
-        file_io.folder(place).write(manifest.STATUS, manifest.status_text(facts))
+        file_io.folder(place).write(manifest.STATUS, manifest.run_status_json(facts))

@@ -34,13 +34,13 @@ from pyarrow import ArrowException
 
 from raysim import old_names
 from raysim._clients.hardware import hardware_fingerprint
-from raysim._clients.hardware.allocator import give_back
-from raysim._clients.neural_network.buffers_and_frozen_weights import special_types
+from raysim._clients.hardware.allocator import release_freed_memory
+from raysim._clients.neural_network.buffers_and_frozen_weights import special_dtype_keys
 from raysim._coordinator.legacy import corrections
 from raysim._coordinator.listeners import heartbeat
 from raysim._coordinator.preparation import preparation_cache
 from raysim._coordinator.run_folder import resuming
-from raysim._core.files.file_systems import StorageError, advice, reason
+from raysim._core.files.file_systems import StorageError, reason, storage_error_advice
 from raysim._core.files.folder_names import command
 from raysim._core.plugin import ConfigError
 from raysim._core.server import Server
@@ -48,7 +48,7 @@ from raysim._core.warning_categories import InfrastructureWarning
 from raysim._experiment.stopping import Ending, written
 from raysim._experiment.storage import checkpoint, file_io, folder_lock, manifest, provenance, reading
 from raysim._experiment.storage.checkpoint import Checkpoint
-from raysim._experiment.storage.data_outline import outline_text
+from raysim._experiment.storage.data_outline import data_outline_json
 from raysim._experiment.storage.manifest import (
     CLIENTS,
     COHORTS,
@@ -62,17 +62,17 @@ from raysim._experiment.storage.manifest import (
     Origin,
     Row,
 )
-from raysim._experiment.storage.remote_rows import RowFile
+from raysim._experiment.storage.remote_rows import RemoteRowFile
 from raysim._report.events import Ended, Evaluated, Event, Listener, RoundDone, Saved
-from raysim._report.headline_metric import is_personal
+from raysim._report.headline_metric import is_personalised_run
 
 if TYPE_CHECKING:
     import pyarrow as pa
     from pandas import DataFrame
 
     from raysim._coordinator.listeners.events import EventLog
-    from raysim._coordinator.outcome import Tally
-    from raysim._coordinator.prepare import Prepared
+    from raysim._coordinator.outcome import RunningTotals
+    from raysim._coordinator.prepare import PreparedExperiment
     from raysim._coordinator.worker_group import RunWorkerGroup
     from raysim._experiment.simulation import Simulation
 
@@ -88,7 +88,7 @@ PART = 1 << 18
 # ---- a new folder ----------------------------------------------------------------------------------------------------
 
 
-def fresh(name: str, root: Path = Path("runs")) -> Path:
+def create_numbered_run_folder(name: str, root: Path = Path("runs")) -> Path:
     """Create and return the first folder ``runs/<name>-<n>`` that does not exist."""
     number = 1
     while True:
@@ -98,12 +98,12 @@ def fresh(name: str, root: Path = Path("runs")) -> Path:
         except FileExistsError:
             number += 1
         except OSError as error:
-            raise _not_created(path, error) from None
+            raise _folder_creation_error(path, error) from None
         else:
             return path
 
 
-def begin(place: Path | str, text: str) -> bool:
+def write_new_run_files(place: Path | str, text: str) -> bool:
     """Write an experiment into the folder of a new run.
 
     Returns:
@@ -119,13 +119,13 @@ def begin(place: Path | str, text: str) -> bool:
             remote.names()
         except StorageError:
             remote.check()  # which reports what the storage refuses
-        folder_lock.require_vacant(place, text)
+        folder_lock.require_no_file_conflicts(place, text)
         remote.check()
         remote.write(EXPERIMENT, text)
         return True
     path = Path(place)
-    _create(path)
-    folder_lock.require_vacant(path, text)
+    _create_folder(path)
+    folder_lock.require_no_file_conflicts(path, text)
     if file_io.text(path, EXPERIMENT) == text:
         return False
     try:
@@ -135,14 +135,14 @@ def begin(place: Path | str, text: str) -> bool:
     return True
 
 
-def _create(path: Path) -> None:
+def _create_folder(path: Path) -> None:
     try:
         path.mkdir(parents=True, exist_ok=True)
     except OSError as error:
-        raise _not_created(path, error) from None
+        raise _folder_creation_error(path, error) from None
 
 
-def _not_created(path: Path, error: OSError) -> ConfigError:
+def _folder_creation_error(path: Path, error: OSError) -> ConfigError:
     return ConfigError(f"The run's folder {path} cannot be created: {error}. Choose another with --folder.")
 
 
@@ -153,11 +153,11 @@ class RunState(Protocol):
     """The attributes of a ``Coordinator`` that the writer of its folder reads; they are documented there."""
 
     simulation: Simulation
-    prepared: Prepared
+    prepared: PreparedExperiment
     worker_group: RunWorkerGroup
     log: EventLog
     server: Server
-    tally: Tally
+    tally: RunningTotals
     ending: Ending
     measured: dict[str, float]
     tables: list[DataFrame]
@@ -165,29 +165,29 @@ class RunState(Protocol):
 
 
 @runtime_checkable
-class RowsAtUrl(Protocol):
+class RemoteClientStateIO(Protocol):
     """A worker group that writes and reads per-client state directly at a URL; see ``RayWorkerGroup``."""
 
     def reaches(self, url: str, token: str) -> bool:
         """Return whether the workers can access the folder at this URL."""
         ...
 
-    def upload_rows(self, url: str) -> list[RowFile]:
+    def upload_rows(self, url: str) -> list[RemoteRowFile]:
         """Write the per-client state to this URL, and return the files."""
         ...
 
-    def download_rows(self, files: list[RowFile]) -> bool:
+    def download_rows(self, files: list[RemoteRowFile]) -> bool:
         """Load the per-client state from these files; return whether that succeeded."""
         ...
 
 
-def checkpoint_facts(run: RunState) -> dict[str, Any]:
-    """Return the metadata that every checkpoint stores, for ``read_choices`` and ``Coordinator.restore``."""
+def checkpoint_metadata(run: RunState) -> dict[str, Any]:
+    """Return the metadata that every checkpoint stores, for ``read_resume_choices`` and ``Coordinator.restore``."""
     return {
         "form": run.prepared.backend,
         "block": run.prepared.block,
         "device": run.prepared.device,
-        "network": run.prepared.network_facts(),
+        "network": run.prepared.network_checkpoint_metadata(),
         "tally": dataclasses.asdict(run.tally),
         "measured": dict(run.measured),  # for a run that turns out to end with this round
     }
@@ -217,7 +217,7 @@ class RunRecord(Listener):
         """Return whether a checkpoint of this server is still to be written."""
         return False
 
-    def known_end(self, simulation: Simulation) -> tuple[int, str] | None:
+    def recorded_end_of_run(self, simulation: Simulation) -> tuple[int, str] | None:
         """Return the last round and the reason if the last checkpoint ended the run under the same stop rules."""
         facts = self.last.manifest if self.last else {}
         same = (facts.get("rounds"), facts.get("stop")) == (simulation.rounds, written(simulation.stop))
@@ -227,8 +227,9 @@ class RunRecord(Listener):
 class RunFolder(RunRecord):
     """Writes each event of a run to its folder, before the other listeners hear of it.
 
-    Call ``open``, then ``record_origin``, then hand it to the coordinator; call ``close`` at the end. Methods that
-    write raise ``Superseded`` if another process owns the folder, and ``CheckpointError`` if the disk refuses.
+    Call ``open``, then ``record_or_verify_fingerprints``, then hand it to the coordinator; call ``close`` at the end.
+    Methods that write raise ``Superseded`` if another process owns the folder, and ``CheckpointError`` if the disk
+    refuses.
 
     Args:
         place: the folder's path, which is created if it does not exist, or its URL. For a URL, files are written to a
@@ -241,7 +242,9 @@ class RunFolder(RunRecord):
         self.place, self.resume, self.root = place, resume, file_io.folder(place)
         self.owner = folder_lock.FolderOwner(place, self.root)
         self.upload = (
-            file_io.Upload(self.root, self.owner.require) if isinstance(self.root, file_io.Storage) else None
+            file_io.FolderUploader(self.root, self.owner.require)
+            if isinstance(self.root, file_io.Storage)
+            else None
         )
         self.path = self.upload.path if self.upload else Path(place)
         self.running = False  # whether run.json says that the run is running
@@ -252,7 +255,7 @@ class RunFolder(RunRecord):
         self._client_tables = 0  # tables in clients.parquet
         self._cohort_rows = 0  # rows in cohorts.parquet
         self._unusable: list[Path] = []  # checkpoints after the one to continue from
-        _create(self.path)
+        _create_folder(self.path)
 
     # ---- beginning and resuming --------------------------------------------------------------------------------------
 
@@ -264,30 +267,34 @@ class RunFolder(RunRecord):
             CheckpointError: there are checkpoints, but none is usable.
         """
         if self.upload:
-            self._download(self.upload.storage)
+            self._acquire_remote_folder(self.upload.storage)
         if self.resume:
-            folders = checkpoint.folders(self.root, self.path, rows=not simulation.placement.actors)
+            folders = checkpoint.checkpoint_folders(
+                self.root, self.path, rows=not simulation.placement.actors
+            )
             self.last, self._unusable = resuming.choose_checkpoint(folders, self.path, simulation, self.place)
-            for name, digests in manifest.listed_files(self.path).items():
+            for name, digests in manifest.listed_file_digests(self.path).items():
                 current = manifest.file_digest(file_io.content(self.path, name) or b"")
                 self._files[name] = [current] if current in digests else digests
         if not self.upload:
             try:
-                folder_lock.tidy(self.path)
+                folder_lock.delete_stale_temp_files(self.path)
                 self.owner.take()
             except OSError as error:
                 raise ConfigError(f"The run's folder {self.path} cannot be written: {error}.") from None
         return self.last
 
-    def _download(self, remote: file_io.Storage) -> None:
+    def _acquire_remote_folder(self, remote: file_io.Storage) -> None:
         """Take ownership of a folder behind a URL, and copy its small files into the working folder."""
         remote.check()
         try:
             if remote.local:
-                folder_lock.tidy(Path(remote.root))
+                folder_lock.delete_stale_temp_files(Path(remote.root))
             self.owner.take()
         except OSError as error:
-            raise ConfigError(f"{remote.url} cannot be written: {error}. {advice(error)}") from None
+            raise ConfigError(
+                f"{remote.url} cannot be written: {error}. {storage_error_advice(error)}"
+            ) from None
         try:
             for name in (
                 (EXPERIMENT, CLIENTS, COHORTS, STATUS, METRICS, LAYERS, NOTES, OUTLINE)
@@ -298,32 +305,32 @@ class RunFolder(RunRecord):
         except StorageError as error:
             raise CheckpointError(f"The run at {remote.url} cannot be read: {error}.") from None
 
-    def record_origin(self, prepared: Prepared) -> None:
+    def record_or_verify_fingerprints(self, prepared: PreparedExperiment) -> None:
         """Record fingerprints of a new run's data and network, or verify those of a resumed run.
 
         Raises:
             ConfigError: the run began with other data or another network.
         """
         if not self.resume:
-            digest = lambda: provenance.of_data(prepared.setup.dataset, prepared.shards)
+            digest = lambda: provenance.fingerprint_data(prepared.setup.dataset, prepared.shards)
             data = preparation_cache.get_or_make("fingerprints", prepared.simulation, digest)
             self._origin = provenance.origin_of(prepared.simulation, prepared.setup, data=data)
             return
-        self._origin = resuming.resumed_origin(self.place, self.path, self.last, prepared)
+        self._origin = resuming.load_and_verify_run_origin(self.place, self.path, self.last, prepared)
         if self.last:
             self.last = corrections.upgrade_checkpoint(self.last, prepared, self.place)
 
     def load_rows(self, run: RunState) -> None:
         """See ``RunRecord``. Actors fetch rows from behind a URL themselves. If these are damaged, go further back."""
         if self.last and (files := self.last.remote_rows()):
-            if isinstance(run.worker_group, RowsAtUrl) and run.worker_group.download_rows(files):
+            if isinstance(run.worker_group, RemoteClientStateIO) and run.worker_group.download_rows(files):
                 return
             try:
                 self.last.rows()
             except CheckpointError:
                 if not self.upload:
                     raise
-                folders = checkpoint.folders(self.root, self.path)
+                folders = checkpoint.checkpoint_folders(self.root, self.path)
                 last, self._unusable = resuming.choose_checkpoint(
                     folders, self.path, run.simulation, self.place
                 )
@@ -332,58 +339,64 @@ class RunFolder(RunRecord):
 
     def begin(self, run: RunState) -> tuple[list[Row], list[DataFrame]]:
         """Cut the folder back to the last checkpoint; return the metrics and the results by client up to it."""
-        gpus = hardware_fingerprint.on_gpus(run.worker_group.kernels, run.simulation.execution)
+        gpus = hardware_fingerprint.gpu_run_fingerprint(run.worker_group.kernels, run.simulation.execution)
         if self.resume:
-            resuming.warn_of_other_gpus(self.place, self._origin, gpus)
+            resuming.warn_of_changed_gpus(self.place, self._origin, gpus)
         else:
             self._origin["machine"] |= gpus
         saved = self.last.manifest if self.last else {}
-        rows = manifest.rows_at(manifest.intact_metrics(self.path)[0], saved) if saved else []
+        rows = (
+            manifest.metrics_up_to_checkpoint(manifest.read_intact_metrics(self.path)[0], saved)
+            if saved
+            else []
+        )
         checkpoint.set_aside(self._unusable, self.upload.storage if self.upload else None)
         self._unusable, self._metrics = [], manifest.MetricsDigest()
         with self._guard_write(METRICS) as file:
             file_io.write(file, "".join(map(self._metrics.add, rows)))
         tables = reading.read_clients(self.path, saved["round"], saved.get("client_rows", 0)) if saved else []
         if not saved:
-            self._describe(run.prepared)
+            self._write_model_and_data_info(run.prepared)
         self._client_tables, self._cohort_rows, run.cohorts = len(tables), saved.get("cohort_rows", 0), []
         self._set_status("running", run)
         if OUTLINE not in self._files:  # an earlier release began the run
-            self._describe(run.prepared)
-        self._truncate_cohorts(run.server.round)
+            self._write_model_and_data_info(run.prepared)
+        self._truncate_cohort_table(run.server.round)
         return rows, tables
 
-    def begin_again(self) -> None:
+    def set_aside_all_checkpoints(self) -> None:
         """Set all checkpoints aside, because the run restarts with more tensors in its parameter vector."""
         self.owner.require()
         if self.upload:
             with tempfile.TemporaryDirectory(prefix="raysim-") as downloads:
                 checkpoint.set_aside(
-                    checkpoint.folders(self.root, Path(downloads), rows=False), self.upload.storage
+                    checkpoint.checkpoint_folders(self.root, Path(downloads), rows=False), self.upload.storage
                 )
-        checkpoint.set_aside(checkpoint.folders(file_io.folder(self.path), self.path), None)
+        checkpoint.set_aside(checkpoint.checkpoint_folders(file_io.folder(self.path), self.path), None)
         self.last = None
 
-    def _describe(self, prepared: Prepared) -> None:
+    def _write_model_and_data_info(self, prepared: PreparedExperiment) -> None:
         """Write model.json, data_notes.json and data_outline.json, which readers of the result need."""
         shapes = dict(zip(prepared.network.names, map(list, prepared.network.shapes), strict=True))
         layers: dict[str, Any] = {"parameters": shapes}
-        if types := special_types(prepared.network.parameters.named):
+        if types := special_dtype_keys(prepared.network.parameters.named):
             layers["integers"] = types  # complex ones too
-        self._write_listed(LAYERS, json.dumps(layers, indent=1).encode())
+        self._write_file_with_digest(LAYERS, json.dumps(layers, indent=1).encode())
         if notes := prepared.setup.dataset.notes:
-            self._write_listed(NOTES, json.dumps({"notes": notes}, indent=1, ensure_ascii=False).encode())
-        self._write_listed(
-            OUTLINE, outline_text(prepared.setup.dataset, prepared.shards, prepared.simulation).encode()
+            self._write_file_with_digest(
+                NOTES, json.dumps({"notes": notes}, indent=1, ensure_ascii=False).encode()
+            )
+        self._write_file_with_digest(
+            OUTLINE, data_outline_json(prepared.setup.dataset, prepared.shards, prepared.simulation).encode()
         )
 
-    def _truncate_cohorts(self, last: int) -> None:
+    def _truncate_cohort_table(self, last: int) -> None:
         """Drop the rounds after ``last`` from cohorts.parquet. Warn if earlier ones are missing."""
         file = self.path / COHORTS
         if not self._cohort_rows and not file.exists():
             return
         try:
-            manifest.verify(file, self._files.get(COHORTS, ()))
+            manifest.verify_file_digest(file, self._files.get(COHORTS, ()))
             rows, kept = _count_cohort_rows(file, last)
             if kept < self._cohort_rows:
                 raise manifest.Damaged(f"it has {kept} of {self._cohort_rows} rows")
@@ -397,13 +410,16 @@ class RunFolder(RunRecord):
             file.unlink(missing_ok=True)
             return
         if kept < rows:
-            self._rewrite_cohorts([], last)
+            self._rewrite_cohort_table([], last)
 
     def update_experiment(self, run: RunState) -> None:
         """Write a resumed run's rounds and stop rules into experiment.yaml, so that the file reproduces the run."""
         stored = file_io.text(self.path, EXPERIMENT) if self.resume else None
-        if stored is not None and (text := provenance.with_end_of(stored, run.simulation)) != stored:
-            self._write(EXPERIMENT, text)
+        if (
+            stored is not None
+            and (text := provenance.replace_rounds_and_stops(stored, run.simulation)) != stored
+        ):
+            self._write_and_upload_file(EXPERIMENT, text)
 
     # ---- events ------------------------------------------------------------------------------------------------------
 
@@ -415,15 +431,15 @@ class RunFolder(RunRecord):
             with self._guard_write(METRICS) as file, open(file, "a") as lines:
                 lines.write(self._metrics.add(dict(event.numbers)))
             if self.upload:
-                self.upload.growing_file(METRICS)
+                self.upload.upload_throttled(METRICS)
         elif isinstance(event, RoundDone) and sum(map(len, run.cohorts)) >= PART:
-            self._write_cohorts(run)
+            self._flush_cohort_table(run)
         elif isinstance(event, Saved):
             self._write_checkpoint(run, event.timed)
         elif isinstance(event, Ended):
-            with run.log.warnings_added():
-                self._write_clients(run)
-                self._write_cohorts(run)
+            with run.log.forward_warnings():
+                self._write_client_metrics(run)
+                self._flush_cohort_table(run)
                 self._set_status(event.status, run, **({"reason": event.reason} if event.reason else {}))
                 self.running = False
                 self._write_metrics_table()
@@ -441,11 +457,11 @@ class RunFolder(RunRecord):
         return not (self.last and self.last.manifest["round"] == server.round)
 
     def _write_checkpoint(self, run: RunState, timed: bool) -> None:
-        self._write_clients(run)  # first, since the checkpoint refers to them
-        self._write_cohorts(run)
+        self._write_client_metrics(run)  # first, since the checkpoint refers to them
+        self._flush_cohort_table(run)
         with self._guard_write(METRICS) as file, contextlib.suppress(FileNotFoundError):
-            file_io.flush(file)
-        facts = checkpoint_facts(run) | {
+            file_io.fsync_path(file)
+        facts = checkpoint_metadata(run) | {
             "client_rows": sum(map(len, run.tables)),
             "cohort_rows": self._cohort_rows,
             "rounds": run.simulation.rounds,
@@ -457,10 +473,10 @@ class RunFolder(RunRecord):
         }
         # Writing copies vectors, on top of the memory that training keeps for its next step.
         if run.prepared.large:
-            give_back()
+            release_freed_memory()
         save_rows, keep = run.worker_group.save_rows, run.simulation.keep_checkpoints
         if self.upload:
-            uploaded = self._upload_rows(run, self.upload)
+            uploaded = self._upload_client_state(run, self.upload)
             last = checkpoint.save(self.path, run.server, save_rows, facts, self.place, uploaded=uploaded)
             checkpoint.upload(last, self.upload, self.last, keep)
         else:
@@ -469,45 +485,47 @@ class RunFolder(RunRecord):
             )
         self.last = last
 
-    def _upload_rows(self, run: RunState, upload: file_io.Upload) -> list[RowFile]:
+    def _upload_client_state(self, run: RunState, upload: file_io.FolderUploader) -> list[RemoteRowFile]:
         """Let actors upload their client state directly. Return [] if it must go through this process instead."""
         url, round = upload.storage.url, run.server.round
-        if isinstance(run.worker_group, RowsAtUrl) and run.worker_group.reaches(url, self.owner.token):
+        if isinstance(run.worker_group, RemoteClientStateIO) and run.worker_group.reaches(
+            url, self.owner.token
+        ):
             # Fall back to this process, where a failed upload at least leaves the state on the local disk.
             with contextlib.suppress(StorageError):
-                checkpoint.withdraw(upload, round)
-                return run.worker_group.upload_rows(f"{url}/{checkpoint.folder_name(round)}")
+                checkpoint.invalidate_remote_checkpoint(upload, round)
+                return run.worker_group.upload_rows(f"{url}/{checkpoint.checkpoint_folder_name(round)}")
         return []
 
-    def _write_clients(self, run: RunState) -> None:
+    def _write_client_metrics(self, run: RunState) -> None:
         if len(run.tables) > self._client_tables:
             import pandas as pd  # here, because it takes half a second
 
             buffer = io.BytesIO()
             pd.concat(run.tables, ignore_index=True).to_parquet(buffer)
-            self._write_listed(CLIENTS, buffer.getvalue())
+            self._write_file_with_digest(CLIENTS, buffer.getvalue())
             self._client_tables = len(run.tables)
 
-    def _write_cohorts(self, run: RunState) -> None:
+    def _flush_cohort_table(self, run: RunState) -> None:
         if run.cohorts:
-            self._rewrite_cohorts(run.cohorts, None)
+            self._rewrite_cohort_table(run.cohorts, None)
             self._cohort_rows, run.cohorts = self._cohort_rows + sum(map(len, run.cohorts)), []
 
-    def _rewrite_cohorts(self, tables: list[DataFrame], last: int | None) -> None:
-        partial = file_io.temporary(self.path / COHORTS)
+    def _rewrite_cohort_table(self, tables: list[DataFrame], last: int | None) -> None:
+        partial = file_io.temporary_name(self.path / COHORTS)
         try:
             with self._guard_write(COHORTS) as file:
-                _extend_cohorts(file, partial, tables, last)
-            self._write_listed(COHORTS, partial)
+                _copy_and_extend_cohort_file(file, partial, tables, last)
+            self._write_file_with_digest(COHORTS, partial)
         finally:
             partial.unlink(missing_ok=True)
 
     def _write_metrics_table(self) -> None:
         import pandas as pd
 
-        rows, _ = manifest.intact_metrics(self.path)
+        rows, _ = manifest.read_intact_metrics(self.path)
         try:
-            storable(pd.DataFrame(rows)).to_parquet(self.path / "metrics.parquet")
+            make_parquet_compatible(pd.DataFrame(rows)).to_parquet(self.path / "metrics.parquet")
         except (OSError, ArrowException) as error:  # the latter if a probe returns both text and numbers
             warnings.warn(
                 f"{self.path}/metrics.parquet cannot be written: {error}. metrics.jsonl has the same content.",
@@ -525,7 +543,7 @@ class RunFolder(RunRecord):
             "round": run.server.round,
             "rounds": run.simulation.rounds,
             "stop": written(run.simulation.stop),
-            "personal": is_personal(run.simulation),
+            "personal": is_personalised_run(run.simulation),
             "form": run.prepared.backend,
             "block": run.prepared.block,
             "seconds": run.tally.seconds,
@@ -547,20 +565,20 @@ class RunFolder(RunRecord):
 
     def _write_status(self) -> None:
         with self._guard_write(STATUS) as file:
-            file_io.write(file, manifest.status_text(self._status | {"files": self._files}))
+            file_io.write(file, manifest.run_status_json(self._status | {"files": self._files}))
         if self.upload:
             self.upload.file(STATUS)
 
-    def _write_listed(self, name: str, content: bytes | Path) -> None:
+    def _write_file_with_digest(self, name: str, content: bytes | Path) -> None:
         """Write a file's digest into run.json, then the file."""
         if name not in self._files and (old := file_io.content(self.path, name)) is not None:
             self._files[name] = [manifest.file_digest(old)]  # of an earlier release, which listed no files
         self._files[name] = [manifest.file_digest(content), *self._files.get(name, [])][:VERSIONS]
         if self._status:
             self._write_status()
-        self._write(name, content)
+        self._write_and_upload_file(name, content)
 
-    def _write(self, name: str, content: str | bytes | Path) -> None:
+    def _write_and_upload_file(self, name: str, content: str | bytes | Path) -> None:
         with self._guard_write(name) as file:
             file_io.write(file, content)
         if self.upload:
@@ -575,7 +593,8 @@ class RunFolder(RunRecord):
             yield self.path / name
         except OSError as error:
             raise CheckpointError(
-                f"{self.path / name} could not be written: {error}. {checkpoint.still_intact(self.path)} Free some "
+                f"{self.path / name} could not be written: {error}. "
+                f"{checkpoint.describe_last_checkpoint(self.path)} Free some "
                 f"space, or make the folder writable, then: {command('resume', self.place)}"
             ) from None
 
@@ -584,7 +603,7 @@ class RunFolder(RunRecord):
         if not self.upload:
             with contextlib.suppress(OSError, CheckpointError):
                 self.owner.require()
-                folder_lock.withdraw(self.path, experiment=False)
+                folder_lock.delete_failed_start(self.path, experiment=False)
 
     def close(self) -> None:
         """Upload pending files, and delete the working folder unless it has files that the storage refused."""
@@ -592,7 +611,7 @@ class RunFolder(RunRecord):
             return
         if not self.owner.lost:
             with contextlib.suppress(folder_lock.Superseded):
-                self.upload.retry()
+                self.upload.retry_pending_uploads()
         if self.owner.lost or not self.upload.pending:
             shutil.rmtree(self.path, ignore_errors=True)
 
@@ -600,7 +619,9 @@ class RunFolder(RunRecord):
 # ---- tables ----------------------------------------------------------------------------------------------------------
 
 
-def _extend_cohorts(old: Path, new: Path, tables: Iterable[DataFrame], last: int | None = None) -> None:
+def _copy_and_extend_cohort_file(
+    old: Path, new: Path, tables: Iterable[DataFrame], last: int | None = None
+) -> None:
     """Copy cohorts.parquet with further rows, a part at a time: a Parquet file cannot grow.
 
     Args:
@@ -619,7 +640,7 @@ def _extend_cohorts(old: Path, new: Path, tables: Iterable[DataFrame], last: int
     # Dictionaries of values that hardly repeat would double the time, and the size.
     with parquet.ParquetWriter(new, schema, compression="zstd", use_dictionary=repeating) as writer:  # type: ignore[arg-type]
         waiting, rows = [schema.empty_table()], 0  # the empty table adds the columns that legacy tables lack
-        for table in [*(_row_groups(old, last) if before else []), *added]:
+        for table in [*(_read_row_groups(old, last) if before else []), *added]:
             waiting, rows = [*waiting, table], rows + len(table)
             if rows >= PART:
                 writer.write_table(pa.concat_tables(waiting, promote_options="default"))
@@ -628,7 +649,7 @@ def _extend_cohorts(old: Path, new: Path, tables: Iterable[DataFrame], last: int
             writer.write_table(pa.concat_tables(waiting, promote_options="default"))
 
 
-def _row_groups(file: Path, last: int | None) -> Iterator[pa.Table]:
+def _read_row_groups(file: Path, last: int | None) -> Iterator[pa.Table]:
     from pyarrow import compute, parquet
 
     with parquet.ParquetFile(file) as rows:
@@ -646,7 +667,7 @@ def _count_cohort_rows(file: Path, last: int) -> tuple[int, int]:
         return rows.metadata.num_rows, sum(int((part["round"].to_numpy() <= last).sum()) for part in parts)
 
 
-def storable(table: DataFrame) -> DataFrame:
+def make_parquet_compatible(table: DataFrame) -> DataFrame:
     """Return metrics that Parquet can store: integers that are too large for it, such as bits, become floats."""
     is_number = lambda value: isinstance(value, (int, float)) and not isinstance(value, bool)
     large = [name for name in table if table[name].dtype == object and table[name].map(is_number).all()]

@@ -13,19 +13,19 @@ from torch import Tensor
 from raysim._core.by_client_name import Named
 
 
-def same(a: Any, b: Any) -> bool:
+def values_equal(a: Any, b: Any) -> bool:
     """Return whether two values are equal; values that cannot be compared are not."""
     if a is b:
         return True
     if type(a) is not type(b):
         return False
     if isinstance(a, Named):
-        return a.client_names == b.client_names and same(a.without_names(), b.without_names())
+        return a.client_names == b.client_names and values_equal(a.without_names(), b.without_names())
     compare = _COMPARE.get(type(a))
     if compare is not None:
         return compare(a, b)
     if dataclasses.is_dataclass(a) and not isinstance(a, type):  # two classes are not their defaults
-        return all(same(getattr(a, f.name), getattr(b, f.name)) for f in dataclasses.fields(a))
+        return all(values_equal(getattr(a, f.name), getattr(b, f.name)) for f in dataclasses.fields(a))
     try:
         return bool(a == b)
     except (TypeError, ValueError, RuntimeError):
@@ -35,7 +35,7 @@ def same(a: Any, b: Any) -> bool:
 _COMPARE: dict[type, Callable[[Any, Any], bool]] = {
     Tensor: lambda a, b: a.dtype == b.dtype and a.shape == b.shape and torch.equal(a, b),
     np.ndarray: lambda a, b: a.dtype == b.dtype and np.array_equal(a, b),
-    tuple: lambda a, b: len(a) == len(b) and all(map(same, a, b)),
-    list: lambda a, b: len(a) == len(b) and all(map(same, a, b)),
-    dict: lambda a, b: a.keys() == b.keys() and all(same(a[k], b[k]) for k in a),
+    tuple: lambda a, b: len(a) == len(b) and all(map(values_equal, a, b)),
+    list: lambda a, b: len(a) == len(b) and all(map(values_equal, a, b)),
+    dict: lambda a, b: a.keys() == b.keys() and all(values_equal(a[k], b[k]) for k in a),
 }

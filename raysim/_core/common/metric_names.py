@@ -40,7 +40,7 @@ _COLUMN = re.compile(
 )
 
 
-def metric_of(column: str) -> str:
+def metric_of_column(column: str) -> str:
     """Return the metric that a column measures: "dice" for "val_client_dice_worst"."""
     match = _COLUMN.fullmatch(column)
     assert match is not None

@@ -32,7 +32,7 @@ def map_tensors(change: Callable[[Tensor], Any], value: Any) -> Any:
     return map_leaves(lambda leaf: change(leaf) if isinstance(leaf, Tensor) else leaf, value)
 
 
-def copy_leaves(value: Any) -> Any:
+def copy_nested_tensors(value: Any) -> Any:
     """Return a value with copies of its containers, arrays and tensors. A tensor that an optimiser may hold stays."""
 
     def copy_leaf(leaf: Any) -> Any:

@@ -35,12 +35,12 @@ class Rescaled(NamedTuple):
         """``size``, with 1 for rows of zeros."""
         return self.size.masked_fill(self.size == 0, 1)
 
-    def factor_within(self, limit: float) -> Tensor:
+    def clipping_factor(self, limit: float) -> Tensor:
         """Return the factor of ``rows`` that gives x min(1, limit / ||x||) for each original row x, [..., 1]."""
         return torch.minimum(limit / self.divisor, self.unit)
 
 
-def rescaled(rows: Tensor, *, squared: bool = False) -> Rescaled:
+def rescale_for_safe_norm(rows: Tensor, *, squared: bool = False) -> Rescaled:
     """Measure rows along the last axis, without waiting for a GPU.
 
     Args:
@@ -61,14 +61,14 @@ def rescaled(rows: Tensor, *, squared: bool = False) -> Rescaled:
 
 
 def norms(rows: Tensor) -> Tensor:
-    """Return the norms along the last axis, [...]; to divide by them, use ``rescaled``."""
-    _, size, unit = rescaled(rows)
+    """Return the norms along the last axis, [...]; to divide by them, use ``rescale_for_safe_norm``."""
+    _, size, unit = rescale_for_safe_norm(rows)
     return (size * unit).squeeze(-1)
 
 
 def directions(rows: Tensor) -> Tensor:
     """Return x / ||x|| along the last axis, and 0 for x = 0."""
-    measured = rescaled(rows)
+    measured = rescale_for_safe_norm(rows)
     return measured.rows / measured.divisor
 
 

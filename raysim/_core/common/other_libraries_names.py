@@ -8,7 +8,7 @@ from __future__ import annotations
 from typing import NamedTuple
 
 
-def _by_word(table: str) -> dict[str, tuple[str, ...]]:
+def _parse_synonym_table(table: str) -> dict[str, tuple[str, ...]]:
     """Read lines ``ours: theirs ...``; a word may have several meanings."""
     meanings: dict[str, tuple[str, ...]] = {}
     for ours, _, theirs in (line.partition(":") for line in table.strip().splitlines()):
@@ -17,7 +17,7 @@ def _by_word(table: str) -> dict[str, tuple[str, ...]]:
     return meanings
 
 
-SYNONYMS = _by_word("""
+SYNONYMS = _parse_synonym_table("""
 lr: learning_rate eta step_size stepsize client_lr local_lr eta_l client_learning_rate
 server_lr: server_learning_rate global_lr eta_g
 momentum: server_momentum
@@ -95,7 +95,7 @@ class Field(NamedTuple):
     argument: str
 
 
-def _local(fields: str = "steps=10, batch_size=32", optimizer: str = "") -> str:
+def _local_training_example(fields: str = "steps=10, batch_size=32", optimizer: str = "") -> str:
     return f"local=rs.Local(optimizer=rs.optimizers.SGD(lr=0.1{optimizer}), {fields})"
 
 
@@ -106,14 +106,18 @@ FIELDS = {
     "clients": Field("partition.clients=10", _DIRICHLET),
     "alpha": Field("partition.alpha=0.5", _DIRICHLET),
     "model": Field("model=MLP", "model=rs.models.MLP()"),
-    "local": Field("local='{optimizer: {name: SGD, lr: 0.1}, steps: 10, batch_size: 32}'", _local()),
-    "optimizer": Field("local.optimizer='{name: Adam, lr: 0.001}'", _local()),
-    "lr": Field("local.optimizer.lr=0.1", _local()),
-    "momentum": Field("local.optimizer.momentum=0.9", _local(optimizer=", momentum=0.9")),
-    "weight_decay": Field("local.optimizer.weight_decay=0.001", _local(optimizer=", weight_decay=0.001")),
-    "steps": Field("local.steps=10", _local()),
-    "epochs": Field("local.epochs=1 local.steps=null", _local("epochs=1, batch_size=32")),
-    "batch_size": Field("local.batch_size=32", _local()),
+    "local": Field(
+        "local='{optimizer: {name: SGD, lr: 0.1}, steps: 10, batch_size: 32}'", _local_training_example()
+    ),
+    "optimizer": Field("local.optimizer='{name: Adam, lr: 0.001}'", _local_training_example()),
+    "lr": Field("local.optimizer.lr=0.1", _local_training_example()),
+    "momentum": Field("local.optimizer.momentum=0.9", _local_training_example(optimizer=", momentum=0.9")),
+    "weight_decay": Field(
+        "local.optimizer.weight_decay=0.001", _local_training_example(optimizer=", weight_decay=0.001")
+    ),
+    "steps": Field("local.steps=10", _local_training_example()),
+    "epochs": Field("local.epochs=1 local.steps=null", _local_training_example("epochs=1, batch_size=32")),
+    "batch_size": Field("local.batch_size=32", _local_training_example()),
     "rule": Field("rule=FedAvg", "rule=rs.rules.FedAvg()"),
     "server_lr": Field(
         "rule.server='{name: SGD, lr: 0.5}'", "rule=rs.rules.FedAvg(server=rs.optimizers.SGD(lr=0.5))"

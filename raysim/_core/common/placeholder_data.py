@@ -19,14 +19,14 @@ class Unread(Loss):
     reason: str = "raysim does not read the items of Loaders."
 
 
-def why_unread(dataset: Dataset) -> str:
+def placeholder_reason(dataset: Dataset) -> str:
     """Return why the arrays do not hold the examples; "" if they do."""
     return dataset.loss.reason if isinstance(dataset.loss, Unread) else ""
 
 
-def require_arrays(dataset: Dataset, what: str, cure: str = "Leave it out") -> None:
+def require_real_arrays(dataset: Dataset, what: str, cure: str = "Leave it out") -> None:
     """Raise ConfigError if the arrays do not hold the examples, which ``what`` needs."""
-    if reason := why_unread(dataset):
+    if reason := placeholder_reason(dataset):
         raise ConfigError(
             f"{what} needs the examples as arrays. {reason} {cure}, or give pairs (x, y) of one shape to "
             "raysim.data.TorchDataset."

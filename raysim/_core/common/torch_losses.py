@@ -24,22 +24,22 @@ ELEMENTWISE = (nn.BCELoss, nn.BCEWithLogitsLoss, nn.MSELoss, nn.L1Loss, nn.Smoot
 """Losses of each output, whose mean is that of an example."""
 
 
-def takes_classes(loss: Any) -> bool:
+def is_multiclass_loss(loss: Any) -> bool:
     """Return whether a function is one of torch's losses with an output for each class."""
-    return _is_one_of(loss, *_OF_LABELS)
+    return _is_loss_among(loss, *_OF_LABELS)
 
 
-def takes_binary_logits(loss: Any) -> bool:
+def is_bce_with_logits(loss: Any) -> bool:
     """Return whether a function is torch's binary cross-entropy of logits."""
-    return _is_one_of(loss, (nn.BCEWithLogitsLoss,), (F.binary_cross_entropy_with_logits,))
+    return _is_loss_among(loss, (nn.BCEWithLogitsLoss,), (F.binary_cross_entropy_with_logits,))
 
 
-def takes_probabilities(loss: Any) -> bool:
+def is_bce_of_probabilities(loss: Any) -> bool:
     """Return whether a function is torch's binary cross-entropy of probabilities."""
-    return _is_one_of(loss, *_OF_PROBABILITIES)
+    return _is_loss_among(loss, *_OF_PROBABILITIES)
 
 
-def without_mean(loss: Callable[..., Any]) -> Callable[..., Any]:
+def with_reduction_none(loss: Callable[..., Any]) -> Callable[..., Any]:
     """Return a module of torch with ``reduction="none"``, if its mean is that over the examples; others as they are."""
     is_plain = type(loss) in (nn.CrossEntropyLoss, nn.NLLLoss) and vars(loss)["ignore_index"] < 0
     is_plain = is_plain and getattr(loss, "weight", None) is None
@@ -50,20 +50,20 @@ def without_mean(loss: Callable[..., Any]) -> Callable[..., Any]:
     return loss
 
 
-def hits_under(loss: Callable[..., Any], out: Tensor, y: Tensor) -> Tensor | None:
+def per_example_accuracy(loss: Callable[..., Any], out: Tensor, y: Tensor) -> Tensor | None:
     """Return the share of each example's outputs that are right, [B]; None if the loss does not tell."""
-    if takes_classes(loss):
+    if is_multiclass_loss(loss):
         if out.dim() != 2:
             return None
         label_B = y.argmax(1) if y.shape == out.shape else y  # the targets may be probabilities of classes
         return (out.argmax(1) == label_B).to(torch.float32)
     for kinds, threshold in ((_OF_LOGITS, 0.0), (_OF_PROBABILITIES, 0.5)):
-        if _is_one_of(loss, *kinds) and out.numel() == y.numel():
+        if _is_loss_among(loss, *kinds) and out.numel() == y.numel():
             right = (out.reshape(len(out), -1) > threshold) == (y.reshape(len(y), -1) > 0.5)
             return right.to(torch.float32).mean(1)
     return None
 
 
-def _is_one_of(loss: Any, classes: tuple[type, ...], functions: tuple[Any, ...]) -> bool:
+def _is_loss_among(loss: Any, classes: tuple[type, ...], functions: tuple[Any, ...]) -> bool:
     function = loss.func if isinstance(loss, functools.partial) else loss
     return isinstance(function, classes) or any(function is each for each in functions)

@@ -17,7 +17,7 @@ _OF_TEXTS = {
 _FOR_NAME = ("type", "class", "kind", "_target_", "class_path", "algorithm", "method")
 
 
-def for_value(field: str, value: Any, expected: Collection[str]) -> str:
+def hint_for_rejected_value(field: str, value: Any, expected: Collection[str]) -> str:
     """Return a sentence, after a space, on a value that a field has refused; "" if its mistake is not a usual one.
 
     Args:
@@ -39,7 +39,7 @@ def for_value(field: str, value: Any, expected: Collection[str]) -> str:
     return ""
 
 
-def for_key(key: str, value: Any, known: Collection[str]) -> str:
+def hint_for_unknown_key(key: str, value: Any, known: Collection[str]) -> str:
     """Return a sentence on a key that is no field, followed by a space; "" if its mistake is not a usual one."""
     if (glued := re.fullmatch(r"([\w.]+)([:=])(\S.*)", key)) and glued[1] in known:
         cause = (

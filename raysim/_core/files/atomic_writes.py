@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
-from raysim._core.files.suffixes import in_any_case
+from raysim._core.files.suffixes import case_insensitive_glob
 from raysim._core.plugin import ConfigError
 
 
@@ -28,10 +28,10 @@ def staged_file(file: Path) -> Iterator[Path]:
             raise ConfigError(f"{file} is a folder. Choose another name for the file.")
         if not real.parent.is_dir():
             raise ConfigError(f"The folder {real.parent} for {file.name} does not exist. Create it first.")
-        with _scratch(real.parent) as place:
+        with _temp_folder_on_same_disk(real.parent) as place:
             new = place / file.name
             yield new
-            follow_umask(place)
+            apply_umask_to_weights(place)
             if real.exists():
                 shutil.copymode(real, new)
             for other in [other for other in place.iterdir() if other != new]:
@@ -50,11 +50,13 @@ def staged_folder(folder: Path) -> Iterator[Path]:
     with _explain_os_errors(folder):
         if real.exists() and (not real.is_dir() or any(real.iterdir())):
             raise ConfigError(f"{folder} exists. Choose a new folder.")
-        with _scratch(next(above for above in (real, *real.parents) if above.exists())) as place:
+        with _temp_folder_on_same_disk(
+            next(above for above in (real, *real.parents) if above.exists())
+        ) as place:
             new = place / "new"
             new.mkdir()
             yield new
-            follow_umask(new)
+            apply_umask_to_weights(new)
             if real.exists():  # it may be a mount point or the working folder, so it is not replaced
                 for part in list(new.iterdir()):
                     os.replace(part, real / part.name)
@@ -63,19 +65,19 @@ def staged_folder(folder: Path) -> Iterator[Path]:
                 os.replace(new, real)
 
 
-def follow_umask(folder: Path) -> None:
+def apply_umask_to_weights(folder: Path) -> None:
     """Give the weights in a new folder the mode of any new file. Safetensors writes them for their owner alone."""
     probe = folder / ".mode"  # reading the umask would change it for other threads
     with suppress(OSError):  # some file systems have no modes
         probe.touch()
         mode = probe.stat().st_mode
         probe.unlink()
-        for file in folder.rglob(in_any_case("*.safetensors")):
+        for file in folder.rglob(case_insensitive_glob("*.safetensors")):
             file.chmod(mode & 0o777)
 
 
 @contextmanager
-def _scratch(within: Path) -> Iterator[Path]:
+def _temp_folder_on_same_disk(within: Path) -> Iterator[Path]:
     """Yield a temporary folder on the same disk, where renaming is atomic."""
     with tempfile.TemporaryDirectory(prefix=".raysim-", dir=within, ignore_cleanup_errors=True) as place:
         yield Path(place)

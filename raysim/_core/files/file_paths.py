@@ -1,7 +1,7 @@
 """Paths of files as fields of an experiment.
 
 A field ``PathText`` is a path. Relative paths are resolved once, when the experiment is read: against its file's
-folder by ``anchor_paths``, and against the current folder by ``absolute``.
+folder by ``resolve_paths_in_folder``, and against the current folder by ``make_field_paths_absolute``.
 """
 
 from __future__ import annotations
@@ -22,9 +22,9 @@ from typing import Annotated, Any, TypeGuard, TypeVar
 from pydantic import BeforeValidator
 from pydantic_core import core_schema
 
-from raysim._core.files.folder_names import expanded
-from raysim._core.files.job_input_cache import as_begun
-from raysim._core.files.suffixes import add_suffix, in_any_case
+from raysim._core.files.folder_names import expand_user_path
+from raysim._core.files.job_input_cache import file_as_of_job_start
+from raysim._core.files.suffixes import add_suffix, case_insensitive_glob
 from raysim._core.placement import SUBMITTED
 from raysim._core.plugin import ConfigError, DataError, Plugin, field_types
 from raysim._core.warning_categories import DataWarning
@@ -37,26 +37,26 @@ _RULE: ContextVar[Callable[[str], str] | None] = ContextVar("rule", default=None
 # ---- fields ----------------------------------------------------------------------------------------------------------
 
 
-class Located:
+class PathFieldMarker:
     """Marks a field that is a path: ``Annotated[str, Located]``."""
 
     @classmethod
     def __get_pydantic_core_schema__(cls, source: Any, handler: Any) -> Any:
-        """Apply the rule of ``paths_ruled`` when pydantic checks such a field."""
+        """Apply the rule of ``enforce_path_rule`` when pydantic checks such a field."""
         return core_schema.no_info_after_validator_function(_apply_path_rule, handler(source))
 
 
-def as_text(value: Any) -> Any:
+def path_to_str(value: Any) -> Any:
     """Return a ``pathlib.Path`` as text, and anything else unchanged."""
     return os.fspath(value) if isinstance(value, os.PathLike) else value
 
 
-PathText = Annotated[str, BeforeValidator(as_text), Located]
+PathText = Annotated[str, BeforeValidator(path_to_str), PathFieldMarker]
 """A path as text, which YAML can hold, also given as a ``pathlib.Path``. ``~`` is the home folder."""
 
 
 @contextlib.contextmanager
-def paths_ruled(rule: Callable[[str], str]) -> Iterator[None]:
+def enforce_path_rule(rule: Callable[[str], str]) -> Iterator[None]:
     """Check every path of the experiments that are read inside, before any file is accessed.
 
     Args:
@@ -69,8 +69,8 @@ def paths_ruled(rule: Callable[[str], str]) -> Iterator[None]:
         _RULE.reset(token)
 
 
-def are_paths_ruled() -> bool:
-    """Return whether the experiment that is being read is inside ``paths_ruled``."""
+def is_path_rule_active() -> bool:
+    """Return whether the experiment that is being read is inside ``enforce_path_rule``."""
     return _RULE.get() is not None
 
 
@@ -79,19 +79,21 @@ def _apply_path_rule(value: Any) -> Any:
     return rule(value) if rule and isinstance(value, str) else value
 
 
-def is_path_hint(hint: Any) -> bool:
+def is_path_annotation(hint: Any) -> bool:
     """Return whether a field's annotation marks it as a path."""
-    return Located in getattr(hint, "__metadata__", ()) or any(map(is_path_hint, typing.get_args(hint)))
+    return PathFieldMarker in getattr(hint, "__metadata__", ()) or any(
+        map(is_path_annotation, typing.get_args(hint))
+    )
 
 
-def paths(plugin: Plugin) -> list[str]:
+def paths_in_experiment(plugin: Plugin) -> list[str]:
     """Return all paths in an experiment."""
     listed = []
     for name, hint in field_types(type(plugin)).items():
         value = getattr(plugin, name)
         for part in value if isinstance(value, tuple) else (value,):
-            listed += [part] if isinstance(part, str) and is_path_hint(hint) else []
-            listed += paths(part) if isinstance(part, Plugin) else []
+            listed += [part] if isinstance(part, str) and is_path_annotation(hint) else []
+            listed += paths_in_experiment(part) if isinstance(part, Plugin) else []
     return listed
 
 
@@ -110,32 +112,34 @@ def matching_paths(path: Path | str) -> list[Path]:
     return [path] if path.exists() else [Path(name) for name in sorted(glob.glob(str(path), recursive=True))]
 
 
-def existing(path: str, advice: str) -> Path:
+def require_existing_file(path: str, advice: str) -> Path:
     """Return the file at a path; within a job, as it was when that began.
 
     Raises:
         DataError: there is none; the message has the full path and ``advice``.
     """
-    file = as_begun(expanded(path))
+    file = file_as_of_job_start(expand_user_path(path))
     if not file.is_file():
         raise DataError(f"No file at {file.absolute()} (from the path {path!r}). {advice}")
     return file
 
 
-def existing_files(path: str, advice: str) -> list[Path]:
-    """Return what ``matching_paths`` finds at a path; errors as for ``existing``."""
-    _warn_of_other_case(expanded(path))
-    files = [as_begun(file) for file in matching_paths(as_begun(expanded(path)))]
+def require_matching_files(path: str, advice: str) -> list[Path]:
+    """Return what ``matching_paths`` finds at a path; errors as for ``require_existing_file``."""
+    _warn_of_case_mismatch(expand_user_path(path))
+    files = [
+        file_as_of_job_start(file) for file in matching_paths(file_as_of_job_start(expand_user_path(path)))
+    ]
     if not files:
-        raise DataError(f"No file at {expanded(path).absolute()} (from the path {path!r}). {advice}")
+        raise DataError(f"No file at {expand_user_path(path).absolute()} (from the path {path!r}). {advice}")
     return files
 
 
-def _warn_of_other_case(pattern: Path) -> None:
+def _warn_of_case_mismatch(pattern: Path) -> None:
     """Warn if *.csv misses a file such as NORTH.CSV. Patterns stay as exact as those of a shell."""
     if pattern.exists() or not pattern.suffix[1:].isalnum():
         return
-    wider = pattern.with_suffix(in_any_case(pattern.suffix))
+    wider = pattern.with_suffix(case_insensitive_glob(pattern.suffix))
     if missed := set(matching_paths(wider)).difference(matching_paths(pattern)):
         warnings.warn(
             f"{pattern} does not match {min(missed)}, whose suffix differs in letter case. To read such files too, "
@@ -148,7 +152,7 @@ def _warn_of_other_case(pattern: Path) -> None:
 # ---- relative paths --------------------------------------------------------------------------------------------------
 
 
-def anchor_paths(plugin: P, folder: Path) -> P:
+def resolve_paths_in_folder(plugin: P, folder: Path) -> P:
     """Return a copy whose relative paths lead to files beside the experiment's file, if there are such files.
 
     Other relative paths stay relative to the current folder.
@@ -160,47 +164,47 @@ def anchor_paths(plugin: P, folder: Path) -> P:
     Raises:
         ConfigError: a different file of the same name is in the current folder.
     """
-    return _map_paths(plugin, functools.partial(_beside, folder))
+    return _map_paths(plugin, functools.partial(_resolve_in_folder, folder))
 
 
-def absolute(plugin: P) -> P:
+def make_field_paths_absolute(plugin: P) -> P:
     """Return a copy whose relative paths are absolute, from the current folder."""
-    return _map_paths(plugin, lambda path, *_: _absolute(path) if _relative(path) else path)
+    return _map_paths(plugin, lambda path, *_: _to_absolute_path(path) if _is_relative_path(path) else path)
 
 
-def with_paths(plugin: P, change: Callable[[str], str]) -> P:
+def with_mapped_paths(plugin: P, change: Callable[[str], str]) -> P:
     """Return a copy in which a function has changed every path."""
     return _map_paths(plugin, lambda path, *_: change(path))
 
 
-def whole(path: str, where: str, folder: Path | None = None) -> str:
-    """Return a single path as ``anchor_paths`` and ``absolute`` would make it.
+def resolve_single_path(path: str, where: str, folder: Path | None = None) -> str:
+    """Return a single path as ``resolve_paths_in_folder`` and ``make_field_paths_absolute`` would make it.
 
     Args:
         path: the path.
         where: its field, for messages.
         folder: the folder of the experiment's file; None if there is no file.
     """
-    if not _relative(path):
+    if not _is_relative_path(path):
         return path
-    return _absolute(path if folder is None else _beside(folder, path, where, False))
+    return _to_absolute_path(path if folder is None else _resolve_in_folder(folder, path, where, False))
 
 
-def _absolute(path: str) -> str:
+def _to_absolute_path(path: str) -> str:
     """In a submitted job paths stay relative: its uploaded folder is in another place in each attempt."""
     return path if SUBMITTED in os.environ else str(Path(path).absolute())
 
 
-def _relative(path: str) -> bool:
+def _is_relative_path(path: str) -> bool:
     return bool(path) and not path.startswith("~") and "://" not in path and not Path(path).is_absolute()
 
 
-def _beside(folder: Path, path: str, where: str, default: bool) -> str:
+def _resolve_in_folder(folder: Path, path: str, where: str, default: bool) -> str:
     """Return the path of a file beside the experiment's, if it exists. For a default, the current folder wins."""
     beside, current = folder.absolute() / path, Path(path)
-    if not _relative(path) or not matching_paths(beside) or (default and matching_paths(current)):
+    if not _is_relative_path(path) or not matching_paths(beside) or (default and matching_paths(current)):
         return path
-    if matching_paths(current) and not _same_files(matching_paths(beside), matching_paths(current)):
+    if matching_paths(current) and not _have_same_content(matching_paths(beside), matching_paths(current)):
         raise ConfigError(
             f"{where} is {path!r}, and there are two files of that name: {beside} beside the experiment's file, and "
             f"{current.absolute()} in the current folder. Write the absolute path of the one you mean."
@@ -208,7 +212,7 @@ def _beside(folder: Path, path: str, where: str, default: bool) -> str:
     return str(beside)
 
 
-def _same_files(files: list[Path], others: list[Path]) -> bool:
+def _have_same_content(files: list[Path], others: list[Path]) -> bool:
     """Return whether two lists have the same files, or files with the same content."""
     same = lambda a, b: a.samefile(b) or (a.is_file() and b.is_file() and filecmp.cmp(a, b, shallow=False))
     return len(files) == len(others) and all(map(same, files, others))
@@ -224,27 +228,27 @@ def _map_paths(plugin: P, change: Callable[[str, str, bool], str]) -> P:
     changes: dict[str, Any] = {}
     for field in dataclasses.fields(plugin):  # type: ignore[arg-type]  # every plug-in is a dataclass
         value = getattr(plugin, field.name)
-        if isinstance(value, (str, tuple)) and is_path_hint(field_types(type(plugin))[field.name]):
+        if isinstance(value, (str, tuple)) and is_path_annotation(field_types(type(plugin))[field.name]):
             where, default = f"{type(plugin).__name__}.{field.name}", value == field.default
-            each = tuple(change(path, where, default) for path in _as_tuple(value))
+            each = tuple(change(path, where, default) for path in _paths_as_tuple(value))
             new = each[0] if isinstance(value, str) else each
             changes |= {field.name: new} if new != value else {}
             continue
-        new = _below(value, change)
+        new = _map_nested_paths(value, change)
         changes |= {} if new is value else {field.name: new}
     return dataclasses.replace(plugin, **changes) if changes else plugin  # type: ignore[type-var]
 
 
-def _as_tuple(value: str | tuple[str, ...]) -> tuple[str, ...]:
+def _paths_as_tuple(value: str | tuple[str, ...]) -> tuple[str, ...]:
     """Return the paths in a field, which has one or a list of them."""
     return (value,) if isinstance(value, str) else value
 
 
-def _below(value: Any, change: Callable[[str, str, bool], str]) -> Any:
+def _map_nested_paths(value: Any, change: Callable[[str, str, bool], str]) -> Any:
     if isinstance(value, Plugin):
         return _map_paths(value, change)
     if isinstance(value, tuple) and any(isinstance(part, Plugin) for part in value):
-        new = tuple(_below(part, change) for part in value)
+        new = tuple(_map_nested_paths(part, change) for part in value)
         return value if all(a is b for a, b in zip(new, value, strict=True)) else new
     return value
 
@@ -263,24 +267,24 @@ def with_moved_paths(recorded: P, current: P) -> P:
         old, new = getattr(recorded, name), getattr(current, name)
         if isinstance(old, Plugin) and isinstance(new, Plugin):
             changes[name] = with_moved_paths(old, new)
-        elif isinstance(old, (str, tuple)) and isinstance(new, type(old)) and is_path_hint(hint):
-            olds, news = _as_tuple(old), _as_tuple(new)
+        elif isinstance(old, (str, tuple)) and isinstance(new, type(old)) and is_path_annotation(hint):
+            olds, news = _paths_as_tuple(old), _paths_as_tuple(new)
             if len(olds) == len(news) and all(
-                a == b or _may_have_moved(a, b) for a, b in zip(olds, news, strict=True)
+                a == b or _is_possibly_moved_file(a, b) for a, b in zip(olds, news, strict=True)
             ):
                 changes[name] = old if old == new else new
-        elif _are_parts(old) and _are_parts(new) and len(old) == len(new):
+        elif _is_component_tuple(old) and _is_component_tuple(new) and len(old) == len(new):
             each = tuple(map(with_moved_paths, old, new))
             changes[name] = old if all(a is b for a, b in zip(each, old, strict=True)) else each
     changes = {name: new for name, new in changes.items() if new is not getattr(recorded, name)}
     return dataclasses.replace(recorded, **changes) if changes else recorded  # type: ignore[type-var]
 
 
-def _are_parts(value: Any) -> TypeGuard[tuple[Plugin, ...]]:
+def _is_component_tuple(value: Any) -> TypeGuard[tuple[Plugin, ...]]:
     return isinstance(value, tuple) and bool(value) and all(isinstance(part, Plugin) for part in value)
 
 
-def _may_have_moved(old: str, new: str) -> bool:
+def _is_possibly_moved_file(old: str, new: str) -> bool:
     """Return whether the names agree and the old path was relative, or has no file any more."""
     if Path(old).is_absolute():
         return Path(old).name == Path(new).name and not matching_paths(old)

@@ -41,7 +41,7 @@ def open_file_system(url: str) -> tuple[Any, str]:
 
     protocol = url.partition("://")[0]
     try:
-        fs, root = fsspec.core.url_to_fs(url, **options_for(url))
+        fs, root = fsspec.core.url_to_fs(url, **storage_options_for_url(url))
     except ImportError as error:
         how = f"pip install {_PACKAGES[EXTRAS[protocol]]}" if protocol in EXTRAS else "see the message"
         raise ConfigError(
@@ -53,11 +53,11 @@ def open_file_system(url: str) -> tuple[Any, str]:
             "fsspec, or a path."
         ) from None
     except Exception as error:  # depends on the package: no credentials, no network
-        raise ConfigError(f"{url} cannot be opened: {reason(error)}. {advice(error)}") from None
+        raise ConfigError(f"{url} cannot be opened: {reason(error)}. {storage_error_advice(error)}") from None
     return fs, root.rstrip("/")
 
 
-def options_for(url: str) -> dict[str, Any]:
+def storage_options_for_url(url: str) -> dict[str, Any]:
     """Return the options of a URL's file system.
 
     Older versions of adlfs are anonymous by default, and ignore ``az login`` and a machine's identity. They are told to
@@ -86,7 +86,7 @@ def with_retries(act: Callable[[], T], pauses: tuple[float, ...] | None = None) 
         try:
             return act()
         except Exception as error:
-            if pause is None or isinstance(error, FileNotFoundError) or _is_forbidden(error):
+            if pause is None or isinstance(error, FileNotFoundError) or _is_permission_error(error):
                 raise StorageError(reason(error)) from error
         time.sleep(pause)
     raise AssertionError
@@ -98,12 +98,14 @@ def reason(error: BaseException) -> str:
     return f"{text} ({type(error).__name__})" if text else type(error).__name__
 
 
-def advice(error: BaseException) -> str:
+def storage_error_advice(error: BaseException) -> str:
     """Return what to do about an error."""
     cause = error.__cause__ if isinstance(error, StorageError) else error
     if isinstance(cause, FileNotFoundError):
         return "Create the bucket first, or check its name."
-    if _is_forbidden(cause) or any(word in type(cause).__name__ for word in ("redential", "Authentication")):
+    if _is_permission_error(cause) or any(
+        word in type(cause).__name__ for word in ("redential", "Authentication")
+    ):
         return (
             "The account that runs the experiment must be able to read, write and delete there. Credentials come from "
             "the environment of that process; on a cluster, of its nodes."
@@ -111,7 +113,7 @@ def advice(error: BaseException) -> str:
     return "Check the address and the network."
 
 
-def _is_forbidden(error: BaseException | None) -> bool:
+def _is_permission_error(error: BaseException | None) -> bool:
     """Return whether the storage refused the account. gcsfs raises a plain OSError for the status 403."""
     by_google = isinstance(error, OSError) and str(error).startswith("Forbidden: ")
     return by_google or isinstance(error, PermissionError)

@@ -14,7 +14,7 @@ _LONGEST = 248
 """Bytes of a name: file systems allow 255, and the number of the run is appended."""
 
 
-def expanded(path: Any, what: str = "The path") -> Path:
+def expand_user_path(path: Any, what: str = "The path") -> Path:
     """Return a path with ``~`` replaced by the home folder.
 
     Args:
@@ -43,7 +43,7 @@ def command(*words: Any) -> str:
     return shlex.join(["raysim", *map(str, words)])
 
 
-def require_folder_name(where: str, name: str) -> None:
+def require_valid_folder_name(where: str, name: str) -> None:
     """Check that a name can be a folder's, and does not lead out of the parent folder.
 
     Args:
@@ -57,7 +57,7 @@ def require_folder_name(where: str, name: str) -> None:
     wrong = (
         "begins with a slash"
         if name.startswith("/")
-        else next(filter(None, map(_wrong, name.split("/"))), "")
+        else next(filter(None, map(_folder_name_problem, name.split("/"))), "")
     )
     if wrong:
         raise ConfigError(
@@ -66,7 +66,7 @@ def require_folder_name(where: str, name: str) -> None:
         )
 
 
-def _wrong(part: str) -> str:
+def _folder_name_problem(part: str) -> str:
     """Return what is wrong with a name, or ""."""
     unprintable = [c for c in part if unicodedata.category(c) in ("Cc", "Cs", "Zl", "Zp")]
     if part in (".", ".."):

@@ -19,7 +19,7 @@ from raysim._core.plugin import DataError
 
 LARGEST = 256 << 20  # bytes of all copied files together, and of all copied data sets
 
-CURRENT: ContextVar[KeptInputs | None] = ContextVar("kept_inputs", default=None)
+CURRENT: ContextVar[JobInputCache | None] = ContextVar("kept_inputs", default=None)
 
 
 class Changed(DataError):
@@ -34,7 +34,7 @@ class Changed(DataError):
         )
 
 
-class KeptInputs:
+class JobInputCache:
     """Copies of a job's inputs.
 
     Args:
@@ -49,13 +49,15 @@ class KeptInputs:
 
     def __init__(self, folder: Path, files: Iterable[Path]) -> None:
         # It imports torch, which a job that waits for its cluster must not load.
-        from raysim._core.files.shared_arrays import SharedArrays
+        from raysim._core.files.shared_arrays import SharedArrayFile
 
         self.folder = folder
-        self.arrays = SharedArrays()
+        self.arrays = SharedArrayFile()
         self.held: dict[int, Any] | None = {}
         self.fingerprints: dict[str, Any] = {}
-        self._stamps = {os.path.abspath(file): stamp(file) for file in files if os.path.isfile(file)}
+        self._stamps = {
+            os.path.abspath(file): file_size_and_mtime(file) for file in files if os.path.isfile(file)
+        }
         self._copies: dict[str, Path] = {}
         room = LARGEST
         for file, (size, _) in sorted(self._stamps.items(), key=lambda item: item[1]):
@@ -76,9 +78,9 @@ class KeptInputs:
         return self.held is None
 
     def original(self, file: Path) -> Path:
-        """See ``as_begun``."""
+        """See ``file_as_of_job_start``."""
         name = os.path.abspath(file)
-        if name not in self._stamps or self._stamps[name] == stamp(file):
+        if name not in self._stamps or self._stamps[name] == file_size_and_mtime(file):
             return file
         if name not in self._copies:
             raise Changed.of(name)
@@ -86,10 +88,10 @@ class KeptInputs:
 
 
 @contextlib.contextmanager
-def keep_inputs(files: Iterable[Path] = ()) -> Iterator[KeptInputs]:
+def cache_job_inputs(files: Iterable[Path] = ()) -> Iterator[JobInputCache]:
     """Keep these files, and the data that this thread reads, until the end of the context."""
     with tempfile.TemporaryDirectory(prefix="raysim-inputs-", ignore_cleanup_errors=True) as folder:
-        kept = KeptInputs(Path(folder), files)
+        kept = JobInputCache(Path(folder), files)
         token = CURRENT.set(kept)
         try:
             yield kept
@@ -98,7 +100,7 @@ def keep_inputs(files: Iterable[Path] = ()) -> Iterator[KeptInputs]:
             kept.arrays.close()
 
 
-def as_begun(file: Path) -> Path:
+def file_as_of_job_start(file: Path) -> Path:
     """Return a file, or its copy if it has changed since the job began.
 
     Raises:
@@ -108,7 +110,7 @@ def as_begun(file: Path) -> Path:
     return kept.original(file) if kept else file
 
 
-def stamp(file: Path) -> tuple[int, int]:
+def file_size_and_mtime(file: Path) -> tuple[int, int]:
     """Return a file's size and the time at which it was written; zeros if it is gone."""
     try:
         facts = file.stat()
@@ -117,7 +119,7 @@ def stamp(file: Path) -> tuple[int, int]:
     return facts.st_size, facts.st_mtime_ns
 
 
-class Limited:
+class SizeLimitedWriter:
     """A file for a pickle, which passes so many bytes on to a function, and raises OverflowError at more."""
 
     def __init__(self, write: Callable[[Any], object], room: int) -> None:

@@ -10,7 +10,7 @@ from contextvars import ContextVar
 from pathlib import Path
 from typing import Any, ParamSpec, TypeVar
 
-from raysim._core.files.file_paths import existing
+from raysim._core.files.file_paths import require_existing_file
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -21,22 +21,22 @@ Caller = Callable[[Callable[[], Any]], Any]
 _caller: ContextVar[Caller | None] = ContextVar("caller", default=None)
 
 
-def on_driver(function: Callable[P, T]) -> Callable[P, T]:
-    """Decorator of a function whose result depends on its arguments and on files alone; see ``called_by``."""
+def runs_on_driver(function: Callable[P, T]) -> Callable[P, T]:
+    """Decorator of a function whose result depends on its arguments and on files alone; see ``route_driver_calls``."""
 
     @functools.wraps(function)
     def wrapper(*arguments: P.args, **named: P.kwargs) -> T:
         caller = _caller.get()
         if caller is None:
             return function(*arguments, **named)
-        with called_by(None):
+        with route_driver_calls(None):
             return caller(functools.partial(wrapper, *arguments, **named))
 
     return wrapper
 
 
 @contextmanager
-def called_by(caller: Caller | None) -> Iterator[None]:
+def route_driver_calls(caller: Caller | None) -> Iterator[None]:
     """Within this context, calls of marked functions go through ``caller``; None calls them here."""
     token = _caller.set(caller)
     try:
@@ -45,20 +45,20 @@ def called_by(caller: Caller | None) -> Iterator[None]:
         _caller.reset(token)
 
 
-def drivers_file(path: str, advice: str) -> Path:
-    """Return the file at a path, as ``existing`` does; on another node than the driver's, a copy of it."""
+def fetch_driver_file(path: str, advice: str) -> Path:
+    """Return the file at a path, as ``require_existing_file`` does; on another node than the driver's, a copy of it."""
     caller = _caller.get()
     if caller is None:
-        return existing(path, advice)
+        return require_existing_file(path, advice)
     return Path(_copy_to_temp(caller, path, advice).name, Path(path).name)
 
 
 @functools.cache
 def _copy_to_temp(caller: Caller, path: str, advice: str) -> tempfile.TemporaryDirectory[str]:
     folder = tempfile.TemporaryDirectory(prefix="raysim-")
-    Path(folder.name, Path(path).name).write_bytes(caller(functools.partial(_content, path, advice)))
+    Path(folder.name, Path(path).name).write_bytes(caller(functools.partial(_read_file_bytes, path, advice)))
     return folder
 
 
-def _content(path: str, advice: str) -> bytes:
-    return existing(path, advice).read_bytes()
+def _read_file_bytes(path: str, advice: str) -> bytes:
+    return require_existing_file(path, advice).read_bytes()

@@ -32,7 +32,7 @@ _LIBC.mmap.argtypes = [ctypes.c_void_p, ctypes.c_size_t, *[ctypes.c_int] * 3, ct
 _LIBC.munmap.argtypes = [ctypes.c_void_p, ctypes.c_size_t]
 
 
-class SharedArrays:
+class SharedArrayFile:
     """A file of arrays. Its pickles load on this machine until it is closed; loaded arrays stay valid after that.
 
     Other processes can add arrays through a pickled copy. Each object is written once, so later changes to it are
@@ -41,11 +41,11 @@ class SharedArrays:
 
     def __init__(self) -> None:
         self._held = contextlib.ExitStack()
-        self._file = _File("", (0, 0))
-        self._regions: dict[int, tuple[weakref.ref[Any], _Region]] = {}
+        self._file = _SharedFileReference("", (0, 0))
+        self._regions: dict[int, tuple[weakref.ref[Any], _FileRegion]] = {}
         with contextlib.suppress(OSError):
             number = self._held.enter_context(tempfile.TemporaryFile()).fileno()  # noqa: SIM115
-            self._file = _File(f"/proc/{os.getpid()}/fd/{number}", _identity(number))
+            self._file = _SharedFileReference(f"/proc/{os.getpid()}/fd/{number}", _device_and_inode(number))
 
     def __getstate__(self) -> dict[str, Any]:
         return {"_held": contextlib.ExitStack(), "_file": self._file, "_regions": {}}
@@ -53,7 +53,7 @@ class SharedArrays:
     def close(self) -> None:
         """Free the disk as soon as no process maps an array."""
         self._held.close()
-        self._file = _File("", (0, 0))
+        self._file = _SharedFileReference("", (0, 0))
         self._regions.clear()
 
     @property
@@ -70,7 +70,7 @@ class SharedArrays:
 
     def dump(self, value: Any, file: Any, pickler: Any = pickle.Pickler) -> None:
         """Write the pickle of ``dumps`` to a file."""
-        mixed: Any = type("Pickler", (_Mapping, pickler), {})
+        mixed: Any = type("Pickler", (_SharedArrayPicklerMixin, pickler), {})
         writer = mixed(file, pickle.HIGHEST_PROTOCOL)
         writer.reduce_array = self.reduce
         writer.dump(value)
@@ -79,18 +79,21 @@ class SharedArrays:
         """Return the answer of ``reducer_override`` for a large array or a tensor's storage; otherwise None."""
         if type(value) is np.ndarray and value.nbytes >= SMALLEST and not value.dtype.hasobject:
             order = "F" if value.flags.fnc else "C"
-            region = self._region_of(value, lambda: value.ravel(order))
-            return region and (_as_array, (region, value.dtype, value.shape, order, value.flags.writeable))
+            region = self._find_or_append_region(value, lambda: value.ravel(order))
+            return region and (
+                _bytes_to_array,
+                (region, value.dtype, value.shape, order, value.flags.writeable),
+            )
         if type(value) is torch.TypedStorage:
             storage = value._untyped_storage
             if storage.device.type == "cpu" and storage.nbytes() >= SMALLEST:
                 as_bytes = torch.empty(0, dtype=torch.uint8, device="cpu").set_(storage)
                 # numpy() would forbid resizing the storage.
-                region = self._region_of(storage, lambda: np.from_dlpack(as_bytes))
-                return region and (_as_storage, (region, value.dtype))
+                region = self._find_or_append_region(storage, lambda: np.from_dlpack(as_bytes))
+                return region and (_bytes_to_torch_storage, (region, value.dtype))
         return None
 
-    def _region_of(self, owner: Any, flatten: Callable[[], np.ndarray]) -> _Region | None:
+    def _find_or_append_region(self, owner: Any, flatten: Callable[[], np.ndarray]) -> _FileRegion | None:
         known = self._regions.get(id(owner))
         if known and known[0]() is owner:
             return known[1]
@@ -100,18 +103,18 @@ class SharedArrays:
             return region
 
 
-def place_of(array: np.ndarray) -> tuple[Any, ...] | None:
+def mapped_array_location(array: np.ndarray) -> tuple[Any, ...] | None:
     """Return where a mapped array lies in its file, which is the same in all processes; None for other arrays."""
     memory: Any = array
     while isinstance(memory, np.ndarray):
         memory = memory.base
     region = getattr(memory, "region", None)
-    if not isinstance(region, _Region):
+    if not isinstance(region, _FileRegion):
         return None
     return region, array.ctypes.data - ctypes.addressof(memory), array.dtype, array.shape, array.strides
 
 
-class _Mapping:
+class _SharedArrayPicklerMixin:
     """Mixin for a pickler."""
 
     reduce_array: Callable[[Any], Any]
@@ -123,23 +126,25 @@ class _Mapping:
 
 
 @dataclass(frozen=True)
-class _File:
+class _SharedFileReference:
     path: str
     identity: tuple[int, int]
 
     def open(self) -> io.FileIO:
-        if _identity(self.path) != self.identity:  # the numbers of processes and descriptors are reused
+        if (
+            _device_and_inode(self.path) != self.identity
+        ):  # the numbers of processes and descriptors are reused
             raise FileNotFoundError("The job that shared these arrays has ended, or is on another machine.")
         return io.FileIO(self.path, "r+")
 
-    def append(self, content: memoryview) -> _Region:
+    def append(self, content: memoryview) -> _FileRegion:
         with self.open() as file:
             if not lock_file(file.fileno(), wait=True):
                 raise OSError("The disk has no locks.")
             end = file.seek(0, os.SEEK_END)
             if end + 2 * len(content) > shutil.disk_usage(self.path).free:
                 raise OSError("Half of the free space is left for results.")
-            region = _Region(self, file.seek(end + -end % mmap.PAGESIZE), len(content))
+            region = _FileRegion(self, file.seek(end + -end % mmap.PAGESIZE), len(content))
             try:
                 while content:
                     content = content[file.write(content) :]
@@ -149,41 +154,43 @@ class _File:
             return region
 
 
-def _identity(file: int | str) -> tuple[int, int]:
+def _device_and_inode(file: int | str) -> tuple[int, int]:
     facts = os.stat(file)
     return facts.st_dev, facts.st_ino
 
 
 @dataclass(frozen=True)
-class _Region:
+class _FileRegion:
     """Unpickles as an array of its bytes."""
 
-    file: _File
+    file: _SharedFileReference
     offset: int
     size: int
 
     def __reduce__(self) -> tuple[Any, ...]:
-        return _map_bytes, (self.file, self.offset, self.size)
+        return _mmap_file_region, (self.file, self.offset, self.size)
 
 
-def _map_bytes(shared: _File, offset: int, size: int) -> np.ndarray:
+def _mmap_file_region(shared: _SharedFileReference, offset: int, size: int) -> np.ndarray:
     access = mmap.PROT_READ | mmap.PROT_WRITE
     with shared.open() as file:
         address = _LIBC.mmap(None, size, access, mmap.MAP_PRIVATE, file.fileno(), offset)
         if address == -1:  # some file systems cannot map
             return np.fromfile(file, np.uint8, size, offset=offset)
     memory: Any = (ctypes.c_ubyte * size).from_address(address)
-    memory.region = _Region(shared, offset, size)
+    memory.region = _FileRegion(shared, offset, size)
     weakref.finalize(memory, _LIBC.munmap, address, size).atexit = False
     return np.frombuffer(memory, np.uint8)
 
 
-def _as_array(content: np.ndarray, dtype: Any, shape: Any, order: Any, is_writeable: bool) -> np.ndarray:
+def _bytes_to_array(
+    content: np.ndarray, dtype: Any, shape: Any, order: Any, is_writeable: bool
+) -> np.ndarray:
     array = content.view(dtype).reshape(shape, order=order)
     array.flags.writeable = is_writeable
     return array
 
 
-def _as_storage(content: np.ndarray, dtype: torch.dtype) -> torch.TypedStorage:
+def _bytes_to_torch_storage(content: np.ndarray, dtype: torch.dtype) -> torch.TypedStorage:
     storage = torch.from_numpy(content).untyped_storage()
     return torch.TypedStorage(wrap_storage=storage, dtype=dtype, _internal=True)

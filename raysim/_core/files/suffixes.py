@@ -6,7 +6,7 @@ import os
 from pathlib import Path
 
 
-def in_any_case(pattern: str) -> str:
+def case_insensitive_glob(pattern: str) -> str:
     """Return a glob pattern whose letters match in upper and lower case. It must have no brackets around letters."""
     return "".join(f"[{c.lower()}{c.upper()}]" if c.isalpha() else c for c in pattern)
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 
 
-def encoding_of(content: bytes) -> str:
+def detect_unicode_encoding(content: bytes) -> str:
     """Return the encoding by the byte order mark, or by the zeros that UTF-16 and UTF-32 begin with; else "utf-8"."""
     return json.detect_encoding(content)
 
@@ -16,7 +16,7 @@ def decode_text(content: bytes) -> str:
     Raises:
         ValueError: it is not Unicode. The message completes "The file cannot be read: " with the cause and the cure.
     """
-    encoding = encoding_of(content)
+    encoding = detect_unicode_encoding(content)
     try:
         return content.decode(encoding)
     except UnicodeDecodeError as error:

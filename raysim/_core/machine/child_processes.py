@@ -15,22 +15,24 @@ def ignore_signal(*_: object) -> None:
 
 
 @functools.cache
-def let_children_end() -> None:
+def reset_sigterm_after_fork() -> None:
     """From now on, SIGTERM ends a forked child of this process, unless the user's own handler takes it."""
-    os.register_at_fork(before=_hold_back, after_in_parent=_go_on, after_in_child=_reset)
+    os.register_at_fork(
+        before=_block_sigterm, after_in_parent=_restore_signal_mask, after_in_child=_reset_sigterm_in_child
+    )
 
 
-def _hold_back() -> None:
-    """A signal that reached the child before ``_reset`` would be lost."""
+def _block_sigterm() -> None:
+    """A signal that reached the child before ``_reset_sigterm_in_child`` would be lost."""
     _forking.mask = signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGTERM})
 
 
-def _go_on() -> None:
+def _restore_signal_mask() -> None:
     signal.pthread_sigmask(signal.SIG_SETMASK, _forking.mask)
 
 
-def _reset() -> None:
+def _reset_sigterm_in_child() -> None:
     handler = signal.getsignal(signal.SIGTERM)
     if str(getattr(handler, "__module__", "")).startswith(("raysim.", "ray.")):
         signal.signal(signal.SIGTERM, signal.SIG_DFL)
-    _go_on()
+    _restore_signal_mask()

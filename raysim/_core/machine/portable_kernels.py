@@ -26,7 +26,7 @@ def variables() -> dict[str, str]:
     return {ASKED: "1", **KERNELS} if ACTIVE else {}
 
 
-def choose_kernels() -> None:
+def select_portable_kernels() -> None:
     """Select the kernels; the libraries must not be loaded yet."""
     # Without it, products on GPUs are not deterministic.
     os.environ.setdefault("CUBLAS_WORKSPACE_CONFIG", ":4096:8")

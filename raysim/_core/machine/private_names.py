@@ -9,7 +9,7 @@ from importlib.metadata import version
 from typing import Any
 
 
-class PrivateNames:
+class LazyPrivateImports:
     """The private names of a library that raysim uses.
 
     Args:
@@ -30,7 +30,7 @@ class PrivateNames:
         try:
             return pkgutil.resolve_name(self.paths[name])
         except (ImportError, AttributeError) as error:
-            raise self.explain_loss(self.paths[name]) from error
+            raise self.missing_name_error(self.paths[name]) from error
 
     @contextlib.contextmanager
     def replace(self, name: str, value: Any) -> Iterator[None]:
@@ -45,7 +45,7 @@ class PrivateNames:
         finally:
             setattr(owner, attribute, before)
 
-    def explain_loss(self, path: str) -> ImportError:
+    def missing_name_error(self, path: str) -> ImportError:
         """Return the error for a name that the installed version lacks."""
         return ImportError(
             f"raysim needs {path.replace(':', '.')}, which {self.package} {version(self.package)} does not have. "

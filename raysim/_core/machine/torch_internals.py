@@ -1,6 +1,6 @@
 """The private names of torch that raysim uses. ``torch._foreach_*`` are in its manual, and not listed."""
 
-from raysim._core.machine.private_names import PrivateNames
+from raysim._core.machine.private_names import LazyPrivateImports
 
 _PATHS = {
     "BatchNorm": "torch.nn.modules.batchnorm:_BatchNorm",
@@ -31,5 +31,5 @@ _PATHS = {
     "tree_unflatten": "torch.utils._pytree:tree_unflatten",
     "weight_norm": "torch:_weight_norm",
 }
-NAMES = PrivateNames("torch", "2.14", _PATHS)
+NAMES = LazyPrivateImports("torch", "2.14", _PATHS)
 __getattr__ = NAMES.find

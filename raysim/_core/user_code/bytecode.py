@@ -14,7 +14,7 @@ _OF_GLOBALS = ("LOAD_GLOBAL", "LOAD_NAME", "LOAD_FROM_DICT_OR_GLOBALS", "STORE_G
 _SKIPPED = ("EXTENDED_ARG", "COPY", "PUSH_NULL", "NOP")  # COPY is in ``module.count += 1``
 
 
-class Access(NamedTuple):
+class DottedNameAccess(NamedTuple):
     """A dotted name in some code, such as ``pkg.helpers.decay``.
 
     Args:
@@ -28,7 +28,7 @@ class Access(NamedTuple):
     is_read: bool = True
 
 
-class CodeUse(NamedTuple):
+class ReferencedNames(NamedTuple):
     """What a function names, together with the functions and comprehensions inside it.
 
     Args:
@@ -39,44 +39,46 @@ class CodeUse(NamedTuple):
         computes_imports: it may import a module whose name is no constant.
     """
 
-    accesses: tuple[Access, ...]
+    accesses: tuple[DottedNameAccess, ...]
     imports: tuple[str, ...]
     names: frozenset[str]
     strings: frozenset[str]
     computes_imports: bool
 
 
-def codes_in(code: CodeType) -> Iterator[CodeType]:
+def nested_code_objects(code: CodeType) -> Iterator[CodeType]:
     """Yield some code, and that of the functions and comprehensions inside it."""
     yield code
     for constant in code.co_consts:
         if isinstance(constant, CodeType):
-            yield from codes_in(constant)
+            yield from nested_code_objects(constant)
 
 
 @functools.lru_cache(maxsize=4096)
-def use_of(code: CodeType) -> CodeUse:
+def names_referenced_by(code: CodeType) -> ReferencedNames:
     """Return what some code names."""
-    codes = list(codes_in(code))
+    codes = list(nested_code_objects(code))
     steps = [step for each in codes for step in dis.get_instructions(each) if step.opname not in _SKIPPED]
-    imports, bound = _imports_in(steps)
-    accesses: list[Access] = []
+    imports, bound = _find_imports(steps)
+    accesses: list[DottedNameAccess] = []
     computes_imports = False
     for i, step in enumerate(steps):
-        for names, is_read, end in _dotted_names(steps, i):
+        for names, is_read, end in _dotted_names_at(steps, i):
             if step.opname in _OF_GLOBALS:
-                accesses.append(Access("global", names, is_read))
+                accesses.append(DottedNameAccess("global", names, is_read))
             elif names[0] in code.co_freevars:
-                accesses.append(Access("closure", names, is_read))
-            accesses += [Access("import", (*first, *names[1:]), is_read) for first in bound.get(names[0], ())]
+                accesses.append(DottedNameAccess("closure", names, is_read))
+            accesses += [
+                DottedNameAccess("import", (*first, *names[1:]), is_read) for first in bound.get(names[0], ())
+            ]
             if names[-1] in _IMPORTERS or names[:2] == ("sys", "modules"):
-                module = _constant_argument(steps[end : end + 2])
+                module = _sole_string_argument(steps[end : end + 2])
                 computes_imports |= not module
                 imports += [module] if module else []
-                accesses += [Access("import", (module,))] if module else []
+                accesses += [DottedNameAccess("import", (module,))] if module else []
     constants = (constant for each in codes for constant in each.co_consts)
     flat = itertools.chain.from_iterable(c if isinstance(c, (tuple, frozenset)) else [c] for c in constants)
-    return CodeUse(
+    return ReferencedNames(
         tuple(dict.fromkeys(accesses)),
         tuple(dict.fromkeys(imports)),
         frozenset(name for each in codes for name in each.co_names),
@@ -85,7 +87,7 @@ def use_of(code: CodeType) -> CodeUse:
     )
 
 
-def _dotted_names(steps: Sequence[dis.Instruction], i: int) -> Iterator[tuple[tuple[str, ...], bool, int]]:
+def _dotted_names_at(steps: Sequence[dis.Instruction], i: int) -> Iterator[tuple[tuple[str, ...], bool, int]]:
     """Yield the dotted names that begin at a step, each with whether it is read, and the step after it."""
     step = steps[i]
     is_local = "LOAD_FAST" in step.opname or (step.opname.startswith("LOAD") and "DEREF" in step.opname)
@@ -104,7 +106,7 @@ def _dotted_names(steps: Sequence[dis.Instruction], i: int) -> Iterator[tuple[tu
     yield tuple(names), is_read, end
 
 
-def _constant_argument(steps: Sequence[dis.Instruction]) -> str:
+def _sole_string_argument(steps: Sequence[dis.Instruction]) -> str:
     """Return the string if these two steps call or index something with it alone; else ""."""
     match [(step.opname, step.argval, step.argrepr) for step in steps]:
         case [("LOAD_CONST", str(text), _), (operation, _, symbol)] if not text.startswith("."):
@@ -112,7 +114,7 @@ def _constant_argument(steps: Sequence[dis.Instruction]) -> str:
     return ""
 
 
-def _imports_in(steps: Sequence[dis.Instruction]) -> tuple[list[str], dict[str, list[tuple[str, ...]]]]:
+def _find_imports(steps: Sequence[dis.Instruction]) -> tuple[list[str], dict[str, list[tuple[str, ...]]]]:
     """Return the modules that import statements may load, and the dotted names that they give to each variable."""
     imports: list[str] = []
     bound: dict[str, list[tuple[str, ...]]] = {}

@@ -15,14 +15,15 @@ from collections.abc import Iterable
 _OWN_CODE, _FOLDER = "# Own code: ", "# Imported from: "
 
 
-def missing_parts(text: str) -> str:
+def python_only_components(text: str) -> str:
     """Return the parts that a stored experiment lacks because they exist in Python only; "" if it is complete."""
     return next(
-        (line.partition(" exists in Python only")[0] for line in _comments(text, "# Not complete: ")), ""
+        (line.partition(" exists in Python only")[0] for line in _header_comments(text, "# Not complete: ")),
+        "",
     )
 
 
-def code_lines(prints: dict[str, str], folders: Iterable[str]) -> str:
+def format_code_header(prints: dict[str, str], folders: Iterable[str]) -> str:
     """Return comments that record the user's own code in an experiment.
 
     Args:
@@ -33,29 +34,29 @@ def code_lines(prints: dict[str, str], folders: Iterable[str]) -> str:
     return "".join(f"{line}\n" for line in [*lines, *(f"{_FOLDER}{folder}" for folder in folders)])
 
 
-def code_folders(text: str) -> list[str]:
+def parse_code_folders(text: str) -> list[str]:
     """Return the folders that such comments name."""
-    return _comments(text, _FOLDER)
+    return _header_comments(text, _FOLDER)
 
 
-def without_folders(text: str) -> str:
+def strip_code_folders(text: str) -> str:
     """Return a stored experiment without the folders of its code."""
     return "".join(line for line in text.splitlines(keepends=True) if not line.startswith(_FOLDER))
 
 
-def without_code(text: str) -> str:
+def strip_code_header(text: str) -> str:
     """Return a stored experiment without the folders and the fingerprints of its code."""
     lines = text.splitlines(keepends=True)
     return "".join("#\n" if line.startswith((_FOLDER, _OWN_CODE)) else line for line in lines)
 
 
-def recorded_code(text: str) -> dict[str, str]:
+def parse_code_fingerprints(text: str) -> dict[str, str]:
     """Return the fingerprints in such comments, by the place of their code in the experiment."""
-    lines = (line.partition(" = ") for line in _comments(text, _OWN_CODE))
+    lines = (line.partition(" = ") for line in _header_comments(text, _OWN_CODE))
     return {where: fingerprint for where, _, fingerprint in lines}
 
 
-def _comments(text: str, prefix: str) -> list[str]:
+def _header_comments(text: str, prefix: str) -> list[str]:
     """Return the rest of each comment at the top of a text that starts with a prefix."""
     head = itertools.takewhile(lambda line: line.startswith("#"), text.splitlines())
     return [line.removeprefix(prefix) for line in head if line.startswith(prefix)]

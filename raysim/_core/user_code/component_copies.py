@@ -12,13 +12,13 @@ import weakref
 from collections.abc import Iterable, Iterator
 from typing import Any, NamedTuple
 
-from raysim._core.user_code.traversal import PLAIN, own_dict
+from raysim._core.user_code.traversal import PLAIN, raw_instance_dict
 from raysim._core.user_code.watched_variables import WatchedVariables
 
 _UNSET = object()
 
 
-class _State(NamedTuple):
+class _AttributeSnapshot(NamedTuple):
     """An attribute's value, and its saved contents unless other variables share it."""
 
     value: Any
@@ -31,14 +31,14 @@ class _State(NamedTuple):
         )
 
 
-_CHANGED: dict[int, dict[str, tuple[_State, _State]]] = {}
+_CHANGED: dict[int, dict[str, tuple[_AttributeSnapshot, _AttributeSnapshot]]] = {}
 """By the id of a part, each attribute that its last run has changed: before and after that run."""
 
 
-def undo_last_run(parts: Iterable[object]) -> None:
+def restore_component_attributes(parts: Iterable[object]) -> None:
     """Give parts the attributes that they had before their last run."""
     for part in parts:
-        attributes = own_dict(part) or {}
+        attributes = raw_instance_dict(part) or {}
         for name, (before, after) in _CHANGED.pop(id(part), {}).items():
             if not after.is_in(attributes, name):
                 continue
@@ -50,17 +50,20 @@ def undo_last_run(parts: Iterable[object]) -> None:
 
 
 @contextlib.contextmanager
-def note_changes(parts: Iterable[object]) -> Iterator[None]:
-    """Note what a run within the context does to the attributes of parts, for ``undo_last_run``."""
-    watched = [(part, attributes) for part in parts if (attributes := own_dict(part)) is not None]
-    states = [{name: _save(attributes, name) for name in list(attributes)} for _, attributes in watched]
+def track_attribute_changes(parts: Iterable[object]) -> Iterator[None]:
+    """Note what a run within the context does to the attributes of parts, for ``restore_component_attributes``."""
+    watched = [(part, attributes) for part in parts if (attributes := raw_instance_dict(part)) is not None]
+    states = [
+        {name: _snapshot_attribute(attributes, name) for name in list(attributes)}
+        for _, attributes in watched
+    ]
     try:
         yield
     finally:
         for (part, attributes), before in zip(watched, states, strict=True):
-            pairs = {name: before.get(name, _State(_UNSET, None)) for name in before | attributes}
+            pairs = {name: before.get(name, _AttributeSnapshot(_UNSET, None)) for name in before | attributes}
             changed = {
-                name: (state, _state_of(attributes.get(name, _UNSET)))
+                name: (state, _snapshot_value(attributes.get(name, _UNSET)))
                 for name, state in pairs.items()
                 if not state.is_in(attributes, name)
             }
@@ -69,13 +72,13 @@ def note_changes(parts: Iterable[object]) -> Iterator[None]:
                 weakref.finalize(part, _CHANGED.pop, id(part), None)
 
 
-def _save(attributes: dict[str, Any], name: str) -> _State:
+def _snapshot_attribute(attributes: dict[str, Any], name: str) -> _AttributeSnapshot:
     """A list that the program has handed in is the program's, and may collect from all runs."""
     alone = {name: object()}
     is_shared = sys.getrefcount(attributes[name]) > sys.getrefcount(alone[name])
-    return _State(attributes[name], None) if is_shared else _state_of(attributes[name])
+    return _AttributeSnapshot(attributes[name], None) if is_shared else _snapshot_value(attributes[name])
 
 
-def _state_of(value: Any) -> _State:
+def _snapshot_value(value: Any) -> _AttributeSnapshot:
     is_plain = type(value) in PLAIN or value is _UNSET
-    return _State(value, None if is_plain else WatchedVariables(value, with_code=False))
+    return _AttributeSnapshot(value, None if is_plain else WatchedVariables(value, with_code=False))

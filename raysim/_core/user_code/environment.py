@@ -17,7 +17,7 @@ READERS = frozenset(("environ", "environb", "getenv", "getenvb", "expandvars"))
 """The names by which code reads the environment."""
 
 
-def named_variables(words: Collection[str]) -> dict[str, str]:
+def referenced_env_variables(words: Collection[str]) -> dict[str, str]:
     """Return the environment variables that code with these names and strings may read, but not the machine's own.
 
     A name may also be put together, as in ``"APP_" + key``, ``key.upper()`` or ``"$DECAY"``.

@@ -6,7 +6,7 @@ import contextlib
 import traceback
 from collections.abc import Iterator
 
-from raysim._core.user_code.import_paths import is_own_file
+from raysim._core.user_code.import_paths import is_user_file
 
 _TRACE = "_raysim_traceback"
 
@@ -21,14 +21,14 @@ def short_traceback(error: BaseException) -> str:
         return carried
     whole = link = traceback.TracebackException.from_exception(error)
     while link:
-        if any(is_own_file(frame.filename) for frame in link.stack):
-            link.stack[:-1] = [frame for frame in link.stack[:-1] if is_own_file(frame.filename)]
+        if any(is_user_file(frame.filename) for frame in link.stack):
+            link.stack[:-1] = [frame for frame in link.stack[:-1] if is_user_file(frame.filename)]
         link = link.__cause__ or link.__context__
     return "".join(whole.format()).rstrip()
 
 
 @contextlib.contextmanager
-def errors_carried() -> Iterator[None]:
+def keep_tracebacks_picklable() -> Iterator[None]:
     """Let errors keep their traceback when they are pickled, and turn ``sys.exit`` into ``Exited``."""
     try:
         yield
@@ -42,7 +42,7 @@ def errors_carried() -> Iterator[None]:
         raise
 
 
-def as_raised(error: BaseException) -> BaseException:
+def remote_error_to_raise(error: BaseException) -> BaseException:
     """Return what to raise for an error of another process. Its cause shows the traceback, unless its message does."""
     if isinstance(error, Exited):
         return SystemExit(*error.args)

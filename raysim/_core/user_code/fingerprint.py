@@ -32,9 +32,8 @@ import torch
 
 from raysim._core.by_client_name import Named
 from raysim._core.legacy import module_names
-from raysim._core.user_code.bytecode import codes_in
+from raysim._core.user_code.bytecode import nested_code_objects
 from raysim._core.user_code.import_paths import is_own
-from raysim._core.user_code.record_comparison import same_prints as same_prints
 
 T = TypeVar("T")
 
@@ -65,14 +64,14 @@ _WITH_ANNOTATIONS: ContextVar[bool] = ContextVar("with annotations", default=Fal
 """Up to format 8, a digest on Python 3.14 covered ``__annotate_func__``, and through it the line of its class."""
 
 
-def hash_arrays_once() -> contextlib.AbstractContextManager[None]:
+def cache_array_fingerprints() -> contextlib.AbstractContextManager[None]:
     """Within the context an array keeps its first fingerprint, as the runs of a job keep their first examples."""
-    return _set_variable(_OF_ARRAYS, {})
+    return _set_context_variable(_OF_ARRAYS, {})
 
 
-def use_fingerprints(given: Iterable[tuple[Any, str]]) -> contextlib.AbstractContextManager[None]:
+def use_precomputed_fingerprints(given: Iterable[tuple[Any, str]]) -> contextlib.AbstractContextManager[None]:
     """Within the context each of these objects has the record beside it, which another process has computed."""
-    return _set_variable(_GIVEN, tuple(given))
+    return _set_context_variable(_GIVEN, tuple(given))
 
 
 def fingerprint(value: Any) -> str:
@@ -90,44 +89,50 @@ def fingerprint(value: Any) -> str:
     known = _OF_ARRAYS.get()
     if known and id(value) in known and known[id(value)][0]() is value:
         return known[id(value)][1]
-    hasher = Hasher()
+    hasher = RecursiveHasher()
     hasher.add(value)
-    text = f"{_description(value)} {'code:' if hasher.code else ''}{hasher.digest.hexdigest()[:16]}"
+    text = (
+        f"{_describe_type_and_shape(value)} {'code:' if hasher.code else ''}{hasher.digest.hexdigest()[:16]}"
+    )
     if known is not None and type(value) is np.ndarray:
         known[id(value)] = weakref.ref(value), text
     return text
 
 
-def _description(value: Any) -> str:
+def _describe_type_and_shape(value: Any) -> str:
     if isinstance(value, (np.ndarray, torch.Tensor)):
         return f"{str(value.dtype).removeprefix('torch.')}{list(value.shape)}"
     if isinstance(value, (tuple, list)):
         return f"{type(value).__name__} of {len(value)}"
     named = value if hasattr(value, "__qualname__") else type(value)
-    module = first_home(named) if isinstance(named, types.FunctionType) else module_of(named)
+    module = (
+        legacy_module_for_digest(named)
+        if isinstance(named, types.FunctionType)
+        else defining_module_name(named)
+    )
     return f"{module}.{named.__qualname__}"
 
 
 # ---- modules ---------------------------------------------------------------------------------------------------------
 
 
-def module_of(thing: Any) -> str:
+def defining_module_name(thing: Any) -> str:
     """Return the name of the module that defines a function or class; for raysim's, as in stored digests."""
-    return module_name(thing.__module__)
+    return module_name_for_digest(thing.__module__)
 
 
-def module_name(module: str) -> str:
+def module_name_for_digest(module: str) -> str:
     """Return the name that digests have for a module."""
     return _NAMES.get().get(module, module and module_names.name_in_digests(module))
 
 
-def first_home(thing: Any) -> str:
+def legacy_module_for_digest(thing: Any) -> str:
     """Return the module that digests name for a function or class: where the last release had it."""
-    home = module_of(thing)
+    home = defining_module_name(thing)
     return _FIRST_HOMES.get(f"{home}.{thing.__qualname__}", home)
 
 
-def but_for_module_names(compare: Callable[[], list[T]], things: Iterable[Any]) -> list[T]:
+def diff_ignoring_module_names(compare: Callable[[], list[T]], things: Iterable[Any]) -> list[T]:
     """Return the differences between two experiments that do not come from the name of a module alone.
 
     A script is the module ``__main__`` when it runs, and has another name when a second script imports it.
@@ -140,16 +145,18 @@ def but_for_module_names(compare: Callable[[], list[T]], things: Iterable[Any]) 
     modules = {getattr(thing, "__module__", None) or "" for thing in things}
     script = Path(getattr(sys.modules["__main__"], "__file__", None) or "__main__").stem
     for module in sorted(filter(is_own, modules)) if differences else ():
-        with _set_variable(_NAMES, {module: "__main__"} if module != "__main__" else {module: script}):
+        with _set_context_variable(
+            _NAMES, {module: "__main__"} if module != "__main__" else {module: script}
+        ):
             differences = min(differences, compare(), key=len)
     if differences and sys.version_info >= (3, 14):
-        with _set_variable(_WITH_ANNOTATIONS, True):
+        with _set_context_variable(_WITH_ANNOTATIONS, True):
             differences = min(differences, compare(), key=len)
     return differences
 
 
 @contextlib.contextmanager
-def _set_variable(variable: ContextVar[T], value: T) -> Iterator[None]:
+def _set_context_variable(variable: ContextVar[T], value: T) -> Iterator[None]:
     token = variable.set(value)
     try:
         yield
@@ -161,7 +168,7 @@ def _set_variable(variable: ContextVar[T], value: T) -> Iterator[None]:
 # The order of all this is part of every stored digest.
 
 
-class Hasher:
+class RecursiveHasher:
     """Feed a value and all its parts to a hash, each part once."""
 
     def __init__(self) -> None:
@@ -174,26 +181,26 @@ class Hasher:
         if isinstance(value, Named):
             value = value.without_names()
         if isinstance(value, torch.Tensor):
-            value = _array(value)
+            value = _tensor_to_hashable(value)
         if isinstance(value, np.ndarray) and value.dtype != object:
             self.digest.update(f"{value.dtype.str}{value.shape}".encode())
             if value.size:
                 self.digest.update(np.ascontiguousarray(value).reshape(-1).view(np.uint8).data)
             return
-        self.digest.update(f"{module_of(type(value))}.{type(value).__qualname__}".encode())
+        self.digest.update(f"{defining_module_name(type(value))}.{type(value).__qualname__}".encode())
         if isinstance(value, _PLAIN):
             self.digest.update(repr(value).encode(errors="backslashreplace"))
         elif id(value) in self.seen:
             self.code = True
             self.digest.update(f"part {self.seen[id(value)][0]}".encode())
         else:
-            self._add_parts(value)
+            self._hash_children(value)
 
     def parts(self, value: Any) -> Iterable[Any]:
         """Return the values within a value."""
-        return _parts(value)
+        return _children_to_hash(value)
 
-    def _add_parts(self, value: Any) -> None:
+    def _hash_children(self, value: Any) -> None:
         if not isinstance(value, (np.ndarray, tuple, list, dict)):
             self.code = True
         if not isinstance(value, (tuple, types.CodeType)):  # they have no cycles; equal ones may be shared
@@ -206,7 +213,7 @@ class Hasher:
             self.add(part)
 
 
-def _array(tensor: torch.Tensor) -> Any:
+def _tensor_to_hashable(tensor: torch.Tensor) -> Any:
     """Return a tensor's numbers, or a description if it has none, as in a lazy layer."""
     try:
         tensor = tensor.detach().cpu()
@@ -215,7 +222,7 @@ def _array(tensor: torch.Tensor) -> Any:
         return f"{tensor.dtype} on {tensor.device}"
 
 
-def _parts(value: Any) -> Iterable[Any]:
+def _children_to_hash(value: Any) -> Iterable[Any]:
     if isinstance(value, np.ndarray):  # of objects
         return value.tolist()
     if isinstance(value, (tuple, list)):
@@ -229,13 +236,13 @@ def _parts(value: Any) -> Iterable[Any]:
         types_ = dict(value.dtypes) if isinstance(value, pandas.DataFrame) else (value.name, value.dtype)
         return [str(types_), pandas.util.hash_pandas_object(value).to_numpy()]
     if isinstance(value, torch.nn.Module):
-        return [str(value), value.state_dict(), *_layers(value)]
+        return [str(value), value.state_dict(), *_layer_classes_and_settings(value)]
     if isinstance(value, functools.partial):
         return [value.func, value.args, value.keywords]
-    return _parts_of_code(value)
+    return _code_children_to_hash(value)
 
 
-def _parts_of_code(value: Any) -> Iterable[Any]:
+def _code_children_to_hash(value: Any) -> Iterable[Any]:
     if isinstance(value, types.CodeType):
         return [value.co_code, value.co_names, value.co_consts]
     if isinstance(value, types.MethodType):
@@ -243,21 +250,27 @@ def _parts_of_code(value: Any) -> Iterable[Any]:
     if isinstance(value, types.ModuleType):
         return [value.__name__]
     if isinstance(value, (type, types.FunctionType, types.BuiltinFunctionType)):
-        return _definition(value)
-    return _attributes(value)
+        return _definition_to_hash(value)
+    return _object_state_to_hash(value)
 
 
-def _definition(value: Any) -> Iterable[Any]:
+def _definition_to_hash(value: Any) -> Iterable[Any]:
     """Yield the name of a function or class, and its code if it is the user's own."""
-    named = [first_home(value), value.__qualname__]
+    named = [legacy_module_for_digest(value), value.__qualname__]
     if isinstance(value, types.BuiltinFunctionType) or not is_own(value.__module__):
         return named
     if isinstance(value, types.FunctionType):
-        return [*named, value.__code__, value.__defaults__, value.__kwdefaults__, *_used(value)]
-    return [*named, value.__bases__, *_members(value)]
+        return [
+            *named,
+            value.__code__,
+            value.__defaults__,
+            value.__kwdefaults__,
+            *_globals_and_closure_used(value),
+        ]
+    return [*named, value.__bases__, *_sorted_class_members(value)]
 
 
-def _members(cls: type) -> Iterator[Any]:
+def _sorted_class_members(cls: type) -> Iterator[Any]:
     """Yield a class's methods and attributes, sorted: pickling a class into another process changes their order."""
     for name, member in sorted(vars(cls).items()):
         if name.startswith("__annotate") and not _WITH_ANNOTATIONS.get():
@@ -270,9 +283,9 @@ def _members(cls: type) -> Iterator[Any]:
             yield from (name, member)
 
 
-def _used(function: types.FunctionType) -> Iterator[Any]:
+def _globals_and_closure_used(function: types.FunctionType) -> Iterator[Any]:
     """Yield the globals and closure variables that a function uses, also in functions and comprehensions inside it."""
-    codes = list(codes_in(function.__code__))
+    codes = list(nested_code_objects(function.__code__))
     instructions = itertools.chain.from_iterable(map(dis.get_instructions, codes))
     # co_names would not do: it also has attributes, such as the share of self.share.
     names = {i.argval for i in instructions if i.opname in ("LOAD_GLOBAL", "LOAD_NAME")}
@@ -288,39 +301,41 @@ def _used(function: types.FunctionType) -> Iterator[Any]:
             yield {used: own[used] for used in sorted(attributes) if used in own}
 
 
-def _layers(module: torch.nn.Module) -> Iterator[Any]:
+def _layer_classes_and_settings(module: torch.nn.Module) -> Iterator[Any]:
     """Yield the class and settings of each layer: its text and weights do not show all of them."""
     for name, layer in module.named_modules():
         settings = {n: v for n, v in vars(layer).items() if not n.startswith("_") and n != "training"}
-        yield from (name, type(layer), _settings(layer, settings))
+        yield from (name, type(layer), _select_hashed_attributes(layer, settings))
 
 
-def _attributes(value: Any) -> Iterator[Any]:
+def _object_state_to_hash(value: Any) -> Iterator[Any]:
     """Yield an object's class, its text if it is a library's, and its attributes."""
     yield type(value)
     held = dict(getattr(value, "__dict__", {}))
-    slots = [name for cls in type(value).__mro__ for name in _slots(cls)]
+    slots = [name for cls in type(value).__mro__ for name in _slot_names(cls)]
     held |= {name: getattr(value, name) for name in slots if hasattr(value, name)}
     if not is_own(type(value).__module__):
         text = repr(value)
         yield "" if " at 0x" in text else text
-    yield _settings(value, held)
+    yield _select_hashed_attributes(value, held)
 
 
-def _slots(cls: type) -> tuple[str, ...]:
+def _slot_names(cls: type) -> tuple[str, ...]:
     slots = vars(cls).get("__slots__", ())
     names = (slots,) if isinstance(slots, str) else tuple(slots)
     return tuple(name for name in names if name not in ("__dict__", "__weakref__"))
 
 
-def _settings(value: Any, held: dict[str, Any]) -> dict[str, Any]:
+def _select_hashed_attributes(value: Any, held: dict[str, Any]) -> dict[str, Any]:
     """Select the attributes that count: all of a user's object; of a library's those that may be arguments."""
     own = is_own(type(value).__module__)
-    return {name: part for name, part in held.items() if own or _is_setting(part)}
+    return {name: part for name, part in held.items() if own or _is_hashed_attribute(part)}
 
 
-def _is_setting(value: Any) -> bool:
+def _is_hashed_attribute(value: Any) -> bool:
     """Return False for caches, locks and random generators."""
     if isinstance(value, _CONTAINERS):
-        return all(_is_setting(part) for part in (value.values() if isinstance(value, dict) else value))
+        return all(
+            _is_hashed_attribute(part) for part in (value.values() if isinstance(value, dict) else value)
+        )
     return isinstance(value, (*_PLAIN, *_CODE, *_NUMBERS)) or is_own(type(value).__module__)

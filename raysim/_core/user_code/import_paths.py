@@ -49,7 +49,7 @@ def is_import_path(text: Any) -> bool:
 
 
 @contextlib.contextmanager
-def looked_for_in(*folders: str | Path) -> Iterator[None]:
+def search_modules_in(*folders: str | Path) -> Iterator[None]:
     """Search modules in these folders first, inside a ``with`` block that reads an experiment."""
     token = _FOLDERS.set((*(Path(folder).absolute() for folder in folders), *_FOLDERS.get()))
     try:
@@ -58,13 +58,13 @@ def looked_for_in(*folders: str | Path) -> Iterator[None]:
         _FOLDERS.reset(token)
 
 
-def experiment_folders() -> tuple[Path, ...]:
-    """Return the folders of ``looked_for_in``, the innermost first."""
+def module_search_folders() -> tuple[Path, ...]:
+    """Return the folders of ``search_modules_in``, the innermost first."""
     return _FOLDERS.get()
 
 
 @contextlib.contextmanager
-def imports_refused(reason: str) -> Iterator[None]:
+def forbid_user_imports(reason: str) -> Iterator[None]:
     """Refuse every import path, inside a ``with`` block that reads an experiment from an untrusted source.
 
     Args:
@@ -78,7 +78,7 @@ def imports_refused(reason: str) -> Iterator[None]:
 
 
 @contextlib.contextmanager
-def never_from(folder: Path | None) -> Iterator[None]:
+def forbid_imports_from(folder: Path | None) -> Iterator[None]:
     """Refuse modules in or below a folder, inside a ``with`` block that only opens its results."""
     token = _BARRED.set(folder and folder.resolve())
     try:
@@ -87,7 +87,7 @@ def never_from(folder: Path | None) -> Iterator[None]:
         _BARRED.reset(token)
 
 
-def remember_imports() -> Callable[[], None]:
+def snapshot_user_imports() -> Callable[[], None]:
     """Return a function that forgets the user's modules and folders that are imported from now on."""
     modules = set(sys.modules)
     paths = [(each, list(each)) for each in (sys.path, added)]
@@ -116,11 +116,15 @@ def import_by_path(path: str, where: str) -> Any:
     if reason := _REFUSAL.get():
         raise ConfigError(f"{where}: {shown(path)} {reason}")
     place, _, name = path.rpartition(":")
-    module = _from_file(place, where) if place.endswith(".py") else _beside(place, where)
+    module = (
+        _add_file_to_sys_path(place, where)
+        if place.endswith(".py")
+        else _add_module_to_sys_path(place, where)
+    )
     if is_command():
-        open_files.complete_at_exit()
-    thing: Any = _import(module, where)
-    _warn_if_edited(thing)
+        open_files.register_flush_at_exit()
+    thing: Any = _import_or_explain(module, where)
+    _warn_if_edited_after_import(thing)
     for part in name.split("."):
         if not hasattr(thing, part):
             raise ConfigError(f"{where}: there is no {name} in {_file(sys.modules[module])}.")
@@ -128,7 +132,7 @@ def import_by_path(path: str, where: str) -> Any:
     return thing
 
 
-def path_of(thing: Any) -> str | None:
+def import_path_of(thing: Any) -> str | None:
     """Return the import path of a function or class, or None if other processes cannot import it."""
     module, name = getattr(thing, "__module__", None), getattr(thing, "__qualname__", None)
     if not isinstance(module, str) or not isinstance(name, str) or module == "__main__" or "<" in name:
@@ -153,26 +157,26 @@ def is_own(module: str | None) -> bool:
     file = getattr(package, "__file__", None) or next(iter(getattr(package, "__path__", ())), None)
     if file is None:  # typed in, or made by a program
         return True
-    return _is_editable(file)
+    return _is_outside_site_packages(file)
 
 
 @functools.cache
-def is_own_file(file: str) -> bool:
+def is_user_file(file: str) -> bool:
     """Return whether code from a file, or from a cell of a notebook, is the user's own."""
     if file.startswith("<"):
         return file.startswith(("<ipython", "<stdin", "<python"))
     ours = Path(__file__).resolve().parents[2]
     is_ours = not {ours, ours.with_name("tuning")}.isdisjoint(Path(file).resolve().parents)
-    return file.endswith(".py") and not is_ours and _is_editable(file)
+    return file.endswith(".py") and not is_ours and _is_outside_site_packages(file)
 
 
-def _is_editable(file: str) -> bool:
+def _is_outside_site_packages(file: str) -> bool:
     installed = {Path(sysconfig.get_path(name)).resolve() for name in ("purelib", "platlib", "stdlib")}
     place = Path(file).resolve()
     return installed.isdisjoint(place.parents) and not {"site-packages", "dist-packages"} & set(place.parts)
 
 
-def folder_of(thing: Any) -> str | None:
+def import_folder_of(thing: Any) -> str | None:
     """Return the folder that a function's or class's module is imported from, or None for installed packages."""
     name = thing.__module__
     file = getattr(sys.modules.get(name), "__file__", None)
@@ -183,7 +187,7 @@ def folder_of(thing: Any) -> str | None:
     return str(place.parents[levels])
 
 
-def add(folders: Iterable[str]) -> None:
+def prepend_to_sys_path(folders: Iterable[str]) -> None:
     """Put folders at the front of ``sys.path``."""
     for folder in folders:
         if folder not in sys.path:
@@ -193,7 +197,7 @@ def add(folders: Iterable[str]) -> None:
             added.append(folder)
 
 
-def _from_file(text: str, where: str) -> str:
+def _add_file_to_sys_path(text: str, where: str) -> str:
     """Return the module name of a file, and add its folder, or its package's, to ``sys.path``."""
     path = Path(text).expanduser()
     places = [folder / path for folder in (*_FOLDERS.get(), Path.cwd())]
@@ -204,15 +208,15 @@ def _from_file(text: str, where: str) -> str:
     folder, names = file.parent, [file.stem]
     while (folder / "__init__.py").exists():
         folder, names = folder.parent, [folder.name, *names]
-    _add_unless_shadowed(folder, ".".join(names))
+    _add_sys_path_unless_shadowed(folder, ".".join(names))
     return ".".join(names)
 
 
-def _beside(module: str, where: str) -> str:
+def _add_module_to_sys_path(module: str, where: str) -> str:
     """Return the module name, and add the user's folder that has the module to ``sys.path``."""
     for folder in (*_FOLDERS.get(), Path.cwd()):
-        if _has_module(folder, module):
-            _add_unless_shadowed(folder, module)
+        if _folder_has_module(folder, module):
+            _add_sys_path_unless_shadowed(folder, module)
             return module
     if module.partition(".")[0] in sys.stdlib_module_names:
         raise ConfigError(
@@ -221,7 +225,7 @@ def _beside(module: str, where: str) -> str:
     return module
 
 
-def _has_module(folder: Path, module: str) -> bool:
+def _folder_has_module(folder: Path, module: str) -> bool:
     """Return whether a folder has a module, without importing it."""
     places: Any = [str(folder)]
     name, spec = "", None
@@ -234,7 +238,7 @@ def _has_module(folder: Path, module: str) -> bool:
     return spec is not None and spec.origin is not None
 
 
-def _add_unless_shadowed(folder: Path, module: str) -> None:
+def _add_sys_path_unless_shadowed(folder: Path, module: str) -> None:
     """Add a folder to ``sys.path``, unless another module of that name is loaded, which Python would use instead."""
     barred = _BARRED.get()
     if (
@@ -256,10 +260,10 @@ def _add_unless_shadowed(folder: Path, module: str) -> None:
                 f"There are two modules called {root}: one in {folder}, and {_file(loaded)}, which this process has "
                 "already imported. Rename yours, or use a new process."
             )
-    add([str(folder)])
+    prepend_to_sys_path([str(folder)])
 
 
-def _import(module: str, where: str) -> Any:
+def _import_or_explain(module: str, where: str) -> Any:
     try:
         return importlib.import_module(module)
     except ModuleNotFoundError as error:
@@ -274,7 +278,7 @@ def _import(module: str, where: str) -> Any:
         raise _import_error(module, where, error) from error
 
 
-def _warn_if_edited(module: ModuleType) -> None:
+def _warn_if_edited_after_import(module: ModuleType) -> None:
     """Warn if a file was edited after its import, as happens in notebooks: Python keeps running the old code."""
     file = getattr(module, "__file__", None)
     if file is None or not is_own(module.__name__) or not Path(file).exists():

@@ -25,25 +25,25 @@ _ONLY_FINGERPRINTS = ContextVar("only fingerprints", default=False)
 _SHOWN = 4  # names in a message
 
 
-def with_uses(fingerprint: str, uses: Mapping[str, str]) -> str:
+def format_code_record(fingerprint: str, uses: Mapping[str, str]) -> str:
     """Return a record. Code that uses nothing of the user's has its fingerprint alone."""
     entries = ",".join(f"{name}={digest}" for name, digest in sorted(uses.items()))
     return f"{fingerprint} uses:{entries}" if uses else fingerprint
 
 
-def has_uses(text: str) -> bool:
+def has_dependency_digests(text: str) -> bool:
     """Return whether a text holds a record with more than a fingerprint."""
     return _RECORD.search(text) is not None
 
 
-def without_uses(text: str) -> str:
+def strip_dependency_digests(text: str) -> str:
     """Return a text with its records as releases up to format 8 wrote them."""
     return _RECORD.sub(r"code:\g<code>", text)
 
 
-def without_accepted(text: str) -> str:
+def strip_accepted_changes(text: str) -> str:
     """Return a text whose records lack what the user has accepted, and their fingerprints, which cover that too."""
-    accepted = _accepted()
+    accepted = _accepted_change_names()
     if not accepted:
         return text
     kept = lambda uses: (entry for entry in uses.split(",") if entry.partition("=")[0] not in accepted)
@@ -51,8 +51,8 @@ def without_accepted(text: str) -> str:
 
 
 @contextlib.contextmanager
-def only_fingerprints() -> Iterator[None]:
-    """Within the context, ``same_prints`` compares only the fingerprints of records."""
+def compare_fingerprints_only() -> Iterator[None]:
+    """Within the context, ``is_same_code_record`` compares only the fingerprints of records."""
     token = _ONLY_FINGERPRINTS.set(True)
     try:
         yield
@@ -60,25 +60,31 @@ def only_fingerprints() -> Iterator[None]:
         _ONLY_FINGERPRINTS.reset(token)
 
 
-def same_prints(recorded: str, current: str) -> bool:
+def is_same_code_record(recorded: str, current: str) -> bool:
     """Return whether a stored text with records or fingerprints agrees with a new one.
 
     Early releases covered less of a function and wrote ``mine.net 77b2e0...`` without ``code:``. Their digests are
     not compared. Nor did they record the names of clients.
     """
     recorded = " ".join(recorded.split())
-    recorded = without_uses(recorded) if _ONLY_FINGERPRINTS.get() else without_accepted(recorded)
+    recorded = (
+        strip_dependency_digests(recorded) if _ONLY_FINGERPRINTS.get() else strip_accepted_changes(recorded)
+    )
     current = " ".join(current.split())
-    current = without_accepted(current) if has_uses(recorded) else without_uses(current)
+    current = (
+        strip_accepted_changes(current)
+        if has_dependency_digests(recorded)
+        else strip_dependency_digests(current)
+    )
     if " names:" not in recorded:
         current = re.sub(" names:[0-9a-f]{16}", "", current)
     earlier = re.sub("code:[0-9a-f]{16}", "[0-9a-f]{16}", re.escape(current))
     return recorded == current or re.fullmatch(earlier, recorded) is not None
 
 
-def changed_names(recorded: str, current: str) -> list[str]:
+def changed_dependency_names(recorded: str, current: str) -> list[str]:
     """Return the names whose digests differ between two records; none if one has only a fingerprint."""
-    matches = [_RECORD.search(without_accepted(text)) for text in (recorded, current)]
+    matches = [_RECORD.search(strip_accepted_changes(text)) for text in (recorded, current)]
     if not all(matches):
         return []
     was, now = (dict(re.findall(r"([\w.]+)=(\w+)", match["uses"])) for match in matches if match)
@@ -86,24 +92,25 @@ def changed_names(recorded: str, current: str) -> list[str]:
     return sorted(differing, key=lambda name: (name not in was or name not in now, name))
 
 
-def describe_changes(recorded: str, current: str) -> str:
+def describe_code_changes(recorded: str, current: str) -> str:
     """Return the end of a sentence on changed code: what has changed, and how to accept it. It may be empty."""
-    names = changed_names(recorded, current)
+    names = changed_dependency_names(recorded, current)
     if not names:
         return ""
     more = f" and {len(names) - _SHOWN} more" if len(names) > _SHOWN else ""
-    accepted = ",".join([*sorted(_accepted()), *names])
+    accepted = ",".join([*sorted(_accepted_change_names()), *names])
     return (
-        f": {', '.join(map(_describe, names[:_SHOWN]))}{more} (if that affects no result, set the environment "
+        f": {', '.join(map(_describe_dependency, names[:_SHOWN]))}{more} (if that affects no result, "
+        "set the environment "
         f"variable {ACCEPT}={accepted})"
     )
 
 
-def _accepted() -> set[str]:
+def _accepted_change_names() -> set[str]:
     return set(os.environ.get(ACCEPT, "").replace(",", " ").split())
 
 
-def _describe(name: str) -> str:
+def _describe_dependency(name: str) -> str:
     if name.startswith(ENVIRONMENT):
         return f"the environment variable {name.removeprefix(ENVIRONMENT)}"
     module = sys.modules.get(name) or sys.modules.get(name.rpartition(".")[0])

@@ -18,7 +18,7 @@ import torch
 from torch import Tensor
 
 from raysim._core.user_code import traversal
-from raysim._core.user_code.bytecode import use_of
+from raysim._core.user_code.bytecode import names_referenced_by
 
 MOST_BYTES = 1 << 28
 """Arrays beyond this total are not saved: they are data, which code only reads."""
@@ -52,7 +52,7 @@ class SavedVariables:
         self._undo: list[Callable[[], object]] = []
         self._bytes = 0
         self.values: list[Any] = []
-        for _ in traversal.walk(parts, self._save):
+        for _ in traversal.walk_object_graph(parts, self._save_and_list_children):
             pass
 
     def restore(self) -> None:
@@ -60,10 +60,10 @@ class SavedVariables:
         for undo in self._undo:
             undo()
 
-    def _later(self, undo: Callable[..., object], *arguments: Any) -> None:
+    def _register_undo(self, undo: Callable[..., object], *arguments: Any) -> None:
         self._undo.append(functools.partial(undo, *arguments))
 
-    def _save(self, value: Any) -> traversal.Parts:
+    def _save_and_list_children(self, value: Any) -> traversal.Parts:
         """Save a value's own contents, and return the values in it."""
         kind = type(value)
         if not self._with_code and issubclass(
@@ -74,66 +74,68 @@ class SavedVariables:
         if issubclass(kind, (io.IOBase, Iterator)) or hasattr(kind, "cache_clear"):
             self.lasting = kind.__name__
             return ()
-        if issubclass(kind, logging.Logger) or self._save_numbers(value):
+        if issubclass(kind, logging.Logger) or self._save_array_or_rng(value):
             return ()
-        for each in traversal.variables_of(value):
-            self._later(_restore_global, each.space, each.name, each.space.get(each.name, _UNSET))
+        for each in traversal.reachable_globals(value):
+            self._register_undo(_restore_global, each.space, each.name, each.space.get(each.name, _UNSET))
             self.names.append((each.space, each.name))
         if issubclass(kind, type):
             self._save_class(value)
         elif not issubclass(kind, types.ModuleType):
             self._save_object(value)
-        return traversal.parts_of(value)
+        return traversal.direct_references(value)
 
     def _save_object(self, value: Any) -> None:
         if isinstance(value, (dict, list, set, deque)):
-            self._later(_refill, value, dict(value) if isinstance(value, dict) else list(value))
-        if (attributes := traversal.own_dict(value)) is not None:
+            self._register_undo(
+                _restore_container, value, dict(value) if isinstance(value, dict) else list(value)
+            )
+        if (attributes := traversal.raw_instance_dict(value)) is not None:
             self.values.append(attributes)
-            self._later(_refill, attributes, dict(attributes))
-        if traversal.is_own_class(type(value)) and traversal.slots_of(type(value)):
-            self._later(_restore_slots, value, traversal.attributes_of(value))
-        if traversal.is_own_function(value):
+            self._register_undo(_restore_container, attributes, dict(attributes))
+        if traversal.is_user_class(type(value)) and traversal.slot_descriptors(type(value)):
+            self._register_undo(_restore_slots, value, traversal.instance_attributes(value))
+        if traversal.is_user_function(value):
             self._save_function(value)
 
-    def _save_numbers(self, value: Any) -> bool:
+    def _save_array_or_rng(self, value: Any) -> bool:
         """Save an array or a random generator; return False for anything else."""
         if isinstance(value, np.random.Generator):
-            self._later(setattr, value.bit_generator, "state", value.bit_generator.state)
+            self._register_undo(setattr, value.bit_generator, "state", value.bit_generator.state)
         elif isinstance(value, (torch.Generator, np.random.RandomState)):
-            self._later(value.set_state, value.get_state())
+            self._register_undo(value.set_state, value.get_state())
         elif type(value) is random.Random:
-            self._later(value.setstate, value.getstate())
+            self._register_undo(value.setstate, value.getstate())
         elif isinstance(value, Tensor):
-            if value.layout == torch.strided and self._has_capacity(value.nbytes):
-                self._later(_restore_tensor, value, value.detach().clone())
+            if value.layout == torch.strided and self._try_reserve_bytes(value.nbytes):
+                self._register_undo(_restore_tensor, value, value.detach().clone())
         elif isinstance(value, np.ndarray):
-            if type(value) is np.ndarray and value.flags.writeable and self._has_capacity(value.nbytes):
-                self._later(_restore_array, value, value.copy())
+            if type(value) is np.ndarray and value.flags.writeable and self._try_reserve_bytes(value.nbytes):
+                self._register_undo(_restore_array, value, value.copy())
         else:
             return False
         return True
 
-    def _has_capacity(self, size: int) -> bool:
+    def _try_reserve_bytes(self, size: int) -> bool:
         if self._bytes + size > MOST_BYTES:
             return False
         self._bytes += size
         return True
 
     def _save_class(self, cls: type) -> None:
-        if traversal.is_own_class(cls):
-            self._later(_restore_class, cls, _attributes(cls))
+        if traversal.is_user_class(cls):
+            self._register_undo(_restore_class, cls, _class_attributes(cls))
 
     def _save_function(self, function: types.FunctionType) -> None:
         self.functions.append(function)
-        self.lasting = min(use_of(function.__code__).names & _OUTSIDE, default=self.lasting)
+        self.lasting = min(names_referenced_by(function.__code__).names & _OUTSIDE, default=self.lasting)
         for cell in function.__closure__ or ():
             with contextlib.suppress(ValueError):  # a variable without a value yet
-                self._later(setattr, cell, "cell_contents", cell.cell_contents)
+                self._register_undo(setattr, cell, "cell_contents", cell.cell_contents)
 
 
 def _restore_slots(value: Any, saved: dict[str, Any]) -> None:
-    for slot in traversal.slots_of(type(value)):
+    for slot in traversal.slot_descriptors(type(value)):
         if slot.__name__ in saved:
             slot.__set__(value, saved[slot.__name__])
         else:
@@ -141,7 +143,7 @@ def _restore_slots(value: Any, saved: dict[str, Any]) -> None:
                 slot.__delete__(value)
 
 
-def _refill(container: Any, contents: Any) -> None:
+def _restore_container(container: Any, contents: Any) -> None:
     identities = lambda held: list(map(id, [*held, *held.values()] if isinstance(held, dict) else held))
     if identities(container) == identities(contents):  # another thread may be reading it
         return
@@ -169,12 +171,12 @@ def _restore_global(space: dict[str, Any], name: str, value: Any) -> None:
         space.pop(name, None)
 
 
-def _attributes(cls: type) -> dict[str, Any]:
+def _class_attributes(cls: type) -> dict[str, Any]:
     return {name: value for name, value in vars(cls).items() if not name.startswith("__")}
 
 
 def _restore_class(cls: type, attributes: dict[str, Any]) -> None:
-    for name, value in _attributes(cls).items():
+    for name, value in _class_attributes(cls).items():
         if name not in attributes:
             delattr(cls, name)
         elif value is not attributes[name]:

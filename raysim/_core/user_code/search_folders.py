@@ -7,10 +7,10 @@ import os
 import stat
 from pathlib import Path
 
-from raysim._core.user_code.code_header import code_folders
+from raysim._core.user_code.code_header import parse_code_folders
 
 
-def code_places(text: str, place: Path | str) -> list[Path]:
+def candidate_code_folders(text: str, place: Path | str) -> list[Path]:
     """Return the folders to import from: those around the experiment, the nearest first, and then the recorded ones.
 
     Importing runs code, so a folder that every user can write to, such as /tmp, ends the search.
@@ -19,16 +19,18 @@ def code_places(text: str, place: Path | str) -> list[Path]:
         text: the stored experiment.
         place: the folder that holds it.
     """
-    recorded = [Path(folder) for folder in code_folders(text)]
+    recorded = [Path(folder) for folder in parse_code_folders(text)]
     ends = [
         folder.parts[i:] for folder in recorded for i in range(1, len(folder.parts) + 1)
     ]  # such as src, or none
-    homes = itertools.takewhile(lambda folder: not folder.stat().st_mode & stat.S_IWOTH, folders_above(place))
+    homes = itertools.takewhile(
+        lambda folder: not folder.stat().st_mode & stat.S_IWOTH, parent_folders(place)
+    )
     near = (home.joinpath(*end) for home in homes for end in sorted(ends, key=len, reverse=True))
     return list(dict.fromkeys([*filter(os.path.isdir, near), *recorded]))
 
 
-def folders_above(place: Path | str) -> list[Path]:
+def parent_folders(place: Path | str) -> list[Path]:
     """Return the folders that hold a result's folder, the nearest first; none for a URL."""
     if not place or "://" in str(place):
         return []

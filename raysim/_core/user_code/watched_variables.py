@@ -17,7 +17,7 @@ from torch import Tensor
 
 from raysim._core.user_code.import_paths import is_own
 from raysim._core.user_code.saved_variables import SavedVariables
-from raysim._core.user_code.traversal import attributes_of, is_own_class, slots_of
+from raysim._core.user_code.traversal import instance_attributes, is_user_class, slot_descriptors
 
 SMALL = 1 << 18  # bytes of an array that is compared each time
 
@@ -29,29 +29,31 @@ class WatchedVariables(SavedVariables):
         super().__init__(parts, with_code)
         of_raysim = (value for value in self.values if str(type(value).__module__).startswith("raysim."))
         caches = {id(getattr(value, "__dict__", None)) for value in of_raysim}
-        self._holders = [value for value in self.values if id(value) not in caches and _members(value)]
-        self._arrays = [value for value in self.values if _mark(value, is_thorough=False) is not None]
-        self._objects = self._list_objects()
-        self._marks = {each: self._list_marks(each) for each in (False, True)}
+        self._holders = [
+            value for value in self.values if id(value) not in caches and _value_and_children(value)
+        ]
+        self._arrays = [value for value in self.values if _change_token(value, is_thorough=False) is not None]
+        self._objects = self._list_watched_objects()
+        self._marks = {each: self._list_change_tokens(each) for each in (False, True)}
 
     def has_changed(self, is_thorough: bool = False) -> bool:
         """Return whether any has changed. Only a thorough comparison reads large arrays."""
-        objects = self._list_objects()
+        objects = self._list_watched_objects()
         if len(objects) != len(self._objects) or not all(map(operator.is_, objects, self._objects)):
             return True
-        return self._list_marks(is_thorough) != self._marks[is_thorough]
+        return self._list_change_tokens(is_thorough) != self._marks[is_thorough]
 
-    def _list_objects(self) -> list[Any]:
+    def _list_watched_objects(self) -> list[Any]:
         objects = [space.get(name) for space, name in self.names]
         for holder in self._holders:
-            objects += _members(holder)
+            objects += _value_and_children(holder)
         return objects
 
-    def _list_marks(self, is_thorough: bool) -> list[Any]:
-        return [_mark(value, is_thorough) for value in self._arrays]
+    def _list_change_tokens(self, is_thorough: bool) -> list[Any]:
+        return [_change_token(value, is_thorough) for value in self._arrays]
 
 
-def _members(value: Any) -> list[Any]:
+def _value_and_children(value: Any) -> list[Any]:
     """Return a value and the objects in it, or nothing if those cannot be replaced."""
     if isinstance(value, dict):
         return [value, *value, *value.values()]
@@ -59,8 +61,8 @@ def _members(value: Any) -> list[Any]:
         return [value, *value]
     if isinstance(value, type) and is_own(value.__module__):
         return [value, *(each for name, each in vars(value).items() if not name.startswith("__"))]
-    if is_own_class(type(value)) and slots_of(type(value)):
-        return [value, *attributes_of(value).values()]
+    if is_user_class(type(value)) and slot_descriptors(type(value)):
+        return [value, *instance_attributes(value).values()]
     members = []
     for cell in (value.__closure__ or ()) if isinstance(value, FunctionType) else ():
         members.append(cell)
@@ -69,7 +71,7 @@ def _members(value: Any) -> list[Any]:
     return members
 
 
-def _mark(value: Any, is_thorough: bool) -> Any:
+def _change_token(value: Any, is_thorough: bool) -> Any:
     """Return something that changes with an array or a random generator; None for other values."""
     if isinstance(value, (np.random.Generator, np.random.RandomState)) or type(value) is random.Random:
         return pickle.dumps(value)

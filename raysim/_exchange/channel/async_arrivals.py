@@ -19,20 +19,20 @@ from raysim._core.server import ClockState, Server
 from raysim._core.warning_categories import TrainingWarning
 from raysim._exchange.channel.clients import Clients
 from raysim._exchange.channel.message_recorder import COMPARED
-from raysim._exchange.channel.round_ledger import Ledger
+from raysim._exchange.channel.round_ledger import RoundLedger
 from raysim._exchange.clock.in_flight_clients import (
     CLIENT,
     ROUND,
     VERSION,
     ClientTasks,
     FinishedTasks,
-    Flight,
+    InFlightQueue,
 )
 
 BITS = "bits"  # reported by clients that train ahead of time: the size of each one's message
 
 
-class Arrivals(Ledger):
+class Arrivals(RoundLedger):
     """The clients that update the global model in this round.
 
     Args:
@@ -43,7 +43,7 @@ class Arrivals(Ledger):
         clients: (tasks, server, recording) -> a handle on the clients of these tasks.
         ahead: train all working clients together as soon as one finishes, and keep their rows until each arrives.
         received: bits that each client was sent.
-        recording: see ``Ledger``.
+        recording: see ``RoundLedger``.
 
     Attributes:
         ids: the clients that arrived, in that order.
@@ -57,7 +57,7 @@ class Arrivals(Ledger):
     def __init__(
         self,
         done: FinishedTasks,
-        flight: Flight,
+        flight: InFlightQueue,
         server: Server,
         work: Callable[..., Any],
         clients: Callable[[ClientTasks, Server, bool], Clients],
@@ -88,9 +88,9 @@ class Arrivals(Ledger):
     @cached_property
     def starts_CP(self) -> Tensor:
         """The model that each client began from, [C, P]."""
-        return torch.stack(self._starts(self.done.version_C.tolist()))
+        return torch.stack(self._models_at_versions(self.done.version_C.tolist()))
 
-    def _starts(self, versions: list[int]) -> list[Tensor]:
+    def _models_at_versions(self, versions: list[int]) -> list[Tensor]:
         """Return the global model at each of these versions."""
         return [self._before.starts.get(v, self._server.x_P) for v in versions]
 
@@ -117,30 +117,30 @@ class Arrivals(Ledger):
 
     def sum(self, weight_C: np.ndarray | float = 1.0) -> Tensor:
         """Σ_c w_c of the rows that clients sent, [P]. Call it once."""
-        self._warn_if_read()
+        self._warn_if_run_twice()
         weight_C = np.full(self.number, weight_C, float)
         if self._ahead:
-            return self._trained_ahead().mul_(float(weight_C[0]))
-        return self._trained_together(weight_C)
+            return self._arrived_client_update().mul_(float(weight_C[0]))
+        return self._train_and_sum_updates(weight_C)
 
     def each(self, weight_C: np.ndarray) -> list[Tensor]:
         """w_c times the row that each client sent, [P], in the order of arrival. Call it once, instead of ``sum``."""
         if self.number == 1:
             return [self.sum(weight_C)]
-        self._warn_if_read()
+        self._warn_if_run_twice()
         rows: dict[int, Tensor] = {}
-        for clients, starts, order_C in self._each_exchange():
+        for clients, starts, order_C in self._iter_exchanges():
             rows |= zip(order_C.tolist(), clients.rows(self._work, starts), strict=True)
         return [rows[c] * weight for c, weight in enumerate(weight_C.tolist())]
 
     # ---- training --------------------------------------------------------------------------------------------
 
     @property
-    def _is_read(self) -> bool:
+    def _has_run_clients(self) -> bool:
         return bool(self._exchanges) or self._row_P is not None
 
-    def _warn_if_read(self) -> None:
-        if self._is_read:
+    def _warn_if_run_twice(self) -> None:
+        if self._has_run_clients:
             warnings.warn(
                 "This rule calls Arrivals.sum or Arrivals.each twice in a round, so its clients train and send twice. "
                 "Call Arrivals.each once, and combine its rows.",
@@ -148,22 +148,22 @@ class Arrivals(Ledger):
                 stacklevel=3,
             )
 
-    def _trained_together(self, weight_C: np.ndarray) -> Tensor:
+    def _train_and_sum_updates(self, weight_C: np.ndarray) -> Tensor:
         """Return the weighted sum over all exchanges."""
         total_P = None
-        for clients, starts, order_C in self._each_exchange():
+        for clients, starts, order_C in self._iter_exchanges():
             sum_P = clients.weighted(self._work, starts, weight_C=weight_C[order_C])
             total_P = sum_P if total_P is None else total_P + sum_P
         assert total_P is not None
         return total_P
 
-    def _each_exchange(self) -> Iterator[tuple[Clients, Table, np.ndarray]]:
+    def _iter_exchanges(self) -> Iterator[tuple[Clients, Table, np.ndarray]]:
         """Yield clients for an exchange, their models and their positions in this round; then count the exchange.
 
         There are several if a client finished more than once.
         """
-        for chosen_C in _turns(self.ids):
-            clients, starts = self._handle(self.done.only(chosen_C))
+        for chosen_C in _split_repeated_arrivals(self.ids):
+            clients, starts = self._clients_and_start_models(self.done.only(chosen_C))
             order_C = chosen_C[np.searchsorted(self.ids[chosen_C], clients.ids)]
             yield clients, starts, order_C
             self.bits_up += clients.bits_up
@@ -171,24 +171,26 @@ class Arrivals(Ledger):
             self._exchanges.append((clients, order_C))
             for name, value_C in clients.reports.items():
                 self.reports.setdefault(name, np.full(self.number, np.nan))[order_C] = value_C
-            self._settle(clients)
+            self._store_channel_state(clients)
 
-    def _handle(self, tasks: ClientTasks) -> tuple[Clients, Table]:
+    def _clients_and_start_models(self, tasks: ClientTasks) -> tuple[Clients, Table]:
         """A handle on the clients of these tasks, and the models that they began from."""
         recording = self.recording and not self._ahead  # rows trained ahead of time are here already
-        return self._clients(tasks, self._server, recording), LazyTable(self._starts(tasks.versions))
+        return self._clients(tasks, self._server, recording), LazyTable(
+            self._models_at_versions(tasks.versions)
+        )
 
-    def _settle(self, clients: Clients) -> None:
+    def _store_channel_state(self, clients: Clients) -> None:
         """Store the channel's state for these clients' messages."""
         self._server = clients.settled(self._server)
         self.notes |= clients.notes
         self.withdrawn |= clients.withdrawn
 
-    def _trained_ahead(self) -> Tensor:
+    def _arrived_client_update(self) -> Tensor:
         """Return the row of the client that arrived. If it is not trained yet, train all working clients first."""
         place = int(self.done.place_C[0])
         if place not in self._rows:
-            self._train_all()
+            self._train_pending_clients()
         for name, value_K in self._reports.items():
             if name != BITS:
                 self.reports[name] = value_K[place : place + 1].numpy()
@@ -197,13 +199,17 @@ class Arrivals(Ledger):
         self._row_P = self._rows.pop(place)
         return self._row_P.clone()
 
-    def _train_all(self) -> None:
+    def _train_pending_clients(self) -> None:
         """Train all clients that will arrive and have not been trained yet, and keep their rows and reports."""
         tasks = self.flight.tasks
-        place_C = np.array([place for place in self.flight.sure_slots if place not in self._rows])
+        place_C = np.array(
+            [place for place in self.flight.slots_certain_to_succeed if place not in self._rows]
+        )
         place_C = place_C[np.argsort(tasks[place_C, CLIENT])]
         ids_C = tasks[place_C, CLIENT]
-        clients, starts = self._handle(ClientTasks(ids_C, tasks[place_C, VERSION], tasks[place_C, ROUND]))
+        clients, starts = self._clients_and_start_models(
+            ClientTasks(ids_C, tasks[place_C, VERSION], tasks[place_C, ROUND])
+        )
         rows_CP = clients.rows(self._work, starts)
         order_C = place_C[np.searchsorted(ids_C, clients.ids)]
         self._rows |= dict(zip(order_C.tolist(), rows_CP, strict=True))
@@ -215,7 +221,7 @@ class Arrivals(Ledger):
             value_K = self._reports.get(name, torch.full((len(tasks),), np.nan, dtype=torch.float64)).clone()
             value_K[torch.from_numpy(order_C)] = torch.as_tensor(value_C, dtype=torch.float64)
             self._reports[name] = value_K
-        self._settle(clients)
+        self._store_channel_state(clients)
 
     def sent(self, step_P: Tensor) -> dict[str, np.ndarray]:
         """See ``Clients.sent``."""
@@ -238,7 +244,7 @@ class Arrivals(Ledger):
     def settled(self, server: Server) -> Server:
         """The server after the round, with the state of channel, clock and all clients that are still working."""
         if (
-            not self._is_read
+            not self._has_run_clients
         ):  # the clients have trained and sent their results, although the rule ignores them
             self.sum(0.0)
         version = self.round + 1
@@ -269,7 +275,7 @@ class Arrivals(Ledger):
         return replace(server, state=state)
 
 
-def _turns(ids_C: np.ndarray) -> Iterator[np.ndarray]:
+def _split_repeated_arrivals(ids_C: np.ndarray) -> Iterator[np.ndarray]:
     """Yield the positions of each client's first arrival, by increasing id, then of second arrivals, and so on."""
     left_C = ids_C.argsort(kind="stable")
     while len(left_C):

@@ -22,39 +22,39 @@ from raysim._clients.broadcast_table import LazyTable, Table
 from raysim._clients.client_state import ClientState
 from raysim._clients.cohort import Cohort
 from raysim._clients.hardware import global_generators
-from raysim._clients.hardware.gpu_batch_size import stack_size
+from raysim._clients.hardware.gpu_batch_size import client_batch_size_limit
 from raysim._clients.hardware.memory_alignment import align_tensor
-from raysim._clients.hardware.out_of_memory_retry import out_of_memory
+from raysim._clients.hardware.out_of_memory_retry import is_out_of_memory
 from raysim._clients.optimizer_formulas import needs_loss
 from raysim._clients.round_plan import RoundPlan
 from raysim._clients.training.local_training import weighted_sum
-from raysim._clients.user_client_function import OwnFunction
+from raysim._clients.user_client_function import UserFunctionCall
 from raysim._clients.work_counts import Work
 from raysim._clients.worker import ClientError, ClientWorker
 from raysim._core.files.job_input_cache import Changed
 from raysim._core.gpu_arithmetic import gpu_arithmetic
 from raysim._core.optimizer_calls import (
-    is_users,
+    is_user_optimizer,
 )
 from raysim._core.plugin import ConfigError
 from raysim._core.user_code.errors import short_traceback
-from raysim._exchange.channel.at_server.downlink import leaves
-from raysim._exchange.channel.client_uplink import send
+from raysim._exchange.channel.at_server.downlink import iter_nested_values
+from raysim._exchange.channel.client_uplink import apply_uplink_transforms
 from raysim._exchange.channel.encoding import FLOAT
 from raysim._exchange.channel.exchange import (
     Exchange,
     Partial,
     Reduce,
-    Tree,
-    add_sums,
-    joined_reports,
+    SummationTree,
+    add_partial_sums,
+    concat_client_reports,
     name_of,
-    parts_of,
+    result_as_tuple,
 )
 from raysim._exchange.channel.message_recorder import record, recorded_sum
-from raysim._exchange.channel.plain_updates import may_sum, with_weights
-from raysim._exchange.channel.privacy_read_tracking import READ_AT_CLIENT, watch_reads
-from raysim._exchange.channel.server_value_copies import LentValues
+from raysim._exchange.channel.plain_updates import can_sum_in_client_function, with_weights
+from raysim._exchange.channel.privacy_read_tracking import READ_AT_CLIENT, proxy_attribute_reads
+from raysim._exchange.channel.server_value_copies import ServerValueCopies
 
 Parts = tuple[Tensor, ...]
 
@@ -77,7 +77,7 @@ class BlockResult(NamedTuple):
     work: Work
 
 
-def reduce_block(parts: Parts, cohort: Cohort, reduce: Reduce) -> Parts:
+def reduce_block_rows(parts: Parts, cohort: Cohort, reduce: Reduce) -> Parts:
     """Return the weighted sums of a block's rows, or copies of them: the next block overwrites the rows."""
     if reduce == "rows":
         return tuple(part.clone() if cohort.device.type == "cpu" else part.cpu() for part in parts)
@@ -85,7 +85,7 @@ def reduce_block(parts: Parts, cohort: Cohort, reduce: Reduce) -> Parts:
     return tuple(weighted_sum(part.to(cohort.device), weight_C) for part in parts)
 
 
-def _by_group(parts: Parts, cohort: Cohort, group_C: np.ndarray) -> Parts:
+def _weighted_sums_by_group(parts: Parts, cohort: Cohort, group_C: np.ndarray) -> Parts:
     """Return the ids of the client groups in a block, [K], and each group's weighted sum of rows, [K, ...]."""
     order = np.argsort(group_C, kind="stable")
     group_K, sizes_K = np.unique(group_C, return_counts=True)
@@ -100,7 +100,7 @@ def _by_group(parts: Parts, cohort: Cohort, group_C: np.ndarray) -> Parts:
 
 
 def run_block(
-    cohort: Cohort, exchange: Exchange, reduce: Callable[[Parts, Cohort, Reduce], Parts] = reduce_block
+    cohort: Cohort, exchange: Exchange, reduce: Callable[[Parts, Cohort, Reduce], Parts] = reduce_block_rows
 ) -> BlockResult:
     """Run an exchange for one block of clients: call the client function, transform its rows, and reduce them.
 
@@ -115,7 +115,7 @@ def run_block(
     moved = None
     bits_C = None
     _follow_own_function(cohort, exchange)
-    sums = may_sum(exchange, cohort.worker)
+    sums = can_sum_in_client_function(exchange, cohort.worker)
     exchange = _with_watched_function(with_weights(exchange) if sums else exchange, cohort)
     group_C = None if exchange.group_N is None else exchange.group_N[cohort.ids_C]
     one_sum = group_C is None or (group_C == group_C[0]).all()
@@ -131,14 +131,18 @@ def run_block(
     else:
         parts = _rows(exchange.function(cohort, *exchange.shared), cohort, exchange)
         if exchange.uplink:
-            parts, bits_C = send(parts, cohort, exchange)  # attack, clip, add noise, compress
+            parts, bits_C = apply_uplink_transforms(
+                parts, cohort, exchange
+            )  # attack, clip, add noise, compress
         if exchange.record and not cohort.measure:
             record(parts, cohort, exchange)
         cohort.delivered(parts)  # clients learn what the server will receive
         parts, moved = cohort.running.put_into(parts)  # statistics of batch normalisation
         cohort.work.returns_model = cohort.running.returns_model
         parts = (
-            reduce(parts, cohort, exchange.reduce) if group_C is None else _by_group(parts, cohort, group_C)
+            reduce(parts, cohort, exchange.reduce)
+            if group_C is None
+            else _weighted_sums_by_group(parts, cohort, group_C)
         )
     cohort.state.commit()  # last, so that clients can begin again if memory runs out
     if bits_C is None:
@@ -151,13 +155,15 @@ def run_block(
 def _follow_own_function(cohort: Cohort, exchange: Exchange) -> None:
     """Prepare a cohort for the user's client function or optimiser, if it will run one."""
     worker = cohort.worker
-    is_user_code = global_generators.has_own_code((exchange.function, exchange.shared))
+    is_user_code = global_generators.contains_user_code((exchange.function, exchange.shared))
     is_user_code |= exchange.function in (Cohort.gradient, Cohort.train, Cohort.update)
-    if not is_user_code and not (is_users(worker.local.optimizer) and needs_loss(worker.local.optimizer)):
+    if not is_user_code and not (
+        is_user_optimizer(worker.local.optimizer) and needs_loss(worker.local.optimizer)
+    ):
         return
     is_merged = getattr(cohort, "merges_trials", False)  # then the server's vectors are rows too
-    common = () if is_merged else set(map(id, leaves(exchange.shared)))
-    cohort.own = OwnFunction(
+    common = () if is_merged else set(map(id, iter_nested_values(exchange.shared)))
+    cohort.own = UserFunctionCall(
         worker.local, worker.examples.shards.sizes_N[cohort.ids_C], cohort.steps_C, common
     )
     if is_user_code:
@@ -171,7 +177,7 @@ def _with_watched_function(exchange: Exchange, cohort: Cohort) -> Exchange:
     function = exchange.function
     privacy = cohort.worker.local.privacy  # vectorised trials have no single ``cohort.local``
     noised = privacy is not None and privacy.noise_multiplier != 0
-    if cohort.measure or not noised or not global_generators.has_own_code((function, exchange.shared)):
+    if cohort.measure or not noised or not global_generators.contains_user_code((function, exchange.shared)):
         return exchange
 
     def read(name: str) -> Any:
@@ -181,7 +187,7 @@ def _with_watched_function(exchange: Exchange, cohort: Cohort) -> Exchange:
 
     @functools.wraps(function)
     def call_watched(_: Cohort, *shared: Any, **options: Any) -> Any:
-        return function(watch_reads(cohort, read), *shared, **options)
+        return function(proxy_attribute_reads(cohort, read), *shared, **options)
 
     return replace(exchange, function=call_watched)
 
@@ -217,7 +223,7 @@ def _rows(result: Any, cohort: Cohort, exchange: Exchange) -> Parts:
     """
     clients = len(cohort)
     any_type = exchange.reduce == "rows" and not exchange.uplink
-    for part in parts_of(result):
+    for part in result_as_tuple(result):
         rows = isinstance(part, Tensor) and part.dim() > 1 and len(part) == clients
         if rows and (part.dtype == torch.float32 or any_type):
             continue
@@ -229,13 +235,13 @@ def _rows(result: Any, cohort: Cohort, exchange: Exchange) -> Parts:
             f"each of these {clients} clients (or a tuple of such), got {got}. End it with 'return rows'; for one "
             "number per client return value_C.unsqueeze(1)."
         )
-    return parts_of(result)
+    return result_as_tuple(result)
 
 
 # ---- all blocks of a worker --------------------------------------------------------------------------------------
 
 
-def reply(worker: ClientWorker, exchange: Exchange) -> Partial:
+def run_exchange_on_worker(worker: ClientWorker, exchange: Exchange) -> Partial:
     """Run an exchange on a worker's blocks of the cohort, which ``exchange.plan`` lists.
 
     Raises:
@@ -251,15 +257,15 @@ def reply(worker: ClientWorker, exchange: Exchange) -> Partial:
     values = exchange.values
     code = (exchange.function, exchange.shared, [stage.transform for stage in exchange.uplink])
     # Users' code must draw the same numbers on any worker.
-    needs_seed = worker.own_code or global_generators.has_own_code(code)
-    kind = memory_key(exchange)
-    sums = _Sums(exchange)
+    needs_seed = worker.own_code or global_generators.contains_user_code(code)
+    kind = memory_usage_key(exchange)
+    sums = _BlockResultAccumulator(exchange)
 
     def for_block() -> Exchange:
         return replace(request, shared=lent.for_block()) if lent else request
 
     def compute(begin: int, end: int) -> BlockResult:
-        worker.use_data_of(plan.began(begin))
+        worker.switch_to_round_data(plan.began(begin))
         cohort = Cohort(
             worker,
             plan,
@@ -282,23 +288,29 @@ def reply(worker: ClientWorker, exchange: Exchange) -> Partial:
         return cohort.state
 
     with gpu_arithmetic(worker.device, worker.arithmetic):
-        worker.expect(plan.ids_C)
+        worker.prepare_for_clients(plan.ids_C)
         moved = worker.stacks.alone(
-            lambda: [on_device(worker.server.instead_of(v), worker.device) for v in values]
+            lambda: [
+                move_value_to_device(worker.server.device_copy_if_current(v), worker.device) for v in values
+            ]
         )
         request = exchange if all(map(operator.is_, moved, values)) else exchange.with_values(moved)
-        lent = LentValues(request.shared) if needs_seed and global_generators.has_own_code(code[:2]) else None
-        max_clients = stack_size(worker, kind, plan, trial)
-        with global_generators.restored() if needs_seed else contextlib.nullcontext():
+        lent = (
+            ServerValueCopies(request.shared)
+            if needs_seed and global_generators.contains_user_code(code[:2])
+            else None
+        )
+        max_clients = client_batch_size_limit(worker, kind, plan, trial)
+        with global_generators.restore_generators_on_exit() if needs_seed else contextlib.nullcontext():
             for block, (begin, end) in enumerate(itertools.pairwise(plan.bounds.tolist()), plan.first):
-                pieces = _same_attacks(exchange, begin, end)
+                pieces = _split_block_by_attack_period(exchange, begin, end)
                 stacks = (worker.stacks.over(kind, a, b, compute, max_clients) for a, b in pieces)
                 sums.add(block, itertools.chain.from_iterable(stacks))
         partial = sums.partial(keeps=bool(worker.rows.tensors))
-        return _hold_sums(worker, partial, exchange.hold.ticket) if exchange.hold else partial
+        return _keep_sums_on_worker(worker, partial, exchange.hold.ticket) if exchange.hold else partial
 
 
-def _same_attacks(exchange: Exchange, begin: int, end: int) -> list[tuple[int, int]]:
+def _split_block_by_attack_period(exchange: Exchange, begin: int, end: int) -> list[tuple[int, int]]:
     """Split a block of asynchronous clients into (begin, end) ranges that started under the same active attacks."""
     version_C = exchange.plan.tasks.version_C
     turns = exchange.plan.attack_turns
@@ -309,30 +321,30 @@ def _same_attacks(exchange: Exchange, begin: int, end: int) -> list[tuple[int, i
     return list(itertools.pairwise([begin, *cuts.tolist(), end]))
 
 
-def _hold_sums(worker: ClientWorker, partial: Partial, ticket: int) -> Partial:
+def _keep_sums_on_worker(worker: ClientWorker, partial: Partial, ticket: int) -> Partial:
     """Keep a reply's sums on the worker. Return the reply with only a bound on their magnitude."""
     worker.held[ticket] = partial.nodes
     extremes = [extreme for parts in partial.nodes.values() for part in parts for extreme in part.aminmax()]
     return replace(partial, nodes={}, bound=torch.stack(extremes).abs().sum().item())
 
 
-def memory_key(exchange: Exchange) -> Hashable:
+def memory_usage_key(exchange: Exchange) -> Hashable:
     """Return a key that tells apart exchanges that may need different amounts of memory."""
     functions = (getattr(f, "func", f) for f in (exchange.function, *exchange.shared) if callable(f))
     names = (getattr(f, "__qualname__", type(f).__qualname__) for f in functions)
     return (*names, bool(exchange.uplink), bool(exchange.record))
 
 
-def on_device(value: Any, device: torch.device) -> Any:
+def move_value_to_device(value: Any, device: torch.device) -> Any:
     """Return a broadcast value as client functions receive it: on their device, with aligned memory."""
     if isinstance(value, LazyTable) and device.type == "cpu" and value.rows[0].is_cpu:
         return value  # its copy will be aligned
     if isinstance(value, Table):
-        return replace(value, rows_GP=on_device(value.rows_GP, device))
+        return replace(value, rows_GP=move_value_to_device(value.rows_GP, device))
     return align_tensor(value.to(device)) if isinstance(value, Tensor) else value
 
 
-class _Sums:
+class _BlockResultAccumulator:
     """Accumulates the results of a worker's blocks into its reply."""
 
     def __init__(self, exchange: Exchange) -> None:
@@ -341,7 +353,7 @@ class _Sums:
         self._partial = Partial(
             weight=float(plan.weight_C.sum()) if self._reduce == "mean" else len(plan.ids_C)
         )
-        self._tree = Tree(plan.blocks)
+        self._tree = SummationTree(plan.blocks)
         self._begun = False
         self._grouped = exchange.group_N is not None
         self._reports: list[dict[str, Tensor]] = []
@@ -353,7 +365,7 @@ class _Sums:
         if self._reduce == "rows":
             self._partial.rows += parts
             return
-        total = functools.reduce(add_sums, parts)
+        total = functools.reduce(add_partial_sums, parts)
         if self._reduce != "none":
             self._tree.add((0, block), total)
 
@@ -362,7 +374,9 @@ class _Sums:
         self._reports.append(result.reports)
         if result.bits_C is not None:
             self._bits.append(result.bits_C)
-        self._partial.work = self._partial.work.with_later_steps(result.work) if self._begun else result.work
+        self._partial.work = (
+            self._partial.work.extend_with_later_steps(result.work) if self._begun else result.work
+        )
         self._begun = True
         rows = self._reduce == "rows" or self._grouped
         sent = result.parts[1:] if self._grouped else result.parts  # the first part numbers the groups
@@ -375,14 +389,14 @@ class _Sums:
         partial = self._partial
         partial.nodes = self._tree.nodes
         partial.keeps = keeps
-        partial.reports = joined_reports(
-            [{name: _as_array([v]) for name, v in part.items()} for part in self._reports]
+        partial.reports = concat_client_reports(
+            [{name: _concat_to_numpy([v]) for name, v in part.items()} for part in self._reports]
         )
-        partial.bits_C = _as_array(self._bits) if self._bits else None
+        partial.bits_C = _concat_to_numpy(self._bits) if self._bits else None
         return partial
 
 
-def _as_array(parts: list[Tensor]) -> np.ndarray:
+def _concat_to_numpy(parts: list[Tensor]) -> np.ndarray:
     """Concatenate tensors into a new NumPy array."""
     joined = torch.cat(parts) if len(parts) > 1 else parts[0]
     return joined.cpu().numpy().copy()
@@ -403,7 +417,7 @@ def _run_or_explain(cohort: Cohort, exchange: Exchange) -> BlockResult:
     except (ConfigError, ClientError, Changed):
         raise
     except Exception as error:
-        if not out_of_memory(error):
+        if not is_out_of_memory(error):
             raise ClientError(_blame(cohort, exchange, error)) from None
         if not cohort.state.changed:
             raise
@@ -420,7 +434,7 @@ def _blame(cohort: Cohort, exchange: Exchange, error: Exception) -> str:
     for c, i in enumerate(cohort.ids_C):
         alone = Cohort(cohort.worker, cohort.plan, cohort.begin + c, cohort.begin + c + 1, measure=True)
         try:
-            shared = tuple(_row(value, c, len(cohort)) for value in exchange.shared)
+            shared = tuple(_slice_client_row(value, c, len(cohort)) for value in exchange.shared)
             run_block(alone, replace(exchange, shared=shared, sums=False))
         except Exception as client_error:
             who = f"client {i}"
@@ -432,7 +446,7 @@ def _blame(cohort: Cohort, exchange: Exchange, error: Exception) -> str:
     return f"{type(error).__name__} for {who} in round {cohort.round}: {error}\n\n{trace}"
 
 
-def _row(value: Any, c: int, number: int) -> Any:
+def _slice_client_row(value: Any, c: int, number: int) -> Any:
     """Client c's row of a tensor with a row for each client; any other value unchanged."""
     if isinstance(value, Tensor) and value.dim() > 1 and len(value) == number:
         return value[c : c + 1]

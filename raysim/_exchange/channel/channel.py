@@ -44,7 +44,7 @@ class Channel:
     by_id: bool = False
 
     @functools.cached_property
-    def sizes_G(self) -> np.ndarray:
+    def group_sizes_G(self) -> np.ndarray:
         """Number of clients in each group."""
         assert self.group_N is not None
         return np.bincount(self.group_N)

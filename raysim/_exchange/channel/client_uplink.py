@@ -15,7 +15,7 @@ from raysim._clients.cohort import Cohort
 from raysim._core.plugin import ConfigError
 from raysim._core.warning_categories import UnusedFieldWarning
 from raysim._exchange.channel.encoding import FLOAT
-from raysim._exchange.channel.exchange import Exchange, name_of, parts_of
+from raysim._exchange.channel.exchange import Exchange, name_of, result_as_tuple
 from raysim._exchange.channel.named_shapes import NamedShapes
 from raysim._exchange.channel.round_ledger import OF_STAGE
 from raysim._exchange.channel.sender import Sender
@@ -26,7 +26,9 @@ Known = list[dict[str, Tensor]]
 """The values that the server has announced for each transform."""
 
 
-def send(parts: tuple[Tensor, ...], cohort: Cohort, exchange: Exchange) -> tuple[tuple[Tensor, ...], Tensor]:
+def apply_uplink_transforms(
+    parts: tuple[Tensor, ...], cohort: Cohort, exchange: Exchange
+) -> tuple[tuple[Tensor, ...], Tensor]:
     """Apply the uplink transforms to a client function's outputs. Return them, and each client's bits sent, [C].
 
     Every row as long as the model goes through the transforms. Shorter ones are sent as they are.
@@ -40,21 +42,21 @@ def send(parts: tuple[Tensor, ...], cohort: Cohort, exchange: Exchange) -> tuple
         if part.shape[1:] == (cohort.P,):
             sent[p], bits = _parameters_sent(cohort, exchange, str(p), part, known)
         else:
-            _refuse_unprotected(exchange, part)
+            _reject_unprotected_output(exchange, part)
             if part.shape[-1] == cohort.P:
                 sent[p], bits = _several_sent(cohort, exchange, p, part, known)
             else:
                 untouched += part[0].numel()
         bits_C += bits
-    if matters(untouched, cohort.P):
+    if is_significant_size(untouched, cohort.P):
         what = f"{untouched} numbers that {name_of(exchange.function)} returns"
-        warn_of_untouched(tuple(stage.transform for stage in exchange.uplink), what)
-    if over_senders(exchange):
+        warn_transforms_skipped(tuple(stage.transform for stage in exchange.uplink), what)
+    if sparse_mean_compressor(exchange):
         sent.append(OverSenders.marks(sent, cohort.P))
     return tuple(sent), bits_C
 
 
-def over_senders(exchange: Exchange) -> OverSenders | None:
+def sparse_mean_compressor(exchange: Exchange) -> OverSenders | None:
     """Return the rule's compressor if it averages each coordinate over only the clients that sent it; else None."""
     last = exchange.uplink[-1].transform if exchange.uplink else None
     return last if isinstance(last, OverSenders) else None
@@ -110,7 +112,7 @@ def _report(cohort: Cohort, place: int, name: str, value_C: Tensor) -> None:
     cohort.report(f"{OF_STAGE}{place} {name}", value_C)
 
 
-def _refuse_unprotected(exchange: Exchange, part: Tensor) -> None:
+def _reject_unprotected_output(exchange: Exchange, part: Tensor) -> None:
     """Raise ConfigError if a privacy mechanism is in use, since it would not cover an output of this shape."""
     for transform in (stage.transform for stage in exchange.uplink):
         if transform.covers:
@@ -121,12 +123,12 @@ def _refuse_unprotected(exchange: Exchange, part: Tensor) -> None:
             )
 
 
-def matters(numbers: int, P: int) -> bool:
+def is_significant_size(numbers: int, P: int) -> bool:
     """Return whether ``numbers`` values are more than the few counters that accompany a model of P parameters."""
     return numbers > max(4, P / 10)
 
 
-def warn_of_untouched(transforms: tuple[Transform, ...], what: str) -> None:
+def warn_transforms_skipped(transforms: tuple[Transform, ...], what: str) -> None:
     """Warn that the uplink transforms do not apply to the message that ``what`` describes."""
     changing = [transform for transform in transforms if not transform.on_data]
     if changing:
@@ -157,7 +159,7 @@ def honest_rows(
         squares: unless 0, also return the squares of the parts times this factor, after all parts.
         shared: its values.
     """
-    parts = parts_of(function(cohort, *shared))
+    parts = result_as_tuple(function(cohort, *shared))
     unseen_C = torch.from_numpy(cohort.weight_C == 0).to(cohort.device)
     if unseen_C.any():
         parts = tuple(p.masked_fill(unseen_C.view(-1, *[1] * (p.dim() - 1)), 0) for p in parts)

@@ -42,24 +42,28 @@ from raysim._clients.row_layout import Layout
 from raysim._clients.rows.gossip_mixing import Mixing
 from raysim._clients.rows.neighbours import SentRows
 from raysim._clients.rows.personal_layers import PersonalLayers
-from raysim._clients.user_training.client_modules import Modules
-from raysim._clients.user_training.evaluation_module import separate_module
+from raysim._clients.user_training.client_modules import ClientModuleFactory
+from raysim._clients.user_training.evaluation_module import isolated_eval_module
 from raysim._clients.work_counts import EXAMPLES, STEPS, Work
 from raysim._core import streams
 from raysim._core.interfaces import Aggregator, Dataset
 from raysim._core.plugin import ConfigError
 from raysim._core.server import Deferred, Server, ServerState
-from raysim._core.traits import trait
+from raysim._core.traits import get_component_trait
 from raysim._core.user_training import UNKNOWN_STEP_SIZE
 from raysim._core.warning_categories import GpuMemoryWarning, ResultWarning, UnusedFieldWarning
-from raysim._exchange.channel.at_server.all_reduce_rounding import Encoded, round_again
-from raysim._exchange.channel.at_server.batch_norm_averaging import ServerStatistics
-from raysim._exchange.channel.at_server.by_client_kind import is_model
+from raysim._exchange.channel.at_server.all_reduce_rounding import Encoded, quantise_sums_in_place
+from raysim._exchange.channel.at_server.batch_norm_averaging import ServerRunningStatistics
+from raysim._exchange.channel.at_server.by_client_kind import has_model_width
 from raysim._exchange.channel.at_server.downlink import Downlink, KindDownlink
-from raysim._exchange.channel.at_server.lazy_means import HeldSums
+from raysim._exchange.channel.at_server.lazy_means import WorkerHeldSums
 from raysim._exchange.channel.at_server.message_names import MessageNames
 from raysim._exchange.channel.at_server.server_model import ServerModel
-from raysim._exchange.channel.at_server.server_training import NO_ROOM, ServerSide, ServerWork
+from raysim._exchange.channel.at_server.server_training import (
+    NO_ROOM,
+    ServerRoundProgress,
+    ServerTrainingContext,
+)
 from raysim._exchange.channel.at_server.uplink import Uplink
 from raysim._exchange.channel.channel import Channel
 from raysim._exchange.channel.client_uplink import honest_rows
@@ -69,19 +73,19 @@ from raysim._exchange.channel.exchange import (
     Exchange,
     Partial,
     WorkerGroup,
-    ask,
-    require_gatherable,
-    sums_itself,
+    accepts_client_weights,
+    require_rows_fit_memory,
+    run_uncounted_exchange,
 )
 from raysim._exchange.channel.hierarchical import Groups
 from raysim._exchange.channel.message_recorder import COMPARED, compare_with_step
 from raysim._exchange.channel.named_shapes import NamedShapes
-from raysim._exchange.channel.plain_updates import is_plain_update
-from raysim._exchange.channel.round_ledger import Ledger, sent_bits
+from raysim._exchange.channel.plain_updates import only_returns_cohort_update
+from raysim._exchange.channel.round_ledger import RoundLedger, bits_sent_per_client
 from raysim._exchange.channel.sparse_mean import OverSenders
 from raysim._exchange.channel.transforms import Compressor, for_sums
-from raysim._exchange.channel.uncounted_cost_warnings import timed_work, warn_of_free_tensors
-from raysim._exchange.clock.collectives import Collective, all_gather, all_reduce
+from raysim._exchange.channel.uncounted_cost_warnings import extract_work_for_clock, warn_of_uncounted_tensors
+from raysim._exchange.clock.collectives import CollectiveCost, ring_all_gather_cost, ring_all_reduce_cost
 from raysim._exchange.clock.round_clock import RoundClock
 
 NO_COSINES = (
@@ -90,7 +94,7 @@ NO_COSINES = (
 )
 
 
-class Clients(Ledger):
+class Clients(RoundLedger):
     """This round's cohort, as a rule's ``round`` receives it.
 
     Args:
@@ -126,7 +130,7 @@ class Clients(Ledger):
         channel: Channel = Channel(),  # noqa: B008 (it is frozen)
         state: ServerState | None = None,
         clock: RoundClock | None = None,
-        statistics: ServerStatistics | None = None,
+        statistics: ServerRunningStatistics | None = None,
         recording: bool = False,
         late: tuple[np.ndarray, np.ndarray] | None = None,
     ) -> None:
@@ -140,11 +144,11 @@ class Clients(Ledger):
         self.late = late
         self.total = len(plan.ids_C) if total is None else total
         state = ServerState() if state is None else state
-        self.held_sums: HeldSums | None = None
+        self.held_sums: WorkerHeldSums | None = None
         self.model: tuple[nn.Module, NetworkFunction, Layout] | None = None
         self.dataset: Dataset | None = None
         self.share_examples = False
-        self._progress = ServerWork(channel.seed, plan.round)
+        self._progress = ServerRoundProgress(channel.seed, plan.round)
         self.initial_models: Callable[[int], Tensor] | None = None
         self._names = MessageNames()
         self._downlink = (KindDownlink if channel.kinds else Downlink)(channel, plan, self.total, state)
@@ -160,7 +164,7 @@ class Clients(Ledger):
         self._on_ring = clock is not None and clock.times.devices.collectives
         self._group_state = dict(state.groups)
         if clock and channel.group_N is not None:
-            clock.divide(channel.group_N[plan.ids_C], len(channel.sizes_G))
+            clock.divide(channel.group_N[plan.ids_C], len(channel.group_sizes_G))
 
     # ---- an exchange: the server's half ----------------------------------------------------------------------
 
@@ -180,54 +184,60 @@ class Clients(Ledger):
         sends = sends and exchange.reduce != "none"
         before = self.received
         request = self.asked(exchange, compressor, sends)  # download the values, announce the transforms
-        reply = ask(self.worker_group, request)  # workers run their blocks, and their sums are added
+        reply = run_uncounted_exchange(
+            self.worker_group, request
+        )  # workers run their blocks, and their sums are added
         if self._channel.kinds:
-            self.sent_models |= any(is_model(part, self._P) for part in reply.parts)
+            self.sent_models |= any(has_model_width(part, self._P) for part in reply.parts)
         if self.statistics:
-            self.statistics.take_out(reply)
+            self.statistics.extract_statistics_changes(reply)
         if exchange.measure or (exchange.reduce != "none" and not sends):
             self.looks.append((exchange.function, exchange.measure))
         if not exchange.measure:
             self._exchanges += 1
-            work = self._check_work(exchange, reply)
-            self._continue_reports(reply)
+            work = self._work_for_clock(exchange, reply)
+            self._accumulate_step_reports(reply)
             self.count([reply], sends and not self._on_ring)  # reports, work, and bits to the server
-            sent: float | np.ndarray | Collective | None = None
+            sent: float | np.ndarray | CollectiveCost | None = None
             self._uplink.count(reply, sends)
             if sends and self._on_ring:
-                sent = self._count_on_ring(self._collective(reply, request))
-                self._round_sums(reply, request)
+                sent = self._count_collective_bits(self._choose_collective(reply, request))
+                self._quantise_all_reduce_sums(reply, request)
             elif sends:
-                sent = sent_bits(reply)
+                sent = bits_sent_per_client(reply)
             if self.clock:
                 self.clock.exchange(
-                    self.received - before, work, sent, self._training_counts(reply), exchange.wait
+                    self.received - before,
+                    work,
+                    sent,
+                    self._reported_steps_and_examples(reply),
+                    exchange.wait,
                 )
         return [reply]
 
-    def _check_work(self, exchange: Exchange, reply: Partial) -> Work:
+    def _work_for_clock(self, exchange: Exchange, reply: Partial) -> Work:
         """Return the computation that the simulated clock should time, and warn of uncounted work and traffic."""
         if self.round.bit_count() <= 1:  # only at 0 and powers of two: small rounds take microseconds
-            warn_of_free_tensors(exchange, self._downlink.values_sent, self._P)
+            warn_of_uncounted_tensors(exchange, self._downlink.values_sent, self._P)
         asynchronous = self.plan.tasks.version_C is not None
-        return timed_work(
+        return extract_work_for_clock(
             reply, asynchronous or self.clock is not None, asynchronous or self.late is not None
         )
 
-    def _continue_reports(self, reply: Partial) -> None:
+    def _accumulate_step_reports(self, reply: Partial) -> None:
         """Add the local steps of this round's earlier exchanges to the step counts that a reply reports."""
         if reply.work.trained and STEPS in reply.reports and any(work.trained for work in self.works):
             reply.reports[STEPS] = reply.reports[STEPS] + self.reports[STEPS]
 
-    def _collective(self, reply: Partial, exchange: Exchange) -> Collective:
+    def _choose_collective(self, reply: Partial, exchange: Exchange) -> CollectiveCost:
         """Return the cost of sending a reply without a server: an all-reduce for dense sums, else an all-gather."""
-        bits_C = np.broadcast_to(sent_bits(reply), self.number)
+        bits_C = np.broadcast_to(bits_sent_per_client(reply), self.number)
         encoded = self._message_encoding(exchange)
         plain = (bits_C == FLOAT * reply.width).all()
         quantised = encoded is not None and encoded.compressor.dense
         if exchange.reduce != "rows" and (plain or quantised):
-            return all_reduce(float(bits_C.max()), self.number)
-        return all_gather(bits_C, self.ids)
+            return ring_all_reduce_cost(float(bits_C.max()), self.number)
+        return ring_all_gather_cost(bits_C, self.ids)
 
     def _message_encoding(self, exchange: Exchange) -> Encoded | None:
         """Return the encoding of the clients' messages, which is that of the last compressor they pass."""
@@ -238,7 +248,7 @@ class Clients(Ledger):
                 return Encoded(stage.transform, NamedShapes(shapes, channel.names))
         return exchange.encoded
 
-    def _round_sums(self, reply: Partial, exchange: Exchange) -> None:
+    def _quantise_all_reduce_sums(self, reply: Partial, exchange: Exchange) -> None:
         """Quantise the sums of an all-reduce in place, to the format in which they travel back."""
         encoded = self._message_encoding(exchange)
         if encoded is None or exchange.reduce == "rows" or not encoded.compressor.dense:
@@ -250,11 +260,11 @@ class Clients(Ledger):
         width = sum(shape.numel() for shape in encoded.shapes) if encoded_by_rule else self._P
         sums = [part for part in reply.parts if part.shape[-1] == width]  # others are sent as they are
         key = self.key(f"sum {exchange.number}")
-        round_again(
+        quantise_sums_in_place(
             sums, Encoded(compressor, encoded.shapes), key, (self.total, self._channel.seed), self.round
         )
 
-    def _count_on_ring(self, collective: Collective) -> Collective:
+    def _count_collective_bits(self, collective: CollectiveCost) -> CollectiveCost:
         """Add the traffic of a collective to the round's counts of bits, and return the collective."""
         bits = round(float(collective.sent_C.sum()))
         self.bits_C += collective.sent_C
@@ -262,7 +272,7 @@ class Clients(Ledger):
         self._bits_mixed += bits
         return collective
 
-    def _training_counts(self, reply: Partial) -> tuple[np.ndarray, np.ndarray] | None:
+    def _reported_steps_and_examples(self, reply: Partial) -> tuple[np.ndarray, np.ndarray] | None:
         """Return the steps and examples that a user's training function reported, [C] each.
 
         Return None if there are no such reports, or if the clients' times were fixed before they trained.
@@ -279,16 +289,16 @@ class Clients(Ledger):
         named = (counted and self._channel.downlink) or (sends and (self._channel.uplink or compressor))
         name = self._names.of(exchange.function, self._downlink.copies) if named else ""
         shared = self._downlink.send(name, exchange.shared, free=not counted)
-        watch = functools.partial(self._honest, exchange, shared)
+        watch = functools.partial(self._probe_honest_means, exchange, shared)
         uplink = self._uplink.announce(compressor, self._downlink, watch) if sends else ()
         unchanged = not uplink or (compressor is None and self._uplink.idle)
         record = None
         if self.recording and sends:
-            record = "rows" if self._rows_fit else "norms"
-        statistics_S, latest_S = statistics.for_exchange() if statistics else (None, None)
+            record = "rows" if self._can_keep_all_rows else "norms"
+        statistics_S, latest_S = statistics.statistics_to_send() if statistics else (None, None)
         repeat = self._repeats[name]
         self._repeats[name] += bool(uplink)
-        can_sum = sums_itself(exchange.function) or is_plain_update(exchange.function)
+        can_sum = accepts_client_weights(exchange.function) or only_returns_cohort_update(exchange.function)
         return replace(
             exchange,
             shared=shared,
@@ -302,14 +312,14 @@ class Clients(Ledger):
             sums=exchange.reduce in ("mean", "sum") and unchanged and can_sum,
         )
 
-    def _honest(
+    def _probe_honest_means(
         self, exchange: Exchange, shared: tuple[Any, ...], weight_C: np.ndarray, squares: float
     ) -> tuple[Tensor, ...]:
         """Return weighted means of the rows that clients are about to send, and of their squares; count no bits."""
         plan = replace(exchange.plan, weight_C=weight_C.astype(np.float64))
         values = (exchange.function, squares, *shared)
         request = Exchange(honest_rows, values, plan, "mean", measure=True, number=self._exchanges)
-        return ask(self.worker_group, request).parts
+        return run_uncounted_exchange(self.worker_group, request).parts
 
     # ---- what rules read and call ----------------------------------------------------------------------------
 
@@ -380,11 +390,11 @@ class Clients(Ledger):
             raise ConfigError(f"Clients.module needs one row [{self._P}], got {list(x_P.shape)}.")
         module, network, layout = self.model
         self.evaluates = True
-        x_P = self._with_statistics(x_P.cpu())
+        x_P = self._fill_running_statistics(x_P.cpu())
         if isinstance(layout, PersonalLayers):
             personal_K = self.mean(personal_parameters, uniform=True, measure=True)
-            x_P = layout.join_rows(x_P, personal_K[None])[0]
-        return separate_module(Modules(module, network), x_P)
+            x_P = layout.join_shared_and_personal(x_P, personal_K[None])[0]
+        return isolated_eval_module(ClientModuleFactory(module, network), x_P)
 
     @property
     def public(self) -> PublicExamples:
@@ -393,9 +403,9 @@ class Clients(Ledger):
 
     def server_model(self, x_P: Tensor) -> ServerModel:
         """A new network with these parameters for the server to call and train, on the CPU and in simulated time."""
-        return self._on_cpu.server_model(self._with_statistics(x_P))
+        return self._cpu_server_context.server_model(self._fill_running_statistics(x_P))
 
-    def _with_statistics(self, value: Any) -> Any:
+    def _fill_running_statistics(self, value: Any) -> Any:
         """Fill in the running statistics of models [P] or [C, P] from a user's rule; other values pass unchanged."""
         is_model = isinstance(value, Tensor) and value.shape[-1:] == (self._P,) and value.dim() <= 2
         if not (self.statistics and self._channel.own_rule and is_model and value.is_cpu and value.numel()):
@@ -411,7 +421,7 @@ class Clients(Ledger):
         actor, and again on the CPU if GPU memory runs out, so it must change nothing outside itself.
         """
         worker_group: Any = self.worker_group
-        values = tuple(map(self._with_statistics, values))
+        values = tuple(map(self._fill_running_statistics, values))
         if getattr(worker_group, "has_gpu", False):
             if reply := worker_group.on_gpu(replace(self._progress), function, *values):
                 result, progress, counted = reply
@@ -420,15 +430,15 @@ class Clients(Ledger):
                     self.server_computes(examples)
                 return result
             warnings.warn(NO_ROOM, GpuMemoryWarning, stacklevel=2)
-        return function(self._on_cpu, *values)
+        return function(self._cpu_server_context, *values)
 
     @functools.cached_property
-    def _on_cpu(self) -> ServerSide:
+    def _cpu_server_context(self) -> ServerTrainingContext:
         if self.model is None:
             raise ConfigError("Clients.server_model needs the clients of a run, as a rule receives them.")
         module, network, layout = self.model
-        copies = functools.partial(Modules, module, network)
-        return ServerSide(copies, layout, self.dataset, self._progress, self.server_computes)
+        copies = functools.partial(ClientModuleFactory, module, network)
+        return ServerTrainingContext(copies, layout, self.dataset, self._progress, self.server_computes)
 
     @functools.cached_property
     def flops(self) -> int:
@@ -531,7 +541,9 @@ class Clients(Ledger):
         plan = replace(self.plan, weight_C=weight_C)
         request = Exchange(function, shared, plan, "mean", measure, wait=wait, encoded=encoded)
         total = self.exchange(request, compressor)[0].parts
-        return _unwrap(total if measure else self._uplink.receive_sums(total, weight_C, uniform))
+        return _unwrap_single_item(
+            total if measure else self._uplink.apply_server_transforms(total, weight_C, uniform)
+        )
 
     def sum(
         self,
@@ -542,7 +554,9 @@ class Clients(Ledger):
     ) -> Any:
         """Plain sum over the cohort of the rows that ``function`` returns; arguments as for ``mean``."""
         total = self.exchange(Exchange(function, shared, self.plan, "sum", measure), compressor)[0].parts
-        return _unwrap(total if measure else self._uplink.receive_sums(total, np.ones(1), True))
+        return _unwrap_single_item(
+            total if measure else self._uplink.apply_server_transforms(total, np.ones(1), True)
+        )
 
     def rows(
         self,
@@ -568,9 +582,9 @@ class Clients(Ledger):
             raise ConfigError(
                 "OverSenders is for Clients.mean and Clients.sum. Give Clients.rows its inner compressor."
             )
-        require_gatherable(self.number, width or self._P)
+        require_rows_fit_memory(self.number, width or self._P)
         request = Exchange(function, shared, self.plan, "rows", measure)
-        return _unwrap(self.exchange(request, compressor)[0].parts)
+        return _unwrap_single_item(self.exchange(request, compressor)[0].parts)
 
     def combine(
         self, aggregator: Aggregator, function: Callable[..., Any], *shared: Any, before_P: Tensor
@@ -587,7 +601,7 @@ class Clients(Ledger):
             before_P: the aggregator's result in the previous round, or zeros.
         """
         key = self.key("aggregate")
-        can_divide = trait(aggregator, "by_coordinate", inherited=False) and not self.kinds
+        can_divide = get_component_trait(aggregator, "by_coordinate", inherited=False) and not self.kinds
         if can_divide and getattr(self.worker_group, "combines_rows", lambda _: False)(
             4 * self.number * self._P
         ):
@@ -612,7 +626,7 @@ class Clients(Ledger):
             self.exchange(Exchange(function, shared, self.plan, "none"))
             return None
         plan = replace(self.plan, weight_C=np.full(self.number, 1 / self.number))
-        return _unwrap(self.exchange(Exchange(function, shared, plan), sends=False)[0].parts)
+        return _unwrap_single_item(self.exchange(Exchange(function, shared, plan), sends=False)[0].parts)
 
     def observed_model(
         self, function: Callable[..., Any], *shared: Any, measure: bool = False
@@ -642,10 +656,10 @@ class Clients(Ledger):
             bits_C: length of each client's row in bits, by increasing id; None for 32 a number, or the bits of
                 ``parts.compress``.
         """
-        mixing = self._build_mixing("mix", matrix_CC)
+        mixing = self._build_gossip_mixing("mix", matrix_CC)
         names = [names] if isinstance(names, str) else names
         lengths = [self._length(name, self.worker_group.mix(name, mixing)) for name in names]
-        self._count_edges(mixing, np.sum(lengths, 0) if bits_C is None else bits_C)
+        self._count_gossip_traffic(mixing, np.sum(lengths, 0) if bits_C is None else bits_C)
         for name in names:  # a mixture is no longer compressed
             self._bits_of.pop(name, None)
 
@@ -662,14 +676,14 @@ class Clients(Ledger):
         Raises:
             ConfigError: the rows of all clients take more than 4.3 GB, since each process gets them all.
         """
-        mixing = self._build_mixing("neighbours", matrix_CC)
-        require_gatherable(self.number, self.worker_group.fetch(name, mixing.ids_C[:1]).shape[1])
+        mixing = self._build_gossip_mixing("neighbours", matrix_CC)
+        require_rows_fit_memory(self.number, self.worker_group.fetch(name, mixing.ids_C[:1]).shape[1])
         rows_CP = self.worker_group.fetch(name, mixing.ids_C)
-        self._count_edges(mixing, self._length(name, rows_CP.shape[1]))
+        self._count_gossip_traffic(mixing, self._length(name, rows_CP.shape[1]))
         return SentRows(rows_CP, mixing=mixing)
 
-    def _build_mixing(self, how: str, matrix_CC: csr_array) -> Mixing:
-        self._check_kept(how)
+    def _build_gossip_mixing(self, how: str, matrix_CC: csr_array) -> Mixing:
+        self._check_can_send_client_state(how)
         matrix_CC = csr_array(matrix_CC)
         if matrix_CC.shape != (self.number, self.number):
             raise ConfigError(
@@ -684,7 +698,7 @@ class Clients(Ledger):
             return self._bits_of[name][np.argsort(self.ids)]
         return np.full(self.number, FLOAT * width)
 
-    def _count_edges(self, mixing: Mixing, bits_C: np.ndarray) -> None:
+    def _count_gossip_traffic(self, mixing: Mixing, bits_C: np.ndarray) -> None:
         self.gossips = True
         if self.clock:
             self.clock.time_mixing(mixing, bits_C)
@@ -716,11 +730,13 @@ class Clients(Ledger):
 
     def fetch(self, name: str, ids: np.ndarray) -> Tensor:
         """Rows ``name`` that these clients keep, [len(ids), P]. They are sent to the server."""
-        self._check_kept("fetch")
+        self._check_can_send_client_state("fetch")
         rows_KP = self.worker_group.fetch(name, ids)
         if self._on_ring and self.clock:
             bits_C = np.isin(self.ids, ids) * float(FLOAT * rows_KP.shape[1])
-            self.clock.exchange(0, Work(), self._count_on_ring(all_gather(bits_C, self.ids)))
+            self.clock.exchange(
+                0, Work(), self._count_collective_bits(ring_all_gather_cost(bits_C, self.ids))
+            )
             return rows_KP
         self.bits_up += 32 * rows_KP.numel()
         self.bits_C[np.isin(self.ids, ids)] += 32 * rows_KP.shape[1]
@@ -728,7 +744,7 @@ class Clients(Ledger):
             self.clock.time_fetch(ids, 32 * rows_KP.shape[1])
         return rows_KP
 
-    def _check_kept(self, how: str) -> None:
+    def _check_can_send_client_state(self, how: str) -> None:
         """Reject sending per-client state if networks differ, and warn that uplink transforms do not apply to it."""
         if self.kinds:
             raise ConfigError(
@@ -806,7 +822,7 @@ class Clients(Ledger):
         self._downlink.hold(earlier._downlink)
 
     @property
-    def _rows_fit(self) -> bool:
+    def _can_keep_all_rows(self) -> bool:
         """True if all clients' rows may be kept until the round ends."""
         return self.number * self._P * 4 <= ROWS_LIMIT
 
@@ -830,9 +846,9 @@ class Clients(Ledger):
         Args:
             step_P: how the round changed the global model.
         """
-        if not self._rows_fit:
+        if not self._can_keep_all_rows:
             warnings.warn(NO_COSINES, ResultWarning, stacklevel=2)
-        reports = ask(
+        reports = run_uncounted_exchange(
             self.worker_group, Exchange(compare_with_step, (step_P,), self.plan, "none", measure=True)
         ).reports
         return {name: reports[name] for name in COMPARED}
@@ -848,5 +864,5 @@ def _as_rows(cohort: Cohort, score: Callable[..., Tensor], *shared: Any) -> Tens
     return score(cohort, *shared).unsqueeze(1)
 
 
-def _unwrap(value: tuple[Any, ...]) -> Any:
+def _unwrap_single_item(value: tuple[Any, ...]) -> Any:
     return value[0] if len(value) == 1 else value

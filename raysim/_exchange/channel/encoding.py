@@ -54,7 +54,7 @@ def pack(code: Code, c: int) -> bytes:
     Raises:
         ValueError: an integer does not fit into its bits.
     """
-    streams = [_to_bits(name, f, c) for name, f in code.items()]
+    streams = [_field_to_bits(name, f, c) for name, f in code.items()]
     return np.packbits(np.concatenate([np.empty(0, np.uint8), *streams])).tobytes()
 
 
@@ -70,12 +70,12 @@ def unpack(message: bytes, like: Code) -> Code:
     for name, field in like.items():
         n = field.values.shape[1]
         piece = stream[at : at + n * field.bits].reshape(n, field.bits)
-        code[name] = Field(_from_bits(piece, field), field.bits)
+        code[name] = Field(_field_from_bits(piece, field), field.bits)
         at += n * field.bits
     return code
 
 
-def _to_bits(name: str, field: Field, c: int) -> np.ndarray:
+def _field_to_bits(name: str, field: Field, c: int) -> np.ndarray:
     values = field.values[c].detach().cpu().contiguous().numpy()
     numbers = values.view(np.uint32) if field.floats else values
     if numbers.size and (numbers.min() < 0 or int(numbers.max()) >> field.bits):
@@ -87,7 +87,7 @@ def _to_bits(name: str, field: Field, c: int) -> np.ndarray:
     return ((numbers.astype(np.uint64)[:, None] >> shifts) & np.uint64(1)).astype(np.uint8).reshape(-1)
 
 
-def _from_bits(piece: np.ndarray, field: Field) -> Tensor:
+def _field_from_bits(piece: np.ndarray, field: Field) -> Tensor:
     weights = np.uint64(1) << np.arange(field.bits - 1, -1, -1, dtype=np.uint64)
     numbers = (piece.astype(np.uint64) * weights).sum(1, dtype=np.uint64)
     if field.floats:

@@ -40,7 +40,7 @@ HEAVY = 1 << 20
 
 
 @dataclass(frozen=True)
-class Stage:
+class UplinkStage:
     """One uplink transform, with the values that the server sends for it in one exchange.
 
     Args:
@@ -53,7 +53,7 @@ class Stage:
 
 
 @dataclass(frozen=True)
-class Hold:
+class HoldSumsRequest:
     """Asks workers to keep the sums of an exchange instead of sending them (see ``lazy_means.py``).
 
     Args:
@@ -84,7 +84,7 @@ class Exchange:
         record: what workers keep of the rows for ``Simulation.record`` (see ``message_recorder.py``).
         sums: the function may be given the clients' weights, and then returns the sum of its rows.
         wait: see ``Clients.mean``.
-        group_N: each client's group, for a sum of each group (see ``add_sums``); None for one sum.
+        group_N: each client's group, for a sum of each group (see ``add_partial_sums``); None for one sum.
         hold: workers keep their sums; None to send them.
         collect: the ticket of sums that workers send instead of running the function. The plan must be theirs.
         kind: all clients compute with the network of this kind, or that of the ``SERVER``, and get the values as they
@@ -104,12 +104,12 @@ class Exchange:
     statistics_S: Tensor | None = None
     number: int = 0
     name: str = ""
-    uplink: tuple[Stage, ...] = ()
+    uplink: tuple[UplinkStage, ...] = ()
     record: Literal["norms", "rows"] | None = None
     sums: bool = False
     wait: bool = True
     group_N: np.ndarray | None = None
-    hold: Hold | None = None
+    hold: HoldSumsRequest | None = None
     collect: int | None = None
     kind: int | None = None
     encoded: Encoded | None = None
@@ -129,7 +129,7 @@ class Exchange:
         shared = tuple(next(left) for _ in self.shared)
         statistics_S = next(left)
         latest_S = next(left)
-        uplink = tuple(Stage(s.transform, {name: next(left) for name in s.known}) for s in self.uplink)
+        uplink = tuple(UplinkStage(s.transform, {name: next(left) for name in s.known}) for s in self.uplink)
         return replace(
             self, shared=shared, statistics_S=statistics_S, latest_S=latest_S, uplink=uplink, **changes
         )
@@ -171,7 +171,9 @@ class Partial:
         return self.rows[0] if self.rows else next(iter(self.nodes.values()), ())
 
 
-def add_sums(own: tuple[Tensor, ...], more: tuple[Tensor, ...], overwrite: bool = True) -> tuple[Tensor, ...]:
+def add_partial_sums(
+    own: tuple[Tensor, ...], more: tuple[Tensor, ...], overwrite: bool = True
+) -> tuple[Tensor, ...]:
     """Add two partial sums, tensor by tensor. With ``overwrite``, the tensors of the first may hold the result.
 
     Sums by group have a row for only those groups that are in them. Their first part lists these groups, as integers in
@@ -181,7 +183,7 @@ def add_sums(own: tuple[Tensor, ...], more: tuple[Tensor, ...], overwrite: bool 
         add = Tensor.add_ if overwrite else large_vectors.add
         return tuple(add(a, b) for a, b in zip(own, more, strict=True))
     if torch.equal(own[0], more[0]):
-        return own[0].clone(), *add_sums(own[1:], more[1:], overwrite)
+        return own[0].clone(), *add_partial_sums(own[1:], more[1:], overwrite)
     group_K, index = torch.unique(torch.cat([own[0], more[0]]), return_inverse=True)
     own_at, more_at = index.split([len(own[0]), len(more[0])])
     own_at, more_at = own_at.to(own[1].device), more_at.to(own[1].device)
@@ -189,7 +191,7 @@ def add_sums(own: tuple[Tensor, ...], more: tuple[Tensor, ...], overwrite: bool 
     return group_K, *(spread(a).index_add_(0, more_at, b) for a, b in zip(own[1:], more[1:], strict=True))
 
 
-class Tree:
+class SummationTree:
     """Adds the sums of blocks over a fixed binary tree, so that rounding depends only on the number of blocks.
 
     Each worker adds the siblings that it has, and sends the remaining nodes. They may arrive in any order. While it
@@ -210,7 +212,10 @@ class Tree:
                 other = self.nodes.pop(sibling)
                 # The sum of two numbers is the same in either order.
                 first, more = (value, other) if sibling in self._borrowed else (other, value)
-                value, borrowed = add_sums(first, more, not (borrowed and sibling in self._borrowed)), False
+                value, borrowed = (
+                    add_partial_sums(first, more, not (borrowed and sibling in self._borrowed)),
+                    False,
+                )
             elif index & 1 or (index + 1) << level < self.leaves:
                 break  # the sibling is on another worker, or has not arrived yet
             level, index = level + 1, index >> 1
@@ -229,7 +234,7 @@ class Tree:
         return value
 
 
-def sums_sent(blocks: int, senders: int) -> int:
+def count_partial_sums_sent(blocks: int, senders: int) -> int:
     """Return how many partial sums are sent if each sender adds an equal range of blocks as far as the tree allows."""
     sums = 0
     for first, end in itertools.pairwise(-(-sender * blocks // senders) for sender in range(senders + 1)):
@@ -241,14 +246,14 @@ def sums_sent(blocks: int, senders: int) -> int:
     return sums
 
 
-def ask(worker_group: WorkerGroup, exchange: Exchange) -> Partial:
+def run_uncounted_exchange(worker_group: WorkerGroup, exchange: Exchange) -> Partial:
     """Run an exchange on all workers, and return their joined reply. No bits or simulated time are counted."""
     return join_replies(worker_group.exchange(exchange), exchange.plan.blocks)
 
 
 def join_replies(partials: list[Partial], blocks: int) -> Partial:
     """Join the workers' replies for a cohort of ``blocks`` blocks into one, on the CPU."""
-    first, tree = partials[0], Tree(blocks)
+    first, tree = partials[0], SummationTree(blocks)
     for partial in partials:
         for node, value in partial.nodes.items():
             tree.add(node, tuple(torch.as_tensor(v).cpu() for v in value))
@@ -256,11 +261,11 @@ def join_replies(partials: list[Partial], blocks: int) -> Partial:
     return Partial(
         nodes=tree.nodes,
         rows=[concat_rows(partials)] if first.rows else [],
-        reports=joined_reports([p.reports for p in partials]),
+        reports=concat_client_reports([p.reports for p in partials]),
         bits_C=np.concatenate(bits) if bits else None,
         width=first.width,
         keeps=any(p.keeps for p in partials),
-        work=functools.reduce(Work.with_later_steps, (p.work for p in partials)),
+        work=functools.reduce(Work.extend_with_later_steps, (p.work for p in partials)),
         weight=sum(p.weight for p in partials),
         moved=first.moved,
         bound=sum(p.bound for p in partials),
@@ -268,14 +273,14 @@ def join_replies(partials: list[Partial], blocks: int) -> Partial:
     )
 
 
-def joined_reports(parts: list[dict[str, np.ndarray]]) -> dict[str, np.ndarray]:
+def concat_client_reports(parts: list[dict[str, np.ndarray]]) -> dict[str, np.ndarray]:
     """Concatenate the reports of several groups of clients by name, with NaN where a group lacks a report."""
     names = dict.fromkeys(name for part in parts for name in part)
     missing = lambda part: np.full(len(next(iter(part.values()), ())), np.nan, np.float32)
     return {name: np.concatenate([p[name] if name in p else missing(p) for p in parts]) for name in names}
 
 
-def summed(partials: list[Partial], blocks: int) -> tuple[Tensor, ...]:
+def sum_worker_replies(partials: list[Partial], blocks: int) -> tuple[Tensor, ...]:
     """The sum over all workers. raysim uses ``join_replies``; this is for rules that call ``Clients.exchange``."""
     return join_replies(partials, blocks).parts
 
@@ -286,7 +291,7 @@ def concat_rows(partials: list[Partial]) -> tuple[Tensor, ...]:
     return tuple(torch.cat([torch.as_tensor(r).cpu() for r in column]) for column in columns)
 
 
-def require_gatherable(clients: int, width: int) -> None:
+def require_rows_fit_memory(clients: int, width: int) -> None:
     """Raise ConfigError if the clients' float32 rows of ``width`` numbers exceed ``ROWS_LIMIT`` bytes in total."""
     need = clients * width * 4
     if need > ROWS_LIMIT:
@@ -321,7 +326,7 @@ class WorkerGroup(Protocol):
         ...
 
 
-def sums_itself(function: Callable[..., Any]) -> bool:
+def accepts_client_weights(function: Callable[..., Any]) -> bool:
     """True if a client function accepts the keyword ``weight_C``, and then returns the weighted sum of its rows, [P].
 
     That sum can take much less work than the rows.
@@ -334,6 +339,6 @@ def name_of(function: Callable[..., Any]) -> str:
     return getattr(function, "__name__", type(function).__name__)
 
 
-def parts_of(result: Any) -> tuple[Any, ...]:
+def result_as_tuple(result: Any) -> tuple[Any, ...]:
     """A client function's result as a tuple of parts."""
     return result if isinstance(result, tuple) else (result,)

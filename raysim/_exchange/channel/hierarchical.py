@@ -23,9 +23,9 @@ from raysim._exchange.channel.channel import Channel
 from raysim._exchange.channel.encoding import FLOAT
 from raysim._exchange.channel.exchange import Exchange, Partial
 from raysim._exchange.channel.sender import Sender
-from raysim._exchange.channel.sign_abstention import with_abstention
+from raysim._exchange.channel.sign_abstention import with_default_abstention
 from raysim._exchange.channel.transforms import Compressor
-from raysim._exchange.clock.group_clocks import Link
+from raysim._exchange.clock.group_clocks import GroupServerLink
 from raysim._exchange.clock.round_clock import RoundClock
 
 _UP, _DOWN = "top up.", "top down."  # prefixes of what compressors keep
@@ -78,7 +78,7 @@ class Groups:
         assert channel.group_N is not None
         self._exchange, self._plan, self._channel = exchange, plan, channel
         self._uplink, self._clock = uplink, clock
-        self.group_N, self.number = channel.group_N, len(channel.sizes_G)
+        self.group_N, self.number = channel.group_N, len(channel.group_sizes_G)
         self._state = state
 
     def table(self, rows_GP: Tensor) -> Table:
@@ -99,11 +99,15 @@ class Groups:
             largest_K1 = np.zeros((len(group_K), 1))
             np.maximum.at(largest_K1[:, 0], place_C, plan.weight_C)
             for mean_P, largest_1 in zip(mean_KP, largest_K1, strict=True):
-                mean_P.copy_(self._uplink.receive_sums((mean_P,), largest_1, uniform)[0])
+                mean_P.copy_(self._uplink.apply_server_transforms((mean_P,), largest_1, uniform)[0])
         return GroupMeans(group_K, mean_KP, weight_K)
 
     def send_up(
-        self, rows_KP: Tensor, group_K: np.ndarray, link: Link, compressor: Compressor | None = None
+        self,
+        rows_KP: Tensor,
+        group_K: np.ndarray,
+        link: GroupServerLink,
+        compressor: Compressor | None = None,
     ) -> Tensor:
         """Send rows from some groups' servers to the top, and return them as it receives them. They may be changed."""
         bits_K = np.full(len(group_K), float(FLOAT * rows_KP.shape[1]))
@@ -112,12 +116,12 @@ class Groups:
             sent_KP, bits = self._compress_rows(rows_KP[:, :trained].contiguous(), group_K, compressor)
             rows_KP[:, :trained] = sent_KP
             bits_K += 0 if bits is None else np.asarray(bits) - FLOAT * trained
-        self._count("top_bits_up", int(bits_K.sum()))
+        self._add_to_bit_counter("top_bits_up", int(bits_K.sum()))
         if self._clock:
-            self._clock.to_top(group_K, link.upload_time(bits_K))
+            self._clock.time_upload_to_root(group_K, link.upload_time(bits_K))
         return rows_KP
 
-    def send_down(self, x_P: Tensor, link: Link, compressor: Compressor | None = None) -> Tensor:
+    def send_down(self, x_P: Tensor, link: GroupServerLink, compressor: Compressor | None = None) -> Tensor:
         """Send a row from the top to all groups' servers, and return it as they receive it.
 
         A compressor acts as ``Simulation.downlink`` does: on the difference to the row that they received last.
@@ -129,12 +133,12 @@ class Groups:
         )
         (received_P,) = downlink.send("top", (x_P,), free=False)
         self._state |= {_DOWN + name: value for name, value in downlink.copies.items()}
-        self._count("top_bits_down", downlink.bits)
+        self._add_to_bit_counter("top_bits_down", downlink.bits)
         if self._clock:
-            self._clock.from_top(link.download_time(downlink.downloaded))
+            self._clock.time_download_from_root(link.download_time(downlink.downloaded))
         return received_P
 
-    def _count(self, name: str, bits: int) -> None:
+    def _add_to_bit_counter(self, name: str, bits: int) -> None:
         self._state[name] = self._state.get(name, torch.tensor(0)) + bits
 
     def _compress_rows(
@@ -153,6 +157,6 @@ class Groups:
         sender = Sender(
             group_K, key_K, memory, self._channel.trained_shapes, (self.number, seed), round=self._plan.round
         )
-        sent = with_abstention(compressor).apply(rows_KP, sender)
+        sent = with_default_abstention(compressor).apply(rows_KP, sender)
         self._state |= {_UP + n: self._state[_UP + n].index_copy(0, at_K, rows) for n, rows in taken.items()}
         return sent

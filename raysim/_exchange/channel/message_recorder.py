@@ -13,8 +13,8 @@ from raysim._clients.cohort import Cohort
 from raysim._clients.hardware import global_generators
 from raysim._clients.rows.sent_updates import Task
 from raysim._clients.training.local_training import weighted_sum
-from raysim._exchange.channel.client_uplink import over_senders
-from raysim._exchange.channel.exchange import Exchange, parts_of
+from raysim._exchange.channel.client_uplink import sparse_mean_compressor
+from raysim._exchange.channel.exchange import Exchange, result_as_tuple
 
 COMPARED = ("update_norm", "cosine")
 """Names of the metrics that ``compare_with_step`` reports."""
@@ -25,7 +25,7 @@ def record(parts: tuple[Tensor, ...], cohort: Cohort, exchange: Exchange) -> Non
     for part in parts:
         if isinstance(part, Tensor) and part.shape[1:] == (cohort.P,):
             rows_CP = cohort.trained(part)
-            if last := over_senders(exchange):
+            if last := sparse_mean_compressor(exchange):
                 rows_CP = last.in_parameters(rows_CP.clone(), cohort.trained_shapes)
             cohort.worker.sent.add(cohort.round, tasks_of(cohort), rows_CP, exchange.record == "rows")
             return
@@ -40,11 +40,11 @@ def recorded_sum(cohort: Cohort, exchange: Exchange, weight_C: Tensor) -> Tensor
     end = cohort.begin + len(cohort)
     again = Cohort(cohort.worker, cohort.plan, cohort.begin, end, measure=True, exchange=exchange.number)
     summed = lambda: exchange.function(again, *exchange.shared, weight_C=weight_C)
-    with global_generators.restored():  # every call draws the same numbers
+    with global_generators.restore_generators_on_exit():  # every call draws the same numbers
         total = summed() if _may_sum_without_rows(again, exchange) else None
-    with global_generators.restored():
+    with global_generators.restore_generators_on_exit():
         rows = exchange.function(cohort, *exchange.shared)
-    record(parts_of(rows), cohort, exchange)
+    record(result_as_tuple(rows), cohort, exchange)
     if total is None and cohort.trains:
         return weighted_sum(rows, weight_C)
     total = summed() if total is None else total
@@ -57,7 +57,7 @@ def _may_sum_without_rows(cohort: Cohort, exchange: Exchange) -> bool:
         return True
     if cohort.worker.backend_name != "fused":
         return False
-    is_unknown = global_generators.has_own_code(exchange.function)  # it may train with other steps
+    is_unknown = global_generators.contains_user_code(exchange.function)  # it may train with other steps
     return is_unknown or cohort.worker.backend.factors(cohort.batches(0, len(cohort)), cohort.step)
 
 

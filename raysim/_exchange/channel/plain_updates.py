@@ -17,23 +17,25 @@ from torch import Tensor
 
 from raysim._clients.cohort import Cohort
 from raysim._clients.worker import ClientWorker
-from raysim._exchange.channel.exchange import Exchange, sums_itself
+from raysim._exchange.channel.exchange import Exchange, accepts_client_weights
 
 _SETTINGS = ("lr", "round", "P", "total", "device")
 """What the arguments of ``update`` may read from the cohort."""
 _PROLOGUE = ("RESUME", "COPY_FREE_VARS", "NOP")
 
 
-def is_plain_update(function: Callable[..., Any]) -> bool:
+def only_returns_cohort_update(function: Callable[..., Any]) -> bool:
     """Return whether a user's function has the single statement ``return cohort.update(...)``, and takes no weights."""
     plain = function.__func__ if isinstance(function, MethodType) else function
     if not isinstance(plain, FunctionType) or str(plain.__module__).startswith("raysim."):
         return False
-    return not sums_itself(plain) and _returns_update(plain.__code__, int(plain is not function))
+    return not accepts_client_weights(plain) and _bytecode_returns_update(
+        plain.__code__, int(plain is not function)
+    )
 
 
 @functools.lru_cache(maxsize=256)
-def _returns_update(code: CodeType, position: int) -> bool:
+def _bytecode_returns_update(code: CodeType, position: int) -> bool:
     """Return whether bytecode only returns ``update(...)`` of its argument at ``position``, which is the cohort."""
     steps = [step for step in dis.get_instructions(code) if step.opname not in _PROLOGUE]
     if code.co_argcount <= position or any("JUMP" in step.opname for step in steps):
@@ -52,15 +54,17 @@ def _returns_update(code: CodeType, position: int) -> bool:
     return steps[-1].opname == "RETURN_VALUE" and min(depths[1:-2], default=0) >= 2
 
 
-def may_sum(exchange: Exchange, worker: ClientWorker) -> bool:
+def can_sum_in_client_function(exchange: Exchange, worker: ClientWorker) -> bool:
     """Return whether the client function may compute the weighted sum itself, which changes rounding errors."""
-    return exchange.sums and (worker.network.facts.sums_updates or not is_plain_update(exchange.function))
+    return exchange.sums and (
+        worker.network.facts.sums_updates or not only_returns_cohort_update(exchange.function)
+    )
 
 
 def with_weights(exchange: Exchange) -> Exchange:
     """Return the request with its function wrapped to accept ``weight_C``, if that only returns ``cohort.update``."""
     function = exchange.function
-    if not is_plain_update(function):
+    if not only_returns_cohort_update(function):
         return exchange
 
     @functools.wraps(function)

@@ -18,17 +18,17 @@ READ_AT_CLIENT = "read without noise: "
 """With the name of an attribute of ``Cohort``, the report that a client function has used it under DP-SGD."""
 
 
-def broken_by(report: str) -> tuple[str, ...]:
+def epsilons_voided_by_report(report: str) -> tuple[str, ...]:
     """Return the columns of ε that do not cover a report. Under DP-SGD all but the loss come from private gradients."""
     return BOTH if report == "train_loss" else (EPSILON,)
 
 
-def watch_reads(target: T, read: Callable[[str], Any]) -> T:
+def proxy_attribute_reads(target: T, read: Callable[[str], Any]) -> T:
     """Return a stand-in for an object, whose attributes are ``read(name)``. What its methods read is not noticed."""
-    return cast("T", _StandIn(target, read))
+    return cast("T", _AttributeReadProxy(target, read))
 
 
-class _StandIn:
+class _AttributeReadProxy:
     def __init__(self, target: Any, read: Callable[[str], Any]) -> None:
         object.__setattr__(self, "target", target)
         object.__setattr__(self, "read", read)

@@ -25,7 +25,7 @@ LOST = (
 )
 
 
-class Ledger:
+class RoundLedger:
     """Counts the bits that a cohort sends, and keeps its reports and metrics.
 
     Args:
@@ -92,9 +92,9 @@ class Ledger:
         reports = {name: np.concatenate([p.reports[name] for p in partials]) for name in partials[0].reports}
         steps_C = reports.pop(LOSS_STEPS, None)
         if "train_loss" in reports:
-            reports["train_loss"] = self._continue_loss(reports["train_loss"], steps_C, work.trained)
+            reports["train_loss"] = self._accumulate_mean_loss(reports["train_loss"], steps_C, work.trained)
         for name, value_C in reports.items():
-            self._keep(name, value_C)
+            self._store_report(name, value_C)
         bits = [p.bits_C for p in partials if p.bits_C is not None]
         if bits:
             self.sent_bits_C = self.sent_bits_C + np.concatenate(bits)
@@ -109,7 +109,9 @@ class Ledger:
             self.bits_up += FLOAT * partials[0].width * len(self._weight_C)
             self.bits_C += FLOAT * partials[0].width
 
-    def _continue_loss(self, loss_C: np.ndarray, steps_C: np.ndarray | None, trained: int) -> np.ndarray:
+    def _accumulate_mean_loss(
+        self, loss_C: np.ndarray, steps_C: np.ndarray | None, trained: int
+    ) -> np.ndarray:
         """Return each client's mean loss over the steps of all exchanges. A whole training replaces earlier ones."""
         if steps_C is None and trained:
             steps_C = np.full(len(loss_C), trained, np.float32)
@@ -127,7 +129,7 @@ class Ledger:
         self._loss_steps_C = np.where(joins_C | (steps_C == 0), before_C + steps_C, steps_C)
         return np.select([joins_C, steps_C == 0], [mean_C, earlier_C], loss_C)
 
-    def _has_no_value(self, name: str) -> np.ndarray:
+    def _missing_report_mask(self, name: str) -> np.ndarray:
         """Return a mask [C] of the clients that lack a report: they took no step, or their function returned none."""
         if EXAMPLES in self.reports and name.startswith("train_"):
             return np.isnan(self.reports[name])
@@ -135,7 +137,7 @@ class Ledger:
             return self._loss_steps_C == 0
         return np.zeros(len(self._weight_C), bool)
 
-    def _keep(self, name: str, value_C: np.ndarray) -> None:
+    def _store_report(self, name: str, value_C: np.ndarray) -> None:
         """Store a report [C] for the metrics, and for the transform or compressor that made it."""
         if name.startswith(BITS_OF):
             self._bits_of[name.removeprefix(BITS_OF)] = value_C
@@ -156,7 +158,7 @@ class Ledger:
         """
         lost_C = np.zeros(len(self._weight_C), bool)
         for name, value_C in self.reports.items():
-            lost_C |= ~np.isfinite(value_C) & ~self._has_no_value(name)
+            lost_C |= ~np.isfinite(value_C) & ~self._missing_report_mask(name)
         self._lost_C = lost_C & ~lost_C.all()
         if self._lost_C.any():
             self.note("lost_clients", self._lost_C.sum())
@@ -166,14 +168,14 @@ class Ledger:
         """Metrics of the round: the weighted mean over the cohort of every report, in float64, and all notes."""
         means = {}
         for name, value_C in self.reports.items():
-            kept_C = ~self._lost_C & ~self._has_no_value(name)
+            kept_C = ~self._lost_C & ~self._missing_report_mask(name)
             if kept_C.any():
                 weight_C = self._weight_C[kept_C] / self._weight_C[kept_C].sum()
                 means[name] = float((value_C[kept_C].astype(np.float64) * weight_C).sum())
         return means | self.notes
 
 
-def sent_bits(reply: Partial) -> float | np.ndarray:
+def bits_sent_per_client(reply: Partial) -> float | np.ndarray:
     """Return the bits that each client sent in the whole cohort's reply, [C], or one number for all."""
     if reply.bits_C is None and reply.width_C is not None:
         return FLOAT * reply.width_C.astype(float)

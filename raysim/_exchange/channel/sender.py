@@ -17,13 +17,13 @@ from raysim._core.by_client_name import ClientList
 from raysim._exchange.channel.named_shapes import NamedShapes
 
 
-def _no_count(value: Any) -> Any:
+def _reject_integer_count(value: Any) -> Any:
     if isinstance(value, int) and value:
         raise ValueError(f"a share of all clients such as 0.1, or a list of clients such as [{value}]")
     return value
 
 
-Share = Annotated[float, BeforeValidator(_no_count), Field(ge=0, le=1)]
+Share = Annotated[float, BeforeValidator(_reject_integer_count), Field(ge=0, le=1)]
 Hostile = Union[Share, ClientList]  # noqa: UP007
 """The attackers: a fraction of all clients, drawn once, or a list of client numbers or names."""
 
@@ -92,13 +92,13 @@ class Sender:
         """Return a cohort's clients as senders of the message ``name``; each ``repeat`` in a round has other keys."""
         memory = lambda inner, fill_P: cohort.state.rows(f"{name}.{inner}", fill_P)
         population = (cohort.total, cohort.seed)
-        key = lambda: cohort.key(with_repeat(name, repeat))
+        key = lambda: cohort.key(name_with_repeat_suffix(name, repeat))
         round = cohort.plan.began(cohort.begin)
         shapes = NamedShapes(cohort.trained_shapes, cohort.names)
         return cls(cohort.ids_C, key, memory, shapes, population, known, cohort.report, round)
 
 
-def with_repeat(message: str, repeat: int) -> str:
+def name_with_repeat_suffix(message: str, repeat: int) -> str:
     """Return the purpose of a message's keys, if it has been sent so often in this round."""
     return f"{message}, repeat {repeat}" if repeat else message
 

@@ -12,7 +12,7 @@ from raysim._clients.broadcast_table import Table
 from raysim._core.common.nested_tensors import map_leaves
 
 
-class LentValues:
+class ServerValueCopies:
     """The shared values of one exchange on one worker. A tensor is copied again only after a block has changed it."""
 
     def __init__(self, shared: tuple[Any, ...]) -> None:
@@ -21,11 +21,11 @@ class LentValues:
 
     def for_block(self) -> tuple[Any, ...]:
         """Return the values as the server sent them."""
-        return map_leaves(self._lend, self._shared)
+        return map_leaves(self._writable_copy, self._shared)
 
-    def _lend(self, value: Any) -> Any:
+    def _writable_copy(self, value: Any) -> Any:
         if type(value) is Table:
-            return replace(value, rows_GP=self._lend(value.rows_GP))
+            return replace(value, rows_GP=self._writable_copy(value.rows_GP))
         if isinstance(value, np.ndarray):
             return value.copy()
         if not isinstance(value, Tensor) or value.requires_grad:

@@ -48,31 +48,38 @@ class Abstaining(Compressor):
         return sent_CP.masked_fill_(silent_CP, 0), torch.where(zeros_C == P, 0.0, bits_C)
 
 
-def with_abstention(transform: Transform) -> Transform:
+def with_default_abstention(transform: Transform) -> Transform:
     """Return the transform as the uplink applies it: signs abstain on zeros, unless they are corrected later.
 
     Signs inside ``Feedback`` take one bit for each number, since its memory corrects the sign of a zero.
     """
-    return _by_default(transform) if isinstance(transform, Compressor) else transform
+    return _wrap_if_abstains_on_zero(transform) if isinstance(transform, Compressor) else transform
 
 
-def _by_default(compressor: Compressor) -> Compressor:
+def _wrap_if_abstains_on_zero(compressor: Compressor) -> Compressor:
     if isinstance(compressor, SideBySide):
-        return compressor.mapped(_by_default) or compressor
+        return compressor.mapped(_wrap_if_abstains_on_zero) or compressor
     return Abstaining(compressor) if compressor.on_zero == "abstain" else compressor
 
 
-def innermost(vote: Compressor) -> Compressor:
+def innermost_compressor(vote: Compressor) -> Compressor:
     """Return the compressor inside all wrappers such as ``Feedback``."""
     inner = getattr(vote, "compressor", None)
-    return innermost(inner) if isinstance(inner, Compressor) else vote
+    return innermost_compressor(inner) if isinstance(inner, Compressor) else vote
 
 
-def abstaining(vote: Compressor) -> Compressor:
+def with_forced_abstention(vote: Compressor) -> Compressor:
     """Return the same vote with abstention in its innermost compressor."""
     if isinstance(vote, SideBySide):
-        return vote.mapped(lambda branch: abstaining(branch) if innermost(branch).on_zero else branch) or vote
+        return (
+            vote.mapped(
+                lambda branch: (
+                    with_forced_abstention(branch) if innermost_compressor(branch).on_zero else branch
+                )
+            )
+            or vote
+        )
     inner = getattr(vote, "compressor", None)
     if isinstance(inner, Compressor):
-        return dataclasses.replace(vote, compressor=abstaining(inner))  # type: ignore[call-arg]
+        return dataclasses.replace(vote, compressor=with_forced_abstention(inner))  # type: ignore[call-arg]
     return Abstaining(vote)

@@ -11,7 +11,7 @@ from torch import Tensor
 from raysim._core.machine import large_vectors
 from raysim._core.plugin import ConfigError
 from raysim._exchange.channel.sender import Sender
-from raysim._exchange.channel.sign_abstention import innermost
+from raysim._exchange.channel.sign_abstention import innermost_compressor
 from raysim._exchange.channel.transforms import Compressor, InBasis, SideBySide
 
 
@@ -35,7 +35,7 @@ class OverSenders(Compressor):
 
     def check(self) -> None:
         """Refuse a basis for only some layers, in which the senders could not be counted."""
-        if turning := _turning_branch(self.compressor):
+        if turning := _find_basis_change(self.compressor):
             name = type(turning).__name__
             raise ConfigError(
                 f"A mean over senders needs one basis for the whole row, but {name} has only some layers. Put {name} "
@@ -75,10 +75,10 @@ class OverSenders(Compressor):
         return inner.turn(rows_CP, shapes, back=True) if isinstance(inner, InBasis) else rows_CP
 
 
-def _turning_branch(compressor: Compressor) -> Compressor | None:
+def _find_basis_change(compressor: Compressor) -> Compressor | None:
     """Return a compressor that changes the basis of some columns, if there is one."""
-    inner = innermost(compressor)
+    inner = innermost_compressor(compressor)
     for branch in inner.branches if isinstance(inner, SideBySide) else ():
-        if turning := branch if isinstance(branch, InBasis) else _turning_branch(branch):
+        if turning := branch if isinstance(branch, InBasis) else _find_basis_change(branch):
             return turning
     return None

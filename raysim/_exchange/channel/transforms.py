@@ -15,7 +15,7 @@ from torch import Tensor
 from raysim._clients.round_plan import Shards
 from raysim._core.interfaces import Dataset, RuleTraits
 from raysim._core.plugin import ConfigError, Plugin
-from raysim._core.traits import trait
+from raysim._core.traits import get_component_trait
 from raysim._core.warning_categories import TrainingWarning
 from raysim._exchange.channel.encoding import Code, bits_of
 from raysim._exchange.channel.sender import Sender
@@ -234,17 +234,17 @@ class Privacy(Transform):
 
 def for_sums(compressor: Compressor) -> Compressor | None:
     """Return the compressor that rounds the sum of this one's messages on a ring, if any."""
-    return trait(compressor, "for_sums")()
+    return get_component_trait(compressor, "for_sums")()
 
 
-def poisons(transform: Transform) -> bool:
+def can_poison_data(transform: Transform) -> bool:
     """Return whether a transform may change the data."""
-    return type(transform).poison is not Transform.poison and trait(transform, "poisons_data")
+    return type(transform).poison is not Transform.poison and get_component_trait(transform, "poisons_data")
 
 
-def turning_rounds(transforms: Iterable[Transform]) -> list[int]:
+def activation_change_rounds(transforms: Iterable[Transform]) -> list[int]:
     """Return the rounds in which other transforms are active than in the round before, in order."""
-    periods = [trait(transform, "active_rounds") for transform in transforms]
+    periods = [get_component_trait(transform, "active_rounds") for transform in transforms]
     ends = {end for rounds in periods for end in (rounds.start, rounds.stop)}
     return sorted(ends - {ALL_ROUNDS.start, ALL_ROUNDS.stop})
 

@@ -19,9 +19,9 @@ from raysim._clients.work_counts import PASSES, Work
 from raysim._core.plugin import Plugin
 from raysim._core.server import Server
 from raysim._core.warning_categories import ResultWarning
-from raysim._exchange.channel.at_server.downlink import leaves
+from raysim._exchange.channel.at_server.downlink import iter_nested_values
 from raysim._exchange.channel.channel import Message
-from raysim._exchange.channel.client_uplink import matters
+from raysim._exchange.channel.client_uplink import is_significant_size
 from raysim._exchange.channel.exchange import Exchange, Partial, name_of
 
 PLANNED = (
@@ -36,7 +36,7 @@ NOT_SKIPPED = (
 DEEPEST = 4
 
 
-def timed_work(reply: Partial, timed: bool, planned: bool) -> Work:
+def extract_work_for_clock(reply: Partial, timed: bool, planned: bool) -> Work:
     """Return the computation that the clock should time, and remove the counts of passes and skips from the reports.
 
     Args:
@@ -63,7 +63,7 @@ def timed_work(reply: Partial, timed: bool, planned: bool) -> Work:
     return work
 
 
-def warn_of_free_tensors(exchange: Exchange, sent: Sequence[Tensor], P: int) -> None:
+def warn_of_uncounted_tensors(exchange: Exchange, sent: Sequence[Tensor], P: int) -> None:
     """Warn of tensors that reach clients uncounted: in a function's closure, or inside arbitrary objects.
 
     Args:
@@ -71,10 +71,14 @@ def warn_of_free_tensors(exchange: Exchange, sent: Sequence[Tensor], P: int) -> 
         sent: what clients have downloaded in this round.
         P: number of parameters.
     """
-    closed = [v for v in leaves(exchange.shared) if not isinstance(v, (Tensor, np.ndarray, Table, Message))]
-    found = {id(t): t.numel() for t in _tensors([exchange.function, *closed], DEEPEST)}
+    closed = [
+        v
+        for v in iter_nested_values(exchange.shared)
+        if not isinstance(v, (Tensor, np.ndarray, Table, Message))
+    ]
+    found = {id(t): t.numel() for t in _find_nested_tensors([exchange.function, *closed], DEEPEST)}
     numbers = sum(found[tensor_id] for tensor_id in found.keys() - set(map(id, sent)))
-    if matters(numbers, P):
+    if is_significant_size(numbers, P):
         warnings.warn(
             f"The client function {name_of(exchange.function)} gets {numbers:,} numbers through a closure or inside an "
             "object. They are not counted in bits_down, and take no simulated time. Pass tensors as values, as in "
@@ -84,15 +88,15 @@ def warn_of_free_tensors(exchange: Exchange, sent: Sequence[Tensor], P: int) -> 
         )
 
 
-def _tensors(value: Any, depth: int) -> Iterator[Tensor]:
+def _find_nested_tensors(value: Any, depth: int) -> Iterator[Tensor]:
     if isinstance(value, Tensor):
         yield value
     elif depth:
-        for part in _inside(value):
-            yield from _tensors(part, depth - 1)
+        for part in _iter_child_values(value):
+            yield from _find_nested_tensors(part, depth - 1)
 
 
-def _inside(value: Any) -> Iterator[Any]:
+def _iter_child_values(value: Any) -> Iterator[Any]:
     """Yield the values directly inside a value. Components' settings are left out, since clients know them already."""
     if isinstance(value, (list, tuple)):
         yield from value

@@ -16,7 +16,7 @@ TRIES = 8  # clients that are tried for a task before all are considered
 AHEAD = 128  # tasks whose clients are looked up together
 
 
-class Presence:
+class AvailabilityCache:
     """The current or next session of each client, looked up again when it is over.
 
     Time must not go backwards: create a new instance for an earlier time.
@@ -40,17 +40,17 @@ class Presence:
         """
         soon_over = now + self._times.margin
         if (self._end_N[ids_C] <= soon_over).any():
-            self._look_up(np.concatenate([ids_C, np.array(soon, np.int64)]), now)
+            self._refresh_expired_sessions(np.concatenate([ids_C, np.array(soon, np.int64)]), now)
         begin_C = self._begin_N[ids_C]
         return np.where(begin_C <= soon_over, now, begin_C)
 
     def end(self, client: int, now: int) -> int:
         """Return the time at which an available client leaves."""
         if self._end_N.item(client) <= now + self._times.margin:
-            self._look_up(np.array([client]), now)
+            self._refresh_expired_sessions(np.array([client]), now)
         return self._end_N.item(client)
 
-    def _look_up(self, ids_C: np.ndarray, now: int) -> None:
+    def _refresh_expired_sessions(self, ids_C: np.ndarray, now: int) -> None:
         ids_C = np.unique(ids_C[self._end_N[ids_C] <= now + self._times.margin])
         begin_C = self._times.next(ids_C, now)
         ever_C = begin_C < NEVER
@@ -58,7 +58,7 @@ class Presence:
         self._end_N[ids_C[ever_C]] = self._times.left(ids_C[ever_C], begin_C[ever_C])
 
 
-class TaskDraws:
+class TaskRandomNumbers:
     """Random numbers of tasks, which are numbered in the order in which they begin.
 
     Args:
@@ -69,13 +69,13 @@ class TaskDraws:
     def __init__(self, times: ClientTimes, clients: int) -> None:
         self.times, self.clients, self._first = times, clients, -MANY
         self._always = times.devices.availability is None
-        self.presence = Presence(times, clients)
+        self.presence = AvailabilityCache(times, clients)
 
     def of(self, count: int) -> tuple[float, bool]:
         """The factor for a task's computing time, and whether the task fails."""
         at = count - self._first
         if not 0 <= at < MANY:
-            at = self._draw(count)
+            at = self._draw_batch_around_task(count)
         return self._jitter[at], self._fails[at]
 
     def next_client(self, count: int, busy_N: bytearray, now: int) -> tuple[int, int]:
@@ -84,7 +84,7 @@ class TaskDraws:
         If none is available now, it is the first that will be.
         """
         at = count - self._first
-        at = TRIES * (at if 0 <= at < MANY else self._draw(count))
+        at = TRIES * (at if 0 <= at < MANY else self._draw_batch_around_task(count))
         if self._always and not busy_N[self._next[at]]:  # most tasks end here
             return self._next[at], now
         tried = self._next[at : at + TRIES]
@@ -105,7 +105,7 @@ class TaskDraws:
         chosen = first[tried[0] % len(first)]
         return int(idle_C[chosen]), int(next_C[chosen])
 
-    def _draw(self, count: int) -> int:
+    def _draw_batch_around_task(self, count: int) -> int:
         """Draw for a task and those around it, and return its position among them."""
         self._first = count - count % MANY
         # Flat sequences: a list for each task would trigger the garbage collector, which is slow.

@@ -12,14 +12,14 @@ import torch
 from torch import Tensor
 
 from raysim._clients.client_kinds import Kinds
-from raysim._clients.client_names import Roster
+from raysim._clients.client_names import ClientRoster
 from raysim._clients.work_counts import Work
 from raysim._core import streams
 from raysim._core.local_training import Local
 from raysim._core.plugin import ConfigError
 from raysim._core.warning_categories import TrainingWarning
 from raysim._exchange.clock.base_classes import LONGEST, NEVER, SECOND, Availability, Distribution
-from raysim._exchange.clock.devices import Devices, rows_by_name
+from raysim._exchange.clock.devices import Devices, device_table_indices
 
 CHUNK = 1 << 18  # clients whose numbers are drawn at once
 
@@ -36,23 +36,30 @@ class ClientTimes:
     """
 
     def __init__(
-        self, devices: Devices, local: Local, seed: int, sizes_N: np.ndarray, roster: Roster | None = None
+        self,
+        devices: Devices,
+        local: Local,
+        seed: int,
+        sizes_N: np.ndarray,
+        roster: ClientRoster | None = None,
     ) -> None:
-        roster = roster or Roster(np.ones(len(sizes_N), bool))
-        devices = roster.with_numbers(devices)
+        roster = roster or ClientRoster(np.ones(len(sizes_N), bool))
+        devices = roster.replace_names_with_ids(devices)
         self.devices, self.local, self.seed, self.sizes_N = devices, local, seed, sizes_N
         devices.fit_roster(len(sizes_N), roster)
         self.kinds: Kinds | None = None
         """The clients' networks. They may follow the speeds, so they are set later."""
         self._there_N = self._rows(devices.availability, roster)
-        self.speed_N = self._numbers("speed", devices.speed, roster)
-        self.up_N = self._numbers("up", devices.up, roster)
-        self.down_N = self._numbers("down", devices.down, roster)
-        self.latency_N = self._numbers("latency", devices.latency, roster)
+        self.speed_N = self._per_client_values("speed", devices.speed, roster)
+        self.up_N = self._per_client_values("up", devices.up, roster)
+        self.down_N = self._per_client_values("down", devices.down, roster)
+        self.latency_N = self._per_client_values("latency", devices.latency, roster)
         if devices.availability is not None and devices.availability.rows():
-            self._note_absent(devices.availability, roster)
+            self._warn_of_never_available(devices.availability, roster)
 
-    def _numbers(self, name: str, value: Distribution | float | None, roster: Roster) -> np.ndarray:
+    def _per_client_values(
+        self, name: str, value: Distribution | float | None, roster: ClientRoster
+    ) -> np.ndarray:
         """One number for each client, [N]; infinite for None."""
         number = len(self.sizes_N)
         if not isinstance(value, Distribution):
@@ -66,17 +73,17 @@ class ClientTimes:
             )
         return value_N
 
-    def _rows(self, part: Distribution | Availability | None, roster: Roster) -> np.ndarray | None:
+    def _rows(self, part: Distribution | Availability | None, roster: ClientRoster) -> np.ndarray | None:
         """Number of each client in a part's table, [N]; None if it is the client's own.
 
         Tables find clients by name, or list held-out clients too, and so number them as the partition does.
         """
         if part is None:
             return None
-        row_N = rows_by_name(part, roster)
+        row_N = device_table_indices(part, roster)
         return np.flatnonzero(roster.trains_M) if row_N is None and part.rows() > len(self.sizes_N) else row_N
 
-    def _note_absent(self, availability: Availability, roster: Roster) -> None:
+    def _warn_of_never_available(self, availability: Availability, roster: ClientRoster) -> None:
         """Warn of clients that a table never lets take part; refuse if there are no others."""
         absent = np.flatnonzero(self.next(np.arange(len(self.sizes_N)), 0) >= NEVER)
         if len(absent) == len(self.sizes_N):
@@ -105,18 +112,18 @@ class ClientTimes:
         """A random key for each client, the same throughout the run."""
         return streams.key(self.seed, "devices", purpose, torch.from_numpy(ids_C))
 
-    def task_key(self, ids_C: np.ndarray, round_C: int | np.ndarray, purpose: str) -> Tensor:
+    def task_random_keys(self, ids_C: np.ndarray, round_C: int | np.ndarray, purpose: str) -> Tensor:
         """A random key for each client's task in a round."""
         round = torch.from_numpy(round_C) if isinstance(round_C, np.ndarray) else round_C
         return streams.key(self.seed, "devices", purpose, torch.from_numpy(ids_C), round)
 
     # ---- computing -------------------------------------------------------------------------------------------
 
-    def compute(
+    def compute_nanoseconds(
         self, ids_C: np.ndarray, work: Work, steps_C: np.ndarray, round_C: int | np.ndarray | None
     ) -> np.ndarray:
         """Computing time of clients in nanoseconds, [C] int64; arguments as for ``compute_seconds``."""
-        return whole(self.compute_seconds(ids_C, work, steps_C, round_C))
+        return to_nanoseconds(self.compute_seconds(ids_C, work, steps_C, round_C))
 
     def compute_seconds(
         self,
@@ -135,16 +142,16 @@ class ClientTimes:
             round_C: the round, or one for each client; None to leave out the jitter.
             drawn: the steps and the examples of each client's training, if they were counted.
         """
-        seconds_C = self._base_seconds(ids_C, work, steps_C, round_C, drawn)
+        seconds_C = self._uniform_compute_seconds(ids_C, work, steps_C, round_C, drawn)
         if self.kinds is None:
             return seconds_C
         kind_C = self.kinds.kind_N[ids_C]
         for kind in work.of_kinds or ():
-            own_C = self._base_seconds(ids_C, work.of_kind(kind), steps_C, round_C, drawn)
+            own_C = self._uniform_compute_seconds(ids_C, work.of_kind(kind), steps_C, round_C, drawn)
             seconds_C = np.where(kind_C == kind, own_C, seconds_C)
         return seconds_C * self.kinds.cost_G[kind_C]
 
-    def _base_seconds(
+    def _uniform_compute_seconds(
         self,
         ids_C: np.ndarray,
         work: Work,
@@ -176,7 +183,10 @@ class ClientTimes:
                 amount_C = amount_C + gradients * (first(k + 1) - first(k))
         forward_C = 0.0
         for extra in work.extra:
-            more_C = extra.gradients * extra.amounts(sizes_C, self.local.examples_per_step)[not by_steps]
+            more_C = (
+                extra.gradients
+                * extra.batch_and_example_counts(sizes_C, self.local.examples_per_step)[not by_steps]
+            )
             if extra.trains:
                 amount_C = amount_C + more_C
             else:
@@ -206,18 +216,18 @@ class ClientTimes:
         jitter = self.devices.jitter
         if jitter is None:
             return np.ones(len(ids_C))
-        drawn_C = jitter.draw(self.task_key(ids_C, round_C, "jitter"), ids_C)
+        drawn_C = jitter.draw(self.task_random_keys(ids_C, round_C, "jitter"), ids_C)
         return drawn_C.astype(np.float32).astype(float) if jitter.continuous else drawn_C
 
     # ---- messages --------------------------------------------------------------------------------------------
 
     def download(self, ids_C: np.ndarray, bits: float | np.ndarray) -> np.ndarray:
         """Duration of a message to each client in nanoseconds, [C] int64."""
-        return whole(self.download_seconds(ids_C, bits))
+        return to_nanoseconds(self.download_seconds(ids_C, bits))
 
     def upload(self, ids_C: np.ndarray, bits: float | np.ndarray) -> np.ndarray:
         """Duration of a message from each client in nanoseconds, [C] int64."""
-        return whole(self.upload_seconds(ids_C, bits))
+        return to_nanoseconds(self.upload_seconds(ids_C, bits))
 
     def download_seconds(self, ids_C: np.ndarray, bits: float | np.ndarray) -> np.ndarray:
         """Duration of a message from the server to each client in seconds, if it is alone, [C]."""
@@ -236,7 +246,7 @@ class ClientTimes:
     # ---- comparing -------------------------------------------------------------------------------------------
 
     @functools.cached_property
-    def resolution(self) -> int:
+    def time_tolerance_ns(self) -> int:
         """Nanoseconds within which two times count as equal: at most 1,000, and a small part of the shortest task.
 
         It is 1 if durations are drawn from a continuous distribution, for then no two times are meant to be equal.
@@ -249,16 +259,20 @@ class ClientTimes:
         shortest += 2 * float(self.latency_N.min())
         return int(min(max(shortest * SECOND / 10_000, 1), 1000))
 
-    def moment(self, at: Any) -> Any:
+    def rounded_time(self, at: Any) -> Any:
         """A time, or an array of times, rounded for comparison with others."""
-        return at if self.resolution == 1 else (at + self.resolution // 5) // self.resolution
+        return (
+            at
+            if self.time_tolerance_ns == 1
+            else (at + self.time_tolerance_ns // 5) // self.time_tolerance_ns
+        )
 
     # ---- availability ----------------------------------------------------------------------------------------
 
     @property
     def margin(self) -> int:
         """Clients that come or leave within this many nanoseconds count as having done so."""
-        return self.resolution // 5
+        return self.time_tolerance_ns // 5
 
     def next(self, ids_C: np.ndarray, at: int | np.ndarray) -> np.ndarray:
         """The first time from ``at`` on at which each client is available, [C] int64."""
@@ -266,16 +280,18 @@ class ClientTimes:
         availability = self.devices.availability
         if availability is None:
             return at_C
-        next_C = availability.next(at_C + self.margin, self.key(ids_C, "there"), self._sessions_of(ids_C))
+        next_C = availability.next(
+            at_C + self.margin, self.key(ids_C, "there"), self._session_table_indices(ids_C)
+        )
         return np.where(next_C == at_C + self.margin, at_C, next_C)
 
     def left(self, ids_C: np.ndarray, at_C: np.ndarray) -> np.ndarray:
         """Return the times at which available clients leave, [C] int64."""
         assert self.devices.availability is not None
         key_C = self.key(ids_C, "there")
-        return self.devices.availability.until(at_C + self.margin, key_C, self._sessions_of(ids_C))
+        return self.devices.availability.until(at_C + self.margin, key_C, self._session_table_indices(ids_C))
 
-    def _sessions_of(self, ids_C: np.ndarray) -> np.ndarray:
+    def _session_table_indices(self, ids_C: np.ndarray) -> np.ndarray:
         """Numbers of these clients in a table of sessions."""
         return ids_C if self._there_N is None else self._there_N[ids_C]
 
@@ -294,16 +310,16 @@ class ClientTimes:
         """
         lost_C = np.zeros(len(ids_C), bool)
         if self.devices.dropout > 0:
-            drawn_C = streams.uniform(self.task_key(ids_C, round_C, "dropout")).numpy()
+            drawn_C = streams.uniform(self.task_random_keys(ids_C, round_C, "dropout")).numpy()
             lost_C = drawn_C < self.devices.dropout
         if self.devices.availability is not None:
             left_C = self.left(ids_C, begin_C)
-            early_C = self.moment(left_C) < self.moment(arrival_C)
+            early_C = self.rounded_time(left_C) < self.rounded_time(arrival_C)
             lost_C, arrival_C = lost_C | early_C, np.where(early_C, left_C, arrival_C)
         return arrival_C, lost_C
 
 
-def too_long(seconds: float) -> str:
+def duration_too_long_message(seconds: float) -> str:
     """Return the error for a task or message that takes too many seconds."""
     return (
         f"With these devices a client needs {seconds:.3g} s of simulated time for a single round or message, but no "
@@ -312,7 +328,7 @@ def too_long(seconds: float) -> str:
     )
 
 
-def whole(seconds_C: np.ndarray) -> np.ndarray:
+def to_nanoseconds(seconds_C: np.ndarray) -> np.ndarray:
     """Convert seconds to whole nanoseconds.
 
     Raises:
@@ -320,5 +336,5 @@ def whole(seconds_C: np.ndarray) -> np.ndarray:
     """
     longest = seconds_C.max(initial=0.0)
     if not longest <= LONGEST:
-        raise ConfigError(too_long(longest))
+        raise ConfigError(duration_too_long_message(longest))
     return np.rint(seconds_C * SECOND).astype(np.int64)

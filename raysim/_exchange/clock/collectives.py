@@ -13,7 +13,7 @@ import numpy as np
 from raysim._exchange.clock.client_times import ClientTimes
 
 
-class Collective(NamedTuple):
+class CollectiveCost(NamedTuple):
     """An exchange on the ring.
 
     Args:
@@ -33,15 +33,15 @@ class Collective(NamedTuple):
         return self.hops * float((times.latency_N[ring_C] + self.bits / rate_C).max())
 
 
-def all_reduce(bits: float, workers: int) -> Collective:
+def ring_all_reduce_cost(bits: float, workers: int) -> CollectiveCost:
     """Return the sum of dense rows of S bits: 2 (M - 1) hops of S / M bits."""
     hops = 2 * (workers - 1)
-    return Collective(hops, bits / workers, np.full(workers, hops * bits / workers))
+    return CollectiveCost(hops, bits / workers, np.full(workers, hops * bits / workers))
 
 
-def all_gather(bits_C: np.ndarray, ids_C: np.ndarray) -> Collective:
+def ring_all_gather_cost(bits_C: np.ndarray, ids_C: np.ndarray) -> CollectiveCost:
     """Return the exchange in which all receive all messages: M - 1 hops, each as long as the longest message."""
     order = np.argsort(ids_C)
     sent_C = np.empty(len(ids_C))
     sent_C[order] = bits_C.sum() - np.roll(bits_C[order], -1)  # all but the next worker's own
-    return Collective(len(ids_C) - 1, float(bits_C.max()), sent_C)
+    return CollectiveCost(len(ids_C) - 1, float(bits_C.max()), sent_C)

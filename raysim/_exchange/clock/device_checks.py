@@ -2,16 +2,16 @@
 
 from __future__ import annotations
 
-from raysim._core.files.file_paths import paths
+from raysim._core.files.file_paths import paths_in_experiment
 from raysim._core.interfaces import RuleTraits
 from raysim._core.local_training import Local
 from raysim._core.plugin import ConfigError
-from raysim._core.traits import trait
+from raysim._core.traits import get_component_trait
 from raysim._exchange.clock.base_classes import Waiting
 from raysim._exchange.clock.devices import Devices
 
 
-def fit_local(rule: RuleTraits, local: Local) -> None:
+def check_topology_and_equal_time(rule: RuleTraits, local: Local) -> None:
     """Refuse local steps by speed and one-way links for rules that cannot use them."""
     name = type(rule).__name__
     topology = getattr(rule, "topology", None)
@@ -39,7 +39,7 @@ def fit_local(rule: RuleTraits, local: Local) -> None:
         )
 
 
-def fit_devices(
+def check_devices_and_waiting(
     devices: Devices | None,
     waiting: Waiting | None,
     rule: RuleTraits,
@@ -60,7 +60,7 @@ def fit_devices(
     Raises:
         ConfigError: two parts are incompatible.
     """
-    fit_local(rule, local)
+    check_topology_and_equal_time(rule, local)
     name = type(rule).__name__
     if devices is None:
         needs = [f"Simulation.waiting {type(waiting).__name__}"] if waiting else []
@@ -71,15 +71,17 @@ def fit_devices(
                 "Devices(step_seconds=0.01, speed=LogNormal(sigma=0.5))."
             )
         return
-    if not paths(devices):  # files are only read when a run begins, so that results open without them
+    if not paths_in_experiment(
+        devices
+    ):  # files are only read when a run begins, so that results open without them
         devices.fit(clients)
     if devices.queues and not rule.waits and hasattr(rule, "topology"):
         raise ConfigError(f"{name} has no server. Leave out Devices.server_up and Devices.server_down.")
-    _fit_whole_rounds(devices, waiting, rule, clients, cohort)
+    _check_all_updates_count(devices, waiting, rule, clients, cohort)
     if waiting:
-        _fit_waiting(waiting, rule, local, clients, cohort)
+        _check_waiting_policy(waiting, rule, local, clients, cohort)
     if devices.ring_changes:
-        _fit_changing_ring(rule, local, clients)
+        _check_elastic_ring_support(rule, local, clients)
     elif rule.everyone and (devices.loses or waiting):
         what = (
             "Simulation.waiting"
@@ -88,7 +90,7 @@ def fit_devices(
             if devices.dropout
             else "Devices.availability"
         )
-        on_ring = not waiting and _lets_workers_join(rule)
+        on_ring = not waiting and _supports_joining_workers(rule)
         cure = "set Devices.collectives=True" if on_ring else "use a rule that samples clients"
         raise ConfigError(
             f"The rule {name} needs every client in every round, but with {what} some may be missing. Leave it out, or "
@@ -96,14 +98,14 @@ def fit_devices(
         )
 
 
-def _lets_workers_join(rule: RuleTraits) -> bool:
-    return bool(trait(rule, "fetched_rows", inherited=not rule.everyone))
+def _supports_joining_workers(rule: RuleTraits) -> bool:
+    return bool(get_component_trait(rule, "fetched_rows", inherited=not rule.everyone))
 
 
-def _fit_changing_ring(rule: RuleTraits, local: Local, clients: int) -> None:
+def _check_elastic_ring_support(rule: RuleTraits, local: Local, clients: int) -> None:
     """Refuse rules that cannot go on with other workers."""
     name = type(rule).__name__
-    if not _lets_workers_join(rule):
+    if not _supports_joining_workers(rule):
         raise ConfigError(
             f"With Devices.collectives, {name} needs all clients in every exchange, but some devices fail or leave. "
             "Leave out one of the two, or use a rule that lets workers join, such as Averaging or DiLoCo."
@@ -116,7 +118,7 @@ def _fit_changing_ring(rule: RuleTraits, local: Local, clients: int) -> None:
         ) from None
 
 
-def _fit_whole_rounds(
+def _check_all_updates_count(
     devices: Devices, waiting: Waiting | None, rule: RuleTraits, clients: int, cohort: int
 ) -> None:
     """Refuse collectives and further bandwidths if time decides whose updates count."""
@@ -141,7 +143,9 @@ def _fit_whole_rounds(
         )
 
 
-def _fit_waiting(waiting: Waiting, rule: RuleTraits, local: Local, clients: int, cohort: int) -> None:
+def _check_waiting_policy(
+    waiting: Waiting, rule: RuleTraits, local: Local, clients: int, cohort: int
+) -> None:
     """Refuse to wait for fewer clients, or for fewer exchanges, than the rule needs."""
     name, rule_name = type(waiting).__name__, type(rule).__name__
     if not rule.exchanges:

@@ -11,18 +11,18 @@ from typing import Annotated, Any
 import numpy as np
 from pydantic import Field
 
-from raysim._clients.client_names import Roster
-from raysim._clients.hardware.global_generators import has_own_code
-from raysim._core.common.name_hints import hinted
+from raysim._clients.client_names import ClientRoster
+from raysim._clients.hardware.global_generators import contains_user_code
+from raysim._core.common.name_hints import with_argument_hints
 from raysim._core.plugin import ConfigError, Count, Plugin, Positive, Probability
-from raysim._core.traits import trait
+from raysim._core.traits import get_component_trait
 from raysim._core.warning_categories import DataWarning
 from raysim._exchange.clock.base_classes import Availability, Distribution, Drawn, Seconds, SecondsDrawn
 
 AT, UNITS = "sim_seconds_at_", ((1e12, "Tbit"), (1e9, "Gbit"), (1e6, "Mbit"), (1e3, "kbit"), (1.0, "bit"))
 
 
-@hinted
+@with_argument_hints
 @dataclass(frozen=True, kw_only=True)
 class Devices(Plugin):
     """The clients' devices. They give every local step and every message a duration in simulated time.
@@ -120,7 +120,7 @@ class Devices(Plugin):
             raise ConfigError(
                 "With Devices.collectives there is no server. Leave out server_up and server_down."
             )
-        if len(set(map(column_at, self.bandwidths))) < len(self.bandwidths):
+        if len(set(map(bandwidth_column_name, self.bandwidths))) < len(self.bandwidths):
             raise ConfigError(
                 f"Devices.bandwidths has a value twice: {list(self.bandwidths)}. Give each once."
             )
@@ -179,16 +179,18 @@ class Devices(Plugin):
             names_N: names of the clients that train; None if they have none.
         """
         trains_M = np.arange(max(clients, before)) < clients if before or names_N is not None else None
-        self.fit_roster(clients, None if trains_M is None else Roster.of_trainers(trains_M, names_N))
+        self.fit_roster(
+            clients, None if trains_M is None else ClientRoster.from_training_clients(trains_M, names_N)
+        )
 
-    def fit_roster(self, clients: int, roster: Roster | None) -> None:
+    def fit_roster(self, clients: int, roster: ClientRoster | None) -> None:
         """Do the same with all that is known of the partition's clients; None if that is only their number."""
-        roster = roster or Roster(np.ones(0, bool))
+        roster = roster or ClientRoster(np.ones(0, bool))
         before = len(roster.trains_M)
         for part in (self.speed, self.jitter, self.up, self.down, self.latency, self.availability):
             if not isinstance(part, (Distribution, Availability)):
                 continue
-            row_N = rows_by_name(part, roster)
+            row_N = device_table_indices(part, roster)
             if row_N is None:
                 part.fit(before if part.rows() > clients and before else clients)
                 if part.names() and roster.lists:
@@ -230,35 +232,35 @@ class Devices(Plugin):
             yield "dropout_steps", "Devices.dropout is 0"
         if self.collectives:
             yield "server_speed", "with collectives there is no server"
-        elif not (trait(rule, "trains_at_server") or has_own_code(rule)):
+        elif not (get_component_trait(rule, "trains_at_server") or contains_user_code(rule)):
             yield "server_speed", f"under {type(rule).__name__} no server computes with a network"
         if not rule.exchanges:
             for name in ("up", "down", "latency", "server_up", "server_down", "collectives", "overlap"):
                 yield name, f"{clients} send and receive nothing"
-        elif trait(rule, "only_gossips", inherited=False):
+        elif get_component_trait(rule, "only_gossips", inherited=False):
             for name in ("server_up", "overlap"):
                 yield name, f"{clients} send only to their neighbours"
-        elif trait(rule, "sends_after_training"):
+        elif get_component_trait(rule, "sends_after_training"):
             yield "overlap", f"{clients} send only after their last step"
 
 
-def column_at(bandwidth: float) -> str:
+def bandwidth_column_name(bandwidth: float) -> str:
     """Return the name of the column with the simulated time at a bandwidth, such as ``sim_seconds_at_10Mbit``."""
     size, unit = next((u for u in UNITS if bandwidth >= u[0]), UNITS[-1])
     return f"{AT}{np.format_float_positional(bandwidth / size, 6, fractional=False, trim='-')}{unit}"
 
 
-def bandwidth_of(column: str) -> float | None:
+def parse_bandwidth_column(column: str) -> float | None:
     """Return the bits per second in the name of such a column; None for any other column."""
     found = re.fullmatch(rf"{AT}(\d+(?:\.\d+)?)([kMGT]?bit)", column)
     return float(found[1]) * next(size for size, unit in UNITS if unit == found[2]) if found else None
 
 
-def rows_by_name(part: Distribution | Availability, roster: Roster) -> np.ndarray | None:
+def device_table_indices(part: Distribution | Availability, roster: ClientRoster) -> np.ndarray | None:
     """Return the number of each client's device in a table, and ``part.rows()`` for clients without one, [N].
 
     None if the table names no client. One that numbers its devices from 0 does so if all names are such numbers.
     """
     if names := part.names():
         return roster.rows_in(names)
-    return roster.rows_below(part.rows()) if part.rows() else None
+    return roster.names_as_row_indices(part.rows()) if part.rows() else None

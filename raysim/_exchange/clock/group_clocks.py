@@ -7,10 +7,10 @@ from typing import NamedTuple
 
 import numpy as np
 
-from raysim._exchange.clock.client_times import whole
+from raysim._exchange.clock.client_times import to_nanoseconds
 
 
-class Link(NamedTuple):
+class GroupServerLink(NamedTuple):
     """The link of each group's server to the top.
 
     Args:
@@ -25,11 +25,11 @@ class Link(NamedTuple):
 
     def upload_time(self, bits_K: np.ndarray) -> np.ndarray:
         """Return the duration of messages to the top in nanoseconds, [K]."""
-        return whole(bits_K / (self.up or np.inf) + self.latency)
+        return to_nanoseconds(bits_K / (self.up or np.inf) + self.latency)
 
     def download_time(self, bits: float) -> int:
         """Return the duration of a message from the top in nanoseconds."""
-        return int(whole(np.array(bits / (self.down or np.inf) + self.latency)))
+        return int(to_nanoseconds(np.array(bits / (self.down or np.inf) + self.latency)))
 
 
 class GroupClocks:
@@ -45,7 +45,7 @@ class GroupClocks:
         self.group_C, self.done_G, self.apart = group_C, done_G.copy(), apart
 
     @property
-    def done_C(self) -> np.ndarray:
+    def server_done_time_C(self) -> np.ndarray:
         """The time at each client's server, [C]."""
         return self.done_G[self.group_C]
 

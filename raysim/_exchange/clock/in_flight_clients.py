@@ -20,10 +20,10 @@ from torch import Tensor
 
 from raysim._core.plugin import ConfigError
 from raysim._core.server import ServerState
-from raysim._exchange.clock.async_task_sampling import TaskDraws
+from raysim._exchange.clock.async_task_sampling import TaskRandomNumbers
 from raysim._exchange.clock.base_classes import LONGEST, NEVER, SECOND, NoMoreRounds
-from raysim._exchange.clock.client_times import ClientTimes, too_long
-from raysim._exchange.clock.server_link import TaskLinks
+from raysim._exchange.clock.client_times import ClientTimes, duration_too_long_message
+from raysim._exchange.clock.server_link import AsyncServerLinks
 
 CLIENT, VERSION, ROUND, BEGIN, END, STATUS = range(6)  # columns of the tasks, one row per concurrent slot
 # status: begins at BEGIN; will succeed; will fail; no client is available for this slot
@@ -84,7 +84,7 @@ class FinishedTasks(ClientTasks):
     waited_C2: np.ndarray | None = None
 
 
-class Flight:
+class InFlightQueue:
     """All working clients, in a queue ordered by the end of their tasks.
 
     Clients that end at the same time are ordered by number. Each is replaced at once by a client drawn uniformly from
@@ -112,7 +112,7 @@ class Flight:
     ) -> None:
         self.times, self.working, self.took_N, self.compute_N = times, int(working), took_N, compute_N
         self._took, self._compute = took_N.data, compute_N.data  # quicker to index than arrays
-        self._moment = times.moment if times.resolution > 1 else int
+        self._moment = times.rounded_time if times.time_tolerance_ns > 1 else int
         self._leave = times.devices.availability is not None
         self._upload, self._bits, self._x_P = upload, bits, torch.empty(0)
         self._slots = len(self.took_N) * self.working  # entries of the queue that one moment can have
@@ -128,10 +128,10 @@ class Flight:
             return
         self._given, self.now, self.count = None, at, flight.count if flight else 0
         # A new one, since it only knows sessions after this time.
-        self.draws = TaskDraws(self.times, len(self.took_N))
+        self.draws = TaskRandomNumbers(self.times, len(self.took_N))
         self.busy_N = bytearray(len(self.took_N))
         stored = flight.queues() if flight and flight.queues else None
-        self.link = TaskLinks(self.times, self.working, stored) if self.times.devices.queues else None
+        self.link = AsyncServerLinks(self.times, self.working, stored) if self.times.devices.queues else None
         self.free: deque[int] = deque()
         self._again: dict[int, int] = {}  # how many tasks each client has begun and finished in this round
         # A heap of the moment of each task's end, its client and its slot; in one number, which is quicker to compare.
@@ -141,20 +141,20 @@ class Flight:
             self._rows = self.tasks.data
             for place, row in enumerate(self.tasks.tolist()):
                 if row[STATUS] != GONE:
-                    self._queue(place, tuple(row))
+                    self._enqueue_task(place, tuple(row))
             return
         self.tasks = np.full((self.working, 6), GONE, np.int64)
         self._rows = self.tasks.data
         for place, (client, begin) in enumerate(
             zip(ids.tolist(), self.times.next(ids, at).tolist(), strict=True)
         ):
-            self._begin(place, client, begin, 0)
+            self._start_client_task(place, client, begin, 0)
 
     def end(self, version: int, x_P: Tensor) -> Tensor:
         """Let new clients begin from the model after the round, and return all tasks for the server's state."""
         self._x_P = x_P
         self._again.clear()
-        self._fill(version)
+        self._fill_free_slots(version)
         self._given = torch.from_numpy(self.tasks.copy())
         return self._given
 
@@ -167,10 +167,14 @@ class Flight:
         return {*version_k[:1].tolist(), *version_k[1:][version_k[1:] != version_k[:-1]].tolist()}
 
     @property
-    def sure_slots(self) -> list[int]:
+    def slots_certain_to_succeed(self) -> list[int]:
         """The slots of the tasks that are certain to succeed."""
         places = np.flatnonzero(self.tasks[:, STATUS] == WORKING).tolist()
-        return [place for place in places if not self.link.may_fail(place)] if self.link else places
+        return (
+            [place for place in places if not self.link.can_miss_client_departure(place)]
+            if self.link
+            else places
+        )
 
     # ---- events ----------------------------------------------------------------------------------------------
 
@@ -182,10 +186,10 @@ class Flight:
         """
         done, last, queue = bytearray(), NEVER, self.queue
         lost, in_a_row, waited, count = 0, 0, [], 0
-        while count < number or (grace and self._due(last)):
-            if self.free and last == NEVER and not self._due(self.now):
-                self._fill(version)
-            if not (self._due(NEVER) if self.link else queue):
+        while count < number or (grace and self._has_event_by(last)):
+            if self.free and last == NEVER and not self._has_event_by(self.now):
+                self._fill_free_slots(version)
+            if not (self._has_event_by(NEVER) if self.link else queue):
                 raise NoMoreRounds(
                     f"After {self.now / SECOND:g} s of simulated time no client is working, and none will be "
                     f"available again: the run ends after round {version}. See Devices.availability."
@@ -194,7 +198,7 @@ class Flight:
             client, began, round, begin, end, status = _ROW.unpack_from(self._rows, _ROW.size * place)
             self.now = end if end > self.now else self.now
             if status == PENDING:
-                self._begin(place, client, self.now, version)
+                self._start_client_task(place, client, self.now, version)
                 continue
             self.busy_N[client] = False
             self.free.append(place)
@@ -219,7 +223,7 @@ class Flight:
         columns = np.frombuffer(done, np.int64).reshape(count, -1).T
         return FinishedTasks(*columns, lost=lost, waited_C2=np.array(waited) if waited else None)
 
-    def _due(self, at: int) -> bool:
+    def _has_event_by(self, at: int) -> bool:
         """Return whether a task ends, or a client arrives for one, by this time.
 
         The server's link advances to that time, but not beyond the next end of a task: new messages may begin there.
@@ -229,38 +233,38 @@ class Flight:
             moment = self._moment(self.link.next)
             if moment > latest or (queue and moment > queue[0] // self._slots):
                 break
-            self._advance(self.link)
+            self._advance_link_transfers(self.link)
         return bool(queue) and queue[0] // self._slots <= latest
 
-    def _advance(self, link: TaskLinks) -> None:
+    def _advance_link_transfers(self, link: AsyncServerLinks) -> None:
         for place, end in link.advance():
             task = _ROW.unpack_from(self._rows, _ROW.size * place)
-            self._queue(place, self._while_present((*task[:END], end, task[STATUS])))
+            self._enqueue_task(place, self._fail_if_client_leaves((*task[:END], end, task[STATUS])))
 
     def drain(self) -> None:
         """Find the ends of all tasks as they would be if no other began. No round may follow."""
         while self.link and self.link.tasks:
-            self._advance(self.link)
+            self._advance_link_transfers(self.link)
 
-    def _fill(self, version: int) -> None:
+    def _fill_free_slots(self, version: int) -> None:
         """Start idle clients in the free slots."""
         while self.free:
             client, at = self.draws.next_client(self.count, self.busy_N, self.now)
-            self._begin(self.free.popleft(), client, at, version)
+            self._start_client_task(self.free.popleft(), client, at, version)
 
-    def _begin(self, place: int, client: int, at: int, version: int) -> None:
+    def _start_client_task(self, place: int, client: int, at: int, version: int) -> None:
         """Begin a client's task now, or when the client is available; not at all if it never is."""
         count, self.count = self.count, self.count + 1
         if at >= NEVER and at != self.now:
             self.tasks[place] = client, version, version, at, at, GONE
             return
         if at != self.now:
-            self._queue(place, (client, version, version, at, at, PENDING))
+            self._enqueue_task(place, (client, version, version, at, at, PENDING))
             return
         jitter, fails = self.draws.of(count)
         computing = self._compute[client] * jitter
         if computing > _LONGEST:
-            raise ConfigError(too_long(computing / SECOND))
+            raise ConfigError(duration_too_long_message(computing / SECOND))
         drawn = version + (self._again[client] << AGAIN) if client in self._again else version
         took = self._took[client] + round(computing)
         received, sent = self._bits
@@ -271,9 +275,9 @@ class Flight:
         if self.link:
             left = self.draws.presence.end(client, at) if self._leave else NEVER
             self.link.begin(place, client, (at, task[END]), (received, sent), left)
-        self._queue(place, self._while_present(task) if self._leave else task)
+        self._enqueue_task(place, self._fail_if_client_leaves(task) if self._leave else task)
 
-    def _while_present(self, task: Task) -> Task:
+    def _fail_if_client_leaves(self, task: Task) -> Task:
         """Return the task, or one that fails earlier because its client leaves."""
         if not self._leave:
             return task
@@ -283,10 +287,12 @@ class Flight:
         else:  # presence may have moved on to the client's next session
             left = self.times.left(np.array([client]), np.array([begin])).item()
         return (
-            (*task[:END], left, FAILING) if self.times.moment(left) < self.times.moment(task[END]) else task
+            (*task[:END], left, FAILING)
+            if self.times.rounded_time(left) < self.times.rounded_time(task[END])
+            else task
         )
 
-    def _queue(self, place: int, task: Task) -> None:
+    def _enqueue_task(self, place: int, task: Task) -> None:
         client = task[CLIENT]
         self.busy_N[client] = True
         _ROW.pack_into(self._rows, _ROW.size * place, *task)

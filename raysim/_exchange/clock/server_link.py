@@ -16,14 +16,14 @@ from torch import Tensor
 
 from raysim._core.plugin import ConfigError
 from raysim._exchange.clock.base_classes import LONGEST, NEVER, SECOND
-from raysim._exchange.clock.client_times import ClientTimes, too_long
+from raysim._exchange.clock.client_times import ClientTimes, duration_too_long_message
 from raysim._exchange.clock.shared_link import FOREVER, TICKS, LinkState, SharedLink, Transfer
 
 Upload = tuple[int, float, float, int]
 """What follows a download: the task's end without delays, the upload's bits and own rate, and when it is cut off."""
 
 
-def delays(
+def contention_delays(
     rate: float,
     at_C: np.ndarray,
     after_C: np.ndarray,
@@ -47,14 +47,14 @@ def delays(
     link, until_C = SharedLink(rate), np.full(len(at_C), NEVER) if until_C is None else until_C
     columns = (column[sent].tolist() for column in (at_C, after_C, bits_C, own_C, until_C))
     for i, at, after, bits, own, until in zip(sent.tolist(), *columns, strict=True):
-        link.add(i, at * TICKS + round(after * SECOND * TICKS), bits, own, _ticks(until))
+        link.add(i, at * TICKS + round(after * SECOND * TICKS), bits, own, _nanoseconds_to_ticks(until))
     while link.next < FOREVER:
         for i, delay in link.advance():
             delay_C[i] = delay / (SECOND * TICKS)
     return delay_C
 
 
-class TaskLinks:
+class AsyncServerLinks:
     """Both directions, for tasks that begin and end one by one under an asynchronous rule.
 
     A task's end is known when its last message has left the link.
@@ -103,52 +103,52 @@ class TaskLinks:
         rates = times.devices.server_down, times.devices.server_up
         # A message gets at least an equal share of the link.
         longest = self._working * sum(n / rate for n, rate in zip(bits, rates, strict=True) if rate)
-        until = _ticks(left) if left - end <= longest * SECOND else FOREVER
+        until = _nanoseconds_to_ticks(left) if left - end <= longest * SECOND else FOREVER
         self.tasks[place], self.waited_K2[place] = (end, bits[1], float(times.up_N[client]), until), 0
         if self._down:
             self._down.add(place, now * TICKS, bits[0], float(times.down_N[client]), until)
         else:
-            self._upload(place)
+            self._schedule_upload(place)
 
-    def _upload(self, place: int) -> None:
+    def _schedule_upload(self, place: int) -> None:
         assert self._up
         end, bits, rate, until = self.tasks[place]
         self._up.add(place, end * TICKS - self._up.alone(bits, rate), bits, rate, until)
 
-    def may_fail(self, place: int) -> bool:
+    def can_miss_client_departure(self, place: int) -> bool:
         """Return whether delays may still keep a slot's task from ending before its client leaves."""
         return place in self.tasks and self.tasks[place][3] < FOREVER
 
     @property
     def next(self) -> int:
         """The time of the next event in either direction, in nanoseconds, if there are tasks."""
-        return _nanoseconds(min(link.next for link in (self._down, self._up) if link))
+        return _ticks_to_nanoseconds(min(link.next for link in (self._down, self._up) if link))
 
     def advance(self) -> Iterator[tuple[int, int]]:
         """Go to the next event, and yield the slot and the end of each task whose end is known then."""
         link = min((link for link in (self._down, self._up) if link), key=lambda link: link.next)
         for place, ticks in link.advance():
-            delay = _nanoseconds(ticks)
+            delay = _ticks_to_nanoseconds(ticks)
             if delay > LONGEST * SECOND:
-                raise ConfigError(too_long(delay / SECOND))
+                raise ConfigError(duration_too_long_message(delay / SECOND))
             self.waited_K2[place, int(link is self._up)] = delay
             end, *upload = self.tasks.pop(place)
             if link is self._down and self._up:
                 self.tasks[place] = end + delay, *upload  # type: ignore[assignment]
-                self._upload(place)
+                self._schedule_upload(place)
             else:
                 yield place, end + delay
 
 
 def _serialise_links(tasks: dict[int, Upload], *links: LinkState) -> Tensor:
     """Tasks and messages as the bytes of a JSON text, since their integers have more than 64 bits."""
-    text = json.dumps([sorted(tasks.items()), *((link.now, link.unsent()) for link in links)])
+    text = json.dumps([sorted(tasks.items()), *((link.now, link.remaining_transfers()) for link in links)])
     return torch.frombuffer(bytearray(text.encode()), dtype=torch.uint8)
 
 
-def _ticks(nanoseconds: int) -> int:
+def _nanoseconds_to_ticks(nanoseconds: int) -> int:
     return FOREVER if nanoseconds >= NEVER else nanoseconds * TICKS
 
 
-def _nanoseconds(ticks: int) -> int:
+def _ticks_to_nanoseconds(ticks: int) -> int:
     return (ticks + TICKS // 2) // TICKS

@@ -20,7 +20,7 @@ FAR = 30
 """Standard deviations between the old mean and the new one, from which the variance loses too many digits."""
 
 
-def layers_in_order(network: NetworkFunction, x_P: Tensor, x_n: Tensor) -> list[str]:
+def norm_layers_in_call_order(network: NetworkFunction, x_P: Tensor, x_n: Tensor) -> list[str]:
     """Return the names of the layers with running statistics, in the order of their calls.
 
     Args:
@@ -67,7 +67,7 @@ def moments(cohort: Cohort, x_P: Tensor, layer: str) -> Tensor:
     return torch.stack([part.mean(0) for part in seen_n2F.split(sizes)]).float()
 
 
-def set_statistics(network: NetworkFunction, x_P: Tensor, layer: str, moment_2F: Tensor) -> bool:
+def write_layer_statistics(network: NetworkFunction, x_P: Tensor, layer: str, moment_2F: Tensor) -> bool:
     """Write a layer's new statistics into a model, and return whether the old mean was near enough for float32.
 
     Args:
@@ -76,10 +76,10 @@ def set_statistics(network: NetworkFunction, x_P: Tensor, layer: str, moment_2F:
         layer: the layer whose statistics are set.
         moment_2F: means of the moments over all examples.
     """
-    named = network.split_row(x_P)
+    named = network.unflatten_parameters(x_P)
     mean_F, var_F = (named[f"{layer}.{part}".lstrip(".")] for part in PARTS)
     off_F, square_F = moment_2F.double().chunk(2)
-    within = network.running.normalises_examples(layer)
+    within = network.running.is_instance_norm(layer)
     var_F.copy_(square_F if within else (square_F - off_F.square()).clamp_(min=0))
     mean_F.add_(off_F)
     return within or not (off_F.square() > FAR**2 * (var_F + 1e-5)).any()  # torch adds this ε

@@ -15,12 +15,14 @@ def class_names(dataset: Dataset) -> list[str]:
     return [str(name) for name in names]
 
 
-def has_classes(dataset: Dataset) -> bool:
+def is_single_label_dataset(dataset: Dataset) -> bool:
     """Return whether each example has one class."""
     return dataset.y_test.ndim == 1 and dataset.y_test.dtype.kind in "iu"
 
 
-def class_numbers(what: str, labels: Iterable[object], dataset: Dataset, by_name: bool = False) -> list[int]:
+def resolve_class_indices(
+    what: str, labels: Iterable[object], dataset: Dataset, by_name: bool = False
+) -> list[int]:
     """Return the numbers of classes that are given by name or by number.
 
     Where names are numbers themselves, such as grades from 1 to 5, a number is taken as a name.

@@ -15,14 +15,14 @@ from raysim._clients.datasets.evaluation_sets import CLIENTS_TEST, UNSEEN, VALID
 from raysim._clients.neural_network.functional_call import NetworkFunction
 from raysim._clients.round_plan import Shards
 from raysim._core.warning_categories import ResultWarning
-from raysim._exchange.evaluation.metric import Metric, outputs_for
+from raysim._exchange.evaluation.metric import Metric, convert_outputs_for_metric
 
 TENTH = 0.1  # share of the clients in "worst" and "best"
 _PREFIX = {CLIENTS_TEST: "", VALIDATION: "val_", UNSEEN: ""}
 
 
 @dataclass(frozen=True)
-class ClientNumbers:
+class PerClientMetric:
     """One metric of one model for each of some clients.
 
     Args:
@@ -78,7 +78,7 @@ class ClientNumbers:
         }
 
 
-def by_client(
+def compute_per_client_metrics(
     scores: EvalResults, shards: Shards, y_n: np.ndarray, metrics: Iterable[Metric], network: NetworkFunction
 ) -> dict[str, np.ndarray]:
     """Return loss, accuracy and metrics of each client, float64 [C], from a model's scores on every example.
@@ -105,13 +105,13 @@ def by_client(
         out_n, y = torch.from_numpy(scores.out_n), torch.from_numpy(np.ascontiguousarray(y_n))
         pieces = [slice(a, b) for a, b in itertools.pairwise(start_N.tolist())]
         for metric in metrics:
-            taken_n = outputs_for(metric, network, out_n)
+            taken_n = convert_outputs_for_metric(metric, network, out_n)
             each = (metric.measure(taken_n[s], y[s]) if s.stop > s.start else math.nan for s in pieces)
             values[metric.column] = np.fromiter(each, float)
     return values
 
 
-def tell_undefined(numbers: Iterable[ClientNumbers]) -> None:
+def warn_of_undefined_metrics(numbers: Iterable[PerClientMetric]) -> None:
     """Warn of metrics that are undefined for some clients although they have examples."""
     for each in numbers:
         has_C = each.examples_C > 0
@@ -125,14 +125,14 @@ def tell_undefined(numbers: Iterable[ClientNumbers]) -> None:
             )
 
 
-def of_model(
+def wrap_model_metrics(
     model: str,
     part: str,
     found: Mapping[str, np.ndarray],
     examples_C: np.ndarray,
     lost_C: np.ndarray | None = None,
-) -> list[ClientNumbers]:
-    """Return a model's metrics as ``ClientNumbers``.
+) -> list[PerClientMetric]:
+    """Return a model's metrics as ``PerClientMetric``.
 
     A loss that is not finite means that a client's model has diverged. It counts as infinite loss and accuracy 0,
     because a mean over the other clients would hide it. ``lost_C`` marks these clients, if they are known.
@@ -141,12 +141,12 @@ def of_model(
         lost_C = np.logical_and(~np.isfinite(found["loss"]), examples_C > 0)
     worst = {"loss": math.inf, "accuracy": 0.0}
     return [
-        ClientNumbers(model, part, name, np.where(lost_C, worst.get(name, math.nan), value_C), examples_C)
+        PerClientMetric(model, part, name, np.where(lost_C, worst.get(name, math.nan), value_C), examples_C)
         for name, value_C in found.items()
     ]
 
 
-def count_diverged(numbers: Iterable[ClientNumbers]) -> dict[str, int]:
+def count_diverged_clients(numbers: Iterable[PerClientMetric]) -> dict[str, int]:
     """Count the clients with infinite loss, for each evaluated model that has any."""
     counts = {
         n.model: int(np.isinf(n.value_C).sum())

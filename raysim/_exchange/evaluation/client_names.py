@@ -7,7 +7,7 @@ from collections.abc import Callable
 
 import numpy as np
 
-from raysim._clients.client_names import Names, Roster
+from raysim._clients.client_names import ClientRoster, Names
 from raysim._clients.datasets.evaluation_sets import UNSEEN
 from raysim._clients.round_plan import Shards
 from raysim._core.interfaces import Dataset
@@ -20,32 +20,32 @@ def client_names(dataset: Dataset, shards: Shards) -> np.ndarray | None:
         dataset: the data, sorted by client.
         shards: the clients' examples.
     """
-    names_N = owner_names(dataset, shards)
+    names_N = client_names_from_owners(dataset, shards)
     if names_N is None or (shards.names_N is not None and len(set(names_N)) < len(names_N)):
         return shards.names_N
     return names_N
 
 
-def owner_names(dataset: Dataset, shards: Shards) -> np.ndarray | None:
+def client_names_from_owners(dataset: Dataset, shards: Shards) -> np.ndarray | None:
     """Return the same, but only if each client is one owner in the data."""
-    owner_N = _owners(dataset, shards) if len(dataset.owners) else None
+    owner_N = _owner_of_each_client(dataset, shards) if len(dataset.owners) else None
     return None if owner_N is None else np.array(dataset.owners, object)[owner_N]
 
 
-def roster_of(dataset: Dataset, shards: Shards, trains_M: np.ndarray) -> Roster:
+def build_client_roster(dataset: Dataset, shards: Shards, trains_M: np.ndarray) -> ClientRoster:
     """Return all names by which parts may refer to the clients of the partition, of which these train."""
-    return Roster(trains_M, functools.partial(_lists, dataset, shards, trains_M))
+    return ClientRoster(trains_M, functools.partial(_alternative_name_lists, dataset, shards, trains_M))
 
 
-def _lists(dataset: Dataset, shards: Shards, trains_M: np.ndarray) -> list[Names]:
+def _alternative_name_lists(dataset: Dataset, shards: Shards, trains_M: np.ndarray) -> list[Names]:
     def invent_names(part: Shards) -> np.ndarray | None:
-        owner_N = _owners(dataset, part)
+        owner_N = _owner_of_each_client(dataset, part)
         return None if owner_N is None else np.array([f"owner {i}" for i in owner_N], object)
 
     ways: list[Callable[[Shards], np.ndarray | None]] = [
         functools.partial(client_names, dataset),
         lambda part: part.names_N,
-        functools.partial(owner_names, dataset),
+        functools.partial(client_names_from_owners, dataset),
         invent_names,
     ]
     lists: list[Names] = []
@@ -62,7 +62,7 @@ def _lists(dataset: Dataset, shards: Shards, trains_M: np.ndarray) -> list[Names
     return lists
 
 
-def _owners(dataset: Dataset, shards: Shards) -> np.ndarray | None:
+def _owner_of_each_client(dataset: Dataset, shards: Shards) -> np.ndarray | None:
     """Return the owner of each client's examples, [N]; None unless each has one."""
     if dataset.groups is None or shards.sharing:
         return None

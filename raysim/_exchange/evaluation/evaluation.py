@@ -7,10 +7,10 @@ from typing import Annotated, Literal
 
 from pydantic import Field
 
-from raysim._core.common.metric_names import BUILT_IN, USUAL, Mode, metric_of
-from raysim._core.common.name_hints import hinted
+from raysim._core.common.metric_names import BUILT_IN, USUAL, Mode, metric_of_column
+from raysim._core.common.name_hints import with_argument_hints
 from raysim._core.plugin import ConfigError, Count, Plugin
-from raysim._core.user_training import OwnEvaluation, as_part
+from raysim._core.user_training import OwnEvaluation, callable_to_component
 from raysim._exchange.evaluation.metric import Metrics
 from raysim._exchange.evaluation.test_set import TestSet
 
@@ -19,7 +19,7 @@ Some = Annotated[float, Field(gt=0, le=1)]
 MODELS: tuple[Literal["server", "own", "tuned"], ...] = ("server", "own")
 
 
-@hinted
+@with_argument_hints
 @dataclass(frozen=True, kw_only=True)
 class Evaluation(Plugin):
     """Held-out data, and metrics of each client besides the server's.
@@ -67,7 +67,9 @@ class Evaluation(Plugin):
 
     def __post_init__(self) -> None:
         """Convert the function to a part."""
-        object.__setattr__(self, "function", as_part(self.function, OwnEvaluation, "Evaluation.function"))
+        object.__setattr__(
+            self, "function", callable_to_component(self.function, OwnEvaluation, "Evaluation.function")
+        )
         super().__post_init__()
 
     @property
@@ -84,7 +86,9 @@ class Evaluation(Plugin):
             )
         given = USUAL | (self.better or {})
         on_sets = (column.removeprefix(each.column("")) for each in self.test_sets)
-        return next((given[name] for name in (column, metric_of(column), *on_sets) if name in given), None)
+        return next(
+            (given[name] for name in (column, metric_of_column(column), *on_sets) if name in given), None
+        )
 
     def is_tested(self, column: str) -> bool:
         """Return whether a column is measured on test examples, of the data set or of clients."""
@@ -110,9 +114,9 @@ class Evaluation(Plugin):
             )
         if self.function is None:  # the data of a function may bring the clients' tests
             self.require_clients(self.test > 0, self.unseen > 0)
-        self._check_function()
+        self._check_user_function_options()
 
-    def _check_function(self) -> None:
+    def _check_user_function_options(self) -> None:
         if self.function is None and self.better:
             raise ConfigError(
                 "Evaluation.better is for the numbers of Evaluation.function, and there is none."

@@ -23,7 +23,7 @@ TRAINS = 0  # held-out examples are numbered from 1, in the order of PARTS
 PARTS = (VALIDATION, CLIENTS_TEST, UNSEEN)
 
 
-def hold_out(
+def split_held_out_examples(
     evaluation: Evaluation, shards: Shards, order_n: AnyOrder, y_n: np.ndarray, seed: int
 ) -> tuple[Shards, AnyOrder]:
     """Return the clients' examples, with those that are held out after those that are trained on.
@@ -47,7 +47,7 @@ def hold_out(
         return shards, order_n
     order_n = np.asarray(order_n)
     N, client_n = shards.number, np.repeat(np.arange(shards.number), shards.sizes_N)
-    trains_N, draws = trains_among(evaluation, N, seed), streams.key(seed, "held out")
+    trains_N, draws = training_mask_for_count(evaluation, N, seed), streams.key(seed, "held out")
     part_n = np.where(trains_N, TRAINS, 1 + PARTS.index(UNSEEN)).astype(np.int8)[client_n]
     label_n = np.zeros(len(order_n), np.int8) if isinstance(y_n, LazyArray) else y_n[order_n]
     sorted_n = by_label(client_n, label_n, streams.key(draws, torch.from_numpy(order_n)).numpy())
@@ -57,19 +57,19 @@ def hold_out(
             number = 1 + PARTS.index(part)
             offset_N = streams.uniform(streams.key(draws, part, first_N)).numpy()
             free_n = sorted_n[part_n[sorted_n] == TRAINS]
-            part_n[spread(free_n, client_n, shards.sizes_N, offset_N, share)] = number
-            _check_few(part, np.bincount(client_n[part_n == number], minlength=N)[trains_N])
+            part_n[stratified_holdout_positions(free_n, client_n, shards.sizes_N, offset_N, share)] = number
+            _check_enough_to_hold_out(part, np.bincount(client_n[part_n == number], minlength=N)[trains_N])
     start, held = int((part_n == TRAINS).sum()), {}
     for number, part in enumerate(PARTS, 1):
         of_N = ~trains_N if part == UNSEEN else trains_N
         if (part_n == number).any():
-            held[part] = _shards(client_n[part_n == number], of_N, start)
+            held[part] = _build_shards(client_n[part_n == number], of_N, start)
             start = int(held[part].start_N[-1])
     order = np.concatenate([order_n[part_n == number] for number in range(1 + len(PARTS))])
-    return replace(_shards(client_n[part_n == TRAINS], trains_N, 0), held=held), order
+    return replace(_build_shards(client_n[part_n == TRAINS], trains_N, 0), held=held), order
 
 
-def learnt_from(dataset: Dataset, shards: Shards) -> Dataset:
+def fit_loss_to_training_split(dataset: Dataset, shards: Shards) -> Dataset:
     """Return the data with a loss that is fitted to the training examples only.
 
     Args:
@@ -83,7 +83,7 @@ def learnt_from(dataset: Dataset, shards: Shards) -> Dataset:
     return replace(dataset, loss=fitted(y.reordered(np.arange(end)) if isinstance(y, LazyArray) else y[:end]))
 
 
-def training_clients(evaluation: Evaluation, clients: int) -> int:
+def count_training_clients(evaluation: Evaluation, clients: int) -> int:
     """Return how many of the clients train.
 
     Raises:
@@ -100,16 +100,16 @@ def training_clients(evaluation: Evaluation, clients: int) -> int:
     return clients - unseen
 
 
-def who_trains(evaluation: Evaluation, shards: Shards, seed: int) -> np.ndarray:
+def training_client_mask(evaluation: Evaluation, shards: Shards, seed: int) -> np.ndarray:
     """Return which clients of the partition train, as booleans; the others are unseen."""
     unseen = shards.held[UNSEEN].number if UNSEEN in shards.held else 0
-    return trains_among(evaluation, shards.number + unseen, seed)
+    return training_mask_for_count(evaluation, shards.number + unseen, seed)
 
 
-def trains_among(evaluation: Evaluation, clients: int, seed: int) -> np.ndarray:
+def training_mask_for_count(evaluation: Evaluation, clients: int, seed: int) -> np.ndarray:
     """Return the same for a partition into so many clients."""
     trains_N = np.ones(clients, bool)
-    unseen = clients - training_clients(evaluation, clients)
+    unseen = clients - count_training_clients(evaluation, clients)
     trains_N[streams.choice(streams.key(seed, "unseen"), clients, unseen).numpy()] = False
     return trains_N
 
@@ -120,7 +120,7 @@ def by_label(client_n: np.ndarray, y_n: np.ndarray, draw_n: np.ndarray) -> np.nd
     return np.lexsort((draw_n, labels, client_n))
 
 
-def spread(
+def stratified_holdout_positions(
     free_n: np.ndarray, client_n: np.ndarray, sizes_N: np.ndarray, offset_N: np.ndarray, share: float
 ) -> np.ndarray:
     """Return positions to hold out, spread evenly over each client's examples to keep shares of labels.
@@ -145,13 +145,13 @@ def spread(
     return free_n[first_N[who_k] + np.minimum(place_k, free_N[who_k] - 1)]
 
 
-def _shards(client_n: np.ndarray, whose_N: np.ndarray, start: int) -> Shards:
+def _build_shards(client_n: np.ndarray, whose_N: np.ndarray, start: int) -> Shards:
     """Return shards of these clients' examples, which begin at ``start``."""
     sizes = np.bincount(client_n, minlength=len(whose_N))[whose_N]
     return Shards(start + np.concatenate([[0], np.cumsum(sizes)]).astype(np.int64))
 
 
-def _check_few(part: str, held_C: Sequence[int] | np.ndarray) -> None:
+def _check_enough_to_hold_out(part: str, held_C: Sequence[int] | np.ndarray) -> None:
     """Warn if some clients have too few examples to hold one out; refuse it if all have."""
     without = int((np.asarray(held_C) == 0).sum())
     field = "validation" if part == VALIDATION else "test"

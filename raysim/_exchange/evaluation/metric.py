@@ -16,7 +16,7 @@ from raysim._clients.neural_network.functional_call import NetworkFunction
 from raysim._core.interfaces import Dataset, Loss
 from raysim._core.losses import CrossEntropy
 from raysim._core.plugin import ConfigError, Plugin
-from raysim._core.traits import trait
+from raysim._core.traits import get_component_trait
 
 COLUMNS: frozenset[str] = frozenset(
     (
@@ -64,22 +64,22 @@ class Metric(Plugin):
         raise NotImplementedError
 
 
-def outputs_for(metric: Metric, network: NetworkFunction, out_n: Tensor) -> Tensor:
+def convert_outputs_for_metric(metric: Metric, network: NetworkFunction, out_n: Tensor) -> Tensor:
     """Return a network's outputs, [n, ...], converted from probabilities to logits if the metric needs logits."""
-    scores = find_head(network).scores if trait(metric, "takes_logits") else Scores.LOGITS
+    scores = find_head(network).scores if get_component_trait(metric, "takes_logits") else Scores.LOGITS
     return scores.logits(out_n) if scores in (Scores.PROBABILITIES, Scores.SIGMOIDS) else out_n
 
 
-def needs_outputs(metrics: Sequence[Metric], dataset: Dataset, examples: int) -> bool:
+def needs_all_outputs_at_once(metrics: Sequence[Metric], dataset: Dataset, examples: int) -> bool:
     """Return whether the metrics need the network's outputs for all ``examples`` examples in memory at once.
 
     The outputs of a language model soon exceed any memory, so its metrics come from the loss where they can.
     """
     plain = type(dataset.loss) is CrossEntropy and all(m.of_cross_entropy(0.0) is not None for m in metrics)
-    return bool(metrics) and not (plain and examples > memory_estimate.outputs_at_once(dataset))
+    return bool(metrics) and not (plain and examples > memory_estimate.max_examples_at_once(dataset))
 
 
-def fit_metrics(metrics: Sequence[Metric], dataset: Dataset) -> None:
+def check_metrics_suit_dataset(metrics: Sequence[Metric], dataset: Dataset) -> None:
     """Reject metrics that do not suit the data, or would need too much memory.
 
     Raises:
@@ -93,15 +93,15 @@ def fit_metrics(metrics: Sequence[Metric], dataset: Dataset) -> None:
     for metric in metrics:
         metric.fit(dataset.loss, dataset.outputs)
     most = max(len(y) for y in (dataset.y_test, *(each.y for each in dataset.test_sets.values())))
-    if needs_outputs(metrics, dataset, most):
-        needed = float(most) * memory_estimate.bytes_of_outputs(dataset)
+    if needs_all_outputs_at_once(metrics, dataset, most):
+        needed = float(most) * memory_estimate.output_bytes_per_example(dataset)
         advice = "Remove metrics (Perplexity with CrossEntropy needs none), or use fewer test examples."
-        memory_estimate.require(
+        memory_estimate.require_enough_memory(
             "Metrics need the outputs for all test examples at once, which", needed, advice
         )
 
 
-def _without_functions(value: Any) -> Any:
+def _reject_plain_functions(value: Any) -> Any:
     """Reject plain functions as metrics, since they do not say whether larger values are better."""
     for entry in value if isinstance(value, Sequence) else (value,):
         if callable(entry) and not isinstance(entry, (type, Metric)):
@@ -113,7 +113,7 @@ def _without_functions(value: Any) -> Any:
     return value
 
 
-def _with_distinct_names(metrics: tuple[Metric, ...]) -> tuple[Metric, ...]:
+def _require_distinct_names(metrics: tuple[Metric, ...]) -> tuple[Metric, ...]:
     taken = set(COLUMNS)
     for metric in metrics:
         if metric.column in taken:
@@ -123,6 +123,6 @@ def _with_distinct_names(metrics: tuple[Metric, ...]) -> tuple[Metric, ...]:
 
 
 Metrics = Annotated[
-    tuple[Metric, ...], BeforeValidator(_without_functions), AfterValidator(_with_distinct_names)
+    tuple[Metric, ...], BeforeValidator(_reject_plain_functions), AfterValidator(_require_distinct_names)
 ]
 """The type of a validated configuration field that holds metrics."""

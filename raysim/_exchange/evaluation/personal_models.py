@@ -12,13 +12,13 @@ from torch import Tensor
 from raysim._clients.batches import whole
 from raysim._clients.cohort import Cohort
 from raysim._clients.neural_network.batch import Batch
-from raysim._clients.rows.personal_layers import whole_model
+from raysim._clients.rows.personal_layers import server_model_with_personal_mean
 from raysim._core.server import Server, ServerState
-from raysim._core.traits import trait
+from raysim._core.traits import get_component_trait
 from raysim._core.warning_categories import ResultWarning
 from raysim._exchange.evaluation.client_kind_models import model_of_kind
-from raysim._exchange.evaluation.metric import Metric, outputs_for
-from raysim._exchange.evaluation.prediction import Prediction, predictions
+from raysim._exchange.evaluation.metric import Metric, convert_outputs_for_metric
+from raysim._exchange.evaluation.prediction import RulePredictionHooks, predictions
 from raysim._exchange.rule import Rule
 
 AT_ONCE = 1 << 13  # examples per forward pass of a stack
@@ -53,13 +53,13 @@ def report_metrics(
     ways = predictions(cohort, model, rule, after)
     for part in parts:
         for name, value_C in scores(cohort, x, part, metrics, ways).items():
-            cohort.report(key(model, part, name), value_C)
+            cohort.report(metric_report_key(model, part, name), value_C)
 
 
 def whole_models(cohort: Cohort, model: str, rule: Rule, server: Server) -> Tensor:
     """Return the clients' "own" or "tuned" models, [C, P], or the "server"'s, [P], with the layers that are kept."""
     if model == "server":
-        return whole_model(server)
+        return server_model_with_personal_mean(server)
     if cohort.kinds:
         server = server.at(model_of_kind(server.x_P, server, cohort.kind))
     x = rule.personal_models(cohort, server) if model == "own" else cohort.train(server.x_P)
@@ -70,7 +70,7 @@ def whole_models(cohort: Cohort, model: str, rule: Rule, server: Server) -> Tens
 
 def _lack_statistics(cohort: Cohort, x: Tensor, rule: Rule, server: Server) -> bool:
     """Return whether models from the server's state have trained weights, but no trained running statistics."""
-    if not server.state.rule or trait(rule, "several_models") or cohort.state.holds(x):
+    if not server.state.rule or get_component_trait(rule, "several_models") or cohort.state.holds(x):
         return False
     initial_P = cohort.layout.shared(cohort.worker.network.initial().to(x.device))
     last = slice(-cohort.statistics, None)
@@ -87,14 +87,18 @@ def training_loss(cohort: Cohort, x_P: Tensor, of_kinds: dict[str, Tensor]) -> N
     cohort.report("loss", scores(cohort, cohort.layout.whole(x_P, cohort.state), None, ())["loss"])
 
 
-def key(model: str, part: str, metric: str) -> str:
+def metric_report_key(model: str, part: str, metric: str) -> str:
     """Return the name under which a metric is reported."""
     return f"{model}/{part}/{metric}"
 
 
 @torch.no_grad()
 def scores(
-    cohort: Cohort, x: Tensor, part: str | None, metrics: tuple[Metric, ...], ways: Sequence[Prediction] = ()
+    cohort: Cohort,
+    x: Tensor,
+    part: str | None,
+    metrics: tuple[Metric, ...],
+    ways: Sequence[RulePredictionHooks] = (),
 ) -> dict[str, Tensor]:
     """Return loss, accuracy and metrics of each client's model on its own examples, float64 [C]; NaN without examples.
 
@@ -129,14 +133,14 @@ def _batch_metrics(
     batch: Batch,
     size_C: Tensor,
     metrics: tuple[Metric, ...],
-    ways: Sequence[Prediction],
+    ways: Sequence[RulePredictionHooks],
 ) -> dict[str, Tensor]:
     network, (C, B) = cohort.worker.network, batch.y_CB.shape[:2]
 
     def judge(a: int, b: int) -> tuple[Tensor, Tensor | None, Tensor | None]:
         """Losses, hits and, for metrics, outputs on each client's examples a..b-1."""
         out_CB = _outputs(cohort, x_CP, batch.x_CB[:, a:b], ways)
-        loss_n, hits_n = network.loss_and_hits(out_CB.flatten(0, 1), batch.y_CB[:, a:b].flatten(0, 1))
+        loss_n, hits_n = network.loss_and_correctness(out_CB.flatten(0, 1), batch.y_CB[:, a:b].flatten(0, 1))
         of_clients = lambda value_n: value_n.view(C, b - a).cpu()
         hits_CB = None if hits_n is None else of_clients(hits_n)
         return of_clients(loss_n), hits_CB, out_CB.cpu() if metrics else None
@@ -153,20 +157,22 @@ def _batch_metrics(
         assert out_CB is not None
         each = zip(out_CB, batch.y_CB.cpu(), size_C.tolist(), strict=True)
         values = [
-            metric.measure(outputs_for(metric, network, out_n[:n]), y_n[:n]) if n else torch.nan
+            metric.measure(convert_outputs_for_metric(metric, network, out_n[:n]), y_n[:n])
+            if n
+            else torch.nan
             for out_n, y_n, n in each
         ]
         by_metric[metric.column] = torch.tensor(values, dtype=torch.float64)
     return by_metric
 
 
-def _outputs(cohort: Cohort, x_CP: Tensor, x_CB: Tensor, ways: Sequence[Prediction]) -> Tensor:
+def _outputs(cohort: Cohort, x_CP: Tensor, x_CB: Tensor, ways: Sequence[RulePredictionHooks]) -> Tensor:
     if not ways:
         return cohort.worker.backend.outputs(x_CP, x_CB)
     network = cohort.worker.network
     outputs = []
     for x_P, x_B, prediction in zip(x_CP, x_CB, ways, strict=True):
-        with prediction.attach(network.module):
+        with prediction.register_hooks(network.module):
             outputs.append(network.eval_outputs(x_P, x_B))
     return torch.stack(outputs)
 

@@ -14,11 +14,11 @@ from raysim._clients.neural_network.client_view import NO_HEAD
 from raysim._core.machine.torch_internals import tree_flatten, tree_unflatten
 from raysim._core.plugin import ConfigError
 from raysim._core.server import Server
-from raysim._exchange.rule import Kept, Rule, predicts
+from raysim._exchange.rule import Kept, Rule, has_custom_predict
 
 
 @dataclass(eq=False)
-class Prediction:
+class RulePredictionHooks:
     """Replaces the logits of one client's network by those of the rule.
 
     Args:
@@ -34,16 +34,20 @@ class Prediction:
     device: torch.device | str = "cpu"
     _head: tuple[Tensor, Tensor] | None = None  # inputs and outputs of the last linear layer so far
 
-    def attach(self, module: nn.Module) -> contextlib.ExitStack:
+    def register_hooks(self, module: nn.Module) -> contextlib.ExitStack:
         """Let a network predict in this way, for good or until the returned context ends."""
         hooks = contextlib.ExitStack()
         for layer in module.modules():
             if isinstance(layer, nn.Linear):
-                hooks.enter_context(layer.register_forward_hook(self._note, with_kwargs=True))
+                hooks.enter_context(
+                    layer.register_forward_hook(self._capture_head_activations, with_kwargs=True)
+                )
         hooks.enter_context(module.register_forward_hook(self._replace))
         return hooks
 
-    def _note(self, layer: nn.Module, args: tuple[Any, ...], named: dict[str, Any], out: Tensor) -> None:
+    def _capture_head_activations(
+        self, layer: nn.Module, args: tuple[Any, ...], named: dict[str, Any], out: Tensor
+    ) -> None:
         self._head = (args[0] if args else named["input"], out)
 
     def _replace(self, module: nn.Module, args: tuple[Any, ...], returned: Any) -> Any:
@@ -52,7 +56,7 @@ class Prediction:
         z_BD, head_BK = self._head
         self._head = None
         parts, structure = tree_flatten(returned)
-        place = _place_of_scores(parts, z_BD, head_BK)
+        place = _find_logits_index(parts, z_BD, head_BK)
         out_BK = parts[place]
         here = lambda tensor: tensor.to(self.device, torch.float32)
         scores_BK = self.rule.predict(here(z_BD), here(out_BK), self.server, self.kept)
@@ -65,7 +69,7 @@ class Prediction:
         return tree_unflatten(parts, structure)
 
 
-def _place_of_scores(parts: list[Any], z_BD: Tensor, head_BK: Tensor) -> int:
+def _find_logits_index(parts: list[Any], z_BD: Tensor, head_BK: Tensor) -> int:
     """Find the logits among all that a network returns. A softmax may have followed the head."""
     places = [i for i, part in enumerate(parts) if isinstance(part, Tensor) and part is not z_BD]
     if len(places) > 1:
@@ -78,12 +82,12 @@ def _place_of_scores(parts: list[Any], z_BD: Tensor, head_BK: Tensor) -> int:
     return places[0]
 
 
-def predictions(cohort: Cohort, model: str, rule: Rule, server: Server) -> list[Prediction]:
+def predictions(cohort: Cohort, model: str, rule: Rule, server: Server) -> list[RulePredictionHooks]:
     """Return each client's way to predict; none unless the rule predicts and the model is the clients' "own"."""
-    if model != "own" or not predicts(rule):
+    if model != "own" or not has_custom_predict(rule):
         return []
 
     def kept_by(c: int) -> Kept:
         return lambda name, first: cohort.state.rows(name, first)[c]
 
-    return [Prediction(rule, server, kept_by(c), cohort.device) for c in range(len(cohort))]
+    return [RulePredictionHooks(rule, server, kept_by(c), cohort.device) for c in range(len(cohort))]

@@ -7,7 +7,7 @@ import warnings
 from collections.abc import Mapping
 from typing import Any
 
-from raysim._clients.user_training.return_values import MOST, number
+from raysim._clients.user_training.return_values import MOST, as_scalar_or_none
 from raysim._core.plugin import ConfigError, shown
 from raysim._core.warning_categories import ResultWarning
 
@@ -15,7 +15,7 @@ WHERE = "The function in Evaluation.function"
 _SET = re.compile(r"^(test|val|valid|eval)_")
 
 
-def numbers_of(returned: Any) -> dict[str, float]:
+def parse_returned_metrics(returned: Any) -> dict[str, float]:
     """Return the numbers in what a function returned.
 
     A name loses a first word such as "test", since one function measures all sets: "val_loss" becomes "loss".
@@ -24,9 +24,9 @@ def numbers_of(returned: Any) -> dict[str, float]:
         ConfigError: the meaning of the numbers is not clear, or there are too many.
     """
     numbers = {}
-    for name, given in _as_mapping(returned).items():
+    for name, given in _name_returned_values(returned).items():
         word = re.sub(r"\W+", "_", str(name)).strip("_")
-        value = number(given)
+        value = as_scalar_or_none(given)
         if value is None:
             warnings.warn(
                 f"{WHERE} returns {name!r}, which is no number and gets no column.",
@@ -46,11 +46,11 @@ def numbers_of(returned: Any) -> dict[str, float]:
     }
 
 
-def _as_mapping(returned: Any) -> Mapping[Any, Any]:
+def _name_returned_values(returned: Any) -> Mapping[Any, Any]:
     if fields := getattr(returned, "_fields", None):  # a named tuple
         return dict(zip(fields, returned, strict=True))
     entries = list(returned) if isinstance(returned, (tuple, list)) else [returned]
-    match [entry if isinstance(entry, Mapping) else number(entry) for entry in entries]:
+    match [entry if isinstance(entry, Mapping) else as_scalar_or_none(entry) for entry in entries]:
         case [Mapping() as named]:  # Lightning returns it in a list
             return named
         case [float(loss)]:

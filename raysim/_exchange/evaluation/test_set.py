@@ -7,13 +7,13 @@ from collections.abc import Callable
 from dataclasses import KW_ONLY, dataclass
 from typing import Annotated, Any
 
-from raysim._core.common.name_hints import hinted
+from raysim._core.common.name_hints import with_argument_hints
 from raysim._core.files.file_paths import PathText
 from raysim._core.interfaces import Data
 from raysim._core.plugin import ConfigError, CountOrZero, Opaque, Plugin, shown
 
 
-@hinted
+@with_argument_hints
 @dataclass(frozen=True, eq=False)
 class TestSet(Plugin):
     """A further test set. It adds the columns ``NAME_loss``, ``NAME_accuracy``, and one for each metric.

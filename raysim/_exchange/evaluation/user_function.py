@@ -12,20 +12,20 @@ from torch import Tensor
 from raysim._clients.cohort import Cohort
 from raysim._clients.datasets.evaluation_sets import UNSEEN
 from raysim._clients.hardware import global_generators
-from raysim._clients.hardware.out_of_memory_retry import out_of_memory
+from raysim._clients.hardware.out_of_memory_retry import is_out_of_memory
 from raysim._clients.user_training import client_context as states, generator_seeding
 from raysim._clients.user_training.client_context import Client
-from raysim._clients.user_training.evaluation_module import separate_module
-from raysim._clients.user_training.function_device import DevicePair
+from raysim._clients.user_training.evaluation_module import isolated_eval_module
+from raysim._clients.user_training.function_device import ModelAndDataDevices
 from raysim._clients.worker import ClientError
 from raysim._core import streams
 from raysim._core.plugin import ConfigError
 from raysim._core.server import Server
 from raysim._core.user_code.errors import short_traceback
 from raysim._core.user_training import OwnEvaluation
-from raysim._exchange.evaluation.personal_models import key, whole_models
-from raysim._exchange.evaluation.prediction import Prediction, predictions
-from raysim._exchange.evaluation.return_values import numbers_of
+from raysim._exchange.evaluation.personal_models import metric_report_key, whole_models
+from raysim._exchange.evaluation.prediction import RulePredictionHooks, predictions
+from raysim._exchange.evaluation.return_values import parse_returned_metrics
 from raysim._exchange.rule import Rule
 
 
@@ -68,7 +68,7 @@ def _call(
     x_P: Tensor,
     part: str,
     client: Client,
-    prediction: Prediction | None = None,
+    prediction: RulePredictionHooks | None = None,
     c: int | None = None,
 ) -> dict[str, float]:
     """Return the function's numbers for a new module with the values of a whole row.
@@ -84,11 +84,11 @@ def _call(
     has_state = function.takes_client and cohort.local.is_own and cohort.local.remembers
     why = ""
 
-    def attempt(devices: DevicePair) -> Any:
+    def attempt(devices: ModelAndDataDevices) -> Any:
         nonlocal why
-        model = separate_module(worker.modules, x_P, devices.model)
+        model = isolated_eval_module(worker.modules, x_P, devices.model)
         if prediction is not None:
-            prediction.attach(model)
+            prediction.register_hooks(model)
         kept = (
             states.load(cohort.state, c, worker.device, devices.model)
             if has_state and c is not None
@@ -96,8 +96,10 @@ def _call(
         )
         given = replace(client, device=devices.model, state=(kept or {}).get("client", {}))
         with (
-            global_generators.seeded(draws),
-            generator_seeding.seed_all(generator_seeding.found_in(function.code()), draws, "function"),
+            global_generators.seed_generators_inside(draws),
+            generator_seeding.seed_generators(
+                generator_seeding.find_generators(function.code()), draws, "function"
+            ),
             worker.loaders.open_loader(part, owner, draws, devices.items) as loader,
             torch.enable_grad(),
         ):
@@ -107,14 +109,14 @@ def _call(
     try:
         returned = worker.evaluation_device.call(attempt)
     except Exception as error:
-        if isinstance(error, ConfigError) or out_of_memory(error):
+        if isinstance(error, ConfigError) or is_out_of_memory(error):
             raise
         where = f"on the {part} data" if owner is None else f"for client {client.id}"
         raise ClientError(
             f"{type(error).__name__} in Evaluation.function {where} after round {client.round}{why}: {error}"
             f"\n\n{short_traceback(error)}"
         ) from None
-    return numbers_of(returned)
+    return parse_returned_metrics(returned)
 
 
 def _report(cohort: Cohort, model: str, part: str, found: list[dict[str, float]]) -> None:
@@ -125,4 +127,4 @@ def _report(cohort: Cohort, model: str, part: str, found: list[dict[str, float]]
             numbers["loss"] = math.inf
     for name in dict.fromkeys(name for numbers in found for name in numbers):
         values = [numbers.get(name, math.nan) for numbers in found]
-        cohort.report(key(model, part, name), torch.tensor(values, dtype=torch.float64))
+        cohort.report(metric_report_key(model, part, name), torch.tensor(values, dtype=torch.float64))

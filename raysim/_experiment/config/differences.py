@@ -8,15 +8,15 @@ from collections.abc import Iterator
 from typing import Any, NamedTuple
 
 from raysim._core.callable_components import Called
-from raysim._core.files.file_paths import absolute, with_moved_paths
+from raysim._core.files.file_paths import make_field_paths_absolute, with_moved_paths
 from raysim._core.plugin import Plugin, fields_of, rebuilt_by_name, shown
-from raysim._core.user_code.code_record import record_of
-from raysim._core.user_code.fingerprint import but_for_module_names, fingerprint
+from raysim._core.user_code.code_record import compute_code_record
+from raysim._core.user_code.fingerprint import diff_ignoring_module_names, fingerprint
 from raysim._core.user_code.record_comparison import (
-    changed_names,
-    describe_changes,
-    same_prints,
-    without_uses,
+    changed_dependency_names,
+    describe_code_changes,
+    is_same_code_record,
+    strip_dependency_digests,
 )
 from raysim._experiment.config.writing import name_of, own_parts
 
@@ -35,14 +35,16 @@ class Difference(NamedTuple):
     now: Any
 
     def __str__(self) -> str:
-        return f"{self.path} was {_brief(self.was)}, and is {_brief(self.now)} now"
+        return (
+            f"{self.path} was {_format_value_briefly(self.was)}, and is {_format_value_briefly(self.now)} now"
+        )
 
 
 class CodeChange(Difference):
     """The user's code of a part differs; ``was`` and ``now`` are its records."""
 
     def __str__(self) -> str:
-        names = describe_changes(self.was, self.now)
+        names = describe_code_changes(self.was, self.now)
         return f"the code of {self.path}, or something that it uses, has changed{names}"
 
 
@@ -54,10 +56,10 @@ def changes_since(record: Plugin | dict[str, Any] | None, simulation: Plugin) ->
             recorded nothing, which counts as equal.
         simulation: the current experiment.
     """
-    now = absolute(simulation)
-    was = absolute(with_moved_paths(record, now)) if isinstance(record, Plugin) else record
+    now = make_field_paths_absolute(simulation)
+    was = make_field_paths_absolute(with_moved_paths(record, now)) if isinstance(record, Plugin) else record
     own = (part.thing for part in own_parts(now))
-    return but_for_module_names(lambda: list(differences(was, now)), own) if was else []
+    return diff_ignoring_module_names(lambda: list(differences(was, now)), own) if was else []
 
 
 def differences(was: Any, now: Any, path: str = "") -> Iterator[Difference]:
@@ -84,7 +86,7 @@ def differences(was: Any, now: Any, path: str = "") -> Iterator[Difference]:
     elif isinstance(now, (tuple, list)) and isinstance(was, (tuple, list)) and len(was) == len(now):
         for i, (old, new) in enumerate(zip(was, now, strict=True)):
             yield from differences(old, new, f"{path}.{i}")
-    elif is_count_for_share(path, was, now) or not _same(was, now):
+    elif is_count_vs_fraction_change(path, was, now) or not _is_same_value(was, now):
         yield _find_code_change(was, now, path) or Difference(path, was, now)
 
 
@@ -93,12 +95,16 @@ def _find_code_change(was: Any, now: Any, path: str) -> CodeChange | None:
     recorded = was.get("name") if isinstance(was, dict) else was
     if not isinstance(recorded, str):
         return None
-    current = record_of(type(now).thing if isinstance(now, Called) else now)
+    current = compute_code_record(type(now).thing if isinstance(now, Called) else now)
     is_edited = recorded.partition(" code:")[0] == current.partition(" code:")[0]
-    return CodeChange(path, recorded, current) if is_edited and changed_names(recorded, current) else None
+    return (
+        CodeChange(path, recorded, current)
+        if is_edited and changed_dependency_names(recorded, current)
+        else None
+    )
 
 
-def is_count_for_share(path: str, was: Any, now: Any) -> bool:
+def is_count_vs_fraction_change(path: str, was: Any, now: Any) -> bool:
     """Return whether one client stands against all of them: 1 and 1.0 in a field that takes a number or a share."""
     return path in ("cohort", "evaluation.clients") and {type(was), type(now)} == {int, float}
 
@@ -119,25 +125,27 @@ def _recorded_fields(was: Any, now: Plugin) -> dict[str, Any] | None:
     was = dict(was)
     name = str(was.pop("name", type(now).__name__))
     if isinstance(now, Called):
-        return was if same_prints(name, record_of(type(now).thing)) else None
+        return was if is_same_code_record(name, compute_code_record(type(now).thing)) else None
     return was if name in (type(now).__name__, name_of(type(now))) else None
 
 
-def _same(was: Any, now: Any) -> bool:
+def _is_same_value(was: Any, now: Any) -> bool:
     if was is now or (isinstance(was, str) and isinstance(now, (int, float)) and was == fingerprint(now)):
         return True
     if now is None or isinstance(now, (bool, int, float, str, dict)):
         both_nan = isinstance(was, float) and isinstance(now, float) and math.isnan(was) and math.isnan(now)
         return both_nan or (isinstance(was, bool) == isinstance(now, bool) and was == now)
-    return same_prints(was if isinstance(was, str) else record_of(was), record_of(now))
+    return is_same_code_record(
+        was if isinstance(was, str) else compute_code_record(was), compute_code_record(now)
+    )
 
 
-def _brief(value: Any) -> str:
+def _format_value_briefly(value: Any) -> str:
     """Return a value for a message; of a part only its name."""
     if isinstance(value, Plugin):
         return name_of(type(value))
     if isinstance(value, dict) and "name" in value:
-        return without_uses(str(value["name"]))
-    value = without_uses(value) if isinstance(value, str) else value
+        return strip_dependency_digests(str(value["name"]))
+    value = strip_dependency_digests(value) if isinstance(value, str) else value
     plain = value is None or isinstance(value, (bool, int, float, str, tuple, list, dict))
     return shown(value) if plain else fingerprint(value)

@@ -1,6 +1,6 @@
 """Change an experiment by dotted path: ``local.optimizer.lr``, ``cohort``, ``uplink.0.share``.
 
-Every change goes through ``_apply``, in one of two modes:
+Every change goes through ``_apply_changes_to_node``, in one of two modes:
 
 - ``override``, for ``path=value`` on a command line: the value replaces the old one.
 - ``merge_changes``, for variants and values of a sweep: a mapping changes fields of the old part, unless it names
@@ -35,7 +35,7 @@ class Edit(dict[str, Any]):
         super().__init__()
         self.part = part
 
-    def built_fields(self) -> dict[str, Any]:
+    def constructor_arguments(self) -> dict[str, Any]:
         """Return the arguments that the part was built with."""
         return {f.name: getattr(self.part, f.name) for f in fields_of(type(self.part)) if f.init}
 
@@ -50,18 +50,18 @@ def override(tree: dict[str, Any], overrides: Sequence[str]) -> None:
     Raises:
         ConfigError: an override is malformed, leads nowhere, or would undo an earlier one.
     """
-    require_apart(overrides)
+    reject_conflicting_overrides(overrides)
     for text in overrides:
-        change(tree, text)
+        apply_override(tree, text)
 
 
-def change(tree: dict[str, Any], text: str) -> None:
+def apply_override(tree: dict[str, Any], text: str) -> None:
     """Apply one override to a mapping, in place."""
-    path, value = _split(text)
-    what = f"Override {_short(path)}"
+    path, value = _split_override(text)
+    what = f"Override {_shorten_path(path)}"
     new = read_line(value, what)
     try:
-        tree.update(_apply(tree, {path: new}, "", merge=False))
+        tree.update(_apply_changes_to_node(tree, {path: new}, "", merge=False))
     except ConfigError as error:
         raise ConfigError(f"{what}: {error}") from None
 
@@ -77,25 +77,25 @@ def merge_changes(tree: Any, changes: dict[str, Any], where: str = "") -> Any:
     Raises:
         ConfigError: a path leads past the end of a list, or too deep.
     """
-    return _apply(tree, changes, where, merge=True)
+    return _apply_changes_to_node(tree, changes, where, merge=True)
 
 
-def _apply(node: Any, changes: dict[str, Any], where: str, merge: bool) -> Any:
+def _apply_changes_to_node(node: Any, changes: dict[str, Any], where: str, merge: bool) -> Any:
     """Return a copy of a mapping or list with changes. Nothing is changed in place: variants share one tree."""
     built = isinstance(node, (Edit, tuple))
     node = list(node) if isinstance(node, tuple) else copy.copy(node)
-    for name, new, below in _by_field(changes) if built else _in_order(changes):
-        key, old = _entry_of(node, name, where if merge else "")  # an override adds its own path
+    for name, new, below in _changes_grouped_by_field(changes) if built else _changes_in_given_order(changes):
+        key, old = _lookup_key_and_value(node, name, where if merge else "")  # an override adds its own path
         place = f"{where}.{name}" if where else name
         is_built = built and not (isinstance(node, Edit) and name in node)  # else an earlier change wrote it
         # In a built part only parts merge. A mapping for a parameter of the user's network is a value.
-        if merge and isinstance(new, dict) and (not is_built or _is_same_part(old, new)):
-            node[key] = _enter(old, new | below, place, merge)
+        if merge and isinstance(new, dict) and (not is_built or _is_edit_of_same_component(old, new)):
+            node[key] = _apply_nested_changes(old, new | below, place, merge)
             continue
-        value = old if new is _KEEP else _with_old_entries(new, old, place)
+        value = old if new is _KEEP else _expand_ellipsis(new, old, place)
         if is_built and below:
-            _require_fields(value, new is not _KEEP, place, next(iter(below)))
-        node[key] = _enter(value, below, place, merge) if below else value
+            _require_nested_fields(value, new is not _KEEP, place, next(iter(below)))
+        node[key] = _apply_nested_changes(value, below, place, merge) if below else value
     return node
 
 
@@ -113,7 +113,7 @@ def find_ellipses(path: str, value: Any) -> list[int]:
     return found
 
 
-def split_additions(changes: dict[str, Any]) -> tuple[dict[str, Any], dict[str, Any]]:
+def split_off_list_additions(changes: dict[str, Any]) -> tuple[dict[str, Any], dict[str, Any]]:
     """Return changes without those that add to lists, and the latter by dotted path."""
     others = {}
     additions = {}
@@ -121,7 +121,7 @@ def split_additions(changes: dict[str, Any]) -> tuple[dict[str, Any], dict[str, 
         if find_ellipses(str(path), value):
             additions[path] = value
         elif isinstance(value, dict):
-            rest, inner = split_additions(value)
+            rest, inner = split_off_list_additions(value)
             additions |= {f"{path}.{name}": each for name, each in inner.items()}
             if rest or not inner:
                 others[path] = rest
@@ -130,14 +130,14 @@ def split_additions(changes: dict[str, Any]) -> tuple[dict[str, Any], dict[str, 
     return others, additions
 
 
-def _with_old_entries(new: Any, old: Any, where: str) -> Any:
+def _expand_ellipsis(new: Any, old: Any, where: str) -> Any:
     """Return a field's new value, with the old entries in place of ``...``."""
     positions = find_ellipses(where, new)
     if not positions or (old is None and where.startswith(_BLOCKS)):  # a block's changes are applied later
         return new
     if len(positions) > 1:
         raise ConfigError(
-            f"{_short(where)} has ... more than once. It stands for all entries so far; keep one."
+            f"{_shorten_path(where)} has ... more than once. It stands for all entries so far; keep one."
         )
     if where.rpartition(".")[2] in LISTS:
         if isinstance(old, (str, dict, Plugin)):  # a single entry needs no list
@@ -146,75 +146,75 @@ def _with_old_entries(new: Any, old: Any, where: str) -> Any:
     if not isinstance(old, (list, tuple)):
         state = "not set" if old is None else shown(old)
         raise ConfigError(
-            f"{_short(where)} is {state}, so there is no list for ... to stand for. Write the whole value."
+            f"{_shorten_path(where)} is {state}, so there is no list for ... to stand for. Write the whole value."
         )
     [position] = positions
     return [*new[:position], *old, *new[position + 1 :]]
 
 
-def _enter(old: Any, changes: dict[str, Any], where: str, merge: bool) -> Any:
+def _apply_nested_changes(old: Any, changes: dict[str, Any], where: str, merge: bool) -> Any:
     """Return a value with changes to what is inside it."""
     if isinstance(old, str):  # rule: FedProx
         old = {"name": old}
-    if _is_same_part(old, changes):
+    if _is_edit_of_same_component(old, changes):
         if isinstance(old, Plugin):
             old = Edit(old)
         changes = {path: new for path, new in changes.items() if path != "name"}
-    elif old is None or (merge and not _is_kept(old, changes)):
+    elif old is None or (merge and not _should_merge_into(old, changes)):
         old = {}
     elif not isinstance(old, (dict, list, tuple)):
-        raise ConfigError(f"{_short(where)} is {shown(old)}, which has no fields.")
-    return _apply(old, changes, where, merge)
+        raise ConfigError(f"{_shorten_path(where)} is {shown(old)}, which has no fields.")
+    return _apply_changes_to_node(old, changes, where, merge)
 
 
-def _in_order(changes: dict[str, Any]) -> Iterator[_Step]:
+def _changes_in_given_order(changes: dict[str, Any]) -> Iterator[_Step]:
     for path, value in changes.items():
-        _require_shallow(str(path), "The change")
+        _require_max_path_depth(str(path), "The change")
         name, _, rest = str(path).partition(".")
         yield (name, _KEEP, {rest: value}) if rest else (name, value, {})
 
 
-def _by_field(changes: dict[str, Any]) -> Iterator[_Step]:
+def _changes_grouped_by_field(changes: dict[str, Any]) -> Iterator[_Step]:
     """Yield one step for each field, so that a sweep may list its fields in any order."""
     fields: dict[str, tuple[Any, dict[str, Any]]] = {}
-    for name, new, below in _in_order(dict(sorted(changes.items(), key=_outer_first))):
+    for name, new, below in _changes_in_given_order(dict(sorted(changes.items(), key=_change_path_depth))):
         first, earlier = fields.get(name, (new, {}))
         fields[name] = first, earlier | below
     for name, (new, below) in fields.items():
         yield name, {"name": new} if below and isinstance(new, str) else new, below
 
 
-def _outer_first(change: tuple[str, Any]) -> int:
+def _change_path_depth(change: tuple[str, Any]) -> int:
     return str(change[0]).count(".")
 
 
-def _require_fields(value: Any, is_new: bool, where: str, path: str) -> None:
+def _require_nested_fields(value: Any, is_new: bool, where: str, path: str) -> None:
     """Refuse a path into a plain field of a built part, or into what another change sets to null or a number."""
     if isinstance(value, (int, float)) or (value is None if is_new else isinstance(value, (str, dict))):
         raise ConfigError(f"{where} is {shown(value)}, so {where}.{path} does not exist.")
 
 
-def _is_same_part(old: Any, changes: dict[str, Any]) -> bool:
+def _is_edit_of_same_component(old: Any, changes: dict[str, Any]) -> bool:
     """Return whether a value is a built part or an edit of one, and the changes name no other."""
     if isinstance(old, Edit):
         old = old.part
     return isinstance(old, Plugin) and changes.get("name", type(old).__name__) == type(old).__name__
 
 
-def _is_kept(old: Any, changes: dict[str, Any]) -> bool:
+def _should_merge_into(old: Any, changes: dict[str, Any]) -> bool:
     """Return whether changes merge into a list or mapping, rather than replace it."""
     if isinstance(old, (list, tuple)):
-        return bool(changes) and all(is_number(str(path).partition(".")[0]) for path in changes)
+        return bool(changes) and all(is_list_index(str(path).partition(".")[0]) for path in changes)
     return isinstance(old, dict) and changes.get("name", old.get("name")) == old.get("name")
 
 
-def _entry_of(node: Any, name: str, where: str) -> tuple[Any, Any]:
+def _lookup_key_and_value(node: Any, name: str, where: str) -> tuple[Any, Any]:
     """Return the key or index for a name in a path, and its value so far."""
     if isinstance(node, dict):
-        return name, (node.built_fields() | node if isinstance(node, Edit) else node).get(name)
-    index = entry(name, len(node))
+        return name, (node.constructor_arguments() | node if isinstance(node, Edit) else node).get(name)
+    index = list_index_of_key(name, len(node))
     if index is None:
-        place = f"{_short(where)}: " if where else ""
+        place = f"{_shorten_path(where)}: " if where else ""
         raise ConfigError(f"{place}{shown(name)} is not an entry of a list of {len(node)}, counted from 0.")
     return index, node[index]
 
@@ -222,22 +222,22 @@ def _entry_of(node: Any, name: str, where: str) -> tuple[Any, Any]:
 # ---- paths as text ---------------------------------------------------------------------------------------------------
 
 
-def require_apart(overrides: Sequence[str]) -> None:
+def reject_conflicting_overrides(overrides: Sequence[str]) -> None:
     """Refuse overrides that are given twice or would undo an earlier one."""
     earlier: list[str] = []
     for text in overrides:
-        path = _split(text)[0]
+        path = _split_override(text)[0]
         if path in earlier:
-            raise ConfigError(f"Override {_short(path)} is given twice. Keep one.")
+            raise ConfigError(f"Override {_shorten_path(path)} is given twice. Keep one.")
         below = next((other for other in earlier if other.startswith(f"{path}.")), None)
         if below is not None:
             raise ConfigError(
-                f"Override {_short(path)} would undo the earlier {_short(below)}. Put it first."
+                f"Override {_shorten_path(path)} would undo the earlier {_shorten_path(below)}. Put it first."
             )
         earlier.append(path)
 
 
-def _split(text: str) -> tuple[str, str]:
+def _split_override(text: str) -> tuple[str, str]:
     """Return an override's path and the text of its value."""
     path, equals, value = text.partition("=")
     path = path.strip()
@@ -247,27 +247,27 @@ def _split(text: str) -> tuple[str, str]:
         )
     if not all(path.split(".")):
         raise ConfigError(f"Override {shown(path)}: there is a dot without a name beside it.")
-    _require_shallow(path, "Override")
+    _require_max_path_depth(path, "Override")
     return path, value
 
 
-def _require_shallow(path: str, what: str) -> None:
+def _require_max_path_depth(path: str, what: str) -> None:
     if path.count(".") >= DEPTH:
         raise ConfigError(f"{what} {shown(path)} has more than {DEPTH} levels.")
 
 
-def _short(path: str) -> str:
+def _shorten_path(path: str) -> str:
     """Return a path for a message: on one line, and not too long."""
     return path if len(path) <= 80 and path.isprintable() else shown(path)
 
 
-def entry(key: str, length: int) -> int | None:
+def list_index_of_key(key: str, length: int) -> int | None:
     """Return the position in a list that a key means ("0" is the first), or None if the list has no such entry."""
-    if not is_number(key) or len(key) > len(str(length)) or int(key) >= length:
+    if not is_list_index(key) or len(key) > len(str(length)) or int(key) >= length:
         return None
     return int(key)
 
 
-def is_number(key: str) -> bool:
+def is_list_index(key: str) -> bool:
     """Return whether a key is a whole number without sign and leading zeros."""
     return key.isascii() and key.isdigit() and (key == "0" or key[0] != "0")

@@ -9,17 +9,17 @@ from typing import Any
 
 from raysim._core.common.other_libraries_names import SYNONYMS
 from raysim._core.plugin import ConfigError, Plugin, field_types
-from raysim._experiment.config.dotted_paths import entry
+from raysim._experiment.config.dotted_paths import list_index_of_key
 
 # ---- types -----------------------------------------------------------------------------------------------------------
 
 
 def hint(part: Plugin, path: str) -> Any:
-    """Return the type annotation of the field at a path; see ``field_at``."""
-    return field_at(part, path)[0]
+    """Return the type annotation of the field at a path; see ``field_type_and_value``."""
+    return field_type_and_value(part, path)[0]
 
 
-def field_at(part: Plugin, path: str) -> tuple[Any, Any]:
+def field_type_and_value(part: Plugin, path: str) -> tuple[Any, Any]:
     """Return the type annotation and the value of the field at a path.
 
     Raises:
@@ -29,12 +29,14 @@ def field_at(part: Plugin, path: str) -> tuple[Any, Any]:
     annotation: Any = type(part)
     for written in path.split("."):
         key = value.other_names.get(written, written) if isinstance(value, Plugin) else written
-        if isinstance(value, (tuple, list)) and (index := entry(key, len(value))) is not None:
+        if isinstance(value, (tuple, list)) and (index := list_index_of_key(key, len(value))) is not None:
             value = value[index]
         elif isinstance(value, Plugin) and key in field_types(type(value)):
             annotation, value = field_types(type(value))[key], getattr(value, key)
         else:
-            raise ConfigError(f"This experiment has no field {path!r}.{_nearest(path, all_paths(part))}")
+            raise ConfigError(
+                f"This experiment has no field {path!r}.{_suggest_similar_paths(path, all_paths(part))}"
+            )
     return annotation, value
 
 
@@ -64,7 +66,7 @@ def all_paths(part: Plugin, where: str = "") -> list[str]:
     return paths
 
 
-def _nearest(path: str, paths: list[str]) -> str:
+def _suggest_similar_paths(path: str, paths: list[str]) -> str:
     """Suggest paths that end in the same name, or look similar."""
     last = path.rpartition(".")[2]
     alike = [p for p in paths if p.rpartition(".")[2] in (last, *SYNONYMS.get(last, ()))]
@@ -99,7 +101,7 @@ def flat(tree: dict[str, Any], above: str = "") -> dict[str, Any]:
 def label(point: dict[str, Any]) -> str:
     """Describe a configuration: "lr=0.1, batch_size=8", with longer names if short ones are ambiguous."""
     short = names(list(point))
-    return ", ".join(f"{short[path]}={value_text(value)}" for path, value in point.items())
+    return ", ".join(f"{short[path]}={format_field_value(value)}" for path, value in point.items())
 
 
 def names(given: list[str]) -> dict[str, str]:
@@ -113,7 +115,7 @@ def names(given: list[str]) -> dict[str, str]:
     return short
 
 
-def value_text(value: Any) -> str:
+def format_field_value(value: Any) -> str:
     """Return a field's value for a table or a label; None is "null", as in YAML."""
     if value is None:
         return "null"

@@ -28,14 +28,23 @@ from raysim import old_names
 from raysim._core.common import value_hints
 from raysim._core.common.other_libraries_names import FIELDS
 from raysim._core.plugin import ConfigError, Opaque, Plugin, field_types, fields_of, shown
-from raysim._core.user_code.code_header import code_folders, missing_parts, recorded_code
-from raysim._core.user_code.code_record import record_of
-from raysim._core.user_code.import_paths import import_by_path, is_import_path, looked_for_in, path_of
-from raysim._core.user_code.record_comparison import same_prints
+from raysim._core.user_code.code_header import (
+    parse_code_fingerprints,
+    parse_code_folders,
+    python_only_components,
+)
+from raysim._core.user_code.code_record import compute_code_record
+from raysim._core.user_code.import_paths import (
+    import_by_path,
+    import_path_of,
+    is_import_path,
+    search_modules_in,
+)
+from raysim._core.user_code.record_comparison import is_same_code_record
 from raysim._core.warning_categories import ReproducibilityWarning
 from raysim._experiment.config.dotted_paths import Edit, merge_changes, override
 from raysim._experiment.config.fields import plugins_in
-from raysim._experiment.config.registry import look_up, suggestion
+from raysim._experiment.config.registry import look_up, unknown_name_hint
 from raysim._experiment.config.writing import OwnPart, own_parts
 from raysim._experiment.config.yaml_text import read_yaml
 
@@ -85,15 +94,15 @@ def build_experiment(cls: type[P], text: str, tree: dict[str, Any], name: str) -
     Raises:
         ConfigError: parts exist in Python only, or a field is unknown, missing or refuses its value.
     """
-    if python_only := missing_parts(text):
+    if python_only := python_only_components(text):
         raise ConfigError(
             f"This experiment is not complete: {python_only} exists in Python only, and the file has no more than a "
             "digest. Run it from Python, with these components."
         )
     name_it(tree, name)
-    with looked_for_in(*code_folders(text)):
+    with search_modules_in(*parse_code_folders(text)):
         experiment = build(cls, tree, "experiment", named=False)
-    for part in changed_code(text, experiment):
+    for part in components_with_changed_code(text, experiment):
         file = getattr(sys.modules.get(part.thing.__module__), "__file__", "")
         warnings.warn(
             f"The code of {part.where}, {part.path} in {file}, differs from the one that this experiment was stored "
@@ -104,14 +113,14 @@ def build_experiment(cls: type[P], text: str, tree: dict[str, Any], name: str) -
     return experiment
 
 
-def changed_code(text: str, experiment: Plugin) -> list[OwnPart]:
+def components_with_changed_code(text: str, experiment: Plugin) -> list[OwnPart]:
     """Return the user's parts that have the name which a stored experiment records, but another digest."""
-    recorded = recorded_code(text)
+    recorded = parse_code_fingerprints(text)
     parts = [part for part in own_parts(experiment) if part.where in recorded] if recorded else []
     is_edited = lambda then, now: (
-        then.partition(" ")[0] == now.partition(" ")[0] and not same_prints(then, now)
+        then.partition(" ")[0] == now.partition(" ")[0] and not is_same_code_record(then, now)
     )
-    return [part for part in parts if is_edited(recorded[part.where], record_of(part.thing))]
+    return [part for part in parts if is_edited(recorded[part.where], compute_code_record(part.thing))]
 
 
 def name_it(tree: dict[str, Any], *names: str) -> None:
@@ -140,20 +149,20 @@ def build(cls: type[P], tree: dict[str, Any], where: str, named: bool = True) ->
     given = {cls.other_names.get(k, k): value for k, value in tree.items() if not (named and k == "name")}
     for name in given:
         if name not in hints:
-            usual = value_hints.for_key(str(name), given[name], hints)
-            advice = _find_owner(name, given, hints) or (
-                f"{usual}Known: {', '.join(hints)}." if usual else suggestion(name, hints)
+            usual = value_hints.hint_for_unknown_key(str(name), given[name], hints)
+            advice = _misplaced_field_hint(name, given, hints) or (
+                f"{usual}Known: {', '.join(hints)}." if usual else unknown_name_hint(name, hints)
             )
             raise ConfigError(f"{where}: {cls.__name__} has no field {shown(name)}. {advice}")
-    values = tree.built_fields() if isinstance(tree, Edit) else {}
+    values = tree.constructor_arguments() if isinstance(tree, Edit) else {}
     for name, value in given.items():
         place = name if where == "experiment" else f"{where}.{name}"
-        value = value if isinstance(tree, Edit) else _with_default_name(cls, name, value)
+        value = value if isinstance(tree, Edit) else _add_default_component_name(cls, name, value)
         values[name] = read_value(hints[name], value, place)
-    needed = [f.name for f in fields_of(cls) if f.name not in values and _is_required(f)]
+    needed = [f.name for f in fields_of(cls) if f.name not in values and _is_required_field(f)]
     if needed:
         raise ConfigError(
-            f"{where}: {cls.__name__} needs {' and '.join(needed)}.{_how_to_set(needed[0], where)}"
+            f"{where}: {cls.__name__} needs {' and '.join(needed)}.{_missing_field_hint(needed[0], where)}"
         )
     try:
         return cls(**values)
@@ -161,7 +170,7 @@ def build(cls: type[P], tree: dict[str, Any], where: str, named: bool = True) ->
         raise ConfigError(f"{where}: {error}") from None
 
 
-def _find_owner(name: str, given: dict[str, Any], hints: dict[str, Any]) -> str:
+def _misplaced_field_hint(name: str, given: dict[str, Any], hints: dict[str, Any]) -> str:
     """Return where an unknown field belongs if one of the parts beside it has it, in a sentence; else ""."""
     for field, value in given.items():
         tree = {"name": value} if isinstance(value, str) else value
@@ -187,7 +196,7 @@ def read_value(hint: Any, value: Any, where: str) -> Any:
     if isinstance(value, Edit):
         return build(type(value.part), value, where, named=False)
     if Opaque in getattr(hint, "__metadata__", ()) and is_import_path(value):
-        return _function_or_class(value, where)
+        return _import_function_or_class(value, where)
     hint = typing.get_args(hint)[0] if typing.get_origin(hint) is typing.Annotated else hint
     if not plugins_in(hint):
         return value
@@ -197,10 +206,10 @@ def read_value(hint: Any, value: Any, where: str) -> Any:
         value = list(value) if isinstance(value, (list, tuple)) else [] if value is None else [value]
     if isinstance(value, list):
         return [read_value(hint, entry, f"{where}[{i}]") for i, entry in enumerate(value)]
-    return _part(hint, value, where)
+    return _build_component(hint, value, where)
 
 
-def _part(hint: Any, value: Any, where: str) -> Any:
+def _build_component(hint: Any, value: Any, where: str) -> Any:
     """Build the part that a mapping or a bare name stands for; return any other value as it is."""
     nameless = [cls for cls in plugins_in(hint) if dataclasses.is_dataclass(cls)]  # such as Local
     kinds = [cls for cls in plugins_in(hint) if cls not in nameless]  # such as Rule
@@ -218,9 +227,9 @@ def _part(hint: Any, value: Any, where: str) -> Any:
     return build(cls, fields, where, named=False)
 
 
-def _function_or_class(path: str, where: str) -> Any:
+def _import_function_or_class(path: str, where: str) -> Any:
     thing = import_by_path(path, where)
-    if path_of(thing) is None:
+    if import_path_of(thing) is None:
         raise ConfigError(
             f"{where}: {path} is {shown(thing)}. Only functions and classes can be named, by the names that def and "
             "class gave them."
@@ -228,18 +237,18 @@ def _function_or_class(path: str, where: str) -> Any:
     return thing
 
 
-def _how_to_set(field: str, where: str) -> str:
+def _missing_field_hint(field: str, where: str) -> str:
     """Return a sentence with the override for a missing field, after a space; "" for an entry of a list."""
     usual = FIELDS[field].override.rpartition("=")[2] if field in FIELDS else "VALUE"
     path = field if where == "experiment" else f"{where}.{field}"
     return f" Add it, as in {path}={usual}." if "[" not in path else ""
 
 
-def _is_required(field: dataclasses.Field[Any]) -> bool:
+def _is_required_field(field: dataclasses.Field[Any]) -> bool:
     return field.default is dataclasses.MISSING and field.default_factory is dataclasses.MISSING
 
 
-def _with_default_name(cls: type[Plugin], field: str, value: Any) -> Any:
+def _add_default_component_name(cls: type[Plugin], field: str, value: Any) -> Any:
     """Add the name of a field's default part to a mapping without a name."""
     if not isinstance(value, dict) or "name" in value:
         return value

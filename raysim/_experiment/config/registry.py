@@ -29,7 +29,7 @@ import raysim.probes
 import raysim.rules
 import raysim.selection
 import raysim.topologies
-from raysim._core.callable_components import part_class_for
+from raysim._core.callable_components import component_class_for
 from raysim._core.common import name_hints
 from raysim._core.interfaces import Aggregator, Data, Loss, Model, Objective, Optimizer, Partition, Topology
 from raysim._core.losses import OwnLoss
@@ -133,15 +133,15 @@ def look_up(tree: dict[str, Any], kinds: list[type[Plugin]], where: str, plain: 
     if name in choices:
         return choices[name], fields
     if is_import_path(name):
-        return _own(name, fields, kinds, where)
+        return _import_user_component(name, fields, kinds, where)
     aliases = ALIASES if Rule in kinds else {}
-    known = {name_hints.name_key(known): known for known in (*aliases, *choices)}.get(
-        name_hints.name_key(name)
+    known = {name_hints.normalise_name(known): known for known in (*aliases, *choices)}.get(
+        name_hints.normalise_name(name)
     )
     if known in choices:
         return choices[known], fields
     if known is not None:
-        return _of_alias(aliases[known], fields, where)
+        return _resolve_method_alias(aliases[known], fields, where)
     kind = " or ".join(kind.__name__.lower() for kind in kinds)
     also = "A plain value is allowed too. " if plain else ""
     module, dot, thing = name.rpartition(".")
@@ -151,16 +151,16 @@ def look_up(tree: dict[str, Any], kinds: list[type[Plugin]], where: str, plain: 
         written = ", ".join(filter(None, [f"name: {call[1]}", call[2].replace("=", ": ")]))
         raise ConfigError(f"{where}: {shown(name)} is Python. In YAML, write {{{written}}}.")
     raise ConfigError(
-        f"{where}: there is no {kind} {shown(name)}. {also}{suggestion(name, choices, aliases)}"
+        f"{where}: there is no {kind} {shown(name)}. {also}{unknown_name_hint(name, choices, aliases)}"
     )
 
 
-def suggestion(word: Any, known: Collection[str], unlisted: Collection[str] = ()) -> str:
+def unknown_name_hint(word: Any, known: Collection[str], unlisted: Collection[str] = ()) -> str:
     """Say what to write for an unknown word, and list all known names but the unlisted ones."""
-    return f"{name_hints.instead(word, (*unlisted, *known))}Known: {', '.join(known)}."
+    return f"{name_hints.suggest_replacement(word, (*unlisted, *known))}Known: {', '.join(known)}."
 
 
-def _of_alias(alias: Alias, fields: dict[str, Any], where: str) -> Choice:
+def _resolve_method_alias(alias: Alias, fields: dict[str, Any], where: str) -> Choice:
     """Return the rule behind a paper's method. Fields of its server optimiser may also stand in ``server``."""
     server, own = fields.get("server"), alias.server and alias.server.__name__
     if own and isinstance(server, dict) and server.get("name", own) == own:
@@ -178,7 +178,9 @@ def _of_alias(alias: Alias, fields: dict[str, Any], where: str) -> Choice:
     return alias.rule, given | ({"server": {"name": alias.server.__name__} | server} if alias.server else {})
 
 
-def _own(path: str, fields: dict[str, Any], kinds: list[type[Plugin]], where: str) -> Choice:
+def _import_user_component(
+    path: str, fields: dict[str, Any], kinds: list[type[Plugin]], where: str
+) -> Choice:
     """Import a part of the user's own, or a function or network that stands for one."""
     thing = import_by_path(path, where)
     if isinstance(thing, type) and issubclass(thing, Plugin):
@@ -206,7 +208,7 @@ def _own(path: str, fields: dict[str, Any], kinds: list[type[Plugin]], where: st
     for kind, caller, fits in callers:
         if kind in kinds and fits:
             try:
-                return part_class_for(thing, caller, fields), fields
+                return component_class_for(thing, caller, fields), fields
             except ConfigError as error:
                 raise ConfigError(f"{where}: {error}") from None
     if Loss in kinds and is_function:

@@ -7,10 +7,10 @@ import functools
 from collections.abc import Iterator
 from typing import Any
 
-from raysim._core.callable_components import code_of
+from raysim._core.callable_components import user_code_of_class
 from raysim._core.losses import OwnLoss
 from raysim._core.plugin import ConfigError, Opaque, Plugin, field_types, rebuilt_by_name
-from raysim._core.user_code.import_paths import is_own, path_of
+from raysim._core.user_code.import_paths import import_path_of, is_own
 from raysim._core.user_training import NoOptimizer, OwnCode
 from raysim._experiment.config.registry import classes, part_types
 from raysim._experiment.config.yaml_text import write_yaml
@@ -50,23 +50,27 @@ def to_plain(value: Any, named: bool = True) -> Any:
     if isinstance(value, (OwnLoss, OwnMetric)):
         fields = {f.name: getattr(value, f.name) for f in dataclasses.fields(value) if f.name != "function"}
         renamed = {"column" if name == "name" else name: field for name, field in fields.items()}
-        return {"name": path_of(value.function) or value.function} | renamed
+        return {"name": import_path_of(value.function) or value.function} | renamed
     if isinstance(value, Plugin):
         fields = {f.name: to_plain(getattr(value, f.name)) for f in dataclasses.fields(value)}  # type: ignore[arg-type]
         has_kind = type(value).__mro__[1] is not Plugin  # the others, such as Local, need no name
         return ({"name": name_of(type(value))} if named and has_kind else {}) | fields
     if isinstance(value, tuple):
         return [to_plain(v) for v in value]
-    return (path_of(value) or value) if callable(value) else value
+    return (import_path_of(value) or value) if callable(value) else value
 
 
 def name_of(cls: type[Plugin]) -> str:
     """Return the name of a part in a file: its class, or the import path of the user's own."""
-    return cls.__name__ if cls in _builtin_parts() else path_of(code_of(cls)) or cls.__name__
+    return (
+        cls.__name__
+        if cls in _builtin_component_classes()
+        else import_path_of(user_code_of_class(cls)) or cls.__name__
+    )
 
 
 @functools.cache
-def _builtin_parts() -> frozenset[type[Plugin]]:
+def _builtin_component_classes() -> frozenset[type[Plugin]]:
     return frozenset(cls for kind in part_types() for cls in classes(kind).values())
 
 
@@ -94,7 +98,7 @@ class OwnPart:
     @property
     def path(self) -> str | None:
         """Import path; None if the part exists in Python only."""
-        return path_of(self.thing) if self.by_name else None
+        return import_path_of(self.thing) if self.by_name else None
 
 
 def own_parts(plugin: Plugin, where: str = "") -> Iterator[OwnPart]:
@@ -104,18 +108,22 @@ def own_parts(plugin: Plugin, where: str = "") -> Iterator[OwnPart]:
         plugin: an experiment, or a part of one.
         where: its dotted path.
     """
-    foreign = type(plugin) not in _builtin_parts() and not isinstance(plugin, NoOptimizer)
+    foreign = type(plugin) not in _builtin_component_classes() and not isinstance(plugin, NoOptimizer)
     if (
         where
         and foreign
-        and (isinstance(plugin, (OwnCode, *part_types())) or _extends_settings(type(plugin)))
+        and (isinstance(plugin, (OwnCode, *part_types())) or _is_settings_subclass(type(plugin)))
     ):
         yield OwnPart(
-            where, code_of(type(plugin)), is_class=True, by_name=rebuilt_by_name(plugin), instance=plugin
+            where,
+            user_code_of_class(type(plugin)),
+            is_class=True,
+            by_name=rebuilt_by_name(plugin),
+            instance=plugin,
         )
     for name, hint in field_types(type(plugin)).items():
         value, path = getattr(plugin, name), f"{where}.{name}" if where else name
-        if Opaque in getattr(hint, "__metadata__", ()) and not _is_plain(value):
+        if Opaque in getattr(hint, "__metadata__", ()) and not _is_yaml_representable(value):
             yield OwnPart(path, value)
         entries = (
             {f"{path}[{i}]": v for i, v in enumerate(value)} if isinstance(value, tuple) else {path: value}
@@ -125,20 +133,20 @@ def own_parts(plugin: Plugin, where: str = "") -> Iterator[OwnPart]:
                 yield from own_parts(part, place)
 
 
-def own_objects(plugin: Plugin) -> list[object]:
+def user_objects_in_rounds(plugin: Plugin) -> list[object]:
     """Return the objects of the user's classes that run in the rounds of an experiment."""
     parts = (part for part in own_parts(plugin) if not part.where.startswith(("loggers", "data", "model")))
     things = (part.instance if part.is_class else part.thing for part in parts)
     return [thing for thing in things if is_own(type(thing).__module__) and not isinstance(thing, type)]
 
 
-def _extends_settings(cls: type[Plugin]) -> bool:
+def _is_settings_subclass(cls: type[Plugin]) -> bool:
     """Return whether a user's class derives from one of raysim's that has no kind, such as ``Stop`` or ``Local``."""
     ours = lambda c: c.__module__.partition(".")[0] in ("raysim", "tuning")
     return not ours(cls) and any(ours(base) and dataclasses.is_dataclass(base) for base in cls.__mro__)
 
 
-def _is_plain(value: Any) -> bool:
+def _is_yaml_representable(value: Any) -> bool:
     """Return whether a file can hold a value: nothing, a number, or a list of numbers or words."""
     if isinstance(value, tuple):
         return all(type(entry) in (int, str) for entry in value)

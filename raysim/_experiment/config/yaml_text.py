@@ -39,26 +39,29 @@ _NOT_ALLOWED = re.compile("[^\t\n\r\x20-\x7e\x85\xa0-\ud7ff\ue000-\ufffd\U000100
 _HALF = re.compile("[\ud800-\udfff]")
 
 
-def _with_floats(base: Any) -> Any:
+def _with_scientific_floats(base: Any) -> Any:
     """Derive a loader or dumper to which 1e-3 is a number, not a word."""
     derived = type(base.__name__, (base,), {})
     derived.add_implicit_resolver(f"{_TAG}float", _FLOAT, list("-+0123456789."))
     return derived
 
 
-def _loader(base: Any) -> Any:
+def _make_limited_loader(base: Any) -> Any:
     """Derive a loader that leaves dates and ``=`` as words, and stops at ``VALUES``."""
-    derived, words = _with_floats(base), (f"{_TAG}timestamp", f"{_TAG}value")
+    derived, words = _with_scientific_floats(base), (f"{_TAG}timestamp", f"{_TAG}value")
     derived.yaml_implicit_resolvers = {
         first: [(tag, pattern) for tag, pattern in known if tag not in words]
         for first, known in derived.yaml_implicit_resolvers.items()
     }
-    derived.descend_resolver, derived.ascend_resolver = _count, _leave  # PyYAML calls them around each node
+    derived.descend_resolver, derived.ascend_resolver = (
+        _enter_node_checking_limits,
+        _leave_node,
+    )  # PyYAML calls them around each node
     derived.nodes = derived.depth = 0
     return derived
 
 
-def _count(loader: Any, parent: yaml.Node | None, _: Any) -> None:
+def _enter_node_checking_limits(loader: Any, parent: yaml.Node | None, _: Any) -> None:
     loader.nodes += 1
     loader.depth += 1
     if loader.depth > 10 * DEPTH:  # the parser in C would overflow its stack, which ends the process
@@ -68,13 +71,15 @@ def _count(loader: Any, parent: yaml.Node | None, _: Any) -> None:
         raise yaml.MarkedYAMLError(problem=problem, problem_mark=parent.start_mark)
 
 
-def _leave(loader: Any) -> None:
+def _leave_node(loader: Any) -> None:
     loader.depth -= 1
 
 
-LOADERS = [_loader(getattr(yaml, name)) for name in ("CSafeLoader", "SafeLoader") if hasattr(yaml, name)]
+LOADERS = [
+    _make_limited_loader(getattr(yaml, name)) for name in ("CSafeLoader", "SafeLoader") if hasattr(yaml, name)
+]
 """PyYAML's parser in C, if it was built with one, and the one in Python, which is 20 times slower."""
-_Dumper = _with_floats(yaml.SafeDumper)
+_Dumper = _with_scientific_floats(yaml.SafeDumper)
 
 
 # ---- reading ---------------------------------------------------------------------------------------------------------
@@ -92,7 +97,7 @@ def read_yaml(text: str, what: str = "The experiment", loader: Any = LOADERS[0])
         ConfigError: the text is not valid, not a single document, or exceeds a limit. The message has line and
             column.
     """
-    documents = read_documents(text, what, loader)
+    documents = read_yaml_documents(text, what, loader)
     if len(documents) > 1:
         raise ConfigError(
             f"{what} has {len(documents)} YAML documents, separated by lines `---`. Put each in a file of its own."
@@ -100,16 +105,16 @@ def read_yaml(text: str, what: str = "The experiment", loader: Any = LOADERS[0])
     return documents[0] if documents else None
 
 
-def read_documents(text: str, what: str, loader: Any = LOADERS[0]) -> list[Any]:
+def read_yaml_documents(text: str, what: str, loader: Any = LOADERS[0]) -> list[Any]:
     """Return the value of each document; arguments and errors as for ``read_yaml``."""
-    text = _check_text(text, what)
-    values = _Values(what)
+    text = _validate_yaml_text(text, what)
+    values = _PlainValueBuilder(what)
     try:
         return [values.of(node) for node in yaml.compose_all(text, loader)]
     except ConfigError:
         raise
     except yaml.YAMLError as error:
-        raise ConfigError(f"{what} is not YAML: {_problem(error, text)}") from None
+        raise ConfigError(f"{what} is not YAML: {_format_parser_error(error, text)}") from None
     except RecursionError:
         raise ConfigError(f"{what} is nested deeper than {DEPTH} levels.") from None
     except (ValueError, OverflowError) as error:  # the Python parser, at an escape beyond Unicode
@@ -145,7 +150,7 @@ def read_text(path: Path, what: str) -> str:
             content = file.read(most + 1)
     except (OSError, ValueError) as error:  # ValueError: a zero in the path
         reason = getattr(error, "strerror", None) or "it is not a text file"
-        raise ConfigError(f"{what} {path} cannot be read: {reason}.{_similar_file(path)}") from None
+        raise ConfigError(f"{what} {path} cannot be read: {reason}.{_similar_file_hint(path)}") from None
     cut = len(content) > most
     try:
         text = "" if cut else decode_text(content)
@@ -156,7 +161,7 @@ def read_text(path: Path, what: str) -> str:
     return text
 
 
-def _similar_file(path: Path) -> str:
+def _similar_file_hint(path: Path) -> str:
     """Return a sentence, after a space, that names a YAML file with nearly the name of a missing one; else ""."""
     with contextlib.suppress(OSError, ValueError):
         names = [file.name for file in path.parent.glob("*.y*ml") if not path.exists()]
@@ -165,7 +170,7 @@ def _similar_file(path: Path) -> str:
     return ""
 
 
-class _Values:
+class _PlainValueBuilder:
     """Build plain values from PyYAML's nodes.
 
     Args:
@@ -179,20 +184,20 @@ class _Values:
         """Return the value of a node."""
         self._number += 1
         if depth > DEPTH:
-            raise self._error_at(
+            raise self._error_at_node(
                 node, f"nested deeper than {DEPTH} levels, or an alias inside its own anchor."
             )
         if self._number > VALUES:
-            raise self._error_at(node, f"more than {VALUES:,} values, with aliases written out.")
+            raise self._error_at_node(node, f"more than {VALUES:,} values, with aliases written out.")
         if node.tag not in _KNOWN_TAGS:
-            raise self._unknown_tag(node)
+            raise self._unknown_tag_error(node)
         if isinstance(node, yaml.ScalarNode):
-            return self._scalar(node)
+            return self._build_scalar(node)
         if isinstance(node, yaml.MappingNode):
-            return self._mapping(node, depth)
+            return self._build_mapping(node, depth)
         return [self.of(entry, depth + 1) for entry in node.value]
 
-    def _mapping(self, node: yaml.MappingNode, depth: int) -> dict[str, Any]:
+    def _build_mapping(self, node: yaml.MappingNode, depth: int) -> dict[str, Any]:
         """Fields that ``<<`` merges in come first and are overridden by the mapping's own."""
         own: dict[str, Any] = {}
         merged: dict[str, Any] = {}
@@ -200,13 +205,13 @@ class _Values:
         for key, entry in node.value:
             if not isinstance(key, yaml.ScalarNode):
                 kind = "a list" if isinstance(key, yaml.SequenceNode) else "a mapping"
-                raise self._error_at(key, f"a key must be a word, got {kind}.")
+                raise self._error_at_node(key, f"a key must be a word, got {kind}.")
             if key.tag not in _KNOWN_TAGS:
-                raise self._unknown_tag(key)
+                raise self._unknown_tag_error(key)
             name, merges = key.value, key.tag == f"{_TAG}merge"
             if name in lines:
                 first = f"first in line {lines[name]}"
-                raise self._error_at(key, f"{shown(name)} is written twice, {first}. Keep one.")
+                raise self._error_at_node(key, f"{shown(name)} is written twice, {first}. Keep one.")
             lines[name] = key.start_mark.line + 1
             value = self.of(entry, depth + 1)
             if not merges:
@@ -214,48 +219,50 @@ class _Values:
                 continue
             parts = value if isinstance(value, list) else [value]
             if not all(isinstance(part, dict) for part in parts):
-                raise self._error_at(key, f"<< merges a mapping or a list of mappings, got {shown(value)}.")
+                raise self._error_at_node(
+                    key, f"<< merges a mapping or a list of mappings, got {shown(value)}."
+                )
             merged = {field: part[field] for part in reversed(parts) for field in part}
         return {**merged, **own}
 
-    def _scalar(self, node: yaml.ScalarNode) -> Any:
+    def _build_scalar(self, node: yaml.ScalarNode) -> Any:
         text = node.value
         if node.tag in _WORDS:
             if not text.isascii() and _HALF.search(text):  # from an escape, by the Python parser
-                raise self._error_at(node, f"{shown(text)} has half of a surrogate pair.")
+                raise self._error_at_node(node, f"{shown(text)} has half of a surrogate pair.")
             return text
         kind = node.tag.removeprefix(_TAG)
         if kind not in _KINDS:  # a list or mapping
-            raise self._unknown_tag(node)
+            raise self._unknown_tag_error(node)
         if len(text) > DIGITS:
-            raise self._error_at(node, f"a number of {len(text):,} digits; the limit is {DIGITS}.")
+            raise self._error_at_node(node, f"a number of {len(text):,} digits; the limit is {DIGITS}.")
         try:
             value = SafeConstructor.yaml_constructors[node.tag](_CONSTRUCTOR, node)
             if kind == "null" and text not in ("", "~", "null", "Null", "NULL"):
                 raise ValueError
         except (ValueError, LookupError, OverflowError):
-            raise self._error_at(node, f"{shown(text)} is not {_KINDS[kind]}.") from None
+            raise self._error_at_node(node, f"{shown(text)} is not {_KINDS[kind]}.") from None
         if ":" in text or (kind == "int" and _OCTAL.fullmatch(text)):
-            raise self._error_at(
+            raise self._error_at_node(
                 node,
                 f"{text} is {value} in YAML 1.1 (octal after a leading zero, base 60 between colons) and not in YAML "
                 "1.2. Write the number in decimal, or a word in quotes.",
             )
         if kind == "float" and math.isinf(value) and "inf" not in text.lower():
-            raise self._error_at(node, f"{text} is too large for a floating-point number.")
+            raise self._error_at_node(node, f"{text} is too large for a floating-point number.")
         return value
 
-    def _unknown_tag(self, node: yaml.Node) -> ConfigError:
-        return self._error_at(node, f"the tag {shown(node.tag)} is not supported. Leave it out.")
+    def _unknown_tag_error(self, node: yaml.Node) -> ConfigError:
+        return self._error_at_node(node, f"the tag {shown(node.tag)} is not supported. Leave it out.")
 
-    def _error_at(self, node: yaml.Node, reason: str) -> ConfigError:
-        return ConfigError(f"{self._what}: {_place(node.start_mark)}: {reason}")
+    def _error_at_node(self, node: yaml.Node, reason: str) -> ConfigError:
+        return ConfigError(f"{self._what}: {_format_line_and_column(node.start_mark)}: {reason}")
 
 
 _CONSTRUCTOR = SafeConstructor()
 
 
-def _check_text(text: str, what: str) -> str:
+def _validate_yaml_text(text: str, what: str) -> str:
     """Return the text without its byte order mark; refuse one that is too long or has control characters."""
     text = text.removeprefix("\ufeff")
     if len(text) > LENGTH:
@@ -271,7 +278,7 @@ def _check_text(text: str, what: str) -> str:
     return text
 
 
-def _problem(error: yaml.YAMLError, text: str) -> str:
+def _format_parser_error(error: yaml.YAMLError, text: str) -> str:
     """Put a parser's error on one line: place, problem, and its likely cause."""
     mark = getattr(error, "problem_mark", None) or getattr(error, "context_mark", None)
     problem = getattr(error, "problem", None) or getattr(error, "context", None) or str(error)
@@ -283,10 +290,10 @@ def _problem(error: yaml.YAMLError, text: str) -> str:
         mark = begun
         near = text.splitlines()[mark.line : mark.line + 1]
     line = f" The line is {shown(near[-1])}." if near and near[-1].strip() else ""
-    return f"{_place(mark)}: {problem}.{line}{_hint(problem, near)}"
+    return f"{_format_line_and_column(mark)}: {problem}.{line}{_syntax_error_hint(problem, near)}"
 
 
-def _hint(problem: str, near: list[str]) -> str:
+def _syntax_error_hint(problem: str, near: list[str]) -> str:
     if any("\t" in line[: len(line) - len(line.lstrip())] for line in near):
         return " Indent with spaces: YAML allows no tabs."
     if any("\xa0" in line for line in near):
@@ -303,7 +310,7 @@ def _hint(problem: str, near: list[str]) -> str:
     return " A word that begins with such a character needs quotes." if quoted else ""
 
 
-def _place(mark: yaml.Mark) -> str:
+def _format_line_and_column(mark: yaml.Mark) -> str:
     return f"line {mark.line + 1}, column {mark.column + 1}"
 
 

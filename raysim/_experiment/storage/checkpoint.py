@@ -29,9 +29,9 @@ import torch
 from safetensors import SafetensorError
 from safetensors.torch import load_file as load_tensors, save_file as save_tensors
 
-from raysim._clients.rows.row_store import Kept, RowStore
+from raysim._clients.rows.row_store import ClientRowStore, Kept
 from raysim._core.common import tensor_serialisation
-from raysim._core.files.atomic_writes import follow_umask
+from raysim._core.files.atomic_writes import apply_umask_to_weights
 from raysim._core.files.file_systems import StorageError, reason
 from raysim._core.files.folder_names import command
 from raysim._core.machine import large_vectors
@@ -43,14 +43,14 @@ from raysim._experiment.storage.manifest import (
     METRICS,
     CheckpointError,
     Damaged,
+    add_format_and_digest,
     checkpoint_files,
     file_digest,
-    parse_checkpoint,
+    parse_checkpoint_manifest,
     parse_json,
-    verify,
-    with_digest,
+    verify_file_digest,
 )
-from raysim._experiment.storage.remote_rows import RowFile
+from raysim._experiment.storage.remote_rows import RemoteRowFile
 
 ROWS_URL = "rows.url"
 
@@ -82,7 +82,7 @@ class Checkpoint:
         try:
             tensors = load_tensors(self.folder / "server.safetensors")
             x_P = tensors.pop("x_P", torch.empty(0))
-            state = tensor_serialisation.from_tensors(tensors)
+            state = tensor_serialisation.state_from_tensors(tensors)
         except (OSError, SafetensorError, ValueError, LookupError, TypeError) as error:
             raise CheckpointError(
                 f"{self.folder} cannot be read ({error}). Delete it to resume from the one before."
@@ -106,12 +106,12 @@ class Checkpoint:
                 file.download(self.folder)
         return [self.folder / name for name in checkpoint_files(self.manifest)[1:]]
 
-    def remote_rows(self) -> list[RowFile]:
+    def remote_rows(self) -> list[RemoteRowFile]:
         """Return the files with the clients' rows if this copy has left them behind their URL, else none."""
         url = file_io.text(self.folder, ROWS_URL)
         sizes, digests = (self.manifest.get(field, {}) for field in ("files", "digests"))
         names = checkpoint_files(self.manifest)[1:]
-        return [RowFile(url, name, sizes.get(name), digests.get(name)) for name in names] if url else []
+        return [RemoteRowFile(url, name, sizes.get(name), digests.get(name)) for name in names] if url else []
 
 
 # ---- writing ---------------------------------------------------------------------------------------------------------
@@ -125,7 +125,7 @@ def save(
     place: Path | str | None = None,
     require_owner: Callable[[], None] = lambda: None,
     keep: Keep = 2,
-    uploaded: Sequence[RowFile] = (),
+    uploaded: Sequence[RemoteRowFile] = (),
 ) -> Checkpoint:
     """Write a checkpoint under ``root/checkpoints`` and delete the oldest.
 
@@ -142,46 +142,47 @@ def save(
     Raises:
         CheckpointError: the disk refused. Earlier checkpoints are intact.
     """
-    final = root / folder_name(server.round)
-    partial = file_io.temporary(final)
+    final = root / checkpoint_folder_name(server.round)
+    partial = file_io.temporary_name(final)
     try:
         final.parent.mkdir(exist_ok=True)  # without parents: the run's folder may have been renamed
-        manifest = _write_files(partial, server, save_rows, facts, uploaded)
+        manifest = _write_checkpoint_files(partial, server, save_rows, facts, uploaded)
         require_owner()
-        _rename(partial, final)
-        file_io.flush(final.parent)
+        _commit_checkpoint_folder(partial, final)
+        file_io.fsync_path(final.parent)
     except (OSError, SafetensorError) as error:
         with contextlib.suppress(OSError):
             require_owner()  # a new owner deletes what is half written
         raise CheckpointError(
-            f"The checkpoint of round {server.round} could not be written to {final}: {error}. {still_intact(root)} "
-            f"{_remedy(error, server)}, then: {command('resume', place or root)}"
+            f"The checkpoint of round {server.round} could not be written to {final}: {error}. "
+            f"{describe_last_checkpoint(root)} "
+            f"{_write_error_advice(error, server)}, then: {command('resume', place or root)}"
         ) from None
     finally:
         shutil.rmtree(partial, ignore_errors=True)
-    _delete_old(file_io.Disk(root), manifest, keep)
+    _delete_old_checkpoints(file_io.LocalFolder(root), manifest, keep)
     return Checkpoint(final, manifest)
 
 
-def folder_name(round: int) -> str:
+def checkpoint_folder_name(round: int) -> str:
     """Return where a run's folder has the checkpoint of a round."""
     return f"checkpoints/{round:06d}"
 
 
-def _write_files(
+def _write_checkpoint_files(
     folder: Path,
     server: Server,
     save_rows: Callable[[Path], int],
     facts: dict[str, Any],
-    uploaded: Sequence[RowFile],
+    uploaded: Sequence[RemoteRowFile],
 ) -> dict[str, Any]:
     """Write a checkpoint into a new folder, flushed to the disk, and return its manifest."""
     folder.mkdir()
-    tensors = {"x_P": server.x_P, **tensor_serialisation.as_tensors(server.state)}
+    tensors = {"x_P": server.x_P, **tensor_serialisation.state_to_tensors(server.state)}
     save_tensors(
         {n: large_vectors.copy(t.detach()) for n, t in tensors.items()}, folder / "server.safetensors"
     )
-    follow_umask(folder)
+    apply_umask_to_weights(folder)
     facts = {"round": server.round, "row_files": len(uploaded) or save_rows(folder), **facts}
     written = sorted(folder.iterdir())
     facts["files"] = {file.name: file.stat().st_size for file in written}
@@ -190,48 +191,50 @@ def _write_files(
     facts["digests"] |= {file.name: file.digest for file in uploaded}
     if uploaded:
         (folder / ROWS_URL).write_text(uploaded[0].url, "utf-8")
-    manifest = with_digest(facts)
+    manifest = add_format_and_digest(facts)
     (folder / "manifest.json").write_text(json.dumps(manifest, indent=1))
     for path in [*folder.iterdir(), folder]:
-        file_io.flush(path)
+        file_io.fsync_path(path)
     return manifest
 
 
-def _rename(partial: Path, final: Path) -> None:
+def _commit_checkpoint_folder(partial: Path, final: Path) -> None:
     """Give a checkpoint its name. If a user's files are in that folder, move its files there, the manifest last."""
-    folder_lock.remove_checkpoint(file_io.Disk(final.parent), final.name)
+    folder_lock.remove_checkpoint(file_io.LocalFolder(final.parent), final.name)
     if not final.is_dir():
         os.replace(partial, final)
         return
     for file in sorted(partial.iterdir(), key=lambda file: file.name == "manifest.json"):
         os.replace(file, final / file.name)
-    file_io.flush(final)
+    file_io.fsync_path(final)
 
 
-def _remedy(error: Exception, server: Server) -> str:
+def _write_error_advice(error: Exception, server: Server) -> str:
     if not any(words in str(error).lower() for words in ("no space", "quota")):
         return "Make sure that the folder can be written"
     megabytes = (
         1
-        + sum(t.numel() * 4 for t in [server.x_P, *tensor_serialisation.as_tensors(server.state).values()])
+        + sum(
+            t.numel() * 4 for t in [server.x_P, *tensor_serialisation.state_to_tensors(server.state).values()]
+        )
         // 1_000_000
     )
     return f"Free some space (this one needs about {megabytes} MB and the clients' rows)"
 
 
-def withdraw(target: file_io.Upload, round: int) -> None:
+def invalidate_remote_checkpoint(target: file_io.FolderUploader, round: int) -> None:
     """Make sure that the URL has no complete checkpoint of a round, before its files are written."""
     target.require_owner(0.0)
-    if "manifest.json" in target.storage.names(folder_name(round)):
-        target.storage.remove(f"{folder_name(round)}/manifest.json")
+    if "manifest.json" in target.storage.names(checkpoint_folder_name(round)):
+        target.storage.remove(f"{checkpoint_folder_name(round)}/manifest.json")
 
 
-def _files_here(manifest: dict[str, Any], has_remote_rows: bool) -> list[str]:
+def _local_checkpoint_files(manifest: dict[str, Any], has_remote_rows: bool) -> list[str]:
     files = checkpoint_files(manifest)
     return files[:1] if has_remote_rows else files
 
 
-def upload(last: Checkpoint, target: file_io.Upload, earlier: Checkpoint | None, keep: Keep) -> None:
+def upload(last: Checkpoint, target: file_io.FolderUploader, earlier: Checkpoint | None, keep: Keep) -> None:
     """Upload the metrics so far and a checkpoint, and delete the oldest checkpoints behind the URL.
 
     Args:
@@ -246,10 +249,10 @@ def upload(last: Checkpoint, target: file_io.Upload, earlier: Checkpoint | None,
     """
     remote, round, name = target.storage, last.manifest["round"], f"checkpoints/{last.folder.name}"
     try:
-        withdraw(target, round)
+        invalidate_remote_checkpoint(target, round)
         remote.put(target.path / METRICS, METRICS)
         target.pending.discard(METRICS)
-        for file in [*_files_here(last.manifest, bool(last.remote_rows())), "manifest.json"]:
+        for file in [*_local_checkpoint_files(last.manifest, bool(last.remote_rows())), "manifest.json"]:
             target.require_owner(file_io.OWNER_TTL)
             remote.put(last.folder / file, f"{name}/{file}")
     except StorageError as error:
@@ -263,7 +266,7 @@ def upload(last: Checkpoint, target: file_io.Upload, earlier: Checkpoint | None,
             f"from there: {command('resume', remote.url)}; or on that machine alone: {command('resume', target.path)}"
         ) from None
     try:
-        _delete_old(remote, last.manifest, keep)
+        _delete_old_checkpoints(remote, last.manifest, keep)
     except StorageError as error:
         warnings.warn(
             f"Old checkpoints at {remote.url} cannot be deleted: {error}.",
@@ -272,27 +275,27 @@ def upload(last: Checkpoint, target: file_io.Upload, earlier: Checkpoint | None,
         )
 
 
-def _delete_old(root: file_io.Folder, newest: dict[str, Any], keep: Keep) -> None:
+def _delete_old_checkpoints(root: file_io.Folder, newest: dict[str, Any], keep: Keep) -> None:
     """Delete the checkpoints that the one with this manifest makes needless, and incomplete ones before it.
 
     Timed checkpoints fall on rounds that depend on the machine. So they never displace those that the user asked for:
     the last two remain until another kind of checkpoint follows.
     """
     round = newest["round"]
-    earlier = lambda: (name for name in _names(root) if int(name) < round)
-    needless = list(itertools.takewhile(lambda name: _is_timed(root, name), earlier()))
+    earlier = lambda: (name for name in _checkpoint_folder_names(root) if int(name) < round)
+    needless = list(itertools.takewhile(lambda name: _is_timed_checkpoint(root, name), earlier()))
     if newest.get("timed"):
         needless = needless[1:]
     elif keep != "all":
         kept = set(itertools.islice(earlier(), len(needless), len(needless) + keep - 1))
-        rounds = filter(_is_round, root.names("checkpoints"))
+        rounds = filter(_is_round_number, root.names("checkpoints"))
         needless = [name for name in rounds if int(name) < round and name not in kept]
     for name in needless:
         with _ignoring_disk_errors():
             folder_lock.remove_checkpoint(root, f"checkpoints/{name}")
 
 
-def _is_timed(root: file_io.Folder, name: str) -> bool:
+def _is_timed_checkpoint(root: file_io.Folder, name: str) -> bool:
     with _ignoring_disk_errors(), contextlib.suppress(Damaged, ConfigError):
         return bool(parse_json(root.read(f"checkpoints/{name}/manifest.json") or b"").get("timed"))
     return False
@@ -309,12 +312,12 @@ def set_aside(folders: Iterable[Path], remote: file_io.Storage | None) -> None:
         unused = f"{folder.name}.{secrets.token_hex(4)}.unused"
         if remote:
             with contextlib.suppress(StorageError):
-                _move(remote, folder, unused)
+                _move_remote_checkpoint(remote, folder, unused)
         with contextlib.suppress(OSError):
             os.replace(folder, folder.with_name(unused))
 
 
-def _move(remote: file_io.Storage, downloaded: Path, new_name: str) -> None:
+def _move_remote_checkpoint(remote: file_io.Storage, downloaded: Path, new_name: str) -> None:
     old = f"checkpoints/{downloaded.name}"
     names = [name for name, is_file in remote.entries(old).items() if is_file]
     for name in names:
@@ -329,7 +332,7 @@ def _move(remote: file_io.Storage, downloaded: Path, new_name: str) -> None:
 # ---- finding ---------------------------------------------------------------------------------------------------------
 
 
-def folders(
+def checkpoint_folders(
     root: file_io.Folder, downloads: Path, round: int | None = None, rows: bool = True
 ) -> Iterator[Path]:
     """Yield the folders of a run's checkpoints on this machine, the newest first.
@@ -343,49 +346,51 @@ def folders(
     Raises:
         CheckpointError: the storage refuses.
     """
-    names = (f"checkpoints/{name}" for name in _names(root) if round in (None, int(name)))
-    if isinstance(root, file_io.Disk):
+    names = (f"checkpoints/{name}" for name in _checkpoint_folder_names(root) if round in (None, int(name)))
+    if isinstance(root, file_io.LocalFolder):
         yield from (root.path / name for name in names)
         return
     try:
         for name in names:
-            yield _download(root, name, downloads / name, rows)
+            yield _download_checkpoint(root, name, downloads / name, rows)
     except StorageError as error:
         raise CheckpointError(f"The run at {root.url} cannot be read: {error}.") from None
 
 
-def _download(root: file_io.Storage, name: str, folder: Path, rows: bool) -> Path:
+def _download_checkpoint(root: file_io.Storage, name: str, folder: Path, rows: bool) -> Path:
     shutil.rmtree(folder, ignore_errors=True)
     folder.mkdir(parents=True)
     files = []
     with contextlib.suppress(Damaged, CheckpointError):  # reported when the checkpoint is read
-        files = checkpoint_files(parse_checkpoint(root.read(f"{name}/manifest.json") or b""))
+        files = checkpoint_files(parse_checkpoint_manifest(root.read(f"{name}/manifest.json") or b""))
         if not rows and len(files) > 1:
-            files = _files_here(_complete_manifest(root, folder.name), has_remote_rows=True)
+            files = _local_checkpoint_files(
+                _read_manifest_if_complete(root, folder.name), has_remote_rows=True
+            )
             (folder / ROWS_URL).write_text(f"{root.url}/{name}", "utf-8")
     for file in [*files, "manifest.json"]:
         root.get(f"{name}/{file}", folder / file)
     return folder
 
 
-def manifests(place: Path | str) -> Iterator[dict[str, Any]]:
+def iter_checkpoint_manifests(place: Path | str) -> Iterator[dict[str, Any]]:
     """Yield the manifests of a run's complete checkpoints, the newest first. No other file is read.
 
     Args:
         place: a run's folder, a path or a URL.
     """
     root = file_io.folder(place)
-    for name in _names(root):
+    for name in _checkpoint_folder_names(root):
         with contextlib.suppress(CheckpointError):
-            yield _complete_manifest(root, name)
+            yield _read_manifest_if_complete(root, name)
 
 
 def last_round(place: Path | str) -> int | None:
     """Return the round of a run's newest complete checkpoint, or None."""
-    return next((manifest["round"] for manifest in manifests(place)), None)
+    return next((manifest["round"] for manifest in iter_checkpoint_manifests(place)), None)
 
 
-def still_intact(root: Path) -> str:
+def describe_last_checkpoint(root: Path) -> str:
     """Return a sentence that names the newest complete checkpoint, for the message of a failed write."""
     round = last_round(root)
     return "There is no checkpoint." if round is None else f"The checkpoint of round {round} is intact."
@@ -403,12 +408,12 @@ def resume_advice(place: Path | str | None) -> str:
     return f"{place} has {has}; continue from there: {command('resume', place)}"
 
 
-def _names(root: file_io.Folder) -> Iterator[str]:
+def _checkpoint_folder_names(root: file_io.Folder) -> Iterator[str]:
     """Yield the names of the checkpoints' folders, the newest first."""
     entries = {}
     with _ignoring_disk_errors():
         entries = root.names("checkpoints")
-    for name in sorted(filter(_is_round, entries), key=int, reverse=True):
+    for name in sorted(filter(_is_round_number, entries), key=int, reverse=True):
         counts = True  # an unreadable folder is reported when the checkpoint is read
         with _ignoring_disk_errors():
             counts = "manifest.json" in root.names(f"checkpoints/{name}")
@@ -416,7 +421,7 @@ def _names(root: file_io.Folder) -> Iterator[str]:
             yield name
 
 
-def _is_round(name: str) -> bool:
+def _is_round_number(name: str) -> bool:
     return name.isascii() and name.isdigit() and len(name) <= 30
 
 
@@ -443,14 +448,14 @@ def read(folder: Path) -> Checkpoint:
     Raises:
         CheckpointError: what is wrong with it, as the end of a sentence.
     """
-    manifest = _complete_manifest(file_io.Disk(folder.parent.parent), folder.name)
+    manifest = _read_manifest_if_complete(file_io.LocalFolder(folder.parent.parent), folder.name)
     found = Checkpoint(folder, manifest)
     remote = {file.name for file in found.remote_rows()}  # they are checked when they are downloaded
     for name, digest in manifest.get("digests", {}).items():
         if name in remote:
             continue
         try:
-            verify(folder / name, [digest])
+            verify_file_digest(folder / name, [digest])
         except Damaged:
             raise CheckpointError(f"{name} was changed after it was written") from None
         except OSError as error:
@@ -458,21 +463,21 @@ def read(folder: Path) -> Checkpoint:
     return found
 
 
-def latest(root: Path) -> Checkpoint | None:
+def latest_checkpoint(root: Path) -> Checkpoint | None:
     """Return the newest undamaged checkpoint in a folder on a disk, or None."""
-    for name in _names(file_io.Disk(root)):
+    for name in _checkpoint_folder_names(file_io.LocalFolder(root)):
         with contextlib.suppress(CheckpointError):
             return read(root / "checkpoints" / name)
     return None
 
 
-def _complete_manifest(root: file_io.Folder, name: str) -> dict[str, Any]:
+def _read_manifest_if_complete(root: file_io.Folder, name: str) -> dict[str, Any]:
     """Return the manifest of a checkpoint; raise CheckpointError unless all its files exist in their full size."""
     try:
         text = root.read(f"checkpoints/{name}/manifest.json")
         if text is None:
             raise CheckpointError("manifest.json is missing")
-        manifest, sizes = parse_checkpoint(text), root.names(f"checkpoints/{name}")
+        manifest, sizes = parse_checkpoint_manifest(text), root.names(f"checkpoints/{name}")
     except StorageError:
         raise
     except Damaged as error:
@@ -481,7 +486,9 @@ def _complete_manifest(root: file_io.Folder, name: str) -> dict[str, Any]:
         raise CheckpointError(str(error)) from None
     if name != f"{manifest['round']:06d}":
         raise CheckpointError(f"its manifest is that of round {manifest['round']}")
-    for file in _files_here(manifest, ROWS_URL in sizes and isinstance(root, file_io.Disk)):
+    for file in _local_checkpoint_files(
+        manifest, ROWS_URL in sizes and isinstance(root, file_io.LocalFolder)
+    ):
         if file not in sizes:
             raise CheckpointError(f"{file} is missing")
         expected = manifest.get("files", {}).get(file, sizes[file])
@@ -493,24 +500,26 @@ def _complete_manifest(root: file_io.Folder, name: str) -> dict[str, Any]:
 # ---- clients' rows ---------------------------------------------------------------------------------------------------
 
 
-def rows_packed(store: RowStore) -> bytes:
+def rows_packed(store: ClientRowStore) -> bytes:
     """Return all rows of a worker as the content of a file; b"" if it has none."""
     content = io.BytesIO()
     if len(store.ids_with_rows()):
-        row_files.write(store, content)
+        row_files.write_row_file(store, content)
     return content.getvalue()
 
 
-def save_rows(store: RowStore, file: Path) -> int:
+def save_rows(store: ClientRowStore, file: Path) -> int:
     """Write all rows of a worker into a file, and return the number of files written: 0 if it has no rows."""
     if not len(store.ids_with_rows()):
         return 0
     with open(file, "wb") as content:
-        row_files.write(store, content)
+        row_files.write_row_file(store, content)
     return 1
 
 
-def load_rows(store: RowStore, files: Iterable[Path | bytes | memoryview], clients: int) -> np.ndarray:
+def load_client_state_rows(
+    store: ClientRowStore, files: Iterable[Path | bytes | memoryview], clients: int
+) -> np.ndarray:
     """Replace a worker's rows by those of a checkpoint, and return the ids of their clients.
 
     Args:
@@ -531,10 +540,12 @@ def load_rows(store: RowStore, files: Iterable[Path | bytes | memoryview], clien
             raise CheckpointError(f"The clients' rows in {name} cannot be read: {error}.") from None
         ids = tensors.get("ids", np.empty(0))
         seen = np.concatenate([seen, ids.reshape(-1).astype(np.int64)])
-        kept = _kept_rows(tensors, ids)
+        kept = _client_state_from_tensors(tensors, ids)
         paired = all(name.replace("holds.", "row.", 1) in tensors for name in tensors)
         if not (
-            paired and _valid(ids, seen, clients) and all(_fit(*both, len(ids)) for both in kept.values())
+            paired
+            and _are_valid_unique_ids(ids, seen, clients)
+            and all(_has_one_row_per_holder(*both, len(ids)) for both in kept.values())
         ):
             raise CheckpointError(
                 f"{name} does not hold rows of these {clients} clients, each once. Delete that checkpoint to resume "
@@ -544,20 +555,20 @@ def load_rows(store: RowStore, files: Iterable[Path | bytes | memoryview], clien
     return seen
 
 
-def _valid(ids: np.ndarray, seen: np.ndarray, clients: int) -> bool:
+def _are_valid_unique_ids(ids: np.ndarray, seen: np.ndarray, clients: int) -> bool:
     """Return whether these are ids of clients, and none occurs twice in the checkpoint."""
     if ids.dtype != np.int64 or ids.ndim != 1 or len(np.unique(seen)) < len(seen):
         return False
     return not len(ids) or (ids.min() >= 0 and ids.max() < clients)
 
 
-def _kept_rows(tensors: dict[str, np.ndarray], ids: np.ndarray) -> Kept:
+def _client_state_from_tensors(tensors: dict[str, np.ndarray], ids: np.ndarray) -> Kept:
     """Return the clients' kept rows from a file's tensors. Format 1 wrote no masks: all hold every row."""
     every, names = np.ones(ids.shape, np.uint8), [n for n in tensors if n.startswith("row.")]
     arrays = {n.removeprefix("row."): tensors[n] for n in names}
     return {n: (tensors.get(f"holds.{n}", every).astype(bool), rows) for n, rows in arrays.items()}
 
 
-def _fit(held: np.ndarray, rows: np.ndarray, number: int) -> bool:
+def _has_one_row_per_holder(held: np.ndarray, rows: np.ndarray, number: int) -> bool:
     """Return whether there is one row for each client that has one."""
     return held.shape == (number,) and rows.ndim == 2 and len(rows) == held.sum()

@@ -15,13 +15,13 @@ from torch import Tensor
 
 from raysim._clients.client_kinds import Kinds
 from raysim._clients.cohort import Cohort
-from raysim._clients.rows.client_kind_store import stored_name
-from raysim._clients.rows.personal_layers import ROWS, whole_model
+from raysim._clients.rows.client_kind_store import checkpoint_row_name
+from raysim._clients.rows.personal_layers import ROWS, server_model_with_personal_mean
 from raysim._core.plugin import ConfigError
 from raysim._core.server import Server
-from raysim._exchange.channel.at_server.by_client_kind import cut
+from raysim._exchange.channel.at_server.by_client_kind import slice_to_client_kind
 from raysim._exchange.evaluation.client_kind_models import model_of_kind
-from raysim._exchange.rule import Rule, predicts
+from raysim._exchange.rule import Rule, has_custom_predict
 from raysim._experiment.storage import checkpoint, file_io
 
 
@@ -29,7 +29,7 @@ class NeedsExamples(AttributeError):
     """The rule computes a client's model from more than a checkpoint holds."""
 
 
-class _Alone:
+class _SingleClientCohort:
     """A cohort of one client, as far as ``Rule.personal_models`` uses one: it is its own ``state``."""
 
     def __init__(self, client: int, kept: Mapping[str, Tensor]) -> None:
@@ -53,7 +53,9 @@ class _Alone:
 def open_checkpoint(place: Path | str, round: int) -> Iterator[tuple[Path, checkpoint.Checkpoint]]:
     """Yield the local folder of a round's checkpoint, downloaded if need be, and the checkpoint."""
     with tempfile.TemporaryDirectory(prefix="raysim-") as downloads:
-        folder = next(checkpoint.folders(file_io.folder(place), Path(downloads), round, rows=False), None)
+        folder = next(
+            checkpoint.checkpoint_folders(file_io.folder(place), Path(downloads), round, rows=False), None
+        )
         if folder is None:
             raise ConfigError(f"{place} has no checkpoint of round {round}, which holds the clients' models.")
         yield folder, checkpoint.read(folder)
@@ -71,10 +73,10 @@ def read_server_models(place: Path | str, round: int, name: str) -> list[Tensor]
     if name not in models:
         known = f"Choose from {sorted(models)}." if models else "Its only model is result.model()."
         raise ConfigError(f"The server's state has no models named {name!r}. {known}")
-    return [whole_model(server.at(x_P)) for x_P in models[name]]
+    return [server_model_with_personal_mean(server.at(x_P)) for x_P in models[name]]
 
 
-def read_states(
+def read_server_and_client_state(
     place: Path | str, round: int, client: int, kinds: Kinds | None = None
 ) -> tuple[Server, dict[str, Tensor]]:
     """Return the server after a round as a client's kind sees it, and the client's rows by name."""
@@ -84,13 +86,13 @@ def read_states(
     if kinds is None:
         return server, kept
     kind = int(kinds.kind_N[client])
-    kept = {name.removeprefix(stored_name(kind, "")): row for name, row in kept.items()}
-    return seen_by(server, kinds, kind), kept
+    kept = {name.removeprefix(checkpoint_row_name(kind, "")): row for name, row in kept.items()}
+    return restrict_server_to_kind(server, kinds, kind), kept
 
 
-def seen_by(server: Server, kinds: Kinds, kind: int) -> Server:
+def restrict_server_to_kind(server: Server, kinds: Kinds, kind: int) -> Server:
     """Return the server with only a kind's columns of its models."""
-    own = Server.of(*cut(server.parts(), kinds, kind))
+    own = Server.of(*slice_to_client_kind(server.parts(), kinds, kind))
     return own.at(model_of_kind(own.x_P, server, kind))
 
 
@@ -111,25 +113,31 @@ def read_client_model(
         CheckpointError: the checkpoint is damaged.
         NeedsExamples: the model has to be computed again.
     """
-    server, kept = read_states(place, round, client, kinds)
+    server, kept = read_server_and_client_state(place, round, client, kinds)
     has_own = bool(kept) or kinds is not None
-    shared_S = _shared_part(_Alone(client, kept), server, rule, has_own) if client >= 0 else None
+    shared_S = (
+        _model_without_local_layers(_SingleClientCohort(client, kept), server, rule, has_own)
+        if client >= 0
+        else None
+    )
     if shared_S is None:
         raise ConfigError(
             f"Client {client} has no model of its own after round {round}: it does not exist, or has not taken part. "
             "Clients are numbered from 0; client='server' gives the global model."
         )
-    x_P, layers = whole_model(server.at(shared_S)), server.state.personal
+    x_P, layers = server_model_with_personal_mean(server.at(shared_S)), server.state.personal
     if layers is not None and ROWS in kept:
         x_P[layers.columns_K] = kept[ROWS]
     return x_P
 
 
-def _shared_part(alone: _Alone, server: Server, rule: Rule | None, has_rows: bool) -> Tensor | None:
+def _model_without_local_layers(
+    alone: _SingleClientCohort, server: Server, rule: Rule | None, has_rows: bool
+) -> Tensor | None:
     """Return a client's model without the layers in ``keep``; None if it has nothing of its own."""
     if has_rows:
         return server.x_P if rule is None else rule.personal_models(cast(Cohort, alone), server).reshape(-1)
-    if rule is None or (type(rule).personal_models is Rule.personal_models and not predicts(rule)):
+    if rule is None or (type(rule).personal_models is Rule.personal_models and not has_custom_predict(rule)):
         return None
     try:
         shared = rule.personal_models(cast(Cohort, alone), server)

@@ -14,14 +14,14 @@ from typing import Any, TypedDict
 
 import numpy as np
 
-from raysim._clients.neural_network.packed_inputs import columns, pack
+from raysim._clients.neural_network.packed_inputs import input_column_ranges, pack
 from raysim._clients.round_plan import Shards
 from raysim._core import streams
 from raysim._core.interfaces import Dataset, Input, Loss
 from raysim._core.losses import CrossEntropy, SquaredError, Standardized
 from raysim._core.warning_categories import InfrastructureWarning
-from raysim._exchange.evaluation.client_names import client_names, roster_of
-from raysim._exchange.evaluation.held_out import UNSEEN, who_trains
+from raysim._exchange.evaluation.client_names import build_client_roster, client_names
+from raysim._exchange.evaluation.held_out import UNSEEN, training_client_mask
 from raysim._exchange.experiment_protocol import Experiment
 from raysim._experiment.storage import manifest
 from raysim._experiment.storage.manifest import OUTLINE
@@ -30,7 +30,7 @@ from raysim._report.figures.client_figures import label_counts
 _LOOKED_AT = 64  # test examples from which the range of integer inputs is taken
 
 
-class Array(TypedDict):
+class ArraySpec(TypedDict):
     """An input or the targets: keyword ("" for none), shape of one example, type, and a bound for integers."""
 
     name: str
@@ -39,11 +39,11 @@ class Array(TypedDict):
     below: int
 
 
-class ExampleForm(TypedDict):
+class ExampleSchema(TypedDict):
     """The form of the examples; the fields are those of ``Dataset``."""
 
-    inputs: list[Array]
-    targets: Array
+    inputs: list[ArraySpec]
+    targets: ArraySpec
     outputs: int
     categories: list[int]
     standardized: bool
@@ -69,24 +69,28 @@ class ClientsOutline(TypedDict):
     roster: list[list[str]]
 
 
-class Outline(TypedDict):
+class DataOutline(TypedDict):
     """data_outline.json."""
 
-    examples: ExampleForm
+    examples: ExampleSchema
     clients: ClientsOutline
 
 
-def outline_text(dataset: Dataset, shards: Shards, simulation: Experiment) -> str:
+def data_outline_json(dataset: Dataset, shards: Shards, simulation: Experiment) -> str:
     """Return the content of data_outline.json for data that are sorted by client."""
-    return json.dumps(Outline(examples=examples_of(dataset), clients=clients_of(dataset, shards, simulation)))
+    return json.dumps(
+        DataOutline(
+            examples=infer_example_schema(dataset), clients=outline_clients(dataset, shards, simulation)
+        )
+    )
 
 
-def read_outline(place: Path | str) -> Outline | None:
+def read_outline(place: Path | str) -> DataOutline | None:
     """Return the outline in a run's folder; None if its release wrote none. A damaged one is a warning."""
-    if OUTLINE not in manifest.listed_files(place):
+    if OUTLINE not in manifest.listed_file_digests(place):
         return None
     try:
-        content = manifest.read_verified(place, OUTLINE)
+        content = manifest.read_verified_file(place, OUTLINE)
     except manifest.Damaged:
         warnings.warn(
             f"{place}/{OUTLINE} is not what the run wrote, and is ignored. Restore it from a copy.",
@@ -97,20 +101,22 @@ def read_outline(place: Path | str) -> Outline | None:
     return None if content is None else json.loads(content)
 
 
-def _rows_of(shards: Shards, client: int) -> slice:
+def _client_row_slice(shards: Shards, client: int) -> slice:
     """Return a client's rows in the training set; a typical share, if clients share their examples."""
     if shards.sharing:
         return slice(client, shards.sharing.examples, shards.number)
     return slice(*shards.start_N[client : client + 2])
 
 
-def clients_of(dataset: Dataset, shards: Shards, simulation: Experiment) -> ClientsOutline:
+def outline_clients(dataset: Dataset, shards: Shards, simulation: Experiment) -> ClientsOutline:
     """Return the outline of the clients of data that are sorted by client."""
     names_N = client_names(dataset, shards)
-    roster = roster_of(dataset, shards, who_trains(simulation.evaluation, shards, simulation.seed))
+    roster = build_client_roster(
+        dataset, shards, training_client_mask(simulation.evaluation, shards, simulation.seed)
+    )
     counts = None
     if isinstance(dataset.y_train, np.ndarray):  # other labels would have to be read one by one
-        counts = label_counts(dataset, shards.number, functools.partial(_rows_of, shards))
+        counts = label_counts(dataset, shards.number, functools.partial(_client_row_slice, shards))
     return ClientsOutline(
         sizes=shards.sizes_N.tolist(),
         names=[] if names_N is None else [str(name) for name in names_N],
@@ -121,31 +127,31 @@ def clients_of(dataset: Dataset, shards: Shards, simulation: Experiment) -> Clie
     )
 
 
-def examples_of(dataset: Dataset) -> ExampleForm:
+def infer_example_schema(dataset: Dataset) -> ExampleSchema:
     """Return the form of a data set's examples."""
     x = dataset.x_test
     y = dataset.y_test
     inputs = dataset.inputs or (Input("", x.shape[1:], x.dtype.name),)
     arrays = [
-        Array(
+        ArraySpec(
             name=given.name,
             shape=list(map(int, given.shape)),
             dtype=given.dtype,
-            below=_bound(dataset, given, at),
+            below=_integer_upper_bound(dataset, given, at),
         )
-        for given, at in zip(inputs, columns(inputs).values(), strict=True)
+        for given, at in zip(inputs, input_column_ranges(inputs).values(), strict=True)
     ]
     outputs = int(dataset.outputs)
-    return ExampleForm(
+    return ExampleSchema(
         inputs=arrays,
-        targets=Array(name="", shape=list(map(int, y.shape[1:])), dtype=y.dtype.name, below=outputs),
+        targets=ArraySpec(name="", shape=list(map(int, y.shape[1:])), dtype=y.dtype.name, below=outputs),
         outputs=outputs,
         categories=list(map(int, dataset.categories)),
         standardized=isinstance(dataset.loss, Standardized),
     )
 
 
-def _bound(dataset: Dataset, given: Input, at: slice) -> int:
+def _integer_upper_bound(dataset: Dataset, given: Input, at: slice) -> int:
     """A bound for integers that the network accepts in all columns ``at`` of an input."""
     if "float" in given.dtype or not len(dataset.x_test):
         return 1
@@ -156,7 +162,7 @@ def _bound(dataset: Dataset, given: Input, at: slice) -> int:
     return max(1, int(choose(highest, default=0)) + 1)
 
 
-def made_up(examples: ExampleForm, notes: Mapping[str, Any], rows: int = 5) -> Dataset:
+def make_synthetic_dataset(examples: ExampleSchema, notes: Mapping[str, Any], rows: int = 5) -> Dataset:
     """Return random examples of this form, to build and try a network with. Their values depend on ``rows``."""
     arrays = {each["name"]: _random_array(each, rows) for each in examples["inputs"]}
     for name in arrays.keys() & {"", "input_ids"} if "padding" in notes.get("texts", ()) else ():
@@ -172,7 +178,7 @@ def made_up(examples: ExampleForm, notes: Mapping[str, Any], rows: int = 5) -> D
     return Dataset(x, y, x, y, loss, examples["outputs"], inputs=inputs, categories=categories, notes=notes)
 
 
-def _random_array(array: Array, rows: int) -> np.ndarray:
+def _random_array(array: ArraySpec, rows: int) -> np.ndarray:
     shape = (rows, *array["shape"])
     if array["name"].endswith("attention_mask"):
         mask = np.ones(shape, array["dtype"])

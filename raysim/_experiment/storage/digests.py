@@ -10,11 +10,11 @@ from typing import Any
 from torch.utils import data as torch_data
 
 from raysim._clients.hardware import global_generators
-from raysim._core.common.equality import same
-from raysim._core.files.folder_names import expanded
+from raysim._core.common.equality import values_equal
+from raysim._core.files.folder_names import expand_user_path
 from raysim._core.interfaces import Data
 from raysim._core.plugin import field_types
-from raysim._core.user_code.code_record import record_of
+from raysim._core.user_code.code_record import compute_code_record
 from raysim._core.user_code.fingerprint import fingerprint
 from raysim._experiment.simulation import Simulation
 from raysim._experiment.storage import provenance
@@ -34,66 +34,66 @@ READ_BY = {
 _OF_NETWORKS = (".safetensors", ".bin", ".json")
 
 
-class Digests:
+class DigestCache:
     """Computes digests, and remembers them: objects and files must not change while it is in use."""
 
     def __init__(self) -> None:
         self._prints: dict[int, tuple[Any, str]] = {}  # by id; holding the objects keeps their ids unique
         self._inputs: dict[Callable[..., Any], list[tuple[tuple[Any, ...], dict[str, str]]]] = {}
 
-    def with_new_prints(self) -> Digests:
+    def with_fresh_fingerprints(self) -> DigestCache:
         """Return one that knows the same files, and computes fingerprints again."""
-        other = Digests()
+        other = DigestCache()
         other._inputs = self._inputs
         return other
 
     def fingerprint(self, value: Any) -> str:
         """Return the fingerprint of an array, a network or any other value; of code, its whole record."""
         if id(value) not in self._prints:
-            self._prints[id(value)] = value, record_of(value)
+            self._prints[id(value)] = value, compute_code_record(value)
         return self._prints[id(value)][1]
 
-    def of_inputs(self, simulation: Simulation) -> dict[str, str]:
+    def input_digests(self, simulation: Simulation) -> dict[str, str]:
         """Return digests of what an experiment reads, by the names in ``READ_BY``.
 
         Raises:
             DataError: its files cannot be read.
         """
         found = (
-            self._compute_once(_of_data, simulation.data)
-            | _of_devices(simulation.devices)
-            | self._compute_once(_of_test_sets, simulation.evaluation, simulation.public)
-            | self._compute_once(_of_model_files, provenance.network_folder(simulation))
+            self._compute_once(_data_digests, simulation.data)
+            | _device_file_digests(simulation.devices)
+            | self._compute_once(_test_set_digests, simulation.evaluation, simulation.public)
+            | self._compute_once(_model_file_digests, provenance.pretrained_network_folder(simulation))
         )
         return {name: found[name] for name in READ_BY if found.get(name)}
 
     def _compute_once(self, function: Callable[..., dict[str, str]], *parts: Any) -> dict[str, str]:
         known = self._inputs.setdefault(function, [])
         for others, digests in reversed(known):
-            if same(parts, others):
+            if values_equal(parts, others):
                 return digests
         known.append((parts, function(*parts)))
         return known[-1][1]
 
 
-def _of_data(data: Data) -> dict[str, str]:
+def _data_digests(data: Data) -> dict[str, str]:
     if files := provenance.file_digests(data):
         return {"data": files.examples, "owners": files.owners}
     if isinstance(data, (Loaders, TorchDataset)):
         given = [getattr(data, name) for name in field_types(type(data))]
-        return {"own data": _join_digests(map(fingerprint, _inner_sets(given)))}
+        return {"own data": _join_digests(map(fingerprint, _wrapped_datasets(given)))}
     if type(data).__module__.partition(".")[0] == "raysim":
         return {}
     # The user's code may read files that no field names.
     try:
-        with global_generators.seeded("digest"), warnings.catch_warnings():
+        with global_generators.seed_generators_inside("digest"), warnings.catch_warnings():
             warnings.simplefilter("ignore")  # the runs show these warnings
             return {"own data": _join_digests(provenance.FileDigests.of(loading.read(data)))}
     except Exception:  # the runs report it, or leave the items to a training function
         return {}
 
 
-def _inner_sets(value: Any) -> Iterator[Any]:
+def _wrapped_datasets(value: Any) -> Iterator[Any]:
     """Yield the data sets and samplers inside torch's wrappers, which the wrappers' fingerprints leave out."""
     if isinstance(value, torch_data.DataLoader):
         inner = [value.dataset, value.sampler]
@@ -108,20 +108,20 @@ def _inner_sets(value: Any) -> Iterator[Any]:
         value.values() if isinstance(value, dict) else value if isinstance(value, (list, tuple)) else inner
     )
     for entry in entries:
-        yield from _inner_sets(entry)
+        yield from _wrapped_datasets(entry)
 
 
-def _of_devices(devices: Any) -> dict[str, str]:
-    return {name: each["digest"] for name, each in provenance.of_device_files(devices).items()}
+def _device_file_digests(devices: Any) -> dict[str, str]:
+    return {name: each["digest"] for name, each in provenance.fingerprint_device_files(devices).items()}
 
 
-def _of_test_sets(evaluation: Any, public: Any) -> dict[str, str]:
-    return {"test sets": provenance.of_test_files(evaluation, public) or ""}
+def _test_set_digests(evaluation: Any, public: Any) -> dict[str, str]:
+    return {"test sets": provenance.digest_test_files(evaluation, public) or ""}
 
 
-def _of_model_files(folder: str | None) -> dict[str, str]:
+def _model_file_digests(folder: str | None) -> dict[str, str]:
     """The weights and settings in a pretrained network's folder."""
-    files = sorted(expanded(folder).glob("*")) if folder else []
+    files = sorted(expand_user_path(folder).glob("*")) if folder else []
     return {"model files": _join_digests(file_digest(file) for file in files if file.suffix in _OF_NETWORKS)}
 
 

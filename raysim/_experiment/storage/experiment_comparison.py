@@ -15,15 +15,15 @@ from torch import nn
 
 from raysim._core.files.folder_names import command
 from raysim._core.plugin import ConfigError, DataError, shown
-from raysim._core.user_code.code_header import missing_parts
-from raysim._core.user_code.record_comparison import only_fingerprints
+from raysim._core.user_code.code_header import python_only_components
+from raysim._core.user_code.record_comparison import compare_fingerprints_only
 from raysim._core.warning_categories import MissingExperimentWarning, ResultWarning
 from raysim._experiment.simulation import Simulation
 from raysim._experiment.stopping import Stop, written as plain_rules
 from raysim._experiment.storage import checkpoint, provenance as origin, reading
-from raysim._experiment.storage.field_effects import NO_NUMBER, Effect, field_of
+from raysim._experiment.storage.field_effects import NO_NUMBER, Effect, top_level_field
 from raysim._experiment.storage.manifest import Origin
-from raysim._experiment.storage.moved_files import only_opening
+from raysim._experiment.storage.moved_files import forbid_run_folder_imports
 from raysim._experiment.storage.result_matching import ExperimentRecord, ManifestRecord
 
 
@@ -41,21 +41,23 @@ def experiment(place: Path | str, simulation: Simulation | None) -> Simulation:
         ConfigError: it is not the one that the run began with, or is incomplete and none was given.
     """
     text = reading.read_experiment(place)
-    stored = stored_experiment(text, place)
+    stored = parse_stored_experiment(text, place)
     wanted = simulation or stored
     if wanted is None:
         raise ConfigError(
-            f"{place}/experiment.yaml is not complete ({missing_parts(text)} exists in Python only). "
+            f"{place}/experiment.yaml is not complete ({python_only_components(text)} exists in Python only). "
             "Resume it from Python: raysim.resume(folder, simulation)."
         )
-    began = read_beginning(place)
+    began = read_run_start_record(place)
     if began is None:
         if stored is not None:
-            _require_same_origin(place, origin.as_plain_data(stored), wanted, backend=True, digested=False)
+            _require_unchanged_experiment(
+                place, origin.experiment_to_plain_data(stored), wanted, backend=True, digested=False
+            )
         return wanted
-    _require_same_origin(place, began.origin["experiment"], wanted, backend=began.backend)
+    _require_unchanged_experiment(place, began.origin["experiment"], wanted, backend=began.backend)
     if simulation is None:
-        return _with_last_end(place, began, wanted)
+        return _with_latest_stop_settings(place, began, wanted)
     reached = checkpoint.last_round(place) or 0
     if wanted.rounds < reached:
         raise ConfigError(
@@ -64,7 +66,7 @@ def experiment(place: Path | str, simulation: Simulation | None) -> Simulation:
     return wanted
 
 
-@only_fingerprints()  # stored results stay true, so their reader need not have the run's environment
+@compare_fingerprints_only()  # stored results stay true, so their reader need not have the run's environment
 def recorded_simulation(
     place: Path | str, simulation: Simulation | None, network: nn.Module | None
 ) -> Simulation | None:
@@ -81,14 +83,14 @@ def recorded_simulation(
         ConfigError: what the user gave is not the run's.
     """
     if network is not None:
-        _require_network(place, network)
+        _require_same_architecture(place, network)
     if simulation is not None:
         require_same_experiment(reading.read_experiment(place), simulation, place, ignore=Effect.END)
         require_unchanged(place, simulation, end=False)
         return simulation
     try:
-        with only_opening(place):
-            recorded = stored_experiment(reading.read_experiment(place), place)
+        with forbid_run_folder_imports(place):
+            recorded = parse_stored_experiment(reading.read_experiment(place), place)
         if recorded is not None:
             require_unchanged(place, recorded)
     except (ConfigError, DataError) as error:
@@ -99,9 +101,9 @@ def recorded_simulation(
     return recorded
 
 
-def stored_experiment(text: str, place: Path | str) -> Simulation | None:
+def parse_stored_experiment(text: str, place: Path | str) -> Simulation | None:
     """Parse experiment.yaml; return None if parts of the experiment exist in Python only."""
-    return None if missing_parts(text) else origin.parse_experiment(text, place)
+    return None if python_only_components(text) else origin.parse_experiment(text, place)
 
 
 def require_same_experiment(
@@ -118,10 +120,10 @@ def require_same_experiment(
     Raises:
         ConfigError: the fields that differ.
     """
-    record = ExperimentRecord.from_yaml(text, place, digested=read_beginning(place) is not None)
+    record = ExperimentRecord.from_yaml(text, place, digested=read_run_start_record(place) is not None)
     changes = record.differences(simulation, NO_NUMBER | ignore)
     if changes:
-        fields = ", ".join(dict.fromkeys(field_of(change.path) for change in changes))
+        fields = ", ".join(dict.fromkeys(top_level_field(change.path) for change in changes))
         raise ConfigError(
             f"{place} holds a run of another experiment: {fields} changed since ({changes[0]})."
         )
@@ -138,15 +140,15 @@ def require_unchanged(place: Path | str, simulation: Simulation, *, end: bool = 
     Raises:
         ConfigError: the field that differs, and both values.
     """
-    began = read_beginning(place)
+    began = read_run_start_record(place)
     if began is not None:
-        _require_same_origin(place, began.origin["experiment"], simulation, backend=began.backend)
+        _require_unchanged_experiment(place, began.origin["experiment"], simulation, backend=began.backend)
         if end:
-            _with_last_end(place, began, simulation)
+            _with_latest_stop_settings(place, began, simulation)
 
 
 @dataclass(frozen=True)
-class Beginning:
+class RunStartRecord:
     """The start of a run according to its manifests.
 
     Args:
@@ -160,19 +162,22 @@ class Beginning:
     backend: bool
 
 
-def read_beginning(place: Path | str) -> Beginning | None:
+def read_run_start_record(place: Path | str) -> RunStartRecord | None:
     """Return what a run began with, from its manifests; None if the release that began it did not record that."""
-    status, newest = reading.read_status_or_start(place), next(checkpoint.manifests(place), None)
+    status, newest = (
+        reading.read_status_or_start(place),
+        next(checkpoint.iter_checkpoint_manifests(place), None),
+    )
     known = [facts for facts in (status, newest or {}) if facts]
     recorded = next((facts["origin"] for facts in known if "origin" in facts), None)
     if recorded is None:
         return None
     first = recorded["experiment"]
     ends = [(facts["rounds"], facts.get("stop")) for facts in known if "rounds" in facts]
-    return Beginning(recorded, [*ends, (first["rounds"], first.get("stop", []))], newest is None)
+    return RunStartRecord(recorded, [*ends, (first["rounds"], first.get("stop", []))], newest is None)
 
 
-def _with_last_end(place: Path | str, began: Beginning, stored: Simulation) -> Simulation:
+def _with_latest_stop_settings(place: Path | str, began: RunStartRecord, stored: Simulation) -> Simulation:
     """Return the experiment in the folder, with the rounds and stop rules that the run was last started with."""
     (last, rules), (first, first_rules) = began.ends[0], began.ends[-1]
     if stored.rounds not in [rounds for rounds, _ in began.ends]:
@@ -193,13 +198,13 @@ def _with_last_end(place: Path | str, began: Beginning, stored: Simulation) -> S
     return stored.replaced(rounds=last, stop=stored.stop if rules is None else list(map(rule, rules)))
 
 
-def _require_same_origin(
+def _require_unchanged_experiment(
     place: Path | str, then: dict[str, Any], simulation: Simulation, *, backend: bool, digested: bool = True
 ) -> None:
-    """Raise ConfigError with the first field that differs, and both values; ``backend`` as in ``Beginning``."""
+    """Raise ConfigError with the first field that differs, and both values; ``backend`` as in ``RunStartRecord``."""
     ignore = Effect.END if backend else Effect.END | Effect.ROUNDING
     if changes := ManifestRecord(then, digested=digested).differences(simulation, NO_NUMBER | ignore):
-        part = field_of(changes[0].path)
+        part = top_level_field(changes[0].path)
         other = "other" if part.endswith("s") and part != "loss" else "another"
         raise ConfigError(
             f"The run in {place} was made with {other} {part}: {changes[0]}. Change that back (in "
@@ -207,9 +212,9 @@ def _require_same_origin(
         )
 
 
-def _require_network(place: Path | str, network: nn.Module) -> None:
+def _require_same_architecture(place: Path | str, network: nn.Module) -> None:
     """Refuse a network that differs from the one that a run trained, other than by its weights."""
-    began = read_beginning(place)
+    began = read_run_start_record(place)
     if began is not None and not origin.is_same_network(began.origin, network):
         raise ConfigError(
             f"The run in {place} trained another network than this {type(network).__name__}: layers, their settings, "

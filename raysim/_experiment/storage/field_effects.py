@@ -58,7 +58,7 @@ EFFECTS = {name: effect for effect, names in _FIELDS.items() for name in names.s
 """The effect of every field."""
 
 
-def field_of(path: str) -> str:
+def top_level_field(path: str) -> str:
     """Return the field of ``Simulation`` in which a path begins: "uplink" for "uplink[0].fraction"."""
     return re.split(r"[.\[]", path, maxsplit=1)[0]
 
@@ -66,16 +66,16 @@ def field_of(path: str) -> str:
 @functools.lru_cache(4096)
 def has_effect(path: str, effects: Effect) -> bool:
     """Return whether a field has one of these effects. An unknown field has none, so it is never ignored."""
-    return bool(EFFECTS.get(field_of(path), Effect(0)) & effects)
+    return bool(EFFECTS.get(top_level_field(path), Effect(0)) & effects)
 
 
-def fields_without(simulation: Simulation, ignore: Effect) -> dict[str, Any]:
+def fields_without_effects(simulation: Simulation, ignore: Effect) -> dict[str, Any]:
     """Return an experiment's fields by name, but for those with these effects."""
     names = [field.name for field in dataclasses.fields(simulation)]
     return {name: getattr(simulation, name) for name in names if not has_effect(name, ignore)}
 
 
-def with_defaults(simulation: Simulation, effects: Effect) -> Simulation:
+def reset_fields_with_effects(simulation: Simulation, effects: Effect) -> Simulation:
     """Return an experiment in which the fields with these effects have their defaults."""
     defaults = {
         name: value for name, value in config.defaults(simulation).items() if has_effect(name, effects)

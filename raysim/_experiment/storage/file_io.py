@@ -2,7 +2,7 @@
 
 A folder is a path, or a URL such as ``s3://bucket/runs/x``: text with ``://`` in it. (``pathlib`` would turn it into
 ``s3:/bucket``, so URLs stay text.) Object stores can neither append nor rename, but store each file completely or not
-at all. ``Disk`` and ``Storage`` offer the same methods, so callers need not know which one they have.
+at all. ``LocalFolder`` and ``Storage`` offer the same methods, so callers need not know which one they have.
 """
 
 from __future__ import annotations
@@ -21,8 +21,14 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from raysim._core.files import file_systems
-from raysim._core.files.file_systems import EXTRAS, StorageError, advice, open_file_system, with_retries
-from raysim._core.files.folder_names import expanded
+from raysim._core.files.file_systems import (
+    EXTRAS,
+    StorageError,
+    open_file_system,
+    storage_error_advice,
+    with_retries,
+)
+from raysim._core.files.folder_names import expand_user_path
 from raysim._core.plugin import ConfigError
 from raysim._core.warning_categories import InfrastructureWarning
 
@@ -52,7 +58,7 @@ def is_url(folder: Any) -> bool:
     return "://" in str(folder)
 
 
-def as_place(folder: str | Path) -> Path | str:
+def normalise_path_or_url(folder: str | Path) -> Path | str:
     """Return a folder's path with ``~`` expanded, or its URL without a trailing slash.
 
     Raises:
@@ -75,10 +81,10 @@ def as_place(folder: str | Path) -> Path | str:
             f"The folder {folder} looks like a URL that pathlib has taken a slash from. Give it as text: "
             f"'{protocol}://{rest}'."
         )
-    return expanded(folder, "The folder")
+    return expand_user_path(folder, "The folder")
 
 
-class Disk:
+class LocalFolder:
     """A folder on a disk.
 
     Args:
@@ -167,17 +173,17 @@ class Storage:
         """
         name, words = f".raysim-{secrets.token_hex(4)}", b"raysim checks that it can write here"
         steps: list[tuple[str, Callable[[], Any]]] = [
-            ("cannot be written", lambda: self._pipe(name, words)),
-            ("cannot be read", lambda: self._compare(name, words)),
+            ("cannot be written", lambda: self._write_bytes(name, words)),
+            ("cannot be read", lambda: self._verify_written_bytes(name, words)),
             ("cannot be deleted from", lambda: self.fs.rm_file(self._path(name))),
         ]
         for what, step in steps:
             try:
                 with_retries(step, file_systems.PAUSES[:1])
             except StorageError as error:
-                raise ConfigError(f"{self.url} {what}: {error}. {advice(error)}") from None
+                raise ConfigError(f"{self.url} {what}: {error}. {storage_error_advice(error)}") from None
 
-    def _compare(self, name: str, words: bytes) -> None:
+    def _verify_written_bytes(self, name: str, words: bytes) -> None:
         if self.fs.cat_file(self._path(name)) != words:
             raise OSError("it returns other bytes than were written")
 
@@ -187,27 +193,29 @@ class Storage:
 
     def write(self, name: str, content: str | bytes) -> None:
         """Store a small file, completely or not at all."""
-        with_retries(lambda: self._pipe(name, content.encode() if isinstance(content, str) else content))
+        with_retries(
+            lambda: self._write_bytes(name, content.encode() if isinstance(content, str) else content)
+        )
 
     def stream(self, name: str, write: Callable[[Any], T]) -> T:
         """Store what ``write`` writes into an open file, and return its result. No copy is made on the disk."""
 
         def attempt() -> T:
-            with self._target(name) as path, self.fs.open(path, "wb") as file:
+            with self._atomic_write_path(name) as path, self.fs.open(path, "wb") as file:
                 return write(file)
 
         return with_retries(attempt)
 
     def _put(self, file: Path, name: str) -> None:
-        with self._target(name) as path:
+        with self._atomic_write_path(name) as path:
             self.fs.put_file(str(file), path)
 
-    def _pipe(self, name: str, content: bytes) -> None:
-        with self._target(name) as path:
+    def _write_bytes(self, name: str, content: bytes) -> None:
+        with self._atomic_write_path(name) as path:
             self.fs.pipe_file(path, content)
 
     @contextlib.contextmanager
-    def _target(self, name: str) -> Iterator[str]:
+    def _atomic_write_path(self, name: str) -> Iterator[str]:
         """Yield the path to write to: the file's own, or a temporary one if the storage shows files while they grow."""
         path = self._path(name)
         if self.directories:
@@ -218,12 +226,12 @@ class Storage:
 
     def read(self, name: str) -> bytes | None:
         """Return a file's content, or None if there is no such file."""
-        return with_retries(lambda: self._or_none(lambda: self.fs.cat_file(self._path(name))))
+        return with_retries(lambda: self._none_if_not_found(lambda: self.fs.cat_file(self._path(name))))
 
     def get(self, name: str, file: Path) -> bool:
         """Download a file; return False if there is no such file."""
         fetch = lambda: (self.fs.get_file(self._path(name), str(file)), True)
-        exists = bool(with_retries(lambda: self._or_none(fetch)))
+        exists = bool(with_retries(lambda: self._none_if_not_found(fetch)))
         if not exists:
             file.unlink(missing_ok=True)  # some file systems create it before they look
         return exists
@@ -239,7 +247,10 @@ class Storage:
             For each file its size and a text that changes when the file is written again ("" if the storage has none);
             None for folders.
         """
-        listed = with_retries(lambda: self._or_none(lambda: self.fs.ls(self._path(name), detail=True))) or []
+        listed = (
+            with_retries(lambda: self._none_if_not_found(lambda: self.fs.ls(self._path(name), detail=True)))
+            or []
+        )
         written = lambda entry: next((str(entry[key]) for key in _WRITTEN if entry.get(key)), "")
         return {
             base: None if entry.get("type") == "directory" else (entry.get("size") or 0, written(entry))
@@ -250,7 +261,7 @@ class Storage:
     def remove(self, name: str) -> None:
         """Delete a file, if it exists."""
         # Not fs.rm, which takes [, * and ? in a path for a pattern, and so deletes the files of other runs.
-        with_retries(lambda: self._or_none(lambda: self.fs.rm_file(self._path(name))))
+        with_retries(lambda: self._none_if_not_found(lambda: self.fs.rm_file(self._path(name))))
 
     def remove_empty(self, name: str) -> None:
         """Delete an empty folder. Object stores have none."""
@@ -260,12 +271,12 @@ class Storage:
 
     def files(self, name: str = "") -> list[str]:
         """Return all files at or below a name, as paths from this folder."""
-        found = with_retries(lambda: self._or_none(lambda: self.fs.find(self._path(name)))) or []
+        found = with_retries(lambda: self._none_if_not_found(lambda: self.fs.find(self._path(name)))) or []
         names = (path.removeprefix(self.root).lstrip("/") for path in found)
         # Object stores allow any name, also one that would lead out of a folder on a disk.
         return [name for name in names if not {"..", ""} & set(name.split("/"))]
 
-    def _or_none(self, ask: Callable[[], T]) -> T | None:
+    def _none_if_not_found(self, ask: Callable[[], T]) -> T | None:
         self.fs.invalidate_cache()  # other processes write here too
         try:
             return ask()
@@ -276,12 +287,12 @@ class Storage:
         return f"{self.root}/{name}" if name else self.root
 
 
-Folder = Disk | Storage
+Folder = LocalFolder | Storage
 
 
 def folder(place: Path | str) -> Folder:
     """Return a folder by its path or URL."""
-    return Storage(str(place)) if is_url(place) else Disk(Path(place))
+    return Storage(str(place)) if is_url(place) else LocalFolder(Path(place))
 
 
 def content(place: Path | str, name: str) -> bytes | None:
@@ -293,7 +304,7 @@ def content(place: Path | str, name: str) -> bytes | None:
     try:
         return folder(place).read(name)
     except OSError as error:
-        raise ConfigError(f"{place}/{name} cannot be read: {error}. {advice(error)}") from None
+        raise ConfigError(f"{place}/{name} cannot be read: {error}. {storage_error_advice(error)}") from None
 
 
 def text(place: Path | str, name: str) -> str | None:
@@ -312,7 +323,7 @@ def text(place: Path | str, name: str) -> str | None:
         ) from None
 
 
-def entries(place: Path | str) -> list[str]:
+def list_folder(place: Path | str) -> list[str]:
     """Return the sorted names of everything in a folder; nothing if there is no such folder.
 
     Raises:
@@ -321,10 +332,10 @@ def entries(place: Path | str) -> list[str]:
     try:
         return sorted(folder(place).names())
     except OSError as error:
-        raise ConfigError(f"{place} cannot be read: {error}. {advice(error)}") from None
+        raise ConfigError(f"{place} cannot be read: {error}. {storage_error_advice(error)}") from None
 
 
-def temporary(path: Path) -> Path:
+def temporary_name(path: Path) -> Path:
     """Return a name for a file or folder while it is being written. ``owner.tidy`` deletes what a kill leaves."""
     return path.with_name(f"{path.name}.{secrets.token_hex(4)}.tmp")
 
@@ -334,7 +345,7 @@ def write(file: Path, content: str | bytes | Path) -> None:
     if isinstance(content, Path):
         os.replace(content, file)
         return
-    partial = temporary(file)
+    partial = temporary_name(file)
     try:
         partial.write_bytes(content.encode() if isinstance(content, str) else content)
         os.replace(partial, file)
@@ -342,7 +353,7 @@ def write(file: Path, content: str | bytes | Path) -> None:
         partial.unlink(missing_ok=True)
 
 
-def flush(path: Path) -> None:
+def fsync_path(path: Path) -> None:
     """Flush a file or folder, so that it survives a crash of the machine."""
     handle = os.open(path, os.O_RDONLY)
     try:
@@ -364,7 +375,7 @@ def save_figure(place: Path | str, name: str, figure: Figure) -> Path | str:
     return f"{place}/figures/{name}"
 
 
-class Upload:
+class FolderUploader:
     """A working folder on this machine whose files are copied to a URL.
 
     A refused file is only a warning, because it is safe on the disk, and is sent again later.
@@ -411,7 +422,7 @@ class Upload:
             self.pending.discard(name)
             self._refusals.pop(name, None)
 
-    def growing_file(self, name: str) -> None:
+    def upload_throttled(self, name: str) -> None:
         """Upload a file that changes every round, unless its last upload was slow and recent."""
         self.pending.add(name)
         begin = time.monotonic()
@@ -422,7 +433,7 @@ class Upload:
         slow = now - begin > SLOW_UPLOAD or name in self._refusals
         self._due = now + max((now - begin) / UPLOAD_SHARE, PAUSE if slow else 0.0)
 
-    def retry(self) -> None:
+    def retry_pending_uploads(self) -> None:
         """Upload the pending files, with one attempt each."""
         for name in [name for name in self.pending if (self.path / name).is_file()]:
             self.file(name, ())

@@ -97,16 +97,16 @@ class FolderOwner:
         """
         if not self.lost and time.monotonic() - self._checked < age:
             return
-        owner = self._owner()
+        owner = self._read_owner_file()
         if owner is None:
-            self._require_folder()
+            self._require_folder_not_renamed()
             self.take()  # the user has deleted owner.json
         elif owner.get("token") != self.token:
             self.lost = True
-            raise Superseded(self._superseded_by(owner))
+            raise Superseded(self._takeover_message(owner))
         self._checked = time.monotonic()
 
-    def _require_folder(self) -> None:
+    def _require_folder_not_renamed(self) -> None:
         """Stop if the folder was renamed: a new one of that name would look like a whole run, without its beginning."""
         if not file_io.is_url(self.place) and self.folder.read("experiment.yaml") is None:
             self.lost = True
@@ -115,7 +115,7 @@ class FolderOwner:
                 "If the folder has another name now, continue there: raysim resume FOLDER"
             )
 
-    def _owner(self) -> dict[str, Any] | None:
+    def _read_owner_file(self) -> dict[str, Any] | None:
         """Return the content of owner.json; {} if it is unreadable, as when another process is writing it."""
         text = self.folder.read(FILE)
         try:
@@ -123,7 +123,7 @@ class FolderOwner:
         except manifest.Damaged:
             return {}
 
-    def _superseded_by(self, owner: dict[str, Any]) -> str:
+    def _takeover_message(self, owner: dict[str, Any]) -> str:
         who = f"process {owner.get('pid', '?')} on {owner.get('host', 'another machine')}"
         when = owner.get("since", "an unknown time")
         return (
@@ -135,12 +135,12 @@ class FolderOwner:
 
 def has_had_owner(place: Path | str) -> bool:
     """Return whether a process has ever owned the folder."""
-    return "token" in _json(place, FILE)
+    return "token" in _read_json_or_empty(place, FILE)
 
 
-def is_worker(place: Path | str) -> bool:
+def is_owned_by_job_worker(place: Path | str) -> bool:
     """Return whether the owner has trained for a job of many runs, and not for a job of this run alone."""
-    return "worker" in _json(place, FILE)
+    return "worker" in _read_json_or_empty(place, FILE)
 
 
 def gone(place: Path | str) -> bool:
@@ -149,7 +149,7 @@ def gone(place: Path | str) -> bool:
     Args:
         place: a run's folder, a path or a URL.
     """
-    owner = _json(place, FILE)
+    owner = _read_json_or_empty(place, FILE)
     host, pid = owner.get("host"), owner.get("pid")
     if host != os.uname().nodename or not isinstance(pid, int) or pid <= 0:
         return False
@@ -162,7 +162,7 @@ def gone(place: Path | str) -> bool:
     return False
 
 
-def _json(place: Path | str, name: str) -> dict[str, Any]:
+def _read_json_or_empty(place: Path | str, name: str) -> dict[str, Any]:
     """Return the object in a JSON file; {} if the file is missing or something else."""
     with contextlib.suppress(ValueError):
         return manifest.parse_json(file_io.content(place, name) or b"{}")
@@ -172,7 +172,7 @@ def _json(place: Path | str, name: str) -> dict[str, Any]:
 # ---- a user's files --------------------------------------------------------------------------------------------------
 
 
-def require_vacant(place: Path | str, text: str) -> None:
+def require_no_file_conflicts(place: Path | str, text: str) -> None:
     """Refuse a folder in which a new run would overwrite a user's files, before anything is written there.
 
     Args:
@@ -182,15 +182,15 @@ def require_vacant(place: Path | str, text: str) -> None:
     Raises:
         ConfigError: the folder holds a run, or files with the names of a run's.
     """
-    if _holds_run(place):
+    if _has_resumable_run(place):
         raise ConfigError(
             f"{place} holds a run already. Continue it with: {command('resume', place)}; or choose another folder."
         )
-    if foreign := list(_conflicts(place, text)):
+    if foreign := list(_conflicting_user_files(place, text)):
         raise ConfigError(f"{not_empty(place, foreign)} Choose another with --folder.")
 
 
-def require_begun(place: Path | str) -> None:
+def require_started_run(place: Path | str) -> None:
     """Refuse to resume in a folder without run.json, unless a run was started there and killed.
 
     Args:
@@ -200,7 +200,7 @@ def require_begun(place: Path | str) -> None:
         ConfigError: its experiment.yaml may be a user's.
     """
     text = file_io.text(place, "experiment.yaml") or ""
-    foreign = list(_conflicts(place, text))
+    foreign = list(_conflicting_user_files(place, text))
     # With an owner, metrics and checkpoints may be there too: only run.json was deleted.
     if not text.startswith("# raysim ") or (foreign and not has_had_owner(place)):
         raise ConfigError(
@@ -209,7 +209,7 @@ def require_begun(place: Path | str) -> None:
         )
 
 
-def require_root(root: Path | str) -> None:
+def require_safe_root_folder(root: Path | str) -> None:
     """Refuse a folder for several runs if raysim would overwrite a user's file there, which only loggers.json could be.
 
     Args:
@@ -220,14 +220,14 @@ def require_root(root: Path | str) -> None:
     """
     if file_io.is_url(root) or not os.path.lexists(Path(root) / "loggers.json"):
         return
-    ids = _json(root, "loggers.json")
+    ids = _read_json_or_empty(root, "loggers.json")
     if not ids or not all(isinstance(id, str) for id in ids.values()):
         raise ConfigError(f"{not_empty(root, ['loggers.json'])} Choose another with --folder.")
 
 
-def holds_probe(root: Path | str) -> bool:
+def has_probe_results(root: Path | str) -> bool:
     """Return whether files with the names of a probe's results are such results."""
-    return "regimes" in _json(root, "regimes.json")
+    return "regimes" in _read_json_or_empty(root, "regimes.json")
 
 
 def not_empty(place: Path | str, foreign: list[str]) -> str:
@@ -241,33 +241,37 @@ def is_system_file(name: str) -> bool:
     return name.startswith(".") or name in ("Thumbs.db", "desktop.ini", "lost+found")
 
 
-def _holds_run(place: Path | str) -> bool:
+def _has_resumable_run(place: Path | str) -> bool:
     """Return whether there is a run to continue: its run.json, or a checkpoint."""
-    if "status" in _json(place, "run.json"):
+    if "status" in _read_json_or_empty(place, "run.json"):
         return True
-    rounds = (name for name in _inside(place, "checkpoints") if name.isdigit())
-    return any(_json(place, f"checkpoints/{name}/manifest.json") for name in rounds)
+    rounds = (name for name in _list_subfolder(place, "checkpoints") if name.isdigit())
+    return any(_read_json_or_empty(place, f"checkpoints/{name}/manifest.json") for name in rounds)
 
 
-def _conflicts(place: Path | str, text: str) -> Iterator[str]:
+def _conflicting_user_files(place: Path | str, text: str) -> Iterator[str]:
     """Yield the user's files that a run would overwrite. Leftovers of a failed start do not count."""
     yield from (
-        name for name in file_io.entries(place) if name in FILES and not _left_over(place, name, text)
+        name
+        for name in file_io.list_folder(place)
+        if name in FILES and not _is_failed_start_leftover(place, name, text)
     )
-    rounds = [name for name in _inside(place, "checkpoints") if name.isdigit()]
+    rounds = [name for name in _list_subfolder(place, "checkpoints") if name.isdigit()]
     if not file_io.is_url(place):
         folders = [*FOLDERS, *(f"checkpoints/{name}" for name in rounds)]
-        yield from (name for name in folders if _is_not_folder(Path(place) / name))
-    yield from (f"figures/{name}" for name in _inside(place, "figures") if name == FIGURE)
+        yield from (name for name in folders if _exists_as_non_folder(Path(place) / name))
+    yield from (f"figures/{name}" for name in _list_subfolder(place, "figures") if name == FIGURE)
     for folder in (f"checkpoints/{name}" for name in rounds):
-        yield from (f"{folder}/{name}" for name in _inside(place, folder) if _IN_CHECKPOINT.fullmatch(name))
+        yield from (
+            f"{folder}/{name}" for name in _list_subfolder(place, folder) if _IN_CHECKPOINT.fullmatch(name)
+        )
 
 
-def _is_not_folder(path: Path) -> bool:
+def _exists_as_non_folder(path: Path) -> bool:
     return os.path.lexists(path) and not path.is_dir()
 
 
-def _left_over(place: Path | str, name: str, text: str) -> bool:
+def _is_failed_start_leftover(place: Path | str, name: str, text: str) -> bool:
     """Return whether a start of raysim that failed may have written this file, so that it may be overwritten."""
     if not file_io.is_url(place) and (Path(place) / name).is_symlink():
         return False
@@ -277,23 +281,23 @@ def _left_over(place: Path | str, name: str, text: str) -> bool:
     if name == "metrics.jsonl":
         return not file_io.content(place, name)
     if name == "data_notes.json":  # a user's notes may look the same
-        return has_had_owner(place) and "notes" in _json(place, name)
+        return has_had_owner(place) and "notes" in _read_json_or_empty(place, name)
     if name == "data_outline.json":
-        return has_had_owner(place) and "examples" in _json(place, name)
+        return has_had_owner(place) and "examples" in _read_json_or_empty(place, name)
     fields = {"owner.json": "token", "model.json": "parameters"}
-    return name in fields and fields[name] in _json(place, name)
+    return name in fields and fields[name] in _read_json_or_empty(place, name)
 
 
-def _inside(place: Path | str, folder: str) -> list[str]:
+def _list_subfolder(place: Path | str, folder: str) -> list[str]:
     if file_io.is_url(place):
-        return file_io.entries(f"{place}/{folder}")
-    return file_io.entries(Path(place) / folder) if (Path(place) / folder).is_dir() else []
+        return file_io.list_folder(f"{place}/{folder}")
+    return file_io.list_folder(Path(place) / folder) if (Path(place) / folder).is_dir() else []
 
 
 # ---- deleting raysim's files -----------------------------------------------------------------------------------------
 
 
-def withdraw(place: Path, *, experiment: bool) -> None:
+def delete_failed_start(place: Path, *, experiment: bool) -> None:
     """Delete what a failed start has written.
 
     Args:
@@ -301,9 +305,9 @@ def withdraw(place: Path, *, experiment: bool) -> None:
         experiment: whether this process wrote experiment.yaml too, which may be a user's copy.
     """
     metrics = place / "metrics.jsonl"
-    if _holds_run(place) or (metrics.exists() and metrics.stat().st_size):
+    if _has_resumable_run(place) or (metrics.exists() and metrics.stat().st_size):
         return
-    for name in file_io.entries(place):
+    for name in file_io.list_folder(place):
         with contextlib.suppress(OSError):  # a folder may hold the user's files
             if name in FOLDERS:
                 (place / name).rmdir()
@@ -313,14 +317,14 @@ def withdraw(place: Path, *, experiment: bool) -> None:
                 (place / name).unlink(missing_ok=True)
 
 
-def tidy(root: Path) -> None:
+def delete_stale_temp_files(root: Path) -> None:
     """Delete the temporary files that killed processes have left in a run's folder."""
     files = [path for path in root.glob("*.tmp") if _TEMPORARY_FILE.fullmatch(path.name)]
     folders = [p for p in (root / "checkpoints").glob("*.tmp") if _TEMPORARY_CHECKPOINT.fullmatch(p.name)]
     for path in [*files, *folders]:
         if not path.is_symlink():  # raysim never makes links
             with contextlib.suppress(OSError):  # the last owner may still write there
-                file_io.Disk(path.parent).remove(path.name)
+                file_io.LocalFolder(path.parent).remove(path.name)
 
 
 def remove_run(place: Path) -> None:
@@ -330,15 +334,15 @@ def remove_run(place: Path) -> None:
         ConfigError: something cannot be deleted.
     """
     try:
-        for name in _inside(place, "checkpoints"):
+        for name in _list_subfolder(place, "checkpoints"):
             if _CHECKPOINT.fullmatch(name):
-                remove_checkpoint(file_io.Disk(place), f"checkpoints/{name}")
+                remove_checkpoint(file_io.LocalFolder(place), f"checkpoints/{name}")
         (place / "figures" / FIGURE).unlink(missing_ok=True)
-        for name in file_io.entries(place):
+        for name in file_io.list_folder(place):
             if name in FILES or _TEMPORARY_FILE.fullmatch(name):
                 (place / name).unlink()
         for folder in (place / "checkpoints", place / "figures", place):
-            if folder.is_dir() and not folder.is_symlink() and not file_io.entries(folder):
+            if folder.is_dir() and not folder.is_symlink() and not file_io.list_folder(folder):
                 folder.rmdir()
     except OSError as error:
         raise ConfigError(f"{place} cannot be deleted: {error}.") from None

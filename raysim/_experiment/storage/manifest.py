@@ -62,14 +62,14 @@ class CheckpointError(RuntimeError):
 # ---- contents of the manifests ---------------------------------------------------------------------------------------
 
 
-class Lines(TypedDict):
+class MetricsLinesRecord(TypedDict):
     """The first lines of metrics.jsonl: their number and digest."""
 
     rows: Count
     digest: str
 
 
-class Fingerprint(TypedDict):
+class ArrayFingerprint(TypedDict):
     """Arrays, for comparison: exactly by the digest, up to rounding by the sums (see ``provenance.py``)."""
 
     kind: str
@@ -82,10 +82,10 @@ class Origin(TypedDict):
 
     __pydantic_config__ = ConfigDict(strict=True)  # type: ignore[misc]  # as pydantic documents it
     experiment: dict[str, Any]
-    data: dict[str, Fingerprint]
+    data: dict[str, ArrayFingerprint]
     network: str
-    weights: Fingerprint
-    outputs: Fingerprint
+    weights: ArrayFingerprint
+    outputs: ArrayFingerprint
     machine: dict[str, str]
     corrected: NotRequired[bool]  # data and outputs are today's, since the run's release got them wrong
     format: NotRequired[int]  # that of the release which began the run, from 7 on
@@ -100,7 +100,7 @@ class Network(TypedDict):
     writes_inputs: bool
 
 
-class Totals(TypedDict):
+class RunTotals(TypedDict):
     """The run's totals (see ``outcome.Tally``)."""
 
     bits_up: Count
@@ -111,7 +111,7 @@ class Totals(TypedDict):
     tokens_seen: NotRequired[Count | None]
 
 
-class Manifest(TypedDict):
+class CheckpointManifest(TypedDict):
     """manifest.json of a checkpoint."""
 
     __pydantic_config__ = ConfigDict(strict=True, extra="allow")  # type: ignore[misc]
@@ -120,18 +120,18 @@ class Manifest(TypedDict):
     row_files: Annotated[int, Field(ge=0, le=100_000)]
     form: NotRequired[Literal["loop", "stacked", "inplace", "fused", "compiled", "own", "private"]]
     block: NotRequired[Annotated[int, Field(ge=1, le=LARGEST)]]
-    tally: NotRequired[Totals]
+    tally: NotRequired[RunTotals]
     files: NotRequired[dict[str, Count]]
     digests: NotRequired[dict[str, str]]
     rounds: NotRequired[Count]
     stop: NotRequired[list[dict[str, Any]]]
     reason: NotRequired[str]
-    metrics: NotRequired[Lines]
+    metrics: NotRequired[MetricsLinesRecord]
     origin: NotRequired[Origin]
     network: NotRequired[Network]
 
 
-class Status(TypedDict):
+class RunStatus(TypedDict):
     """run.json."""
 
     __pydantic_config__ = ConfigDict(strict=True, extra="allow")  # type: ignore[misc]
@@ -143,12 +143,12 @@ class Status(TypedDict):
     seconds: NotRequired[Seconds]
     client_updates: NotRequired[Count]
     files: NotRequired[dict[str, list[str]]]
-    metrics: NotRequired[Lines]
+    metrics: NotRequired[MetricsLinesRecord]
     origin: NotRequired[Origin]
 
 
-_MANIFEST: TypeAdapter[Any] = TypeAdapter(Manifest)
-_STATUS: TypeAdapter[Any] = TypeAdapter(Status)
+_MANIFEST: TypeAdapter[Any] = TypeAdapter(CheckpointManifest)
+_STATUS: TypeAdapter[Any] = TypeAdapter(RunStatus)
 
 
 # ---- the check -------------------------------------------------------------------------------------------------------
@@ -165,7 +165,7 @@ def file_digest(file: bytes | Path) -> str:
     return sha.hexdigest()
 
 
-def verify(file: bytes | Path, digests: Collection[str] | None) -> None:
+def verify_file_digest(file: bytes | Path, digests: Collection[str] | None) -> None:
     """Check a file against the digests that a manifest lists for it.
 
     Args:
@@ -179,7 +179,7 @@ def verify(file: bytes | Path, digests: Collection[str] | None) -> None:
         raise Damaged(_CHANGED)
 
 
-def read_verified(place: Path | str, name: str) -> bytes | None:
+def read_verified_file(place: Path | str, name: str) -> bytes | None:
     """Return the content of a file that run.json lists, or None if there is no such file.
 
     Raises:
@@ -188,10 +188,10 @@ def read_verified(place: Path | str, name: str) -> bytes | None:
     """
     attempts = 3  # a run in progress may write both files between the two reads
     while True:
-        digests, content = listed_files(place).get(name), file_io.content(place, name)
+        digests, content = listed_file_digests(place).get(name), file_io.content(place, name)
         try:
             if content is not None:
-                verify(content, digests)
+                verify_file_digest(content, digests)
             return content
         except Damaged:
             attempts -= 1
@@ -199,7 +199,7 @@ def read_verified(place: Path | str, name: str) -> bytes | None:
                 raise
 
 
-def listed_files(place: Path | str) -> dict[str, list[str]]:
+def listed_file_digests(place: Path | str) -> dict[str, list[str]]:
     """Return the digests of files that run.json lists; nothing if it is missing or damaged."""
     try:
         return parse_status(file_io.content(place, STATUS) or b"{}").get("files", {})
@@ -223,7 +223,7 @@ def trial_digest(facts: Mapping[str, Any]) -> str:
     return digest(facts, "seconds", "error")
 
 
-def verify_json(facts: Mapping[str, Any], *free: str) -> None:
+def verify_json_digest(facts: Mapping[str, Any], *free: str) -> None:
     """Check a JSON object against its own digest, if it has one.
 
     Args:
@@ -253,16 +253,16 @@ def parse_json(text: str | bytes) -> dict[str, Any]:
     except ValueError as error:  # also for numbers of thousands of digits
         raise Damaged(f"it is not JSON: {error}") from None
     if not isinstance(value, dict):
-        raise Damaged(f"it holds {_json_type(value)}, not an object")
+        raise Damaged(f"it holds {_describe_json_type(value)}, not an object")
     return value
 
 
-def _json_type(value: Any) -> str:
+def _describe_json_type(value: Any) -> str:
     names = {list: "a list", str: "a string", type(None): "null", bool: "a boolean"}
     return names.get(type(value), "a number")
 
 
-def _validate_facts(adapter: TypeAdapter[Any], facts: dict[str, Any]) -> dict[str, Any]:
+def _validate_json_fields(adapter: TypeAdapter[Any], facts: dict[str, Any]) -> dict[str, Any]:
     try:
         return adapter.validate_python(facts)
     except ValidationError as error:
@@ -275,7 +275,7 @@ def _validate_facts(adapter: TypeAdapter[Any], facts: dict[str, Any]) -> dict[st
         raise Damaged(f"its {field}: {first['msg'][0].lower()}{first['msg'][1:]}, got {got}") from None
 
 
-def status_text(facts: Mapping[str, Any]) -> str:
+def run_status_json(facts: Mapping[str, Any]) -> str:
     """Return the content of run.json. Its digest leaves out the status, which is one of a few words."""
     return json.dumps({**facts, "digest": digest(facts, "status")}, indent=1)
 
@@ -287,27 +287,27 @@ def parse_status(text: str | bytes) -> dict[str, Any]:
         Damaged: it is not one, or was changed.
     """
     facts = parse_json(text)
-    verify_json(facts, "status")
-    return _validate_facts(_STATUS, facts)
+    verify_json_digest(facts, "status")
+    return _validate_json_fields(_STATUS, facts)
 
 
-def with_digest(facts: Mapping[str, Any]) -> dict[str, Any]:
+def add_format_and_digest(facts: Mapping[str, Any]) -> dict[str, Any]:
     """Return a checkpoint's manifest with its format and digest."""
     facts = {"format": FORMAT, **facts}
     return facts | {"digest": digest(facts)}
 
 
-def parse_checkpoint(text: str | bytes) -> dict[str, Any]:
+def parse_checkpoint_manifest(text: str | bytes) -> dict[str, Any]:
     """Return a checkpoint's manifest.
 
     Raises:
         Damaged: it is not one, was changed, or is of a later version of raysim.
     """
     facts = parse_json(text)
-    manifest = _validate_facts(_MANIFEST, facts)
+    manifest = _validate_json_fields(_MANIFEST, facts)
     if manifest.get("format", 0) > FORMAT:
         raise Damaged("a later version of raysim wrote it, which is needed to read it")
-    verify_json(facts)
+    verify_json_digest(facts)
     names = set(checkpoint_files(manifest))
     for field in ("files", "digests"):
         if field in manifest and set(manifest[field]) != names:
@@ -342,40 +342,40 @@ class MetricsDigest:
     def add(self, row: Row) -> str:
         """Add a row and return its line, with the checksum."""
         self.rows += 1
-        text = row.text if isinstance(row, _Line) else _text(row)
+        text = row.text if isinstance(row, _Line) else _metrics_row_to_json(row)
         self._digest.update(f"{text}\n".encode())
-        self._sum = _checksum(text.encode(), self._sum)
+        self._sum = _update_running_checksum(text.encode(), self._sum)
         return f"{text[:-1]}{_CHECKSUM.decode()}{self._sum}}}\n"
 
-    def lines(self) -> Lines:
+    def lines(self) -> MetricsLinesRecord:
         """Return the number and the digest of the lines so far, for a manifest."""
         return {"rows": self.rows, "digest": self._digest.copy().hexdigest()}
 
 
-def _text(row: Row) -> str:
-    return json.dumps({name: _finite(value) for name, value in row.items()}, allow_nan=False)
+def _metrics_row_to_json(row: Row) -> str:
+    return json.dumps({name: _encode_non_finite(value) for name, value in row.items()}, allow_nan=False)
 
 
-def _finite(value: Any) -> Any:
+def _encode_non_finite(value: Any) -> Any:
     if not isinstance(value, float) or math.isfinite(value):
         return value
     return None if math.isnan(value) else f"{'-' * (value < 0)}Infinity"
 
 
-def decode_number(value: Any) -> Any:
+def decode_non_finite(value: Any) -> Any:
     """Return the number for a value in the file: NaN for null, infinities for their words."""
     if value is None:
         return math.nan
     return float(value) if value in ("Infinity", "-Infinity") else value
 
 
-def _checksum(text: bytes, before: int) -> int:
+def _update_running_checksum(text: bytes, before: int) -> int:
     """Continue a checksum with a row's text, without its seconds."""
     head, _, tail = text[:-1].partition(_SECONDS)
     return zlib.crc32(head + (tail[tail.find(b", ") :] if b", " in tail else b"") + b"}", before)
 
 
-def count_intact(lines: Iterable[bytes], before: int | None) -> tuple[int, int | None]:
+def count_intact_lines(lines: Iterable[bytes], before: int | None) -> tuple[int, int | None]:
     """Check lines against their checksums, without parsing them.
 
     Args:
@@ -397,7 +397,7 @@ def count_intact(lines: Iterable[bytes], before: int | None) -> tuple[int, int |
         elif before is None or not written[:-1].isdigit():
             return count, before
         else:
-            before = _checksum(rest + b"}", before)
+            before = _update_running_checksum(rest + b"}", before)
             if before != int(written[:-1]):
                 return count, before
         count += 1
@@ -417,10 +417,12 @@ def parse_metrics(text: str, rounds: int | None = None) -> tuple[list[Row], str]
     """
     rows: list[Row] = []
     lines = [line.rstrip("\r") for line in text.split("\n")]
-    intact, _ = count_intact((line.encode() for line in lines), 0)
+    intact, _ = count_intact_lines((line.encode() for line in lines), 0)
     for number, line in enumerate(lines, 1):
         try:
-            row = _row(line, rows[-1]["round"] if rows else -1, LARGEST if rounds is None else rounds)
+            row = _parse_metrics_line(
+                line, rows[-1]["round"] if rows else -1, LARGEST if rounds is None else rounds
+            )
             head, mark, _ = line.rpartition(_CHECKSUM.decode())
             if number > intact or (row.pop(CHECKSUM, None) is not None) != bool(mark):
                 raise Damaged("this line or one before it was changed after it was written")
@@ -431,8 +433,8 @@ def parse_metrics(text: str, rounds: int | None = None) -> tuple[list[Row], str]
     return rows, ""
 
 
-def _row(text: str, before: int, last: int) -> _Line:
-    row = _Line({name: decode_number(value) for name, value in parse_json(text).items()})
+def _parse_metrics_line(text: str, before: int, last: int) -> _Line:
+    row = _Line({name: decode_non_finite(value) for name, value in parse_json(text).items()})
     row.text, round = text, row.get("round")
     if type(round) is not int or not 0 <= round <= last:
         raise Damaged(f"its round is {str(round)[:40]!r}")
@@ -446,12 +448,12 @@ def _row(text: str, before: int, last: int) -> _Line:
     return row
 
 
-def intact_metrics(place: Path | str, rounds: int | None = None) -> tuple[list[Row], str]:
+def read_intact_metrics(place: Path | str, rounds: int | None = None) -> tuple[list[Row], str]:
     """Read and parse a run's metrics.jsonl (see ``parse_metrics``). A missing file has no rows."""
     return parse_metrics(file_io.text(place, METRICS) or "", rounds)
 
 
-def rows_at(rows: list[Row], checkpoint: Mapping[str, Any]) -> list[Row]:
+def metrics_up_to_checkpoint(rows: list[Row], checkpoint: Mapping[str, Any]) -> list[Row]:
     """Return the rows that a run had at a checkpoint.
 
     Args:
@@ -464,7 +466,7 @@ def rows_at(rows: list[Row], checkpoint: Mapping[str, Any]) -> list[Row]:
     return rows[: written["rows"]]
 
 
-def metrics_mismatch(rows: list[Row], written: Lines, *, ended: bool = False) -> str:
+def describe_metrics_mismatch(rows: list[Row], written: MetricsLinesRecord, *, ended: bool = False) -> str:
     """Return how the first rows differ from those that a manifest names, or "".
 
     Args:

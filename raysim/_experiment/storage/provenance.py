@@ -32,24 +32,24 @@ from torch import Tensor, nn
 from raysim._clients.datasets.file_array import AnyArray, FileArray
 from raysim._clients.hardware import hardware_fingerprint
 from raysim._clients.neural_network import torch_generator
-from raysim._clients.neural_network.checks.errors import tensors_in
+from raysim._clients.neural_network.checks.errors import nested_tensors
 from raysim._clients.neural_network.copying import deep_copy
-from raysim._clients.neural_network.packed_inputs import arguments, unpack
+from raysim._clients.neural_network.packed_inputs import network_call_arguments, unpack
 from raysim._clients.round_plan import Shards
-from raysim._clients.worker import Setup
+from raysim._clients.worker import WorkerSetup
 from raysim._core import streams
-from raysim._core.by_client_name import names_of
-from raysim._core.callable_components import Called, code_of
+from raysim._core.by_client_name import client_names_of
+from raysim._core.callable_components import Called, user_code_of_class
 from raysim._core.files import file_paths
-from raysim._core.files.read_on_driver import drivers_file
+from raysim._core.files.read_on_driver import fetch_driver_file
 from raysim._core.interfaces import Data, Dataset, Model, Partition
 from raysim._core.placement import SUBMITTED
 from raysim._core.plugin import ConfigError, Opaque, Plugin, field_types, rebuilt_by_name
-from raysim._core.traits import trait
-from raysim._core.user_code.code_header import code_lines
-from raysim._core.user_code.code_record import record_of
-from raysim._core.user_code.fingerprint import fingerprint, module_of
-from raysim._core.user_code.import_paths import folder_of, is_own, path_of
+from raysim._core.traits import get_component_trait
+from raysim._core.user_code.code_header import format_code_header
+from raysim._core.user_code.code_record import compute_code_record
+from raysim._core.user_code.fingerprint import defining_module_name, fingerprint
+from raysim._core.user_code.import_paths import import_folder_of, import_path_of, is_own
 from raysim._exchange.clock.devices import Devices
 from raysim._exchange.evaluation.evaluation import Evaluation
 from raysim._exchange.evaluation.test_set import TestSet
@@ -58,13 +58,13 @@ from raysim._experiment.config.yaml_text import read_yaml, write_yaml
 from raysim._experiment.simulation import Simulation
 from raysim._experiment.stopping import written
 from raysim._experiment.storage.field_effects import NO_NUMBER, has_effect
-from raysim._experiment.storage.manifest import FORMAT, Fingerprint, Origin
-from raysim._experiment.storage.moved_files import with_moved_code, with_moved_paths
+from raysim._experiment.storage.manifest import FORMAT, ArrayFingerprint, Origin
+from raysim._experiment.storage.moved_files import read_with_moved_code, with_moved_paths
 from raysim.data.common.loading import load
-from raysim.data.common.shared_cache import make_once, name_by_content
+from raysim.data.common.shared_cache import compute_once_per_job, content_cache_key
 from raysim.data.loaders import Loaders
 from raysim.data.public import Public
-from raysim.data.pytorch.user_loaders import GivenLoaders, marks_of
+from raysim.data.pytorch.user_loaders import GivenLoaders, loader_fingerprint_arrays
 
 READERS = ("data", "devices", "evaluation", "public")
 """Fields whose files are recorded by digests."""
@@ -86,9 +86,9 @@ version = functools.cache(metadata.version)
 
 def origin_of(
     simulation: Simulation,
-    setup: Setup,
+    setup: WorkerSetup,
     first: Simulation | None = None,
-    data: dict[str, Fingerprint] | None = None,
+    data: dict[str, ArrayFingerprint] | None = None,
 ) -> Origin:
     """Return what a run begins with.
 
@@ -96,19 +96,22 @@ def origin_of(
         simulation: the experiment.
         setup: its data, clients and network.
         first: the experiment with the rounds and stop rules that the run began with, if it continues with others.
-        data: the result of ``of_data``, if it is known.
+        data: the result of ``fingerprint_data``, if it is known.
     """
     end = {
         name: value
-        for name, value in as_plain_data(first or simulation).items()
+        for name, value in experiment_to_plain_data(first or simulation).items()
         if name in ("rounds", "stop")
     }
     return {
-        "experiment": as_plain_data(simulation) | end,
-        "data": (data or of_data(setup.dataset, setup.shards)) | of_device_files(simulation.devices),
+        "experiment": experiment_to_plain_data(simulation) | end,
+        "data": (data or fingerprint_data(setup.dataset, setup.shards))
+        | fingerprint_device_files(simulation.devices),
         "network": of_network(setup.module),
-        "weights": of_weights(setup.module),
-        "outputs": of_arrays([]) if setup.facts.uncalled else of_outputs(setup.module, setup.dataset),
+        "weights": fingerprint_weights(setup.module),
+        "outputs": fingerprint_arrays([])
+        if setup.facts.uncalled
+        else fingerprint_outputs(setup.module, setup.dataset),
         "machine": machine(),
         "format": FORMAT,
     }
@@ -128,11 +131,11 @@ def experiment_text(simulation: Simulation) -> str:
 def own_code(simulation: Simulation) -> str:
     """Return comments on the user's own code that an experiment names: its fingerprints and folders."""
     parts = [part for part in config.own_parts(simulation) if part.path and is_own(part.thing.__module__)]
-    fingerprints = {part.where: record_of(part.thing) for part in parts}
-    folders = {folder for part in parts if (folder := folder_of(part.thing))}
+    fingerprints = {part.where: compute_code_record(part.thing) for part in parts}
+    folders = {folder for part in parts if (folder := import_folder_of(part.thing))}
     if SUBMITTED in os.environ:  # the next attempt must import from its own upload
         folders.discard(os.getcwd())
-    return code_lines(fingerprints, sorted(folders))
+    return format_code_header(fingerprints, sorted(folders))
 
 
 def with_versions(text: str) -> str:
@@ -142,7 +145,7 @@ def with_versions(text: str) -> str:
     )
 
 
-def with_end_of(text: str, simulation: Simulation) -> str:
+def replace_rounds_and_stops(text: str, simulation: Simulation) -> str:
     """Return the text of experiment.yaml with other rounds and stop rules.
 
     Args:
@@ -169,20 +172,22 @@ def comparable_yaml(value: Any) -> str:
 def _with_fingerprints(value: Any, hint: Any) -> Any:
     """Return a value as plain data, with a fingerprint in place of each object that YAML cannot hold."""
     if Opaque in getattr(hint, "__metadata__", ()) and value is not None:
-        return record_of(value)
+        return compute_code_record(value)
     if isinstance(value, Plugin) and not rebuilt_by_name(value):
-        return record_of(value)
+        return compute_code_record(value)
     if isinstance(value, Plugin):
         hints = field_types(type(value))
-        name = record_of(type(value).thing) if isinstance(value, Called) else type(value).__name__
+        name = compute_code_record(type(value).thing) if isinstance(value, Called) else type(value).__name__
         if isinstance(value, Loaders):  # the fingerprint of a DataLoader leaves out torch's own data sets
-            name += f" {of_loaders(value)}"
+            name += f" {digest_loaders(value)}"
         return {"name": name} | {n: _with_fingerprints(getattr(value, n), h) for n, h in hints.items()}
     if isinstance(value, (tuple, list)):
         return [_with_fingerprints(part, Plugin) for part in value]
     if isinstance(value, dict):
         return {str(key): _with_fingerprints(part, Plugin) for key, part in value.items()}
-    return value if value is None or isinstance(value, (bool, int, float, str)) else record_of(value)
+    return (
+        value if value is None or isinstance(value, (bool, int, float, str)) else compute_code_record(value)
+    )
 
 
 def parse_experiment(text: str, place: Any) -> Simulation:
@@ -196,7 +201,7 @@ def parse_experiment(text: str, place: Any) -> Simulation:
         ConfigError: the text is not an experiment, or one of a version of raysim with other parts.
     """
     try:
-        return with_moved_paths(with_moved_code(Simulation.from_yaml, text, place), place)
+        return with_moved_paths(read_with_moved_code(Simulation.from_yaml, text, place), place)
     except ConfigError as error:
         wrote, here = re.match(r"# raysim (\S+),", text), version("raysim")
         other = f" raysim {wrote[1]} wrote it, and this is {here}." if wrote and wrote[1] != here else ""
@@ -206,16 +211,16 @@ def parse_experiment(text: str, place: Any) -> Simulation:
 def data_paths(simulation: Simulation) -> list[str]:
     """Return the paths of the files whose content a run records by digests, as given and absolute."""
     readers = (getattr(simulation, name) for name in READERS)
-    paths = [path for part in readers if part is not None for path in file_paths.paths(part)]
+    paths = [path for part in readers if part is not None for path in file_paths.paths_in_experiment(part)]
     paths = [
-        path for path in paths if path != network_folder(simulation)
+        path for path in paths if path != pretrained_network_folder(simulation)
     ]  # no digest of the data covers that
     return [*paths, *(str(Path(path).absolute()) for path in paths)]
 
 
-def network_folder(simulation: Simulation) -> str | None:
+def pretrained_network_folder(simulation: Simulation) -> str | None:
     """Return the tokenizer's folder if a pretrained network is loaded from it too."""
-    if not trait(getattr(simulation.model, "model", simulation.model), "from_tokenizer_folder"):
+    if not get_component_trait(getattr(simulation.model, "model", simulation.model), "from_tokenizer_folder"):
         return None
     return getattr(getattr(simulation.data, "tokenizer", None), "folder", None)
 
@@ -223,16 +228,16 @@ def network_folder(simulation: Simulation) -> str | None:
 # ---- the experiment in the manifests ---------------------------------------------------------------------------------
 
 
-def as_plain_data(simulation: Simulation) -> dict[str, Any]:
+def experiment_to_plain_data(simulation: Simulation) -> dict[str, Any]:
     """Return an experiment as plain data, even if some of its parts exist in Python only."""
-    tree = cast("dict[str, Any]", describe_part(simulation)) | {"stop": written(simulation.stop)}
+    tree = cast("dict[str, Any]", component_to_plain_data(simulation)) | {"stop": written(simulation.stop)}
     return {
         name: value for name, value in tree.items() if name != "class" and not has_effect(name, NO_NUMBER)
     }
 
 
-def describe_part(value: Any) -> Any:
-    """Return the value of a field as ``as_plain_data`` has it."""
+def component_to_plain_data(value: Any) -> Any:
+    """Return the value of a field as ``experiment_to_plain_data`` has it."""
     if isinstance(value, np.generic):
         value = value.item()
     if isinstance(value, Plugin):
@@ -243,59 +248,59 @@ def describe_part(value: Any) -> Any:
             value, (Data, Model, Partition, TestSet, Public)
         )  # what they make is compared, not their code
         plain = {
-            n: _describe_opaque(v, digested) if n in hidden and v is not None else describe_part(v)
+            n: _describe_opaque(v, digested) if n in hidden and v is not None else component_to_plain_data(v)
             for n, v in parts.items()
         }
-        thing = code_of(type(value)) if rebuilt_by_name(value) else value
-        return {"class": type(value).__qualname__, **_code(thing), **plain}
+        thing = user_code_of_class(type(value)) if rebuilt_by_name(value) else value
+        return {"class": type(value).__qualname__, **_user_code_fingerprint(thing), **plain}
     if isinstance(value, (list, tuple)):
-        return [describe_part(item) for item in value]
+        return [component_to_plain_data(item) for item in value]
     if isinstance(value, dict):
-        return [[str(key), describe_part(value[key])] for key in sorted(value, key=str)]
+        return [[str(key), component_to_plain_data(value[key])] for key in sorted(value, key=str)]
     return value if value is None or isinstance(value, (str, bool, int, float)) else HIDDEN
 
 
 def _describe_opaque(value: Any, digested: bool) -> Any:
     """Describe an object that YAML cannot hold by its import path, if it has one, and its code's fingerprint."""
-    if names := names_of(value):  # digests of the data leave them out
+    if names := client_names_of(value):  # digests of the data leave them out
         return {"class": HIDDEN, "names": fingerprint(names)}
     if digested and isinstance(value, nn.Module):  # its outputs do not show what it does only in training
         kinds = tuple(
             dict.fromkeys(type(layer) for layer in value.modules() if is_own(type(layer).__module__))
         )
-        return {"class": HIDDEN, **_code(kinds)} if kinds else HIDDEN
+        return {"class": HIDDEN, **_user_code_fingerprint(kinds)} if kinds else HIDDEN
     path = _path(value)
-    return HIDDEN if path is None and digested else {"class": path or HIDDEN, **_code(value)}
+    return HIDDEN if path is None and digested else {"class": path or HIDDEN, **_user_code_fingerprint(value)}
 
 
 def _path(value: Any) -> str | None:
-    """Return the import path. Modules may have another name in another script (see ``but_for_module_names``)."""
+    """Return the import path. Modules may have another name in another script (see ``diff_ignoring_module_names``)."""
     module = getattr(value, "__module__", None)
     name = getattr(value, "__qualname__", "<")
-    if module == "__main__" != module_of(value) and "<" not in name:
-        return f"{module_of(value)}:{name}"
-    return path_of(value) if module is None or module_of(value) == module else None
+    if module == "__main__" != defining_module_name(value) and "<" not in name:
+        return f"{defining_module_name(value)}:{name}"
+    return import_path_of(value) if module is None or defining_module_name(value) == module else None
 
 
-def _code(thing: Any) -> dict[str, str]:
+def _user_code_fingerprint(thing: Any) -> dict[str, str]:
     """Return a fingerprint of a user's own class or function."""
     if getattr(thing, "__module__", "").partition(".")[0] == "raysim":
         return {}
     python = f"Python {sys.version_info.major}.{sys.version_info.minor}"  # each compiles to other bytecode
-    return {f"{CODE} ({python})": record_of(thing)}
+    return {f"{CODE} ({python})": compute_code_record(thing)}
 
 
-def has_code(recorded: Any) -> bool:
-    """Return whether a part, as ``as_plain_data`` recorded it, has a user's class or function in it."""
+def has_user_code(recorded: Any) -> bool:
+    """Return whether a part, as ``experiment_to_plain_data`` recorded it, has a user's class or function in it."""
     if isinstance(recorded, dict):
-        return any(name.startswith("code ") or has_code(value) for name, value in recorded.items())
-    return isinstance(recorded, list) and any(map(has_code, recorded))
+        return any(name.startswith("code ") or has_user_code(value) for name, value in recorded.items())
+    return isinstance(recorded, list) and any(map(has_user_code, recorded))
 
 
 # ---- data and network ------------------------------------------------------------------------------------------------
 
 
-def of_arrays(arrays: Iterable[AnyArray]) -> Fingerprint:
+def fingerprint_arrays(arrays: Iterable[AnyArray]) -> ArrayFingerprint:
     """Return a fingerprint: shapes and types, a digest of the bytes, and for floats their number, sum and squared sum.
 
     Arrays on disk are not computed, so that they cannot differ by rounding. Their type is written in another way.
@@ -309,7 +314,7 @@ def of_arrays(arrays: Iterable[AnyArray]) -> Fingerprint:
             digest.update(array.digest())
             continue
         kinds.append(f"{array.dtype}{list(array.shape)}")
-        for piece in _pieces(array):
+        for piece in _flat_chunks(array):
             digest.update(piece.view(np.uint8).data)
             if piece.dtype.kind == "f":
                 with np.errstate(over="ignore", invalid="ignore"):
@@ -318,7 +323,7 @@ def of_arrays(arrays: Iterable[AnyArray]) -> Fingerprint:
     return {"kind": " ".join(kinds), "digest": digest.hexdigest(), "sums": finite}
 
 
-def alike(then: Fingerprint, now: Fingerprint) -> bool:
+def fingerprints_nearly_equal(then: ArrayFingerprint, now: ArrayFingerprint) -> bool:
     """Return whether two fingerprints are of the same numbers up to rounding."""
     if then["kind"] != now["kind"] or len(then["sums"]) != len(now["sums"]):
         return False
@@ -331,7 +336,7 @@ def alike(then: Fingerprint, now: Fingerprint) -> bool:
     return bool((apart <= CLOSE * np.array([0, math.sqrt(number * squares), squares])).all())
 
 
-def _pieces(array: np.ndarray) -> Iterator[np.ndarray]:
+def _flat_chunks(array: np.ndarray) -> Iterator[np.ndarray]:
     """Yield the array in flat pieces."""
     if not array.size:
         return
@@ -341,28 +346,35 @@ def _pieces(array: np.ndarray) -> Iterator[np.ndarray]:
         yield np.ascontiguousarray(rows[begin : begin + step]).reshape(-1)
 
 
-def of_data(dataset: Dataset, shards: Shards) -> dict[str, Fingerprint]:
+def fingerprint_data(dataset: Dataset, shards: Shards) -> dict[str, ArrayFingerprint]:
     """Return fingerprints of the data's arrays, the training ones in the clients' order, and of the clients' shares."""
     named = {name: getattr(dataset, name) for name in ("x_train", "y_train", "x_test", "y_test")}
-    prints = {name: of_arrays([array]) for name, array in (named | {"shares": shards.start_N}).items()}
+    prints = {
+        name: fingerprint_arrays([array]) for name, array in (named | {"shares": shards.start_N}).items()
+    }
     if isinstance(dataset.items, GivenLoaders):
-        prints["x_train"] = of_arrays([dataset.x_train, *marks_of(dataset.items.train.given)])
+        prints["x_train"] = fingerprint_arrays(
+            [dataset.x_train, *loader_fingerprint_arrays(dataset.items.train.given)]
+        )
     if dataset.x_public is not None:
-        prints["public"] = of_arrays(
+        prints["public"] = fingerprint_arrays(
             array for array in (dataset.x_public, dataset.y_public) if array is not None
         )
     for first, changes in dataset.from_round.items():
         for name in sorted(named.keys() & changes.keys()):
-            prints[f"{name} from round {first + 1}"] = of_arrays([changes[name]])
+            prints[f"{name} from round {first + 1}"] = fingerprint_arrays([changes[name]])
     for name, further in dataset.test_sets.items():
-        prints |= {f"x of {name}": of_arrays([further.x]), f"y of {name}": of_arrays([further.y])}
+        prints |= {
+            f"x of {name}": fingerprint_arrays([further.x]),
+            f"y of {name}": fingerprint_arrays([further.y]),
+        }
     return prints
 
 
-def of_loaders(data: Loaders) -> str:
+def digest_loaders(data: Loaders) -> str:
     """Return a digest of the settings and first examples of a user's loaders."""
     given = [getattr(data, name) for name in field_types(type(data))]
-    return of_arrays(marks_of(given))["digest"][:16]
+    return fingerprint_arrays(loader_fingerprint_arrays(given))["digest"][:16]
 
 
 class FileDigests(NamedTuple):
@@ -374,50 +386,56 @@ class FileDigests(NamedTuple):
     @classmethod
     def of(cls, dataset: Dataset) -> FileDigests:
         """Return those of loaded data."""
-        examples = of_arrays([dataset.x_train, dataset.y_train, dataset.x_test, dataset.y_test])
-        owners = of_arrays([] if dataset.groups is None else [dataset.groups])
+        examples = fingerprint_arrays([dataset.x_train, dataset.y_train, dataset.x_test, dataset.y_test])
+        owners = fingerprint_arrays([] if dataset.groups is None else [dataset.groups])
         return cls(examples["digest"], owners["digest"])
 
 
 def file_digests(data: Data) -> FileDigests | None:
     """Return digests of the content of a data set's files; None if the data are not from files."""
-    if not file_paths.paths(data):
+    if not file_paths.paths_in_experiment(data):
         return None
-    return make_once(name_by_content("digests", data), lambda: FileDigests.of(load(data)))
+    return compute_once_per_job(content_cache_key("digests", data), lambda: FileDigests.of(load(data)))
 
 
-def of_files(data: Data) -> str | None:
+def digest_example_files(data: Data) -> str | None:
     """Return the digest of the examples alone."""
     digests = file_digests(data)
     return None if digests is None else digests.examples
 
 
-def of_test_files(evaluation: Evaluation, public: Public | None = None) -> str | None:
+def digest_test_files(evaluation: Evaluation, public: Public | None = None) -> str | None:
     """Return a digest of the files of further test sets and public data; None if they have none."""
     sets = [*evaluation.test_sets, public] if public else evaluation.test_sets
-    digests = [of_files(each.data) for each in sets if each.data is not None]
+    digests = [digest_example_files(each.data) for each in sets if each.data is not None]
     for path in (each.path for each in sets if each.path is not None):
-        places = file_paths.existing_files(path, "Give the file that the test set is in.")
+        places = file_paths.require_matching_files(path, "Give the file that the test set is in.")
         files = [file for place in places for file in (place, *sorted(place.rglob("*"))) if file.is_file()]
-        digests.append(of_arrays(np.fromfile(file, np.uint8) for file in files)["digest"])
+        digests.append(fingerprint_arrays(np.fromfile(file, np.uint8) for file in files)["digest"])
     return " ".join(filter(None, digests)) or None
 
 
-def of_device_files(devices: Devices | None) -> dict[str, Fingerprint]:
+def fingerprint_device_files(devices: Devices | None) -> dict[str, ArrayFingerprint]:
     """Return the fingerprint of files about devices as "devices"; nothing if there are none."""
-    files = [] if devices is None else file_paths.paths(devices)
+    files = [] if devices is None else file_paths.paths_in_experiment(devices)
     if not files:
         return {}
     advice = "Give the table that the experiment's devices are in."
-    return {"devices": of_arrays(np.fromfile(drivers_file(file, advice), np.uint8) for file in files)}
+    return {
+        "devices": fingerprint_arrays(
+            np.fromfile(fetch_driver_file(file, advice), np.uint8) for file in files
+        )
+    }
 
 
-def of_weights(module: nn.Module) -> Fingerprint:
+def fingerprint_weights(module: nn.Module) -> ArrayFingerprint:
     """Return the fingerprint of a network's first weights, including frozen ones and buffers."""
-    return of_arrays(_numbers(value) for value in module.state_dict().values() if isinstance(value, Tensor))
+    return fingerprint_arrays(
+        _tensor_to_numpy(value) for value in module.state_dict().values() if isinstance(value, Tensor)
+    )
 
 
-def _numbers(value: Tensor) -> np.ndarray:
+def _tensor_to_numpy(value: Tensor) -> np.ndarray:
     value = value.detach().cpu().contiguous()
     if value.dtype in (torch.bfloat16, torch.complex32) or value.is_quantized:  # types that numpy lacks
         return value.reshape(-1).view(torch.uint8).numpy()
@@ -439,14 +457,14 @@ def of_network(module: nn.Module, source: str | None = "") -> str:
         source: replaces the path from which transformers loaded it; None keeps that.
     """
     words = [
-        f"{name}:{type(layer).__qualname__}:{_settings(layer, source)}"
+        f"{name}:{type(layer).__qualname__}:{_layer_settings(layer, source)}"
         for name, layer in module.named_modules()
     ]
     words += [f"{name}:{tuple(p.shape)}:{p.requires_grad}" for name, p in module.named_parameters()]
     return hashlib.sha256("\n".join(words).encode()).hexdigest()
 
 
-def _settings(layer: nn.Module, source: str | None) -> list[tuple[str, object]]:
+def _layer_settings(layer: nn.Module, source: str | None) -> list[tuple[str, object]]:
     plain = (int, float, bool, str)
     public = [(name, value) for name, value in vars(layer).items() if not name.startswith("_")]
     if source is not None:
@@ -454,7 +472,7 @@ def _settings(layer: nn.Module, source: str | None) -> list[tuple[str, object]]:
     return sorted((n, v) for n, v in public if type(v) in plain and n != "training")
 
 
-def of_outputs(module: nn.Module, dataset: Dataset) -> Fingerprint:
+def fingerprint_outputs(module: nn.Module, dataset: Dataset) -> ArrayFingerprint:
     """Return the fingerprint of a network's outputs for a few test examples.
 
     Args:
@@ -462,7 +480,7 @@ def of_outputs(module: nn.Module, dataset: Dataset) -> Fingerprint:
         dataset: the data.
     """
     few = torch.from_numpy(np.array(dataset.x_test[:FEW]))
-    args, named = arguments(unpack(few, dataset.inputs) if dataset.inputs else {"": few})
+    args, named = network_call_arguments(unpack(few, dataset.inputs) if dataset.inputs else {"": few})
     try:
         own = deep_copy(module)  # which the network's functions may change
         # Functions that the network holds still refer to ``own``, which is in training mode. Earlier versions computed
@@ -470,9 +488,9 @@ def of_outputs(module: nn.Module, dataset: Dataset) -> Fingerprint:
         copied = copy.deepcopy(own).eval()
         with torch.no_grad(), torch_generator.seeded(streams.key(0, "outputs")), warnings.catch_warnings():
             warnings.simplefilter("ignore")
-            return of_arrays(map(_numbers, tensors_in(copied(*args, **named))))
+            return fingerprint_arrays(map(_tensor_to_numpy, nested_tensors(copied(*args, **named))))
     except Exception:  # a network that fails is reported when it is trained
-        return of_arrays([])
+        return fingerprint_arrays([])
 
 
 def machine() -> dict[str, str]:

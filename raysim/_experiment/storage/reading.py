@@ -47,7 +47,9 @@ def read_status(place: Path | str) -> dict[str, Any]:
         why = "it does not exist" if missing else "it has no run.json"
         is_file = str(place).endswith((".yaml", ".yml"))
         advice = (
-            " Give the folder that its run printed, such as runs/NAME-1." if is_file else _runs_nearby(place)
+            " Give the folder that its run printed, such as runs/NAME-1."
+            if is_file
+            else _nearby_runs_hint(place)
         )
         raise ConfigError(f"{place} is not a run's folder: {why}.{advice}")
     try:
@@ -58,7 +60,7 @@ def read_status(place: Path | str) -> dict[str, Any]:
         ) from None
 
 
-def _runs_nearby(place: Path | str) -> str:
+def _nearby_runs_hint(place: Path | str) -> str:
     """Name the runs in a folder, such as a study's, or the run that a file belongs to."""
     if file_io.is_url(place):
         return ""
@@ -99,19 +101,19 @@ def read_layer_names(place: Path | str, P: int) -> Shapes:
         P: number of parameters of the run's model.
     """
     try:
-        facts = manifest.parse_json(manifest.read_verified(place, LAYERS) or b"{}")
+        facts = manifest.parse_json(manifest.read_verified_file(place, LAYERS) or b"{}")
         shapes = {str(name): [int(n) for n in shape] for name, shape in facts["parameters"].items()}
         # Earlier releases wrote a digest into the file, over a list, as the order matters.
-        manifest.verify_json(facts | {"parameters": list(shapes.items())})
+        manifest.verify_json_digest(facts | {"parameters": list(shapes.items())})
     except (ValueError, KeyError, TypeError, AttributeError):
         return {}
     return shapes if sum(map(math.prod, shapes.values())) == P else {}
 
 
-def read_integer_types(place: Path | str) -> dict[str, str]:
+def read_integer_buffer_dtypes(place: Path | str) -> dict[str, str]:
     """Return the types of a row's integer and boolean buffers by name; nothing if model.json is missing or damaged."""
     try:
-        facts = manifest.parse_json(manifest.read_verified(place, LAYERS) or b"{}")
+        facts = manifest.parse_json(manifest.read_verified_file(place, LAYERS) or b"{}")
         return {str(name): str(kind) for name, kind in facts["integers"].items()}
     except (ValueError, KeyError, TypeError, AttributeError):
         return {}
@@ -124,8 +126,8 @@ def read_data_notes(place: Path | str) -> dict[str, Any]:
         place: a run's folder, a path or a URL.
     """
     try:
-        facts = manifest.parse_json(manifest.read_verified(place, NOTES) or b'{"notes": {}}')
-        manifest.verify_json(facts)  # earlier releases wrote the digest into the file
+        facts = manifest.parse_json(manifest.read_verified_file(place, NOTES) or b'{"notes": {}}')
+        manifest.verify_json_digest(facts)  # earlier releases wrote the digest into the file
         return facts["notes"]
     except (Damaged, KeyError):
         warnings.warn(
@@ -151,9 +153,9 @@ def read_metrics(place: Path | str) -> list[dict[str, Any]]:
     except ConfigError:
         status = {}
     ended = "metrics" in status
-    written = (status if ended else next(checkpoint.manifests(place), {})).get("metrics")
-    rows, damage = manifest.intact_metrics(place, status.get("rounds"))
-    damage = damage or (manifest.metrics_mismatch(rows, written, ended=ended) if written else "")
+    written = (status if ended else next(checkpoint.iter_checkpoint_manifests(place), {})).get("metrics")
+    rows, damage = manifest.read_intact_metrics(place, status.get("rounds"))
+    damage = damage or (manifest.describe_metrics_mismatch(rows, written, ended=ended) if written else "")
     if damage:
         raise ConfigError(
             f"{place}/metrics.jsonl is not what the run wrote: {damage}. Restore it from a copy; or, if the run has "
@@ -177,7 +179,7 @@ def read_clients(place: Path | str, last: int | None = None, rows: int = 0) -> l
     from pyarrow import ArrowException
 
     try:
-        content = manifest.read_verified(place, CLIENTS)
+        content = manifest.read_verified_file(place, CLIENTS)
         table = pd.DataFrame() if content is None else pd.read_parquet(io.BytesIO(content))
         if len(table) < rows:
             raise Damaged(f"it has {len(table)} of {rows} rows")
@@ -206,7 +208,7 @@ def read_cohorts(place: Path | str, round: int | None = None) -> DataFrame | Non
     from pyarrow import ArrowException
 
     try:
-        content = manifest.read_verified(place, COHORTS)
+        content = manifest.read_verified_file(place, COHORTS)
         if content is None:
             return None
         chosen = None if round is None else [("round", "==", round)]
@@ -223,10 +225,10 @@ def read_cohorts(place: Path | str, round: int | None = None) -> DataFrame | Non
 @contextlib.contextmanager
 def _checkpoint_folders(place: Path | str, round: int | None = None) -> Iterator[Iterator[Path]]:
     with tempfile.TemporaryDirectory(prefix="raysim-") as downloads:
-        yield checkpoint.folders(file_io.folder(place), Path(downloads), round, rows=False)
+        yield checkpoint.checkpoint_folders(file_io.folder(place), Path(downloads), round, rows=False)
 
 
-def read_model(place: Path | str, round: int) -> Server:
+def read_server_at_round(place: Path | str, round: int) -> Server:
     """Return the server after a round, from its checkpoint.
 
     Raises:
@@ -241,14 +243,16 @@ def read_model(place: Path | str, round: int) -> Server:
             raise CheckpointError(
                 f"The checkpoint of round {round} in {place} is damaged: {error}."
             ) from None
-    known = ", ".join(str(facts["round"]) for facts in reversed(list(checkpoint.manifests(place))))
+    known = ", ".join(
+        str(facts["round"]) for facts in reversed(list(checkpoint.iter_checkpoint_manifests(place)))
+    )
     raise ConfigError(
         f"{place} has no checkpoint of round {round}{f', but of {known}' if known else ''}. A run keeps that of every "
         "round with checkpoint_every=1 and keep_checkpoints='all'."
     )
 
 
-def read_last(place: Path | str, status: Mapping[str, Any]) -> tuple[dict[str, Any], Server]:
+def read_last_checkpoint(place: Path | str, status: Mapping[str, Any]) -> tuple[dict[str, Any], Server]:
     """Return the manifest and the server of a run's last checkpoint.
 
     Args:
@@ -271,7 +275,7 @@ def read_last(place: Path | str, status: Mapping[str, Any]) -> tuple[dict[str, A
         try:
             last = checkpoint.read(folder)
             began = status.get("origin")
-            if began and not _same_start(last.manifest, began):
+            if began and not _has_same_origin(last.manifest, began):
                 raise CheckpointError("it is of another run")
         except CheckpointError as error:
             raise CheckpointError(
@@ -290,7 +294,7 @@ def read_last(place: Path | str, status: Mapping[str, Any]) -> tuple[dict[str, A
     return last.manifest, server
 
 
-def _same_start(facts: Mapping[str, Any], began: Mapping[str, Any]) -> bool:
+def _has_same_origin(facts: Mapping[str, Any], began: Mapping[str, Any]) -> bool:
     """Compare a checkpoint's origin with run.json's, which has the corrected data once an old run has resumed."""
     then = facts.get("origin", began)
     corrected = ("data", "outputs") if began.get("corrected") else ()

@@ -8,7 +8,7 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from raysim._clients.rows.row_store import RowStore
+from raysim._clients.rows.row_store import ClientRowStore
 from raysim._core.files.file_systems import StorageError
 from raysim._core.plugin import ConfigError
 from raysim._experiment.storage import folder_lock, row_files
@@ -16,7 +16,7 @@ from raysim._experiment.storage.file_io import Storage
 from raysim._experiment.storage.manifest import CheckpointError, file_digest
 
 
-class RowFile(NamedTuple):
+class RemoteRowFile(NamedTuple):
     """A file of rows behind a URL.
 
     Args:
@@ -49,14 +49,14 @@ class RowFile(NamedTuple):
         return file
 
 
-def downloaded(files: Iterable[RowFile]) -> Iterator[Path]:
+def download_one_at_a_time(files: Iterable[RemoteRowFile]) -> Iterator[Path]:
     """Yield the files on this machine. Each is deleted before the next one is fetched."""
     for file in files:
         with tempfile.TemporaryDirectory(prefix="raysim-") as folder:
             yield file.download(Path(folder))
 
 
-def find_obstacle(url: str, token: str) -> str:
+def diagnose_folder_access(url: str, token: str) -> str:
     """Return why this process does not see the run's folder that the coordinator with this token owns; "" if it does.
 
     A node may lack the credentials or the package, and ``file://`` names another folder on each machine.
@@ -68,22 +68,22 @@ def find_obstacle(url: str, token: str) -> str:
     return "" if token.encode() in text else "it finds another folder there"
 
 
-def upload(store: RowStore, url: str, name: str) -> RowFile:
+def upload_worker_rows(store: ClientRowStore, url: str, name: str) -> RemoteRowFile:
     """Write all rows of a host into a checkpoint's folder, piece by piece.
 
     Raises:
         StorageError: the storage refuses.
     """
 
-    def write(file: Any) -> RowFile:
-        counted: Any = _Counted(file)
-        row_files.write(store, counted)
-        return RowFile(url, name, counted.size, counted.sha.hexdigest())
+    def write(file: Any) -> RemoteRowFile:
+        counted: Any = _DigestingWriter(file)
+        row_files.write_row_file(store, counted)
+        return RemoteRowFile(url, name, counted.size, counted.sha.hexdigest())
 
     return Storage(url).stream(name, write)
 
 
-class _Counted:
+class _DigestingWriter:
     """Writes to a file, and keeps the size and digest of what it has written."""
 
     def __init__(self, file: Any) -> None:

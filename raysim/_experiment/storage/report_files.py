@@ -26,20 +26,20 @@ _SIGN = "Written by raysim, which may replace this file. Digest of the runs: "
 _SEAL = b',"digest":"'
 
 
-def read_current(place: Path | str) -> JobReport | None:
+def read_report_if_current(place: Path | str) -> JobReport | None:
     """Return the report in a folder; None if it is missing or damaged, or if the runs have changed since."""
     with contextlib.suppress(OSError, ValueError):
         content = file_io.folder(place).read(DATA) or b""
         body = content.rpartition(_SEAL)[0]
-        if body and content.rstrip() == _seal(body, _digest_runs(place)):
+        if body and content.rstrip() == _append_digest_to_json(body, _digest_runs(place)):
             return JobReport.from_json(content)
     return None
 
 
-def describe_unusable(place: Path | str) -> list[str]:
-    """Return a sentence on a stored report that ``read_current`` has refused, if there is one."""
+def describe_unusable_report(place: Path | str) -> list[str]:
+    """Return a sentence on a stored report that ``read_report_if_current`` has refused, if there is one."""
     with contextlib.suppress(OSError, ValueError):
-        files = _read_own_files(file_io.folder(place))
+        files = _read_report_files(file_io.folder(place))
         if TEXT in files and _digest_runs(place).encode() in files[TEXT]:
             return [
                 f"{DATA} cannot be read, so this is built from the runs. {TEXT} still has the whole answer."
@@ -50,7 +50,7 @@ def describe_unusable(place: Path | str) -> list[str]:
 
 
 @contextlib.contextmanager
-def renew_report(place: Path | str | None, build: Callable[[], JobReport]) -> Iterator[None]:
+def replace_report_after_job(place: Path | str | None, build: Callable[[], JobReport]) -> Iterator[None]:
     """Take a folder's report away while its job runs, and store a new one when the job has ended.
 
     If the job is refused or stopped before any run has changed, the earlier report comes back.
@@ -58,22 +58,22 @@ def renew_report(place: Path | str | None, build: Callable[[], JobReport]) -> It
     if place is None:
         yield
         return
-    earlier = read_current(place)
+    earlier = read_report_if_current(place)
     digest = None
     with contextlib.suppress(OSError, ValueError):  # the job says what is wrong with its folder
         folder = file_io.folder(place)
         digest = earlier and _digest_runs(place)
-        for name in _read_own_files(folder):
+        for name in _read_report_files(folder):
             folder.remove(name)
     try:
         yield
     except BaseException:
         with contextlib.suppress(Exception):  # the first error is the one to show
             if earlier and digest == _digest_runs(place):
-                _write_files(place, earlier)
+                _write_report_files(place, earlier)
         raise
     try:
-        _write_files(place, build())
+        _write_report_files(place, build())
     except ConfigError:
         pass  # a mistake such as an unknown column, which the job's tables report when they are asked for
     except Exception as error:
@@ -85,12 +85,12 @@ def renew_report(place: Path | str | None, build: Callable[[], JobReport]) -> It
             )
 
 
-def _write_files(place: Path | str, report: JobReport) -> None:
+def _write_report_files(place: Path | str, report: JobReport) -> None:
     folder = file_io.folder(place)
-    own = _read_own_files(folder)
+    own = _read_report_files(folder)
     digest = _digest_runs(place)
     files = {
-        DATA: _seal(report.to_json().removesuffix("}").encode(), digest),
+        DATA: _append_digest_to_json(report.to_json().removesuffix("}").encode(), digest),
         TEXT: f"{report.text()}\n\n{_SIGN}{digest}\n".encode(),
     }
     for name, content in files.items():
@@ -99,12 +99,12 @@ def _write_files(place: Path | str, report: JobReport) -> None:
         folder.write(name, content)
 
 
-def _seal(body: bytes, runs_digest: str) -> bytes:
+def _append_digest_to_json(body: bytes, runs_digest: str) -> bytes:
     """Close a JSON object with a digest of itself and of the runs."""
     return body + _SEAL + hashlib.sha256(body + runs_digest.encode()).hexdigest().encode() + b'"}'
 
 
-def _read_own_files(folder: file_io.Folder) -> dict[str, bytes]:
+def _read_report_files(folder: file_io.Folder) -> dict[str, bytes]:
     """Return the report's files by name, without a user's files of the same names."""
     files = {}
     text = folder.read(TEXT) or b""

@@ -14,20 +14,24 @@ from pathlib import Path
 from typing import Any
 
 from raysim._core.callable_components import Called
-from raysim._core.common.equality import same
+from raysim._core.common.equality import values_equal
 from raysim._core.files import file_paths
 from raysim._core.plugin import Opaque, Plugin, field_types, rebuilt_by_name, shown
-from raysim._core.user_code.code_header import missing_parts, recorded_code
-from raysim._core.user_code.code_record import record_of
-from raysim._core.user_code.fingerprint import but_for_module_names
-from raysim._core.user_code.record_comparison import same_prints, without_accepted, without_uses
+from raysim._core.user_code.code_header import parse_code_fingerprints, python_only_components
+from raysim._core.user_code.code_record import compute_code_record
+from raysim._core.user_code.fingerprint import diff_ignoring_module_names
+from raysim._core.user_code.record_comparison import (
+    is_same_code_record,
+    strip_accepted_changes,
+    strip_dependency_digests,
+)
 from raysim._experiment import config
-from raysim._experiment.config.differences import CodeChange, Difference, is_count_for_share
+from raysim._experiment.config.differences import CodeChange, Difference, is_count_vs_fraction_change
 from raysim._experiment.simulation import Simulation
 from raysim._experiment.storage import provenance
-from raysim._experiment.storage.digests import READ_BY, Digests
-from raysim._experiment.storage.field_effects import NO_NUMBER, Effect, fields_without, has_effect
-from raysim._experiment.storage.moved_files import is_there, only_opening
+from raysim._experiment.storage.digests import READ_BY, DigestCache
+from raysim._experiment.storage.field_effects import NO_NUMBER, Effect, fields_without_effects, has_effect
+from raysim._experiment.storage.moved_files import forbid_run_folder_imports, path_or_glob_exists
 from raysim.data.loaders import Loaders
 
 DIGESTED = "(by its digest)"
@@ -50,7 +54,7 @@ class ExperimentRecord:
         fields: the experiment; or plain data, in which a missing field has its default, and what exists in Python only
             has a fingerprint. None if an early release recorded nothing, which counts as equal to any experiment.
         code: fingerprints of the user's code, by its place in the experiment.
-        data: digests of what the experiment reads, as ``Digests.of_inputs`` names them.
+        data: digests of what the experiment reads, as ``DigestCache.input_digests`` names them.
         digested: whether digests identify its files, here or beside this record, so that their paths do not count.
     """
 
@@ -60,17 +64,19 @@ class ExperimentRecord:
     digested: bool = True
 
     @classmethod
-    def of(cls, simulation: Simulation, digests: Digests) -> ExperimentRecord:
+    def of(cls, simulation: Simulation, digests: DigestCache) -> ExperimentRecord:
         """Return the record of an experiment, without fields that have their defaults or change no number.
 
         Raises:
             DataError: its files cannot be read.
         """
-        writer = _Writer(digests, [*provenance.data_paths(simulation), provenance.network_folder(simulation)])
-        fields = writer.write_fields(simulation, fields_without(simulation, NO_NUMBER))
+        writer = _PlainDataWriter(
+            digests, [*provenance.data_paths(simulation), provenance.pretrained_network_folder(simulation)]
+        )
+        fields = writer.non_default_fields(simulation, fields_without_effects(simulation, NO_NUMBER))
         parts = [part for part in config.own_parts(simulation) if not has_effect(part.where, NO_NUMBER)]
         code = {part.where: digests.fingerprint(part.thing) for part in parts if part.is_class}
-        return cls(fields, code, digests.of_inputs(simulation))
+        return cls(fields, code, digests.input_digests(simulation))
 
     @classmethod
     def from_yaml(cls, text: str, place: Any = "", digested: bool = False) -> ExperimentRecord:
@@ -81,13 +87,13 @@ class ExperimentRecord:
             place: the run's folder.
             digested: whether the run has digests of its data.
         """
-        if missing_parts(text):
-            return cls.from_tree(config.read_yaml(text, "experiment.yaml"), digested=digested)
-        with only_opening(place):
+        if python_only_components(text):
+            return cls.from_comparable_yaml(config.read_yaml(text, "experiment.yaml"), digested=digested)
+        with forbid_run_folder_imports(place):
             return cls(provenance.parse_experiment(text, place), digested=digested)
 
     @classmethod
-    def from_tree(cls, tree: dict[str, Any] | None, digested: bool = False) -> ExperimentRecord:
+    def from_comparable_yaml(cls, tree: dict[str, Any] | None, digested: bool = False) -> ExperimentRecord:
         """Read what ``origin.comparable_yaml`` wrote, which has a digest of ``Loaders`` after their name."""
         data = (tree or {}).get("data")
         name, _, marks = str(data.get("name")).partition(" ") if isinstance(data, dict) else ("", "", "")
@@ -95,9 +101,9 @@ class ExperimentRecord:
             return cls(tree, digested=digested)
         return cls(tree | {"data": tree["data"] | {"name": name}}, data={"marks": marks}, digested=digested)
 
-    def with_code_of(self, text: str) -> ExperimentRecord:
+    def with_header_fingerprints(self, text: str) -> ExperimentRecord:
         """Return the record with the fingerprints in the comments above a stored experiment."""
-        return ExperimentRecord(self.fields, recorded_code(text), self.data, self.digested)
+        return ExperimentRecord(self.fields, parse_code_fingerprints(text), self.data, self.digested)
 
     def to_json(self) -> dict[str, Any]:
         """Return a record that ``of`` made as plain data, which are the arguments of this class."""
@@ -106,15 +112,17 @@ class ExperimentRecord:
     @functools.cached_property
     def key(self) -> str:
         """A text that is equal for two records from ``of`` if and only if they are of the same experiment."""
-        return without_accepted(json.dumps(self.to_json(), sort_keys=True))
+        return strip_accepted_changes(json.dumps(self.to_json(), sort_keys=True))
 
     @functools.cached_property
     def keys(self) -> tuple[str, ...]:
         """The keys that stored records of the same experiment may have: up to format 8 they said less of code."""
-        return tuple(dict.fromkeys((self.key, without_uses(json.dumps(self.to_json(), sort_keys=True)))))
+        return tuple(
+            dict.fromkeys((self.key, strip_dependency_digests(json.dumps(self.to_json(), sort_keys=True))))
+        )
 
     def differences(
-        self, simulation: Simulation, ignore: Effect = NO_NUMBER, digests: Digests | None = None
+        self, simulation: Simulation, ignore: Effect = NO_NUMBER, digests: DigestCache | None = None
     ) -> list[Difference]:
         """Return how an experiment differs from the recorded one: in fields first, then in code and in data.
 
@@ -127,32 +135,34 @@ class ExperimentRecord:
             DataError: its files cannot be read.
         """
         files = provenance.data_paths(simulation) if self.digested else []
-        counts = lambda change: not has_effect(change.path, ignore) and not _is_move(change, files)
-        compare = lambda: list(filter(counts, self._changes(simulation)))
-        changes = but_for_module_names(compare, (part.thing for part in config.own_parts(simulation)))
+        counts = lambda change: (
+            not has_effect(change.path, ignore) and not _is_path_only_change(change, files)
+        )
+        compare = lambda: list(filter(counts, self._field_and_code_changes(simulation)))
+        changes = diff_ignoring_module_names(compare, (part.thing for part in config.own_parts(simulation)))
         return [*changes, *self._data_changes(simulation, digests)]
 
-    def _changes(self, simulation: Simulation) -> Iterator[Difference]:
+    def _field_and_code_changes(self, simulation: Simulation) -> Iterator[Difference]:
         yield from config.changes_since(self.fields, simulation)
         for part in config.own_parts(simulation):
             was = self.code.get(part.where)
-            if was is not None and not same_prints(was, now := record_of(part.thing)):
+            if was is not None and not is_same_code_record(was, now := compute_code_record(part.thing)):
                 yield CodeChange(part.where, was, now)
 
-    def _data_changes(self, simulation: Simulation, digests: Digests | None) -> Iterator[Difference]:
-        now = {} if digests is None else digests.of_inputs(simulation)
+    def _data_changes(self, simulation: Simulation, digests: DigestCache | None) -> Iterator[Difference]:
+        now = {} if digests is None else digests.input_digests(simulation)
         if "marks" in self.data and isinstance(simulation.data, Loaders):
-            now = now | {"marks": provenance.of_loaders(simulation.data)}
+            now = now | {"marks": provenance.digest_loaders(simulation.data)}
         for name, was in self.data.items():
             if was != now.get(name, was):
                 yield DataChange(READ_BY.get(name, "data"), was, now[name])
 
 
 class ManifestRecord(ExperimentRecord):
-    """The record in a run's manifests, whose ``fields`` are what ``origin.as_plain_data`` returned, code included."""
+    """The record in a run's manifests, whose ``fields`` come from ``experiment_to_plain_data``, code included."""
 
-    def _changes(self, simulation: Simulation) -> Iterator[Difference]:
-        return _described_changes(self.fields, provenance.as_plain_data(simulation), "")
+    def _field_and_code_changes(self, simulation: Simulation) -> Iterator[Difference]:
+        return _diff_plain_data(self.fields, provenance.experiment_to_plain_data(simulation), "")
 
 
 def changed_fields(
@@ -162,17 +172,17 @@ def changed_fields(
     return ExperimentRecord.from_yaml(text, place, digested).differences(simulation)
 
 
-def is_same_part(recorded: Any, part: Any, name: str) -> bool:
+def is_same_component(recorded: Any, part: Any, name: str) -> bool:
     """Return whether the field ``name`` of an experiment is as a manifest has it."""
-    files = file_paths.paths(part) if isinstance(part, Plugin) else []
-    changes = _described_changes(recorded, provenance.describe_part(part), name)
-    return all(_is_move(change, files) for change in changes)
+    files = file_paths.paths_in_experiment(part) if isinstance(part, Plugin) else []
+    changes = _diff_plain_data(recorded, provenance.component_to_plain_data(part), name)
+    return all(_is_path_only_change(change, files) for change in changes)
 
 
 # ---- paths -----------------------------------------------------------------------------------------------------------
 
 
-def _is_move(change: Difference, files: Collection[str]) -> bool:
+def _is_path_only_change(change: Difference, files: Collection[str]) -> bool:
     """Return whether a field has only another path now, one of these.
 
     A file with another name must exist, so that its content can be compared.
@@ -182,51 +192,51 @@ def _is_move(change: Difference, files: Collection[str]) -> bool:
         return True
     if not (path.startswith(provenance.READERS) and isinstance(was, str) and isinstance(now, str)):
         return False
-    return now in files and (Path(was).name == Path(now).name or is_there(now))
+    return now in files and (Path(was).name == Path(now).name or path_or_glob_exists(now))
 
 
 # ---- writing a record ------------------------------------------------------------------------------------------------
 
 
-class _Writer:
+class _PlainDataWriter:
     """Writes parts as plain data. Defaults are left out, so that a release with more fields writes the same."""
 
-    def __init__(self, digests: Digests, files: Collection[str | None]) -> None:
+    def __init__(self, digests: DigestCache, files: Collection[str | None]) -> None:
         self._fingerprint = digests.fingerprint
         self._files = files
 
-    def write_fields(self, part: Plugin, values: Mapping[str, Any]) -> dict[str, Any]:
+    def non_default_fields(self, part: Plugin, values: Mapping[str, Any]) -> dict[str, Any]:
         """Return those of a part's values that differ from their defaults."""
         hints, defaults = field_types(type(part)), config.defaults(part)
         return {
-            name: self._write(value, hints[name])
+            name: self._value_to_plain_data(value, hints[name])
             for name, value in values.items()
-            if self._is_digested(value, hints[name]) or not same(value, defaults[name])
+            if self._is_digested_file_path(value, hints[name]) or not values_equal(value, defaults[name])
         }
 
-    def _is_digested(self, value: Any, hint: Any) -> bool:
-        return isinstance(value, str) and value in self._files and file_paths.is_path_hint(hint)
+    def _is_digested_file_path(self, value: Any, hint: Any) -> bool:
+        return isinstance(value, str) and value in self._files and file_paths.is_path_annotation(hint)
 
-    def _write(self, value: Any, hint: Any) -> Any:
-        if self._is_digested(value, hint):
+    def _value_to_plain_data(self, value: Any, hint: Any) -> Any:
+        if self._is_digested_file_path(value, hint):
             return DIGESTED
         if value is None or isinstance(value, (bool, int, float, str)):
             return value
         if Opaque in getattr(hint, "__metadata__", ()):
             return self._fingerprint(value)
         if isinstance(value, Plugin) and rebuilt_by_name(value):
-            return self._write_part(value)
+            return self._component_to_plain_data(value)
         if isinstance(value, (tuple, list)) and len(value) <= _LONGEST:
-            return [self._write(entry, hint) for entry in value]
+            return [self._value_to_plain_data(entry, hint) for entry in value]
         if isinstance(value, dict):
-            return {str(key): self._write(entry, None) for key, entry in value.items()}
+            return {str(key): self._value_to_plain_data(entry, None) for key, entry in value.items()}
         return self._fingerprint(value)
 
-    def _write_part(self, part: Plugin) -> dict[str, Any]:
+    def _component_to_plain_data(self, part: Plugin) -> dict[str, Any]:
         values = {name: getattr(part, name) for name in field_types(type(part))}
         name = self._fingerprint(type(part).thing) if isinstance(part, Called) else type(part).__name__
         named = {} if "name" in values else {"name": name}
-        return named | self.write_fields(part, values)
+        return named | self.non_default_fields(part, values)
 
 
 # ---- the format of manifests -----------------------------------------------------------------------------------------
@@ -234,32 +244,34 @@ class _Writer:
 
 class _ManifestChange(Difference):
     def __str__(self) -> str:
-        return f"{self.path} was {_brief(self.was)}, and is {_brief(self.now)} now"
+        return (
+            f"{self.path} was {_format_value_briefly(self.was)}, and is {_format_value_briefly(self.now)} now"
+        )
 
 
-def _brief(value: Any) -> str:
+def _format_value_briefly(value: Any) -> str:
     return value["class"] if isinstance(value, dict) and "class" in value else shown(value)
 
 
-def _described_changes(was: Any, now: Any, path: str) -> Iterator[Difference]:
+def _diff_plain_data(was: Any, now: Any, path: str) -> Iterator[Difference]:
     """Yield fields that differ. One that was not recorded is newer than the run, and has its default."""
     if isinstance(was, dict) and isinstance(now, dict) and was.get("class") == now.get("class"):
         for name in was:
             if not name.startswith("code "):
-                yield from _described_changes(was[name], now.get(name), f"{path}.{name}" if path else name)
+                yield from _diff_plain_data(was[name], now.get(name), f"{path}.{name}" if path else name)
             # Another version of Python, or of raysim, has recorded its code under another name.
-            elif name in now and not same_prints(was[name], now[name]):
+            elif name in now and not is_same_code_record(was[name], now[name]):
                 yield CodeChange(path, was[name], now[name])
     elif isinstance(was, list) and isinstance(now, list) and len(was) == len(now):
         for i, pair in enumerate(zip(was, now, strict=True)):
-            yield from _described_changes(*pair, f"{path}[{i}]")
-    elif is_count_for_share(path, was, now) or not (
-        was in (now, provenance.HIDDEN) or _may_have_moved(was, now, path)
+            yield from _diff_plain_data(*pair, f"{path}[{i}]")
+    elif is_count_vs_fraction_change(path, was, now) or not (
+        was in (now, provenance.HIDDEN) or _is_possibly_moved_file(was, now, path)
     ):
         yield _ManifestChange(path, was, now)
 
 
-def _may_have_moved(was: Any, now: Any, path: str) -> bool:
+def _is_possibly_moved_file(was: Any, now: Any, path: str) -> bool:
     """Return whether these are two places of a data file, whose content has a digest."""
     if not (isinstance(was, str) and isinstance(now, str)):
         return False

@@ -13,7 +13,7 @@ from typing import Any, BinaryIO
 
 import numpy as np
 
-from raysim._clients.rows.row_store import RowStore, pieces
+from raysim._clients.rows.row_store import ClientRowStore, split_rows_for_copy
 
 LENGTH = 8  # bytes that hold the length of the header, which is padded to a multiple of this
 TYPES = {"BOOL": np.dtype(bool)} | {
@@ -23,7 +23,7 @@ TYPES = {"BOOL": np.dtype(bool)} | {
 """Types by their names in the format."""
 
 
-def write(store: RowStore, file: BinaryIO) -> None:
+def write_row_file(store: ClientRowStore, file: BinaryIO) -> None:
     """Write the ids of clients with rows and, for each kind of row, the rows and a mask of who holds one."""
     ids = store.ids_with_rows()
     holders = {name: held for name in store.tensors if (held := store.holds(ids, name)).any()}
@@ -46,7 +46,7 @@ def write(store: RowStore, file: BinaryIO) -> None:
             continue
         own = name.removeprefix("row.")
         holding = ids[holders[own]]
-        for some in pieces(len(holding), store.widths[own]):
+        for some in split_rows_for_copy(len(holding), store.widths[own]):
             rows = (
                 store.look(holding[some], own)
                 if store.device.type == "cpu"
@@ -68,11 +68,15 @@ def read(file: Path | bytes | memoryview) -> dict[str, np.ndarray]:
         raise ValueError("its header is incomplete")
     try:
         header = json.loads(content[LENGTH:start].tobytes())
-        return {n: _array(content[start:], entry) for n, entry in header.items() if n != "__metadata__"}
+        return {
+            n: _view_safetensors_entry(content[start:], entry)
+            for n, entry in header.items()
+            if n != "__metadata__"
+        }
     except (AttributeError, KeyError, TypeError) as error:
         raise ValueError(f"its header is not understood ({error})") from None
 
 
-def _array(data: np.ndarray, entry: dict[str, Any]) -> np.ndarray:
+def _view_safetensors_entry(data: np.ndarray, entry: dict[str, Any]) -> np.ndarray:
     begin, end = entry["data_offsets"]
     return np.asarray(data[begin:end]).view(TYPES[entry["dtype"]]).reshape(entry["shape"])

@@ -15,7 +15,7 @@ from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from raysim._core.files.file_systems import StorageError, advice
+from raysim._core.files.file_systems import StorageError, storage_error_advice
 from raysim._core.plugin import ConfigError
 from raysim._experiment.storage import file_io, folder_lock
 
@@ -26,7 +26,7 @@ Stamp = tuple[int, int, int]
 """Changes when a file is written or replaced."""
 
 
-class WorkingFolder:
+class LocalWorkingFolder:
     """A folder on a disk, which needs no copy.
 
     Args:
@@ -40,7 +40,7 @@ class WorkingFolder:
         """Make the changes to these entries last, or those to all."""
 
 
-class Mirror(WorkingFolder):
+class Mirror(LocalWorkingFolder):
     """The working folder of a URL.
 
     Args:
@@ -67,7 +67,7 @@ class Mirror(WorkingFolder):
         with ThreadPoolExecutor(THREADS) as pool:
             list(pool.map(lambda file: self._remote.get(file, self.path / file), files))
         for name in self._names:
-            self._stored |= self._stamps(name)
+            self._stored |= self._file_change_stamps(name)
 
     def store(self, *names: str) -> None:
         """Upload the changed files of these entries, or of all; then delete those that are gone.
@@ -79,20 +79,20 @@ class Mirror(WorkingFolder):
         self._owner.require()
         for name in names or self._names:
             with self._locks[name]:
-                now = self._stamps(name)
+                now = self._file_change_stamps(name)
                 changed = [file for file in now if now[file] != self._stored.get(file)]
                 gone = [f for f in list(self._stored) if f.partition("/")[0] == name and f not in now]
                 with ThreadPoolExecutor(THREADS) as pool:
-                    list(pool.map(self._upload, changed))
+                    list(pool.map(self._upload_file_copy, changed))
                     list(pool.map(self._delete, gone))
 
-    def keep_storing(self, done: threading.Event) -> None:
+    def upload_changes_until(self, done: threading.Event) -> None:
         """Upload changes until ``done`` is set. What fails is tried again, and at the end reported."""
         while not done.wait(PERIOD):
             with contextlib.suppress(OSError, folder_lock.Superseded):
                 self.store()
 
-    def _stamps(self, name: str) -> dict[str, Stamp]:
+    def _file_change_stamps(self, name: str) -> dict[str, Stamp]:
         top = self.path / name
         below = [Path(folder, file) for folder, _, files in os.walk(top) for file in files]
         stamps = {}
@@ -100,17 +100,17 @@ class Mirror(WorkingFolder):
             relative = file.relative_to(self.path)
             if not any(part.endswith((".tmp", ".part")) for part in relative.parts):
                 with contextlib.suppress(FileNotFoundError):
-                    stamps[relative.as_posix()] = _stamp(file)
+                    stamps[relative.as_posix()] = _inode_size_and_mtime(file)
         return stamps
 
-    def _upload(self, name: str) -> None:
+    def _upload_file_copy(self, name: str) -> None:
         """Upload a copy, since the file may grow or vanish meanwhile."""
         self._owner.require(file_io.OWNER_TTL)
         file = self.path / name
         with tempfile.NamedTemporaryFile(prefix="raysim-") as copy, contextlib.suppress(FileNotFoundError):
-            stamp = _stamp(file)
+            stamp = _inode_size_and_mtime(file)
             shutil.copyfile(file, copy.name)
-            if _stamp(file) == stamp:  # otherwise it is being written
+            if _inode_size_and_mtime(file) == stamp:  # otherwise it is being written
                 self._remote.put(Path(copy.name), name)
                 self._stored[name] = stamp
 
@@ -122,29 +122,31 @@ class Mirror(WorkingFolder):
                 self._remote.remove_empty(folder.as_posix())
 
 
-def _stamp(file: Path) -> Stamp:
+def _inode_size_and_mtime(file: Path) -> Stamp:
     facts = file.stat()
     return facts.st_ino, facts.st_size, facts.st_mtime_ns
 
 
 @contextlib.contextmanager
-def working_folder(place: Path | str, names: Sequence[str]) -> Iterator[WorkingFolder]:
+def working_folder(place: Path | str, names: Sequence[str]) -> Iterator[LocalWorkingFolder]:
     """Yield a folder on a disk for a path or a URL; ``names`` as for ``Mirror``.
 
     Raises:
         ConfigError: the storage refuses. If that is at the end, the working folder remains, and the message names it.
     """
     if isinstance(place, Path):
-        yield WorkingFolder(place)
+        yield LocalWorkingFolder(place)
         return
     mirror = Mirror(place, names)
     try:
         mirror.download()
     except StorageError as error:
         shutil.rmtree(mirror.path, ignore_errors=True)
-        raise ConfigError(f"{place} cannot be read: {error}. {advice(error)}") from None
+        raise ConfigError(f"{place} cannot be read: {error}. {storage_error_advice(error)}") from None
     done = threading.Event()
-    thread = threading.Thread(target=mirror.keep_storing, args=(done,), name="raysim-upload", daemon=True)
+    thread = threading.Thread(
+        target=mirror.upload_changes_until, args=(done,), name="raysim-upload", daemon=True
+    )
     thread.start()
     try:
         yield mirror
@@ -155,7 +157,7 @@ def working_folder(place: Path | str, names: Sequence[str]) -> Iterator[WorkingF
             mirror.store()
         except StorageError as error:
             raise ConfigError(
-                f"{place} cannot be written: {error}. {advice(error)} All files are in {mirror.path} on "
+                f"{place} cannot be written: {error}. {storage_error_advice(error)} All files are in {mirror.path} on "
                 f"{os.uname().nodename}."
             ) from None
         shutil.rmtree(mirror.path, ignore_errors=True)

@@ -7,13 +7,13 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
-from raysim._core.files.file_paths import anchor_paths
+from raysim._core.files.file_paths import resolve_paths_in_folder
 from raysim._core.plugin import ConfigError, shown
-from raysim._core.user_code.import_paths import experiment_folders, looked_for_in
-from raysim._experiment.config.fields import names, value_text
+from raysim._core.user_code.import_paths import module_search_folders, search_modules_in
+from raysim._experiment.config.fields import format_field_value, names
 from raysim._experiment.simulation import Simulation
 from raysim._jobs.study.conditions import Changes, Grid
-from raysim._jobs.study.variants import changes_by_label, naming_variant
+from raysim._jobs.study.variants import changes_by_label, prefix_errors_with_variant
 
 
 @dataclass(frozen=True)
@@ -36,12 +36,12 @@ class Derived:
 
     def experiment(self, start: Simulation) -> Simulation:
         """Return the changed experiment."""
-        with naming_variant(self.name), looked_for_in(*self.folders):
+        with prefix_errors_with_variant(self.name), search_modules_in(*self.folders):
             changed = start.replaced(self.changes)
-            return anchor_paths(changed, self.folders[-1]) if self.folders else changed
+            return resolve_paths_in_folder(changed, self.folders[-1]) if self.folders else changed
 
 
-def read_derived(ablations: Any, sensitivity: Any, grid: Grid) -> list[Derived]:
+def parse_derived_variants(ablations: Any, sensitivity: Any, grid: Grid) -> list[Derived]:
     """Return the variants that a study's ``ablations`` and ``sensitivity`` stand for.
 
     Raises:
@@ -62,7 +62,9 @@ def read_derived(ablations: Any, sensitivity: Any, grid: Grid) -> list[Derived]:
                 raise ConfigError(
                     f"study.sensitivity.over needs a list of values for {path}, got {shown(values)}."
                 )
-            found += [Derived(f"{of} with {short}={value_text(v)}", of, {path: v}, path) for v in values]
+            found += [
+                Derived(f"{of} with {short}={format_field_value(v)}", of, {path: v}, path) for v in values
+            ]
     taken = set(grid.variants)
     for each in found:
         if each.name in taken:
@@ -72,7 +74,7 @@ def read_derived(ablations: Any, sensitivity: Any, grid: Grid) -> list[Derived]:
                 f"{each.name!r} has over, but an ablation is not tuned. To tune it, make it a variant."
             )
         taken.add(each.name)
-    return [replace(each, folders=experiment_folders()) for each in found]
+    return [replace(each, folders=module_search_folders()) for each in found]
 
 
 def _read_block(name: str, block: Any, key: str, example: str, grid: Grid) -> tuple[str, Any]:

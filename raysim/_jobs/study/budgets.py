@@ -7,21 +7,26 @@ import math
 from collections.abc import Collection, Mapping
 from typing import Any
 
-from raysim._core.common.equality import same
+from raysim._core.common.equality import values_equal
 from raysim._core.plugin import ConfigError, shown
 from raysim._experiment.simulation import Simulation
 from raysim._experiment.stopping import BUDGETS, Stop
-from raysim._jobs.study.run_length import binding_budgets, needs_length, planned_privacy, with_length
-from raysim._jobs.study.variants import naming_variant
+from raysim._jobs.study.run_length import (
+    budgets_limiting_rounds,
+    needs_length_in_advance,
+    planned_privacy,
+    with_rounds_and_schedules,
+)
+from raysim._jobs.study.variants import prefix_errors_with_variant
 from raysim._report import run_scoring
 from raysim._report.tables import Runs
-from raysim._report.units import label, with_unit
+from raysim._report.units import format_with_unit, label
 
 KNOWN = ("rounds", *(name for name in BUDGETS if name != "seconds"))
 """Wall time is left out, since it depends on how the runs are stacked."""
 
 
-def _require_budget(budget: Any, where: str) -> None:
+def _validate_budget(budget: Any, where: str) -> None:
     """Refuse anything but one cost with its limit."""
     is_one = isinstance(budget, Mapping) and len(budget) == 1 and next(iter(budget)) in KNOWN
     limit = next(iter(budget.values())) if is_one else None
@@ -32,7 +37,7 @@ def _require_budget(budget: Any, where: str) -> None:
         )
 
 
-def all_within(
+def limit_all_to_budget(
     variants: Mapping[str, Simulation], budget: Mapping[str, float] | None, where: str = "study.budget"
 ) -> dict[str, Simulation]:
     """Return experiments that end before they exceed a budget. ``pilot_runs.py`` finds the length that they then have.
@@ -42,25 +47,25 @@ def all_within(
     """
     made = dict(variants)
     if budget is not None:
-        _require_budget(budget, where)
+        _validate_budget(budget, where)
         for variant, simulation in variants.items():
-            with naming_variant(variant):
-                made[variant] = within(simulation, budget)
+            with prefix_errors_with_variant(variant):
+                made[variant] = limit_to_budget(simulation, budget)
     return made
 
 
-def within(simulation: Simulation, budget: Mapping[str, float] | None) -> Simulation:
+def limit_to_budget(simulation: Simulation, budget: Mapping[str, float] | None) -> Simulation:
     """Return an experiment that ends before it exceeds a budget, which has been checked or is None."""
     if budget is None:
         return simulation
     if "rounds" in budget:
-        return with_length(simulation, int(budget["rounds"]))
+        return with_rounds_and_schedules(simulation, int(budget["rounds"]))
     limits: Any = budget
     stop = Stop(**limits)
     return simulation if stop in simulation.stop else simulation.replaced(stop=(*simulation.stop, stop))
 
 
-def within_if_needed(
+def limit_to_budget_if_needed(
     simulation: Simulation, budget: run_scoring.Budget, fixed: Collection[str]
 ) -> Simulation:
     """Return an experiment that ends at a budget if its noise or a schedule depends on that; else as it is.
@@ -68,17 +73,23 @@ def within_if_needed(
     Args:
         simulation: the experiment.
         budget: any cost with its limit.
-        fixed: see ``with_length``.
+        fixed: see ``with_rounds_and_schedules``.
     """
     cost, limit = budget
     if cost == "round":
-        short = with_length(simulation, max(1, min(simulation.rounds, int(limit))), fixed)
-        is_planned = planned_privacy(short) or not same(short.replaced(rounds=simulation.rounds), simulation)
+        short = with_rounds_and_schedules(simulation, max(1, min(simulation.rounds, int(limit))), fixed)
+        is_planned = planned_privacy(short) or not values_equal(
+            short.replaced(rounds=simulation.rounds), simulation
+        )
         return short if is_planned else simulation
     if cost in KNOWN:
         with contextlib.suppress(ConfigError):  # no run counts this cost; the sweep reports that
-            limited = within(simulation, {cost: limit})
-            return limited if budget in binding_budgets(limited) and needs_length(limited) else simulation
+            limited = limit_to_budget(simulation, {cost: limit})
+            return (
+                limited
+                if budget in budgets_limiting_rounds(limited) and needs_length_in_advance(limited)
+                else simulation
+            )
     return simulation
 
 
@@ -89,12 +100,12 @@ def describe_budget(budget: Mapping[str, float], runs: Runs, variants: Mapping[s
         return f"Compared after {limit:,.0f} rounds."
 
     def is_short(variant: str, table: Any) -> bool:
-        return run_scoring.leaves_unspent(
-            run_scoring.rows_of(table, [cost]), (cost, limit), variants[variant].rounds
+        return run_scoring.has_unspent_budget(
+            run_scoring.table_to_metric_rows(table, [cost]), (cost, limit), variants[variant].rounds
         )
 
     short = [f'"{variant}"' for variant, tables in runs.items() if any(is_short(variant, t) for t in tables)]
-    text = f"Compared at {label(cost)} ≤ {with_unit(cost, limit)}."
+    text = f"Compared at {label(cost)} ≤ {format_with_unit(cost, limit)}."
     return (
         f"{text} The rounds of {', '.join(short)} end before that is spent. Raise rounds." if short else text
     )

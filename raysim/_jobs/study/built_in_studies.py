@@ -31,11 +31,11 @@ def rules() -> str:
     """Return the study of all rules as YAML; a rule without a variant gets the fields of its first example."""
     tree = config.read(text("rules"), [])
     variants = tree["study"]["variants"]
-    variants.update(_of_other_rules(variants))
+    variants.update(_variants_for_other_rules(variants))
     return config.write_yaml(tree)
 
 
-def _of_other_rules(variants: dict[str, Any]) -> dict[str, Any]:
+def _variants_for_other_rules(variants: dict[str, Any]) -> dict[str, Any]:
     rules = [change.get("rule", "Averaging") for change in variants.values()]
     named = {rule if isinstance(rule, str) else rule["name"] for rule in rules}
     by_rule = {}

@@ -8,26 +8,26 @@ from collections.abc import Iterator, Mapping, Sequence
 from raysim._experiment.simulation import Simulation
 from raysim._jobs.study import validation
 from raysim._jobs.study.compared_runs import ComparedVariant
-from raysim._jobs.study.run_length import describe_misfits
+from raysim._jobs.study.run_length import describe_length_mismatches
 from raysim._jobs.study.verdict import quote_names
-from raysim._report.tables import Runs, counted_value, has_diverged
+from raysim._report.tables import Runs, final_total_or_mean, has_diverged
 
 
-def on_study(
+def list_study_caveats(
     runs: Runs, variants: Mapping[str, ComparedVariant], target: dict[str, float] | None, is_cut: bool
 ) -> Iterator[str]:
     """Yield all remarks on a study's runs; ``is_cut`` if tuning has chosen to end them early."""
-    yield from on_stop_rules({label: each.written for label, each in variants.items()}, target)
-    if fitted := [label for label, each in variants.items() if each.was_fitted]:
+    yield from stop_rule_caveats({label: each.written for label, each in variants.items()}, target)
+    if fitted := [label for label, each in variants.items() if each.is_adjusted_to_budget]:
         yield f"Noise and schedules of {quote_names(fitted)} are planned for the rounds within the budget."
     if not is_cut:
         ran = {
             k: [variants[k].experiment(table.attrs["seed"]) for table in tables] for k, tables in runs.items()
         }
-        yield from _on_lengths(runs, ran, target)
+        yield from _run_length_caveats(runs, ran, target)
 
 
-def _on_lengths(
+def _run_length_caveats(
     runs: Runs, experiments: Mapping[str, Sequence[Simulation]], target: dict[str, float] | None
 ) -> Iterator[str]:
     """Yield remarks on variants whose noise or schedules are planned for other rounds than are compared.
@@ -39,7 +39,8 @@ def _on_lengths(
     """
     ends = {
         label: [
-            math.nan if has_diverged(table) else counted_value(table, "round", target) for table in tables
+            math.nan if has_diverged(table) else final_total_or_mean(table, "round", target)
+            for table in tables
         ]
         for label, tables in runs.items()
     }
@@ -54,7 +55,7 @@ def _on_lengths(
             for each, end in zip(experiments[label], of_variant, strict=True)
             if math.isfinite(end)
         ]
-        texts = (describe_misfits(each, [end], len(known) > 1) for each, end in pairs)
+        texts = (describe_length_mismatches(each, [end], len(known) > 1) for each, end in pairs)
         if text := next(filter(None, texts), ""):
             by_text.setdefault(text, []).append(label)
     how = "reach the target" if target else "end"
@@ -62,12 +63,12 @@ def _on_lengths(
         yield f"In {quote_names(labels)}, {text}, whenever the runs {how}. The result depends on that length."
 
 
-def on_stop_rules(variants: Mapping[str, Simulation], target: dict[str, float] | None) -> Iterator[str]:
+def stop_rule_caveats(variants: Mapping[str, Simulation], target: dict[str, float] | None) -> Iterator[str]:
     """Yield which variants are ended by their test examples."""
     labels = [label for label, each in variants.items() if validation.stops_on_test(each, target)]
     if not labels:
         return
     cure = "Set evaluation.validation, and let the rules watch columns such as val_loss."
-    if any(validation.protects_clients(variants[label]) for label in labels):
+    if any(validation.has_client_level_privacy(variants[label]) for label in labels):
         cure = "The clients' validation examples are private, so leave the rules out."
     yield f"Stop rules of {quote_names(labels)} read test examples, so the results are optimistic. {cure}"

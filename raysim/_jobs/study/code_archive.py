@@ -12,8 +12,8 @@ from collections.abc import Iterable
 from pathlib import Path
 
 from raysim._core.plugin import ConfigError
-from raysim._core.user_code.import_paths import folder_of, is_own
-from raysim._core.user_code.sources import imports_of
+from raysim._core.user_code.import_paths import import_folder_of, is_own
+from raysim._core.user_code.sources import possible_imports
 from raysim._experiment import config
 from raysim._experiment.simulation import Simulation
 from raysim._experiment.storage import file_io
@@ -21,12 +21,16 @@ from raysim._experiment.storage import file_io
 FOLDER = "kept_code"
 
 
-class KeptCode:
+class UserCodeArchive:
     """The modules that some experiments name, and the user's modules that these import, as they are now."""
 
     def __init__(self, experiments: Iterable[Simulation]) -> None:
         things = [part.thing for each in experiments for part in config.own_parts(each)]
-        homes = {thing.__module__: folder_of(thing) for thing in things if getattr(thing, "__module__", None)}
+        homes = {
+            thing.__module__: import_folder_of(thing)
+            for thing in things
+            if getattr(thing, "__module__", None)
+        }
         self._files: dict[str, bytes] = {}
         for module, home in homes.items():
             if home:
@@ -41,7 +45,7 @@ class KeptCode:
         left = [(home, first)]
         while left:
             home, module = left.pop()
-            home = _home_of(module, home)
+            home = _import_root_of_module(module, home)
             parts = module.split(".") if is_own(module) else []
             stems = ["/".join(parts[:i]) for i in range(1, len(parts) + 1)]
             for name in (f"{stem}{ending}" for stem in stems for ending in (".py", "/__init__.py")):
@@ -50,7 +54,7 @@ class KeptCode:
                 ):  # most of these names are no files
                     if name not in self._files:
                         self._files[name] = (home / name).read_bytes()
-                        left += [(home, each) for each in imports_of(name, self._files[name])]
+                        left += [(home, each) for each in possible_imports(name, self._files[name])]
 
     def write(self, root: Path | str) -> str:
         """Put the copy into a study's folder, and return its name; "" without code, or in a read-only folder."""
@@ -64,7 +68,7 @@ class KeptCode:
         return self._digest if self._files and self._is_written else ""
 
 
-def _home_of(module: str, usual: Path) -> Path:
+def _import_root_of_module(module: str, usual: Path) -> Path:
     """Return the folder that a module was imported from; the usual one if it has not been imported yet."""
     package = sys.modules.get(module.partition(".")[0])
     file = getattr(package, "__file__", None)

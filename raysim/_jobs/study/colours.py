@@ -27,14 +27,14 @@ def record(place: Path | str, study: str, variant: int, label: str = "", code: s
         code: the name of the study's copy of the user's code, for a run that has none yet.
     """
     with contextlib.suppress(OSError, ConfigError):
-        before = read_facts(place)
+        before = read_variant_record(place)
         code = before.get("code", code)
         facts = {"study": study, "variant": variant, "label": label} | ({"code": code} if code else {})
         if facts != before and (before or file_io.content(place, FILE) is None):  # not a user's file
             file_io.folder(place).write(FILE, json.dumps(facts))
 
 
-def read_facts(place: Path | str) -> dict[str, Any]:
+def read_variant_record(place: Path | str) -> dict[str, Any]:
     """Return what ``record`` wrote; {} if there is no such file."""
     content = file_io.content(place, FILE)
     return manifest.parse_json(content) if content and _parse_variant(content) else {}
@@ -52,7 +52,7 @@ def _parse_variant(content: bytes | None) -> tuple[str, int, str] | None:
     return None
 
 
-def looks(places: Sequence[Path | str | None]) -> list[dict[str, Any]]:
+def line_styles_by_folder(places: Sequence[Path | str | None]) -> list[dict[str, Any]]:
     """Return the line style of each run, given its folder.
 
     The variants of the first study among them have their colours, and their seeds differ by dashes and markers. Other

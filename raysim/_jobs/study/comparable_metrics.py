@@ -13,12 +13,12 @@ from typing import Any
 import numpy as np
 import torch
 
-from raysim._core.common.equality import same
+from raysim._core.common.equality import values_equal
 from raysim._core.interfaces import DataError, Loss
 from raysim._core.plugin import ConfigError
 from raysim._core.user_code.fingerprint import fingerprint
-from raysim._exchange.evaluation.metric import Metric, fit_metrics
-from raysim._experiment.simulation import Simulation, unsplit
+from raysim._exchange.evaluation.metric import Metric, check_metrics_suit_dataset
+from raysim._experiment.simulation import Simulation, load_unpartitioned_data
 from raysim.metrics import R2, TopKAccuracy
 
 OF_THE_LOSS = ("loss", "data.loss", "data.standardize_y")
@@ -27,22 +27,22 @@ OF_THE_LOSS = ("loss", "data.loss", "data.standardize_y")
 # ---- meaning -------------------------------------------------------------------------------------------------------
 
 
-def is_of_loss(column: str) -> bool:
+def is_loss_column(column: str) -> bool:
     """Return whether a column is the experiment's loss, of any model on any examples."""
     return "loss" in column.split("_")
 
 
-def fields_defining(column: str, by_function: bool) -> list[str]:
+def fields_defining_column(column: str, by_function: bool) -> list[str]:
     """Return the fields that say what a column means; ``by_function``: an evaluation function measures."""
     fields = []
-    if is_of_loss(column) and (column.startswith("train_") or not by_function):
+    if is_loss_column(column) and (column.startswith("train_") or not by_function):
         fields += OF_THE_LOSS
-    if is_of_loss(column) or column.endswith(("accuracy", "perplexity")):
+    if is_loss_column(column) or column.endswith(("accuracy", "perplexity")):
         fields.append("data.tokenizer")  # a language model's metrics count by the token
     return fields
 
 
-class Meanings:
+class MetricComparability:
     """Tells which of some experiments mean the same by a column.
 
     Args:
@@ -57,40 +57,44 @@ class Meanings:
         """Return the fields that give a column more than one meaning among these experiments."""
         first, *others = labels
         by_function = all(self._experiments[label].evaluation.function is not None for label in labels)
-        fields = fields_defining(column, by_function)
-        return [path for path in fields if not all(self._agree(path, first, other) for other in others)]
+        fields = fields_defining_column(column, by_function)
+        return [
+            path for path in fields if not all(self._has_same_setting(path, first, other) for other in others)
+        ]
 
-    def _agree(self, path: str, *labels: str) -> bool:
-        a, b = (_value_at(self._experiments[label], path) for label in labels)
+    def _has_same_setting(self, path: str, *labels: str) -> bool:
+        a, b = (_setting_at_path(self._experiments[label], path) for label in labels)
         if path == "loss" and (a is None) != (b is None):  # one may name the loss that the other's data bring
             a, b = map(self._loss_of, labels)
         elif a is _ABSENT or b is _ABSENT:  # other kinds of data, which the user has chosen to compare
             return True
-        return same(a, b) or (type(a) is type(b) and fingerprint(a) == fingerprint(b))
+        return values_equal(a, b) or (type(a) is type(b) and fingerprint(a) == fingerprint(b))
 
     def _loss_of(self, label: str) -> Loss | None:
         if label not in self._losses:
             self._losses[label] = self._experiments[label].loss
             with contextlib.suppress(ConfigError, DataError), warnings.catch_warnings():
                 warnings.simplefilter("ignore")  # the runs show these warnings
-                self._losses[label] = unsplit(self._experiments[label]).loss
+                self._losses[label] = load_unpartitioned_data(self._experiments[label]).loss
         return self._losses[label]
 
 
 _ABSENT = object()
 
 
-def _value_at(experiment: Simulation, path: str) -> Any:
+def _setting_at_path(experiment: Simulation, path: str) -> Any:
     return functools.reduce(lambda part, name: getattr(part, name, _ABSENT), path.split("."), experiment)
 
 
 def have_different_losses(experiments: Collection[Simulation]) -> bool:
     """Return whether experiments that raysim evaluates itself name different losses."""
     first, *others = experiments
-    return first.evaluation.function is None and any(not same(first.loss, other.loss) for other in others)
+    return first.evaluation.function is None and any(
+        not values_equal(first.loss, other.loss) for other in others
+    )
 
 
-def shared_metric(experiments: Collection[Simulation]) -> str | Metric | None:
+def loss_independent_metric(experiments: Collection[Simulation]) -> str | Metric | None:
     """Return what can rank experiments with different losses.
 
     That is a column that all of them have, else a metric that fits all of them and has to be added, else None.
@@ -100,11 +104,11 @@ def shared_metric(experiments: Collection[Simulation]) -> str | Metric | None:
     first, *others = experiments
     for metric in first.evaluation.metrics:
         is_shared = all(metric in other.evaluation.metrics for other in others)
-        if is_shared and metric.of_cross_entropy(0.0) is None and not is_of_loss(metric.column):
+        if is_shared and metric.of_cross_entropy(0.0) is None and not is_loss_column(metric.column):
             return metric.column
     with contextlib.suppress(ConfigError, DataError), warnings.catch_warnings():
         warnings.simplefilter("ignore")  # the runs show these warnings
-        return _fitting_metric(experiments)
+        return _default_metric_for_data(experiments)
     return None
 
 
@@ -116,18 +120,20 @@ def _has_accuracy(loss: Loss | None, outputs: int = 2, y_1: np.ndarray | None = 
     return False
 
 
-def _fitting_metric(experiments: Collection[Simulation]) -> str | Metric:
+def _default_metric_for_data(experiments: Collection[Simulation]) -> str | Metric:
     """Return a metric for classes or for numbers, whichever the data have.
 
     Raises:
         ConfigError: no metric fits.
     """
-    datasets = [unsplit(each) for each in {type(each.loss): each for each in experiments}.values()]
+    datasets = [
+        load_unpartitioned_data(each) for each in {type(each.loss): each for each in experiments}.values()
+    ]
     if all(_has_accuracy(each.loss, each.outputs, each.y_test[:1]) for each in datasets):
         return "accuracy"
     metric = R2() if datasets[0].loss.outputs_per_class is False else TopKAccuracy(k=1)
     for dataset in datasets:
-        fit_metrics([metric], dataset)
+        check_metrics_suit_dataset([metric], dataset)
     return metric
 
 
@@ -135,8 +141,10 @@ def with_shared_metric(experiments: Mapping[str, Simulation]) -> dict[str, Simul
     """Return experiments with a metric that can rank them, if they have different losses and no such metric."""
     every = list(experiments.values())
     is_needed = have_different_losses(every) and all(each.evaluation.function is None for each in every)
-    shared = shared_metric(every) if is_needed else None
-    if not isinstance(shared, Metric) or not Meanings(experiments).differing_fields("loss", experiments):
+    shared = loss_independent_metric(every) if is_needed else None
+    if not isinstance(shared, Metric) or not MetricComparability(experiments).differing_fields(
+        "loss", experiments
+    ):
         return dict(experiments)
     return {
         label: each
@@ -162,10 +170,10 @@ def with_same_evaluations(experiments: Mapping[str, Simulation]) -> dict[str, Si
             math.gcd(every, each.evaluate_every),
             math.gcd(of_clients, each.evaluation.every or 1),
         )
-    return {label: with_evaluations(each, *periods[each.rounds]) for label, each in experiments.items()}
+    return {label: with_evaluation_period(each, *periods[each.rounds]) for label, each in experiments.items()}
 
 
-def with_evaluations(experiment: Simulation, every: int, of_clients: int) -> Simulation:
+def with_evaluation_period(experiment: Simulation, every: int, of_clients: int) -> Simulation:
     """Return an experiment whose global model and clients are measured so often. Its patience lasts as many rounds."""
     changes: dict[str, Any] = {}
     if of_clients != (experiment.evaluation.every or 1):

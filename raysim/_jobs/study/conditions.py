@@ -9,22 +9,22 @@ from collections.abc import Callable, Collection, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from typing import Any
 
-from raysim._core.common.equality import same
+from raysim._core.common.equality import values_equal
 from raysim._core.plugin import ConfigError, Plugin, shown
 from raysim._experiment import config
-from raysim._experiment.config.dotted_paths import Edit, merge_changes, split_additions
+from raysim._experiment.config.dotted_paths import Edit, merge_changes, split_off_list_additions
 from raysim._experiment.config.fields import flat
 from raysim._experiment.simulation import Simulation
-from raysim._jobs.study.condition_conflicts import Choices, Overwrite, find_overwrites
-from raysim._jobs.study.condition_hints import explain_condition
+from raysim._jobs.study.condition_conflicts import Choices, ConditionOverwrite, find_overwrites
+from raysim._jobs.study.condition_hints import explain_condition_errors
 from raysim._jobs.study.variants import (
     changes_by_label,
     fields_set_by,
-    is_field,
-    naming_variant,
-    require_few,
-    split_spaces,
-    with_own_spaces,
+    is_experiment_field,
+    prefix_errors_with_variant,
+    require_run_count_limit,
+    split_off_search_spaces,
+    with_per_variant_spaces,
 )
 
 Changes = dict[str, Any]
@@ -47,7 +47,7 @@ class Grid:
     variants: tuple[str, ...]
     fields: Mapping[str, Collection[str]] | None = field(default=None, compare=False, repr=False)
     axes: Mapping[str, tuple[str, ...]] = field(default_factory=dict, compare=False, repr=False)
-    overwrites: tuple[Overwrite, ...] = field(default=(), compare=False, repr=False)
+    overwrites: tuple[ConditionOverwrite, ...] = field(default=(), compare=False, repr=False)
 
     @classmethod
     def without_conditions(cls, variants: Collection[str]) -> Grid:
@@ -62,7 +62,7 @@ class Grid:
         """Return (label of the runs, condition, variant), condition by condition."""
         return ((self.label(v, c), c, v) for c in self.conditions for v in self.variants)
 
-    def under(self, condition: str, by_label: Mapping[str, Any]) -> dict[str, Any]:
+    def entries_for_condition(self, condition: str, by_label: Mapping[str, Any]) -> dict[str, Any]:
         """Return the entries of a condition by variant, as far as there are any."""
         labels = {variant: self.label(variant, condition) for variant in self.variants}
         return {variant: by_label[label] for variant, label in labels.items() if label in by_label}
@@ -72,7 +72,7 @@ class Grid:
         product = itertools.product(*(self.axes.values() or [self.conditions]))
         return dict(zip(self.conditions, product, strict=True))
 
-    def titles(self) -> dict[str, tuple[str, ...]]:
+    def panel_titles(self) -> dict[str, tuple[str, ...]]:
         """Return ``levels`` for the titles of panels: a level that begins with a number follows its axis's name."""
         return {
             condition: tuple(
@@ -94,9 +94,11 @@ def read_conditions(
     entries = changes_by_label("Condition", written)
     has_axes = any(map(_is_axis, entries.values()))
     axes = {name: _read_axis(name, each) for name, each in entries.items()} if has_axes else {"": entries}
-    require_few("This study", len(variants) * math.prod(map(len, axes.values())), seeds)
+    require_run_count_limit("This study", len(variants) * math.prod(map(len, axes.values())), seeds)
     for (first, earlier), (second, later) in itertools.combinations(axes.items(), 2):
-        for path in itertools.starmap(_undone_field, itertools.product(earlier.values(), later.values())):
+        for path in itertools.starmap(
+            _find_overwritten_field, itertools.product(earlier.values(), later.values())
+        ):
             if path:
                 raise ConfigError(
                     f"The axis {second!r} would undo {path} of the axis {first!r}. Set each field on one axis, and "
@@ -121,9 +123,11 @@ def apply_conditions(
     grid, conditions = read_conditions(written, variants, seeds)
 
     def merge(variant: str, changes: tuple[Changes, ...]) -> Edit:
-        steps = split_spaces(variant, changes)[0]
-        if not any(split_additions(each)[1] for each in steps):  # else their order decides the positions
-            steps = [_join_changes(steps)]
+        steps = split_off_search_spaces(variant, changes)[0]
+        if not any(
+            split_off_list_additions(each)[1] for each in steps
+        ):  # else their order decides the positions
+            steps = [_merge_axis_changes(steps)]
         return functools.reduce(merge_changes, steps, Edit(variants[variant]))
 
     def build(variant: str, changes: tuple[Changes, ...]) -> Simulation:
@@ -132,13 +136,16 @@ def apply_conditions(
     made = {}
     spaces = {}
     for label, condition, variant in grid.cells():
-        spaces[label] = split_spaces(label, conditions[condition])[1]
-        with explain_condition(variant, conditions[condition], grid.variants, build), naming_variant(label):
+        spaces[label] = split_off_search_spaces(label, conditions[condition])[1]
+        with (
+            explain_condition_errors(variant, conditions[condition], grid.variants, build),
+            prefix_errors_with_variant(label),
+        ):
             made[label] = build(variant, conditions[condition])
-    return with_overwrites(grid, conditions, made, build=build, merge=merge), made, spaces
+    return annotate_overwrites(grid, conditions, made, build=build, merge=merge), made, spaces
 
 
-def with_overwrites(
+def annotate_overwrites(
     grid: Grid,
     conditions: Mapping[str, tuple[Changes, ...]],
     experiments: Mapping[str, Simulation],
@@ -170,7 +177,7 @@ def with_overwrites(
     return replace(grid, overwrites=found)
 
 
-def _join_changes(changes: list[Changes]) -> Changes:
+def _merge_axis_changes(changes: list[Changes]) -> Changes:
     """Return the changes of all axes as one, since the experiment need not be valid in between."""
     joined: Changes = {}
     for path, value in (item for each in changes for item in each.items()):
@@ -179,34 +186,38 @@ def _join_changes(changes: list[Changes]) -> Changes:
     return joined
 
 
-def spaces_by_cell(tune: dict[str, Any], grid: Grid, own: Mapping[str, dict[str, Any]]) -> dict[str, Any]:
+def search_spaces_by_cell(
+    tune: dict[str, Any], grid: Grid, own: Mapping[str, dict[str, Any]]
+) -> dict[str, Any]:
     """Return the fields of a tuning in which a variant's spaces hold under all conditions, besides the cells' own."""
     given = tune.get("variants")
     if not isinstance(given, dict):
-        return with_own_spaces(tune, own)
+        return with_per_variant_spaces(tune, own)
     shared = {
-        name: split_spaces(name, (fields,))[1]
+        name: split_off_search_spaces(name, (fields,))[1]
         for name, fields in given.items()
         if name in grid.variants and isinstance(fields, dict) and set(fields) == {"over"}
     }
     spaces = {label: shared.get(variant, {}) | own.get(label, {}) for label, _, variant in grid.cells()}
-    return with_own_spaces(tune | {"variants": {k: v for k, v in given.items() if k not in shared}}, spaces)
+    return with_per_variant_spaces(
+        tune | {"variants": {k: v for k, v in given.items() if k not in shared}}, spaces
+    )
 
 
-def _is_level(value: Any) -> bool:
+def _is_axis_level(value: Any) -> bool:
     """Return whether a value looks like changes to an experiment, and not like a component."""
     if not isinstance(value, Mapping):
         return value is None
-    return not value or any(is_field(path) and path != "name" for path in value)
+    return not value or any(is_experiment_field(path) and path != "name" for path in value)
 
 
 def _is_axis(entry: Changes) -> bool:
     """Return whether an entry of ``conditions`` is an axis with levels; a plain condition has only fields as keys."""
-    return any(not is_field(key) and _is_level(value) for key, value in entry.items())
+    return any(not is_experiment_field(key) and _is_axis_level(value) for key, value in entry.items())
 
 
 def _read_axis(name: str, entry: Changes) -> dict[str, Changes]:
-    if not any(map(_is_level, entry.values())):
+    if not any(map(_is_axis_level, entry.values())):
         raise ConfigError(
             f"The conditions have axes, so {name!r} needs changes by label too, such as {{few: {{cohort: 5}}, many: "
             f"{{cohort: 20}}}}, got {shown(entry)}."
@@ -216,10 +227,13 @@ def _read_axis(name: str, entry: Changes) -> dict[str, Changes]:
 
 def _assigned_values(changes: Changes) -> dict[str, Any]:
     """Return the values that changes set, by dotted path; adding to a list sets none."""
-    return {path.removesuffix(".name"): value for path, value in flat(split_additions(changes)[0]).items()}
+    return {
+        path.removesuffix(".name"): value
+        for path, value in flat(split_off_list_additions(changes)[0]).items()
+    }
 
 
-def _undone_field(earlier: Changes, later: Changes) -> str:
+def _find_overwritten_field(earlier: Changes, later: Changes) -> str:
     """Return a field of the earlier changes that the later ones overwrite, or remove with its component; or ""."""
     before = _assigned_values(earlier)
     after = _assigned_values(later)
@@ -227,6 +241,6 @@ def _undone_field(earlier: Changes, later: Changes) -> str:
         replaces = (
             path.startswith(f"{other}.") and isinstance(new, (str, Plugin)) and before.get(other) != new
         )
-        if path != "over" and (replaces or (path == other and not same(old, new))):
+        if path != "over" and (replaces or (path == other and not values_equal(old, new))):
             return path
     return ""

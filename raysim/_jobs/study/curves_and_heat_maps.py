@@ -13,31 +13,36 @@ from typing_extensions import Unpack
 
 from raysim._core.plugin import ConfigError
 from raysim._experiment.simulation import Simulation
-from raysim._experiment.stopping import reason_in_brackets, why_over
+from raysim._experiment.stopping import format_reason_once, why_over
 from raysim._jobs.study.conditions import Grid as Grid
-from raysim._jobs.study.panels import draw_grid
+from raysim._jobs.study.panels import draw_panel_grid
 from raysim._jobs.study.variants import HEAT_MAP, Panel
 from raysim._report import plots
-from raysim._report.bandwidth import BANDWIDTH, draw_times
-from raysim._report.figures.axis_range import GoodRange, ink_on
-from raysim._report.headline_metric import headlines
+from raysim._report.bandwidth import BANDWIDTH, draw_time_to_target
+from raysim._report.figures.axis_range import RangeWithoutOutliers, readable_text_colour
+from raysim._report.headline_metric import headline_columns
 from raysim._report.plot_options import Options, View
-from raysim._report.plots import literal
+from raysim._report.plots import escape_for_matplotlib
 from raysim._report.tables import Runs, has_diverged, require_column, summarise_runs
-from raysim._report.units import axis_label, direction, duration, scale, with_unit
+from raysim._report.units import axis_label, direction, duration, format_with_unit, scale
 
 if TYPE_CHECKING:
     from raysim._report.notebook_figure import Figure
 
 
-def ending(table: pd.DataFrame, simulation: Simulation | None = None, told: set[str] | None = None) -> str:
+def describe_run_ending(
+    table: pd.DataFrame, simulation: Simulation | None = None, told: set[str] | None = None
+) -> str:
     """Describe how a run ended in one line; with the experiment, also by a stop rule that was not ``told`` yet."""
     last = table.iloc[-1]
-    values = [f"{name.replace('_', ' ')} {with_unit(name, float(last[name]))}" for name in headlines([table])]
+    values = [
+        f"{name.replace('_', ' ')} {format_with_unit(name, float(last[name]))}"
+        for name in headline_columns([table])
+    ]
     outcome = "diverged" if has_diverged(table) else ", ".join(values) or "finished"
     rows: list[Any] = table.to_dict("records")
     why = why_over(simulation, rows) if simulation and not has_diverged(table) else ""
-    return f"{outcome}, {duration(float(last['seconds']))}" + reason_in_brackets(
+    return f"{outcome}, {duration(float(last['seconds']))}" + format_reason_once(
         why, int(last["round"]), set() if told is None else told
     )
 
@@ -60,7 +65,7 @@ def drawn_columns(panels: Iterable[Panel], target: Mapping[str, float] | None) -
     return [column for column in named if column not in (BANDWIDTH, HEAT_MAP)]
 
 
-def figure(
+def draw_variant_curves(
     runs: Runs,
     pairs: Sequence[tuple[str, str]],
     variants: Sequence[str] = (),
@@ -98,20 +103,20 @@ def figure(
         )
     lines = list(grid.variants if grid else runs)
     order = list(dict.fromkeys([*variants, *lines]))
-    names = list(map(plots.typeset, view.names(lines)))
+    names = list(map(plots.escape_label_keeping_math, view.names(lines)))
     looks = {
         v: plots.variant_style(order.index(v)) | {"label": name} for name, v in zip(names, lines, strict=True)
     }
 
     def draw(pair: tuple[str, str], panel: Any, condition: str = "") -> None:
-        shown = grid.under(condition, runs) if grid else runs
+        shown = grid.entries_for_condition(condition, runs) if grid else runs
         if shown and target and pair[1] == BANDWIDTH:
-            draw_times(panel, shown, target, [looks[variant] for variant in shown])
+            draw_time_to_target(panel, shown, target, [looks[variant] for variant in shown])
         elif shown:
             draw_curves(panel, shown, pair, [looks[variant] for variant in shown], view)
 
     if grid:
-        return draw_grid(
+        return draw_panel_grid(
             grid, [functools.partial(draw, pair) for pair in pairs], view.title, band_caption(runs)
         )
     from raysim._report.notebook_figure import Figure  # imported late, because it takes half a second
@@ -122,7 +127,13 @@ def figure(
         draw(pair, panel)
     # Use the legend of the panel with the most lines.
     panels.sort(key=lambda panel: -len(panel.get_legend_handles_labels()[0]))
-    plots.add_titles(out, panels, names, view.title and plots.typeset(str(view.title)), band_caption(runs))
+    plots.add_title_and_legend(
+        out,
+        panels,
+        names,
+        view.title and plots.escape_label_keeping_math(str(view.title)),
+        band_caption(runs),
+    )
     return out
 
 
@@ -131,16 +142,16 @@ def draw_curves(
 ) -> None:
     """Draw each variant's mean and band into a panel, whose vertical and horizontal column are ``pair``."""
     metric, against = pair
-    means = {variant: over_seeds(tables, "mean") for variant, tables in runs.items()}
+    means = {variant: aggregate_over_seeds(tables, "mean") for variant, tables in runs.items()}
     for turn, (look, (variant, tables)) in enumerate(zip(looks, runs.items(), strict=True)):
-        plots.draw_line(
+        plots.draw_learning_curve(
             panel, means[variant], against, metric, means, look, turn if "marker" in look else None
         )
         if len(tables) > 1:
-            _band(panel, tables, metric, against, means, look["color"])
-    plots.finish_panel(panel, means, against, [metric], view)
+            _draw_min_max_band(panel, tables, metric, against, means, look["color"])
+    plots.format_panel_axes(panel, means, against, [metric], view)
     if direction(metric) == "max" and view.xlim is None and view.ylim is None:
-        plots.show_differences(panel, means, metric)
+        plots.zoom_to_late_rounds(panel, means, metric)
 
 
 def band_caption(runs: Runs) -> str:
@@ -159,21 +170,23 @@ def curve_data(runs: Runs, columns: Sequence[str]) -> pd.DataFrame:
     """
     parts = []
     for variant, tables in runs.items():
-        part = over_seeds(tables, "mean").reindex(columns=list(dict.fromkeys(columns)))
+        part = aggregate_over_seeds(tables, "mean").reindex(columns=list(dict.fromkeys(columns)))
         part.insert(0, "run", variant)
         if len(tables) > 1:
-            spread = {how: over_seeds(tables, how)[columns[-1]] for how in ("min", "max")}
+            spread = {how: aggregate_over_seeds(tables, how)[columns[-1]] for how in ("min", "max")}
             part = part.assign(**{f"{columns[-1]}_{how}": values for how, values in spread.items()})
             part["seeds"] = len(tables)
         parts.append(part)
     return pd.concat(parts, ignore_index=True)
 
 
-def _band(panel: Any, tables: list[pd.DataFrame], y: str, x: str, means: Any, colour: str) -> None:
+def _draw_min_max_band(
+    panel: Any, tables: list[pd.DataFrame], y: str, x: str, means: Any, colour: str
+) -> None:
     """A band from the smallest to the largest value over seeds."""
-    mean, low, high = (over_seeds(tables, how) for how in ("mean", "min", "max"))
+    mean, low, high = (aggregate_over_seeds(tables, how) for how in ("mean", "min", "max"))
     if y in mean and x in mean:
-        per_x, per_y = plots.unit_of(means, x)[0], plots.unit_of(means, y)[0]
+        per_x, per_y = plots.column_divisor_and_unit(means, x)[0], plots.column_divisor_and_unit(means, y)[0]
         xs, lows, highs = (np.asarray(v, float) for v in (mean[x], low[y], high[y]))
         finite = np.isfinite(lows) & np.isfinite(highs)
         if len(np.unique(xs[finite])) > 1:  # a single point has no width, nor has a rule that sends no bits
@@ -181,7 +194,7 @@ def _band(panel: Any, tables: list[pd.DataFrame], y: str, x: str, means: Any, co
             panel.fill_between(xs, lows, highs, color=colour, alpha=0.15, linewidth=0)
 
 
-def over_seeds(tables: list[pd.DataFrame], how: str) -> pd.DataFrame:
+def aggregate_over_seeds(tables: list[pd.DataFrame], how: str) -> pd.DataFrame:
     """Return the mean, min or max over seeds for each evaluation that all runs have.
 
     If a stop rule ended a run between two evaluations, its extra final evaluation is left out.
@@ -244,37 +257,43 @@ def heat_maps(runs: Runs, grid: Grid, metrics: Sequence[str], last: int = 1) -> 
     out = Figure(figsize=(width * len(metrics), height), layout="constrained")
     for panel, metric in zip(out.subplots(1, len(metrics), squeeze=False)[0], metrics, strict=True):
         mean, _, diverged = final(runs, grid, metric, last)
-        divisor, unit = _scale(mean, metric)
-        shown = GoodRange.of(mean / divisor, direction(metric))
-        image = _draw_cells(panel, mean / divisor, shown, diverged.to_numpy() > 0)
-        shown.add_colour_bar(image, panel, literal(f"final {axis_label(metric, unit)}"), shrink=0.8)
+        divisor, unit = _display_divisor_and_unit(mean, metric)
+        shown = RangeWithoutOutliers.of(mean / divisor, direction(metric))
+        image = _draw_heat_map_cells(panel, mean / divisor, shown, diverged.to_numpy() > 0)
+        shown.add_colour_bar(
+            image, panel, escape_for_matplotlib(f"final {axis_label(metric, unit)}"), shrink=0.8
+        )
     return out
 
 
-def _draw_cells(panel: Any, mean: pd.DataFrame, shown: GoodRange, diverged: np.ndarray) -> Any:
+def _draw_heat_map_cells(
+    panel: Any, mean: pd.DataFrame, shown: RangeWithoutOutliers, diverged: np.ndarray
+) -> Any:
     values = np.ma.masked_invalid(mean.to_numpy(np.float64))
     panel.set_facecolor("0.85")
     image = panel.imshow(values, aspect="auto", **shown.colours())
     panel.set_xticks(
         range(mean.shape[1]),
-        map(plots.typeset, mean.columns),
+        map(plots.escape_label_keeping_math, mean.columns),
         rotation=40,
         ha="right",
         rotation_mode="anchor",
     )
-    panel.set_yticks(range(mean.shape[0]), map(plots.typeset, mean.index))
+    panel.set_yticks(range(mean.shape[0]), map(plots.escape_label_keeping_math, mean.index))
     panel.tick_params(length=0)
     for (i, j), value in np.ndenumerate(values.filled(math.nan)):
-        text = shown.cell_text(value) if math.isfinite(value) else "diverged" if diverged[i, j] else "–"
-        look = {"color": ink_on(image, value), "size": 8 if math.isfinite(value) else 6}
+        text = (
+            shown.format_cell_value(value) if math.isfinite(value) else "diverged" if diverged[i, j] else "–"
+        )
+        look = {"color": readable_text_colour(image, value), "size": 8 if math.isfinite(value) else 6}
         panel.text(j, i, text, ha="center", va="center", **look)
     return image
 
 
-def _scale(mean: pd.DataFrame, metric: str) -> tuple[float, str]:
-    return scale(metric, _largest(mean))
+def _display_divisor_and_unit(mean: pd.DataFrame, metric: str) -> tuple[float, str]:
+    return scale(metric, _max_finite_magnitude(mean))
 
 
-def _largest(mean: pd.DataFrame) -> float:
+def _max_finite_magnitude(mean: pd.DataFrame) -> float:
     values = np.abs(mean.to_numpy(np.float64))
     return float(values[np.isfinite(values)].max(initial=0.0))

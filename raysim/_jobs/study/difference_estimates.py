@@ -14,7 +14,7 @@ from typing import NamedTuple
 
 import numpy as np
 
-from raysim._core.common.metric_names import SHARES, metric_of
+from raysim._core.common.metric_names import SHARES, metric_of_column
 from raysim._report.units import Mode, unit
 
 LEVEL = 0.05  # the chance that any two equal methods of a table are told apart
@@ -25,7 +25,7 @@ _FLOAT_ERROR = 1e-6  # two programs for the same method may differ by about this
 
 
 @dataclass(frozen=True)
-class Sample:
+class VariantSample:
     """A variant's results under one condition.
 
     Args:
@@ -47,7 +47,7 @@ class Sample:
 
 
 @dataclass(frozen=True)
-class Estimate:
+class DifferenceEstimate:
     """The mean difference of two variants' scores.
 
     Args:
@@ -81,18 +81,18 @@ class Estimate:
     @property
     def p_value(self) -> float:
         """Student's two-sided p-value for no difference."""
-        return 2 * self._tail_beyond(abs(self.behind))
+        return 2 * self._tail_probability(abs(self.behind))
 
     @property
     def is_within_tolerance(self) -> bool:
         """True if two one-sided tests both reject a difference as large as the tolerance."""
-        return self._tail_beyond(self.tolerance - abs(self.behind)) < LEVEL
+        return self._tail_probability(self.tolerance - abs(self.behind)) < LEVEL
 
-    def with_seeds(self, seeds: int) -> Estimate:
+    def extrapolate_to_seeds(self, seeds: int) -> DifferenceEstimate:
         """Return what so many seeds would give, if mean and spread stayed as they are."""
         return replace(self, variances=tuple((variance, seeds) for variance, _ in self.variances))
 
-    def _tail_beyond(self, distance: float) -> float:
+    def _tail_probability(self, distance: float) -> float:
         from scipy.special import stdtr  # scipy.stats takes a second to import
 
         return float(stdtr(self.degrees_of_freedom, -distance / self.standard_error))
@@ -110,9 +110,9 @@ class Scale(NamedTuple):
     is_share: bool = False
 
     @classmethod
-    def of_column(cls, column: str, mode: Mode) -> Scale:
+    def for_metric_column(cls, column: str, mode: Mode) -> Scale:
         """Return the scale of a column of the metrics."""
-        return cls(mode, mode == "max" and (unit(column) == "fraction" or metric_of(column) in SHARES))
+        return cls(mode, mode == "max" and (unit(column) == "fraction" or metric_of_column(column) in SHARES))
 
     def score(self, values_n: np.ndarray, step: float = 0.0) -> tuple[np.ndarray, np.ndarray]:
         """Return the scores of finite results, and the size of each: a small change over it is that of the score.
@@ -137,7 +137,7 @@ class Scale(NamedTuple):
         return math.log1p(TOLERANCE * odds)
 
 
-class _Scores(NamedTuple):
+class _PairedScores(NamedTuple):
     """The scores of a pair under one condition, by seed, and the least variance of each side."""
 
     sides: tuple[dict[int, float], dict[int, float]]
@@ -146,7 +146,9 @@ class _Scores(NamedTuple):
     tolerance: float
 
 
-def estimate_difference(pairs: Sequence[tuple[Sample, Sample]], scale: Scale) -> Estimate | None:
+def estimate_difference(
+    pairs: Sequence[tuple[VariantSample, VariantSample]], scale: Scale
+) -> DifferenceEstimate | None:
     """Compare two variants by each seed's mean score over some conditions.
 
     Args:
@@ -174,7 +176,7 @@ def estimate_difference(pairs: Sequence[tuple[Sample, Sample]], scale: Scale) ->
     variances = [max(float(part.var(ddof=1)), floor) for part, floor in zip(parts, floors, strict=True)]
     luck_variance = fmean(each.luck_variance for each in conditions)
     luck_variance *= LUCK_CORRELATION + (1 - LUCK_CORRELATION) / count
-    return Estimate(
+    return DifferenceEstimate(
         behind=sum(float(part.mean()) for part in parts),
         variances=tuple(zip(variances, map(len, parts), strict=True)),
         luck_variance=luck_variance + _FLOAT_ERROR**2,
@@ -182,11 +184,11 @@ def estimate_difference(pairs: Sequence[tuple[Sample, Sample]], scale: Scale) ->
     )
 
 
-def _is_measured(sample: Sample) -> bool:
+def _is_measured(sample: VariantSample) -> bool:
     return all(seed in sample.failed or math.isfinite(value) for seed, value in sample.values.items())
 
 
-def _score_pair(first: Sample, second: Sample, scale: Scale) -> _Scores | None:
+def _score_pair(first: VariantSample, second: VariantSample, scale: Scale) -> _PairedScores | None:
     values_n = np.array([*first.values.values(), *second.values.values()], float)
     is_known_n = np.isfinite(values_n)
     if not is_known_n.any():
@@ -205,7 +207,7 @@ def _score_pair(first: Sample, second: Sample, scale: Scale) -> _Scores | None:
     # That says little after short searches, which may both have ended where they began.
     is_same = first.values.keys() == second.values.keys() and max(first.luck, second.luck) < TOLERANCE
     is_same = is_same and bool(np.abs(scores_n[:split] - scores_n[split:]).max() < _FLOAT_ERROR)
-    return _Scores(
+    return _PairedScores(
         sides=(
             dict(zip(first.values, scores_n[:split].tolist(), strict=True)),
             dict(zip(second.values, scores_n[split:].tolist(), strict=True)),

@@ -21,22 +21,26 @@ _COLUMNS = (
 _WITHOUT_DIRECTION = {"better": "lower", "worse": "higher"}
 
 
-def difference_numbers(columns: Sequence[PairwiseTests], baseline: str) -> pd.DataFrame:
+def differences_dataframe(columns: Sequence[PairwiseTests], baseline: str) -> pd.DataFrame:
     """Return a row for each column and each label but the baseline's; see ``Study.differences``."""
-    rows = [_numbers(tests, v, baseline, c) for tests in columns for _, c, v in _rivals(tests, baseline)]
+    rows = [
+        _difference_row(tests, v, baseline, c)
+        for tests in columns
+        for _, c, v in _non_baseline_cells(tests, baseline)
+    ]
     return pd.DataFrame(rows, columns=_COLUMNS)
 
 
-def _numbers(tests: PairwiseTests, variant: str, baseline: str, condition: str) -> tuple[Any, ...]:
+def _difference_row(tests: PairwiseTests, variant: str, baseline: str, condition: str) -> tuple[Any, ...]:
     estimate = tests.estimate(variant, baseline, condition)
     return (
         tests.grid.label(variant, condition),
         tests.grid.label(baseline, condition),
         tests.column,
-        *_difference(tests, variant, baseline, condition),
+        *_difference_to_baseline(tests, variant, baseline, condition),
         tests.answer(variant, baseline, condition) in ("better", "worse"),
-        _answer_text(tests, variant, baseline, condition),
-        _answer_text(tests, variant, baseline, OVERALL),
+        _test_outcome_text(tests, variant, baseline, condition),
+        _test_outcome_text(tests, variant, baseline, OVERALL),
         estimate.p_value if estimate else math.nan,
         round(math.sqrt(estimate.luck_variance), 5) if estimate else math.nan,
         tests.seeds_to_decide(variant, baseline, condition),
@@ -47,19 +51,19 @@ def difference_table(
     name: str, columns: Sequence[PairwiseTests], baseline: str, ranked: Sequence[str]
 ) -> WrittenTable:
     """Return the differences with units. Columns in which all variants agree are left out, unless they are ranked."""
-    rivals = list(_rivals(columns[0], baseline))
+    rivals = list(_non_baseline_cells(columns[0], baseline))
     heads = ["variant"]
     rows = [[cell] for cell, _, _ in rivals]
     notes: tuple[str, ...] = ()
     for tests in columns:
-        differences = [_difference(tests, v, baseline, c) for _, c, v in rivals]
+        differences = [_difference_to_baseline(tests, v, baseline, c) for _, c, v in rivals]
         if tests.column not in ranked and all(each.difference == 0 for each in differences):
             continue
         heads.append(label(tests.column))
         for row, difference, (_, condition, variant) in zip(rows, differences, rivals, strict=True):
             words = [_format_difference(tests.column, difference)]
             if tests.estimate(variant, baseline, condition):
-                words.append(_answer_text(tests, variant, baseline, condition))
+                words.append(_test_outcome_text(tests, variant, baseline, condition))
             row.append(", ".join(filter(None, words)) or "–")
         if any(not each.seeds and math.isfinite(each.low) for each in differences):
             notes = (
@@ -69,11 +73,13 @@ def difference_table(
     return WrittenTable(title, tuple(heads), tuple(map(tuple, rows)), notes=notes)
 
 
-def _rivals(tests: PairwiseTests, baseline: str) -> Iterator[tuple[str, str, str]]:
+def _non_baseline_cells(tests: PairwiseTests, baseline: str) -> Iterator[tuple[str, str, str]]:
     return ((name, c, v) for name, c, v in tests.grid.cells() if v != baseline and name in tests.samples)
 
 
-def _difference(tests: PairwiseTests, variant: str, baseline: str, condition: str) -> MeanDifference:
+def _difference_to_baseline(
+    tests: PairwiseTests, variant: str, baseline: str, condition: str
+) -> MeanDifference:
     """Return variant - baseline; NaN if they cannot be compared."""
     own = tests.grid.label(variant, condition)
     other = tests.grid.label(baseline, condition)
@@ -81,7 +87,7 @@ def _difference(tests: PairwiseTests, variant: str, baseline: str, condition: st
     return paired_difference(tests.samples[own].values, tests.samples[other].values if is_comparable else {})
 
 
-def _answer_text(tests: PairwiseTests, variant: str, baseline: str, condition: str | None) -> str:
+def _test_outcome_text(tests: PairwiseTests, variant: str, baseline: str, condition: str | None) -> str:
     answer = tests.answer(variant, baseline, condition)
     return answer if tests.mode else _WITHOUT_DIRECTION.get(answer, answer)
 

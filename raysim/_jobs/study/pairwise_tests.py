@@ -15,7 +15,13 @@ from dataclasses import dataclass, field, replace
 from typing import Literal
 
 from raysim._jobs.study.conditions import Grid
-from raysim._jobs.study.difference_estimates import LEVEL, Estimate, Sample, Scale, estimate_difference
+from raysim._jobs.study.difference_estimates import (
+    LEVEL,
+    DifferenceEstimate,
+    Scale,
+    VariantSample,
+    estimate_difference,
+)
 from raysim._report.paired_statistics import is_tie
 from raysim._report.units import Mode
 
@@ -42,45 +48,49 @@ class PairwiseTests:
     """
 
     column: str
-    samples: Mapping[str, Sample]
+    samples: Mapping[str, VariantSample]
     mode: Mode | None
     grid: Grid
     is_comparable: Callable[[str, str], bool] = lambda first, second: True
     includes: Callable[[str, str], bool] = lambda general, special: False
     shortage: Callable[[str], tuple[int, int] | None] = lambda label: None
-    _estimates: dict[tuple[str, str, str | None], Estimate | None] = field(default_factory=dict, init=False)
+    _estimates: dict[tuple[str, str, str | None], DifferenceEstimate | None] = field(
+        default_factory=dict, init=False
+    )
 
     @functools.cached_property
     def scale(self) -> Scale:
         """The scale on which the results are tested."""
-        return Scale.of_column(self.column, self.mode or "min")
+        return Scale.for_metric_column(self.column, self.mode or "min")
 
-    def estimate(self, variant: str, other: str, condition: str | None = "") -> Estimate | None:
+    def estimate(self, variant: str, other: str, condition: str | None = "") -> DifferenceEstimate | None:
         """Return how far a variant is behind another; None if there is nothing to test."""
         if other < variant:
             reverse = self.estimate(other, variant, condition)
             return reverse and replace(reverse, behind=-reverse.behind)
         key = (variant, other, condition)
         if key not in self._estimates:
-            pairs = [(self.samples[a], self.samples[b]) for a, b in self._labels(*key)]
+            pairs = [(self.samples[a], self.samples[b]) for a, b in self._comparable_label_pairs(*key)]
             self._estimates[key] = estimate_difference(pairs, self.scale)
         return self._estimates[key]
 
-    def _labels(self, variant: str, other: str, condition: str | None) -> list[tuple[str, str]]:
+    def _comparable_label_pairs(
+        self, variant: str, other: str, condition: str | None
+    ) -> list[tuple[str, str]]:
         """Return the two labels under each condition that counts; none unless all of them can be compared."""
         conditions = self.grid.conditions if condition is None else [condition]
         pairs = [(self.grid.label(variant, each), self.grid.label(other, each)) for each in conditions]
         is_whole = all(a in self.samples and b in self.samples and self.is_comparable(a, b) for a, b in pairs)
         return pairs if is_whole else []
 
-    def trails_special_case(self, variant: str, other: str, condition: str | None = "") -> bool:
+    def is_behind_special_case(self, variant: str, other: str, condition: str | None = "") -> bool:
         """Return whether a variant is behind its own special case, which only the luck of tuning can cause."""
         estimate = self.estimate(variant, other, condition)
-        labels = self._labels(variant, other, condition)
+        labels = self._comparable_label_pairs(variant, other, condition)
         return estimate is not None and estimate.behind > 0 and all(self.includes(a, b) for a, b in labels)
 
     @functools.cached_property
-    def holm_level(self) -> float:
+    def holm_threshold(self) -> float:
         """The p-value from which on Holm's procedure rejects no pair."""
         conditions: list[str | None] = list(self.grid.conditions)
         if len(conditions) > 1:
@@ -100,11 +110,11 @@ class PairwiseTests:
         if estimate is None:
             return "undecided"
         if seeds:
-            estimate = estimate.with_seeds(seeds)
-        if estimate.p_value < LEVEL and estimate.p_value < self.holm_level:
-            if estimate.behind > 0 and not self.trails_special_case(variant, other, condition):
+            estimate = estimate.extrapolate_to_seeds(seeds)
+        if estimate.p_value < LEVEL and estimate.p_value < self.holm_threshold:
+            if estimate.behind > 0 and not self.is_behind_special_case(variant, other, condition):
                 return "worse"
-            if estimate.behind < 0 and not self.trails_special_case(other, variant, condition):
+            if estimate.behind < 0 and not self.is_behind_special_case(other, variant, condition):
                 return "better"
         return "equal" if estimate.is_within_tolerance else "undecided"
 
@@ -122,8 +132,10 @@ class PairwiseTests:
             return []
         if condition is None:
             return self._best_overall()
-        samples = self.grid.under(condition, self.samples)
-        if not all(self._labels(next(iter(samples)), variant, condition) for variant in samples):
+        samples = self.grid.entries_for_condition(condition, self.samples)
+        if not all(
+            self._comparable_label_pairs(next(iter(samples)), variant, condition) for variant in samples
+        ):
             return []
         means = {variant: each.mean for variant, each in samples.items() if math.isfinite(each.mean)}
         top = (max if self.mode == "max" else min)(means.values(), default=math.nan)
@@ -143,7 +155,7 @@ class PairwiseTests:
         best = self.best(condition)
         return [
             variant
-            for variant, sample in self.grid.under(condition, self.samples).items()
+            for variant, sample in self.grid.entries_for_condition(condition, self.samples).items()
             if best and variant not in best and len(sample.failed) < len(sample.values)
             if self.estimate(variant, best[0], condition)
             and self.answer(variant, best[0], condition) != "worse"

@@ -23,7 +23,7 @@ Drawing = Callable[["Axes", str], object]
 """Draws into the panel of a condition."""
 
 
-def count_columns(grid: Grid) -> int:
+def count_panels_per_row(grid: Grid) -> int:
     """Return the panels in a row: the levels of the last of several axes, if they fit."""
     sizes = [len(levels) for levels in grid.axes.values() if len(levels) > 1]
     if len(sizes) > 1 and sizes[-1] <= WIDEST:
@@ -31,7 +31,9 @@ def count_columns(grid: Grid) -> int:
     return min(WIDEST, math.ceil(math.sqrt(len(grid.conditions))))
 
 
-def draw_grid(grid: Grid, drawings: Sequence[Drawing], title: str | None = None, note: str = "") -> Figure:
+def draw_panel_grid(
+    grid: Grid, drawings: Sequence[Drawing], title: str | None = None, note: str = ""
+) -> Figure:
     """Draw a block of panels for each drawing, one below the other, with one legend and a note above that.
 
     Raises:
@@ -43,7 +45,7 @@ def draw_grid(grid: Grid, drawings: Sequence[Drawing], title: str | None = None,
         raise ConfigError(
             f"The figure would have {number:,} panels; at most {MOST} are drawn. Use against: condition."
         )
-    columns = count_columns(grid)
+    columns = count_panels_per_row(grid)
     rows = math.ceil(len(grid.conditions) / columns)
     size = (6.0, 4.0) if columns == 1 else (3.4, 2.9)
     figure = Figure(figsize=(size[0] * columns, size[1] * rows * len(drawings)), layout="constrained")
@@ -51,18 +53,18 @@ def draw_grid(grid: Grid, drawings: Sequence[Drawing], title: str | None = None,
     lines = {}
     for block, draw in enumerate(drawings):
         panels = [figure.add_subplot(places[block * rows * columns + i]) for i in range(len(grid.conditions))]
-        for panel, (condition, levels) in zip(panels, grid.titles().items(), strict=True):
+        for panel, (condition, levels) in zip(panels, grid.panel_titles().items(), strict=True):
             draw(panel, condition)
             if condition:
                 panel.set_title("", loc="right")  # there is no room for both
                 line = ", ".join(levels)
                 parts = [line] if len(line) <= 24 else levels
-                panel.set_title("\n".join(map(plots.typeset, parts)), fontsize="medium")
+                panel.set_title("\n".join(map(plots.escape_label_keeping_math, parts)), fontsize="medium")
             handles, labels = panel.get_legend_handles_labels()
             lines |= dict(zip(labels, handles, strict=True))
         _hide_repeated_labels(panels, columns)
     if title:
-        figure.suptitle(plots.typeset(str(title)), fontsize="large")
+        figure.suptitle(plots.escape_label_keeping_math(str(title)), fontsize="large")
     add_legend(figure, list(lines.values()), list(lines), note)
     return figure
 

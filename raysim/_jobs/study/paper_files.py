@@ -12,7 +12,7 @@ import pandas as pd
 
 from raysim._core.files.atomic_writes import staged_file
 from raysim._core.plugin import ConfigError
-from raysim._jobs.study.panels import count_columns
+from raysim._jobs.study.panels import count_panels_per_row
 from raysim._jobs.study.study_figures import draw_panels
 from raysim._jobs.study.study_tables import StudyTables
 from raysim._jobs.study.variants import HEAT_MAP
@@ -72,32 +72,32 @@ def write_paper(
 ) -> list[Path]:
     """Write all files, or none if one would replace a file of the user's; see ``Study.write``."""
     tables = dict(_list_tables(study, settings))
-    is_small = len(study.layout.conditions) <= 4 and count_columns(study.layout) <= 2
+    is_small = len(study.layout.conditions) <= 4 and count_panels_per_row(study.layout) <= 2
     width = width or (COLUMN if is_small else PAGE)
     document = [_PREAMBLE]
-    texts = _in_both_formats(
+    texts = _tex_and_markdown_files(
         "protocol", "\n\n".join(map(to_latex, protocol)), "\n\n".join(map(to_markdown, protocol))
     )
     for name, table in tables.items():
-        texts |= _in_both_formats(name, table.latex(), table.markdown())
+        texts |= _tex_and_markdown_files(name, table.latex(), table.markdown())
         caption = table.title.removeprefix(study.name).lstrip(":, ").replace('"', "")
-        document.append(_float("table*", rf"\input{{{name}}}", caption))
+        document.append(_latex_float("table*", rf"\input{{{name}}}", caption))
     files = {"curves.csv": csv(tidy_curves(study)).encode()}
     with plots.style_for_width(width):
         further = [(name, name, figure) for name, figure in draw_further().items()]
         for name, caption, figure in [*_draw_panels(study, options), *further]:
             pdf = io.BytesIO()
             metadata = {"Creator": SIGN, "CreationDate": None}
-            plots.fit_width(figure, width).savefig(pdf, format="pdf", metadata=metadata)
+            plots.resize_figure_to_width(figure, width).savefig(pdf, format="pdf", metadata=metadata)
             files[f"{name}.pdf"] = pdf.getvalue()
             kind = "figure" if width <= COLUMN else "figure*"
-            document.append(_float(kind, rf"\includegraphics{{{name}.pdf}}", caption))
+            document.append(_latex_float(kind, rf"\includegraphics{{{name}.pdf}}", caption))
     texts["experiments.tex"] = "\n".join([*document, r"\end{document}"])
     files |= {name: f"{_SIGNS[Path(name).suffix]}{text}\n".encode() for name, text in texts.items()}
     return _write_files(folder, files)
 
 
-def _in_both_formats(name: str, latex: str, markdown: str) -> dict[str, str]:
+def _tex_and_markdown_files(name: str, latex: str, markdown: str) -> dict[str, str]:
     return {f"{name}.tex": latex, f"{name}.md": markdown}
 
 
@@ -106,7 +106,7 @@ def _file_name(*words: str) -> str:
 
 
 def _list_tables(study: StudyTables, settings: WrittenTable | None) -> Iterator[tuple[str, WrittenTable]]:
-    for i, (column, table) in enumerate(study.for_paper().items()):
+    for i, (column, table) in enumerate(study.tables_for_paper().items()):
         yield _file_name("table", column) if i else "table", table
     for i, table in enumerate(study.times_to_target(), 1):
         yield f"table-bandwidth-{i}", table
@@ -116,18 +116,18 @@ def _list_tables(study: StudyTables, settings: WrittenTable | None) -> Iterator[
         yield "settings", settings
     for name, each in (("ablations", study.ablations), ("sensitivity", study.sensitivity)):
         if each:
-            yield f"table-{name}", next(iter(each.for_paper().values()))
+            yield f"table-{name}", next(iter(each.tables_for_paper().values()))
 
 
 def _draw_panels(study: StudyTables, options: Options) -> Iterator[tuple[str, str, Figure]]:
     """Yield the name, the caption and the figure of each panel."""
-    View.of(options).require_fit(study.curve_pairs())
-    for metric, against in dict.fromkeys([*study.curve_pairs(), *study.pairs()]):
+    View.of(options).require_fit(study.curve_axis_pairs())
+    for metric, against in dict.fromkeys([*study.curve_axis_pairs(), *study.pairs()]):
         figure = draw_panels(study, [(metric, against)], {} if against == HEAT_MAP else options)
         yield _file_name(metric, against), f"{label(metric)} against {label(against)}", figure
 
 
-def _float(kind: str, content: str, caption: str) -> str:
+def _latex_float(kind: str, content: str, caption: str) -> str:
     caption = caption[0].upper() + caption[1:] if caption[0].isascii() else caption
     return rf"\begin{{{kind}}}\centering\fit{{{content}}}\caption{{{to_latex(caption)}.}}\end{{{kind}}}"
 

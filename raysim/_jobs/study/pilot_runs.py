@@ -14,11 +14,16 @@ from raysim._core.plugin import ConfigError
 from raysim._core.warning_categories import TrainingWarning
 from raysim._exchange.rule import Rule
 from raysim._experiment import config
-from raysim._experiment.config.fields import field_at
+from raysim._experiment.config.fields import field_type_and_value
 from raysim._experiment.simulation import Simulation
 from raysim._experiment.stopping import Stop
 from raysim._jobs.runner import current_runner
-from raysim._jobs.study.run_length import binding_budgets, follows_noise, needs_length, planned_privacy
+from raysim._jobs.study.run_length import (
+    budgets_limiting_rounds,
+    length_depends_on_dp_noise,
+    needs_length_in_advance,
+    planned_privacy,
+)
 from raysim._report import run_scoring
 from raysim._report.run_scoring import Row
 from raysim._report.units import PRIVACY
@@ -33,7 +38,7 @@ _RATES = (".lr", "_lr", ".learning_rate", ".then", ".final")
 def rounds_within_budget(
     experiment: Simulation, placement: Placement | None = None, may_estimate: bool = False
 ) -> int:
-    """Return the rounds after which a budget ends an experiment that ``needs_length``; else its ``rounds``.
+    """Return the rounds after which a budget ends an experiment that ``needs_length_in_advance``; else its ``rounds``.
 
     If costs depend on training itself, as with a selection by loss, the run may differ a little from its pilot.
 
@@ -42,11 +47,11 @@ def rounds_within_budget(
         placement: where the pilot runs; None for the experiment's own.
         may_estimate: go by the mean cost of a few rounds, also if rounds differ in cost.
     """
-    if not needs_length(experiment):
+    if not needs_length_in_advance(experiment):
         return experiment.rounds
-    pilot = _pilot_of(experiment).replaced(placement=placement or experiment.placement)
+    pilot = _make_pilot_experiment(experiment).replaced(placement=placement or experiment.placement)
     try:
-        rounds = current_runner().call(functools.partial(_measure_rounds, pilot, may_estimate))
+        rounds = current_runner().call(functools.partial(_count_rounds_by_pilot, pilot, may_estimate))
     except Exception as error:  # the run itself will report it, unless the fault is this machine's
         warnings.warn(
             f"Noise and schedules stay planned for {experiment.rounds:,} rounds, since a pilot run could not find the "
@@ -60,14 +65,18 @@ def rounds_within_budget(
 
 def estimate_rounds(experiment: Simulation) -> int:
     """Return the rounds within the budgets of any experiment, by the mean cost of a few."""
-    return _measure_rounds(_pilot_of(experiment), True) if binding_budgets(experiment) else experiment.rounds
+    return (
+        _count_rounds_by_pilot(_make_pilot_experiment(experiment), True)
+        if budgets_limiting_rounds(experiment)
+        else experiment.rounds
+    )
 
 
-def _pilot_of(experiment: Simulation) -> Simulation:
+def _make_pilot_experiment(experiment: Simulation) -> Simulation:
     """The experiment without whatever might end it before its budget does, and without costly measurements."""
-    stop = tuple(Stop(**{cost: limit}) for cost, limit in binding_budgets(experiment))  # type: ignore[arg-type]
+    stop = tuple(Stop(**{cost: limit}) for cost, limit in budgets_limiting_rounds(experiment))  # type: ignore[arg-type]
     changes: dict[str, Any] = {"stop": stop, "probes": (), "loggers": (), "record": None}
-    planned = {} if follows_noise(experiment) else planned_privacy(experiment)
+    planned = {} if length_depends_on_dp_noise(experiment) else planned_privacy(experiment)
     paths = ["local.privacy"] if "example_epsilon" in planned else []
     for i, each in enumerate(experiment.uplink):
         if isinstance(each, GaussianMechanism) and each.noise_multiplier is None and "epsilon" in planned:
@@ -77,13 +86,13 @@ def _pilot_of(experiment: Simulation) -> Simulation:
     return experiment.replaced(changes)
 
 
-def _measure_rounds(pilot: Simulation, may_estimate: bool) -> int:
-    is_known = may_estimate and not any(cost in PRIVACY for cost, _ in binding_budgets(pilot))
-    if pilot.rounds > FEW and (is_known or _may_be_steady(pilot)):
+def _count_rounds_by_pilot(pilot: Simulation, may_estimate: bool) -> int:
+    is_known = may_estimate and not any(cost in PRIVACY for cost, _ in budgets_limiting_rounds(pilot))
+    if pilot.rounds > FEW and (is_known or _can_extrapolate_cost(pilot)):
         rows = _run_pilot(pilot.replaced(rounds=FEW, evaluate_every=1))
         if rows[-1]["round"] < FEW and not run_scoring.has_diverged(rows):
             return int(rows[-1]["round"])
-        if is_known or _is_steady(rows, pilot):
+        if is_known or _has_constant_round_cost(rows, pilot):
             return _extrapolate(rows, pilot)
     rows = _run_pilot(pilot.replaced(evaluate_every=pilot.rounds))
     return _extrapolate(rows, pilot) if run_scoring.has_diverged(rows) else int(rows[-1]["round"])
@@ -96,26 +105,28 @@ def _run_pilot(pilot: Simulation) -> list[Row]:
         with warnings.catch_warnings():
             warnings.simplefilter("ignore")  # the runs show these warnings
             metrics = simulation.run(None, progress=False).uninterrupted().metrics
-        return list(run_scoring.rows_of(metrics))
+        return list(run_scoring.table_to_metric_rows(metrics))
 
     rows = run(pilot)
-    return run(with_tiny_rates(pilot)) if run_scoring.has_diverged(rows) else rows
+    return run(with_tiny_learning_rates(pilot)) if run_scoring.has_diverged(rows) else rows
 
 
-def with_tiny_rates(experiment: Simulation) -> Simulation:
+def with_tiny_learning_rates(experiment: Simulation) -> Simulation:
     """Return an experiment with the same costs that does not diverge."""
     rates = {
-        path: field_at(experiment, path)[1] for path in config.all_paths(experiment) if path.endswith(_RATES)
+        path: field_type_and_value(experiment, path)[1]
+        for path in config.all_paths(experiment)
+        if path.endswith(_RATES)
     }
     with contextlib.suppress(ConfigError):  # the user's own part may have a lower limit
         return experiment.replaced({path: CALM * lr for path, lr in rates.items() if type(lr) is float})
     return experiment
 
 
-def _may_be_steady(pilot: Simulation) -> bool:
+def _can_extrapolate_cost(pilot: Simulation) -> bool:
     """Return whether a few rounds of equal cost show that all later ones cost the same."""
     rule, devices = pilot.rule, pilot.devices
-    costs = {cost for cost, _ in binding_budgets(pilot)}
+    costs = {cost for cost, _ in budgets_limiting_rounds(pilot)}
     is_own = any(part.where.startswith(("rule", "uplink", "downlink")) for part in config.own_parts(pilot))
     # A whole number in a rule may be a period.
     has_period = any(
@@ -131,10 +142,10 @@ def _may_be_steady(pilot: Simulation) -> bool:
     return pilot.cohort is None and pilot.local.train is None and not pilot.local.keeps_place
 
 
-def _is_steady(rows: list[Row], pilot: Simulation) -> bool:
+def _has_constant_round_cost(rows: list[Row], pilot: Simulation) -> bool:
     if len(rows) <= FEW:
         return False
-    for cost, _ in binding_budgets(pilot):
+    for cost, _ in budgets_limiting_rounds(pilot):
         first, *others = (rows[i + 1][cost] - rows[i][cost] for i in range(1, FEW))
         if not all(math.isclose(first, other, rel_tol=1e-9) for other in others):
             return False
@@ -145,7 +156,7 @@ def _extrapolate(rows: list[Row], pilot: Simulation) -> int:
     """The rounds within all budgets, if later ones cost the mean of those after the first."""
     before, last = rows[1 if len(rows) > 2 else 0], rows[-1]
     rounds = pilot.rounds
-    for cost, limit in binding_budgets(pilot):
+    for cost, limit in budgets_limiting_rounds(pilot):
         each = (last.get(cost, 0) - before.get(cost, 0)) / (last["round"] - before["round"])
         if each > 0:
             rounds = min(

@@ -12,11 +12,11 @@ from raysim._experiment.simulation import Simulation
 from raysim._jobs.study import run_folders, validation
 from raysim._jobs.study.ablations import Derived
 from raysim._jobs.study.compared_runs import ComparedVariant
-from raysim._jobs.study.condition_conflicts import Overwrite
+from raysim._jobs.study.condition_conflicts import ConditionOverwrite
 from raysim._jobs.study.conditions import Grid
 from raysim._jobs.study.study_outline import StudyOutline
 from raysim._jobs.study.variants import Panel
-from raysim._report.run_scoring import At, window_of
+from raysim._report.run_scoring import At, averaging_window_size
 from raysim._report.units import Mode
 
 if TYPE_CHECKING:
@@ -59,13 +59,13 @@ class StudySettings:
         return self.grid or Grid.without_conditions(self.variants)
 
     @property
-    def overwrites(self) -> list[Overwrite]:
+    def overwrites(self) -> list[ConditionOverwrite]:
         """Where conditions undo differences between the cells that the study still has."""
         return [each for each in self.layout.overwrites if self.variants.keys() >= set(each.labels)]
 
 
 @dataclass(frozen=True)
-class Cell:
+class StudyCell:
     """A variant, an ablation or a value of a sensitivity, under one condition.
 
     Args:
@@ -93,7 +93,7 @@ class Cell:
         """Return the folders of its runs; there are none if the study has no folder."""
         if not root:
             return []
-        return [run_folders.inside(root, name) for name in self.folder_names(seeds).values()]
+        return [run_folders.run_folder_in_study(root, name) for name in self.folder_names(seeds).values()]
 
     def list_runs(self, seeds: int, pilots_on: Placement | None = None) -> list[PlannedRun]:
         """Return its runs. A length that is not known yet takes a pilot run."""
@@ -115,7 +115,7 @@ class StudyPlan:
     """
 
     settings: StudySettings
-    cells: Mapping[str, Cell]
+    cells: Mapping[str, StudyCell]
     tuning: for_study.StudyTuning | None = None
     stored: Path | str | None = None
     notices: tuple[str, ...] = ()
@@ -143,7 +143,7 @@ class StudyPlan:
         """Return each variant's name once; its place decides its colour."""
         return list(dict.fromkeys(cell.variant for cell in self.cells.values()))
 
-    def family(self, label: str) -> list[Cell]:
+    def family(self, label: str) -> list[StudyCell]:
         """Return a cell, followed by those of its ablations and sensitivity."""
         if not self.settings.derived:
             return [self.cells[label]]
@@ -167,7 +167,7 @@ class StudyPlan:
             seeds=self.seeds,
             metric=next((panel.metric for panel in settings.panels), None),
             target=settings.target,
-            last=window_of(self.at) or 1,
+            last=averaging_window_size(self.at) or 1,
             best_by=self.best_round_metric(),
         )
 
@@ -175,4 +175,4 @@ class StudyPlan:
         """Return the column and direction that choose each run's best round, unless tuning chooses the round."""
         if self.settings.at != "best" or self.tuning is not None:
             return None
-        return validation.column_for_best(self.settings.panels[0].metric, self.variants().values())
+        return validation.best_round_column(self.settings.panels[0].metric, self.variants().values())

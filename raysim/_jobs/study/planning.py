@@ -11,24 +11,24 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from raysim._coordinator.legacy.reused_runs import is_up_to_release_7
-from raysim._core.common.equality import same
+from raysim._core.common.equality import values_equal
 from raysim._core.plugin import ConfigError
 from raysim._core.warning_categories import ResultWarning
 from raysim._exchange.rule import Rule
 from raysim._experiment import config
 from raysim._experiment.simulation import Simulation
-from raysim._experiment.storage.file_io import entries
+from raysim._experiment.storage.file_io import list_folder
 from raysim._jobs.event_reporting import notify
 from raysim._jobs.study import budgets, comparable_metrics, run_folders
 from raysim._jobs.study.ablations import Derived
 from raysim._jobs.study.compared_runs import ComparedVariant
-from raysim._jobs.study.condition_conflicts import Overwrite, warn_of_overwrites
+from raysim._jobs.study.condition_conflicts import ConditionOverwrite, warn_of_overwrites
 from raysim._jobs.study.legacy import studies
-from raysim._jobs.study.plan import Cell, StudyPlan, StudySettings
+from raysim._jobs.study.plan import StudyCell, StudyPlan, StudySettings
 from raysim._jobs.study.study_outline import read_outline
-from raysim._jobs.study.variants import require_few
+from raysim._jobs.study.variants import require_run_count_limit
 from raysim._report.tables import Runs
-from raysim._report.units import count_text
+from raysim._report.units import format_count
 from raysim.rules.aliases import ALIASES
 
 if TYPE_CHECKING:
@@ -64,9 +64,9 @@ def plan_study(settings: StudySettings, stored: Path | str | None = None) -> Stu
         ConfigError: a condition makes two variants equal, and the folder was not begun with them.
     """
     _check_conditions(settings, stored)
-    _warn_of_labels_alone(settings)
+    _warn_of_mislabelled_copies(settings)
     notices = []
-    if stored is not None and (begun := _find_predecessor(settings, stored)):
+    if stored is not None and (begun := _find_legacy_settings(settings, stored)):
         settings = replace(
             settings, variants=begun.variants, panels=begun.panels, columns=begun.columns, tune=None
         )
@@ -80,17 +80,20 @@ def plan_study(settings: StudySettings, stored: Path | str | None = None) -> Stu
         variants = comparable_metrics.with_shared_metric(variants)
     if stored is None:
         return _build_plan(settings, tuning, variants, earlier={})
-    plan = _plan_as_begun(settings, tuning, variants, stored)
-    if settings.seeds is None and plan.default_seeds > 1 and _is_of_release(stored):
+    plan = _plan_legacy_study(settings, tuning, variants, stored)
+    if settings.seeds is None and plan.default_seeds > 1 and _is_legacy_study(stored):
         slugs = [cell.slug for cell in plan.cells.values()]
-        plan = replace(plan, default_seeds=studies.count_released_seeds(stored, slugs))
+        plan = replace(plan, default_seeds=studies.count_legacy_seeds(stored, slugs))
     elif (
-        settings.seeds is None and tuning and not _is_open_ended(tuning) and (outline := read_outline(stored))
+        settings.seeds is None
+        and tuning
+        and not _has_unbounded_search(tuning)
+        and (outline := read_outline(stored))
     ):
         plan = replace(plan, default_seeds=outline.seeds or 1)  # release 0.8 gave such a study one
     if tuning and plan.default_seeds != TUNED_SEEDS:
         notices.append(
-            f"The study in {stored} keeps its {count_text(plan.seeds, 'seed')}. "
+            f"The study in {stored} keeps its {format_count(plan.seeds, 'seed')}. "
             f"A new one has {TUNED_SEEDS}; for those, add --seeds {TUNED_SEEDS}."
         )
     return replace(plan, stored=stored, notices=tuple(notices))
@@ -109,15 +112,15 @@ def edit_plan(plan: StudyPlan, settings: StudySettings) -> StudyPlan:
 
 def _check_conditions(settings: StudySettings, stored: Path | str | None) -> None:
     """Refuse conditions under which a study would compare copies, and warn of those that undo only some differences."""
-    erased = next((each for each in settings.overwrites if _leaves_copies(each, settings)), None)
+    erased = next((each for each in settings.overwrites if _makes_cells_identical(each, settings)), None)
     if erased is not None:
         finding = f"{erased.describe()} So both are the same experiment under it."
         # Runs that were submitted one by one have only been warned of, so they must open too.
-        if stored is None or not (_has_runs(settings, erased.labels, stored) or _is_of_release(stored)):
-            raise ConfigError(f"{finding} {erased.advise()}")
+        if stored is None or not (_has_runs(settings, erased.labels, stored) or _is_legacy_study(stored)):
+            raise ConfigError(f"{finding} {erased.suggest_fix()}")
         warnings.warn(
             f"The study in {stored} goes on as it was begun, but its comparison is wrong. {finding} "
-            f"{erased.advise()} Then compute it again with --fresh (in Python: fresh=True).",
+            f"{erased.suggest_fix()} Then compute it again with --fresh (in Python: fresh=True).",
             ResultWarning,
             stacklevel=1,
         )
@@ -125,14 +128,16 @@ def _check_conditions(settings: StudySettings, stored: Path | str | None) -> Non
         warn_of_overwrites(settings.overwrites)
 
 
-def _warn_of_labels_alone(settings: StudySettings) -> None:
+def _warn_of_mislabelled_copies(settings: StudySettings) -> None:
     """Warn if a variant is a copy of another, and is only labelled with the name of another rule."""
     rules = {name: alias.rule for name, alias in ALIASES.items()} | config.classes(Rule)
     for label, own in settings.variants.items():
         rule = rules.get(label)
         if not rule or (type(own.rule) is rule and not (label in ALIASES and ALIASES[label].server)):
             continue
-        if twin := next((k for k, each in settings.variants.items() if k != label and same(each, own)), None):
+        if twin := next(
+            (k for k, each in settings.variants.items() if k != label and values_equal(each, own)), None
+        ):
             warnings.warn(
                 f"The variants {label!r} and {twin!r} are the same experiment, since a label changes nothing. Write "
                 f"{label}: {{rule: {label}}}.",
@@ -142,21 +147,25 @@ def _warn_of_labels_alone(settings: StudySettings) -> None:
             return
 
 
-def _leaves_copies(overwrite: Overwrite, settings: StudySettings) -> bool:
+def _makes_cells_identical(overwrite: ConditionOverwrite, settings: StudySettings) -> bool:
     """Return whether nothing tells two cells apart, although their condition is no control."""
     first, second = overwrite.labels
     spaces = (settings.tune or {}).get("variants", {})
-    if overwrite.is_removal or not same(spaces.get(first), spaces.get(second)):
+    if overwrite.is_removal or not values_equal(spaces.get(first), spaces.get(second)):
         return False
-    return same(settings.variants[first].replaced(name=""), settings.variants[second].replaced(name=""))
+    return values_equal(
+        settings.variants[first].replaced(name=""), settings.variants[second].replaced(name="")
+    )
 
 
 def _has_runs(settings: StudySettings, labels: Sequence[str], stored: Path | str) -> bool:
     """Return whether a folder holds the first runs of these labels, as the settings have them."""
     variants = _comparable_variants(settings)
     return all(
-        run_folders.holds(run_folders.inside(stored, f"{slug}-{variants[label].seed}"), variants[label])
-        for label, slug in run_folders.slugs(list(labels)).items()
+        run_folders.folder_holds_experiment(
+            run_folders.run_folder_in_study(stored, f"{slug}-{variants[label].seed}"), variants[label]
+        )
+        for label, slug in run_folders.folder_names_by_label(list(labels)).items()
     )
 
 
@@ -185,7 +194,7 @@ def _comparable_variants(settings: StudySettings) -> dict[str, Simulation]:
     variants = settings.variants
     if settings.target:
         variants = comparable_metrics.with_same_evaluations(variants)
-    return budgets.all_within(variants, settings.budget)
+    return budgets.limit_all_to_budget(variants, settings.budget)
 
 
 def _build_plan(
@@ -203,11 +212,11 @@ def _build_plan(
     plan = StudyPlan(settings, _build_cells(settings, compared, known={}), tuning)
     if tuning is not None:
         plan = replace(plan, default_seeds=TUNED_SEEDS)
-    require_few("This study", len(plan.cells), plan.seeds)
+    require_run_count_limit("This study", len(plan.cells), plan.seeds)
     return plan
 
 
-def _is_open_ended(tuning: for_study.StudyTuning) -> bool:
+def _has_unbounded_search(tuning: for_study.StudyTuning) -> bool:
     """Return whether some search is limited neither by a number of trials nor by a grid."""
     from raysim.tuning import spaces
 
@@ -220,8 +229,8 @@ def _is_open_ended(tuning: for_study.StudyTuning) -> bool:
 
 
 def _build_cells(
-    settings: StudySettings, variants: Mapping[str, ComparedVariant], known: Mapping[str, Cell]
-) -> dict[str, Cell]:
+    settings: StudySettings, variants: Mapping[str, ComparedVariant], known: Mapping[str, StudyCell]
+) -> dict[str, StudyCell]:
     """Return the cells of the variants and of what is derived from them; those that are known stay as they are."""
     layout = settings.layout
     names = {label: variant for label, _, variant in layout.cells()}
@@ -230,34 +239,36 @@ def _build_cells(
         for condition, derived in itertools.product(layout.conditions, settings.derived)
         if (start := layout.label(derived.of, condition)) in variants
     }
-    cells: dict[str, Cell] = {}
-    for label, slug in run_folders.slugs([*variants, *origins]).items():
+    cells: dict[str, StudyCell] = {}
+    for label, slug in run_folders.folder_names_by_label([*variants, *origins]).items():
         if label in known:
             cells[label] = known[label]
         elif label in origins:
             start, derived = origins[label]
             compared = _derive_variant(cells[start].compared, derived, settings)
-            cells[label] = Cell(label, derived.name, slug, compared, compared.written, origin=origins[label])
+            cells[label] = StudyCell(
+                label, derived.name, slug, compared, compared.written, origin=origins[label]
+            )
         else:
             compared = variants[label]
-            cells[label] = Cell(label, names.get(label, label), slug, compared, compared.written)
+            cells[label] = StudyCell(label, names.get(label, label), slug, compared, compared.written)
     return cells
 
 
 def _derive_variant(start: ComparedVariant, derived: Derived, settings: StudySettings) -> ComparedVariant:
-    return replace(start, written=budgets.within(derived.experiment(start.written), settings.budget))
+    return replace(start, written=budgets.limit_to_budget(derived.experiment(start.written), settings.budget))
 
 
 # ---- once the values are chosen ------------------------------------------------------------------------------------
 
 
-def complete_cells(plan: StudyPlan, labels: Sequence[str]) -> dict[str, Cell]:
+def complete_cells(plan: StudyPlan, labels: Sequence[str]) -> dict[str, StudyCell]:
     """Return the cells of some variants and their families, with chosen values, lengths and folders.
 
     The searches of these variants must have ended. A length under a budget may take a pilot run.
     """
     cells = {}
-    for label, chosen in _with_chosen_values(plan, labels).items():
+    for label, chosen in _with_tuned_hyperparameters(plan, labels).items():
         for cell in plan.family(label):
             compared = chosen
             if cell.origin is not None:
@@ -269,7 +280,7 @@ def complete_cells(plan: StudyPlan, labels: Sequence[str]) -> dict[str, Cell]:
     return cells
 
 
-def _with_chosen_values(plan: StudyPlan, labels: Sequence[str]) -> dict[str, ComparedVariant]:
+def _with_tuned_hyperparameters(plan: StudyPlan, labels: Sequence[str]) -> dict[str, ComparedVariant]:
     variants = {label: plan.cells[label].compared for label in labels}
     if plan.tuning is None or not labels:
         return variants
@@ -279,21 +290,21 @@ def _with_chosen_values(plan: StudyPlan, labels: Sequence[str]) -> dict[str, Com
         label: replace(
             variant,
             written=measured[label] if variant.fits_length else winners[label],
-            end=plan.tuning.end_at_best_round(label),
+            end=plan.tuning.best_round_truncator(label),
         )
         for label, variant in variants.items()
     }
 
 
-def _complete_cell(plan: StudyPlan, cell: Cell, compared: ComparedVariant) -> Cell:
+def _complete_cell(plan: StudyPlan, cell: StudyCell, compared: ComparedVariant) -> StudyCell:
     """Return a cell with its lengths, and with folders that hold no runs with other values."""
     slug = cell.slug
     if plan.stored is not None:
-        slug = compared.find_runs(plan.stored, slug, plan.seeds, may_move=plan.tuning is not None)
-    if lengths := compared.find_lengths(plan.seeds):
+        slug = compared.locate_stored_runs(plan.stored, slug, plan.seeds, may_move=plan.tuning is not None)
+    if lengths := compared.measure_run_lengths(plan.seeds):
         rounds = " or ".join(f"{each:,}" for each in lengths)
         line = f'"{cell.label}" has {rounds} rounds within its budget.'
-        if compared.was_fitted:
+        if compared.is_adjusted_to_budget:
             line += " Noise and schedules are planned for them."
         notify(line)
     return replace(cell, slug=slug, compared=compared, experiment=compared.experiment(compared.written.seed))
@@ -302,68 +313,70 @@ def _complete_cell(plan: StudyPlan, cell: Cell, compared: ComparedVariant) -> Ce
 # ---- folders of earlier releases -----------------------------------------------------------------------------------
 
 
-def _is_of_release(stored: Path | str) -> bool:
+def _is_legacy_study(stored: Path | str) -> bool:
     """Return whether a release up to 0.7 made a compared run or a trial in a study's folder."""
-    if studies.released_runs(stored):
+    if studies.list_legacy_runs(stored):
         return True
-    if run_folders.TUNING not in entries(stored):
+    if run_folders.TUNING not in list_folder(stored):
         return False
     from raysim.tuning import sweep_folder
 
-    tuning = run_folders.inside(stored, run_folders.TUNING)
-    for name in entries(tuning):
+    tuning = run_folders.run_folder_in_study(stored, run_folders.TUNING)
+    for name in list_folder(tuning):
         with contextlib.suppress(ConfigError), warnings.catch_warnings():
             warnings.simplefilter("ignore")  # damage is reported when the sweep is read
-            sweep = sweep_folder.Folder(run_folders.inside(tuning, name))
+            sweep = sweep_folder.Folder(run_folders.run_folder_in_study(tuning, name))
             if sweep.exists and any(is_up_to_release_7(run.format) for run in sweep.runs()):
                 return True
     return False
 
 
-def _find_predecessor(settings: StudySettings, stored: Path | str) -> StudySettings | None:
+def _find_legacy_settings(settings: StudySettings, stored: Path | str) -> StudySettings | None:
     """Return the earlier settings of a shipped study, if the folder was begun with them."""
-    if not settings.predecessors or run_folders.TUNING in entries(stored):
+    if not settings.predecessors or run_folders.TUNING in list_folder(stored):
         return None
-    if settings.tune is None and run_folders.fits(stored, draft_plan(settings).list_runs()):
+    if settings.tune is None and run_folders.study_folder_matches(stored, draft_plan(settings).list_runs()):
         return None
     for predecessor in settings.predecessors:
-        if run_folders.fits(stored, draft_plan(predecessor).list_runs()):
+        if run_folders.study_folder_matches(stored, draft_plan(predecessor).list_runs()):
             return predecessor
     if settings.tune is not None:
         # Untuned runs with other settings are refused, before any time goes into tuning.
         for _, name, simulation in draft_plan(settings.predecessors[0]).list_runs():
-            if run_folders.has_run(place := run_folders.inside(stored, name)):
-                run_folders.require_same(simulation, place)
+            if run_folders.has_run(place := run_folders.run_folder_in_study(stored, name)):
+                run_folders.require_same_experiment(simulation, place)
     return None
 
 
-def _plan_as_begun(
+def _plan_legacy_study(
     settings: StudySettings,
     tuning: for_study.StudyTuning | None,
     variants: dict[str, Simulation],
     stored: Path | str,
 ) -> StudyPlan:
     """Return the plan in which the variants that a release up to 0.6 began run as they are written."""
-    written = {label: studies.as_written(each, settings.budget) for label, each in settings.variants.items()}
+    written = {
+        label: studies.legacy_variant(each, settings.budget) for label, each in settings.variants.items()
+    }
     faults: list[str] = []
     if tuning is None:
-        earlier = studies.untuned_variants(stored, written, variants, settings.seeds or 1)
+        earlier = studies.find_legacy_untuned_variants(stored, written, variants, settings.seeds or 1)
         faults += itertools.chain.from_iterable(earlier.values())
     else:
-        earlier = tuning.begun_by_legacy_release(
-            run_folders.inside(stored, run_folders.TUNING), list(variants)
+        earlier = tuning.legacy_spaces_by_variant(
+            run_folders.run_folder_in_study(stored, run_folders.TUNING), list(variants)
         )
         for label in earlier:
-            faults += studies.faults_of_tuned(written[label], variants[label], settings.target)
+            faults += studies.legacy_differences_if_tuned(written[label], variants[label], settings.target)
     plan = _build_plan(settings, tuning, variants | {label: written[label] for label in earlier}, earlier)
     if tuning is not None:
         faults += itertools.chain.from_iterable(tuning.faults.values())
-    studies.warn_of_faults(f"study in {stored}", faults)
+    studies.warn_of_legacy_differences(f"study in {stored}", faults)
     return plan
 
 
-def warn_of_corrections(plan: StudyPlan, runs: Runs, corrections: Callable[[bool], list[str]]) -> None:
+def warn_of_corrected_verdict(plan: StudyPlan, runs: Runs, corrections: Callable[[bool], list[str]]) -> None:
     """Warn if the release that made these runs printed another verdict on them."""
     if plan.stored is not None:
         names = [f"{plan.cells[label].slug}-{tables[0].attrs['seed']}" for label, tables in runs.items()]
-        studies.warn_of_verdict(plan.stored, names, corrections)
+        studies.warn_of_legacy_verdict(plan.stored, names, corrections)

@@ -6,17 +6,22 @@ from collections.abc import Iterable, Iterator
 
 from raysim._experiment.simulation import Simulation
 from raysim._experiment.storage.provenance import version
-from raysim._jobs.study.settings_in_prose import describe_settings, join_words, list_changes, read_settings
+from raysim._jobs.study.settings_in_prose import (
+    describe_settings,
+    format_changes,
+    join_words,
+    settings_as_text,
+)
 from raysim._jobs.study.study_tables import StudyTables
-from raysim._jobs.study.verdict import describe_rule
-from raysim._report.tables import all_tables, has_diverged
+from raysim._jobs.study.verdict import describe_test_procedure
+from raysim._report.tables import all_metric_tables, has_diverged
 from raysim._report.targets import in_words
-from raysim._report.units import count_text, label
+from raysim._report.units import format_count, label
 
 _IN_PROSE = ("cohort", "rounds", "seed", "local.steps", "local.epochs", "local.batch_size")
 
 
-def span_text(numbers: Iterable[float]) -> str:
+def format_range(numbers: Iterable[float]) -> str:
     """Return "16", or "16 to 24"."""
     ordered = sorted(numbers)
     return join_words((f"{ordered[0]:,.0f}", f"{ordered[-1]:,.0f}"), "to")
@@ -24,26 +29,30 @@ def span_text(numbers: Iterable[float]) -> str:
 
 def describe_protocol(study: StudyTables, tuning: str) -> list[str]:
     """Return paragraphs of plain text on the task, the tuning and the results, given the sentences on tuning."""
-    paragraphs = (_on_task(study), [tuning, *_on_derived(study)], _on_results(study))
+    paragraphs = (
+        _describe_task(study),
+        [tuning, *_describe_derived_variants(study)],
+        _describe_results(study),
+    )
     return [" ".join(sentences) for sentences in paragraphs]
 
 
-def _on_task(study: StudyTables) -> Iterator[str]:
+def _describe_task(study: StudyTables) -> Iterator[str]:
     grid = study.layout
     experiments = {name: study.variants[name] for name in study.runs}
     axes = " × ".join(f"{name} ({', '.join(levels)})" for name, levels in grid.axes.items())
     conditions = (
-        f" under {count_text(len(grid.conditions), 'condition')}: {axes or join_words(grid.conditions)}"
+        f" under {format_count(len(grid.conditions), 'condition')}: {axes or join_words(grid.conditions)}"
     )
     yield f"We compare {join_words(grid.variants)}{conditions if study.grid else ''}."
     cohorts = join_words(map(_cohort_text, experiments.values()), "or")
     training = join_words(map(_training_text, experiments.values()), "or")
     yield f"In each round, {cohorts} of the clients take part, and each trains {training}."
-    rounds = [table["round"].iloc[-1] for table in all_tables(study.curves) if not has_diverged(table)]
+    rounds = [table["round"].iloc[-1] for table in all_metric_tables(study.curves) if not has_diverged(table)]
     if rounds:
-        yield f"Runs have {span_text(rounds)} round{'' if max(rounds) == 1 else 's'}."
+        yield f"Runs have {format_range(rounds)} round{'' if max(rounds) == 1 else 's'}."
     settings = {
-        name: read_settings(each, study.tuning.fields(name) if study.tuning else ())
+        name: settings_as_text(each, study.tuning.fields(name) if study.tuning else ())
         for name, each in experiments.items()
     }
     yield from describe_settings(settings, grid, told=_IN_PROSE)
@@ -61,20 +70,22 @@ def _training_text(experiment: Simulation) -> str:
     local = experiment.local
     if local.train is not None:
         return "by a custom function"
-    work = count_text(local.epochs or 1, "epoch") if local.steps is None else count_text(local.steps, "step")
+    work = (
+        format_count(local.epochs or 1, "epoch") if local.steps is None else format_count(local.steps, "step")
+    )
     batches = f"batches of {local.examples_per_step:,}" if local.examples_per_step else "full batches"
     length = f"the time of {work}" if local.work == "equal time" else work
     return f"for {length} of {type(local.optimizer).__name__} with {batches}"
 
 
-def _on_results(study: StudyTables) -> Iterator[str]:
-    tables = all_tables(study.runs)
+def _describe_results(study: StudyTables) -> Iterator[str]:
+    tables = all_metric_tables(study.runs)
     seeds = [len(each) for each in study.runs.values()]
     what = label(study.main_column())
     what = f"{what} until {in_words(study.target)}" if study.target else f"final {what}"
-    how = f"as mean ± standard deviation of {span_text(seeds)} seeds" if max(seeds) > 1 else "for one seed"
-    yield f"We report the {what} {how} (numbered {span_text(table.attrs['seed'] for table in tables)})."
-    yield from study.measure_notes()
+    how = f"as mean ± standard deviation of {format_range(seeds)} seeds" if max(seeds) > 1 else "for one seed"
+    yield f"We report the {what} {how} (numbered {format_range(table.attrs['seed'] for table in tables)})."
+    yield from study.notes_on_values()
     yield from study.remarks
     if diverged := sum(map(has_diverged, tables)):
         yield f"Of these {len(tables):,} runs, {diverged:,} diverged."
@@ -84,7 +95,7 @@ def _on_results(study: StudyTables) -> Iterator[str]:
     if len(study.layout.variants) == 1:
         return
     tests = study.tests(study.main_column())
-    yield from describe_rule(tests)
+    yield from describe_test_procedure(tests)
     if study.tuning:
         yield "A variant never loses to its own special case."
     if study.target and any(sample.luck for sample in tests.samples.values()):
@@ -99,10 +110,10 @@ def _on_results(study: StudyTables) -> Iterator[str]:
         yield f"The table counts the answers against {study.baseline}."
 
 
-def _on_derived(study: StudyTables) -> Iterator[str]:
+def _describe_derived_variants(study: StudyTables) -> Iterator[str]:
     if study.ablations:
         yield f"Ablations keep all other settings of {study.ablations.baseline}, and are not tuned."
         for each in study.ablations.derived:
-            yield f"The ablation {each.name} has {list_changes(each.changes)}."
+            yield f"The ablation {each.name} has {format_changes(each.changes)}."
     if study.sensitivity:
         yield f"The sensitivity of {study.sensitivity.baseline} is measured by changing one value at a time."

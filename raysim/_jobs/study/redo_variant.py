@@ -18,7 +18,7 @@ from raysim._jobs.study.variants import StaleRuns
 FOLDER = "set_aside"
 
 
-def with_cure(error: StaleRuns, variant: str | None, root: Path | str | None) -> ConfigError:
+def add_redo_hint(error: StaleRuns, variant: str | None, root: Path | str | None) -> ConfigError:
     """Return an error that says how to repeat a variant alone, where that is possible."""
     if variant is None or not isinstance(root, Path):
         return error
@@ -29,23 +29,25 @@ def with_cure(error: StaleRuns, variant: str | None, root: Path | str | None) ->
     )
 
 
-def set_variants_aside(plan: StudyPlan, root: Path | str, redo: Collection[str]) -> None:
+def archive_variant_results(plan: StudyPlan, root: Path | str, redo: Collection[str]) -> None:
     """Move away the results of some variants or single cells, with those of their ablations and sensitivity."""
     if isinstance(root, str):
         raise ConfigError(
             f"--redo moves folders on disk only. Move the variant's folders in {root} yourself."
         )
-    labels = [cell.label for label in labels_of(redo, plan.variant_names()) for cell in plan.family(label)]
+    labels = [
+        cell.label for label in labels_to_redo(redo, plan.variant_names()) for cell in plan.family(label)
+    ]
     if plan.tuning is not None:
-        plan.tuning.require_idle(root / run_folders.TUNING)
-    aside = set_aside(root, labels, run_folders.slugs(list(plan.cells)))
+        plan.tuning.require_unlocked_folder(root / run_folders.TUNING)
+    aside = set_aside(root, labels, run_folders.folder_names_by_label(list(plan.cells)))
     if aside:
         notify(
             f"The earlier results are now in {aside}. If this command is stopped, continue without --redo."
         )
 
 
-def labels_of(redo: Collection[str], names: Mapping[str, str]) -> list[str]:
+def labels_to_redo(redo: Collection[str], names: Mapping[str, str]) -> list[str]:
     """Return the labels that some variants or single cells stand for, given each label's variant."""
     for name in redo:
         if name not in names and name not in names.values():
@@ -54,14 +56,14 @@ def labels_of(redo: Collection[str], names: Mapping[str, str]) -> list[str]:
     return [label for label, name in names.items() if label in redo or name in redo]
 
 
-def folders_of(root: Path, labels: Collection[str], slugs: Mapping[str, str]) -> list[Path]:
+def run_folders_of_labels(root: Path, labels: Collection[str], slugs: Mapping[str, str]) -> list[Path]:
     """Return the run folders of some labels, with any seed and any chosen values; ``slugs`` has all of the study's."""
     by_slug = {slug: label for label, slug in slugs.items()}
     found = []
-    for name in file_io.entries(root):
+    for name in file_io.list_folder(root):
         slug, _, seed = name.rpartition("-")
         if seed.isdigit() and run_folders.has_run(root / name):
-            recorded = colours.read_facts(root / name).get("label")
+            recorded = colours.read_variant_record(root / name).get("label")
             label = by_slug.get(slug) or recorded or by_slug.get(re.sub(r"\.\d+$", "", slug))
             found += [root / name] if label in labels else []
     return found
@@ -73,7 +75,7 @@ def set_aside(root: Path, labels: Collection[str], slugs: Mapping[str, str]) -> 
     Raises:
         ConfigError: one of them is running, or cannot be moved.
     """
-    runs = folders_of(root, labels, slugs)
+    runs = run_folders_of_labels(root, labels, slugs)
     if running := next((place for place in runs if run_folders.state(place) == "running"), None):
         raise ConfigError(
             f"{running} is running. Stop its study first; if that has ended, move this folder away."

@@ -9,11 +9,11 @@ import pandas as pd
 
 from raysim._core.plugin import ConfigError
 from raysim._jobs.study import caveats as remarks
-from raysim._jobs.study.comparable_metrics import Meanings
-from raysim._jobs.study.condition_conflicts import first_of_each_kind
+from raysim._jobs.study.comparable_metrics import MetricComparability
+from raysim._jobs.study.condition_conflicts import first_overwrite_per_field
 from raysim._jobs.study.conditions import Grid
 from raysim._jobs.study.plan import StudyPlan
-from raysim._jobs.study.planning import warn_of_corrections
+from raysim._jobs.study.planning import warn_of_corrected_verdict
 from raysim._jobs.study.study_figures import draw_panels
 from raysim._jobs.study.study_tables import StudyTables
 from raysim._jobs.study.variants import Panel
@@ -39,7 +39,7 @@ class StudyResults:
     runs: dict[str, list[pd.DataFrame]] = field(default_factory=dict)
     derived_runs: dict[str, list[pd.DataFrame]] = field(default_factory=dict)
     remarks: tuple[str, ...] = ()
-    meanings: Meanings | None = None
+    meanings: MetricComparability | None = None
 
     def require_runs(self) -> dict[str, list[pd.DataFrame]]:
         """Return the runs of the variants, or refuse a study that has none."""
@@ -53,15 +53,15 @@ def collect_results(plan: StudyPlan, every_run: dict[str, list[pd.DataFrame]]) -
     runs = {label: tables for label, tables in every_run.items() if plan.cells[label].origin is None}
     variants = {label: plan.cells[label].compared for label in runs}
     is_cut = plan.tuning is not None and plan.tuning.at == "best"
-    overwritten = [each.describe() for each in first_of_each_kind(plan.settings.overwrites)]
+    overwritten = [each.describe() for each in first_overwrite_per_field(plan.settings.overwrites)]
     results = StudyResults(
         plan=plan,
         runs=runs,
         derived_runs={label: tables for label, tables in every_run.items() if label not in runs},
-        remarks=(*overwritten, *remarks.on_study(runs, variants, plan.settings.target, is_cut)),
-        meanings=Meanings({label: plan.cells[label].compared.written for label in every_run}),
+        remarks=(*overwritten, *remarks.list_study_caveats(runs, variants, plan.settings.target, is_cut)),
+        meanings=MetricComparability({label: plan.cells[label].compared.written for label in every_run}),
     )
-    warn_of_corrections(plan, runs, lambda is_older: build_tables(results).corrections(is_older))
+    warn_of_corrected_verdict(plan, runs, lambda is_older: build_tables(results).corrections(is_older))
     return results
 
 
@@ -91,7 +91,7 @@ def build_tables(results: StudyResults, panels: tuple[Panel, ...] | None = None)
         baseline=settings.baseline,
         tuning=tuning.luck if tuning else None,
         further=lambda: [tuning.chosen_values()] if tuning else [],
-        meanings=results.meanings or Meanings(variants),
+        meanings=results.meanings or MetricComparability(variants),
         tuned_by=tuning.metric if tuning else None,
         at=plan.at,
         remarks=results.remarks,

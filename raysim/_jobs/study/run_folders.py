@@ -12,11 +12,11 @@ from typing import Any
 import pandas as pd
 
 from raysim._coordinator.legacy.reused_runs import (
+    has_known_bugs_in_format,
+    is_format_without_adjustments,
     is_up_to_release_7,
-    may_be_wrong,
-    ran_as_written,
-    warn_of_own_parts,
-    warn_of_reused,
+    warn_of_buggy_reused_runs,
+    warn_of_user_component_bugs,
 )
 from raysim._coordinator.listeners.logger_listener import Loggers
 from raysim._coordinator.run_folder import resuming
@@ -37,7 +37,7 @@ from raysim._experiment.storage.folder_lock import gone
 from raysim._jobs.folder_runs import run_in_folder
 from raysim._jobs.runner import Runner
 from raysim._jobs.study.variants import StaleRuns
-from raysim._report.headline_metric import is_personal, metrics_table
+from raysim._report.headline_metric import is_personalised_run, metrics_table
 
 ENDED = ("finished", "diverged")
 TUNING = "tuning"
@@ -54,15 +54,15 @@ def study_root(folder: str | Path | None, name: str) -> Path | str | None:
         return None
     if folder == "auto":
         return Path("runs") / name
-    return file_io.as_place(folder)
+    return file_io.normalise_path_or_url(folder)
 
 
-def inside(root: Path | str, name: str) -> Path | str:
+def run_folder_in_study(root: Path | str, name: str) -> Path | str:
     """Return a run's folder inside its study's folder."""
     return root / name if isinstance(root, Path) else f"{root}/{name}"
 
 
-def slugs(labels: list[str]) -> dict[str, str]:
+def folder_names_by_label(labels: list[str]) -> dict[str, str]:
     """Return the name of a folder for each label.
 
     Raises:
@@ -93,24 +93,24 @@ def state(place: Path | str) -> str:
     return "running, but its process has died" if status == "running" and gone(place) else status
 
 
-def require_capacity(root: Path | str, places: list[Path | str]) -> None:
+def require_no_foreign_files(root: Path | str, places: list[Path | str]) -> None:
     """Refuse a study's folder with other files in the folders of its runs, before the first run starts."""
     if file_io.is_url(root):
         return
     new = [place for place in places if not has_run(place)]
     if len(new) == len(places):  # notes and figures may be added later
-        folder_lock.require_root(root)
+        folder_lock.require_safe_root_folder(root)
     for place in new:  # a killed start may have left its experiment, which the run itself compares
         text = file_io.text(place, "experiment.yaml") or ""
-        folder_lock.require_vacant(place, text if text.startswith("# raysim ") else "")
+        folder_lock.require_no_file_conflicts(place, text if text.startswith("# raysim ") else "")
 
 
-def device_of(places: Iterable[Path | str]) -> str:
+def device_of_stored_runs(places: Iterable[Path | str]) -> str:
     """Return the kind of device that the first of some runs has trained on; "" if none has."""
     return next(filter(None, (_last_manifest(place).get("device") for place in places)), "")
 
 
-def fits(root: Path | str, experiments: list[tuple[str, str, Simulation]]) -> bool:
+def study_folder_matches(root: Path | str, experiments: list[tuple[str, str, Simulation]]) -> bool:
     """Return whether the first run in a study's folder is one of the given experiments.
 
     Args:
@@ -118,13 +118,13 @@ def fits(root: Path | str, experiments: list[tuple[str, str, Simulation]]) -> bo
         experiments: labels, names of folders, and experiments.
     """
     for _, name, simulation in experiments:
-        place = inside(root, name)
+        place = run_folder_in_study(root, name)
         if has_run(place):
-            return holds(place, simulation)
+            return folder_holds_experiment(place, simulation)
     return False
 
 
-def holds(place: Path | str, simulation: Simulation) -> bool:
+def folder_holds_experiment(place: Path | str, simulation: Simulation) -> bool:
     """Return whether a folder holds a run of this experiment, whose data may be copies of the run's files."""
     if not has_run(place):
         return False
@@ -133,13 +133,15 @@ def holds(place: Path | str, simulation: Simulation) -> bool:
         return True
     try:
         experiment_comparison.require_same_experiment(text, simulation, place)
-        resuming.require_same_files(place, simulation)
+        resuming.require_unchanged_data_files(place, simulation)
     except ConfigError:
         return False
     return True
 
 
-def free_slug(root: Path | str, slug: str, seed: int, first: Callable[[Path | str], Simulation]) -> str:
+def choose_variant_folder_name(
+    root: Path | str, slug: str, seed: int, first: Callable[[Path | str], Simulation]
+) -> str:
     """Return the first of slug, slug.2, slug.3, ... whose runs are those of a tuned variant, or have not begun.
 
     So runs with values that an earlier, shorter tuning chose stay where they are.
@@ -153,67 +155,72 @@ def free_slug(root: Path | str, slug: str, seed: int, first: Callable[[Path | st
     names = itertools.chain([slug], (f"{slug}.{number}" for number in itertools.count(2)))
 
     def is_free(place: Path | str) -> bool:
-        return not has_run(place) or holds(place, first(place))
+        return not has_run(place) or folder_holds_experiment(place, first(place))
 
-    return next(name for name in names if is_free(inside(root, f"{name}-{seed}")))
+    return next(name for name in names if is_free(run_folder_in_study(root, f"{name}-{seed}")))
 
 
 def read_ended_run(simulation: Simulation, place: Path | str) -> pd.DataFrame:
     """Return the metrics of a finished run, with a warning if its data have changed."""
-    require_same(simulation, place)
+    require_same_experiment(simulation, place)
     try:
-        resuming.require_same_files(place, simulation)
+        resuming.require_unchanged_data_files(place, simulation)
     except ConfigError:
         warnings.warn(
             "The data files have changed since the study ran. For new results, run it with fresh=True.",
             ReproducibilityWarning,
             stacklevel=3,
         )
-    return metrics_table(reading.read_metrics(place), is_personal(simulation))
+    return metrics_table(reading.read_metrics(place), is_personalised_run(simulation))
 
 
 def _reuse_run(simulation: Simulation, place: Path | str) -> pd.DataFrame:
     """Return the metrics of a finished run in place of running it, which needs the same data."""
-    require_same(simulation, place)
+    require_same_experiment(simulation, place)
     try:
-        resuming.require_same_files(place, simulation)
+        resuming.require_unchanged_data_files(place, simulation)
     except ConfigError as error:
         raise ConfigError(
             f"{error} To read the finished runs, use --ended (in Python Study.read). {_CURE}"
         ) from None
-    return metrics_table(reading.read_metrics(place), is_personal(simulation))
+    return metrics_table(reading.read_metrics(place), is_personalised_run(simulation))
 
 
 def warn_of_legacy_runs(root: Path | str, experiments: list[tuple[str, str, Simulation]]) -> None:
     """Warn if an earlier release finished runs of a study, and measured or stopped them wrongly."""
-    runs = [(_format_of(inside(root, name)), simulation) for _, name, simulation in experiments]
-    warn_of_reused(f"The study in {root}", (sim for format, sim in runs if format and may_be_wrong(format)))
-    warn_of_own_parts(f"The study in {root}", runs)
+    runs = [
+        (_stored_format_version(run_folder_in_study(root, name)), simulation)
+        for _, name, simulation in experiments
+    ]
+    warn_of_buggy_reused_runs(
+        f"The study in {root}", (sim for format, sim in runs if format and has_known_bugs_in_format(format))
+    )
+    warn_of_user_component_bugs(f"The study in {root}", runs)
 
 
-def is_of_release_6(place: Path | str) -> bool:
+def is_from_release_0_6_or_older(place: Path | str) -> bool:
     """Return whether a release up to 0.6 ended the run in a folder."""
-    format = _format_of(place)
-    return format is not None and ran_as_written(format)
+    format = _stored_format_version(place)
+    return format is not None and is_format_without_adjustments(format)
 
 
-def is_of_release_7(place: Path | str) -> bool:
+def is_from_release_0_7_or_older(place: Path | str) -> bool:
     """Return whether a release up to 0.7 began the run in a folder, which need not have ended."""
     try:
-        last = next(checkpoint.manifests(place), None)
+        last = next(checkpoint.iter_checkpoint_manifests(place), None)
     except ConfigError:  # damage is reported when the run is read
         return False
     return last is not None and is_up_to_release_7(last.get("origin", {}).get("format", 1))
 
 
-def _format_of(place: Path | str) -> int | None:
+def _stored_format_version(place: Path | str) -> int | None:
     last = _last_manifest(place)
     return last.get("format", 1) if last else None
 
 
 def _last_manifest(place: Path | str) -> dict[str, Any]:
     try:
-        return next(checkpoint.manifests(place), {}) if state(place) in ENDED else {}
+        return next(checkpoint.iter_checkpoint_manifests(place), {}) if state(place) in ENDED else {}
     except ConfigError:  # damage is reported when the run is read
         return {}
 
@@ -228,22 +235,22 @@ def metrics(
     if place is not None and has_run(place):
         if state(place) in ENDED:
             return _reuse_run(simulation, place)
-        require_same(simulation, place)
+        require_same_experiment(simulation, place)
     return run_in_folder(runner, simulation, place, loggers)
 
 
-def require_reusable(simulation: Simulation, place: Path | str) -> None:
+def require_reusable_run(simulation: Simulation, place: Path | str) -> None:
     """Refuse a stored run of another experiment, or one that a job of its own may be running."""
     if state(place) not in (*ENDED, "not begun"):  # those that have ended are read first
-        require_same(simulation, place)
-    if isinstance(place, str) and state(place) == "running" and not folder_lock.is_worker(place):
+        require_same_experiment(simulation, place)
+    if isinstance(place, str) and state(place) == "running" and not folder_lock.is_owned_by_job_worker(place):
         raise ConfigError(
             f"{place} is running or was interrupted. If a cluster runs it, compare the finished runs with --ended; "
             f"otherwise resume it first: {command('resume', place)}"
         )
 
 
-def remove(place: Path | str) -> None:
+def delete_run_files(place: Path | str) -> None:
     """Delete a run; other files in its folder stay."""
     if isinstance(place, str):
         raise ConfigError(
@@ -252,7 +259,7 @@ def remove(place: Path | str) -> None:
     folder_lock.remove_run(place)
 
 
-def require_same(simulation: Simulation, place: Path | str) -> None:
+def require_same_experiment(simulation: Simulation, place: Path | str) -> None:
     """Refuse a folder with a run of another experiment; its placement does not matter."""
     try:
         experiment_comparison.require_same_experiment(reading.read_experiment(place), simulation, place)

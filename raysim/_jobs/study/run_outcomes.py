@@ -10,15 +10,15 @@ from statistics import fmean
 import numpy as np
 from pandas import DataFrame
 
-from raysim._jobs.study.difference_estimates import Sample
+from raysim._jobs.study.difference_estimates import VariantSample
 from raysim._report import run_scoring
-from raysim._report.tables import Runs, all_tables, counted_value, has_diverged
-from raysim._report.units import is_cost, is_loss, is_total
+from raysim._report.tables import Runs, all_metric_tables, final_total_or_mean, has_diverged
+from raysim._report.units import is_cost_column, is_cumulative_column, is_loss_column
 
 
 def read_samples(
     runs: Runs, column: str, target: dict[str, float] | None, last: int, luck: Mapping[str, float]
-) -> dict[str, Sample]:
+) -> dict[str, VariantSample]:
     """Return the sample of each label.
 
     Args:
@@ -28,20 +28,22 @@ def read_samples(
         last: the number of last evaluations whose mean is a final value.
         luck: that of each tuned label.
     """
-    target = target if is_cost(column) else None
-    every = all_tables(runs)
-    gap = 0.0 if is_cost(column) or is_loss(column) else _least_gap(every, column) / last
+    target = target if is_cost_column(column) else None
+    every = all_metric_tables(runs)
+    gap = (
+        0.0 if is_cost_column(column) or is_loss_column(column) else _metric_resolution(every, column) / last
+    )
     lengths_differ = len({table["round"].iloc[-1] for table in every}) > 1
     periods_differ = target is not None and not _have_same_evaluations(every, next(iter(target)))
     samples = {}
     for label, tables in runs.items():
         by_seed = {table.attrs.get("seed", i): table for i, table in enumerate(tables)}
-        values = {seed: counted_value(table, column, target, last) for seed, table in by_seed.items()}
+        values = {seed: final_total_or_mean(table, column, target, last) for seed, table in by_seed.items()}
         failed = [seed for seed, table in by_seed.items() if _has_failed(table, column, values[seed], target)]
-        sample = Sample(values, failed, gap, luck.get(label, 0.0))
+        sample = VariantSample(values, failed, gap, luck.get(label, 0.0))
         if target:
-            sample = _with_steps_to_target(sample, tables, column, target, periods_differ)
-        elif is_total(column) and lengths_differ:
+            sample = _with_evaluation_granularity(sample, tables, column, target, periods_differ)
+        elif is_cumulative_column(column) and lengths_differ:
             rounds = fmean(table["round"].iloc[-1] for table in tables)
             sample = replace(sample, step=sample.mean / max(rounds, 1))
         samples[label] = sample
@@ -53,11 +55,11 @@ def _has_failed(table: DataFrame, column: str, value: float, target: dict[str, f
     if math.isfinite(value) or not all(name in table for name in (column, *(target or ()))):
         return False
     if target:
-        return math.isnan(counted_value(table, "round", target))
+        return math.isnan(final_total_or_mean(table, "round", target))
     return has_diverged(table) or math.isinf(value)
 
 
-def _least_gap(tables: Sequence[DataFrame], column: str) -> float:
+def _metric_resolution(tables: Sequence[DataFrame], column: str) -> float:
     """Return the least distance between two values of all curves, which for an accuracy is about one test example."""
     values_n = np.concatenate([[], *(table[column].to_numpy(float) for table in tables if column in table)])
     values_n = np.unique(values_n[np.isfinite(values_n)])
@@ -72,9 +74,13 @@ def _have_same_evaluations(tables: Sequence[DataFrame], metric: str) -> bool:
     return all(set(each[:-1]) == {r for r in every if r < each[-1]} for each in rounds if each)
 
 
-def _with_steps_to_target(
-    sample: Sample, tables: Sequence[DataFrame], cost: str, target: dict[str, float], periods_differ: bool
-) -> Sample:
+def _with_evaluation_granularity(
+    sample: VariantSample,
+    tables: Sequence[DataFrame],
+    cost: str,
+    target: dict[str, float],
+    periods_differ: bool,
+) -> VariantSample:
     """Add that a target is seen only at an evaluation.
 
     More seeds do not average that out if rivals are evaluated in other rounds, or if the least luck in tuning may save
@@ -85,10 +91,12 @@ def _with_steps_to_target(
     for table, spent in zip(tables, sample.values.values(), strict=True):
         if not spent > 0:
             continue
-        rows = run_scoring.rows_of(table, [*target, cost])
-        steps.append(run_scoring.cost_of_last_step(rows, target, cost))
+        rows = run_scoring.table_to_metric_rows(table, [*target, cost])
+        steps.append(run_scoring.cost_of_interval_before_target(rows, target, cost))
         if periods_differ:
-            shares.append(math.log(spent / (spent - run_scoring.cost_unseen(rows, target, cost))))
+            shares.append(
+                math.log(spent / (spent - run_scoring.cost_to_target_uncertainty(rows, target, cost)))
+            )
         if sample.luck:
             shares.append(steps[-1] / spent / 2)
     return replace(sample, step=fmean(steps or [0.0]), luck=max(sample.luck, *shares))

@@ -11,24 +11,24 @@ from pathlib import Path
 
 import pandas as pd
 
-from raysim._coordinator.listeners.events import like_ctrl_c
+from raysim._coordinator.listeners.events import treat_batch_signals_as_ctrl_c
 from raysim._coordinator.listeners.logger_listener import Loggers, open_loggers
 from raysim._core.plugin import ConfigError
 from raysim._core.warning_categories import ResultWarning
 from raysim._jobs.event_reporting import notify, report, report_start
-from raysim._jobs.hardware_choice import ManyRuns
+from raysim._jobs.hardware_choice import JobWorkload
 from raysim._jobs.runner import Runner
 from raysim._jobs.searches import Search, run_searches
 from raysim._jobs.study import curves_and_heat_maps, redo_variant, run_folders, validation
-from raysim._jobs.study.code_archive import KeptCode
+from raysim._jobs.study.code_archive import UserCodeArchive
 from raysim._jobs.study.measured_columns import require_measured
-from raysim._jobs.study.plan import Cell, PlannedRun, StudyPlan
+from raysim._jobs.study.plan import PlannedRun, StudyCell, StudyPlan
 from raysim._jobs.study.planning import complete_cells
 from raysim._jobs.study.results import StudyResults, collect_results, draw_figure
 from raysim._jobs.study.study_outline import write_outline
 from raysim._jobs.study.study_runs import COMPARED, StudyRuns
 from raysim._jobs.study.variants import StaleRuns
-from raysim._report.headline_metric import caution, intended_column
+from raysim._report.headline_metric import misleading_metric_warning, personalised_column_if_needed
 from raysim._report.job_events import PhaseChanged, Planned
 
 
@@ -40,7 +40,7 @@ def run_plan(plan: StudyPlan, root: Path | str | None, fresh: bool = False) -> S
     _prepare_folder(plan, root, fresh)
     configuration = {"study.variants": ", ".join(plan.variants()), "study.seeds": plan.seeds}
     with (
-        like_ctrl_c(),
+        treat_batch_signals_as_ctrl_c(),
         open_loggers(name, configuration, root, fresh=fresh) as loggers,
     ):
         job = _StudyJob(plan, root, loggers)
@@ -52,7 +52,7 @@ def run_plan(plan: StudyPlan, root: Path | str | None, fresh: bool = False) -> S
                 message += " Its finished runs are kept; run the study again to continue."
             raise KeyboardInterrupt(message) from None
         except StaleRuns as error:
-            raise redo_variant.with_cure(error, plan.variant_names().get(error.label), root) from None
+            raise redo_variant.add_redo_hint(error, plan.variant_names().get(error.label), root) from None
         results = job.results()
         loggers.draw(name, functools.partial(draw_figure, results))
     return results
@@ -64,13 +64,13 @@ def read_results(plan: StudyPlan) -> StudyResults:
     assert root is not None, "runs are read from a folder"
     _report_notices(plan)
     if plan.tuning is not None:
-        plan.tuning.read(run_folders.inside(root, run_folders.TUNING))
+        plan.tuning.read(run_folders.run_folder_in_study(root, run_folders.TUNING))
     plan = replace(plan, cells={**plan.cells, **complete_cells(plan, list(plan.variants()))})
     _warn_of_global_model(plan)
     runs: dict[str, list[pd.DataFrame]] = {}
     planned = plan.list_runs()
     for label, name, simulation in planned:
-        place = run_folders.inside(root, name)
+        place = run_folders.run_folder_in_study(root, name)
         state = run_folders.state(place)
         if state not in run_folders.ENDED:
             notify(f"{label}, seed {simulation.seed}: left out: {state}")
@@ -78,7 +78,9 @@ def read_results(plan: StudyPlan) -> StudyResults:
         table = run_folders.read_ended_run(simulation, place)
         table.attrs["seed"] = simulation.seed
         runs.setdefault(label, []).append(table)
-        notify(f"{label}, seed {simulation.seed}: {curves_and_heat_maps.ending(table, simulation)}")
+        notify(
+            f"{label}, seed {simulation.seed}: {curves_and_heat_maps.describe_run_ending(table, simulation)}"
+        )
     if runs.keys().isdisjoint(plan.variants()):
         missing = len(planned) - sum(map(len, runs.values()))
         raise ConfigError(
@@ -96,9 +98,16 @@ def _report_notices(plan: StudyPlan) -> None:
 def _warn_of_global_model(plan: StudyPlan) -> None:
     """Warn if the target or a default panel judges the global model, although clients use their own."""
     experiments = plan.variants().values()
-    cautions = [caution("study.target", column, experiments) for column in plan.settings.target or ()]
+    cautions = [
+        misleading_metric_warning("study.target", column, experiments)
+        for column in plan.settings.target or ()
+    ]
     if any(panel.metric is None for panel in plan.settings.panels):
-        cautions.append(caution("The study", intended_column("loss", experiments), experiments))
+        cautions.append(
+            misleading_metric_warning(
+                "The study", personalised_column_if_needed("loss", experiments), experiments
+            )
+        )
     for text in filter(None, cautions):
         warnings.warn(text, ResultWarning, stacklevel=2)
 
@@ -107,12 +116,12 @@ def _prepare_folder(plan: StudyPlan, root: Path | str | None, fresh: bool) -> No
     """Refuse what would end the study after its runs, and with ``fresh`` remove earlier ones."""
     places = [place for cell in plan.cells.values() for place in cell.places(root, plan.seeds)]
     if root is not None:
-        run_folders.require_capacity(root, places)
+        run_folders.require_no_foreign_files(root, places)
     has_work = fresh or not places or any(run_folders.state(each) not in run_folders.ENDED for each in places)
     _require_columns(plan, has_work)
     if fresh:
         for place in filter(run_folders.has_run, places):
-            run_folders.remove(place)
+            run_folders.delete_run_files(place)
 
 
 def _require_columns(plan: StudyPlan, has_work: bool) -> None:
@@ -134,7 +143,7 @@ class _StudyJob:
     def __init__(self, plan: StudyPlan, root: Path | str | None, loggers: Loggers) -> None:
         self._plan = plan
         self._root = root
-        self._completed: dict[str, Cell] = {}
+        self._completed: dict[str, StudyCell] = {}
         colours = {name: number for number, name in enumerate(plan.variant_order())}
         self._runs = StudyRuns(
             name=plan.settings.name,
@@ -142,26 +151,26 @@ class _StudyJob:
             root=root,
             loggers=loggers,
             is_tuned=plan.tuning is not None,
-            code=KeptCode(cell.compared.written for cell in plan.cells.values() if root),
+            code=UserCodeArchive(cell.compared.written for cell in plan.cells.values() if root),
         )
 
     def run(self, fresh: bool) -> None:
         labels = list(self._plan.variants())
         tuning = self._plan.tuning
         for label in labels:
-            runs = len(self._family(label)) * self._plan.seeds
+            runs = len(self._cell_and_derived_cells(label)) * self._plan.seeds
             report(Planned(label, runs, COMPARED, method=self._plan.cells[label].variant))
         if tuning is None:
             self._complete_cells(labels)
             for label in labels:
                 self._runs.read_stored(label, self._list_runs(label))
-            run_searches(map(self._build_search, labels), on_start=self._start)
+            run_searches(map(self._build_search, labels), on_start=self._write_outline_and_announce)
             return
-        folder = self._root and run_folders.inside(self._root, run_folders.TUNING)
+        folder = self._root and run_folders.run_folder_in_study(self._root, run_folders.TUNING)
         with tuning.hold_open(folder, fresh) as searches:
-            self._start()
+            self._write_outline_and_announce()
             if tuning.varies_loss:  # the metric that the compared runs share then depends on all winners
-                with validation.without_trial_warnings():
+                with validation.suppress_trial_warnings():
                     trials = [
                         replace(self._build_search(label, each), run=each.run)
                         for label, each in searches.items()
@@ -174,7 +183,7 @@ class _StudyJob:
             )
             run_searches(itertools.starmap(self._build_search, searches.items()))
 
-    def _start(self) -> None:
+    def _write_outline_and_announce(self) -> None:
         if self._root:
             write_outline(self._plan.outline(), self._root)
         report_start(self._root)
@@ -189,12 +198,12 @@ class _StudyJob:
         due = [label for label in labels if label not in self._completed]
         self._completed.update(complete_cells(self._plan, due))
 
-    def _family(self, label: str) -> list[Cell]:
+    def _cell_and_derived_cells(self, label: str) -> list[StudyCell]:
         return [self._completed.get(cell.label, cell) for cell in self._plan.family(label)]
 
     def _build_search(self, label: str, trials: Search | None = None) -> Search:
         seeds = self._plan.seeds
-        family = self._family(label)
+        family = self._cell_and_derived_cells(label)
         first = family[0].experiment
         places = [place for cell in family for place in cell.places(self._root, seeds)]
         ended = sum(run_folders.state(place) in run_folders.ENDED for place in places)
@@ -202,11 +211,11 @@ class _StudyJob:
         if left:
             for logger in first.loggers:
                 logger.require()
-        work = ManyRuns(
+        work = JobWorkload(
             first.placement,
             stacks=[[first], *([cell.compared.written] for cell in family[1:])] * seeds,
             runs=left,
-            began_on=run_folders.device_of(places),
+            began_on=run_folders.device_of_stored_runs(places),
             concurrent=self._plan.settings.concurrent,
             writes_to_url=isinstance(self._root, str),
         )
@@ -215,16 +224,20 @@ class _StudyJob:
             return Search(work, run)
         report(Planned(label, left + ended, COMPARED, stored=ended))
         width = trials.width and replace(trials.width, block="study.tune")
-        return Search(ManyRuns.of_all([trials.work, work]), run, is_alone=trials.is_alone, width=width)
+        return Search(
+            JobWorkload.merge_workloads([trials.work, work]), run, is_alone=trials.is_alone, width=width
+        )
 
     def _run_variant(self, label: str, trials: Search | None, runner: Runner) -> None:
         tuning = self._plan.tuning
         if trials and tuning and not tuning.varies_loss:
-            with validation.without_trial_warnings():
+            with validation.suppress_trial_warnings():
                 trials.run(runner)
             self._complete_cells([label])
         report(PhaseChanged(label, "comparing"))
         runner.each(lambda run: self._runs.make(runner, label, run), self._list_runs(label))
 
     def _list_runs(self, label: str) -> list[PlannedRun]:
-        return [run for cell in self._family(label) for run in cell.list_runs(self._plan.seeds)]
+        return [
+            run for cell in self._cell_and_derived_cells(label) for run in cell.list_runs(self._plan.seeds)
+        ]

@@ -9,9 +9,9 @@ import os
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from typing import Any
 
-from raysim._core.callable_components import code_of
-from raysim._core.common.equality import same
-from raysim._core.files.file_paths import is_path_hint
+from raysim._core.callable_components import user_code_of_class
+from raysim._core.common.equality import values_equal
+from raysim._core.files.file_paths import is_path_annotation
 from raysim._core.plugin import Plugin, field_types
 from raysim._core.user_training import NoOptimizer
 from raysim._experiment import config
@@ -44,7 +44,7 @@ _NOUNS = {
 }  # fmt: skip
 
 
-def read_settings(experiment: Simulation, tuned: Collection[str] = ()) -> dict[str, str]:
+def settings_as_text(experiment: Simulation, tuned: Collection[str] = ()) -> dict[str, str]:
     """Return an experiment's settings as text by path; the paths in ``tuned`` say so in the place of a value."""
     settings = _field_texts(experiment, "", tuned, skipped=(*WITHOUT_EFFECT, *_GROUPS))
     for group in _GROUPS:
@@ -58,7 +58,9 @@ def _field_texts(
 ) -> dict[str, str]:
     """Return the fields that were set, and the defaults that are parts or numbers in use, such as a momentum."""
     defaults = config.defaults(part)
-    is_own = code_of(type(part)).__module__.partition(".")[0] != "raysim"  # its defaults are in no manual
+    is_own = (
+        user_code_of_class(type(part)).__module__.partition(".")[0] != "raysim"
+    )  # its defaults are in no manual
     texts = {}
     for name, hint in field_types(type(part)).items():
         value = getattr(part, name)
@@ -67,14 +69,19 @@ def _field_texts(
             continue
         if name in _OF_DOWNLOADS and path.startswith(("data.", "public.", "evaluation.")):
             continue
-        if path in tuned or is_own or _is_in_use(value) or not same(value, defaults.get(name)):
-            texts[name] = _file_names(value) if is_path_hint(hint) else _value_text(value, path, tuned)
+        if (
+            path in tuned
+            or is_own
+            or _is_active_default(value)
+            or not values_equal(value, defaults.get(name))
+        ):
+            texts[name] = _file_names(value) if is_path_annotation(hint) else _value_text(value, path, tuned)
     return texts
 
 
-def _is_in_use(value: Any) -> bool:
+def _is_active_default(value: Any) -> bool:
     if isinstance(value, tuple):
-        return any(map(_is_in_use, value))
+        return any(map(_is_active_default, value))
     if type(value) is int:  # a default of 1 mostly turns something off
         return value > 1
     return isinstance(value, Plugin) or (type(value) is float and value != 0)
@@ -106,7 +113,7 @@ def _value_text(value: Any, path: str, tuned: Collection[str]) -> str:
     return getattr(value, "__name__", type(value).__name__)
 
 
-def list_changes(changes: Mapping[str, Any]) -> str:
+def format_changes(changes: Mapping[str, Any]) -> str:
     """Return values by path for a sentence."""
     return join_words(_setting_phrase(path, _value_text(value, path, ())) for path, value in changes.items())
 
@@ -132,14 +139,14 @@ def _setting_phrase(path: str, text: str) -> str:
     return f"a tuned value of {words}" if text == "tuned" else f"{words} = {text}"
 
 
-def _as_sentences(subject: str, settings: Mapping[str, str]) -> Iterator[str]:
+def _settings_as_sentences(subject: str, settings: Mapping[str, str]) -> Iterator[str]:
     """What all runs share gets a sentence for each main part of the experiment."""
     left = dict(settings)
     for path, sentence in _SENTENCES.items() if subject == _ALL else ():
         if path in left:
             yield sentence.format(left.pop(path))
     if left:
-        yield f"{subject} {list_changes(left)}."
+        yield f"{subject} {format_changes(left)}."
 
 
 def describe_settings(
@@ -148,7 +155,7 @@ def describe_settings(
     """Yield the settings of all labels, each once: for all, for a method, for a level or a condition, or for a cell.
 
     Args:
-        settings: ``read_settings`` by label.
+        settings: ``settings_as_text`` by label.
         grid: the variants and conditions.
         told: paths that other sentences give, which are named here only if they differ between labels.
     """
@@ -169,13 +176,13 @@ def describe_settings(
         texts = {name: each.get(path) for name, each in settings.items()}
         if path in told and len(set(texts.values())) == 1:
             continue
-        subjects = next(each for each in groupings if _agree_in_groups(texts, each))
+        subjects = next(each for each in groupings if _is_constant_within_groups(texts, each))
         for name, text in texts.items():
             if text is not None:
                 stated[subjects[name]][path] = text
     for subject, own in stated.items():
-        yield from _as_sentences(subject, own)
+        yield from _settings_as_sentences(subject, own)
 
 
-def _agree_in_groups(texts: Mapping[str, str | None], groups: Mapping[str, str]) -> bool:
+def _is_constant_within_groups(texts: Mapping[str, str | None], groups: Mapping[str, str]) -> bool:
     return len({(groups[name], text) for name, text in texts.items()}) == len(set(groups.values()))

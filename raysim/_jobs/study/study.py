@@ -12,32 +12,32 @@ from typing import TYPE_CHECKING, Any, overload
 import pandas as pd
 from typing_extensions import Unpack
 
-from raysim._actors.snapshot.snapshot import as_job
-from raysim._clients.hardware.torch_defaults import torch_defaults
-from raysim._core.common.name_hints import hinted, refuse_member
-from raysim._core.files.file_paths import anchor_paths
-from raysim._core.files.folder_names import expanded, require_folder_name
-from raysim._core.files.job_input_cache import keep_inputs
+from raysim._actors.snapshot.snapshot import with_job_snapshot
+from raysim._clients.hardware.torch_defaults import use_torch_defaults
+from raysim._core.common.name_hints import instance_getattr_with_hint, with_argument_hints
+from raysim._core.files.file_paths import resolve_paths_in_folder
+from raysim._core.files.folder_names import expand_user_path, require_valid_folder_name
+from raysim._core.files.job_input_cache import cache_job_inputs
 from raysim._core.placement import Placement
-from raysim._core.plugin import ConfigError, check_field
-from raysim._core.user_code.import_paths import looked_for_in
+from raysim._core.plugin import ConfigError, validate_field_value
+from raysim._core.user_code.import_paths import search_modules_in
 from raysim._experiment import config
 from raysim._experiment.config.dotted_paths import merge_changes
-from raysim._experiment.config.sweep_overrides import read_tree
+from raysim._experiment.config.sweep_overrides import read_yaml_with_overrides
 from raysim._experiment.simulation import Simulation
-from raysim._experiment.storage.report_files import renew_report
-from raysim._jobs.event_reporting import report_job
+from raysim._experiment.storage.report_files import replace_report_after_job
+from raysim._jobs.event_reporting import job_reporting_context
 from raysim._jobs.study import built_in_studies, redo_variant, run_folders, variants as written
-from raysim._jobs.study.ablations import read_derived
+from raysim._jobs.study.ablations import parse_derived_variants
 from raysim._jobs.study.condition_conflicts import warn_of_overwrites
-from raysim._jobs.study.condition_hints import explain_condition
+from raysim._jobs.study.condition_hints import explain_condition_errors
 from raysim._jobs.study.conditions import (
     Changes,
     Grid,
+    annotate_overwrites,
     apply_conditions,
     read_conditions,
-    spaces_by_cell,
-    with_overwrites,
+    search_spaces_by_cell,
 )
 from raysim._jobs.study.paper_files import tidy_curves, write_paper
 from raysim._jobs.study.plan import StudyPlan, StudySettings
@@ -45,17 +45,17 @@ from raysim._jobs.study.planning import draft_plan, edit_plan, plan_study
 from raysim._jobs.study.protocol_text import describe_protocol
 from raysim._jobs.study.results import StudyResults, build_tables, draw_figure
 from raysim._jobs.study.running import read_results, run_plan
-from raysim._jobs.study.study_figures import draw_derived
+from raysim._jobs.study.study_figures import draw_derived_variants
 from raysim._jobs.study.study_report import build_report
 from raysim._jobs.study.study_tables import StudyTables
 from raysim._jobs.study.variants import HEAT_MAP, Panel
-from raysim._report.formatted_table import Format, write
-from raysim._report.headline_metric import headline
+from raysim._report.formatted_table import Format, render_tables
+from raysim._report.headline_metric import default_headline_column
 from raysim._report.job_report import JobReport
 from raysim._report.plot_options import Options
 from raysim._report.run_scoring import At
-from raysim._report.tables import all_tables
-from raysim._report.units import count_text, is_cost
+from raysim._report.tables import all_metric_tables
+from raysim._report.units import format_count, is_cost_column
 
 if TYPE_CHECKING:
     from raysim._report.notebook_figure import Figure
@@ -91,7 +91,7 @@ _SETTINGS = (
 """The attributes of a study that its plan is made from. The user may write to them."""
 
 
-@hinted
+@with_argument_hints
 class Study:
     """Experiments to compare, each run with several seeds.
 
@@ -164,13 +164,13 @@ class Study:
         transpose: bool = False,
     ) -> None:
         written.require_experiments(variants, seeds)
-        check_field(written.StudyConfig, "concurrent", concurrent, "Study.concurrent")
-        if cost := next(filter(is_cost, target or ()), None):
+        validate_field_value(written.StudyConfig, "concurrent", concurrent, "Study.concurrent")
+        if cost := next(filter(is_cost_column, target or ()), None):
             raise ConfigError(
                 f"study.target is {cost}, a cost, which every run is below before it starts. To compare at equal "
                 "costs, write budget: {bits_up: 1e9}."
             )
-        require_folder_name("The study's name", name)
+        require_valid_folder_name("The study's name", name)
         spaces = {}
         if conditions and grid:
             raise ConfigError("A study takes conditions or a grid, not both.")
@@ -178,12 +178,14 @@ class Study:
             grid, variants, spaces = apply_conditions(variants, conditions, seeds or 1)
         if grid and not grid.axes and panels is _USUAL_PANELS:
             panels = (Panel(against=(HEAT_MAP,)),)
-        tune = written.read_at(at, written.tuning_fields(tune), target)
+        tune = written.parse_at_option(at, written.tuning_fields(tune), target)
         if grid and tune is not None:
-            tune = spaces_by_cell(tune, grid, spaces)
+            tune = search_spaces_by_cell(tune, grid, spaces)
         layout = grid or Grid.without_conditions(variants)
-        derived = read_derived(ablations, sensitivity, layout)
-        written.require_few("This study", len(variants) + len(derived) * len(layout.conditions), seeds or 1)
+        derived = parse_derived_variants(ablations, sensitivity, layout)
+        written.require_run_count_limit(
+            "This study", len(variants) + len(derived) * len(layout.conditions), seeds or 1
+        )
         if baseline is None:
             baseline = layout.variants[0]
         if baseline not in layout.variants:
@@ -208,9 +210,9 @@ class Study:
         settings = StudySettings(
             **{name: getattr(self, name) for name in _SETTINGS}, seeds=seeds, derived=tuple(derived)
         )
-        self._show_results(StudyResults(draft_plan(settings)))
+        self._set_result_attributes(StudyResults(draft_plan(settings)))
 
-    def _show_results(self, results: StudyResults) -> None:
+    def _set_result_attributes(self, results: StudyResults) -> None:
         """Keep a plan with its runs, and show both in the public attributes."""
         self._results = results
         for name in _SETTINGS:
@@ -218,17 +220,17 @@ class Study:
         self.variants = results.plan.variants()
         self.runs = results.runs
 
-    def _edited_results(self) -> StudyResults:
+    def _results_with_user_edits(self) -> StudyResults:
         """Return the plan and its runs, with whatever the user has written to the attributes since."""
         plan = self._results.plan
         settings = replace(plan.settings, **{name: getattr(self, name) for name in _SETTINGS})
         return replace(self._results, plan=edit_plan(plan, settings), runs=self.runs)
 
-    def _renew_plan(self, stored: Path | str | None) -> StudyPlan:
+    def _replan_for_folder(self, stored: Path | str | None) -> StudyPlan:
         """Plan the study for a folder. The plan shows at once, since listeners follow ``tuning`` while it runs."""
-        results = self._edited_results()
+        results = self._results_with_user_edits()
         plan = plan_study(results.plan.settings, stored)
-        self._show_results(replace(results, plan=plan))
+        self._set_result_attributes(replace(results, plan=plan))
         return plan
 
     def _change_settings(self, **changes: Any) -> None:
@@ -246,13 +248,13 @@ class Study:
         self._change_settings(seeds=seeds)
 
     def __repr__(self) -> str:
-        size = f"{count_text(len(self.variants), 'variant')} with {count_text(self.seeds, 'seed')} each"
+        size = f"{format_count(len(self.variants), 'variant')} with {format_count(self.seeds, 'seed')} each"
         return f"<Study {self.name!r}: {size}, {'run' if self.runs else 'not run yet'}>"
 
     if not TYPE_CHECKING:  # which would take any name for granted
 
         def __getattr__(self, name: str) -> Any:
-            return refuse_member(self, name)
+            return instance_getattr_with_hint(self, name)
 
     def _repr_html_(self) -> str | None:
         """Table and figure, once the study has run."""
@@ -275,7 +277,7 @@ class Study:
         Raises:
             ConfigError: the message names the variant and field, the value given and the values allowed.
         """
-        tree = read_tree(text, overrides or [])
+        tree = read_yaml_with_overrides(text, overrides or [])
         if "study" not in tree:
             raise ConfigError(
                 "This experiment has no block `study:` with variants to compare. Add one (`study: {variants: {...}}`), "
@@ -285,7 +287,7 @@ class Study:
         block = written.block(given)
         seeds = seeds or block.seeds
         config.name_it(tree, name, "study")
-        written.require_few("This study", len(block.variants), seeds or 1)
+        written.require_run_count_limit("This study", len(block.variants), seeds or 1)
         if "tune" not in given and (
             label := next((k for k, v in block.variants.items() if v.get("over")), None)
         ):
@@ -293,7 +295,9 @@ class Study:
                 f"Variant {label!r} has spaces in over, but the study is not tuned. Add tune: true."
             )
         grid, made, tune = _build_variants(tree, block, seeds or 1)
-        panels = written.panels_for_list(given, block.plot) if grid and not grid.axes else block.plot
+        panels = (
+            written.panels_for_condition_list(given, block.plot) if grid and not grid.axes else block.plot
+        )
         options = {name: getattr(block, name) for name in _OPTIONS}
         return cls(str(tree["name"]), made, seeds, panels, grid=grid, tune=tune, **options)
 
@@ -307,9 +311,12 @@ class Study:
             ConfigError: the current folder has another file of that name.
         """
         settings = self._results.plan.settings
-        made = {label: anchor_paths(simulation, folder) for label, simulation in settings.variants.items()}
+        made = {
+            label: resolve_paths_in_folder(simulation, folder)
+            for label, simulation in settings.variants.items()
+        }
         options = {name: getattr(self, name) for name in _OPTIONS}
-        with looked_for_in(folder):
+        with search_modules_in(folder):
             return Study(
                 self.name, made, settings.seeds, self.panels, grid=self.grid, tune=self.tune, **options
             )
@@ -332,9 +339,9 @@ class Study:
         """Return raysim's study of robust rules under attack."""
         return cls.from_yaml(built_in_studies.text("attacks"), overrides, "attacks", seeds)
 
-    @as_job
-    @torch_defaults()
-    @hinted
+    @with_job_snapshot
+    @use_torch_defaults()
+    @with_argument_hints
     def run(
         self,
         folder: str | Path | None = "auto",
@@ -368,11 +375,14 @@ class Study:
         root = run_folders.study_root(folder, self.name)
         if isinstance(redo, str):
             redo = [redo]
-        with report_job("study", self.name, progress, tell), renew_report(root, self.report):
+        with (
+            job_reporting_context("study", self.name, progress, tell),
+            replace_report_after_job(root, self.report),
+        ):
             if root is not None and redo:
-                redo_variant.set_variants_aside(self._edited_results().plan, root, redo)
-            plan = self._renew_plan(stored=None if fresh else root)
-            self._show_results(run_plan(plan, root, fresh=fresh))
+                redo_variant.archive_variant_results(self._results_with_user_edits().plan, root, redo)
+            plan = self._replan_for_folder(stored=None if fresh else root)
+            self._set_result_attributes(run_plan(plan, root, fresh=fresh))
         return self
 
     @property
@@ -394,10 +404,10 @@ class Study:
         Raises:
             ConfigError: no run has finished.
         """
-        plan = self._renew_plan(stored=run_folders.study_root(folder, self.name))
+        plan = self._replan_for_folder(stored=run_folders.study_root(folder, self.name))
         # All sweeps and seeds are compared with one reading of the data.
-        with keep_inputs(), report_job("study", self.name, tell=tell):
-            self._show_results(read_results(plan))
+        with cache_job_inputs(), job_reporting_context("study", self.name, tell=tell):
+            self._set_result_attributes(read_results(plan))
         return self
 
     def experiments(self, pilots_on: Placement | None = None) -> list[tuple[str, str, Simulation]]:
@@ -407,7 +417,7 @@ class Study:
             pilots_on: where pilot runs find the lengths that a budget allows, if noise or schedules need them and the
                 study has not run; None for the variants' own placements.
         """
-        plan = self._edited_results().plan
+        plan = self._results_with_user_edits().plan
         warn_of_overwrites(plan.settings.overwrites)
         return plan.list_runs(pilots_on)
 
@@ -421,7 +431,7 @@ class Study:
     @property
     def headline(self) -> str:
         """The column that table and figure show by default: "loss", or "client_loss" for clients' own models."""
-        return headline(all_tables(self._edited_results().require_runs()))
+        return default_headline_column(all_metric_tables(self._results_with_user_edits().require_runs()))
 
     @overload
     def table(self) -> pd.DataFrame: ...
@@ -446,10 +456,12 @@ class Study:
             and whether the search has converged (``settled``).
         """
         if format == "latex":
-            return write([*self._tables().final_values(), *self._tables().derived_tables()], format)
+            return render_tables(
+                [*self._build_tables().final_values(), *self._build_tables().derived_tables()], format
+            )
         if format is not None:
-            return write(self._tables().all_tables(), format)
-        numbers = self._tables().numbers()
+            return render_tables(self._build_tables().all_tables(), format)
+        numbers = self._build_tables().numbers()
         tuning = self._results.plan.tuning
         if tuning is None:
             return numbers
@@ -482,8 +494,8 @@ class Study:
             an answer needs, and infinite beyond 200.
         """
         if format is None:
-            return self._tables().difference_numbers()
-        return write([self._tables().differences()], format)
+            return self._build_tables().difference_numbers()
+        return render_tables([self._build_tables().differences()], format)
 
     def report(self, panels: tuple[Panel, ...] | None = None) -> JobReport:
         """Return the verdict with all tables and curves, as the study's folder keeps them.
@@ -491,10 +503,10 @@ class Study:
         Args:
             panels: panels to use instead of the study's.
         """
-        return build_report(self._edited_results(), panels)
+        return build_report(self._results_with_user_edits(), panels)
 
-    def _tables(self, panels: tuple[Panel, ...] | None = None) -> StudyTables:
-        return build_tables(self._edited_results(), panels)
+    def _build_tables(self, panels: tuple[Panel, ...] | None = None) -> StudyTables:
+        return build_tables(self._results_with_user_edits(), panels)
 
     def curves(self) -> pd.DataFrame:
         """Return the metrics of all compared runs, with a row for each evaluation.
@@ -502,7 +514,7 @@ class Study:
         The first columns are ``role`` ("method", "ablation" or "sensitivity"), ``variant``, ``condition``, one for each
         axis of the conditions, and ``seed``.
         """
-        return tidy_curves(self._tables())
+        return tidy_curves(self._build_tables())
 
     def write(
         self,
@@ -522,12 +534,14 @@ class Study:
         Raises:
             ConfigError: a file of one of these names exists, and raysim did not write it.
         """
-        tables = self._tables(panels)
+        tables = self._build_tables(panels)
         tuning = self._results.plan.tuning
         protocol = describe_protocol(tables, tuning.describe() if tuning else "Nothing is tuned.")
         settings = tuning and tuning.settings_table(self.transpose)
         further = functools.partial(self.further_figures, panels)
-        return write_paper(tables, expanded(Path(folder)), protocol, settings, further, width, options)
+        return write_paper(
+            tables, expand_user_path(Path(folder)), protocol, settings, further, width, options
+        )
 
     def further_figures(self, panels: tuple[Panel, ...] | None = None) -> dict[str, Figure]:
         """Return the figures "ablations", "sensitivity" and "tuning", as far as the study has them.
@@ -535,7 +549,9 @@ class Study:
         Args:
             panels: panels to use instead of the study's.
         """
-        return draw_derived(self._tables(panels)) | ({"tuning": self.tuning.figure()} if self.tuning else {})
+        return draw_derived_variants(self._build_tables(panels)) | (
+            {"tuning": self.tuning.figure()} if self.tuning else {}
+        )
 
     def printed(self, panels: tuple[Panel, ...] | None = None) -> Any:
         """Return the table for rich to print; with conditions, a two-way table of each panel's metric.
@@ -545,7 +561,7 @@ class Study:
         """
         from rich.console import Group
 
-        return Group(*self._tables(panels).all_tables())
+        return Group(*self._build_tables(panels).all_tables())
 
     def figure(self, panels: tuple[Panel, ...] | None = None, **options: Unpack[Options]) -> Figure:
         """Draw curves of all variants, each in a band from its lowest to its highest seed.
@@ -556,7 +572,7 @@ class Study:
             panels: panels to use instead of the study's.
             options: as for ``plot``.
         """
-        return draw_figure(self._edited_results(), panels, options)
+        return draw_figure(self._results_with_user_edits(), panels, options)
 
     def plot(
         self, metric: str | None = None, against: str | list[str] = "round", **options: Unpack[Options]
@@ -567,7 +583,7 @@ class Study:
         neither a standard deviation nor a confidence interval.
 
         Args:
-            metric: a column of the metrics; None for the ``headline``.
+            metric: a column of the metrics; None for the ``default_headline_column``.
             against: columns for the horizontal axes, such as "round", "bits_up" or "sim_seconds". "bandwidth" draws
                 the time to the study's target at each of ``Devices.bandwidths``, and "condition" a heat map.
             options: xscale and yscale, "linear" or "log"; xlim and ylim, such as (0.9, None) for an accuracy from 90 %;
@@ -587,16 +603,16 @@ def _build_variants(
     tune = written.tuning_fields(block.tune)
 
     def merge(variant: str, changes: tuple[Changes, ...]) -> dict[str, Any]:
-        steps = written.split_spaces(variant, (block.variants[variant], *changes))[0]
+        steps = written.split_off_search_spaces(variant, (block.variants[variant], *changes))[0]
         return functools.reduce(merge_changes, steps, tree)
 
     def build(variant: str, changes: tuple[Changes, ...], label: str = "") -> Simulation:
-        steps, over = written.split_spaces(label, (block.variants[variant], *changes))
+        steps, over = written.split_off_search_spaces(label, (block.variants[variant], *changes))
         if tune is None:
             return written.variant(tree, label, *steps)
         from raysim.tuning import for_study
 
-        return for_study.complete_variant(tree, label, steps, tune, over)
+        return for_study.build_variant_with_defaults(tree, label, steps, tune, over)
 
     grid = Grid.without_conditions(block.variants)
     conditions: dict[str, tuple[Changes, ...]] = {"": ()}
@@ -605,10 +621,12 @@ def _build_variants(
     made = {}
     spaces = {}
     for label, condition, variant in grid.cells():
-        spaces[label] = written.split_spaces(label, (block.variants[variant], *conditions[condition]))[1]
-        with explain_condition(variant, conditions[condition], grid.variants, build):
+        spaces[label] = written.split_off_search_spaces(
+            label, (block.variants[variant], *conditions[condition])
+        )[1]
+        with explain_condition_errors(variant, conditions[condition], grid.variants, build):
             made[label] = build(variant, conditions[condition], label)
     if not block.conditions:
-        return None, made, None if tune is None else written.with_own_spaces(tune, spaces)
-    grid = with_overwrites(grid, conditions, made, build=build, merge=merge)
-    return grid, made, None if tune is None else spaces_by_cell(tune, grid, spaces)
+        return None, made, None if tune is None else written.with_per_variant_spaces(tune, spaces)
+    grid = annotate_overwrites(grid, conditions, made, build=build, merge=merge)
+    return grid, made, None if tune is None else search_spaces_by_cell(tune, grid, spaces)

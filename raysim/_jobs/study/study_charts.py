@@ -8,11 +8,11 @@ from collections.abc import Sequence
 import numpy as np
 
 from raysim._jobs.study.conditions import Grid
-from raysim._jobs.study.curves_and_heat_maps import band_caption, over_seeds
-from raysim._jobs.study.panels import MOST, count_columns
+from raysim._jobs.study.curves_and_heat_maps import aggregate_over_seeds, band_caption
+from raysim._jobs.study.panels import MOST, count_panels_per_row
 from raysim._report import plots
 from raysim._report.bandwidth import BANDWIDTH, times_to_target
-from raysim._report.charts import Axis, Chart, ChartGroup, Series, plain_numbers
+from raysim._report.charts import Axis, Chart, ChartGroup, Series, scale_and_round_values
 from raysim._report.tables import Runs
 from raysim._report.targets import in_words
 from raysim._report.units import axis_label, direction, label, scale
@@ -28,20 +28,20 @@ def chart_curves(
     if against == BANDWIDTH:
         metric = "sim_seconds"
     charts = []
-    for condition, levels in list(grid.titles().items())[:MOST]:
-        shown, heading = grid.under(condition, runs), ", ".join(levels)
+    for condition, levels in list(grid.panel_titles().items())[:MOST]:
+        shown, heading = grid.entries_for_condition(condition, runs), ", ".join(levels)
         if shown and target and against == BANDWIDTH:
-            charts.append(_chart_times(heading, shown, order, target))
+            charts.append(_chart_times_to_target(heading, shown, order, target))
         elif shown:
-            charts.append(_chart_means(heading, shown, order, metric, against))
+            charts.append(_chart_mean_curves(heading, shown, order, metric, against))
     title = f"{label(metric)} against {label(against)}"
-    return ChartGroup("curves", title, tuple(charts), band_caption(runs), count_columns(grid))
+    return ChartGroup("curves", title, tuple(charts), band_caption(runs), count_panels_per_row(grid))
 
 
-def _chart_means(title: str, runs: Runs, order: Sequence[str], y: str, x: str) -> Chart:
-    means = {variant: over_seeds(tables, "mean") for variant, tables in runs.items()}
-    per_x, x_unit = plots.unit_of(means, x)
-    per_y, y_unit = plots.unit_of(means, y)
+def _chart_mean_curves(title: str, runs: Runs, order: Sequence[str], y: str, x: str) -> Chart:
+    means = {variant: aggregate_over_seeds(tables, "mean") for variant, tables in runs.items()}
+    per_x, x_unit = plots.column_divisor_and_unit(means, x)
+    per_y, y_unit = plots.column_divisor_and_unit(means, y)
     series = []
     for variant, mean in means.items():
         if x not in mean or y not in mean:
@@ -53,18 +53,23 @@ def _chart_means(title: str, runs: Runs, order: Sequence[str], y: str, x: str) -
         rows = rows[np.argsort(x_n[rows], kind="stable")]
         curves = {"ys": mean}
         if len(runs[variant]) > 1:
-            curves |= {"low": over_seeds(runs[variant], "min"), "high": over_seeds(runs[variant], "max")}
-        values = {name: plain_numbers(table[y].to_numpy()[rows], per_y) for name, table in curves.items()}
-        xs = plain_numbers(x_n[rows], per_x)
+            curves |= {
+                "low": aggregate_over_seeds(runs[variant], "min"),
+                "high": aggregate_over_seeds(runs[variant], "max"),
+            }
+        values = {
+            name: scale_and_round_values(table[y].to_numpy()[rows], per_y) for name, table in curves.items()
+        }
+        xs = scale_and_round_values(x_n[rows], per_x)
         series.append(Series(label=variant, xs=xs, style="line", colour=order.index(variant), **values))
-    x_scale, y_scale, top, _ = plots.choose_scales(means, x, [y])
+    x_scale, y_scale, top, _ = plots.choose_axis_scales(means, x, [y])
     limits = None
     if top is not None:
-        bottom = float(plots.all_values(means, [y]).min())
+        bottom = float(plots.finite_column_values(means, [y]).min())
         limits = None, (top + 0.1 * (top - bottom)) / per_y
     elif direction(y) == "max" and y_scale == "linear":
         heights = [value for each in series for value in (*each.ys, *each.high) if value is not None]
-        limits = plots.limits_of_differences(
+        limits = plots.y_limits_for_late_rounds(
             means, y, min(heights, default=math.nan), max(heights, default=math.nan)
         )
     low, high = limits or (None, None)
@@ -76,16 +81,16 @@ def _chart_means(title: str, runs: Runs, order: Sequence[str], y: str, x: str) -
     )
 
 
-def _chart_times(title: str, runs: Runs, order: Sequence[str], target: dict[str, float]) -> Chart:
+def _chart_times_to_target(title: str, runs: Runs, order: Sequence[str], target: dict[str, float]) -> Chart:
     times = times_to_target(runs, target)
     divisor, unit = scale("sim_seconds", float(times["seconds"].fillna(0).max()))
     series = [
         Series(
             str(variant),
-            xs=plain_numbers(part[BANDWIDTH]),
-            ys=plain_numbers(part["seconds"], divisor),
-            low=plain_numbers(part["seconds_min"], divisor),
-            high=plain_numbers(part["seconds_max"], divisor),
+            xs=scale_and_round_values(part[BANDWIDTH]),
+            ys=scale_and_round_values(part["seconds"], divisor),
+            low=scale_and_round_values(part["seconds_min"], divisor),
+            high=scale_and_round_values(part["seconds_max"], divisor),
             colour=order.index(str(variant)),
         )
         for variant, part in times.groupby("variant", sort=False)

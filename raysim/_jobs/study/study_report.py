@@ -9,7 +9,7 @@ from raysim._jobs.study.results import StudyResults, build_tables
 from raysim._jobs.study.study_charts import chart_curves
 from raysim._jobs.study.study_tables import StudyTables
 from raysim._jobs.study.variants import Panel
-from raysim._jobs.study.verdict import name_cells, summarise_verdict
+from raysim._jobs.study.verdict import format_cell_labels, summarise_verdict
 from raysim._report.bandwidth import BANDWIDTH
 from raysim._report.charts import ChartGroup
 from raysim._report.job_report import JobReport
@@ -33,10 +33,10 @@ def build_report(results: StudyResults, panels: tuple[Panel, ...] | None = None)
     cautions = list(_describe_lost_runs(results, study))
     figures = list(_chart_study(study))
     if tuning := results.plan.tuning:
-        tables.append(tuning.report.values_table())
+        tables.append(tuning.report.tuned_values_table())
         cautions += tuning.report.cautions()
         figures += tuning.sweep.chart_searches()
-    column = study.deciding_column()
+    column = study.verdict_column()
     return JobReport(
         kind="study",
         name=study.name,
@@ -55,18 +55,18 @@ def _describe_lost_runs(results: StudyResults, study: StudyTables) -> Iterator[s
     if lacking := [name for name in cells if len(runs.get(name, ())) < study.seeds]:
         yield (
             f"Incomplete: {sum(map(len, runs.values())):,} of {len(cells) * study.seeds:,} runs have ended. "
-            f"Seeds are missing for {name_cells(lacking, study.layout)}."
+            f"Seeds are missing for {format_cell_labels(lacking, study.layout)}."
         )
     if diverged := [name for name, tables in study.curves.items() if any(map(has_diverged, tables))]:
-        yield f"Runs of {name_cells(diverged, study.layout)} diverged, and count as poor results."
+        yield f"Runs of {format_cell_labels(diverged, study.layout)} diverged, and count as poor results."
     if study.target:
         samples = study.tests("round").samples
         if missed := [name for name, each in samples.items() if each.failed and name not in diverged]:
-            yield f"Runs of {name_cells(missed, study.layout)} missed the target, and count as poor results."
+            yield f"Runs of {format_cell_labels(missed, study.layout)} missed the target, and count as poor results."
 
 
 def _chart_study(study: StudyTables) -> Iterator[ChartGroup]:
-    pairs = list(dict.fromkeys(study.curve_pairs()))
+    pairs = list(dict.fromkeys(study.curve_axis_pairs()))
     for pair in pairs:
         for column in pair if BANDWIDTH not in pair else ():
             require_column(study.curves, column)

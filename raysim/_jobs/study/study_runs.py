@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pandas as pd
 
-from raysim._coordinator.call_context import error_text
+from raysim._coordinator.call_context import format_error
 from raysim._coordinator.listeners.logger_listener import Loggers
 from raysim._core.interfaces import DataError
 from raysim._core.plugin import ConfigError
@@ -15,11 +15,11 @@ from raysim._experiment.storage.manifest import CheckpointError
 from raysim._jobs.event_reporting import report
 from raysim._jobs.runner import Runner
 from raysim._jobs.study import colours, curves_and_heat_maps, run_folders
-from raysim._jobs.study.code_archive import KeptCode
+from raysim._jobs.study.code_archive import UserCodeArchive
 from raysim._jobs.study.plan import PlannedRun
-from raysim._jobs.study.variants import naming_variant
+from raysim._jobs.study.variants import prefix_errors_with_variant
 from raysim._report import units
-from raysim._report.headline_metric import headline
+from raysim._report.headline_metric import default_headline_column
 from raysim._report.job_events import Ranked, RunsEnded
 from raysim._report.tables import has_diverged
 
@@ -46,7 +46,7 @@ class StudyRuns:
         root: Path | str | None,
         loggers: Loggers,
         is_tuned: bool,
-        code: KeptCode,
+        code: UserCodeArchive,
     ) -> None:
         self._name = name
         self._labels = labels
@@ -73,41 +73,41 @@ class StudyRuns:
         label, name, simulation = run
         if simulation.seed in self._tables[label]:
             return
-        place = self._root and run_folders.inside(self._root, name)
+        place = self._root and run_folders.run_folder_in_study(self._root, name)
         named = simulation if place else simulation.replaced(name=name)
         who = f"{label}, seed {simulation.seed}"
         try:
-            with naming_variant(label):
+            with prefix_errors_with_variant(label):
                 is_stored = place and run_folders.state(place) in run_folders.ENDED
                 table = run_folders.metrics(named, place, self._loggers, runner)
         except (ConfigError, DataError, CheckpointError):
             raise
         except Exception as error:
             self._errors.append(error)
-            report(RunsEnded(variant, "failed", f"{who}: failed\n{error_text(error).rstrip()}", COMPARED))
+            report(RunsEnded(variant, "failed", f"{who}: failed\n{format_error(error).rstrip()}", COMPARED))
             return
         table.attrs["seed"] = simulation.seed
         if place and self._root:
             colours.record(place, self._name, self._labels[label], label, self._code.write(self._root))
         self._tables[label][simulation.seed] = table
         if label == variant and not self._is_tuned:
-            self._report_mean(label, headline([table]))
+            self._report_mean_over_seeds(label, default_headline_column([table]))
         status = "diverged" if has_diverged(table) else "finished"
-        text = f"{who}: {curves_and_heat_maps.ending(table, simulation, self._reasons)}"
+        text = f"{who}: {curves_and_heat_maps.describe_run_ending(table, simulation, self._reasons)}"
         report(RunsEnded(variant, "reused" if is_stored else status, text, COMPARED))
 
-    def _report_mean(self, label: str, column: str) -> None:
+    def _report_mean_over_seeds(self, label: str, column: str) -> None:
         tables = self._tables[label].values()
         mean = sum(float(each[column].iloc[-1]) if column in each else math.nan for each in tables) / len(
             tables
         )
-        report(Ranked(label, f"mean {units.label(column)}", mean, units.with_unit(column, mean)))
+        report(Ranked(label, f"mean {units.label(column)}", mean, units.format_with_unit(column, mean)))
 
     def read_stored(self, variant: str, experiments: list[PlannedRun]) -> None:
         """Read the runs that have ended, and refuse folders that do not fit, before any run starts."""
         for label, name, simulation in experiments if self._root else ():
-            place = run_folders.inside(self._root or "", name)
-            with naming_variant(label):
-                run_folders.require_reusable(simulation, place)
+            place = run_folders.run_folder_in_study(self._root or "", name)
+            with prefix_errors_with_variant(label):
+                run_folders.require_reusable_run(simulation, place)
             if run_folders.state(place) in run_folders.ENDED:
                 self.make(Runner(), variant, (label, name, simulation))

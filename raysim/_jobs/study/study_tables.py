@@ -13,30 +13,30 @@ from raysim._exchange.evaluation.evaluation import Evaluation
 from raysim._experiment.simulation import Simulation
 from raysim._jobs.study import budgets, validation
 from raysim._jobs.study.ablations import Derived
-from raysim._jobs.study.comparable_metrics import Meanings
+from raysim._jobs.study.comparable_metrics import MetricComparability
 from raysim._jobs.study.conditions import Grid
-from raysim._jobs.study.paired_differences import difference_numbers, difference_table
+from raysim._jobs.study.paired_differences import difference_table, differences_dataframe
 from raysim._jobs.study.pairwise_tests import OVERALL, PairwiseTests
 from raysim._jobs.study.run_outcomes import read_samples
-from raysim._jobs.study.table_cells import Cells, CellsWithUnits, tabulate
+from raysim._jobs.study.table_cells import CellsWithUnits, ColumnCells, tabulate
 from raysim._jobs.study.variants import HEAT_MAP, Panel
-from raysim._jobs.study.verdict import ONE_SEED, WITHIN, describe_verdicts, quote_few
-from raysim._report.bandwidth import tables_of_times
-from raysim._report.formatted_table import WrittenTable, cross_table
-from raysim._report.headline_metric import headline, headlines, notes, shown_first
-from raysim._report.run_scoring import At, window_of
+from raysim._jobs.study.verdict import ONE_SEED, WITHIN, describe_verdicts, quote_first_names
+from raysim._report.bandwidth import time_to_target_tables
+from raysim._report.formatted_table import WrittenTable, build_pivot_table
+from raysim._report.headline_metric import default_headline_column, headline_columns, leading_columns, notes
+from raysim._report.run_scoring import At, averaging_window_size
 from raysim._report.tables import (
     Runs,
-    all_tables,
-    final_values,
+    all_metric_tables,
+    columns_to_print,
+    final_values_table,
     require_column,
-    shown_columns,
     summarise_runs,
 )
-from raysim._report.units import PRIVACY, Mode, direction, is_cost, is_total, label
+from raysim._report.units import PRIVACY, Mode, direction, is_cost_column, is_cumulative_column, label
 
 
-class TuningFacts(Protocol):
+class TuningSummary(Protocol):
     """What a study's tests and its protocol need to know of its tuning."""
 
     def luck_by_label(self, column: str) -> dict[str, float]:
@@ -86,9 +86,9 @@ class StudyTables:
     target: dict[str, float] | None
     budget: dict[str, float] | None
     baseline: str
-    tuning: TuningFacts | None
+    tuning: TuningSummary | None
     further: Callable[[], list[WrittenTable]]
-    meanings: Meanings
+    meanings: MetricComparability
     tuned_by: tuple[str, Mode] | None
     at: At
     remarks: Sequence[str]
@@ -114,19 +114,22 @@ class StudyTables:
         if (by := self.best_by) is None:
             return self.curves
         require_column(self.curves, by[0])
-        return {name: [validation.until_best(t, *by) for t in tables] for name, tables in self.curves.items()}
+        return {
+            name: [validation.truncate_at_best_round(t, *by) for t in tables]
+            for name, tables in self.curves.items()
+        }
 
     @functools.cached_property
     def ablations(self) -> StudyTables | None:
         """The ablations beside the variant that they start from."""
-        return self._of_derived("ablations", [each for each in self.derived if not each.field])
+        return self._tables_for_derived("ablations", [each for each in self.derived if not each.field])
 
     @functools.cached_property
     def sensitivity(self) -> StudyTables | None:
         """The same for the variants with one changed value."""
-        return self._of_derived("sensitivity", [each for each in self.derived if each.field])
+        return self._tables_for_derived("sensitivity", [each for each in self.derived if each.field])
 
-    def _of_derived(self, title: str, derived: list[Derived]) -> StudyTables | None:
+    def _tables_for_derived(self, title: str, derived: list[Derived]) -> StudyTables | None:
         """Return the tables of ablations or sensitivity. These are not tuned, so they share their luck."""
         if not derived:
             return None
@@ -139,11 +142,11 @@ class StudyTables:
     @property
     def last(self) -> int:
         """The number of last evaluations whose mean is a final value."""
-        return window_of(self.at) or 1
+        return averaging_window_size(self.at) or 1
 
     def numbers(self) -> pd.DataFrame:
         """Return a row per variant, each metric beside its standard deviation."""
-        rounds = ("round",) if self.target else self._rounds
+        rounds = ("round",) if self.target else self._round_column_if_varying
         return summarise_runs(
             self.runs, (*self.ranked_metrics(), *rounds, *self.columns), self.target, self.last
         )
@@ -152,24 +155,24 @@ class StudyTables:
         """Return the columns of the final values. Under conditions each takes a table, so fewer are shown."""
         if self.grid is not None:
             return self._two_way_columns()
-        return shown_columns(self.numbers(), all_tables(self.runs), self._named_columns())
+        return columns_to_print(self.numbers(), all_metric_tables(self.runs), self._named_columns())
 
     def compared_columns(self) -> list[str]:
         """Return the columns in which variants are compared with the baseline."""
         return [name for name in self.shown_columns() if name != "seconds" or self.grid is not None]
 
     @functools.cached_property
-    def _tests(self) -> dict[str, PairwiseTests]:
+    def _pairwise_test_cache(self) -> dict[str, PairwiseTests]:
         return {}
 
     def tests(self, column: str) -> PairwiseTests:
         """Return the tests of all pairs of variants in a column."""
-        if column not in self._tests:
+        if column not in self._pairwise_test_cache:
             luck = self.tuning.luck_by_label(column) if self.tuning else {}
-            self._tests[column] = PairwiseTests(
+            self._pairwise_test_cache[column] = PairwiseTests(
                 column,
                 samples=read_samples(self.runs, column, self.target, self.last, luck),
-                mode=None if self._is_length(column) else self._direction(column),
+                mode=None if self._is_run_length_column(column) else self._metric_direction(column),
                 grid=self.layout,
                 is_comparable=lambda *pair: not self.meanings.differing_fields(column, pair),
                 # A special case may well cost less for the same results.
@@ -178,27 +181,27 @@ class StudyTables:
                 ),
                 shortage=lambda label: self.tuning.shortage(label) if self.tuning else None,
             )
-        return self._tests[column]
+        return self._pairwise_test_cache[column]
 
-    def _is_length(self, column: str) -> bool:
+    def _is_run_length_column(self, column: str) -> bool:
         """Return whether a column only says where the runs ended, so that less of it is no better."""
         is_asked_for = bool(self.target) or column in (self.tuned_by or ())
         return not is_asked_for and column in ("round", *(self.budget or ()))
 
     def _follows_training(self, column: str) -> bool:
-        return not is_cost(column) or (column == "round" and bool(self.target))
+        return not is_cost_column(column) or (column == "round" and bool(self.target))
 
     def difference_numbers(self) -> pd.DataFrame:
         """Return each variant's differences to the baseline; see ``Study.differences``."""
-        return difference_numbers(list(map(self.tests, self.compared_columns())), self.baseline)
+        return differences_dataframe(list(map(self.tests, self.compared_columns())), self.baseline)
 
-    def judged_columns(self) -> list[str]:
+    def columns_with_verdict(self) -> list[str]:
         """Return the columns that get a verdict."""
         if self.grid is not None:
             return [self.main_column()]
         ranked = list(self.ranked_metrics())
         if self.target:
-            costs = list(filter(is_total, self.compared_columns()))
+            costs = list(filter(is_cumulative_column, self.compared_columns()))
             ranked = ranked if self.tuned_by else []
             if set(ranked).isdisjoint(costs):  # the target asks for costs in any case
                 ranked += costs
@@ -207,33 +210,33 @@ class StudyTables:
     def differences(self) -> WrittenTable:
         """Return the paired differences with units, and below them the verdict."""
         columns = self.compared_columns()
-        ranked = self.judged_columns()
+        ranked = self.columns_with_verdict()
         if self.grid is None and self.target:
-            columns = list(dict.fromkeys([*filter(is_total, columns), *ranked]))
+            columns = list(dict.fromkeys([*filter(is_cumulative_column, columns), *ranked]))
         table = difference_table(self.name, list(map(self.tests, columns)), self.baseline, ranked)
         conditions: list[str | None] = list(self.layout.conditions)
         if len(conditions) > 1:
             conditions.append(OVERALL)
-        verdicts = describe_verdicts((self.tests(self.deciding_column()), each) for each in conditions)
+        verdicts = describe_verdicts((self.tests(self.verdict_column()), each) for each in conditions)
         return replace(table, notes=(*table.notes, *verdicts, *self.describe_other_winners()))
 
-    def deciding_column(self) -> str:
+    def verdict_column(self) -> str:
         """Return the column of the verdict: the main one, unless the variants are ranked by another."""
         main = self.main_column()
         if self.grid is not None:
             return main
         if self.tuned_by and self.tuned_by[0] in self.ranked_metrics():
             return self.tuned_by[0]
-        judged = sorted(self.judged_columns(), key=lambda name: name != main)
+        judged = sorted(self.columns_with_verdict(), key=lambda name: name != main)
         return next((name for name in judged if self.tests(name).best()), main)
 
     def describe_other_winners(self) -> Iterator[str]:
         """Yield the other columns by which the winner of the verdict is clearly beaten."""
-        winners = self.tests(self.deciding_column()).best() if self.grid is None else []
-        for tests in map(self.tests, self.judged_columns() if winners else ()):
+        winners = self.tests(self.verdict_column()).best() if self.grid is None else []
+        for tests in map(self.tests, self.columns_with_verdict() if winners else ()):
             better = [each for each in tests.best() if tests.answer(each, winners[0]) == "better"]
             if better and set(better).isdisjoint(winners):
-                yield f'By {label(tests.column)}, "{winners[0]}" loses to {quote_few(better)}.'
+                yield f'By {label(tests.column)}, "{winners[0]}" loses to {quote_first_names(better)}.'
 
     def differences_for_paper(self) -> WrittenTable:
         """Return the differences; under conditions those of the main column, with a row for each condition."""
@@ -245,19 +248,23 @@ class StudyTables:
         levels = self.grid.levels()
         cells = {(levels[c], (v,)): texts[name] for name, c, v in self.grid.cells() if name in texts}
         names = tuple(self.grid.axes) or ("condition",), ("variant",)
-        return cross_table(f"{table.title}. Metric: {heading}", names, cells)
+        return build_pivot_table(f"{table.title}. Metric: {heading}", names, cells)
 
     def ranked_metrics(self) -> dict[str, Mode]:
         """Return the columns that decide which variant is the best, each with its direction."""
         if self.tuned_by and self._is_measured(self.tuned_by[0]):
             return dict([self.tuned_by])
-        tables = all_tables(self.runs)
-        names = [*shown_first(tables), *(panel.metric for panel in self.panels if panel.metric)]
-        if self.meanings.differing_fields(headline(tables), self.runs):
+        tables = all_metric_tables(self.runs)
+        names = [*leading_columns(tables), *(panel.metric for panel in self.panels if panel.metric)]
+        if self.meanings.differing_fields(default_headline_column(tables), self.runs):
             names += [metric.column for metric in self._evaluation.metrics]
         ranked: dict[str, Mode] = {}
         for name in names:
-            if self._is_measured(name) and not is_total(name) and (mode := self._direction(name)):
+            if (
+                self._is_measured(name)
+                and not is_cumulative_column(name)
+                and (mode := self._metric_direction(name))
+            ):
                 ranked[name] = mode
         if len(ranked) > 1 and all(panel.metric != "train_loss" for panel in self.panels):
             ranked.pop("train_loss", None)  # it only stands in where nothing is measured on test examples
@@ -267,11 +274,13 @@ class StudyTables:
     def _evaluation(self) -> Evaluation:
         return next(iter(self.variants.values())).evaluation
 
-    def _direction(self, column: str) -> Mode | None:
+    def _metric_direction(self, column: str) -> Mode | None:
         if self.tuned_by and column == self.tuned_by[0]:
             return self.tuned_by[1]
         return (
-            self._evaluation.direction(column) or direction(column) or ("min" if is_total(column) else None)
+            self._evaluation.direction(column)
+            or direction(column)
+            or ("min" if is_cumulative_column(column) else None)
         )
 
     def _is_measured(self, column: str) -> bool:
@@ -279,33 +288,35 @@ class StudyTables:
 
     def metrics(self) -> list[str]:
         """Return the metric of each panel."""
-        return [panel.metric or headline(all_tables(self.runs)) for panel in self.panels]
+        return [
+            panel.metric or default_headline_column(all_metric_tables(self.runs)) for panel in self.panels
+        ]
 
     def pairs(self) -> list[tuple[str, str]]:
         """Return the vertical and the horizontal column of each panel."""
         return [(y, x) for y, panel in zip(self.metrics(), self.panels, strict=True) for x in panel.against]
 
-    def curve_pairs(self) -> list[tuple[str, str]]:
+    def curve_axis_pairs(self) -> list[tuple[str, str]]:
         """Return the same with curves in the place of heat maps."""
         return [(y, "round" if x == HEAT_MAP else x) for y, x in self.pairs()]
 
     def main_column(self) -> str:
         """Return the column of a paper's first table."""
         if self.target:
-            return self._costs()[0]
+            return self._cost_columns()[0]
         comparable = self.ranked_metrics().keys() - self.incomparable_columns().keys()
         return next((name for name in self._two_way_columns() if name in comparable), self.metrics()[0])
 
-    def _costs(self) -> list[str]:
+    def _cost_columns(self) -> list[str]:
         """The costs of a target under conditions: that of tuning, those of the panels, and the usual ones."""
         named = [*(self.tuned_by or ())[:1], *(x for _, x in self.pairs()), "round", "sim_seconds", "bits_up"]
         return [
             name
             for name in dict.fromkeys(named)
-            if self.target and is_total(name) and self._is_measured(name)
+            if self.target and is_cumulative_column(name) and self._is_measured(name)
         ]
 
-    def cells(self, column: str) -> Cells:
+    def cells(self, column: str) -> ColumnCells:
         """Return a column's values, and the best of them.
 
         Raises:
@@ -313,9 +324,11 @@ class StudyTables:
         """
         for name in (column, *(self.target or ())):
             require_column(self.runs, name)
-        target = self.target if is_cost(column) else None
+        target = self.target if is_cost_column(column) else None
         is_ranked = self.grid is not None or self._is_ranked(column)
-        return Cells(self.runs, self.tests(column), self.baseline, target, self.folders, is_ranked=is_ranked)
+        return ColumnCells(
+            self.runs, self.tests(column), self.baseline, target, self.folders, is_ranked=is_ranked
+        )
 
     def _named_columns(self) -> list[str]:
         """The columns that the study names anywhere."""
@@ -326,17 +339,26 @@ class StudyTables:
         is_default = any(panel.metric is None for panel in self.panels)
         lacks_verdict = is_default and (self.incomparable_columns() or self.metrics()[0] == "train_loss")
         ranked = self.ranked_metrics() if self.tuned_by or lacks_verdict else ()
-        private = [name for name in PRIVACY if any(name in table for table in all_tables(self.runs))]
+        private = [name for name in PRIVACY if any(name in table for table in all_metric_tables(self.runs))]
         return list(
-            dict.fromkeys([*self.metrics(), *ranked, *self._costs(), *self._rounds, *self.columns, *private])
+            dict.fromkeys(
+                [
+                    *self.metrics(),
+                    *ranked,
+                    *self._cost_columns(),
+                    *self._round_column_if_varying,
+                    *self.columns,
+                    *private,
+                ]
+            )
         )
 
     @property
-    def _rounds(self) -> tuple[str, ...]:
+    def _round_column_if_varying(self) -> tuple[str, ...]:
         may_differ = self.at == "best" or any(simulation.stop for simulation in self.variants.values())
         return ("round",) if may_differ else ()
 
-    def _groups(self) -> dict[str, list[str]]:
+    def _labels_by_condition(self) -> dict[str, list[str]]:
         """The labels that are compared with each other, by condition."""
         groups: dict[str, list[str]] = {}
         for name, condition, _ in self.layout.cells():
@@ -347,10 +369,12 @@ class StudyTables:
     def incomparable_columns(self) -> dict[str, list[str]]:
         """Return the main columns that mean different things for the variants, each with the fields that cause it."""
         found = {}
-        for column in dict.fromkeys([*headlines(all_tables(self.runs)), *self._named_columns()]):
+        for column in dict.fromkeys(
+            [*headline_columns(all_metric_tables(self.runs)), *self._named_columns()]
+        ):
             fields = [
                 path
-                for group in self._groups().values()
+                for group in self._labels_by_condition().values()
                 for path in self.meanings.differing_fields(column, group)
             ]
             found |= {column: list(dict.fromkeys(fields))} if fields else {}
@@ -368,7 +392,7 @@ class StudyTables:
         return reasons
 
     def _corrections_since_release_6(self) -> list[str]:
-        usual = headlines(all_tables(self.runs))
+        usual = headline_columns(all_metric_tables(self.runs))
         decides = [] if self.target and not self.tuned_by else list(self.ranked_metrics())
         is_other = bool(self.tuned_by) or usual == ["train_loss"]
         reasons = [f"it goes by the {label(name)}" for name in decides if name not in usual and is_other]
@@ -381,21 +405,25 @@ class StudyTables:
 
     def all_tables(self) -> list[WrittenTable]:
         """Return the final values, the times to the target, the differences, the ablations and the sensitivity."""
-        return [*self._of_methods(), *self.derived_tables()]
+        return [*self._method_comparison_tables(), *self.derived_tables()]
 
     def derived_tables(self) -> list[WrittenTable]:
         """Return a table of the ablations and one of the sensitivity, as far as there are any."""
-        return [next(iter(each.for_paper().values())) for each in (self.ablations, self.sensitivity) if each]
+        return [
+            next(iter(each.tables_for_paper().values()))
+            for each in (self.ablations, self.sensitivity)
+            if each
+        ]
 
     def times_to_target(self) -> list[WrittenTable]:
         """Return the time at each bandwidth, for each condition."""
         tables = []
-        for condition in self._groups():
-            runs = self.layout.under(condition, self.runs)
-            tables += tables_of_times(runs, self.target, self.layout.label(self.name, condition))
+        for condition in self._labels_by_condition():
+            runs = self.layout.entries_for_condition(condition, self.runs)
+            tables += time_to_target_tables(runs, self.target, self.layout.label(self.name, condition))
         return tables
 
-    def _of_methods(self) -> list[WrittenTable]:
+    def _method_comparison_tables(self) -> list[WrittenTable]:
         *tables, last = [*self.final_values(), *self.times_to_target()]
         if len(self.grid.variants if self.grid else self.runs) < 2:
             return [*tables, last]
@@ -410,15 +438,20 @@ class StudyTables:
         else:
             columns = dict.fromkeys([*[self.main_column()] * main_first, *self.shown_columns()])
             tables = tabulate(self.name, list(map(self.cells, columns)), self.transpose)
-        said = (*notes(all_tables(self.runs)), *self.measure_notes(), *self.remarks, *self._explain_marks())
+        said = (
+            *notes(all_metric_tables(self.runs)),
+            *self.notes_on_values(),
+            *self.remarks,
+            *self._explain_marks(),
+        )
         place = 0 if main_first else -1
         tables[place] = replace(tables[place], notes=said)
         return [*tables, *self.further()]
 
     def _table_with_units(self) -> WrittenTable:
         """Return the final values of a study without conditions, in the words of ``Result.table``."""
-        runs = all_tables(self.runs)
-        summary = final_values(
+        runs = all_metric_tables(self.runs)
+        summary = final_values_table(
             self.numbers(), self.name, self.target, tables=runs, named=self._named_columns()
         )
         columns = []
@@ -429,12 +462,12 @@ class StudyTables:
         return replace(table, title=summary.title, columns=("variant", *table.columns[1:]))
 
     def _is_ranked(self, column: str) -> bool:
-        return len(self.runs) > 1 and (column in self.ranked_metrics() or column in self._costs())
+        return len(self.runs) > 1 and (column in self.ranked_metrics() or column in self._cost_columns())
 
-    def for_paper(self) -> dict[str, WrittenTable]:
+    def tables_for_paper(self) -> dict[str, WrittenTable]:
         """Return the tables of results by column, the main one first. They have units in their headings."""
         columns = list(dict.fromkeys([self.main_column(), *self.compared_columns()]))
-        said = (*self.measure_notes(), *self.remarks, *self._explain_marks())
+        said = (*self.notes_on_values(), *self.remarks, *self._explain_marks())
         tables = tabulate(self.name, list(map(self.cells, columns)), self.transpose)
         return {name: replace(table, notes=said) for name, table in zip(columns, tables, strict=False)}
 
@@ -445,7 +478,7 @@ class StudyTables:
                 f'"{self.baseline}", and equal means {WITHIN}.'
             )
 
-    def measure_notes(self) -> Iterator[str]:
+    def notes_on_values(self) -> Iterator[str]:
         """Yield sentences on what a value is."""
         if self.budget:
             yield budgets.describe_budget(self.budget, self.curves, self.variants)

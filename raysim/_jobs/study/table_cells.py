@@ -14,16 +14,23 @@ import numpy as np
 
 from raysim._jobs.study.conditions import Grid
 from raysim._jobs.study.pairwise_tests import OVERALL, Answer, PairwiseTests
-from raysim._report.figures.axis_range import ON_AN_AXIS, GoodRange
-from raysim._report.formatted_table import Key, WrittenTable, cross_table
+from raysim._report.figures.axis_range import ON_AN_AXIS, RangeWithoutOutliers
+from raysim._report.formatted_table import Key, WrittenTable, build_pivot_table
 from raysim._report.paired_statistics import is_tie
 from raysim._report.tables import Runs, has_diverged
 from raysim._report.targets import in_words
-from raysim._report.units import axis_label, direction, is_cost, is_count, label as column_label, scale
+from raysim._report.units import (
+    axis_label,
+    direction,
+    is_cost_column,
+    is_count_column,
+    label as column_label,
+    scale,
+)
 
 
 @dataclass(frozen=True)
-class Cells:
+class ColumnCells:
     """The values of a column.
 
     Args:
@@ -86,7 +93,7 @@ class Cells:
 
     def best(self, condition: str) -> list[str]:
         """Return the variants with the best mean, if they have rivals."""
-        has_rivals = len(self.grid.under(condition, self.runs)) > 1
+        has_rivals = len(self.grid.entries_for_condition(condition, self.runs)) > 1
         return self.tests.best(condition) if self.is_ranked and has_rivals else []
 
     def close_to_best(self, condition: str) -> list[str]:
@@ -95,10 +102,10 @@ class Cells:
 
     def texts(self, condition: str) -> dict[str, str]:
         """Return each variant's cell."""
-        means = self.grid.under(condition, self.means)
+        means = self.grid.entries_for_condition(condition, self.means)
         own = self._count_decimals(list(means.values()))
         decimals = (
-            own if own > self._decimals + 1 else self._decimals
+            own if own > self._shared_decimals + 1 else self._shared_decimals
         )  # another data set may have another scale
         texts = {
             v: self._text(self.grid.label(v, condition), decimals) + self.speed_up(v, condition)
@@ -116,16 +123,16 @@ class Cells:
         return f" ({base / own:.1f}×)" if base >= own else f" ({base / own:#.2g}×)"
 
     @functools.cached_property
-    def _decimals(self) -> int:
+    def _shared_decimals(self) -> int:
         return self._count_decimals(list(self.means.values()))
 
     def _count_decimals(self, means: list[float]) -> int:
         """Return the decimals that show three digits of the largest mean, unless that is far worse than the rest."""
         divisor, unit = self.divisor_and_unit
         finite = [mean / divisor for mean in means if math.isfinite(mean)]
-        if not finite or (is_count(self.tests.column) and not unit):
+        if not finite or (is_count_column(self.tests.column) and not unit):
             return int(any(mean % 1 for mean in finite))
-        largest = GoodRange.of(finite, direction(self.tests.column), ON_AN_AXIS).largest
+        largest = RangeWithoutOutliers.of(finite, direction(self.tests.column), ON_AN_AXIS).largest
         if unit == "%":  # a fraction has no outliers
             largest = min(99.0, max(finite))
         return min(6, max(0, 2 - math.floor(math.log10(largest)))) if largest > 0 else 0
@@ -143,11 +150,11 @@ class Cells:
             return "–" if not is_missed else f"{known} of {len(values)} seeds" if known else "never"
         mean = statistics.fmean(values)
         style = f".{decimals}f" if abs(mean) < 1e7 else ".2e"
-        if len(values) == 1 or (is_cost(self.tests.column) and len(set(values)) == 1):
+        if len(values) == 1 or (is_cost_column(self.tests.column) and len(set(values)) == 1):
             return f"{mean:{style}}"
         return f"{mean:{style}} ± {statistics.stdev(values):{style}}"
 
-    def sum_up(self) -> dict[str, dict[str, str]]:
+    def summarise_ranks_and_tests(self) -> dict[str, dict[str, str]]:
         """Return each variant's mean rank, and its answers against the baseline, by heading.
 
         Ranks count the conditions under which all variants ran and can be ranked. A cell without a value is the worst.
@@ -155,7 +162,7 @@ class Cells:
         sign = -1 if self.tests.mode == "max" else 1
         ranks: dict[str, list[float]] = {variant: [] for variant in self.grid.variants}
         for condition in filter(self.best, self.grid.conditions):
-            means = self.grid.under(condition, self.means)
+            means = self.grid.entries_for_condition(condition, self.means)
             scores = {v: sign * mean if math.isfinite(mean) else math.inf for v, mean in means.items()}
             for variant, own in scores.items() if len(scores) == len(ranks) else ():
                 places = (
@@ -179,7 +186,7 @@ class Cells:
 
 
 @dataclass(frozen=True)
-class CellsWithUnits(Cells):
+class CellsWithUnits(ColumnCells):
     """Cells that each carry their unit, as the terminal shows them; a paper has the unit in the heading.
 
     Args:
@@ -201,7 +208,7 @@ class CellsWithUnits(Cells):
         }
 
 
-def tabulate(name: str, columns: Sequence[Cells], transposed: bool = False) -> list[WrittenTable]:
+def tabulate(name: str, columns: Sequence[ColumnCells], transposed: bool = False) -> list[WrittenTable]:
     """Return the tables of a study: one for all columns, or under conditions one for each column.
 
     Named axes of conditions head the table's columns, and a plain list of conditions its rows.
@@ -209,14 +216,17 @@ def tabulate(name: str, columns: Sequence[Cells], transposed: bool = False) -> l
     grid = columns[0].grid
     if grid.conditions == ("",):
         title = f"{name}: final values, {columns[0].spread}"
-        slices: dict[Key, tuple[Cells, str]] = {(cells.heading,): (cells, "") for cells in columns}
+        slices: dict[Key, tuple[ColumnCells, str]] = {(cells.heading,): (cells, "") for cells in columns}
         return [_build_table(title, ("",), slices, {}, transposed)]
     axes = tuple(grid.axes) or ("condition",)
     tables = []
     for cells in columns:
         title = f"{name}: {'' if cells.target else 'final '}{cells.heading}, {cells.spread}"
         slices = {level: (cells, condition) for condition, level in grid.levels().items()}
-        sums = {(*[""] * (len(axes) - 1), heading): row for heading, row in cells.sum_up().items()}
+        sums = {
+            (*[""] * (len(axes) - 1), heading): row
+            for heading, row in cells.summarise_ranks_and_tests().items()
+        }
         tables.append(_build_table(title, axes, slices, sums, transposed == bool(grid.axes)))
     return tables
 
@@ -224,7 +234,7 @@ def tabulate(name: str, columns: Sequence[Cells], transposed: bool = False) -> l
 def _build_table(
     title: str,
     axes: Key,
-    slices: Mapping[Key, tuple[Cells, str]],
+    slices: Mapping[Key, tuple[ColumnCells, str]],
     sums: Mapping[Key, Mapping[str, str]],
     transposed: bool,
 ) -> WrittenTable:
@@ -243,8 +253,8 @@ def _build_table(
         texts |= {((variant,), key): text for variant, text in cells.texts(condition).items()}
         bold += [((variant,), key) for variant in cells.best(condition)]
         underlined += [((variant,), key) for variant in cells.close_to_best(condition)]
-        folders = cells.grid.under(condition, cells.folders)
+        folders = cells.grid.entries_for_condition(condition, cells.folders)
         runs += [((variant,), key, names) for variant, names in folders.items()]
     texts |= {((variant,), key): text for key, row in sums.items() for variant, text in row.items()}
-    table = cross_table(title, (("variant",), axes), texts, bold, transposed, underlined, runs)
+    table = build_pivot_table(title, (("variant",), axes), texts, bold, transposed, underlined, runs)
     return replace(table, sums=len(sums) if transposed else 0)

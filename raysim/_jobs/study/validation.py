@@ -11,13 +11,13 @@ from typing import Any
 from pandas import DataFrame
 
 from raysim._core.plugin import ConfigError
-from raysim._core.traits import trait
+from raysim._core.traits import get_component_trait
 from raysim._core.warning_categories import NoGuaranteeWarning, SwitchedOffWarning
 from raysim._experiment.simulation import Simulation
 from raysim._experiment.stopping import Stop
-from raysim._report.columns import known_column
-from raysim._report.headline_metric import intended_column, validates
-from raysim._report.run_scoring import deciding_rows, rows_of
+from raysim._report.columns import find_column_info
+from raysim._report.headline_metric import has_client_validation_data, personalised_column_if_needed
+from raysim._report.run_scoring import deciding_rows, table_to_metric_rows
 from raysim._report.units import Mode, direction_over_rounds
 from raysim.privacy import GaussianMechanism
 
@@ -29,15 +29,17 @@ WRAP = (
 
 def has_no_test_set(experiment: Simulation) -> bool:
     """Return whether an experiment is measured on its training objective, so that tuning needs no validation set."""
-    return bool(trait(experiment.data, "tests_training_data")) and not validates(experiment)
+    return bool(
+        get_component_trait(experiment.data, "tests_training_data")
+    ) and not has_client_validation_data(experiment)
 
 
-def lacks_validation(experiment: Simulation) -> bool:
+def needs_validation_split(experiment: Simulation) -> bool:
     """Return whether examples must be held out to choose by."""
-    return not (validates(experiment) or has_no_test_set(experiment))
+    return not (has_client_validation_data(experiment) or has_no_test_set(experiment))
 
 
-def on_validation(column: str, experiment: Simulation) -> str | None:
+def validation_column_for(column: str, experiment: Simulation) -> str | None:
     """Return the column that measures the same on validation examples; None if only test examples have it.
 
     A column that needs no test examples is returned as it is.
@@ -48,18 +50,18 @@ def on_validation(column: str, experiment: Simulation) -> str | None:
     if held == column and (evaluation.is_tested(column) or column.startswith((*of_sets, "unseen_"))):
         return None
     is_of_function = (
-        evaluation.function and known_column(held) is None and not held.startswith(("val_", "train_"))
+        evaluation.function and find_column_info(held) is None and not held.startswith(("val_", "train_"))
     )
     return f"val_{held}" if is_of_function else held
 
 
-def require_on_validation(column: str, experiment: Simulation) -> str:
-    """Return ``on_validation``.
+def require_validation_column(column: str, experiment: Simulation) -> str:
+    """Return ``validation_column_for``.
 
     Raises:
         ConfigError: the column is measured on test examples alone.
     """
-    if held := on_validation(column, experiment):
+    if held := validation_column_for(column, experiment):
         return held
     raise ConfigError(
         f"{column} is measured on test examples alone, which must not affect the choice of values. Tune by a "
@@ -67,19 +69,19 @@ def require_on_validation(column: str, experiment: Simulation) -> str:
     )
 
 
-def column_for_best(metric: str | None, experiments: Collection[Simulation]) -> tuple[str, Mode]:
+def best_round_column(metric: str | None, experiments: Collection[Simulation]) -> tuple[str, Mode]:
     """Return the column that picks the best round of untuned runs, and its direction.
 
     Raises:
         ConfigError: they have no validation examples, or the metric has no direction.
     """
-    if any(map(lacks_validation, experiments)):
+    if any(map(needs_validation_split, experiments)):
         raise ConfigError(
             "study.at is best, but test examples must not choose a round. Hold some out: evaluation.validation=0.1."
         )
     first = next(iter(experiments))
-    column = metric or intended_column("loss", experiments)
-    held = column if has_no_test_set(first) else on_validation(column, first)
+    column = metric or personalised_column_if_needed("loss", experiments)
+    held = column if has_no_test_set(first) else validation_column_for(column, first)
     mode = first.evaluation.direction(column) or direction_over_rounds(column)
     if not (held and mode):
         raise ConfigError(
@@ -88,13 +90,13 @@ def column_for_best(metric: str | None, experiments: Collection[Simulation]) -> 
     return held, mode
 
 
-def until_best(table: DataFrame, column: str, mode: Mode) -> DataFrame:
+def truncate_at_best_round(table: DataFrame, column: str, mode: Mode) -> DataFrame:
     """Return a run's metrics up to the evaluation with the best value; all of them if it diverged."""
-    best = deciding_rows(rows_of(table, [column]), column, mode, "best")
+    best = deciding_rows(table_to_metric_rows(table, [column]), column, mode, "best")
     return table.loc[table["round"] <= best[0]["round"]] if best else table
 
 
-def for_tuning(experiment: Simulation, seeds: int) -> Simulation:
+def prepare_for_tuning(experiment: Simulation, seeds: int) -> Simulation:
     """Return the experiment with so many seeds before its own, and with nothing that looks at test examples.
 
     Raises:
@@ -102,15 +104,15 @@ def for_tuning(experiment: Simulation, seeds: int) -> Simulation:
     """
     first = experiment.seed - seeds
     changes: dict[str, Any] = {"seed": first + WRAP * (first < 0), "loggers": ()}
-    if lacks_validation(experiment):
+    if needs_validation_split(experiment):
         changes["evaluation.validation"] = HELD_OUT
     if not has_no_test_set(experiment):
-        changes["stop"] = tuple(_stop_on_validation(rule, experiment) for rule in experiment.stop)
+        changes["stop"] = tuple(_move_stop_to_validation(rule, experiment) for rule in experiment.stop)
     return experiment.replaced(changes)
 
 
 @contextlib.contextmanager
-def without_trial_warnings() -> Iterator[None]:
+def suppress_trial_warnings() -> Iterator[None]:
     """Hide the warnings that a search itself causes. The compared runs give them if they apply.
 
     Private trials may stop on the clients' examples, since they report no ε. Setting a field to 0 in a trial can
@@ -128,32 +130,44 @@ def stops_on_test(experiment: Simulation, target: Mapping[str, float] | None = N
         return []
 
     def watched_column(rule: Stop) -> str:
-        return rule.on(experiment.evaluation, intended_column("loss", [experiment])).column or ""
+        return (
+            rule.on(experiment.evaluation, personalised_column_if_needed("loss", [experiment])).column or ""
+        )
 
     rules = [rule for rule in experiment.stop if rule.column and not (target and rule.target == target)]
-    return [rule for rule in rules if on_validation(watched_column(rule), experiment) != watched_column(rule)]
+    return [
+        rule
+        for rule in rules
+        if validation_column_for(watched_column(rule), experiment) != watched_column(rule)
+    ]
 
 
-def protects_clients(experiment: Simulation) -> bool:
+def has_client_level_privacy(experiment: Simulation) -> bool:
     """Return whether a run's ε covers all examples of a client, so that no stop rule may read its validation ones."""
     return any(isinstance(each, GaussianMechanism) for each in experiment.uplink)
 
 
-def stopping_on_validation(experiment: Simulation, target: Mapping[str, float] | None = None) -> Simulation:
+def with_validation_stop_rules(
+    experiment: Simulation, target: Mapping[str, float] | None = None
+) -> Simulation:
     """Return an experiment in which ``stops_on_test`` read validation examples, which are held out if necessary."""
     rules = stops_on_test(experiment, target)
-    if not rules or protects_clients(experiment):
+    if not rules or has_client_level_privacy(experiment):
         return experiment
-    stop = tuple(_stop_on_validation(rule, experiment) if rule in rules else rule for rule in experiment.stop)
-    held_out = {"evaluation.validation": HELD_OUT} if lacks_validation(experiment) else {}
+    stop = tuple(
+        _move_stop_to_validation(rule, experiment) if rule in rules else rule for rule in experiment.stop
+    )
+    held_out = {"evaluation.validation": HELD_OUT} if needs_validation_split(experiment) else {}
     return experiment.replaced(held_out | {"stop": stop})
 
 
-def _stop_on_validation(rule: Stop, experiment: Simulation) -> Stop:
+def _move_stop_to_validation(rule: Stop, experiment: Simulation) -> Stop:
     if rule.budget:
         return rule
     if rule.target:
-        target = {require_on_validation(column, experiment): value for column, value in rule.target.items()}
+        target = {
+            require_validation_column(column, experiment): value for column, value in rule.target.items()
+        }
         return replace(rule, target=target)
-    column = rule.metric or intended_column("loss", [experiment])
-    return replace(rule, metric=require_on_validation(column, experiment))
+    column = rule.metric or personalised_column_if_needed("loss", [experiment])
+    return replace(rule, metric=require_validation_column(column, experiment))

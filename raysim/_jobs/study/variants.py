@@ -27,10 +27,10 @@ from typing import Any
 
 from raysim._core.plugin import ConfigError, Count, Plugin, field_types, shown
 from raysim._experiment import config
-from raysim._experiment.config.dotted_paths import find_ellipses, merge_changes, split_additions
+from raysim._experiment.config.dotted_paths import find_ellipses, merge_changes, split_off_list_additions
 from raysim._experiment.config.fields import flat
 from raysim._experiment.simulation import Simulation
-from raysim._report.targets import require_target
+from raysim._report.targets import validate_target
 
 EXPERIMENTS = 10_000  # maximum experiments in a study, sweep or probe
 RUNS = 100_000  # maximum runs, counting all seeds
@@ -39,7 +39,7 @@ HEAT_MAP = "condition"
 """Stands for a column on the horizontal axis of a panel, to draw final values instead of curves."""
 
 
-def require_few(what: str, experiments: int, seeds: int) -> None:
+def require_run_count_limit(what: str, experiments: int, seeds: int) -> None:
     """Refuse too many experiments or runs before any is made.
 
     Args:
@@ -70,7 +70,7 @@ def require_experiments(variants: Any, seeds: Any) -> None:
         )
     if seeds is not None and (not isinstance(seeds, int) or seeds < 1):
         raise ConfigError(f"Study.seeds must be a positive integer, got {shown(seeds)}.")
-    require_few("This study", len(variants), seeds or 1)
+    require_run_count_limit("This study", len(variants), seeds or 1)
 
 
 @dataclass(frozen=True)
@@ -133,7 +133,7 @@ class StudyConfig(Plugin):
     def check(self) -> None:
         """Refuse a study without variants, and variants or conditions that are not mappings."""
         if self.target is not None:
-            require_target("study.target", self.target)
+            validate_target("study.target", self.target)
         if not self.variants:
             raise ConfigError("variants is empty. Name at least one: variants: {plain: {}}.")
         changes_by_label("Variant", self.variants)
@@ -154,7 +154,7 @@ def changes_by_label(what: str, written: Any) -> dict[str, dict[str, Any]]:
             raise ConfigError(f"{what} {shown(label)} needs a label of {LABEL} characters at most.")
         if what == "Condition" and isinstance(changes, (list, tuple)) and changes:
             raise ConfigError(
-                f"Condition {label!r} is the list {shown(changes)}. {describe_axis(label, changes)}"
+                f"Condition {label!r} is the list {shown(changes)}. {suggest_axis_syntax(label, changes)}"
             )
         if not isinstance(changes, dict):
             raise ConfigError(
@@ -164,15 +164,15 @@ def changes_by_label(what: str, written: Any) -> dict[str, dict[str, Any]]:
     return entries
 
 
-def is_field(path: Any) -> bool:
+def is_experiment_field(path: Any) -> bool:
     """Return whether a key begins with a field of an experiment, and so is not a label."""
     return str(path).partition(".")[0] in (*field_types(Simulation), "over")
 
 
-def describe_axis(path: str, values: Sequence[Any]) -> str:
+def suggest_axis_syntax(path: str, values: Sequence[Any]) -> str:
     """Show how to write the first values of a field as an axis of conditions."""
     name = path.rpartition(".")[2]
-    if not is_field(path):  # it is the name of the axis
+    if not is_experiment_field(path):  # it is the name of the axis
         path = "FIELD"
     levels = {}
     for number, value in enumerate(values[:3], 1):
@@ -184,7 +184,7 @@ def describe_axis(path: str, values: Sequence[Any]) -> str:
     return f"To compare several values, write an axis with a label for each: conditions: {axis}"
 
 
-def panels_for_list(block: dict[str, Any], panels: tuple[Panel, ...]) -> tuple[Panel, ...]:
+def panels_for_condition_list(block: dict[str, Any], panels: tuple[Panel, ...]) -> tuple[Panel, ...]:
     """Return the panels under a plain list of conditions: heat maps, unless the written block names an axis."""
     plot = block.get("plot") or []
     if any("against" in panel for panel in ([plot] if isinstance(plot, dict) else plot)):
@@ -192,7 +192,7 @@ def panels_for_list(block: dict[str, Any], panels: tuple[Panel, ...]) -> tuple[P
     return tuple(Panel(panel.metric, (HEAT_MAP,)) for panel in panels)
 
 
-def read_at(at: Any, tune: dict[str, Any] | None, target: Any) -> dict[str, Any] | None:
+def parse_at_option(at: Any, tune: dict[str, Any] | None, target: Any) -> dict[str, Any] | None:
     """Check a study's ``at``, and return the fields of its tuning, which uses the same measure."""
     if at is None:
         return tune
@@ -248,7 +248,7 @@ def tuning_fields(tune: Any) -> dict[str, Any] | None:
     return {} if tune else None
 
 
-def split_spaces(
+def split_off_search_spaces(
     label: str, changes: tuple[dict[str, Any], ...]
 ) -> tuple[list[dict[str, Any]], dict[str, Any]]:
     """Return the changes of a variant and its condition without their ``over``, and those spaces by field."""
@@ -263,7 +263,7 @@ def split_spaces(
     return [{path: value for path, value in each.items() if path != "over"} for each in changes], spaces
 
 
-def with_own_spaces(tune: dict[str, Any], spaces: Mapping[str, dict[str, Any]]) -> dict[str, Any]:
+def with_per_variant_spaces(tune: dict[str, Any], spaces: Mapping[str, dict[str, Any]]) -> dict[str, Any]:
     """Return the fields of a tuning with further spaces for some labels."""
     own = {label: {"over": over} for label, over in spaces.items() if over}
     if own and not isinstance(tune.get("variants", {}), dict):
@@ -275,8 +275,8 @@ def with_own_spaces(tune: dict[str, Any], spaces: Mapping[str, dict[str, Any]]) 
 
 def fields_set_by(condition: dict[str, Any]) -> list[str]:
     """Return the paths to which a condition gives values, but for those that it asks to tune."""
-    [changes], spaces = split_spaces("a condition", (condition,))
-    changes, additions = split_additions(changes)
+    [changes], spaces = split_off_search_spaces("a condition", (condition,))
+    changes, additions = split_off_list_additions(changes)
     for path, entries in additions.items():  # the positions of later entries depend on the variant
         changes[path] = entries[: find_ellipses(path, entries)[0]]
     # A part that has a name is set as a whole too, which matters if tuning lists parts.
@@ -301,7 +301,7 @@ class StaleRuns(ConfigError):
 
 
 @contextlib.contextmanager
-def naming_variant(label: str) -> Iterator[None]:
+def prefix_errors_with_variant(label: str) -> Iterator[None]:
     """Put a variant's label before the message of a ConfigError."""
     try:
         yield
@@ -319,7 +319,7 @@ def variant(tree: dict[str, Any], label: str, *changes: dict[str, Any]) -> Simul
     Raises:
         ConfigError: the message names the variant and field, the value given and the values allowed.
     """
-    with naming_variant(label):
+    with prefix_errors_with_variant(label):
         simulation = config.build(
             Simulation, functools.reduce(merge_changes, changes, tree), "experiment", named=False
         )

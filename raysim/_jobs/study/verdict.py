@@ -10,7 +10,7 @@ from statistics import fmean
 from raysim._jobs.study.conditions import Grid
 from raysim._jobs.study.difference_estimates import FAILURE, LEVEL, LUCK_CORRELATION, TOLERANCE
 from raysim._jobs.study.pairwise_tests import OVERALL, PairwiseTests
-from raysim._report.units import is_cost, label, unit
+from raysim._report.units import is_cost_column, label, unit
 
 WITHIN = f"within {100 * TOLERANCE:g} %"
 MAX_NAMES = 5  # in a short sentence
@@ -27,18 +27,18 @@ def quote_names(variants: Iterable[str]) -> str:
     return ", ".join(f'"{variant}"' for variant in variants)
 
 
-def quote_few(names: Sequence[str]) -> str:
+def quote_first_names(names: Sequence[str]) -> str:
     """Return the first few labels, and the number of the others."""
     if len(names) <= MAX_NAMES:
         return quote_names(names)
     return f"{quote_names(names[: MAX_NAMES - 2])} and {len(names) - MAX_NAMES + 2:,} more"
 
 
-def name_cells(labels: Collection[str], grid: Grid) -> str:
+def format_cell_labels(labels: Collection[str], grid: Grid) -> str:
     """Return a few labels for a sentence, with a variant's name in the place of all its cells."""
     whole = {v for v in grid.variants if all(grid.label(v, c) in labels for c in grid.conditions)}
     names = {name: variant for name, _, variant in grid.cells() if variant in whole}
-    return quote_few(list(dict.fromkeys(names.get(name, name) for name in labels)))
+    return quote_first_names(list(dict.fromkeys(names.get(name, name) for name in labels)))
 
 
 def summarise_verdict(tests: PairwiseTests) -> str:
@@ -52,7 +52,7 @@ def summarise_verdict(tests: PairwiseTests) -> str:
     best = tests.best(condition)
     if not best or not any(map(tests.best, grid.conditions)):
         return describe_best_means(tests)
-    return " ".join(_on_best(tests, best, condition, quote_few))
+    return " ".join(_describe_winner(tests, best, condition, quote_first_names))
 
 
 def describe_best_means(tests: PairwiseTests) -> str:
@@ -63,7 +63,7 @@ def describe_best_means(tests: PairwiseTests) -> str:
     if wins:
         most = max(wins.values())
         where = f", under {most} of {len(conditions)} conditions" if len(conditions) > 1 else ""
-        return f"Best by {name}: {quote_few([v for v in wins if wins[v] == most])}{where}."
+        return f"Best by {name}: {quote_first_names([v for v in wins if wins[v] == most])}{where}."
     if not any(math.isfinite(sample.mean) for sample in tests.samples.values()):
         return f"There is no best variant by {name}, since none has a result with all its seeds."
     if tests.mode is None:
@@ -77,15 +77,15 @@ def describe_verdicts(asked: Iterable[tuple[PairwiseTests, str | None]]) -> list
     advises_seeds = False
     for tests, condition in asked:
         if best := tests.best(condition):
-            undecided = _others_by_answer(tests, best, condition)["undecided"]
+            undecided = _rivals_by_test_outcome(tests, best, condition)["undecided"]
             advises_seeds |= any(
                 math.isfinite(tests.seeds_to_decide(v, best[0], condition)) for v in undecided
             )
-            lines.append(" ".join(_on_best(tests, best, condition, quote_names)))
+            lines.append(" ".join(_describe_winner(tests, best, condition, quote_names)))
     return [*lines, SECOND_LOOK] if advises_seeds else lines
 
 
-def _others_by_answer(
+def _rivals_by_test_outcome(
     tests: PairwiseTests, best: Sequence[str], condition: str | None
 ) -> dict[str, list[str]]:
     others: dict[str, list[str]] = {"better": [], "equal": [], "undecided": [], "worse": []}
@@ -95,14 +95,14 @@ def _others_by_answer(
     return others
 
 
-def _on_best(
+def _describe_winner(
     tests: PairwiseTests, best: Sequence[str], condition: str | None, quote: Callable[[Sequence[str]], str]
 ) -> Iterator[str]:
     """Yield the winner, the size of its lead, and what is and is not decided."""
     where = {None: " across all conditions", "": ""}.get(condition, f' under "{condition}"')
     yield f"Best by {label(tests.column)}{where}: {quote(best)}."
     subject = "It" if len(best) == 1 else f'"{best[0]}"'
-    others = _others_by_answer(tests, best, condition)
+    others = _rivals_by_test_outcome(tests, best, condition)
     if len(best) > 1:
         yield "They have the same mean."
     yield from _describe_lead(
@@ -116,7 +116,7 @@ def _on_best(
         yield f"{subject} equals {quote(others['equal'])} {WITHIN}."
     by_reason: dict[str, list[str]] = {}
     for variant in others["undecided"]:
-        by_reason.setdefault(_find_reason(tests, variant, best[0], condition), []).append(variant)
+        by_reason.setdefault(_explain_undecided_pair(tests, variant, best[0], condition), []).append(variant)
     for reason, variants in list(by_reason.items())[:MAX_REASONS]:
         yield f"Undecided against {quote(variants)}: {reason}."
     if more := [variant for variants in list(by_reason.values())[MAX_REASONS:] for variant in variants]:
@@ -150,26 +150,26 @@ def _describe_lead(
     if gap <= 0:
         return
     if unit(tests.column) == "fraction":
-        size = f"{_two_digits(100 * gap)} points"
+        size = f"{_format_two_digits(100 * gap)} points"
     elif min(top, second) > 0:
-        size = f"{_two_digits(100 * gap / second)} %"
+        size = f"{_format_two_digits(100 * gap / second)} %"
     else:
-        size = _two_digits(gap)
+        size = _format_two_digits(gap)
     side = "higher" if sign > 0 else "lower"
     tuned = " with the settings found" if any(sample.luck for sample in tests.samples.values()) else ""
     yield f'Its mean is {size} {side} than that of "{rival}"{tuned}.'
 
 
-def _two_digits(number: float) -> str:
+def _format_two_digits(number: float) -> str:
     return f"{number:,.0f}" if number >= 10 else f"{number:.2g}"
 
 
-def _find_reason(tests: PairwiseTests, variant: str, best: str, condition: str | None) -> str:
+def _explain_undecided_pair(tests: PairwiseTests, variant: str, best: str, condition: str | None) -> str:
     """Return why a pair is undecided, as a clause."""
     seeds = tests.seeds_to_decide(variant, best, condition)
     if math.isfinite(seeds):
         return f"about {seeds} seeds would decide"
-    if tests.trails_special_case(variant, best, condition):
+    if tests.is_behind_special_case(variant, best, condition):
         return f'other settings would make it the same method as "{best}", so the gap is one of tuning'
     conditions = tests.grid.conditions if condition is None else [condition]
     labels = [tests.grid.label(each, c) for each in (variant, best) for c in conditions]
@@ -180,14 +180,14 @@ def _find_reason(tests: PairwiseTests, variant: str, best: str, condition: str |
     if math.inf in lucks:
         return "too few trials learned anything to rule out better settings"
     if any(lucks):
-        evaluations = " or with more frequent evaluations" * is_cost(tests.column)
+        evaluations = " or with more frequent evaluations" * is_cost_column(tests.column)
         return (
             f"a gap of this size could close in a second search{evaluations}, so more seeds will hardly help"
         )
     return "the seeds differ too much for a gap of this size"
 
 
-def describe_rule(tests: PairwiseTests) -> Iterator[str]:
+def describe_test_procedure(tests: PairwiseTests) -> Iterator[str]:
     """Yield the sentences of a paper from which the answers can be recomputed, as far as they apply to a column."""
     samples = tests.samples.values()
     values = [value for sample in samples for value in sample.values.values() if math.isfinite(value)]

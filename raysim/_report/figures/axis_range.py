@@ -25,7 +25,7 @@ _ORDINARY = 0.5  # of few values, colours show all that are within this share of
 
 
 @dataclass(frozen=True)
-class GoodRange:
+class RangeWithoutOutliers:
     """A range of values that leaves out those far worse than the rest.
 
     Args:
@@ -47,7 +47,7 @@ class GoodRange:
     @classmethod
     def of(
         cls, values: Any, mode: Mode | None, reach: float = IN_COLOURS, cap: float = math.inf
-    ) -> GoodRange:
+    ) -> RangeWithoutOutliers:
         """Return the range of the good ones among the finite values.
 
         Args:
@@ -63,13 +63,13 @@ class GoodRange:
         kept = every[every <= cap] if every[0] <= cap else every
         log = False
         if mode != "max" and kept[0] > 0:
-            on_log_scale = kept[: _count_good(np.log(kept), reach, _NEAR, _ALIKE)]
+            on_log_scale = kept[: _count_non_outliers(np.log(kept), reach, _NEAR, _ALIKE)]
             log = bool(on_log_scale[-1] > 10 * on_log_scale[0])
             kept = on_log_scale if log else kept
         if mode != "max" and not log:
-            kept = _good_start(kept, reach)
+            kept = _drop_worst_outliers(kept, reach)
         if mode != "min" and not log:
-            kept = -_good_start(-kept[::-1], reach)[::-1]
+            kept = -_drop_worst_outliers(-kept[::-1], reach)[::-1]
         if mode and reach == IN_COLOURS and len(every) <= _FEW:
             best = kept[0 if mode == "min" else -1]
             kept = np.union1d(kept, every[(abs(every - best) <= _ORDINARY * abs(best)) & (every <= cap)])
@@ -113,7 +113,7 @@ class GoodRange:
         bar = panel.figure.colorbar(drawn, ax=panel, extend=tips, label=label, **options)
         bar.minorticks_off()
 
-    def cell_text(self, value: float) -> str:
+    def format_cell_value(self, value: float) -> str:
         """Format a value with the decimals that show three digits of the range, or of itself if it is far off."""
         like = self.largest if self.holds(value) and not self.log else abs(value)
         if self.below:
@@ -122,18 +122,18 @@ class GoodRange:
         return f"{value:.{decimals}f}" if decimals <= 5 and like < 1e4 else f"{value:.1e}"
 
 
-def ink_on(drawn: ScalarMappable, value: float) -> str:
+def readable_text_colour(drawn: ScalarMappable, value: float) -> str:
     """Return the colour of text that can be read on a value's colour; cells without a value are light grey."""
     bright = not math.isfinite(value) or drawn.to_rgba(np.array([value]))[0][:3].sum() > 1.4
     return "black" if bright else "white"
 
 
-def _good_start(ascending: np.ndarray, reach: float) -> np.ndarray:
+def _drop_worst_outliers(ascending: np.ndarray, reach: float) -> np.ndarray:
     size = abs(ascending[0])
-    return ascending[: _count_good(ascending, reach, _NEAR * size, _ALIKE * size)]
+    return ascending[: _count_non_outliers(ascending, reach, _NEAR * size, _ALIKE * size)]
 
 
-def _count_good(ascending: np.ndarray, reach: float, near: float, alike: float) -> int:
+def _count_non_outliers(ascending: np.ndarray, reach: float, near: float, alike: float) -> int:
     """Return how many of the values to keep, of which the first is the best.
 
     The median decides, unless most values are bad. Then a wide gap does, after the best quarter or later.

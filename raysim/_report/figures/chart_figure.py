@@ -28,15 +28,18 @@ def draw_charts(group: ChartGroup) -> Figure:
         panel = figure.add_subplot(rows, columns, number)
         for series in chart.series:
             _draw_series(panel, series)
-        _set_axis(panel, "x", chart.x)
-        _set_axis(panel, "y", chart.y)
-        panel.set_title(plots.typeset(chart.title), fontsize="medium")
+        _configure_axis(panel, "x", chart.x)
+        _configure_axis(panel, "y", chart.y)
+        panel.set_title(plots.escape_label_keeping_math(chart.title), fontsize="medium")
         plots.quieten(panel)
         handles, labels = panel.get_legend_handles_labels()
         legend |= dict(zip(labels, handles, strict=True))
-    figure.suptitle(plots.typeset(group.title), fontsize="large")
+    figure.suptitle(plots.escape_label_keeping_math(group.title), fontsize="large")
     add_legend(
-        figure, list(legend.values()), list(legend), textwrap.fill(plots.literal(group.caption, 400), 70)
+        figure,
+        list(legend.values()),
+        list(legend),
+        textwrap.fill(plots.escape_for_matplotlib(group.caption, 400), 70),
     )
     return figure
 
@@ -58,22 +61,24 @@ def _draw_series(panel: Axes, series: Series) -> None:
         },
     }
     look = plots.variant_style(series.colour) | looks[series.style]
-    panel.plot(x_n, y_n, label=plots.typeset(series.label), **look)
+    panel.plot(x_n, y_n, label=plots.escape_label_keeping_math(series.label), **look)
     if series.low and look["linestyle"]:
         panel.fill_between(x_n, low_n, high_n, color=look["color"], alpha=0.15, linewidth=0)
     elif series.low:
         panel.vlines(x_n, low_n, high_n, color=look["color"], alpha=0.6)
 
 
-def _set_axis(panel: Axes, name: Literal["x", "y"], axis: Axis) -> None:
+def _configure_axis(panel: Axes, name: Literal["x", "y"], axis: Axis) -> None:
     drawn = panel.xaxis if name == "x" else panel.yaxis
-    drawn.set_label_text(plots.literal(axis.title))
+    drawn.set_label_text(plots.escape_for_matplotlib(axis.title))
     highest = drawn.get_data_interval()[1]
     if axis.is_log and highest > 0:
         plots.make_logarithmic(panel, math.log10(highest / drawn.get_minpos()), name)
     if axis.ticks:
         places = range(0, len(axis.ticks), math.ceil(len(axis.ticks) / _MAX_TICKS))
-        drawn.set_ticks(places, [plots.literal(axis.ticks[i], 24) for i in places], rotation=25, ha="right")
+        drawn.set_ticks(
+            places, [plots.escape_for_matplotlib(axis.ticks[i], 24) for i in places], rotation=25, ha="right"
+        )
     if axis.low is not None or axis.high is not None:
         # The margins follow the range that is shown, and not the outliers.
         to_scale = drawn.get_transform()

@@ -12,7 +12,7 @@ import numpy as np
 
 from raysim._core.interfaces import Dataset
 from raysim._core.plugin import ConfigError
-from raysim._report.plots import COLOURS, literal, make_logarithmic, quieten
+from raysim._report.plots import COLOURS, escape_for_matplotlib, make_logarithmic, quieten
 from raysim._report.units import axis_label, scale
 
 if TYPE_CHECKING:
@@ -38,10 +38,10 @@ def draw_partition(data: Dataset, shards: Sequence[np.ndarray]) -> Figure:
         shards: positions of each client's training examples.
     """
     sizes_N = np.array([len(shard) for shard in shards])
-    return draw_shares(sizes_N, label_counts(data, len(shards), shards.__getitem__))
+    return draw_label_distribution(sizes_N, label_counts(data, len(shards), shards.__getitem__))
 
 
-def draw_shares(sizes_N: np.ndarray, counts: np.ndarray | None) -> Figure:
+def draw_label_distribution(sizes_N: np.ndarray, counts: np.ndarray | None) -> Figure:
     """Draw the figure of ``draw_partition`` from the clients' sizes and their ``label_counts``."""
     from raysim._report.notebook_figure import Figure
 
@@ -49,15 +49,15 @@ def draw_shares(sizes_N: np.ndarray, counts: np.ndarray | None) -> Figure:
     N = len(sizes_N)
     if N <= _BARS:
         axes = figure.subplots()
-        _draw_counts(axes, sizes_N[:, None] if counts is None else counts, _drawn_clients(N))
+        _draw_label_bars(axes, sizes_N[:, None] if counts is None else counts, _client_ids_to_draw(N))
         axes.set(ylabel="training examples", title=f"{N} client" + "s" * (N != 1))
     elif counts is not None:
         axes, histogram = figure.subplots(1, 2, width_ratios=(2.2, 1))
-        _draw_counts(axes, counts / np.maximum(counts.sum(1, keepdims=True), 1), _drawn_clients(N))
+        _draw_label_bars(axes, counts / np.maximum(counts.sum(1, keepdims=True), 1), _client_ids_to_draw(N))
         axes.set(ylabel="share of the client's examples", title=f"{_BARS} of {N} clients", ylim=(0, 1))
-        _draw_sizes(histogram, sizes_N)
+        _draw_size_histogram(histogram, sizes_N)
     else:
-        _draw_sizes(figure.subplots(), sizes_N)
+        _draw_size_histogram(figure.subplots(), sizes_N)
     return figure
 
 
@@ -72,17 +72,17 @@ def label_counts(data: Dataset, N: int, rows_of: Callable[[int], np.ndarray | sl
     if data.y_train.ndim != 1 or data.y_train.dtype.kind not in "iu":
         return None
     labels = max(data.outputs, int(data.y_train.max()) + 1)  # a single output distinguishes two labels
-    drawn = [np.asarray(data.y_train[rows_of(int(client))], np.int64) for client in _drawn_clients(N)]
+    drawn = [np.asarray(data.y_train[rows_of(int(client))], np.int64) for client in _client_ids_to_draw(N)]
     if labels > _LABELS or any((y < 0).any() for y in drawn):
         return None
     return np.stack([np.bincount(y, minlength=labels) for y in drawn])
 
 
-def _drawn_clients(N: int) -> np.ndarray:
+def _client_ids_to_draw(N: int) -> np.ndarray:
     return np.arange(N) if N <= _BARS else np.linspace(0, N - 1, _BARS).astype(np.int64)
 
 
-def _draw_counts(axes: Axes, height: np.ndarray, ids: np.ndarray) -> None:
+def _draw_label_bars(axes: Axes, height: np.ndarray, ids: np.ndarray) -> None:
     """Draw a bar per client, with a colour per column of ``height`` [clients, labels]."""
     place = np.arange(len(height))
     base = np.cumsum(height, axis=1) - height
@@ -112,7 +112,7 @@ def _label_colours(axes: Axes, labels: int) -> Sequence[Any]:
     return list(scale.to_rgba(np.arange(labels)))
 
 
-def _draw_sizes(axes: Axes, sizes: np.ndarray) -> None:
+def _draw_size_histogram(axes: Axes, sizes: np.ndarray) -> None:
     """Draw a histogram of all clients' sizes, on a logarithmic axis if they differ a hundredfold."""
     from matplotlib.ticker import MaxNLocator
 
@@ -183,7 +183,7 @@ def draw_timeline(
     return figure
 
 
-def draw_devices(
+def draw_device_distributions(
     numbers: Mapping[str, np.ndarray], available: np.ndarray, hours: np.ndarray, name: str
 ) -> Figure:
     """Draw the share of devices below each speed and bandwidth, and the share that is available over time.
@@ -246,15 +246,17 @@ def draw_client_metrics(clients: DataFrame, metric: str, name: str) -> Figure:
     divisor, unit = scale(metric, 1.0)
     trained, new = clients.loc[~clients["unseen"]], clients.loc[clients["unseen"]]
     for i, (model, column) in enumerate(lines.items()):
-        _draw_rounds(first, trained, column, divisor, (COLOURS[i], _MODELS[model]))
+        _draw_quantiles_by_round(first, trained, column, divisor, (COLOURS[i], _MODELS[model]))
         if model == "server" and len(new):
-            _draw_rounds(first, new, column, divisor, ("0.4", "the global model, on new clients"))
-    first.set(xlabel="communication rounds", ylabel=literal(axis_label(f"clients' {metric}", unit)))
+            _draw_quantiles_by_round(first, new, column, divisor, ("0.4", "the global model, on new clients"))
+    first.set(
+        xlabel="communication rounds", ylabel=escape_for_matplotlib(axis_label(f"clients' {metric}", unit))
+    )
     first.xaxis.set_major_locator(MaxNLocator(nbins=7, integer=True))
     first.set_title("median client; dashed: worst tenth of the clients", fontsize="medium")
     last = trained.loc[trained["round"] == clients["round"].max()]
     for panel, column in zip(others, against, strict=True):
-        _draw_clients(panel, last, column, list(lines.values()), divisor)
+        _draw_client_scatter(panel, last, column, list(lines.values()), divisor)
     others[0].set_title(f"each client after round {int(last['round'].iloc[0])}", fontsize="medium")
     for panel in (first, *others):
         quieten(panel)
@@ -263,7 +265,9 @@ def draw_client_metrics(clients: DataFrame, metric: str, name: str) -> Figure:
     return figure
 
 
-def _draw_rounds(panel: Axes, clients: DataFrame, column: str, divisor: float, look: tuple[str, str]) -> None:
+def _draw_quantiles_by_round(
+    panel: Axes, clients: DataFrame, column: str, divisor: float, look: tuple[str, str]
+) -> None:
     """Draw the median client and the worst decile by round."""
     groups, (colour, name) = clients.dropna(subset=[column]).groupby("round")[column], look
     middle, worse = (
@@ -274,7 +278,9 @@ def _draw_rounds(panel: Axes, clients: DataFrame, column: str, divisor: float, l
     panel.plot(np.asarray(worse.index), worse, color=colour, linewidth=1.2, linestyle=(0, (3, 1.5)))
 
 
-def _draw_clients(panel: Axes, clients: DataFrame, against: str, columns: list[str], divisor: float) -> None:
+def _draw_client_scatter(
+    panel: Axes, clients: DataFrame, against: str, columns: list[str], divisor: float
+) -> None:
     for i, column in enumerate(columns):
         panel.plot(
             clients[against], clients[column] / divisor, "o", color=COLOURS[i], markersize=3.5, alpha=0.6
@@ -299,7 +305,7 @@ _ROUND = (
 """Columns of the panels, and their labels."""
 
 
-def draw_round(clients: DataFrame, name: str) -> Figure:
+def draw_round_diagnostics(clients: DataFrame, name: str) -> Figure:
     """Draw a dot for each client of a round: its losses, its update's norm and direction, and its time.
 
     Byzantine clients are crosses, and late ones have no fill.

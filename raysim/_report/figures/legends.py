@@ -28,7 +28,7 @@ def add_legend(figure: Figure, handles: Sequence[Any], labels: Sequence[str], no
     """
     if not labels:
         return
-    fits = lambda columns: _width(figure, handles, labels, columns, note) <= figure.bbox.width
+    fits = lambda columns: _measure_legend_width(figure, handles, labels, columns, note) <= figure.bbox.width
     if note and not fits(1):
         note = note.replace("; ", "\n")
     whole, letters = labels, max(map(len, labels))
@@ -38,11 +38,11 @@ def add_legend(figure: Figure, handles: Sequence[Any], labels: Sequence[str], no
     columns = 1
     while columns < min(len(labels), _COLUMNS) and fits(columns + 1):
         columns += 1
-    legend = _legend(figure, handles, labels, columns, note)
+    legend = _create_legend(figure, handles, labels, columns, note)
     figure.set_figheight(figure.get_figheight() + legend.get_window_extent().height / figure.dpi)
 
 
-def take_legend(figure: Figure, legend: Legend) -> tuple[list[Any], list[str], str]:
+def remove_legend(figure: Figure, legend: Legend) -> tuple[list[Any], list[str], str]:
     """Remove a legend with the height that it takes, and return the arguments of ``add_legend`` for it."""
     figure.set_figheight(figure.get_figheight() - legend.get_window_extent().height / figure.dpi)
     legend.remove()
@@ -51,14 +51,18 @@ def take_legend(figure: Figure, legend: Legend) -> tuple[list[Any], list[str], s
     return [handle for handle in legend.legend_handles if handle], labels, note
 
 
-def _width(figure: Figure, handles: Sequence[Any], labels: Sequence[str], columns: int, note: str) -> float:
-    legend = _legend(figure, handles, labels, columns, note)
+def _measure_legend_width(
+    figure: Figure, handles: Sequence[Any], labels: Sequence[str], columns: int, note: str
+) -> float:
+    legend = _create_legend(figure, handles, labels, columns, note)
     width = legend.get_window_extent().width
     legend.remove()
     return width
 
 
-def _legend(figure: Figure, handles: Sequence[Any], labels: Sequence[str], columns: int, note: str) -> Legend:
+def _create_legend(
+    figure: Figure, handles: Sequence[Any], labels: Sequence[str], columns: int, note: str
+) -> Legend:
     return figure.legend(
         handles, labels, loc="outside lower center", ncols=columns, frameon=False, title=note or None,
         title_fontsize="small", handlelength=_HANDLE, handletextpad=0.5, columnspacing=1.2,

@@ -26,7 +26,7 @@ class Logarithmic(LogLocator):
     def tick_values(self, vmin: float, vmax: float) -> Any:
         """Return the ticks between two limits."""
         low, high = sorted(self.nonsingular(vmin, vmax))
-        return _first_with_capacity(self.axis, _logarithmic(low, high), low, high)
+        return _first_non_overlapping_ticks(self.axis, _log_tick_candidates(low, high), low, high)
 
 
 class Even(AutoLocator):
@@ -43,25 +43,29 @@ class Even(AutoLocator):
     def tick_values(self, vmin: float, vmax: float) -> Any:
         """Return the ticks between two limits."""
         low, high = sorted(self.nonsingular(vmin, vmax))
-        return _first_with_capacity(self.axis, _even(low, high, self._whole), low, high)
+        return _first_non_overlapping_ticks(
+            self.axis, _linear_tick_candidates(low, high, self._whole), low, high
+        )
 
 
-def _even(low: float, high: float, whole: bool = False) -> Iterator[np.ndarray]:
+def _linear_tick_candidates(low: float, high: float, whole: bool = False) -> Iterator[np.ndarray]:
     for bins in range(7, 0, -1):
         yield np.asarray(MaxNLocator(bins, steps=[1, 2, 2.5, 5, 10], integer=whole).tick_values(low, high))
 
 
-def _logarithmic(low: float, high: float) -> Iterator[np.ndarray]:
+def _log_tick_candidates(low: float, high: float) -> Iterator[np.ndarray]:
     exponents = np.arange(math.floor(math.log10(low)), min(math.ceil(math.log10(high)), 307) + 1)
     if high / low < 5:  # there may be a single one of 1, 2 and 5
-        yield from _even(low, high)
+        yield from _linear_tick_candidates(low, high)
     elif high / low < 10**_FINE:
         yield from (np.outer(10.0**exponents, steps).ravel() for steps in ((1, 2, 5), (1, 3)))
     for stride in range(1, len(exponents) + 1):
         yield from (10.0 ** exponents[exponents % stride == rest] for rest in range(min(stride, 2)))
 
 
-def _first_with_capacity(axis: Any, choices: Iterable[np.ndarray], low: float, high: float) -> np.ndarray:
+def _first_non_overlapping_ticks(
+    axis: Any, choices: Iterable[np.ndarray], low: float, high: float
+) -> np.ndarray:
     """Return the first choice of two ticks or more whose labels stay apart on the axis, or else the last one."""
     box, across = axis.axes.bbox, axis.axis_name == "x"
     size = rcParams["xtick.labelsize" if across else "ytick.labelsize"]

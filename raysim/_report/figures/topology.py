@@ -8,9 +8,9 @@ import numpy as np
 from scipy.sparse import csr_array
 
 from raysim._core.interfaces import Topology
-from raysim._core.traits import trait
-from raysim._report.plots import COLOURS, literal
-from raysim.topologies.grid import sides
+from raysim._core.traits import get_component_trait
+from raysim._report.plots import COLOURS, escape_for_matplotlib
+from raysim.topologies.grid import grid_dimensions
 from raysim.topologies.spectrum import beta, period
 
 if TYPE_CHECKING:
@@ -45,7 +45,9 @@ def draw_topology(topology: Topology, clients: int) -> Figure:
     figure = Figure(figsize=(10, 4.8), layout="constrained")
     graph, matrix = figure.subplots(1, 2, width_ratios=(1, 1.15))
     _draw_graph(graph, topology, clients, rounds)
-    _draw_matrix(matrix, topology.mixing(clients, 0), clients, "W of round 0" if topology.varies else "W")
+    _draw_mixing_matrix(
+        matrix, topology.mixing(clients, 0), clients, "W of round 0" if topology.varies else "W"
+    )
     mixes = ""
     if repeats:
         b = beta(topology, clients)
@@ -53,13 +55,13 @@ def draw_topology(topology: Topology, clients: int) -> Figure:
         mixes = f": β = {b:.4f}, spectral gap {1 - b:.3g}{over}"
     plural = "s" * (clients != 1)
     figure.suptitle(
-        f"{literal(_name(topology))}, {clients} client{plural}{mixes}",
+        f"{escape_for_matplotlib(_topology_title(topology))}, {clients} client{plural}{mixes}",
         fontsize="large",
     )
     return figure
 
 
-def _name(topology: Topology) -> str:
+def _topology_title(topology: Topology) -> str:
     text = repr(topology).removesuffix("()")
     return text if len(text) <= 60 else type(topology).__name__
 
@@ -68,17 +70,17 @@ def _name(topology: Topology) -> str:
 
 
 def _draw_graph(axes: Axes, topology: Topology, clients: int, rounds: int) -> None:
-    place_N2 = _places(topology, clients)
+    place_N2 = _node_positions(topology, clients)
     sampled = False
     for k in range(rounds):
         W = topology.mixing(clients, k)
-        edge_E2 = edges_of(W)
+        edge_E2 = edges_from_mixing_matrix(W)
         sampled = sampled or len(edge_E2) * rounds > _EDGES
         step = -(-len(edge_E2) * rounds // _EDGES) or 1
         one_way = clients <= _ARROWS and (W != W.T).nnz > 0
         colour = COLOURS[k % len(COLOURS)] if rounds > 1 else "0.55"
         label = f"round {k}" if rounds > 1 else None
-        _draw_edges(axes, _segments(topology, place_N2, edge_E2[::step]), one_way, colour, label)
+        _draw_edges(axes, _edge_segments(topology, place_N2, edge_E2[::step]), one_way, colour, label)
     size = 170 if clients <= _NAMED else max(1.0, 6000 / clients)
     rim: dict[str, Any] = (
         {"edgecolors": "white", "linewidths": 0.5} if clients <= _SPRINGS else {"linewidths": 0}
@@ -95,31 +97,31 @@ def _draw_graph(axes: Axes, topology: Topology, clients: int, rounds: int) -> No
     axes.set_axis_off()
 
 
-def _places(topology: Topology, clients: int) -> np.ndarray:
+def _node_positions(topology: Topology, clients: int) -> np.ndarray:
     """Return the position of each client, [N, 2]."""
-    shape = trait(topology, "drawn_as")
+    shape = get_component_trait(topology, "drawn_as")
     if shape in ("grid", "torus"):
-        row, column = np.divmod(np.arange(clients), sides(clients)[1])
+        row, column = np.divmod(np.arange(clients), grid_dimensions(clients)[1])
         return np.stack([column, -row], axis=1).astype(np.float64)
     if shape == "star":
-        return np.concatenate([np.zeros((1, 2)), _circle(clients - 1)])
+        return np.concatenate([np.zeros((1, 2)), _circle_positions(clients - 1)])
     if shape == "circle" or clients > _SPRINGS or clients < 3:
-        return _circle(clients)
+        return _circle_positions(clients)
     import networkx as nx
 
-    graph = nx.Graph(map(tuple, edges_of(topology.mixing(clients, 0)).tolist()))
+    graph = nx.Graph(map(tuple, edges_from_mixing_matrix(topology.mixing(clients, 0)).tolist()))
     graph.add_nodes_from(range(clients))
     place = nx.spring_layout(graph, seed=0)
     return np.array([place[i] for i in range(clients)])
 
 
-def _circle(number: int) -> np.ndarray:
+def _circle_positions(number: int) -> np.ndarray:
     """Return positions on a circle, clockwise from the top, [number, 2]."""
     angle = 2 * np.pi * np.arange(number) / max(number, 1)
     return np.stack([np.sin(angle), np.cos(angle)], axis=1)
 
 
-def edges_of(W: csr_array) -> np.ndarray:
+def edges_from_mixing_matrix(W: csr_array) -> np.ndarray:
     """Return sender and receiver of each edge, [E, 2]; an edge in both directions once."""
     entry = W.tocoo()
     sender = entry.coords[1].astype(np.int64)
@@ -129,10 +131,10 @@ def edges_of(W: csr_array) -> np.ndarray:
     return np.stack([sender, receiver], axis=1)[keep]
 
 
-def _segments(topology: Topology, place_N2: np.ndarray, edge_E2: np.ndarray) -> np.ndarray:
+def _edge_segments(topology: Topology, place_N2: np.ndarray, edge_E2: np.ndarray) -> np.ndarray:
     """Return the ends of each edge, [E, 2, 2]; an edge around a torus leaves on one side and enters on the other."""
     line = place_N2[edge_E2]
-    if trait(topology, "drawn_as") != "torus":
+    if get_component_trait(topology, "drawn_as") != "torus":
         return line
     along = line[:, 1] - line[:, 0]
     around = np.abs(along).max(1) > 1
@@ -160,7 +162,7 @@ def _draw_edges(axes: Axes, line_E22: np.ndarray, one_way: bool, colour: str, la
 # ---- the matrix -------------------------------------------------------------------------------
 
 
-def _draw_matrix(axes: Axes, W: csr_array, n: int, name: str) -> None:
+def _draw_mixing_matrix(axes: Axes, W: csr_array, n: int, name: str) -> None:
     """Draw weights as colours; with many clients, each cell has the sum of a block of clients."""
     from matplotlib.colors import LogNorm
     from matplotlib.ticker import LogLocator, MaxNLocator

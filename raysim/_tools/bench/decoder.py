@@ -24,7 +24,7 @@ from raysim._core import streams
 from raysim._core.interfaces import Dataset
 from raysim._core.losses import CrossEntropy
 from raysim._tools.bench.large_models import by_raysim
-from raysim._tools.bench.measuring import call_in_process, seconds_of
+from raysim._tools.bench.measuring import call_in_process, time_call
 from raysim.models.decoder import Decoder
 
 if TYPE_CHECKING:
@@ -77,12 +77,12 @@ class DecoderLoop:
         """Return the seconds of each round, and the last test loss."""
         self._evaluate()
         if self.outer:
-            seconds = [seconds_of(self._diloco, self.outer) for _ in range(rounds)]
+            seconds = [time_call(self._run_diloco_round, self.outer) for _ in range(rounds)]
         else:
-            seconds = [seconds_of(self._train, self.inner[0], self.workers) for _ in range(rounds)]
+            seconds = [time_call(self._train, self.inner[0], self.workers) for _ in range(rounds)]
         return {"seconds": seconds, "loss": self._evaluate()}
 
-    def _diloco(self, outer: torch.optim.Optimizer) -> None:
+    def _run_diloco_round(self, outer: torch.optim.Optimizer) -> None:
         for optimizer in self.inner:
             for p, start in zip(self.parameters, self.shared, strict=True):
                 p.data.copy_(start)

@@ -27,8 +27,8 @@ from raysim._core.dpsgd import DPSGD
 from raysim._core.local_training import Local
 from raysim._core.placement import Placement
 from raysim._experiment.simulation import Simulation
-from raysim._tools.bench.measuring import RoundTimer, seconds_of
-from raysim._tools.bench.training_function import convolutional, perceptron
+from raysim._tools.bench.measuring import RoundTimer, time_call
+from raysim._tools.bench.training_function import perceptron, two_layer_cnn
 from raysim.data import Arrays
 from raysim.data.partitions import IID
 from raysim.optimizers import SGD
@@ -38,7 +38,7 @@ LR, CLIP, SIGMA, DELTA = 0.5, 1.0, 1.0, 1e-5
 MODES = ("hooks", "ghost")
 
 
-def tabular() -> nn.Module:
+def tabular_network() -> nn.Module:
     """Return a network for a table of 30 columns."""
     return nn.Sequential(nn.Linear(30, 32), nn.ReLU(), nn.Linear(32, 10))
 
@@ -57,16 +57,16 @@ def embedding() -> nn.Module:
 
 
 CASES: dict[str, tuple[Callable[[], nn.Module], tuple[int, ...]]] = {
-    "MLP 30-32-10": (tabular, (30,)),
+    "MLP 30-32-10": (tabular_network, (30,)),
     "MLP 784-64-10": (perceptron, (784,)),
     "CNN, strided": (strided_cnn, (1, 28, 28)),
-    "CNN, 5 x 5": (convolutional, (1, 28, 28)),
+    "CNN, 5 x 5": (two_layer_cnn, (1, 28, 28)),
     "embedding": (embedding, (32,)),
 }
 """The network, and the shape of an example."""
 
 
-class ByOpacus:
+class OpacusFedAvgLoop:
     """FedAvg over clients that train a copy of a network with Opacus.
 
     Args:
@@ -140,7 +140,7 @@ def _experiment(name: str, examples: int) -> tuple[Simulation, nn.Module, list[t
     return sim, sim.initial_model(data), list(zip(*shares, strict=True))
 
 
-def distance(name: str) -> str:
+def max_update_difference(name: str) -> str:
     """Return the largest difference between two updates without noise, and their largest number. Batches are whole."""
     sim, model, shares = _experiment(name, BATCH)
     ours = (
@@ -150,7 +150,7 @@ def distance(name: str) -> str:
     )
     # In float64, since a ReLU or a pooling window that rounding switches would outweigh all other differences.
     exact = [(x.double() if x.is_floating_point() else x, y) for x, y in shares]
-    theirs = ByOpacus(model.double(), exact, "hooks", BATCH, 0.0)
+    theirs = OpacusFedAvgLoop(model.double(), exact, "hooks", BATCH, 0.0)
     theirs.round()
     start, a, b = (
         nn.utils.parameters_to_vector(m.parameters()).detach() for m in (model, ours, theirs.model)
@@ -161,12 +161,12 @@ def distance(name: str) -> str:
 def measure(name: str) -> str:
     """Return a line of figures. raysim and Opacus take turns, round by round."""
     sim, model, shares = _experiment(name, EXAMPLES)
-    loops = {mode: ByOpacus(model, shares, mode, BATCH, SIGMA) for mode in MODES}
-    timer = RoundTimer(*(partial(seconds_of, loop.round) for loop in loops.values()), warm=WARM)
+    loops = {mode: OpacusFedAvgLoop(model, shares, mode, BATCH, SIGMA) for mode in MODES}
+    timer = RoundTimer(*(partial(time_call, loop.round) for loop in loops.values()), warm=WARM)
     spent = sim.run(None, progress=False, on_event=timer).metrics["example_epsilon"].iloc[-1]
     ratios = (f"{timer.speedup(number):.1f} x {mode}" for number, mode in enumerate(MODES))
     return (
-        f"{name}: {distance(name)}; epsilon {spent:.6f} and {loops['hooks'].epsilon():.6f}; "
+        f"{name}: {max_update_difference(name)}; epsilon {spent:.6f} and {loops['hooks'].epsilon():.6f}; "
         f"{1000 * timer.median() / (CLIENTS * STEPS):.2f} ms a step, the speed of {', '.join(ratios)}"
     )
 

@@ -61,7 +61,7 @@ def workload(name: str) -> Workload:
 # ---- measurements, in the process of a part ------------------------------------------------------------------
 
 
-def rate_by_hand(kind: type[ReferenceLoop], w: Workload) -> Row:
+def measure_pytorch_baseline(kind: type[ReferenceLoop], w: Workload) -> Row:
     """Measure a loop by hand, in float32 as raysim."""
     with gpu_arithmetic(torch.device(DEVICE), Arithmetic(deterministic=False)):
         loop = kind(w, DEVICE)
@@ -158,10 +158,10 @@ def shares(events: Iterable[Any], seconds: float) -> Row:
     }  # fmt: skip
 
 
-def measurements(part: str) -> dict[str, Callable[[], Row]]:
+def measurements_by_name(part: str) -> dict[str, Callable[[], Row]]:
     """Return the measurements of a part by name."""
     if part == "tests":
-        return {"marked gpu": gpu_tests}
+        return {"marked gpu": run_gpu_tests}
     if part == "actors":
         return {
             f"{name}, 4 actors": lambda name=name: rate(workload(name), actors=4) for name in ("mlp", "full")
@@ -173,13 +173,13 @@ def measurements(part: str) -> dict[str, Callable[[], Row]]:
     w = workload(part)
     return {
         "raysim": lambda: rate(w),
-        "loop by hand": lambda: rate_by_hand(ReferenceLoop, w),
-        "stacked by hand": lambda: rate_by_hand(ReferenceStack, w),
+        "loop by hand": lambda: measure_pytorch_baseline(ReferenceLoop, w),
+        "stacked by hand": lambda: measure_pytorch_baseline(ReferenceStack, w),
         "a round of raysim": lambda: profile_rounds(w),
     }
 
 
-def gpu_tests() -> Row:
+def run_gpu_tests() -> Row:
     """Run the tests that need a GPU, where the source is at hand."""
     folder = Path(__file__).parents[3] / "tests"
     files = [str(p) for p in sorted(folder.rglob("test_*.py")) if "mark.gpu" in p.read_text()]
@@ -195,7 +195,7 @@ def gpu_tests() -> Row:
 def measure(part: str) -> None:
     """Print a JSON line for every measurement of a part."""
     torch.set_num_threads(1)
-    for system, measurement in measurements(part).items():
+    for system, measurement in measurements_by_name(part).items():
         try:
             found = measurement()
         except Exception as error:  # the others go on
@@ -206,7 +206,7 @@ def measure(part: str) -> None:
 # ---- all parts -----------------------------------------------------------------------------------------------
 
 
-def in_process(part: str, limit: float) -> list[Row]:
+def measure_in_subprocess(part: str, limit: float) -> list[Row]:
     """Measure a part in a process of its own, and return the rows that it finished in time."""
     stopwatch = Stopwatch()
     measured = run_python(["-W", "ignore", "-m", "raysim._tools.bench.gpu", "--alone", part], limit=limit)
@@ -267,7 +267,7 @@ def main(arguments: Sequence[str] | None = None) -> None:
     for part in args.parts or PARTS:
         left = TOTAL - stopwatch.seconds()
         more = (
-            in_process(part, min(PARTS[part], left))
+            measure_in_subprocess(part, min(PARTS[part], left))
             if left > 1
             else [{"part": part, "system": "", "failed": "no time left"}]
         )

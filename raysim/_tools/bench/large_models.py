@@ -33,7 +33,7 @@ RULES = {
 }
 
 
-class Case(NamedTuple):
+class LargeModelCase(NamedTuple):
     """A model and its workers.
 
     Args:
@@ -58,9 +58,9 @@ LLAMA = (
 TOKENS = 64  # in an example
 WIDTHS = (1024, 4096, 4096, 2048, 10)
 CASES = {
-    "perceptron": Case(8, 32),
-    "llama-29m": Case(8, 2, (19_200, 512, 1408, 6, 8, 8)),
-    "llama-135m": Case(4, 2, (49_152, 576, 1536, 30, 9, 3)),
+    "perceptron": LargeModelCase(8, 32),
+    "llama-29m": LargeModelCase(8, 2, (19_200, 512, 1408, 6, 8, 8)),
+    "llama-135m": LargeModelCase(4, 2, (49_152, 576, 1536, 30, 9, 3)),
 }
 
 
@@ -75,7 +75,7 @@ def network(llama: tuple[int, ...]) -> nn.Module:
     return LlamaForCausalLM(LlamaConfig(**sizes, tie_word_embeddings=True, use_cache=False))
 
 
-def examples(case: Case, batches: int) -> tuple[Tensor, Tensor]:
+def examples(case: LargeModelCase, batches: int) -> tuple[Tensor, Tensor]:
     """Return random inputs and targets."""
     generator = torch.Generator().manual_seed(batches)
     n = batches * case.batch
@@ -85,7 +85,7 @@ def examples(case: Case, batches: int) -> tuple[Tensor, Tensor]:
     return tokens[:, :-1].contiguous(), tokens[:, 1:].contiguous()
 
 
-def by_hand(case: Case, rule: str, rounds: int) -> dict[str, Any]:
+def train_pytorch_baseline(case: LargeModelCase, rule: str, rounds: int) -> dict[str, Any]:
     """Train with ``torch.optim``: one network that the workers use in turn, and an optimiser for each."""
     net = network(case.llama)
     parameters = list(net.parameters())
@@ -119,7 +119,7 @@ def by_hand(case: Case, rule: str, rounds: int) -> dict[str, Any]:
     return {"seconds": seconds}
 
 
-def simulation(case: Case, rule: str, rounds: int, actors: int, form: Any = "auto") -> Simulation:
+def simulation(case: LargeModelCase, rule: str, rounds: int, actors: int, form: Any = "auto") -> Simulation:
     """Return the same experiment for raysim. It is evaluated on one batch, at the start and at the end."""
     # Imported here, since the loop by hand should not pay for them.
     from raysim._clients.execution import Execution
@@ -168,11 +168,11 @@ def by_raysim(sim: Simulation, no_folder: bool) -> dict[str, Any]:
 def measure(name: str, way: str, rule: str, rounds: int, form: str, no_folder: bool) -> dict[str, Any]:
     """Train a model in this process; ``way`` is "hand" or a number of actors."""
     if way == "hand":
-        return by_hand(CASES[name], rule, rounds)
+        return train_pytorch_baseline(CASES[name], rule, rounds)
     return by_raysim(simulation(CASES[name], rule, rounds, int(way), form), no_folder)
 
 
-def _line(name: str, way: str, found: dict[str, Any], peak: ProcessMemory) -> str:
+def _format_table_row(name: str, way: str, found: dict[str, Any], peak: ProcessMemory) -> str:
     who = {"hand": "loop by hand", "0": "raysim, in process"}.get(way, f"raysim, {way} actors")
     sizes = (f"{size / 1e9:.2f}" if size else "" for size in (peak.total, peak.ray, found.get("predicted")))
     seconds = statistics.median(found["seconds"][1:])  # the first round creates the state
@@ -200,7 +200,7 @@ def main(arguments: Sequence[str] | None = None) -> None:
     options = (args.rule, args.rounds, args.form, args.no_folder)
     for name, way in itertools.product(args.models or list(CASES)[:2], args.ways):
         found, peak = call_in_process("raysim._tools.bench.large_models", "measure", name, way, *options)
-        print(_line(name, way, found, peak), flush=True)  # noqa: T201
+        print(_format_table_row(name, way, found, peak), flush=True)  # noqa: T201
 
 
 if __name__ == "__main__":

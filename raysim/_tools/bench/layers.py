@@ -58,7 +58,7 @@ FUNCTIONS: dict[str, Callable[..., Tensor]] = {
 """What a ``forward`` may call instead of a module."""
 
 
-def sequential(layers: Sequence[LayerSpec]) -> nn.Module:
+def build_sequential(layers: Sequence[LayerSpec]) -> nn.Module:
     """Return the layers as ``nn.Sequential``."""
     return nn.Sequential(*(layer.module() for layer in layers))
 

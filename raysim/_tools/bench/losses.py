@@ -21,7 +21,7 @@ from raysim._core import streams
 from raysim._core.local_training import Local
 from raysim._core.placement import Placement
 from raysim._experiment.simulation import Simulation
-from raysim._tools.bench.measuring import RoundTimer, reference_process, seconds_of
+from raysim._tools.bench.measuring import RoundTimer, reference_process, time_call
 from raysim.data import Arrays
 from raysim.data.partitions import Explicit
 from raysim.models import Custom
@@ -51,7 +51,7 @@ def examples(steps: int) -> tuple[Tensor, Tensor]:
     return x_N, torch.arange(len(x_N)) % CLASSES
 
 
-class MethodLoop:
+class PytorchMethodLoop:
     """A plain PyTorch loop for one of ``METHODS`` with default settings and a given number of local steps."""
 
     def __init__(self, method: str, steps: int) -> None:
@@ -106,7 +106,7 @@ def _class_means(body: Callable[[Tensor], Tensor], x_n: Tensor, y_n: Tensor) -> 
 
 
 def simulation(method: str, steps: int, rounds: int) -> Simulation:
-    """Return the experiment that ``MethodLoop`` computes."""
+    """Return the experiment that ``PytorchMethodLoop`` computes."""
     x_N, y_N = examples(steps)
     return Simulation(
         data=Arrays(x_N.numpy(), y_N.numpy(), x_N[:BATCH].numpy(), y_N[:BATCH].numpy()),
@@ -120,18 +120,18 @@ def simulation(method: str, steps: int, rounds: int) -> Simulation:
     )
 
 
-_loop: MethodLoop
+_loop: PytorchMethodLoop
 """The loop by hand, in its process."""
 
 
-def _start(method: str, steps: int) -> None:
+def _init_baseline_loop(method: str, steps: int) -> None:
     global _loop
     torch.set_num_threads(1)
-    _loop = MethodLoop(method, steps)
+    _loop = PytorchMethodLoop(method, steps)
 
 
-def _round() -> float:
-    return seconds_of(_loop.round)
+def _time_baseline_round() -> float:
+    return time_call(_loop.round)
 
 
 def _mean() -> list[float]:
@@ -144,8 +144,8 @@ def main(arguments: Sequence[str] | None = None) -> None:
     steps = 10
     with reference_process() as process:
         for method in METHODS:
-            process.submit(_start, method, steps).result()
-            timer = RoundTimer(lambda: process.submit(_round).result(), warm=WARM)
+            process.submit(_init_baseline_loop, method, steps).result()
+            timer = RoundTimer(lambda: process.submit(_time_baseline_round).result(), warm=WARM)
             result = simulation(method, steps, WARM + 7).run(None, progress=False, on_event=timer)
             difference = (result.x_P - torch.tensor(process.submit(_mean).result())).abs().max()
             print(  # noqa: T201

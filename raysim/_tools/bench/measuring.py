@@ -53,7 +53,7 @@ class Stopwatch:
         return time.process_time() - self._cpu_start
 
 
-def seconds_of(function: Callable[..., object], *arguments: object) -> float:
+def time_call(function: Callable[..., object], *arguments: object) -> float:
     """Call a function, and return the seconds that it took."""
     stopwatch = Stopwatch()
     function(*arguments)
@@ -116,19 +116,19 @@ class ProcessMemory(NamedTuple):
 
 def memory() -> ProcessMemory:
     """Return the memory of this process and its descendants (Linux; elsewhere 0)."""
-    return next(_samples(os.getpid()))
+    return next(_sample_process_memory(os.getpid()))
 
 
-def _samples(root: int) -> Iterator[ProcessMemory]:
+def _sample_process_memory(root: int) -> Iterator[ProcessMemory]:
     """Yield the memory of a process whenever asked. The slow search for descendants serves many samples."""
     while True:
-        pids = _with_descendants(root)
-        files = [file for pid in pids for file in _shared_files(pid)]
+        pids = _process_tree_pids(root)
+        files = [file for pid in pids for file in _shared_memory_files(pid)]
         for _ in range(SAMPLES_PER_SECOND):
-            yield _memory(pids, files)
+            yield _read_process_memory(pids, files)
 
 
-def _with_descendants(root: int) -> list[int]:
+def _process_tree_pids(root: int) -> list[int]:
     parents: dict[int, int] = {}
     for folder in Path("/proc").glob("[0-9]*"):
         with contextlib.suppress(OSError, IndexError):  # it has ended
@@ -140,7 +140,7 @@ def _with_descendants(root: int) -> list[int]:
     return pids
 
 
-def _shared_files(pid: int) -> Iterator[Path]:
+def _shared_memory_files(pid: int) -> Iterator[Path]:
     """Yield the open files that are memory: Ray's object store, and raysim's lines to actors."""
     with contextlib.suppress(OSError):  # it has ended
         for file in Path(f"/proc/{pid}/fd").iterdir():
@@ -149,15 +149,15 @@ def _shared_files(pid: int) -> Iterator[Path]:
                     yield file
 
 
-def _memory(pids: list[int], files: list[Path]) -> ProcessMemory:
+def _read_process_memory(pids: list[int], files: list[Path]) -> ProcessMemory:
     private = of_ray = mapped = 0
     for pid in pids:
         with contextlib.suppress(OSError, IndexError):  # it has ended
             status = Path(f"/proc/{pid}/status").read_bytes()
             command = Path(f"/proc/{pid}/cmdline").read_bytes()
-            anonymous = _counter(status, b"RssAnon:")
+            anonymous = _proc_status_bytes(status, b"RssAnon:")
             private += anonymous
-            mapped = max(mapped, _counter(status, b"RssFile:"))
+            mapped = max(mapped, _proc_status_bytes(status, b"RssFile:"))
             if pid != pids[0] and not any(word in command for word in ACTORS):
                 of_ray += anonymous
     shared = {}
@@ -168,7 +168,7 @@ def _memory(pids: list[int], files: list[Path]) -> ProcessMemory:
     return ProcessMemory(private + mapped + sum(shared.values()), of_ray)
 
 
-def _counter(status: bytes, name: bytes) -> int:
+def _proc_status_bytes(status: bytes, name: bytes) -> int:
     return 1024 * int(status.split(name)[1].split()[0])
 
 
@@ -176,7 +176,7 @@ def _counter(status: bytes, name: bytes) -> int:
 
 
 @dataclass
-class Measurement:
+class ProcessMeasurement:
     """What a process printed, and what it took.
 
     Args:
@@ -220,7 +220,7 @@ def run_python(
     folder: Path | None = None,
     limit: float = math.inf,
     with_memory: bool = False,
-) -> Measurement:
+) -> ProcessMeasurement:
     """Run Python in a new process.
 
     Args:
@@ -230,7 +230,7 @@ def run_python(
         limit: seconds after which it is ended, with the processes that it started.
         with_memory: whether to sample its memory.
     """
-    measured = Measurement(command)
+    measured = ProcessMeasurement(command)
     limited = limit < math.inf
     # Files, since Ray's processes would keep pipes open.
     with (
@@ -246,8 +246,10 @@ def run_python(
         ) as process,
     ):
         try:
-            samples = _samples(process.pid) if with_memory else itertools.repeat(ProcessMemory())
-            _follow(process.pid, Path(output.name), samples, limit, measured)
+            samples = (
+                _sample_process_memory(process.pid) if with_memory else itertools.repeat(ProcessMemory())
+            )
+            _monitor_process(process.pid, Path(output.name), samples, limit, measured)
         finally:
             process.returncode = measured.exit_code
             if limited and process.returncode is None:
@@ -257,8 +259,8 @@ def run_python(
     return measured
 
 
-def _follow(
-    pid: int, output: Path, samples: Iterator[ProcessMemory], limit: float, measured: Measurement
+def _monitor_process(
+    pid: int, output: Path, samples: Iterator[ProcessMemory], limit: float, measured: ProcessMeasurement
 ) -> None:
     """Fill in a measurement until its process ends or its time is over."""
     stopwatch = Stopwatch()

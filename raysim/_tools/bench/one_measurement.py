@@ -78,12 +78,12 @@ def main() -> None:
             parser.error(
                 "use --beside with two workloads, and no other option than --rounds for the number of turns"
             )
-        print(json.dumps(paired_timing.beside(args.workload, args.beside, args.rounds or 300)))  # noqa: T201
+        print(json.dumps(paired_timing.time_two_workloads(args.workload, args.beside, args.rounds or 300)))  # noqa: T201
     elif args.workload == "sgemm":
         print(json.dumps({"gflops": machine.sgemm(args.threads)}))  # noqa: T201
     elif args.workload == "reference":
         w = {**WORKLOADS, **NETWORKS}[args.of]
-        rate = pytorch_baseline.rate(w, args.rounds or max(2, w.rounds // 5))
+        rate = pytorch_baseline.baseline_updates_per_second(w, args.rounds or max(2, w.rounds // 5))
         print(json.dumps({"updates_per_s": rate, "flops": machine.flops(w)}))  # noqa: T201
     elif args.workload == "pair":
         changes = {"rounds": args.rounds} if args.rounds else {}

@@ -19,8 +19,8 @@ from raysim._clients.hardware.allocator import reusing_memory
 from raysim._clients.hardware.threads import threads
 from raysim._coordinator.coordinator import Coordinator
 from raysim._coordinator.listeners.events import EventLog
-from raysim._coordinator.run_driver import coordinator_of, drive_run
-from raysim._tools.bench.measuring import RoundTimer, reference_process, seconds_of
+from raysim._coordinator.run_driver import drive_run, start_standalone_coordinator
+from raysim._tools.bench.measuring import RoundTimer, reference_process, time_call
 from raysim._tools.bench.networks import NETWORKS
 from raysim._tools.bench.pytorch_baseline import ReferenceLoop
 from raysim._tools.bench.workloads import WORKLOADS, Workload, simulation
@@ -45,11 +45,13 @@ def pair(name: str, form: str = "auto", **changes: Any) -> dict[str, Any]:
         The medians of client updates per second, the median of their ratios round by round, and the distance between
         the two final models relative to the distance that training moved them. With dropout, the masks differ.
     """
-    (found,) = pairs([partial(_workload, name, changes)], form)
+    (found,) = time_against_baseline([partial(_build_workload, name, changes)], form)
     return found
 
 
-def pairs(workloads: Iterable[Callable[[], Workload]], form: str = "auto") -> Iterator[dict[str, Any]]:
+def time_against_baseline(
+    workloads: Iterable[Callable[[], Workload]], form: str = "auto"
+) -> Iterator[dict[str, Any]]:
     """Measure several workloads as ``pair`` does, with one process for all loops.
 
     Args:
@@ -58,13 +60,15 @@ def pairs(workloads: Iterable[Callable[[], Workload]], form: str = "auto") -> It
     """
     with reference_process() as process:
         for workload in workloads:
-            yield _in_turn(workload, form, process)
+            yield _time_alternating_rounds(workload, form, process)
 
 
-def _in_turn(workload: Callable[[], Workload], form: str, process: Executor) -> dict[str, Any]:
+def _time_alternating_rounds(
+    workload: Callable[[], Workload], form: str, process: Executor
+) -> dict[str, Any]:
     w = workload()
-    begin_P = process.submit(_start, workload).result()
-    timer = RoundTimer(lambda: process.submit(_round).result(), warm=WARM)
+    begin_P = process.submit(_init_baseline_loop, workload).result()
+    timer = RoundTimer(lambda: process.submit(_time_baseline_round).result(), warm=WARM)
     sim = simulation(w, 0, form, None, WARM)
     outcome = drive_run(sim.replaced(placement=replace(sim.placement, threads=1)), log=EventLog(timer))
     end_P = process.submit(_parameters).result()
@@ -76,7 +80,7 @@ def _in_turn(workload: Callable[[], Workload], form: str, process: Executor) -> 
     }  # fmt: skip
 
 
-def beside(name: str, other: str, turns: int = 300) -> dict[str, Any]:
+def time_two_workloads(name: str, other: str, turns: int = 300) -> dict[str, Any]:
     """Run two workloads in turn, in this process and on one thread.
 
     Returns:
@@ -84,15 +88,15 @@ def beside(name: str, other: str, turns: int = 300) -> dict[str, Any]:
     """
     sims = [simulation(WORKLOADS[each], 0, "auto", None, (WARM + turns) * TURN) for each in (name, other)]
     with threads(1), reusing_memory():
-        runs = [coordinator_of(sim) for sim in sims]
+        runs = [start_standalone_coordinator(sim) for sim in sims]
         for run in runs:
             run.begin()
-        both = [[_rate_of_turn(run) for run in runs] for _ in range(WARM + turns)][WARM:]
+        both = [[_measure_update_rate(run) for run in runs] for _ in range(WARM + turns)][WARM:]
     own, others = (statistics.median(rates) for rates in zip(*both, strict=True))
     return {"updates_per_s": own, "other_per_s": others, "ratio": statistics.median(a / b for a, b in both)}
 
 
-def _rate_of_turn(run: Coordinator) -> float:
+def _measure_update_rate(run: Coordinator) -> float:
     updates = run.tally.client_updates
     seconds = run.tally.seconds
     while run.tally.client_updates < updates + TURN:
@@ -101,12 +105,12 @@ def _rate_of_turn(run: Coordinator) -> float:
     return (run.tally.client_updates - updates) / (run.tally.seconds - seconds)
 
 
-def _workload(name: str, changes: dict[str, Any]) -> Workload:
+def _build_workload(name: str, changes: dict[str, Any]) -> Workload:
     w = replace({**WORKLOADS, **NETWORKS}[name], **changes)
     return replace(w, clients=w.cohort)
 
 
-def _start(workload: Callable[[], Workload]) -> np.ndarray:
+def _init_baseline_loop(workload: Callable[[], Workload]) -> np.ndarray:
     """Set up the loop, and return its initial parameters."""
     global _loop
     torch.set_num_threads(1)
@@ -114,9 +118,9 @@ def _start(workload: Callable[[], Workload]) -> np.ndarray:
     return _parameters()
 
 
-def _round() -> float:
+def _time_baseline_round() -> float:
     """Run a round of the loop, and return its seconds."""
-    return seconds_of(_loop.round, list(range(_loop.w.cohort)))
+    return time_call(_loop.round, list(range(_loop.w.cohort)))
 
 
 def _parameters() -> np.ndarray:

@@ -16,7 +16,7 @@ from raysim._clients.neural_network import torch_generator
 from raysim._core import streams
 from raysim._core.plugin import ConfigError
 from raysim._tools.bench.measuring import Stopwatch
-from raysim._tools.bench.workloads import LR, Workload, arrays
+from raysim._tools.bench.workloads import LR, Workload, random_examples
 from raysim.optimizers import SGD, Adam
 
 
@@ -30,7 +30,7 @@ class ReferenceLoop:
 
     def __init__(self, w: Workload, device: str = "cpu") -> None:
         self.w = w
-        x, y = (torch.from_numpy(a).to(device) for a in arrays(w))
+        x, y = (torch.from_numpy(a).to(device) for a in random_examples(w))
         self.x, self.y = (a.view(w.clients, w.per_client, *a.shape[1:]) for a in (x, y))
         with torch_generator.seeded(streams.key(0, "model")):
             self.model = w.network().to(device)
@@ -161,7 +161,7 @@ def zeros_like(tensors: list[Tensor]) -> list[Tensor]:
     return [torch.zeros_like(t) for t in tensors]
 
 
-def rate(w: Workload, rounds: int, warm: int = 1) -> float:
+def baseline_updates_per_second(w: Workload, rounds: int, warm: int = 1) -> float:
     """Return the loop's client updates per second."""
     loop = ReferenceLoop(w)
     stopwatch = Stopwatch()

@@ -16,7 +16,7 @@ from torch import nn
 from raysim._core import streams
 from raysim._core.interfaces import Optimizer
 from raysim._tools.bench import random_graph_blocks
-from raysim._tools.bench.layers import FUNCTIONS, LayerSpec, OwnForward, sequential
+from raysim._tools.bench.layers import FUNCTIONS, LayerSpec, OwnForward, build_sequential
 from raysim._tools.bench.workloads import Workload
 from raysim.optimizers import SGD, Adam
 
@@ -38,24 +38,24 @@ def draw_workload(seed: int, small: bool = False, unusual: bool = False, graph: 
             twice, Softplus or RMSNorm.
         graph: add residual or dense connections, branches, gates, adapters or PReLU, or freeze the first layers.
     """
-    pick = Picker(seed, "network")
+    pick = SeededChooser(seed, "network")
     images = pick(True, False)
     shapes = [(1, 12, 12), (3, 14, 14)] if small else [(1, 28, 28), (3, 32, 32)]
     table = (pick(5, 14, 30) if small else pick(14, 30, 54, 60, 123, 561),)
     shape = pick(*shapes) if images else pick(shapes[0], shapes[0], shapes[1], table, table)
     classes = pick(2, 6, 10) if shape == table else 10 if small else pick(10, 10, 10, 10, 62, 100)
-    draft = NetworkDraft(pick, shape, small)
+    draft = RandomNetworkBuilder(pick, shape, small)
     if images:
         draft.convolutions()
-    draft.linear_layers(pick(0, 1, 1, 1, 2, 2) if images else pick(1, 1, 2, 2, 2, 3))
+    draft.add_linear_layers(pick(0, 1, 1, 1, 2, 2) if images else pick(1, 1, 2, 2, 2, 3))
     if graph:
-        draft.make_graph(Picker(seed, "graph"))
+        draft.add_graph_blocks(SeededChooser(seed, "graph"))
     if unusual:
-        draft.block(Picker(seed, "unusual"), *random_graph_blocks.UNUSUAL)
+        draft.block(SeededChooser(seed, "unusual"), *random_graph_blocks.UNUSUAL)
     draft.output(classes)
-    network, style = _draw_style(Picker(seed, "style"), tuple(draft.layers))
-    pick = Picker(seed, "training")
-    optimizer, named = _optimizer(pick)
+    network, style = _sample_module_style(SeededChooser(seed, "style"), tuple(draft.layers))
+    pick = SeededChooser(seed, "training")
+    optimizer, named = _sample_optimizer(pick)
     clients, examples, batch = _sizes(pick, 6 * draft.products, small)
     description = (
         f"{'x'.join(map(str, shape))}, {style}: {' '.join(map(str, draft.layers))}; {named}; "
@@ -67,7 +67,7 @@ def draw_workload(seed: int, small: bool = False, unusual: bool = False, graph: 
     )  # fmt: skip
 
 
-class Picker:
+class SeededChooser:
     """Makes one random choice after the other, from a seed and a purpose."""
 
     def __init__(self, seed: int, purpose: str) -> None:
@@ -78,7 +78,7 @@ class Picker:
         return options[int(streams.integers(next(self._keys), len(options), 1))]
 
 
-class NetworkDraft:
+class RandomNetworkBuilder:
     """A network that grows layer by layer. As in most networks, its hidden layers are alike.
 
     Args:
@@ -87,7 +87,7 @@ class NetworkDraft:
         small: whether layers are narrow.
     """
 
-    def __init__(self, pick: Picker, shape: tuple[int, ...], small: bool) -> None:
+    def __init__(self, pick: SeededChooser, shape: tuple[int, ...], small: bool) -> None:
         self.pick, self.shape, self.small = pick, shape, small
         self.layers: list[LayerSpec] = []
         self.products = 0
@@ -143,7 +143,7 @@ class NetworkDraft:
             self.layers += after
             self.shape, self._maps = (channels, size, size), (len(self.layers), channels, size)
 
-    def linear_layers(self, hidden: int) -> None:
+    def add_linear_layers(self, hidden: int) -> None:
         """Flatten images, and append this many hidden layers."""
         pick, width = self.pick, math.prod(self.shape)
         if len(self.shape) > 1:
@@ -159,7 +159,7 @@ class NetworkDraft:
         ]
         drops_first = pick(False, False, False, True)
         for units in sorted(widths, reverse=True):
-            self._linear(units)
+            self._add_linear_layer(units)
             if self.norm == "group" and not self._maps:
                 self.add("groupnorm", 2, units)
             elif self.norm in ("batch", "layer") and (not self._maps or pick(False, True)):
@@ -169,7 +169,7 @@ class NetworkDraft:
                 after.insert(0 if drops_first else 1, LayerSpec("dropout", (self.dropout,)))
             self.layers += after
 
-    def make_graph(self, pick: Picker) -> None:
+    def add_graph_blocks(self, pick: SeededChooser) -> None:
         """Add up to three blocks, and perhaps freeze the first layers, or all so far."""
         number = pick(0, 1, 1, 2, 2, 3)
         for _ in range(number):
@@ -183,7 +183,7 @@ class NetworkDraft:
             for i in weighted[: pick(1, 2, len(weighted))]:
                 self.layers[i] = LayerSpec(self.layers[i].kind, self.layers[i].arguments, frozen=True)
 
-    def block(self, pick: Picker, *kinds: str) -> None:
+    def block(self, pick: SeededChooser, *kinds: str) -> None:
         """Add a block that keeps the shape, behind the last convolution or the last hidden layer."""
         width = self.shape[0]
         if self._maps and (width > 512 or pick(False, True, True)):
@@ -196,25 +196,27 @@ class NetworkDraft:
 
     def output(self, classes: int) -> None:
         """Append the last linear layer, and perhaps a softmax."""
-        self._linear(classes)
+        self._add_linear_layer(classes)
         if kind := self.pick("", "", "", "", "", "logsoftmax", "logsoftmax", "softmax"):
             self.add(kind)
 
-    def _linear(self, units: int) -> None:
+    def _add_linear_layer(self, units: int) -> None:
         self.add("linear", self.shape[0], units)
         self.products += self.shape[0] * units
         self.shape = (units,)
 
 
-def _draw_style(pick: Picker, layers: tuple[LayerSpec, ...]) -> tuple[Callable[[], nn.Module], str]:
+def _sample_module_style(
+    pick: SeededChooser, layers: tuple[LayerSpec, ...]
+) -> tuple[Callable[[], nn.Module], str]:
     """Draw how the network is written: as Sequential or with a forward. Return its factory and the style's name."""
     if pick(True, False):
-        return partial(sequential, layers), "Sequential"
+        return partial(build_sequential, layers), "Sequential"
     functions = tuple(kind for kind in FUNCTIONS if kind in ("flatten", "view") or pick(True, True, False))
     return partial(OwnForward, layers, functions, pick(False, True)), "own forward"
 
 
-def _optimizer(pick: Picker) -> tuple[Callable[[], Optimizer], str]:
+def _sample_optimizer(pick: SeededChooser) -> tuple[Callable[[], Optimizer], str]:
     """Return what creates the optimiser, and its description."""
     kind, fields = pick(
         (SGD, {"lr": 0.05}), (SGD, {"lr": 0.01}), (SGD, {"lr": 0.01, "momentum": 0.5}),
@@ -226,7 +228,7 @@ def _optimizer(pick: Picker) -> tuple[Callable[[], Optimizer], str]:
     return partial(kind, **fields), f"{kind.__name__}({listed})"
 
 
-def _sizes(pick: Picker, operations: int, small: bool) -> tuple[int, int, int]:
+def _sizes(pick: SeededChooser, operations: int, small: bool) -> tuple[int, int, int]:
     """Return clients, examples of each and batch size, for a network of so many operations an example."""
     if small:
         clients, steps, batch = pick(2, 3, 5), pick(1, 2, 3), pick(4, 5, 8)

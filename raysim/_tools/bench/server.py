@@ -18,8 +18,8 @@ from torch import Size, Tensor
 from raysim._clients.hardware.allocator import reusing_memory
 from raysim._clients.hardware.fast_server_step import CoreStepper
 from raysim._clients.hardware.threads import threads
-from raysim._clients.training.per_layer_optimizer import with_layers
-from raysim._coordinator.run_driver import coordinator_of
+from raysim._clients.training.per_layer_optimizer import bind_layer_shapes
+from raysim._coordinator.run_driver import start_standalone_coordinator
 from raysim._core.local_training import Local
 from raysim._core.machine import large_vectors
 from raysim._core.machine.cores import cores
@@ -41,7 +41,9 @@ STEPS = {"Adam": 7, "Muon": 1}
 """Steps that are timed."""
 
 
-def llama(vocabulary: int = 19_200, width: int = 512, hidden: int = 1408, depth: int = 6) -> Shapes:
+def llama_layer_shapes(
+    vocabulary: int = 19_200, width: int = 512, hidden: int = 1408, depth: int = 6
+) -> Shapes:
     """Return the layers of a Llama with a tied embedding."""
     block = {name: Size([width, width]) for name in ("query", "key", "value", "out")}
     block |= {"gate": Size([hidden, width]), "up": Size([hidden, width]), "down": Size([width, hidden])}
@@ -51,19 +53,21 @@ def llama(vocabulary: int = 19_200, width: int = 512, hidden: int = 1408, depth:
     return Shapes({"embedding": Size([vocabulary, width]), **blocks, "norm": Size([width])}, matrices)
 
 
-def time_steppers(optimizer: Optimizer, shapes: Shapes, steppers: list[Stepper], steps: int) -> list[float]:
+def time_optimizer_steps(
+    optimizer: Optimizer, shapes: Shapes, steppers: list[Stepper], steps: int
+) -> list[float]:
     """Return the median seconds of a step for each stepper. They take turns, and must give bit-identical results."""
-    optimizer = with_layers(optimizer, shapes)
+    optimizer = bind_layer_shapes(optimizer, shapes)
     size = sum(shape.numel() for shape in shapes.values())
     grad_P = torch.randn(size, generator=torch.Generator().manual_seed(0))
-    with steppers[-1].in_use():
+    with steppers[-1].as_current_stepper():
         server = Server(grad_P.flip(0)).step(optimizer, grad_P)
         expected_P = server.step(optimizer, grad_P).x_P.clone()
     seconds: list[list[float]] = [[] for _ in steppers]
     for _ in range(steps):
         for stepper, taken in zip(steppers, seconds, strict=True):
             stopwatch = Stopwatch()
-            with stepper.in_use():
+            with stepper.as_current_stepper():
                 after = server.step(optimizer, grad_P)
             taken.append(stopwatch.seconds())
             if not torch.equal(after.x_P, expected_P):
@@ -98,7 +102,7 @@ def copies(optimizer: Optimizer | None) -> tuple[float, float]:
         rounds=2,
         placement=Placement(device="cuda"),
     )
-    run = coordinator_of(simulation)
+    run = start_standalone_coordinator(simulation)
     server = run.step()
     with _Copies() as counted:
         run.step(server)
@@ -106,23 +110,23 @@ def copies(optimizer: Optimizer | None) -> tuple[float, float]:
     return counted.numbers["cuda"] / run.prepared.P, counted.numbers["cpu"] / run.prepared.P
 
 
-def print_copies() -> None:
+def print_device_copies() -> None:
     """Print the copies in a round as a table."""
     sys.stdout.write("| server optimiser | vectors to the GPU | from the GPU |\n| --- | ---: | ---: |\n")
     for name, optimizer in {"none": None, **OPTIMIZERS}.items():
         sys.stdout.write(f"| {name} | {' | '.join(f'{number:.2f}' for number in copies(optimizer))} |\n")
 
 
-def print_times() -> None:
+def print_step_times() -> None:
     """Print the seconds of a step as a table."""
     sys.stdout.write(
         f"| server optimiser | undivided | 1 core | {cores()} cores |\n| --- | ---: | ---: | ---: |\n"
     )
     steppers = [Stepper(), CoreStepper(1), CoreStepper(cores())]
-    large_vectors.reuse(True)
+    large_vectors.set_vector_caching(True)
     with threads(1), reusing_memory():
         for name, optimizer in OPTIMIZERS.items():
-            seconds = time_steppers(optimizer, llama(), steppers, STEPS[name])
+            seconds = time_optimizer_steps(optimizer, llama_layer_shapes(), steppers, STEPS[name])
             sys.stdout.write(f"| {name} | {' | '.join(f'{taken:.2f} s' for taken in seconds)} |\n")
 
 
@@ -131,9 +135,9 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--copies", action="store_true", help="count copies between host and GPU")
     if not parser.parse_args().copies:
-        print_times()
+        print_step_times()
     elif torch.cuda.is_available():
-        print_copies()
+        print_device_copies()
     else:
         parser.error("--copies needs a GPU, or the simulated one of `python -m tests.support.fake_cuda`")
 

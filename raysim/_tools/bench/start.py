@@ -63,7 +63,7 @@ def on_disk(folder: Path, rows: int, classes: int) -> dict[str, Any]:
     return TINY | {"data": data}
 
 
-def in_csv(folder: Path, rows: int) -> dict[str, Any]:
+def write_csv_experiment(folder: Path, rows: int) -> dict[str, Any]:
     """Write a CSV file with ten columns of numbers, and return the tiny experiment on it."""
     table = pd.DataFrame(streams.uniform(streams.key("table"), rows, 10).numpy(), columns=list("abcdefghij"))
     table.assign(y=streams.integers(streams.key("labels"), 10, rows).numpy()).to_csv(
@@ -78,7 +78,7 @@ def cases(folder: Path) -> Iterator[tuple[str, str, dict[str, Any]]]:
     yield "torch, Ray and three actors that import torch", BARE_RAY, {}
     yield "digits, in process", RUN, TINY
     yield "digits, 2 actors", RUN, TINY | {"placement": {"actors": 2}}
-    table = in_csv(folder, 500_000)
+    table = write_csv_experiment(folder, 500_000)
     yield "500,000 rows of CSV, in process", RUN, table
     yield "500,000 rows of CSV, 2 actors", RUN, table | {"placement": {"actors": 2}}
     for rows, classes in ((100_000, 10), (1_000_000, 10), (100_000, 1000), (100_000, 10_000)):

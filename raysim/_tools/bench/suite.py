@@ -53,12 +53,14 @@ def suite(names: list[str], actors: int, tell: Tell) -> Iterator[dict[str, Any]]
     for name in names:
         reference = {} if name in ALONE else one("reference", "--of", name)
         if reference:
-            yield _row(name, "hand-written PyTorch loop, 1 thread", reference, tell)
-        yield _row(name, "raysim, in process", one(name), tell)
+            yield _report_result_row(name, "hand-written PyTorch loop, 1 thread", reference, tell)
+        yield _report_result_row(name, "raysim, in process", one(name), tell)
         if reference and name != "null" and actors:
-            yield _row(name, f"raysim, in process, {actors} threads", one(name, "--threads", actors), tell)
+            yield _report_result_row(
+                name, f"raysim, in process, {actors} threads", one(name, "--threads", actors), tell
+            )
         for number in sorted({1, actors} if name == "full" and actors else {actors} - {0}):
-            yield _row(
+            yield _report_result_row(
                 name, f"raysim, {number} actor{'s' * (number > 1)}", one(name, "--actors", number), tell
             )
         if reference and name != "null":
@@ -66,14 +68,18 @@ def suite(names: list[str], actors: int, tell: Tell) -> Iterator[dict[str, Any]]
                 rate = one("sgemm", "--threads", threads)["gflops"]
                 limit = rate * 1e9 / reference["flops"]
                 facts = {"updates_per_s": limit, "gflops": rate}
-                yield _row(name, f"sgemm limit, {threads} core{'s' * (threads > 1)}", facts, tell)
+                yield _report_result_row(
+                    name, f"sgemm limit, {threads} core{'s' * (threads > 1)}", facts, tell
+                )
 
 
-def blocks(names: list[str], tell: Tell) -> Iterator[dict[str, Any]]:
+def measure_block_sizes(names: list[str], tell: Tell) -> Iterator[dict[str, Any]]:
     """Measure a range of block sizes in one process."""
     for name in names:
         for size in BLOCKS:
-            yield _row(name, f"raysim, in process, block {size}", one(name, "--block", size), tell)
+            yield _report_result_row(
+                name, f"raysim, in process, block {size}", one(name, "--block", size), tell
+            )
 
 
 def networks(names: list[str], tell: Tell) -> Iterator[dict[str, Any]]:
@@ -86,18 +92,20 @@ def networks(names: list[str], tell: Tell) -> Iterator[dict[str, Any]]:
         yield row
 
 
-def drawn_networks(
+def measure_random_networks(
     seeds: list[int], tell: Tell, form: str = "auto", unusual: bool = False, graph: bool = False
 ) -> Iterator[dict[str, Any]]:
     """Measure drawn networks beside the hand-written loop, in this process; see ``draw_workload`` for the options."""
     workloads = [partial(draw_workload, seed, unusual=unusual, graph=graph) for seed in seeds]
-    for found, seed, workload in zip(paired_timing.pairs(workloads, form), seeds, workloads, strict=True):
+    for found, seed, workload in zip(
+        paired_timing.time_against_baseline(workloads, form), seeds, workloads, strict=True
+    ):
         row = {**found, "seed": seed, "description": workload().description}
         tell(f"seed {seed}: {row['ratio']:.2f} times the loop by hand, as {row['form']}")
         yield row
 
 
-def _row(workload: str, system: str, facts: dict[str, Any], tell: Tell) -> dict[str, Any]:
+def _report_result_row(workload: str, system: str, facts: dict[str, Any], tell: Tell) -> dict[str, Any]:
     row = {**facts, "workload": workload, "system": system}
     tell(f"{workload}: {system}: {facts['updates_per_s']:,.0f} client updates/s")
     return row
@@ -111,11 +119,11 @@ def markdown(rows: list[dict[str, Any]]) -> str:
     ]
     lines += ["| --- | --- | ---: | ---: | ---: | ---: | ---: | --- |"]
     for row in rows:
-        limit = _limit(rows, row)
+        limit = _format_sgemm_share(rows, row)
         lines.append(
             f"| {row['workload']} | {row['system']} | {row['updates_per_s']:,.0f} | {limit} | "
-            f"{1e6 / row['updates_per_s']:.1f} | {_number(row, 'round_ms', '.1f')} | "
-            f"{_number(row, 'peak_mb', ',.0f')} | "
+            f"{1e6 / row['updates_per_s']:.1f} | {_format_cell(row, 'round_ms', '.1f')} | "
+            f"{_format_cell(row, 'peak_mb', ',.0f')} | "
             + (f"{row['form']}, {row['block']} |" if "form" in row else "|")
         )
     return "\n".join(lines)
@@ -137,7 +145,7 @@ def table_of_networks(rows: list[dict[str, Any]]) -> str:
     return "\n".join([*lines, f"| geometric mean | | | {mean:.2f} | | |"])
 
 
-def table_of_drawn(rows: list[dict[str, Any]]) -> str:
+def table_of_random_networks(rows: list[dict[str, Any]]) -> str:
     """Return the measurements of drawn networks as a Markdown table, with the lowest and the median ratio."""
     lines = ["| seed | ratio | backend | network |", "| --- | ---: | --- | --- |"]
     lines += [
@@ -149,7 +157,7 @@ def table_of_drawn(rows: list[dict[str, Any]]) -> str:
     return "\n".join([*lines, f"| median | {median:.2f} | | |"])
 
 
-def _limit(rows: list[dict[str, Any]], row: dict[str, Any]) -> str:
+def _format_sgemm_share(rows: list[dict[str, Any]], row: dict[str, Any]) -> str:
     """The share of the sgemm rate on as many cores as the system used."""
     cores = max(1, row.get("actors", 1), row.get("threads", 1))
     name = f"sgemm limit, {cores} core{'s' * (cores > 1)}"
@@ -157,7 +165,7 @@ def _limit(rows: list[dict[str, Any]], row: dict[str, Any]) -> str:
     return f"{row['updates_per_s'] / limits[0]:.0%}" if limits else ""
 
 
-def _number(row: dict[str, Any], key: str, form: str) -> str:
+def _format_cell(row: dict[str, Any], key: str, form: str) -> str:
     return format(row[key], form) if row.get(key) else ""
 
 
@@ -170,7 +178,7 @@ def workload_names(names: list[str]) -> list[str]:
     return _require_known(names, WORKLOADS)
 
 
-def known_networks(names: list[str]) -> list[str]:
+def resolve_network_names(names: list[str]) -> list[str]:
     """Return the given networks, or all if there are none; ``cnn`` and other workloads count too.
 
     Raises:
@@ -180,7 +188,7 @@ def known_networks(names: list[str]) -> list[str]:
     return names or list(NETWORKS)
 
 
-def known_seeds(words: list[str]) -> list[int]:
+def parse_seed_ranges(words: list[str]) -> list[int]:
     """Return the seeds that words such as ``7`` and ``100-139`` stand for; 0 to 39 if there are none.
 
     Raises:

@@ -20,7 +20,7 @@ from raysim._core import streams
 from raysim._core.local_training import Local
 from raysim._core.placement import Placement
 from raysim._experiment.simulation import Simulation
-from raysim._tools.bench.measuring import RoundTimer, seconds_of
+from raysim._tools.bench.measuring import RoundTimer, time_call
 from raysim.data import Arrays
 from raysim.data.partitions import IID
 
@@ -32,7 +32,7 @@ def perceptron() -> nn.Module:
     return nn.Sequential(nn.Flatten(), nn.Linear(784, 64), nn.ReLU(), nn.Linear(64, 10))
 
 
-def convolutional() -> nn.Module:
+def two_layer_cnn() -> nn.Module:
     """Return a network with two convolutions."""
     first, second = (
         nn.Sequential(nn.Conv2d(a, b, 5), nn.ReLU(), nn.MaxPool2d(2)) for a, b in ((1, 16), (16, 32))
@@ -43,7 +43,7 @@ def convolutional() -> nn.Module:
 CASES: dict[str, tuple[Callable[[], nn.Module], int]] = {
     "perceptron, 4 steps": (perceptron, 4 * BATCH),
     "perceptron, 20 steps": (perceptron, 20 * BATCH),
-    "CNN, 10 steps": (convolutional, 10 * BATCH),
+    "CNN, 10 steps": (two_layer_cnn, 10 * BATCH),
 }
 """The network, and the examples of a client."""
 
@@ -68,7 +68,7 @@ def train(model: nn.Module, loader: DataLoader) -> float:
     return total / len(loader)
 
 
-def round_by_hand(model: nn.Module, loaders: list[DataLoader]) -> None:
+def run_pytorch_fedavg_round(model: nn.Module, loaders: list[DataLoader]) -> None:
     """Run a round of FedAvg."""
     server = {name: value.clone() for name, value in model.state_dict().items()}
     mean = {name: torch.zeros_like(value) for name, value in server.items()}
@@ -96,7 +96,7 @@ def measure(network: Callable[[], nn.Module], examples: int) -> dict[str, float]
         rounds=ROUNDS,
         evaluate_every=ROUNDS,
     )
-    here = RoundTimer(lambda: seconds_of(round_by_hand, model, loaders), warm=WARM)
+    here = RoundTimer(lambda: time_call(run_pytorch_fedavg_round, model, loaders), warm=WARM)
     with threads(1):
         sim.replaced(placement=Placement(threads=1, device="cpu")).run(None, progress=False, on_event=here)
     # Actors do not wait for this process, so the loop cannot take turns with them.

@@ -80,7 +80,7 @@ class Workload:
         return self.optimizer() if self.optimizer else SGD(lr=LR, momentum=self.momentum)
 
 
-def phones() -> Devices:
+def slow_phone_devices() -> Devices:
     """Return devices with unequal speeds and slow links."""
     return Devices(step_seconds=0.1, speed=LogNormal(), up=LogNormal(median=1e7), latency=0.05)
 
@@ -99,7 +99,7 @@ def cnn() -> nn.Module:
     )  # fmt: skip
 
 
-def tiny() -> nn.Module:
+def tiny_network() -> nn.Module:
     """Return a network of 2,010 parameters, for measuring overhead."""
     return nn.Sequential(nn.Flatten(), nn.Linear(200, 10))
 
@@ -132,21 +132,29 @@ WORKLOADS = {
     "plain": Workload(mlp(64), (784,), 1_000, 60, 20, 1_000, 10),
     "search": Workload(mlp(64), (784,), 1_000, 60, 20, 1_000, 10, optimizer=lambda: Armijo(lr=1.0)),
     "ring": Workload(mlp(32), (784,), 10_000, 6, 6, 10_000, 5, rule=lambda: Gossip(topology=Ring())),
-    "hundred": Workload(mlp(32), (784,), 10_000, 6, 6, 100, 200, devices=phones),
+    "hundred": Workload(mlp(32), (784,), 10_000, 6, 6, 100, 200, devices=slow_phone_devices),
     "async": Workload(
-        mlp(32), (784,), 10_000, 6, 6, 1_000, 200, rule=lambda: FedBuff(buffer=100), devices=phones
+        mlp(32),
+        (784,),
+        10_000,
+        6,
+        6,
+        1_000,
+        200,
+        rule=lambda: FedBuff(buffer=100),
+        devices=slow_phone_devices,
     ),
     "buffered": Workload(
-        mlp(64), (784,), 1_000, 60, 20, 500, 30, rule=lambda: FedBuff(buffer=100), devices=phones
+        mlp(64), (784,), 1_000, 60, 20, 500, 30, rule=lambda: FedBuff(buffer=100), devices=slow_phone_devices
     ),
-    "clock": Workload(tiny, (200,), 1_000, 2, 2, 1_000, 50, steps=0, devices=phones),
-    "null": Workload(tiny, (200,), 1_000, 2, 2, 1_000, 50, steps=0),
-    "registered": Workload(tiny, (200,), 100_000, 2, 2, 1_000, 20),
+    "clock": Workload(tiny_network, (200,), 1_000, 2, 2, 1_000, 50, steps=0, devices=slow_phone_devices),
+    "null": Workload(tiny_network, (200,), 1_000, 2, 2, 1_000, 50, steps=0),
+    "registered": Workload(tiny_network, (200,), 100_000, 2, 2, 1_000, 20),
     "millions": Workload(lambda: nn.Linear(4, 10), (4,), 10_000_000, 1, 1, 1_000, 5),
 }
 
 
-def arrays(w: Workload) -> tuple[np.ndarray, np.ndarray]:
+def random_examples(w: Workload) -> tuple[np.ndarray, np.ndarray]:
     """Return random inputs, real ones with unit variance, and labels."""
     n, width = w.clients * w.per_client, int(np.prod(w.shape))
     labels = (n, width) if w.sequence else (n,)
@@ -163,7 +171,7 @@ def arrays(w: Workload) -> tuple[np.ndarray, np.ndarray]:
 
 def simulation(w: Workload, actors: int, form: str, block: int | None, warm: int) -> Simulation:
     """Return the workload as an experiment, with ``warm`` additional rounds before the measured ones."""
-    x, y = arrays(w)
+    x, y = random_examples(w)
     steps: dict[str, Any] = {"epochs": 1} if w.steps is None else {"steps": w.steps}
     return Simulation(
         data=Arrays(x_train=x, y_train=y, x_test=x[:1000], y_test=y[:1000], classes=w.classes),

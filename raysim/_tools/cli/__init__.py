@@ -73,17 +73,17 @@ for command in COMMANDS:
     app.command(cls=BenchCommand if command is bench else Command)(command)
 
 
-def _plain_warning(message: Any, *_: Any, **__: Any) -> str:
+def _format_warning(message: Any, *_: Any, **__: Any) -> str:
     return f"warning: {message}\n"
 
 
-def _show_error(_: object, error: BaseException, __: object) -> None:
+def _print_short_traceback(_: object, error: BaseException, __: object) -> None:
     from raysim._core.user_code.errors import short_traceback
 
     typer.echo(short_traceback(error), err=True)
 
 
-def _open_streams() -> None:
+def _repair_standard_streams() -> None:
     """Redirect closed streams (``2>&-``) to /dev/null, so that the next opened file does not take their place."""
     for number in (0, 1, 2):
         try:
@@ -101,8 +101,8 @@ def main(arguments: list[str] | None = None) -> None:
     Args:
         arguments: used instead of ``sys.argv``.
     """
-    warnings.formatwarning = _plain_warning
-    _open_streams()
+    warnings.formatwarning = _format_warning
+    _repair_standard_streams()
     try:
         app(arguments)
     except Exception as error:
@@ -110,7 +110,7 @@ def main(arguments: list[str] | None = None) -> None:
 
         code = exit_code(error)
         if code is None:
-            sys.excepthook = _show_error
+            sys.excepthook = _print_short_traceback
             raise
         typer.echo(f"raysim: {error}", err=True)
         sys.exit(code)

@@ -8,7 +8,7 @@ from typing import Annotated
 import typer
 
 from raysim._tools.cli.jobs import Address
-from raysim._tools.cli.output_files import target
+from raysim._tools.cli.output_files import table_output_path
 
 Folder = Annotated[
     str, typer.Argument(help="Folder of runs, studies and sweeps: a path or a URL such as s3://BUCKET/runs.")
@@ -64,6 +64,6 @@ def report(
     """Write the page of `raysim serve` to an HTML file."""
     from raysim._tools.web import report_file
 
-    file = target(out, ".html", report_file.SIGN)
+    file = table_output_path(out, ".html", report_file.SIGN)
     report_file.write(folder, file)
     typer.echo(str(file))

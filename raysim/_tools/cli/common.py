@@ -26,10 +26,10 @@ def read_study(
     path: Path, overrides: list[str] | None = None, seeds: int | None = None, code: Path | None = None
 ) -> Study:
     """Return the study in a file; arguments as for ``read`` and ``Study.from_yaml``."""
-    from raysim._core.user_code.import_paths import looked_for_in
+    from raysim._core.user_code.import_paths import search_modules_in
     from raysim._jobs.study.study import Study
 
-    with looked_for_in(*([code] if code else []), expand_home(path).parent):
+    with search_modules_in(*([code] if code else []), expand_home(path).parent):
         return Study.from_yaml(text(path), overrides, path.stem, seeds)
 
 
@@ -44,7 +44,7 @@ def expand_home(path: Path) -> Path:
     """Expand ``~``, which shells do not do in ``--out=~/figure.png``."""
     from raysim._core.files import folder_names
 
-    return folder_names.expanded(path)
+    return folder_names.expand_user_path(path)
 
 
 def config_error(text: str) -> Exception:

@@ -11,10 +11,10 @@ import typer
 
 from raysim._core.machine.fast_imports import preload
 from raysim._core.warning_categories import UnusedFieldWarning
-from raysim._report.broken_pipe import tolerate_closing
+from raysim._report.broken_pipe import ignore_broken_pipes
 from raysim._tools.cli.common import FAILED, STOPPED, config_error, expand_home, read_study
-from raysim._tools.cli.job_output import Details, list_files
-from raysim._tools.cli.output_files import figure_file, save, write_figure
+from raysim._tools.cli.job_output import Details, describe_written_files
+from raysim._tools.cli.output_files import figure_file, save_figure_and_print, write_figure
 from raysim._tools.cli.plot import (
     HEADLINE,
     AxisLabel,
@@ -24,8 +24,8 @@ from raysim._tools.cli.plot import (
     Title,
     Width,
     draw_runs,
-    fitting_width,
-    inches_of,
+    figure_width_context,
+    parse_width_inches,
     view_options,
 )
 from raysim._tools.cli.read_runs import tables
@@ -38,7 +38,7 @@ if TYPE_CHECKING:
     from raysim._report.units import Mode
 
 
-@tolerate_closing()
+@ignore_broken_pipes()
 def compare(
     runs: Annotated[
         list[str] | None,
@@ -108,12 +108,12 @@ def compare(
     preload("raysim._jobs.study.study")
     from raysim._jobs.study.run_folders import study_root
     from raysim._jobs.study.study import Study
-    from raysim._report.job_summary import print_answer
+    from raysim._report.job_summary import print_job_summary
     from raysim._tools.job_folder import find_report
 
     given, options = list(runs or []), view_options(xscale, yscale, xlim, ylim, xlabel, ylabel, title, labels)
     study = Study.of_rules(given, seeds) if rules else Study.of_attacks(given, seeds) if attacks else None
-    study = study or _study(given, seeds)
+    study = study or _load_study_if_given(given, seeds)
     if redo and (study is None or ended or fresh):
         raise config_error(
             "--redo repeats one variant of a study (YAML). Use it without --ended and --fresh."
@@ -125,7 +125,9 @@ def compare(
     if study is None and len(given) == 1 and (report := find_report(given[0])):
         unusable = {"metric": metric, "against": has_against, "mode": mode, "seeds": seeds, "folder": folder}
         unusable |= {"fresh": fresh, f"out {out}": is_paper, **options}
-        _show_stored(report, [name for name, value in unusable.items() if value], path, width, details)
+        _print_stored_report(
+            report, [name for name, value in unusable.items() if value], path, width, details
+        )
         return
     if study is None:
         compare_runs(given, metric, _mode(mode), against, path, width, options)
@@ -137,13 +139,13 @@ def compare(
             stacklevel=1,
         )
     file = path if path and is_paper else figure_file(path, study.name)
-    inches = inches_of(width) if width else None
-    panels = _panels(study, metric, tuple(against.split(",")), has_against)
+    inches = parse_width_inches(width) if width else None
+    panels = _panels_from_options(study, metric, tuple(against.split(",")), has_against)
     if ended:
         study.read(folder or "auto", tell=typer.echo)
     else:
         _require_columns(study, panels or ())
-        _run(study, folder or "auto", fresh, redo or [])
+        _run_study(study, folder or "auto", fresh, redo or [])
     report = study.report(panels)
     files = []
     try:
@@ -152,10 +154,10 @@ def compare(
         else:
             files = _write_figures(study, panels, file, width, options)
     finally:  # a figure that cannot be drawn must not cost the answer
-        heading = list_files(files, study_root(folder or "auto", study.name))
+        heading = describe_written_files(files, study_root(folder or "auto", study.name))
         if path and not (is_paper or path.suffix):
             heading.append(f"For a folder with all tables and figures, add a slash: --out {out}/")
-        print_answer(report, heading, details)
+        print_job_summary(report, heading, details)
     if study.tuning is not None and study.tuning.failed and not ended:
         raise typer.Exit(FAILED)
 
@@ -179,11 +181,11 @@ def verify(
         raise typer.Exit(FAILED)
 
 
-def _show_stored(
+def _print_stored_report(
     report: JobReport, unusable: list[str], out: Path | None, width: str | None, details: bool
 ) -> None:
     """Print the report of a folder. Its figure is written only on request, since the folder may be read-only."""
-    from raysim._report.job_summary import print_answer
+    from raysim._report.job_summary import print_job_summary
 
     if unusable:
         cure = " Give the study's YAML file instead, and its folder with --folder." * (report.kind == "study")
@@ -192,15 +194,15 @@ def _show_stored(
         )
     files = []
     if out:
-        with fitting_width(width) as fit:
+        with figure_width_context(width) as fit:
             files.append(write_figure(fit(report.figure()), figure_file(out, report.name)))
-    print_answer(report, list_files(files), details)
+    print_job_summary(report, describe_written_files(files), details)
 
 
 def _write_figures(
     study: Study, panels: tuple[Panel, ...] | None, file: Path, width: str | None, options: Options
 ) -> list[Path]:
-    with fitting_width(width) as fit:
+    with figure_width_context(width) as fit:
         files = [write_figure(fit(study.figure(panels, **options)), file)]
         for name, figure in study.further_figures(panels).items():
             further = figure_file(file.with_stem(f"{file.stem}-{name}"), study.name)
@@ -217,12 +219,12 @@ def _require_columns(study: Study, panels: tuple[Panel, ...]) -> None:
     if panels and study.tuning is not None:
         from raysim.tuning import for_study
 
-        experiments += for_study.list_alternatives(study.tuning)
+        experiments += for_study.categorical_alternatives(study.tuning)
     may_run = all(map(runs_locally, experiments))  # a study that has ended must need no cluster
     require_measured({"--metric or --against": drawn_columns(panels, study.target)}, experiments, may_run)
 
 
-def _panels(
+def _panels_from_options(
     study: Study, metric: str | None, against: tuple[str, ...], is_given: bool
 ) -> tuple[Panel, ...] | None:
     """Return the panels that the options ask for, or None for the study's; ``is_given`` if ``--against`` is."""
@@ -239,7 +241,7 @@ def _mode(mode: str | None) -> Mode | None:
     return mode  # type: ignore[return-value]
 
 
-def _study(given: list[str], seeds: int | None) -> Study | None:
+def _load_study_if_given(given: list[str], seeds: int | None) -> Study | None:
     """The given study, or None if run folders are given."""
     if not given:
         raise config_error("Nothing to compare. Give run folders, a study (YAML), --rules or --attacks.")
@@ -261,20 +263,20 @@ def compare_runs(
     """Print a table of runs and draw their curves."""
     from rich.console import Console
 
-    from raysim._report.headline_metric import headline, notes
-    from raysim._report.tables import comparison, comparison_table
+    from raysim._report.headline_metric import default_headline_column, notes
+    from raysim._report.tables import compare_cost_to_target, comparison_table
 
     metrics = tables(folders)
     said = () if metric else notes(metrics.values())
-    metric = metric or headline(metrics.values())
-    table = comparison(metrics, metric, mode)
-    with fitting_width(width) as fit:
+    metric = metric or default_headline_column(metrics.values())
+    table = compare_cost_to_target(metrics, metric, mode)
+    with figure_width_context(width) as fit:
         figure = fit(draw_runs(metrics, metric, against.split(","), options or {}))
         Console(highlight=False).print(replace(comparison_table(table, metric, mode), notes=said))
-        save(figure, figure_file(out, f"compare-{metric}"))
+        save_figure_and_print(figure, figure_file(out, f"compare-{metric}"))
 
 
-def _run(study: Study, folder: str, fresh: bool, redo: list[str]) -> None:
+def _run_study(study: Study, folder: str, fresh: bool, redo: list[str]) -> None:
     try:
         study.run(folder, fresh=fresh, redo=redo, progress=True)
     except KeyboardInterrupt as stop:

@@ -10,7 +10,7 @@ import typer
 from raysim._core.plugin import ConfigError
 from raysim._tools.cli.common import config_error, expand_home, read
 from raysim._tools.cli.help_texts import Command
-from raysim._tools.cli.output_files import target
+from raysim._tools.cli.output_files import table_output_path
 
 
 def describe(
@@ -89,9 +89,9 @@ def doctor(
         )
     findings = surgery.examine(address, simulation, storage)
     if simulation is not None and any(finding.name == "backend" for finding in findings):  # it can run here
-        from raysim._tools.check import diagnose
+        from raysim._tools.check import check_for_doctor
 
-        findings += diagnose(simulation)
+        findings += check_for_doctor(simulation)
     Console(highlight=False).print(surgery.report(findings))
     if any(f.level == "problem" for f in findings):
         raise typer.Exit(1)
@@ -183,16 +183,16 @@ def bench(
     tell = lambda line: typer.echo(line, err=True)
     # These measure nothing until they are read:
     if first == "drawn":
-        found = suite.drawn_networks(suite.known_seeds(names[1:]), tell, form, unusual, graphs)
-        table = suite.table_of_drawn
+        found = suite.measure_random_networks(suite.parse_seed_ranges(names[1:]), tell, form, unusual, graphs)
+        table = suite.table_of_random_networks
     elif first == "networks":
-        found = suite.networks(suite.known_networks(names[1:]), tell)
+        found = suite.networks(suite.resolve_network_names(names[1:]), tell)
         table = suite.table_of_networks
     else:
         names = suite.workload_names(names)
         table = suite.markdown
-        found = suite.blocks(names, tell) if blocks else suite.suite(names, actors, tell)
-    json_file = json_file and target(json_file, ".json", '"updates_per_s":')
+        found = suite.measure_block_sizes(names, tell) if blocks else suite.suite(names, actors, tell)
+    json_file = json_file and table_output_path(json_file, ".json", '"updates_per_s":')
     rows = list(found)
     typer.echo(table(rows))
     if json_file is not None:

@@ -67,7 +67,7 @@ class Program(TyperGroup):
         if word.lower().endswith((".yaml", ".yml")):
             hint = "Write `raysim run` before an experiment's file. "
         else:
-            hint = name_hints.instead(word, self.commands, elsewhere=False)
+            hint = name_hints.suggest_replacement(word, self.commands, elsewhere=False)
         return ctx.fail(f"No such command {word!r}. {hint}".strip())
 
 
@@ -95,12 +95,12 @@ class Command(TyperCommand):
             if type(error).__name__ == "MissingParameter":
                 return ctx.fail(f"{cast('Any', error).format_message()} Example: {EXAMPLES[self.name or '']}")
             is_unknown = type(error).__name__ == "NoSuchOption"
-            hint = self._hint(vars(error)["option_name"]) if is_unknown else ""
+            hint = self._suggest_for_unknown_option(vars(error)["option_name"]) if is_unknown else ""
             if not hint:
                 raise
             return ctx.fail(f"No such option: {vars(error)['option_name']}. {hint}")
 
-    def _hint(self, option: str) -> str:
+    def _suggest_for_unknown_option(self, option: str) -> str:
         word = option.lstrip("-").replace("-", "_")
         meanings = (word, *SYNONYMS.get(word, ()))
         options = [name for parameter in self.params for name in parameter.opts]

@@ -13,10 +13,10 @@ Details = Annotated[
 ]
 
 
-def list_files(files: Sequence[Path | str], folder: Path | str | None = None) -> list[str]:
+def describe_written_files(files: Sequence[Path | str], folder: Path | str | None = None) -> list[str]:
     """Return one line with the written files and the report in a job's folder; no line if there are none."""
     from raysim._experiment.storage import report_files
 
-    if folder is not None and report_files.read_current(folder):
+    if folder is not None and report_files.read_report_if_current(folder):
         files = [*files, f"{folder}/{report_files.TEXT}"]
     return [f"Files: {'  '.join(map(str, files))}"] if files else []

@@ -15,7 +15,7 @@ if TYPE_CHECKING:
     from raysim._experiment.simulation import Simulation
     from raysim._tools.submit.cluster import Cluster
     from raysim._tools.submit.run_states import ClusterRun
-    from raysim._tools.submit.submitting import Submitted
+    from raysim._tools.submit.submitting import SubmissionResult
 
 Address = Annotated[
     str | None,
@@ -69,7 +69,7 @@ def submit(
     Prints the id of each job; a study with tune or concurrent is one job, and any other has one for each run.
     --resume continues one.
     """
-    from raysim._experiment.config.sweep_overrides import read_tree
+    from raysim._experiment.config.sweep_overrides import read_yaml_with_overrides
     from raysim._tools.submit import job_kinds, submitting
 
     given, code = overrides or [], code and expand_home(code)
@@ -81,7 +81,10 @@ def submit(
     elif experiment is None:
         raise config_error("Give an experiment to submit, or a run to resume: --resume ID")
     elif (
-        job_kinds.of_tree(tree := read_tree(text(Path(experiment)), _of_study(given))) is job_kinds.RUN
+        job_kinds.job_type_of_config(
+            tree := read_yaml_with_overrides(text(Path(experiment)), _study_level_overrides(given))
+        )
+        is job_kinds.RUN
         and "study" in tree
     ):
         if again or watch:
@@ -90,28 +93,28 @@ def submit(
             )
         _submit_study(Path(experiment), given, address, storage, code)
         return
-    elif job_kinds.of_tree(tree) is not job_kinds.RUN:
+    elif job_kinds.job_type_of_config(tree) is not job_kinds.RUN:
         cluster = connect_cluster(address)
         done = submitting.submit_tuning(cluster, expand_home(Path(experiment)), given, storage, code, again)
     else:
         simulation = read(Path(experiment), given, here=False, code=code)
         cluster = connect_cluster(address)
         done = submitting.submit(cluster, simulation, storage, code, again)
-        _warn(simulation, cluster, done)
+        _warn_after_submission(simulation, cluster, done)
     if done.already:
         typer.echo(done.already, err=True)
     typer.echo(done.id)
     if watch:
-        _follow(cluster, done.id, False)
-        raise typer.Exit(_code(cluster, done.id))
+        _follow_job_log(cluster, done.id, False)
+        raise typer.Exit(_job_exit_code(cluster, done.id))
 
 
-def _of_study(overrides: list[str]) -> list[str]:
+def _study_level_overrides(overrides: list[str]) -> list[str]:
     """The overrides that may decide whether a study is one job."""
     return [each for each in overrides if each.startswith(("study.tune", "study.concurrent"))]
 
 
-def _warn(simulation: Simulation, cluster: Cluster, done: Submitted) -> None:
+def _warn_after_submission(simulation: Simulation, cluster: Cluster, done: SubmissionResult) -> None:
     if simulation.placement.address:
         typer.echo(f"placement.address is ignored: the run is on {cluster.address}.", err=True)
     if not done.already and not simulation.checkpoint_every and not simulation.checkpoint_seconds:
@@ -131,7 +134,7 @@ def _submit_study(
     runs = submitting.submit_study(connect_cluster(address), study, storage, code)
     for run in runs:
         typer.echo(run.id)
-    old, root = sum(bool(run.already) for run in runs), submitting.root_of(storage, study.name)
+    old, root = sum(bool(run.already) for run in runs), submitting.runs_root_folder(storage, study.name)
     existed = f", {old} of which existed already" if old else ""
     typer.echo(f"{len(runs)} runs{existed}. Follow them with: raysim runs", err=True)
     changes = "".join(f" {quote(change)}" for change in overrides)
@@ -147,14 +150,14 @@ def runs(address: Address = None) -> None:
     from raysim._tools.submit.submitting import since
 
     cluster = connect_cluster(address)
-    listed = [run_states.run_of(cluster, job) for job in run_states.latest(cluster.jobs())]
+    listed = [run_states.run_from_job(cluster, job) for job in run_states.latest_job_per_run(cluster.jobs())]
     if not listed:
         typer.echo(f"No run has been submitted to {cluster.address}.")
         return
     rows = [("run", "state", "rounds", "loss", "since", "folder")]
     for run in listed:
         assert run.job is not None, "it comes from a job"
-        loss = _number("loss", run.facts.get("loss"))
+        loss = _format_metric("loss", run.facts.get("loss"))
         rows.append((run.id, run.state, run.rounds, loss, since(run.job), run.folder))
     wide = [max(map(len, column)) for column in zip(*rows, strict=True)]
     for row in rows:  # one line per run, however long, for other programs to parse
@@ -180,7 +183,7 @@ def _status_of_folder(folder: Path) -> list[str]:
     """Return the state of a run on this machine, or the answer of a study, sweep or search of regimes."""
     from raysim._experiment.storage import reading, report_files
 
-    if report := report_files.read_current(folder):
+    if report := report_files.read_report_if_current(folder):
         return [f"{report.kind:<11} {folder}", f"{'result':<11} {report.verdict}"]
     if not (folder / "run.json").exists():
         raise config_error(
@@ -194,7 +197,7 @@ def _status_of_folder(folder: Path) -> list[str]:
         ("reason", facts.get("reason")),
         ("rounds", last.get("round")),
     ]
-    rows += [(name, _number(name, last.get(name))) for name in ("loss", "accuracy")]
+    rows += [(name, _format_metric(name, last.get(name))) for name in ("loss", "accuracy")]
     return [f"{name:<11} {value}" for name, value in rows if value]
 
 
@@ -209,15 +212,15 @@ def logs(
     Shows the latest attempt; use ID.1 for the first.
     """
     from raysim._tools.submit import run_states
-    from raysim._tools.submit.log_reader import Reader
+    from raysim._tools.submit.log_reader import JobLogReader
 
     cluster = connect_cluster(address)
     state = run_states.find(cluster, run)
     if follow:
-        _follow(cluster, state.id, json)
+        _follow_job_log(cluster, state.id, json)
         return
     assert state.job is not None, "the cluster has it"
-    reader = Reader(json)
+    reader = JobLogReader(json)
     for line in [*reader.read(cluster.log(state.job)), *reader.close()]:
         typer.echo(line)
 
@@ -241,7 +244,7 @@ def fetch(
     ] = False,
 ) -> None:
     """Download the folder of a run, study, sweep or search of regimes."""
-    from raysim._core.files.folder_names import require_folder_name
+    from raysim._core.files.folder_names import require_valid_folder_name
     from raysim._experiment.storage.file_io import is_url
     from raysim._tools.submit import fetching, run_states
 
@@ -253,7 +256,7 @@ def fetch(
         state = run_states.find(cluster, run)
         folder, name = state.folder, state.base
     if to is None:
-        require_folder_name("The run's id, without --to,", name)
+        require_valid_folder_name("The run's id, without --to,", name)
     destination = Path("runs") / name if to is None else expand_home(to)
     typer.echo(str(fetching.fetch(cluster, folder, destination, checkpoints)))
     if not checkpoints:
@@ -278,10 +281,10 @@ def _run_at_url(url: str, address: str | None) -> ClusterRun:
             cluster = connect_cluster(address)
             jobs = [job for job in cluster.jobs() if job.metadata.get("folder") == url.rstrip("/")]
             if jobs:
-                return run_states.find(cluster, run_states.base_of(jobs[-1].id))
+                return run_states.find(cluster, run_states.strip_attempt_suffix(jobs[-1].id))
         except ConfigError as error:  # the folder remains readable when the cluster is gone
             typer.echo(f"{error}\nThe status below is from the run's folder.", err=True)
-    kind = job_kinds.of_folder(storage.entries(url))
+    kind = job_kinds.job_type_of_folder(storage.list_folder(url))
     if kind and kind is not job_kinds.RUN:
         from raysim._tools.submit import tuning_jobs
 
@@ -293,10 +296,10 @@ def _run_at_url(url: str, address: str | None) -> ClusterRun:
     )
 
 
-def _follow(cluster: Cluster, id: str, raw: bool) -> None:
-    from raysim._tools.submit.log_reader import Reader
+def _follow_job_log(cluster: Cluster, id: str, raw: bool) -> None:
+    from raysim._tools.submit.log_reader import JobLogReader
 
-    reader = Reader(raw)
+    reader = JobLogReader(raw)
 
     def tell(text: str) -> None:
         for line in reader.read(text):
@@ -314,7 +317,7 @@ def _follow(cluster: Cluster, id: str, raw: bool) -> None:
         raise typer.Exit(0) from None
 
 
-def _code(cluster: Cluster, id: str) -> int:
+def _job_exit_code(cluster: Cluster, id: str) -> int:
     """The exit code that `raysim run` would have had."""
     from raysim._tools.submit import run_states
 
@@ -339,7 +342,7 @@ def _status_lines(run: ClusterRun) -> list[str]:
         rows.append(
             ("waiting", str(run.facts.get("text") or "for Ray to start its driver").removeprefix("waiting "))
         )
-    rows += [(name, _number(name, run.facts.get(name))) for name in ("loss", "accuracy", "train_loss")]
+    rows += [(name, _format_metric(name, run.facts.get(name))) for name in ("loss", "accuracy", "train_loss")]
     if run.error:
         rows.append(("error", run.error.replace("\n", "\n" + " " * 12)))
     if run.state in run_states.RESUMABLE:
@@ -352,7 +355,7 @@ def _status_lines(run: ClusterRun) -> list[str]:
     return [f"{name.replace('_', ' '):<11} {value}" for name, value in rows if value]
 
 
-def _number(name: str, value: Any) -> str:
-    from raysim._report.units import with_unit
+def _format_metric(name: str, value: Any) -> str:
+    from raysim._report.units import format_with_unit
 
-    return with_unit(name, value) if isinstance(value, (int, float)) else ""
+    return format_with_unit(name, value) if isinstance(value, (int, float)) else ""

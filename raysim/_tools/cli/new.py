@@ -12,7 +12,7 @@ import typer
 from raysim._core.files.folder_names import command
 from raysim._core.files.install_paths import PACKAGE
 from raysim._tools.cli.common import config_error, expand_home
-from raysim._tools.cli.tokenize import progress
+from raysim._tools.cli.tokenize import periodic_progress_printer
 
 
 def new(
@@ -73,9 +73,9 @@ def new(
             raise config_error("--text and --encoder need data: raysim new DATA --text COLUMN.")
         if target is not None or clients is not None:
             raise config_error("--target and --clients need data: raysim new DATA --target COLUMN.")
-        file = _free(out, "quickstart")
+        file = _unused_output_path(out, "quickstart")
         example = (PACKAGE / "_tools/new_experiment/quickstart.yaml").read_text(encoding="utf-8")
-        _write(
+        _write_experiment_file(
             file, example.replace("examples/quickstart.yaml", " ".join(shlex.quote(str(file)).splitlines()))
         )
         _write_schema(file)
@@ -86,9 +86,18 @@ def new(
     from raysim._tools.new_experiment.proposing import propose
 
     data = expand_home(data)
-    file = _free(out, data.resolve().name.partition(".")[0] or "experiment")
-    draft = propose(data, file.resolve().parent, target, clients, text or (), encoder, tokenizer, progress())
-    _write(file, draft.text(str(file)))
+    file = _unused_output_path(out, data.resolve().name.partition(".")[0] or "experiment")
+    draft = propose(
+        data,
+        file.resolve().parent,
+        target,
+        clients,
+        text or (),
+        encoder,
+        tokenizer,
+        periodic_progress_printer(),
+    )
+    _write_experiment_file(file, draft.text(str(file)))
     try:
         prepare(read_file(file))
     except BaseException:
@@ -100,7 +109,7 @@ def new(
     typer.echo(f"Run it: {command('run', file)}")
 
 
-def _free(out: Path | None, name: str) -> Path:
+def _unused_output_path(out: Path | None, name: str) -> Path:
     """Return the file to write, which must not exist."""
     file = expand_home(out) if out else Path(f"{name}.yaml")
     if file.exists():
@@ -108,7 +117,7 @@ def _free(out: Path | None, name: str) -> Path:
     return file
 
 
-def _write(file: Path, text: str) -> None:
+def _write_experiment_file(file: Path, text: str) -> None:
     from raysim._tools.describe import schema
 
     try:

@@ -46,10 +46,12 @@ def figure_file(out: Path | None, name: str) -> Path:
         return _check_figure_file(expand_home(out))
     name = name.replace("/", "-")
     first = Path(f"{name}.png")
-    if _free(first):
+    if _is_safe_to_overwrite(first):
         return first
-    free = next(filter(_free, (Path(f"{name}-{i}.png") for i in itertools.count(2))))
-    old = f" If an earlier release drew it, replace it: --out {first}" * (_UNSIGNED in _content(first))
+    free = next(filter(_is_safe_to_overwrite, (Path(f"{name}-{i}.png") for i in itertools.count(2))))
+    old = f" If an earlier release drew it, replace it: --out {first}" * (
+        _UNSIGNED in _read_bytes_or_empty(first)
+    )
     typer.echo(f"{first} has no raysim marker and is not replaced; the figure goes to {free}.{old}", err=True)
     return free
 
@@ -63,26 +65,26 @@ def _check_figure_file(file: Path) -> Path:
         raise config_error(
             f"The figure cannot be written to {file}: its extension is no image format. Known: {', '.join(known)}."
         )
-    require_parent(file)
-    if not _free(file) and _UNSIGNED not in _content(file):
+    require_parent_folder(file)
+    if not _is_safe_to_overwrite(file) and _UNSIGNED not in _read_bytes_or_empty(file):
         raise config_error(
             f"{file} exists, and no command of raysim drew it. Choose another file, or delete that one first."
         )
     return file
 
 
-def require_parent(file: Path) -> None:
+def require_parent_folder(file: Path) -> None:
     """Refuse a file in a folder that does not exist."""
     if not file.parent.is_dir():
         raise config_error(f"There is no folder {file.parent} to write {file.name} into. Create it first.")
 
 
-def _free(file: Path) -> bool:
+def _is_safe_to_overwrite(file: Path) -> bool:
     """Return True if the file does not exist or raysim drew it."""
-    return not file.exists() or SIGN.encode() in _content(file)
+    return not file.exists() or SIGN.encode() in _read_bytes_or_empty(file)
 
 
-def _content(file: Path) -> bytes:
+def _read_bytes_or_empty(file: Path) -> bytes:
     """The content of a file, or b"" if it cannot be read."""
     try:
         return file.read_bytes()
@@ -90,7 +92,7 @@ def _content(file: Path) -> bytes:
         return b""
 
 
-def save(figure: Figure, file: Path) -> None:
+def save_figure_and_print(figure: Figure, file: Path) -> None:
     """Write a figure, and print the file's name."""
     typer.echo(str(write_figure(figure, file)))
 
@@ -107,7 +109,7 @@ def write_figure(figure: Figure, file: Path) -> Path:
     return file
 
 
-def target(file: Path, ending: str, known: str) -> Path:
+def table_output_path(file: Path, ending: str, known: str) -> Path:
     """Return the path for a command's table, with ``~`` expanded. It must be new or written by the same command.
 
     Args:
@@ -119,8 +121,8 @@ def target(file: Path, ending: str, known: str) -> Path:
         ConfigError: the file belongs to the user, or its folder does not exist.
     """
     file = expand_home(file)
-    require_parent(file)
-    if file.exists() and not (file.suffix.lower() == ending and known.encode() in _content(file)):
+    require_parent_folder(file)
+    if file.exists() and not (file.suffix.lower() == ending and known.encode() in _read_bytes_or_empty(file)):
         raise config_error(
             f"{file} exists, and this command did not write it. Choose another file, or delete that one first."
         )

@@ -8,15 +8,15 @@ from typing import TYPE_CHECKING, Annotated, Literal
 
 import typer
 
-from raysim._report.broken_pipe import tolerate_closing
+from raysim._report.broken_pipe import ignore_broken_pipes
 from raysim._tools.cli.common import STOPPED, config_error
-from raysim._tools.cli.output_files import figure_file, save, target
+from raysim._tools.cli.output_files import figure_file, save_figure_and_print, table_output_path
 
 if TYPE_CHECKING:
     from tuning.papers import Paper, Results, Size
 
 
-@tolerate_closing()
+@ignore_broken_pipes()
 def papers(
     names: Annotated[
         list[str] | None,
@@ -84,21 +84,23 @@ def papers(
     size = claims.Size("full" if chosen == "paper" else chosen, data)
     source = paper_files.PUBLISHED if published else paper_files.FOLDER
     files = paper_files.find_papers(names or [], source)
-    _tell_of_heirs({Path(name).stem for name in names or ()} - files.keys(), paper_files.RETIRED)
+    _print_replacement_papers({Path(name).stem for name in names or ()} - files.keys(), paper_files.RETIRED)
     if chosen == "paper" and data is not None:
-        files = {name: paper_files.at_scale(file) for name, file in files.items()}
+        files = {name: paper_files.full_scale_paper_file(file) for name, file in files.items()}
     asked = {name: paper_files.read(file) for name, file in files.items()}
     if write is not None:
-        _write(asked, size, write)
+        _write_paper_studies(asked, size, write)
     if check:
-        _check(asked, size, seeds)
+        _dry_run_papers(asked, size, seeds)
     if write is not None or check:
         return
     is_usual = size.name == "usual" and seeds is None
     whole = is_usual and not names and (published or data is None)
-    page = target(results_page.file_for(source), ".md", results_page.SIGN) if whole else None
+    page = (
+        table_output_path(results_page.results_page_path(source), ".md", results_page.SIGN) if whole else None
+    )
     counted = [name for name in asked if is_usual and not asked[name].lacks_data(size)]
-    apart = [name for name in counted if results_page.has_own_part(files[name])]
+    apart = [name for name in counted if results_page.has_paper_section(files[name])]
     listed = [name for name in counted if whole and name not in apart]
     pictures = {
         name: figure_file(files[name].with_suffix(".png") if name in apart + listed else None, name)
@@ -107,16 +109,16 @@ def papers(
     results = {}
     for name, paper in asked.items():
         results[name] = _test(name, paper, size, seeds, folder / name, fresh)
-        save(results[name].figure(), pictures[name])
+        save_figure_and_print(results[name].figure(), pictures[name])
         if name in apart:
-            results_page.write_own_part(files[name], results[name])
+            results_page.write_paper_section(files[name], results[name])
             typer.echo(str(results_page.MANUAL))
     if page is not None:
         results_page.write(page, source, {name: results[name] for name in listed})
         typer.echo(str(page))
 
 
-def _tell_of_heirs(retired: set[str], heirs: Mapping[str, Sequence[str]]) -> None:
+def _print_replacement_papers(retired: set[str], heirs: Mapping[str, Sequence[str]]) -> None:
     for name in retired:
         typer.echo(f"The claims of {name} are now tested by {', '.join(heirs[name])}.")
 
@@ -146,7 +148,7 @@ def _test(name: str, paper: Paper, size: Size, seeds: int | None, folder: Path, 
     return result
 
 
-def _check(asked: dict[str, Paper], size: Size, seeds: int | None) -> None:
+def _dry_run_papers(asked: dict[str, Paper], size: Size, seeds: int | None) -> None:
     """Try all experiments and print their predicted time; exit with 1 if any failed."""
     from rich.console import Console
 
@@ -163,7 +165,7 @@ def _check(asked: dict[str, Paper], size: Size, seeds: int | None) -> None:
                 dry_run.dry_run(study.experiments(size), tell),
                 runs + study.tuning_runs(size),
             )
-    Console(highlight=False).print(dry_run.table(found))
+    Console(highlight=False).print(dry_run.dry_run_table(found))
     typer.echo("Times on an H200 come from counted operations. No GPU was measured.")
     failed = [(name, *item) for name, (tried, _) in found.items() for item in tried.failed.items()]
     if failed:
@@ -174,17 +176,17 @@ def _check(asked: dict[str, Paper], size: Size, seeds: int | None) -> None:
         raise typer.Exit(1)
 
 
-def _write(asked: dict[str, Paper], size: Size, folder: Path) -> None:
+def _write_paper_studies(asked: dict[str, Paper], size: Size, folder: Path) -> None:
     """Write the studies of papers, or their experiments with the first seeds."""
     from raysim._experiment.storage import provenance
-    from raysim._jobs.study.run_folders import slugs
+    from raysim._jobs.study.run_folders import folder_names_by_label
 
     for name, paper in asked.items():
         (folder / name).mkdir(parents=True, exist_ok=True)
         experiments = {} if paper.studies else paper.experiments(size)
         texts = {
             slug: provenance.experiment_text(experiments[label])
-            for label, slug in slugs(list(experiments)).items()
+            for label, slug in folder_names_by_label(list(experiments)).items()
         }
         texts |= {study.path.stem: study.text(size) for study in paper.studies}
         for stem, text in texts.items():

@@ -83,14 +83,14 @@ def plan(
             "--nodes, --worker-type and the options for machines need a cluster: add --cluster cluster/aws.yaml."
         )
     else:
-        where = predicting.on_this_machine()
+        where = predicting.local_cluster_spec()
     tell: Any = (lambda _: None) if json else (lambda line: typer.echo(line, err=True))
     if SEVERAL.keys() & config.read(text(experiment)).keys():
         from raysim._tools.planning import job_forecast
 
         if clients or calibration:
             raise config_error("--clients and --calibration are for single experiments. Leave them out.")
-        parts, concurrent = job_forecast.read_parts(
+        parts, concurrent = job_forecast.read_job_parts(
             text(experiment), overrides or [], expand_home(experiment)
         )
         per_node = actors
@@ -111,10 +111,10 @@ def plan(
             facts.save(file)
     number = None if clients is None else round(clients)
     found = predicting.predict_run(simulation, facts, where, per_node=per_node, clients=number, speed=speed)
-    _show(simulation, facts, found, where, number, json)
+    _print_forecast(simulation, facts, found, where, number, json)
 
 
-def _show(
+def _print_forecast(
     simulation: Simulation,
     facts: Calibration,
     found: Forecast,
@@ -130,13 +130,13 @@ def _show(
 
     nodes = where.nodes
     rows = predicting.rows(found)
-    h200_s = h200.seconds(simulation, facts, number)
+    h200_s = h200.modelled_run_seconds(simulation, facts, number)
     if h200_s is not None:
         rows.append(("in all on one H200", f"{duration(h200_s)}, not measured"))
-        found.notes.append(h200.note(simulation))
+        found.notes.append(h200.model_assumptions_note(simulation))
 
     if json:
-        typer.echo(format.dumps(predicting.as_json(found) | {"h200_model_s": h200_s}, indent=1))
+        typer.echo(format.dumps(predicting.forecast_as_json(found) | {"h200_model_s": h200_s}, indent=1))
     else:
         typer.echo(
             f"Predicted for {nodes} node{'s' * (nodes > 1)} of {where.worker.name}; calibrated on {facts.processor}, "
@@ -148,4 +148,4 @@ def _show(
         Console(highlight=False).print(table)
         for note in found.notes:
             typer.echo(f"- {note}")
-    predicting.refuse(found)
+    predicting.raise_if_memory_short(found)

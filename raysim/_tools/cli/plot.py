@@ -12,7 +12,7 @@ import typer
 
 from raysim._core.warning_categories import MissingExperimentWarning
 from raysim._tools.cli.common import config_error, expand_home, read
-from raysim._tools.cli.output_files import Out, figure_file, save, target
+from raysim._tools.cli.output_files import Out, figure_file, save_figure_and_print, table_output_path
 from raysim._tools.cli.read_runs import tables
 
 if TYPE_CHECKING:
@@ -111,26 +111,26 @@ def plot(
     if options and (clients is not None or experiments or round is not None):
         name = next(iter(options)).removesuffix("s")
         raise config_error(f"--{name} is for learning curves. Leave it out here.")
-    table = csv and target(csv, ".csv", _HEADS[round is not None])
-    with fitting_width(width) as fit:
+    table = csv and table_output_path(csv, ".csv", _HEADS[round is not None])
+    with figure_width_context(width) as fit:
         if clients is not None:
             figure, file, numbers = *_of_clients(clients, metric or "loss", out), None
         elif experiments:
-            figure, file, numbers = *_of_experiment(*experiments[0], out), None
+            figure, file, numbers = *_plot_experiment(*experiments[0], out), None
         elif not runs:
             raise config_error(
                 "Nothing to plot. Give run folders, a sweep's folder, --clients RUN, or --partition, --topology, "
                 "--clock or --devices with an experiment (YAML)."
             )
         elif round is not None:
-            figure, file, numbers = _of_round(runs, round, out)
+            figure, file, numbers = _plot_round_clients(runs, round, out)
         else:
-            figure, file, numbers = _curves(runs, metric, against.split(","), out, options)
+            figure, file, numbers = _plot_learning_curves(runs, metric, against.split(","), out, options)
         if no_title:
             figure.suptitle("").set_in_layout(False)
         if table is not None and numbers is not None:
-            _write(numbers, table)
-        save(fit(figure), file)
+            _write_plot_csv(numbers, table)
+        save_figure_and_print(fit(figure), file)
 
 
 _HEADS = ("run,", "round,client,examples,")
@@ -139,16 +139,16 @@ _UNITS = {"in": 1.0, "cm": 1 / 2.54, "mm": 1 / 25.4, "pt": 1 / 72.27}
 
 
 @contextmanager
-def fitting_width(width: str | None) -> Iterator[Callable[[Figure], Figure]]:
+def figure_width_context(width: str | None) -> Iterator[Callable[[Figure], Figure]]:
     """Set the font size for a width, and yield a function that resizes a figure to that width."""
-    from raysim._report.plots import fit_width, style_for_width
+    from raysim._report.plots import resize_figure_to_width, style_for_width
 
     if width is None:
         yield lambda figure: figure
         return
-    inches = inches_of(width)
+    inches = parse_width_inches(width)
     with style_for_width(inches):
-        yield lambda figure: fit_width(figure, inches)
+        yield lambda figure: resize_figure_to_width(figure, inches)
 
 
 def view_options(*values: Any) -> Options:
@@ -170,7 +170,7 @@ def view_options(*values: Any) -> Options:
     return options
 
 
-def _write(numbers: DataFrame, file: Path) -> None:
+def _write_plot_csv(numbers: DataFrame, file: Path) -> None:
     from raysim._report.formatted_table import csv
 
     try:
@@ -180,7 +180,7 @@ def _write(numbers: DataFrame, file: Path) -> None:
     typer.echo(str(file))
 
 
-def inches_of(width: str) -> float:
+def parse_width_inches(width: str) -> float:
     """Convert a width such as 3.3in to inches."""
     number, unit = width[:-2], width[-2:]
     try:
@@ -194,21 +194,21 @@ def inches_of(width: str) -> float:
     return inches
 
 
-def _curves(
+def _plot_learning_curves(
     runs: list[str], metric: str | None, against: list[str], out: Path | None, options: Options
 ) -> tuple[Figure, Path, DataFrame]:
     """Learning curves of runs, or of a sweep's configurations, with their numbers."""
     from raysim._jobs.study import curves_and_heat_maps
-    from raysim._report.headline_metric import headline
-    from raysim._report.tables import all_tables
+    from raysim._report.headline_metric import default_headline_column
+    from raysim._report.tables import all_metric_tables
 
-    lines = _of_sweep(runs[0]) if len(runs) == 1 else {}
+    lines = _read_sweep_metrics(runs[0]) if len(runs) == 1 else {}
     if lines:
-        metric = metric or headline(all_tables(lines))
-        figure = curves_and_heat_maps.figure(lines, [(metric, x) for x in against], **options)
+        metric = metric or default_headline_column(all_metric_tables(lines))
+        figure = curves_and_heat_maps.draw_variant_curves(lines, [(metric, x) for x in against], **options)
     else:
         metrics_by_run = tables(runs)
-        metric = metric or headline(metrics_by_run.values())
+        metric = metric or default_headline_column(metrics_by_run.values())
         figure = draw_runs(metrics_by_run, metric, against, options)
         lines = {name: [table] for name, table in metrics_by_run.items()}
     return figure, figure_file(out, metric), curves_and_heat_maps.curve_data(lines, [*against, metric])
@@ -216,15 +216,21 @@ def _curves(
 
 def draw_runs(runs: dict[str, DataFrame], metric: str, against: list[str], options: Options) -> Figure:
     """Draw the curves of runs, those of a study in its colours."""
-    from raysim._jobs.study.colours import looks
+    from raysim._jobs.study.colours import line_styles_by_folder
     from raysim._report.plots import curves
 
-    return curves(runs, metric, against, looks([run.attrs.get("folder") for run in runs.values()]), **options)
+    return curves(
+        runs,
+        metric,
+        against,
+        line_styles_by_folder([run.attrs.get("folder") for run in runs.values()]),
+        **options,
+    )
 
 
-def _of_sweep(folder: str) -> dict[str, list[DataFrame]]:
+def _read_sweep_metrics(folder: str) -> dict[str, list[DataFrame]]:
     """Metrics of a sweep's runs by configuration, one table for each seed; {} for the folder of a run."""
-    from raysim._report.headline_metric import metrics_table, ranks_clients
+    from raysim._report.headline_metric import is_ranked_by_client_metric, metrics_table
     from raysim.tuning import sweep_folder
 
     sweep = sweep_folder.Folder(expand_home(Path(folder)))
@@ -234,8 +240,8 @@ def _of_sweep(folder: str) -> dict[str, list[DataFrame]]:
     runs = [
         run for run in sorted(sweep.runs(), key=lambda run: run.key) if run.rows and run.status != "failed"
     ]
-    names = _names({run.trial: run.values for run in runs})
-    personal = ranks_clients(sweep.text())
+    names = _configuration_labels({run.trial: run.values for run in runs})
+    personal = is_ranked_by_client_metric(sweep.text())
     by_configuration: dict[str, list[DataFrame]] = {}
     for run in runs:
         by_configuration.setdefault(names[run.trial], []).append(metrics_table(run.rows, personal))
@@ -244,7 +250,7 @@ def _of_sweep(folder: str) -> dict[str, list[DataFrame]]:
     return by_configuration
 
 
-def _names(trials: dict[int, dict[str, Any]]) -> dict[int, str]:
+def _configuration_labels(trials: dict[int, dict[str, Any]]) -> dict[int, str]:
     """Names of a sweep's configurations: "lr=0.1, steps=4"; or "FedProx" if they differ in such a part alone."""
     from raysim._experiment.config.fields import label
 
@@ -257,11 +263,11 @@ def _names(trials: dict[int, dict[str, Any]]) -> dict[int, str]:
     return {trial: label(values) for trial, values in trials.items()}
 
 
-def _of_experiment(kind: str, path: Path, out: Path | None) -> tuple[Figure, Path]:
+def _plot_experiment(kind: str, path: Path, out: Path | None) -> tuple[Figure, Path]:
     """A figure of an experiment, given as a YAML file or a run's folder."""
-    from raysim._coordinator.experiment_figures import draw_experiment, draw_run
+    from raysim._coordinator.experiment_figures import draw_experiment, draw_run_setup
     from raysim._experiment.storage import provenance, reading
-    from raysim._experiment.storage.moved_files import only_opening
+    from raysim._experiment.storage.moved_files import forbid_run_folder_imports
 
     run = expand_home(path).is_dir()
     name = f"{path.name if run else path.stem}-{kind}"
@@ -269,39 +275,43 @@ def _of_experiment(kind: str, path: Path, out: Path | None) -> tuple[Figure, Pat
     place = expand_home(path)
     if not run:
         return draw_experiment(kind, read(path), name), file
-    with only_opening(place):
+    with forbid_run_folder_imports(place):
         if not (place / "run.json").exists():
             return draw_experiment(kind, read(path / "experiment.yaml"), name), file
-        return draw_run(
+        return draw_run_setup(
             kind, place, lambda: provenance.parse_experiment(reading.read_experiment(place), place), name
         ), file
 
 
-def _read_without_code(run: str) -> Result:
-    from raysim._core.user_code.import_paths import imports_refused
+def _read_result_without_code(run: str) -> Result:
+    from raysim._core.user_code.import_paths import forbid_user_imports
     from raysim._experiment.result import Result
 
-    with warnings.catch_warnings(), imports_refused("is code."):
+    with warnings.catch_warnings(), forbid_user_imports("is code."):
         warnings.simplefilter("ignore", MissingExperimentWarning)
         return Result.read(run)
 
 
 def _of_clients(run: str, metric: str, out: Path | None) -> tuple[Figure, Path]:
-    from raysim._coordinator.experiment_figures import draw_clients
+    from raysim._coordinator.experiment_figures import draw_per_client_metric
 
-    result = _read_without_code(run)
-    return draw_clients(result.clients, metric, run, result.label), figure_file(
+    result = _read_result_without_code(run)
+    return draw_per_client_metric(result.clients, metric, run, result.label), figure_file(
         out, f"{result.label}-clients"
     )
 
 
-def _of_round(runs: list[str], round: int, out: Path | None) -> tuple[Figure, Path, DataFrame]:
-    from raysim._report.figures.client_figures import draw_round
+def _plot_round_clients(runs: list[str], round: int, out: Path | None) -> tuple[Figure, Path, DataFrame]:
+    from raysim._report.figures.client_figures import draw_round_diagnostics
 
     if len(runs) > 1:
         raise config_error(f"--round draws the clients of one run, got {len(runs)}.")
-    result = _read_without_code(runs[0])
+    result = _read_result_without_code(runs[0])
     clients, file = result.cohort(round), figure_file(out, f"{result.label}-round-{round}")
     if clients.empty:
         raise config_error(f"Round {round} of {result.label} was skipped: no client was available in time.")
-    return draw_round(clients, f"{result.label}, round {round}: {len(clients)} clients"), file, clients
+    return (
+        draw_round_diagnostics(clients, f"{result.label}, round {round}: {len(clients)} clients"),
+        file,
+        clients,
+    )

@@ -30,7 +30,7 @@ def predict(
 ) -> None:
     """Predict new rows with a model that was trained on a table."""
     from raysim._experiment.result import Result
-    from raysim._experiment.storage.load_component import stored_part
+    from raysim._experiment.storage.load_component import load_stored_component
     from raysim.data.tables import new_rows, prediction_rows
 
     if out is not None and expand_home(out).exists():
@@ -41,5 +41,5 @@ def predict(
     names = (result.data_notes.get("clients") or {}) if "features" in result.data_notes else {}
     by_number = client is not None and client.isdecimal() and client not in names.get("names", ())
     predictions = result.predict(rows, int(client) if client and by_number else client)
-    table = stored_part(result.folder or folder, "data")  # a Table, or predict() would have raised
+    table = load_stored_component(result.folder or folder, "data")  # a Table, or predict() would have raised
     prediction_rows.write(predictions, new_rows.complete(result.data_notes, table), out and expand_home(out))

@@ -21,22 +21,22 @@ def tables(folders: list[str]) -> dict[str, DataFrame]:
     Raises:
         ConfigError: a folder does not exist, or none has metrics.
     """
-    from raysim._experiment.result import was_personal
-    from raysim._experiment.storage.file_io import as_place
+    from raysim._experiment.result import has_stored_personal_models
+    from raysim._experiment.storage.file_io import normalise_path_or_url
     from raysim._experiment.storage.reading import read_status
     from raysim._report.headline_metric import metrics_table
 
-    places = [as_place(folder) for folder in folders]
+    places = [normalise_path_or_url(folder) for folder in folders]
     metrics_by_place, left_out = {}, []
     for place in places:
-        rows, why = _metrics(place, alone=len(places) == 1)
+        rows, why = _read_metrics_or_reason(place, alone=len(places) == 1)
         if why:
             left_out.append(f"Skipped {place}: it {why}.")
         else:
-            table = metrics_table(rows, was_personal(place, read_status(place)))
-            metrics_by_place[_name(place, places)] = table
+            table = metrics_table(rows, has_stored_personal_models(place, read_status(place)))
+            metrics_by_place[_run_display_name(place, places)] = table
             table.attrs["folder"] = place
-            left_out += _early_end(place, int(table["round"].iloc[-1]))
+            left_out += _describe_early_end(place, int(table["round"].iloc[-1]))
     if not metrics_by_place:
         raise config_error(" ".join([*left_out, "Nothing to plot or compare."]))
     for line in left_out:
@@ -44,12 +44,12 @@ def tables(folders: list[str]) -> dict[str, DataFrame]:
     return metrics_by_place
 
 
-def _name(place: Path | str, places: list[Path | str]) -> str:
+def _run_display_name(place: Path | str, places: list[Path | str]) -> str:
     last = lambda place: (place.resolve() if isinstance(place, Path) else Path(place)).name
     return str(place) if sum(last(other) == last(place) for other in places) > 1 else last(place)
 
 
-def _metrics(place: Path | str, alone: bool) -> tuple[list[dict[str, Any]], str]:
+def _read_metrics_or_reason(place: Path | str, alone: bool) -> tuple[list[dict[str, Any]], str]:
     """Return the metrics in a folder, or none and the reason.
 
     Args:
@@ -77,7 +77,7 @@ def _metrics(place: Path | str, alone: bool) -> tuple[list[dict[str, Any]], str]
     return [], f"has no metrics yet (status: {status['status']}{failed})"
 
 
-def _early_end(place: Path | str, evaluated: int) -> list[str]:
+def _describe_early_end(place: Path | str, evaluated: int) -> list[str]:
     """Return a message if a run ended before its last round, or some rounds after its last evaluation."""
     from raysim._experiment.storage.reading import read_status
 

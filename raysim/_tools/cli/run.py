@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from raysim._core.machine.fast_imports import preload
-from raysim._report.broken_pipe import tolerate_closing
+from raysim._report.broken_pipe import ignore_broken_pipes
 from raysim._tools.cli.common import DIVERGED, STOPPED, expand_home, read
 
 if TYPE_CHECKING:
@@ -18,7 +18,7 @@ Experiment = Annotated[Path, typer.Argument(help="Experiment as YAML; `raysim ne
 Quiet = Annotated[bool, typer.Option("--quiet", help="Print only the run's folder.")]
 
 
-@tolerate_closing()
+@ignore_broken_pipes()
 def run(
     experiment: Experiment,
     overrides: Annotated[
@@ -49,19 +49,19 @@ def run(
 
     simulation = read(experiment, overrides, code=code and expand_home(code))
     if not continue_:
-        _finish(simulation.run("auto" if folder is None else folder, progress=not quiet), quiet)
+        _exit_with_run_status(simulation.run("auto" if folder is None else folder, progress=not quiet), quiet)
         return
-    place = file_io.as_place(Path("runs", simulation.name) if folder is None else folder)
+    place = file_io.normalise_path_or_url(Path("runs", simulation.name) if folder is None else folder)
     result = launch.run_or_resume(simulation, place, progress=not quiet)
     if result is not None:
-        _finish(result, quiet)
+        _exit_with_run_status(result, quiet)
         return
     status = reading.read_status(place)["status"]
     typer.echo(str(place) if quiet else f"The run in {place} has {status}; there is nothing to continue.")
     raise typer.Exit(DIVERGED if status == "diverged" else 0)
 
 
-@tolerate_closing()
+@ignore_broken_pipes()
 def resume(
     folder: Annotated[str, typer.Argument(help="Folder of the run, a path or a URL (s3://...).")],
     overrides: Annotated[
@@ -77,10 +77,10 @@ def resume(
     preload("raysim._coordinator.launch")
     from raysim._coordinator import launch
 
-    _finish(launch.resume(folder, overrides=overrides or [], progress=not quiet), quiet)
+    _exit_with_run_status(launch.resume(folder, overrides=overrides or [], progress=not quiet), quiet)
 
 
-def _finish(result: Result, quiet: bool) -> None:
+def _exit_with_run_status(result: Result, quiet: bool) -> None:
     """Exit with a code that reflects how the run ended."""
     if quiet:
         typer.echo(str(result.folder))

@@ -38,14 +38,14 @@ def tokenize(
     """
     from raysim.data.tokens import tokenizing
 
-    record = tokenizing.tokenize(documents, expand_home(out), tokenizer, text, progress())
+    record = tokenizing.tokenize(documents, expand_home(out), tokenizer, text, periodic_progress_printer())
     parts = ", ".join(f"{count:,} {part}" for part, count in record.tokens.items())
     typer.echo(f"{out} has {record.documents:,} documents. Tokens: {parts}.")
     typer.echo(f"Tokenizer: {record.tokenizer}, with a vocabulary of {record.vocabulary:,}.")
     typer.echo(f"Write an experiment: {command('new', out)}")
 
 
-def progress() -> Callable[[str], None]:
+def periodic_progress_printer() -> Callable[[str], None]:
     """Return a function that prints a line every few seconds, also into the log of a batch job."""
     due = 0.0
 

@@ -9,16 +9,16 @@ import typer
 
 from raysim._core.files.folder_names import command
 from raysim._core.machine.fast_imports import preload
-from raysim._report.broken_pipe import tolerate_closing
+from raysim._report.broken_pipe import ignore_broken_pipes
 from raysim._tools.cli.common import DIVERGED, FAILED, STOPPED, config_error, expand_home, text
-from raysim._tools.cli.job_output import Details, list_files
-from raysim._tools.cli.output_files import Out, figure_file, target, write_figure
+from raysim._tools.cli.job_output import Details, describe_written_files
+from raysim._tools.cli.output_files import Out, figure_file, table_output_path, write_figure
 
 if TYPE_CHECKING:
     from raysim.tuning import Sweep, VariantSweep
 
 
-@tolerate_closing()
+@ignore_broken_pipes()
 def sweep(
     source: Annotated[
         str,
@@ -65,10 +65,10 @@ def sweep(
             err=True,
         )
         raise typer.Exit(STOPPED) from None
-    _close(opened, quiet, details)
+    _print_outcome_or_exit(opened, quiet, details)
 
 
-@tolerate_closing()
+@ignore_broken_pipes()
 def regimes(
     experiment: Annotated[Path, typer.Argument(help="Experiment with a `regimes` block.")],
     overrides: Annotated[
@@ -91,16 +91,16 @@ def regimes(
     """
     from rich.console import Console
 
-    from raysim._core.user_code.import_paths import looked_for_in
-    from raysim._experiment.storage.file_io import as_place
+    from raysim._core.user_code.import_paths import search_modules_in
+    from raysim._experiment.storage.file_io import normalise_path_or_url
     from raysim._report.formatted_table import csv
-    from raysim._report.job_summary import print_answer
+    from raysim._report.job_summary import print_job_summary
     from raysim.tuning import Regimes
 
     file = figure_file(out, experiment.stem)
-    table = table and target(table, ".csv", ",lr,iterations,")
+    table = table and table_output_path(table, ".csv", ",lr,iterations,")
     beside, console = expand_home(experiment).parent, Console(highlight=False)
-    with looked_for_in(beside):
+    with search_modules_in(beside):
         probe = Regimes.from_yaml(text(experiment), overrides, experiment.stem).anchored(beside)
     place = folder or Path("runs") / probe.name
     try:
@@ -114,14 +114,14 @@ def regimes(
             "The search was stopped. Repeat the command to continue; regimes are fitted at the end.", err=True
         )
         raise typer.Exit(STOPPED) from None
-    root = as_place(place)
+    root = normalise_path_or_url(place)
     files: list[Path | str] = [f"{root}/predicted/{name}" for name in probe.predicted_files()]
     try:
         if table is not None:
             files.append(_write_table(csv(probe.table()), table))
         files.append(write_figure(probe.figure(), file))
     finally:  # a file that cannot be written must not cost the answer
-        print_answer(probe.report(), list_files(files, root), details)
+        print_job_summary(probe.report(), describe_written_files(files, root), details)
     if probe.errors:
         raise typer.Exit(FAILED)
 
@@ -135,12 +135,14 @@ def _write_table(content: str, file: Path) -> Path:
 
 
 def _open_sweep(given: str, overrides: list[str], folder: str | None, resume: bool) -> Sweep | VariantSweep:
-    from raysim._experiment.storage.file_io import as_place, entries
-    from raysim.tuning import Sweep, VariantSweep, sweep_folder, sweep_in
+    from raysim._experiment.storage.file_io import list_folder, normalise_path_or_url
+    from raysim.tuning import Sweep, VariantSweep, sweep_folder, sweep_from_yaml
 
-    source = as_place(given)
+    source = normalise_path_or_url(given)
     if isinstance(source, Path) and not source.is_dir():
-        return sweep_in(text(source), overrides, "auto" if folder is None else as_place(folder), source)
+        return sweep_from_yaml(
+            text(source), overrides, "auto" if folder is None else normalise_path_or_url(folder), source
+        )
     if not resume:
         raise config_error(
             f"{source} is a folder. Resume the sweep in it with: {command('sweep', '--resume', source)}; or see its "
@@ -148,13 +150,13 @@ def _open_sweep(given: str, overrides: list[str], folder: str | None, resume: bo
         )
     if folder:
         raise config_error("A sweep is resumed in its own folder: leave out --folder.")
-    return (VariantSweep if sweep_folder.VARIANTS in entries(source) else Sweep).read(source, overrides)
+    return (VariantSweep if sweep_folder.VARIANTS in list_folder(source) else Sweep).read(source, overrides)
 
 
-def _close(found: Sweep | VariantSweep, quiet: bool, details: bool) -> None:
+def _print_outcome_or_exit(found: Sweep | VariantSweep, quiet: bool, details: bool) -> None:
     """Print the files and the answer. Exit with an error if there is no best configuration."""
     from raysim._experiment.storage.file_io import content
-    from raysim._report.job_summary import print_answer
+    from raysim._report.job_summary import print_job_summary
 
     folder = found.folder
     assert folder is not None, "the command always gives one"
@@ -162,7 +164,7 @@ def _close(found: Sweep | VariantSweep, quiet: bool, details: bool) -> None:
     if quiet:
         typer.echo(str(folder))
     else:
-        heading = list_files([f"{folder}/sweep.png"], folder)
+        heading = describe_written_files([f"{folder}/sweep.png"], folder)
         if has_best and isinstance(folder, Path):
             heading.append(f"Run the best with: {command('run', folder / 'best.yaml')}")
         elif has_best:
@@ -171,7 +173,7 @@ def _close(found: Sweep | VariantSweep, quiet: bool, details: bool) -> None:
             typer.echo(
                 f"{len(found.failed)} of {len(found.runs)} runs failed; --resume runs them again.", err=True
             )
-        print_answer(found.report(), heading, details)
+        print_job_summary(found.report(), heading, details)
     if found.failed:
         raise typer.Exit(FAILED)
     if not has_best:

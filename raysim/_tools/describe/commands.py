@@ -32,43 +32,51 @@ def command(function: Callable[..., Any]) -> list[str]:
             continue
         required, several = (
             parameter.default is parameter.empty,
-            typing.get_origin(_without_none(hint)) is list,
+            typing.get_origin(_strip_optional(hint)) is list,
         )
         if isinstance(info, ArgumentInfo):
             word = name.upper() if required else f"[{name.upper()}]"
             usage.append(info.metavar or word + "..." * several)
-            arguments.append(markdown.entry(usage[-1], _facts(parameter, info), info.help or ""))
+            arguments.append(
+                markdown.field_list_item(
+                    usage[-1], _describe_bounds_and_default(parameter, info), info.help or ""
+                )
+            )
         else:
-            facts = ["required" * required, *_facts(parameter, info), "may be repeated" * several]
-            options.append(markdown.entry(_option(name, hint, info), facts, info.help or ""))
-    listed = [markdown.items([*arguments, *options])] if arguments or options else []
+            facts = [
+                "required" * required,
+                *_describe_bounds_and_default(parameter, info),
+                "may be repeated" * several,
+            ]
+            options.append(markdown.field_list_item(_format_option(name, hint, info), facts, info.help or ""))
+    listed = [markdown.bullet_list([*arguments, *options])] if arguments or options else []
     call = markdown.code_block([" ".join(usage) + " [OPTIONS]" * bool(options)])
-    return [call, *markdown.blocks(docstrings.read(function.__doc__).body), *listed]
+    return [call, *markdown.docstring_body(docstrings.read(function.__doc__).body), *listed]
 
 
-def _without_none(hint: Any) -> Any:
+def _strip_optional(hint: Any) -> Any:
     """A type without its alternative None."""
     return typing.get_args(hint)[0] if type(None) in typing.get_args(hint) else hint
 
 
-def _option(name: str, hint: Any, info: Any) -> str:
+def _format_option(name: str, hint: Any, info: Any) -> str:
     """An option as it is typed: "--seeds INTEGER", "--quiet"."""
     # In an annotation, typer.Option takes its first name in the place of a default.
     names = [word for word in (info.default, *(info.param_decls or ())) if isinstance(word, str)]
-    hint, flag = _without_none(hint), name.replace("_", "-")
+    hint, flag = _strip_optional(hint), name.replace("_", "-")
     if hint is bool:
         return ", ".join(names) or f"--{flag}/--no-{flag}"
-    return f"{', '.join(names) or f'--{flag}'} {info.metavar or _value(hint)}"
+    return f"{', '.join(names) or f'--{flag}'} {info.metavar or _option_metavar(hint)}"
 
 
-def _value(hint: Any) -> str:
+def _option_metavar(hint: Any) -> str:
     origin, args = typing.get_origin(hint), typing.get_args(hint)
     if origin is typing.Literal:
         return "|".join(sorted(args))
-    return " ".join(map(_value, args)) if origin in (list, tuple) else _VALUES[hint]
+    return " ".join(map(_option_metavar, args)) if origin in (list, tuple) else _VALUES[hint]
 
 
-def _facts(parameter: inspect.Parameter, info: Any) -> list[str]:
+def _describe_bounds_and_default(parameter: inspect.Parameter, info: Any) -> list[str]:
     bounds = [
         f"at {word} {bound}" for word, bound in (("least", info.min), ("most", info.max)) if bound is not None
     ]

@@ -12,7 +12,7 @@ from typing import Any
 from torch import nn
 
 from raysim._clients.execution import Execution
-from raysim._core.callable_components import part_class_for
+from raysim._core.callable_components import component_class_for
 from raysim._core.common import name_hints
 from raysim._core.dpsgd import DPSGD
 from raysim._core.layer_settings import Layers
@@ -91,7 +91,7 @@ def find(name: str) -> type[Plugin]:
         ConfigError: there is no such part; the message suggests similar names.
     """
     if is_import_path(name):
-        return _import_own_part(name)
+        return _import_user_component(name)
     known = {n: cls for group in reversed(catalogue().values()) for n, cls in group.items()}
     known = {alias: ALIASES[alias].rule for alias in ALIASES} | known
     lower = {n.lower(): n for n in known}
@@ -100,22 +100,22 @@ def find(name: str) -> type[Plugin]:
     lower = {column: column for column in METRICS if column.islower() and column != name} | lower
     close = difflib.get_close_matches(name.lower(), list(lower), n=2, cutoff=0.6)
     near = " or ".join(repr(lower[n]) for n in close)
-    hint = name_hints.for_method(name) or (f"Did you mean {near}? " if near else "")
+    hint = name_hints.method_name_hint(name) or (f"Did you mean {near}? " if near else "")
     raise ConfigError(f"There is no component {name!r}. {hint}`raysim describe` lists them all.")
 
 
-def namesakes(cls: type[Plugin]) -> list[type[Plugin]]:
+def components_with_same_name(cls: type[Plugin]) -> list[type[Plugin]]:
     """Return one of raysim's parts with those of other kinds that have its name; a user's part alone."""
     same = [group[cls.__name__] for group in catalogue().values() if cls.__name__ in group]
     return same if cls in same else [cls]
 
 
-def _import_own_part(path: str) -> type[Plugin]:
+def _import_user_component(path: str) -> type[Plugin]:
     thing = import_by_path(path, "describe")
     if isinstance(thing, type) and issubclass(thing, Plugin):
         return thing
     if isinstance(thing, type) and issubclass(thing, nn.Module):
-        return part_class_for(thing, OwnNetwork)
+        return component_class_for(thing, OwnNetwork)
     raise ConfigError(
         f"{path} is neither a component of an experiment nor a network, so it has no fields to describe."
     )
@@ -130,7 +130,7 @@ def known_as(name: str) -> str:
     fixed |= {"server": {"name": alias.server.__name__} | alias.start} if alias.server else {}
     also = f" It also takes the fields of {alias.server.__name__}." if alias.server else ""
     needs = f" Required: {', '.join(alias.needs)}." if alias.needs else ""
-    return f"{alias.name} is short for {_yaml({'name': alias.rule.__name__} | fixed)}.{also}{needs}"
+    return f"{alias.name} is short for {_format_inline_yaml({'name': alias.rule.__name__} | fixed)}.{also}{needs}"
 
 
 def category_of(cls: type[Plugin]) -> str:
@@ -144,8 +144,8 @@ def fields(cls: type[Plugin]) -> list[FieldCard]:
     docs = field_docs(cls)
     cards = []
     for f in fields_of(cls):
-        default = _default(f)
-        text = "required" if default is dataclasses.MISSING else _yaml(default)
+        default = _field_default(f)
+        text = "required" if default is dataclasses.MISSING else _format_inline_yaml(default)
         cards.append(FieldCard(f.name, in_words(field_types(cls)[f.name]), text, docs.get(f.name, "")))
     return cards
 
@@ -156,9 +156,9 @@ def in_words(hint: Any) -> str:
     if origin is typing.Annotated:
         if Opaque in args:
             return "object (from Python only)"
-        return f"{in_words(args[0])} {', '.join(_ranges(args[1:]))}".strip()
+        return f"{in_words(args[0])} {', '.join(_format_bounds(args[1:]))}".strip()
     if origin is typing.Literal:
-        return " | ".join(map(_yaml, sorted(args, key=_order)))
+        return " | ".join(map(_format_inline_yaml, sorted(args, key=_choice_sort_key)))
     if origin in (typing.Union, types.UnionType):
         return ", or ".join(in_words(a) for a in args)
     if origin is dict:
@@ -168,34 +168,34 @@ def in_words(hint: Any) -> str:
     return _WORDS.get(hint) or getattr(hint, "__name__", str(hint))
 
 
-def _order(choice: Any) -> tuple[str, Any]:
+def _choice_sort_key(choice: Any) -> tuple[str, Any]:
     """Choices are sorted, because typing keeps the order of whichever equal ``Literal`` was imported first."""
     return type(choice).__name__, choice
 
 
-def _ranges(metadata: tuple[Any, ...]) -> list[str]:
+def _format_bounds(metadata: tuple[Any, ...]) -> list[str]:
     """Return the bounds of a pydantic Field: "≥ 0", "< 1"."""
     bounds = [part for m in metadata for part in getattr(m, "metadata", ())]
     return [f"{sign} {getattr(b, key):g}" for b in bounds for key, sign in _SIGNS.items() if hasattr(b, key)]
 
 
-def _default(f: dataclasses.Field[Any]) -> Any:
+def _field_default(f: dataclasses.Field[Any]) -> Any:
     return f.default if f.default_factory is dataclasses.MISSING else f.default_factory()
 
 
-def _yaml(value: Any) -> str:
+def _format_inline_yaml(value: Any) -> str:
     """Return a value as one line of YAML, omitting fields that have their defaults."""
     if isinstance(value, NoOptimizer):
         return "null"
     if isinstance(value, Plugin):
-        given = ((f.name, getattr(value, f.name), _default(f)) for f in dataclasses.fields(value))  # type: ignore[arg-type]
-        changed = [f"{name}: {_yaml(part)}" for name, part, default in given if part != default]
+        given = ((f.name, getattr(value, f.name), _field_default(f)) for f in dataclasses.fields(value))  # type: ignore[arg-type]
+        changed = [f"{name}: {_format_inline_yaml(part)}" for name, part, default in given if part != default]
         name = type(value).__name__
         if not isinstance(value, tuple(config.part_types())):
             return f"{{{', '.join(changed)}}}"
         return f"{{{', '.join([f'name: {name}', *changed])}}}" if changed else name
     if isinstance(value, tuple):
-        return f"[{', '.join(map(_yaml, value))}]"
+        return f"[{', '.join(map(_format_inline_yaml, value))}]"
     return config.write_yaml(value, width=1000, flow=True).strip().removesuffix("...").strip()
 
 

@@ -49,43 +49,44 @@ def read(text: str | None) -> Docstring:
     for paragraph in filter(None, re.split(r"\n{2,}", inspect.cleandoc(text or ""))):
         section, _, rest = paragraph.partition(":")
         if section in _WITH_ENTRIES:
-            entries = (entry.partition(":") for entry in _items(textwrap.dedent(rest)))
+            entries = (entry.partition(":") for entry in _join_continuation_lines(textwrap.dedent(rest)))
             doc.entries[section] = {name: meaning.strip() for name, _, meaning in entries}
         elif section in _WITH_TEXT:
             doc.texts[section] = " ".join(rest.split())
         else:
-            doc.body += _blocks(paragraph, summary=not doc.body)
+            doc.body += _parse_text_blocks(paragraph, summary=not doc.body)
     return doc
 
 
-def _blocks(paragraph: str, summary: bool) -> list[TextBlock]:
+def _parse_text_blocks(paragraph: str, summary: bool) -> list[TextBlock]:
     lines = re.sub("::$", ":", paragraph).splitlines()
     if paragraph.startswith((" ", ">>>")):
         return [TextBlock("verbatim", tuple(textwrap.dedent(paragraph).splitlines()))]
     before = list(itertools.takewhile(lambda line: not line.startswith("- "), lines))
     listed = lines[len(before) :]
     if listed and (not before or before[-1].endswith(":")):
-        items = tuple(item.removeprefix("- ") for item in _items("\n".join(listed)))
-        return [*(_blocks("\n".join(before), summary) if before else []), TextBlock("list", items)]
+        items = tuple(item.removeprefix("- ") for item in _join_continuation_lines("\n".join(listed)))
+        return [*(_parse_text_blocks("\n".join(before), summary) if before else []), TextBlock("list", items)]
     if summary:
-        return [_paragraph(lines)]
+        return [_paragraph_block(lines)]
     if "\n " in paragraph:
-        return [_verbatim(lines)]
+        return [_verbatim_block(lines)]
     sentences = re.split(r"(?<=\.\s)|(?<=:\n)", "\n".join(lines))
     pieces = itertools.groupby(sentences, lambda sentence: bool(_FORMULA.search(sentence)))
     return [
-        (_verbatim if formula else _paragraph)("".join(same).strip().splitlines()) for formula, same in pieces
+        (_verbatim_block if formula else _paragraph_block)("".join(same).strip().splitlines())
+        for formula, same in pieces
     ]
 
 
-def _paragraph(lines: list[str]) -> TextBlock:
+def _paragraph_block(lines: list[str]) -> TextBlock:
     return TextBlock("paragraph", (" ".join(" ".join(lines).split()),))
 
 
-def _verbatim(lines: list[str]) -> TextBlock:
+def _verbatim_block(lines: list[str]) -> TextBlock:
     return TextBlock("verbatim", tuple(line.replace("``", "") for line in lines))
 
 
-def _items(text: str) -> list[str]:
+def _join_continuation_lines(text: str) -> list[str]:
     """Join each line with the indented lines below it."""
     return [" ".join(item.split()) for item in re.split(r"\n(?=\S)", text.strip())]

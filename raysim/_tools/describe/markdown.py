@@ -65,12 +65,12 @@ def paragraph(markdown: str, first: str = "") -> str:
     return "\n".join(lines)
 
 
-def items(markdown: Iterable[str]) -> str:
+def bullet_list(markdown: Iterable[str]) -> str:
     """Return a list."""
     return "\n".join(paragraph(item, "- ") for item in markdown)
 
 
-def entry(name: str, facts: Iterable[str], meaning: str) -> str:
+def field_list_item(name: str, facts: Iterable[str], meaning: str) -> str:
     """Return an item for a field, an option or a column.
 
     Args:
@@ -87,21 +87,21 @@ def code_block(lines: Iterable[str], language: str = "text") -> str:
     return "\n".join([f"```{language}", *lines, "```"])
 
 
-def blocks(body: Iterable[TextBlock]) -> list[str]:
+def docstring_body(body: Iterable[TextBlock]) -> list[str]:
     """Return the body of a docstring."""
     written = {
         "paragraph": lambda lines: paragraph(text(lines[0])),
-        "list": lambda lines: items(map(text, lines)),
+        "list": lambda lines: bullet_list(map(text, lines)),
         "verbatim": lambda lines: code_block(lines, "pycon" if lines[0].startswith(">>>") else "text"),
     }
     return [written[block.kind](block.lines) for block in body]
 
 
-def anchor(heading: str) -> str:
+def heading_anchor(heading: str) -> str:
     """Return the name that GitHub gives a heading, for links."""
     return re.sub(r"[^\w\- ]", "", heading.lower()).replace(" ", "-")
 
 
 def link(heading: str, page: str = "") -> str:
     """Return a link to a heading, by default on the same page."""
-    return f"[{heading}]({page}#{anchor(heading)})"
+    return f"[{heading}]({page}#{heading_anchor(heading)})"

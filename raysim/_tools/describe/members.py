@@ -24,28 +24,30 @@ from raysim._tools.describe.component_catalogue import in_words
 
 
 @functools.cache
-def _source(module: ModuleType) -> list[ast.stmt]:
+def _parse_module_source(module: ModuleType) -> list[ast.stmt]:
     return ast.parse(inspect.getsource(module)).body
 
 
-def _definition(thing: Any) -> Any:
+def _find_definition_node(thing: Any) -> Any:
     """The node of a class or function at the top of its module."""
-    nodes = _source(sys.modules[thing.__module__])
+    nodes = _parse_module_source(sys.modules[thing.__module__])
     return [node for node in nodes if getattr(node, "name", "") == thing.__name__][-1]
 
 
-def sections(doc: docstrings.Docstring, without: Collection[str] = ()) -> list[str]:
+def docstring_sections(doc: docstrings.Docstring, without: Collection[str] = ()) -> list[str]:
     """Return the body of a docstring and its sections, but for some; ``members`` lists the attributes."""
-    pieces = markdown.blocks(doc.body)
+    pieces = markdown.docstring_body(doc.body)
     if "Args" in doc.entries and "Args" not in without:
-        pieces.append(markdown.items(_entries(doc, "Args").values()))
+        pieces.append(markdown.bullet_list(_format_section_entries(doc, "Args").values()))
     texts = [f"{section}: {text}" for section, text in doc.texts.items() if section not in without]
     texts += [f"Raises ``{error}``: {text}" for error, text in doc.entries.get("Raises", {}).items()]
     return [*pieces, *(markdown.paragraph(markdown.text(text)) for text in texts)]
 
 
-def _entries(doc: docstrings.Docstring, section: str) -> dict[str, str]:
-    return {name: markdown.entry(name, (), text) for name, text in doc.entries.get(section, {}).items()}
+def _format_section_entries(doc: docstrings.Docstring, section: str) -> dict[str, str]:
+    return {
+        name: markdown.field_list_item(name, (), text) for name, text in doc.entries.get(section, {}).items()
+    }
 
 
 def _call(name: str, words: list[str], end: str = "") -> str:
@@ -57,53 +59,63 @@ def _call(name: str, words: list[str], end: str = "") -> str:
     )
 
 
-def _signature(name: str, node: ast.FunctionDef) -> str:
-    return _call(name, _arguments(node.args), f" -> {ast.unparse(node.returns)}" if node.returns else "")
+def _format_signature(name: str, node: ast.FunctionDef) -> str:
+    return _call(
+        name, _format_arguments(node.args), f" -> {ast.unparse(node.returns)}" if node.returns else ""
+    )
 
 
-def _arguments(arguments: ast.arguments) -> list[str]:
+def _format_arguments(arguments: ast.arguments) -> list[str]:
     """A function's arguments as they were written, without ``self``."""
     each = [*arguments.posonlyargs, *arguments.args]
-    words = list(map(_argument, each, [None] * (len(each) - len(arguments.defaults)) + arguments.defaults))
+    words = list(
+        map(_format_argument, each, [None] * (len(each) - len(arguments.defaults)) + arguments.defaults)
+    )
     if arguments.posonlyargs:
         words.insert(len(arguments.posonlyargs), "/")
     if arguments.vararg or arguments.kwonlyargs:
         words.append("*" + (ast.unparse(arguments.vararg) if arguments.vararg else ""))
-    words += map(_argument, arguments.kwonlyargs, arguments.kw_defaults)
+    words += map(_format_argument, arguments.kwonlyargs, arguments.kw_defaults)
     words += [f"**{ast.unparse(arguments.kwarg)}"] if arguments.kwarg else []
     return [word for word in words if word not in ("self", "cls")]
 
 
-def _argument(argument: ast.arg, default: ast.expr | None) -> str:
+def _format_argument(argument: ast.arg, default: ast.expr | None) -> str:
     return ast.unparse(argument) + ("" if default is None else f" = {ast.unparse(default)}")
 
 
 def function(name: str, thing: Any) -> list[str]:
     """Return the signature and docstring of a function."""
-    return [_signature(name, _definition(thing)), *sections(docstrings.read(thing.__doc__))]
+    return [
+        _format_signature(name, _find_definition_node(thing)),
+        *docstring_sections(docstrings.read(thing.__doc__)),
+    ]
 
 
-def constructor(cls: type) -> list[str]:
+def describe_constructor(cls: type) -> list[str]:
     """Return how a class is called, if it takes arguments, and its docstring."""
     words: list[str] = []
     has_fields = dataclasses.is_dataclass(cls) or issubclass(cls, tuple)
-    for node in _definition(cls).body:
+    for node in _find_definition_node(cls).body:
         if isinstance(node, ast.FunctionDef) and node.name == "__init__":
-            words = _arguments(node.args)
+            words = _format_arguments(node.args)
         elif (
             has_fields and isinstance(node, ast.AnnAssign) and "ClassVar" not in ast.unparse(node.annotation)
         ):
             words.append(re.sub(r"= (dataclasses\.)?field\(.*", "= ...", ast.unparse(node)))
-    return [*([_call(cls.__name__, words)] if words else []), *sections(docstrings.read(_class_doc(cls)))]
+    return [
+        *([_call(cls.__name__, words)] if words else []),
+        *docstring_sections(docstrings.read(_class_doc(cls))),
+    ]
 
 
 def doc_without_args(cls: type) -> list[str]:
     """Return a class's docstring without its Args section, for classes that only raysim instantiates."""
-    return sections(docstrings.read(_class_doc(cls)), without=("Args",))
+    return docstring_sections(docstrings.read(_class_doc(cls)), without=("Args",))
 
 
 def _class_doc(cls: type) -> str | None:
-    return ast.get_docstring(_definition(cls))
+    return ast.get_docstring(_find_definition_node(cls))
 
 
 def members(cls: type, bases: Collection[type], hidden: Collection[str]) -> list[str]:
@@ -114,20 +126,22 @@ def members(cls: type, bases: Collection[type], hidden: Collection[str]) -> list
         bases: its bases whose members count as its own.
         hidden: names to leave out, besides those with a leading underscore.
     """
-    attributes = _entries(docstrings.read(_class_doc(cls)), "Attributes")
+    attributes = _format_section_entries(docstrings.read(_class_doc(cls)), "Attributes")
     methods: dict[str, ast.FunctionDef] = {}
     for owner in (cls, *bases):
-        for name, node, doc in _find_docstrings(_definition(owner).body):
+        for name, node, doc in _find_docstrings(_find_definition_node(owner).body):
             if name.startswith("_") or name in hidden or name in attributes or name in methods:
                 continue
             if isinstance(node, ast.FunctionDef) and not _is_property(node):
                 methods[name] = node
             else:
-                attributes[name] = markdown.entry(name, _facts(node), _in_one_line(doc))
-    pieces = ["Attributes:", markdown.items(attributes.values())] if attributes else []
+                attributes[name] = markdown.field_list_item(
+                    name, _describe_type_and_default(node), _docstring_as_one_line(doc)
+                )
+    pieces = ["Attributes:", markdown.bullet_list(attributes.values())] if attributes else []
     for name, node in methods.items():
         doc = docstrings.read(ast.get_docstring(node))
-        pieces += [f"#### {cls.__name__}.{name}", _signature(name, node), *sections(doc)]
+        pieces += [f"#### {cls.__name__}.{name}", _format_signature(name, node), *docstring_sections(doc)]
     return pieces
 
 
@@ -160,7 +174,7 @@ def _is_property(node: ast.FunctionDef) -> bool:
     return any(ast.unparse(decorator).endswith("property") for decorator in node.decorator_list)
 
 
-def _facts(node: ast.stmt) -> list[str]:
+def _describe_type_and_default(node: ast.stmt) -> list[str]:
     """The type of an attribute or property, and the default of a class's setting."""
     hint = getattr(node, "returns", None) or getattr(node, "annotation", None)
     setting = isinstance(hint, ast.Subscript) and ast.unparse(hint.value) == "ClassVar"
@@ -170,7 +184,7 @@ def _facts(node: ast.stmt) -> list[str]:
     return facts + ([f"default `{ast.unparse(value)}`"] if on_class and value else [])
 
 
-def _in_one_line(text: str) -> str:
+def _docstring_as_one_line(text: str) -> str:
     doc = docstrings.read(text)
     raises = [f"Raises ``{error}``: {why}" for error, why in doc.entries.get("Raises", {}).items()]
     return " ".join([*(line for block in doc.body for line in block.lines), *raises])
@@ -178,21 +192,21 @@ def _in_one_line(text: str) -> str:
 
 def constant(module: ModuleType, name: str) -> str:
     """Return the list item for a constant or a type that a module has, or imports from another."""
-    for node in _source(module):
+    for node in _parse_module_source(module):
         if isinstance(node, ast.ImportFrom) and name in (alias.name for alias in node.names):
             return constant(importlib.import_module(node.module or ""), name)
-    value, body = getattr(module, name), _source(module)
+    value, body = getattr(module, name), _parse_module_source(module)
     doc = next((doc for known, _, doc in _find_docstrings(body) if known == name), "")
     written = next(node.value for node in body if name in _assigned_names(node))  # type: ignore[attr-defined]
     is_checked = typing.get_origin(value) in (typing.Annotated, typing.Union)
     fact = markdown.text(in_words(value)) if is_checked else f"`{ast.unparse(written)}`"
-    return markdown.entry(name, [fact], _in_one_line(doc))
+    return markdown.field_list_item(name, [fact], _docstring_as_one_line(doc))
 
 
-def module_functions(name: str, module: ModuleType, hidden: Collection[str]) -> list[str]:
+def document_module_functions(name: str, module: ModuleType, hidden: Collection[str]) -> list[str]:
     """Return a module's docstring, and a section for each of its public functions."""
-    pieces = sections(docstrings.read(module.__doc__))
-    for known, node, _ in _find_docstrings(_source(module)):
+    pieces = docstring_sections(docstrings.read(module.__doc__))
+    for known, node, _ in _find_docstrings(_parse_module_source(module)):
         if isinstance(node, ast.FunctionDef) and not known.startswith("_") and known not in hidden:
             pieces += [f"#### {name}.{known}", *function(known, getattr(module, known))]
     return pieces

@@ -117,7 +117,7 @@ _MADE_BY_RAYSIM = (
 )
 
 
-def pages(functions: Sequence[Callable[..., Any]]) -> dict[str, str]:
+def render_reference_pages(functions: Sequence[Callable[..., Any]]) -> dict[str, str]:
     """Return the text of every page by file name.
 
     Args:
@@ -127,15 +127,15 @@ def pages(functions: Sequence[Callable[..., Any]]) -> dict[str, str]:
     for kind, (page, heading, place) in _KINDS.items():
         bodies[page] += _category_section(kind, heading, place, titled=heading != TITLES[page][0])
     bodies |= {
-        "simulation.md": list(_experiments()),
-        "result.md": list(_result()),
-        "metrics.md": list(_columns()),
-        "studies.md": list(_studies()),
-        "commands.md": list(_commands(functions)),
-        "parts.md": list(_own_parts()),
+        "simulation.md": list(_experiments_page()),
+        "result.md": list(_result_page()),
+        "metrics.md": list(_metric_columns_page()),
+        "studies.md": list(_studies_page()),
+        "commands.md": list(_commands_page(functions)),
+        "parts.md": list(_user_components_page()),
     }
-    written = {name: _page(name, TITLES[name][0], body) for name, body in bodies.items()}
-    return {"README.md": _page("README.md", "Reference", list(_index()))} | written
+    written = {name: _render_page(name, TITLES[name][0], body) for name, body in bodies.items()}
+    return {"README.md": _render_page("README.md", "Reference", list(_index_page()))} | written
 
 
 def write(folder: Path, functions: Sequence[Callable[..., Any]]) -> list[Path]:
@@ -148,7 +148,7 @@ def write(folder: Path, functions: Sequence[Callable[..., Any]]) -> list[Path]:
     Raises:
         ConfigError: the folder cannot be written, or has other files under the pages' names.
     """
-    wanted = {folder / name: text.encode() for name, text in pages(functions).items()}
+    wanted = {folder / name: text.encode() for name, text in render_reference_pages(functions).items()}
     try:
         there = {path: path.read_bytes() for path in wanted if path.exists()}
         foreign = [path for path, text in there.items() if _NOTE.encode() not in text]
@@ -165,7 +165,7 @@ def write(folder: Path, functions: Sequence[Callable[..., Any]]) -> list[Path]:
     return changed
 
 
-def _page(name: str, title: str, body: list[str]) -> str:
+def _render_page(name: str, title: str, body: list[str]) -> str:
     """A page with its title. Headings move up as far as needed for none to skip a level."""
     pieces, above = [f"# {title}", _NOTE], []
     for piece in body:
@@ -176,13 +176,13 @@ def _page(name: str, title: str, body: list[str]) -> str:
     return "\n\n".join(pieces).replace(f"]({name}#", "](#") + "\n"
 
 
-def _index() -> Iterator[str]:
+def _index_page() -> Iterator[str]:
     yield markdown.paragraph(
         "Everything that raysim offers, for looking up. To learn it, begin with [the manual](../README.md). In a "
         "terminal, `raysim describe FedProx` shows one component, and `raysim describe bits_up` one column."
     )
-    yield markdown.items(f"[{title}]({name}): {about}." for name, (title, about) in TITLES.items())
-    yield markdown.items(
+    yield markdown.bullet_list(f"[{title}]({name}): {about}." for name, (title, about) in TITLES.items())
+    yield markdown.bullet_list(
         ["[Edge cases and details](details/README.md): what the pages of the guide leave out."]
     )
     yield "## Reading an entry"
@@ -215,44 +215,44 @@ def _category_section(kind: str, heading: str, place: str, titled: bool) -> Iter
         yield markdown.paragraph(", ".join(map(markdown.link, known)) + ".")
     if kind == "rule":
         yield "Published methods that are one of these rules go by their own names too:"
-        yield markdown.items(map(_alias, sorted(ALIASES, key=str.lower)))
+        yield markdown.bullet_list(map(_describe_alias, sorted(ALIASES, key=str.lower)))
     if kind == "topology":
         yield markdown.paragraph(
             "`raysim describe Ring` also prints how fast a graph mixes: its β and spectral gap."
         )
     for name, cls in known.items():
-        yield from _part(name, cls)
+        yield from _document_component(name, cls)
     if base is next(first for first, same in KINDS.items() if same is package):
-        yield from _other_exports(package)
+        yield from _document_other_exports(package)
 
 
-def _alias(name: str) -> str:
+def _describe_alias(name: str) -> str:
     return markdown.text(re.sub(r"^(\w+) is short for (\{.*\})", r"``\1`` is ``\2``", known_as(name)))
 
 
-def _other_exports(package: ModuleType) -> Iterator[str]:
+def _document_other_exports(package: ModuleType) -> Iterator[str]:
     """The functions and classes of a package of parts that are no parts."""
     listed = {*parts.__all__, *ALIASES, *(name for group in catalogue().values() for name in group)}
     for name in package.__all__:
         thing = getattr(package, name)
         if name not in listed and inspect.isfunction(thing):
-            yield from _thing(name, thing)
+            yield from _document_object(name, thing)
         elif name not in listed and isinstance(thing, type):
-            yield from _part(name, thing, methods=True)
+            yield from _document_component(name, thing, methods=True)
 
 
-def _part(heading: str, cls: type[Plugin], methods: bool = False) -> Iterator[str]:
+def _document_component(heading: str, cls: type[Plugin], methods: bool = False) -> Iterator[str]:
     """A part with its formula, fields and paper, and the methods that users call: all, or the static ones."""
     doc = docstrings.read(cls.__doc__)
     yield f"### {heading}"
-    yield from markdown.blocks(doc.body)
+    yield from markdown.docstring_body(doc.body)
     facts = lambda f: (_type(f.type), f.default if f.default == "required" else f"default `{f.default}`")
-    entries = [markdown.entry(f.name, facts(f), f.meaning) for f in fields(cls)]
-    yield from ("Fields:", markdown.items(entries)) if field_types(cls) else ("No fields.",)
+    entries = [markdown.field_list_item(f.name, facts(f), f.meaning) for f in fields(cls)]
+    yield from ("Fields:", markdown.bullet_list(entries)) if field_types(cls) else ("No fields.",)
     if doc.texts.get("Paper", "none.") != "none.":
         yield markdown.paragraph(markdown.text(f"Paper: {doc.texts['Paper']}"))
     inner = {name for name, member in vars(cls).items() if not isinstance(member, staticmethod)}
-    yield from members.members(cls, (), _plumbing(cls.__name__) if methods else inner)
+    yield from members.members(cls, (), _hidden_member_names(cls.__name__) if methods else inner)
 
 
 def _type(words: str) -> str:
@@ -262,7 +262,7 @@ def _type(words: str) -> str:
 
     def as_link(word: re.Match[str]) -> str:
         page, heading = places[word[0]]
-        return f"[{word[0]}]({page}#{markdown.anchor(heading)})"
+        return f"[{word[0]}]({page}#{markdown.heading_anchor(heading)})"
 
     words = re.sub(r"list of \[(\w+(?:, or \w+)*|[^],]*)\]", r"list of \1", words)
     return re.sub(rf"\b({'|'.join(places)})\b", as_link, markdown.text(words))
@@ -271,25 +271,25 @@ def _type(words: str) -> str:
 # ---- classes and functions -------------------------------------------------------------------------------------------
 
 
-def _plumbing(name: str) -> Collection[str]:
+def _hidden_member_names(name: str) -> Collection[str]:
     return PLUMBING.get(name, "").split()
 
 
-def _thing(name: str, thing: Any) -> list[str]:
+def _document_object(name: str, thing: Any) -> list[str]:
     """A function, a module or a class, under a heading."""
     if isinstance(thing, ModuleType):
-        return [f"### {name}", *members.module_functions(name, thing, _plumbing(name))]
+        return [f"### {name}", *members.document_module_functions(name, thing, _hidden_member_names(name))]
     if not isinstance(thing, type):
         return [f"### {name}", *members.function(name, thing)]
     ours = [base for base in thing.__mro__[1:] if base.__module__.startswith("raysim.")]
     public = [base for base in ours if base.__name__ in parts.__all__]
-    head = members.doc_without_args(thing) if name in _MADE_BY_RAYSIM else members.constructor(thing)
+    head = members.doc_without_args(thing) if name in _MADE_BY_RAYSIM else members.describe_constructor(thing)
     head += [f"Base class: {markdown.link(public[0].__name__, 'parts.md')}."] if public else []
     inherited = [base for base in ours if base not in public]
-    return [f"### {name}", *head, *members.members(thing, inherited, _plumbing(name))]
+    return [f"### {name}", *head, *members.members(thing, inherited, _hidden_member_names(name))]
 
 
-def _experiments() -> Iterator[str]:
+def _experiments_page() -> Iterator[str]:
     others = {
         name: getattr(raysim, name)
         for name in ("run", "resume", "check", "serve", "ConfigError", "DataError", "ClientError")
@@ -303,29 +303,29 @@ def _experiments() -> Iterator[str]:
     )
     yield markdown.paragraph(", ".join(map(markdown.link, [*(cls.__name__ for cls in PARTS), *others])) + ".")
     for cls in PARTS:
-        yield from _part(cls.__name__, cls, methods=cls is raysim.Simulation)
+        yield from _document_component(cls.__name__, cls, methods=cls is raysim.Simulation)
     for name, thing in others.items():
-        yield from _thing(name, thing)
+        yield from _document_object(name, thing)
     yield "### events"
-    yield from members.sections(docstrings.read(raysim.events.__doc__))
+    yield from members.docstring_sections(docstrings.read(raysim.events.__doc__))
     for name, thing in vars(raysim.events).items():
         if (
             isinstance(thing, type)
             and thing.__module__ == raysim.events.__name__
             and not name.startswith("_")
         ):
-            yield from (f"#### events.{name}", *members.constructor(thing))
+            yield from (f"#### events.{name}", *members.describe_constructor(thing))
 
 
-def _result() -> Iterator[str]:
+def _result_page() -> Iterator[str]:
     yield markdown.paragraph(
         "[Columns](metrics.md) explains the tables of a result. The results of [studies](studies.md#study), "
         "[sweeps](studies.md#sweep) and [regimes](studies.md#regimes) are on their own page."
     )
-    yield from _thing("Result", raysim.Result)
+    yield from _document_object("Result", raysim.Result)
 
 
-def _studies() -> Iterator[str]:
+def _studies_page() -> Iterator[str]:
     inner = lambda module: import_module(f"raysim.tuning.{module}")
     schedulers = inner("ray_tune.schedulers")
     yield markdown.paragraph(
@@ -333,37 +333,40 @@ def _studies() -> Iterator[str]:
         "are listed with [the other columns](metrics.md#studies)."
     )
     yield "## Studies"
-    yield from _part("The block study", StudyConfig)
-    yield from _part("Panel", Panel)
-    yield from _thing("Study", raysim.Study)
+    yield from _document_component("The block study", StudyConfig)
+    yield from _document_component("Panel", Panel)
+    yield from _document_object("Study", raysim.Study)
     yield from ("### The function read_report", *members.function("read_report", raysim.read_report))
-    yield from _thing("JobReport", JobReport)
+    yield from _document_object("JobReport", JobReport)
     yield "## Sweeps"
-    yield from _part("The block sweep", definition.SweepConfig)
+    yield from _document_component("The block sweep", definition.SweepConfig)
     yield "### Search spaces"
-    yield from members.sections(docstrings.read(inner("search.spaces").__doc__))
+    yield from members.docstring_sections(docstrings.read(inner("search.spaces").__doc__))
     for scheduler in (schedulers.Asha, schedulers.Median, schedulers.PBT):
-        yield from _part(f"The scheduler {scheduler.__name__.lower()}", scheduler)
+        yield from _document_component(f"The scheduler {scheduler.__name__.lower()}", scheduler)
     yield from ("### The function sweep", *members.function("sweep", tuning.sweep))
-    yield from _thing("Sweep", tuning.Sweep)
-    yield from _thing("VariantSweep", tuning.VariantSweep)
-    yield from ("### AdaptiveSearcher", *members.constructor(tuning.AdaptiveSearcher))
+    yield from _document_object("Sweep", tuning.Sweep)
+    yield from _document_object("VariantSweep", tuning.VariantSweep)
+    yield from ("### AdaptiveSearcher", *members.describe_constructor(tuning.AdaptiveSearcher))
     yield "## Searches of regimes"
-    yield from _part("The block regimes", inner("regimes.regimes_config").RegimesConfig)
-    yield from _part("The field steps", inner("regimes.learning_rate_search").Grid)
+    yield from _document_component("The block regimes", inner("regimes.regimes_config").RegimesConfig)
+    yield from _document_component("The field steps", inner("regimes.learning_rate_search").Grid)
     yield from ("### The function regimes", *members.function("regimes", inner("regimes").regimes))
-    yield from _thing("Regimes", tuning.Regimes)
-    yield from ("### Finding", *members.sections(docstrings.read(inner("regimes.result").Finding.__doc__)))
+    yield from _document_object("Regimes", tuning.Regimes)
+    yield from (
+        "### Finding",
+        *members.docstring_sections(docstrings.read(inner("regimes.result").Finding.__doc__)),
+    )
 
 
-def _own_parts() -> Iterator[str]:
+def _user_components_page() -> Iterator[str]:
     exported = {name: getattr(parts, name) for name in parts.__all__ if name not in raysim.__all__}
     is_defined = lambda thing: (
         inspect.ismodule(thing) or getattr(thing, "__module__", "").startswith("raysim.")
     )
     defined = {name: thing for name, thing in exported.items() if is_defined(thing)}
     bases = [name for name, thing in defined.items() if isinstance(thing, type) and issubclass(thing, Plugin)]
-    yield from members.sections(docstrings.read(parts.__doc__))
+    yield from members.docstring_sections(docstrings.read(parts.__doc__))
     shared = ", ".join(markdown.link(name, "simulation.md") for name in parts.__all__ if name not in exported)
     yield markdown.paragraph(f"[Custom components](../parts.md) has examples. The module also has {shared}.")
     for heading, names in (
@@ -372,15 +375,15 @@ def _own_parts() -> Iterator[str]:
     ):
         yield from (f"## {heading}", markdown.paragraph(", ".join(map(markdown.link, names)) + "."))
         for name in names:
-            yield from _thing(name, defined[name])
+            yield from _document_object(name, defined[name])
     yield "## Types and constants"
-    yield markdown.items(members.constant(parts, name) for name in exported if name not in defined)
+    yield markdown.bullet_list(members.constant(parts, name) for name in exported if name not in defined)
 
 
 # ---- columns and commands --------------------------------------------------------------------------------------------
 
 
-def _columns() -> Iterator[str]:
+def _metric_columns_page() -> Iterator[str]:
     yield markdown.paragraph(
         "`result.metrics` has a row for round 0 and for each evaluated round. A column is NaN in rows in which it was "
         "not measured, such as `train_loss` in round 0. Components of your own add columns under their own names. Each "
@@ -392,27 +395,29 @@ def _columns() -> Iterator[str]:
     )
     tables = dict.fromkeys(group.table for group in columns.GROUPS)
     titles = lambda table: ", ".join(markdown.link(g.title) for g in columns.GROUPS if g.table == table)
-    yield markdown.items(f"`{table}`: {titles(table)}" for table in tables)
+    yield markdown.bullet_list(f"`{table}`: {titles(table)}" for table in tables)
     for group in columns.GROUPS:
         yield from (
             f"## {group.title}",
             markdown.paragraph(f"In `{group.table}`. {markdown.text(group.about)}"),
         )
-        yield markdown.items(
-            markdown.entry(column.name, (column.unit, markdown.text(column.when)), column.meaning)
+        yield markdown.bullet_list(
+            markdown.field_list_item(column.name, (column.unit, markdown.text(column.when)), column.meaning)
             for column in group.columns
         )
-        words = dict.fromkeys(word for column in group.columns for word in columns.placeholders(column.name))
+        words = dict.fromkeys(
+            word for column in group.columns for word in columns.column_name_placeholders(column.name)
+        )
         yield from (
             markdown.paragraph(markdown.text(f"{word} is {columns.PLACEHOLDERS[word]}")) for word in words
         )
 
 
-def _commands(functions: Sequence[Callable[..., Any]]) -> Iterator[str]:
+def _commands_page(functions: Sequence[Callable[..., Any]]) -> Iterator[str]:
     yield markdown.paragraph(
         "`raysim COMMAND --help` prints the same with an example, and `raysim --version` the version."
     )
     summary = lambda function: markdown.text(docstrings.read(function.__doc__).body[0].lines[0])
-    yield markdown.items(f"{markdown.link(f'raysim {f.__name__}')}: {summary(f)}" for f in functions)
+    yield markdown.bullet_list(f"{markdown.link(f'raysim {f.__name__}')}: {summary(f)}" for f in functions)
     for function in functions:
         yield from (f"## raysim {function.__name__}", *commands.command(function))

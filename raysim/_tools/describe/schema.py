@@ -36,9 +36,9 @@ _BLOCKS = {"study": StudyConfig, "sweep": sweep_config.SweepConfig, "regimes": r
 
 def schema_text() -> str:
     """Return the schema as JSON, in draft 7, which editors know best."""
-    writer = _Writer()
-    root = writer.of_fields(Simulation)
-    root["properties"] |= {name: writer.of_hint(cls) for name, cls in _BLOCKS.items()}
+    writer = _SchemaBuilder()
+    root = writer.schema_for_fields(Simulation)
+    root["properties"] |= {name: writer.schema_for_annotation(cls) for name, cls in _BLOCKS.items()}
     # A search of regimes reads these two in several spellings before it builds its block.
     for name in ("steps", "over"):
         fields = writer.definitions["RegimesConfig"]["else"]["properties"]
@@ -47,20 +47,20 @@ def schema_text() -> str:
     return json.dumps(head | root | {"definitions": writer.definitions}, indent=1, ensure_ascii=False) + "\n"
 
 
-class _Writer:
+class _SchemaBuilder:
     """Writes each class and each kind of part once, into ``definitions``."""
 
     def __init__(self) -> None:
         self.definitions: dict[str, Schema] = {}
 
-    def of_fields(self, cls: type[Plugin]) -> Schema:
+    def schema_for_fields(self, cls: type[Plugin]) -> Schema:
         """Return the schema of a mapping with a class's fields."""
         docs = {name: text for base in reversed(cls.__mro__) for name, text in field_docs(base).items()}
         properties = {}
         for field in fields_of(cls):
-            schema: Any = self.of_hint(field_types(cls)[field.name])
+            schema: Any = self.schema_for_annotation(field_types(cls)[field.name])
             if isinstance(field.default_factory, type) and plugins_in(field_types(cls)[field.name]):
-                schema = {"anyOf": [schema, self._of_unnamed(field.default_factory)]}
+                schema = {"anyOf": [schema, self._schema_for_unnamed_mapping(field.default_factory)]}
             schema = (
                 {"allOf": [schema]} if "$ref" in schema else dict(schema)
             )  # draft 7 ignores keys beside it
@@ -80,43 +80,53 @@ class _Writer:
             "additionalProperties": False,
         }
 
-    def of_hint(self, hint: Any) -> Schema:
+    def schema_for_annotation(self, hint: Any) -> Schema:
         """Return the schema of a field's annotation."""
         origin = typing.get_origin(hint)
         arguments = typing.get_args(hint)
         if Opaque in getattr(hint, "__metadata__", ()):
             return {}
         if origin in (typing.Union, types.UnionType):
-            return {"anyOf": list(map(self.of_hint, arguments))}
+            return {"anyOf": list(map(self.schema_for_annotation, arguments))}
         if origin is tuple and arguments[-1] is ...:
-            entry = self.of_hint(arguments[0])
+            entry = self.schema_for_annotation(arguments[0])
             # A single entry needs no list.
             alone = [entry, {"type": "null"}] if plugins_in(hint) else [entry] if arguments[0] is str else []
             return {"anyOf": [{"type": "array", "items": entry}, *alone]}
         if origin is typing.Annotated and (plugins_in(hint) or typing.get_origin(arguments[0]) is tuple):
-            return self.of_hint(arguments[0])
+            return self.schema_for_annotation(arguments[0])
         if isinstance(hint, type) and issubclass(hint, Plugin):
-            return self._refer_to(hint)
-        return _of_plain(hint)
+            return self._definition_reference(hint)
+        return _schema_for_plain_type(hint)
 
-    def _refer_to(self, cls: type[Plugin]) -> Schema:
+    def _definition_reference(self, cls: type[Plugin]) -> Schema:
         name = cls.__name__
         if name not in self.definitions:
             self.definitions[name] = {}  # a part may hold others of its kind
             is_kind = not dataclasses.is_dataclass(cls)
-            self.definitions[name] = self._of_kind(cls) if is_kind else _or_own_class(self.of_fields(cls))
+            self.definitions[name] = (
+                self._schema_for_component_kind(cls)
+                if is_kind
+                else _allow_user_subclass(self.schema_for_fields(cls))
+            )
         return {"$ref": f"#/definitions/{name}"}
 
-    def _of_unnamed(self, default: type[Plugin]) -> Schema:
+    def _schema_for_unnamed_mapping(self, default: type[Plugin]) -> Schema:
         """A mapping without a name changes the field's default part."""
-        return {"allOf": [self._refer_to(default), {"not": {"required": ["name"]}}]}
+        return {"allOf": [self._definition_reference(default), {"not": {"required": ["name"]}}]}
 
-    def _of_kind(self, kind: type[Plugin]) -> Schema:
+    def _schema_for_component_kind(self, kind: type[Plugin]) -> Schema:
         """A part is its name, or a mapping with its name and its fields."""
         known = {name: cls for each in KINDS for name, cls in classes(each).items() if issubclass(cls, kind)}
-        cases = {name: self._refer_to(cls) for name, cls in known.items() if dataclasses.is_dataclass(cls)}
+        cases = {
+            name: self._definition_reference(cls)
+            for name, cls in known.items()
+            if dataclasses.is_dataclass(cls)
+        }
         if kind is Rule:
-            cases |= {name: self._of_alias(alias) for name, alias in ALIASES.items() if name not in cases}
+            cases |= {
+                name: self._schema_for_alias(alias) for name, alias in ALIASES.items() if name not in cases
+            }
         listed = sorted({*known, *cases})
         name = {"anyOf": [{"enum": listed}, _OWN_CODE]} if listed else _OWN_CODE
         by_name = [
@@ -126,21 +136,21 @@ class _Writer:
         mapping = {"properties": {"name": name}, "required": ["name"], "allOf": by_name or [{}]}
         return {"type": ["string", "object"], "if": {"type": "string"}, "then": name, "else": mapping}
 
-    def _of_alias(self, alias: Alias) -> Schema:
-        schema = self.of_fields(alias.rule)
+    def _schema_for_alias(self, alias: Alias) -> Schema:
+        schema = self.schema_for_fields(alias.rule)
         if alias.server:
-            inner = self.of_fields(alias.server)
+            inner = self.schema_for_fields(alias.server)
             schema["properties"] = inner["properties"] | schema["properties"] | {"server": inner}
         return schema
 
 
-def _or_own_class(fields: Schema) -> Schema:
+def _allow_user_subclass(fields: Schema) -> Schema:
     """A user's subclass has fields of its own."""
     is_own = {"type": "object", "properties": {"name": _OWN_CODE}, "required": ["name"]}
     return {"if": is_own, "else": fields}
 
 
-def _of_plain(hint: Any) -> Schema:
+def _schema_for_plain_type(hint: Any) -> Schema:
     try:
         schema = TypeAdapter(hint).json_schema()
     except PydanticUserError:  # such as an array, which exists only in Python

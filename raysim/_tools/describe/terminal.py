@@ -9,14 +9,14 @@ from typing import Any
 
 from raysim._core.interfaces import Topology
 from raysim._core.plugin import ConfigError, Plugin, paper, summary
-from raysim._report.columns import METRICS, PLACEHOLDERS, descriptions_of, placeholders
+from raysim._report.columns import METRICS, PLACEHOLDERS, column_descriptions, column_name_placeholders
 from raysim._tools.describe.component_catalogue import (
     catalogue,
     category_of,
+    components_with_same_name,
     fields,
     find,
     known_as,
-    namesakes,
 )
 from raysim._tools.describe.docstrings import TextBlock, read
 from raysim.topologies.spectrum import beta, period
@@ -31,9 +31,12 @@ def description_of(name: str) -> Any:
     from rich.console import Group
     from rich.text import Text
 
-    columns = column_card(name)
+    columns = render_column_description(name)
     try:
-        parts, alias = [line for cls in namesakes(find(name)) for line in ("", card(cls))][1:], known_as(name)
+        parts, alias = (
+            [line for cls in components_with_same_name(find(name)) for line in ("", card(cls))][1:],
+            known_as(name),
+        )
     except ConfigError:
         if columns is None:
             raise
@@ -56,7 +59,7 @@ def listing() -> Any:
     for kind, group in catalogue().items():
         table.add_row(Text(f"\n{kind}", style="bold"), "")
         for name, cls in group.items():
-            table.add_row(Text(f"  {name}", style="cyan"), Text(_plain(summary(cls))))
+            table.add_row(Text(f"  {name}", style="cyan"), Text(_simplify_backticks(summary(cls))))
     table.add_row(Text("\ncolumns", style="bold"), "")
     table.add_row("", Text(", ".join(name for name in METRICS if name.islower())))
     return table
@@ -68,37 +71,39 @@ def card(cls: type[Plugin]) -> Any:
     from rich.table import Table
     from rich.text import Text
 
-    prose = [_plain(_text(block)) for block in read(cls.__doc__).body]
+    prose = [_simplify_backticks(_block_to_terminal_text(block)) for block in read(cls.__doc__).body]
     table = Table(box=None, pad_edge=False, header_style="bold")
     for column in ("field", "type", "default", "meaning"):
         table.add_column(column, overflow="fold", no_wrap=column == "field")
     for f in fields(cls):
-        table.add_row(Text(f.name, style="cyan"), Text(f.type), Text(f.default), Text(_plain(f.meaning)))
+        table.add_row(
+            Text(f.name, style="cyan"), Text(f.type), Text(f.default), Text(_simplify_backticks(f.meaning))
+        )
     head = Text.assemble((cls.__name__, "bold cyan"), f"  ({category_of(cls)})")
     parts = [head, *(Text("\n" + p) for p in prose), "", table if fields(cls) else Text("No fields.")]
     if issubclass(cls, Topology) and all(f.default != "required" for f in fields(cls)):
         with contextlib.suppress(ConfigError):  # a random graph has no period
             parts.append(Text("\n" + mixing_speed(cls())))
-    parts += [Text(f"\nPaper: {_plain(paper(cls))}")] if paper(cls) else []
+    parts += [Text(f"\nPaper: {_simplify_backticks(paper(cls))}")] if paper(cls) else []
     return Group(*parts, *(Text(f"Example: {command}") for command in examples(cls)))
 
 
-def column_card(name: str) -> Any:
+def render_column_description(name: str) -> Any:
     """Return the meaning of a column in each table that has it, for rich to print; None if no table has."""
     from rich.text import Text
 
     found = [
-        pair for pair in descriptions_of(name) if pair[1].name not in ("COLUMN", "FIELD")
+        pair for pair in column_descriptions(name) if pair[1].name not in ("COLUMN", "FIELD")
     ]  # too general to help
     cards = []
     for group, column in found:
         lines = [column.meaning[0].upper() + column.meaning[1:]]
         lines += [f"Unit: {column.unit}."] if column.unit else []
         lines += [f"Appears {column.when or 'always'}.", group.about]
-        lines += [f"{word} is {PLACEHOLDERS[word]}" for word in placeholders(column.name)]
+        lines += [f"{word} is {PLACEHOLDERS[word]}" for word in column_name_placeholders(column.name)]
         family = "" if column.name == name else f", of the form {column.name}"
         head = (name, "bold cyan"), f"  (column of {group.table}{family})\n"
-        cards.append(Text.assemble(*head, _plain("\n".join(lines))))
+        cards.append(Text.assemble(*head, _simplify_backticks("\n".join(lines))))
     return Text("\n\n").join(cards) if cards else None
 
 
@@ -132,11 +137,11 @@ def mixing_speed(topology: Topology) -> str:
     return "\n".join(lines)
 
 
-def _text(block: TextBlock) -> str:
+def _block_to_terminal_text(block: TextBlock) -> str:
     """A block with line breaks only where they matter, for the terminal to wrap."""
     mark = {"paragraph": "", "list": "- ", "verbatim": "    "}[block.kind]
     return "\n".join(mark + line for line in block.lines)
 
 
-def _plain(text: str) -> str:
+def _simplify_backticks(text: str) -> str:
     return text.replace("``", "`")

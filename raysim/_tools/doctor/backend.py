@@ -1,4 +1,4 @@
-"""Says in which form an experiment's clients will train, and what keeps it from the compiled loops."""
+"""Says by which backend an experiment's clients will train, and what keeps it from the compiled loops."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 from raysim._core.interfaces import DataError
 from raysim._core.plugin import ConfigError
 from raysim._core.warning_categories import LoopWarning
-from raysim._report.units import count_text
+from raysim._report.units import format_count
 from raysim._tools.doctor.diagnosis import Diagnosis
 
 if TYPE_CHECKING:
@@ -23,15 +23,15 @@ def examine(simulation: Simulation, here: bool) -> list[Diagnosis]:
         simulation: the experiment.
         here: whether it will run on this machine; otherwise its data may be missing here.
     """
-    from raysim._clients.backends.fused_choice import against_fused
-    from raysim._clients.execution import usual_batch
-    from raysim._coordinator.invariants.on_gpu import find_rule_obstacle
+    from raysim._clients.backends.fused_choice import reason_to_avoid_fused
+    from raysim._clients.execution import median_batch_size
+    from raysim._coordinator.invariants.on_gpu import why_rule_may_fail_on_gpu
     from raysim._coordinator.prepare import prepare
 
     try:
         with warnings.catch_warnings(record=True) as caught:
             warnings.simplefilter("always", UserWarning)
-            prepared = prepare(simulation, try_rule=find_rule_obstacle)
+            prepared = prepare(simulation, try_rule=why_rule_may_fail_on_gpu)
             if here:
                 prepared.require_step()
     except (ConfigError, DataError) as error:
@@ -47,7 +47,9 @@ def examine(simulation: Simulation, here: bool) -> list[Diagnosis]:
     elif prepared.backend != "fused" and prepared.device == "cpu" and execution.precision != "bfloat16":
         local = simulation.local
         failed = any(each.category is LoopWarning for each in caught)
-        if reason := against_fused(prepared.network, local, usual_batch(prepared.shards, local)):
+        if reason := reason_to_avoid_fused(
+            prepared.network, local, median_batch_size(prepared.shards, local)
+        ):
             what += f", not 'fused': {reason}"
         elif execution.form != "auto":
             advice = (
@@ -55,13 +57,17 @@ def examine(simulation: Simulation, here: bool) -> list[Diagnosis]:
             )
         elif not failed:
             what += ", not 'fused': a round is too short for loading compiled loops to pay"
-    found = _of_kinds(prepared.kinds) if prepared.kinds else Diagnosis("ok", "backend", what, advice)
+    found = (
+        _report_backend_per_kind(prepared.kinds)
+        if prepared.kinds
+        else Diagnosis("ok", "backend", what, advice)
+    )
     return [found, *(Diagnosis("warning", "experiment", text) for text in texts)]
 
 
-def _of_kinds(kinds: Kinds) -> Diagnosis:
+def _report_backend_per_kind(kinds: Kinds) -> Diagnosis:
     each = [
-        f"{count_text(int(number), 'client')} with {kind.name} ({len(kind.columns_K):,} numbers, "
+        f"{format_count(int(number), 'client')} with {kind.name} ({len(kind.columns_K):,} numbers, "
         f"backend {checked.backend!r})"
         for kind, checked, number in zip(kinds, kinds.checked, kinds.clients_G, strict=True)
     ]

@@ -42,7 +42,7 @@ def examine(
         survey = answer([*SURVEY, address, *([storage] if storage else [])], _SECONDS)
     except NoAnswer as error:
         first, _, _ = str(error).partition(". ")  # Ray's message is a page long
-        return [Diagnosis("problem", f"ray at {address}", first, _advice(str(error)))]
+        return [Diagnosis("problem", f"ray at {address}", first, _connection_error_advice(str(error)))]
     findings = [
         run_check(lambda: token(survey["address"]), "token"),
         run_check(lambda: resources(survey, address), "cluster"),
@@ -56,7 +56,7 @@ def examine(
     return findings + (experiment.examine(simulation, survey) if simulation else [])
 
 
-def _advice(error: str) -> str:
+def _connection_error_advice(error: str) -> str:
     if "uthenticat" in error or "token" in error:
         return _EXPORT
     return "Check the address, that the cluster is up (ray status), and that it has the same Python and Ray versions."
@@ -70,7 +70,7 @@ def token(address: str) -> Diagnosis:
     except NoAnswer as error:
         if "uthenticat" not in str(error):
             return Diagnosis("warning", "token", f"the check failed: {error}", "Try again.")
-        return Diagnosis("ok", "token", f"required, and found in {_source()}")
+        return Diagnosis("ok", "token", f"required, and found in {_auth_token_source()}")
     advice = (
         "Anyone who can reach its ports can run code as its user. Start it with RAY_AUTH_MODE=token, or restrict "
         "access to its ports."
@@ -78,7 +78,7 @@ def token(address: str) -> Diagnosis:
     return Diagnosis("warning", "token", "not required: the cluster accepts everyone", advice)
 
 
-def _source() -> str:
+def _auth_token_source() -> str:
     if os.environ.get("RAY_AUTH_TOKEN"):
         return "RAY_AUTH_TOKEN"
     return os.environ.get("RAY_AUTH_TOKEN_PATH") or str(Path("~/.ray/auth_token"))
@@ -86,19 +86,19 @@ def _source() -> str:
 
 def resources(found: dict[str, Any], address: str) -> Diagnosis:
     """Report the total and free resources of all nodes."""
-    total, free = (_sum(node[kind] for node in found["nodes"]) for kind in ("has", "free"))
+    total, free = (_sum_resources(node[kind] for node in found["nodes"]) for kind in ("has", "free"))
     heads = [node["address"] for node in found["nodes"] if node["head"]]
     number = len(found["nodes"])
     store = total["object_store_memory"] / GB
     what = (
-        f"{_number(number, 'node')} alive, {_number(total['CPU'], 'CPU')} ({free['CPU']:g} free), "
-        f"{_number(total['GPU'], 'GPU')} ({free['GPU']:g} free), object store {store:.1f} GB, "
+        f"{_format_amount(number, 'node')} alive, {_format_amount(total['CPU'], 'CPU')} ({free['CPU']:g} free), "
+        f"{_format_amount(total['GPU'], 'GPU')} ({free['GPU']:g} free), object store {store:.1f} GB, "
         f"head {', '.join(heads) or 'none'}"
     )
     return Diagnosis("ok", f"ray at {address}", what)
 
 
-def _sum(parts: Any) -> Counter[str]:
+def _sum_resources(parts: Any) -> Counter[str]:
     total: Counter[str] = Counter()
     for part in parts:
         for name, amount in part.items():
@@ -123,10 +123,10 @@ def _report_nodes(alike: list[dict[str, Any]]) -> Diagnosis:
     name = f"node {first['address']}" + (f" and {len(alike) - 1} more" if len(alike) > 1 else "")
     least = {kind: min(n["has"].get(kind, 0) for n in alike) for kind in ("memory", "object_store_memory")}
     cpus, gpus = (first["has"].get(kind, 0) for kind in ("CPU", "GPU"))
-    what = f"{'head, ' * first['head']}{_number(cpus, 'CPU')}, {_number(gpus, 'GPU')}"
+    what = f"{'head, ' * first['head']}{_format_amount(cpus, 'CPU')}, {_format_amount(gpus, 'GPU')}"
     if sees:
         free = [[n["gpus"][i]["free"] for n in alike] for i in range(len(sees))]
-        what += f" ({', '.join(_gpu(gpu, f) for gpu, f in zip(sees, free, strict=True))})"
+        what += f" ({', '.join(_describe_gpu(gpu, f) for gpu, f in zip(sees, free, strict=True))})"
     what += f", memory {least['memory'] / GB:.0f} GB, object store {least['object_store_memory'] / GB:.1f} GB"
     if first["error"]:
         advice = "The node may be busy or full. See its logs in /tmp/ray/session_latest/logs."
@@ -136,12 +136,12 @@ def _report_nodes(alike: list[dict[str, Any]]) -> Diagnosis:
     if len(sees) < gpus:
         advice = "Install a CUDA build of torch on that node, and check nvidia-smi."
         return Diagnosis(
-            "problem", name, f"{what}; torch finds {len(sees)} of {_number(gpus, 'GPU')}", advice
+            "problem", name, f"{what}; torch finds {len(sees)} of {_format_amount(gpus, 'GPU')}", advice
         )
     return Diagnosis("ok", name, what)
 
 
-def _gpu(gpu: dict[str, Any], free: list[float | None]) -> str:
+def _describe_gpu(gpu: dict[str, Any], free: list[float | None]) -> str:
     """A GPU's name, memory, and free memory on the fullest of the nodes."""
     what = f"{gpu['name']} with {gpu['total'] / GB:.0f} GB"
     known = [number for number in free if number is not None]
@@ -150,7 +150,7 @@ def _gpu(gpu: dict[str, Any], free: list[float | None]) -> str:
     )
 
 
-def _number(amount: float, unit: str) -> str:
+def _format_amount(amount: float, unit: str) -> str:
     return f"{amount:g} {unit}{'s' * (amount != 1)}"
 
 
@@ -160,7 +160,7 @@ def versions(found: dict[str, Any]) -> Diagnosis:
     differ: dict[str, dict[str, list[str]]] = {}
     for node in found["nodes"]:
         for name, node_versions in node.get("versions", {}).items():
-            if _release(node_versions) != _release(here.get(name)):
+            if _strip_build_suffix(node_versions) != _strip_build_suffix(here.get(name)):
                 differ.setdefault(name, {}).setdefault(str(node_versions), []).append(node["address"])
     if "raysim" in differ:
         differ.pop("raysim code", None)
@@ -168,7 +168,7 @@ def versions(found: dict[str, Any]) -> Diagnosis:
         same = ", ".join(f"{name} {here.get(name)}" for name in sorted(here))
         return Diagnosis("ok", "versions", f"the same on every node as here: {same}")
     what = "; ".join(
-        f"{name} is {here.get(name) or 'missing'} here but {_there(node_versions)}"
+        f"{name} is {here.get(name) or 'missing'} here but {_describe_node_versions(node_versions)}"
         for name, node_versions in differ.items()
     )
     grave = differ.keys() & {"python", "ray"}
@@ -181,18 +181,19 @@ def versions(found: dict[str, Any]) -> Diagnosis:
     return Diagnosis("problem" if grave else "warning", "versions", what, advice)
 
 
-def _release(version: str | None) -> str | None:
+def _strip_build_suffix(version: str | None) -> str | None:
     """Drop the build, such as +cu130: a laptop's torch is for CPUs."""
     return version.partition("+")[0] if version else None
 
 
-def _there(there: dict[str, list[str]]) -> str:
+def _describe_node_versions(there: dict[str, list[str]]) -> str:
     return ", ".join(
-        f"{'missing' if version == 'None' else version} on {_few(where)}" for version, where in there.items()
+        f"{'missing' if version == 'None' else version} on {_abbreviate_addresses(where)}"
+        for version, where in there.items()
     )
 
 
-def _few(addresses: list[str]) -> str:
+def _abbreviate_addresses(addresses: list[str]) -> str:
     """List the first three addresses and count the rest."""
     more = f" and {len(addresses) - 3} more" if len(addresses) > 3 else ""
     return ", ".join(addresses[:3]) + more
@@ -205,14 +206,17 @@ def autoscaler(found: dict[str, Any]) -> Diagnosis:
         what = "none with known limits (KubeRay does not publish them)"
         return Diagnosis("ok", "autoscaler", f"{what}; without an autoscaler the cluster does not grow")
     kinds = [
-        f"{kind['min']} to {kind['max']} {name} ({_words(kind)})" for name, kind in limits["types"].items()
+        f"{kind['min']} to {kind['max']} {name} ({_describe_node_type(kind)})"
+        for name, kind in limits["types"].items()
     ]
     most = "" if limits["max"] is None else f", at most {limits['max']} in total"
     return Diagnosis("ok", "autoscaler", f"workers: {'; '.join(kinds) or 'none'}{most}")
 
 
-def _words(kind: dict[str, Any]) -> str:
-    shown = [_number(amount, name) for name, amount in kind["resources"].items() if name in ("CPU", "GPU")]
+def _describe_node_type(kind: dict[str, Any]) -> str:
+    shown = [
+        _format_amount(amount, name) for name, amount in kind["resources"].items() if name in ("CPU", "GPU")
+    ]
     return ", ".join(shown) or "resources detected at start"
 
 
@@ -254,7 +258,8 @@ def check_storage(found: dict[str, Any]) -> Diagnosis:
         return Diagnosis("problem", "storage", what, advice)
     if at["unseen"]:
         (node, others), *more = at["unseen"].items()
-        what = f"{at['where']} is not shared by all nodes: {node} does not see the files of {_few(others)}"
+        unseen = _abbreviate_addresses(others)
+        what = f"{at['where']} is not shared by all nodes: {node} does not see the files of {unseen}"
         what += f", and {len(more)} more nodes" if more else ""
         return Diagnosis(
             "problem",
@@ -263,7 +268,7 @@ def check_storage(found: dict[str, Any]) -> Diagnosis:
             "Use a folder that is mounted on all nodes, or a URL such as s3://BUCKET/runs.",
         )
     if at["left behind"]:
-        what = f"shared by all {number} nodes, but {_few(at['left behind'])} cannot delete files in it"
+        what = f"shared by all {number} nodes, but {_abbreviate_addresses(at['left behind'])} cannot delete files in it"
         return Diagnosis(
             "warning", "storage", what, "Allow deletion: old checkpoints are deleted when new ones are saved."
         )

@@ -15,7 +15,7 @@ from raysim._actors.cluster.bundles import actor_bundles, actors_per_bundle, bun
 from raysim._core.interfaces import DataError
 from raysim._core.placement import MOST_ACTORS, Placement
 from raysim._core.plugin import ConfigError
-from raysim._report.units import count_text
+from raysim._report.units import format_count
 from raysim._tools.doctor.diagnosis import GB, Diagnosis, run_check
 
 if TYPE_CHECKING:
@@ -38,15 +38,19 @@ def examine(simulation: Simulation, found: dict[str, Any]) -> list[Diagnosis]:
         run_check(lambda: placement(simulation, found), "placement"),
         run_check(lambda: memory(simulation, found, needed), "memory per actor"),
     ]
-    return findings if findings[1].level == "problem" else [*findings, *_work(simulation, needed)]
+    return (
+        findings
+        if findings[1].level == "problem"
+        else [*findings, *_check_actor_utilisation(simulation, needed)]
+    )
 
 
-def _work(simulation: Simulation, needed: Callable[[], Need]) -> Iterator[Diagnosis]:
+def _check_actor_utilisation(simulation: Simulation, needed: Callable[[], Need]) -> Iterator[Diagnosis]:
     """Find actors that will have no work, or take turns on a GPU."""
-    from raysim._coordinator.preparation.device import shared_gpus
+    from raysim._coordinator.preparation.device import gpu_sharing_advice
 
     with contextlib.suppress(ConfigError, DataError):  # the data may exist only on the cluster
-        for text in filter(None, (needed().idle, shared_gpus(simulation.placement))):
+        for text in filter(None, (needed().idle, gpu_sharing_advice(simulation.placement))):
             what, _, advice = text.partition(". ")
             yield Diagnosis("warning", "work of actors", what, advice)
 
@@ -55,14 +59,18 @@ def placement(simulation: Simulation, found: dict[str, Any]) -> Diagnosis:
     """Check whether all actors fit: now, after other work has ended, or after nodes have been added."""
     place = simulation.placement
     if place.actors == 0:
-        return _one_process(place, found)
+        return _check_single_process_fit(place, found)
     wanted = actor_bundles(place)
     share = min(place.actors, actors_per_bundle(place))
     each = f"{place.cpus_per_actor:g} CPU" + (
         f" and {place.gpus_per_actor:g} GPU" if place.gpus_per_actor else ""
     )
-    room, free = (_actors_on([node[kind] for node in found["nodes"]], place) for kind in ("has", "free"))
-    what = f"{count_text(place.actors, 'actor')} of {each}: the cluster has room for {room} ({free} free now)"
+    room, free = (
+        _count_fitting_actors([node[kind] for node in found["nodes"]], place) for kind in ("has", "free")
+    )
+    what = (
+        f"{format_count(place.actors, 'actor')} of {each}: the cluster has room for {room} ({free} free now)"
+    )
     if free >= place.actors:
         return Diagnosis("ok", "placement", what)
     if room >= place.actors:
@@ -70,7 +78,7 @@ def placement(simulation: Simulation, found: dict[str, Any]) -> Diagnosis:
     most = room + share * to_come(found, wanted[0])
     if most >= place.actors:
         return Diagnosis("ok", "placement", f"{what}, and for {most} after the autoscaler has added nodes")
-    advice = f"Use at most {count_text(most, 'actor')}" + (
+    advice = f"Use at most {format_count(most, 'actor')}" + (
         ", or smaller fractions." if most else ", or smaller ones."
     )
     if place.gpus_per_actor and not any(node["has"].get("GPU") for node in found["nodes"]) and not most:
@@ -78,17 +86,17 @@ def placement(simulation: Simulation, found: dict[str, Any]) -> Diagnosis:
     return Diagnosis("problem", "placement", what, advice)
 
 
-def _actors_on(nodes: list[dict[str, float]], place: Placement) -> int:
+def _count_fitting_actors(nodes: list[dict[str, float]], place: Placement) -> int:
     """Return the largest number of such actors whose bundles fit on these nodes."""
     from raysim._actors.cluster import capacity, unreserved_placement
 
     too_many = lambda actors: not capacity.holds(nodes, actor_bundles(replace(place, actors=actors)))
-    most = min(MOST_ACTORS, sum(unreserved_placement.actors_in(node, place) for node in nodes))
+    most = min(MOST_ACTORS, sum(unreserved_placement.count_actors_in_bundle(node, place) for node in nodes))
     return bisect.bisect_left(range(1, most + 1), True, key=too_many)
 
 
-def _one_process(place: Placement, found: dict[str, Any]) -> Diagnosis:
-    """Check whether a node has room for a run without actors, as ``placement_groups.reserve_process`` needs it."""
+def _check_single_process_fit(place: Placement, found: dict[str, Any]) -> Diagnosis:
+    """Check whether a node has room for a run without actors, as ``reserve_single_process`` needs it."""
     bundle = process_bundle(place)
     needs = ", ".join(f"{amount:g} {kind}" for kind, amount in bundle.items())
     what = f"no actors: the run needs {needs} on one node"
@@ -116,14 +124,14 @@ def to_come(found: dict[str, Any], bundle: dict[str, float]) -> int:
     for kind in sorted(
         limits["types"].values(), key=lambda kind: -bundles_per_node(bundle, kind["resources"])
     ):
-        existing = sum(_alike(has, kind["resources"]) for has in workers)
+        existing = sum(_matches_node_type(has, kind["resources"]) for has in workers)
         number = max(0, min(kind["max"] - existing, left))
         bundles = bundles + int(number) * bundles_per_node(bundle, kind["resources"])
         left = left - number
     return bundles
 
 
-def _alike(has: dict[str, float], kind: dict[str, float]) -> bool:
+def _matches_node_type(has: dict[str, float], kind: dict[str, float]) -> bool:
     """Guess from its resources whether a node is of a type; nodes do not report it."""
     return all(has.get(name, 0) == kind.get(name, 0) for name in ("CPU", "GPU"))
 
@@ -153,41 +161,43 @@ class Need:
 
 def need(simulation: Simulation) -> Need:
     """Estimate the memory from the experiment's sizes and the largest block that any backend takes."""
-    from raysim._clients.backends.block_size import shares_of, without_work
+    from raysim._clients.backends.block_size import count_work_shares, idle_actor_advice
     from raysim._clients.execution import choose_execution
-    from raysim._clients.hardware.memory_estimate import visitors
-    from raysim._clients.neural_network.buffers_and_frozen_weights import SharedState
+    from raysim._clients.hardware.memory_estimate import expected_distinct_clients
+    from raysim._clients.neural_network.buffers_and_frozen_weights import ExtraStateTensors
     from raysim._clients.neural_network.functional_call import NetworkFacts, NetworkFunction
     from raysim._clients.round_plan import number_of_blocks
-    from raysim._coordinator.preparation.memory_sizes import CUDA_CONTEXT, PROCESS, sizes_of
+    from raysim._coordinator.preparation.memory_sizes import CUDA_CONTEXT, PROCESS, estimate_byte_sizes
     from raysim._coordinator.prepare import prepare
     from raysim._core.client_kinds import ModelWithKinds
-    from raysim.rules.asynchronous import in_a_round
+    from raysim.rules.asynchronous import max_parallel_clients
 
     sim = simulation
     dataset, shards = sim.load()
-    facts = NetworkFacts(state=SharedState())  # which has no limits on layers
+    facts = NetworkFacts(state=ExtraStateTensors())  # which has no limits on layers
     network = NetworkFunction(sim.initial_model(dataset), dataset.loss, facts=facts)
-    sizes = sizes_of(sim, network, dataset)
+    sizes = estimate_byte_sizes(sim, network, dataset)
     own_model = sizes.model
     if isinstance(sim.model, ModelWithKinds):
         with warnings.catch_warnings():
             warnings.simplefilter("ignore")  # the check of the backend reports them
             kinds = prepare(sim.replaced(placement=Placement(device="cpu"))).kinds
         assert kinds is not None
-        sizes = sizes.with_kinds(kinds)
+        sizes = sizes.adjusted_for_client_kinds(kinds)
         own_model *= float(kinds.holders().mean()) / shards.number
-    device = "cuda" if _on_gpu(sim.placement) else "cpu"
+    device = "cuda" if _uses_gpu(sim.placement) else "cpu"
     cohort = sim.cohort_size(shards.number)
     actors = sim.placement.actors
     hosts = max(1, actors)
     _, most = choose_execution(sim.execution, network, dataset, shards, sim.local, cohort, device, "fused")
-    blocks = number_of_blocks(cohort, most, shares_of(device, actors, sim.execution.block))
+    blocks = number_of_blocks(cohort, most, count_work_shares(device, actors, sim.execution.block))
     block = math.ceil(cohort / blocks)
 
     client_model = own_model if sim.rule.own_models else 0.0  # the one row that such a rule is sure to keep
     kept = shards.number * (sizes.kept_client + client_model)
-    maybe_kept = visitors(shards.number, cohort, sim.rounds) * max(0.0, sizes.maybe_kept - client_model)
+    maybe_kept = expected_distinct_clients(shards.number, cohort, sim.rounds) * max(
+        0.0, sizes.maybe_kept - client_model
+    )
     copies = sizes.training_client / sizes.model
     text = f"{network.P:,} parameters x (block of {block} x {copies:.2g} copies + {_MODELS})"
     if kept:
@@ -197,8 +207,8 @@ def need(simulation: Simulation) -> Need:
         process=CUDA_CONTEXT if device == "cuda" else PROCESS,
         work=block * sizes.training_client + _MODELS * sizes.model + kept / hosts,
         data=sizes.data,
-        idle=without_work(
-            in_a_round(sim.rule, cohort),
+        idle=idle_actor_advice(
+            max_parallel_clients(sim.rule, cohort),
             most,
             device,
             actors,
@@ -228,12 +238,12 @@ def memory(
         )
         return Diagnosis("warning", "memory per actor", f"cannot be estimated: {error}", advice)
     each = needed.process + needed.work
-    if _on_gpu(place):
+    if _uses_gpu(place):
         each += needed.data
     text = f"about {_size(each)} ({needed.text} = {_size(needed.work)}; data set {_size(needed.data)}"
     text += f"; {_size(needed.process)} for the process; activations are not counted)"
     text += f", and up to {_size(needed.guessed)} for updates, frozen layers and the state of rule and uplink"
-    have, whose = _room(simulation, found, needed)
+    have, whose = _memory_per_actor(simulation, found, needed)
     if have is None:
         return Diagnosis("ok", "memory per actor", f"{text}; {whose}")
     if each + needed.guessed <= have:
@@ -242,7 +252,7 @@ def memory(
     if each <= have:
         advice = "It may not fit. raysim plan measures the state that clients keep."
         return Diagnosis("warning", "memory per actor", text, advice)
-    if not _on_gpu(place):
+    if not _uses_gpu(place):
         advice = "Use a smaller execution.block or fewer actors per node."
         return Diagnosis("problem", "memory per actor", text, advice)
     if needed.process + needed.least > have:
@@ -256,10 +266,12 @@ def memory(
     return Diagnosis("warning", "memory per actor", text, advice)
 
 
-def _room(simulation: Simulation, found: dict[str, Any], needed: Need) -> tuple[float | None, str]:
+def _memory_per_actor(
+    simulation: Simulation, found: dict[str, Any], needed: Need
+) -> tuple[float | None, str]:
     """The memory available to an actor, on the smallest node, and a description."""
     place = simulation.placement
-    if _on_gpu(place):
+    if _uses_gpu(place):
         sees = [
             g["total"] if g["free"] is None else g["free"] for n in found["nodes"] for g in n.get("gpus", [])
         ]
@@ -289,7 +301,7 @@ def _check_object_store(found: dict[str, Any], needed: Need, what: str) -> Diagn
     return Diagnosis("warning", "memory per actor", what, advice)
 
 
-def _on_gpu(place: Placement) -> bool:
+def _uses_gpu(place: Placement) -> bool:
     """True if clients compute on a GPU, in actors or in the run's own process."""
     return place.gpus_per_actor > 0 or (place.actors == 0 and place.device == "cuda")
 

@@ -11,11 +11,16 @@ from functools import cached_property
 import numpy as np
 import pyarrow as pa
 
-from raysim._core.files.tables.table_errors import DATES, Flaw, TableError, TableFault, TableWarning
+from raysim._core.files.tables.table_errors import DATES, ColumnProblem, TableError, TableFault, TableWarning
 from raysim._core.files.tables.text_tables import MISSING
 from raysim._core.interfaces import DataError
 from raysim._tools.new_experiment import name_heuristics
-from raysim.data.tables.columns import Numbers, WordColumn, as_column, as_words
+from raysim.data.tables.columns import (
+    CategoricalColumn,
+    NumericColumn,
+    read_categorical_column,
+    read_typed_column,
+)
 from raysim.data.tables.rows import Rows
 
 FEW = 5
@@ -47,7 +52,7 @@ class SurveyedColumn:
     """
 
     name: str
-    values: Numbers | WordColumn | None
+    values: NumericColumn | CategoricalColumn | None
     flaw: str = ""
     coded: bool = False
     error: str = ""
@@ -55,7 +60,7 @@ class SurveyedColumn:
     @cached_property
     def value_n(self) -> np.ndarray:
         """Numbers, or the codes of words; NaN for missing values."""
-        if isinstance(self.values, WordColumn):
+        if isinstance(self.values, CategoricalColumn):
             return np.where(self.values.missing_n, np.nan, self.values.code_n)
         return self.values.value_n if self.values else np.empty(0)
 
@@ -72,7 +77,7 @@ class SurveyedColumn:
     @cached_property
     def whole(self) -> bool:
         """Whether it holds numbers, all of them integers."""
-        return isinstance(self.values, Numbers) and not (self.value_n[~self.missing_n] % 1).any()
+        return isinstance(self.values, NumericColumn) and not (self.value_n[~self.missing_n] % 1).any()
 
 
 def missing_words(rows: Rows) -> list[str] | None:
@@ -99,7 +104,7 @@ def missing_words(rows: Rows) -> list[str] | None:
     return sorted(found - meant) if found else None
 
 
-def survey(rows: Rows, name: str, *, first: bool) -> SurveyedColumn:
+def survey_column(rows: Rows, name: str, *, first: bool) -> SurveyedColumn:
     """Read a column and say whether it can be an input.
 
     Args:
@@ -110,93 +115,100 @@ def survey(rows: Rows, name: str, *, first: bool) -> SurveyedColumn:
     try:
         with warnings.catch_warnings(record=True) as cautions:
             warnings.simplefilter("always")
-            column = SurveyedColumn(name, as_column(rows, name))
+            column = SurveyedColumn(name, read_typed_column(rows, name))
         for caution in (each.message for each in cautions):
             if not isinstance(caution, TableWarning) or caution.flaw is None:
                 continue
             if caution.flaw.has_dates or len(column.rows_K) > _SOME:
-                return _unread(name, caution)
-        flaw = _useless(column, first=first)
+                return _unreadable_column(name, caution)
+        flaw = _why_uninformative(column, first=first)
         if (
             not flaw
             and column.whole
-            and name_heuristics.ends(name, (*name_heuristics.IDS, *name_heuristics.CODES))
+            and name_heuristics.name_ends_with_word(name, (*name_heuristics.IDS, *name_heuristics.CODES))
         ):
-            column = SurveyedColumn(name, as_words(rows, name), coded=True)
+            column = SurveyedColumn(name, read_categorical_column(rows, name), coded=True)
     except TableError as error:
-        return _refused_column(rows, name, error)
-    return replace(column, flaw=flaw or _too_many(column))
+        return _survey_rejected_column(rows, name, error)
+    return replace(column, flaw=flaw or _describe_high_cardinality(column))
 
 
-def _unread(name: str, fault: TableFault) -> SurveyedColumn:
+def _unreadable_column(name: str, fault: TableFault) -> SurveyedColumn:
     """Return a column that cannot be read, with the cause."""
-    flaw = fault.flaw or Flaw(fault.message)
+    flaw = fault.flaw or ColumnProblem(fault.message)
     cause = flaw.summary
     if flaw.position:
         cause += f" ({flaw.position})"
     return SurveyedColumn(name, None, cause, error=fault.message if flaw.has_amounts else "")
 
 
-def _refused_column(rows: Rows, name: str, error: TableError) -> SurveyedColumn:
+def _survey_rejected_column(rows: Rows, name: str, error: TableError) -> SurveyedColumn:
     """Return a column that ``Table`` refuses; as categories if a few values repeat, such as 0, 1, 2 and "3+"."""
     if error.flaw and error.flaw.has_dates:
-        return _unread(name, error)
+        return _unreadable_column(name, error)
     try:
-        words = as_words(rows, name)
+        words = read_categorical_column(rows, name)
     except DataError:
-        return _unread(name, error)
+        return _unreadable_column(name, error)
     column = SurveyedColumn(name, words, coded=True)
     numbers = sum(bool(_NUMBER.fullmatch(word)) for word in words.words)
     few = len(words.words) <= min(_SOME, len(rows) / FEW) and numbers < len(words.words)
     if (
         few
         or 2 * numbers < len(words.words)
-        or name_heuristics.ends(name, (*name_heuristics.IDS, *name_heuristics.CODES))
+        or name_heuristics.name_ends_with_word(name, (*name_heuristics.IDS, *name_heuristics.CODES))
     ):
-        return replace(column, flaw=_useless(column, first=False) or _too_many(column))
-    return _unread(name, error)
+        return replace(
+            column, flaw=_why_uninformative(column, first=False) or _describe_high_cardinality(column)
+        )
+    return _unreadable_column(name, error)
 
 
-def _useless(column: SurveyedColumn, *, first: bool) -> str:
+def _why_uninformative(column: SurveyedColumn, *, first: bool) -> str:
     """Return why a model can learn nothing from a column, or ""."""
     name, values, different = column.name, column.values, len(column.rows_K)
     rows, present = len(column.value_n), int(column.rows_K.sum())
     if _INDEX.fullmatch(name):
         return "the index of a DataFrame"
-    ticks = isinstance(values, WordColumn) and present < 0.9 * rows  # an empty cell says no
+    ticks = isinstance(values, CategoricalColumn) and present < 0.9 * rows  # an empty cell says no
     if different == 1 and not ticks:
         return "a single value"
-    if isinstance(values, WordColumn) and _is_text(name, values.words):
+    if isinstance(values, CategoricalColumn) and _is_free_text(name, values.words):
         return TEXT
     if present < rows / 10:
         return "empty in more than 90 % of the rows"
     unique = present > FEW and different > 0.9 * present
-    if isinstance(values, WordColumn):
+    if isinstance(values, CategoricalColumn):
         return "its values name the rows" if unique else ""
     if not column.whole:
         return ""
     lowest = np.nanmin(column.value_n)
-    if name_heuristics.ends(name, name_heuristics.TIMES) and lowest > 1e7:  # 20250131, or seconds since 1970
+    if (
+        name_heuristics.name_ends_with_word(name, name_heuristics.TIMES) and lowest > 1e7
+    ):  # 20250131, or seconds since 1970
         return DATES.summary
     counting = first and lowest in (0, 1) and (np.diff(column.value_n) == 1).all()
     return (
         "its values name the rows"
         if unique
-        and (counting or name_heuristics.ends(name, (*name_heuristics.IDS, *name_heuristics.NUMBERINGS)))
+        and (
+            counting
+            or name_heuristics.name_ends_with_word(name, (*name_heuristics.IDS, *name_heuristics.NUMBERINGS))
+        )
         else ""
     )
 
 
-def _is_text(name: str, words: Collection[str]) -> bool:
+def _is_free_text(name: str, words: Collection[str]) -> bool:
     spaces = sum(
         word.count(" ") + (0 if word.isascii() else len(_UNSPACED.findall(word))) for word in words
     ) / len(words)
-    if name_heuristics.ends(name, name_heuristics.TEXTS):
+    if name_heuristics.name_ends_with_word(name, name_heuristics.TEXTS):
         return spaces >= 2 or len(words) > _SOME
     return spaces >= 3 and len(words) > _SOME
 
 
-def _too_many(column: SurveyedColumn) -> str:
+def _describe_high_cardinality(column: SurveyedColumn) -> str:
     different = len(column.rows_K)
-    many = isinstance(column.values, WordColumn) and different > MOST_WORDS
+    many = isinstance(column.values, CategoricalColumn) and different > MOST_WORDS
     return f"{different:,} different names, too many for categories" if many else ""

@@ -44,7 +44,7 @@ class Request(NamedTuple):
         return (whole.relative_to(beside) if near else path.absolute()).as_posix()
 
 
-class Choice(NamedTuple):
+class ExplainedField(NamedTuple):
     """A field of the experiment.
 
     Args:
@@ -67,30 +67,34 @@ class TrainingDraft(NamedTuple):
         changes: worth trying on the command line, each with what it shows.
     """
 
-    local: Sequence[Choice]
-    rest: Sequence[Choice]
+    local: Sequence[ExplainedField]
+    rest: Sequence[ExplainedField]
     changes: Sequence[tuple[str, str]]
 
 
 def fedavg_training(lr: float, clients: int) -> TrainingDraft:
     """Return the training settings of FedAvg with this client learning rate."""
     local = [
-        Choice("optimizer", {"name": "SGD", "lr": lr}, "matters most: try a third of it and three times it"),
-        Choice("steps", 10, "steps of a client in each round"),
-        Choice("batch_size", 16),
+        ExplainedField(
+            "optimizer", {"name": "SGD", "lr": lr}, "matters most: try a third of it and three times it"
+        ),
+        ExplainedField("steps", 10, "steps of a client in each round"),
+        ExplainedField("batch_size", 16),
     ]
-    rule = Choice("rule", "Averaging", "FedAvg; `raysim describe` lists the others")
+    rule = ExplainedField("rule", "Averaging", "FedAvg; `raysim describe` lists the others")
     change = (f"local.optimizer.lr={lr / 3:.2g}", "change anything by its path")
-    return TrainingDraft(local, [rule, *cohort(clients), Choice("rounds", 30)], [change])
+    return TrainingDraft(local, [rule, *cohort(clients), ExplainedField("rounds", 30)], [change])
 
 
-def cohort(clients: int) -> list[Choice]:
+def cohort(clients: int) -> list[ExplainedField]:
     """Return the field for the clients of a round, unless all take part."""
-    return [Choice("cohort", COHORT, f"of {clients} clients, in each round")] if clients > COHORT else []
+    return (
+        [ExplainedField("cohort", COHORT, f"of {clients} clients, in each round")] if clients > COHORT else []
+    )
 
 
 @dataclass
-class Draft:
+class ExperimentDraft:
     """A proposed experiment.
 
     Args:
@@ -102,9 +106,9 @@ class Draft:
         chosen: what was chosen and left out, as topic and text.
     """
 
-    data: Sequence[Choice]
-    partition: Sequence[Choice]
-    model: Sequence[Choice]
+    data: Sequence[ExplainedField]
+    partition: Sequence[ExplainedField]
+    model: Sequence[ExplainedField]
     training: TrainingDraft
     summary: str
     chosen: Sequence[tuple[str, str]]
@@ -131,14 +135,14 @@ class Draft:
         """
         blocks = [
             *(
-                _block(part, choices)
+                _format_yaml_block(part, choices)
                 for part, choices in (("data", self.data), ("partition", self.partition))
             ),
             *(
-                _block(part, choices)
+                _format_yaml_block(part, choices)
                 for part, choices in (("model", self.model), ("local", self.training.local))
             ),
-            "\n".join(_lines(self.training.rest)),
+            "\n".join(_format_yaml_lines(self.training.rest)),
         ]
         after = [
             "Next:",
@@ -148,31 +152,31 @@ class Draft:
             "  Which of them fit which task: docs/methods.md in raysim's repository",
         ]
         head = [*self.report(), f"Run it: {command('run', name)}"]
-        return "\n\n".join([_comment(head), *blocks, _comment(after)]) + "\n"
+        return "\n\n".join([_format_yaml_comment(head), *blocks, _format_yaml_comment(after)]) + "\n"
 
 
-def at_random(clients: int, *, classes: bool) -> tuple[list[Choice], str]:
+def random_partition_fields(clients: int, *, classes: bool) -> tuple[list[ExplainedField], str]:
     """Return the partition for data that name no clients, and a description of the clients."""
     partition = [
-        Choice("name", "Dirichlet" if classes else "IID", "examples are split at random"),
-        Choice("clients", clients),
-        *([Choice("alpha", 1.0, "smaller: clients with fewer kinds of labels")] if classes else []),
+        ExplainedField("name", "Dirichlet" if classes else "IID", "examples are split at random"),
+        ExplainedField("clients", clients),
+        *([ExplainedField("alpha", 1.0, "smaller: clients with fewer kinds of labels")] if classes else []),
     ]
     return partition, f"{clients:,}, among which the examples are split at random"
 
 
-def list_names(names: Sequence[str], most: int = 4) -> str:
+def abbreviate_names(names: Sequence[str], most: int = 4) -> str:
     """Return the first names, and the number of the others."""
     return ", ".join(names[:most]) + (f" and {len(names) - most:,} more" if len(names) > most else "")
 
 
-def _block(name: str, choices: Sequence[Choice]) -> str:
-    return "\n".join([f"{name}:", *(f"  {line}" for line in _lines(choices))])
+def _format_yaml_block(name: str, choices: Sequence[ExplainedField]) -> str:
+    return "\n".join([f"{name}:", *(f"  {line}" for line in _format_yaml_lines(choices))])
 
 
-def _lines(choices: Sequence[Choice]) -> list[str]:
+def _format_yaml_lines(choices: Sequence[ExplainedField]) -> list[str]:
     """Return a line of YAML for each field, with the reasons in a column."""
-    lines = [f"{choice.name}: {_value(choice.value)}" for choice in choices]
+    lines = [f"{choice.name}: {_format_yaml_value(choice.value)}" for choice in choices]
     explained = [
         len(line) for line, choice in zip(lines, choices, strict=True) if choice.why and len(line) < 40
     ]
@@ -188,12 +192,12 @@ class _Dumper(yaml.SafeDumper):
         return super().represent_scalar(tag, value, '"' if quoted else style)
 
 
-def _value(value: Any) -> str:
+def _format_yaml_value(value: Any) -> str:
     text = yaml.dump(
         value, Dumper=_Dumper, default_flow_style=True, sort_keys=False, allow_unicode=True, width=10**6
     )
     return text.removesuffix("...\n").strip()
 
 
-def _comment(lines: Sequence[str]) -> str:
+def _format_yaml_comment(lines: Sequence[str]) -> str:
     return "\n".join(f"# {line}".rstrip() for line in lines)

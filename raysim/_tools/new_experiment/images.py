@@ -8,7 +8,14 @@ from pathlib import Path
 from raysim._core.interfaces import DataError
 from raysim._core.plugin import ConfigError
 from raysim._tools.new_experiment import name_heuristics
-from raysim._tools.new_experiment.draft import Choice, Draft, Request, at_random, fedavg_training, list_names
+from raysim._tools.new_experiment.draft import (
+    ExperimentDraft,
+    ExplainedField,
+    Request,
+    abbreviate_names,
+    fedavg_training,
+    random_partition_fields,
+)
 from raysim.data.pixels.image_files import GREY
 
 SIDE = 64
@@ -16,7 +23,7 @@ SIDE = 64
 _SMALLEST = 4  # pixels that the network needs
 
 
-def images(folder: Path, files: Sequence[Path], request: Request) -> Draft:
+def images(folder: Path, files: Sequence[Path], request: Request) -> ExperimentDraft:
     """Propose an experiment for images.
 
     Args:
@@ -28,11 +35,11 @@ def images(folder: Path, files: Sequence[Path], request: Request) -> Draft:
         DataError: the folders do not name classes.
         ConfigError: the request names no folder.
     """
-    folder = _skip_wrappers(folder, files)
-    train, test, left_out = _parts(folder, files)
-    training, tested = _below(train, files), _below(test, files) if test else []
+    folder = _skip_wrapper_folders(folder, files)
+    train, test, left_out = _find_train_test_folders(folder, files)
+    training, tested = _files_below(train, files), _files_below(test, files) if test else []
     places = {file.relative_to(train).parts[:-1] for file in training}
-    layout, why = _layout(train, places, request)
+    layout, why = _guess_folder_layout(train, places, request)
     at = layout.split("/").index("class")
     classes = sorted({place[at] for place in places})
     if len(classes) < 2:
@@ -41,70 +48,81 @@ def images(folder: Path, files: Sequence[Path], request: Request) -> Draft:
         )
     if layout == "class" or request.number:
         clients = request.number or max(2, min(10, len(training) // 2))
-        partition, who = at_random(clients, classes=True)
+        partition, who = random_partition_fields(clients, classes=True)
     else:
         owners = sorted({place[1 - at] for place in places})
-        partition, clients = [Choice("name", "ByGroup", "one client per folder")], len(owners)
-        who = f"{clients:,}, one for each folder ({list_names(owners)})"
+        partition, clients = [ExplainedField("name", "ByGroup", "one client per folder")], len(owners)
+        who = f"{clients:,}, one for each folder ({abbreviate_names(owners)})"
     inside = lambda place: place.relative_to(folder).as_posix()
     data = [
-        Choice("name", "ImageFolder"),
-        Choice("folder", request.path_text(folder)),
-        *([Choice("layout", layout)] if layout != "class" else []),
-        Choice("train", inside(train)),
-        Choice("test", inside(test)) if test else Choice("test", 0.2, "share of the images for the test"),
-        *_pixels([*training, *tested]),
+        ExplainedField("name", "ImageFolder"),
+        ExplainedField("folder", request.path_text(folder)),
+        *([ExplainedField("layout", layout)] if layout != "class" else []),
+        ExplainedField("train", inside(train)),
+        ExplainedField("test", inside(test))
+        if test
+        else ExplainedField("test", 0.2, "share of the images for the test"),
+        *_image_format_fields([*training, *tested]),
     ]
     about = (
         f"the {len(tested):,} images in {inside(test)}" if test else "a fifth of the images, drawn at random"
     )
     chosen = [
         ("target", why),
-        ("task", f"classification, {len(classes):,} classes ({list_names(classes)})"),
+        ("task", f"classification, {len(classes):,} classes ({abbreviate_names(classes)})"),
         ("clients", who),
         ("test", about),
         *(("left out", text) for text in left_out),
     ]
     summary = f"Classifies images into {len(classes)} classes."
-    return Draft(data, partition, [Choice("name", "CNN")], fedavg_training(0.1, clients), summary, chosen)
+    return ExperimentDraft(
+        data, partition, [ExplainedField("name", "CNN")], fedavg_training(0.1, clients), summary, chosen
+    )
 
 
-def _below(folder: Path, files: Sequence[Path]) -> list[Path]:
+def _files_below(folder: Path, files: Sequence[Path]) -> list[Path]:
     start = folder.parts
     return [file for file in files if file.parts[: len(start)] == start]
 
 
-def _inner(folder: Path, files: Sequence[Path]) -> list[Path]:
+def _subfolders_with_images(folder: Path, files: Sequence[Path]) -> list[Path]:
     """Return the folders in a folder that have images below them."""
     depth = len(folder.parts)
-    inner = {file.parts[depth] for file in _below(folder, files) if len(file.parts) > depth + 1}
+    inner = {file.parts[depth] for file in _files_below(folder, files) if len(file.parts) > depth + 1}
     return [folder / name for name in sorted(inner)]
 
 
-def _skip_wrappers(folder: Path, files: Sequence[Path]) -> Path:
+def _skip_wrapper_folders(folder: Path, files: Sequence[Path]) -> Path:
     """Descend through folders that only hold one other, as unpacking an archive leaves them."""
-    while len(inner := _inner(folder, files)) == 1 and _inner(inner[0], files):
+    while len(inner := _subfolders_with_images(folder, files)) == 1 and _subfolders_with_images(
+        inner[0], files
+    ):
         folder = inner[0]
     return folder
 
 
-def _parts(folder: Path, files: Sequence[Path]) -> tuple[Path, Path | None, list[str]]:
+def _find_train_test_folders(folder: Path, files: Sequence[Path]) -> tuple[Path, Path | None, list[str]]:
     """Return the folders of training and test images, and which others are left out and why."""
-    inner = _inner(folder, files)
+    inner = _subfolders_with_images(folder, files)
     trains = [
-        place for place in inner if name_heuristics.part_of(place.name) == "train" and _inner(place, files)
+        place
+        for place in inner
+        if name_heuristics.dataset_split_of_name(place.name) == "train"
+        and _subfolders_with_images(place, files)
     ]
     if len(trains) != 1:  # a folder "train" without folders in it is a class, beside "bus" and "car"
         return folder, None, []
-    train, test = _skip_wrappers(trains[0], files), None
-    places = lambda top: {file.relative_to(top).parts[:-1] for file in _below(top, files)}
+    train, test = _skip_wrapper_folders(trains[0], files), None
+    places = lambda top: {file.relative_to(top).parts[:-1] for file in _files_below(top, files)}
     known, left_out = places(train), []
     others = [place for place in inner if place != trains[0]]
-    for other in sorted(others, key=lambda place: name_heuristics.part_of(place.name) != "test"):
-        top = _skip_wrappers(other, files)
-        if name_heuristics.part_of(other.name) is None:
+    for other in sorted(
+        others, key=lambda place: name_heuristics.dataset_split_of_name(place.name) != "test"
+    ):
+        top = _skip_wrapper_folders(other, files)
+        if name_heuristics.dataset_split_of_name(other.name) is None:
             cause = "named neither for training nor for the test"
-        elif not _same_classes(places(top), known):
+        elif not _has_matching_class_folders(places(top), known):
             cause = f"its images are not in folders of the classes in {trains[0].name}"
         elif test:
             cause = "another folder has the test images"
@@ -115,7 +133,9 @@ def _parts(folder: Path, files: Sequence[Path]) -> tuple[Path, Path | None, list
     return train, test, left_out
 
 
-def _same_classes(tested: Collection[tuple[str, ...]], known: Collection[tuple[str, ...]]) -> bool:
+def _has_matching_class_folders(
+    tested: Collection[tuple[str, ...]], known: Collection[tuple[str, ...]]
+) -> bool:
     """Return whether test images lie as deep as training images, with known folders on some level."""
     depths = {len(place) for place in (*tested, *known)}
     return len(depths) == 1 and any(
@@ -123,7 +143,9 @@ def _same_classes(tested: Collection[tuple[str, ...]], known: Collection[tuple[s
     )
 
 
-def _layout(train: Path, places: Collection[tuple[str, ...]], request: Request) -> tuple[str, str]:
+def _guess_folder_layout(
+    train: Path, places: Collection[tuple[str, ...]], request: Request
+) -> tuple[str, str]:
     """Return ``ImageFolder.layout`` for the folders that hold images, and what the target is and why."""
     depths = {len(place) for place in places}
     levels = [sorted({place[i] for place in places}) for i in range(min(depths))]
@@ -137,10 +159,11 @@ def _layout(train: Path, places: Collection[tuple[str, ...]], request: Request) 
             f"{train / odd}. Move them; labels in a table or in the names of files are not read."
         )
     for level in levels:
-        parts = set(map(name_heuristics.part_of, level))
+        parts = set(map(name_heuristics.dataset_split_of_name, level))
         if len(parts) > 1 and None not in parts:
             raise DataError(
-                f"{needed} Its folders {list_names(level)} name parts of a data set. Put them first: train/cat/1.png."
+                f"{needed} Its folders {abbreviate_names(level)} name parts of a data set. Put them first: "
+                "train/cat/1.png."
             )
     for option, name in (("--target", request.target), ("--clients", request.owner)):
         if name is not None and not any(
@@ -152,7 +175,7 @@ def _layout(train: Path, places: Collection[tuple[str, ...]], request: Request) 
                 else "a number, or a client that has class folders"
             )
             raise ConfigError(
-                f"{option} {name} does not fit the folders in {train} ({list_names(levels[0])}). Give {what}."
+                f"{option} {name} does not fit the folders in {train} ({abbreviate_names(levels[0])}). Give {what}."
             )
     if len(levels) == 1:
         return "class", "the folder of each image"
@@ -161,7 +184,7 @@ def _layout(train: Path, places: Collection[tuple[str, ...]], request: Request) 
         first = request.target in outer if request.target is not None else request.owner not in outer
         why = "as asked"
     else:
-        votes = _like_clients(inner) - _like_clients(outer)
+        votes = _client_name_score(inner) - _client_name_score(outer)
         # Classes recur in the folders of clients, while a patient's folder is often in a single class.
         first = votes > 0 if votes else len(inner) == len(places) > len(outer)
         why = f"a guess; --target {(inner if first else outer)[0]} takes the others"
@@ -172,13 +195,13 @@ def _layout(train: Path, places: Collection[tuple[str, ...]], request: Request) 
     )
 
 
-def _like_clients(level: Sequence[str]) -> int:
+def _client_name_score(level: Sequence[str]) -> int:
     """Return 1 if folders are named like clients, -1 if like classes, and otherwise 0."""
-    like = lambda known: all(name_heuristics.has(name, known) for name in level)
+    like = lambda known: all(name_heuristics.name_has_word(name, known) for name in level)
     return like(name_heuristics.OWNERS) - like(("class", "label"))
 
 
-def _pixels(files: Sequence[Path]) -> list[Choice]:
+def _image_format_fields(files: Sequence[Path]) -> list[ExplainedField]:
     """Return the fields that bring all images to one size and kind. Only the files' headers are read."""
     from PIL import Image
 
@@ -197,6 +220,6 @@ def _pixels(files: Sequence[Path]) -> list[Choice]:
     side = max(_SMALLEST, min(SIDE, largest))
     resized = len(sizes) > 1 or largest > SIDE or smallest < _SMALLEST
     return [
-        *([Choice("size", [side, side], "all images are resized")] if resized else []),
-        *([Choice("channels", 3, "greyscale images are read as colour")] if len(kinds) > 1 else []),
+        *([ExplainedField("size", [side, side], "all images are resized")] if resized else []),
+        *([ExplainedField("channels", 3, "greyscale images are read as colour")] if len(kinds) > 1 else []),
     ]

@@ -10,10 +10,17 @@ from pathlib import Path
 
 from raysim._core.interfaces import DataError
 from raysim._core.plugin import ConfigError
-from raysim._tools.new_experiment.draft import Choice, Draft, Request, at_random, fedavg_training, list_names
+from raysim._tools.new_experiment.draft import (
+    ExperimentDraft,
+    ExplainedField,
+    Request,
+    abbreviate_names,
+    fedavg_training,
+    random_partition_fields,
+)
 from raysim.data import CIFAR10, CIFAR100, MNIST, Corpus, FashionMNIST
-from raysim.data.pixels.vision_files import published_as
-from raysim.data.tokens.token_indices import is_prefix
+from raysim.data.pixels.vision_files import identify_mnist_variant
+from raysim.data.tokens.token_indices import is_megatron_prefix
 
 _Kind = type[MNIST | FashionMNIST | CIFAR10 | CIFAR100]
 _NAMES: dict[_Kind, str] = {
@@ -24,7 +31,7 @@ _NAMES: dict[_Kind, str] = {
 _BELOW = ("*", "raw/*", "*MNIST/*", "*MNIST/raw/*")
 
 
-def standard_draft(path: Path, request: Request) -> Draft | None:
+def draft_for_standard_images(path: Path, request: Request) -> ExperimentDraft | None:
     """Propose an experiment for a standard set of images; None for other data.
 
     Raises:
@@ -37,8 +44,8 @@ def standard_draft(path: Path, request: Request) -> Draft | None:
             if re.fullmatch(name, place.name):
                 # As a path, "." could mean the experiment's folder or the current one.
                 beside = place.parent.resolve() == request.beside.resolve()
-                return _images(kind, place if beside else place.parent, request)
-    if is_named_as_tokens(path, (".bin", ".ds")) and (vocabulary := _vocabulary(path)):
+                return _draft_for_image_dataset(kind, place if beside else place.parent, request)
+    if has_token_file_name(path, (".bin", ".ds")) and (vocabulary := _guess_vocabulary_size(path)):
         raise DataError(
             f"{path} seems to hold tokens, and only you know their vocabulary. Give their tokenizer as --tokenizer. "
             "Or start from the example in "
@@ -49,14 +56,14 @@ def standard_draft(path: Path, request: Request) -> Draft | None:
     return None
 
 
-def is_named_as_tokens(path: Path, endings: tuple[str, ...] = (".bin", ".npy", ".ds")) -> bool:
+def has_token_file_name(path: Path, endings: tuple[str, ...] = (".bin", ".npy", ".ds")) -> bool:
     """Return whether a path is a file with one of these endings, a folder with one, or Megatron's prefix."""
-    return is_prefix(path) or any(
+    return is_megatron_prefix(path) or any(
         file.suffix.lower() in endings and file.is_file() for file in (path, *path.glob("*"))
     )
 
 
-def _vocabulary(path: Path) -> int | None:
+def _guess_vocabulary_size(path: Path) -> int | None:
     """Return a usual size of vocabulary with which ``Corpus`` reads a path; None if it holds no tokens."""
     for size in (50_257, 1 << 18):  # with 65,536, any bytes would pass
         with contextlib.suppress(DataError):
@@ -64,27 +71,29 @@ def _vocabulary(path: Path) -> int | None:
     return None
 
 
-def _images(kind: _Kind, root: Path, request: Request) -> Draft:
+def _draft_for_image_dataset(kind: _Kind, root: Path, request: Request) -> ExperimentDraft:
     if request.target is not None or request.owner is not None:
         raise ConfigError(
             f"{root} has no columns. Leave out --target, and give --clients a number or leave it out."
         )
-    if kind is MNIST and _is_fashion(root):
+    if kind is MNIST and _is_fashion_mnist(root):
         kind = FashionMNIST
     loaded = kind(str(root)).load()
     clients = request.number or max(2, min(10, len(loaded.y_train) // 2))
-    partition, who = at_random(clients, classes=True)
-    data = [Choice("name", kind.__name__), Choice("root", request.path_text(root.absolute()))]
+    partition, who = random_partition_fields(clients, classes=True)
+    data = [ExplainedField("name", kind.__name__), ExplainedField("root", request.path_text(root.absolute()))]
     chosen = [
-        ("task", f"classification, {loaded.outputs} classes ({list_names(loaded.notes['labels'])})"),
+        ("task", f"classification, {loaded.outputs} classes ({abbreviate_names(loaded.notes['labels'])})"),
         ("clients", who),
         ("test", f"the set's own {len(loaded.y_test):,} test images"),
     ]
     summary = f"Classifies images in the format of {kind.__name__}."
-    return Draft(data, partition, [Choice("name", "CNN")], fedavg_training(0.1, clients), summary, chosen)
+    return ExperimentDraft(
+        data, partition, [ExplainedField("name", "CNN")], fedavg_training(0.1, clients), summary, chosen
+    )
 
 
-def _is_fashion(root: Path) -> bool:
+def _is_fashion_mnist(root: Path) -> bool:
     with warnings.catch_warnings():
         warnings.simplefilter("ignore")  # MNIST warns of just this
-        return published_as(MNIST(str(root), normalize=False).load().y_train) == "FashionMNIST"
+        return identify_mnist_variant(MNIST(str(root), normalize=False).load().y_train) == "FashionMNIST"

@@ -8,13 +8,19 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-from raysim._core.files.tables.structure_detection import structure_of
+from raysim._core.files.tables.structure_detection import detect_file_structure
 from raysim._core.interfaces import DataError
 from raysim._core.plugin import ConfigError
 from raysim._tools.new_experiment import name_heuristics
-from raysim._tools.new_experiment.draft import Choice, Draft, Request, TrainingDraft, at_random
+from raysim._tools.new_experiment.draft import (
+    ExperimentDraft,
+    ExplainedField,
+    Request,
+    TrainingDraft,
+    random_partition_fields,
+)
 from raysim.data import Corpus
-from raysim.data.tokenizers.pretrained import size_of, tokenizer_from
+from raysim.data.tokenizers.pretrained import size_of, tokenizer_from_path_or_hub
 from raysim.data.tokens import documents, tokenizing
 from raysim.data.tokens.token_folder import Record
 
@@ -26,7 +32,7 @@ _LOOKED_AT = 200  # rows, or files
 def first_rows(path: Path) -> list[dict[str, Any]]:
     """Return the first rows of JSON Lines or Parquet at a path; [] for other data."""
     with contextlib.suppress(DataError):
-        for source in documents.sources([str(path)])[0]:
+        for source in documents.find_document_files([str(path)])[0]:
             if source.kind != "text":
                 return [
                     row for _, row in itertools.islice(documents.DocumentReader().rows(source), _LOOKED_AT)
@@ -42,28 +48,28 @@ def text_column(rows: list[dict[str, Any]]) -> str | None:
             if isinstance(value, str):
                 spaces[name] = spaces.get(name, 0) + value.count(" ")
     called = [name for name in spaces if name == "text"] or [
-        n for n in spaces if name_heuristics.ends(n, ("text", "content"))
+        n for n in spaces if name_heuristics.name_ends_with_word(n, ("text", "content"))
     ]
     fitting = called or [name for name, count in spaces.items() if count >= 3 * len(rows)]
     return fitting[0] if len(fitting) == 1 else None
 
 
-def is_prose(path: Path) -> bool:
+def has_only_plain_text(path: Path) -> bool:
     """Return whether a path has only plain texts, in files that are named so."""
     try:
-        found, others = documents.sources([str(path)])
+        found, others = documents.find_document_files([str(path)])
     except DataError:
         return False
     if others or not all(
-        source.kind == "text" and documents.is_named_as_text(source.file) for source in found
+        source.kind == "text" and documents.has_text_suffix(source.file) for source in found
     ):
         return False
-    return not any(structure_of(source.file) for source in found[:_LOOKED_AT])
+    return not any(detect_file_structure(source.file) for source in found[:_LOOKED_AT])
 
 
-def of_documents(
+def draft_from_documents(
     path: Path, request: Request, tokenizer: str | None, progress: Callable[[str], None]
-) -> Draft:
+) -> ExperimentDraft:
     """Tokenise documents into a folder beside the experiment, and propose a language model for it.
 
     Raises:
@@ -75,7 +81,7 @@ def of_documents(
     column = request.texts[0] if request.texts else text_column(rows)
     folder = request.beside / f"{path.resolve().name.partition('.')[0]}_tokens"
     record = tokenizing.tokenize([str(path)], folder, tokenizer, column, progress)
-    draft = of_tokens(folder, Request(request.beside, number=request.number), None)
+    draft = draft_from_tokens(folder, Request(request.beside, number=request.number), None)
     where = f" in the column {record.column}" if rows else ""
     draft.chosen = [
         ("format", f"{record.documents:,} documents{where}, tokenised into {request.path_text(folder)}"),
@@ -84,7 +90,7 @@ def of_documents(
     return draft
 
 
-def of_tokens(path: Path, request: Request, tokenizer: str | None) -> Draft:
+def draft_from_tokens(path: Path, request: Request, tokenizer: str | None) -> ExperimentDraft:
     """Propose a language model for a folder of ``raysim tokenize``, or for other tokens and their tokenizer.
 
     Raises:
@@ -95,7 +101,7 @@ def of_tokens(path: Path, request: Request, tokenizer: str | None) -> Draft:
     record = Record.of(path if path.is_dir() else path.parent)
     if record and tokenizer:
         raise ConfigError(f"{path} has its tokenizer, {record.tokenizer}. Leave out --tokenizer.")
-    vocabulary = size_of(tokenizer_from(tokenizer).loaded()) if tokenizer else None
+    vocabulary = size_of(tokenizer_from_path_or_hub(tokenizer).loaded()) if tokenizer else None
     clients = request.number or _WORKERS
     # A small text must still give each worker a few windows.
     counts = record.tokens if record else {}
@@ -107,19 +113,19 @@ def of_tokens(path: Path, request: Request, tokenizer: str | None) -> Draft:
     loaded = Corpus(str(path), vocabulary, length, test_tokens=_TEST_TOKENS).load()
     note = loaded.notes["corpus"]
     data = [
-        Choice("name", "Corpus"),
-        Choice("path", request.path_text(path)),
-        *([Choice("vocabulary", vocabulary, f"of {tokenizer}")] if vocabulary else []),
-        Choice("length", length, "tokens in a window"),
-        Choice("test_tokens", _TEST_TOKENS, "for each evaluation"),
+        ExplainedField("name", "Corpus"),
+        ExplainedField("path", request.path_text(path)),
+        *([ExplainedField("vocabulary", vocabulary, f"of {tokenizer}")] if vocabulary else []),
+        ExplainedField("length", length, "tokens in a window"),
+        ExplainedField("test_tokens", _TEST_TOKENS, "for each evaluation"),
     ]
     model = [
-        Choice("name", "Decoder", "like Llama"),
-        Choice("width", 64, "small enough for a CPU"),
-        Choice("depth", 2),
-        Choice("tied", True, "the embedding also computes the scores"),
+        ExplainedField("name", "Decoder", "like Llama"),
+        ExplainedField("width", 64, "small enough for a CPU"),
+        ExplainedField("depth", 2),
+        ExplainedField("tied", True, "the embedding also computes the scores"),
     ]
-    partition, who = at_random(clients, classes=False)
+    partition, who = random_partition_fields(clients, classes=False)
     budget = clients * _ROUNDS * _STEPS * _BATCH * length
     chosen = [
         ("tokenizer", f"{record.tokenizer if record else tokenizer}, with {loaded.outputs:,} tokens"),
@@ -130,7 +136,9 @@ def of_tokens(path: Path, request: Request, tokenizer: str | None) -> Draft:
             f"{note['test_tokens']:,} tokens of {', '.join(note['test_files']) or 'the end of the corpus'}",
         ),
     ]
-    return Draft(data, partition, model, _lm_training(), "Predicts the next token of documents.", chosen)
+    return ExperimentDraft(
+        data, partition, model, _language_model_training(), "Predicts the next token of documents.", chosen
+    )
 
 
 def _require_no_labels(request: Request, texts: int) -> None:
@@ -141,18 +149,20 @@ def _require_no_labels(request: Request, texts: int) -> None:
         )
 
 
-def _lm_training() -> TrainingDraft:
+def _language_model_training() -> TrainingDraft:
     local = [
-        Choice("optimizer", {"name": "AdamW", "lr": 0.005, "beta2": 0.95}, "lower lr for a wider model"),
-        Choice("steps", _STEPS, "steps of a client in each round"),
-        Choice("batch_size", _BATCH),
-        Choice("shuffle", "across rounds", "no window repeats before all were seen"),
-        Choice("clip_norm", 1.0),
-        Choice("keep_state", True, "Adam's moments last across rounds"),
+        ExplainedField(
+            "optimizer", {"name": "AdamW", "lr": 0.005, "beta2": 0.95}, "lower lr for a wider model"
+        ),
+        ExplainedField("steps", _STEPS, "steps of a client in each round"),
+        ExplainedField("batch_size", _BATCH),
+        ExplainedField("shuffle", "across rounds", "no window repeats before all were seen"),
+        ExplainedField("clip_norm", 1.0),
+        ExplainedField("keep_state", True, "Adam's moments last across rounds"),
     ]
     rest = [
-        Choice("rule", "Averaging", "the momentum of DiLoCo needs a longer run"),
-        Choice("rounds", _ROUNDS),
-        Choice("evaluate_every", 5),
+        ExplainedField("rule", "Averaging", "the momentum of DiLoCo needs a longer run"),
+        ExplainedField("rounds", _ROUNDS),
+        ExplainedField("evaluate_every", 5),
     ]
     return TrainingDraft(local, rest, [("rule=DiLoCo rounds=200", "change anything by its path")])

@@ -8,33 +8,39 @@ from typing import Any
 
 import numpy as np
 
-from raysim._core.files.suffixes import in_any_case
-from raysim._core.files.tables.columns import WordColumn
-from raysim._core.files.tables.formats import read_beginning
-from raysim._core.files.tables.sources import Progress
+from raysim._core.files.suffixes import case_insensitive_glob
+from raysim._core.files.tables.columns import CategoricalColumn
+from raysim._core.files.tables.formats import read_file_head
+from raysim._core.files.tables.sources import ReadProgress
 from raysim._tools.new_experiment import texts
 from raysim._tools.new_experiment.column_survey import SurveyedColumn
-from raysim._tools.new_experiment.draft import Choice, Draft, Request, at_random, fedavg_training
+from raysim._tools.new_experiment.draft import (
+    ExperimentDraft,
+    ExplainedField,
+    Request,
+    fedavg_training,
+    random_partition_fields,
+)
 from raysim.data.image_folder import is_image
 from raysim.data.leaf import Leaf
 from raysim.data.pixels.images import levels
 
-_RECURRENT = [Choice("name", "CharGRU"), Choice("hidden", 64), Choice("layers", 1)]
+_RECURRENT = [ExplainedField("name", "CharGRU"), ExplainedField("hidden", 64), ExplainedField("layers", 1)]
 _MODELS = {
-    "femnist": [Choice("name", "CNN")],
-    "celeba": [Choice("name", "CNN")],
+    "femnist": [ExplainedField("name", "CNN")],
+    "celeba": [ExplainedField("name", "CNN")],
     "shakespeare": _RECURRENT,
     "reddit": _RECURRENT,
     "sent140": texts.MODEL,
-    "synthetic": [Choice("name", "MLP"), Choice("hidden", [64], "[] is a linear model")],
+    "synthetic": [ExplainedField("name", "MLP"), ExplainedField("hidden", [64], "[] is a linear model")],
 }
 
 
 def leaf_folder(path: Path) -> Path | None:
     """Return the folder with LEAF's train and test, which is this one or its folder data; None if there is none."""
     for folder in (path, path / "data"):
-        for file in _files(folder)[:1]:
-            text = read_beginning(file, Progress())
+        for file in _training_json_files(folder)[:1]:
+            text = read_file_head(file, ReadProgress())
             if text.lstrip().startswith("{") and any(
                 f'"{key}"' in text for key in ("users", "user_data", "num_samples")
             ):
@@ -42,26 +48,26 @@ def leaf_folder(path: Path) -> Path | None:
     return None
 
 
-def leaf(folder: Path, request: Request) -> Draft:
+def leaf(folder: Path, request: Request) -> ExperimentDraft:
     """Propose an experiment for the folder that holds train and test."""
-    tweets, dataset = _tweets_and_name(_files(folder)[0])
+    tweets, dataset = _read_tweets_and_dataset(_training_json_files(folder)[0])
     fields: dict[str, Any] = {}
     if tweets:
-        words = WordColumn("text", np.arange(len(tweets)), tweets)
+        words = CategoricalColumn("text", np.arange(len(tweets)), tweets)
         fields = texts.fields([SurveyedColumn("text", words)], request)
     tokenizer = fields.get("tokenizer")
     loaded = Leaf(dataset, str(folder), tokenizer=tokenizer, length=fields.get("length")).load()
     labelled = loaded.y_train.ndim == 1
     clients = request.number or len(np.unique(np.asarray(loaded.groups)))
     if request.number:
-        partition, who = at_random(clients, classes=labelled)
+        partition, who = random_partition_fields(clients, classes=labelled)
     else:
-        partition = [Choice("name", "ByGroup", "each user is a client")]
+        partition = [ExplainedField("name", "ByGroup", "each user is a client")]
         who = f"{clients:,}, one for each user"
     data = [
-        Choice("name", "Leaf"),
-        Choice("dataset", dataset, "says how the examples are read"),
-        Choice("folder", request.path_text(folder)),
+        ExplainedField("name", "Leaf"),
+        ExplainedField("dataset", dataset, "says how the examples are read"),
+        ExplainedField("folder", request.path_text(folder)),
     ]
     chosen = [
         ("format", f"LEAF, with examples like those of {dataset}"),
@@ -73,27 +79,29 @@ def leaf(folder: Path, request: Request) -> Draft:
     summary = f"Learns from {len(loaded.x_train):,} examples of shape {list(loaded.x_train.shape[1:])}."
     training = fedavg_training(0.05 if labelled else 1.0, clients)
     if tokenizer:
-        data.append(Choice("tokenizer", texts.as_yaml(tokenizer, request), "names the encoder too"))
-        data.append(Choice("length", fields["length"], "tokens; longer texts lose their end"))
+        data.append(
+            ExplainedField("tokenizer", texts.tokenizer_config(tokenizer, request), "names the encoder too")
+        )
+        data.append(ExplainedField("length", fields["length"], "tokens; longer texts lose their end"))
         training = texts.encoder_training(clients)
-    return Draft(data, partition, _MODELS[dataset], training, summary, chosen)
+    return ExperimentDraft(data, partition, _MODELS[dataset], training, summary, chosen)
 
 
-def _files(folder: Path) -> list[Path]:
-    return sorted((folder / "train").glob(in_any_case("[!.]*.json")))
+def _training_json_files(folder: Path) -> list[Path]:
+    return sorted((folder / "train").glob(case_insensitive_glob("[!.]*.json")))
 
 
-def _tweets_and_name(file: Path) -> tuple[list[str], Any]:
+def _read_tweets_and_dataset(file: Path) -> tuple[list[str], Any]:
     """Return the tweets in a file, if it has any, and the name of the data set whose inputs are like its own."""
     try:
         users = list(json.loads(file.read_bytes())["user_data"].values())
-        name = _name(users[0]["x"])
+        name = _guess_leaf_dataset(users[0]["x"])
         return [str(row[4]) for user in users for row in user["x"] if name == "sent140"], name
     except (ValueError, LookupError, TypeError, AttributeError):
         return [], "synthetic"  # Leaf says what is wrong with the file
 
 
-def _name(x: list[Any]) -> str:
+def _guess_leaf_dataset(x: list[Any]) -> str:
     if isinstance(x[0], str):
         return "celeba" if is_image(x[0]) else "shakespeare"
     if isinstance(x[0][-1], str):

@@ -5,7 +5,7 @@ from __future__ import annotations
 import itertools
 import re
 
-from raysim._core.files.tables.name_matching import PART_WORDS, Part, words_in
+from raysim._core.files.tables.name_matching import PART_WORDS, Part, split_name_into_words
 
 
 def _split_words(text: str) -> tuple[str, ...]:
@@ -52,53 +52,59 @@ _PIECES = (
 )
 
 
-def words(name: str) -> list[str]:
-    """Return ``words_in`` a name, with "storeid" as store and id."""
+def split_name_words(name: str) -> list[str]:
+    """Return ``split_name_into_words`` a name, with "storeid" as store and id."""
     joined = lambda word: word.endswith("id") and word[:-2] in OWNERS
-    return [part for word in words_in(name) for part in ((word[:-2], "id") if joined(word) else (word,))]
+    return [
+        part
+        for word in split_name_into_words(name)
+        for part in ((word[:-2], "id") if joined(word) else (word,))
+    ]
 
 
-def has(name: str, known: tuple[str, ...]) -> bool:
+def name_has_word(name: str, known: tuple[str, ...]) -> bool:
     """Return whether a name has one of some words."""
-    return any(word in known for word in words(name))
+    return any(word in known for word in split_name_words(name))
 
 
-def ends(name: str, known: tuple[str, ...]) -> bool:
+def name_ends_with_word(name: str, known: tuple[str, ...]) -> bool:
     """Return whether the last word of a name is one of some words."""
-    return any(word in known for word in words(name)[-1:])
+    return any(word in known for word in split_name_words(name)[-1:])
 
 
-def owner_rank(name: str) -> int | None:
+def client_column_rank(name: str) -> int | None:
     """Return the position in ``OWNERS`` of whom a column names, as "store_id" does but "store_size" does not."""
-    about = [word for word in words(name) if word not in (*IDS, *NUMBERINGS, "name", "code")]
+    about = [word for word in split_name_words(name) if word not in (*IDS, *NUMBERINGS, "name", "code")]
     return OWNERS.index(about[-1]) if about and about[-1] in OWNERS else None
 
 
-def names_client(name: str) -> bool:
+def is_client_name(name: str) -> bool:
     """Return whether a name has an owner with a number or a letter, as "client_3" and "hospital_a" do."""
-    pairs = itertools.pairwise(words(name))
+    pairs = itertools.pairwise(split_name_words(name))
     return any(owner in OWNERS and (mark.isdecimal() or len(mark) == 1) for owner, mark in pairs)
 
 
-def are_pieces(files: list[str]) -> bool:
+def are_table_shards(files: list[str]) -> bool:
     """Return whether files are named like pieces of one table, as "part-0001" and "sales_2024-05" are."""
-    each = [set(words(name)) for name in files]
+    each = [set(split_name_words(name)) for name in files]
     differing = set.union(*each) - set.intersection(*each)
-    return all(map(_is_piece, files)) and all(word.isdecimal() or word in _PIECES for word in differing)
+    return all(map(_is_shard_name, files)) and all(word.isdecimal() or word in _PIECES for word in differing)
 
 
-def _is_piece(name: str) -> bool:
-    if any(word in OWNERS for word in words(name)):
+def _is_shard_name(name: str) -> bool:
+    if any(word in OWNERS for word in split_name_words(name)):
         return False
-    return has(name, _PIECES) or bool(re.search(r"(?<!\d)(19|20)\d\d(\d\d){0,2}(?!\d)|\d-of-\d", name))
+    return name_has_word(name, _PIECES) or bool(
+        re.search(r"(?<!\d)(19|20)\d\d(\d\d){0,2}(?!\d)|\d-of-\d", name)
+    )
 
 
-def part_of(name: str) -> Part | None:
+def dataset_split_of_name(name: str) -> Part | None:
     """Return the part of a data set that a name stands for, as "seg_train" and "Training" do."""
-    parts: list[Part] = [part for part, known in PART_WORDS.items() if has(name, known)]
+    parts: list[Part] = [part for part, known in PART_WORDS.items() if name_has_word(name, known)]
     return parts[0] if len(parts) == 1 else None
 
 
-def without_part(name: str) -> list[str]:
+def words_without_split(name: str) -> list[str]:
     """Return the words of a name other than those for a part of a data set."""
-    return [word for word in words(name) if not part_of(word)]
+    return [word for word in split_name_words(name) if not dataset_split_of_name(word)]

@@ -15,12 +15,12 @@ from typing import Any
 import numpy as np
 
 from raysim._coordinator.coordinator import Coordinator
-from raysim._coordinator.restarts import repeat_attempt
-from raysim._coordinator.run_driver import coordinator_of
+from raysim._coordinator.restarts import retry_on_new_shared_state
+from raysim._coordinator.run_driver import start_standalone_coordinator
 from raysim._experiment.simulation import Simulation
-from raysim._report.units import data_size, duration
+from raysim._report.units import duration, format_data_size
 from raysim._tools.planning.machines import ClusterSpec, here
-from raysim._tools.planning.measuring import calibrate, measured_rounds, private_bytes
+from raysim._tools.planning.measuring import calibrate, private_memory_bytes, time_rounds
 from raysim._tools.planning.predicting import predict_run
 
 EXPERIMENT = """
@@ -43,7 +43,7 @@ BUSY = 0.2  # of the machine that other processes may use
 
 
 @dataclass(frozen=True)
-class Compared:
+class PredictedAndMeasured:
     """A round's seconds and an actor's bytes, predicted and measured."""
 
     predicted_s: float
@@ -58,7 +58,7 @@ class Compared:
         return fits and abs(self.predicted_s / self.measured_s - 1) <= WITHIN
 
 
-def attempt(simulation: Simulation) -> dict[int, Compared]:
+def predict_and_measure(simulation: Simulation) -> dict[int, PredictedAndMeasured]:
     """Predict and measure rounds; returns both by the number of actors."""
     facts = calibrate(simulation, actors=2)
     where = ClusterSpec(replace(here(), gpus=0), None, 1)
@@ -66,29 +66,31 @@ def attempt(simulation: Simulation) -> dict[int, Compared]:
     for actors in ACTORS:
         expected = predict_run(simulation, facts, where, per_node=actors)
         seconds, memory = measure_on_actors(simulation, actors)
-        found[actors] = Compared(expected.round_s, seconds, expected.memory.actor_bytes, memory)
+        found[actors] = PredictedAndMeasured(expected.round_s, seconds, expected.memory.actor_bytes, memory)
     return found
 
 
 def measure_on_actors(simulation: Simulation, actors: int) -> tuple[float, float]:
     """Run on client actors; returns the mean seconds of a round and the bytes of the largest actor."""
     placed = simulation.replaced(placement=replace(simulation.placement, actors=actors))
-    return repeat_attempt(lambda found: _measure_run(coordinator_of(placed, found=found)))
+    return retry_on_new_shared_state(
+        lambda found: _measure_run(start_standalone_coordinator(placed, found=found))
+    )
 
 
 def _measure_run(run: Coordinator) -> tuple[float, float]:
     worker_group: Any = run.worker_group
     try:
         run.begin()
-        _, seconds = measured_rounds(run, 2, 1.0)
+        _, seconds = time_rounds(run, 2, 1.0)
         return seconds, max(
-            map(private_bytes, worker_group.pool.get([a.pid.remote() for a in worker_group.actors]))
+            map(private_memory_bytes, worker_group.pool.get([a.pid.remote() for a in worker_group.actors]))
         )
     finally:
         worker_group.close()
 
 
-def busy_share(seconds: float = 2.0) -> float:
+def cpu_utilisation(seconds: float = 2.0) -> float:
     """Return the share of the machine's processor time that is in use (Linux; 0 elsewhere)."""
 
     def times() -> np.ndarray:
@@ -109,20 +111,21 @@ def main() -> int:
     Other processes only ever slow down a measurement, so the fastest of several attempts counts.
     """
     say = lambda line: print(line, flush=True)  # noqa: T201
-    busy = busy_share()
+    busy = cpu_utilisation()
     best = {}
     if busy > BUSY:
         say(f"{busy:.0%} of this machine is in use: stop other programs first.")
         return 2
     for number in range(1, ATTEMPTS + 1):
-        for actors, new in attempt(Simulation.from_yaml(EXPERIMENT)).items():
+        for actors, new in predict_and_measure(Simulation.from_yaml(EXPERIMENT)).items():
             old = best.get(actors, new)
             least = min(old.predicted_s, new.predicted_s), min(old.measured_s, new.measured_s)
-            now = best[actors] = Compared(*least, new.predicted_bytes, new.measured_bytes)
+            now = best[actors] = PredictedAndMeasured(*least, new.predicted_bytes, new.measured_bytes)
             say(
                 f"attempt {number}, {actors} actors: a round predicted {duration(now.predicted_s)}, measured "
-                f"{duration(now.measured_s)}; memory of an actor predicted {data_size(8 * now.predicted_bytes)}, "
-                f"measured {data_size(8 * now.measured_bytes)}"
+                f"{duration(now.measured_s)}; "
+                f"memory of an actor predicted {format_data_size(8 * now.predicted_bytes)}, "
+                f"measured {format_data_size(8 * now.measured_bytes)}"
             )
         if all(now.holds for now in best.values()):
             say(f"Predictions hold: within {WITHIN:.0%} of what was measured.")

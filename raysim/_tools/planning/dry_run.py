@@ -16,13 +16,13 @@ from raysim._core.interfaces import Data, DataError, Dataset
 from raysim._core.placement import Placement
 from raysim._core.plugin import ConfigError
 from raysim._experiment.simulation import Simulation
-from raysim._experiment.storage.field_effects import Effect, fields_without
+from raysim._experiment.storage.field_effects import Effect, fields_without_effects
 from raysim._report.formatted_table import WrittenTable
 from raysim._report.units import duration
 from raysim._tools.planning import h200
 from raysim._tools.planning.measuring import Calibration, calibrate
-from raysim._tools.planning.predicting import in_one_process
-from raysim._tools.planning.shortened_runs import STEPS, FewerExamples, FewerTests, read_only, with_work
+from raysim._tools.planning.predicting import predict_in_process_seconds
+from raysim._tools.planning.shortened_runs import STEPS, FewerExamples, FewerTests, read_only, with_local_work
 from raysim._tools.planning.without_budgets import without_budgets
 from raysim.data.common import loading
 
@@ -30,7 +30,7 @@ BATCH, TESTS = 2, 4  # examples in a step and in the test set of a trial
 
 
 @dataclass(frozen=True)
-class Tried:
+class DryRunResult:
     """The result of a dry run of some experiments.
 
     Args:
@@ -48,7 +48,9 @@ class Tried:
     h200_s: float
 
 
-def dry_run(experiments: Mapping[str, Simulation], tell: Callable[[str], object] = lambda _: None) -> Tried:
+def dry_run(
+    experiments: Mapping[str, Simulation], tell: Callable[[str], object] = lambda _: None
+) -> DryRunResult:
     """Run a short round of each experiment, resume it for a second one, and predict the time of the whole run.
 
     Args:
@@ -73,13 +75,13 @@ def dry_run(experiments: Mapping[str, Simulation], tell: Callable[[str], object]
             failed[label] = str(error)
             tell(f"{label}: failed. {error}")
             continue
-        here = in_one_process(whole, facts)
-        there = h200.seconds(whole, facts) or 0.0
+        here = predict_in_process_seconds(whole, facts)
+        there = h200.modelled_run_seconds(whole, facts) or 0.0
         core_s = core_s + here
         h200_s = h200_s + there
         tell(f"{label}: resumed; {duration(here)} on one core, {duration(there)} on an H200")
     _load_cached.cache_clear()
-    return Tried(len(experiments), failed, len(timed), core_s, h200_s)
+    return DryRunResult(len(experiments), failed, len(timed), core_s, h200_s)
 
 
 def start_and_resume(simulation: Simulation) -> None:
@@ -94,7 +96,7 @@ def start_and_resume(simulation: Simulation) -> None:
         least = max(BATCH, 2 * (simulation.local.batch_size or 0))
         short = short.replaced(partition=FewerExamples(short.partition, 0.0, least))
     else:
-        short = with_work(short, steps, BATCH).replaced(data=FewerTests(simulation.data, TESTS))
+        short = with_local_work(short, steps, BATCH).replaced(data=FewerTests(simulation.data, TESTS))
     with tempfile.TemporaryDirectory(prefix="raysim-") as place:
         folder = Path(place) / "run"
         short.run(folder, progress=False).uninterrupted()
@@ -121,7 +123,7 @@ def _load_cached(data: Data) -> Dataset:
 
 def _timing_key(simulation: Simulation) -> Any:
     """Return the settings on which the time of a round depends."""
-    others = fields_without(simulation, Effect.END | Effect.MEASURING | Effect.DRAWS | Effect.OUTPUT)
+    others = fields_without_effects(simulation, Effect.END | Effect.MEASURING | Effect.DRAWS | Effect.OUTPUT)
     tuned = tuple(others.pop(name) for name in ("local", "rule", "uplink", "downlink"))
     return _without_floats(tuned), list(others.values())
 
@@ -134,7 +136,7 @@ def _without_floats(value: Any) -> Any:
     return bool(value) if isinstance(value, float) else value  # a zero, such as no momentum, saves work
 
 
-def table(papers: Mapping[str, tuple[Tried, int]]) -> WrittenTable:
+def dry_run_table(papers: Mapping[str, tuple[DryRunResult, int]]) -> WrittenTable:
     """Return a row for each paper, from its dry run and the runs of each experiment."""
     rows = [
         (

@@ -15,11 +15,11 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
-from raysim._clients.backends.block_size import largest_block
+from raysim._clients.backends.block_size import max_block_size
 from raysim._clients.hardware.gpu_choice import LAUNCH_S, LAUNCHES
 from raysim._clients.round_plan import number_of_blocks
 from raysim._tools.planning.measuring import Calibration
-from raysim._tools.planning.predicting import in_one_process
+from raysim._tools.planning.predicting import predict_in_process_seconds
 
 if TYPE_CHECKING:
     from raysim._experiment.simulation import Simulation
@@ -29,7 +29,9 @@ PEAK = {"float32": 66.9e12, "tf32": 494.7e12, "bfloat16": 989.4e12}
 EFFICIENCY = 0.3  # of the peak; assumed
 
 
-def seconds(simulation: Simulation, facts: Calibration, clients: int | None = None) -> float | None:
+def modelled_run_seconds(
+    simulation: Simulation, facts: Calibration, clients: int | None = None
+) -> float | None:
     """Return the modelled seconds of a whole run in one process; None if the calibration counted no operations.
 
     Args:
@@ -42,10 +44,10 @@ def seconds(simulation: Simulation, facts: Calibration, clients: int | None = No
     each = facts.round
     precision = simulation.execution.precision
     cohort = simulation.cohort_size(clients or facts.clients)
-    together = facts.in_exchange(simulation, cohort)
+    together = facts.count_parallel_clients(simulation, cohort)
     grown = cohort / facts.cohort if simulation.rule.waits else 1.0
     # Wider exchanges of an asynchronous rule are rarer.
-    block = simulation.execution.block or largest_block(facts.row_floats, "cuda", most=facts.most)
+    block = simulation.execution.block or max_block_size(facts.row_floats, "cuda", most=facts.most)
     stacks = number_of_blocks(together, block)
     stacks *= 1.0 if simulation.rule.waits else facts.together / together
     starting_s = each.gradients * stacks * facts.operations * LAUNCHES * LAUNCH_S
@@ -56,10 +58,10 @@ def seconds(simulation: Simulation, facts: Calibration, clients: int | None = No
     )
     each = replace(each, work_s=max(starting_s, computing_s))
     there = replace(facts, cohort=cohort, round=each, evaluation_s=evaluation_s)
-    return in_one_process(simulation, there, cohort)
+    return predict_in_process_seconds(simulation, there, cohort)
 
 
-def note(simulation: Simulation) -> str:
+def model_assumptions_note(simulation: Simulation) -> str:
     """Return what the figure rests on."""
     precision = simulation.execution.precision
     return (

@@ -10,24 +10,24 @@ from pathlib import Path
 from typing import TypeAlias
 
 from raysim._core.placement import Placement
-from raysim._core.user_code.import_paths import looked_for_in
-from raysim._experiment.config.sweep_overrides import read_tree
-from raysim._jobs.hardware_choice import ManyRuns, count_shares
+from raysim._core.user_code.import_paths import search_modules_in
+from raysim._experiment.config.sweep_overrides import read_yaml_with_overrides
+from raysim._jobs.hardware_choice import JobWorkload, choose_processes_per_gpu
 from raysim._jobs.hardware_description import Hardware
-from raysim._jobs.local_capacity import WORTH, find_kinds
+from raysim._jobs.local_capacity import WORTH, group_runs_by_shape
 from raysim._jobs.local_runner import PROVEN_SLOW, WARM_UP
 from raysim._jobs.study import Study
 from raysim._jobs.study.condition_conflicts import warn_of_overwrites
-from raysim._jobs.study.pilot_runs import estimate_rounds, with_tiny_rates
-from raysim._jobs.study.variants import naming_variant
+from raysim._jobs.study.pilot_runs import estimate_rounds, with_tiny_learning_rates
+from raysim._jobs.study.variants import prefix_errors_with_variant
 from raysim._report.formatted_table import WrittenTable
-from raysim._report.units import count_text, duration
+from raysim._report.units import duration, format_count
 from raysim._tools.planning import h200, measuring, predicting
 from raysim._tools.planning.machines import ClusterSpec
 from raysim._tools.planning.run_costs import BRIEF_S, RunCosts, measure_costs
 from raysim._tools.planning.schedule_replay import Timeline, replay_stages
 from raysim._tools.planning.without_budgets import without_budgets
-from raysim.tuning import Regimes, Sweep, expected_work, sweep_in
+from raysim.tuning import Regimes, Sweep, expected_work, sweep_from_yaml
 
 JobPart: TypeAlias = expected_work.JobPart
 
@@ -80,7 +80,7 @@ class JobForecast:
         where = "one process"
         if self.at_once > 1:
             where = f"up to {self.at_once} processes, {total['mean_at_once']:.1f} of them busy on average"
-        title = f"About {count_text(self.usual.runs, 'run')} in {where}: {duration(3600 * total['hours'])}"
+        title = f"About {format_count(self.usual.runs, 'run')} in {where}: {duration(3600 * total['hours'])}"
         rows = tuple(
             (
                 part.label,
@@ -102,29 +102,31 @@ class JobForecast:
         return WrittenTable(title, ("", "runs", "stages", "a run", "all runs"), rows, notes=(*notes, *NOTES))
 
 
-def read_parts(text: str, overrides: list[str], file: Path) -> tuple[list[JobPart], int | None]:
+def read_job_parts(text: str, overrides: list[str], file: Path) -> tuple[list[JobPart], int | None]:
     """Return the parts of the job in a file, and its ``concurrent``."""
-    tree = read_tree(text, overrides)
-    with looked_for_in(file.parent):
+    tree = read_yaml_with_overrides(text, overrides)
+    with search_modules_in(file.parent):
         if "regimes" in tree:
             regimes = Regimes.from_yaml(text, overrides, file.stem).anchored(file.parent)
-            return list(expected_work.parts_of_regimes(regimes)), regimes.block.concurrent
+            return list(expected_work.estimate_regimes_work(regimes)), regimes.block.concurrent
         if "study" in tree:
             study = Study.from_yaml(text, overrides, file.stem).anchored(file.parent)
             warn_of_overwrites(study.grid.overwrites if study.grid else ())
             limits = study.concurrent, (study.tune or {}).get("concurrent")
             return list(_parts_of_study(study)), min(filter(None, limits), default=None)
-        whole = sweep_in(text, overrides, None, file)
+        whole = sweep_from_yaml(text, overrides, None, file)
         sweeps = {whole.definition.name: whole} if isinstance(whole, Sweep) else whole.variants
         definitions = {label: sweep.search.definition for label, sweep in sweeps.items()}
-        parts = list(expected_work.parts_of_sweeps(definitions, are_variants=not isinstance(whole, Sweep)))
+        parts = list(
+            expected_work.estimate_sweep_work(definitions, are_variants=not isinstance(whole, Sweep))
+        )
     return parts, min(filter(None, (each.block.concurrent for each in definitions.values())), default=None)
 
 
 def _parts_of_study(study: Study) -> Iterator[JobPart]:
     sweeps = study.tuning.variants if study.tuning else {}
     definitions = {label: sweep.search.definition for label, sweep in sweeps.items()}
-    tuned = {part.label: part for part in expected_work.parts_of_sweeps(definitions, are_variants=True)}
+    tuned = {part.label: part for part in expected_work.estimate_sweep_work(definitions, are_variants=True)}
     for label, experiment in study.variants.items():
         trials = tuned.get(label) or JobPart(label, experiment, [], [], [])
         runs = study.count_runs(label)
@@ -132,7 +134,7 @@ def _parts_of_study(study: Study) -> Iterator[JobPart]:
         yield JobPart(
             label,
             experiment,
-            works=[*trials.works, ManyRuns(experiment.placement, [[experiment]] * runs, runs)],
+            works=[*trials.works, JobWorkload(experiment.placement, [[experiment]] * runs, runs)],
             stages=[*trials.stages, replace(compared, after=trials.stages[-1:])],
             noisy_stages=[*trials.noisy_stages, replace(compared, after=trials.noisy_stages[-1:])],
         )
@@ -158,23 +160,25 @@ def predict_job(
         tell: called with a line about each step.
         clock: times the measurements; see ``calibrate``.
     """
-    job = replace(ManyRuns.of_all([work for part in parts for work in part.works]), concurrent=concurrent)
+    job = replace(
+        JobWorkload.merge_workloads([work for part in parts for work in part.works]), concurrent=concurrent
+    )
     widest = max((part.experiment for part in parts), key=lambda each: each.placement.actors)
     if actors := widest.placement.actors:
         per_node = per_node or predicting.actors_per_node(widest, cluster)
         hardware = Hardware(most=min(job.limit, max(1, cluster.nodes * per_node // actors)))
     else:
-        hardware = _expect_hardware(job, cluster, per_node)
+        hardware = _predict_hardware(job, cluster, per_node)
         if hardware.device != "cuda":
             cluster = replace(cluster, worker=replace(cluster.worker, gpus=0))
     costs = []
     for part in parts:
         tell(f"measuring {part.label}")
-        with naming_variant(part.label):
+        with prefix_errors_with_variant(part.label):
             cost, gpu_bytes = _measure_part(part, cluster, per_node or 1, speed, clock)
         costs.append(cost)
         if hardware.share and not (job.share or per_node):
-            hardware = _fit_into_gpus(hardware, cluster, gpu_bytes)
+            hardware = _cap_by_gpu_memory(hardware, cluster, gpu_bytes)
     start_s = max(cost.new_seed_s for cost in costs)
     pairs = list(zip(parts, costs, strict=True))
     stages = {stage: cost for part, cost in pairs for stage in part.stages}
@@ -186,7 +190,7 @@ def predict_job(
             hardware = replace(hardware, most=most)
             start_s += alone_s * (1 - 1 / most)
     if hardware.most:
-        start_s += LOCAL_START_S if hardware.is_local else measuring.CallCosts.start_s
+        start_s += LOCAL_START_S if hardware.is_local else measuring.ActorCallCosts.start_s
     usual = replay_stages(stages, hardware, start_s)
     noisy = replay_stages(
         {stage: cost for part, cost in pairs for stage in part.noisy_stages}, hardware, start_s
@@ -201,7 +205,7 @@ def predict_job(
     )
 
 
-def _expect_hardware(job: ManyRuns, cluster: ClusterSpec, per_node: int | None) -> Hardware:
+def _predict_hardware(job: JobWorkload, cluster: ClusterSpec, per_node: int | None) -> Hardware:
     """Return what ``choose_hardware`` would choose for runs without actors, but start neither Ray nor a machine."""
     worker = cluster.worker
     if cluster.head is not None:
@@ -214,17 +218,19 @@ def _expect_hardware(job: ManyRuns, cluster: ClusterSpec, per_node: int | None) 
         elif job.share:
             sharing = 1 / job.share
         else:
-            sharing, _ = count_shares(job, find_kinds(job.all_stacks), gpus, worker.cpus / worker.gpus)
+            sharing, _ = choose_processes_per_gpu(
+                job, group_runs_by_shape(job.all_run_batches), gpus, worker.cpus / worker.gpus
+            )
         if sharing:
             most = max(1, min(job.limit, int(gpus * sharing)))
             return Hardware("cuda", 1 / sharing, most=most) if is_on_ray or most > 1 else Hardware("cuda")
     if is_on_ray or per_node:
         per_node = per_node or max(1, int(worker.cpus / job.placement.process_cpus))
         return Hardware("cpu", most=min(job.limit, cluster.nodes * per_node), is_local=not is_on_ray)
-    return Hardware("cpu", most=job.local_processes, is_local=True)
+    return Hardware("cpu", most=job.initial_local_processes, is_local=True)
 
 
-def _fit_into_gpus(hardware: Hardware, cluster: ClusterSpec, gpu_bytes: float) -> Hardware:
+def _cap_by_gpu_memory(hardware: Hardware, cluster: ClusterSpec, gpu_bytes: float) -> Hardware:
     """Return the hardware with no more processes on a GPU than its memory holds."""
     sharing = max(1, int(1e9 * cluster.worker.gpu_memory_gb / gpu_bytes))
     most = min(hardware.most, cluster.nodes * cluster.worker.gpus * sharing)
@@ -236,7 +242,7 @@ def _measure_part(
 ) -> tuple[RunCosts, float]:
     """Return the costs of a part's runs, and the bytes that one needs on a GPU."""
     place = part.experiment.placement
-    here = with_tiny_rates(part.experiment)  # a search may start at too high a rate
+    here = with_tiny_learning_rates(part.experiment)  # a search may start at too high a rate
     here = here.replaced(
         placement=Placement(threads=place.threads, device="auto" if cluster.worker.gpus else "cpu")
     )
@@ -245,7 +251,7 @@ def _measure_part(
     actors = max(1, place.actors)
     nodes = replace(cluster, nodes=min(cluster.nodes, math.ceil(actors / per_node)))
     run = predicting.predict_run(here, facts, nodes, per_node=min(actors, per_node), speed=speed)
-    predicting.refuse(run)
+    predicting.raise_if_memory_short(run)
     if place.actors:
         return RunCosts(run.total_s, is_stackable=False), run.memory.gpu_bytes
     costs = measure_costs(here, facts, part.stages, clock)

@@ -11,7 +11,7 @@ from typing import Any
 
 from raysim._core.machine.cores import cores
 from raysim._core.plugin import ConfigError, shown
-from raysim._experiment.config.yaml_text import read_documents, read_text
+from raysim._experiment.config.yaml_text import read_text, read_yaml_documents
 
 GIB = 1.074  # GB
 SHEET = "vendor's data sheet, 2026; check"  # most network rates are "up to": small instances keep them for minutes
@@ -121,7 +121,7 @@ def read(file: Path, nodes: int, worker: str | None = None, **known: float | Non
     given = {name: value for name, value in known.items() if value is not None}
     documents = [
         d
-        for d in read_documents(read_text(file, "The cluster"), f"The cluster {file}")
+        for d in read_yaml_documents(read_text(file, "The cluster"), f"The cluster {file}")
         if isinstance(d, dict)
     ]
     try:
@@ -131,11 +131,13 @@ def read(file: Path, nodes: int, worker: str | None = None, **known: float | Non
             d for d in documents if str(d.get("kind", "")).startswith("Ray")
         )  # beside a network policy, say
         resource = next(of_ray, None)
-        head, workers = _ray_up(documents[0]) if resource is None else _kuberay(resource)
+        head, workers = (
+            _parse_ray_up_config(documents[0]) if resource is None else _parse_kuberay_config(resource)
+        )
         for name, (machine, most) in workers.items():
             source = f"{machine.source}; {', '.join(given)} as given" if given else machine.source
             workers[name] = replace(machine, **given, source=source), most  # type: ignore[arg-type]
-        chosen = _choose({name: machine for name, (machine, _) in workers.items()}, worker)
+        chosen = _choose_worker_type({name: machine for name, (machine, _) in workers.items()}, worker)
     except ConfigError as error:
         raise ConfigError(f"The cluster {file}: {error}") from None
     if "gbits" in given:
@@ -143,7 +145,7 @@ def read(file: Path, nodes: int, worker: str | None = None, **known: float | Non
     return ClusterSpec(workers[chosen][0], head, nodes, workers[chosen][1])
 
 
-def _choose(workers: dict[str, Machine], wanted: str | None) -> str:
+def _choose_worker_type(workers: dict[str, Machine], wanted: str | None) -> str:
     able = {
         name: (machine.gpus, machine.cpus)
         for name, machine in workers.items()
@@ -167,66 +169,83 @@ Workers = dict[str, tuple[Machine, int | None]]
 """By worker type: a machine, and the most nodes of the type."""
 
 
-def _ray_up(tree: dict[str, Any]) -> tuple[Machine, Workers]:
-    provider = _get(tree, "provider", dict, {})
+def _parse_ray_up_config(tree: dict[str, Any]) -> tuple[Machine, Workers]:
+    provider = _get_typed_value(tree, "provider", dict, {})
     if provider.get("type") == "local":
         own = here()
         addresses = provider.get("worker_ips")
         return own, {"local": (own, len(addresses) if isinstance(addresses, list) and addresses else None)}
-    types = _get(tree, "available_node_types", dict, {})
+    types = _get_typed_value(tree, "available_node_types", dict, {})
     if not types:
         raise ConfigError(
             "it has no available_node_types. Name a file for `ray up`, such as cluster/aws.yaml."
         )
-    bodies = {name: _get(types, name, dict, {}) for name in types}
-    head = _get(tree, "head_node_type", str, "")
-    machines = {name: _node_type(name, body) for name, body in bodies.items()}
+    bodies = {name: _get_typed_value(types, name, dict, {}) for name in types}
+    head = _get_typed_value(tree, "head_node_type", str, "")
+    machines = {name: _machine_from_node_type(name, body) for name, body in bodies.items()}
     workers = {
         name: (machines[name], _most(body, "max_workers")) for name, body in bodies.items() if name != head
     }
     return machines.get(head, replace(UNKNOWN, name="head")), workers
 
 
-def _node_type(name: str, body: dict[str, Any]) -> Machine:
+def _machine_from_node_type(name: str, body: dict[str, Any]) -> Machine:
     """A machine with the CPUs and GPUs that the file gives it; the rest is from the table."""
-    config = _get(body, "node_config", dict, {})
-    resources = _get(body, "resources", dict, {})
-    kind = _get(config, "InstanceType", str, "") or _get(config, "machineType", str, "").rpartition("/")[2]
-    kind = kind or _get(_get(config, "azure_arm_parameters", dict, {}), "vmSize", str, "")
+    config = _get_typed_value(body, "node_config", dict, {})
+    resources = _get_typed_value(body, "resources", dict, {})
+    kind = (
+        _get_typed_value(config, "InstanceType", str, "")
+        or _get_typed_value(config, "machineType", str, "").rpartition("/")[2]
+    )
+    kind = kind or _get_typed_value(
+        _get_typed_value(config, "azure_arm_parameters", dict, {}), "vmSize", str, ""
+    )
     machine = instance(kind) or replace(UNKNOWN, name=kind)
-    cards = _get(config, "guestAccelerators", list, [])
-    attached = sum(int(_get(card, "acceleratorCount", float, 0)) for card in cards)
+    cards = _get_typed_value(config, "guestAccelerators", list, [])
+    attached = sum(int(_get_typed_value(card, "acceleratorCount", float, 0)) for card in cards)
     return replace(
         machine,
         name=f"{name} ({kind})" if kind else name,
-        cpus=float(_get(resources, "CPU", float, machine.cpus)),
-        gpus=int(_get(resources, "GPU", float, attached or machine.gpus)),
+        cpus=float(_get_typed_value(resources, "CPU", float, machine.cpus)),
+        gpus=int(_get_typed_value(resources, "GPU", float, attached or machine.gpus)),
     )
 
 
-def _kuberay(tree: dict[str, Any]) -> tuple[Machine, Workers]:
+def _parse_kuberay_config(tree: dict[str, Any]) -> tuple[Machine, Workers]:
     """Worker groups of a RayCluster, or of the one inside a RayJob."""
-    spec = _get(tree, "spec", dict, {})
-    spec = _get(spec, "rayClusterSpec", dict, spec)
-    groups = {_get(group, "groupName", str, ""): group for group in _get(spec, "workerGroupSpecs", list, [])}
-    workers = {name: (_pod(name, group), _most(group, "maxReplicas")) for name, group in groups.items()}
-    return _pod("head", _get(spec, "headGroupSpec", dict, {})), workers
+    spec = _get_typed_value(tree, "spec", dict, {})
+    spec = _get_typed_value(spec, "rayClusterSpec", dict, spec)
+    groups = {
+        _get_typed_value(group, "groupName", str, ""): group
+        for group in _get_typed_value(spec, "workerGroupSpecs", list, [])
+    }
+    workers = {
+        name: (_machine_from_pod(name, group), _most(group, "maxReplicas")) for name, group in groups.items()
+    }
+    return _machine_from_pod("head", _get_typed_value(spec, "headGroupSpec", dict, {})), workers
 
 
-def _pod(name: str, group: dict[str, Any]) -> Machine:
-    pod = _get(_get(group, "template", dict, {}), "spec", dict, {})
-    resources = _get((_get(pod, "containers", list, []) or [{}])[0], "resources", dict, {})
-    limits = {**_get(resources, "requests", dict, {}), **_get(resources, "limits", dict, {})}
+def _machine_from_pod(name: str, group: dict[str, Any]) -> Machine:
+    pod = _get_typed_value(_get_typed_value(group, "template", dict, {}), "spec", dict, {})
+    resources = _get_typed_value(
+        (_get_typed_value(pod, "containers", list, []) or [{}])[0], "resources", dict, {}
+    )
+    limits = {
+        **_get_typed_value(resources, "requests", dict, {}),
+        **_get_typed_value(resources, "limits", dict, {}),
+    }
     return replace(
         UNKNOWN,
         name=name,
-        cpus=kubernetes_quantity(limits.get("cpu", 0)),
-        gpus=int(kubernetes_quantity(limits.get("nvidia.com/gpu", 0))),
-        memory_gb=kubernetes_quantity(limits["memory"]) / 1e9 if "memory" in limits else UNKNOWN.memory_gb,
+        cpus=parse_kubernetes_quantity(limits.get("cpu", 0)),
+        gpus=int(parse_kubernetes_quantity(limits.get("nvidia.com/gpu", 0))),
+        memory_gb=parse_kubernetes_quantity(limits["memory"]) / 1e9
+        if "memory" in limits
+        else UNKNOWN.memory_gb,
     )
 
 
-def kubernetes_quantity(text: Any) -> float:
+def parse_kubernetes_quantity(text: Any) -> float:
     """Read a quantity as Kubernetes writes it: 500m, 4, 16Gi, 64G."""
     number = str(text).rstrip("mkKMGTi")
     unit = str(text)[len(number) :]
@@ -244,7 +263,7 @@ _UNITS |= {"Ki": 2**10, "Mi": 2**20, "Gi": 2**30, "Ti": 2**40}
 _KINDS = {dict: "a mapping", list: "a list of mappings", str: "text", float: "a number"}
 
 
-def _get(tree: dict[str, Any], key: str, kind: type, default: Any) -> Any:
+def _get_typed_value(tree: dict[str, Any], key: str, kind: type, default: Any) -> Any:
     """A value of a kind, or the default where there is none.
 
     Raises:
@@ -265,5 +284,5 @@ def _get(tree: dict[str, Any], key: str, kind: type, default: Any) -> Any:
 
 
 def _most(tree: dict[str, Any], key: str) -> int | None:
-    number = _get(tree, key, float, None)
+    number = _get_typed_value(tree, key, float, None)
     return None if number is None else int(number)

@@ -21,25 +21,25 @@ import torch
 from pydantic import TypeAdapter
 from torch import Tensor
 
-from raysim._actors.column_slices import key_of
+from raysim._actors.column_slices import array_sample_key
 from raysim._clients.backends.block_size import GPU_BLOCK
 from raysim._clients.broadcast_table import Table
 from raysim._clients.datasets.evaluation_sets import chunks, targets_by_set
 from raysim._clients.hardware import hardware_fingerprint
-from raysim._clients.hardware.gpu_choice import operations
-from raysim._clients.hardware.memory_estimate import clients_at_once
+from raysim._clients.hardware.gpu_choice import count_ops_and_flops
+from raysim._clients.hardware.memory_estimate import max_clients_at_once
 from raysim._clients.hardware.threads import threads
-from raysim._clients.neural_network.buffers_and_frozen_weights import SharedState
+from raysim._clients.neural_network.buffers_and_frozen_weights import ExtraStateTensors
 from raysim._clients.round_plan import number_of_blocks
 from raysim._clients.rows.gossip_mixing import Mixing
-from raysim._clients.rows.personal_layers import whole_model
+from raysim._clients.rows.personal_layers import server_model_with_personal_mean
 from raysim._clients.work_counts import FORWARD
 from raysim._clients.worker import ClientWorker
 from raysim._coordinator.coordinator import Coordinator
 from raysim._coordinator.preparation.memory_sizes import ByteSizes
-from raysim._coordinator.prepare import Prepared
-from raysim._coordinator.restarts import repeat_attempt
-from raysim._coordinator.run_driver import coordinator_of
+from raysim._coordinator.prepare import PreparedExperiment
+from raysim._coordinator.restarts import retry_on_new_shared_state
+from raysim._coordinator.run_driver import start_standalone_coordinator
 from raysim._coordinator.worker_group import LocalWorkerGroup
 from raysim._core.placement import Placement
 from raysim._core.plugin import ConfigError
@@ -48,9 +48,9 @@ from raysim._experiment.storage import provenance
 from raysim._experiment.storage.field_effects import NO_NUMBER, Effect
 from raysim._experiment.storage.result_matching import ExperimentRecord
 from raysim._tools.planning.machines import cores
-from raysim._tools.planning.shortened_runs import BATCH, FewerTests, with_less_work
+from raysim._tools.planning.shortened_runs import BATCH, FewerTests, with_reduced_local_work
 from raysim._tools.planning.without_budgets import without_budgets
-from raysim.selection.compatibility_checks import follows_cohort
+from raysim.selection.compatibility_checks import is_work_proportional_to_cohort
 from raysim.tuning import released_fields
 
 if TYPE_CHECKING:
@@ -67,7 +67,7 @@ Clock = Callable[[], float]
 
 
 @dataclass(frozen=True)
-class Round:
+class MeanRoundMeasurement:
     """The mean of the measured rounds."""
 
     work_s: float = 0.0  # of all clients, in one process that has its core or GPU to itself
@@ -89,7 +89,7 @@ class Round:
 
 
 @dataclass(frozen=True)
-class CallCosts:
+class ActorCallCosts:
     """What exchanges with client actors cost; the defaults are typical of Ray 2.60 on two cores."""
 
     measured: bool = False
@@ -101,7 +101,7 @@ class CallCosts:
 
 
 @dataclass(frozen=True)
-class Stored:
+class StoredBytes:
     """Bytes that data, clients and the server take."""
 
     data_client: float  # training examples of a client
@@ -124,11 +124,11 @@ class Calibration:
     row_floats: int  # parameters and optimiser state of a client
     steps: int  # of the client that takes most
     largest: float  # work of the largest client over the mean
-    round: Round
+    round: MeanRoundMeasurement
     evaluation_s: float
     chunks: int  # of the test set, which actors share
-    calls: CallCosts
-    memory: Stored
+    calls: ActorCallCosts
+    memory: StoredBytes
     form: str = "inplace"
     threads: int | None = None  # an earlier release did not record them
     most: int = GPU_BLOCK  # clients whose outputs fit into memory at once
@@ -156,7 +156,7 @@ class Calibration:
         """Mean number of clients in a measured exchange."""
         return self.round.trained / self.round.exchanges if self.round.trained else self.cohort
 
-    def in_exchange(self, simulation: Simulation, cohort: int) -> int:
+    def count_parallel_clients(self, simulation: Simulation, cohort: int) -> int:
         """Return how many clients of a cohort train side by side.
 
         A buffer has its own size. Where single clients arrive, those at work may be trained together ahead of time.
@@ -181,26 +181,26 @@ class Calibration:
             ConfigError: the file holds none, or that of another experiment.
         """
         try:
-            tree = released_fields.calibration(json.loads(file.read_text()), simulation.local)
+            tree = released_fields.upgrade_calibration(json.loads(file.read_text()), simulation.local)
             found = TypeAdapter(cls).validate_python(tree)
         except (OSError, ValueError, TypeError, KeyError) as error:
             reason = getattr(error, "strerror", None) or "it is not a file that `raysim plan` wrote"
             raise ConfigError(
                 f"The calibration {file} cannot be read: {reason}. Remove it to calibrate again."
             ) from None
-        if change := found._first_change(simulation, file):
+        if change := found._describe_invalidating_change(simulation, file):
             raise ConfigError(
                 f"The calibration {file} is of another experiment: {change}. Name another file, or remove it to "
                 "calibrate again."
             )
         return found
 
-    def _first_change(self, simulation: Simulation, file: Path) -> str:
+    def _describe_invalidating_change(self, simulation: Simulation, file: Path) -> str:
         """Describe the first change to the experiment that invalidates this calibration; empty if there is none."""
         if released_fields.is_digest(self.experiment):
             same = self.experiment in released_fields.calibration_digests(simulation)
             return "" if same else "data, clients, model, training, rule or channel differ"
-        record = ExperimentRecord.from_yaml(self.experiment, file).with_code_of(self.experiment)
+        record = ExperimentRecord.from_yaml(self.experiment, file).with_header_fingerprints(self.experiment)
         for change in record.differences(simulation, NO_NUMBER | Effect.END | Effect.MEASURING):
             is_other_size = change.path == "cohort" and None not in (change.was, change.now)
             if not is_other_size:
@@ -235,10 +235,10 @@ def calibrate(
     Raises:
         ConfigError: the experiment cannot be built, or diverges.
     """
-    calls = CallCosts(process_bytes=private_bytes())
+    calls = ActorCallCosts(process_bytes=private_memory_bytes())
     cuda = torch.cuda.is_available() and simulation.placement.device != "cpu"
     cohort = simulation.cohort
-    if isinstance(cohort, int) and follows_cohort(simulation.selection):
+    if isinstance(cohort, int) and is_work_proportional_to_cohort(simulation.selection):
         cohort = min(cohort, COHORT)
     last = max(rounds, MOST) + 2 if simulation.rule.waits else 10**8
     measured = without_budgets(simulation).replaced(
@@ -249,25 +249,29 @@ def calibrate(
         checkpoint_every=0,
     )
 
-    def attempt(state: SharedState) -> Calibration:
+    def attempt(state: ExtraStateTensors) -> Calibration:
         with threads(measured.placement.threads):
             tell("calibrating: rounds in this process")
-            plain = coordinator_of(measured, found=state)
+            plain = start_standalone_coordinator(measured, found=state)
             whole = plain.prepared
-            launches, flops = operations(whole.network, whole.setup.dataset)
+            launches, flops = count_ops_and_flops(whole.network, whole.setup.dataset)
             if (short := _shorten_rounds(whole, flops)) is not measured:
-                plain = coordinator_of(short, found=state)
+                plain = start_standalone_coordinator(short, found=state)
             assert isinstance(plain.worker_group, LocalWorkerGroup)
             worker_group = _Meter(plain.worker_group, clock)
             run = Coordinator(plain.prepared, worker_group, plain.log)
             run.begin()
-            number, round_s = measured_rounds(run, rounds, seconds, worker_group.total.clear, clock)
-            each = Round(**{name: value / number for name, value in worker_group.total.items()})
+            number, round_s = time_rounds(run, rounds, seconds, worker_group.total.clear, clock)
+            each = MeanRoundMeasurement(
+                **{name: value / number for name, value in worker_group.total.items()}
+            )
             each = replace(each, coordinator_s=max(0.0, round_s - each.work_s))
-            found = _facts(simulation, run, worker_group, each, calls)
+            found = _build_calibration(simulation, run, worker_group, each, calls)
         if ray:
             tell("calibrating: rounds on client actors")
-            found = replace(found, calls=_on_actors(short, state, found, actors, rounds, seconds))
+            found = replace(
+                found, calls=_measure_actor_call_costs(short, state, found, actors, rounds, seconds)
+            )
         return replace(
             _scale_to_full(found, run.prepared, whole),
             operations=launches,
@@ -276,10 +280,10 @@ def calibrate(
             counted=whole.sizes,
         )
 
-    return repeat_attempt(attempt)
+    return retry_on_new_shared_state(attempt)
 
 
-def _shorten_rounds(prepared: Prepared, flops: int) -> Simulation:
+def _shorten_rounds(prepared: PreparedExperiment, flops: int) -> Simulation:
     """The experiment with rounds and evaluations of about ``FLOPS``; itself if they take less than twice that."""
     short = prepared.simulation
     most = FLOPS[prepared.device]
@@ -288,9 +292,9 @@ def _shorten_rounds(prepared: Prepared, flops: int) -> Simulation:
         short = short.replaced(cohort=COHORT)
     factor = 3 * flops * short.cohort_size(len(sizes_N)) * float(short.local.work_of(sizes_N).mean()) / most
     if factor > 2 and not short.local.train:  # a function decides on its own work
-        short = with_less_work(short, sizes_N, factor)
+        short = with_reduced_local_work(short, sizes_N, factor)
     reads_tests = not prepared.network.facts.uncalled and short.evaluation.function is None
-    if flops * _tests(prepared) > 2 * most and reads_tests:
+    if flops * _count_test_examples(prepared) > 2 * most and reads_tests:
         fewer = FewerTests(short.data, max(BATCH, int(most / flops)))
         short = short.replaced(data=fewer, evaluation=replace(short.evaluation, test_sets=()))
     if short is prepared.simulation or short.local.is_own or short.local.privacy:
@@ -300,11 +304,11 @@ def _shorten_rounds(prepared: Prepared, flops: int) -> Simulation:
     )  # "auto" depends on the work
 
 
-def _tests(prepared: Prepared) -> int:
+def _count_test_examples(prepared: PreparedExperiment) -> int:
     return sum(map(len, targets_by_set(prepared.setup.dataset).values()))
 
 
-def _chunks(prepared: Prepared) -> int:
+def _count_evaluation_chunks(prepared: PreparedExperiment) -> int:
     if prepared.simulation.evaluation.function is not None:  # one actor calls it
         return 1
     return sum(
@@ -313,13 +317,13 @@ def _chunks(prepared: Prepared) -> int:
     )
 
 
-def _scale_to_full(found: Calibration, short: Prepared, whole: Prepared) -> Calibration:
+def _scale_to_full(found: Calibration, short: PreparedExperiment, whole: PreparedExperiment) -> Calibration:
     """Scale a calibration on shortened rounds up to full ones. The cohort stays; predictions scale to any other."""
     if short is whole:
         return found
     work_N, short_N = (r.simulation.local.work_of(r.shards.sizes_N) - 1 for r in (whole, short))
-    steps = _steps(whole)
-    tests = _tests(whole)
+    steps = _max_local_steps(whole)
+    tests = _count_test_examples(whole)
     work = float(work_N.sum() / max(1, short_N.sum()))
     scale = tests / found.tests
     each = found.round
@@ -327,7 +331,7 @@ def _scale_to_full(found: Calibration, short: Prepared, whole: Prepared) -> Cali
     sizes = {
         "clients a round": (short.cohort, whole.cohort),
         "steps": (found.steps, steps),
-        "examples a step": (_batch(short), _batch(whole)),
+        "examples a step": (_effective_batch_size(short), _effective_batch_size(whole)),
         "test examples": (found.tests, tests),
     }
     return replace(
@@ -341,28 +345,32 @@ def _scale_to_full(found: Calibration, short: Prepared, whole: Prepared) -> Cali
             gradients=each.gradients * steps / max(1, found.steps),
         ),
         evaluation_s=found.evaluation_s * scale,
-        chunks=_chunks(whole),
+        chunks=_count_evaluation_chunks(whole),
         memory=replace(
             memory,
-            data_client=memory.data_client * _examples(whole) / _examples(short),
+            data_client=memory.data_client
+            * _count_training_examples(whole)
+            / _count_training_examples(short),
             data=round(memory.data * scale),
         ),
-        most=clients_at_once(whole.setup.dataset, whole.simulation.local, whole.shards.sizes_N, whole.device),
+        most=max_clients_at_once(
+            whole.setup.dataset, whole.simulation.local, whole.shards.sizes_N, whole.device
+        ),
         tests=tests,
         shortened=", ".join(f"{a:,} of {b:,} {name}" for name, (a, b) in sizes.items() if a < b),
     )
 
 
-def _steps(prepared: Prepared) -> int:
+def _max_local_steps(prepared: PreparedExperiment) -> int:
     return int(prepared.simulation.local.steps_of(prepared.shards.sizes_N).max(initial=0))
 
 
-def _batch(prepared: Prepared) -> int:
+def _effective_batch_size(prepared: PreparedExperiment) -> int:
     size = int(prepared.shards.sizes_N.max())
     return min(size, prepared.simulation.local.examples_per_step or size)
 
 
-def _examples(prepared: Prepared) -> int:
+def _count_training_examples(prepared: PreparedExperiment) -> int:
     return len(prepared.setup.dataset.y_train)
 
 
@@ -378,7 +386,7 @@ class _Meter(LocalWorkerGroup):
         self.total: dict[str, float] = {}
         self._recent: deque[set[Hashable]] = deque(maxlen=RECENT)
 
-    def _add(self, begin: float, **more: float) -> None:
+    def _record_exchange(self, begin: float, **more: float) -> None:
         if self.worker.device.type == "cuda":
             torch.cuda.synchronize()
         for name, value in {"work_s": self.clock() - begin, "exchanges": 1, **more}.items():
@@ -396,15 +404,17 @@ class _Meter(LocalWorkerGroup):
         sums = _nbytes(found.nodes)
         counted = self._count_gradients(exchange, found)
         counted["held_bytes"] = _nbytes(self.worker.held.get(exchange.hold.ticket)) if exchange.hold else 0
-        counted["repeated_bytes"] = self._count_repeated(exchange)
-        self._add(begin, sent_bytes=sent, sum_bytes=sums, client_bytes=back, trained=number, **counted)
+        counted["repeated_bytes"] = self._count_resent_bytes(exchange)
+        self._record_exchange(
+            begin, sent_bytes=sent, sum_bytes=sums, client_bytes=back, trained=number, **counted
+        )
         return partials
 
-    def _count_repeated(self, exchange: Exchange) -> int:
+    def _count_resent_bytes(self, exchange: Exchange) -> int:
         """Return the bytes of the vectors that one of the last exchanges has sent too."""
         vectors = [value for value in exchange.values if isinstance(value, Tensor)]
         vectors += [row for value in exchange.values if isinstance(value, Table) for row in value.rows]
-        sizes = {key_of(x.numpy(force=True)): x.nbytes for x in vectors if x.dtype == torch.float32}
+        sizes = {array_sample_key(x.numpy(force=True)): x.nbytes for x in vectors if x.dtype == torch.float32}
         known = set().union(*self._recent)
         self._recent.append(set(sizes))
         return sum(size for key, size in sizes.items() if key in known)
@@ -420,7 +430,7 @@ class _Meter(LocalWorkerGroup):
         batch_C = np.minimum(sizes_C, local.examples_per_step or sizes_C)
         examples = float((batches_C * batch_C + work.passes * sizes_C).sum())
         for extra in work.extra:
-            steps_C, examples_C = extra.amounts(sizes_C, local.examples_per_step)
+            steps_C, examples_C = extra.batch_and_example_counts(sizes_C, local.examples_per_step)
             batches_C = batches_C + extra.gradients * steps_C
             examples += extra.gradients * float(examples_C.sum())
         each_C = -(-batch_C // (local.batch_size or np.maximum(batch_C, 1)))  # batches in a step
@@ -429,13 +439,13 @@ class _Meter(LocalWorkerGroup):
     def mix(self, name: str, mixing: Mixing) -> int:
         begin = self.clock()
         width = super().mix(name, mixing)
-        self._add(begin, mixings=1, mixed_bytes=4 * width)
+        self._record_exchange(begin, mixings=1, mixed_bytes=4 * width)
         return width
 
     def fetch(self, name: str, ids: np.ndarray) -> Tensor:
         begin = self.clock()
         rows = super().fetch(name, ids)
-        self._add(begin, fetched_bytes=rows.nbytes)
+        self._record_exchange(begin, fetched_bytes=rows.nbytes)
         return rows
 
 
@@ -450,7 +460,7 @@ def _nbytes(value: Any) -> int:
     return sum(map(_nbytes, value)) if isinstance(value, (tuple, list)) else 0
 
 
-def measured_rounds(
+def time_rounds(
     run: Coordinator,
     rounds: int,
     seconds: float,
@@ -468,7 +478,7 @@ def measured_rounds(
     """
     rule = run.simulation.rule
     turn = 1 if rule.waits else math.ceil(run.prepared.cohort / getattr(rule, "arrivals", 1))
-    _advance(run, 1)
+    _run_rounds_or_raise(run, 1)
     warm()
     ahead = lambda: len(flight.rows) if (flight := run.server.state.flight) else 0
     begin = clock()
@@ -477,19 +487,19 @@ def measured_rounds(
     turns = 0
     spent = 0.0
     while (turns < rounds and spent < LONG_S) or (turns * turn < MOST and spent < seconds):
-        _advance(run, turn)
+        _run_rounds_or_raise(run, turn)
         turns = turns + 1
         spent = clock() - begin
     # Clients may be trained ahead of time, many at once. End with as many updates waiting as at the start.
     for _ in range(turn):
         if ahead() >= held:
             break
-        _advance(run, 1)
+        _run_rounds_or_raise(run, 1)
     number = run.server.round - first
     return number, (clock() - begin) / number
 
 
-def _advance(run: Coordinator, rounds: int) -> None:
+def _run_rounds_or_raise(run: Coordinator, rounds: int) -> None:
     outcome = run.run(rounds)
     if outcome.status == "diverged":
         raise ConfigError(
@@ -502,19 +512,19 @@ def _advance(run: Coordinator, rounds: int) -> None:
         )
 
 
-def _evaluate(run: Coordinator, worker_group: _Meter, parts: list[str]) -> None:
+def _evaluate_global_model(run: Coordinator, worker_group: _Meter, parts: list[str]) -> None:
     """Measure the global model on the test sets, as the run would."""
     if run.simulation.evaluation.function is not None:
         run.evaluator.of_server(run.server)
     elif not run.prepared.network.facts.uncalled:
         for part in parts:
-            worker_group.evaluate(whole_model(run.server), part)
+            worker_group.evaluate(server_model_with_personal_mean(run.server), part)
     else:
         return
     run.evaluator.of_kinds(run.server)
 
 
-def _kept_bytes(worker: ClientWorker) -> int:
+def _client_state_bytes(worker: ClientWorker) -> int:
     """Bytes of the rows that a client keeps, on average over the kinds of client."""
     of = lambda rows: sum(kept[0].nbytes * (1 + rows.has_spare(name)) for name, kept in rows.tensors.items())
     if worker.kinds is None:
@@ -523,8 +533,12 @@ def _kept_bytes(worker: ClientWorker) -> int:
     return round(np.average(each, weights=worker.kinds.clients_G))
 
 
-def _facts(
-    simulation: Simulation, run: Coordinator, worker_group: _Meter, round: Round, calls: CallCosts
+def _build_calibration(
+    simulation: Simulation,
+    run: Coordinator,
+    worker_group: _Meter,
+    round: MeanRoundMeasurement,
+    calls: ActorCallCosts,
 ) -> Calibration:
     prepared = run.prepared
     worker = worker_group.worker
@@ -544,33 +558,35 @@ def _facts(
         cohort=prepared.cohort,
         parameters=prepared.P,
         row_floats=prepared.row,
-        steps=_steps(prepared),
+        steps=_max_local_steps(prepared),
         largest=float(work_N.max() / work_N.mean()),
         round=round,
-        evaluation_s=_typical_s(lambda: _evaluate(run, worker_group, parts), worker_group.clock),
-        chunks=max(1, _chunks(prepared)),
+        evaluation_s=_median_call_seconds(
+            lambda: _evaluate_global_model(run, worker_group, parts), worker_group.clock
+        ),
+        chunks=max(1, _count_evaluation_chunks(prepared)),
         calls=calls,
-        memory=Stored(
+        memory=StoredBytes(
             data_client=(data.x.nbytes + data.y.nbytes) / len(sizes_N),
             data=sum(array.nbytes for array in test),
-            row=_kept_bytes(worker),
+            row=_client_state_bytes(worker),
             server=_nbytes((run.server.x_P, dict(run.server.state))),
         ),
         form=prepared.backend,
         threads=simulation.placement.threads or 1,
-        most=clients_at_once(prepared.setup.dataset, prepared.simulation.local, sizes_N, prepared.device),
-        tests=_tests(prepared),
+        most=max_clients_at_once(prepared.setup.dataset, prepared.simulation.local, sizes_N, prepared.device),
+        tests=_count_test_examples(prepared),
     )
 
 
-def _on_actors(
+def _measure_actor_call_costs(
     measured: Simulation,
-    state: SharedState,
+    state: ExtraStateTensors,
     found: Calibration,
     actors: int | None,
     rounds: int,
     seconds: float,
-) -> CallCosts:
+) -> ActorCallCosts:
     """Run the same rounds on client actors, and time calls without work."""
     number = actors or max(1, min(ACTORS, found.cores if found.device == "cpu" else 2))
     share = round(1 / number, 6) if found.device == "cuda" else 0.0
@@ -582,15 +598,15 @@ def _on_actors(
         device="auto" if share else "cpu",
     )
     begin = time.perf_counter()
-    run = coordinator_of(measured.replaced(placement=place), found=state)
+    run = start_standalone_coordinator(measured.replaced(placement=place), found=state)
     start_s = time.perf_counter() - begin
     worker_group: Any = run.worker_group
     try:
         run.begin()
-        _, round_s = measured_rounds(run, rounds, seconds)
+        _, round_s = time_rounds(run, rounds, seconds)
         pids = lambda k: worker_group.pool.get([actor.pid.remote() for actor in worker_group.actors[:k]])
-        one_s, all_s = (_typical_s(lambda k=k: pids(k)) for k in (1, number))
-        process_bytes = float(np.mean([private_bytes(pid) for pid in pids(number)]))
+        one_s, all_s = (_median_call_seconds(lambda k=k: pids(k)) for k in (1, number))
+        process_bytes = float(np.mean([private_memory_bytes(pid) for pid in pids(number)]))
         if found.device != "cuda":
             keeping = worker_group.pool.get(
                 [actor.call.remote("rows.ids_with_rows") for actor in worker_group.actors]
@@ -599,23 +615,23 @@ def _on_actors(
     finally:
         worker_group.close()
     actor_s = max(0.0, all_s - one_s) / (number - 1) if number > 1 else one_s / 2
-    calls = CallCosts(True, max(0.0, one_s - actor_s), actor_s, start_s, process_bytes=process_bytes)
+    calls = ActorCallCosts(True, max(0.0, one_s - actor_s), actor_s, start_s, process_bytes=process_bytes)
     each = found.round
-    together = found.in_exchange(measured, found.cohort)
+    together = found.count_parallel_clients(measured, found.cohort)
     blocks = number_of_blocks(together, run.prepared.block, run.prepared.shares)
-    work_s = each.work_s * max(busiest_share(blocks, number), found.largest / together)
+    work_s = each.work_s * max(busiest_actor_share(blocks, number), found.largest / together)
     more_s = round_s - each.coordinator_s - work_s - each.exchanges * all_s
     if work_s < each.exchanges * all_s:  # too short to tell how fast actors compute
         return replace(calls, call_s=max(0.0, calls.call_s + more_s / each.exchanges))
     return replace(calls, slowdown=tuple(np.linspace(1.0, max(1.0, 1 + more_s / work_s), number).tolist()))
 
 
-def busiest_share(pieces: int, actors: int) -> float:
+def busiest_actor_share(pieces: int, actors: int) -> float:
     """Return the busiest actor's share of equal pieces."""
     return math.ceil(pieces / actors) / pieces
 
 
-def _typical_s(call: Callable[[], Any], clock: Clock = time.perf_counter) -> float:
+def _median_call_seconds(call: Callable[[], Any], clock: Clock = time.perf_counter) -> float:
     """The median time of a call after a first one, which warms up; that one alone if it is long."""
     seconds: list[float] = []
     while sum(seconds) < LONG_S / 2 and (len(seconds) < 4 or (len(seconds) <= MOST and sum(seconds) < 0.3)):
@@ -625,7 +641,7 @@ def _typical_s(call: Callable[[], Any], clock: Clock = time.perf_counter) -> flo
     return float(np.median(seconds[1:] or seconds))
 
 
-def private_bytes(pid: int | None = None) -> float:
+def private_memory_bytes(pid: int | None = None) -> float:
     """Return the memory that a process shares with no other one (Linux; 0 elsewhere)."""
     try:
         lines = Path(f"/proc/{pid or os.getpid()}/smaps_rollup").read_text().splitlines()

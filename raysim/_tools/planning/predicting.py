@@ -22,18 +22,18 @@ from typing import TYPE_CHECKING, Any
 
 import numpy as np
 
-from raysim._clients.backends.block_size import choose_block, shares_of, without_work
+from raysim._clients.backends.block_size import choose_block_size, count_work_shares, idle_actor_advice
 from raysim._clients.round_plan import number_of_blocks
 from raysim._clients.rows.gossip_mixing import HALO
 from raysim._coordinator.preparation.memory_sizes import CUDA_CONTEXT, ByteSizes
 from raysim._core.interfaces import Aggregator, Topology
 from raysim._core.plugin import ConfigError
-from raysim._core.traits import trait
+from raysim._core.traits import get_component_trait
 from raysim._exchange.channel.exchange import HEAVY, ROWS_LIMIT
-from raysim._report.units import data_size, duration
+from raysim._report.units import duration, format_data_size
 from raysim._tools.planning import traffic
 from raysim._tools.planning.machines import ClusterSpec, Machine, here
-from raysim._tools.planning.measuring import Calibration, Round, busiest_share
+from raysim._tools.planning.measuring import Calibration, MeanRoundMeasurement, busiest_actor_share
 
 if TYPE_CHECKING:
     from raysim._experiment.simulation import Simulation
@@ -116,7 +116,7 @@ class Forecast:
         return {name: share for name, share in self.busy.items() if share > 1 and "memory" in name}
 
 
-def on_this_machine() -> ClusterSpec:
+def local_cluster_spec() -> ClusterSpec:
     """Return a cluster of this machine alone."""
     return ClusterSpec(here(), None, 1, None)
 
@@ -169,8 +169,8 @@ def predict_run(
     per_node = per_node or actors_per_node(simulation, cluster)
     device = "cuda" if cluster.worker.gpus else "cpu"
     form = facts.row_floats, device, facts.steps, facts.form, facts.most
-    block = simulation.execution.block or choose_block(cohort, *form)
-    case = _Case(simulation, facts, cluster, per_node, clients, cohort, block, speed)
+    block = simulation.execution.block or choose_block_size(cohort, *form)
+    case = _ClusterCostModel(simulation, facts, cluster, per_node, clients, cohort, block, speed)
     found = case.predict()
     twice = case.on(2 * cluster.nodes).cost()
     gain = found.round_s / max(twice.seconds, 1e-12)
@@ -187,7 +187,9 @@ def predict_run(
     return found
 
 
-def in_one_process(simulation: Simulation, facts: Calibration, cohort: int | None = None) -> float:
+def predict_in_process_seconds(
+    simulation: Simulation, facts: Calibration, cohort: int | None = None
+) -> float:
     """Return the seconds of all rounds and evaluations without actors, on what the calibration was measured on.
 
     Args:
@@ -207,7 +209,7 @@ def count_evaluations(simulation: Simulation) -> int:
 
 
 @dataclass(frozen=True)
-class _Case:
+class _ClusterCostModel:
     """An experiment on a cluster."""
 
     simulation: Simulation
@@ -225,12 +227,12 @@ class _Case:
 
     @property
     def blocks(self) -> int:
-        shares = shares_of(self.device, self.actors, self.simulation.execution.block)
+        shares = count_work_shares(self.device, self.actors, self.simulation.execution.block)
         return number_of_blocks(self.together, self.block, shares)
 
     @property
     def together(self) -> int:
-        return self.facts.in_exchange(self.simulation, self.cohort)
+        return self.facts.count_parallel_clients(self.simulation, self.cohort)
 
     @property
     def device(self) -> str:
@@ -241,18 +243,18 @@ class _Case:
         return self.facts.sizes(self.clients)
 
     @property
-    def rowwise(self) -> bool:
+    def has_per_client_server_work(self) -> bool:
         """Whether the coordinator works on a row, or on the neighbours, of every client."""
-        return self.facts.round.mixings > 0 or self._part_of_rule(Aggregator) is not None
+        return self.facts.round.mixings > 0 or self._find_rule_component(Aggregator) is not None
 
-    def _part_of_rule(self, kind: type) -> Any:
+    def _find_rule_component(self, kind: type) -> Any:
         return next((value for value in vars(self.simulation.rule).values() if isinstance(value, kind)), None)
 
     @property
-    def combines_slices(self) -> bool:
+    def has_sharded_aggregation(self) -> bool:
         """Whether the actors each aggregate a slice of all rows, as for a median, in place of the coordinator."""
-        aggregator = self._part_of_rule(Aggregator)
-        if aggregator is None or not trait(aggregator, "by_coordinate", inherited=False):
+        aggregator = self._find_rule_component(Aggregator)
+        if aggregator is None or not get_component_trait(aggregator, "by_coordinate", inherited=False):
             return False
         row = 4 * self.facts.parameters
         return self.cohort * row > ROWS_LIMIT or (self.cluster.head is not None and row > HEAVY)
@@ -261,12 +263,14 @@ class _Case:
     def layout(self) -> traffic.Layout:
         busy = min(self.actors, self.blocks)
         head = self.cluster.head
-        rates = (_rate(head), _rate(self.cluster.worker)) if head else ()
+        rates = (
+            (_network_bytes_per_second(head), _network_bytes_per_second(self.cluster.worker)) if head else ()
+        )
         return traffic.Layout(
             math.ceil(busy / self.per_node), busy, self.blocks, 4 * self.facts.parameters, *rates
         )
 
-    def on(self, nodes: int) -> _Case:
+    def on(self, nodes: int) -> _ClusterCostModel:
         """The same experiment on another number of nodes."""
         return replace(self, cluster=replace(self.cluster, nodes=nodes))
 
@@ -284,21 +288,25 @@ class _Case:
         sim = self.simulation
         cost = self.cost()
         memory = self.memory()
-        evaluation_s = facts.evaluation_s * self._slowest(facts.chunks) + facts.calls.call_s
+        evaluation_s = facts.evaluation_s * self._busiest_actor_time_ratio(facts.chunks) + facts.calls.call_s
         evaluation_s += facts.calls.actor_s * min(facts.chunks, self.actors)
-        observed = Round(exchanges=1, sent_bytes=facts.round.held_bytes, sum_bytes=facts.round.held_bytes)
-        fetching = traffic.of_vectors(observed, self.layout)
+        observed = MeanRoundMeasurement(
+            exchanges=1, sent_bytes=facts.round.held_bytes, sum_bytes=facts.round.held_bytes
+        )
+        fetching = traffic.broadcast_and_reduce_traffic(observed, self.layout)
         evaluation_s += fetching.head_s + fetching.node_s
-        data_s = cluster.nodes * self.sizes.data / _rate(cluster.head) if cluster.head else 0.0
+        data_s = (
+            cluster.nodes * self.sizes.data / _network_bytes_per_second(cluster.head) if cluster.head else 0.0
+        )
         whole_s = (
             facts.calls.start_s + data_s + sim.rounds * cost.seconds + count_evaluations(sim) * evaluation_s
         )
         idle = max(0, self.actors - self.blocks)
         seconds = (cost.seconds, evaluation_s, whole_s)
         sizes = self.actors, idle, self.blocks, self.clients, self.cohort
-        return Forecast(*sizes, *seconds, cost, memory, self._busy(cost, memory))
+        return Forecast(*sizes, *seconds, cost, memory, self._resource_utilisation(cost, memory))
 
-    def _slowest(self, pieces: int, least: float = 0.0) -> float:
+    def _busiest_actor_time_ratio(self, pieces: int, least: float = 0.0) -> float:
         """Time of work on the busiest actor, or on a node whose actors share cores, over that in one process here.
 
         Args:
@@ -308,7 +316,7 @@ class _Case:
         worker = self.cluster.worker
         measured = self.facts.calls.slowdown
         units = worker.gpus or worker.cpus
-        share = max(busiest_share(pieces, self.actors), least)
+        share = max(busiest_actor_share(pieces, self.actors), least)
         share = max(share, min(1.0, share * min(pieces, self.per_node)) / units)
         together = max(1, min(self.per_node, int(units), len(measured)))
         alike = (worker.gpus > 0) == (self.facts.device == "cuda")
@@ -330,31 +338,33 @@ class _Case:
             cohort = facts.together
             moving = each.trained
             exchanges *= facts.together / self.together
-        training_s = each.work_s * grown * self._slowest(self.blocks, facts.largest / self.together)
-        own_s = each.coordinator_s * (grown if self.rowwise else 1.0)
-        edges, swapped, pairs = self._mixing_costs(layout.actors)
-        moved = traffic.of_vectors(each, layout)
-        crossing = swapped if self.per_node == 1 else self._mixing_costs(layout.nodes)[1]
+        training_s = (
+            each.work_s * grown * self._busiest_actor_time_ratio(self.blocks, facts.largest / self.together)
+        )
+        own_s = each.coordinator_s * (grown if self.has_per_client_server_work else 1.0)
+        edges, swapped, pairs = self._gossip_mixing_costs(layout.actors)
+        moved = traffic.broadcast_and_reduce_traffic(each, layout)
+        crossing = swapped if self.per_node == 1 else self._gossip_mixing_costs(layout.nodes)[1]
         moved += traffic.between_nodes(crossing, layout)
         if self.sizes.kept_client and self.cohort < self.clients:  # rows follow their clients to other actors
             kept = self.sizes.kept_client * moving
-            swapped += kept * self._share_away(self.actors)
+            swapped += kept * self._remote_state_fraction(self.actors)
             pairs += 2 * min(moving, self.actors * (self.actors - 1))
-            moved += self._moving_rows(kept, training_s)
+            moved += self._client_state_traffic(kept, training_s)
         returned = cohort * each.client_bytes
-        if self.combines_slices:
+        if self.has_sharded_aggregation:
             moved += traffic.between_nodes(returned * (1 - 1 / layout.nodes), layout)
             returned = each.client_bytes
             own_s /= layout.nodes
         ids = CLIENT_BYTES * cohort * each.exchanges + EDGE_BYTES * edges
-        moved += traffic.through_head(ids, returned + each.fetched_bytes, layout)
+        moved += traffic.traffic_through_head(ids, returned + each.fetched_bytes, layout)
         is_stored = each.sent_bytes > traffic.INLINE_BYTES * each.exchanges
         copied = moved.up + ids + each.sent_bytes * (1 if is_stored else layout.actors)
         return RoundCost(
             training_s=training_s,
             head_network_s=moved.head_s,
             node_network_s=moved.node_s,
-            coordinator_s=own_s + (FAR_BYTE_S if layout.is_cluster else NEAR_BYTE_S) * copied,
+            coordinator_s=own_s + (FAR_BYTE_S if layout.has_remote_actors else NEAR_BYTE_S) * copied,
             calls_s=exchanges * (calls.call_s + calls.actor_s * layout.actors) + calls.actor_s * pairs,
             down_bytes=moved.down,
             up_bytes=moved.up,
@@ -363,25 +373,25 @@ class _Case:
             node_up_bytes=moved.node_up,
         )
 
-    def _share_away(self, places: int) -> float:
+    def _remote_state_fraction(self, places: int) -> float:
         """The share of a cohort whose rows are on another of so many actors or nodes."""
         share = 1 - 1 / places
-        if shares_of(self.device, self.actors, self.simulation.execution.block) == 1:
+        if count_work_shares(self.device, self.actors, self.simulation.execution.block) == 1:
             return share
         # Each client has a home. A home's clients in a cohort vary by their square root, and the excess goes elsewhere.
         return share * min(1.0, math.sqrt(2 * self.actors / (math.pi * self.cohort)))
 
-    def _moving_rows(self, size: float, training_s: float) -> traffic.Traffic:
+    def _client_state_traffic(self, size: float, training_s: float) -> traffic.Traffic:
         """The traffic of a cohort's kept rows. Those of clients that sat out the round before have moved during it."""
         layout = self.layout
-        crossing = size * self._share_away(layout.nodes)
+        crossing = size * self._remote_state_fraction(layout.nodes)
         early = 1 - self.cohort / self.clients if self.simulation.rule.waits else 0.0
         ahead = traffic.between_nodes(crossing * early, layout, hidden_s=training_s)
         return ahead + traffic.between_nodes(crossing * (1 - early), layout)
 
-    def _mixing_costs(self, actors: int) -> tuple[float, float, float]:
+    def _gossip_mixing_costs(self, actors: int) -> tuple[float, float, float]:
         """Return a round's mixing-matrix entries, bytes sent between actors, and pairs of communicating actors."""
-        topology = self._part_of_rule(Topology)
+        topology = self._find_rule_component(Topology)
         known = self.facts.clients
         each = self.facts.round
         if topology is None:
@@ -413,7 +423,7 @@ class _Case:
         actor += OWN_CLIENT_BYTES * trained / self.actors
         # Neighbours' rows arrive in turns, each of which brings at most as many bytes as the actor has itself.
         own = facts.round.mixed_bytes * self.clients / self.actors
-        halo = min(self._mixing_costs(self.actors)[1] / self.actors, max(HALO, own))
+        halo = min(self._gossip_mixing_costs(self.actors)[1] / self.actors, max(HALO, own))
         gpu = 0.0
         if self.cluster.worker.gpus:
             gpu = CUDA_CONTEXT + sizes.data + kept + max(training, facts.step_bytes)
@@ -422,24 +432,24 @@ class _Case:
                 actor += training
             actor = kept + max(actor, facts.step_bytes)
         actor += 2 * halo  # what it sends, and what it gets
-        if self.combines_slices:
+        if self.has_sharded_aggregation:
             actor += 3 * self.cohort * facts.round.client_bytes / self.actors  # sent, received and sorted
-        head = self._head_bytes()
+        head = self._head_memory_bytes()
         beside = sizes.data + RAY_NODE_BYTES if self.cluster.head else head
         return MemoryNeeds(actor, gpu, self.per_node * actor + beside, head)
 
-    def _head_bytes(self) -> float:
+    def _head_memory_bytes(self) -> float:
         facts = self.facts
         shared_model = 4 * facts.parameters
-        answers = facts.round.sum_bytes * (1 if self.layout.has_slices else self.actors)
-        answers += facts.round.client_bytes * (1 if self.combines_slices else self.cohort)
+        answers = facts.round.sum_bytes * (1 if self.layout.has_sliced_transfers else self.actors)
+        answers += facts.round.client_bytes * (1 if self.has_sharded_aggregation else self.cohort)
         if not self.simulation.rule.waits:  # the model that each client at work began from, and its update
             answers += 2 * shared_model * self.cohort
         data = 2 * self.sizes.data  # the object store has it, too
         server = self.sizes.server + HEAD_VECTORS * shared_model + HEAD_CLIENT_BYTES * self.clients
         return facts.calls.process_bytes + RAY_HEAD_BYTES + data + server + answers
 
-    def _busy(self, cost: RoundCost, memory: MemoryNeeds) -> dict[str, float]:
+    def _resource_utilisation(self, cost: RoundCost, memory: MemoryNeeds) -> dict[str, float]:
         worker = self.cluster.worker
         head = self.cluster.head
         rows = self.facts.round.client_bytes
@@ -454,7 +464,7 @@ class _Case:
         if worker.gpus:
             sharing = math.ceil(self.per_node / worker.gpus)
             busy["memory of a GPU"] = sharing * memory.gpu_bytes / (worker.gpu_memory_gb * 1e9)
-        if rows >= 4 * self.facts.parameters and not self.combines_slices:
+        if rows >= 4 * self.facts.parameters and not self.has_sharded_aggregation:
             busy["memory for rows in one place"] = self.cohort * rows / ROWS_LIMIT
         if head:
             busy["memory of the head"] = memory.head_bytes / (head.memory_gb * 1e9)
@@ -499,16 +509,17 @@ class _Case:
                 f"({head.source})."
             )
         given = self.simulation.execution.block
-        if idle := without_work(self.together, self.block, self.device, self.actors, given):
+        if idle := idle_actor_advice(self.together, self.block, self.device, self.actors, given):
             notes.append(idle)
         store = STORE_SHARE * 1e9 * min(machine.memory_gb for machine in (worker, head) if machine)
         if self.sizes.data > store:
             notes.append(
-                f"The data set ({data_size(8 * self.sizes.data)}) is larger than Ray's object store "
-                f"({data_size(8 * store)}, {STORE_SHARE:.0%} of a machine's memory), which keeps the rest on the disk "
+                f"The data set ({format_data_size(8 * self.sizes.data)}) is larger than Ray's object store "
+                f"({format_data_size(8 * store)}, {STORE_SHARE:.0%} of a machine's memory), "
+                "which keeps the rest on the disk "
                 "and reads it slowly. Use machines with more memory, or a larger object_store_memory."
             )
-        if self.rowwise and self.cohort > facts.cohort:
+        if self.has_per_client_server_work and self.cohort > facts.cohort:
             notes.append(
                 "The coordinator is taken to need as long for each client as here. Krum and complete graphs need "
                 "longer: their work grows with the square of the clients."
@@ -516,12 +527,12 @@ class _Case:
         return notes
 
 
-def _rate(machine: Machine) -> float:
+def _network_bytes_per_second(machine: Machine) -> float:
     """Bytes a second that a machine's network carries each way."""
     return machine.gbits * 1e9 / 8
 
 
-def refuse(prediction: Forecast) -> None:
+def raise_if_memory_short(prediction: Forecast) -> None:
     """Raise an error if memory does not suffice.
 
     Raises:
@@ -534,7 +545,7 @@ def refuse(prediction: Forecast) -> None:
         )
 
 
-def as_json(prediction: Forecast) -> dict[str, Any]:
+def forecast_as_json(prediction: Forecast) -> dict[str, Any]:
     """Return the prediction as plain data; names hold the units."""
     return asdict(prediction) | {"first": prediction.first, "fits": not prediction.full}
 
@@ -544,7 +555,7 @@ def rows(prediction: Forecast) -> list[tuple[str, str]]:
     p = prediction
     each = prediction.round
     used = prediction.memory
-    size = lambda value: data_size(8 * value)
+    size = lambda value: format_data_size(8 * value)
     parts = {
         "training": each.training_s,
         "network": each.head_network_s + each.node_network_s,

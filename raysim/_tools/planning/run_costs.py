@@ -11,13 +11,13 @@ from pathlib import Path
 
 from raysim._clients.backends import BACKENDS
 from raysim._coordinator.listeners.logger_listener import open_loggers
-from raysim._coordinator.preparation.preparation_cache import Reuse
+from raysim._coordinator.preparation.preparation_cache import PreparationCache
 from raysim._core.placement import Placement
 from raysim._experiment.simulation import Simulation
 from raysim._jobs.folder_runs import run_in_folder
 from raysim._jobs.runner import Runner
 from raysim._tools.planning.measuring import Calibration, Clock
-from raysim._tools.planning.predicting import count_evaluations, in_one_process
+from raysim._tools.planning.predicting import count_evaluations, predict_in_process_seconds
 from raysim.tuning import expected_work, splittable_stacks, stack_runs
 
 BRIEF_S = 0.3  # of rounds, for each measurement
@@ -75,28 +75,30 @@ def measure_costs(
     timer = _RunTimer(experiment, facts, may_divide="adaptive" in kinds, clock=clock)
     if facts.shortened or timer.round_s + facts.evaluation_s > LONG_ROUND_S:
         return RunCosts(
-            in_one_process(experiment, facts),
-            is_divisible=facts.form == "fused" and splittable_stacks.may_be_divisible(experiment),
+            predict_in_process_seconds(experiment, facts),
+            is_divisible=facts.form == "fused" and splittable_stacks.is_splittable_config(experiment),
             is_stackable=facts.form in BACKENDS and BACKENDS[facts.form].stacks,
         )
     stacked = min(MAX_STACK, max(max(stage.stacks) for stage in stages))
-    with warnings.catch_warnings(), Reuse().active():
+    with warnings.catch_warnings(), PreparationCache().active():
         warnings.simplefilter("ignore")  # they would be about runs that the user has not written
-        costs = RunCosts(timer.predict_stack(1), is_divisible=splittable_stacks.is_divisible([experiment]))
+        costs = RunCosts(
+            timer.predict_batch_seconds(1), is_divisible=splittable_stacks.can_split_bit_exactly([experiment])
+        )
         try:
             if stacked > 1:
-                costs = replace(costs, stacked=stacked, stack_s=timer.predict_stack(stacked))
+                costs = replace(costs, stacked=stacked, stack_s=timer.predict_batch_seconds(stacked))
         except Exception:  # after any error of a stack, a job trains its runs one by one
             costs = replace(costs, is_stackable=False)
         if "compared" in kinds:
-            costs = replace(costs, folder_s=timer.time_folder())
+            costs = replace(costs, folder_s=timer.time_folder_overhead())
         if any(stage.has_new_seeds for stage in stages):
-            costs = replace(costs, new_seed_s=timer.time_new_seed())
+            costs = replace(costs, new_seed_s=timer.time_new_seed_overhead())
     return costs
 
 
 class _RunTimer:
-    """Times shortened copies of an experiment; ``may_divide`` is that of ``run_stack``."""
+    """Times shortened copies of an experiment; ``may_divide`` is that of ``run_vectorised_group``."""
 
     def __init__(self, experiment: Simulation, facts: Calibration, may_divide: bool, clock: Clock) -> None:
         self._experiment = experiment
@@ -104,35 +106,37 @@ class _RunTimer:
         self._evaluation_s = facts.evaluation_s
         self._may_divide = may_divide
         self._clock = clock
-        self.round_s = in_one_process(self._one_round, replace(facts, evaluation_s=0.0))
+        self.round_s = predict_in_process_seconds(self._one_round, replace(facts, evaluation_s=0.0))
 
-    def predict_stack(self, runs: int) -> float:
+    def predict_batch_seconds(self, runs: int) -> float:
         """Return the seconds of a stack of whole runs."""
         whole = self._experiment
-        first_s = min(self._time_stack(self._one_round, runs) for _ in range(2))  # the first may load code
+        first_s = min(
+            self._time_batched_runs(self._one_round, runs) for _ in range(2)
+        )  # the first may load code
         if whole.rounds == 1:
             return first_s
         further = math.ceil(BRIEF_S / (self.round_s + self._evaluation_s / whole.evaluate_every))
         brief = whole.replaced(rounds=min(whole.rounds, 1 + further))
         scale = (whole.rounds - 1) / (brief.rounds - 1)
         missed_evaluations = count_evaluations(whole) - 2 - scale * (count_evaluations(brief) - 2)
-        later_s = scale * (self._time_stack(brief, runs) - first_s)
+        later_s = scale * (self._time_batched_runs(brief, runs) - first_s)
         later_s += runs * missed_evaluations * self._evaluation_s
         # The difference of two timings may be mostly noise.
         return first_s + max(later_s, self.round_s * (whole.rounds - 1) / 2)
 
-    def time_folder(self) -> float:
+    def time_folder_overhead(self) -> float:
         """Return the seconds that a folder adds to a run."""
         in_folder_s = min(self._time_run_in_folder() for _ in range(2))
-        return max(0.0, in_folder_s - self._time_stack(self._one_round, 1))
+        return max(0.0, in_folder_s - self._time_batched_runs(self._one_round, 1))
 
-    def time_new_seed(self) -> float:
+    def time_new_seed_overhead(self) -> float:
         """Return the seconds that the first run with a seed takes more than the second."""
         run = self._one_round.replaced(seed=self._experiment.seed + 1)
-        first_s = self._time_stack(run, 1)
-        return max(0.0, first_s - self._time_stack(run, 1))
+        first_s = self._time_batched_runs(run, 1)
+        return max(0.0, first_s - self._time_batched_runs(run, 1))
 
-    def _time_stack(self, run: Simulation, runs: int) -> float:
+    def _time_batched_runs(self, run: Simulation, runs: int) -> float:
         begin = self._clock()
         try:
             stack_runs.run_together.run_group([run] * runs, lambda _: None, may_divide=self._may_divide)
@@ -140,7 +144,7 @@ class _RunTimer:
             if runs > 1 or not self._may_divide:
                 raise
             self._may_divide = False  # a job, too, repeats a failed stack of one as a single run
-            return self._time_stack(run, runs)
+            return self._time_batched_runs(run, runs)
         return self._clock() - begin
 
     def _time_run_in_folder(self) -> float:

@@ -55,7 +55,7 @@ def replay_stages(costs: dict[expected_work.Stage, RunCosts], hardware: Hardware
             runner.wait_for(ended[earlier])
         if stage.proposing_s:
             runner.call(lambda: stage.proposing_s)
-        runner.each(functools.partial(play_stack, stage), stage.stacks_on(hardware))
+        runner.each(functools.partial(play_stack, stage), stage.group_sizes_on(hardware))
         ended[stage].set()
 
     with runner.active():
@@ -64,10 +64,10 @@ def replay_stages(costs: dict[expected_work.Stage, RunCosts], hardware: Hardware
         runs=sum(sum(stage.stacks) for stage in costs),
         seconds=runner.now(),
         work_s=sum(end - begin for begin, end in spans),
-        peak=_count_overlaps(spans),
+        peak=_peak_concurrency(spans),
     )
 
 
-def _count_overlaps(spans: Iterable[tuple[float, float]]) -> int:
+def _peak_concurrency(spans: Iterable[tuple[float, float]]) -> int:
     changes = sorted(change for begin, end in spans for change in ((begin, 1), (end, -1)))
     return max(itertools.accumulate(step for _, step in changes))

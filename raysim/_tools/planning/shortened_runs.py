@@ -12,11 +12,11 @@ import numpy as np
 
 from raysim._clients.datasets.file_array import FileArray
 from raysim._coordinator.preparation.minimum_memory import SHORTENED
-from raysim._core.common.placeholder_data import why_unread
+from raysim._core.common.placeholder_data import placeholder_reason
 from raysim._core.interfaces import Data, Dataset, Partition
 from raysim._core.plugin import ConfigError, Count, NonNegative
 from raysim.data.common import loading
-from raysim.selection.compatibility_checks import follows_cohort
+from raysim.selection.compatibility_checks import is_work_proportional_to_cohort
 
 if TYPE_CHECKING:
     from raysim._experiment.simulation import Simulation
@@ -36,7 +36,7 @@ class FewerExamples(Partition):
 
     def split(self, data: Dataset, seed: int) -> Sequence[np.ndarray]:
         """See ``Partition``."""
-        if why_unread(data):  # a user's loader cannot be shortened
+        if placeholder_reason(data):  # a user's loader cannot be shortened
             return self.partition.split(data, seed)
         kept = lambda size: max(self.least, math.ceil(self.share * size))
         return [own[_spaced_indices(len(own), kept(len(own)))] for own in self.partition.split(data, seed)]
@@ -78,7 +78,7 @@ def _spaced_indices(size: int, most: int) -> np.ndarray:
     return np.arange(number) * size // max(1, number)
 
 
-def with_work(simulation: Simulation, steps: int, batch: int, share: float = 0.0) -> Simulation:
+def with_local_work(simulation: Simulation, steps: int, batch: int, share: float = 0.0) -> Simulation:
     """Return the experiment with other local work.
 
     Args:
@@ -97,7 +97,7 @@ def with_work(simulation: Simulation, steps: int, batch: int, share: float = 0.0
     return simulation.replaced(local=local, partition=FewerExamples(simulation.partition, share, least))
 
 
-def with_less_work(simulation: Simulation, sizes_N: np.ndarray, factor: float) -> Simulation:
+def with_reduced_local_work(simulation: Simulation, sizes_N: np.ndarray, factor: float) -> Simulation:
     """Return the experiment with rounds that are up to ``factor`` times shorter.
 
     It has fewer clients in a round if the rule allows that, then fewer steps, then smaller batches. Clients lose
@@ -110,7 +110,11 @@ def with_less_work(simulation: Simulation, sizes_N: np.ndarray, factor: float) -
     """
     cohort = simulation.cohort_size(len(sizes_N))
     fewer = min(cohort, max(CLIENTS, math.ceil(cohort / factor)))
-    if fewer < cohort and not simulation.rule.everyone and follows_cohort(simulation.selection):
+    if (
+        fewer < cohort
+        and not simulation.rule.everyone
+        and is_work_proportional_to_cohort(simulation.selection)
+    ):
         with contextlib.suppress(ConfigError):  # the rule or the server's waiting needs more clients
             simulation = simulation.replaced(cohort=fewer)
             factor = factor * fewer / cohort
@@ -128,4 +132,4 @@ def with_less_work(simulation: Simulation, sizes_N: np.ndarray, factor: float) -
     if (new_steps, new_batch) == (steps, batch):
         return simulation
     share = 0.0 if local.batch_size is None else new_steps * new_batch / (steps * batch)
-    return with_work(simulation, new_steps, new_batch, share)
+    return with_local_work(simulation, new_steps, new_batch, share)

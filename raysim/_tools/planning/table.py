@@ -10,7 +10,7 @@ import argparse
 from pathlib import Path
 
 from raysim._experiment.simulation import Simulation
-from raysim._report.units import data_size, duration
+from raysim._report.units import duration, format_data_size
 from raysim._tools.planning.machines import ClusterSpec, instance
 from raysim._tools.planning.measuring import Calibration, calibrate
 from raysim._tools.planning.predicting import Forecast, predict_run
@@ -47,14 +47,14 @@ def table(simulation: Simulation, facts: Calibration, speed: float) -> str:
         found = [
             predict_run(simulation, facts, c, clients=clients, speed=speed, per_node=1) for c in clusters
         ]
-        lines.append(f"| {clients:,} | " + " | ".join(map(_cell, found)) + " |")
+        lines.append(f"| {clients:,} | " + " | ".join(map(_format_forecast_cell, found)) + " |")
     return "\n".join(lines)
 
 
-def _cell(p: Forecast) -> str:
+def _format_forecast_cell(p: Forecast) -> str:
     full = "**does not fit**, " if p.full else ""
     idle = f", {p.idle:,} idle" if p.idle else ""
-    memory = data_size(8 * p.memory.gpu_bytes)
+    memory = format_data_size(8 * p.memory.gpu_bytes)
     return f"{duration(p.round_s)}; {memory}; {full}{p.first} {p.busy[p.first]:.0%}{idle}"
 
 

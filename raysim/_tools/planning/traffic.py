@@ -10,9 +10,9 @@ from __future__ import annotations
 import math
 from dataclasses import dataclass
 
-from raysim._actors.column_slices import count_waves
-from raysim._exchange.channel.exchange import HEAVY, sums_sent
-from raysim._tools.planning.measuring import Round
+from raysim._actors.column_slices import count_slices_per_node
+from raysim._exchange.channel.exchange import HEAVY, count_partial_sums_sent
+from raysim._tools.planning.measuring import MeanRoundMeasurement
 
 INLINE_BYTES = 90_000  # Ray sends larger tensors once to each node, smaller ones with each call
 
@@ -29,19 +29,19 @@ class Layout:
     node_rate: float = math.inf
 
     @property
-    def is_cluster(self) -> bool:
+    def has_remote_actors(self) -> bool:
         """Whether the actors are on other machines than the coordinator."""
         return math.isfinite(self.head_rate)
 
     @property
-    def has_slices(self) -> bool:
+    def has_sliced_transfers(self) -> bool:
         """Whether the nodes pass on and add slices of the vectors."""
         return self.nodes > 1 and self.model_bytes > HEAVY
 
     @property
-    def unhidden(self) -> float:
+    def non_overlapped_fraction(self) -> float:
         """The share of a vector that is on its way between nodes before the first slice, or after the last."""
-        return 1 / count_waves(self.model_bytes, self.nodes)
+        return 1 / count_slices_per_node(self.model_bytes, self.nodes)
 
 
 @dataclass(frozen=True)
@@ -59,7 +59,7 @@ class Traffic:
         return Traffic(*(a + b for a, b in zip(vars(self).values(), vars(other).values(), strict=True)))
 
 
-def through_head(down: float, up: float, layout: Layout) -> Traffic:
+def traffic_through_head(down: float, up: float, layout: Layout) -> Traffic:
     """Return the traffic of so many bytes from the head to all nodes together, and back."""
     head_s = (down + up) / layout.head_rate
     node_s = (down + up) / layout.nodes / layout.node_rate
@@ -73,22 +73,24 @@ def between_nodes(size: float, layout: Layout, hidden_s: float = 0.0) -> Traffic
     return Traffic(node_down=each, node_up=each, node_s=max(0.0, 2 * each / layout.node_rate - hidden_s))
 
 
-def of_vectors(each: Round, layout: Layout) -> Traffic:
+def broadcast_and_reduce_traffic(each: MeanRoundMeasurement, layout: Layout) -> Traffic:
     """Return the traffic of the vectors that a round sends to all clients, and of the sums that come back."""
     is_large = each.sent_bytes > INLINE_BYTES * each.exchanges
-    sent = each.sent_bytes - each.repeated_bytes * (is_large and layout.is_cluster)
-    if layout.has_slices:
-        return _in_slices(sent, each.sum_bytes, layout)
+    sent = each.sent_bytes - each.repeated_bytes * (is_large and layout.has_remote_actors)
+    if layout.has_sliced_transfers:
+        return _sliced_transfer_traffic(sent, each.sum_bytes, layout)
     # Neighbouring blocks come back as one sum.
     sums = layout.actors * max(1.0, math.log2(layout.blocks / layout.actors))
-    if layout.is_cluster and each.sum_bytes > HEAVY * each.exchanges:
-        sums = sums_sent(layout.blocks, layout.nodes)
-    return through_head(sent * (layout.nodes if is_large else layout.actors), sums * each.sum_bytes, layout)
+    if layout.has_remote_actors and each.sum_bytes > HEAVY * each.exchanges:
+        sums = count_partial_sums_sent(layout.blocks, layout.nodes)
+    return traffic_through_head(
+        sent * (layout.nodes if is_large else layout.actors), sums * each.sum_bytes, layout
+    )
 
 
-def _in_slices(sent: float, summed: float, layout: Layout) -> Traffic:
-    held = summed * sums_sent(layout.blocks, layout.nodes) / layout.nodes
+def _sliced_transfer_traffic(sent: float, summed: float, layout: Layout) -> Traffic:
+    held = summed * count_partial_sums_sent(layout.blocks, layout.nodes) / layout.nodes
     head_s = (sent + summed) / layout.head_rate
     node_s = (sent + held) / layout.node_rate
-    whole_s = max(head_s, node_s) + layout.unhidden * min(head_s, node_s)
+    whole_s = max(head_s, node_s) + layout.non_overlapped_fraction * min(head_s, node_s)
     return Traffic(sent, summed, sent + held, sent + held, head_s, whole_s - head_s)

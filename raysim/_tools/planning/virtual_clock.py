@@ -6,7 +6,7 @@ import math
 from collections.abc import Callable
 from typing import Any
 
-from raysim._coordinator.call_context import Reply
+from raysim._coordinator.call_context import CallResult
 from raysim._core.placement import Placement
 from raysim._jobs.hardware_description import Hardware
 from raysim._jobs.runner import PoolRunner, Runner
@@ -47,16 +47,16 @@ class VirtualProcess(Process):
 
     def restart(self) -> None:
         """See ``Process``."""
-        self.message: str | Reply = "a virtual process"
+        self.message: str | CallResult = "a virtual process"
         self.due = self._pool.now() + self._pool.start_seconds
 
     def send(self, function: Callable[[], Any], at_once: int) -> None:
         """See ``Process``."""
         try:
             with Runner().active():
-                self.message = Reply(function())
+                self.message = CallResult(function())
         except Exception as error:
-            self.message = Reply(error=error)
+            self.message = CallResult(error=error)
         self.due = self._pool.now() + self._pool.seconds_of(function, self.message.result)
 
     def stop(self) -> None:

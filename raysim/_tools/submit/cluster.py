@@ -106,25 +106,25 @@ class Cluster:
     """
 
     def __init__(self, address: str | None = None) -> None:
-        self.address = connection.address_of(address)
+        self.address = connection.resolve_dashboard_url(address)
         bearer = connection.headers(self.address)
-        with connection.only_this_address(), self._explain_errors("list its jobs"):
-            self._ray = _client(self.address, bearer)
+        with connection.hide_ray_address_variables(), self._translate_ray_errors("list its jobs"):
+            self._ray = _create_job_client(self.address, bearer)
 
     def jobs(self) -> list[Job]:
         """Return all jobs submitted by raysim, oldest first."""
-        with self._explain_errors("list its jobs"):
-            jobs = [_job(details) for details in self._ray.list_jobs() if details.submission_id]
+        with self._translate_ray_errors("list its jobs"):
+            jobs = [_job_from_details(details) for details in self._ray.list_jobs() if details.submission_id]
         return sorted((job for job in jobs if "raysim" in job.metadata), key=lambda job: job.start or 0.0)
 
     def job(self, id: str) -> Job | None:
         """Return the job with this id, or None."""
         if not id.strip("."):  # "." and ".." would change the URL's path
             return None
-        with self._explain_errors(f"show {id}"):
+        with self._translate_ray_errors(f"show {id}"):
             known = quote(id, safe="")
             answer = self._ray._do_request("GET", f"/api/jobs/{known}")
-            return None if answer.status_code == 404 else _job(self._ray.get_job_info(known))
+            return None if answer.status_code == 404 else _job_from_details(self._ray.get_job_info(known))
 
     def submit(self, id: str, entrypoint: str, runtime_env: dict[str, Any], metadata: dict[str, str]) -> bool:
         """Submit a job. Return False if a job with this id exists.
@@ -132,7 +132,7 @@ class Cluster:
         Raises:
             ConfigError: the cluster rejects the job.
         """
-        with self._explain_errors("accept the job"):
+        with self._translate_ray_errors("accept the job"):
             try:
                 self._ray.submit_job(
                     entrypoint=entrypoint, submission_id=id, runtime_env=runtime_env, metadata=metadata
@@ -145,7 +145,7 @@ class Cluster:
 
     def stop(self, id: str) -> None:
         """Ask a job to end."""
-        with self._explain_errors(f"stop {id}"):
+        with self._translate_ray_errors(f"stop {id}"):
             self._ray.stop_job(quote(id, safe=""))
 
     def log(self, job: Job, lines: int = -1) -> str:
@@ -153,7 +153,7 @@ class Cluster:
         if job.node is None:
             return ""
         query = {"node_id": job.node, "filename": f"job-driver-{job.id}.log", "lines": lines, "timeout": 60}
-        with self._explain_errors("show its logs"):
+        with self._translate_ray_errors("show its logs"):
             answer = self._ray._do_request("GET", "/api/v0/logs/file", params=query)
         return answer.content.decode(errors="replace") if answer.status_code == 200 else ""
 
@@ -174,7 +174,7 @@ class Cluster:
         seen, lost = 0, 0
         while True:
             try:
-                for text in _tail(self._ray, id, seen):
+                for text in _tail_job_log(self._ray, id, seen):
                     seen, lost = seen + len(text), 0
                     tell(text)
             except (RuntimeError, OSError, ClientError) as error:
@@ -201,7 +201,7 @@ class Cluster:
         """
         query = {"node_id": node, "filename": name, "lines": -1, "timeout": 3600}
         with (
-            self._explain_errors(f"send {name}"),
+            self._translate_ray_errors(f"send {name}"),
             self._ray._do_request("GET", "/api/v0/logs/file", params=query, stream=True) as answer,
         ):
             if answer.status_code != 200:
@@ -211,13 +211,13 @@ class Cluster:
                     to.write(chunk)
 
     def nodes(self) -> list[ClusterNode]:
-        """Return the cluster's nodes; see ``read_nodes``."""
-        with self._explain_errors("list its nodes"):
+        """Return the cluster's nodes; see ``parse_dashboard_nodes``."""
+        with self._translate_ray_errors("list its nodes"):
             answer = self._ray._do_request("GET", "/nodes", params={"view": "summary"})
-        return read_nodes(answer.text)
+        return parse_dashboard_nodes(answer.text)
 
     @contextmanager
-    def _explain_errors(self, action: str) -> Iterator[None]:
+    def _translate_ray_errors(self, action: str) -> Iterator[None]:
         """Turn errors of Ray's client into a ``ConfigError`` with advice."""
         from ray.exceptions import AuthenticationError
         from requests import RequestException
@@ -235,7 +235,7 @@ class Cluster:
             raise ConfigError(f"The cluster at {self.address} did not {action}: {message}.{advice}") from None
 
 
-def _client(address: str, bearer: dict[str, str]) -> Any:
+def _create_job_client(address: str, bearer: dict[str, str]) -> Any:
     """Ray's client with timeouts, and with exactly the given token.
 
     On its own it would send any token it finds to a dashboard that needs none, or fail if it finds none.
@@ -258,7 +258,7 @@ def _client(address: str, bearer: dict[str, str]) -> Any:
     return client
 
 
-def _job(details: Any) -> Job:
+def _job_from_details(details: Any) -> Job:
     seconds = lambda ms: None if not ms else ms / 1000
     return Job(
         id=details.submission_id,
@@ -273,7 +273,7 @@ def _job(details: Any) -> Job:
     )
 
 
-def _tail(ray: Any, id: str, skip: int) -> Iterator[str]:
+def _tail_job_log(ray: Any, id: str, skip: int) -> Iterator[str]:
     """Yield a job's log as it grows, without the first ``skip`` characters.
 
     Ray's client offers this to asyncio only.
@@ -299,7 +299,7 @@ def _tail(ray: Any, id: str, skip: int) -> Iterator[str]:
         loop.close()
 
 
-def read_nodes(text: str) -> list[ClusterNode]:
+def parse_dashboard_nodes(text: str) -> list[ClusterNode]:
     """Return the nodes in the dashboard's answer: live ones by name, then the latest dead ones.
 
     ``/nodes?view=summary`` is the only endpoint with both totals and usage, whichever autoscaler the cluster has. Usage
@@ -313,7 +313,7 @@ def read_nodes(text: str) -> list[ClusterNode]:
         data = json.loads(text)["data"]
         used = data.get("nodeLogicalResources") or {}
         facts = sorted(data["summary"], key=lambda node: -int(node["raylet"].get("endTimeMs") or 0))
-        nodes = [_node(node, used.get(node["raylet"]["nodeId"])) for node in facts]
+        nodes = [_parse_node(node, used.get(node["raylet"]["nodeId"])) for node in facts]
     except (ValueError, KeyError, TypeError, AttributeError, RecursionError):
         raise ConfigError(
             f"The dashboard does not describe the cluster's nodes as Ray 2.55 does: {' '.join(text.split())[:300]}"
@@ -322,10 +322,10 @@ def read_nodes(text: str) -> list[ClusterNode]:
     return alive + [node for node in nodes if not node.alive][:LATEST_GONE]
 
 
-def _node(facts: dict[str, Any], usage: str | None) -> ClusterNode:
+def _parse_node(facts: dict[str, Any], usage: str | None) -> ClusterNode:
     raylet = facts["raylet"]
     total, alive = raylet.get("resourcesTotal") or {}, raylet["state"] == "ALIVE"
-    used = _used(usage) if alive else {}
+    used = _parse_resource_usage(usage) if alive else {}
     memory = facts.get("mem") or (None, None, None, None)  # total, available, percent, used
     cpus, gpus = total.get("CPU", 0.0), total.get("GPU", 0.0)
     # All of the host's, including those Ray does not use.
@@ -343,7 +343,7 @@ def _node(facts: dict[str, Any], usage: str | None) -> ClusterNode:
     )
 
 
-def _used(usage: str | None) -> dict[str, float]:
+def _parse_resource_usage(usage: str | None) -> dict[str, float]:
     by_resource = {}
     for line in (usage or "").splitlines():
         if match := _USED.fullmatch(line):

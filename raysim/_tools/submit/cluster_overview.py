@@ -27,7 +27,7 @@ LONGEST = 4000  # characters of an error message to show
 
 
 @dataclass(frozen=True)
-class _Seen:
+class _LastKnownRun:
     """The last known state of a run.
 
     Args:
@@ -41,12 +41,12 @@ class _Seen:
     final: bool
 
 
-class Overview:
+class ClusterOverview:
     """The runs and nodes of a cluster."""
 
     def __init__(self, cluster: Cluster) -> None:
         self.cluster = cluster
-        self._seen: dict[str, _Seen] = {}
+        self._seen: dict[str, _LastKnownRun] = {}
         self._threads = ThreadPoolExecutor(AT_ONCE)
 
     def look(self) -> dict[str, Any]:
@@ -60,14 +60,16 @@ class Overview:
             ConfigError: the cluster cannot be reached, or rejects the request.
         """
         jobs = sorted(
-            run_states.latest(self.cluster.jobs()), key=lambda job: job.start or math.inf, reverse=True
+            run_states.latest_job_per_run(self.cluster.jobs()),
+            key=lambda job: job.start or math.inf,
+            reverse=True,
         )
         relevant = jobs[:SHOWN] + [job for job in jobs[SHOWN:] if not job.over]
         self._read_logs(relevant)
         self._seen = {job.id: self._seen[job.id] for job in relevant if job.id in self._seen}
         return {
             "address": self.cluster.address,
-            "jobs": [_row(job, self._seen.get(job.id)) for job in jobs[:SHOWN]],
+            "jobs": [_overview_row(job, self._seen.get(job.id)) for job in jobs[:SHOWN]],
             "waiting": sum(seen.run.state == run_states.WAITING for seen in self._seen.values()),
             "nodes": [asdict(node) for node in self.cluster.nodes()],
         }
@@ -90,22 +92,24 @@ class Overview:
 
     def _read_log(self, job: Job) -> None:
         at, before = time.monotonic(), self._seen.get(job.id)
-        run = run_states.run_of(self.cluster, job)
+        run = run_states.run_from_job(self.cluster, job)
         final = job.over and (bool(run.facts) or job.node is None)
         if before and not run.facts:  # the log could not be read this time
             facts = before.run.facts
-            run = replace(run, facts=facts, state=run_states.state_of(job, facts), folder=before.run.folder)
-        self._seen[job.id] = _Seen(run, at, final)
+            run = replace(
+                run, facts=facts, state=run_states.derive_run_state(job, facts), folder=before.run.folder
+            )
+        self._seen[job.id] = _LastKnownRun(run, at, final)
 
 
-def _row(job: Job, seen: _Seen | None) -> dict[str, Any]:
+def _overview_row(job: Job, seen: _LastKnownRun | None) -> dict[str, Any]:
     run = seen.run if seen else ClusterRun(job.id, "", job.metadata.get("folder", ""), {}, job)
     facts = {"rounds": job.metadata.get("rounds")} | {k: v for k, v in run.facts.items() if v is not None}
     waits = str(facts.get("text") or "for Ray to start its driver").removeprefix("waiting ")
     return {
         "id": run.id,
         "state": run.state,
-        **{name: _number(facts.get(name)) for name in ("round", "rounds", "loss", "accuracy")},
+        **{name: _finite_number_or_none(facts.get(name)) for name in ("round", "rounds", "loss", "accuracy")},
         "since": job.end if job.over and job.end else job.start,
         "folder": run.folder,
         "waits": waits[:LONGEST] if run.state == run_states.WAITING else "",
@@ -114,7 +118,7 @@ def _row(job: Job, seen: _Seen | None) -> dict[str, Any]:
     }
 
 
-def _number(value: Any) -> float | None:
+def _finite_number_or_none(value: Any) -> float | None:
     """Return a finite number, or None for anything else that a log may hold."""
     try:
         number = float(value)

@@ -24,7 +24,7 @@ TIMES = (10.0, 60.0)  # seconds to connect and to wait for a response; a busy he
 _HOW = "For a cluster started with `ray up`, run `ray dashboard cluster.yaml` and use http://127.0.0.1:8265."
 
 
-def address_of(given: str | None) -> str:
+def resolve_dashboard_url(given: str | None) -> str:
     """Return the dashboard's URL.
 
     Args:
@@ -73,17 +73,18 @@ def headers(address: str) -> dict[str, str]:
     Raises:
         ConfigError: nothing listens at the address, it is not a dashboard, or the token is missing or wrong.
     """
-    answer = _ask(address, {})
+    answer = _request_dashboard_version(address, {})
     bearer = {}
     if answer.status_code in (401, 403):
         secret = token()
         if secret is None:
-            raise ConfigError(_no_token(address))
+            raise ConfigError(_missing_token_message(address))
         bearer = {"Authorization": f"Bearer {secret}"}
-        answer = _ask(address, bearer)
+        answer = _request_dashboard_version(address, bearer)
         if answer.status_code in (401, 403):
             raise ConfigError(
-                f"The cluster at {address} rejects the token from {_source()}: it is outdated or belongs to another "
+                f"The cluster at {address} rejects the token from {_auth_token_source()}: "
+                "it is outdated or belongs to another "
                 "cluster. On the right cluster, `ray get-auth-token` prints it."
             )
     if not _is_dashboard(answer):
@@ -93,7 +94,7 @@ def headers(address: str) -> dict[str, str]:
     return bearer
 
 
-def _ask(address: str, bearer: dict[str, str]) -> requests.Response:
+def _request_dashboard_version(address: str, bearer: dict[str, str]) -> requests.Response:
     try:
         return requests.get(f"{address}/api/version", headers=bearer, timeout=TIMES, allow_redirects=False)
     except requests.exceptions.SSLError as error:
@@ -126,13 +127,13 @@ def reason(error: BaseException) -> str:
     return " ".join(str(error).split()).rstrip(".") or type(error).__name__
 
 
-def _source() -> str:
+def _auth_token_source() -> str:
     if os.environ.get("RAY_AUTH_TOKEN", "").strip():
         return "RAY_AUTH_TOKEN"
     return os.environ.get("RAY_AUTH_TOKEN_PATH") or "~/.ray/auth_token"
 
 
-def _no_token(address: str) -> str:
+def _missing_token_message(address: str) -> str:
     file = os.environ.get("RAY_AUTH_TOKEN_PATH")
     problem = f"the file {file} in RAY_AUTH_TOKEN_PATH cannot be read" if file else "none was found"
     return (
@@ -142,7 +143,7 @@ def _no_token(address: str) -> str:
 
 
 @contextmanager
-def only_this_address() -> Iterator[None]:
+def hide_ray_address_variables() -> Iterator[None]:
     """Hide environment variables that Ray's client would prefer to the address it is given."""
     hidden = {
         name: os.environ.pop(name) for name in ("RAY_API_SERVER_ADDRESS", "RAY_ADDRESS") if name in os.environ

@@ -40,20 +40,20 @@ def fetch(cluster: Cluster | None, folder: str, to: Path, checkpoints: bool) -> 
     """
     with tempfile.TemporaryDirectory(prefix="raysim-") as temporary:
         root = Path(temporary)
-        if not is_url(folder) or not _try_copy(folder, root, checkpoints, cluster is None):
+        if not is_url(folder) or not _try_copy_from_storage(folder, root, checkpoints, cluster is None):
             if cluster is None:
                 raise ConfigError(f"{folder} is a path on a cluster: give the cluster's --address.")
             shutil.rmtree(root)  # files copied before the storage failed
             root.mkdir()
-            _through_dashboard(cluster, folder, root, checkpoints)
+            _download_via_dashboard(cluster, folder, root, checkpoints)
         if _job_type(root) in (None, job_kinds.RUN):
             _require_run(root, folder)
-        _move(root, to)
+        _move_download_into_place(root, to)
     return to
 
 
 def _job_type(folder: Path) -> job_kinds.JobType | None:
-    return job_kinds.of_folder(file_io.entries(folder))
+    return job_kinds.job_type_of_folder(file_io.list_folder(folder))
 
 
 def _require_run(root: Path, folder: str) -> None:
@@ -63,7 +63,7 @@ def _require_run(root: Path, folder: str) -> None:
         raise ConfigError(str(error).replace(str(root), folder)) from None  # not the temporary copy's path
 
 
-def _try_copy(url: str, root: Path, checkpoints: bool, only_way: bool) -> bool:
+def _try_copy_from_storage(url: str, root: Path, checkpoints: bool, only_way: bool) -> bool:
     """Copy the folder from storage. Return False if this machine cannot read it."""
     try:
         pack_folder.copy(url, root, checkpoints)
@@ -74,7 +74,7 @@ def _try_copy(url: str, root: Path, checkpoints: bool, only_way: bool) -> bool:
     return _job_type(root) is not None or only_way
 
 
-def _through_dashboard(cluster: Cluster, folder: str, root: Path, checkpoints: bool) -> None:
+def _download_via_dashboard(cluster: Cluster, folder: str, root: Path, checkpoints: bool) -> None:
     """Have a small job pack the folder, and download the archive."""
     id = f"raysim-fetch-{secrets.token_hex(4)}"
     request = {"id": id, "folder": folder, "checkpoints": checkpoints}
@@ -99,7 +99,7 @@ def _wait_for_archive(cluster: Cluster, id: str) -> tuple[Job, dict[str, Any]]:
     while time.monotonic() < end:
         job = cluster.job(id)
         assert job is not None, "it was submitted"
-        facts = log_reader.last(cluster.log(job, 5))
+        facts = log_reader.last_log_line(cluster.log(job, 5))
         if facts.get("event") == "ready":
             return job, facts
         if facts.get("event") == "failed":
@@ -117,12 +117,12 @@ def unpack(file: Path, root: Path) -> None:
     try:
         with tarfile.open(file, "r:gz") as tar:
             for member in tar:
-                _extract(tar, member, root)
+                _extract_member_safely(tar, member, root)
     except (tarfile.TarError, EOFError, zlib.error, OSError) as error:
         raise ConfigError(f"The downloaded archive cannot be unpacked: {error}. Try again.") from None
 
 
-def _extract(tar: tarfile.TarFile, member: tarfile.TarInfo, root: Path) -> None:
+def _extract_member_safely(tar: tarfile.TarFile, member: tarfile.TarInfo, root: Path) -> None:
     path = PurePosixPath(member.name)
     if not member.isfile() or path.is_absolute() or ".." in path.parts:
         return
@@ -134,13 +134,13 @@ def _extract(tar: tarfile.TarFile, member: tarfile.TarInfo, root: Path) -> None:
         shutil.copyfileobj(content, to)
 
 
-def _move(root: Path, to: Path) -> None:
+def _move_download_into_place(root: Path, to: Path) -> None:
     """Move the download into place, replacing an earlier copy of the same run."""
     kind = _job_type(to)
     if kind and kind is not job_kinds.RUN:
-        _make_room(kind, root, to)
+        _require_safe_to_replace(kind, root, to)
     elif kind:
-        if not _same_run(root, to):
+        if not _is_same_run(root, to):
             raise ConfigError(f"{to} holds another run. Choose another folder with --to.")
         if reading.read_status(to)["round"] > reading.read_status(root)["round"]:
             raise ConfigError(
@@ -148,7 +148,7 @@ def _move(root: Path, to: Path) -> None:
             )
         if (root / "checkpoints").exists():  # otherwise the local ones are kept
             shutil.rmtree(to / "checkpoints", ignore_errors=True)
-    elif theirs := [name for name in file_io.entries(to) if not folder_lock.is_system_file(name)]:
+    elif theirs := [name for name in file_io.list_folder(to) if not folder_lock.is_system_file(name)]:
         raise ConfigError(f"{folder_lock.not_empty(to, theirs)} Choose another folder with --to.")
     try:
         shutil.copytree(root, to, dirs_exist_ok=True)
@@ -158,7 +158,7 @@ def _move(root: Path, to: Path) -> None:
         ) from None
 
 
-def _same_run(root: Path, to: Path) -> bool:
+def _is_same_run(root: Path, to: Path) -> bool:
     """Return whether two folders hold the same run, which may have got more rounds since."""
     here = file_io.text(to, "experiment.yaml")
     if here is None or _job_type(root) is not job_kinds.RUN:
@@ -168,9 +168,9 @@ def _same_run(root: Path, to: Path) -> bool:
     return same_origin or here == file_io.text(root, "experiment.yaml")
 
 
-def _make_room(kind: job_kinds.JobType, root: Path, to: Path) -> None:
+def _require_safe_to_replace(kind: job_kinds.JobType, root: Path, to: Path) -> None:
     """Refuse to replace a sweep or probe unless the download has all its results."""
-    if _job_type(root) is not kind or not _results(to) <= _results(root):
+    if _job_type(root) is not kind or not _finished_run_keys(to) <= _finished_run_keys(root):
         raise ConfigError(
             f"{to} holds a {kind.word} with results that the download lacks. Choose another folder with --to."
         )
@@ -183,11 +183,11 @@ def _make_room(kind: job_kinds.JobType, root: Path, to: Path) -> None:
             shutil.rmtree(to / "tune", ignore_errors=True)
 
 
-def _results(folder: Path) -> set[str]:
+def _finished_run_keys(folder: Path) -> set[str]:
     """Return a text for each run with a result in the folder of a sweep, study or probe."""
-    results = set(file_io.entries(folder / "tried"))
+    results = set(file_io.list_folder(folder / "tried"))
     for inner in [*folder.glob("*/trials.jsonl"), *folder.glob("tuning/*/trials.jsonl")]:  # of variants
-        results |= _results(inner.parent)
+        results |= _finished_run_keys(inner.parent)
     results |= {run.parent.name for run in folder.glob("*/run.json")}
     for name in ("trials.jsonl", "shorter.jsonl"):
         for line in (file_io.content(folder, name) or b"").splitlines():

@@ -91,16 +91,16 @@ def main() -> int:
     log = Log(request["id"], folder=folder, rounds=request.get("rounds"))
     try:
         placement = checked_placement(request, folder)
-        _join(log)
+        _connect_to_cluster(log)
         text = experiment_text(request, folder)
-        kind = job_kinds.of_tree(read_yaml(text) or {})
+        kind = job_kinds.job_type_of_config(read_yaml(text) or {})
         if kind is not job_kinds.RUN:
             log.facts["work"] = kind.word
             log("starting")
             from raysim._tools.submit import tuning_jobs
 
             return CODES[tuning_jobs.run(text, request["overrides"], folder, log)]
-        _reserve(placement, folder, log)
+        _reserve_resources(placement, folder, log)
         log("starting")
         return CODES[run_experiment(request, folder, log)]
     except KeyboardInterrupt:
@@ -118,7 +118,7 @@ def checked_placement(request: dict[str, Any], folder: str) -> Placement:
     """
     from raysim._experiment.storage import file_io
 
-    existing = job_kinds.of_folder(file_io.entries(folder))
+    existing = job_kinds.job_type_of_folder(file_io.list_folder(folder))
     if existing is not None and not request["resume"]:
         raise ConfigError(
             f"{folder} already holds a {existing.word}, from another cluster. Resume it with "
@@ -157,7 +157,7 @@ def experiment_text(request: dict[str, Any], folder: str) -> str:
     """Return the experiment: the one in the run's folder when resuming, else the uploaded one."""
     from raysim._experiment.storage import file_io
 
-    begun = job_kinds.of_folder(file_io.entries(folder)) if request["resume"] else None
+    begun = job_kinds.job_type_of_folder(file_io.list_folder(folder)) if request["resume"] else None
     kinds = [begun] if begun else job_kinds.KINDS if request["resume"] else []
     text = next(filter(None, (file_io.text(folder, kind.file) for kind in kinds)), None)
     if text is None:
@@ -168,7 +168,7 @@ def experiment_text(request: dict[str, Any], folder: str) -> str:
     return text
 
 
-def _join(log: Log) -> None:
+def _connect_to_cluster(log: Log) -> None:
     """Join the cluster.
 
     From then on the first SIGTERM acts like Ctrl-C: the run stops after its round, with a checkpoint.
@@ -186,7 +186,7 @@ def _join(log: Log) -> None:
     signal.signal(signal.SIGTERM, once)
 
 
-def _reserve(placement: Placement, folder: str, log: Log) -> None:
+def _reserve_resources(placement: Placement, folder: str, log: Log) -> None:
     """Reserve everything the run needs, however long other work takes.
 
     Raises:
@@ -200,7 +200,7 @@ def _reserve(placement: Placement, folder: str, log: Log) -> None:
     if placement.actors:
         placement_groups.reserve(placement, tell)
     else:
-        placement_groups.reserve_process(placement, file_io.as_place(folder), tell)
+        placement_groups.reserve_single_process(placement, file_io.normalise_path_or_url(folder), tell)
 
 
 def run_experiment(request: dict[str, Any], folder: str, log: Log) -> str:
@@ -234,13 +234,13 @@ def report_failure(error: Exception, log: Log) -> int:
     log(
         "failed",
         error=name,
-        text=_explain_paths(str(error)) or name,
+        text=_rewrite_job_paths(str(error)) or name,
         **({"traceback": "\n".join(lines)} if lines else {}),
     )
     return FAILED if code is None else code
 
 
-def _explain_paths(text: str) -> str:
+def _rewrite_job_paths(text: str) -> str:
     """Replace paths in the job's working folder, which mean nothing to the user, and say how to upload files."""
     plain = re.sub(rf"{re.escape(str(Path.cwd()))}/|/\S*/_ray_pkg_\w+/", "", text)  # here, and on any node
     if plain == text:

@@ -32,7 +32,7 @@ STUDY = JobType("study", "study", "tuned_study.yaml", ("tuned_study.yaml",))
 KINDS = (RUN, SWEEP, REGIMES, VARIANTS, STUDY)
 
 
-def of_tree(tree: Mapping[str, Any]) -> JobType:
+def job_type_of_config(tree: Mapping[str, Any]) -> JobType:
     """Return the kind of a file's content. A study without ``tune`` or ``concurrent`` is no job of its own."""
     sweep, study = tree.get("sweep"), tree.get("study")
     if isinstance(study, dict) and (study.get("tune") not in (None, False) or study.get("concurrent")):
@@ -42,6 +42,6 @@ def of_tree(tree: Mapping[str, Any]) -> JobType:
     return next((kind for kind in (SWEEP, REGIMES) if kind.block in tree), RUN)
 
 
-def of_folder(entries: Collection[str]) -> JobType | None:
+def job_type_of_folder(entries: Collection[str]) -> JobType | None:
     """Return the kind of work that has begun in a folder with these entries, if any."""
     return next((kind for kind in KINDS if any(mark in entries for mark in kind.marks)), None)

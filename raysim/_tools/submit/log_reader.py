@@ -10,7 +10,7 @@ from datetime import datetime
 from typing import Any
 
 from raysim._coordinator.listeners import log_lines
-from raysim._report.units import with_unit
+from raysim._report.units import format_with_unit
 
 _FROM_RAY = re.compile(r"Running entrypoint for job |\S+ \S+\tINFO job_manager\.py")
 
@@ -26,12 +26,12 @@ def parse_line(line: str) -> dict[str, Any] | None:
     return fields if isinstance(fields["event"], str) and isinstance(fields["run"], str) else None
 
 
-def last(text: str) -> dict[str, Any]:
+def last_log_line(text: str) -> dict[str, Any]:
     """Return the job's last line, which holds everything known so far; {} if there is none."""
     return next((fields for line in reversed(text.splitlines()) if (fields := parse_line(line))), {})
 
 
-class Reader:
+class JobLogReader:
     """Turns a log that arrives in arbitrary chunks into lines to print.
 
     Args:
@@ -44,22 +44,22 @@ class Reader:
     def read(self, text: str) -> list[str]:
         """Return the lines completed by a chunk."""
         *complete, self._rest = (self._rest + text).split("\n")
-        return [line for line in map(self._line, complete) if line is not None]
+        return [line for line in map(self._format_line, complete) if line is not None]
 
     def close(self) -> list[str]:
         """Return the last line if it has no newline."""
         return self.read("\n") if self._rest else []
 
-    def _line(self, line: str) -> str | None:
+    def _format_line(self, line: str) -> str | None:
         fields = parse_line(line)
         if self.raw:
             return line if fields else None
         if fields:
-            return readable(fields)
+            return format_log_line(fields)
         return None if _FROM_RAY.match(line) or not line.strip() else line
 
 
-def readable(line: dict[str, Any]) -> str:
+def format_log_line(line: dict[str, Any]) -> str:
     """Return a line as text: the local time, then what happened."""
     try:
         time = datetime.fromisoformat(str(line.get("time"))).astimezone().strftime("%H:%M:%S")
@@ -75,15 +75,17 @@ def readable(line: dict[str, Any]) -> str:
     return f"{time}  {text}{trace}"
 
 
-def _round(line: dict[str, Any]) -> str:
+def _format_round_event(line: dict[str, Any]) -> str:
     numbers = [
-        f"{n} {with_unit(n, line[n])}" for n in ("loss", "accuracy") if isinstance(line.get(n), (int, float))
+        f"{n} {format_with_unit(n, line[n])}"
+        for n in ("loss", "accuracy")
+        if isinstance(line.get(n), (int, float))
     ]
     return "  ".join([f"round {line.get('round', '?')}/{line.get('rounds', '?')}", *numbers])
 
 
 _TEXTS = {
-    "round": _round,
+    "round": _format_round_event,
     "progress": lambda line: str(line.get("text")),
     "resumed": lambda line: f"continuing after round {line.get('round', '?')}",
     "checkpoint": lambda line: f"checkpoint of round {line.get('round', '?')}",

@@ -15,7 +15,7 @@ import tempfile
 from pathlib import Path
 from typing import Any
 
-from raysim._core.files.file_systems import StorageError, advice
+from raysim._core.files.file_systems import StorageError, storage_error_advice
 from raysim._core.plugin import ConfigError
 from raysim._experiment.storage import file_io
 from raysim._tools.submit import job_kinds
@@ -34,17 +34,17 @@ def main() -> int:
         file = logs / f"{request['id']}.tar.gz"
         try:
             pack(request["folder"], file, request["checkpoints"])
-            _log(request, "ready", file=file.name, bytes=file.stat().st_size)
+            _print_log_event(request, "ready", file=file.name, bytes=file.stat().st_size)
             signal.sigtimedwait({signal.SIGTERM}, KEPT)
         finally:
             file.unlink(missing_ok=True)
     except (ConfigError, OSError) as error:
-        _log(request, "failed", text=str(error))
+        _print_log_event(request, "failed", text=str(error))
         return 2
     return 0
 
 
-def _log(request: dict[str, Any], event: str, **facts: Any) -> None:
+def _print_log_event(request: dict[str, Any], event: str, **facts: Any) -> None:
     sys.stdout.write(json.dumps({"run": request["id"], "event": event, **facts}) + "\n")
     sys.stdout.flush()
 
@@ -66,16 +66,16 @@ def pack(folder: str, file: Path, checkpoints: bool) -> None:
             copy(folder, root, checkpoints)
         else:
             root = Path(folder).expanduser()
-        if job_kinds.of_folder(file_io.entries(root)) is None:
+        if job_kinds.job_type_of_folder(file_io.list_folder(root)) is None:
             raise ConfigError(f"{folder} is not a run's folder: it has no run.json.")
         with tarfile.open(file, "w:gz", compresslevel=1) as tar:
-            for path in sorted(root.rglob("*"), key=_order):
+            for path in sorted(root.rglob("*"), key=_copy_order_key):
                 name = path.relative_to(root)
                 if path.is_file() and is_in_download(name.as_posix(), checkpoints):
                     add_file(tar, path, name.as_posix())
 
 
-def _order(path: Path | str) -> tuple[int, str]:
+def _copy_order_key(path: Path | str) -> tuple[int, str]:
     """Return the order in which to copy the files of a live run.
 
     run.json comes after the tables of clients, whose latest versions it records, and before metrics.jsonl, whose lines
@@ -114,12 +114,14 @@ def copy(url: str, root: Path, checkpoints: bool) -> None:
     """
     source = file_io.Storage(url)
     try:
-        for name in sorted(source.files(), key=_order):
+        for name in sorted(source.files(), key=_copy_order_key):
             if is_in_download(name, checkpoints):
                 (root / name).parent.mkdir(parents=True, exist_ok=True)
                 source.get(name, root / name)
     except StorageError as error:
-        raise ConfigError(f"The run at {url} cannot be copied: {error}. {advice(error)}") from None
+        raise ConfigError(
+            f"The run at {url} cannot be copied: {error}. {storage_error_advice(error)}"
+        ) from None
 
 
 if __name__ == "__main__":

@@ -71,7 +71,7 @@ class ClusterRun:
     @property
     def base(self) -> str:
         """The run's id without the number of the attempt."""
-        return base_of(self.id)
+        return strip_attempt_suffix(self.id)
 
     @property
     def rounds(self) -> str:
@@ -112,7 +112,7 @@ class ClusterRun:
         return last[0]
 
 
-def state_of(job: Job, facts: dict[str, Any]) -> str:
+def derive_run_state(job: Job, facts: dict[str, Any]) -> str:
     """Return a run's state from its job and the job's last line."""
     event = facts.get("event")
     if not job.over:
@@ -129,11 +129,17 @@ def state_of(job: Job, facts: dict[str, Any]) -> str:
     return FAILED if event == "failed" or job.code in (1, 2) or job.error in _NOT_STARTED else LOST
 
 
-def run_of(cluster: Cluster, job: Job) -> ClusterRun:
+def run_from_job(cluster: Cluster, job: Job) -> ClusterRun:
     """Return a run from its job and the end of the job's log."""
-    facts = next((last_line for tail in TAILS if (last_line := log_reader.last(cluster.log(job, tail)))), {})
+    facts = next(
+        (last_line for tail in TAILS if (last_line := log_reader.last_log_line(cluster.log(job, tail)))), {}
+    )
     return ClusterRun(
-        job.id, state_of(job, facts), facts.get("folder") or job.metadata.get("folder", ""), facts, job
+        job.id,
+        derive_run_state(job, facts),
+        facts.get("folder") or job.metadata.get("folder", ""),
+        facts,
+        job,
     )
 
 
@@ -145,18 +151,18 @@ def find(cluster: Cluster, id: str) -> ClusterRun:
     Raises:
         ConfigError: the cluster has no such run.
     """
-    tries = attempts(cluster.jobs(), base_of(id))
-    if base_of(id) != id:
-        tries = [job for job in tries if attempt(job.id) <= attempt(id)]
-    if not tries or (base_of(id) != id and attempt(tries[-1].id) != attempt(id)):
+    tries = jobs_of_run(cluster.jobs(), strip_attempt_suffix(id))
+    if strip_attempt_suffix(id) != id:
+        tries = [job for job in tries if attempt_number(job.id) <= attempt_number(id)]
+    if not tries or (strip_attempt_suffix(id) != id and attempt_number(tries[-1].id) != attempt_number(id)):
         raise ConfigError(
             f"The cluster at {cluster.address} has no run {id}. List its runs with: raysim runs"
         )
-    run = run_of(cluster, tries[-1])
+    run = run_from_job(cluster, tries[-1])
     for job in reversed(tries[:-1]):
         if run.facts.get("round") is not None:
             break
-        before = run_of(cluster, job).facts
+        before = run_from_job(cluster, job).facts
         known = {key: value for key, value in run.facts.items() if value is not None}
         run = replace(run, facts={k: before[k] for k in KEPT if before.get(k) is not None} | known)
     return run
@@ -171,27 +177,29 @@ def run_from_status(folder: str, status: dict[str, Any]) -> ClusterRun:
 # ---- attempts: a run's first job has its id, later ones ID.2, ID.3, ... ---
 
 
-def base_of(id: str) -> str:
+def strip_attempt_suffix(id: str) -> str:
     """Return a job's id without the number of the attempt."""
     base, dot, number = id.rpartition(".")
     return base if dot and number.isdigit() else id
 
 
-def attempt(id: str) -> int:
+def attempt_number(id: str) -> int:
     """Return the number of a job's attempt, from 1."""
-    return 1 if base_of(id) == id else int(id.rpartition(".")[2])
+    return 1 if strip_attempt_suffix(id) == id else int(id.rpartition(".")[2])
 
 
-def attempts(jobs: Iterable[Job], base: str) -> list[Job]:
+def jobs_of_run(jobs: Iterable[Job], base: str) -> list[Job]:
     """Return all jobs of a run, the latest last."""
-    return sorted((job for job in jobs if base_of(job.id) == base), key=lambda job: attempt(job.id))
+    return sorted(
+        (job for job in jobs if strip_attempt_suffix(job.id) == base), key=lambda job: attempt_number(job.id)
+    )
 
 
-def latest(jobs: Sequence[Job]) -> list[Job]:
+def latest_job_per_run(jobs: Sequence[Job]) -> list[Job]:
     """Return the latest job of each run, in the order of ``jobs``."""
     last: dict[str, Job] = {}
     for job in jobs:
-        before = last.setdefault(base_of(job.id), job)
-        if attempt(job.id) > attempt(before.id):
-            last[base_of(job.id)] = job
-    return [job for job in jobs if last[base_of(job.id)] is job]
+        before = last.setdefault(strip_attempt_suffix(job.id), job)
+        if attempt_number(job.id) > attempt_number(before.id):
+            last[strip_attempt_suffix(job.id)] = job
+    return [job for job in jobs if last[strip_attempt_suffix(job.id)] is job]

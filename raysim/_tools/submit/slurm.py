@@ -39,43 +39,43 @@ def main(command: list[str]) -> int:
     os.environ |= {"RAY_AUTH_MODE": "token", "RAY_AUTH_TOKEN_PATH": str(shared / "token")}
     os.environ |= {"RAY_USAGE_STATS_ENABLED": "0", "RAY_worker_niceness": "0"}
     if os.environ["SLURM_NODEID"] != "0":
-        _work(shared)
+        _run_worker_node(shared)
         return 0
     shared.mkdir(mode=0o700)
     try:
-        return _lead(shared, command)
+        return _run_head_and_command(shared, command)
     finally:
         shutil.rmtree(shared, ignore_errors=True)
 
 
-def _lead(shared: Path, command: list[str]) -> int:
+def _run_head_and_command(shared: Path, command: list[str]) -> int:
     (shared / "token").write_text(secrets.token_hex(32))
     import ray  # which reads its variables when it is imported
 
     from raysim._actors.cluster import capacity
     from raysim._experiment.storage import file_io
 
-    with _node(None) as address:
+    with _start_ray_node(None) as address:
         file_io.write(shared / "address", address)
         with ray.init(address=address, logging_level=logging.ERROR, log_to_driver=False):
             nodes = int(os.environ["SLURM_STEP_NUM_NODES"])
-            _await(lambda: len(capacity.nodes()) >= nodes, "the other nodes")
-        _outlast_signals()
+            _wait_until(lambda: len(capacity.nodes()) >= nodes, "the other nodes")
+        _install_noop_signal_handlers()
         code = subprocess.call(command, env=os.environ | {"RAY_ADDRESS": address})
     return code if code >= 0 else 128 - code
 
 
-def _work(shared: Path) -> None:
+def _run_worker_node(shared: Path) -> None:
     address = shared / "address"
-    _await(address.exists, f"the first node to write {address}; all nodes must share that folder")
-    with _node(address.read_text()):
-        _outlast_signals()
+    _wait_until(address.exists, f"the first node to write {address}; all nodes must share that folder")
+    with _start_ray_node(address.read_text()):
+        _install_noop_signal_handlers()
         while address.exists():
             time.sleep(1)
 
 
 @contextlib.contextmanager
-def _node(head: str | None) -> Iterator[str]:
+def _start_ray_node(head: str | None) -> Iterator[str]:
     """Run a node of Ray with the job's share of this machine; yield the head's address.
 
     Args:
@@ -88,7 +88,7 @@ def _node(head: str | None) -> Iterator[str]:
         node_ip_address=ray_internals.node_address(head) if head else ray_internals.node_address(),
         num_cpus=cores(),
         num_gpus=int(os.environ.get("SLURM_GPUS_ON_NODE", 0)),
-        object_store_memory=local_ray.object_store(),
+        object_store_memory=local_ray.object_store_bytes(),
         object_spilling_directory=local_ray.make_private_folder(tempfile.gettempdir()),
         temp_dir=local_ray.make_private_folder(),
         include_dashboard=False,
@@ -96,20 +96,20 @@ def _node(head: str | None) -> Iterator[str]:
     )
     with local_ray.block_batch_signals(), local_ray.without_api_server():
         node = ray_internals.Node(options, head=head is None, shutdown_at_exit=False)
-    local_ray.end_by_sigkill(node)
+    local_ray.make_node_use_sigkill(node)
     try:
         yield node.gcs_address
     finally:
         node.kill_all_processes(check_alive=False, allow_graceful=True)
 
 
-def _outlast_signals() -> None:
+def _install_noop_signal_handlers() -> None:
     """Leave Slurm's signals to the command. Ignoring them would be inherited; a handler is not."""
     for number in (signal.SIGTERM, signal.SIGUSR1):
         signal.signal(number, lambda *_: None)
 
 
-def _await(ready: Callable[[], bool], what: str) -> None:
+def _wait_until(ready: Callable[[], bool], what: str) -> None:
     deadline = time.monotonic() + PATIENCE
     while not ready():
         if time.monotonic() > deadline:

@@ -17,10 +17,10 @@ from shlex import quote
 from typing import TYPE_CHECKING, Any
 from urllib.parse import urlsplit
 
-from raysim._core.files.file_paths import paths
+from raysim._core.files.file_paths import paths_in_experiment
 from raysim._core.placement import Placement
 from raysim._core.plugin import ConfigError
-from raysim._core.user_code.import_paths import folder_of, looked_for_in
+from raysim._core.user_code.import_paths import import_folder_of, search_modules_in
 from raysim._experiment import config
 from raysim._experiment.config.yaml_text import read_text
 from raysim._experiment.storage.file_io import is_url
@@ -38,7 +38,7 @@ Ray passes it to the driver in one environment variable, and Linux limits those 
 
 
 @dataclass(frozen=True)
-class Submitted:
+class SubmissionResult:
     """The result of a submission.
 
     Args:
@@ -59,7 +59,7 @@ def submit(
     code: Path | None = None,
     again: bool = False,
     name: str = "",
-) -> Submitted:
+) -> SubmissionResult:
     """Submit an experiment, unless it has been submitted before.
 
     Args:
@@ -79,12 +79,12 @@ def submit(
             f"This experiment cannot be submitted: {', '.join(hidden)} exists in Python only. Use components that a "
             "file can name (for data: Npz with .npz files, uploaded by --code)."
         )
-    _require_uploaded(simulation, code)
+    _require_code_uploaded(simulation, code)
     if code:
-        upload.warn_of_missing(paths(simulation), code)
+        upload.warn_of_paths_not_uploaded(paths_in_experiment(simulation), code)
     text = simulation.to_yaml()
-    base = upload.identity(simulation.name, text, code)
-    return _submit(cluster, base, text, simulation.rounds, storage, code, again, name)
+    base = upload.run_id_from_content(simulation.name, text, code)
+    return _submit_job(cluster, base, text, simulation.rounds, storage, code, again, name)
 
 
 def submit_tuning(
@@ -94,22 +94,24 @@ def submit_tuning(
     storage: str | None = None,
     code: Path | None = None,
     again: bool = False,
-) -> Submitted:
+) -> SubmissionResult:
     """Submit the sweep or the probe of regimes in a file as one job; see ``submit``."""
     from raysim._tools.submit import tuning_jobs
 
-    with looked_for_in(*([code] if code else []), file.parent):
-        text, name, experiments = tuning_jobs.check_file(
+    with search_modules_in(*([code] if code else []), file.parent):
+        text, name, experiments = tuning_jobs.validate_tuning_file(
             read_text(file, "The experiment"), overrides, file.stem
         )
     for experiment in experiments:
-        _require_uploaded(experiment, code)
+        _require_code_uploaded(experiment, code)
     if code:
-        upload.warn_of_missing(paths(experiments[0]), code)
-    return _submit(cluster, upload.identity(name, text, code), text, None, storage, code, again)
+        upload.warn_of_paths_not_uploaded(paths_in_experiment(experiments[0]), code)
+    return _submit_job(
+        cluster, upload.run_id_from_content(name, text, code), text, None, storage, code, again
+    )
 
 
-def _submit(
+def _submit_job(
     cluster: Cluster,
     base: str,
     text: str,
@@ -118,10 +120,10 @@ def _submit(
     code: Path | None,
     again: bool,
     name: str = "",
-) -> Submitted:
+) -> SubmissionResult:
     id, number = base, 1
     while True:
-        folder = f"{root_of(storage)}/{name or id}"
+        folder = f"{runs_root_folder(storage)}/{name or id}"
         facts = {
             **({"rounds": str(rounds)} if rounds else {}),
             "experiment": text if len(json.dumps(text)) <= LARGEST_KEPT else "",
@@ -130,7 +132,7 @@ def _submit(
         request = {"id": id, "folder": folder, "resume": False, "overrides": [], "rounds": rounds}
         job = cluster.job(id)
         if job is None and _send(cluster, request, text, facts, code):
-            return Submitted(id, folder)
+            return SubmissionResult(id, folder)
         if not again:
             return _existing_run(cluster, base)
         number += 1
@@ -139,14 +141,14 @@ def _submit(
 
 def submit_study(
     cluster: Cluster, study: Study, storage: str | None = None, code: Path | None = None
-) -> list[Submitted]:
+) -> list[SubmissionResult]:
     """Submit one run for each variant and seed of a study, except those submitted before; see ``submit``."""
     experiments = study.experiments(pilots_on=Placement())  # this machine lacks the cluster's hardware
     runs = [(name, s.replaced(name=f"{study.name}-{name}")) for _, name, s in experiments]
     return [submit(cluster, run, storage, code, name=f"{study.name}/{name}") for name, run in runs]
 
 
-def resume(cluster: Cluster, which: str, overrides: list[str], code: Path | None = None) -> Submitted:
+def resume(cluster: Cluster, which: str, overrides: list[str], code: Path | None = None) -> SubmissionResult:
     """Resume a run in its folder, as a new job.
 
     Args:
@@ -160,8 +162,12 @@ def resume(cluster: Cluster, which: str, overrides: list[str], code: Path | None
     """
     by_folder = is_url(which) or which.startswith(("/", "~"))
     jobs = cluster.jobs()
-    base = _base_in(jobs, _without_password(which.rstrip("/"))) if by_folder else run_states.base_of(which)
-    tries = run_states.attempts(jobs, base)
+    base = (
+        _run_id_for_folder(jobs, _without_password(which.rstrip("/")))
+        if by_folder
+        else run_states.strip_attempt_suffix(which)
+    )
+    tries = run_states.jobs_of_run(jobs, base)
     if not tries and not by_folder:
         raise ConfigError(
             f"The cluster at {cluster.address} has no run {which}. List its runs with: raysim runs. To resume a run of "
@@ -170,14 +176,14 @@ def resume(cluster: Cluster, which: str, overrides: list[str], code: Path | None
     facts = tries[0].metadata if tries else {}
     if tries:
         _require_resumable(cluster, tries[-1], overrides)
-        _require_complete(base, facts, overrides, code)
+        _validate_before_submit(base, facts, overrides, code)
     folder = which.rstrip("/") if by_folder else tries[-1].metadata["folder"]
-    number = run_states.attempt(tries[-1].id) + 1 if tries else 2
+    number = run_states.attempt_number(tries[-1].id) + 1 if tries else 2
     request = {"id": f"{base}.{number}", "folder": folder, "resume": True, "overrides": overrides}
     facts = {n: facts[n] for n in ("rounds", "experiment", "code") if n in facts}
     if not _send(cluster, request, facts.get("experiment") or None, facts, code):
         return _existing_run(cluster, base)
-    return Submitted(request["id"], folder)
+    return SubmissionResult(request["id"], folder)
 
 
 def stop(cluster: Cluster, id: str) -> str:
@@ -199,7 +205,7 @@ def stop(cluster: Cluster, id: str) -> str:
     return f"{run.id} {how}. Resume it with: raysim submit --resume {run.base}"
 
 
-def root_of(storage: str | None, study: str = "") -> str:
+def runs_root_folder(storage: str | None, study: str = "") -> str:
     """Return the parent folder of runs, or of a study's runs.
 
     Raises:
@@ -225,17 +231,19 @@ def since(job: Job) -> str:
 # ---- checks ---
 
 
-def _require_uploaded(simulation: Simulation, code: Path | None) -> None:
+def _require_code_uploaded(simulation: Simulation, code: Path | None) -> None:
     """Refuse an experiment that uses custom modules outside the uploaded folder."""
     for part in config.own_parts(simulation):
-        folder = folder_of(part.thing)
+        folder = import_folder_of(part.thing)
         if folder is not None and (code is None or Path(folder).resolve() != code.resolve()):
             raise ConfigError(
                 f"{part.where} is {part.path}, a module in {folder}. Upload that folder: --code {quote(folder)}"
             )
 
 
-def _require_complete(base: str, facts: dict[str, str], overrides: list[str], code: Path | None) -> None:
+def _validate_before_submit(
+    base: str, facts: dict[str, str], overrides: list[str], code: Path | None
+) -> None:
     """Check the experiment now, rather than after the run has queued."""
     if facts.get("code") and code is None:
         raise ConfigError(
@@ -245,17 +253,17 @@ def _require_complete(base: str, facts: dict[str, str], overrides: list[str], co
     if overrides and facts.get("experiment"):
         from raysim._experiment.simulation import Simulation
 
-        with looked_for_in(*([code] if code else [])):
-            if job_kinds.of_tree(config.read(facts["experiment"])) is job_kinds.RUN:
+        with search_modules_in(*([code] if code else [])):
+            if job_kinds.job_type_of_config(config.read(facts["experiment"])) is job_kinds.RUN:
                 Simulation.from_yaml(facts["experiment"], overrides)
             else:
                 from raysim._tools.submit import tuning_jobs
 
-                tuning_jobs.check_file(facts["experiment"], overrides)
+                tuning_jobs.validate_tuning_file(facts["experiment"], overrides)
 
 
 def _require_resumable(cluster: Cluster, job: Job, overrides: list[str]) -> None:
-    run = run_states.run_of(cluster, job)
+    run = run_states.run_from_job(cluster, job)
     state, reason = run.state, run.facts.get("reason")
     if state in (run_states.WAITING, run_states.RUNNING):
         raise ConfigError(
@@ -269,11 +277,13 @@ def _require_resumable(cluster: Cluster, job: Job, overrides: list[str]) -> None
         return
     if state == run_states.FINISHED and reason and not overrides:
         raise ConfigError(
-            f"{job.id} has ended: {reason.rstrip('.')}. To continue it: --resume {run_states.base_of(job.id)} stop=[]"
+            f"{job.id} has ended: {reason.rstrip('.')}. To continue it: "
+            f"--resume {run_states.strip_attempt_suffix(job.id)} stop=[]"
         )
     if state == run_states.FINISHED and not overrides:
         raise ConfigError(
-            f"{job.id} has finished all its rounds. To run more: --resume {run_states.base_of(job.id)} rounds=N"
+            f"{job.id} has finished all its rounds. To run more: "
+            f"--resume {run_states.strip_attempt_suffix(job.id)} rounds=N"
         )
     if state == run_states.DIVERGED:
         raise ConfigError(
@@ -293,16 +303,16 @@ def _without_password(folder: str) -> str:
 # ---- jobs ---
 
 
-def _existing_run(cluster: Cluster, id: str) -> Submitted:
-    tries = run_states.attempts(cluster.jobs(), id)
+def _existing_run(cluster: Cluster, id: str) -> SubmissionResult:
+    tries = run_states.jobs_of_run(cluster.jobs(), id)
     if not tries:
         raise ConfigError(
             f"The id {id} is used by another program's job at {cluster.address}. Rename the experiment."
         )
     job = tries[-1]
-    run = run_states.run_of(cluster, job)
+    run = run_states.run_from_job(cluster, job)
     resumable = f"Resume it with: raysim submit --resume {id}. " if run.state in run_states.RESUMABLE else ""
-    return Submitted(
+    return SubmissionResult(
         job.id,
         run.folder,
         f"This run exists: {run.state} since {since(job)}, in {run.folder} (raysim status {job.id}). {resumable}"
@@ -310,18 +320,18 @@ def _existing_run(cluster: Cluster, id: str) -> Submitted:
     )
 
 
-def _base_in(jobs: list[Job], folder: str) -> str:
+def _run_id_for_folder(jobs: list[Job], folder: str) -> str:
     """Return the id of the run in a folder: that of a job that wrote to it, or else the folder's name.
 
     Folders named like a submission belong to that run, wherever it is mounted; other folders with equal
     names, such as `run`, are different runs.
     """
     same = lambda job: _normalise_folder(job.metadata.get("folder", "")) == _normalise_folder(folder)
-    existing = next((run_states.base_of(job.id) for job in jobs if same(job)), None)
+    existing = next((run_states.strip_attempt_suffix(job.id) for job in jobs if same(job)), None)
     if existing is not None:
         return existing
     name = re.sub(r"[^A-Za-z0-9_-]+", "-", folder.rpartition("/")[2]).strip("-") or "run"
-    if upload.is_identity(name) or not run_states.attempts(jobs, name):
+    if upload.is_generated_job_id(name) or not run_states.jobs_of_run(jobs, name):
         return name
     return f"{name}-{hashlib.sha256(folder.encode()).hexdigest()[:8]}"
 

@@ -15,10 +15,18 @@ from raysim._jobs.event_reporting import listen_to_jobs
 from raysim._jobs.study import Study, run_folders
 from raysim._jobs.study.condition_conflicts import warn_of_overwrites
 from raysim._report.events import Event, Waiting
-from raysim._report.job_display import plain_line
+from raysim._report.job_display import format_event_for_log
 from raysim._report.job_progress import JobProgress
 from raysim._tools.submit import job_kinds
-from raysim.tuning import Regimes, Sweep, definition, sweep_folder, sweep_in, sweep_outline, variant_sweep
+from raysim.tuning import (
+    Regimes,
+    Sweep,
+    definition,
+    sweep_folder,
+    sweep_from_yaml,
+    sweep_outline,
+    variant_sweep,
+)
 
 ROWS = 40  # configurations in the log's table
 STUDY_TABLE = "study.txt"  # written last, so it tells that a study has finished
@@ -27,14 +35,16 @@ Log = Callable[..., None]
 """Writes a line of the job's log, from an event and further fields."""
 
 
-def check_file(text: str, overrides: list[str], name: str = "") -> tuple[str, str, list[Simulation]]:
+def validate_tuning_file(
+    text: str, overrides: list[str], name: str = ""
+) -> tuple[str, str, list[Simulation]]:
     """Check the file of a sweep, tuned study or probe, without reading its data.
 
     Returns:
         The text to send, with the overrides and the name in it; the name; and its experiments.
     """
     tree = definition.read_tree(text, overrides)
-    kind = job_kinds.of_tree(tree)
+    kind = job_kinds.job_type_of_config(tree)
     config.name_it(tree, name, kind.block)
     block = tree[kind.block]
     if kind is job_kinds.SWEEP and isinstance(block, dict) and block.get("how", "auto") == "auto":
@@ -50,7 +60,7 @@ def check_file(text: str, overrides: list[str], name: str = "") -> tuple[str, st
         if study.grid is not None:  # only the job sees the folder, which decides whether it is refused
             warn_of_overwrites(study.grid.overwrites)
         return text, study.name, list(study.variants.values())
-    whole = sweep_in(text, None, None)
+    whole = sweep_from_yaml(text, None, None)
     sweeps = [
         each.search.definition for each in ([whole] if isinstance(whole, Sweep) else whole.variants.values())
     ]
@@ -64,15 +74,15 @@ def check_file(text: str, overrides: list[str], name: str = "") -> tuple[str, st
 
 def run(text: str, overrides: list[str], folder: str, log: Log) -> str:
     """Run or resume a sweep, tuned study or probe; return "finished", "stopped", "diverged" or "failed"."""
-    kind = job_kinds.of_tree(config.read(text))
+    kind = job_kinds.job_type_of_config(config.read(text))
     if kind is job_kinds.SWEEP:
-        return _sweep(text, overrides, file_io.as_place(folder), log)
-    text, _, _ = check_file(text, overrides)
+        return _run_sweep_job(text, overrides, file_io.normalise_path_or_url(folder), log)
+    text, _, _ = validate_tuning_file(text, overrides)
     file_io.folder(folder).write(kind.file, text)  # to resume it on another cluster
     if kind is job_kinds.VARIANTS:
-        return _sweep(text, [], file_io.as_place(folder), log)
+        return _run_sweep_job(text, [], file_io.normalise_path_or_url(folder), log)
     if kind is job_kinds.STUDY:
-        return _study(text, folder, log)
+        return _run_study_job(text, folder, log)
     try:
         with _log_events(log):
             probe = Regimes.from_yaml(text).run(folder=folder)
@@ -80,10 +90,10 @@ def run(text: str, overrides: list[str], folder: str, log: Log) -> str:
         log("ended", status="stopped")
         return "stopped"
     log("progress", text=f"{probe.printed().text()}\n{probe.text()}")
-    return _end(probe.errors, log)
+    return _log_final_status(probe.errors, log)
 
 
-def _end(errors: list[str], log: Log, **facts: Any) -> str:
+def _log_final_status(errors: list[str], log: Log, **facts: Any) -> str:
     """Log and return the status of a job whose failed runs had these errors."""
     if errors:
         log("failed", text=f"Incomplete: {len(errors)} of its runs failed. The first error:\n{errors[0]}")
@@ -92,8 +102,8 @@ def _end(errors: list[str], log: Log, **facts: Any) -> str:
     return "finished"
 
 
-def _sweep(text: str, overrides: list[str], place: Path | str, log: Log) -> str:
-    sweep = sweep_in(text, overrides, place)
+def _run_sweep_job(text: str, overrides: list[str], place: Path | str, log: Log) -> str:
+    sweep = sweep_from_yaml(text, overrides, place)
 
     def say(event: str, **facts: Any) -> None:
         log(event, progress=f"{len(sweep.runs) - len(sweep.failed)}/{sweep.total} runs", **facts)
@@ -119,7 +129,7 @@ def _sweep(text: str, overrides: list[str], place: Path | str, log: Log) -> str:
     return "finished"
 
 
-def _study(text: str, folder: str, log: Log) -> str:
+def _run_study_job(text: str, folder: str, log: Log) -> str:
     study, place = Study.from_yaml(text), file_io.folder(folder)
     place.remove(STUDY_TABLE)  # until it has ended again
     try:
@@ -134,12 +144,12 @@ def _study(text: str, folder: str, log: Log) -> str:
     place.write(STUDY_TABLE, f"{table}\n")
     log("progress", text=table)
     errors = [run.error for run in study.tuning.failed] if study.tuning else []
-    return _end(errors, log, result=study.report().verdict)
+    return _log_final_status(errors, log, result=study.report().verdict)
 
 
 def _log_events(log: Log) -> AbstractContextManager[None]:
     def log_event(event: Event, progress: JobProgress) -> None:
-        if line := plain_line(event, progress):
+        if line := format_event_for_log(event, progress):
             kind = "waiting" if isinstance(event, Waiting) else "progress"
             log(kind, text=line, progress=f"{progress.ended - progress.failed}/{progress.total} runs")
 
@@ -154,7 +164,7 @@ def stored_status(url: str, kind: job_kinds.JobType) -> dict[str, Any]:
     names = variant_sweep.read_variants(url)[1].values() if kind is job_kinds.VARIANTS else None
     folders = [
         sweep_folder.Folder(place)
-        for place in ([run_folders.inside(url, n) for n in names] if names else [url])
+        for place in ([run_folders.run_folder_in_study(url, n) for n in names] if names else [url])
     ]
     sweeps = [(sweep_outline.SweepOutline.read(folder.text()), folder.runs()) for folder in folders]
     total = sum(outline.block.count_runs(outline.count_trials(own)) for outline, own in sweeps)

@@ -30,7 +30,7 @@ _LARGE = "Put large data sets where every node can read them, and give that path
 _FIND_RAY = "import importlib.util as u, sys; sys.exit(u.find_spec('ray') is None)"
 
 
-def identity(name: str, text: str, code: Path | None) -> str:
+def run_id_from_content(name: str, text: str, code: Path | None) -> str:
     """Return a run's id: the experiment's name and a hash of its content.
 
     Args:
@@ -47,8 +47,8 @@ def identity(name: str, text: str, code: Path | None) -> str:
     return f"{clean}-{content.hexdigest()[:8]}"
 
 
-def is_identity(name: str) -> bool:
-    """Return True for names made by ``identity``, with or without the number of a repeated submission."""
+def is_generated_job_id(name: str) -> bool:
+    """Return True for names made by ``run_id_from_content``, with or without the number of a repeated submission."""
     return re.fullmatch(r".+-[0-9a-f]{8}(-[0-9]+)?", name) is not None
 
 
@@ -64,8 +64,10 @@ def files(code: Path) -> list[Path]:
     if not code.is_dir():
         raise ConfigError(f"The folder {code} given by --code does not exist.")
     links: list[Path] = []
-    paths = [file for file in _walk(code, links) if file not in (code / REQUEST, code / EXPERIMENT)]
-    size = sum(_packed_size(file, code) for file in paths)
+    paths = [
+        file for file in _walk_upload_files(code, links) if file not in (code / REQUEST, code / EXPERIMENT)
+    ]
+    size = sum(_size_in_zip(file, code) for file in paths)
     if size > LIMIT:
         raise ConfigError(
             f"The folder {code} given by --code has {size / 1e6:.0f} MB; the limit is {LIMIT / 1e6:.0f} MB. {_LARGE}"
@@ -73,14 +75,18 @@ def files(code: Path) -> list[Path]:
     for link in links:  # which grows by the links behind links
         above = (code / parent for parent in link.relative_to(code).parents)
         if any(folder.resolve().is_relative_to(link.resolve()) for folder in above):
-            _leave_out(link, "it leads to a folder that contains it. Link to the files that the run needs.")
+            _report_skipped_path(
+                link, "it leads to a folder that contains it. Link to the files that the run needs."
+            )
             continue
         behind, further, more = [], [], 0
-        for file in _walk(link, further):
+        for file in _walk_upload_files(link, further):
             behind.append(file)
-            more += _packed_size(file, code)
+            more += _size_in_zip(file, code)
             if size + more > LIMIT:
-                _leave_out(link, f"with what it leads to, the upload exceeds {LIMIT / 1e6:.0f} MB. {_LARGE}")
+                _report_skipped_path(
+                    link, f"with what it leads to, the upload exceeds {LIMIT / 1e6:.0f} MB. {_LARGE}"
+                )
                 break
         else:
             paths, size = paths + behind, size + more
@@ -88,12 +94,12 @@ def files(code: Path) -> list[Path]:
     return sorted(paths)
 
 
-def _walk(folder: Path, links: list[Path]) -> Iterator[Path]:
+def _walk_upload_files(folder: Path, links: list[Path]) -> Iterator[Path]:
     """Yield the files to upload below a folder, and add linked folders to ``links`` without entering them."""
     try:
         paths = sorted(folder.iterdir())
     except OSError as error:
-        _leave_out(folder, f"it cannot be read ({error.strerror}).")
+        _report_skipped_path(folder, f"it cannot be read ({error.strerror}).")
         return
     for path in paths:
         if path.name.startswith(".") or path.name in ("__pycache__", "venv"):
@@ -101,16 +107,16 @@ def _walk(folder: Path, links: list[Path]) -> Iterator[Path]:
         if os.path.isfile(path):
             yield path
         elif not os.path.exists(path):
-            _leave_out(path, "it is a link to nothing.")
+            _report_skipped_path(path, "it is a link to nothing.")
         elif not os.path.isdir(path) or _holds_results(path):
             continue
         elif path.is_symlink():
             links.append(path)
         else:
-            yield from _walk(path, links)
+            yield from _walk_upload_files(path, links)
 
 
-def _packed_size(file: Path, code: Path) -> int:
+def _size_in_zip(file: Path, code: Path) -> int:
     """Return a file's bytes in Ray's ZIP archive, which is not compressed, and has two headers with its name."""
     return file.stat().st_size + 76 + 2 * len(os.fsencode(file.relative_to(code)))
 
@@ -120,18 +126,18 @@ def _holds_results(folder: Path) -> bool:
     return any(has(kind.file) and any(map(has, kind.marks)) for kind in job_kinds.KINDS)
 
 
-def _leave_out(path: Path, why: str) -> None:
+def _report_skipped_path(path: Path, why: str) -> None:
     warnings.warn(f"--code does not upload {path}: {why}", InfrastructureWarning, stacklevel=1)
 
 
-def warn_of_missing(paths: Sequence[str], code: Path) -> None:
+def warn_of_paths_not_uploaded(paths: Sequence[str], code: Path) -> None:
     """Warn of an experiment's relative paths that lead to something in or beside ``code`` that is not uploaded."""
     code = Path(os.path.normpath(code))
     wanted = [path for path in paths if not Path(path).is_absolute() and matching_paths(code / path)]
     uploaded = {place for file in (files(code) if wanted else ()) for place in (file, *file.parents)}
     for path in wanted:
         if uploaded.isdisjoint(Path(os.path.normpath(found)) for found in matching_paths(code / path)):
-            _leave_out(
+            _report_skipped_path(
                 code / path,
                 "the experiment reads it, but hidden files, runs and all that is outside the folder stay here. Move it "
                 "into the folder under a plain name, or give a path that the cluster can read.",

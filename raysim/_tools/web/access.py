@@ -17,7 +17,7 @@ from urllib.parse import urlsplit
 from aiohttp import web
 from aiohttp.http import HttpProcessingError
 
-from raysim._tools.web.server_state import SITE, Site
+from raysim._tools.web.server_state import SITE, ServerState
 
 LARGEST_BODY = 256_000  # bytes; enough for hand-written experiments
 OPEN = frozenset({"/login", "/assets/login.js", "/assets/style.css"})
@@ -40,11 +40,11 @@ Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
 async def guard(request: web.Request, handler: Handler) -> web.StreamResponse:
     """Answer requests that pass the checks, and reject others with a status of 4xx."""
     site = request.app[SITE]
-    _require_host(request, site)
-    _require_origin(request, site)
+    _require_allowed_host(request, site)
+    _require_same_origin(request, site)
     if request.headers.get("Content-Encoding", "identity").lower() != "identity":
         raise web.HTTPUnsupportedMediaType(text="Send the body without Content-Encoding.")
-    if site.token and request.path not in OPEN and not is_known(request, site):
+    if site.token and request.path not in OPEN and not is_authenticated(request, site):
         if request.path == "/":
             raise web.HTTPFound("login")
         raise web.HTTPUnauthorized(
@@ -62,15 +62,15 @@ async def add_headers(_: web.Request, response: web.StreamResponse) -> None:
     response.headers.setdefault("Cache-Control", "no-store")
 
 
-def _require_host(request: web.Request, site: Site) -> None:
-    name = _worker_in(f"//{request.host}")
-    if not (_is_address(name) or name in _local_host_names() | site.hosts):
+def _require_allowed_host(request: web.Request, site: ServerState) -> None:
+    name = _hostname_of_url(f"//{request.host}")
+    if not (_is_ip_address(name) or name in _local_host_names() | site.hosts):
         raise web.HTTPMisdirectedRequest(
             text=f"{name!a} is not a name of this server. If it should be, start the server with --name {name!a}."
         )
 
 
-def _worker_in(url: str) -> str:
+def _hostname_of_url(url: str) -> str:
     """The host in a URL in lower case; "" if it is malformed."""
     try:
         return urlsplit(url).hostname or ""
@@ -78,7 +78,7 @@ def _worker_in(url: str) -> str:
         return ""
 
 
-def _is_address(name: str) -> bool:
+def _is_ip_address(name: str) -> bool:
     """Return True for IP addresses, which another site cannot redirect here."""
     try:
         ipaddress.ip_address(name)
@@ -92,7 +92,7 @@ def _local_host_names() -> set[str]:
     return {"localhost", host, host.partition(".")[0]}
 
 
-def _require_origin(request: web.Request, site: Site) -> None:
+def _require_same_origin(request: web.Request, site: ServerState) -> None:
     """Refuse requests from another site's page.
 
     Browsers report the relation in Sec-Fetch-Site, which pages cannot forge. Without it (plain HTTP from another
@@ -103,7 +103,7 @@ def _require_origin(request: web.Request, site: Site) -> None:
         raise web.HTTPForbidden(text="Only this server's own page may use this address.")
     if relation == "same-origin" or origin is None or request.path.startswith("/assets/"):
         return
-    name = _worker_in(origin)
+    name = _hostname_of_url(origin)
     if origin.lower().partition("://")[2] != request.host.lower() and name not in site.hosts:
         raise web.HTTPForbidden(
             text=f"This request comes from another site's page. If {name!a} is a proxy for this server, start the "
@@ -114,10 +114,12 @@ def _require_origin(request: web.Request, site: Site) -> None:
 # ---- the token ---
 
 
-def is_known(request: web.Request, site: Site) -> bool:
+def is_authenticated(request: web.Request, site: ServerState) -> bool:
     """Return True if a request has the token, or the cookie given in exchange for it."""
     bearer = request.headers.get("Authorization", "").removeprefix("Bearer ")
-    return _same(bearer, site.token) or _same(request.cookies.get(_cookie_name(site), ""), _cookie(site))
+    return _constant_time_equal(bearer, site.token) or _constant_time_equal(
+        request.cookies.get(_cookie_name(site), ""), _derive_cookie(site)
+    )
 
 
 async def login(request: web.Request) -> web.StreamResponse:
@@ -127,24 +129,24 @@ async def login(request: web.Request) -> web.StreamResponse:
         given = (await request.post()).get("token", "")
     except (ValueError, LookupError, HttpProcessingError):
         raise web.HTTPBadRequest(text="Send the token as a form.") from None
-    if not isinstance(given, str) or not _same(given.strip(), site.token):
+    if not isinstance(given, str) or not _constant_time_equal(given.strip(), site.token):
         raise web.HTTPUnauthorized(text="Wrong token. The server printed its token when it started.")
     answer = web.HTTPSeeOther("./")
     answer.set_cookie(
-        _cookie_name(site), _cookie(site), httponly=True, samesite="Strict", secure=request.secure
+        _cookie_name(site), _derive_cookie(site), httponly=True, samesite="Strict", secure=request.secure
     )
     raise answer
 
 
-def _cookie_name(site: Site) -> str:
+def _cookie_name(site: ServerState) -> str:
     """Return a name unique to this server, since browsers send a machine's cookies to all its ports."""
     return f"raysim-{hmac.digest(site.token.encode(), b'name', 'sha256').hex()[:8]}"
 
 
-def _cookie(site: Site) -> str:
+def _derive_cookie(site: ServerState) -> str:
     """Return a cookie derived from the token; the token cannot be recovered from it."""
     return hmac.digest(site.token.encode(), b"cookie", "sha256").hex()
 
 
-def _same(given: str, right: str) -> bool:
+def _constant_time_equal(given: str, right: str) -> bool:
     return bool(right) and hmac.compare_digest(given.encode(errors="replace"), right.encode())

@@ -10,11 +10,11 @@ from typing import TYPE_CHECKING, Any
 from raysim._core.files.folder_names import command
 from raysim._core.plugin import ConfigError
 from raysim._tools.submit import job_kinds
-from raysim._tools.web.root_paths import inside
+from raysim._tools.web.root_paths import resolve_below_root
 
 if TYPE_CHECKING:
     from raysim._tools.submit.cluster import Cluster
-    from raysim._tools.submit.cluster_overview import Overview
+    from raysim._tools.submit.cluster_overview import ClusterOverview
 
 FETCHED = "fetched"
 """Folder for downloaded runs, below the served one. The cluster may write its runs to the served folder itself, where a
@@ -22,7 +22,7 @@ download would overwrite them."""
 
 
 def look(address: str) -> dict[str, Any]:
-    """Return the cluster's runs and nodes; see ``Overview.look``."""
+    """Return the cluster's runs and nodes; see ``ClusterOverview.look``."""
     try:
         return cached_overview(address).look()
     except ConfigError:
@@ -31,11 +31,11 @@ def look(address: str) -> dict[str, Any]:
 
 
 @functools.lru_cache(1)
-def cached_overview(address: str) -> Overview:
+def cached_overview(address: str) -> ClusterOverview:
     """Return a cluster's overview, which caches the logs that it has read."""
-    from raysim._tools.submit.cluster_overview import Overview
+    from raysim._tools.submit.cluster_overview import ClusterOverview
 
-    return Overview(cluster_at(address))
+    return ClusterOverview(cluster_at(address))
 
 
 def cluster_at(address: str) -> Cluster:
@@ -47,12 +47,12 @@ def cluster_at(address: str) -> Cluster:
 
 def submit(address: str, text: str) -> dict[str, str]:
     """Submit an experiment from a browser; see ``cluster_routes.submit``."""
-    from raysim._core.files.file_paths import paths
+    from raysim._core.files.file_paths import paths_in_experiment
     from raysim._tools.submit import submitting
     from raysim._tools.web.queue import untrusted_yaml
 
     simulation = untrusted_yaml.read(text, None)
-    files = paths(simulation)
+    files = paths_in_experiment(simulation)
     if getattr(simulation.data, "download", False):
         files.remove(vars(simulation.data)["root"])  # the folder for downloads
     if files:
@@ -97,7 +97,7 @@ def fetch(address: str, id: str, root: str) -> dict[str, str]:
     if served_path := _path_below_root(run.folder, Path(root)):
         return {"message": f"{run.base} is in this folder already: {served_path}", "path": served_path}
     path = f"{FETCHED}/{run.base}"
-    fetching.fetch(cluster, run.folder, Path(inside(Path(root), path)), checkpoints=False)
+    fetching.fetch(cluster, run.folder, Path(resolve_below_root(Path(root), path)), checkpoints=False)
     models = command("fetch", run.base, "--checkpoints")
     return {"message": f"Downloaded {run.base} to {path}. For its models, run: {models}", "path": path}
 
@@ -105,6 +105,6 @@ def fetch(address: str, id: str, root: str) -> dict[str, str]:
 def _path_below_root(folder: str, root: Path) -> str | None:
     """Return the path of a run's folder relative to the served one, if the cluster writes into it."""
     place = Path(folder.removeprefix("file://")).expanduser().resolve()
-    if place.is_relative_to(root) and place.is_dir() and job_kinds.of_folder(os.listdir(place)):
+    if place.is_relative_to(root) and place.is_dir() and job_kinds.job_type_of_folder(os.listdir(place)):
         return place.relative_to(root).as_posix()
     return None

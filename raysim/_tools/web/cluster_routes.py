@@ -14,7 +14,7 @@ from pydantic import BaseModel, ConfigDict, Field, ValidationError
 from raysim._core.plugin import ConfigError
 from raysim._experiment.storage.file_io import is_url
 from raysim._tools.web.ray_dashboard import Dashboard
-from raysim._tools.web.server_state import SITE, Site
+from raysim._tools.web.server_state import SITE, ServerState
 
 NO_CLUSTER = "This server shows no cluster. To add one, start it with raysim serve --address http://HOST:8265"
 
@@ -29,7 +29,7 @@ async def connect(app: web.Application) -> AsyncIterator[None]:
         await site.dashboard.close()
 
 
-async def submit(site: Site, text: str) -> dict[str, Any]:
+async def submit(site: ServerState, text: str) -> dict[str, Any]:
     """Submit an experiment from a browser.
 
     Args:
@@ -54,7 +54,7 @@ class RunId(BaseModel):
     id: str = Field(pattern=r"^[A-Za-z0-9_-][A-Za-z0-9_.-]{0,199}$")
 
 
-def _dashboard(request: web.Request) -> Dashboard:
+def _require_dashboard(request: web.Request) -> Dashboard:
     dashboard = request.app[SITE].dashboard
     if dashboard is None:
         raise web.HTTPNotFound(text=NO_CLUSTER)
@@ -64,14 +64,14 @@ def _dashboard(request: web.Request) -> Dashboard:
 async def show(request: web.Request) -> web.Response:
     """Return the cluster's runs and nodes."""
     try:
-        return web.json_response(await _dashboard(request).look())
+        return web.json_response(await _require_dashboard(request).look())
     except ConfigError as error:
         raise web.HTTPBadGateway(text=str(error)) from None
 
 
 async def act(request: web.Request) -> web.Response:
     """Stop, resume or download a run."""
-    cluster, root, name = _dashboard(request), request.app[SITE].root, request.match_info["name"]
+    cluster, root, name = _require_dashboard(request), request.app[SITE].root, request.match_info["name"]
     try:
         chosen = RunId.model_validate_json(await request.read())
     except ValidationError:

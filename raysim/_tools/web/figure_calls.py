@@ -21,7 +21,7 @@ from typing import TYPE_CHECKING, Any
 from raysim._core.files.folder_names import command
 from raysim._core.plugin import ConfigError
 from raysim._experiment.storage.file_io import is_url
-from raysim._tools.web.root_paths import inside, require_links_inside, resolve_root
+from raysim._tools.web.root_paths import require_links_inside, resolve_below_root, resolve_root
 
 if TYPE_CHECKING:
     import pandas as pd
@@ -49,27 +49,27 @@ def draw(kind: str, place: str, metric: str) -> str:
     Raises:
         ConfigError: the figure cannot be drawn, or not without running code.
     """
-    from raysim._coordinator.experiment_figures import draw_clients
+    from raysim._coordinator.experiment_figures import draw_per_client_metric
 
     title = place.rpartition("/")[2].replace("$", r"\$")  # matplotlib would read a formula
     if kind in ("sweep", "parallel"):
-        return _svg(_sweep(kind, Path(place)))
+        return _render_compact_svg(_draw_sweep_figure(kind, Path(place)))
     if kind == "clients":
-        return _svg(draw_clients(_clients(place), metric, place, title))
+        return _render_compact_svg(draw_per_client_metric(_clients(place), metric, place, title))
     if kind == "round":
-        return _svg(_last_round(place, title))
-    return _svg(_of_experiment(kind, place, title))
+        return _render_compact_svg(_draw_last_round(place, title))
+    return _render_compact_svg(_draw_experiment_figure(kind, place, title))
 
 
-def _last_round(place: str, title: str) -> Figure:
+def _draw_last_round(place: str, title: str) -> Figure:
     from raysim._experiment.storage.reading import read_cohorts
-    from raysim._report.figures.client_figures import draw_round
+    from raysim._report.figures.client_figures import draw_round_diagnostics
 
     cohorts = read_cohorts(place)
     if cohorts is None or cohorts.empty:
         raise ConfigError(f"{place} has no record of a round yet.")
     last = cohorts.loc[cohorts["round"] == cohorts["round"].max()]
-    return draw_round(last, f"{title}, round {last['round'].iloc[0]}: {len(last)} clients")
+    return draw_round_diagnostics(last, f"{title}, round {last['round'].iloc[0]}: {len(last)} clients")
 
 
 def sweep_table(place: str, most: int) -> dict[str, Any]:
@@ -83,7 +83,7 @@ def sweep_table(place: str, most: int) -> dict[str, Any]:
 
     runs, outline = sweep_outline.read_sweep(Path(place))
     printed = table.table_with_units(table.summary_table(runs, outline).head(most), outline)
-    lines = [outline.choice(runs), *verdict.Verdict(runs, outline).sentences()]
+    lines = [outline.choice(runs), *verdict.Verdict(runs, outline).caveat_sentences()]
     return {"table": [printed.columns, *printed.rows], "text": "\n".join(filter(None, lines))}
 
 
@@ -96,24 +96,24 @@ def job_report(served: str, path: str) -> str:
     from raysim._tools.job_folder import find_report
 
     root = resolve_root(served)
-    place = inside(root, path)
+    place = resolve_below_root(root, path)
     if isinstance(root, Path):
         require_links_inside(root, path)
     report = find_report(place)
     return report.to_json() if report else "null"
 
 
-def _sweep(kind: str, folder: Path) -> Figure:
+def _draw_sweep_figure(kind: str, folder: Path) -> Figure:
     from raysim.tuning import figures, sweep_outline
 
     draw = figures.figure if kind == "sweep" else figures.parallel_coordinates
     return draw(*sweep_outline.read_sweep(folder))
 
 
-def _of_experiment(kind: str, place: str, title: str) -> Figure:
-    from raysim._coordinator.experiment_figures import draw_run
+def _draw_experiment_figure(kind: str, place: str, title: str) -> Figure:
+    from raysim._coordinator.experiment_figures import draw_run_setup
     from raysim._core.interfaces import DataError
-    from raysim._core.user_code.import_paths import imports_refused
+    from raysim._core.user_code.import_paths import forbid_user_imports
     from raysim._experiment.storage.moved_files import with_moved_paths
     from raysim._experiment.storage.reading import read_experiment
     from raysim._report import notebook_figure  # noqa: F401  # matplotlib makes folders when it is imported
@@ -121,24 +121,26 @@ def _of_experiment(kind: str, place: str, title: str) -> Figure:
     how = "" if is_url(place) else f" Draw this in a terminal: {command('plot', f'--{kind}', place)}"
     text = read_experiment(place)
     with (
-        imports_refused(f"is code, which the page does not run.{how}"),
-        side_effects_refused(f"This figure would need to write or download files.{how}"),
+        forbid_user_imports(f"is code, which the page does not run.{how}"),
+        forbid_writes_and_network(f"This figure would need to write or download files.{how}"),
     ):
         try:
-            return draw_run(kind, place, lambda: with_moved_paths(_experiment(text, kind), place), title)
+            return draw_run_setup(
+                kind, place, lambda: with_moved_paths(_experiment(text, kind), place), title
+            )
         except DataError as error:
             raise ConfigError(str(error)) from None
 
 
 def _experiment(text: str, kind: str) -> Simulation:
     """The experiment, with default values for fields that the figure does not show."""
-    from raysim._core.user_code.code_header import missing_parts
+    from raysim._core.user_code.code_header import python_only_components
     from raysim._experiment import config
     from raysim._experiment.simulation import Simulation
 
     if kind not in _NEEDED:
         return Simulation.from_yaml(text)
-    hidden = set(re.findall(r"(?:^|, )(\w+)", missing_parts(text)))
+    hidden = set(re.findall(r"(?:^|, )(\w+)", python_only_components(text)))
     if lacks := hidden.intersection(_NEEDED[kind]):
         raise ConfigError(
             f"This cannot be drawn: {', '.join(sorted(lacks))} of this run exists in Python only."
@@ -146,14 +148,15 @@ def _experiment(text: str, kind: str) -> Simulation:
     fields = {name: value for name, value in config.read(text, []).items() if name in _NEEDED[kind]}
     if hidden:  # such a text also names classes that files omit
         fields = {
-            n: _without_name(v) if n in ("local", "evaluation", "devices") else v for n, v in fields.items()
+            n: _drop_name_field(v) if n in ("local", "evaluation", "devices") else v
+            for n, v in fields.items()
         }
     built = config.build(Simulation, _OTHERS | fields, "experiment", named=False)
     assert isinstance(built, Simulation)
     return built
 
 
-def _without_name(part: Any) -> Any:
+def _drop_name_field(part: Any) -> Any:
     return {name: value for name, value in part.items() if name != "name"} if isinstance(part, dict) else part
 
 
@@ -166,7 +169,7 @@ def _clients(place: str) -> pd.DataFrame:
     return clients[0] if clients else pd.DataFrame()
 
 
-def _svg(figure: Figure) -> str:
+def _render_compact_svg(figure: Figure) -> str:
     text = _render_svg(figure)
     if len(text) > LARGEST:  # such as a dot for each of 20,000 clients, which is slow in a browser
         for axes in figure.axes:
@@ -201,10 +204,10 @@ class _Unwritable(ConfigError, PermissionError):
 
 
 @contextlib.contextmanager
-def side_effects_refused(message: str) -> Iterator[None]:
+def forbid_writes_and_network(message: str) -> Iterator[None]:
     """Within this context, in this thread, changing files or connecting to other machines raises a ``ConfigError``."""
     tempfile.gettempdir()  # writes a file when first called
-    _add_hook()
+    _install_audit_hook()
     token = _REFUSAL.set(message)
     try:
         yield
@@ -213,16 +216,18 @@ def side_effects_refused(message: str) -> Iterator[None]:
 
 
 @functools.cache
-def _add_hook() -> None:
-    sys.addaudithook(_audit)  # cannot be removed
+def _install_audit_hook() -> None:
+    sys.addaudithook(_reject_side_effect_event)  # cannot be removed
 
 
-def _audit(event: str, arguments: tuple[Any, ...]) -> None:
+def _reject_side_effect_event(event: str, arguments: tuple[Any, ...]) -> None:
     if event in _CONNECTIONS and (message := _REFUSAL.get()):
         raise ConfigError(message)  # after an OSError, clients would retry for most of a minute
-    if (event in _CHANGES or (event == "open" and _writes(*arguments))) and (message := _REFUSAL.get()):
+    if (event in _CHANGES or (event == "open" and _is_write_open(*arguments))) and (
+        message := _REFUSAL.get()
+    ):
         raise _Unwritable(message)
 
 
-def _writes(path: Any, _: Any, flags: int) -> bool:
+def _is_write_open(path: Any, _: Any, flags: int) -> bool:
     return not isinstance(path, int) and path != os.devnull and bool(flags & _WRITES)

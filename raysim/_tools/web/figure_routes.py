@@ -22,8 +22,8 @@ from raysim._experiment.config.yaml_text import read_yaml
 from raysim._experiment.storage.file_io import Storage
 from raysim._tools.web import figure_calls
 from raysim._tools.web.helper_process import HelperProcess
-from raysim._tools.web.index.folder_scan import SWEEP, Scan
-from raysim._tools.web.root_paths import inside
+from raysim._tools.web.index.folder_scan import SWEEP, FolderScanner
+from raysim._tools.web.root_paths import resolve_below_root
 from raysim._tools.web.server_state import SITE
 
 TITLES = {
@@ -56,7 +56,7 @@ Stamps = dict[str, Any]
 # ---- contents of a folder ---
 
 
-def stamps(place: Path | str) -> Stamps:
+def source_file_stamps(place: Path | str) -> Stamps:
     """Return the files in a folder that figures and tables are drawn from, ignoring symbolic links."""
     if isinstance(place, str):  # only runs are shown for URLs
         sizes = Storage(place).entries("")
@@ -70,18 +70,18 @@ def stamps(place: Path | str) -> Stamps:
     return by_name
 
 
-def figure_types(scan: Scan, path: str, files: Stamps) -> dict[str, Stamps]:
+def figure_types(scan: FolderScanner, path: str, files: Stamps) -> dict[str, Stamps]:
     """Return the types of figures that a folder has, each with the files that it shows.
 
     Args:
         scan: reads files of the served folder.
         path: the folder, relative to the served one.
-        files: result of ``stamps``.
+        files: result of ``source_file_stamps``.
     """
     part = lambda *names: {name: files[name] for name in names}
     available = {}
     if EXPERIMENT in files:
-        tree = _tree(scan.read(path, EXPERIMENT))
+        tree = _parse_yaml_mapping(scan.read(path, EXPERIMENT))
         rule, timed = tree.get("rule"), tree.get("devices") is not None
         graph = isinstance(rule, dict) and "topology" in rule
         present = {"partition": "partition" in tree, "topology": graph, "devices": timed, "clock": timed}
@@ -92,7 +92,7 @@ def figure_types(scan: Scan, path: str, files: Stamps) -> dict[str, Stamps]:
         available["round"] = part(COHORTS)
     if files.keys() >= set(SWEEP):
         available["sweep"] = part(*SWEEP)
-        block = _tree(scan.read(path, SWEEP[0])).get("sweep")
+        block = _parse_yaml_mapping(scan.read(path, SWEEP[0])).get("sweep")
         if isinstance(block, dict) and len(block.get("over") or ()) > 2:
             available["parallel"] = part(*SWEEP)
     if files.keys() >= set(PROBE):
@@ -116,7 +116,7 @@ def regimes_table(content: bytes, most: int) -> dict[str, Any]:
         ) from None
 
 
-def _tree(content: bytes) -> dict[str, Any]:
+def _parse_yaml_mapping(content: bytes) -> dict[str, Any]:
     with contextlib.suppress(ConfigError):
         tree = read_yaml(content.decode(errors="replace"))
         return tree if isinstance(tree, dict) else {}
@@ -126,7 +126,7 @@ def _tree(content: bytes) -> dict[str, Any]:
 # ---- drawing ---
 
 
-class Drawings:
+class CachedFigureRenderer:
     """Calls functions of ``figure_calls.py`` in a helper process, one at a time, and caches their results.
 
     Args:
@@ -177,12 +177,12 @@ class Drawings:
             return time.monotonic() + REFUSED, "", str(error)
 
 
-DRAWINGS: web.AppKey[Drawings] = web.AppKey("drawings")
+DRAWINGS: web.AppKey[CachedFigureRenderer] = web.AppKey("drawings")
 
 
 async def draw(app: web.Application) -> AsyncIterator[None]:
-    """Provide ``Drawings`` while the server runs."""
-    app[DRAWINGS] = Drawings()
+    """Provide ``CachedFigureRenderer`` while the server runs."""
+    app[DRAWINGS] = CachedFigureRenderer()
     yield
     await app[DRAWINGS].process.close()
 
@@ -235,8 +235,8 @@ async def _folder(request: web.Request) -> tuple[str, Path | str, dict[str, Stam
     site, path = request.app[SITE], request.query.get("path", "")
 
     def look() -> tuple[Path | str, dict[str, Stamps]]:
-        place = inside(site.root, path)
-        return place, figure_types(site.index.scan, path, stamps(place))
+        place = resolve_below_root(site.root, path)
+        return place, figure_types(site.index.scan, path, source_file_stamps(place))
 
     try:
         return path, *await asyncio.to_thread(look)
@@ -249,9 +249,9 @@ async def ask_helper(
     files: Stamps,
     function: Callable[..., Any],
     *arguments: Any,
-    helper: web.AppKey[Drawings] = DRAWINGS,
+    helper: web.AppKey[CachedFigureRenderer] = DRAWINGS,
 ) -> Any:
-    """Return the result of ``Drawings.ask``, or answer the request with its error."""
+    """Return the result of ``CachedFigureRenderer.ask``, or answer the request with its error."""
     wanted = lambda: request.transport is not None and not request.transport.is_closing()
     try:
         return await request.app[helper].ask(function, *arguments, files=files, wanted=wanted)

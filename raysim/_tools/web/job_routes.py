@@ -14,30 +14,30 @@ from aiohttp import web
 from raysim._core.plugin import ConfigError
 from raysim._report.job_report import JobReport
 from raysim._tools.web import figure_calls
-from raysim._tools.web.figure_routes import Drawings, ask_helper
+from raysim._tools.web.figure_routes import CachedFigureRenderer, ask_helper
 from raysim._tools.web.index.folder_scan import REPORT
-from raysim._tools.web.root_paths import inside
-from raysim._tools.web.server_state import SITE, Site
+from raysim._tools.web.root_paths import resolve_below_root
+from raysim._tools.web.server_state import SITE, ServerState
 
 PATIENCE = 600.0  # time limit for building a report from thousands of runs, in seconds
 
-REPORTS: web.AppKey[Drawings] = web.AppKey("reports")
+REPORTS: web.AppKey[CachedFigureRenderer] = web.AppKey("reports")
 
 
 async def provide_helper(app: web.Application) -> AsyncIterator[None]:
     """Give reports their own helper process while the server runs, so that figures do not wait for them."""
-    app[REPORTS] = Drawings(PATIENCE)
+    app[REPORTS] = CachedFigureRenderer(PATIENCE)
     yield
     await app[REPORTS].process.close()
 
 
-def read_stored(site: Site, path: str) -> str:
+def read_stored(site: ServerState, path: str) -> str:
     """Return a folder's stored report as JSON, which is null if it is missing or damaged.
 
     Raises:
         ConfigError: the path leads out of the served folder.
     """
-    inside(site.root, path)
+    resolve_below_root(site.root, path)
     try:
         return JobReport.from_json(site.index.scan.read(path, REPORT)).to_json()
     except ValueError:

@@ -20,7 +20,7 @@ from raysim._tools.web.index.run_index import RunIndex
 from raysim._tools.web.queue import queue_routes
 from raysim._tools.web.queue.run_queue import RunQueue
 from raysim._tools.web.root_paths import resolve_root
-from raysim._tools.web.server_state import ASSETS, SITE, Site
+from raysim._tools.web.server_state import ASSETS, SITE, ServerState
 
 _LOG = logging.getLogger("raysim.web")
 _LOG.addFilter(lambda record: not (record.exc_info and isinstance(record.exc_info[1], HttpProcessingError)))
@@ -61,7 +61,7 @@ class Server:
         index = RunIndex(root)
         queue = RunQueue(root) if isinstance(root, Path) else None
         index.queued = queue.entries if queue else index.queued
-        self.site = Site(
+        self.site = ServerState(
             root,
             index,
             name=str(folder),
@@ -105,7 +105,7 @@ class Server:
         runner = None
         try:
             options = {"access_log": None, "logger": _LOG, "auto_decompress": False}
-            runner = web.AppRunner(application(self.site), shutdown_timeout=0.5, **options)
+            runner = web.AppRunner(create_application(self.site), shutdown_timeout=0.5, **options)
             await runner.setup()
             listening.set_result(await self._listen(runner))
         except Exception as error:
@@ -132,7 +132,7 @@ class Server:
         )
 
 
-def application(site: Site) -> web.Application:
+def create_application(site: ServerState) -> web.Application:
     """Return the web application with all routes of the page."""
     app = web.Application(middlewares=[access.guard], client_max_size=access.LARGEST_BODY)
     app[SITE], app[run_routes.STREAMS] = site, weakref.WeakSet()
@@ -144,8 +144,8 @@ def application(site: Site) -> web.Application:
     app.on_cleanup.append(queue_routes.close)
     app.add_routes(
         [
-            web.get("/", _asset("index.html")),
-            web.get("/login", _asset("login.html")),
+            web.get("/", _static_asset_handler("index.html")),
+            web.get("/login", _static_asset_handler("login.html")),
             web.post("/login", access.login),
             web.static("/assets", ASSETS),
             *run_routes.ROUTES,
@@ -158,7 +158,7 @@ def application(site: Site) -> web.Application:
     return app
 
 
-def _asset(name: str) -> access.Handler:
+def _static_asset_handler(name: str) -> access.Handler:
     async def answer(_: web.Request) -> web.StreamResponse:
         return web.FileResponse(ASSETS / name)
 

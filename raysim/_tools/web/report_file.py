@@ -15,9 +15,9 @@ import numpy as np
 from raysim._core.plugin import ConfigError
 from raysim._tools.web import figure_calls, figure_routes, job_routes
 from raysim._tools.web.index.run_index import RunIndex
-from raysim._tools.web.root_paths import inside, resolve_root
-from raysim._tools.web.run_routes import News
-from raysim._tools.web.server_state import ASSETS, Site
+from raysim._tools.web.root_paths import resolve_below_root, resolve_root
+from raysim._tools.web.run_routes import ClientUpdateStream
+from raysim._tools.web.server_state import ASSETS, ServerState
 
 NUMBERS = 1_500_000  # maximum numbers in a report, eight bytes each; beyond that, only every n-th row is kept
 
@@ -53,14 +53,14 @@ def write(folder: Path | str, file: Path) -> None:
         ConfigError: the folder has no runs, or the file cannot be written.
     """
     root = resolve_root(folder)
-    text = page(Site(root, RunIndex(root), name=str(folder)))
+    text = page(ServerState(root, RunIndex(root), name=str(folder)))
     try:
         file.write_text(text, encoding="utf-8")
     except OSError as error:
         raise ConfigError(f"The report cannot be written to {file}: {error}.") from None
 
 
-def page(site: Site) -> str:
+def page(site: ServerState) -> str:
     """Return the current page of a folder as HTML.
 
     Raises:
@@ -73,14 +73,17 @@ def page(site: Site) -> str:
     style = "".join((ASSETS / name).read_text(encoding="utf-8") for name in ("vendor/uplot.css", "style.css"))
     collections = {e.home: e.kind for e in index.entries.values() if e.kind in ("regimes", "trial")}
     content = {
-        "messages": list(_messages(site)),
-        "columns": _columns(index),
-        "jobs": {path: _job(site, path) for path in index.jobs.facts},
+        "messages": list(_server_messages(site)),
+        "columns": _encode_metric_columns(index),
+        "jobs": {path: _job_report_json(site, path) for path in index.jobs.facts},
         "pictures": {
-            path: _or_error(lambda path=path: list(_pictures(site, path)), []) for path in collections
+            path: _call_with_fallback(lambda path=path: list(_embedded_figures(site, path)), [])
+            for path in collections
         },
         "folders": {
-            path: _or_error(lambda path=path, kind=kind: _table(site, path, kind), {"table": []})
+            path: _call_with_fallback(
+                lambda path=path, kind=kind: _sweep_or_regimes_table(site, path, kind), {"table": []}
+            )
             for path, kind in collections.items()
         },
     }
@@ -89,13 +92,13 @@ def page(site: Site) -> str:
         title=html.escape(site.name),
         style=style,
         modules=json.dumps({"imports": _modules()}),
-        content=_script_json(content),
+        content=_json_for_script_tag(content),
     )
 
 
-def _messages(site: Site) -> Iterator[dict[str, Any]]:
+def _server_messages(site: ServerState) -> Iterator[dict[str, Any]]:
     """The messages that a server would send."""
-    news, upto = News(site), 0
+    news, upto = ClientUpdateStream(site), 0
     while True:
         message, upto = news.after(upto)
         if not message:
@@ -103,7 +106,7 @@ def _messages(site: Site) -> Iterator[dict[str, Any]]:
         yield message
 
 
-def _columns(index: RunIndex) -> dict[str, dict[str, str]]:
+def _encode_metric_columns(index: RunIndex) -> dict[str, dict[str, str]]:
     """Every run's metrics as float64 in base64."""
     logs = {path: entry.log for path in index.entries if (entry := index.columns(path))}
     every = -(-sum(log.rows * len(log.columns or {}) for log in logs.values()) // NUMBERS)
@@ -117,7 +120,7 @@ def _columns(index: RunIndex) -> dict[str, dict[str, str]]:
     return encoded
 
 
-def _or_error(make: Callable[[], Any], otherwise: Any) -> Any:
+def _call_with_fallback(make: Callable[[], Any], otherwise: Any) -> Any:
     """Return the result, or ``otherwise`` if a sweep or probe is damaged; a dict also gets the error's text."""
     try:
         return make()
@@ -125,7 +128,7 @@ def _or_error(make: Callable[[], Any], otherwise: Any) -> Any:
         return otherwise | {"text": str(error)} if isinstance(otherwise, dict) else otherwise
 
 
-def _job(site: Site, path: str) -> dict[str, Any]:
+def _job_report_json(site: ServerState, path: str) -> dict[str, Any]:
     """A job's current report, or else the stored one with the error."""
     try:
         return {"report": json.loads(figure_calls.job_report(str(site.root), path))}
@@ -133,9 +136,9 @@ def _job(site: Site, path: str) -> dict[str, Any]:
         return {"report": json.loads(job_routes.read_stored(site, path)), "error": str(error)}
 
 
-def _pictures(site: Site, path: str) -> Iterator[dict[str, str]]:
-    place = inside(site.root, path)
-    for kind in figure_routes.figure_types(site.index.scan, path, figure_routes.stamps(place)):
+def _embedded_figures(site: ServerState, path: str) -> Iterator[dict[str, str]]:
+    place = resolve_below_root(site.root, path)
+    for kind in figure_routes.figure_types(site.index.scan, path, figure_routes.source_file_stamps(place)):
         if kind == "regimes":
             form, content = "png", site.index.scan.read(path, "regimes.png")
         else:
@@ -144,12 +147,12 @@ def _pictures(site: Site, path: str) -> Iterator[dict[str, str]]:
         yield {"kind": kind, "title": figure_routes.TITLES[kind], "image": image}
 
 
-def _table(site: Site, path: str, kind: str) -> dict[str, Any]:
+def _sweep_or_regimes_table(site: ServerState, path: str, kind: str) -> dict[str, Any]:
     read, rows = site.index.scan.read, figure_routes.ROWS
     if kind == "regimes":
         return figure_routes.regimes_table(read(path, "regimes.json"), rows)
     best = read(path, "best.yaml").decode(errors="replace")
-    return figure_calls.sweep_table(str(inside(site.root, path)), rows) | {"best": best}
+    return figure_calls.sweep_table(str(resolve_below_root(site.root, path)), rows) | {"best": best}
 
 
 def _modules() -> dict[str, str]:
@@ -163,6 +166,6 @@ def _modules() -> dict[str, str]:
     return modules
 
 
-def _script_json(content: Any) -> str:
+def _json_for_script_tag(content: Any) -> str:
     """Return JSON for a script element, escaped so that it cannot close the element."""
     return json.dumps(content, separators=(",", ":"), allow_nan=False).replace("<", "\\u003c")

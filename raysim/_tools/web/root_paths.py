@@ -9,7 +9,7 @@ import re
 from pathlib import Path
 
 from raysim._core.plugin import ConfigError, shown
-from raysim._experiment.storage.file_io import as_place
+from raysim._experiment.storage.file_io import normalise_path_or_url
 
 _CYCLE = "has symbolic links that form a cycle"
 _UNPRINTABLE = re.compile("[\x00-\x1f\x7f-\x9f\u2028\u2029\ud800-\udfff]")
@@ -17,13 +17,13 @@ _UNPRINTABLE = re.compile("[\x00-\x1f\x7f-\x9f\u2028\u2029\ud800-\udfff]")
 
 def resolve_root(folder: Path | str) -> Path | str:
     """Return the folder to serve, as a path without symbolic links or as a URL."""
-    root = as_place(folder)
+    root = normalise_path_or_url(folder)
     if isinstance(root, str) and root.partition("://")[0] in ("file", "local"):
         root = Path(root.partition("://")[2])
     return root.resolve() if isinstance(root, Path) else root
 
 
-def inside(root: Path | str, path: str) -> Path | str:
+def resolve_below_root(root: Path | str, path: str) -> Path | str:
     """Return the location of a relative path below the served folder; it need not exist.
 
     Args:

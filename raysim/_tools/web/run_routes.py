@@ -14,9 +14,16 @@ import numpy as np
 from aiohttp import web
 from pydantic import BaseModel, ConfigDict, Field, ValidationError
 
-from raysim._report.units import direction_over_rounds, is_count, is_loss, is_total, label, units
+from raysim._report.units import (
+    direction_over_rounds,
+    is_count_column,
+    is_cumulative_column,
+    is_loss_column,
+    label,
+    units,
+)
 from raysim._tools.web.index.run_index import RunIndex
-from raysim._tools.web.server_state import SITE, Site
+from raysim._tools.web.server_state import SITE, ServerState
 
 ROWS = 200  # maximum runs per message
 PAUSE = 0.25  # seconds between polls for changes
@@ -39,8 +46,10 @@ async def events(request: web.Request) -> web.StreamResponse:
     index = site.index
     stream = web.StreamResponse(headers={"Content-Type": "text/event-stream"})
     await stream.prepare(request)
-    upto = _number(request.headers.get("Last-Event-ID") or request.query.get("since", ""), index)
-    news, last = News(site), 0.0
+    upto = _parse_last_event_number(
+        request.headers.get("Last-Event-ID") or request.query.get("since", ""), index
+    )
+    news, last = ClientUpdateStream(site), 0.0
     request.app[STREAMS].add(request.task)
     with contextlib.suppress(ConnectionError):
         while True:
@@ -60,16 +69,16 @@ async def end_streams(app: web.Application) -> None:
         task.cancel()
 
 
-def _number(last: str, index: RunIndex) -> int:
+def _parse_last_event_number(last: str, index: RunIndex) -> int:
     """The number in the id of the last message; 0 if it is from another index."""
     id, _, number = last.partition("-")
     return int(number) if id == index.id and number.isdecimal() and len(number) < 16 else 0
 
 
-class News:
+class ClientUpdateStream:
     """The changes that one browser has not received yet."""
 
-    def __init__(self, site: Site) -> None:
+    def __init__(self, site: ServerState) -> None:
         self.site = site
         self._sent: dict[str, Any] = {}
         self._metrics: set[str] = set()
@@ -117,9 +126,9 @@ def describe_metric(metric: str) -> dict[str, Any]:
         "label": label(metric),
         "mode": direction_over_rounds(metric),
         "units": units(metric),
-        "count": is_count(metric),
-        "loss": is_loss(metric),
-        "total": is_total(metric),
+        "count": is_count_column(metric),
+        "loss": is_loss_column(metric),
+        "total": is_cumulative_column(metric),
     }
 
 

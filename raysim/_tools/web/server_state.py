@@ -19,7 +19,7 @@ ASSETS = Path(__file__).parent / "assets"
 
 
 @dataclass
-class Site:
+class ServerState:
     """A served folder of runs.
 
     Args:
@@ -46,4 +46,4 @@ class Site:
     checks: HelperProcess = field(default_factory=HelperProcess)
 
 
-SITE: web.AppKey[Site] = web.AppKey("site")
+SITE: web.AppKey[ServerState] = web.AppKey("site")

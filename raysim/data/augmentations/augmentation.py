@@ -107,17 +107,21 @@ def with_augmentation(dataset: Dataset, parts: Sequence[Augmentation]) -> Datase
         )
     noted = dataset.notes.get("bytes")
     levels = (
-        Levels(tuple(noted["mean"]), tuple(noted["std"])) if noted else Levels(spanning=_spanning_levels(x))
+        Levels(tuple(noted["mean"]), tuple(noted["std"]))
+        if noted
+        else Levels(spanning=_infer_normalisation(x))
     )
     for part in parts:
         part.fit(levels)
     change = Augmented(tuple(parts), levels)
-    with global_generators.restored():  # the trial leaves the program's random numbers as they are
+    with (
+        global_generators.restore_generators_on_exit()
+    ):  # the trial leaves the program's random numbers as they are
         change(torch.from_numpy(x[:TRIED].copy())[None], streams.key(0, torch.zeros(1, dtype=torch.int64)))
     return dataclasses.replace(dataset, augment=change)
 
 
-def _spanning_levels(x: np.ndarray) -> Levels | None:
+def _infer_normalisation(x: np.ndarray) -> Levels | None:
     """Return the normalisation under which each channel spans 0 to 1; None if the images hardly leave that range."""
     low, high = x.min((0, 2, 3)), x.max((0, 2, 3))
     if low.min() >= -OVERSHOOT and high.max() <= 1 + OVERSHOOT:

@@ -11,7 +11,7 @@ from torch import Tensor
 
 from raysim._core import streams
 from raysim._core.plugin import Count
-from raysim.data.augment import moved, shifts
+from raysim.data.augment import crop_and_flip_images, shifts
 from raysim.data.augmentations.augmentation import Augmentation, Levels
 
 
@@ -33,7 +33,7 @@ class RandomCrop(Augmentation):
     def changed(self, x: Tensor, key_C: Tensor, levels: Levels) -> Tensor:
         """Return shifted images."""
         top, left = shifts(x, key_C, self.padding)
-        return moved(x, top, left, torch.zeros_like(top, dtype=torch.bool), self.padding)
+        return crop_and_flip_images(x, top, left, torch.zeros_like(top, dtype=torch.bool), self.padding)
 
 
 @dataclass(frozen=True)

@@ -57,18 +57,18 @@ class Torchvision(Augmentation):
     def __post_init__(self) -> None:
         """Convert the options to plain data, which a run's folder can hold."""
         if isinstance(self.options, Mapping):
-            object.__setattr__(self, "options", _plain(self.options))
+            object.__setattr__(self, "options", _to_plain_options(self.options))
         super().__post_init__()
 
     @property
     def cuts(self) -> bool:
         """True if it, or a transform inside it, cuts levels to the range from 0 to 1."""
-        parts = _within(self.transform, self.options)
+        parts = _walk_transforms(self.transform, self.options)
         return any(name in CUTTING and options.get("clip", True) for name, options in parts)
 
     def fit(self, levels: Levels) -> None:
         """Warn of options that are meant for bytes, and of a normalisation that evaluation would not see."""
-        for name, options in _within(self.transform, self.options):
+        for name, options in _walk_transforms(self.transform, self.options):
             if name == "Normalize":
                 warnings.warn(
                     "Torchvision Normalize in augment changes the training images only, so that test images no longer "
@@ -113,7 +113,7 @@ class Torchvision(Augmentation):
         except _COMPLAINTS as error:
             raise ConfigError(
                 f"Torchvision.transform {self.transform} fails on an image of shape {list(before.shape)} with levels "
-                f"from 0 to 1: {_line(error)}. Change Torchvision.options, or choose another transform."
+                f"from 0 to 1: {_one_line_message(error)}. Change Torchvision.options, or choose another transform."
             ) from None
         if not isinstance(image, Tensor) or image.shape != before.shape:
             got = list(image.shape) if isinstance(image, Tensor) else type(image).__name__
@@ -139,17 +139,19 @@ def _build_transform(name: str, options: str) -> Callable[[Tensor], Any]:
         )
     given = json.loads(options)
     if "transforms" in given:
-        given["transforms"] = [_build_transform(inner, json.dumps(its)) for inner, its in _inner(given)]
+        given["transforms"] = [
+            _build_transform(inner, json.dumps(its)) for inner, its in _child_transforms(given)
+        ]
     try:
         for option, kind in (("interpolation", known.InterpolationMode), ("policy", known.AutoAugmentPolicy)):
             if isinstance(given.get(option), str):
                 given[option] = kind(given[option].lower())
         return getattr(known, name)(**given)
     except _COMPLAINTS as error:
-        raise ConfigError(f"Torchvision.options do not suit {name}: {_line(error)}.") from None
+        raise ConfigError(f"Torchvision.options do not suit {name}: {_one_line_message(error)}.") from None
 
 
-def _plain(value: Any) -> Any:
+def _to_plain_options(value: Any) -> Any:
     """Return options as numbers, words, lists and mappings."""
     if isinstance(value, Torchvision):
         return {"transform": value.transform, "options": value.options}
@@ -158,9 +160,9 @@ def _plain(value: Any) -> Any:
     if isinstance(value, (np.generic, np.ndarray, Tensor)):
         return value.tolist()
     if isinstance(value, (tuple, list)):
-        return (tuple if isinstance(value, tuple) else list)(map(_plain, value))
+        return (tuple if isinstance(value, tuple) else list)(map(_to_plain_options, value))
     if isinstance(value, Mapping) and all(isinstance(key, str) for key in value):
-        return {key: _plain(inner) for key, inner in value.items()}
+        return {key: _to_plain_options(inner) for key, inner in value.items()}
     if value is None or isinstance(value, (int, float, str)):
         return value
     raise ConfigError(
@@ -169,7 +171,7 @@ def _plain(value: Any) -> Any:
     )
 
 
-def _inner(options: Mapping[str, Any]) -> Iterator[tuple[str, Mapping[str, Any]]]:
+def _child_transforms(options: Mapping[str, Any]) -> Iterator[tuple[str, Mapping[str, Any]]]:
     """Yield the name and options of each transform in the option ``transforms``."""
     given = options.get("transforms", [])
     for part in given if isinstance(given, (tuple, list)) else [given]:
@@ -187,12 +189,12 @@ def _inner(options: Mapping[str, Any]) -> Iterator[tuple[str, Mapping[str, Any]]
         yield name, its
 
 
-def _within(name: str, options: Mapping[str, Any]) -> Iterator[tuple[str, Mapping[str, Any]]]:
+def _walk_transforms(name: str, options: Mapping[str, Any]) -> Iterator[tuple[str, Mapping[str, Any]]]:
     """Yield a transform's name and options, and those of all transforms inside it."""
     yield name, options
-    for inner in _inner(options):
-        yield from _within(*inner)
+    for inner in _child_transforms(options):
+        yield from _walk_transforms(*inner)
 
 
-def _line(error: Exception) -> str:
+def _one_line_message(error: Exception) -> str:
     return " ".join(str(error).split()).rstrip(".") or type(error).__name__

@@ -19,13 +19,15 @@ def is_archive(file: Path) -> bool:
     return file.suffix.lower() == ".npz" and not file.name.startswith(".")
 
 
-def array_sizes(file: Path) -> dict[str, int]:
+def array_byte_sizes(file: Path) -> dict[str, int]:
     """Return the bytes of each array in an archive, by its name."""
     with _open_archive(file) as archive:
         return {entry.filename.removesuffix(".npy"): entry.file_size for entry in archive.zip.infolist()}
 
 
-def arrays_in(file: Path, needed: tuple[str, ...], optional: tuple[str, ...]) -> dict[str, np.ndarray]:
+def read_archive_arrays(
+    file: Path, needed: tuple[str, ...], optional: tuple[str, ...]
+) -> dict[str, np.ndarray]:
     """Read some arrays of an archive."""
     with _open_archive(file) as archive:
         missing = [name for name in needed if name not in archive.files]

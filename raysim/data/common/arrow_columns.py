@@ -10,7 +10,7 @@ import numpy as np
 from raysim._core.interfaces import DataError
 
 
-def as_array(column: Any, name: str, place: Callable[[int], str]) -> np.ndarray:
+def arrow_column_to_array(column: Any, name: str, place: Callable[[int], str]) -> np.ndarray:
     """Convert a column of numbers, words, or (nested) lists of them, [rows, ...].
 
     Args:

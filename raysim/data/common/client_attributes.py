@@ -9,7 +9,7 @@ import numpy as np
 from raysim._core.plugin import DataError
 
 
-def value_of_owners(
+def attribute_per_owner(
     owner_n: np.ndarray,
     owners: Sequence[str],
     value_n: np.ndarray,

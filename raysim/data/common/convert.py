@@ -9,8 +9,8 @@ from typing import Any, TypeVar
 import numpy as np
 import torch
 
-from raysim._clients.datasets.file_array import AnyArray, FileArray, in_pieces, of_whole
-from raysim._core.by_client_name import NamedOwners, names_of
+from raysim._clients.datasets.file_array import AnyArray, FileArray, compute_on_full_array, in_pieces
+from raysim._core.by_client_name import NamedOwners, client_names_of
 from raysim._core.plugin import ConfigError
 from raysim._core.warning_categories import DataWarning
 from raysim.data.common.spelling import unify_spelling
@@ -33,7 +33,7 @@ OF_ARRAYS = PER_COLUMN.format(both="pd.DataFrame(np.concatenate([x_train, x_test
 OF_TABLES = PER_COLUMN.format(both="pd.concat([x_train, x_test])")
 
 
-def as_numbers(name: str, value: Any) -> np.ndarray:
+def to_numeric_array(name: str, value: Any) -> np.ndarray:
     """Return a plain numpy array of finite numbers that fit into float32 or int64.
 
     Args:
@@ -44,31 +44,33 @@ def as_numbers(name: str, value: Any) -> np.ndarray:
         ConfigError: the value cannot be converted; the message says how to do it for this type.
     """
     if isinstance(value, torch.Tensor):
-        value = of_tensor(name, value)
+        value = tensor_to_array(name, value)
     if not isinstance(value, np.ndarray):
-        value = _convert_other(name, value)
+        value = _convert_table_or_list(name, value)
     if isinstance(value, np.ma.MaskedArray):
         value = _convert_masked(name, value)
     value = np.asarray(value)  # subclasses become plain arrays
     if value.dtype.kind not in NUMBERS:
-        raise ConfigError(f"{name} must hold floats or integers, got {_advice(value)}.")
+        raise ConfigError(f"{name} must hold floats or integers, got {_conversion_advice(value)}.")
     require_finite(name, value)
     return value
 
 
-def _variable(name: str) -> str:
+def _field_name(name: str) -> str:
     """Return the field from a name such as "Arrays.x_train" or "MyData: x_train", for use as a variable in advice."""
     return re.split(r"\.|: ", name, maxsplit=1)[-1]
 
 
-def of_tensor(name: str, value: torch.Tensor) -> np.ndarray:
+def tensor_to_array(name: str, value: torch.Tensor) -> np.ndarray:
     """Convert a tensor; refuse quantised, sparse and meta ones."""
     if value.is_quantized:
-        raise ConfigError(f"{name} is a quantised tensor. Give its numbers: {_variable(name)}.dequantize().")
+        raise ConfigError(
+            f"{name} is a quantised tensor. Give its numbers: {_field_name(name)}.dequantize()."
+        )
     if value.layout != torch.strided:
         raise ConfigError(
             f"{name} is a sparse or nested tensor ({value.layout}), but batches are dense. Use "
-            f"{_variable(name)}.to_dense(), or for nested tensors torch.nested.to_padded_tensor({_variable(name)}, "
+            f"{_field_name(name)}.to_dense(), or for nested tensors torch.nested.to_padded_tensor({_field_name(name)}, "
             "0.0)."
         )
     if value.is_meta:
@@ -84,22 +86,22 @@ def _convert_masked(name: str, value: np.ma.MaskedArray) -> np.ndarray:
     masked = int(np.ma.getmaskarray(value).sum()) if value.dtype.names is None else 0
     if masked:
         raise ConfigError(
-            f"{name} has {masked} masked values. Fill them with {_variable(name)}.filled(0), or drop those examples "
+            f"{name} has {masked} masked values. Fill them with {_field_name(name)}.filled(0), or drop those examples "
             "from x and y."
         )
     return value.data
 
 
-def _convert_other(name: str, value: Any) -> np.ndarray:
+def _convert_table_or_list(name: str, value: Any) -> np.ndarray:
     """Convert a table, column or list of numbers; for anything else, raise an error with a conversion that works."""
     # Fields convert lists to tuples.
     kind = "tuple or list" if isinstance(value, tuple) else type(value).__name__
     must = f"{name} must be a numpy array or a torch tensor, got {kind}."
     if callable(getattr(value, "toarray", None)):
-        raise ConfigError(f"{must} It is sparse, but batches are dense: use {_variable(name)}.toarray().")
+        raise ConfigError(f"{must} It is sparse, but batches are dense: use {_field_name(name)}.toarray().")
     if isinstance(value, tuple) and any(isinstance(v, torch.Tensor) for v in value):
         raise ConfigError(
-            f"{must} Use torch.stack({_variable(name)}); tensors of different shapes must be padded first."
+            f"{must} Use torch.stack({_field_name(name)}); tensors of different shapes must be padded first."
         )
     try:
         array = np.asarray(value)
@@ -109,7 +111,7 @@ def _convert_other(name: str, value: Any) -> np.ndarray:
         ) from None
     if array.dtype.kind in NUMBERS:
         return array
-    kinds = _columns(value)
+    kinds = _column_dtype_kinds(value)
     words = [name for name, kind in kinds.items() if kind not in NUMBERS]
     if kinds and not words:  # nullable columns, or numbers beside booleans
         return value.to_numpy(np.float64, na_value=np.nan)  # type: ignore[union-attr]  # of pandas
@@ -118,16 +120,16 @@ def _convert_other(name: str, value: Any) -> np.ndarray:
             f"{must} Its columns {', '.join(words)} do not hold plain numbers. Drop those that are not features. "
             f"{OF_TABLES}."
         )
-    raise ConfigError(f"{must} np.asarray converts it to {_advice(array)}.")
+    raise ConfigError(f"{must} np.asarray converts it to {_conversion_advice(array)}.")
 
 
-def _columns(value: Any) -> dict[str, str]:
+def _column_dtype_kinds(value: Any) -> dict[str, str]:
     """Return the dtype kind of each column of a table ("O" for objects); {} if the value is not a table."""
     columns = getattr(getattr(value, "dtypes", None), "items", dict)()
     return {str(name): getattr(dtype, "kind", "O") for name, dtype in dict(columns).items()}
 
 
-def _advice(array: np.ndarray) -> str:
+def _conversion_advice(array: np.ndarray) -> str:
     """Describe an array without numbers, and how to convert it."""
     kind, got = array.dtype.kind, f"dtype {array.dtype}"
     if array.dtype.names:
@@ -186,7 +188,7 @@ def require_finite(name: str, value: AnyArray) -> None:
         )
     if value.dtype.kind != "f" or not value.size or not value.ndim:
         return
-    bad, largest = of_whole(value, "finite", _count_bad)
+    bad, largest = compute_on_full_array(value, "finite", _count_non_finite)
     if bad:
         raise ConfigError(
             f"{name} has {bad} values that are NaN or infinite. Replace or drop those examples."
@@ -198,7 +200,7 @@ def require_finite(name: str, value: AnyArray) -> None:
         )
 
 
-def _count_bad(value: AnyArray) -> tuple[int, float]:
+def _count_non_finite(value: AnyArray) -> tuple[int, float]:
     """Count NaN and infinite numbers, and return the largest magnitude of those in more than single precision."""
     bad, largest = 0, 0.0
     for piece in in_pieces(value):
@@ -220,7 +222,7 @@ def as_float32(name: str, value: A) -> A:
         value: floats, [n, ...].
     """
     if value.dtype.itemsize > 4:
-        low, high = of_whole(value, "ranges", _ranges)
+        low, high = compute_on_full_array(value, "ranges", _column_min_max)
         step = np.spacing(np.maximum(abs(low), abs(high)).astype(np.float32))
         coarse = np.flatnonzero((low < high) & (high - low < STEPS * step))
         if len(coarse):
@@ -255,19 +257,19 @@ def warn_of_large_targets(name: str, y: np.ndarray, cure: str) -> None:
         )
 
 
-def _ranges(value: AnyArray) -> tuple[np.ndarray, np.ndarray]:
+def _column_min_max(value: AnyArray) -> tuple[np.ndarray, np.ndarray]:
     """Return the smallest and largest number of each column."""
     pieces = (piece.reshape(len(piece), -1) for piece in in_pieces(value))
     lowest, highest = zip(*((piece.min(0), piece.max(0)) for piece in pieces), strict=True)
     return np.min(lowest, 0), np.max(highest, 0)
 
 
-def as_owners(groups: Any, examples: int, name: str = "Arrays.groups") -> np.ndarray:
-    """Return the numbers of ``owners_with_names`` alone."""
-    return np.asarray(owners_with_names(groups, examples, name))
+def to_owner_ids(groups: Any, examples: int, name: str = "Arrays.groups") -> np.ndarray:
+    """Return the numbers of ``to_named_owner_ids`` alone."""
+    return np.asarray(to_named_owner_ids(groups, examples, name))
 
 
-def owners_with_names(groups: Any, examples: int, name: str = "Arrays.groups") -> np.ndarray:
+def to_named_owner_ids(groups: Any, examples: int, name: str = "Arrays.groups") -> np.ndarray:
     """Number owners 0, 1, ... in the order of their names, [n] int64; white space is ignored.
 
     The result carries the names, unless they are these numbers.
@@ -280,7 +282,7 @@ def owners_with_names(groups: Any, examples: int, name: str = "Arrays.groups") -
     Raises:
         ConfigError: length or type is wrong, or an owner is missing.
     """
-    if names_of(groups) and len(groups) == examples:
+    if client_names_of(groups) and len(groups) == examples:
         return groups
     if isinstance(groups, torch.Tensor):
         groups = groups.detach().cpu().numpy()
@@ -293,7 +295,7 @@ def owners_with_names(groups: Any, examples: int, name: str = "Arrays.groups") -
         raise ConfigError(
             f"{name} must have an integer or a word for the owner of each of the {examples} training "
             f"examples, got {array.dtype} of shape {array.shape}{f' with {missing} missing' if missing else ''}. "
-            f"{(_UNOWNED if missing else _OWNERS).format(field=_variable(name))}"
+            f"{(_UNOWNED if missing else _OWNERS).format(field=_field_name(name))}"
         )
     names = unify_spelling(names) if names.dtype.kind == "U" else names
     names, owner_n = np.unique(names, return_inverse=True)

@@ -43,7 +43,7 @@ def hash_rows(arrays: Iterable[Any], columns: int | None = None) -> np.ndarray:
     return hash_n
 
 
-def count_leaked(train_n: np.ndarray, test_m: np.ndarray) -> int:
+def count_leaked_test_rows(train_n: np.ndarray, test_m: np.ndarray) -> int:
     """Return how many test rows are training rows too, by their hashes; 0 if they are few, or may be chance."""
     rows_k, count_k = np.unique(train_n, return_counts=True)
     leaked = int(np.isin(test_m, rows_k).sum())
@@ -53,10 +53,10 @@ def count_leaked(train_n: np.ndarray, test_m: np.ndarray) -> int:
     chance = count_k[count_k > 1].sum() / len(train_n)
     error = math.sqrt(chance * (1 - chance) * (1 / len(test_m) + 2 / len(train_n)))
     is_more = leaked / len(test_m) > 1.5 * chance + 4 * error
-    return leaked if is_more or were_copied(np.concatenate([train_n, test_m])) else 0
+    return leaked if is_more or has_replicated_rows(np.concatenate([train_n, test_m])) else 0
 
 
-def were_copied(hash_n: np.ndarray) -> bool:
+def has_replicated_rows(hash_n: np.ndarray) -> bool:
     """Return whether too many rows occur exactly k times, as if they were copied before the test set was drawn.
 
     Among independent draws, k! n_k is log-convex, where n_k rows occur k times: counts are a mixture of Poisson's.
@@ -69,13 +69,13 @@ def were_copied(hash_n: np.ndarray) -> bool:
     )
 
 
-def warn_of_leaked(name: str, train: Sequence[Any], test: Sequence[Any]) -> None:
+def warn_of_test_leakage(name: str, train: Sequence[Any], test: Sequence[Any]) -> None:
     """Warn if test examples are trained on. Each set is some arrays [n, ...], such as inputs and targets."""
     if any(a.shape[1:] != b.shape[1:] for a, b in zip(train, test, strict=True)):
         return
     if np.isin(hash_rows(test, _FIRST_COLUMNS), hash_rows(train, _FIRST_COLUMNS)).sum() < FEWEST:
         return
-    if leaked := count_leaked(hash_rows(train), hash_rows(test)):
+    if leaked := count_leaked_test_rows(hash_rows(train), hash_rows(test)):
         warnings.warn(
             f"Test examples are also in the training set: {leaked:,} of {len(test[0]):,} in the data {name}. So the "
             "test metrics are too good. Remove the duplicates before you split the data, or give another test set.",
@@ -84,7 +84,7 @@ def warn_of_leaked(name: str, train: Sequence[Any], test: Sequence[Any]) -> None
         )
 
 
-def find_pooled(files: Sequence[np.ndarray]) -> list[int]:
+def find_pooled_files(files: Sequence[np.ndarray]) -> list[int]:
     """Return the positions of the files that hold the rows of two or more smaller ones, by the hashes of their rows.
 
     Nearly all rows that the smaller files have once must be there once. By chance, that is so for 1 / e at most.
@@ -92,7 +92,9 @@ def find_pooled(files: Sequence[np.ndarray]) -> list[int]:
     smaller, rows, pooled = [], 0, []
     for i in sorted((i for i, hash_n in enumerate(files) if len(hash_n)), key=lambda i: len(files[i])):
         if len(smaller) > 1 and 2 * len(files[i]) >= rows:
-            is_held_k = np.isin(_occurring_once(np.concatenate(smaller)), _occurring_once(files[i]))
+            is_held_k = np.isin(
+                _hashes_occurring_once(np.concatenate(smaller)), _hashes_occurring_once(files[i])
+            )
             if len(is_held_k) >= FEWEST and is_held_k.mean() >= _NEARLY_ALL:
                 pooled.append(i)
                 continue
@@ -101,6 +103,6 @@ def find_pooled(files: Sequence[np.ndarray]) -> list[int]:
     return pooled
 
 
-def _occurring_once(hash_n: np.ndarray) -> np.ndarray:
+def _hashes_occurring_once(hash_n: np.ndarray) -> np.ndarray:
     rows_k, count_k = np.unique(hash_n, return_counts=True)
     return rows_k[count_k == 1]

@@ -14,13 +14,14 @@ from pydantic import Field
 
 from raysim._clients.neural_network.packed_inputs import unpack
 from raysim._core import streams
+from raysim._core.files.tables.name_matching import warn_of_near_duplicates
 from raysim._core.interfaces import DataError, Dataset, Input
 from raysim._core.plugin import ConfigError
 from raysim._core.warning_categories import DataWarning
-from raysim._exchange.evaluation.held_out import by_label, spread
+from raysim._exchange.evaluation.held_out import by_label, stratified_holdout_positions
 from raysim.data.arrays import Arrays
-from raysim.data.common.convert import NUMBERS, as_owners, is_missing
-from raysim.data.common.spelling import unify_spelling, warn_of_letter_case
+from raysim.data.common.convert import NUMBERS, is_missing, to_owner_ids
+from raysim.data.common.spelling import unify_spelling
 
 TestPart = str | Annotated[float, Field(gt=0, lt=1)]
 """The test set: its name, or the share of every client's training examples to hold out."""
@@ -125,8 +126,8 @@ def make_dataset(
     Raises:
         DataError: labels are missing or do not occur in training, or ``Arrays`` refuses the arrays.
     """
-    names = _number_words(train, test) or list(names)
-    _name_clients_alike(train, test)
+    names = _encode_string_labels(train, test) or list(names)
+    _unify_client_names(train, test)
     if train.y.ndim == 1 and train.y.dtype.kind in "iub":
         if is_drawn and classes is None and not np.isin(test.y, train.y).all():
             classes = _number_of_classes(train, test, names)
@@ -136,7 +137,7 @@ def make_dataset(
     if (
         inputs and train.y.ndim == 2 and train.y.dtype.kind in "iu"
     ):  # labels of tokens must be held against tokens
-        x_train, x_test = (_by_name(x, inputs) for x in (x_train, x_test))
+        x_train, x_test = (_unpack_named_inputs(x, inputs) for x in (x_train, x_test))
     try:
         arrays = Arrays(
             x_train,
@@ -160,11 +161,11 @@ def make_dataset(
     )
 
 
-def _by_name(x: np.ndarray, inputs: tuple[Input, ...]) -> dict[str, np.ndarray]:
+def _unpack_named_inputs(x: np.ndarray, inputs: tuple[Input, ...]) -> dict[str, np.ndarray]:
     return {name: value.numpy() for name, value in unpack(torch.from_numpy(x), inputs).items()}
 
 
-def hold_out(
+def split_train_test(
     clients: np.ndarray | None, examples: int, share: float, labels: np.ndarray | None = None
 ) -> tuple[np.ndarray, np.ndarray]:
     """Hold out a fixed random share of every client's examples; return training and test positions.
@@ -181,12 +182,12 @@ def hold_out(
     """
     owner_n = np.zeros(examples, np.int64)
     if clients is not None:
-        owner_n = as_owners(clients, examples, "clients")
+        owner_n = to_owner_ids(clients, examples, "clients")
     if np.bincount(owner_n).max() < 2:
         raise DataError("No client has two examples, so none can be held out for the test. Name a test set.")
     test_n = draw_test_examples(np.ones(examples, bool), owner_n, np.zeros(examples), share, seed=0)
     if labels is not None:
-        test_n = keep_every_label(test_n, ~test_n, labels, "The data")
+        test_n = keep_every_label_in_training(test_n, ~test_n, labels, "The data")
     return np.flatnonzero(~test_n), np.flatnonzero(test_n)
 
 
@@ -208,11 +209,13 @@ def draw_test_examples(
     sorted_m = by_label(client_m, label_n[row_m], streams.key(draws, torch.from_numpy(row_m)).numpy())
     offset_N = streams.uniform(streams.key(draws, "offset", torch.arange(len(sizes_N)))).numpy()
     test_n = np.zeros(len(used_n), bool)
-    test_n[row_m[spread(sorted_m, client_m, sizes_N, offset_N, share)]] = True
+    test_n[row_m[stratified_holdout_positions(sorted_m, client_m, sizes_N, offset_N, share)]] = True
     return test_n
 
 
-def keep_every_label(test_n: np.ndarray, train_n: np.ndarray, label_n: np.ndarray, source: str) -> np.ndarray:
+def keep_every_label_in_training(
+    test_n: np.ndarray, train_n: np.ndarray, label_n: np.ndarray, source: str
+) -> np.ndarray:
     """Return drawn test examples, [n] bool, without the first of each label that training would lack.
 
     Args:
@@ -241,7 +244,7 @@ def keep_every_label(test_n: np.ndarray, train_n: np.ndarray, label_n: np.ndarra
     return kept_n
 
 
-def _number_words(train: RawExamples, test: RawExamples) -> list[str]:
+def _encode_string_labels(train: RawExamples, test: RawExamples) -> list[str]:
     """Replace words as labels by their positions in alphabetical order; return the words."""
     if train.y.dtype.kind not in "USOT" and test.y.dtype.kind not in "USOT":
         return []
@@ -255,11 +258,11 @@ def _number_words(train: RawExamples, test: RawExamples) -> list[str]:
     written = unify_spelling(np.array([*map(str, train.y), *map(str, test.y)]))
     words, number = np.unique(written, return_inverse=True)
     train.y, test.y = np.split(number, [len(train.y)])
-    warn_of_letter_case("The column of labels", words.tolist())
+    warn_of_near_duplicates("The column of labels", words.tolist())
     return words.tolist()
 
 
-def _name_clients_alike(train: RawExamples, test: RawExamples) -> None:
+def _unify_client_names(train: RawExamples, test: RawExamples) -> None:
     """Unify names of clients that differ only in white space, across training and test set."""
     named = [part for part in (train, test) if part.clients is not None and not part.client_names]
     clients = [np.asarray(part.clients) for part in named]

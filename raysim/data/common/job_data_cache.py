@@ -24,15 +24,15 @@ from raysim._clients.datasets.file_array import CorpusArray, FileArray, LazyArra
 from raysim._clients.hardware import global_generators
 from raysim._core.callable_components import Called
 from raysim._core.files import file_paths, job_input_cache
-from raysim._core.files.job_input_cache import Changed, KeptInputs
+from raysim._core.files.job_input_cache import Changed, JobInputCache
 from raysim._core.interfaces import Data, Dataset
 from raysim._core.plugin import Plugin
 from raysim._core.user_code.fingerprint import fingerprint
-from raysim._core.user_code.import_paths import path_of
-from raysim.data.common.shared_cache import can_share, make_once, name_by_content
+from raysim._core.user_code.import_paths import import_path_of
+from raysim.data.common.shared_cache import can_share, compute_once_per_job, content_cache_key
 
 
-def read_as_first(data: Data, read: Callable[[], Dataset]) -> Dataset:
+def read_consistently_in_job(data: Data, read: Callable[[], Dataset]) -> Dataset:
     """Return ``read()``, or the job's first reading of these data if that was different.
 
     Raises:
@@ -42,19 +42,19 @@ def read_as_first(data: Data, read: Callable[[], Dataset]) -> Dataset:
     if kept is None:
         return read()
     own: list[Any] = []
-    name = _name_of(file_paths.absolute(data), kept, own)
-    if name is None or not (own or file_paths.paths(data)):
+    name = _stable_cache_key(file_paths.make_field_paths_absolute(data), kept, own)
+    if name is None or not (own or file_paths.paths_in_experiment(data)):
         return read()
     first = kept.folder / hashlib.sha256(name.encode()).hexdigest()
-    shared_name = None if own else name_by_content("read", data)
+    shared_name = None if own else content_cache_key("read", data)
     compare = functools.partial(
         _read_and_compare, data, read, first, kept, is_own=bool(own), may_share=bool(shared_name)
     )
-    return make_once(shared_name, compare, lambda dataset: can_share(_arrays(dataset)))
+    return compute_once_per_job(shared_name, compare, lambda dataset: can_share(_dataset_arrays(dataset)))
 
 
 def _read_and_compare(
-    data: Data, read: Callable[[], Dataset], first: Path, kept: KeptInputs, is_own: bool, may_share: bool
+    data: Data, read: Callable[[], Dataset], first: Path, kept: JobInputCache, is_own: bool, may_share: bool
 ) -> Dataset:
     copy = first / "copy"
     try:
@@ -63,20 +63,24 @@ def _read_and_compare(
         if not copy.exists():
             raise
         return pickle.loads(copy.read_bytes())  # the files are gone, or half written
-    digest = _digest(dataset, kept)
+    digest = _dataset_checksum(dataset, kept)
     if not first.exists():
-        _keep(dataset, digest, first, needs_copy=not (may_share and can_share(_arrays(dataset))))
+        _store_first_reading(
+            dataset, digest, first, needs_copy=not (may_share and can_share(_dataset_arrays(dataset)))
+        )
     if not first.exists() or (first / digest).exists():
         return dataset
-    with global_generators.restored():
-        if is_own and _digest(read(), kept) != digest:  # the user's code draws new data in every call
+    with global_generators.restore_generators_on_exit():
+        if (
+            is_own and _dataset_checksum(read(), kept) != digest
+        ):  # the user's code draws new data in every call
             return dataset
     if not copy.exists():
         raise Changed.of(f"The data {type(data).__name__}")
     return pickle.loads(copy.read_bytes())
 
 
-def _name_of(value: Any, kept: KeptInputs, own: list[Any]) -> str | None:
+def _stable_cache_key(value: Any, kept: JobInputCache, own: list[Any]) -> str | None:
     """Return a text that no other value has, and that outlasts changes of its content; None if there is none.
 
     The user's code and objects in the value are added to ``own``.
@@ -87,31 +91,31 @@ def _name_of(value: Any, kept: KeptInputs, own: list[Any]) -> str | None:
         code = type(value).thing if isinstance(value, Called) else type(value)
         value = code, sorted(vars(value).items())
     if type(value) in (tuple, list):
-        names = [_name_of(part, kept, own) for part in value]
+        names = [_stable_cache_key(part, kept, own) for part in value]
         return None if None in names else f"({','.join(map(str, names))})"
-    path = path_of(value) if isinstance(value, (type, FunctionType)) else None
+    path = import_path_of(value) if isinstance(value, (type, FunctionType)) else None
     if not (path or "").startswith("raysim."):
         own.append(value)
     if path:
         return path
     if isinstance(value, FunctionType) and value.__module__ == "__main__" and not value.__closure__:
         defaults = value.__defaults__, list((value.__kwdefaults__ or {}).items())
-        return _name_of((fingerprint(value.__code__), defaults), kept, own)
+        return _stable_cache_key((fingerprint(value.__code__), defaults), kept, own)
     if kept.held is None:
         return None
     kept.held[id(value)] = value
     return f"at {id(value)}"
 
 
-def _arrays(dataset: Dataset) -> list[Any]:
+def _dataset_arrays(dataset: Dataset) -> list[Any]:
     arrays = dataset.x_train, dataset.y_train, dataset.x_test, dataset.y_test, dataset.groups
     return [array for array in arrays if array is not None]
 
 
-def _digest(dataset: Dataset, kept: KeptInputs) -> str:
+def _dataset_checksum(dataset: Dataset, kept: JobInputCache) -> str:
     """Return a checksum. Items that are made on demand are only counted."""
     total = 0
-    for array in _arrays(dataset):
+    for array in _dataset_arrays(dataset):
         total = zlib.crc32(f"{array.dtype}{array.shape}".encode(), total)
         if isinstance(array, CorpusArray):
             total = zlib.crc32(array.digest(), total)
@@ -119,14 +123,20 @@ def _digest(dataset: Dataset, kept: KeptInputs) -> str:
             for piece in in_pieces(array) if array.size else ():
                 total = zlib.crc32(piece.tobytes(), total)
         elif not isinstance(array, LazyArray):
-            total = zlib.crc32(_digest_on_disk(array, kept), total)
+            total = zlib.crc32(_file_array_checksum(array, kept), total)
     return str(total)
 
 
-def _digest_on_disk(array: FileArray, kept: KeptInputs) -> bytes:
+def _file_array_checksum(array: FileArray, kept: JobInputCache) -> bytes:
     """The job reads all of a large file again only if it was written again."""
     file = array.file
-    state = str(file.place()), job_input_cache.stamp(file.place()), file.offset, file.shape, file.strides
+    state = (
+        str(file.place()),
+        job_input_cache.file_size_and_mtime(file.place()),
+        file.offset,
+        file.shape,
+        file.strides,
+    )
     known = kept.folder / hashlib.sha256(ascii(state).encode()).hexdigest()
     digest = (known.exists() and known.read_bytes()) or file.digest()
     with contextlib.suppress(OSError):
@@ -134,19 +144,21 @@ def _digest_on_disk(array: FileArray, kept: KeptInputs) -> bytes:
     return digest
 
 
-def _keep(dataset: Dataset, digest: str, first: Path, needs_copy: bool) -> None:
+def _store_first_reading(dataset: Dataset, digest: str, first: Path, needs_copy: bool) -> None:
     """Write a folder with the digest, and with a copy if there is room. Of several processes the first one wins."""
     with contextlib.suppress(OSError), tempfile.TemporaryDirectory(dir=first.parent) as place:
         folder = Path(place, "reading")
         folder.mkdir()
         (folder / digest).touch()
         room = job_input_cache.LARGEST - sum(file.stat().st_size for file in first.parent.glob("*/copy"))
-        arrays = _arrays(dataset)
+        arrays = _dataset_arrays(dataset)
         is_in_memory = all(type(array) is np.ndarray for array in arrays)
         if needs_copy and is_in_memory and sum(a.nbytes for a in arrays) <= room:
             with contextlib.suppress(Exception):  # the user's objects may refuse in any way
                 with open(folder / "partial", "wb") as file:
-                    pickle.dump(dataset, job_input_cache.Limited(file.write, room), pickle.HIGHEST_PROTOCOL)
+                    pickle.dump(
+                        dataset, job_input_cache.SizeLimitedWriter(file.write, room), pickle.HIGHEST_PROTOCOL
+                    )
                 os.rename(folder / "partial", folder / "copy")
             (folder / "partial").unlink(missing_ok=True)
         os.rename(folder, first)

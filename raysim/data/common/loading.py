@@ -8,18 +8,29 @@ from typing import Any
 
 import numpy as np
 
-from raysim._clients.datasets.file_array import AnyArray, CorpusArray, FileArray, LazyArray, in_file
+from raysim._clients.datasets.file_array import (
+    AnyArray,
+    CorpusArray,
+    FileArray,
+    LazyArray,
+    memmap_as_file_array,
+)
 from raysim._clients.datasets.lazy_permutation import AnyOrder
 from raysim._clients.hardware import memory_estimate
-from raysim._clients.hardware.torch_defaults import torch_defaults
-from raysim._core.common.placeholder_data import require_arrays
+from raysim._clients.hardware.torch_defaults import use_torch_defaults
+from raysim._core.common.placeholder_data import require_real_arrays
 from raysim._core.files import job_input_cache
 from raysim._core.interfaces import Data, Dataset, Loss
 from raysim._core.losses import OwnLoss, Standardized, name_of
 from raysim._core.plugin import ConfigError, shown
-from raysim.data.common.convert import as_numbers, require_finite
-from raysim.data.common.job_data_cache import read_as_first
-from raysim.data.common.shared_cache import can_share, is_large, make_once, name_by_content
+from raysim.data.common.convert import require_finite, to_numeric_array
+from raysim.data.common.job_data_cache import read_consistently_in_job
+from raysim.data.common.shared_cache import (
+    can_share,
+    compute_once_per_job,
+    content_cache_key,
+    is_worth_sharing,
+)
 
 PIECE = 1 << 22  # numbers moved at once; small compared with the data
 LONG_ROW = 2048  # bytes from which a call for each row is faster than strips of columns
@@ -41,21 +52,25 @@ def load(data: Data, loss: Loss | None = None) -> Dataset:
     return with_loss(read(data), loss, type(data).__name__)
 
 
-@torch_defaults()
+@use_torch_defaults()
 def read(data: Data) -> Dataset:
     """Load and check the data, without applying a loss; see ``load``."""
-    return read_as_first(data, lambda: _read_now(data))
+    return read_consistently_in_job(data, lambda: _load_and_check(data))
 
 
-def _read_now(data: Data) -> Dataset:
+def _load_and_check(data: Data) -> Dataset:
     what, advice = f"The data {type(data).__name__}", "Use fewer or smaller examples."
-    memory_estimate.require(what, _MADE * data.numbers(), advice)
-    with memory_estimate.explained(what, advice):
+    memory_estimate.require_enough_memory(what, _MADE * data.numbers(), advice)
+    with memory_estimate.explain_out_of_memory(what, advice):
         dataset = data.load()
-    return check_dataset(dataset, type(data).__name__) if _is_users(data) else _with_columns(dataset, data)
+    return (
+        check_dataset(dataset, type(data).__name__)
+        if _is_user_defined(data)
+        else _with_column_names(dataset, data)
+    )
 
 
-def _with_columns(dataset: Dataset, data: Data) -> Dataset:
+def _with_column_names(dataset: Dataset, data: Data) -> Dataset:
     """Add the names of columns, which all of raysim's sources that have any take as ``y`` and ``clients``."""
     names = {"y_train": getattr(data, "y", None), "groups": getattr(data, "clients", None)}
     columns = {name: field for field, name in names.items() if name and isinstance(name, str)}
@@ -71,7 +86,7 @@ def with_loss(dataset: Dataset, loss: Loss | None, name: str) -> Dataset:
         name: the data's class name, for messages.
     """
     if loss is not None:
-        require_arrays(dataset, "Simulation.loss")
+        require_real_arrays(dataset, "Simulation.loss")
         dataset = _replace_loss(dataset, loss, name)
     return dataset.loss.applied_to(dataset)
 
@@ -104,7 +119,7 @@ def _replace_loss(dataset: Dataset, loss: Loss, name: str) -> Dataset:
     return dataclasses.replace(dataset, loss=loss, optimum=None)
 
 
-def _is_users(data: Data) -> bool:
+def _is_user_defined(data: Data) -> bool:
     """Return whether the class is a user's. Raysim's own classes return new arrays from every ``load``."""
     return type(data).__module__.partition(".")[0] != "raysim"
 
@@ -129,7 +144,7 @@ def check_dataset(dataset: Any, name: str) -> Dataset:
             "CrossEntropy() or SquaredError() of raysim.losses, or OwnLoss(function)."
         )
     parts = {
-        part: _to_plain(f"{name}: {part}", getattr(dataset, part), may_stay=part.startswith("x"))
+        part: _to_torch_readable(f"{name}: {part}", getattr(dataset, part), may_stay=part.startswith("x"))
         for part in ("x_train", "y_train", "x_test", "y_test", "groups")
         if getattr(dataset, part) is not None
     }
@@ -150,13 +165,13 @@ def check_dataset(dataset: Any, name: str) -> Dataset:
     return dataclasses.replace(dataset, **parts)
 
 
-def _to_plain(name: str, value: Any, may_stay: bool) -> AnyArray:
+def _to_torch_readable(name: str, value: Any, may_stay: bool) -> AnyArray:
     """Return an array in native byte order without negative strides, or one that stays on disk."""
     if isinstance(value, LazyArray):  # its rows are checked when they are read
         return value
-    on_disk = in_file(value) if may_stay else None
+    on_disk = memmap_as_file_array(value) if may_stay else None
     if on_disk is None:
-        array = as_numbers(name, value)
+        array = to_numeric_array(name, value)
     else:
         array = on_disk
         require_finite(name, array)
@@ -183,25 +198,29 @@ def reorder_examples(dataset: Dataset, order: AnyOrder, data: Data, source: Any 
     order = np.asarray(order)
     if len(order) == len(old[0]) and (np.diff(order) == 1).all():
         return dataset
-    free = not _is_users(data) and len(order) == len(old[0])
+    free = not _is_user_defined(data) and len(order) == len(old[0])
     name = None
     kept = job_input_cache.CURRENT.get()
-    if kept and kept.is_in_worker and is_large(list(old)) and 2 * len(order) > len(old[0]):
-        name = (source and name_by_content("order", source, order)) or name_by_content("order", old, order)
-    x, y = make_once(
-        name, lambda: [_reorder(a, order, free and _is_unshared(a, dataset)) for a in old], can_share
+    if kept and kept.is_in_worker and is_worth_sharing(list(old)) and 2 * len(order) > len(old[0]):
+        name = (source and content_cache_key("order", source, order)) or content_cache_key(
+            "order", old, order
+        )
+    x, y = compute_once_per_job(
+        name,
+        lambda: [_reorder_rows(a, order, free and _can_reorder_in_place(a, dataset)) for a in old],
+        can_share,
     )
     groups = None if dataset.groups is None else dataset.groups[order]
     return dataclasses.replace(dataset, x_train=x, y_train=y, groups=groups)
 
 
-def _reorder(array: AnyArray, order: np.ndarray, free: bool) -> AnyArray:
+def _reorder_rows(array: AnyArray, order: np.ndarray, free: bool) -> AnyArray:
     if isinstance(array, FileArray):
         return array.reordered(order)
     return _reorder_in_place(array, order) if free else array[order]
 
 
-def _is_unshared(array: AnyArray, dataset: Dataset) -> bool:
+def _can_reorder_in_place(array: AnyArray, dataset: Dataset) -> bool:
     tests = [a for a in (dataset.x_test, dataset.y_test) if isinstance(a, np.ndarray)]
     return (
         isinstance(array, np.ndarray)
@@ -211,7 +230,7 @@ def _is_unshared(array: AnyArray, dataset: Dataset) -> bool:
     )
 
 
-def _follow_cycles(rows: np.ndarray, sources: list[int]) -> None:
+def _permute_rows_by_cycles(rows: np.ndarray, sources: list[int]) -> None:
     """Give row i the numbers of row ``sources[i]``, for a permutation, which is used up."""
     for first in range(len(rows)):
         if sources[first] == first:
@@ -228,7 +247,7 @@ def _reorder_in_place(array: np.ndarray, order: np.ndarray) -> np.ndarray:
     """Reorder rows in place, a strip of columns at a time, which needs little extra memory."""
     rows = array.reshape(len(array), -1)
     if rows[0].nbytes >= LONG_ROW and np.array_equal(np.sort(order), np.arange(len(rows))):
-        _follow_cycles(rows, order.tolist())
+        _permute_rows_by_cycles(rows, order.tolist())
         return array
     width = max(1, min(16, rows.shape[1] // 4), PIECE // len(rows))
     for a in range(0, rows.shape[1], width):

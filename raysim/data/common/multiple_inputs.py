@@ -7,11 +7,11 @@ from typing import Any
 
 import numpy as np
 
-from raysim._clients.datasets.file_array import AnyArray, in_file
+from raysim._clients.datasets.file_array import AnyArray, memmap_as_file_array
 from raysim._clients.neural_network.packed_inputs import pack
 from raysim._core.interfaces import Input
 from raysim._core.plugin import ConfigError
-from raysim.data.common.convert import as_float32, as_numbers, require_finite
+from raysim.data.common.convert import as_float32, require_finite, to_numeric_array
 
 Inputs = AnyArray | Mapping[str, np.ndarray]
 """One array of inputs, or several by name."""
@@ -28,9 +28,9 @@ def as_inputs(name: str, value: Any) -> Inputs:
         ConfigError: the value cannot be converted; the message says how to do it.
     """
     if not isinstance(value, Mapping):
-        on_disk = in_file(value)
+        on_disk = memmap_as_file_array(value)
         if on_disk is None:
-            return as_numbers(name, value)
+            return to_numeric_array(name, value)
         require_finite(name, on_disk)
         return on_disk
     if not value or not all(isinstance(key, str) and key.isidentifier() for key in value):
@@ -38,7 +38,7 @@ def as_inputs(name: str, value: Any) -> Inputs:
             f"{name} must name its inputs like the arguments of the network's forward, got {list(value)}. For "
             f"example, write x={{'input_ids': ..., 'attention_mask': ...}}."
         )
-    return {key: as_numbers(f"{name}[{key!r}]", array) for key, array in value.items()}
+    return {key: to_numeric_array(f"{name}[{key!r}]", array) for key, array in value.items()}
 
 
 def each(x: Inputs) -> Mapping[str, AnyArray]:

@@ -17,11 +17,17 @@ from typing import Any, NamedTuple
 
 import numpy as np
 
-from raysim._core.files.file_systems import advice, open_file_system, options_for, reason, with_retries
+from raysim._core.files.file_systems import (
+    open_file_system,
+    reason,
+    storage_error_advice,
+    storage_options_for_url,
+    with_retries,
+)
 from raysim._core.files.locks import lock_file
 from raysim._core.interfaces import DataError
 from raysim._core.plugin import ConfigError
-from raysim.data.common.arrow_columns import as_array
+from raysim.data.common.arrow_columns import arrow_column_to_array
 from raysim.data.common.convert import NUMBERS
 
 ROWS = 256  # examples to read at once, or more if they are small
@@ -63,7 +69,8 @@ class PlainCopy:
                         self._make(file, is_locked)
         except OSError as error:
             raise DataError(
-                f"{self.source} cannot be copied to {folder} on {platform.node()}: {error}. {advice(error)} Set the "
+                f"{self.source} cannot be copied to {folder} on {platform.node()}: {error}. "
+                f"{storage_error_advice(error)} Set the "
                 f"environment variable {FOLDER} to use another folder for copies."
             ) from None
         return file
@@ -88,18 +95,18 @@ class PlainCopy:
         try:
             if self.source.lower().endswith(".npy"):
                 fs, root = open_file_system(self.source)
-                _require_capacity(file.parent, fs.size(root) or 0)
+                _require_disk_space(file.parent, fs.size(root) or 0)
                 with_retries(lambda: fs.get_file(root, str(part)))
             else:
-                _write(part, _open_array(self.source, self.name))
+                _write_npy(part, _open_array(self.source, self.name))
             if not file.exists():  # another process may be reading its own copy by now
                 part.replace(file)
         finally:
             part.unlink(missing_ok=True)
 
 
-def _write(file: Path, array: _StoredArray) -> None:
-    _require_capacity(file.parent, int(np.prod(array.shape, dtype=np.int64)) * array.dtype.itemsize)
+def _write_npy(file: Path, array: _StoredArray) -> None:
+    _require_disk_space(file.parent, int(np.prod(array.shape, dtype=np.int64)) * array.dtype.itemsize)
     header = {"descr": array.dtype.str, "fortran_order": False, "shape": array.shape}
     with open(file, "wb") as out:
         np.lib.format.write_array_header_2_0(out, header)
@@ -107,7 +114,7 @@ def _write(file: Path, array: _StoredArray) -> None:
             out.write(np.ascontiguousarray(piece, array.dtype).data)
 
 
-def _require_capacity(folder: Path, size: int) -> None:
+def _require_disk_space(folder: Path, size: int) -> None:
     free = shutil.disk_usage(folder).free
     if size > free:
         raise OSError(f"it needs {size / 1e9:,.1f} GB, but only {free / 1e9:,.1f} GB are free")
@@ -130,9 +137,9 @@ def _open_array(source: str, name: Name) -> _StoredArray:
     ending = "." + source.rstrip("/").rpartition(".")[2].lower()
     try:
         if ending == ".zarr":
-            return _zarr(source, name)
+            return _open_zarr_array(source, name)
         if ending in _FORMATS:
-            return _table(source, name, _FORMATS[ending])
+            return _open_table_as_array(source, name, _FORMATS[ending])
     except (ConfigError, DataError):
         raise
     except Exception as error:  # zarr, pyarrow and storage raise many types
@@ -142,14 +149,14 @@ def _open_array(source: str, name: Name) -> _StoredArray:
     )
 
 
-def _zarr(source: str, name: Name) -> _StoredArray:
+def _open_zarr_array(source: str, name: Name) -> _StoredArray:
     try:
         import zarr
     except ImportError:
         raise ConfigError("Zarr files need another package: pip install zarr") from None
-    stored: Any = zarr.open(source, mode="r", storage_options=options_for(source) or None)
+    stored: Any = zarr.open(source, mode="r", storage_options=storage_options_for_url(source) or None)
     if hasattr(stored, "array_keys"):
-        stored = stored[_choose_name(source, name, sorted(stored.array_keys()))]
+        stored = stored[_choose_array_name(source, name, sorted(stored.array_keys()))]
     if stored.ndim == 0 or stored.dtype.kind not in NUMBERS:
         raise DataError(f"{source} holds {stored.dtype} of shape {stored.shape}, not examples of numbers.")
     each = max(1, stored.chunks[0])
@@ -158,19 +165,21 @@ def _zarr(source: str, name: Name) -> _StoredArray:
     )
 
 
-def _table(source: str, name: Name, kind: str) -> _StoredArray:
+def _open_table_as_array(source: str, name: Name, kind: str) -> _StoredArray:
     import pyarrow.dataset
 
     fs, root = open_file_system(source)
     table = pyarrow.dataset.dataset(root, format=kind, filesystem=fs)
-    names = [_choose_name(source, n, table.schema.names) for n in ([name] if isinstance(name, str) else name)]
+    names = [
+        _choose_array_name(source, n, table.schema.names) for n in ([name] if isinstance(name, str) else name)
+    ]
     few = {"columns": names, "batch_readahead": 0, "fragment_readahead": 0}
 
     def read(batches: Iterable[Any]) -> Iterator[np.ndarray]:
         start = 0
         for batch in batches:
             if len(batch):
-                arrays = [_to_numbers(source, n, batch.column(n), start) for n in names]
+                arrays = [_column_to_array(source, n, batch.column(n), start) for n in names]
                 if not isinstance(name, str):  # side by side
                     arrays = [np.column_stack([a.reshape(len(a), -1) for a in arrays])]
                 yield arrays[0]
@@ -183,11 +192,11 @@ def _table(source: str, name: Name, kind: str) -> _StoredArray:
     return _StoredArray(
         (table.count_rows(), *first.shape[1:]),
         first.dtype,
-        _check_shapes(source, names, first, read(batches)),
+        _iter_shape_checked(source, names, first, read(batches)),
     )
 
 
-def _choose_name(source: str, name: Name, names: list[str]) -> str:
+def _choose_array_name(source: str, name: Name, names: list[str]) -> str:
     if name in names:
         return str(name)
     if not name and len(names) == 1:
@@ -196,17 +205,17 @@ def _choose_name(source: str, name: Name, names: list[str]) -> str:
     raise DataError(f"{source} {problem}. Choose one of {', '.join(names)}.")
 
 
-def _to_numbers(source: str, name: str, column: Any, start: int) -> np.ndarray:
+def _column_to_array(source: str, name: str, column: Any, start: int) -> np.ndarray:
     """Convert a column of numbers or equally long lists to an array; ``start`` is its first row."""
     import pyarrow as pa
 
-    array = as_array(pa.chunked_array([column]), name, lambda i: f"row {start + i} of {source}")
+    array = arrow_column_to_array(pa.chunked_array([column]), name, lambda i: f"row {start + i} of {source}")
     if array.dtype.kind not in NUMBERS:
         raise DataError(f"{source}: column {name} holds {column.type}, not numbers.")
     return array
 
 
-def _check_shapes(
+def _iter_shape_checked(
     source: str, names: list[str], first: np.ndarray, pieces: Iterator[np.ndarray]
 ) -> Iterator[np.ndarray]:
     """Yield the pieces; refuse examples with another shape than the first."""

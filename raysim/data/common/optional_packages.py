@@ -27,7 +27,7 @@ def import_optional(package: str, extra: str) -> Any:
         ) from None
 
 
-def require_one(plugin: Plugin, *fields: str) -> None:
+def require_exactly_one_field(plugin: Plugin, *fields: str) -> None:
     """Refuse a plug-in unless exactly one of these fields is set."""
     given = [field for field in fields if getattr(plugin, field) is not None]
     if len(given) != 1:

@@ -13,21 +13,25 @@ import torch
 from raysim._clients.datasets.file_array import AnyArray, FileArray
 from raysim._clients.hardware import global_generators, memory_estimate
 from raysim._clients.neural_network.packed_inputs import unpack
-from raysim._core.common.placeholder_data import require_arrays
-from raysim._core.files.file_paths import existing
-from raysim._core.files.read_on_driver import on_driver
+from raysim._core.common.placeholder_data import require_real_arrays
+from raysim._core.files.file_paths import require_existing_file
+from raysim._core.files.read_on_driver import runs_on_driver
 from raysim._core.interfaces import Data, DataError, Dataset, Loss, NamedSet
 from raysim._core.losses import HIDDEN
 from raysim._core.plugin import ConfigError, shown
-from raysim._core.traits import trait
-from raysim._exchange.evaluation.class_names import class_names, class_numbers, has_classes
+from raysim._core.traits import get_component_trait
+from raysim._exchange.evaluation.class_names import (
+    class_names,
+    is_single_label_dataset,
+    resolve_class_indices,
+)
 from raysim._exchange.evaluation.test_set import TestSet
 from raysim.data.common import loading
-from raysim.data.common.archives import arrays_in
-from raysim.data.common.convert import as_float32, as_numbers
+from raysim.data.common.archives import read_archive_arrays
+from raysim.data.common.convert import as_float32, to_numeric_array
 from raysim.data.common.multiple_inputs import as_inputs, pack_inputs
-from raysim.data.pixels.images import as_bytes, channels_first, standardise_bytes
-from raysim.data.pytorch.client_datasets import is_set
+from raysim.data.pixels.images import channels_first, standardise_bytes, unstandardise_to_bytes
+from raysim.data.pytorch.client_datasets import is_dataset_or_loader
 from raysim.data.tables.tabular_data import Table
 from raysim.data.tokenizers import Tokenizer
 from raysim.data.torch_dataset import TorchDataset
@@ -54,10 +58,12 @@ def with_test_sets(
     """
     sets = {}
     for each in asked:
-        require_arrays(dataset, "Evaluation.test_sets")
+        require_real_arrays(dataset, "Evaluation.test_sets")
         try:
-            with global_generators.seeded("test set"):
-                x, y = _apply_change(each, *_filter_labels(each, *_examples(each, data, read), read), read)
+            with global_generators.seed_generators_inside("test set"):
+                x, y = _apply_user_transform(
+                    each, *_filter_labels(each, *_load_test_set(each, data, read), read), read
+                )
             # A loss may change examples, as ModelLoss does.
             made = loading.with_loss(dataclasses.replace(read, x_test=x, y_test=y), loss, type(data).__name__)
         except (ConfigError, DataError) as error:
@@ -69,15 +75,17 @@ def with_test_sets(
 # ---- sources ---------------------------------------------------------------------------------------------------------
 
 
-def _examples(asked: TestSet, data: Data, like: Dataset) -> Pair:
+def _load_test_set(asked: TestSet, data: Data, like: Dataset) -> Pair:
     """Return a set's examples as the network reads them."""
     if asked.data is None and asked.path is None and asked.x is None:
         return like.x_test, like.y_test
-    return of_source(asked, data, like)
+    return load_encoded_examples(asked, data, like)
 
 
-@on_driver
-def of_source(asked: Any, data: Data, like: Dataset, public: bool = False, labels: bool = True) -> Pair:
+@runs_on_driver
+def load_encoded_examples(
+    asked: Any, data: Data, like: Dataset, public: bool = False, labels: bool = True
+) -> Pair:
     """Return the examples of a ``TestSet`` or ``Public`` as the network reads them.
 
     Args:
@@ -88,60 +96,62 @@ def of_source(asked: Any, data: Data, like: Dataset, public: bool = False, label
         labels: False returns None for them.
     """
     if asked.data is not None:
-        return _of_data(asked.data, data, like, public, labels)
+        return _reencode_other_dataset(asked.data, data, like, public, labels)
     pandas = sys.modules.get("pandas")
     is_frame = pandas is not None and isinstance(asked.x, pandas.DataFrame) and asked.y is None
     is_archive = asked.path is not None and asked.path.lower().endswith(".npz")
-    if trait(data, "reads_table") and (is_frame or (asked.path is not None and not is_archive)):
+    if get_component_trait(data, "reads_table") and (is_frame or (asked.path is not None and not is_archive)):
         from raysim.data.tables.test_rows import encode_test_rows  # imports pyarrow, which takes a while
 
         x, y = encode_test_rows(asked.x if asked.path is None else asked.path, cast("Table", data), like)
         return x, y if labels else None
     if _is_table(like):
-        raise _no_rows()
+        raise _needs_table_error()
     if asked.path is not None and is_archive:
-        return _of_archive(asked.path, like, public, labels)
+        return _load_from_archive(asked.path, like, public, labels)
     if asked.path is not None or is_frame:
         raise ConfigError(
             f"rows of a table need a Table as the experiment's data, which are {type(data).__name__}. Give x and y, an "
             ".npz file as path, or a data set as data."
         )
     if asked.y is not None:
-        return _inputs(asked.x, like), _targets(asked.y, like) if labels else None
+        return _encode_inputs(asked.x, like), _encode_targets(asked.y, like) if labels else None
     items = list(asked.x) if isinstance(asked.x, tuple) else asked.x  # fields hold lists as tuples
     if public and isinstance(items, torch.utils.data.TensorDataset) and len(items.tensors) == 1:
         items = items.tensors[0]
-    if isinstance(items, (np.ndarray, torch.Tensor, Mapping)) or not is_set(items):
+    if isinstance(items, (np.ndarray, torch.Tensor, Mapping)) or not is_dataset_or_loader(items):
         if public:
-            return _inputs(items, like), None
+            return _encode_inputs(items, like), None
         raise ConfigError("it has x without y. Give both, or a data set of PyTorch as x.")
     keys = {"x": data.x, "y": data.y} if isinstance(data, TorchDataset) else {}
-    return _of_data(TorchDataset(items, items, **keys), data, like, labels=labels)
+    return _reencode_other_dataset(TorchDataset(items, items, **keys), data, like, labels=labels)
 
 
-def _of_archive(path: str, like: Dataset, public: bool, labels: bool) -> Pair:
-    file = existing(path, "Write one with np.savez(path, x=..., y=...).")
-    arrays = arrays_in(file, (), ("x", "y", "x_test", "y_test"))
+def _load_from_archive(path: str, like: Dataset, public: bool, labels: bool) -> Pair:
+    file = require_existing_file(path, "Write one with np.savez(path, x=..., y=...).")
+    arrays = read_archive_arrays(file, (), ("x", "y", "x_test", "y_test"))
     for x, y in (("x", "y"), ("x_test", "y_test")):
         if x in arrays and y in arrays:
-            return _inputs(arrays[x], like), _targets(arrays[y], like) if labels else None
+            return _encode_inputs(arrays[x], like), _encode_targets(arrays[y], like) if labels else None
         if x in arrays and public:
-            return _inputs(arrays[x], like), None
+            return _encode_inputs(arrays[x], like), None
     raise DataError(f"{file.absolute()} needs the arrays x and y, or x_test and y_test. Rename its arrays.")
 
 
-def _of_data(other: Data, data: Data, like: Dataset, train: bool = False, labels: bool = True) -> Pair:
+def _reencode_other_dataset(
+    other: Data, data: Data, like: Dataset, train: bool = False, labels: bool = True
+) -> Pair:
     """Undo the encoding of another data set's test or training examples, and apply that of the experiment."""
     theirs = loading.read(other)
-    require_arrays(theirs, "Simulation.public" if train else "A further test set")
+    require_real_arrays(theirs, "Simulation.public" if train else "A further test set")
     if train:
         theirs = dataclasses.replace(theirs, x_test=theirs.x_train, y_test=theirs.y_train)
     if _is_table(like) or _is_table(theirs):
         same = all(theirs.notes.get(key) == like.notes.get(key) for key in ("features", "y", "tokens"))
         if not same or like.notes.get("standardize") == "per client":
-            raise _no_rows()
-    own = _vocabulary(other, theirs)
-    needed = _vocabulary(data, like)
+            raise _needs_table_error()
+    own = _vocabulary_identity(other, theirs)
+    needed = _vocabulary_identity(data, like)
     if own is not None and own != needed and not (needed is None and isinstance(own, Tokenizer)):
         raise ConfigError(
             "its tokens are numbered by another vocabulary than the experiment's. Give both the same tokenizer, one "
@@ -150,60 +160,64 @@ def _of_data(other: Data, data: Data, like: Dataset, train: bool = False, labels
     x: Any = theirs.x_test
     if theirs.inputs:
         x = unpack(torch.tensor(x[:]), theirs.inputs)
-    elif noted := _bytes(theirs):
-        x = as_bytes(x, noted["mean"], noted["std"])
+    elif noted := _byte_standardisation(theirs):
+        x = unstandardise_to_bytes(x, noted["mean"], noted["std"])
     elif "bytes" in theirs.notes and theirs.notes["bytes"] != like.notes.get("bytes"):
         raise ConfigError(
             "its inputs were standardised by its own training set, and then changed. Set normalize=False in both data "
             "sets."
         )
     if not labels:
-        return _inputs(x, like), None
-    names = class_names(theirs) if has_classes(theirs) else []
-    if trait(other, "has_standard_labels") and all(map(str.isdecimal, class_names(like))):
+        return _encode_inputs(x, like), None
+    names = class_names(theirs) if is_single_label_dataset(theirs) else []
+    if get_component_trait(other, "has_standard_labels") and all(map(str.isdecimal, class_names(like))):
         names = []
-    return _inputs(x, like), _targets(np.array(names)[theirs.y_test] if names else theirs.y_test, like)
+    return _encode_inputs(x, like), _encode_targets(
+        np.array(names)[theirs.y_test] if names else theirs.y_test, like
+    )
 
 
 def _is_table(dataset: Dataset) -> bool:
     return "features" in dataset.notes and "y" in dataset.notes
 
 
-def _no_rows() -> ConfigError:
+def _needs_table_error() -> ConfigError:
     return ConfigError(
         "the rows of a table must be encoded as the training rows were. Use a Table as the experiment's data, and give "
         "the set's file as path, or a DataFrame with all columns as x."
     )
 
 
-def _vocabulary(data: Any, dataset: Dataset) -> object:
+def _vocabulary_identity(data: Any, dataset: Dataset) -> object:
     """Return what determines the numbers of tokens; None if the data came as numbers."""
     tokenizer = getattr(data, "tokenizer", None)
-    if trait(tokenizer, "has_fixed_vocabulary"):
+    if get_component_trait(tokenizer, "has_fixed_vocabulary"):
         return tokenizer
     tokens = dataset.notes.get("tokens")
-    return (data.path, tokenizer, tokens) if trait(data, "vocabulary_from_path") else tokens
+    return (data.path, tokenizer, tokens) if get_component_trait(data, "vocabulary_from_path") else tokens
 
 
-def _bytes(dataset: Dataset) -> Mapping[str, list[float]] | None:
+def _byte_standardisation(dataset: Dataset) -> Mapping[str, list[float]] | None:
     """Return mean and std if the inputs are standardised bytes. Notes outlive later changes, such as UnitSphere's."""
     noted = dataset.notes.get("bytes")
     few = dataset.x_test[:_FEW]
     if not noted or few.dtype.kind != "f" or len(noted["mean"]) not in (1, few.shape[1]):
         return None
-    again = standardise_bytes(as_bytes(few, noted["mean"], noted["std"]), noted["mean"], noted["std"])
+    again = standardise_bytes(
+        unstandardise_to_bytes(few, noted["mean"], noted["std"]), noted["mean"], noted["std"]
+    )
     return noted if np.array_equal(again, few) else None
 
 
 # ---- encoding --------------------------------------------------------------------------------------------------------
 
 
-def _inputs(value: Any, like: Dataset, encoded: bool = False) -> AnyArray:
+def _encode_inputs(value: Any, like: Dataset, encoded: bool = False) -> AnyArray:
     """Return inputs in the form of the experiment's; if they are ``encoded``, floats need no standardising."""
     x: Any = as_inputs("x", value)
     own = like.x_test
     if isinstance(x, Mapping) or like.inputs:
-        return _several(x, like)
+        return _pack_named_inputs(x, like)
     given = x.shape[1:]
     if own.dtype.kind == "f" and x.ndim > 2 and given != own.shape[1:]:
         x = channels_first(x)
@@ -216,7 +230,7 @@ def _inputs(value: Any, like: Dataset, encoded: bool = False) -> AnyArray:
         if x.dtype.kind not in "iu":
             raise ConfigError(f"its inputs are {x.dtype}, but the experiment's are tokens. Give integers.")
         return x.astype(own.dtype)
-    noted = None if encoded else _bytes(like)
+    noted = None if encoded else _byte_standardisation(like)
     if noted and x.dtype == np.uint8:
         return standardise_bytes(x, noted["mean"], noted["std"])
     if noted and (any(noted["mean"]) or x.dtype.kind not in "fb" or (len(x) and x.max() > 2)):
@@ -232,7 +246,7 @@ def _inputs(value: Any, like: Dataset, encoded: bool = False) -> AnyArray:
     return as_float32("x", x)
 
 
-def _several(x: AnyArray | Mapping[str, np.ndarray], like: Dataset) -> np.ndarray:
+def _pack_named_inputs(x: AnyArray | Mapping[str, np.ndarray], like: Dataset) -> np.ndarray:
     """Pack inputs by name."""
     names = [given.name for given in like.inputs]
     if not isinstance(x, Mapping) or sorted(x) != sorted(names):
@@ -249,12 +263,12 @@ def _several(x: AnyArray | Mapping[str, np.ndarray], like: Dataset) -> np.ndarra
     return rows
 
 
-def _targets(value: Any, like: Dataset, encoded: bool = False) -> np.ndarray:
+def _encode_targets(value: Any, like: Dataset, encoded: bool = False) -> np.ndarray:
     """Return labels or targets in the form of the experiment's; if they are ``encoded``, labels are no names."""
     own = like.y_test
-    names = has_classes(like) and not encoded
+    names = is_single_label_dataset(like) and not encoded
     words = names and not isinstance(value, torch.Tensor) and np.asarray(value).dtype.kind in "USO"
-    y = np.asarray(value).astype(str) if words else as_numbers("y", value)
+    y = np.asarray(value).astype(str) if words else to_numeric_array("y", value)
     y = y[:, None] if y.ndim == 1 and own.shape[1:] == (1,) else y
     if y.ndim == 0 or y.shape[1:] != own.shape[1:] or (own.dtype.kind != "f" and y.dtype.kind == "f"):
         raise ConfigError(
@@ -265,7 +279,7 @@ def _targets(value: Any, like: Dataset, encoded: bool = False) -> np.ndarray:
         return as_float32("y", y)
     if names:
         labels, which_n = np.unique(y.astype(np.int64) if y.dtype.kind == "b" else y, return_inverse=True)
-        return np.array(class_numbers("it", labels.tolist(), like), own.dtype)[which_n]
+        return np.array(resolve_class_indices("it", labels.tolist(), like), own.dtype)[which_n]
     y = y.astype(own.dtype)
     classes = max(2, like.outputs)
     hidden = (y == HIDDEN) & (y.ndim > 1 and bool((own == HIDDEN).any() or like.y_train.min() == HIDDEN))
@@ -285,19 +299,19 @@ def _filter_labels(asked: TestSet, x: AnyArray, y: np.ndarray, like: Dataset) ->
     require_examples(x, y)
     if asked.labels is None:
         return x, y
-    if not has_classes(like):
+    if not is_single_label_dataset(like):
         raise ConfigError("labels needs data with one class for each example. Filter them with change.")
-    kept_m = np.flatnonzero(np.isin(y, class_numbers("labels", asked.labels, like)))
+    kept_m = np.flatnonzero(np.isin(y, resolve_class_indices("labels", asked.labels, like)))
     if not len(kept_m):
         raise ConfigError(f"none of its examples has one of the labels {list(asked.labels)}.")
     return x.reordered(kept_m) if isinstance(x, FileArray) else x[kept_m], y[kept_m]
 
 
-def _apply_change(asked: TestSet, x: AnyArray, y: np.ndarray, like: Dataset) -> Pair:
+def _apply_user_transform(asked: TestSet, x: AnyArray, y: np.ndarray, like: Dataset) -> Pair:
     if asked.change is None:
         return x, y
     advice = "Write the changed examples to a file, and give that as data."
-    memory_estimate.require(
+    memory_estimate.require_enough_memory(
         "change gets all examples at once, which", 2.0 * x.size * x.dtype.itemsize, advice
     )
     x_n = torch.tensor(x[:])  # copies, which the function may write to
@@ -309,8 +323,8 @@ def _apply_change(asked: TestSet, x: AnyArray, y: np.ndarray, like: Dataset) -> 
         ) from error
     if not isinstance(returned, (tuple, list)) or len(returned) != 2:
         raise ConfigError(f"change must return inputs and targets, (x, y), got {shown(type(returned))}.")
-    x = _inputs(returned[0], like, encoded=True)
-    y = _targets(returned[1], like, encoded=True)
+    x = _encode_inputs(returned[0], like, encoded=True)
+    y = _encode_targets(returned[1], like, encoded=True)
     require_examples(x, y)
     return x, y
 

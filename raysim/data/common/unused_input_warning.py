@@ -33,7 +33,7 @@ class LeftOut(NamedTuple):
     advice: str = ""
 
 
-def record_usage(dataset: Dataset, source: str, unit: str, used: int, *left_out: LeftOut) -> Dataset:
+def record_input_usage(dataset: Dataset, source: str, unit: str, used: int, *left_out: LeftOut) -> Dataset:
     """Add ``notes["usage"][unit]`` to a data set. Warn if more than a little is left out for causes with advice.
 
     Args:
@@ -69,6 +69,6 @@ def held_out(files: Sequence[Path]) -> list[list[Path]]:
     return [[], []] if len(set().union(*held)) == len(files) else held
 
 
-def is_held_out(name: str) -> bool:
+def is_held_out_split_name(name: str) -> bool:
     """Return whether a part of a data set is named for validation or the test."""
     return any(words.intersection(re.findall("[a-z]+", name.lower())) for words in HELD_OUT)

@@ -3,7 +3,7 @@
 To add one, write a frozen dataclass in a new file and add its name here.
 """
 
-from raysim._core.common.name_hints import add_hints
+from raysim._core.common.name_hints import add_hints_to_package
 from raysim.data.partitions.dirichlet import Dirichlet
 from raysim.data.partitions.explicit import Explicit
 from raysim.data.partitions.groups import ByGroup
@@ -28,4 +28,4 @@ __all__ = [
     "SortedMix",
 ]
 
-add_hints(__name__)
+add_hints_to_package(__name__)

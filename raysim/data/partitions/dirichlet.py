@@ -11,7 +11,13 @@ from raysim._clients.round_plan import IndexVectors
 from raysim._core import streams
 from raysim._core.interfaces import Dataset, Partition
 from raysim._core.plugin import Count, CountOrZero, Positive
-from raysim.data.partitions.helpers import by_label, class_labels, index_vectors, require_examples, shuffled
+from raysim.data.partitions.helpers import (
+    by_label,
+    class_labels,
+    indices_per_client,
+    require_examples,
+    seeded_permutation,
+)
 
 
 @dataclass(frozen=True)
@@ -54,7 +60,9 @@ class Dirichlet(Partition):
             owner[order[at:end]] = np.repeat(np.tile(np.arange(self.clients), len(sizes)), sizes.ravel())
             at = end
         del order  # as large as what follows
-        return index_vectors(_fill_up(owner, self.clients, self.min_examples, seed), self.clients)
+        return indices_per_client(
+            _fill_up_small_clients(owner, self.clients, self.min_examples, seed), self.clients
+        )
 
     def _sizes(self, label_K: np.ndarray, examples_K: np.ndarray, seed: int) -> np.ndarray:
         """Return the number of each class's examples for each client, [K, clients]; bounds between clients are rounded.
@@ -72,24 +80,24 @@ class Dirichlet(Partition):
         return np.diff(bound, prepend=0)
 
 
-def _fill_up(owner: np.ndarray, clients: int, least: int, seed: int) -> np.ndarray:
+def _fill_up_small_clients(owner: np.ndarray, clients: int, least: int, seed: int) -> np.ndarray:
     """Move examples from the largest clients to those with fewer than ``least``; return the new owners, [n]."""
     size = np.bincount(owner, minlength=clients)
     wanted = np.maximum(least - size, 0)
     if not wanted.any():
         return owner
-    given = _numbers_to_give(size, int(wanted.sum()))
+    given = _donations_per_client(size, int(wanted.sum()))
     # Examples client by client, in random order within a client; the last ones of each donor move.
     order = by_label(owner, seed, "given examples")
     place_from_end = np.cumsum(size)[owner[order]] - np.arange(len(order))
     moving = order[place_from_end <= given[owner[order]]]
-    moving = moving[shuffled(len(moving), seed, "receivers")]
+    moving = moving[seeded_permutation(len(moving), seed, "receivers")]
     owner = owner.copy()
     owner[moving] = np.repeat(np.arange(clients), wanted)
     return owner
 
 
-def _numbers_to_give(size: np.ndarray, number: int) -> np.ndarray:
+def _donations_per_client(size: np.ndarray, number: int) -> np.ndarray:
     """Return how many examples each client gives, ``number`` in total, so that the largest end at a common size."""
     low, high = 0, int(size.max())
     while low < high:  # largest size that frees enough

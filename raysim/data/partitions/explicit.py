@@ -9,7 +9,7 @@ from typing import Annotated, Any
 import numpy as np
 import torch
 
-from raysim._core.by_client_name import NamedEntries, names_of, with_labels
+from raysim._core.by_client_name import NamedEntries, client_names_of, series_to_mapping
 from raysim._core.interfaces import Dataset, Partition
 from raysim._core.plugin import ConfigError, Opaque
 
@@ -30,9 +30,10 @@ class Explicit(Partition):
 
     def check(self) -> None:
         """Convert and check the index vectors."""
-        given, keys = _entries(with_labels(self.indices))
+        given, keys = _client_entries_and_names(series_to_mapping(self.indices))
         vectors = tuple(
-            _vector(key, value) for key, value in zip(keys or range(len(given)), given, strict=True)
+            _sorted_index_vector(key, value)
+            for key, value in zip(keys or range(len(given)), given, strict=True)
         )
         object.__setattr__(self, "indices", NamedEntries.of(vectors, keys) if keys else vectors)
         if not self.indices:
@@ -67,7 +68,7 @@ class Explicit(Partition):
         return [vector.copy() for vector in self.indices]
 
 
-def _entries(indices: Any) -> tuple[list[Any], Sequence[Any]]:
+def _client_entries_and_names(indices: Any) -> tuple[list[Any], Sequence[Any]]:
     """Return each client's entry, and the clients' names if they have any."""
     if isinstance(indices, Mapping):
         if set(indices) == set(range(len(indices))):
@@ -75,22 +76,22 @@ def _entries(indices: Any) -> tuple[list[Any], Sequence[Any]]:
         return list(indices.values()), list(indices)
     if isinstance(indices, (str, bytes)) or not hasattr(indices, "__iter__"):
         raise ConfigError(f"Explicit.indices must be a list of index vectors, got {type(indices).__name__}.")
-    return list(indices), names_of(indices)
+    return list(indices), client_names_of(indices)
 
 
-def _vector(client: Any, value: Any) -> np.ndarray:
+def _sorted_index_vector(client: Any, value: Any) -> np.ndarray:
     """Return one client's positions, sorted, int64."""
     value = list(value) if isinstance(value, (set, frozenset)) else value
     vector = value.detach().cpu().numpy() if isinstance(value, torch.Tensor) else np.asarray(value)
     if vector.ndim != 1 or not vector.size or vector.dtype.kind not in "iu":
         raise ConfigError(
             f"Explicit.indices[{client!r}] must be a vector of at least one integer, got {vector.dtype} of "
-            f"shape {vector.shape}. {_advice(vector)}"
+            f"shape {vector.shape}. {_bad_indices_advice(vector)}"
         )
     return np.sort(vector.astype(np.int64))
 
 
-def _advice(vector: np.ndarray) -> str:
+def _bad_indices_advice(vector: np.ndarray) -> str:
     if vector.ndim == 0:
         return (
             "To give the owner of each example, use data.Arrays(..., groups=...) and the partition ByGroup."

@@ -7,17 +7,17 @@ from dataclasses import dataclass
 import numpy as np
 
 from raysim._clients.round_plan import IndexVectors
-from raysim._core.files.tables.name_matching import natural_order
+from raysim._core.files.tables.name_matching import natural_argsort
 from raysim._core.interfaces import Dataset, Partition
 from raysim._core.plugin import ConfigError, Count
-from raysim.data.partitions.helpers import index_vectors
+from raysim.data.partitions.helpers import indices_per_client
 
 
 def places_by_name(data: Dataset) -> np.ndarray | None:
     """Return each owner's place in the order of the names; None if that is the order of their numbers."""
     if not data.sorts_owners or data.groups is None or data.groups.max() >= len(data.owners):
         return None
-    order = natural_order([str(name) for name in data.owners])
+    order = natural_argsort([str(name) for name in data.owners])
     return None if order == list(range(len(order))) else np.argsort(order)
 
 
@@ -59,4 +59,4 @@ class ByGroup(Partition):
             kept = kept[np.argsort(place_K[present[kept]])]
         client = np.full(len(size), -1)
         client[kept] = np.arange(clients)
-        return index_vectors(client[owner], clients)
+        return indices_per_client(client[owner], clients)

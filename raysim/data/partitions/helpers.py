@@ -6,26 +6,26 @@ import numpy as np
 
 from raysim._clients.round_plan import IndexVectors
 from raysim._core import streams
-from raysim._core.common.placeholder_data import require_arrays
+from raysim._core.common.placeholder_data import require_real_arrays
 from raysim._core.interfaces import Dataset
 from raysim._core.plugin import ConfigError
 
 
-def index_vectors(owner: np.ndarray, clients: int) -> IndexVectors:
+def indices_per_client(owner: np.ndarray, clients: int) -> IndexVectors:
     """Return the sorted examples of each client, given the client of each example ([n], -1 for none)."""
     order = np.argsort(owner, kind="stable").astype(np.int64, copy=False)
     unassigned, *_ = ends = np.cumsum(np.bincount(owner + 1, minlength=clients + 1))
     return IndexVectors(order[unassigned:], ends - unassigned)
 
 
-def shuffled(number: int, seed: int, purpose: str) -> np.ndarray:
+def seeded_permutation(number: int, seed: int, purpose: str) -> np.ndarray:
     """Permute 0 .. number-1 by seed and purpose."""
     return streams.permutation(streams.key(seed, "partition", purpose), number).numpy()
 
 
 def by_label(label: np.ndarray, seed: int, purpose: str) -> np.ndarray:
     """Sort examples by label, in random order within a label."""
-    order = shuffled(len(label), seed, purpose)
+    order = seeded_permutation(len(label), seed, purpose)
     return order[np.argsort(label[order], kind="stable")]
 
 
@@ -34,7 +34,7 @@ def class_labels(data: Dataset, partition: str) -> np.ndarray:
     y = data.y_train
     if y.ndim == 1 and y.dtype.kind in "iu":
         return y
-    require_arrays(data, f"Without labels, {partition}", "Set Loaders.labels")
+    require_real_arrays(data, f"Without labels, {partition}", "Set Loaders.labels")
     kind = "sequences of tokens" if y.dtype.kind in "iu" else "numbers to predict"
     raise ConfigError(
         f"{partition} needs class labels, but this data set's targets are {kind} ({y.dtype} {list(y.shape)}). Use IID "

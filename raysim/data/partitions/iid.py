@@ -7,12 +7,12 @@ from dataclasses import dataclass
 import numpy as np
 
 from raysim._clients.datasets.file_array import CorpusArray
-from raysim._clients.datasets.lazy_permutation import ComputedOrder
+from raysim._clients.datasets.lazy_permutation import LazyPermutation
 from raysim._clients.round_plan import IndexVectors
 from raysim._core import streams
 from raysim._core.interfaces import Dataset, Partition
 from raysim._core.plugin import Count
-from raysim.data.partitions.helpers import index_vectors, require_examples, shuffled
+from raysim.data.partitions.helpers import indices_per_client, require_examples, seeded_permutation
 
 
 @dataclass(frozen=True)
@@ -32,7 +32,7 @@ class IID(Partition):
         require_examples(data, self.clients, "IID", f"one for each of {self.clients} clients")
         if isinstance(data.y_train, CorpusArray):
             n, key = len(data.y_train), int(streams.key(seed, "partition", "iid"))
-            return IndexVectors(ComputedOrder(n, key), np.arange(self.clients + 1) * n // self.clients)
+            return IndexVectors(LazyPermutation(n, key), np.arange(self.clients + 1) * n // self.clients)
         owner = np.empty(len(data.y_train), np.int64)
-        owner[shuffled(len(owner), seed, "iid")] = np.arange(len(owner)) % self.clients
-        return index_vectors(owner, self.clients)
+        owner[seeded_permutation(len(owner), seed, "iid")] = np.arange(len(owner)) % self.clients
+        return indices_per_client(owner, self.clients)

@@ -10,10 +10,10 @@ import numpy as np
 from raysim._clients.datasets.evaluation_sets import UNSEEN
 from raysim._clients.datasets.lazy_permutation import AnyOrder
 from raysim._clients.round_plan import Shards
-from raysim._core.by_client_name import names_of
+from raysim._core.by_client_name import client_names_of
 
 
-def with_names(shards: Shards, order_n: AnyOrder, partition: Any) -> Shards:
+def with_client_names(shards: Shards, order_n: AnyOrder, partition: Any) -> Shards:
     """Return the shards with the names in the ``indices`` of a partition, or of the one that it holds.
 
     A client has the name of the vector that holds its examples, so a partition around it may reorder and thin them.
@@ -23,7 +23,7 @@ def with_names(shards: Shards, order_n: AnyOrder, partition: Any) -> Shards:
         order_n: their positions in the training set.
         partition: the experiment's partition.
     """
-    while partition is not None and not names_of(getattr(partition, "indices", None)):
+    while partition is not None and not client_names_of(getattr(partition, "indices", None)):
         partition = getattr(partition, "partition", None)
     if partition is None:
         return shards
@@ -38,7 +38,7 @@ def with_names(shards: Shards, order_n: AnyOrder, partition: Any) -> Shards:
         is_one_each = vector_N.min() >= 0 and (np.repeat(vector_N, part.sizes_N) == vector_m).all()
         if not is_one_each or len(np.unique(vector_N)) < len(vector_N):
             return part
-        return replace(part, names_N=np.array(names_of(vectors), object)[vector_N])
+        return replace(part, names_N=np.array(client_names_of(vectors), object)[vector_N])
 
     held = {part: add_names(each) if part == UNSEEN else each for part, each in shards.held.items()}
     return replace(add_names(shards), held=held)

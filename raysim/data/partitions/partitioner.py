@@ -26,7 +26,7 @@ def is_partitioner(thing: Any) -> bool:
 def as_partition(value: Any) -> Any:
     """Convert a partitioner to a partition; return other values unchanged."""
     # A copy, since the user's own may be given a data set later.
-    return Partitioner(_unused_copy(value)) if is_partitioner(type(value)) else value
+    return Partitioner(_copy_unused_partitioner(value)) if is_partitioner(type(value)) else value
 
 
 @dataclass(frozen=True, eq=False)
@@ -37,7 +37,7 @@ class Partitioner(Partition):
 
     def split(self, data: Dataset, seed: int) -> list[np.ndarray]:
         """Return the examples of each of its partitions."""
-        return _split(_unused_copy(self.partitioner), data)
+        return _run_partitioner(_copy_unused_partitioner(self.partitioner), data)
 
 
 class OwnPartitioner(Called, Partition):
@@ -49,10 +49,10 @@ class OwnPartitioner(Called, Partition):
             partitioner = self.call()
         except (TypeError, ValueError) as error:
             raise ConfigError(f"{type(self).__name__} refuses its fields: {error}") from error
-        return _split(partitioner, data)
+        return _run_partitioner(partitioner, data)
 
 
-def _unused_copy(partitioner: Any) -> Any:
+def _copy_unused_partitioner(partitioner: Any) -> Any:
     if getattr(partitioner, "is_dataset_assigned", bool)():
         raise ConfigError(
             f"This {type(partitioner).__name__} already has a data set, and cannot be given another. Build a new one "
@@ -62,9 +62,9 @@ def _unused_copy(partitioner: Any) -> Any:
     return copy.deepcopy(partitioner)
 
 
-def _split(partitioner: Any, data: Dataset) -> list[np.ndarray]:
+def _run_partitioner(partitioner: Any, data: Dataset) -> list[np.ndarray]:
     """Let the partitioner split a table of the examples' positions, targets and owners."""
-    name, columns = type(partitioner).__name__, _columns(data)
+    name, columns = type(partitioner).__name__, _partitioner_columns(data)
     table = {_POSITION: np.arange(len(data.y_train))} | {n: values for n, (_, values) in columns.items()}
     partitioner.dataset = import_optional("datasets", "hf").Dataset.from_dict(table)
     try:
@@ -80,7 +80,7 @@ def _split(partitioner: Any, data: Dataset) -> list[np.ndarray]:
     return shares
 
 
-def _columns(data: Dataset) -> dict[str, tuple[str, np.ndarray]]:
+def _partitioner_columns(data: Dataset) -> dict[str, tuple[str, np.ndarray]]:
     """Return what each column is, and its values. Words are numbers in the same order, which splits them alike."""
     y, names = data.y_train, _USUAL | {field: name for name, field in data.columns.items()}
     columns = {} if data.groups is None else {names["groups"]: ("the owners", data.groups)}

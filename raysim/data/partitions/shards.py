@@ -9,7 +9,13 @@ import numpy as np
 from raysim._clients.round_plan import IndexVectors
 from raysim._core.interfaces import Dataset, Partition
 from raysim._core.plugin import Count
-from raysim.data.partitions.helpers import by_label, class_labels, index_vectors, require_examples, shuffled
+from raysim.data.partitions.helpers import (
+    by_label,
+    class_labels,
+    indices_per_client,
+    require_examples,
+    seeded_permutation,
+)
 
 
 @dataclass(frozen=True)
@@ -36,7 +42,7 @@ class LabelShards(Partition):
         require_examples(
             data, shards, "LabelShards", f"one for each of {self.clients} x {self.labels_per_client} shards"
         )
-        client_of_shard = shuffled(shards, seed, "deal shards") % self.clients
+        client_of_shard = seeded_permutation(shards, seed, "deal shards") % self.clients
         owner = np.empty(len(label), np.int64)
         owner[by_label(label, seed, "shards")] = client_of_shard[np.arange(len(label)) * shards // len(label)]
-        return index_vectors(owner, self.clients)
+        return indices_per_client(owner, self.clients)

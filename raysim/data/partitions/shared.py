@@ -8,14 +8,14 @@ from typing import Any
 
 import numpy as np
 
-from raysim._clients.datasets.lazy_permutation import AnyOrder, ComputedOrder
-from raysim._clients.datasets.shared_examples import Sharing
+from raysim._clients.datasets.lazy_permutation import AnyOrder, LazyPermutation
+from raysim._clients.datasets.shared_examples import TrainingSetSharing
 from raysim._clients.round_plan import Shards
 from raysim._core.interfaces import Dataset, Partition
 from raysim._core.plugin import ConfigError, Count
 from raysim.data.partitions.helpers import require_examples
 from raysim.data.partitions.iid import IID
-from raysim.data.partitions.shifted import shifts_in
+from raysim.data.partitions.shifted import nested_shift_partitions
 
 
 @dataclass(frozen=True)
@@ -54,14 +54,14 @@ class Shared(Partition):
 
     def conflicts_in(self, experiment: Any) -> Iterator[str]:
         """Refuse all that needs examples which belong to one client."""
-        for need in _needs_for_own_examples(experiment):
+        for need in _settings_needing_ownership(experiment):
             yield (
                 f"{need}, but with the partition Shared every client trains on all examples. Leave it out, or use "
                 "the partition IID."
             )
 
 
-def _needs_for_own_examples(experiment: Any) -> Iterator[str]:
+def _settings_needing_ownership(experiment: Any) -> Iterator[str]:
     """Yield each setting that needs clients to own examples, with the reason."""
     if experiment.evaluation.test:
         yield "Evaluation.test measures each client on examples like its own"
@@ -77,11 +77,11 @@ def _needs_for_own_examples(experiment: Any) -> Iterator[str]:
             yield f"{name} protects the data of one client"
         if transform.on_data:
             yield f"{name} changes the examples of some clients"
-    for shift in shifts_in(experiment.partition):
+    for shift in nested_shift_partitions(experiment.partition):
         yield f"{type(shift).__name__} changes the examples of each group of clients"
 
 
-def find_shared(partition: object) -> Shared | None:
+def find_shared_partition(partition: object) -> Shared | None:
     """Return the ``Shared`` that this partition is or holds, if any."""
     while isinstance(partition, Partition) and not isinstance(partition, Shared):
         partition = getattr(partition, "partition", None)
@@ -90,11 +90,11 @@ def find_shared(partition: object) -> Shared | None:
 
 def pool_examples(order_n: AnyOrder) -> tuple[Shards, AnyOrder]:
     """Return the examples of all clients as one shard, in an order that does not depend on the number of clients."""
-    pooled_n = ComputedOrder(len(order_n)) if isinstance(order_n, ComputedOrder) else np.sort(order_n)
+    pooled_n = LazyPermutation(len(order_n)) if isinstance(order_n, LazyPermutation) else np.sort(order_n)
     return Shards(np.array([0, len(order_n)])), pooled_n
 
 
-def share_pool(pool: Shards, clients: int, independent: bool) -> Shards:
+def shards_sharing_pool(pool: Shards, clients: int, independent: bool) -> Shards:
     """Return shards of clients that share a single shard's training examples, and divide its held-out ones.
 
     Raises:
@@ -111,4 +111,4 @@ def share_pool(pool: Shards, clients: int, independent: bool) -> Shards:
         return Shards(whole.start_N[0] + np.arange(clients + 1) * whole.sizes_N[0] // clients)
 
     held = {part: divide(whole) for part, whole in pool.held.items()}
-    return replace(divide(pool), held=held, sharing=Sharing(examples, clients, independent))
+    return replace(divide(pool), held=held, sharing=TrainingSetSharing(examples, clients, independent))

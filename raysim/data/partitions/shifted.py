@@ -13,7 +13,7 @@ from raysim._clients.datasets.evaluation_sets import UNSEEN
 from raysim._clients.datasets.file_array import FileArray
 from raysim._clients.round_plan import Shards
 from raysim._core import streams
-from raysim._core.common.placeholder_data import require_arrays
+from raysim._core.common.placeholder_data import require_real_arrays
 from raysim._core.interfaces import Dataset, Partition
 from raysim._core.plugin import ConfigError, Count
 from raysim.data.partitions.partitioner import as_partition
@@ -49,11 +49,11 @@ class Shifted(Partition):
         raise NotImplementedError
 
 
-def shifts_in(partition: object) -> list[Shifted]:
+def nested_shift_partitions(partition: object) -> list[Shifted]:
     """Return the partitions that change examples, among this one and those inside it, the innermost first."""
     if not isinstance(partition, Partition):
         return []
-    inner = shifts_in(getattr(partition, "partition", None))
+    inner = nested_shift_partitions(getattr(partition, "partition", None))
     return [*inner, partition] if isinstance(partition, Shifted) else inner
 
 
@@ -70,7 +70,7 @@ def apply_shift(
         seed: the experiment's seed.
     """
     name = type(partition).__name__
-    require_arrays(data, name)
+    require_real_arrays(data, name)
     if data.loss.of_network or isinstance(data.y_train, FileArray):
         raise ConfigError(
             f"{name} needs targets that are in memory and apart from the network's inputs. Change each client's "

@@ -9,7 +9,7 @@ import numpy as np
 from raysim._clients.round_plan import IndexVectors
 from raysim._core.interfaces import Dataset, Partition
 from raysim._core.plugin import Count, NonNegative
-from raysim.data.partitions.helpers import apportion, index_vectors, require_examples, shuffled
+from raysim.data.partitions.helpers import apportion, indices_per_client, require_examples, seeded_permutation
 
 
 @dataclass(frozen=True)
@@ -34,5 +34,5 @@ class Sizes(Partition):
         weight = np.arange(1, self.clients + 1, dtype=np.float64) ** -self.exponent
         size = 1 + apportion(len(data.y_train) - self.clients, weight)
         owner = np.empty(len(data.y_train), np.int64)
-        owner[shuffled(len(owner), seed, "sizes")] = np.repeat(np.arange(self.clients), size)
-        return index_vectors(owner, self.clients)
+        owner[seeded_permutation(len(owner), seed, "sizes")] = np.repeat(np.arange(self.clients), size)
+        return indices_per_client(owner, self.clients)

@@ -9,7 +9,13 @@ import numpy as np
 from raysim._clients.round_plan import IndexVectors
 from raysim._core.interfaces import Dataset, Partition
 from raysim._core.plugin import Count, Probability
-from raysim.data.partitions.helpers import by_label, class_labels, index_vectors, require_examples, shuffled
+from raysim.data.partitions.helpers import (
+    by_label,
+    class_labels,
+    indices_per_client,
+    require_examples,
+    seeded_permutation,
+)
 
 
 @dataclass(frozen=True)
@@ -34,7 +40,7 @@ class SortedMix(Partition):
         """Return one index vector per client."""
         label = class_labels(data, "SortedMix")
         require_examples(data, self.clients, "SortedMix", f"one for each of {self.clients} clients")
-        order = shuffled(len(label), seed, "mix")
+        order = seeded_permutation(len(label), seed, "mix")
         dealt = round(self.iid_fraction * len(label))
         rest = order[dealt:]
         rest = rest[by_label(label[rest], seed, "mixed shards")]
@@ -43,4 +49,4 @@ class SortedMix(Partition):
         base, longer = divmod(len(rest), self.clients)
         owner[rest] = np.repeat(np.arange(self.clients), base + (np.arange(self.clients) < longer))
         owner[order[:dealt]] = (np.arange(dealt) + longer) % self.clients
-        return index_vectors(owner, self.clients)
+        return indices_per_client(owner, self.clients)

@@ -27,8 +27,8 @@ class MNIST:
         files = vision_files.needed_files(type(self), root)
         if all(file.is_file() for file in files):
             images, labels = files[:2] if train else files[2:]
-            self.data = _array(images, axes=3)
-            self.targets = _array(labels, axes=1)
+            self.data = _read_idx_array(images, axes=3)
+            self.targets = _read_idx_array(labels, axes=1)
             return
         # It downloads, and knows the layout of its earlier versions.
         theirs = getattr(torchvision_import.datasets(), type(self).__name__)(
@@ -59,7 +59,7 @@ class FashionMNIST(MNIST):
 READERS = {kind.__name__: kind for kind in (MNIST, FashionMNIST)}
 
 
-def _array(file: Path, axes: int) -> np.ndarray:
+def _read_idx_array(file: Path, axes: int) -> np.ndarray:
     content = np.fromfile(file, np.uint8)
     header, values = np.split(content, [4 + 4 * axes])
     if header[:4].tolist() != [0, 0, 8, axes]:

@@ -21,7 +21,7 @@ _FAINT = 66  # levels of 256 between the darkest and the lightest pixel, below w
 _THREADS = 8  # decoding releases Python's global lock
 
 
-class _Read(NamedTuple):
+class _DecodedImage(NamedTuple):
     """An image, [channels, height, width] uint8, and what its file had: transparent pixels, and 16 bits."""
 
     pixels: np.ndarray
@@ -29,7 +29,7 @@ class _Read(NamedTuple):
     deep: bool
 
 
-def stack_images(
+def read_images_to_array(
     number: int,
     opened: Callable[[int], Image],
     place: Callable[[int], str],
@@ -61,7 +61,7 @@ def stack_images(
     def read(i: int) -> None:
         pixels, transparent_n[i], deep_n[i] = _read(opened, place, i, size, channels)
         if pixels.shape != first.shape:
-            raise DataError(_differ(place(i), pixels, place(0), first))
+            raise DataError(_shape_mismatch_message(place(i), pixels, place(0), first))
         images[i] = pixels
 
     with ThreadPoolExecutor(min(_THREADS, cores())) as threads:
@@ -71,7 +71,7 @@ def stack_images(
         except BaseException:
             threads.shutdown(cancel_futures=True)
             raise
-    _refuse_faint(images, np.flatnonzero(deep_n), place)
+    _reject_faint_16_bit_images(images, np.flatnonzero(deep_n), place)
     if notes is not None and transparent_n.any():
         notes["transparent_images"] = int(transparent_n.sum())
     return images
@@ -83,7 +83,7 @@ def _read(
     i: int,
     size: tuple[int, int] | None,
     channels: Channels | None,
-) -> _Read:
+) -> _DecodedImage:
     from PIL import Image, ImageFile, ImageOps
 
     try:
@@ -99,18 +99,18 @@ def _read(
             if isinstance(file, ImageFile.ImageFile) and file.format == "TIFF":
                 file.filename = ""  # Pillow maps a named file into memory, which scrambles a turned image
             image = ImageOps.exif_transpose(file)
-            image = _eight_bits(image) if deep else image
-            opaque = _on_background(image)
+            image = _convert_to_8_bits(image) if deep else image
+            opaque = _flatten_transparency(image)
             image = (image if opaque is None else opaque).convert("L" if wanted == 1 else "RGB")
         if size is not None:
             image = image.resize((size[1], size[0]), Image.Resampling.BILINEAR)
     except (OSError, SyntaxError, ValueError, Image.DecompressionBombError) as error:
         raise DataError(f"{place(i)} cannot be read as an image: {error}. Replace or remove it.") from error
     pixels = np.asarray(image).reshape(*image.size[::-1], -1).transpose(2, 0, 1)
-    return _Read(pixels, opaque is not None, deep)
+    return _DecodedImage(pixels, opaque is not None, deep)
 
 
-def _eight_bits(image: Image) -> Image:
+def _convert_to_8_bits(image: Image) -> Image:
     """Round a greyscale image of 16 bits to 8. Pillow's own conversion cuts values off at 255."""
     from PIL import Image
 
@@ -121,7 +121,7 @@ def _eight_bits(image: Image) -> Image:
     return grey
 
 
-def _on_background(image: Image) -> Image | None:
+def _flatten_transparency(image: Image) -> Image | None:
     """Lay an image on white, or on black if it is faint on white and clearer on black; None if it is opaque."""
     from PIL import Image
 
@@ -136,7 +136,7 @@ def _on_background(image: Image) -> Image | None:
     return white if contrast(white) >= _FAINT else max(white, on("black"), key=contrast)
 
 
-def _refuse_faint(images: np.ndarray, deep_m: np.ndarray, place: Callable[[int], str]) -> None:
+def _reject_faint_16_bit_images(images: np.ndarray, deep_m: np.ndarray, place: Callable[[int], str]) -> None:
     """Refuse images of 16 bits that together use only a small part of that range, as scanners write them."""
     if not len(deep_m):
         return
@@ -148,7 +148,7 @@ def _refuse_faint(images: np.ndarray, deep_m: np.ndarray, place: Callable[[int],
         )
 
 
-def _differ(place: str, pixels: np.ndarray, first_place: str, first: np.ndarray) -> str:
+def _shape_mismatch_message(place: str, pixels: np.ndarray, first_place: str, first: np.ndarray) -> str:
     if len(pixels) != len(first):
         kinds = {1: "greyscale", 3: "colour"}
         return (

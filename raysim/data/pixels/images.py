@@ -8,7 +8,7 @@ from typing import Any, TypeVar
 import numpy as np
 import torch
 
-from raysim._clients.datasets.file_array import AnyArray, FileArray, in_pieces, of_whole
+from raysim._clients.datasets.file_array import AnyArray, FileArray, compute_on_full_array, in_pieces
 
 A = TypeVar("A", np.ndarray, FileArray)
 _CHANNELS = (1, 3, 4)  # grey, colour, colour with transparency
@@ -33,7 +33,7 @@ def channels_first(x: A) -> A:
     return x
 
 
-def from_bytes(x_train: A, x_test: A, *, normalize: bool) -> tuple[A, A, dict[str, Any]]:
+def normalise_byte_images(x_train: A, x_test: A, *, normalize: bool) -> tuple[A, A, dict[str, Any]]:
     """Convert bytes to float32: value / 255, then (value - mean) / std of the training set if ``normalize``.
 
     Mean and standard deviation are per channel for images [n, channels, height, width], and over all values for any
@@ -45,7 +45,9 @@ def from_bytes(x_train: A, x_test: A, *, normalize: bool) -> tuple[A, A, dict[st
     groups, value = x_train.shape[1] if x_train.ndim == 4 else 1, np.arange(256) / 255
     means, stds = [0.0] * groups, [1.0] * groups
     if normalize:
-        for g, many in enumerate(of_whole(x_train, "bytes", functools.partial(_counts, groups=groups))):
+        for g, many in enumerate(
+            compute_on_full_array(x_train, "bytes", functools.partial(_byte_histogram, groups=groups))
+        ):
             share = many / many.sum()
             mean = share @ value
             std = np.sqrt(share @ (value - mean) ** 2)
@@ -57,20 +59,20 @@ def from_bytes(x_train: A, x_test: A, *, normalize: bool) -> tuple[A, A, dict[st
 def standardise_bytes(x: A, mean: list[float], std: list[float]) -> A:
     """Convert bytes to (value / 255 - mean) / std in float32, with a mean and std for each channel or one for all."""
     levels_GL = np.stack([(np.arange(256) / 255 - m) / s for m, s in zip(mean, std, strict=True)])
-    return _look_up(x, levels_GL.astype(np.float32))
+    return _apply_lookup_table(x, levels_GL.astype(np.float32))
 
 
-def as_bytes(x: A, mean: list[float], std: list[float]) -> A:
+def unstandardise_to_bytes(x: A, mean: list[float], std: list[float]) -> A:
     """Undo ``standardise_bytes``: return the nearest bytes."""
     if isinstance(x, FileArray):
-        return x.changed(functools.partial(as_bytes, mean=mean, std=std))
+        return x.changed(functools.partial(unstandardise_to_bytes, mean=mean, std=std))
     mean_G, std_G = (np.array(each, np.float32).reshape(-1, *[1] * (x.ndim - 2)) for each in (mean, std))
     return np.concatenate(
         [np.rint((x_m * std_G + mean_G) * 255).clip(0, 255).astype(np.uint8) for x_m in in_pieces(x)]
     )
 
 
-def _counts(x: AnyArray, groups: int) -> np.ndarray:
+def _byte_histogram(x: AnyArray, groups: int) -> np.ndarray:
     """Count each byte's occurrences, [groups, 256]."""
     counts = np.zeros((groups, 256), np.int64)
     for piece in in_pieces(x, _CACHED):
@@ -86,10 +88,10 @@ def _group(x: np.ndarray, g: int, groups: int) -> np.ndarray:
     return x[:, g] if groups > 1 else x
 
 
-def _look_up(x: A, levels_GL: np.ndarray) -> A:
+def _apply_lookup_table(x: A, levels_GL: np.ndarray) -> A:
     """Replace bytes by their levels, [channels or 1, 256]; for arrays on disk, when rows are read."""
     if isinstance(x, FileArray):
-        return x.changed(functools.partial(_look_up, levels_GL=levels_GL))
+        return x.changed(functools.partial(_apply_lookup_table, levels_GL=levels_GL))
     out, begin = np.empty(x.shape, np.float32), 0
     for piece in in_pieces(x, _CACHED):
         target, begin = out[begin : begin + len(piece)], begin + len(piece)

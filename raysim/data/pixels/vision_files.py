@@ -28,13 +28,13 @@ def find_files(kind: Any, root: Path) -> dict[str, Path]:
     """Return the file or archive that holds each needed file, by its name. All come from one folder."""
     files = needed_files(kind, Path())
     names = [file.name for file in files]
-    choices = [_in(root / folder, names) for folder in files[0].parents]
+    choices = [_find_in_folder(root / folder, names) for folder in files[0].parents]
     if hasattr(kind, "filename") and (root / kind.filename).is_file():
         choices.append(dict.fromkeys(names, Path(root, kind.filename)))
     return max(choices, key=len)
 
 
-def _in(folder: Path, names: Sequence[str]) -> dict[str, Path]:
+def _find_in_folder(folder: Path, names: Sequence[str]) -> dict[str, Path]:
     files: dict[str, Path] = {}
     for name in names:
         # Some programs unpack MNIST under the names within its .gz files, which have a dot.
@@ -50,7 +50,7 @@ def unpack(files: dict[str, Path], folder: Path) -> None:
     first = next(iter(files.values()))
     if not first.name.endswith(".tar.gz"):
         for name, file in files.items():
-            (folder / name).write_bytes(_content(file))
+            (folder / name).write_bytes(_read_decompressed(file))
         return
     with tarfile.open(first) as archive:
         for member in archive:
@@ -60,11 +60,11 @@ def unpack(files: dict[str, Path], folder: Path) -> None:
                     shutil.copyfileobj(content, plain)
 
 
-def _content(file: Path) -> bytes:
+def _read_decompressed(file: Path) -> bytes:
     content = file.read_bytes()  # browsers may unpack a download and keep its name
     return gzip.decompress(content) if content.startswith(b"\x1f\x8b") else content
 
 
-def published_as(y_train: Any) -> str | None:
+def identify_mnist_variant(y_train: Any) -> str | None:
     """Return "MNIST" or "FashionMNIST" if the training labels begin as theirs do."""
     return _FIRST_LABELS.get(tuple(map(int, y_train[:8])))

@@ -21,7 +21,7 @@ OPEN_BYTES, OPEN_SETS = 64 << 20, 1024  # of data sets that stay open after use,
 _LEGACY: Any = np.random  # the functions of NumPy's global generator
 
 
-def is_set(value: Any) -> bool:
+def is_dataset_or_loader(value: Any) -> bool:
     """Return whether a value is a data set or a loader, as opposed to an array, an item or a list of data sets."""
     if isinstance(value, (torch_data.Dataset, torch_data.DataLoader)):
         return True
@@ -39,16 +39,18 @@ def is_set(value: Any) -> bool:
     return hasattr(value, "__getitem__") and hasattr(value, "__len__")
 
 
-def are_sets(value: Any) -> bool:
+def is_dataset_collection(value: Any) -> bool:
     """Return whether a value is a list or mapping of data sets. Empty lists among them are refused later."""
     if not isinstance(value, (tuple, list, Mapping)):
         return False
     entries = value.values() if isinstance(value, Mapping) else value
     empty = lambda entry: isinstance(entry, list) and not entry
-    return all(is_set(entry) or empty(entry) for entry in entries) and any(map(is_set, entries))
+    return all(is_dataset_or_loader(entry) or empty(entry) for entry in entries) and any(
+        map(is_dataset_or_loader, entries)
+    )
 
 
-def is_function(value: Any) -> bool:
+def is_dataset_factory(value: Any) -> bool:
     """Return whether a value is called to get data, and is not a data set itself."""
     return callable(value) and (isinstance(value, type) or not hasattr(value, "__getitem__"))
 
@@ -62,15 +64,15 @@ def needs_argument(function: Any) -> bool:
     return False
 
 
-def as_set(where: str, value: Any) -> Any:
+def as_map_style_dataset(where: str, value: Any) -> Any:
     """Return a map-style data set: the value itself, or the examples that a ``DataLoader`` serves.
 
     Raises:
         ConfigError: the value is no such data set, or a loader that changes or weights its examples.
     """
     if isinstance(value, torch_data.DataLoader):
-        value = _of_loader(where, value)
-    if are_sets(value):
+        value = _dataset_of_loader(where, value)
+    if is_dataset_collection(value):
         raise ConfigError(
             f"{where} must be one Dataset, got {len(value)} of them. Give training and test data apart, as "
             "TorchDataset.train and TorchDataset.test."
@@ -91,12 +93,12 @@ def as_set(where: str, value: Any) -> Any:
     return value
 
 
-def _set_or_loader(where: str, value: Any) -> Any:
+def _check_dataset_or_loader(where: str, value: Any) -> Any:
     """Return a checked data set, or a DataLoader unchanged: the experiment decides whether raysim reads it."""
-    return value if isinstance(value, torch_data.DataLoader) else as_set(where, value)
+    return value if isinstance(value, torch_data.DataLoader) else as_map_style_dataset(where, value)
 
 
-def _of_loader(where: str, loader: torch_data.DataLoader) -> Any:
+def _dataset_of_loader(where: str, loader: torch_data.DataLoader) -> Any:
     """Return a loader's examples. Its batch size and order do not count: ``Local`` has those."""
     data: Any = loader.dataset
     sampler: Any = getattr(loader.batch_sampler, "sampler", None)
@@ -127,7 +129,7 @@ def seed_generators(key: int) -> None:
 
 def call_seeded(function: Callable[..., Any], *arguments: Any, key: int = 0) -> Any:
     """Call a function that makes data, with the same random numbers in every process."""
-    with global_generators.restored():
+    with global_generators.restore_generators_on_exit():
         seed_generators(key)
         return function(*arguments)
 
@@ -155,7 +157,7 @@ class ClientSets:
         self.dropping: set[int] = set()
         """The clients whose data came in a loader with ``drop_last``, among those that have been opened."""
         if not callable(source):
-            self.source = [self._as_set(client, value) for client, value in enumerate(source)]
+            self.source = [self._as_client_dataset(client, value) for client, value in enumerate(source)]
         self.item_bytes = OPEN_BYTES
         """Memory that an item may take in an open data set; until it is known, only one stays open."""
         self._open: OrderedDict[int, Any] = OrderedDict()
@@ -167,14 +169,14 @@ class ClientSets:
         self.start_N = np.concatenate([[0], np.cumsum(self.sizes_N)])
 
     @staticmethod
-    def sets_and_names(field: str, value: Any) -> tuple[list[Any], Sequence[Any] | None]:
+    def datasets_and_names(field: str, value: Any) -> tuple[list[Any], Sequence[Any] | None]:
         """Return the data sets in a list or mapping with their names, or a single one with None.
 
         Raises:
             ConfigError: one of them is no map-style data set, or they are the splits of one data set.
         """
-        if not are_sets(value):
-            return [_set_or_loader(f"TorchDataset.{field}", value)], None
+        if not is_dataset_collection(value):
+            return [_check_dataset_or_loader(f"TorchDataset.{field}", value)], None
         names: Sequence[Any] = range(len(value))
         if isinstance(value, Mapping) and set(value) != set(names):
             names = list(value)
@@ -183,7 +185,9 @@ class ClientSets:
                     f"The data sets {', '.join(map(str, names))} would each be a client. Give them as "
                     "raysim.data.TorchDataset(train, test)."
                 )
-        return [_set_or_loader(f"TorchDataset.{field}[{name!r}]", value[name]) for name in names], names
+        return [
+            _check_dataset_or_loader(f"TorchDataset.{field}[{name!r}]", value[name]) for name in names
+        ], names
 
     def __getstate__(self) -> dict[str, Any]:
         return vars(self) | {"_open": OrderedDict(), "_open_items": 0}
@@ -194,9 +198,9 @@ class ClientSets:
             return self.source[client]
         data = self._open.get(client)
         if data is None:
-            with global_generators.restored():  # also keeps other threads out
-                data = self._make_set(client)
-                self._add(client, data)
+            with global_generators.restore_generators_on_exit():  # also keeps other threads out
+                data = self._build_client_dataset(client)
+                self._cache_open_dataset(client, data)
         return data
 
     def name(self, client: int) -> str:
@@ -224,21 +228,23 @@ class ClientSets:
         if not callable(self.source):
             return np.array([len(data) for data in self.source], np.int64)
         assert self.names is not None
-        with global_generators.restored():
-            return np.array([len(self._make_set(client)) for client in range(len(self.names))], np.int64)
+        with global_generators.restore_generators_on_exit():
+            return np.array(
+                [len(self._build_client_dataset(client)) for client in range(len(self.names))], np.int64
+            )
 
-    def _make_set(self, client: int) -> Any:
+    def _build_client_dataset(self, client: int) -> Any:
         assert callable(self.source)
         assert self.names is not None
         seed_generators(int(streams.key(self.field, "client's data", client)))
-        return self._as_set(client, self.source(self.names[client]))
+        return self._as_client_dataset(client, self.source(self.names[client]))
 
-    def _as_set(self, client: int, value: Any) -> Any:
+    def _as_client_dataset(self, client: int, value: Any) -> Any:
         if isinstance(value, torch_data.DataLoader) and getattr(value.batch_sampler, "drop_last", False):
             self.dropping.add(client)
-        return as_set(f"TorchDataset.{self.name(client)}", value)
+        return as_map_style_dataset(f"TorchDataset.{self.name(client)}", value)
 
-    def _add(self, client: int, data: Any) -> None:
+    def _cache_open_dataset(self, client: int, data: Any) -> None:
         if len(data) != self.sizes_N[client]:
             raise DataError(
                 f"TorchDataset.{self.name(client)} has {len(data)} items, but {self.sizes_N[client]} were expected. "

@@ -16,7 +16,7 @@ _WHOLE = (torch_data.SequentialSampler, torch_data.RandomSampler)
 _DTYPES = (torch.float32, torch.float64, torch.int64, torch.int32, torch.uint8, torch.bool)
 
 
-def keys_of(given: Any, known: dict[int, np.ndarray]) -> np.ndarray:
+def example_identity_keys(given: Any, known: dict[int, np.ndarray]) -> np.ndarray:
     """Return a key for each example of some loaders or data sets, uint64; none for those of functions or streams.
 
     Rows of tensors are known by their values, and other examples by their data set and their position in it.
@@ -28,8 +28,8 @@ def keys_of(given: Any, known: dict[int, np.ndarray]) -> np.ndarray:
     if isinstance(given, torch_data.DataLoader):
         sampler = getattr(given.batch_sampler, "sampler", None)
         if isinstance(sampler, torch_data.SubsetRandomSampler):
-            return _pick(keys_of(given.dataset, known), sampler.indices)
-        return keys_of(given.dataset, known) if type(sampler) in _WHOLE else _NONE
+            return _keys_at_indices(example_identity_keys(given.dataset, known), sampler.indices)
+        return example_identity_keys(given.dataset, known) if type(sampler) in _WHOLE else _NONE
     if isinstance(given, torch_data.Dataset):
         if id(given) not in known:
             known[id(given)] = _keys_of_data_set(given, known)
@@ -38,14 +38,14 @@ def keys_of(given: Any, known: dict[int, np.ndarray]) -> np.ndarray:
         given.values() if isinstance(given, Mapping) else given if isinstance(given, (list, tuple)) else ()
     )
     sets = (part for part in parts if isinstance(part, (torch_data.DataLoader, torch_data.Dataset)))
-    return np.concatenate([_NONE, *(keys_of(part, known) for part in sets)])
+    return np.concatenate([_NONE, *(example_identity_keys(part, known) for part in sets)])
 
 
 def _keys_of_data_set(given: Any, known: dict[int, np.ndarray]) -> np.ndarray:
     if type(given) is torch_data.Subset:
-        return _pick(keys_of(given.dataset, known), given.indices)
+        return _keys_at_indices(example_identity_keys(given.dataset, known), given.indices)
     if type(given) is torch_data.ConcatDataset:
-        keys = keys_of(given.datasets, known)
+        keys = example_identity_keys(given.datasets, known)
         return keys if len(keys) == len(given) else _NONE
     is_plain = lambda t: (
         type(t) is torch.Tensor and t.is_cpu and t.layout == torch.strided and t.dtype in _DTYPES
@@ -57,7 +57,7 @@ def _keys_of_data_set(given: Any, known: dict[int, np.ndarray]) -> np.ndarray:
     return np.arange(len(given), dtype=np.uint64) + np.uint64(len(known) << 40)
 
 
-def _pick(keys: np.ndarray, indices: Any) -> np.ndarray:
+def _keys_at_indices(keys: np.ndarray, indices: Any) -> np.ndarray:
     """Return the keys at some positions; none if these are no positions, which the user's data set may allow."""
     at = np.asarray(indices.cpu() if isinstance(indices, torch.Tensor) else indices)
     return keys[at] if at.ndim == 1 and at.dtype.kind in "iu" and (np.abs(at) < len(keys)).all() else _NONE

@@ -16,7 +16,7 @@ from raysim._core import streams
 from raysim._core.interfaces import DataError, Input
 from raysim._core.losses import HIDDEN
 from raysim._core.plugin import shown
-from raysim.data.common.convert import NUMBERS, of_tensor
+from raysim.data.common.convert import NUMBERS, tensor_to_array
 from raysim.data.pytorch.client_datasets import ClientSets, seed_generators
 
 INPUT, TARGET = "the input", "the target"  # the spaces distinguish them from names of inputs
@@ -79,27 +79,27 @@ class Keys:
             if not isinstance(item, (tuple, list)) or len(item) != 2:
                 return None
             return {**(item[0] if isinstance(item[0], Mapping) else {INPUT: item[0]}), TARGET: item[1]}
-        keys = self._by_part()
+        keys = self._keys_by_component()
         fits = isinstance(item, Mapping) and all(key in item for key in keys.values())
         return {part: item[key] for part, key in keys.items()} if fits else None
 
-    def replace_parts(self, item: Any, values: Mapping[str, Any]) -> Any:
+    def replace_item_values(self, item: Any, values: Mapping[str, Any]) -> Any:
         """Return an item like this one, with other values for some of its parts."""
         if self.y is not None:
-            keys = self._by_part()
+            keys = self._keys_by_component()
             return {**item, **{keys[part]: value for part, value in values.items()}}
         x, y = item
         named = isinstance(x, Mapping)
         x = {name: values.get(name, value) for name, value in x.items()} if named else values.get(INPUT, x)
         return getattr(item, "_make", tuple)((x, values.get(TARGET, y)))
 
-    def expected_form(self) -> str:
+    def describe_expected_item(self) -> str:
         """Describe the form that items must have, for error messages."""
         if self.y is None:
             return "a pair (x, y), or a dictionary in all items"
-        return f"a dictionary with the keys {', '.join(map(str, self._by_part().values()))}"
+        return f"a dictionary with the keys {', '.join(map(str, self._keys_by_component().values()))}"
 
-    def _by_part(self) -> dict[str, Any]:
+    def _keys_by_component(self) -> dict[str, Any]:
         inputs = {key: key for key in self.x} if isinstance(self.x, tuple) else {INPUT: self.x}
         return inputs | {TARGET: self.y}
 
@@ -124,14 +124,14 @@ class ItemReader:
         """An item that was found to depend on random numbers, for messages."""
         self.unseeded = False
         """True if such numbers come from a generator that cannot be seeded from outside."""
-        with global_generators.restored():
+        with global_generators.restore_generators_on_exit():
             item = self._read_seeded(0)
             self.keys = Keys.of(item, x, y)
             self.first = self._parts(item, 0)
             values = self.keys.values(item) or {}
-            self.pictures = any(is_picture(value) for value in values.values())
+            self.pictures = any(is_pillow_image(value) for value in values.values())
             """True if inputs are images of Pillow."""
-            self._probe(range(min(_PROBES, sets.sizes_N[0])))
+            self._detect_random_transforms(range(min(_PROBES, sets.sizes_N[0])))
         sets.item_bytes = sum(array.nbytes for array in self.first.values())
 
     def __getstate__(self) -> dict[str, Any]:
@@ -155,14 +155,14 @@ class ItemReader:
         """
         arrays = {part: np.empty((len(at_n), *a.shape), a.dtype) for part, a in self.first.items()}
         row_n = np.argsort(at_n, kind="stable")  # client after client, so that each data set is opened once
-        with global_generators.restored():
+        with global_generators.restore_generators_on_exit():
             for a in range(0, len(at_n), _PIECE):
-                self._fill(arrays, row_n[a : a + _PIECE], at_n[row_n[a : a + _PIECE]])
+                self._copy_items_into_rows(arrays, row_n[a : a + _PIECE], at_n[row_n[a : a + _PIECE]])
         y = arrays.pop(TARGET)
         x, inputs = (arrays[INPUT], ()) if INPUT in arrays else pack(arrays)
         return x, y, inputs
 
-    def _fill(self, arrays: Parts, row_n: np.ndarray, at_n: np.ndarray) -> None:
+    def _copy_items_into_rows(self, arrays: Parts, row_n: np.ndarray, at_n: np.ndarray) -> None:
         """Copy the items at these positions into rows. Seeding each is slow, so it begins once some item draws."""
         before = None if self._draws else global_generators.state()
         client_n, index_n = self.sets.client_and_index(at_n)
@@ -171,8 +171,9 @@ class ItemReader:
             parts = self._parts(self._read_seeded(at) if self._draws else self.sets[client][index], at)
             if {part: (a.shape, a.dtype) for part, a in parts.items()} != kinds:
                 raise DataError(
-                    f"TorchDataset: {self.sets.place(at)} has {_describe(parts)}; "
-                    f"{self.sets.place(0).removesuffix(f' of {self.sets.field}')} has {_describe(self.first)}. All "
+                    f"TorchDataset: {self.sets.place(at)} has {_describe_item_shapes(parts)}; "
+                    f"{self.sets.place(0).removesuffix(f' of {self.sets.field}')} has "
+                    f"{_describe_item_shapes(self.first)}. All "
                     "need the same shapes and types: resize images, and pad tokens to one length."
                 )
             for part, value in parts.items():
@@ -180,8 +181,8 @@ class ItemReader:
         if before is not None and global_generators.state() != before:
             self._draws = True
             for client in np.unique(client_n):
-                self._probe(at_n[client_n == client].tolist())
-            self._fill(arrays, row_n, at_n)
+                self._detect_random_transforms(at_n[client_n == client].tolist())
+            self._copy_items_into_rows(arrays, row_n, at_n)
 
     def _read_seeded(self, at: int, draw: int = 0) -> Any:
         client, index = self.sets.client_and_index(np.array(at))
@@ -191,11 +192,11 @@ class ItemReader:
         if not self._has_generators:
             return data[int(index)]
         if self._searched[0] is not data:
-            self._searched = data, generator_seeding.found_in(data)
-        with generator_seeding.seed_all(self._searched[1], key):
+            self._searched = data, generator_seeding.find_generators(data)
+        with generator_seeding.seed_generators(self._searched[1], key):
             return data[int(index)]
 
-    def _probe(self, positions: Sequence[int]) -> None:
+    def _detect_random_transforms(self, positions: Sequence[int]) -> None:
         """Find out whether items depend on random numbers, by reading some with the same seed and with another."""
         for k in range(_PROBES if self.random is None else 0):
             at = positions[k * len(positions) // _PROBES]
@@ -203,13 +204,13 @@ class ItemReader:
                 {part: a.copy() for part, a in self._parts(self._read_seeded(at, draw), at).items()}
                 for draw in (0, 0, k + 1)
             )
-            if not self._has_generators and not _alike(first, again):  # searching for them is slow
+            if not self._has_generators and not _are_items_equal(first, again):  # searching for them is slow
                 self._has_generators = self._draws = True
-                self._probe(positions)
+                self._detect_random_transforms(positions)
                 self.random = self.random or self.sets.place(at)
                 return
-            self.unseeded |= not _alike(first, again)
-            if self.unseeded or not _alike(first, other):
+            self.unseeded |= not _are_items_equal(first, again)
+            if self.unseeded or not _are_items_equal(first, other):
                 self.random = self.random or self.sets.place(at)
 
     def _parts(self, item: Any, at: int) -> Parts:
@@ -217,12 +218,12 @@ class ItemReader:
         if values is None:
             got = f"the keys {', '.join(map(str, item))}" if isinstance(item, Mapping) else shown(item)
             raise DataError(
-                f"TorchDataset: {self.sets.place(at)} must be {self.keys.expected_form()}, got {got}."
+                f"TorchDataset: {self.sets.place(at)} must be {self.keys.describe_expected_item()}, got {got}."
             )
         return {part: _to_array(value) for part, value in values.items()}
 
 
-def is_picture(value: Any) -> bool:
+def is_pillow_image(value: Any) -> bool:
     """Return whether a value is an image of Pillow."""
     return hasattr(value, "getbands")
 
@@ -233,7 +234,7 @@ def _to_array(value: Any) -> np.ndarray:
         try:
             return value.numpy()
         except (TypeError, RuntimeError):
-            return of_tensor("TorchDataset.x", value)
+            return tensor_to_array("TorchDataset.x", value)
     if getattr(value, "mode", None) in _PALETTES:
         value = value.convert("RGB")
     try:
@@ -243,9 +244,9 @@ def _to_array(value: Any) -> np.ndarray:
     return array.astype(object) if array.dtype.kind in "US" else array
 
 
-def _alike(one: Parts, other: Parts) -> bool:
+def _are_items_equal(one: Parts, other: Parts) -> bool:
     return all(np.array_equal(a, other.get(part), equal_nan=a.dtype.kind == "f") for part, a in one.items())  # type: ignore[arg-type]
 
 
-def _describe(item: Parts) -> str:
+def _describe_item_shapes(item: Parts) -> str:
     return ", ".join(f"{part} {value.dtype} {list(value.shape)}" for part, value in item.items())

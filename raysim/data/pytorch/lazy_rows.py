@@ -21,21 +21,21 @@ TESTS = 10_000  # examples that suffice for the server's test set
 SAMPLE_CLIENTS, SAMPLE_ITEMS = 16, 32  # read at the start, to learn shapes, classes and the scale of bytes
 
 
-def in_random_order(clients: int) -> np.ndarray:
+def shuffle_clients_for_test(clients: int) -> np.ndarray:
     """Return the clients in the order in which they contribute to the test set."""
     return streams.permutation(streams.key(0, "tested clients"), clients).numpy()
 
 
 def draw_test_clients(sizes_N: np.ndarray, share: float) -> np.ndarray:
     """Return a mask of random clients, enough that this share of their examples makes a test set of ``TESTS``."""
-    order_N = in_random_order(len(sizes_N))
+    order_N = shuffle_clients_for_test(len(sizes_N))
     given_N = np.where(sizes_N > 1, np.maximum(1, np.rint(share * sizes_N)), 0)[order_N]
     tested_N = np.zeros(len(sizes_N), bool)
     tested_N[order_N[: np.searchsorted(np.cumsum(given_N), TESTS) + 1]] = True
     return tested_N
 
 
-def sample(client_n: np.ndarray) -> np.ndarray:
+def sample_example_positions(client_n: np.ndarray) -> np.ndarray:
     """Return the positions of a few examples of a few clients, given the sorted client of each."""
     spaced = lambda a, b, most: np.unique(np.linspace(a, b - 1, most).astype(np.int64))
     clients = spaced(0, int(client_n[-1]) + 1, SAMPLE_CLIENTS)
@@ -43,7 +43,7 @@ def sample(client_n: np.ndarray) -> np.ndarray:
     return np.concatenate([spaced(a, b, SAMPLE_ITEMS) for a, b in ranges])
 
 
-def classes_in(few: RawExamples, test: RawExamples) -> int | None:
+def count_classes(few: RawExamples, test: RawExamples) -> int | None:
     """Return the number of classes in both sets, since a few examples need not have all; None without classes."""
     if few.y.ndim != 1 or test.y.ndim != 1:
         return None
@@ -56,7 +56,7 @@ def classes_in(few: RawExamples, test: RawExamples) -> int | None:
     )
 
 
-def with_all_examples(made: Dataset, reader: ItemReader, at_n: np.ndarray) -> Dataset:
+def with_lazy_training_rows(made: Dataset, reader: ItemReader, at_n: np.ndarray) -> Dataset:
     """Return a data set that was made from a few training examples with all of them, unread.
 
     Args:
@@ -64,7 +64,7 @@ def with_all_examples(made: Dataset, reader: ItemReader, at_n: np.ndarray) -> Da
         reader: of the training sets.
         at_n: positions of the training examples in these.
     """
-    rows = _Rows(reader, made)
+    rows = _LazyRowReader(reader, made)
     highest = None if made.y_train.dtype.kind == "f" else made.outputs - 1
     x, y = (
         LazyArray(functools.partial(rows.read, i), few[:0].copy(), at_n, most)
@@ -73,7 +73,7 @@ def with_all_examples(made: Dataset, reader: ItemReader, at_n: np.ndarray) -> Da
     return dataclasses.replace(made, x_train=x, y_train=y)
 
 
-class _Rows:
+class _LazyRowReader:
     """Converts and checks items as those that a data set was made from."""
 
     def __init__(self, reader: ItemReader, made: Dataset) -> None:

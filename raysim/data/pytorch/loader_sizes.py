@@ -12,7 +12,7 @@ from torch import Tensor
 from torch.utils import data as torch_data
 
 from raysim._clients.user_training.client_loaders import length_of
-from raysim.data.pytorch.sampled_examples import served_by
+from raysim.data.pytorch.sampled_examples import count_served_examples
 
 _COUNTS_OF_GRAPHS = ("num_graphs", "num_events", "num_nodes")  # of a batch, a stream of edges, and one graph
 _MOST_FIELDS = 64
@@ -37,22 +37,22 @@ class LoaderSize(NamedTuple):
 def size_of(loader: Any) -> LoaderSize:
     """Return the number of examples behind a loader, without reading an item of a data set."""
     if isinstance(loader, torch_data.DataLoader):
-        return _of_loader(loader)
+        return _size_of_loader(loader)
     if isinstance(loader, torch_data.Dataset):
-        return _of_data_set(loader)
+        return _size_of_dataset(loader)
     if isinstance(loader, (str, bytes)):
         return LoaderSize(1, "is a text")
-    if (graph := _of_graph(loader)) is not None:
+    if (graph := _size_of_graph(loader)) is not None:
         return graph
     if isinstance(loader, (tuple, Mapping)):
-        return _of_parts(_parts_of(loader))
+        return _size_of_fields(_container_values(loader))
     if isinstance(loader, list):
-        return _of_list(loader)
-    if (rows := _rows_of(loader)) is not None:
+        return _size_of_list(loader)
+    if (rows := _row_count(loader)) is not None:
         return LoaderSize(rows)
     if isinstance(loader, (Sequence, set, frozenset, os.PathLike)):
         return LoaderSize(length_of(loader))
-    return _of_other(loader)
+    return _size_of_user_object(loader)
 
 
 def stated_length(loader: Any) -> int | None:
@@ -63,14 +63,14 @@ def stated_length(loader: Any) -> int | None:
         chooses = isinstance(sampler, choosing) or hasattr(sampler, "indices")
         return length_of(sampler if chooses else loader.dataset)
     if isinstance(loader, (tuple, Mapping)):
-        parts = _parts_of(loader)
+        parts = _container_values(loader)
         return stated_length(parts[0]) if parts else 0
     if hasattr(loader, "__getitem__"):
         return length_of(loader)
     return length_of(getattr(loader, "dataset", loader))
 
 
-def with_batches_counted(sizes: list[LoaderSize]) -> list[LoaderSize]:
+def count_examples_in_batches(sizes: list[LoaderSize]) -> list[LoaderSize]:
     """Return the sizes of all clients, with the examples in lists of batches. One list alone does not show these.
 
     Examples have one shape, or lengths without a pattern. Batches are equally long, except the last of each list.
@@ -86,20 +86,20 @@ def with_batches_counted(sizes: list[LoaderSize]) -> list[LoaderSize]:
     return [LoaderSize(size.examples, doubt, of_items=True) if size.rows else size for size in sizes]
 
 
-def some_of_batches(batches: list[Any], index_n: np.ndarray) -> list[Any]:
+def subset_of_batches(batches: list[Any], index_n: np.ndarray) -> list[Any]:
     """Return a list of batches with only the examples at these positions."""
     kept = []
     first = 0
     for batch in batches:
-        end = first + (_rows_of_batch(batch) or 0)
+        end = first + (_batch_row_count(batch) or 0)
         rows = index_n[(first <= index_n) & (index_n < end)] - first
         if len(rows):
-            kept.append(_some_rows(batch, rows.tolist()))
+            kept.append(_select_batch_rows(batch, rows.tolist()))
         first = end
     return kept
 
 
-def _some_rows(batch: Any, rows: list[int]) -> Any:
+def _select_batch_rows(batch: Any, rows: list[int]) -> Any:
     if isinstance(batch, Mapping):
         return {name: part[rows] for name, part in batch.items()}
     if not isinstance(batch, (tuple, list)):
@@ -107,28 +107,28 @@ def _some_rows(batch: Any, rows: list[int]) -> Any:
     return getattr(batch, "_make", type(batch))(part[rows] for part in batch)
 
 
-def _of_loader(loader: torch_data.DataLoader) -> LoaderSize:
+def _size_of_loader(loader: torch_data.DataLoader) -> LoaderSize:
     data: Any = loader.dataset
     # Loaders of subgraphs are their own data set, or have the numbers of their clusters as one.
     if data is loader or hasattr(loader, "cluster_data"):
         return LoaderSize(length_of(data), "serves parts of a graph")
-    served = served_by(loader)
+    served = count_served_examples(loader)
     if served is None:
         return LoaderSize(stated_length(loader), "has a sampler whose examples raysim cannot count")
-    return _of_data_set(data) if served == 1 == length_of(data) else LoaderSize(served)
+    return _size_of_dataset(data) if served == 1 == length_of(data) else LoaderSize(served)
 
 
-def _of_data_set(data: Any) -> LoaderSize:
+def _size_of_dataset(data: Any) -> LoaderSize:
     count = length_of(data)
     holds_graphs = hasattr(type(data), "num_node_features") or (
-        isinstance(data, list) and bool(data) and _of_graph(data[0]) is not None
+        isinstance(data, list) and bool(data) and _size_of_graph(data[0]) is not None
     )
     return LoaderSize(
         count, "has a single graph, whose nodes may be the examples" if count == 1 and holds_graphs else ""
     )
 
 
-def _of_graph(graph: Any) -> LoaderSize | None:
+def _size_of_graph(graph: Any) -> LoaderSize | None:
     """Return the size of a graph, whose ``len`` is the number of its fields; None for anything else."""
     field = graph.get if isinstance(graph, dict) else lambda name: getattr(graph, name, None)
     stated = (count() if callable(count) else count for count in map(field, _COUNTS_OF_GRAPHS))
@@ -142,7 +142,7 @@ def _of_graph(graph: Any) -> LoaderSize | None:
     return LoaderSize(count, "" if is_graph else "has a number of nodes, but may not be a graph")
 
 
-def _of_parts(parts: list[Any]) -> LoaderSize:
+def _size_of_fields(parts: list[Any]) -> LoaderSize:
     """Return the size of fields such as (x, y), or of the first of several loaders."""
     sized = [part for part in parts if not isinstance(part, (str, bytes))]
     sizes = [size for size in map(size_of, sized) if size.examples is not None]
@@ -151,7 +151,7 @@ def _of_parts(parts: list[Any]) -> LoaderSize:
     if isinstance(sized[0], (torch_data.DataLoader, torch_data.Dataset)):
         return size_of(sized[0])
     if len(sized) > 2 and all(
-        isinstance(part, (tuple, list, Mapping)) and _rows_of_batch(part) for part in sized
+        isinstance(part, (tuple, list, Mapping)) and _batch_row_count(part) for part in sized
     ):
         return LoaderSize(sizes[0].examples, "has several pairs or batches, of which the first is counted")
     votes = Counter(size.examples for size in sizes)
@@ -164,20 +164,20 @@ def _of_parts(parts: list[Any]) -> LoaderSize:
     return LoaderSize(count, doubt)
 
 
-def _of_list(entries: list[Any]) -> LoaderSize:
-    if entries and _rows_of_batch(entries[0]):
+def _size_of_list(entries: list[Any]) -> LoaderSize:
+    if entries and _batch_row_count(entries[0]):
         if len({np.ndim(entry) for entry in entries if isinstance(entry, (Tensor, np.ndarray))}) > 1:
-            rows = _rows_of_batch(entries)
+            rows = _batch_row_count(entries)
             if rows:  # columns, as in [x, y]
                 return LoaderSize(rows)
-        rows_B = tuple(_rows_of_batch(entry) or 0 for entry in entries)
+        rows_B = tuple(_batch_row_count(entry) or 0 for entry in entries)
         return LoaderSize(len(entries), rows=rows_B if all(rows_B) else ())
     if entries and hasattr(entries[0], "num_graphs"):
         return LoaderSize(sum(getattr(entry, "num_graphs", 1) for entry in entries))
-    return _of_data_set(entries)
+    return _size_of_dataset(entries)
 
 
-def _of_other(loader: Any) -> LoaderSize:
+def _size_of_user_object(loader: Any) -> LoaderSize:
     """Return the size of an object of the user's class, which may wrap a loader or a data set."""
     wrapped = [
         part for part in getattr(loader, "__dict__", {}).values() if isinstance(part, torch_data.DataLoader)
@@ -191,11 +191,11 @@ def _of_other(loader: Any) -> LoaderSize:
     return LoaderSize(length_of(loader), doubt, of_items=indexed)
 
 
-def _parts_of(value: Any) -> list[Any]:
+def _container_values(value: Any) -> list[Any]:
     return list(value.values() if isinstance(value, Mapping) else value)
 
 
-def _rows_of(value: Any) -> int | None:
+def _row_count(value: Any) -> int | None:
     """Return the first axis of a tensor, an array or a table; None for anything else."""
     if isinstance(value, Tensor) and value.is_nested:
         return value.size(0)
@@ -205,8 +205,8 @@ def _rows_of(value: Any) -> int | None:
     return length_of(value) or shape[0]  # a sparse matrix has no len
 
 
-def _rows_of_batch(batch: Any) -> int | None:
+def _batch_row_count(batch: Any) -> int | None:
     """Return the first axis that all tensors of an entry share; None if there is none, as with a single label."""
-    parts = _parts_of(batch) if isinstance(batch, (tuple, list, Mapping)) else [batch]
-    lengths = {_rows_of(part) if isinstance(part, (Tensor, np.ndarray)) else None for part in parts}
+    parts = _container_values(batch) if isinstance(batch, (tuple, list, Mapping)) else [batch]
+    lengths = {_row_count(part) if isinstance(part, (Tensor, np.ndarray)) else None for part in parts}
     return lengths.pop() if len(lengths) == 1 else None

@@ -8,14 +8,19 @@ from torch.utils.data import Subset
 
 from raysim._core.common.placeholder_data import Unread
 from raysim._core.interfaces import Data, Dataset
-from raysim.data.common.convert import as_owners
+from raysim.data.common.convert import to_owner_ids
 from raysim.data.loaders import Loaders
-from raysim.data.pytorch.client_datasets import are_sets, call_seeded, is_function, needs_argument
+from raysim.data.pytorch.client_datasets import (
+    call_seeded,
+    is_dataset_collection,
+    is_dataset_factory,
+    needs_argument,
+)
 from raysim.data.torch_dataset import TorchDataset
 from raysim.data.user_data import OwnData, as_data
 
 
-def left_unread(data: Data, error: Exception) -> Dataset | None:
+def fall_back_to_loaders(data: Data, error: Exception) -> Dataset | None:
     """Return data that failed to load, without reading their items; None if they are no data sets of PyTorch.
 
     Args:
@@ -31,25 +36,29 @@ def left_unread(data: Data, error: Exception) -> Dataset | None:
         reason += " No share of them is held out for tests."
         test = None
     train = _as_loaders_field(given.train)
-    by_client = are_sets(test) or is_function(test)
+    by_client = is_dataset_collection(test) or is_dataset_factory(test)
     dataset = Loaders(
         train,
         None if by_client else test,
         test if by_client else None,
-        clients=given.clients if is_function(train) else None,
+        clients=given.clients if is_dataset_factory(train) else None,
         sizes=given.sizes,
     ).load()
     if given.clients is not None and dataset.groups is None:
-        dataset = replace(dataset, groups=as_owners(given.clients, len(dataset.y_train)))
+        dataset = replace(dataset, groups=to_owner_ids(given.clients, len(dataset.y_train)))
     return replace(dataset, loss=Unread(reason))
 
 
 def _as_loaders_field(value: object) -> object:
     """Convert a field of ``TorchDataset`` to one of ``Loaders``, which takes no plain list as a data set."""
-    if callable(value) and is_function(value):
+    if callable(value) and is_dataset_factory(value):
         return value if needs_argument(value) else _as_loaders_field(call_seeded(value))
     if isinstance(value, dict):
         return {name: _as_loaders_field(each) for name, each in value.items()}
     if isinstance(value, (list, tuple)):
-        return list(map(_as_loaders_field, value)) if are_sets(value) else Subset(value, range(len(value)))  # type: ignore[arg-type]
+        return (
+            list(map(_as_loaders_field, value))
+            if is_dataset_collection(value)
+            else Subset(value, range(len(value)))  # type: ignore[arg-type]
+        )
     return value

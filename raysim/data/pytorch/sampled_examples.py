@@ -20,14 +20,14 @@ _MOST_PASSES = 1024
 _MOST_INDICES = 1 << 22
 
 
-def served_by(loader: torch_data.DataLoader) -> int | None:
+def count_served_examples(loader: torch_data.DataLoader) -> int | None:
     """Return the number of examples that a loader draws from; None if that cannot be found out."""
     if isinstance(loader.dataset, torch_data.IterableDataset):
         return length_of(loader.dataset)
     sampler: Any = loader.sampler if loader.batch_sampler is None else loader.batch_sampler
     if type(sampler) is torch_data.BatchSampler:
         sampler = sampler.sampler
-        if _lists_examples(sampler):
+        if _has_index_list(sampler):
             return len(sampler)
     if type(sampler) in (torch_data.SequentialSampler, torch_data.RandomSampler):
         return length_of(sampler.data_source)
@@ -36,19 +36,21 @@ def served_by(loader: torch_data.DataLoader) -> int | None:
     if isinstance(sampler, (torch_data.SubsetRandomSampler, torch_data.DistributedSampler)):
         return len(sampler)
     try:
-        with global_generators.seeded("sampler"):
-            return _count_drawn(_copy_without(sampler, loader.dataset), length_of(loader.dataset))
+        with global_generators.seed_generators_inside("sampler"):
+            return _count_distinct_indices(
+                _copy_sampler_sharing_data(sampler, loader.dataset), length_of(loader.dataset)
+            )
     except Exception:  # it cannot be copied, or yields something else than indices
         return None
 
 
-def _lists_examples(sampler: Any) -> bool:
+def _has_index_list(sampler: Any) -> bool:
     """Return whether a sampler of single examples is a list of them, or has one."""
     listed = getattr(sampler, "indices", sampler)
     return isinstance(listed, (Sequence, np.ndarray, Tensor)) and len(listed) == length_of(sampler)
 
 
-def _copy_without(sampler: Any, data: Any) -> Any:
+def _copy_sampler_sharing_data(sampler: Any, data: Any) -> Any:
     """Return a copy of a sampler that shares the data set. A pass may change a sampler, such as its order."""
     shared = (data, *getattr(data, "__dict__", {}).values())
     large = {
@@ -57,7 +59,7 @@ def _copy_without(sampler: Any, data: Any) -> Any:
     return copy.deepcopy(sampler, large)
 
 
-def _count_drawn(sampler: Any, available: int | None) -> int | None:
+def _count_distinct_indices(sampler: Any, available: int | None) -> int | None:
     """Return how many different indices a sampler yields in any number of passes; None if they do not end."""
     found: set[Any] = set()
     drawn = last_new = 0
@@ -65,7 +67,7 @@ def _count_drawn(sampler: Any, available: int | None) -> int | None:
     for number in range(_MOST_PASSES):
         if hasattr(sampler, "set_epoch"):
             sampler.set_epoch(number)
-        indices = list(itertools.islice(_indices_in(iter(sampler)), longest))
+        indices = list(itertools.islice(_flatten_indices(iter(sampler)), longest))
         if not found.issuperset(indices):
             found.update(indices)
             last_new = number
@@ -78,7 +80,7 @@ def _count_drawn(sampler: Any, available: int | None) -> int | None:
     return None
 
 
-def _indices_in(entries: Iterator[Any]) -> Iterator[int | str]:
+def _flatten_indices(entries: Iterator[Any]) -> Iterator[int | str]:
     """Yield the indices in a sampler's entries, which are indices or batches of them.
 
     Raises:

@@ -21,12 +21,12 @@ from torch.utils import data as torch_data
 from raysim._clients.datasets.file_array import AnyArray, FileArray, in_pieces
 from raysim._clients.datasets.lazy_permutation import AnyOrder
 from raysim._clients.neural_network.packed_inputs import unpack
-from raysim._clients.user_training.client_loaders import WholeBatches
+from raysim._clients.user_training.client_loaders import DropLastDataset
 from raysim._clients.user_training.subsets import Joined, subset_of
 from raysim._core.interfaces import DataError, Dataset, Input
 from raysim._core.plugin import ConfigError
 from raysim._core.warning_categories import DataWarning, ReproducibilityWarning, TrainingWarning
-from raysim.data.pytorch.items import INPUT, TARGET, ItemReader, is_picture
+from raysim.data.pytorch.items import INPUT, TARGET, ItemReader, is_pillow_image
 
 Items = Callable[[int, int], Any]
 
@@ -85,20 +85,20 @@ class OwnTests:
     @classmethod
     def of(cls, dataset: Dataset, items: OwnItems) -> OwnTests:
         """Return the items that a data set's test arrays were just made from."""
-        return cls(replace(items, marks=(_mark(dataset.x_test), _mark(dataset.y_test))))
+        return cls(replace(items, marks=(_array_checksum(dataset.x_test), _array_checksum(dataset.y_test))))
 
     def __call__(self) -> Any:
         """Return them."""
         return self.items(0, len(self.items.at_n))
 
 
-def for_tests(dataset: Dataset) -> Callable[[], Any] | None:
+def user_test_items(dataset: Dataset) -> Callable[[], Any] | None:
     """Return ``test_items`` of data that were just loaded; None if their test arrays have been changed since."""
     tests = dataset.test_items
     if not isinstance(tests, OwnTests):
         return tests
     items = tests.items
-    if items.marks != (_mark(dataset.x_test), _mark(dataset.y_test)):
+    if items.marks != (_array_checksum(dataset.x_test), _array_checksum(dataset.y_test)):
         return None
     if not (items.other_x or items.other_y):
         return tests
@@ -109,21 +109,21 @@ def for_tests(dataset: Dataset) -> Callable[[], Any] | None:
 
 def marks(dataset: Dataset) -> tuple[Any, Any]:
     """Return values that change with the training inputs, and with the targets."""
-    return _mark(dataset.x_train), _mark(dataset.y_train)
+    return _array_checksum(dataset.x_train), _array_checksum(dataset.y_train)
 
 
-def _mark(array: AnyArray) -> Any:
+def _array_checksum(array: AnyArray) -> Any:
     if isinstance(array, FileArray):
         return array.rows  # equal for the same array alone, and nothing can write to that
     pieces = (np.ascontiguousarray(piece).data for piece in in_pieces(array))
     return array.shape, functools.reduce(lambda mark, piece: zlib.crc32(piece, mark), pieces, 0)
 
 
-def _differ(before: tuple[Any, Any], dataset: Dataset) -> list[bool]:
+def _which_arrays_changed(before: tuple[Any, Any], dataset: Dataset) -> list[bool]:
     return [a != b for a, b in zip(before, marks(dataset), strict=True)]
 
 
-def for_training(dataset: Dataset, wanted: bool, of_network: bool) -> Items | None:
+def user_training_items(dataset: Dataset, wanted: bool, of_network: bool) -> Items | None:
     """Return the items of data that were just loaded, if a training function wants them.
 
     Args:
@@ -144,7 +144,7 @@ def for_training(dataset: Dataset, wanted: bool, of_network: bool) -> Items | No
             f"TorchDataset: {items.reader.keys.y} repeats the input tokens, which only transformers' own losses shift "
             "by one. Set loss=raysim.losses.ModelLoss(), or give the next tokens as labels."
         )
-    other_x, other_y = _differ(items.marks, dataset) if wanted else (True, True)
+    other_x, other_y = _which_arrays_changed(items.marks, dataset) if wanted else (True, True)
     if items.random and other_x:
         raise DataError(
             f"TorchDataset: {items.random} has different numbers each time that it is read, but raysim would use one "
@@ -170,13 +170,13 @@ def for_training(dataset: Dataset, wanted: bool, of_network: bool) -> Items | No
     return replace(items, other_y=items.other_y or other_y)
 
 
-def as_stored_items(
+def items_in_stored_order(
     items: Items, order_n: AnyOrder, dataset: Dataset, clean: tuple[Any, Any] | None
 ) -> Items | None:
     """Return the items in the order in which the examples are stored, with the arrays' values where they differ.
 
     Args:
-        items: see ``for_training``.
+        items: see ``user_training_items``.
         order_n: the position of each stored example in the data as they were loaded.
         dataset: the data as they are stored.
         clean: ``marks`` from before attacks could poison the data; None without attacks.
@@ -184,7 +184,7 @@ def as_stored_items(
     Raises:
         ConfigError: the arrays' inputs would replace those of items with random transforms.
     """
-    other_x, other_y = (False, False) if clean is None else _differ(clean, dataset)
+    other_x, other_y = (False, False) if clean is None else _which_arrays_changed(clean, dataset)
     other_x |= dataset.augment is not None
     if not isinstance(items, OwnItems):  # of a user's own class of data
         return None if other_x or other_y else functools.partial(_items_in_range, items, order_n)
@@ -203,25 +203,25 @@ def as_stored_items(
         )
     items = replace(items, at_n=items.at_n[order_n], marks=(None, None))
     if not (other_x or other_y):
-        return functools.partial(_as_given, items, items)
+        return functools.partial(_serve_with_drop_last, items, items)
     x, y = dataset.x_train if other_x else None, dataset.y_train if other_y else None
     revised = functools.partial(_Revised, items, x, y, dataset.inputs, dataset.augment)
-    return functools.partial(_as_given, items, revised)
+    return functools.partial(_serve_with_drop_last, items, revised)
 
 
-def drops_last(dataset: Dataset) -> bool:
-    """Return whether some of the items that ``as_stored_items`` returned came in a loader with ``drop_last``."""
+def has_drop_last_loader(dataset: Dataset) -> bool:
+    """Return whether some of the items that ``items_in_stored_order`` returned came in a loader with ``drop_last``."""
     items = dataset.items
-    given = isinstance(items, functools.partial) and items.func is _as_given and items.args[0]
+    given = isinstance(items, functools.partial) and items.func is _serve_with_drop_last and items.args[0]
     return bool(given and given.reader.sets.dropping)
 
 
-def _as_given(items: OwnItems, serve: Items, a: int, b: int) -> Any:
+def _serve_with_drop_last(items: OwnItems, serve: Items, a: int, b: int) -> Any:
     """Return the examples a..b-1, marked if they came in a loader with ``drop_last``."""
     data = serve(a, b)
     sets = items.reader.sets
     drops = sets.dropping and int(sets.client_and_index(items.at_n[a])[0]) in sets.dropping
-    return WholeBatches(data) if drops else data
+    return DropLastDataset(data) if drops else data
 
 
 def _items_in_range(items: Items, order_n: AnyOrder, a: int, b: int) -> torch_data.Subset:
@@ -277,14 +277,14 @@ class _Revised(torch_data.Dataset):
         if self._y is not None:
             new[TARGET] = torch.tensor(self._y[row])
         own = self._keys.values(item) or {}
-        return self._keys.replace_parts(
-            item, {part: _like(own[part], new[part]) for part in new if part in own}
+        return self._keys.replace_item_values(
+            item, {part: _reshape_like_item(own[part], new[part]) for part in new if part in own}
         )
 
 
-def _like(own: Any, value: Tensor) -> Tensor:
+def _reshape_like_item(own: Any, value: Tensor) -> Tensor:
     """Return a value of the arrays in the shape of the item's own; images of Pillow have their channels first."""
-    shape = tuple(value.shape if is_picture(own) else np.shape(own))
+    shape = tuple(value.shape if is_pillow_image(own) else np.shape(own))
     if len(shape) == 3 and tuple(value.shape) == (shape[2], *shape[:2]) != shape:
         return value.movedim(0, 2)
     return value.reshape(shape)

@@ -13,7 +13,7 @@ import torch
 from torch import Tensor
 from torch.utils import data as torch_data
 
-from raysim._clients.client_names import Roster
+from raysim._clients.client_names import ClientRoster
 from raysim._clients.datasets.lazy_permutation import AnyOrder
 from raysim._clients.round_plan import Shards
 from raysim._clients.user_training.client_loaders import length_of
@@ -24,7 +24,7 @@ from raysim._core.local_training import Local
 from raysim._core.plugin import ConfigError
 from raysim._core.warning_categories import DataWarning, UnusedFieldWarning
 from raysim.data.pytorch.client_datasets import call_seeded
-from raysim.data.pytorch.loader_sizes import LoaderSize, size_of, some_of_batches, with_batches_counted
+from raysim.data.pytorch.loader_sizes import LoaderSize, count_examples_in_batches, size_of, subset_of_batches
 
 _MARKED = 16  # entries of a list or tensor that a resumed run compares
 _SETTINGS = (
@@ -42,7 +42,7 @@ _SETTINGS = (
 )
 
 
-def marks_of(loader: Any) -> Iterator[np.ndarray]:
+def loader_fingerprint_arrays(loader: Any) -> Iterator[np.ndarray]:
     """Yield numbers that tell loaders apart without reading items: settings, and some of the indices and tensors.
 
     Classes of the user's are not looked into, since their attributes may change during a run.
@@ -50,15 +50,15 @@ def marks_of(loader: Any) -> Iterator[np.ndarray]:
     if isinstance(loader, torch_data.DataLoader):
         ordered = isinstance(loader.sampler, torch_data.SequentialSampler)
         yield np.array([loader.batch_size or 0, loader.drop_last, ordered])
-        yield from marks_of(loader.dataset)
+        yield from loader_fingerprint_arrays(loader.dataset)
     elif isinstance(loader, torch_data.Subset):
         yield np.array([int(i) for i in loader.indices[:_MARKED]], np.int64)
-        yield from marks_of(loader.dataset)
+        yield from loader_fingerprint_arrays(loader.dataset)
     elif isinstance(loader, torch_data.TensorDataset):
-        yield from marks_of(loader.tensors)
+        yield from loader_fingerprint_arrays(loader.tensors)
     elif isinstance(loader, (list, tuple, dict)):
         for part in itertools.islice(loader.values() if isinstance(loader, dict) else loader, _MARKED):
-            yield from marks_of(part)
+            yield from loader_fingerprint_arrays(part)
     elif isinstance(loader, Tensor) and loader.layout == torch.strided and not loader.is_nested:
         yield torch.atleast_1d(loader.detach())[:_MARKED].real.float().nan_to_num(0, 0, 0).cpu().numpy()
 
@@ -100,7 +100,7 @@ class LoaderSource:
         if sizes is None:
             self.found = [self._size(client) for client in range(len(names))]
             if len(names) > 1:  # otherwise there is nothing to weigh
-                self.found = with_batches_counted(self.found)
+                self.found = count_examples_in_batches(self.found)
             sizes = [size.examples or 0 for size in self.found]
         self.sizes_N = np.broadcast_to(sizes, len(names)).astype(np.int64)
         self.start_N = np.concatenate([[0], np.cumsum(self.sizes_N)])
@@ -145,8 +145,8 @@ class LoaderSource:
         if len(index_n) == size:
             return loader
         if self.found and sum(self.found[client].rows) == size:
-            return some_of_batches(loader, index_n)
-        data = loader.dataset if _is_plain(loader) else loader
+            return subset_of_batches(loader, index_n)
+        data = loader.dataset if _is_plain_dataloader(loader) else loader
         whole = isinstance(data, (torch_data.IterableDataset, tuple, Mapping))
         if whole or not hasattr(data, "__getitem__") or length_of(data) != size:
             raise ConfigError(
@@ -165,7 +165,7 @@ class LoaderSource:
         )
 
 
-def _is_plain(loader: Any) -> bool:
+def _is_plain_dataloader(loader: Any) -> bool:
     """Return whether this is a ``DataLoader`` that serves each example once, so that one like it can serve some."""
     if type(loader) is not torch_data.DataLoader or loader.batch_size is None:
         return False
@@ -198,9 +198,9 @@ class GivenLoaders:
             return self.held[part][client]
         return self.train.part(np.arange(a, b) if self.at_n is None else self.at_n[a:b])
 
-    def warn_of_batches(self, local: Local) -> None:
+    def warn_of_batch_mismatch(self, local: Local) -> None:
         """Warn if a size may count batches or the like, or if the first loader has other batches than ``Local``."""
-        self._warn_of_guess(batches_items=local.batch_size is not None)
+        self._warn_of_guessed_sizes(batches_items=local.batch_size is not None)
         if local.undeclared and local.batch_size is None:
             return
         size = getattr(self.train[0], "batch_size", None)
@@ -212,7 +212,7 @@ class GivenLoaders:
                 stacklevel=2,
             )
 
-    def _warn_of_guess(self, batches_items: bool) -> None:
+    def _warn_of_guessed_sizes(self, batches_items: bool) -> None:
         sizes = self.train.found
         for client, size in enumerate(sizes if len(sizes) > 1 else ()):
             if size.doubt and not (size.of_items and batches_items):
@@ -226,7 +226,7 @@ class GivenLoaders:
                 return
 
     def attach_to_data(
-        self, dataset: Dataset, shards: Shards, order_n: AnyOrder, roster: Roster
+        self, dataset: Dataset, shards: Shards, order_n: AnyOrder, roster: ClientRoster
     ) -> tuple[Dataset, Shards]:
         """Return data and shards with these loaders.
 

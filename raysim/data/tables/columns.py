@@ -6,7 +6,13 @@ from dataclasses import dataclass
 
 import numpy as np
 
-from raysim._core.files.tables.columns import Numbers, Texts, WordColumn, as_column, as_words
+from raysim._core.files.tables.columns import (
+    CategoricalColumn,
+    FreeTextColumn,
+    NumericColumn,
+    read_categorical_column,
+    read_typed_column,
+)
 from raysim._core.files.tables.rows import Rows
 from raysim._core.plugin import ConfigError
 from raysim.data.tables.fields import Target
@@ -29,13 +35,13 @@ class Columns:
 
     rows: Rows
     tested_n: np.ndarray
-    features: list[Numbers | WordColumn]
-    y: Numbers | WordColumn
-    clients: WordColumn | None
-    texts: Texts | None = None
+    features: list[NumericColumn | CategoricalColumn]
+    y: NumericColumn | CategoricalColumn
+    clients: CategoricalColumn | None
+    texts: FreeTextColumn | None = None
 
 
-def as_target(rows: Rows, name: str, choice: Target | None) -> Numbers | WordColumn:
+def read_target_column(rows: Rows, name: str, choice: Target | None) -> NumericColumn | CategoricalColumn:
     """Return the column to predict, as words if it holds class labels.
 
     Args:
@@ -47,9 +53,9 @@ def as_target(rows: Rows, name: str, choice: Target | None) -> Numbers | WordCol
         ConfigError: the values leave both open, or contradict the choice.
     """
     if choice == "classes":
-        return as_words(rows, name)
-    column = as_column(rows, name)
-    if isinstance(column, WordColumn):
+        return read_categorical_column(rows, name)
+    column = read_typed_column(rows, name)
+    if isinstance(column, CategoricalColumn):
         if choice == "numbers":
             raise ConfigError(
                 f"Table.target is 'numbers', but column {name!r} holds words such as {column.words[0]!r}."
@@ -58,13 +64,13 @@ def as_target(rows: Rows, name: str, choice: Target | None) -> Numbers | WordCol
     if choice == "numbers":
         return column
     if column.kind == "boolean":
-        return as_words(rows, name)
+        return read_categorical_column(rows, name)
     value_n = column.value_n[~column.missing_n]
     if column.kind == "real" and (value_n % 1).any():
         return column
     different = len(np.unique(value_n))
     if column.kind == "whole" and different <= min(_MAX_CLASSES, len(value_n) // 2):
-        return as_words(rows, name)
+        return read_categorical_column(rows, name)
     raise ConfigError(
         f"Column {name!r} holds {different:,} different integers, which may be labels or amounts. Set Table.target to "
         "'classes' or 'numbers'."

@@ -16,7 +16,7 @@ import numpy as np
 
 from raysim._clients.hardware import memory_estimate
 from raysim._clients.neural_network.packed_inputs import pack
-from raysim._core.files.tables.columns import Numbers, WordColumn
+from raysim._core.files.tables.columns import CategoricalColumn, NumericColumn
 from raysim._core.files.tables.csv_files import CsvFile
 from raysim._core.files.tables.rows import Rows
 from raysim._core.interfaces import DataError, Dataset, Input, Loss
@@ -24,19 +24,19 @@ from raysim._core.losses import CrossEntropy, SquaredError, Standardized
 from raysim._core.plugin import ConfigError
 from raysim._core.warning_categories import DataWarning
 from raysim.data.common.convert import warn_of_large_targets
-from raysim.data.common.unused_input_warning import record_usage
+from raysim.data.common.unused_input_warning import record_input_usage
 from raysim.data.tables.columns import Columns
 from raysim.data.tables.fields import Encode, Missing, Standardize
-from raysim.data.tables.prediction_rows import category_numbers, label_type
+from raysim.data.tables.prediction_rows import category_codes, label_type_note
 from raysim.data.tables.splits import Split
 from raysim.data.tokenizers import Tokenizer, Vocabulary
-from raysim.data.tokens.token_rows import pad_tokens, to_classify
+from raysim.data.tokens.token_rows import pad_tokens, tokenise_for_classification
 
 _MAX_ONE_HOT = 1000  # categories of a column
 _FEW = 100  # categories that are accepted even if they are more than half as many as rows
 
 
-class _Feature(NamedTuple):
+class _EncodedColumn(NamedTuple):
     """An encoded column.
 
     Args:
@@ -69,13 +69,13 @@ def encode(
     """Encode numbers and categories. All fields but the first two are those of ``Table``."""
     one_hot = encode == "one-hot"
     features = [
-        _fit_categories(column, split.train_m, one_hot)
-        if isinstance(column, WordColumn)
-        else _fit_numbers(column, split, missing, standardize)
+        _fit_categorical_column(column, split.train_m, one_hot)
+        if isinstance(column, CategoricalColumn)
+        else _fit_numeric_column(column, split, missing, standardize)
         for column in columns.features
     ]
-    x_train, inputs = _inputs(features, split.train_m, one_hot)
-    x_test, _ = _inputs(features, split.test_m, one_hot)
+    x_train, inputs = _build_input_rows(features, split.train_m, one_hot)
+    x_test, _ = _build_input_rows(features, split.test_m, one_hot)
     notes = {"features": [feature.note for feature in features]}
     return EncodedTable(x_train, x_test, inputs, _embedding_sizes(features, one_hot), notes)
 
@@ -88,14 +88,16 @@ def encode_texts(
     text_n, row_m, n = columns.texts.text_n, np.concatenate([split.train_m, split.test_m]), len(split.train_m)
     vocabulary = tokenizer.fit(text_n[split.train_m].tolist())
     place = lambda i: columns.rows.place(int(row_m[i]), names[0])
-    tokens, notes = to_classify(text_n[row_m].tolist(), place, vocabulary, length)
+    tokens, notes = tokenise_for_classification(text_n[row_m].tolist(), place, vocabulary, length)
     advice = "Lower Table.length, or use fewer rows."
-    memory_estimate.require("The table, as tokens and their mask,", 32.0 * len(tokens) * length, advice)
-    x, inputs = text_rows(tokens, vocabulary, length)
+    memory_estimate.require_enough_memory(
+        "The table, as tokens and their mask,", 32.0 * len(tokens) * length, advice
+    )
+    x, inputs = tokens_to_input_rows(tokens, vocabulary, length)
     return EncodedTable(x[:n], x[n:], inputs, (), notes | {"features": [{"column": name} for name in names]})
 
 
-def text_rows(
+def tokens_to_input_rows(
     tokens: Sequence[np.ndarray], vocabulary: Vocabulary, length: int
 ) -> tuple[np.ndarray, tuple[Input, ...]]:
     """Return texts as ``Dataset.x_train`` and ``Dataset.inputs``.
@@ -117,7 +119,7 @@ def dataset(
 ) -> Dataset:
     """Make the data set; the inputs are encoded once the target has passed its checks. Other fields are ``Table``'s."""
     rows, clients = columns.rows, columns.clients
-    y_train, y_test, y_note = _target(rows, columns.y, split, standardize_y)
+    y_train, y_test, y_note = _encode_target(rows, columns.y, split, standardize_y)
     x = encoded()
     made = Dataset(
         x.x_train,
@@ -125,7 +127,7 @@ def dataset(
         x.x_test,
         y_test,
         loss=_loss(y_note),
-        outputs=_outputs(y_note),
+        outputs=_output_count(y_note),
         groups=None if split.client_n is None else split.client_n[split.train_m],
         owners=split.clients,
         sorts_owners=True,
@@ -133,7 +135,7 @@ def dataset(
         categories=x.categories,
         notes={
             "files": [source.name for source in rows.sources],
-            "format": _format(rows) | _positions(rows, y_note["column"]),
+            "format": _file_format_note(rows) | _column_position_note(rows, y_note["column"]),
             "rows": {"read": len(rows), "training": len(split.train_m), "test": len(split.test_m)},
             "y": y_note,
             "clients": clients.note | {"names": split.clients} if clients else None,
@@ -146,10 +148,12 @@ def dataset(
     lost_n = np.ones(len(rows), bool)
     lost_n[split.train_m] = False
     lost_n[split.test_m] = False
-    return record_usage(made, rows.sources_of(lost_n), "rows", len(y_train) + len(y_test), *split.left_out)
+    return record_input_usage(
+        made, rows.describe_row_sources(lost_n), "rows", len(y_train) + len(y_test), *split.left_out
+    )
 
 
-def _format(rows: Rows) -> dict[str, str]:
+def _file_format_note(rows: Rows) -> dict[str, str]:
     """Return how the first file is written, as far as it is text."""
     source = rows.sources[0]
     if not isinstance(source, CsvFile):
@@ -157,14 +161,14 @@ def _format(rows: Rows) -> dict[str, str]:
     return {name: getattr(source.form, name) for name in ("separator", "encoding", "decimal")}
 
 
-def _positions(rows: Rows, y: str) -> dict[str, Any]:
+def _column_position_note(rows: Rows, y: str) -> dict[str, Any]:
     """Return what tells the columns of new rows apart, if the table has no header."""
     source = rows.sources[0]
     return {"width": len(source.names), "predicted": y} if source.numbered else {}
 
 
-def encode_new(
-    columns: Sequence[Numbers | WordColumn], notes: Mapping[str, Any], encode: Encode
+def encode_new_rows(
+    columns: Sequence[NumericColumn | CategoricalColumn], notes: Mapping[str, Any], encode: Encode
 ) -> tuple[np.ndarray, tuple[Input, ...]]:
     """Encode new rows as the training rows were.
 
@@ -178,7 +182,7 @@ def encode_new(
         ``Dataset.inputs``.
     """
     features = [_encode_column(column, note) for column, note in zip(columns, notes["features"], strict=True)]
-    return _inputs(features, np.arange(len(columns[0].missing_n)), encode == "one-hot")
+    return _build_input_rows(features, np.arange(len(columns[0].missing_n)), encode == "one-hot")
 
 
 def examples(notes: Mapping[str, Any], encode: Encode, tokenizer: Tokenizer | None = None) -> Dataset:
@@ -190,34 +194,34 @@ def examples(notes: Mapping[str, Any], encode: Encode, tokenizer: Tokenizer | No
         tokenizer: likewise.
     """
     y_note, one_hot = notes["y"], encode == "one-hot"
-    row_n = np.arange(max(3, _outputs(y_note)))  # at least one for each class
-    y = row_n % _outputs(y_note) if "classes" in y_note else np.zeros((len(row_n), 1), np.float32)
+    row_n = np.arange(max(3, _output_count(y_note)))  # at least one for each class
+    y = row_n % _output_count(y_note) if "classes" in y_note else np.zeros((len(row_n), 1), np.float32)
     if tokenizer is not None:
-        vocabulary = vocabulary_of(notes, tokenizer)
+        vocabulary = vocabulary_from_notes(notes, tokenizer)
         tokens = vocabulary.single(["a few words " * (1 + i % 3) for i in row_n], notes["texts"]["length"])
-        x, inputs = text_rows(tokens, vocabulary, notes["texts"]["length"])
+        x, inputs = tokens_to_input_rows(tokens, vocabulary, notes["texts"]["length"])
         notes = {
             **notes,
             "texts": notes["texts"] | {"pretrained": vocabulary.source},
         }  # a folder may have moved
-        return Dataset(x, y, x, y, _loss(y_note), _outputs(y_note), inputs=inputs, notes=notes)
+        return Dataset(x, y, x, y, _loss(y_note), _output_count(y_note), inputs=inputs, notes=notes)
     columns = [
-        WordColumn(
+        CategoricalColumn(
             note["column"], row_n % len(note["categories"]), [str(word) for word in note["categories"]]
         )
         if "categories" in note
-        else Numbers(note["column"], note.get("mean", 0.0) + note.get("std", 1.0) * row_n, "real")
+        else NumericColumn(note["column"], note.get("mean", 0.0) + note.get("std", 1.0) * row_n, "real")
         for note in notes["features"]
     ]
     features = list(map(_encode_column, columns, notes["features"]))
-    x, inputs = _inputs(features, row_n, one_hot)
+    x, inputs = _build_input_rows(features, row_n, one_hot)
     categories = _embedding_sizes(features, one_hot)
     return Dataset(
-        x, y, x, y, _loss(y_note), _outputs(y_note), inputs=inputs, categories=categories, notes=notes
+        x, y, x, y, _loss(y_note), _output_count(y_note), inputs=inputs, categories=categories, notes=notes
     )
 
 
-def vocabulary_of(notes: Mapping[str, Any], tokenizer: Tokenizer) -> Vocabulary:
+def vocabulary_from_notes(notes: Mapping[str, Any], tokenizer: Tokenizer) -> Vocabulary:
     """Return the vocabulary of the training rows.
 
     Raises:
@@ -234,12 +238,12 @@ def vocabulary_of(notes: Mapping[str, Any], tokenizer: Tokenizer) -> Vocabulary:
 # ---- the column to predict -------------------------------------------------------------------------------------------
 
 
-def _target(
-    rows: Rows, column: Numbers | WordColumn, split: Split, standardize: bool
+def _encode_target(
+    rows: Rows, column: NumericColumn | CategoricalColumn, split: Split, standardize: bool
 ) -> tuple[np.ndarray, np.ndarray, dict[str, Any]]:
     """Return labels [m] int64 or targets [m, 1] float32 of training and test rows, and a note."""
-    if isinstance(column, WordColumn):
-        y_train, y_test, note = _labels(rows, column, split)
+    if isinstance(column, CategoricalColumn):
+        y_train, y_test, note = _encode_labels(rows, column, split)
         if standardize:
             raise ConfigError(
                 f"Table.standardize_y is for numbers, but column {column.name!r} holds classes."
@@ -266,11 +270,13 @@ def _loss(y_note: Mapping[str, Any]) -> Loss:
     return Standardized(SquaredError(), y_note["mean"], y_note["std"]) if "std" in y_note else SquaredError()
 
 
-def _outputs(y_note: Mapping[str, Any]) -> int:
+def _output_count(y_note: Mapping[str, Any]) -> int:
     return len(y_note["classes"]) if "classes" in y_note else 1
 
 
-def _labels(rows: Rows, column: WordColumn, split: Split) -> tuple[np.ndarray, np.ndarray, dict[str, Any]]:
+def _encode_labels(
+    rows: Rows, column: CategoricalColumn, split: Split
+) -> tuple[np.ndarray, np.ndarray, dict[str, Any]]:
     """Number the classes of the training rows."""
     known, y_train = np.unique(column.code_n[split.train_m], return_inverse=True)
     code_m = column.code_n[split.test_m]
@@ -287,14 +293,16 @@ def _labels(rows: Rows, column: WordColumn, split: Split) -> tuple[np.ndarray, n
             f"{column.words[known[0]]!r}, so there is nothing to learn. Choose another column as Table.y."
         )
     classes = [column.words[k] for k in known]
-    note = column.note | {"classes": classes} | label_type(classes, rows.table[column.name].type)
+    note = column.note | {"classes": classes} | label_type_note(classes, rows.table[column.name].type)
     return y_train.astype(np.int64), np.searchsorted(known, code_m).astype(np.int64), note
 
 
 # ---- features --------------------------------------------------------------------------------------------------------
 
 
-def _fit_numbers(column: Numbers, split: Split, missing: Missing, standardize: Standardize) -> _Feature:
+def _fit_numeric_column(
+    column: NumericColumn, split: Split, missing: Missing, standardize: Standardize
+) -> _EncodedColumn:
     train_m, client_n = split.train_m, split.client_n
     note: dict[str, Any] = {"column": column.name}
     if column.kind == "whole":
@@ -309,18 +317,18 @@ def _fit_numbers(column: Numbers, split: Split, missing: Missing, standardize: S
     if standardize == "none":
         return _encode_column(column, note)
     value_n = _fill_missing(column, note)
-    (mean,), (std,) = _moments(value_n[train_m], np.zeros(len(train_m), np.int64), 1)
+    (mean,), (std,) = _per_client_mean_std(value_n[train_m], np.zeros(len(train_m), np.int64), 1)
     note |= {"mean": float(mean), "std": float(std) or 1.0}
     if standardize == "global" or client_n is None:
         return _encode_column(column, note)
-    mean_N, std_N = _moments(value_n[train_m], client_n[train_m], len(split.clients))
+    mean_N, std_N = _per_client_mean_std(value_n[train_m], client_n[train_m], len(split.clients))
     # Overall values stand in for a client whose numbers are all equal, and for the last: those without training rows.
     mean_N, std_N = np.append(mean_N, mean), np.append(std_N, 0)
     std_N[std_N == 0] = note["std"]
-    return _Feature(note, ((value_n - mean_N[client_n]) / std_N[client_n]).astype(np.float32))
+    return _EncodedColumn(note, ((value_n - mean_N[client_n]) / std_N[client_n]).astype(np.float32))
 
 
-def _fit_categories(column: WordColumn, train_m: np.ndarray, one_hot: bool) -> _Feature:
+def _fit_categorical_column(column: CategoricalColumn, train_m: np.ndarray, one_hot: bool) -> _EncodedColumn:
     """Number the categories of the training rows in the order of their words; a missing value is the last."""
     known = np.unique(column.code_n[train_m])
     known = np.roll(known, -1) if known[0] < 0 else known
@@ -339,15 +347,15 @@ def _fit_categories(column: WordColumn, train_m: np.ndarray, one_hot: bool) -> _
     return _encode_column(column, column.note | {"categories": categories})
 
 
-def _encode_column(column: Numbers | WordColumn, note: Mapping[str, Any]) -> _Feature:
+def _encode_column(column: NumericColumn | CategoricalColumn, note: Mapping[str, Any]) -> _EncodedColumn:
     """Encode a column by the note of the training rows."""
-    if isinstance(column, Numbers):
+    if isinstance(column, NumericColumn):
         value_n = (_fill_missing(column, note) - note.get("mean", 0.0)) / note.get("std", 1.0)
-        return _Feature(note, value_n.astype(np.float32))
-    return _Feature(note, category_numbers(column, note))
+        return _EncodedColumn(note, value_n.astype(np.float32))
+    return _EncodedColumn(note, category_codes(column, note))
 
 
-def _fill_missing(column: Numbers, note: Mapping[str, Any]) -> np.ndarray:
+def _fill_missing(column: NumericColumn, note: Mapping[str, Any]) -> np.ndarray:
     """Return a column's numbers with missing ones filled, if the notes say by what."""
     if "missing" not in note or not column.missing_n.any():
         return column.value_n
@@ -365,7 +373,9 @@ def _warn_of_row_numbers(name: str, value_m: np.ndarray) -> None:
         )
 
 
-def _moments(value_m: np.ndarray, client_m: np.ndarray, clients: int) -> tuple[np.ndarray, np.ndarray]:
+def _per_client_mean_std(
+    value_m: np.ndarray, client_m: np.ndarray, clients: int
+) -> tuple[np.ndarray, np.ndarray]:
     """Return mean and standard deviation of each client's numbers; every client needs at least one.
 
     They are computed from differences to the client's first number, so that equal numbers give exactly 0.
@@ -381,22 +391,24 @@ def _moments(value_m: np.ndarray, client_m: np.ndarray, clients: int) -> tuple[n
 # ---- inputs of the network -------------------------------------------------------------------------------------------
 
 
-def _embedding_sizes(features: Sequence[_Feature], one_hot: bool) -> tuple[int, ...]:
+def _embedding_sizes(features: Sequence[_EncodedColumn], one_hot: bool) -> tuple[int, ...]:
     return () if one_hot else tuple(f.categories + 1 for f in features if f.categories)  # 0 is "unknown"
 
 
-def _inputs(
-    features: Sequence[_Feature], row_m: np.ndarray, one_hot: bool
+def _build_input_rows(
+    features: Sequence[_EncodedColumn], row_m: np.ndarray, one_hot: bool
 ) -> tuple[np.ndarray, tuple[Input, ...]]:
     """Return some rows as ``Dataset.x_train`` and ``Dataset.inputs``."""
-    return (_matrix(features, row_m), ()) if one_hot else _pack_features(features, row_m)
+    return (_one_hot_feature_matrix(features, row_m), ()) if one_hot else _pack_features(features, row_m)
 
 
-def _matrix(features: Sequence[_Feature], row_m: np.ndarray) -> np.ndarray:
+def _one_hot_feature_matrix(features: Sequence[_EncodedColumn], row_m: np.ndarray) -> np.ndarray:
     """Return features of some rows side by side, [m, width] float32; categories one-hot, unknown ones all zeros."""
     widths = [feature.categories or 1 for feature in features]
     advice = "Leave columns with many categories out of Table.features, or set Table.encode='integers'."
-    memory_estimate.require("The table, with one-hot categories,", 4.0 * len(row_m) * sum(widths), advice)
+    memory_estimate.require_enough_memory(
+        "The table, with one-hot categories,", 4.0 * len(row_m) * sum(widths), advice
+    )
     x, at = np.zeros((len(row_m), sum(widths)), np.float32), 0
     for feature, width in zip(features, widths, strict=True):
         if feature.categories:
@@ -409,7 +421,9 @@ def _matrix(features: Sequence[_Feature], row_m: np.ndarray) -> np.ndarray:
     return x
 
 
-def _pack_features(features: Sequence[_Feature], row_m: np.ndarray) -> tuple[np.ndarray, tuple[Input, ...]]:
+def _pack_features(
+    features: Sequence[_EncodedColumn], row_m: np.ndarray
+) -> tuple[np.ndarray, tuple[Input, ...]]:
     """Return two inputs of some rows, numbers and categories as integers, packed side by side."""
     numbers = [feature for feature in features if not feature.categories]
     categories = [feature.value_n[row_m] for feature in features if feature.categories]
@@ -417,5 +431,5 @@ def _pack_features(features: Sequence[_Feature], row_m: np.ndarray) -> tuple[np.
         raise ConfigError(
             "Table.encode is 'integers', but no feature holds words. Leave it out, or name columns in Table.categories."
         )
-    parts = {"numbers": _matrix(numbers, row_m)} if numbers else {}
+    parts = {"numbers": _one_hot_feature_matrix(numbers, row_m)} if numbers else {}
     return pack(parts | {"categories": np.stack(categories, axis=1)})

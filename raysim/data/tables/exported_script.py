@@ -14,9 +14,9 @@ from pathlib import Path
 import numpy as np
 from onnxruntime import InferenceSession
 
-from raysim._core.files.tables.columns import WordColumn
-from raysim._core.files.tables.rows import open_path, without_fields
-from raysim._core.files.tables.sources import Progress
+from raysim._core.files.tables.columns import CategoricalColumn
+from raysim._core.files.tables.rows import open_table_sources, strip_field_advice
+from raysim._core.files.tables.sources import ReadProgress
 from raysim._core.plugin import DataError
 from raysim.data.tables import prediction_rows
 
@@ -29,15 +29,15 @@ def main(paths: list[Path], folder: Path) -> None:
     for path in paths:
         if not path.exists():
             raise DataError(f"No file at {path.absolute()}.")
-    with without_fields():
-        form = prediction_rows.format_of(notes)
-        sources = [source for path in paths for source in open_path(path, form, Progress())]
+    with strip_field_advice():
+        form = prediction_rows.csv_format_from_notes(notes)
+        sources = [source for path in paths for source in open_table_sources(path, form, ReadProgress())]
         frame, columns = prediction_rows.read(sources, notes)
     inputs = {}
     for column, note in zip(columns, notes["features"], strict=True):
-        if isinstance(column, WordColumn):
+        if isinstance(column, CategoricalColumn):
             words = np.array([UNKNOWN, *(word or "" for word in note["categories"])], object)
-            inputs[column.name] = words[prediction_rows.category_numbers(column, note)]
+            inputs[column.name] = words[prediction_rows.category_codes(column, note)]
         else:
             inputs[column.name] = column.value_n
     out = InferenceSession(folder / "model.onnx").run(None, inputs)[-1]  # probabilities, or predicted numbers

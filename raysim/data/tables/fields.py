@@ -9,7 +9,7 @@ from typing import Annotated, Any, Literal
 
 from pydantic import BeforeValidator, Field, InstanceOf
 
-from raysim._core.files.file_paths import Located, PathText, as_text
+from raysim._core.files.file_paths import PathFieldMarker, PathText, path_to_str
 from raysim._core.files.tables.extensions import BY_CONTENT, PARQUET as PARQUET, TABLES
 from raysim._core.plugin import Opaque, Plugin
 
@@ -50,12 +50,12 @@ class DataFrame(Plugin):
         return f"<DataFrame of {len(self.frame):,} rows>"
 
 
-def _source(value: Any) -> Any:
+def _coerce_table_source(value: Any) -> Any:
     pandas = sys.modules.get("pandas")
-    return DataFrame(value) if pandas and isinstance(value, pandas.DataFrame) else as_text(value)
+    return DataFrame(value) if pandas and isinstance(value, pandas.DataFrame) else path_to_str(value)
 
 
-def is_path(test: str) -> bool:
+def is_test_file_path(test: str) -> bool:
     """Return whether ``Table.test`` names files. The ending .test does not show it: is.test may be a column."""
     return (
         test.lower().endswith((*TABLES, *BY_CONTENT))
@@ -68,10 +68,10 @@ def _test(value: Any) -> Any:
     """Tell paths from names of columns."""
     if isinstance(value, os.PathLike):
         return TestFile(os.fspath(value))
-    value = _source(value)
-    return TestFile(value) if isinstance(value, str) and is_path(value) else value
+    value = _coerce_table_source(value)
+    return TestFile(value) if isinstance(value, str) and is_test_file_path(value) else value
 
 
-Source = Annotated[str | InstanceOf[DataFrame], BeforeValidator(_source), Located]
+Source = Annotated[str | InstanceOf[DataFrame], BeforeValidator(_coerce_table_source), PathFieldMarker]
 Share = Annotated[float, Field(gt=0, lt=1)]
 Test = Annotated[Share | str | InstanceOf[TestFile] | InstanceOf[DataFrame], BeforeValidator(_test)]

@@ -13,21 +13,21 @@ import pyarrow as pa
 import torch
 from torch import Tensor, nn
 
-from raysim._clients.neural_network.checks.errors import tensors_in
-from raysim._clients.neural_network.classifier_outputs import Scores, find_scores, watch_last_layer
-from raysim._clients.neural_network.packed_inputs import arguments, unpack
-from raysim._core.files.tables.columns import Texts, as_texts
-from raysim._core.files.tables.rows import without_fields
-from raysim._core.files.tables.sources import Progress
+from raysim._clients.neural_network.checks.errors import nested_tensors
+from raysim._clients.neural_network.classifier_outputs import Scores, infer_output_kind, watch_last_layer
+from raysim._clients.neural_network.packed_inputs import network_call_arguments, unpack
+from raysim._core.files.tables.columns import FreeTextColumn, read_free_text_columns
+from raysim._core.files.tables.rows import strip_field_advice
+from raysim._core.files.tables.sources import ReadProgress
 from raysim._core.interfaces import Input
 from raysim._core.plugin import ConfigError
 from raysim._core.warning_categories import DataWarning
 from raysim.data.tables import prediction_rows
-from raysim.data.tables.encoding import encode_new, text_rows, vocabulary_of
+from raysim.data.tables.encoding import encode_new_rows, tokens_to_input_rows, vocabulary_from_notes
 from raysim.data.tables.fields import DataFrame
 from raysim.data.tables.rows import open_sources
 from raysim.data.tokenizers import Vocabulary
-from raysim.data.tokens.token_rows import to_classify
+from raysim.data.tokens.token_rows import tokenise_for_classification
 
 if TYPE_CHECKING:
     from raysim.data.tables.tabular_data import Table
@@ -46,23 +46,23 @@ def predict(
         notes: ``Dataset.notes`` of the training rows.
         rows: a path or pattern, or a DataFrame.
     """
-    require_one_encoding(notes)
+    require_shared_encoding(notes)
     notes, given = complete(notes, table), DataFrame(rows) if isinstance(rows, pd.DataFrame) else rows
-    with without_fields():
-        sources = open_sources(given, prediction_rows.format_of(notes), Progress())
+    with strip_field_advice():
+        sources = open_sources(given, prediction_rows.csv_format_from_notes(notes), ReadProgress())
         if table.tokenizer is None:
             frame, columns = prediction_rows.read(sources, notes)
-            x, inputs = encode_new(columns, notes, table.encode)
+            x, inputs = encode_new_rows(columns, notes, table.encode)
             out_n = _predict_rows(network, x, inputs, notes)
         else:
-            texts = as_texts(sources, [note["column"] for note in notes["features"]])
-            frame = prediction_rows.as_written(sources, notes)
-            out_n = _of_texts(network, texts, vocabulary_of(notes, table.tokenizer), notes)
+            texts = read_free_text_columns(sources, [note["column"] for note in notes["features"]])
+            frame = prediction_rows.read_raw_rows(sources, notes)
+            out_n = _predict_texts(network, texts, vocabulary_from_notes(notes, table.tokenizer), notes)
     return prediction_rows.with_predictions(frame, out_n, notes["y"])
 
 
-def _of_texts(
-    network: nn.Module, texts: Texts, vocabulary: Vocabulary, notes: Mapping[str, Any]
+def _predict_texts(
+    network: nn.Module, texts: FreeTextColumn, vocabulary: Vocabulary, notes: Mapping[str, Any]
 ) -> np.ndarray:
     """Return what ``_predict_rows`` does, with NaN for rows without text."""
     row_m, length, classes = (
@@ -71,7 +71,7 @@ def _of_texts(
         notes["y"].get("classes"),
     )
     place = lambda i: f"row {row_m[i] + 1}"
-    tokens, new = to_classify(texts.text_n[row_m].tolist(), place, vocabulary, length)
+    tokens, new = tokenise_for_classification(texts.text_n[row_m].tolist(), place, vocabulary, length)
     if cut := new["texts"]["cut"]:
         warnings.warn(
             f"Only the first {length} tokens of a text are read, as in training. That cuts {cut:,} of {len(row_m):,}.",
@@ -82,7 +82,7 @@ def _of_texts(
     order_m = np.argsort([len(own) for own in tokens], kind="stable")
     for at in range(0, len(order_m), _AT_ONCE):
         some = order_m[at : at + _AT_ONCE]
-        x, inputs = text_rows([tokens[i] for i in some], vocabulary, length)
+        x, inputs = tokens_to_input_rows([tokens[i] for i in some], vocabulary, length)
         out_n[row_m[some]] = _predict_rows(network, x, inputs, notes)
     return out_n
 
@@ -104,19 +104,19 @@ def call_network(
     network: nn.Module, inputs: Mapping[str, Tensor], notes: Mapping[str, Any]
 ) -> tuple[Tensor, Scores]:
     """Return a network's outputs for encoded rows, [n], [n, 1] or [n, classes], and what they mean."""
-    args, named = arguments(inputs)
+    args, named = network_call_arguments(inputs)
     with torch.no_grad(), watch_last_layer(network) as last:
-        returned = tensors_in(network(*args, **named))
+        returned = nested_tensors(network(*args, **named))
     outputs = len(notes["y"].get("classes", [0]))
     if len(returned) != 1 or returned[0].shape[1:] not in ((), (1,), (outputs,)):
         raise ConfigError(
             "Predictions need a network that returns one tensor with an output for each class or number. Call "
             "result.model() yourself."
         )
-    return returned[0], find_scores(returned[0], last.out_B, 1e-5)
+    return returned[0], infer_output_kind(returned[0], last.out_B, 1e-5)
 
 
-def require_one_encoding(notes: Mapping[str, Any]) -> None:
+def require_shared_encoding(notes: Mapping[str, Any]) -> None:
     """Refuse notes that do not say how to encode the rows of each client."""
     if notes["standardize"] == "per client":
         raise ConfigError(
@@ -129,12 +129,12 @@ def complete(notes: Mapping[str, Any], table: Table) -> dict[str, Any]:
     """Return notes with all that ``prediction_rows`` needs, also if an earlier release wrote them."""
     y_note = notes["y"]
     if "format" not in notes and "classes" in y_note and table.y not in table.categories:
-        y_note = y_note | _likely_type(y_note["classes"])
+        y_note = y_note | _infer_label_type(y_note["classes"])
     form = {name: getattr(table, name) for name in ("separator", "encoding", "decimal", "missing_words")}
     return {**notes, "y": y_note, "format": form | notes.get("format", {})}
 
 
-def _likely_type(classes: list[str]) -> dict[str, str]:
+def _infer_label_type(classes: list[str]) -> dict[str, str]:
     """Return the note of the type of labels whose text is exactly that of booleans or numbers."""
     words = pa.array(classes, pa.string())
     for kind in (pa.bool_(), pa.int64(), pa.float64()):

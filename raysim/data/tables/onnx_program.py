@@ -11,10 +11,10 @@ import onnx
 from onnx import TensorProto, compose, helper, numpy_helper
 
 from raysim._clients.neural_network.classifier_outputs import Scores
-from raysim._core.files.tables.number_parsing import integer
+from raysim._core.files.tables.number_parsing import strip_float_suffix
 from raysim._core.files.tables.text_tables import MISSING
 from raysim.data.tables.new_rows import complete
-from raysim.data.tables.prediction_rows import free_name, predicted_name
+from raysim.data.tables.prediction_rows import prediction_column_name, unused_column_name
 from raysim.data.tables.script_copy import write_script
 
 if TYPE_CHECKING:
@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 _LABELS = "ai.onnx.ml"
 
 
-class _Graph:
+class _OnnxGraphBuilder:
     """Nodes and constants of the program being built, whose inputs have the names of these columns."""
 
     def __init__(self, columns: list[str]) -> None:
@@ -43,12 +43,12 @@ class _Graph:
             name: of its output.
             options: its attributes.
         """
-        names = [value if isinstance(value, str) else self._constant(value) for value in given]
+        names = [value if isinstance(value, str) else self._add_constant(value) for value in given]
         name = name or f"{self.inner}{len(self.nodes)}"
         self.nodes.append(helper.make_node(operator, names, [name], **options))
         return name
 
-    def _constant(self, value: np.ndarray | np.generic) -> str:
+    def _add_constant(self, value: np.ndarray | np.generic) -> str:
         name = f"{self.inner}constant {len(self.constants)}"
         self.constants.append(numpy_helper.from_array(np.asarray(value), name))
         return name
@@ -69,7 +69,7 @@ def write(folder: Path, network: Path, table: Table, notes: Mapping[str, Any], s
         notes: ``Dataset.notes`` of the training rows.
         scores: what the network returns.
     """
-    graph = _Graph([note["column"] for note in notes["features"]])
+    graph = _OnnxGraphBuilder([note["column"] for note in notes["features"]])
     net = compose.add_prefix(onnx.load(network), f"{graph.inner}network/")
     inputs = list[onnx.ValueInfoProto]()
     parts: dict[str, list[str]] = {"numbers": [], "categories": []}
@@ -78,13 +78,13 @@ def write(folder: Path, network: Path, table: Table, notes: Mapping[str, Any], s
         kind = TensorProto.STRING if is_text else TensorProto.DOUBLE
         inputs.append(helper.make_tensor_value_info(note["column"], kind, ["rows"]))
         if is_text and table.encode == "integers":
-            parts["categories"].append(_category(graph, table, note))
+            parts["categories"].append(_add_categorical_column(graph, table, note))
         elif is_text:
             number = np.arange(1, len(note["categories"]) + 1)[None]
-            same = graph.add("Equal", _category(graph, table, note), number)
+            same = graph.add("Equal", _add_categorical_column(graph, table, note), number)
             parts["numbers"].append(graph.add("Cast", same, to=TensorProto.FLOAT))
         else:
-            parts["numbers"].append(_number(graph, note))
+            parts["numbers"].append(_add_numeric_column(graph, note))
     joined = {name: graph.add("Concat", *given, axis=1) for name, given in parts.items() if given}
     for given in net.graph.input:
         name = given.name.rpartition("/")[2] if len(net.graph.input) > 1 else next(iter(joined))
@@ -94,7 +94,7 @@ def write(folder: Path, network: Path, table: Table, notes: Mapping[str, Any], s
     numbers = graph.add("Cast", next(iter(joined.values())), to=TensorProto.FLOAT)
     is_nan = graph.add("Cast", graph.add("IsNaN", numbers), to=TensorProto.FLOAT)
     incomplete = graph.add("Cast", graph.add("ReduceMax", is_nan, np.array([1])), to=TensorProto.BOOL)
-    outputs = _name_outputs(graph, net.graph.output[0], incomplete, notes["y"], scores)
+    outputs = _add_prediction_outputs(graph, net.graph.output[0], incomplete, notes["y"], scores)
     program = helper.make_model(
         helper.make_graph(graph.nodes, "table", inputs, outputs, graph.constants),
         opset_imports=[
@@ -109,7 +109,7 @@ def write(folder: Path, network: Path, table: Table, notes: Mapping[str, Any], s
     write_script(folder, complete(notes, table))
 
 
-def _number(graph: _Graph, note: Mapping[str, Any]) -> str:
+def _add_numeric_column(graph: _OnnxGraphBuilder, note: Mapping[str, Any]) -> str:
     """Add the standardisation of a column of numbers, [rows, 1] float32."""
     value = graph.add("Unsqueeze", note["column"], np.array([1]))
     if "missing" in note:
@@ -120,12 +120,12 @@ def _number(graph: _Graph, note: Mapping[str, Any]) -> str:
     )
 
 
-def _category(graph: _Graph, table: Table, note: Mapping[str, Any]) -> str:
+def _add_categorical_column(graph: _OnnxGraphBuilder, table: Table, note: Mapping[str, Any]) -> str:
     """Add the numbers of a column's categories, [rows, 1] int64; 0 for unknown ones."""
     number = dict[str, int]()
     for i, word in enumerate(note["categories"]):
         if word is not None:
-            whole = integer(word)
+            whole = strip_float_suffix(word)
             number |= dict.fromkeys((word, whole, f"{whole}.0" if whole.isdecimal() else word), i + 1)
     if None in note["categories"]:
         missing = MISSING if table.missing_words is None else ["", *table.missing_words]
@@ -136,8 +136,12 @@ def _category(graph: _Graph, table: Table, note: Mapping[str, Any]) -> str:
     )
 
 
-def _name_outputs(
-    graph: _Graph, out: onnx.ValueInfoProto, incomplete: str, y_note: Mapping[str, Any], scores: Scores
+def _add_prediction_outputs(
+    graph: _OnnxGraphBuilder,
+    out: onnx.ValueInfoProto,
+    incomplete: str,
+    y_note: Mapping[str, Any],
+    scores: Scores,
 ) -> list[onnx.ValueInfoProto]:
     """Add the prediction in words or the column's unit, and for classes their probabilities.
 
@@ -148,8 +152,8 @@ def _name_outputs(
         y_note: the notes about the predicted column.
         scores: what the output means.
     """
-    name = free_name(predicted_name(y_note), graph.columns)
-    shares = free_name("probabilities", graph.columns)
+    name = unused_column_name(prediction_column_name(y_note), graph.columns)
+    shares = unused_column_name("probabilities", graph.columns)
     none = np.float32(np.nan)
     flat = np.array([-1])
     if "classes" not in y_note:

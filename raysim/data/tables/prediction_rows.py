@@ -17,13 +17,19 @@ import numpy as np
 import pandas as pd
 import pyarrow as pa
 
-from raysim._core.files.tables.columns import Numbers, WordColumn, as_column, as_words, not_a_number
-from raysim._core.files.tables.csv_writer import marked_columns, write_csv
+from raysim._core.files.tables.columns import (
+    CategoricalColumn,
+    NumericColumn,
+    explain_non_numeric_cell,
+    read_categorical_column,
+    read_typed_column,
+)
+from raysim._core.files.tables.csv_writer import formula_escaped_columns, write_csv
 from raysim._core.files.tables.dialect import CsvFormat
-from raysim._core.files.tables.name_matching import position_of, tidy
-from raysim._core.files.tables.number_parsing import integer, is_number
-from raysim._core.files.tables.rows import Rows, names_in
-from raysim._core.files.tables.sources import FrameSource, Source
+from raysim._core.files.tables.name_matching import find_name_index, normalise_spaces_and_accents
+from raysim._core.files.tables.number_parsing import is_number, strip_float_suffix
+from raysim._core.files.tables.rows import Rows, resolve_column_names
+from raysim._core.files.tables.sources import FrameSource, TableSource
 from raysim._core.files.tables.text_tables import MISSING
 from raysim._core.plugin import DataError
 from raysim._core.warning_categories import DataWarning
@@ -31,12 +37,14 @@ from raysim._core.warning_categories import DataWarning
 Notes = Mapping[str, Any]
 
 
-def format_of(notes: Notes) -> CsvFormat:
+def csv_format_from_notes(notes: Notes) -> CsvFormat:
     """Return the format in which to open new rows: that of the training rows decides only what a file leaves open."""
     return CsvFormat(**notes["format"], y=notes["features"][0]["column"], strict=False)
 
 
-def read(sources: Sequence[Source], notes: Notes) -> tuple[pd.DataFrame, list[Numbers | WordColumn]]:
+def read(
+    sources: Sequence[TableSource], notes: Notes
+) -> tuple[pd.DataFrame, list[NumericColumn | CategoricalColumn]]:
     """Return new rows as they are written, and the columns to predict from.
 
     Args:
@@ -45,7 +53,7 @@ def read(sources: Sequence[Source], notes: Notes) -> tuple[pd.DataFrame, list[Nu
     """
     features, first = [note["column"] for note in notes["features"]], sources[0]
     for source in sources:
-        names_in(source, features)
+        resolve_column_names(source, features)
     words = [note["column"] for note in notes["features"] if "categories" in note]
     numbers, verbatim = [name for name in features if name not in words], [s.verbatim() for s in sources]
     number_rows = Rows(sources, numbers) if numbers else None
@@ -53,84 +61,88 @@ def read(sources: Sequence[Source], notes: Notes) -> tuple[pd.DataFrame, list[Nu
     chosen = notes["format"].get("missing_words")
     missing = () if not first.is_text else MISSING if chosen is None else chosen
     columns = [
-        _words(word_rows, note, missing)
+        _read_categorical_column(word_rows, note, missing)
         if word_rows and "categories" in note
-        else _numbers(number_rows, note)
+        else _read_numeric_column(number_rows, note)
         for note in notes["features"]
     ]
     for column, note in zip(columns, notes["features"], strict=True):
-        if isinstance(column, WordColumn):
-            _warn_of_unknown(column, category_numbers(column, note))
-    return as_written(sources, notes), columns
+        if isinstance(column, CategoricalColumn):
+            _warn_of_unknown_categories(column, category_codes(column, note))
+    return read_raw_rows(sources, notes), columns
 
 
-def as_written(sources: Sequence[Source], notes: Notes) -> pd.DataFrame:
+def read_raw_rows(sources: Sequence[TableSource], notes: Notes) -> pd.DataFrame:
     """Return new rows as they are written; the arguments are as for ``read``."""
     first = sources[0]
     if isinstance(first, FrameSource):
         return first.frame
     written = Rows([s.verbatim() for s in sources], first.names, as_text=first.names, optional=first.names)
     frame = written.table.to_pandas(integer_object_nulls=True)  # floats would round identifiers
-    return _with_labels(frame, notes["y"])
+    return _cast_true_labels(frame, notes["y"])
 
 
-def _is_empty(rows: Rows, name: str) -> bool:
+def _is_column_empty(rows: Rows, name: str) -> bool:
     values = rows.table[name].to_pandas().dropna()
-    return not any(tidy(str(value)) for value in values)
+    return not any(normalise_spaces_and_accents(str(value)) for value in values)
 
 
-def _numbers(rows: Rows | None, note: Notes) -> Numbers:
+def _read_numeric_column(rows: Rows | None, note: Notes) -> NumericColumn:
     name = note["column"]
     assert rows is not None
-    if _is_empty(rows, name):
-        return Numbers(name, np.full(len(rows), np.nan), "real")
+    if _is_column_empty(rows, name):
+        return NumericColumn(name, np.full(len(rows), np.nan), "real")
     if rows.sources[0].is_text and pa.types.is_string(rows.table[name].type):
-        rows.require_usable(name)
-        words = [tidy(word or "") for word in rows.table[name].to_pylist()]
+        rows.require_usable_column(name)
+        words = [normalise_spaces_and_accents(word or "") for word in rows.table[name].to_pylist()]
         truth = {"true": 1.0, "false": 0.0} | dict.fromkeys(map(str.lower, MISSING), np.nan)
         if all(word.lower() in truth for word in words):  # padded, or pyarrow would have read them
-            return Numbers(name, np.array([truth[word.lower()] for word in words]), "boolean")
+            return NumericColumn(name, np.array([truth[word.lower()] for word in words]), "boolean")
         for row, word in enumerate(words):
             if word.lower() not in truth and not is_number(word):
-                raise _no_number(rows, name, row, word)
+                raise _not_a_number_error(rows, name, row, word)
     with warnings.catch_warnings():
         warnings.simplefilter("ignore")  # of words, which are refused here
-        column = as_column(rows, name)
-    if isinstance(column, WordColumn):
-        raise _no_number(rows, name, column.first_row(column.words[0]), column.words[0])
+        column = read_typed_column(rows, name)
+    if isinstance(column, CategoricalColumn):
+        raise _not_a_number_error(rows, name, column.first_row(column.words[0]), column.words[0])
     return column
 
 
-def _no_number(rows: Rows, name: str, row: int, word: str) -> DataError:
-    what, advice = not_a_number(word, row)
+def _not_a_number_error(rows: Rows, name: str, row: int, word: str) -> DataError:
+    what, advice = explain_non_numeric_cell(word, row)
     return DataError(
         f"{rows.place(row, name)}: {word[:80]!r} is {what}. The training rows had numbers here. {advice}."
     )
 
 
-def _words(rows: Rows, note: Notes, missing: Sequence[str]) -> WordColumn:
+def _read_categorical_column(rows: Rows, note: Notes, missing: Sequence[str]) -> CategoricalColumn:
     """Return a column of categories. A word such as NA means a missing value unless the training rows had it."""
     name = note["column"]
-    if _is_empty(rows, name):
-        return WordColumn(name, np.full(len(rows), -1), [])
-    column, lacking = as_words(rows, name), set(missing) - set(note["categories"])
+    if _is_column_empty(rows, name):
+        return CategoricalColumn(name, np.full(len(rows), -1), [])
+    column, lacking = read_categorical_column(rows, name), set(missing) - set(note["categories"])
     code_K = np.array([*(-1 if word in lacking else k for k, word in enumerate(column.words)), -1])
     return replace(column, code_n=code_K[column.code_n])
 
 
-def category_numbers(column: WordColumn, note: Notes) -> np.ndarray:
+def category_codes(column: CategoricalColumn, note: Notes) -> np.ndarray:
     """Return each row's category among those of the training rows, int64, counted from 1; 0 for unknown ones."""
     number = {word: i + 1 for i, word in enumerate(note["categories"])}
-    respelled = {integer(tidy(word)): i for word, i in number.items() if word is not None}
+    respelled = {
+        strip_float_suffix(normalise_spaces_and_accents(word)): i
+        for word, i in number.items()
+        if word is not None
+    }
     if set(map(str.lower, respelled)) <= {"true", "false"}:  # each format has its own letter case for these
         respelled = {
             case(word): i for word, i in respelled.items() for case in (str.lower, str.title, str.upper)
         }
-    number_K = [number.get(word) or respelled.get(integer(word), 0) for word in column.words]
+    number_K = [number.get(word) or respelled.get(strip_float_suffix(word), 0) for word in column.words]
     return np.array([*number_K, number.get(None, 0)])[column.code_n]
 
 
-def _warn_of_unknown(column: WordColumn, number_n: np.ndarray) -> None:
+def _warn_of_unknown_categories(column: CategoricalColumn, number_n: np.ndarray) -> None:
     words = [*map(repr, column.words), "no value"]
     unknown = [words[code] for code in np.unique(column.code_n[number_n == 0])]
     if unknown:
@@ -146,7 +158,7 @@ def _warn_of_unknown(column: WordColumn, number_n: np.ndarray) -> None:
 # ---- predictions -----------------------------------------------------------------------------------------------------
 
 
-def predicted_name(y_note: Notes) -> str:
+def prediction_column_name(y_note: Notes) -> str:
     """Return the name of the column of predictions."""
     return f"predicted {y_note['column']}"
 
@@ -159,27 +171,29 @@ def with_predictions(frame: pd.DataFrame, out_n: np.ndarray, y_note: Notes) -> p
         out_n: predicted numbers [n], or probabilities [n, classes]; NaN for rows without a prediction.
         y_note: the notes about the predicted column.
     """
-    name = predicted_name(y_note)
+    name = prediction_column_name(y_note)
     if "classes" not in y_note:
         return _append_columns(frame, {name: out_n})
     share_n = out_n.max(1)
-    labels = _labels(np.where(np.isnan(share_n), -1, out_n.argmax(1)), y_note)
+    labels = _decode_labels(np.where(np.isnan(share_n), -1, out_n.argmax(1)), y_note)
     return _append_columns(frame, {name: labels, f"{name}, probability": share_n})
 
 
 def _append_columns(frame: pd.DataFrame, columns: Mapping[str, Any]) -> pd.DataFrame:
     """Return rows with more columns at their end. A column that has such a name already is kept under another."""
-    return frame.rename(columns={name: free_name(name, frame.columns) for name in columns}).assign(**columns)
+    return frame.rename(columns={name: unused_column_name(name, frame.columns) for name in columns}).assign(
+        **columns
+    )
 
 
-def free_name(name: str, taken: Container[str]) -> str:
+def unused_column_name(name: str, taken: Container[str]) -> str:
     """Return a name, followed by as many underscores as make it differ from the taken ones."""
     while name in taken:
         name += "_"
     return name
 
 
-def _labels(class_n: np.ndarray, y_note: Notes) -> Any:
+def _decode_labels(class_n: np.ndarray, y_note: Notes) -> Any:
     """Return the labels of classes, which are numbered from 0; -1 gives a missing value."""
     if "type" not in y_note:
         return np.array([*y_note["classes"], None], object)[class_n]
@@ -199,7 +213,7 @@ def _type(name: str) -> pa.DataType:
     return pa.type_for_alias(name)
 
 
-def label_type(classes: Sequence[str], kind: pa.DataType) -> dict[str, str]:
+def label_type_note(classes: Sequence[str], kind: pa.DataType) -> dict[str, str]:
     """Return the note of the labels' type; nothing for words, and for types that cannot be restored from text."""
     try:
         pa.array(classes, pa.string()).cast(_type(str(kind)))
@@ -208,25 +222,27 @@ def label_type(classes: Sequence[str], kind: pa.DataType) -> dict[str, str]:
     return {} if "string" in str(kind) else {"type": str(kind)}
 
 
-def _with_labels(frame: pd.DataFrame, y_note: Notes) -> pd.DataFrame:
+def _cast_true_labels(frame: pd.DataFrame, y_note: Notes) -> pd.DataFrame:
     """Give true labels that a file holds as text the type of the predictions, so that both can be compared."""
-    at = position_of(y_note["column"], list(frame.columns))
+    at = find_name_index(y_note["column"], list(frame.columns))
     if at is None or "type" not in y_note or not pd.api.types.is_string_dtype(frame.iloc[:, at].dropna()):
         return frame
-    number = {integer(word.lower()): k for k, word in enumerate(y_note["classes"])} | {"": -1}
-    class_n = frame.iloc[:, at].fillna("").map(lambda word: number.get(integer(word.strip().lower())))
+    number = {strip_float_suffix(word.lower()): k for k, word in enumerate(y_note["classes"])} | {"": -1}
+    class_n = (
+        frame.iloc[:, at].fillna("").map(lambda word: number.get(strip_float_suffix(word.strip().lower())))
+    )
     if class_n.isna().any():
         return frame
     typed = frame.copy(deep=False)  # assign() takes no column named "self"
-    typed.isetitem(at, _labels(class_n.to_numpy(np.int64), y_note))
+    typed.isetitem(at, _decode_labels(class_n.to_numpy(np.int64), y_note))
     return typed
 
 
 def write(frame: pd.DataFrame, notes: Notes, file: Path | None = None) -> None:
     """Write rows as CSV like the training rows, to a file or to standard output; in UTF-8 if their letters need it."""
-    form, frame = CsvFormat(**notes["format"]), _without_nul(frame)
+    form, frame = CsvFormat(**notes["format"]), _strip_nul_characters(frame)
     options: dict[str, Any] = {"sep": form.separator, "decimal": form.decimal}
-    if marked := marked_columns(frame):
+    if marked := formula_escaped_columns(frame):
         warnings.warn(
             f"Text that a spreadsheet would take for a formula gets an apostrophe before it, first in column "
             f"{frame.columns[marked[0]]!r}. Remove one apostrophe to get the exact text.",
@@ -246,7 +262,7 @@ def write(frame: pd.DataFrame, notes: Notes, file: Path | None = None) -> None:
         sys.stdout.buffer.write(text.encode())
 
 
-def _without_nul(frame: pd.DataFrame) -> pd.DataFrame:
+def _strip_nul_characters(frame: pd.DataFrame) -> pd.DataFrame:
     """Drop the NUL characters with which some programs pad cells; Python 3.10 cannot write them."""
     bare = lambda cell: cell.replace("\0", "") if isinstance(cell, str) else cell
     frame = frame.rename(columns=bare)

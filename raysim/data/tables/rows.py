@@ -4,19 +4,21 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
-from raysim._core.files.file_paths import existing_files
+from raysim._core.files.file_paths import require_matching_files
 from raysim._core.files.tables.dialect import CsvFormat
-from raysim._core.files.tables.libsvm_files import share_features
-from raysim._core.files.tables.name_matching import position_of, tidy
-from raysim._core.files.tables.rows import Rows as Rows, open_path
-from raysim._core.files.tables.sources import FrameSource, Progress, Source
+from raysim._core.files.tables.libsvm_files import unify_feature_columns
+from raysim._core.files.tables.name_matching import find_name_index, normalise_spaces_and_accents
+from raysim._core.files.tables.rows import Rows as Rows, open_table_sources
+from raysim._core.files.tables.sources import FrameSource, ReadProgress, TableSource
 from raysim._core.interfaces import DataError
 from raysim.data.tables.fields import DataFrame, TestFile
 
 _ADVICE = "Give a .csv, .xlsx, .jsonl or .parquet file, or a pattern such as 'sales/*.parquet'."
 
 
-def open_sources(table: str | TestFile | DataFrame, form: CsvFormat, progress: Progress) -> list[Source]:
+def open_sources(
+    table: str | TestFile | DataFrame, form: CsvFormat, progress: ReadProgress
+) -> list[TableSource]:
     """Open the sources of a table, files in alphabetical order.
 
     Args:
@@ -29,15 +31,17 @@ def open_sources(table: str | TestFile | DataFrame, form: CsvFormat, progress: P
     """
     if isinstance(table, DataFrame):
         return [FrameSource(table.frame)]
-    paths = existing_files(table.path if isinstance(table, TestFile) else table, _ADVICE)
+    paths = require_matching_files(table.path if isinstance(table, TestFile) else table, _ADVICE)
     # Excel keeps a lock file beside a workbook that is open.
     paths = [path for path in paths if not path.name.startswith("~$")] or paths
-    sources = [source for path in paths for source in open_path(path, form, progress)]
-    share_features(sources)
+    sources = [source for path in paths for source in open_table_sources(path, form, progress)]
+    unify_feature_columns(sources)
     return sources
 
 
-def default_features(source: Source, others: Collection[str], categories: Collection[str] = ()) -> list[str]:
+def default_features(
+    source: TableSource, others: Collection[str], categories: Collection[str] = ()
+) -> list[str]:
     """Return the names of all columns except some, without surrounding white space.
 
     Args:
@@ -48,7 +52,7 @@ def default_features(source: Source, others: Collection[str], categories: Collec
     Raises:
         DataError: no column is left, or one is the index that pandas writes along with a DataFrame.
     """
-    taken = {position_of(name, source.names) for name in (*others, *source.only_by_name)}
+    taken = {find_name_index(name, source.names) for name in (*others, *source.only_by_name)}
     names = [name for i, name in enumerate(source.names) if i not in taken]
     if not names:
         raise DataError(f"{source.name} has no column to predict from, only {', '.join(others)}.")
@@ -58,6 +62,9 @@ def default_features(source: Source, others: Collection[str], categories: Collec
                 f"{source.name}, column {source.names.index(name) + 1}, is called {name!r}, like a DataFrame's index. "
                 "Write the file with index=False, or name the columns to predict from in Table.features."
             )
-    spelled = {position_of(name, source.names): name for name in categories}
-    distinct = len(set(map(tidy, source.names))) == len(source.names)
-    return [spelled.get(source.names.index(name), tidy(name) if distinct else name) for name in names]
+    spelled = {find_name_index(name, source.names): name for name in categories}
+    distinct = len(set(map(normalise_spaces_and_accents, source.names))) == len(source.names)
+    return [
+        spelled.get(source.names.index(name), normalise_spaces_and_accents(name) if distinct else name)
+        for name in names
+    ]

@@ -34,15 +34,17 @@ def write_script(folder: Path, notes: Mapping[str, Any]) -> None:
     package.mkdir()
     reader = Path(tables.__file__).parent.glob("*.py")
     for file in (*reader, here / "prediction_rows.py", Path(warning_categories.__file__)):
-        (package / file.name).write_text(_standalone(file), encoding="utf-8")
+        (package / file.name).write_text(_standalone_source(file), encoding="utf-8")
     (package / "errors.py").write_text(_ERRORS, encoding="utf-8")
-    script = _standalone(here / "exported_script.py").replace(_FIRST_IMPORT, _SEARCH + _FIRST_IMPORT, 1)
+    script = _standalone_source(here / "exported_script.py").replace(
+        _FIRST_IMPORT, _SEARCH + _FIRST_IMPORT, 1
+    )
     (folder / "predict.py").write_text(script, encoding="utf-8")
     needed = {name: notes[name] for name in ("format", "y", "features")}
     (folder / "notes.json").write_text(json.dumps(needed, indent=1, ensure_ascii=False), encoding="utf-8")
 
 
-def _standalone(file: Path) -> str:
+def _standalone_source(file: Path) -> str:
     """Return a module's source, with imports from the copy in place of those from raysim."""
     text = file.read_text(encoding="utf-8").replace("from raysim._core.plugin", f"from {_PACKAGE}.errors")
     return re.sub(r"from raysim\.(_core\.files\.tables|data\.tables|_core)", f"from {_PACKAGE}", text)

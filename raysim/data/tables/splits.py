@@ -8,12 +8,12 @@ from dataclasses import dataclass
 
 import numpy as np
 
-from raysim._core.files.tables.columns import Numbers, WordColumn, as_column
+from raysim._core.files.tables.columns import CategoricalColumn, NumericColumn, read_typed_column
 from raysim._core.files.tables.name_matching import TOTAL
 from raysim._core.files.tables.rows import Rows
 from raysim._core.interfaces import DataError
 from raysim._core.warning_categories import DataWarning
-from raysim.data.common.examples import draw_test_examples, keep_every_label
+from raysim.data.common.examples import draw_test_examples, keep_every_label_in_training
 from raysim.data.common.unused_input_warning import LeftOut
 from raysim.data.tables.columns import Columns
 from raysim.data.tables.fields import Missing
@@ -68,18 +68,18 @@ def split(
     rows, y, clients, tested_n = columns.rows, columns.y, columns.clients, columns.tested_n
     needed = [*columns.features, y, *([clients] if clients else [])]
     if missing == "refuse":  # first, because a row of totals often lacks values too
-        _refuse_totals(rows, needed, np.ones(len(rows), bool))
-    used_n, counts = _complete(columns, missing)
+        _reject_totals_row(rows, needed, np.ones(len(rows), bool))
+    used_n, counts = _usable_rows_and_missing(columns, missing)
     if missing != "refuse":
-        _refuse_totals(rows, needed, used_n)
+        _reject_totals_row(rows, needed, used_n)
     complete = int(used_n.sum())
     share = test if isinstance(test, float) else None
     if clients and (min_rows or per_client or share):
-        used_n = _large_enough(rows, clients, used_n & ~tested_n, min_rows) | (used_n & tested_n)
+        used_n = _drop_small_clients(rows, clients, used_n & ~tested_n, min_rows) | (used_n & tested_n)
     if share:
         tested_n = _draw_test_rows(columns, used_n, share, seed)
     elif isinstance(test, str):
-        tested_n = _test_mask(rows, as_column(rows, test))
+        tested_n = _test_mask(rows, read_typed_column(rows, test))
     train_m, test_m = np.flatnonzero(used_n & ~tested_n), np.flatnonzero(used_n & tested_n)
     if not (len(train_m) and len(test_m)):
         what = "test" if len(train_m) else "training"
@@ -87,7 +87,7 @@ def split(
             f"{rows.name} leaves no {what} rows, out of {np.count_nonzero(used_n):,}. Change Table.test."
         )
     left_out = (
-        LeftOut("with missing values", len(rows) - complete, _to_keep(columns, counts, missing)),
+        LeftOut("with missing values", len(rows) - complete, _advice_to_keep_rows(columns, counts, missing)),
         LeftOut("of clients with too few", complete - int(used_n.sum()), "Lower Table.min_rows."),
     )
     if clients is None:
@@ -104,14 +104,14 @@ def _draw_test_rows(columns: Columns, used_n: np.ndarray, share: float, seed: in
     """Return a share of each client's used rows, [n] bool."""
     y, clients = columns.y, columns.clients
     client_n = clients.code_n if clients else np.zeros(len(used_n), np.int64)
-    if isinstance(y, Numbers):
+    if isinstance(y, NumericColumn):
         return draw_test_examples(used_n, client_n, y.value_n, share, seed)
     test_n = draw_test_examples(used_n, client_n, y.code_n, share, seed)
     source = f"{columns.rows.name}, column {y.name!r}"
-    return keep_every_label(test_n, used_n & ~test_n, y.code_n, source)
+    return keep_every_label_in_training(test_n, used_n & ~test_n, y.code_n, source)
 
 
-def _to_keep(columns: Columns, counts: dict[str, int], missing: Missing) -> str:
+def _advice_to_keep_rows(columns: Columns, counts: dict[str, int], missing: Missing) -> str:
     """Return how to keep the rows with missing values."""
     features = {column.name for column in columns.features}
     causes = [name for name in counts if missing == "drop" or name not in features]
@@ -121,7 +121,7 @@ def _to_keep(columns: Columns, counts: dict[str, int], missing: Missing) -> str:
     return f"{worst!r} lacks the most: name the other columns in Table.features, or set Table.missing='mean'."
 
 
-def _complete(columns: Columns, missing: Missing) -> tuple[np.ndarray, dict[str, int]]:
+def _usable_rows_and_missing(columns: Columns, missing: Missing) -> tuple[np.ndarray, dict[str, int]]:
     """Return which rows to use, [n] bool, and the number of missing values of each column that has any."""
     rows, y, clients = columns.rows, columns.y, columns.clients
     needed = [(clients.name, clients.missing_n & ~columns.tested_n)] if clients else []
@@ -134,19 +134,19 @@ def _complete(columns: Columns, missing: Missing) -> tuple[np.ndarray, dict[str,
         counts[name] = int(missing_n.sum())
         is_fillable = i >= len(needed)
         if missing == "refuse":
-            raise _missing_error(rows, name, missing_n, fillable=is_fillable)
+            raise _missing_value_error(rows, name, missing_n, fillable=is_fillable)
         if missing == "drop" or not is_fillable:
             used_n &= ~missing_n
-            _warn_of_names(rows, name)
+            _warn_of_names_read_as_na(rows, name)
     if not used_n.any():
         raise DataError(
-            f"Table.missing={missing!r} leaves no row of {rows.sources_of(~used_n)}: each lacks a value. "
+            f"Table.missing={missing!r} leaves no row of {rows.describe_row_sources(~used_n)}: each lacks a value. "
             f"Name fewer columns in Table.features; {max(counts, key=lambda name: counts[name])!r} lacks the most."
         )
     return used_n, counts
 
 
-def _missing_error(rows: Rows, name: str, missing_n: np.ndarray, *, fillable: bool) -> DataError:
+def _missing_value_error(rows: Rows, name: str, missing_n: np.ndarray, *, fillable: bool) -> DataError:
     more = int(missing_n.sum()) - 1
     others = f", and {more:,} more of this column" if more else ""
     advice = "Set Table.missing='drop' to leave such rows out"
@@ -161,7 +161,7 @@ def _missing_error(rows: Rows, name: str, missing_n: np.ndarray, *, fillable: bo
     return DataError(f"{rows.place(int(missing_n.argmax()), name)}: the value is missing{others}. {advice}")
 
 
-def _warn_of_names(rows: Rows, column: str) -> None:
+def _warn_of_names_read_as_na(rows: Rows, column: str) -> None:
     """Warn of words that are read as missing values but may be names of clients or countries."""
     if words := rows.null_words(column):
         warnings.warn(
@@ -172,9 +172,11 @@ def _warn_of_names(rows: Rows, column: str) -> None:
         )
 
 
-def _refuse_totals(rows: Rows, columns: list[Numbers | WordColumn], used_n: np.ndarray) -> None:
+def _reject_totals_row(
+    rows: Rows, columns: list[NumericColumn | CategoricalColumn], used_n: np.ndarray
+) -> None:
     """Refuse a last row that holds the sums of the rows above it, as in spreadsheets."""
-    numbers = [c.value_n for c in columns if isinstance(c, Numbers) and c.kind != "boolean"]
+    numbers = [c.value_n for c in columns if isinstance(c, NumericColumn) and c.kind != "boolean"]
     for start, end in itertools.pairwise(rows.start):
         last = int(end) - 1
         if end - start < _MIN_ROWS or not used_n[last]:
@@ -186,7 +188,7 @@ def _refuse_totals(rows: Rows, columns: list[Numbers | WordColumn], used_n: np.n
             if not (np.isnan(value_n[last]) or np.isnan(value_n[start:last]).all())
         ]
         labelled = any(
-            isinstance(c, WordColumn) and c.code_n[last] >= 0 and TOTAL.match(c.words[c.code_n[last]])
+            isinstance(c, CategoricalColumn) and c.code_n[last] >= 0 and TOTAL.match(c.words[c.code_n[last]])
             for c in columns
         )
         if any(sums) and (labelled or (all(sums) and len(sums) > 1)):
@@ -195,7 +197,9 @@ def _refuse_totals(rows: Rows, columns: list[Numbers | WordColumn], used_n: np.n
             )
 
 
-def _large_enough(rows: Rows, clients: WordColumn, used_n: np.ndarray, min_rows: int | None) -> np.ndarray:
+def _drop_small_clients(
+    rows: Rows, clients: CategoricalColumn, used_n: np.ndarray, min_rows: int | None
+) -> np.ndarray:
     """Return the used rows of clients with at least ``min_rows`` of them; None refuses clients with a single one."""
     code_n = clients.code_n
     size_N = np.bincount(code_n[used_n], minlength=len(clients.words))
@@ -218,9 +222,9 @@ def _large_enough(rows: Rows, clients: WordColumn, used_n: np.ndarray, min_rows:
     return enough_n
 
 
-def _test_mask(rows: Rows, column: Numbers | WordColumn) -> np.ndarray:
+def _test_mask(rows: Rows, column: NumericColumn | CategoricalColumn) -> np.ndarray:
     """Return the test rows, [n] bool, by a column of booleans, 0 and 1, or the words train and test."""
-    if isinstance(column, WordColumn):
+    if isinstance(column, CategoricalColumn):
         values = {"train": 0, "test": 1}
         meant_K = np.array([*(values.get(word.strip().lower(), -1) for word in column.words), -1])
         meant_n = meant_K[column.code_n]

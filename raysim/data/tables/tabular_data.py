@@ -13,15 +13,14 @@ from typing import TYPE_CHECKING, ClassVar, Literal
 import numpy as np
 
 from raysim._core.files.file_paths import matching_paths
-from raysim._core.files.folder_names import expanded
+from raysim._core.files.folder_names import expand_user_path
 from raysim._core.files.tables.extensions import EXCEL
-from raysim._core.files.tables.name_matching import position_of
+from raysim._core.files.tables.name_matching import find_name_index, warn_of_near_duplicates
 from raysim._core.interfaces import Data, DataError, Dataset
 from raysim._core.plugin import ConfigError, Count
 from raysim._core.warning_categories import DataWarning
-from raysim.data.common.client_attributes import value_of_owners
-from raysim.data.common.spelling import warn_of_letter_case
-from raysim.data.common.unused_input_warning import LeftOut, record_usage
+from raysim.data.common.client_attributes import attribute_per_owner
+from raysim.data.common.unused_input_warning import LeftOut, record_input_usage
 from raysim.data.image_folder import files_below
 from raysim.data.tables.fields import (
     DataFrame,
@@ -37,7 +36,7 @@ from raysim.data.tokenizers import AnyTokenizer
 
 if TYPE_CHECKING:
     from raysim._core.files.tables.dialect import CsvFormat
-    from raysim._core.files.tables.sources import Source as RowSource
+    from raysim._core.files.tables.sources import TableSource as RowSource
     from raysim.data.tables.columns import Columns
 
 
@@ -127,7 +126,7 @@ class Table(Data):
             raise ConfigError(
                 f"Table.features {what}. Name the columns to predict from, or leave the field out for all others."
             )
-        self._check_text()
+        self._check_text_fields()
         if self.clients is None and (self.min_rows or self.standardize == "per client"):
             field = "min_rows" if self.min_rows else "standardize"
             raise ConfigError(
@@ -148,8 +147,8 @@ class Table(Data):
                 f"Table.encoding is {self.encoding!r}, which is not a text encoding. Use utf-8, utf-16 or cp1252."
             ) from None
 
-    def _check_text(self) -> None:
-        if not self._texts:
+    def _check_text_fields(self) -> None:
+        if not self._text_columns:
             if self.tokenizer is not None or self.length != Table.length:
                 field = "length" if self.tokenizer is None else "tokenizer"
                 raise ConfigError(f"Table.{field} is for a text. Name its column in Table.text.")
@@ -159,7 +158,7 @@ class Table(Data):
                 "Table.text needs a tokenizer. Set Table.tokenizer to Pretrained, with the name of a pretrained "
                 "network; or to Words, Characters or Bytes for a network of your own."
             )
-        if self.y in self._texts:
+        if self.y in self._text_columns:
             raise ConfigError(f"Table.text contains {self.y!r}, the column to predict. Name another column.")
         for field in ("features", "encode", "standardize"):
             if getattr(self, field) != getattr(Table, field):
@@ -169,7 +168,7 @@ class Table(Data):
                 )
 
     @property
-    def _texts(self) -> tuple[str, ...]:
+    def _text_columns(self) -> tuple[str, ...]:
         return (self.text,) if isinstance(self.text, str) else self.text
 
     def load(self) -> Dataset:
@@ -192,17 +191,22 @@ class Table(Data):
         if self.tokenizer is None:
             inputs = partial(encoding.encode, columns, rows, self.encode, self.missing, self.standardize)
         else:
-            inputs = partial(encoding.encode_texts, columns, rows, self._texts, self.tokenizer, self.length)
+            inputs = partial(
+                encoding.encode_texts, columns, rows, self._text_columns, self.tokenizer, self.length
+            )
         made = encoding.dataset(columns, rows, inputs, self.missing, self.standardize, self.standardize_y)
         if aside:
             made = replace(made, notes={**made.notes, "not trained on": aside})
-        return self._with_files_counted(made)
+        return self._record_file_usage(made)
 
-    def _with_files_counted(self, made: Dataset) -> Dataset:
+    def _record_file_usage(self, made: Dataset) -> Dataset:
         """Count the files of folders, of which only Parquet files are read."""
         paths = (self.path, self.test.path if isinstance(self.test, TestFile) else None)
         places = [
-            place for path in paths if isinstance(path, str) for place in matching_paths(expanded(path))
+            place
+            for path in paths
+            if isinstance(path, str)
+            for place in matching_paths(expand_user_path(path))
         ]
         below = {file: file.relative_to(place) for place in places for file in files_below(place)}
         if not below:
@@ -218,30 +222,32 @@ class Table(Data):
         advice = "If they hold rows, save them as Parquet with that ending."
         missed = LeftOut("that do not end in .parquet", len(unread), advice)
         notes = LeftOut("with notes or logs", len(others) - len(unread))
-        return record_usage(made, ", ".join(folders), "files", len(read), missed, notes)
+        return record_input_usage(made, ", ".join(folders), "files", len(read), missed, notes)
 
     def by_owner(self, column: str) -> dict[str, str]:
         """See ``Data``."""
-        from raysim._core.files.tables.columns import as_words
+        from raysim._core.files.tables.columns import read_categorical_column
         from raysim._core.files.tables.rows import Rows
-        from raysim._core.files.tables.sources import Progress
-        from raysim.data.tables.file_clients import clients_by_file, means_files
+        from raysim._core.files.tables.sources import ReadProgress
+        from raysim.data.tables.file_clients import clients_by_file, is_client_per_file
         from raysim.data.tables.rows import open_sources
 
         if self.clients is None:
             raise ConfigError("the rows have no clients. Set Table.clients to the column that names them.")
-        form = replace(self, missing_words=self.missing_words or ())._form()  # NA may be a region
-        sources = self._sort_files(open_sources(self.path, form, Progress()), [])[0]
-        by_file = means_files(self.clients, sources[0])
+        form = replace(self, missing_words=self.missing_words or ())._csv_format()  # NA may be a region
+        sources = self._split_train_test_files(open_sources(self.path, form, ReadProgress()), [])[0]
+        by_file = is_client_per_file(self.clients, sources[0])
         names = [column] if by_file else list(dict.fromkeys([self.clients, column]))
         rows = Rows(sources, names, as_text=names)
-        owners = clients_by_file(rows, len(sources)) if by_file else as_words(rows, self.clients)
-        values = as_words(rows, column)
-        warn_of_letter_case(f"Column {values.name!r}", values.words)
+        owners = (
+            clients_by_file(rows, len(sources)) if by_file else read_categorical_column(rows, self.clients)
+        )
+        values = read_categorical_column(rows, column)
+        warn_of_near_duplicates(f"Column {values.name!r}", values.words)
         place = lambda row: rows.place(row, column)
-        return value_of_owners(owners.code_n, owners.words, values.code_n, values.words, place)
+        return attribute_per_owner(owners.code_n, owners.words, values.code_n, values.words, place)
 
-    def _form(self) -> CsvFormat:
+    def _csv_format(self) -> CsvFormat:
         from raysim._core.files.tables.dialect import CsvFormat
 
         empty_rows = self.missing == "drop"
@@ -249,10 +255,10 @@ class Table(Data):
             self.separator, self.encoding, self.decimal, self.missing_words, empty_rows, self.y, self.sheet
         )
 
-    def _check_test(self, sources: Sequence[RowSource], tests: Sequence[RowSource]) -> None:
+    def _check_test_files(self, sources: Sequence[RowSource], tests: Sequence[RowSource]) -> None:
         """Refuse a file that is given as a column, and test files that are training files too."""
         test, first = self.test, sources[0]
-        is_no_column = isinstance(test, str) and position_of(test, first.names) is None
+        is_no_column = isinstance(test, str) and find_name_index(test, first.names) is None
         if is_no_column and ("." in str(test) or os.path.isfile(str(test))):
             raise DataError(
                 f"{first.name} has no column {test!r}. If that is a file, set Table.test={f'./{test}'!r}."
@@ -264,7 +270,7 @@ class Table(Data):
                 "other files, or hold out a share of the rows with Table.test=0.2."
             )
 
-    def _sort_files(
+    def _split_train_test_files(
         self, sources: list[RowSource], tests: list[RowSource]
     ) -> tuple[list[RowSource], list[RowSource], dict[str, str]]:
         """Return the training and the test files, and the cause for each that the user may expect to train."""
@@ -275,10 +281,12 @@ class Table(Data):
             isinstance(self.test, (str, float)) and self.test != Table.test
         ):  # the user has chosen another split
             if isinstance(self.test, float):
-                _warn_of_files(dict.fromkeys(held, "Table.test is a share of all files"), "trains on")
+                _warn_of_files_by_cause(
+                    dict.fromkeys(held, "Table.test is a share of all files"), "trains on"
+                )
             return sources, tests, {}
         given = {os.path.abspath(source.name) for source in tests}
-        has_target = lambda source: position_of(self.y, source.names) is not None
+        has_target = lambda source: find_name_index(self.y, source.names) is not None
         tests = tests or [
             source for source in sources if held.get(source.name) == "test" and has_target(source)
         ]
@@ -289,53 +297,73 @@ class Table(Data):
 
     def _read(self, checks_files: bool) -> tuple[Columns, dict[str, str]]:
         """Return the columns of the files that are used, and why each other file of the pattern does not train."""
-        from raysim._core.files.tables.sources import Progress
-        from raysim.data.tables.file_clients import means_files
+        from raysim._core.files.tables.sources import ReadProgress
+        from raysim.data.tables.file_clients import is_client_per_file
         from raysim.data.tables.rows import open_sources
-        from raysim.data.tables.training_files import POOLED, unfit_files
+        from raysim.data.tables.training_files import POOLED, pooled_or_empty_files
 
-        form = self._form()
-        progress = Progress()
+        form = self._csv_format()
+        progress = ReadProgress()
         sources = open_sources(self.path, form, progress)
         tests = (
             open_sources(self.test, form, progress) if isinstance(self.test, (TestFile, DataFrame)) else []
         )
         if not checks_files:
             return self._columns(sources, tests), {}
-        sources, tests, aside = self._sort_files(sources, tests)
+        sources, tests, aside = self._split_train_test_files(sources, tests)
         columns = self._columns(sources, tests)
-        aside |= unfit_files(columns, len(sources), means_files(self.clients, sources[0]))
+        aside |= pooled_or_empty_files(columns, len(sources), is_client_per_file(self.clients, sources[0]))
         if POOLED in aside.values():
             columns = self._columns([source for source in sources if aside.get(source.name) != POOLED], tests)
-        _warn_of_files(aside, "does not train on")
+        _warn_of_files_by_cause(aside, "does not train on")
         return columns, aside
 
     def _columns(self, sources: list[RowSource], tests: list[RowSource]) -> Columns:
         """Read the columns that are needed."""
-        from raysim._core.files.tables.columns import WordColumn, as_column, as_texts, as_words
+        from raysim._core.files.tables.columns import (
+            CategoricalColumn,
+            read_categorical_column,
+            read_free_text_columns,
+            read_typed_column,
+        )
         from raysim._core.files.tables.rows import Rows
-        from raysim.data.tables.columns import Columns, as_target
-        from raysim.data.tables.file_clients import clients_by_file, means_files
+        from raysim.data.tables.columns import Columns, read_target_column
+        from raysim.data.tables.file_clients import clients_by_file, is_client_per_file
         from raysim.data.tables.rows import default_features
 
-        self._check_test(sources, tests)
-        by_file = means_files(self.clients, sources[0])
+        self._check_test_files(sources, tests)
+        by_file = is_client_per_file(self.clients, sources[0])
         clients = [self.clients] if self.clients and not by_file else []
         others = [name for name in (self.y, *clients, self.test) if isinstance(name, str)]
-        names = () if self._texts else self.features or default_features(sources[0], others, self.categories)
+        names = (
+            ()
+            if self._text_columns
+            else self.features or default_features(sources[0], others, self.categories)
+        )
         needed = list(dict.fromkeys([*others, *names, *self.categories]))
         rows = Rows([*sources, *tests], needed, as_text=[*self.categories, *clients], optional=clients)
         columns = Columns(
             rows,
             np.arange(len(rows)) >= rows.start[len(sources)],
-            [as_words(rows, name) if name in self.categories else as_column(rows, name) for name in names],
-            as_words(rows, self.y) if self.y in self.categories else as_target(rows, self.y, self.target),
-            clients_by_file(rows, len(sources)) if by_file else as_words(rows, *clients) if clients else None,
-            as_texts(rows.sources, self._texts) if self._texts else None,
+            [
+                read_categorical_column(rows, name)
+                if name in self.categories
+                else read_typed_column(rows, name)
+                for name in names
+            ],
+            read_categorical_column(rows, self.y)
+            if self.y in self.categories
+            else read_target_column(rows, self.y, self.target),
+            clients_by_file(rows, len(sources))
+            if by_file
+            else read_categorical_column(rows, *clients)
+            if clients
+            else None,
+            read_free_text_columns(rows.sources, self._text_columns) if self._text_columns else None,
         )
         for column in (columns.clients, columns.y, *columns.features):
-            if isinstance(column, WordColumn):
-                warn_of_letter_case(f"Column {column.name!r}", column.words)
+            if isinstance(column, CategoricalColumn):
+                warn_of_near_duplicates(f"Column {column.name!r}", column.words)
         return columns
 
 
@@ -344,7 +372,7 @@ def load_every_file(table: Table) -> Dataset:
     return table._load(checks_files=False)
 
 
-def _warn_of_files(causes: dict[str, str], verb: str) -> None:
+def _warn_of_files_by_cause(causes: dict[str, str], verb: str) -> None:
     for cause in dict.fromkeys(causes.values()):
         first, *others = (name for name in causes if causes[name] == cause)
         named = ", ".join(others[:5]) + (f" and {len(others) - 5:,} more" if len(others) > 5 else "")

@@ -8,19 +8,26 @@ from typing import TYPE_CHECKING
 import numpy as np
 import pandas as pd
 
-from raysim._core.files.tables.columns import Numbers, Texts, WordColumn, as_column, as_texts, as_words
-from raysim._core.files.tables.rows import Rows, without_fields
-from raysim._core.files.tables.sources import Progress
+from raysim._core.files.tables.columns import (
+    CategoricalColumn,
+    FreeTextColumn,
+    NumericColumn,
+    read_categorical_column,
+    read_free_text_columns,
+    read_typed_column,
+)
+from raysim._core.files.tables.rows import Rows, strip_field_advice
+from raysim._core.files.tables.sources import ReadProgress
 from raysim._core.interfaces import DataError, Dataset
 from raysim._core.plugin import ConfigError
 from raysim._core.warning_categories import DataWarning
-from raysim._exchange.evaluation.class_names import class_numbers, has_classes
+from raysim._exchange.evaluation.class_names import is_single_label_dataset, resolve_class_indices
 from raysim.data.tables import prediction_rows
-from raysim.data.tables.encoding import encode_new, vocabulary_of
+from raysim.data.tables.encoding import encode_new_rows, vocabulary_from_notes
 from raysim.data.tables.fields import DataFrame
 from raysim.data.tables.new_rows import complete
 from raysim.data.tables.rows import open_sources
-from raysim.data.tokens.token_rows import pad_tokens, to_classify
+from raysim.data.tokens.token_rows import pad_tokens, tokenise_for_classification
 
 if TYPE_CHECKING:
     from raysim.data.tables.tabular_data import Table
@@ -44,28 +51,34 @@ def encode_test_rows(given: str | pd.DataFrame, table: Table, like: Dataset) -> 
             "Table.standardize=global."
         )
     notes = complete(like.notes, table)
-    with without_fields():
-        form = prediction_rows.format_of(notes)
+    with strip_field_advice():
+        form = prediction_rows.csv_format_from_notes(notes)
         sources = open_sources(
-            DataFrame(given) if isinstance(given, pd.DataFrame) else given, form, Progress()
+            DataFrame(given) if isinstance(given, pd.DataFrame) else given, form, ReadProgress()
         )
         rows = Rows(sources, [table.y], as_text=[table.y] if table.y in table.categories else [])
-        y = as_words(rows, table.y) if has_classes(like) else as_column(rows, table.y)
+        y = (
+            read_categorical_column(rows, table.y)
+            if is_single_label_dataset(like)
+            else read_typed_column(rows, table.y)
+        )
         if table.tokenizer is None:
             columns = prediction_rows.read(sources, notes)[1]
             noted = zip(columns, notes["features"], strict=True)
             unfilled = [
                 c for c, note in noted if "missing" not in note and table.missing in ("refuse", "drop")
             ]
-            x = encode_new(columns, notes, table.encode)[0]
+            x = encode_new_rows(columns, notes, table.encode)[0]
             used_m = _complete_rows(rows, [y, *unfilled], table)
-            return x[used_m], _targets(y, used_m, like)
-        texts = as_texts(sources, [note["column"] for note in notes["features"]])
+            return x[used_m], _encode_targets(y, used_m, like)
+        texts = read_free_text_columns(sources, [note["column"] for note in notes["features"]])
         used_m = _complete_rows(rows, [y, texts], table)
-        return _tokens(texts, used_m, table, like), _targets(y, used_m, like)
+        return _tokens(texts, used_m, table, like), _encode_targets(y, used_m, like)
 
 
-def _complete_rows(rows: Rows, needed: list[Numbers | WordColumn | Texts], table: Table) -> np.ndarray:
+def _complete_rows(
+    rows: Rows, needed: list[NumericColumn | CategoricalColumn | FreeTextColumn], table: Table
+) -> np.ndarray:
     """Return the positions of the rows that have a value in each of these columns."""
     used_n = np.ones(len(rows), bool)
     for column in needed:
@@ -76,29 +89,31 @@ def _complete_rows(rows: Rows, needed: list[Numbers | WordColumn | Texts], table
             )
         used_n &= ~column.missing_n
     if not used_n.any():
-        raise DataError(f"each row of {rows.sources_of(~used_n)} lacks a value.")
+        raise DataError(f"each row of {rows.describe_row_sources(~used_n)} lacks a value.")
     return np.flatnonzero(used_n)
 
 
-def _targets(y: Numbers | WordColumn, used_m: np.ndarray, like: Dataset) -> np.ndarray:
-    if isinstance(y, Numbers):
+def _encode_targets(y: NumericColumn | CategoricalColumn, used_m: np.ndarray, like: Dataset) -> np.ndarray:
+    if isinstance(y, NumericColumn):
         return y.value_n[used_m].astype(np.float32)[:, None]
-    if not has_classes(like):
+    if not is_single_label_dataset(like):
         raise DataError(
             f"column {y.name!r} holds words such as {y.words[0]!r}, but the training rows had numbers."
         )
     codes, which_m = np.unique(y.code_n[used_m], return_inverse=True)
     # Unlike labels that a user names, these never stand for the numbers of classes.
-    numbers = class_numbers(f"column {y.name!r}", [y.words[code] for code in codes], like, by_name=True)
+    numbers = resolve_class_indices(
+        f"column {y.name!r}", [y.words[code] for code in codes], like, by_name=True
+    )
     return np.array(numbers, np.int64)[which_m]
 
 
-def _tokens(texts: Texts, used_m: np.ndarray, table: Table, like: Dataset) -> np.ndarray:
+def _tokens(texts: FreeTextColumn, used_m: np.ndarray, table: Table, like: Dataset) -> np.ndarray:
     """Return texts as rows of the experiment's width."""
     assert table.tokenizer is not None
-    vocabulary = vocabulary_of(like.notes, table.tokenizer)
+    vocabulary = vocabulary_from_notes(like.notes, table.tokenizer)
     width = like.inputs[0].shape[0] if like.inputs else like.x_test.shape[1]
-    tokens, new = to_classify(
+    tokens, new = tokenise_for_classification(
         texts.text_n[used_m].tolist(), lambda i: f"row {used_m[i] + 1}", vocabulary, width
     )
     if (cut := new["texts"]["cut"]) and width < table.length:

@@ -8,9 +8,9 @@ from collections.abc import Sequence
 
 import numpy as np
 
-from raysim._core.files.tables.columns import Numbers
-from raysim._core.files.tables.name_matching import PART_WORDS, Part, words_in
-from raysim.data.common.duplicate_rows import find_pooled, hash_rows
+from raysim._core.files.tables.columns import NumericColumn
+from raysim._core.files.tables.name_matching import PART_WORDS, Part, split_name_into_words
+from raysim.data.common.duplicate_rows import find_pooled_files, hash_rows
 from raysim.data.tables.columns import Columns
 
 POOLED, EMPTY = "it holds the same rows as the other files", "it has a header, but no rows"
@@ -25,7 +25,7 @@ def held_out_files(files: Sequence[str]) -> dict[str, Part]:
     So blood_test.csv is none. "dev" may also be a device or a department, so it counts only as the opposite of "train".
     """
     start = len(os.path.commonpath([os.path.dirname(file) for file in files])) if files else 0
-    words = {file: words_in(file[start:]) for file in files}
+    words = {file: split_name_into_words(file[start:]) for file in files}
     training = [each for each in words.values() if any(word in PART_WORDS["train"] for word in each)]
     dev_is_part = bool(training) and not any("dev" in each for each in training)
     parts: dict[str, Part] = {word: part for word, part in _HELD.items() if word != "dev" or dev_is_part}
@@ -43,7 +43,7 @@ def held_out_files(files: Sequence[str]) -> dict[str, Part]:
     }
 
 
-def unfit_files(columns: Columns, training: int, are_clients: bool) -> dict[str, str]:
+def pooled_or_empty_files(columns: Columns, training: int, are_clients: bool) -> dict[str, str]:
     """Return the cause for each of the first ``training`` files that holds the others, or a client without rows.
 
     If the files are no clients, one that has many further rows stays: these would be lost.
@@ -53,11 +53,11 @@ def unfit_files(columns: Columns, training: int, are_clients: bool) -> dict[str,
     unfit = {names[i]: EMPTY for i in np.flatnonzero(size_F == 0) if are_clients}
     if training < 3:
         return unfit
-    arrays = [c.value_n if isinstance(c, Numbers) else c.code_n for c in (*columns.features, columns.y)]
+    arrays = [c.value_n if isinstance(c, NumericColumn) else c.code_n for c in (*columns.features, columns.y)]
     if columns.texts:
         arrays.append(
             np.array([zlib.crc32(str(text).encode(errors="replace")) for text in columns.texts.text_n])
         )
-    pooled = find_pooled(np.split(hash_rows(arrays), rows.start[1:])[:training])
+    pooled = find_pooled_files(np.split(hash_rows(arrays), rows.start[1:])[:training])
     others = len(rows) - size_F[pooled].sum()
     return unfit | {names[i]: POOLED for i in pooled if are_clients or size_F[i] <= 1.1 * others}

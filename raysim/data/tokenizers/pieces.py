@@ -57,15 +57,15 @@ class Words(Tokenizer):
 
     def fit(self, texts: Sequence[str]) -> Vocabulary:
         """Count the words."""
-        return _by_frequency(re.compile(self.pattern).findall, texts, self.size, self.mask)
+        return _fit_by_frequency(re.compile(self.pattern).findall, texts, self.size, self.mask)
 
     def restored(self, words: Sequence[str]) -> Vocabulary:
         """Number the words as before."""
-        return _vocabulary_of(re.compile(self.pattern).findall, words[len(SPECIAL) :], self.mask)
+        return _build_vocabulary(re.compile(self.pattern).findall, words[len(SPECIAL) :], self.mask)
 
     def for_transformers(self, words: Sequence[str]) -> Any:
         """Return the vocabulary of an earlier ``fit`` as a tokenizer of ``transformers``."""
-        return portable.of_words(words, self.pattern, " ", **_ROLES)
+        return portable.build_word_tokenizer(words, self.pattern, " ", **_ROLES)
 
 
 @dataclass(frozen=True)
@@ -86,27 +86,27 @@ class Characters(Tokenizer):
 
     def fit(self, texts: Sequence[str]) -> Vocabulary:
         """Count the characters."""
-        return _by_frequency(list, texts, None, self.mask)
+        return _fit_by_frequency(list, texts, None, self.mask)
 
     def restored(self, words: Sequence[str]) -> Vocabulary:
         """Number the characters as before."""
-        return _vocabulary_of(list, words[len(SPECIAL) :], self.mask)
+        return _build_vocabulary(list, words[len(SPECIAL) :], self.mask)
 
     def for_transformers(self, words: Sequence[str]) -> Any:
         """Return the vocabulary of an earlier ``fit`` as a tokenizer of ``transformers``."""
-        return portable.of_characters(words, **_ROLES)
+        return portable.build_character_tokenizer(words, **_ROLES)
 
 
-def _by_frequency(
+def _fit_by_frequency(
     split: Callable[[str], Iterable[str]], texts: Sequence[str], size: int | None, mask: bool
 ) -> Vocabulary:
     """Number the most frequent pieces that ``split`` returns, up to ``size`` tokens in total."""
     counts = Counter(itertools.chain.from_iterable(map(split, texts)))
     ordered = sorted(counts, key=lambda piece: (-counts[piece], piece))
-    return _vocabulary_of(split, ordered if size is None else ordered[: size - len(SPECIAL)], mask)
+    return _build_vocabulary(split, ordered if size is None else ordered[: size - len(SPECIAL)], mask)
 
 
-def _vocabulary_of(split: Callable[[str], Iterable[str]], kept: Sequence[str], mask: bool) -> Vocabulary:
+def _build_vocabulary(split: Callable[[str], Iterable[str]], kept: Sequence[str], mask: bool) -> Vocabulary:
     number = {piece: i for i, piece in enumerate(kept, len(SPECIAL))}
 
     def encode(text: str) -> np.ndarray:

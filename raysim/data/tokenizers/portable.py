@@ -18,7 +18,7 @@ TRIED = ("A first text.", ' Then "Another", it\'s longer:  12345 cafés!\n\n\tIt
 _ENDS = ("<|endoftext|>", "<|end_of_text|>", "</s>", "<eos>", "[EOS]", "[SEP]")
 
 
-def as_transformers(backend: Any, **special: Any) -> Any:
+def wrap_for_transformers(backend: Any, **special: Any) -> Any:
     """Return a tokenizer of ``tokenizers`` as one of ``transformers``, whose outputs a language model takes."""
     return import_optional("transformers", "hf").PreTrainedTokenizerFast(
         tokenizer_object=backend,
@@ -28,7 +28,7 @@ def as_transformers(backend: Any, **special: Any) -> Any:
     )
 
 
-def of_words(words: Sequence[str], pattern: str, between: str, **special: str) -> Any:
+def build_word_tokenizer(words: Sequence[str], pattern: str, between: str, **special: str) -> Any:
     """Return a tokenizer that numbers the matches of a pattern by a list, and decodes with ``between`` them."""
     library = import_optional("tokenizers", "hf")
     numbers = {word: number for number, word in enumerate(words)}
@@ -36,15 +36,15 @@ def of_words(words: Sequence[str], pattern: str, between: str, **special: str) -
     backend.pre_tokenizer = library.pre_tokenizers.Split(library.Regex(pattern), "removed", invert=True)
     if not between:  # without a decoder, tokens are joined by spaces
         backend.decoder = library.decoders.Fuse()
-    return as_transformers(backend, **special)
+    return wrap_for_transformers(backend, **special)
 
 
-def of_characters(characters: Sequence[str], **special: str) -> Any:
+def build_character_tokenizer(characters: Sequence[str], **special: str) -> Any:
     """Return a tokenizer that numbers characters by a list."""
-    return of_words(characters, r"[\s\S]", "", **special)
+    return build_word_tokenizer(characters, r"[\s\S]", "", **special)
 
 
-def with_end(tokenizer: Any) -> Any:
+def ensure_eos_token(tokenizer: Any) -> Any:
     """Give a tokenizer a token that ends a text, if it names none: a usual one that it has, or else a new one."""
     if tokenizer.eos_token_id is None:
         known = tokenizer.get_vocab()
@@ -60,16 +60,16 @@ def with_end(tokenizer: Any) -> Any:
     return tokenizer
 
 
-def bare(tokenizer: Any) -> Any:
+def without_special_tokens(tokenizer: Any) -> Any:
     """Return a tokenizer in the general class of ``transformers``, which puts no special tokens around a text."""
-    if not tokenizer.is_fast:
+    if not tokenizer.can_use_fast_path:
         return tokenizer
     library = import_optional("tokenizers", "hf")
     parts = json.loads(tokenizer.backend_tokenizer.to_str())
     parts |= dict.fromkeys(("post_processor", "truncation", "padding"))
     special = {name: getattr(tokenizer, name) for name in ("eos_token", "unk_token", "pad_token")}
     backend = library.Tokenizer.from_str(json.dumps(parts))
-    return as_transformers(backend, **{name: token for name, token in special.items() if token})
+    return wrap_for_transformers(backend, **{name: token for name, token in special.items() if token})
 
 
 def digest(tokenizer: Any) -> str:
@@ -95,7 +95,7 @@ def write(tokenizer: Any, folder: Path) -> Any:
     """
     load = import_optional("transformers", "hf").AutoTokenizer.from_pretrained
     wanted = digest(tokenizer)
-    for form in (lambda: tokenizer, lambda: bare(tokenizer)):
+    for form in (lambda: tokenizer, lambda: without_special_tokens(tokenizer)):
         files = form().save_pretrained(folder)
         loaded = load(str(folder), trust_remote_code=False)
         if digest(loaded) == wanted:

@@ -12,11 +12,11 @@ import numpy as np
 from pydantic import BeforeValidator
 
 from raysim._core.files.file_paths import PathText
-from raysim._core.files.folder_names import expanded
+from raysim._core.files.folder_names import expand_user_path
 from raysim._core.files.text_files import decode_text
 from raysim._core.interfaces import DataError
 from raysim._core.plugin import ConfigError, Opaque, shown
-from raysim.data.common.optional_packages import import_optional, require_one
+from raysim.data.common.optional_packages import import_optional, require_exactly_one_field
 from raysim.data.tokenizers.tokenizer import Tokenizer, Vocabulary
 
 _AT_ONCE = 4096  # texts; the tokenizer's records of a text take far more memory than its tokens
@@ -49,7 +49,7 @@ class Pretrained(Tokenizer):
 
     def check(self) -> None:
         """Require exactly one of ``hub``, ``folder`` and ``tokenizer``."""
-        require_one(self, "hub", "folder", "tokenizer")
+        require_exactly_one_field(self, "hub", "folder", "tokenizer")
 
     def fit(self, texts: Sequence[str]) -> Vocabulary:
         """Load the tokenizer, which does not depend on the texts."""
@@ -63,10 +63,14 @@ class Pretrained(Tokenizer):
 
         def single(texts: Sequence[str], length: int) -> list[np.ndarray]:
             parts = (texts[at : at + _AT_ONCE] for at in range(0, len(texts), _AT_ONCE))
-            ids = (i for part in parts for i in _ids(tokenizer, part, truncation=True, max_length=length))
+            ids = (
+                i
+                for part in parts
+                for i in _encode_to_ids(tokenizer, part, truncation=True, max_length=length)
+            )
             return [np.array(i, np.int64) for i in ids]
 
-        source = str(expanded(self.folder).absolute()) if self.folder else tokenizer.name_or_path
+        source = str(expand_user_path(self.folder).absolute()) if self.folder else tokenizer.name_or_path
         unknown = tokenizer.unk_token_id
         return Vocabulary(
             size_of(tokenizer), padding, self.mask, encode_with_end, single, (), source, unknown
@@ -83,16 +87,16 @@ class Pretrained(Tokenizer):
         """Return the tokenizer as an object of ``transformers``."""
         transformers = import_optional("transformers", "hf")
         if self.tokenizer is not None:
-            return _as_transformers(self.tokenizer)
+            return _to_transformers_tokenizer(self.tokenizer)
         if self.folder is None:
             return _read(transformers.AutoTokenizer, self.hub, f"The tokenizer {self.hub!r} cannot be loaded")
-        place = expanded(self.folder)
+        place = expand_user_path(self.folder)
         if not place.exists():
             raise DataError(
                 f"No tokenizer at {place.absolute()}. Write one there with tokenizer.save_pretrained(folder)."
             )
         if place.is_file():
-            return _of_file(place)
+            return _load_tokenizer_json(place)
         return _read(transformers.AutoTokenizer, str(place), f"{place.absolute()} holds no tokenizer")
 
 
@@ -104,15 +108,15 @@ class TokenizerNotLoaded(DataError):
         self.reason = reason
 
 
-def tokenizer_from(source: str) -> Pretrained:
+def tokenizer_from_path_or_hub(source: str) -> Pretrained:
     """Return the tokenizer that a user names on the command line, by a path or else by its name on the hub."""
-    local = expanded(source).exists() or source.startswith((".", "~")) or Path(source).is_absolute()
+    local = expand_user_path(source).exists() or source.startswith((".", "~")) or Path(source).is_absolute()
     return Pretrained(folder=source) if local else Pretrained(hub=source)
 
 
 def tokenise_texts(tokenizer: Any, texts: Sequence[str]) -> list[list[int]]:
     """Return the tokens of whole texts, without special tokens around them."""
-    return _ids(tokenizer, texts, add_special_tokens=False, verbose=False)
+    return _encode_to_ids(tokenizer, texts, add_special_tokens=False, verbose=False)
 
 
 def size_of(tokenizer: Any) -> int:
@@ -123,7 +127,7 @@ def size_of(tokenizer: Any) -> int:
     return max(len(tokenizer), max(tokens) + 1)
 
 
-def _ids(tokenizer: Any, texts: Sequence[str], **options: Any) -> list[list[int]]:
+def _encode_to_ids(tokenizer: Any, texts: Sequence[str], **options: Any) -> list[list[int]]:
     try:
         return tokenizer(list(texts), **options)["input_ids"]
     except Exception as error:  # tokenizers raises plain exceptions
@@ -145,16 +149,16 @@ def _read(kind: Any, source: Any, wrong: str) -> Any:
         ) from error
 
 
-def _of_file(file: Path) -> Any:
+def _load_tokenizer_json(file: Path) -> Any:
     try:
-        return _as_transformers(
+        return _to_transformers_tokenizer(
             import_optional("tokenizers", "hf").Tokenizer.from_str(decode_text(file.read_bytes()))
         )
     except Exception as error:  # tokenizers raises plain exceptions
         raise DataError(f"{file.absolute()} is not a tokenizer.json ({error}).") from error
 
 
-def _as_transformers(tokenizer: Any) -> Any:
+def _to_transformers_tokenizer(tokenizer: Any) -> Any:
     """Convert a tokenizer of either package to one of ``transformers``."""
     transformers = import_optional("transformers", "hf")
     tokenizers = import_optional("tokenizers", "hf")

@@ -44,7 +44,7 @@ class Bytes(Tokenizer):
         backend.decoder = library.decoders.Sequence(
             [library.decoders.ByteFallback(), library.decoders.Fuse()]
         )
-        return portable.as_transformers(backend)
+        return portable.wrap_for_transformers(backend)
 
 
 def _encode_bytes(text: str) -> np.ndarray:

@@ -15,11 +15,11 @@ from typing import IO, Any, Literal, NamedTuple
 import pyarrow as pa
 
 from raysim._core.files import text_files
-from raysim._core.files.file_paths import existing_files
+from raysim._core.files.file_paths import require_matching_files
 from raysim._core.files.tables.decoding import UNDECODED, UNREADABLE, decompress_stream
 from raysim._core.files.tables.extensions import COMPRESSED, JSON_LINES, PARQUET
-from raysim._core.files.tables.formats import format_in
-from raysim._core.files.tables.structure_detection import structure_of
+from raysim._core.files.tables.formats import detect_format
+from raysim._core.files.tables.structure_detection import detect_file_structure
 from raysim._core.interfaces import DataError
 from raysim._core.warning_categories import DataWarning
 
@@ -44,7 +44,9 @@ class DocumentFile(NamedTuple):
     kind: Kind
 
 
-def sources(paths: Sequence[str], without: Path | None = None) -> tuple[list[DocumentFile], list[Path]]:
+def find_document_files(
+    paths: Sequence[str], without: Path | None = None
+) -> tuple[list[DocumentFile], list[Path]]:
     """Return the files of documents at some paths in their order, and the other files in their folders.
 
     Args:
@@ -57,14 +59,14 @@ def sources(paths: Sequence[str], without: Path | None = None) -> tuple[list[Doc
     found, others = dict[Path, DocumentFile](), list[Path]()
     skipped = lambda file: without is not None and file.resolve().is_relative_to(without.resolve())
     for path in paths:
-        places = existing_files(path, f"Name local files of {_KINDS}, or their folder.")
+        places = require_matching_files(path, f"Name local files of {_KINDS}, or their folder.")
         here = list[DocumentFile]()
         for place in itertools.filterfalse(skipped, places):
             if not place.is_dir():
                 here.append(DocumentFile(place, _file_format(place) or _guess_format(place)))
                 continue
             kinds: dict[Path, Kind | None] = {
-                file: _file_format(file) for file in _below(place) if not skipped(file)
+                file: _file_format(file) for file in _walk_document_files(place) if not skipped(file)
             }
             here += [DocumentFile(file, kind) for file, kind in kinds.items() if kind]
             others += [file for file, kind in kinds.items() if not kind]
@@ -79,18 +81,18 @@ def sources(paths: Sequence[str], without: Path | None = None) -> tuple[list[Doc
     return list(found.values()), [file for file in others if file.resolve() not in found]
 
 
-def is_named_as_text(file: Path) -> bool:
+def has_text_suffix(file: Path) -> bool:
     """Return whether a file has a usual ending of plain text."""
     return file.name.lower().endswith(_TEXT)
 
 
-def _below(folder: Path) -> Iterator[Path]:
+def _walk_document_files(folder: Path) -> Iterator[Path]:
     """Yield a folder's files, except hidden ones and those that describe it."""
     for place in sorted(folder.iterdir()):
         if place.name.startswith((".", "__MACOSX")):
             continue
         if place.is_dir():
-            yield from _below(place)
+            yield from _walk_document_files(place)
         elif not _ABOUT.match(place.name):
             yield place
 
@@ -105,9 +107,9 @@ def _file_format(file: Path) -> Kind | None:
     if not name.endswith((*_TEXT, *_JSON)):
         return None
     first = _read_start(file)
-    if format_in(first) == "JSON Lines":
+    if detect_format(first) == "JSON Lines":
         return "JSON Lines"
-    if is_named_as_text(file):
+    if has_text_suffix(file):
         return "text"
     # A small .json file describes the others. A large one has data, and its reader says what is wrong with them.
     return "JSON Lines" if len(first) == _BLOCK else None
@@ -115,33 +117,33 @@ def _file_format(file: Path) -> Kind | None:
 
 def _guess_format(file: Path) -> Kind:
     """Return the format of a file that the user named, by its content."""
-    if format_in(_read_start(file)) in ("JSON", "JSON Lines"):
+    if detect_format(_read_start(file)) in ("JSON", "JSON Lines"):
         return "JSON Lines"
-    if structure := structure_of(file):
+    if structure := detect_file_structure(file):
         raise DataError(f"{file} is {structure}, not {_KINDS}. Save its texts in one of these formats.")
     return "text"
 
 
 def _read_start(file: Path) -> str:
     try:
-        with file.open("rb") as raw, _text(file, raw) as text:
+        with file.open("rb") as raw, _open_as_text(file, raw) as text:
             return text.read(_BLOCK)
     except UNREADABLE as error:
-        raise _unreadable(file, error) from None
+        raise _unreadable_file_error(file, error) from None
 
 
-def _text(file: Path, raw: IO[bytes]) -> IO[str]:
+def _open_as_text(file: Path, raw: IO[bytes]) -> IO[str]:
     """Decode a file. Lines end in a line feed, and invalid bytes become characters that ``UNDECODED`` finds."""
     stream = io.BufferedReader(decompress_stream(file, raw))
-    return io.TextIOWrapper(stream, text_files.encoding_of(stream.peek(4)[:4]), "surrogateescape")
+    return io.TextIOWrapper(stream, text_files.detect_unicode_encoding(stream.peek(4)[:4]), "surrogateescape")
 
 
-def _unreadable(file: Path, error: Exception) -> DataError:
+def _unreadable_file_error(file: Path, error: Exception) -> DataError:
     reason = getattr(error, "strerror", None) or str(error).partition("\n")[0].rstrip(".")
     return DataError(f"{file} cannot be read: {reason}. Copy or download it again.")
 
 
-def _not_text(file: Path, line: int) -> DataError:
+def _not_utf8_error(file: Path, line: int) -> DataError:
     return DataError(
         f"{file}, line {line:,}, is not UTF-8 text. Save the file as UTF-8. If it is compressed or Parquet, its "
         "ending must say so."
@@ -171,7 +173,7 @@ class DocumentReader:
             DataError: the file is damaged, or has no such column of texts.
         """
         if source.kind == "text":
-            yield self._blocks(source.file)
+            yield self._read_text_blocks(source.file)
             return
         names, number = dict[str, None](), 0
         for number, (place, row) in enumerate(self.rows(source, [self.column]), 1):
@@ -200,11 +202,11 @@ class DocumentReader:
         """Yield the rows of a JSON Lines or Parquet file with their places, and with at least these columns."""
         try:
             if source.kind == "Parquet":
-                yield from self._of_parquet(source.file, columns)
+                yield from self._read_parquet_rows(source.file, columns)
             else:
-                yield from self._of_lines(source.file)
+                yield from self._read_json_lines(source.file)
         except (*UNREADABLE, pa.ArrowException) as error:
-            raise _unreadable(source.file, error) from None
+            raise _unreadable_file_error(source.file, error) from None
 
     def _require_column(self, file: Path, names: list[str]) -> None:
         if self.column not in names:
@@ -216,33 +218,35 @@ class DocumentReader:
     def _track_progress(self, file: Path, raw: IO[bytes]) -> IO[str]:
         size = max(1, file.stat().st_size)
         self.share = lambda: 1.0 if raw.closed else raw.tell() / size
-        return _text(file, raw)
+        return _open_as_text(file, raw)
 
-    def _blocks(self, file: Path) -> Iterator[str]:
+    def _read_text_blocks(self, file: Path) -> Iterator[str]:
         line = 1
         try:
             with file.open("rb") as raw, self._track_progress(file, raw) as text:
                 for number, block in enumerate(iter(lambda: text.read(_BLOCK), "")):
                     if bad := UNDECODED.search(block) or re.search("\0", block):
-                        raise _not_text(file, line + block.count("\n", 0, bad.start()))
-                    if not number and (found := format_in(block)):
+                        raise _not_utf8_error(file, line + block.count("\n", 0, bad.start()))
+                    if not number and (found := detect_format(block)):
                         warnings.warn(
                             f"{file} looks like {found}, but is read as prose.", DataWarning, stacklevel=2
                         )
                     line += block.count("\n")
                     yield block.replace("\ufeff", "")  # files that were joined have several byte order marks
         except UNREADABLE as error:
-            raise _unreadable(file, error) from None
+            raise _unreadable_file_error(file, error) from None
 
-    def _of_lines(self, file: Path) -> Iterator[tuple[str, dict[str, Any]]]:
+    def _read_json_lines(self, file: Path) -> Iterator[tuple[str, dict[str, Any]]]:
         with file.open("rb") as raw, self._track_progress(file, raw) as text:
             for number, line in enumerate(text, 1):
                 if UNDECODED.search(line):
-                    raise _not_text(file, number)
+                    raise _not_utf8_error(file, number)
                 if line := line.lstrip("\ufeff").strip():
-                    yield f"line {number:,}", _object(file, number, line)
+                    yield f"line {number:,}", _parse_json_line(file, number, line)
 
-    def _of_parquet(self, file: Path, columns: list[str] | None) -> Iterator[tuple[str, dict[str, Any]]]:
+    def _read_parquet_rows(
+        self, file: Path, columns: list[str] | None
+    ) -> Iterator[tuple[str, dict[str, Any]]]:
         from pyarrow import parquet
 
         # Without a buffer, a whole group of rows is read at once, and one group may be the whole file.
@@ -257,7 +261,7 @@ class DocumentReader:
                     yield f"row {number:,}", row
 
 
-def _object(file: Path, number: int, line: str) -> dict[str, Any]:
+def _parse_json_line(file: Path, number: int, line: str) -> dict[str, Any]:
     try:
         row = json.loads(line, strict=False)
     except (ValueError, RecursionError):

@@ -13,7 +13,7 @@ from raysim.data.tokenizers.pretrained import tokenise_texts
 _NONE = "The run's data name none that transformers has."
 
 
-def of_run(data: Any, notes: Mapping[str, Any]) -> Any:
+def rebuild_run_tokenizer(data: Any, notes: Mapping[str, Any]) -> Any:
     """Return a new tokenizer that numbers tokens as in a run.
 
     Args:
@@ -24,13 +24,13 @@ def of_run(data: Any, notes: Mapping[str, Any]) -> Any:
         DataError: there is none, or it has changed since the run.
     """
     if "corpus" in notes:
-        return _of_corpus(data, notes["corpus"].get("tokenizer"))
+        return _load_corpus_tokenizer(data, notes["corpus"].get("tokenizer"))
     if data is None or "tokens" not in notes:
         raise DataError(_NONE)
     words = notes["tokens"] if isinstance(notes["tokens"], list) else []
     ours = getattr(data, "tokenizer", None)
     if ours is None and words and all(len(word) == 1 for word in words):
-        return portable.of_characters(words)
+        return portable.build_character_tokenizer(words)
     convert: Any = getattr(ours, "for_transformers", None)
     if ours is None or not callable(convert):
         raise DataError(_NONE)
@@ -49,7 +49,7 @@ def of_run(data: Any, notes: Mapping[str, Any]) -> Any:
     return theirs
 
 
-def _of_corpus(data: Any, digest: str | None) -> Any:
+def _load_corpus_tokenizer(data: Any, digest: str | None) -> Any:
     folder = data.tokenizer_folder() if digest and hasattr(data, "tokenizer_folder") else None
     if folder is None:
         raise DataError("The files of tokens have none beside them.")

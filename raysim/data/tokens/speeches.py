@@ -19,7 +19,7 @@ _HEADING = re.compile(
 )
 
 
-def speeches_in(text: str, speakers: bool | None) -> tuple[dict[str, str], int]:
+def split_by_speaker(text: str, speakers: bool | None) -> tuple[dict[str, str], int]:
     """Return each speaker's text by name in alphabetical order, and the number of characters before the first.
 
     Args:

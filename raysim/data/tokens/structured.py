@@ -22,14 +22,14 @@ _BINARY = {  # by their first bytes
 }
 
 
-def of_text(file: Path) -> str:
+def describe_structured_text(file: Path) -> str:
     """Return what a file of text holds and how to read that; "" for prose."""
     from raysim._core.files.tables.structure_detection import (  # imports pyarrow, which takes a while
         NO_TABLES,
-        structure_of,
+        detect_file_structure,
     )
 
-    structure = structure_of(file)
+    structure = detect_file_structure(file)
     if structure is None:
         return ""
     table = "" if structure in NO_TABLES else " To predict a column, use Table."
@@ -43,7 +43,7 @@ def warn_unless_prose(file: Path, text: str) -> None:
     binary = (
         "It has control characters, as archives and tokens do. Unpack an archive; for tokens, use Corpus."
     )
-    if found := binary if re.search("[\0-\6]", text[:1024]) else of_text(file):
+    if found := binary if re.search("[\0-\6]", text[:1024]) else describe_structured_text(file):
         warnings.warn(f"Text reads {file} as prose. {found}", DataWarning, stacklevel=3)
 
 
@@ -55,6 +55,6 @@ def warn_unless_tokens(file: Path) -> None:
     if kinds := [kind for start, kind in _BINARY.items() if re.match(start, first, re.DOTALL)]:
         found = f"It looks like {kinds[0]}. Write the tokens alone to a file, with np.save."
     elif first.startswith((b"\xff\xfe", b"\xfe\xff")) or min(first) >= ord("\t"):  # text in some encoding
-        found = of_text(file)
+        found = describe_structured_text(file)
     if found:
         warnings.warn(f"Corpus reads all bytes of {file} as tokens. {found}", DataWarning, stacklevel=3)

@@ -16,7 +16,7 @@ import numpy as np
 
 from raysim._core.interfaces import DataError
 from raysim.data.tokens import structured
-from raysim.data.tokens.token_indices import recorded_type
+from raysim.data.tokens.token_indices import dtype_from_index
 
 HEADER = (
     1024  # bytes before the tokens in files of llm.c: 256 int32, which begin with format, version and count
@@ -74,17 +74,17 @@ class TokenFile:
             DataError: it cannot be read, or does not hold such tokens.
         """
         try:
-            recorded = recorded_type(path)
-            file = cls(str(path), *_layout(path, vocabulary, dtype, recorded), vocabulary, blocks)
+            recorded = dtype_from_index(path)
+            file = cls(str(path), *_detect_file_layout(path, vocabulary, dtype, recorded), vocabulary, blocks)
             with path.open("rb", buffering=0) as opened:
-                start_n, sample = file._sample(opened.fileno())
-                file.digest = _digest(opened.fileno(), sample)
+                start_n, sample = file._read_token_sample(opened.fileno())
+                file.digest = _size_and_sample_digest(opened.fileno(), sample)
         except OSError as error:
             raise DataError(f"{path} cannot be read: {error.strerror}.") from None
-        file._require_written(start_n, sample)
+        file._require_filled_file(start_n, sample)
         if not file.offset and recorded is None:
-            file._require_type(sample)
-        file._require_vocabulary(start_n, sample)
+            file._require_plausible_dtype(sample)
+        file._require_within_vocabulary(start_n, sample)
         if not file.offset:
             structured.warn_unless_tokens(path)
         return file
@@ -97,14 +97,14 @@ class TokenFile:
         """
         try:
             with open(self.path, "rb", buffering=0) as opened:
-                self._require_same(opened.fileno())
+                self._require_unchanged_file(opened.fileno())
                 tokens = self._read(opened.fileno(), start_n, length)
         except OSError as error:
             raise DataError(
                 f"{self.path} cannot be read on {platform.node()}: {error.strerror}. Every machine that computes "
                 "needs the corpus at the same path."
             ) from None
-        self._require_vocabulary(start_n, tokens)
+        self._require_within_vocabulary(start_n, tokens)
         return tokens
 
     def _read(self, descriptor: int, start_n: np.ndarray, length: int) -> np.ndarray:
@@ -114,7 +114,7 @@ class TokenFile:
             raise self._changed_error()
         return np.frombuffer(b"".join(runs), self.dtype).reshape(-1, length)
 
-    def _sample(self, descriptor: int) -> tuple[np.ndarray, np.ndarray]:
+    def _read_token_sample(self, descriptor: int) -> tuple[np.ndarray, np.ndarray]:
         """Return the starts and tokens of evenly spaced pieces, which cover a small file."""
         length = min(BLOCK, self.count)
         blocks = min(self.blocks, -(-self.count // length))
@@ -123,11 +123,14 @@ class TokenFile:
 
     # ---- checks ----------------------------------------------------------------------------------------------
 
-    def _require_same(self, descriptor: int) -> None:
+    def _require_unchanged_file(self, descriptor: int) -> None:
         """Compare the sample when a process first reads the file, and whenever the file has been written to."""
         facts = os.fstat(descriptor)
         state = (os.getpid(), facts.st_dev, facts.st_ino, facts.st_size, facts.st_mtime_ns)
-        if state != self._compared and _digest(descriptor, self._sample(descriptor)[1]) != self.digest:
+        if (
+            state != self._compared
+            and _size_and_sample_digest(descriptor, self._read_token_sample(descriptor)[1]) != self.digest
+        ):
             raise self._changed_error()
         self._compared = state
 
@@ -137,12 +140,12 @@ class TokenFile:
             "that computes must have the same data at that path, until the run ends."
         )
 
-    def _require_type(self, sample: np.ndarray) -> None:
+    def _require_plausible_dtype(self, sample: np.ndarray) -> None:
         """Refuse what gives valid tokens if it is read in the wrong type: text, and tokens of a wider type."""
         if sample.shape[1] < ENOUGH:
             return
         if self.dtype.itemsize > 1 and _is_text(sample.tobytes()[:BLOCK]):
-            if found := structured.of_text(Path(self.path)):
+            if found := structured.describe_structured_text(Path(self.path)):
                 raise DataError(f"{self.path} holds text, not tokens. {found}")
             raise DataError(
                 f"{self.path} holds text, not tokens. Use Text for it, or tokenise it first; to train on its bytes, "
@@ -157,7 +160,7 @@ class TokenFile:
                 f"{_WIDER[self.dtype.itemsize]}."
             )
 
-    def _require_vocabulary(self, start_n: np.ndarray, tokens: np.ndarray) -> None:
+    def _require_within_vocabulary(self, start_n: np.ndarray, tokens: np.ndarray) -> None:
         if int(tokens.min()) >= 0 and int(tokens.max()) < self.vocabulary:
             return
         row, place = np.argwhere((tokens < 0) | (tokens.astype(np.float64) >= self.vocabulary))[0]
@@ -167,7 +170,7 @@ class TokenFile:
             f"from 0 to {self.vocabulary - 1}. Set Corpus.vocabulary to that of the tokenizer{other}."
         )
 
-    def _require_written(self, start_n: np.ndarray, sample: np.ndarray) -> None:
+    def _require_filled_file(self, start_n: np.ndarray, sample: np.ndarray) -> None:
         """Refuse a file that was created at its full size, as ``np.memmap`` does, and never filled."""
         empty = np.flatnonzero(~sample[:, -ZEROS:].any(1))
         if sample.shape[1] >= ZEROS and len(empty):
@@ -178,7 +181,7 @@ class TokenFile:
             )
 
 
-def _digest(descriptor: int, sample: np.ndarray) -> bytes:
+def _size_and_sample_digest(descriptor: int, sample: np.ndarray) -> bytes:
     return hashlib.sha256(os.fstat(descriptor).st_size.to_bytes(8, "little") + sample.tobytes()).digest()
 
 
@@ -191,7 +194,7 @@ def _is_text(content: bytes) -> bool:
 # ---- formats ---------------------------------------------------------------------------------------------------------
 
 
-def _layout(
+def _detect_file_layout(
     path: Path, vocabulary: int, given: str | None, recorded: np.dtype | None
 ) -> tuple[int, np.dtype, int]:
     """Return the bytes before the first token, the tokens' type and their number.
@@ -211,7 +214,11 @@ def _layout(
         raise DataError(f"{path} is an index of Megatron's. Set Corpus.path={path.with_suffix('.bin')}.")
     if what := next((what for magic, what in NOT_TOKENS.items() if first.startswith(magic)), None):
         raise DataError(f"{path} is {what}, not a flat file of tokens. {_WRITE}")
-    stated = _of_numpy(path) if first.startswith(b"\x93NUMPY") else _of_header(path, first, size)
+    stated = (
+        _layout_from_npy_header(path)
+        if first.startswith(b"\x93NUMPY")
+        else _layout_from_llmc_header(path, first, size)
+    )
     if stated is None:
         dtype = np.dtype(given or ("uint16" if vocabulary <= 1 << 16 else "uint32")).newbyteorder("<")
         if size % dtype.itemsize:
@@ -233,7 +240,7 @@ def _layout(
     return stated
 
 
-def _of_numpy(path: Path) -> tuple[int, np.dtype, int]:
+def _layout_from_npy_header(path: Path) -> tuple[int, np.dtype, int]:
     npy = np.lib.format
     with path.open("rb") as opened:
         try:
@@ -251,7 +258,7 @@ def _of_numpy(path: Path) -> tuple[int, np.dtype, int]:
         return opened.tell(), dtype, shape[0]
 
 
-def _of_header(path: Path, first: bytes, size: int) -> tuple[int, np.dtype, int] | None:
+def _layout_from_llmc_header(path: Path, first: bytes, size: int) -> tuple[int, np.dtype, int] | None:
     """Return the layout that a header of llm.c states; None if the file has no header."""
     words = np.frombuffer(first.ljust(HEADER, b"\0"), "<i4")
     magic, version, count = words[:3].tolist()

@@ -81,7 +81,7 @@ class Record:
     def shards(self) -> dict[str, int]:
         """Return the number of tokens in each shard, by the file's name."""
         return {
-            _name(part, start // self.shard): min(self.shard, count - start)
+            _shard_file_name(part, start // self.shard): min(self.shard, count - start)
             for part, count in self.tokens.items()
             for start in range(0, count, self.shard)
         }
@@ -97,7 +97,7 @@ class Record:
             before = self.tokens.get(part, 0)
             number, at = divmod(before, self.shard)
             fitting, tokens = np.split(tokens, [self.shard - at])
-            self._end_with(folder / _name(part, number), at, fitting)
+            self._truncate_and_append(folder / _shard_file_name(part, number), at, fitting)
             self.tokens[part] = before + len(fitting)
 
     def trim(self, folder: Path) -> None:
@@ -106,11 +106,11 @@ class Record:
         for part in ("train", "val", "test"):
             for file in folder.glob(f"{part}-{'[0-9]' * 5}.npy"):
                 if file.name in shards:
-                    self._end_with(file, shards[file.name], np.empty(0))
+                    self._truncate_and_append(file, shards[file.name], np.empty(0))
                 else:
                     file.unlink()
 
-    def _end_with(self, file: Path, kept: int, tokens: np.ndarray) -> None:
+    def _truncate_and_append(self, file: Path, kept: int, tokens: np.ndarray) -> None:
         """Let a shard have its first ``kept`` tokens, and then these."""
         header = {"descr": self.dtype.str, "fortran_order": False, "shape": (kept + len(tokens),)}
         with file.open("r+b" if kept else "wb") as opened:
@@ -123,7 +123,7 @@ class Record:
             os.fsync(opened.fileno())
 
 
-def _name(part: str, number: int) -> str:
+def _shard_file_name(part: str, number: int) -> str:
     return f"{part}-{number:05}.npy"
 
 

@@ -17,7 +17,7 @@ _HEAD = struct.Struct("<9sQBQQ")  # of Megatron's index: mark, version, type, se
 _TYPES = {1: "u1", 2: "i1", 3: "<i2", 4: "<i4", 5: "<i8", 6: "<f8", 7: "<f4", 8: "<u2"}
 
 
-def is_index(file: Path) -> bool:
+def is_index_file(file: Path) -> bool:
     """Return whether a file only describes tokens that are in another one."""
     return (
         file.name.lower().endswith((".idx", ".ds.index", ".ds.metadata", ".ds.loss"))
@@ -25,12 +25,12 @@ def is_index(file: Path) -> bool:
     )
 
 
-def is_prefix(path: Path) -> bool:
+def is_megatron_prefix(path: Path) -> bool:
     """Return whether a path names a corpus as Megatron does, without the endings .bin and .idx."""
     return all(add_suffix(path, ending).is_file() for ending in (".bin", ".idx"))
 
 
-def recorded_type(file: Path) -> np.dtype | None:
+def dtype_from_index(file: Path) -> np.dtype | None:
     """Return the type of a file's tokens; None if no index records it, or, with a warning, if that has another size.
 
     Raises:
@@ -38,7 +38,9 @@ def recorded_type(file: Path) -> np.dtype | None:
     """
     megatron = file.suffix.lower() == ".bin"
     index = add_suffix(file.with_suffix(""), ".idx") if megatron else add_suffix(file, ".metadata")
-    recorded = (_of_megatron if megatron else _of_datatrove)(index) if index.is_file() else None
+    recorded = (
+        (_read_megatron_index if megatron else _read_datatrove_metadata)(index) if index.is_file() else None
+    )
     if recorded is None:
         return None
     dtype, size = recorded
@@ -55,7 +57,7 @@ def recorded_type(file: Path) -> np.dtype | None:
     return dtype
 
 
-def _of_megatron(index: Path) -> tuple[np.dtype, int] | None:
+def _read_megatron_index(index: Path) -> tuple[np.dtype, int] | None:
     """Return the tokens' type and bytes. After the head come all lengths in int32, then all offsets in int64."""
     with index.open("rb") as opened:
         mark, version, code, sequences, documents = _HEAD.unpack(opened.read(_HEAD.size).ljust(_HEAD.size))
@@ -70,7 +72,7 @@ def _of_megatron(index: Path) -> tuple[np.dtype, int] | None:
     return dtype, last_offset + last_length * dtype.itemsize
 
 
-def _of_datatrove(metadata: Path) -> tuple[np.dtype, int] | None:
+def _read_datatrove_metadata(metadata: Path) -> tuple[np.dtype, int] | None:
     """Return the tokens' type and bytes, from the lines "tokenizer|bytes of a token" and "number of tokens"."""
     found = re.match(rb".*\|([24])\r?\n(\d+)", metadata.read_bytes())
     return (np.dtype(f"<u{int(found[1])}"), int(found[1]) * int(found[2])) if found else None

@@ -13,7 +13,7 @@ from raysim._clients.neural_network.packed_inputs import pack
 from raysim._core.interfaces import DataError, Dataset, Input
 from raysim._core.warning_categories import DataWarning
 from raysim.data.common.examples import RawExamples, make_dataset
-from raysim.data.common.unused_input_warning import LeftOut, record_usage
+from raysim.data.common.unused_input_warning import LeftOut, record_input_usage
 from raysim.data.tokenizers.tokenizer import Tokenizer, Vocabulary
 
 _UNREAD = 0.1  # share of unknown tokens from which a pretrained tokenizer does not suit the texts
@@ -54,13 +54,13 @@ def text_dataset(
     """
     vocabulary = tokenizer.fit(train.x.tolist())
     if not len(train.y):
-        train, train_N = next_tokens(f"{source} (train)", train, vocabulary, length)
-        test, test_N = next_tokens(f"{source} (test)", test, vocabulary, length)
+        train, train_N = next_token_windows(f"{source} (train)", train, vocabulary, length)
+        test, test_N = next_token_windows(f"{source} (test)", test, vocabulary, length)
         made = make_dataset(source, train, test, classes=vocabulary.size, notes=vocabulary.notes())
         size_N = np.concatenate([train_N, test_N])
         long_N = size_N > length
         advice = f"Choose a length below {length}."
-        return record_usage(
+        return record_input_usage(
             made,
             source,
             "tokens",
@@ -70,7 +70,7 @@ def text_dataset(
         )
     n = len(train.x)
     place = lambda i: train.place(i) if i < n else test.place(i - n)
-    tokens, notes = to_classify([*train.x, *test.x], place, vocabulary, length)
+    tokens, notes = tokenise_for_classification([*train.x, *test.x], place, vocabulary, length)
     x, inputs = pad_tokens(
         tokens, vocabulary.padding, mask=vocabulary.mask and len(set(map(len, tokens))) > 1
     )
@@ -85,7 +85,7 @@ def text_dataset(
     )
 
 
-def next_tokens(
+def next_token_windows(
     source: str, texts: RawExamples, vocabulary: Vocabulary, length: int
 ) -> tuple[RawExamples, np.ndarray]:
     """Join each client's texts and cut them into windows: x is a window, y the window shifted by one token.
@@ -122,7 +122,7 @@ def next_tokens(
     return made, np.array([len(stream) for stream in streams])
 
 
-def to_classify(
+def tokenise_for_classification(
     texts: Sequence[str], place: Callable[[int], str], vocabulary: Vocabulary, length: int
 ) -> tuple[list[np.ndarray], dict[str, Any]]:
     """Return the tokens of each text, cut to ``length``, and entries for ``Dataset.notes``.
@@ -145,12 +145,12 @@ def to_classify(
     if vocabulary.mask and not size_n.all():
         raise DataError(f"The text of {place(int(size_n.argmin()))} has no tokens. Leave empty texts out.")
     if vocabulary.unknown is not None and tokens:
-        _warn_of_unknown(float((np.concatenate(tokens) == vocabulary.unknown).mean()))
+        _warn_of_unknown_tokens(float((np.concatenate(tokens) == vocabulary.unknown).mean()))
     note = {"length": length, "cut": len(cut), "padding": vocabulary.padding, "pretrained": vocabulary.source}
     return tokens, vocabulary.notes() | {"texts": note}
 
 
-def _warn_of_unknown(share: float) -> None:
+def _warn_of_unknown_tokens(share: float) -> None:
     if share > _UNREAD:
         warnings.warn(
             f"The tokenizer cannot read {100 * share:.0f} % of the tokens in these texts, and replaces them by its "

@@ -25,7 +25,7 @@ from raysim._core.plugin import ConfigError
 from raysim._core.warning_categories import DataWarning
 from raysim.data.common.unused_input_warning import held_out
 from raysim.data.tokenizers import Pretrained, portable
-from raysim.data.tokenizers.pretrained import size_of, tokenise_texts, tokenizer_from
+from raysim.data.tokenizers.pretrained import size_of, tokenise_texts, tokenizer_from_path_or_hub
 from raysim.data.tokens import documents
 from raysim.data.tokens.token_folder import TOKENIZER, Record
 
@@ -39,7 +39,7 @@ _CUTS = (re.compile(r".*\S(?= \S)", re.DOTALL), re.compile(r".*\n(?=\S)", re.DOT
 _UNKNOWN = 0.01  # share of unknown tokens that deserves a warning
 
 
-class _Piece(NamedTuple):
+class _DocumentChunk(NamedTuple):
     """A document, or a part of a long one.
 
     Args:
@@ -75,28 +75,29 @@ def tokenize(
         DataError: the documents or the tokenizer cannot be read, or differ from those that the folder was begun with.
         ConfigError: the folder cannot be written.
     """
-    sources, others = documents.sources(paths, without=folder)
+    sources, others = documents.find_document_files(paths, without=folder)
     if others:
         warnings.warn(
-            f"{len(others):,} files are left out, as they do not look like documents: {_name_a_few(others)}.",
+            f"{len(others):,} files are left out, as they do not look like documents: "
+            f"{_list_first_file_names(others)}.",
             DataWarning,
             stacklevel=2,
         )
     earlier = Record.of(folder)
     reader = documents.DocumentReader(column or (earlier.column if earlier else "text"))
     with contextlib.ExitStack() as stack:
-        stream = stack.enter_context(contextlib.closing(_Stream(sources, reader)))
+        stream = stack.enter_context(contextlib.closing(_ChunkStream(sources, reader)))
         if earlier is None:
-            _begin(folder, tokenizer or USUAL, reader.column)
+            _create_token_folder(folder, tokenizer or USUAL, reader.column)
         stack.enter_context(_lock_folder(folder))
         record = Record.of(folder)  # another process may have written until now
         assert record is not None
         own = Pretrained(folder=str(folder / TOKENIZER)).loaded()
         _require_same_tokenizer(folder, record, own, tokenizer if earlier else None)
-        _skip_done(folder, record, stream, progress)
+        _skip_tokenised_chunks(folder, record, stream, progress)
         if not record.finished:
             record.column = reader.column
-            _continue(folder, record, own, stream, progress)
+            _tokenise_remaining(folder, record, own, stream, progress)
     _warn_of_losses(record, reader)
     return record
 
@@ -104,7 +105,7 @@ def tokenize(
 # ---- pieces ----------------------------------------------------------------------------------------------------------
 
 
-class _Stream:
+class _ChunkStream:
     """The pieces of all documents, and a digest of those that were taken.
 
     Attributes:
@@ -119,13 +120,15 @@ class _Stream:
         self._rest = self._all(sources)
         first = next(self._rest, None)  # so that a wrong column is refused before a folder is made
         if first is None:
-            raise DataError(f"There is no text in {_name_a_few([source.file for source in sources])}.")
+            raise DataError(
+                f"There is no text in {_list_first_file_names([source.file for source in sources])}."
+            )
         self._pieces = itertools.chain([first], self._rest)
 
-    def __iter__(self) -> _Stream:
+    def __iter__(self) -> _ChunkStream:
         return self
 
-    def __next__(self) -> _Piece:
+    def __next__(self) -> _DocumentChunk:
         piece = next(self._pieces)
         self.digest.update(f"{piece.part} {piece.last} {len(piece.text)} {piece.text}".encode())
         return piece
@@ -139,17 +142,17 @@ class _Stream:
         read = self._done + self._current * self._reader.share()
         return f"{read / self._bytes:.0%} of {self._bytes / 1e6:,.1f} MB"
 
-    def _all(self, sources: Sequence[documents.DocumentFile]) -> Generator[_Piece]:
+    def _all(self, sources: Sequence[documents.DocumentFile]) -> Generator[_DocumentChunk]:
         validation, test = held_out([source.file.absolute() for source in sources])
         parts = dict.fromkeys(test, "test") | dict.fromkeys(validation, "val")
         for source in sources:
             self._done += self._current
             self._current = source.file.stat().st_size
             for blocks in self._reader.documents(source):
-                yield from _pieces(parts.get(source.file.absolute(), "train"), blocks)
+                yield from _split_into_chunks(parts.get(source.file.absolute(), "train"), blocks)
 
 
-def _pieces(part: str, blocks: Iterable[str]) -> Iterator[_Piece]:
+def _split_into_chunks(part: str, blocks: Iterable[str]) -> Iterator[_DocumentChunk]:
     """Cut a document between two words, where tokenizers cut too; without spaces, between two lines."""
     before = rest = ""
     for block in blocks:
@@ -157,16 +160,16 @@ def _pieces(part: str, blocks: Iterable[str]) -> Iterator[_Piece]:
         while len(rest) > _PIECE:
             found = (cut.match(rest, 0, _PIECE) for cut in _CUTS)
             end = next((match.end() for match in found if match), _PIECE)
-            yield _Piece(part, before, rest[:end], last=False)
+            yield _DocumentChunk(part, before, rest[:end], last=False)
             before = rest[:end][-_CONTEXT:]
             rest = rest[end:]
     if before or rest.strip():
-        yield _Piece(part, before, rest, last=True)
+        yield _DocumentChunk(part, before, rest, last=True)
 
 
-def _batches(pieces: Iterable[_Piece]) -> Iterator[list[_Piece]]:
+def _batch_chunks(pieces: Iterable[_DocumentChunk]) -> Iterator[list[_DocumentChunk]]:
     """Yield batches without reading ahead, so that the stream's digest is that of the batches so far."""
-    batch, size = list[_Piece](), 0
+    batch, size = list[_DocumentChunk](), 0
     for piece in pieces:
         batch.append(piece)
         size += len(piece.text)
@@ -177,7 +180,7 @@ def _batches(pieces: Iterable[_Piece]) -> Iterator[list[_Piece]]:
         yield batch
 
 
-def _tokens(tokenizer: Any, pieces: Sequence[_Piece]) -> np.ndarray:
+def _tokens(tokenizer: Any, pieces: Sequence[_DocumentChunk]) -> np.ndarray:
     """Return the tokens of pieces. Some tokenizers mark where a text begins, so each is read after its context."""
     tokens = list[int]()
     together = tokenise_texts(tokenizer, [piece.before + piece.text for piece in pieces])
@@ -196,9 +199,11 @@ def _tokens(tokenizer: Any, pieces: Sequence[_Piece]) -> np.ndarray:
 # ---- the folder ------------------------------------------------------------------------------------------------------
 
 
-def _begin(folder: Path, name: str, column: str) -> None:
+def _create_token_folder(folder: Path, name: str, column: str) -> None:
     with staged_folder(folder) as place:
-        tokenizer = portable.write(portable.with_end(tokenizer_from(name).loaded()), place / TOKENIZER)
+        tokenizer = portable.write(
+            portable.ensure_eos_token(tokenizer_from_path_or_hub(name).loaded()), place / TOKENIZER
+        )
         Record(size_of(tokenizer), name, portable.digest(tokenizer), column, SHARD).write(place)
 
 
@@ -221,7 +226,7 @@ def _lock_folder(folder: Path) -> Iterator[None]:
 
 
 def _require_same_tokenizer(folder: Path, record: Record, own: Any, name: str | None) -> None:
-    given = [portable.with_end(tokenizer_from(name).loaded())] if name else []
+    given = [portable.ensure_eos_token(tokenizer_from_path_or_hub(name).loaded())] if name else []
     if any(portable.digest(tokenizer) != record.tokenizer_digest for tokenizer in (own, *given)):
         raise DataError(
             f"{folder} was begun with another tokenizer: {record.tokenizer}, as it was then. Delete the folder, or "
@@ -229,11 +234,13 @@ def _require_same_tokenizer(folder: Path, record: Record, own: Any, name: str | 
         )
 
 
-def _skip_done(folder: Path, record: Record, stream: _Stream, progress: Callable[[str], None]) -> None:
+def _skip_tokenised_chunks(
+    folder: Path, record: Record, stream: _ChunkStream, progress: Callable[[str], None]
+) -> None:
     """Read the pieces that the folder has, and require that they are the same as then."""
     if lacking := record.missing_shards(folder):
         raise DataError(f"{lacking[0]} is missing or cut short. Delete {folder}, and begin again.")
-    for _ in _batches(itertools.islice(stream, record.pieces)):
+    for _ in _batch_chunks(itertools.islice(stream, record.pieces)):
         progress(f"Comparing with what {folder} has: {stream.position()}")
     changed = record.pieces and stream.digest.hexdigest() != record.digest
     if changed or (record.finished and next(stream, None)):
@@ -243,12 +250,12 @@ def _skip_done(folder: Path, record: Record, stream: _Stream, progress: Callable
         )
 
 
-def _continue(
-    folder: Path, record: Record, tokenizer: Any, stream: _Stream, progress: Callable[[str], None]
+def _tokenise_remaining(
+    folder: Path, record: Record, tokenizer: Any, stream: _ChunkStream, progress: Callable[[str], None]
 ) -> None:
     record.trim(folder)
     unknown = tokenizer.unk_token_id
-    for batch in _batches(stream):
+    for batch in _batch_chunks(stream):
         for part, pieces in itertools.groupby(batch, lambda piece: piece.part):
             tokens = _tokens(tokenizer, list(pieces))
             record.append(folder, part, tokens)
@@ -267,7 +274,7 @@ def _warn_of_losses(record: Record, reader: documents.DocumentReader) -> None:
     if reader.empty:
         warnings.warn(
             f"{reader.empty.total():,} rows have no text in {reader.column!r} and are left out, in "
-            f"{_name_a_few(list(reader.empty))}.",
+            f"{_list_first_file_names(list(reader.empty))}.",
             DataWarning,
             stacklevel=3,
         )
@@ -281,5 +288,5 @@ def _warn_of_losses(record: Record, reader: documents.DocumentReader) -> None:
         )
 
 
-def _name_a_few(files: Sequence[Path]) -> str:
+def _list_first_file_names(files: Sequence[Path]) -> str:
     return ", ".join(map(str, files[:3])) + (" and others" if len(files) > 3 else "")

@@ -72,7 +72,7 @@ def test_the_second_attempt_succeeds_and_nothing_is_left_of_the_first(tmp_path, 
     first = set(map(int, (tmp_path / "pids").read_text().split())) - others
     assert len(first) >= 5
     assert not list(filter(alive, first))
-    assert local_ray.started_here()
+    assert local_ray.is_ray_started_by_raysim()
     assert ray.get(ray.remote(lambda: os.getpid()).remote()) != os.getpid()
 
 

@@ -14,7 +14,7 @@ from ray._private import ray_constants, services
 import raysim as rs
 from raysim._actors.cluster import capacity, node_facts, placement_groups, reservations as reserving
 from raysim._actors.cluster.bundles import actor_bundles, actors_per_bundle, bundles_per_node
-from raysim._coordinator.launch import drive, needs_actor
+from raysim._coordinator.launch import drive, needs_coordinator_actor
 from raysim._coordinator.listeners.events import EventLog
 from raysim._coordinator.run_driver import drive_run
 from tests.coordinator.client_actors import KEPT, conducted, on, reservations
@@ -74,15 +74,17 @@ def test_actors_too_large_for_any_node_are_refused(monkeypatch):
 
 def test_bundles_go_whole_onto_nodes():
     """By hand: 5 CPUs hold two of 2, 3 CPUs one, and a node without GPUs none that needs one."""
-    cluster = capacity.Growth([({"CPU": 5.0}, 1), ({"CPU": 3.0, "GPU": 2.0}, 2), ({"CPU": 8.0}, 0)])
+    cluster = capacity.AutoscalingLimits(
+        [({"CPU": 5.0}, 1), ({"CPU": 3.0, "GPU": 2.0}, 2), ({"CPU": 8.0}, 0)]
+    )
     just = lambda growth, bundle, n: growth.holds([bundle] * n) and not growth.holds([bundle] * (n + 1))
     assert just(cluster, {"CPU": 2.0}, 4)
     assert just(cluster, {"CPU": 1.0, "GPU": 1.0}, 4)
-    assert just(capacity.Growth(cluster.kinds, most=2), {"CPU": 2.0}, 3)  # the best two nodes
+    assert just(capacity.AutoscalingLimits(cluster.kinds, most=2), {"CPU": 2.0}, 3)  # the best two nodes
     assert cluster.holds([{"CPU": 2.0, "GPU": 1.0}] * 2 + [{"CPU": 1.0, "GPU": 0.5}])
     assert not cluster.holds([{"CPU": 2.0, "GPU": 1.0}] * 2 + [{"CPU": 1.5, "GPU": 0.75}])
     assert bundles_per_node({"CPU": 0.1}, {"CPU": 0.3}) == 3  # though 0.3 / 0.1 < 3
-    assert capacity.Growth([({"CPU": 1.0}, math.inf)]).holds([{"CPU": 1.0}] * 100_000)
+    assert capacity.AutoscalingLimits([({"CPU": 1.0}, math.inf)]).holds([{"CPU": 1.0}] * 100_000)
 
 
 @given(st.integers(1, 40), st.integers(1, 300), st.integers(1, 100))
@@ -119,7 +121,7 @@ def grows(tmp_path, monkeypatch):
 
 def test_growth_from_the_launchers_configuration(monkeypatch, grows):
     kinds = [({"CPU": 4}, 3), ({"CPU": 8, "GPU": 2}, 10)]
-    assert capacity.growth() == capacity.Growth(kinds, most=10, head={"CPU": 1})
+    assert capacity.growth() == capacity.AutoscalingLimits(kinds, most=10, head={"CPU": 1})
     grows.unlink()
     assert capacity.growth() is None
     monkeypatch.setenv(capacity.KUBERAY, "1")
@@ -134,7 +136,7 @@ def test_growth_from_rays_state(monkeypatch):
     kinds = (({"CPU": 4}, 3), ({"CPU": 2}, -1))
     groups = [SimpleNamespace(resources=resources, max_count=most) for resources, most in kinds]
     monkeypatch.setattr(state, "get_cluster_config", lambda: SimpleNamespace(node_group_configs=groups))
-    assert capacity.growth() == capacity.Growth([({"CPU": 4}, 3), ({"CPU": 2}, math.inf)])
+    assert capacity.growth() == capacity.AutoscalingLimits([({"CPU": 4}, 3), ({"CPU": 2}, math.inf)])
 
 
 def test_runs_wait_for_the_autoscaler_up_to_its_limits(monkeypatch, soon, grows):
@@ -193,7 +195,7 @@ def test_a_run_finds_the_placement_group_of_its_job(monkeypatch):
     assert "waiting" not in {e["kind"] for e in events}
     assert reservations() == []
     alone = rs.Placement(threads=3)
-    groups = [placement_groups.reserve_process(alone, None, lambda text: None) for _ in range(2)]
+    groups = [placement_groups.reserve_single_process(alone, None, lambda text: None) for _ in range(2)]
     assert groups[0].id == groups[1].id
     result = drive(digits(rounds=2, placement=alone), None, on_ray=True, watch=events.append)
     assert result.status == "finished"
@@ -201,14 +203,14 @@ def test_a_run_finds_the_placement_group_of_its_job(monkeypatch):
 
 
 def test_which_process_runs_an_experiment(monkeypatch):
-    assert not needs_actor(rs.Placement(), None)
-    assert needs_actor(rs.Placement(), True)
-    assert needs_actor(rs.Placement(actors=2), None)
-    assert needs_actor(rs.Placement(actors=2), False)
-    assert needs_actor(rs.Placement(address="auto"), None)
-    assert not needs_actor(rs.Placement(address="auto"), False)
+    assert not needs_coordinator_actor(rs.Placement(), None)
+    assert needs_coordinator_actor(rs.Placement(), True)
+    assert needs_coordinator_actor(rs.Placement(actors=2), None)
+    assert needs_coordinator_actor(rs.Placement(actors=2), False)
+    assert needs_coordinator_actor(rs.Placement(address="auto"), None)
+    assert not needs_coordinator_actor(rs.Placement(address="auto"), False)
     monkeypatch.setenv("RAY_JOB_CONFIG_JSON_ENV_VAR", "{}")
-    assert needs_actor(rs.Placement(), None)
+    assert needs_coordinator_actor(rs.Placement(), None)
 
 
 def test_a_folder_in_this_processes_memory_is_refused_on_ray():

@@ -30,14 +30,14 @@ class Waiting(threading.Thread):
         self.words.set()
 
     def run(self):
-        with reservations.in_turn(*self.arguments):
+        with reservations.wait_for_queue_turn(*self.arguments):
             self.came.set()
             self.go.wait(60)
 
 
 def test_later_runs_wait_for_earlier_ones_of_their_kind():
     with ExitStack() as first:
-        leave = first.enter_context(reservations.in_turn("raysim-large-1", "CPU", pytest.fail, 1))
+        leave = first.enter_context(reservations.wait_for_queue_turn("raysim-large-1", "CPU", pytest.fail, 1))
         second = Waiting("raysim-b", "CPU", 2)
         assert second.words.wait(60)
         third = Waiting("raysim-c", "CPU", 3)
@@ -57,19 +57,22 @@ def test_later_runs_wait_for_earlier_ones_of_their_kind():
     third.go.set()
     for thread in (second, third, other):
         thread.join(60)
-    assert reservations.tickets_before("CPU", 9) == []
+    assert reservations.queue_tickets_ahead("CPU", 9) == []
 
 
 def test_an_interrupted_run_leaves_the_queue():
-    with reservations.in_turn("raysim-a", "CPU", pytest.fail, 1):
+    with reservations.wait_for_queue_turn("raysim-a", "CPU", pytest.fail, 1):
 
         def interrupted(_):
             raise KeyboardInterrupt
 
-        with pytest.raises(KeyboardInterrupt), reservations.in_turn("raysim-b", "CPU", interrupted, 2):
+        with (
+            pytest.raises(KeyboardInterrupt),
+            reservations.wait_for_queue_turn("raysim-b", "CPU", interrupted, 2),
+        ):
             raise AssertionError
-    with reservations.in_turn("raysim-c", "CPU", pytest.fail, 3):
-        assert len(reservations.tickets_before("CPU", 4)) == 1
+    with reservations.wait_for_queue_turn("raysim-c", "CPU", pytest.fail, 3):
+        assert len(reservations.queue_tickets_ahead("CPU", 4)) == 1
 
 
 @pytest.mark.parametrize(
@@ -81,7 +84,7 @@ def test_only_submitted_runs_queue(monkeypatch, name, number, waits):
     monkeypatch.setattr(reservations, "this_job_number", lambda: number)
     told, refuse = [], lambda growth: growth
     with ExitStack() as before:
-        leave = before.enter_context(reservations.in_turn("raysim-first", "CPU", pytest.fail, 5))
+        leave = before.enter_context(reservations.wait_for_queue_turn("raysim-first", "CPU", pytest.fail, 5))
 
         def tell(text):
             told.append(text)
@@ -102,12 +105,12 @@ def test_a_run_whose_node_is_lost_lets_others_pass(monkeypatch):
     def tell(_):
         if lines:
             return
-        lines.append(len(reservations.tickets_before("CPU", 10**9)))
+        lines.append(len(reservations.queue_tickets_ahead("CPU", 10**9)))
         monkeypatch.setattr(capacity, "nodes", lambda on=None: [])
         monkeypatch.setattr(reservations, "EACH", 0.0)
 
     def free():
-        if lines and not reservations.tickets_before("CPU", 10**9):
+        if lines and not reservations.queue_tickets_ahead("CPU", 10**9):
             ray.util.remove_placement_group(taken)
         return "..."
 

@@ -18,7 +18,7 @@ NODES = {"a": {"address": "10.0.0.1"}, "b": {"address": "10.0.0.2"}, "c": {"addr
 
 def asked(question):
     """The answer of the program that nodes run, run here."""
-    command = [sys.executable, "-c", *survey.program_of(question)]
+    command = [sys.executable, "-c", *survey.survey_script_and_argument(question)]
     done = subprocess.run(command, capture_output=True, text=True, check=True, timeout=120)
     return survey.parse_replies(done.stdout)
 
@@ -65,7 +65,7 @@ sys.modules["raysim"] = None  # importing it fails
 task = pickle.loads(bytes.fromhex(sys.stdin.read()))
 print(task("import sys; print('FOUND' + sys.argv[1])", "{}").strip())
 """
-    sent = ray.cloudpickle.dumps(survey.remote_task()).hex()
+    sent = ray.cloudpickle.dumps(survey.make_survey_function()).hex()
     done = subprocess.run(
         [sys.executable, "-c", code], input=sent, capture_output=True, text=True, check=False, timeout=60
     )
@@ -76,8 +76,8 @@ print(task("import sys; print('FOUND' + sys.argv[1])", "{}").strip())
     ("output", "answer"),
     [
         ('noise\nFOUND{"machine": 1}\n', {"machine": 1}),
-        ("Traceback\nImportError: x\n", survey.no_answer("ImportError: x")),
-        ("", survey.no_answer("no output")),
+        ("Traceback\nImportError: x\n", survey.failed_node_reply("ImportError: x")),
+        ("", survey.failed_node_reply("no output")),
     ],
 )
 def test_answers_in_the_output_of_a_node(output, answer):
@@ -143,7 +143,7 @@ def shared(monkeypatch, places, locked=()):
         return node_facts.main({"storage": [str(places[id]), task, name]})
 
     monkeypatch.setattr(survey, "ask", lambda questions: {id: answer(id, q) for id, q in questions.items()})
-    names = survey.reply_names(NODES)
+    names = survey.unique_file_name_per_node(NODES)
     left = survey.ask({id: {"storage": ["/runs", "leave", names[id]]} for id in NODES})
     return survey.survey_storage("/runs", names, left, NODES)
 
@@ -171,6 +171,9 @@ def test_nodes_that_cannot_write_or_delete_are_named(monkeypatch, tmp_path):
 
 def test_an_address_without_a_cluster_is_reported_at_once(monkeypatch, closed_port):
     monkeypatch.setattr(ray, "is_initialized", lambda: False)
-    for join in (survey.open_to, lambda address: placement_groups.connect(Placement(address=address))):
+    for join in (
+        survey.ping_head_with_token,
+        lambda address: placement_groups.connect(Placement(address=address)),
+    ):
         with refused(rf"No Ray cluster .*placement\.address '127\.0\.0\.1:{closed_port}'"):
             join(f"127.0.0.1:{closed_port}")

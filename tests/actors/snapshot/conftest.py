@@ -5,7 +5,7 @@ import sys
 
 import pytest
 
-from raysim._core.user_code.import_paths import remember_imports
+from raysim._core.user_code.import_paths import snapshot_user_imports
 
 
 @pytest.fixture
@@ -21,6 +21,6 @@ def module(tmp_path, monkeypatch):
         importlib.invalidate_caches()
         return importlib.import_module("users_module")
 
-    forget = remember_imports()
+    forget = snapshot_user_imports()
     yield write
     forget()

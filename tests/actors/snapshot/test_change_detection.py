@@ -9,11 +9,11 @@ import pytest
 import torch
 
 import raysim as rs
-from raysim._actors.snapshot.change_detection import Checksums
-from raysim._actors.snapshot.side_effect_guard import find_patch
+from raysim._actors.snapshot.change_detection import VariableChecksums
+from raysim._actors.snapshot.side_effect_guard import find_monkey_patch
 from raysim._clients.hardware import global_generators
-from raysim._core.files.shared_arrays import SharedArrays
-from raysim._core.user_code.sources import Sources
+from raysim._core.files.shared_arrays import SharedArrayFile
+from raysim._core.user_code.sources import FrozenModuleSources
 from tests.tuning.parts import tiny
 
 IMPORTS = "import collections, io, itertools, queue, types, numpy as np, pandas as pd, torch\n"
@@ -59,10 +59,10 @@ def define(setup, statement):
 )
 def test_a_change_is_named(setup, statement, name):
     act = define(setup, statement)
-    checksums = Checksums({"act": act}, Sources())
-    assert (checksums.obstacle, checksums.find_change()) == ("", "")
+    checksums = VariableChecksums({"act": act}, FrozenModuleSources())
+    assert (checksums.obstacle, checksums.find_changed_variable()) == ("", "")
     act()
-    assert checksums.find_change() == name
+    assert checksums.find_changed_variable() == name
 
 
 @pytest.mark.parametrize(
@@ -70,7 +70,7 @@ def test_a_change_is_named(setup, statement, name):
     [("x = (i for i in 'ab')", "next(x)", "x holds a generator"), ("", "globals()['y'] = 1", "uses globals")],
 )
 def test_what_cannot_be_watched_is_an_obstacle(setup, statement, words):
-    assert words in Checksums({"act": define(setup, statement)}, Sources()).obstacle
+    assert words in VariableChecksums({"act": define(setup, statement)}, FrozenModuleSources()).obstacle
 
 
 def train(model, loader, lr=0.1):
@@ -91,32 +91,32 @@ def test_training_changes_no_part(has_own_loop):
         sets = [torch.utils.data.TensorDataset(torch.rand(30, 64), torch.arange(30) % 10) for _ in range(2)]
         local = rs.Local(train=train, batch_size=5)
         experiment = experiment.replaced(data=rs.data.TorchDataset(*sets), local=local)
-    checksums = Checksums({"experiment": experiment}, Sources())
+    checksums = VariableChecksums({"experiment": experiment}, FrozenModuleSources())
     generators = global_generators.state()
     experiment.run(None)
-    assert (checksums.obstacle, checksums.find_change()) == ("", "")
+    assert (checksums.obstacle, checksums.find_changed_variable()) == ("", "")
     assert global_generators.state() == generators
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="needs /proc")
 def test_a_mapped_array_is_read_only_after_a_write(monkeypatch):
-    arrays = SharedArrays()
+    arrays = SharedArrayFile()
     mapped = pickle.loads(arrays.dumps(np.ones(10**6)))
     arrays.close()
     sizes = []
     crc32 = zlib.crc32
     monkeypatch.setattr(zlib, "crc32", lambda *given: sizes.append(len(given[0])) or crc32(*given))
-    checksums = Checksums({"mapped": mapped}, Sources())
+    checksums = VariableChecksums({"mapped": mapped}, FrozenModuleSources())
     assert mapped.sum() == 10**6
-    assert not checksums.find_change()
+    assert not checksums.find_changed_variable()
     assert max(sizes) < 100
     mapped[500_000] = 2
-    assert checksums.find_change() == "mapped"
+    assert checksums.find_changed_variable() == "mapped"
 
 
 def test_patches_and_global_hooks_are_found(monkeypatch, earlier_patches_ignored):
     with torch.nn.modules.module.register_module_forward_hook(print):
-        assert find_patch().endswith("_global_forward_hooks")
-    assert not find_patch()
+        assert find_monkey_patch().endswith("_global_forward_hooks")
+    assert not find_monkey_patch()
     monkeypatch.setattr(torch.nn.Linear, "forward", lambda self, x: x)
-    assert find_patch().endswith("Linear.forward")
+    assert find_monkey_patch().endswith("Linear.forward")

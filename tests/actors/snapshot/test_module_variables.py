@@ -10,13 +10,13 @@ import torch
 
 from raysim._actors.snapshot import module_variables
 from raysim._core.files.job_input_cache import Changed
-from raysim._core.user_code.sources import Sources
+from raysim._core.user_code.sources import FrozenModuleSources
 
 
 def sent(module):
-    sources = Sources()
+    sources = FrozenModuleSources()
     sources.collect(module)
-    return pickle.loads(pickle.dumps(module_variables.Variables(sources)))
+    return pickle.loads(pickle.dumps(module_variables.ModuleVariables(sources)))
 
 
 SETTINGS = """

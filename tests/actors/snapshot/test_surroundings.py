@@ -21,7 +21,7 @@ def test_keys_of_clouds_stay_on_this_machine(name, module, monkeypatch):
     monkeypatch.setenv("MY_DECAY", "made-up decay")
     mine = module(f"import os\ndef read(): return os.environ[{name!r}], os.environ['MY_DECAY']")
     with snapshot.taken(mine.read):
-        sent = ray.cloudpickle.dumps(snapshot.with_snapshot(None, on_ray=False))
+        sent = ray.cloudpickle.dumps(snapshot.attach_job_snapshot(None, on_ray=False))
     assert b"made-up decay" in sent
     assert b"made-up key" not in sent
 

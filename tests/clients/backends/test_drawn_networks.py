@@ -7,7 +7,7 @@ import pytest
 import torch
 
 import raysim as rs
-from raysim._clients.backends.fused import lacks
+from raysim._clients.backends.fused import unsupported_reason
 from raysim._coordinator.prepare import prepare
 from raysim._tools.bench.pytorch_baseline import ReferenceLoop
 from raysim._tools.bench.random_networks import draw_workload
@@ -53,7 +53,7 @@ def test_fused_has_the_same_bits_on_any_number_of_threads(seed):
 def test_a_layer_without_a_stage_is_named(seed):
     ready = prepare(simulation(draw_workload(seed, small=True, unusual=True), 0, "auto", None, 0))
     if any(getattr(layer, "groups", 1) > 1 for layer in ready.network.module.modules()):
-        assert not lacks(ready.network)
+        assert not unsupported_reason(ready.network)
     else:
-        assert lacks(ready.network).startswith("layer '")
+        assert unsupported_reason(ready.network).startswith("layer '")
         assert ready.backend != "fused"

@@ -11,7 +11,7 @@ from torch import nn
 
 import raysim as rs
 from raysim._clients.backends import Backend, Loop, client_batches, per_tensor_step
-from raysim._clients.batches import Batches, ShardedSet
+from raysim._clients.batches import Batches, ShardedTrainingSet
 from raysim._clients.neural_network.functional_call import NetworkFunction
 from raysim._clients.round_plan import Shards
 from raysim._core import streams
@@ -37,7 +37,7 @@ def small_pieces(monkeypatch):
 )
 @pytest.mark.parametrize("steps_C", [None, np.array([3, 3, 1, 0])])
 def test_a_client_sees_the_batches_of_its_stack_without_padding(augment, sizes, steps_C):
-    examples, key_C = ShardedSet(X, Y, Shards(START_N), augment), streams.key(0, torch.arange(4))
+    examples, key_C = ShardedTrainingSet(X, Y, Shards(START_N), augment), streams.key(0, torch.arange(4))
     batches = Batches(
         rs.Local(o.SGD(lr=1), **sizes), examples, np.arange(4), key_C, keys=True, steps_C=steps_C
     )
@@ -47,7 +47,7 @@ def test_a_client_sees_the_batches_of_its_stack_without_padding(augment, sizes, 
             batch = batches.at(k, keep=True)
             real = slice(None) if batch.weight_CB is None else batch.weight_CB[c] > 0
             expected.append((batch.x_CB[c, real].clone(), batch.y_CB[c, real].clone(), batch.key_C[c]))
-    found = [tuple(t.clone() for t in step) for step in client_batches.client_by_client(batches)]
+    found = [tuple(t.clone() for t in step) for step in client_batches.iter_batches_by_client(batches)]
     torch.testing.assert_close(found, expected, rtol=0, atol=0)
 
 

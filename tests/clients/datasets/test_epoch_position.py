@@ -12,7 +12,7 @@ from torch.nn.utils import parameters_to_vector, vector_to_parameters
 from torch.utils.data import DataLoader, TensorDataset
 
 import raysim as rs
-from raysim._clients.batches import ShardedSet
+from raysim._clients.batches import ShardedTrainingSet
 from raysim._coordinator.prepare import prepare
 from raysim._experiment import config
 from tests.rules.test_invariants import RULES
@@ -64,13 +64,13 @@ def test_every_rule_reaches_later_batches_and_resumes(rule, monkeypatch, tmp_pat
     }
     simulation = digits(rule=rule, local=local, rounds=3 if rule.waits else 14, **fields)
     simulation.replaced(rounds=2).run(tmp_path)
-    resumed, seen, take = rs.resume(tmp_path, simulation), set(), ShardedSet.take
+    resumed, seen, take = rs.resume(tmp_path, simulation), set(), ShardedTrainingSet.take
 
     def watched(examples, index, *args, **kwargs):
         seen.update(index.tolist())
         return take(examples, index, *args, **kwargs)
 
-    monkeypatch.setattr(ShardedSet, "take", watched)
+    monkeypatch.setattr(ShardedTrainingSet, "take", watched)
     whole = simulation.run(None)
     assert torch.equal(whole.x_P, resumed.x_P)
     assert len(seen) > 6 * 2 * local.steps or isinstance(rule, rs.rules.GradAlign)  # which takes no steps

@@ -8,7 +8,7 @@ import torch
 
 import raysim as rs
 from raysim._clients.datasets import examples_on_disk
-from raysim._clients.datasets.file_array import FileArray, in_file
+from raysim._clients.datasets.file_array import FileArray, memmap_as_file_array
 from tests.support.experiments import same
 
 PIXELS = np.random.default_rng(0).integers(0, 256, (1500, 3, 5, 7), np.uint8)
@@ -73,9 +73,9 @@ def test_later_batches_are_read_ahead(mapped, form, monkeypatch):
             seen.append(threading.current_thread() is threading.main_thread())
         return read(self, index, out)
 
-    from raysim._coordinator.run_driver import coordinator_of
+    from raysim._coordinator.run_driver import start_standalone_coordinator
 
-    run = coordinator_of(
+    run = start_standalone_coordinator(
         experiment(mapped, execution=rs.Execution(form=form, block=3), evaluation=rs.Evaluation())
     )
     run.begin()
@@ -111,4 +111,4 @@ def test_a_network_of_tokens_on_disk(tmp_path):
         for x in (x, np.array(x))
     ]
     assert same(*results)
-    assert in_file(x).max() == tokens[:, :-1].max()
+    assert memmap_as_file_array(x).max() == tokens[:, :-1].max()

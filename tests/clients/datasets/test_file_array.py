@@ -11,7 +11,7 @@ import pytest
 from hypothesis import given, settings, strategies as st
 
 from raysim._clients.datasets import file_array
-from raysim._clients.datasets.file_array import FileArray, in_file, in_pieces
+from raysim._clients.datasets.file_array import FileArray, in_pieces, memmap_as_file_array
 from raysim._core.interfaces import DataError
 from raysim._core.plugin import ConfigError
 
@@ -42,7 +42,7 @@ VIEWS = {
 @pytest.mark.parametrize("view", VIEWS.values(), ids=VIEWS)
 def test_any_view_of_a_mapped_array_has_its_rows(there, view, monkeypatch):
     monkeypatch.setattr(file_array, "PIECE", 500)  # several pieces
-    expected, found = view(NUMBERS), in_file(view(there))
+    expected, found = view(NUMBERS), memmap_as_file_array(view(there))
     assert (found.shape, found.dtype, found.size) == (expected.shape, expected.dtype, expected.size)
     index = np.random.default_rng(1).integers(0, len(expected), 30)
     np.testing.assert_array_equal(found.rows(index), expected[index])
@@ -56,7 +56,9 @@ def test_any_view_of_a_mapped_array_has_its_rows(there, view, monkeypatch):
 def test_rows_are_taken_as_from_an_array(there, data):
     order = np.array(data.draw(st.permutations(range(60))))[: data.draw(st.integers(1, 60))]
     again = np.array(data.draw(st.lists(st.integers(0, len(order) - 1), min_size=1)))
-    found = in_file(there).reordered(order).reordered(again).changed(np.negative).astype(np.float32)
+    found = (
+        memmap_as_file_array(there).reordered(order).reordered(again).changed(np.negative).astype(np.float32)
+    )
     expected = -NUMBERS[order][again].astype(np.float32)
     place = st.integers(-len(again), len(again) - 1)
     for key in (
@@ -70,12 +72,12 @@ def test_rows_are_taken_as_from_an_array(there, data):
 
 
 def test_numbers_in_another_byte_order(tmp_path):
-    x = in_file(mapped(tmp_path / "x.npy", NUMBERS.astype(">f8"))).astype(np.float32)
+    x = memmap_as_file_array(mapped(tmp_path / "x.npy", NUMBERS.astype(">f8"))).astype(np.float32)
     np.testing.assert_array_equal(x[:], NUMBERS.astype(np.float32))
 
 
 def test_reading_the_whole_file_is_refused(there):
-    x = in_file(there)
+    x = memmap_as_file_array(there)
     for careless in (np.asarray, np.mean, lambda x: x * np.ones(1)):
         with pytest.raises(ConfigError, match=r"x\.npy .*memory.*x_train\[:100\]"):
             careless(x)
@@ -96,18 +98,18 @@ def test_arrays_without_a_file_stay_in_memory(there, tmp_path):
     (tmp_path / "new.npy").rename(tmp_path / "x.npy")
     columns_apart = there[:, ::2]
     for array in (NUMBERS, [[1.0]], changed_here, gone, replaced, columns_apart, there[:0], there + 1):
-        assert in_file(array) is None
+        assert memmap_as_file_array(array) is None
 
 
 def test_changes_of_a_mapped_array_are_written_to_the_file(tmp_path):
     x = np.lib.format.open_memmap(tmp_path / "x.npy", "w+", np.float32, (9, 2))
     x[:] = 7
-    np.testing.assert_array_equal(pickle.loads(pickle.dumps(in_file(x)))[:], x)
+    np.testing.assert_array_equal(pickle.loads(pickle.dumps(memmap_as_file_array(x)))[:], x)
 
 
 def test_another_process_opens_the_file_itself(tmp_path):
     order = np.random.default_rng(0).permutation(60)
-    here = in_file(mapped(tmp_path / "x.npy")).reordered(order)
+    here = memmap_as_file_array(mapped(tmp_path / "x.npy")).reordered(order)
     sent = pickle.dumps(here)
     np.testing.assert_array_equal(pickle.loads(sent)[:], NUMBERS[order])
     assert pickle.loads(sent).digest() == here.digest()
@@ -124,28 +126,28 @@ def test_another_process_opens_the_file_itself(tmp_path):
 
 
 def test_digests_depend_on_bytes_order_and_changes(there, tmp_path):
-    x, other = in_file(there), NUMBERS.copy()
+    x, other = memmap_as_file_array(there), NUMBERS.copy()
     other[33, 0, 0] += 1
     versions = [
         x,
         x.reordered(np.arange(60)[::-1]),
         x.reordered(np.arange(59)),
         x.changed(np.negative),
-        in_file(mapped(tmp_path / "other.npy", other)),
+        memmap_as_file_array(mapped(tmp_path / "other.npy", other)),
     ]
     assert len({version.digest() for version in versions}) == len(versions)
-    assert in_file(mapped(tmp_path / "same.npy")).digest() == x.digest()
+    assert memmap_as_file_array(mapped(tmp_path / "same.npy")).digest() == x.digest()
 
 
 def test_a_file_that_becomes_shorter_is_refused(tmp_path):
-    x = in_file(mapped(tmp_path / "x.npy"))
+    x = memmap_as_file_array(mapped(tmp_path / "x.npy"))
     os.truncate(tmp_path / "x.npy", 4000)
     with pytest.raises(DataError, match=r"x\.npy on .* become shorter"):
         x.rows(np.array([0, 59]))
 
 
 def test_values_of_the_whole_file_are_cached(there, monkeypatch):
-    x = in_file(there)
+    x = memmap_as_file_array(there)
     expected = x.digest(), x.max()
     monkeypatch.setattr(FileArray, "rows", lambda self, index, out=None: NUMBERS[index])
     monkeypatch.setattr(file_array, "in_pieces", None)
@@ -153,5 +155,5 @@ def test_values_of_the_whole_file_are_cached(there, monkeypatch):
 
 
 def test_extremes_of_changed_rows(there):
-    x = in_file(there)
+    x = memmap_as_file_array(there)
     assert x.changed(np.negative).max() == -x.min() != x.max()

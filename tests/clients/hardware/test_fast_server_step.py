@@ -9,15 +9,15 @@ import torch
 import raysim as rs
 from raysim._clients.hardware.fast_server_step import SLICE, CoreStepper
 from raysim._clients.hardware.threads import _job_pool, threads
-from raysim._clients.training.per_layer_optimizer import with_layers
+from raysim._clients.training.per_layer_optimizer import bind_layer_shapes
 from raysim._core.machine.cores import cores
 from raysim._core.server import Server
 from raysim._core.server_step import Stepper
-from raysim._tools.bench.server import llama, time_steppers
+from raysim._tools.bench.server import llama_layer_shapes, time_optimizer_steps
 from raysim.optimizers import SGD, Adagrad, Adam, AdamW, MaSS, Muon, Yogi
 from tests.support.experiments import digits
 
-SHAPES = llama(vocabulary=12_002, width=61, hidden=131, depth=2)
+SHAPES = llama_layer_shapes(vocabulary=12_002, width=61, hidden=131, depth=2)
 P = sum(shape.numel() for shape in SHAPES.values())
 
 
@@ -47,12 +47,12 @@ class Normalised(Adam):
 def test_bits_are_those_of_the_whole_row(optimizer, number):
     assert P > 3 * SLICE
     assert P % 8
-    optimizer = with_layers(optimizer, SHAPES)
+    optimizer = bind_layer_shapes(optimizer, SHAPES)
     x_P, *gradients = torch.randn(3, P, generator=torch.Generator().manual_seed(0))
     server = Server(x_P)
     x_1P = x_P.clone().unsqueeze(0)
     state = optimizer.init(x_1P)
-    with threads(1), CoreStepper(number).in_use():
+    with threads(1), CoreStepper(number).as_current_stepper():
         for grad_P in gradients:
             server.step(optimizer, grad_P)  # a round that is undone leaves no trace
             server = server.step(optimizer, grad_P)
@@ -89,5 +89,5 @@ def test_a_run_takes_only_the_cores_that_it_has(width, given, asked, divided):
 
 
 def test_the_benchmark_times_each_stepper():
-    assert round(sum(shape.numel() for shape in llama().values()) / 1e6) == 29
-    assert len(time_steppers(Adam(lr=0.01), SHAPES, [Stepper(), CoreStepper(2)], 1)) == 2
+    assert round(sum(shape.numel() for shape in llama_layer_shapes().values()) / 1e6) == 29
+    assert len(time_optimizer_steps(Adam(lr=0.01), SHAPES, [Stepper(), CoreStepper(2)], 1)) == 2

@@ -3,9 +3,9 @@
 import numpy as np
 import torch
 
-from raysim._clients.hardware.memory_alignment import ALIGN, align_tensor, padded
-from raysim._clients.rows.row_store import RowStore
-from raysim._coordinator.run_driver import coordinator_of
+from raysim._clients.hardware.memory_alignment import ALIGN, align_tensor, aligned_row_stride
+from raysim._clients.rows.row_store import ClientRowStore
+from raysim._coordinator.run_driver import start_standalone_coordinator
 
 
 def test_aligned_copies_only_unaligned_tensors():
@@ -17,14 +17,14 @@ def test_aligned_copies_only_unaligned_tensors():
 
 
 def test_rows_are_aligned_in_views_and_in_copies():
-    store = RowStore()
+    store = ClientRowStore()
     store.admit(np.arange(7))
     for ids in ([2, 3, 4], [5, 1, 3]):
-        rows, _ = store.checkout(np.array(ids), "a", torch.ones(13))
+        rows, _ = store.checkout_rows(np.array(ids), "a", torch.ones(13))
         assert rows.shape == (3, 13)
         assert all(row.data_ptr() % ALIGN == 0 for row in rows)
-    assert padded(13) == 16
-    assert padded(16) == 16
+    assert aligned_row_stride(13) == 16
+    assert aligned_row_stride(16) == 16
 
 
 def test_results_do_not_depend_on_the_alignment_of_the_model():
@@ -34,7 +34,7 @@ def test_results_do_not_depend_on_the_alignment_of_the_model():
 
     results = []
     for shift in range(0, 16, 3):
-        coordinator = coordinator_of(digits(rounds=2))
+        coordinator = start_standalone_coordinator(digits(rounds=2))
         server = coordinator.server
         anywhere = torch.empty(len(server.x_P) + 16)[shift : shift + len(server.x_P)].copy_(server.x_P)
         coordinator.server = Server(anywhere)

@@ -9,7 +9,7 @@ from torch.nn import functional as F
 
 import raysim as rs
 from raysim._clients.hardware import threads
-from raysim._clients.hardware.torch_defaults import torch_defaults
+from raysim._clients.hardware.torch_defaults import use_torch_defaults
 from tests.support.plain import with_batches
 from tuning.vectorised import Population
 
@@ -46,7 +46,7 @@ def test_experiments_in_threads_do_not_affect_each_other():
 def test_the_callers_precision_is_restored():
     torch.set_default_dtype(torch.float64)
     try:
-        first, second = torch_defaults(), torch_defaults()
+        first, second = use_torch_defaults(), use_torch_defaults()
         for step in (first.__enter__, second.__enter__, lambda: first.__exit__(None, None, None)):
             step()
             assert torch.get_default_dtype() == torch.float32

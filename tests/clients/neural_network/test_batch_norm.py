@@ -9,8 +9,8 @@ from torch import nn
 from torch.nn import functional as F
 
 import raysim as rs
-from raysim._clients.round_plan import cohort_ids
-from raysim._coordinator.invariants.run_rounds import play, play_interrupted
+from raysim._clients.round_plan import sample_cohort_ids
+from raysim._coordinator.invariants.run_rounds import run_all_rounds, run_with_interruptions
 from raysim._coordinator.prepare import prepare
 from raysim._coordinator.worker_group import LocalWorkerGroup
 from raysim._core import torchvision_import
@@ -93,7 +93,7 @@ def by_hand(build, optimizer, cohort=4, rounds=3):
     net, losses = made(initialised(build))(), []
     for round in range(rounds):
         losses.append(F.cross_entropy(net.eval()(X), Y).item())
-        ids, states = cohort_ids(0, round, 4, cohort), []
+        ids, states = sample_cohort_ids(0, round, 4, cohort), []
         for i in ids:
             own, mine = made(initialised(build))(), list(CLIENTS[i])
             own.load_state_dict(net.state_dict())
@@ -323,11 +323,11 @@ def test_results_do_not_depend_on_hosts_or_interruptions(tmp_path):
             rs.rules.Averaging(server=rs.optimizers.Adam(lr=0.01)), local, model=model, data=FEW, rounds=6
         )
     )
-    expected = play(ready, LocalWorkerGroup(ready.setup))
-    invariants.assert_same(expected, play(ready, Hosts(ready.setup, 3)))
+    expected = run_all_rounds(ready, LocalWorkerGroup(ready.setup))
+    invariants.assert_same(expected, run_all_rounds(ready, Hosts(ready.setup, 3)))
     invariants.assert_same(
         expected,
-        play_interrupted(ready, [Hosts(ready.setup, 2), LocalWorkerGroup(ready.setup)], tmp_path, 3),
+        run_with_interruptions(ready, [Hosts(ready.setup, 2), LocalWorkerGroup(ready.setup)], tmp_path, 3),
     )
 
 

@@ -3,7 +3,7 @@
 import torch
 from torch import nn
 
-from raysim._clients.neural_network.copying import move
+from raysim._clients.neural_network.copying import move_network
 
 
 class ForgetsToReturn(nn.Linear):
@@ -12,4 +12,4 @@ class ForgetsToReturn(nn.Linear):
 
 
 def test_a_networks_own_to_need_not_return_it():
-    assert move(ForgetsToReturn(2, 2), torch.device("meta")).weight.is_meta
+    assert move_network(ForgetsToReturn(2, 2), torch.device("meta")).weight.is_meta

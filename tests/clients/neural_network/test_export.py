@@ -7,7 +7,7 @@ from onnx.reference import ReferenceEvaluator
 from safetensors.torch import load_file
 from torch import nn
 
-from raysim._clients.neural_network.export import given_inputs, inputs_of, save_network
+from raysim._clients.neural_network.export import convert_user_inputs, example_inputs, save_network
 from raysim._core.interfaces import Dataset, Input
 from raysim._core.losses import CrossEntropy
 from raysim._core.plugin import ConfigError
@@ -49,7 +49,7 @@ def test_weights_load_into_a_new_network_by_their_names(tied, tmp_path):
 
 def test_a_program_computes_the_same_for_any_number_of_examples(tied, tmp_path):
     net, few = tied
-    save_network(net, tmp_path / "net.pt2", lambda: given_inputs(few))
+    save_network(net, tmp_path / "net.pt2", lambda: convert_user_inputs(few))
     program = torch.export.load(tmp_path / "net.pt2").module()
     for n in (1, 5):
         some = {name: t[:n] for name, t in few.items()}
@@ -58,7 +58,7 @@ def test_a_program_computes_the_same_for_any_number_of_examples(tied, tmp_path):
 
 def test_onnx_computes_the_same_for_any_number_of_examples(tied, tmp_path):
     net, few = tied
-    save_network(net, tmp_path / "net.onnx", lambda: given_inputs(few))
+    save_network(net, tmp_path / "net.onnx", lambda: convert_user_inputs(few))
     [out] = ReferenceEvaluator(str(tmp_path / "net.onnx")).run(None, {n: t.numpy() for n, t in few.items()})
     assert np.allclose(out, net.eval()(**few).detach(), atol=1e-5)
 
@@ -68,7 +68,7 @@ def test_inputs_have_the_form_that_the_network_takes():
         x, np.zeros(len(x), np.int64), x[:0], np.zeros(0), CrossEntropy(), 2, **more
     )
     images = np.ones((2, 1, 4, 3), np.float32)
-    few = lambda net, data: {name: tuple(t.shape) for name, t in inputs_of(net, data).items()}
+    few = lambda net, data: {name: tuple(t.shape) for name, t in example_inputs(net, data).items()}
     assert few(nn.Conv2d(1, 2, 3), made(images)) == {"": (5, 1, 4, 3)}
     assert few(nn.LSTM(3, 2, batch_first=True), made(images)) == {"": (5, 4, 3)}
     packed = made(
@@ -106,6 +106,6 @@ class Noisy(nn.Module):
 )
 def test_a_refused_export_leaves_no_file(net, name, said, tmp_path):
     with pytest.raises(ConfigError, match=said) as error:
-        save_network(net, tmp_path / name, lambda: given_inputs(np.ones((3, 2), np.float32)))
+        save_network(net, tmp_path / name, lambda: convert_user_inputs(np.ones((3, 2), np.float32)))
     assert "\n" not in str(error.value)
     assert not list(tmp_path.iterdir())

@@ -9,7 +9,7 @@ from torch.func import vmap
 from torch.nn import functional as F
 
 import raysim as rs
-from raysim._clients.neural_network.random_functions import KeyedRandomness, examples_first
+from raysim._clients.neural_network.random_functions import KeyedRandomness, draw_batch_axis_first
 from raysim._core import streams
 
 KEY = streams.key(3)
@@ -133,7 +133,7 @@ def test_a_stack_draws_the_same_numbers_as_single_rows(function):
 def test_an_examples_numbers_do_not_depend_on_later_examples(axis):
     shape, longer = [3, 4, 5], [3, 4, 5]
     longer[axis] += 2
-    few, more = (examples_first(axis, s, lambda s: streams.uniform(KEY, *s)) for s in (shape, longer))
+    few, more = (draw_batch_axis_first(axis, s, lambda s: streams.uniform(KEY, *s)) for s in (shape, longer))
     assert few.shape == tuple(shape)
     assert torch.equal(more.narrow(axis, 0, shape[axis]), few)
 

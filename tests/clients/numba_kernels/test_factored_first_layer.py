@@ -13,12 +13,12 @@ from torch import nn
 from torch.nn import functional as F
 
 import raysim as rs
-from raysim._clients.backends.fused import stages_of
+from raysim._clients.backends.fused import network_stage_graph
 from raysim._clients.hardware import threads
-from raysim._clients.numba_kernels.factored_first_layer import can_factor
+from raysim._clients.numba_kernels.factored_first_layer import can_factor_first_layer
 from raysim._coordinator.coordinator import Coordinator
 from raysim._coordinator.prepare import prepare
-from raysim._experiment.storage.manifest import with_digest
+from raysim._experiment.storage.manifest import add_format_and_digest
 from raysim._tools.bench.pytorch_baseline import ReferenceLoop
 from raysim._tools.bench.random_networks import draw_workload
 from raysim._tools.bench.workloads import simulation
@@ -174,7 +174,7 @@ def test_drawn_perceptrons_train_as_in_torch(seed, monkeypatch):
     w = next(
         w
         for w in filter(suits, drawn)
-        if can_factor(stages_of(prepare(simulation(w, 0, "loop", None, 0)).network))
+        if can_factor_first_layer(network_stage_graph(prepare(simulation(w, 0, "loop", None, 0)).network))
     )
     start_P = prepare(simulation(w, 0, "loop", None, 0)).network.initial()
     if "dropout" in w.description:  # torch draws other masks
@@ -287,7 +287,7 @@ def test_a_stored_run_resumes_as_it_began(is_earlier, monkeypatch, tmp_path):
     for file in (tmp_path / "run").rglob("manifest.json") if is_earlier else ():
         facts = json.loads(file.read_text())
         del facts["network"]["may_factor"], facts["digest"]
-        file.write_text(json.dumps(with_digest(facts)))
+        file.write_text(json.dumps(add_format_and_digest(facts)))
     assert same(rs.resume(tmp_path / "run", sim), expected)
     assert same(sim.run(None), expected) != is_earlier
 
@@ -354,7 +354,7 @@ def test_a_stored_stack_resumes_as_it_began(is_earlier, monkeypatch, tmp_path):
     for file in tmp_path.rglob("manifest.json") if is_earlier else ():
         facts = json.loads(file.read_text())
         del facts["may_factor"], facts["digest"]
-        file.write_text(json.dumps(with_digest(facts)))
+        file.write_text(json.dumps(add_format_and_digest(facts)))
     resumed = Population(trials()).begin(0)
     resumed.load(tmp_path, 1)
     resumed.advance(2)

@@ -13,7 +13,7 @@ from torch import nn
 import raysim as rs
 from raysim._clients.backends.inplace import InPlace
 from raysim._clients.broadcast_table import LazyTable
-from raysim._clients.datasets.examples_on_disk import examples_of
+from raysim._clients.datasets.examples_on_disk import load_training_set
 from raysim._clients.execution import choose_backend
 from raysim._coordinator.listeners.events import EventLog
 from raysim._coordinator.prepare import prepare
@@ -198,7 +198,7 @@ def test_unsupported_experiments_are_refused():
 
 def test_auto_chooses_it_for_long_rounds():
     ready, sgd = prepare(digits()), rs.Local(SGD(lr=0.1), steps=1)
-    examples = examples_of(ready.setup.dataset, ready.shards)
+    examples = load_training_set(ready.setup.dataset, ready.shards)
     choose = lambda local, passes: choose_backend(
         rs.Execution(), ready.network, examples, "cpu", local, passes
     )

@@ -10,7 +10,7 @@ from torch.nn import functional as F
 import raysim as rs
 from raysim import parts
 from raysim._clients.backends import Backend, fused_choice
-from raysim._clients.backends.fused import lacks
+from raysim._clients.backends.fused import unsupported_reason
 from raysim._coordinator.incremental_run import IncrementalRun
 from raysim._coordinator.prepare import prepare
 from raysim._tools.bench import random_graph_blocks
@@ -88,7 +88,7 @@ def assert_as_the_loop(sim):
     "model", [rs.models.ResNet(20, groups=2), rs.models.ResNet(20, "batch"), rs.models.DenseNet()], ids=repr
 )
 def test_the_networks_of_papers_have_stages(model):
-    assert not lacks(prepare(digits(model=model, execution=rs.Execution("loop"))).network)
+    assert not unsupported_reason(prepare(digits(model=model, execution=rs.Execution("loop"))).network)
 
 
 def recommender(forward):
@@ -102,7 +102,7 @@ def test_an_embedding_for_each_column():
 
     assert_as_the_loop(recommender(lambda l, x: l[2](F.tanh(l[0](x[:, 0]) * l[1](x[:, 1])))))
     shifted = recommender(lambda l, x: l[2](l[0](x[:, 0] + 1) * l[1](x[:, 1])))
-    assert "only some of its tokens" in lacks(prepare(shifted).network)
+    assert "only some of its tokens" in unsupported_reason(prepare(shifted).network)
 
 
 @pytest.mark.parametrize("only", ["3.*", "0.*", ["1.weight", "3.bias"]], ids=str)

@@ -10,7 +10,7 @@ from torch.nn import functional as F
 
 import raysim as rs
 from raysim._clients.neural_network.functional_call import NetworkFunction
-from raysim._coordinator.run_driver import coordinator_of
+from raysim._coordinator.run_driver import start_standalone_coordinator
 from tests.support import invariants
 from tests.support.experiments import digits, same
 from tests.support.plain import Calling
@@ -89,7 +89,7 @@ def test_single_gradients_equal_torchs(name, dropout, monkeypatch):
     if name == "augmented":
         sim = sim.replaced(data=replace(sim.data, augment=(rs.data.augmentations.RandomFlip(),)))
     loop = sim.replaced(execution=rs.Execution(form="loop")).run(None)
-    fused = coordinator_of(sim.replaced(execution=rs.Execution(form="fused")))
+    fused = start_standalone_coordinator(sim.replaced(execution=rs.Execution(form="fused")))
     monkeypatch.delattr(NetworkFunction, "gradient")
     for _ in range(sim.rounds):
         fused.server = fused.step()

@@ -9,10 +9,10 @@ from torch import nn
 from torch.nn import functional as F
 
 from raysim._clients.backends import Fused, Loop
-from raysim._clients.backends.fused import lacks
+from raysim._clients.backends.fused import unsupported_reason
 from raysim._clients.neural_network.batch import Batch
 from raysim._clients.neural_network.functional_call import NetworkFacts, NetworkFunction
-from raysim._clients.neural_network.running_statistics import row_of
+from raysim._clients.neural_network.running_statistics import trained_state_tensors
 from raysim._clients.neural_network.tracing import stage_table
 from raysim._core import streams
 from raysim._core.losses import CrossEntropy, SquaredError
@@ -48,9 +48,9 @@ def assert_equals_torch(net, shape, examples=5, scale=1.0):
     loss.backward()
     (loss_C, grad_CP), network, _ = compiled(net, x[None], y[None])
     torch.testing.assert_close(loss_C[0].double(), loss.detach(), rtol=1e-5, atol=0)
-    expected = {name: t.grad if t.requires_grad else t for name, t in row_of(exact).items()}
+    expected = {name: t.grad if t.requires_grad else t for name, t in trained_state_tensors(exact).items()}
     largest = max(float(t.abs().max()) for t in expected.values())
-    for name, got in network.split_row(grad_CP[0]).items():
+    for name, got in network.unflatten_parameters(grad_CP[0]).items():
         off = 1e-5 * float(expected[name].abs().max()) + 2e-6 * largest
         torch.testing.assert_close(
             got.double(), expected[name], rtol=0, atol=off, msg=lambda m, n=name: f"{n}: {m}"
@@ -346,4 +346,4 @@ REFUSED = {
 @pytest.mark.parametrize("words", REFUSED)
 def test_other_layers_are_named(words):
     network = NetworkFunction(on_images(REFUSED[words]), SquaredError(), inputs=torch.randn(2, 2, 8, 7))
-    assert words in lacks(network)
+    assert words in unsupported_reason(network)

@@ -15,7 +15,7 @@ from raysim._clients.cohort import Cohort
 from raysim._clients.hardware.threads import threads
 from raysim._clients.worker import ClientWorker
 from raysim._coordinator.prepare import prepare
-from raysim._experiment.storage.manifest import with_digest
+from raysim._experiment.storage.manifest import add_format_and_digest
 from tests.clients.numba_kernels.test_factored_first_layer import NETWORKS, SGD, SIZES, ragged, wide
 from tests.support import invariants
 from tests.support.experiments import same, stop_after
@@ -84,7 +84,7 @@ def test_a_stored_run_resumes_as_it_began(is_earlier, monkeypatch, tmp_path):
     for file in (tmp_path / "run").rglob("manifest.json") if is_earlier else ():
         facts = json.loads(file.read_text())
         del facts["network"]["skips_padding"], facts["digest"]
-        file.write_text(json.dumps(with_digest(facts)))
+        file.write_text(json.dumps(add_format_and_digest(facts)))
     assert same(rs.resume(tmp_path / "run", FEDGA), expected)
     assert same(FEDGA.run(None), expected) != is_earlier
 

@@ -7,12 +7,12 @@ import pytest
 import torch
 
 import raysim as rs
-from raysim._clients.client_state import ClientState, add_to_kept, read_kept
+from raysim._clients.client_state import ClientState, add_to_state_rows, read_state_rows
 from raysim._clients.hardware.threads import threads
 from raysim._clients.rows import elementwise
-from raysim._clients.rows.elementwise import ScatteredRows, combine, combine_into
-from raysim._clients.rows.row_store import RowStore
-from raysim.compressors.exact_topk import chosen, magnitude
+from raysim._clients.rows.elementwise import ScatteredRows, combine_elementwise, combine_elementwise_into
+from raysim._clients.rows.row_store import ClientRowStore
+from raysim.compressors.exact_topk import magnitude_sort_keys, topk_positions
 from tests.clients.numba_kernels.test_factored_first_layer import wide
 
 P = elementwise.LONG + 37
@@ -22,7 +22,7 @@ SLOTS = np.array([5, 0, 3])
 @pytest.fixture(autouse=True)
 def with_loops():
     importlib.import_module("raysim._clients.numba_kernels.program")
-    assert elementwise.suits_loops(torch.zeros(P))
+    assert elementwise.is_worth_numba_kernel(torch.zeros(P))
 
 
 def draw(*shape):
@@ -39,8 +39,8 @@ def test_all_kinds_of_operand_round_as_in_torch(width, stride):
     column_C1 = torch.tensor([[0.3], [0.0], [-1e38]])
     expected = padded.clone()
     with threads(3):
-        result_CP = combine(row_P, ("-", kept), ("*", 0.1), ("+", rows_CP), ("/", column_C1))
-        combine_into(kept, kept, ("+", rows_CP))
+        result_CP = combine_elementwise(row_P, ("-", kept), ("*", 0.1), ("+", rows_CP), ("/", column_C1))
+        combine_elementwise_into(kept, kept, ("+", rows_CP))
     assert torch.equal(result_CP, ((row_P - expected[SLOTS, :width]) * 0.1 + rows_CP) / column_C1)
     expected[SLOTS, :width] += rows_CP
     assert torch.equal(padded, expected)
@@ -49,20 +49,20 @@ def test_all_kinds_of_operand_round_as_in_torch(width, stride):
 @pytest.mark.parametrize("other", [torch.ones(P - 1), ScatteredRows(torch.ones(6, P - 1), SLOTS)])
 def test_rows_of_another_length_are_refused(other):
     with pytest.raises((ValueError, RuntimeError), match=str(P - 1)):
-        combine_into(torch.empty(3, P), other)
+        combine_elementwise_into(torch.empty(3, P), other)
 
 
 @pytest.mark.parametrize("borrow", [False, True])
 @pytest.mark.parametrize("has_copy", [False, True])
 def test_an_addition_is_kept_once_unless_clients_only_measure(borrow, has_copy):
-    store = RowStore()
+    store = ClientRowStore()
     expected_NP = draw(6, P)
-    store.checkout(np.arange(6), "a", expected_NP)
+    store.checkout_rows(np.arange(6), "a", expected_NP)
     state = ClientState(store, SLOTS, borrow)
-    assert torch.equal(combine(read_kept(state, "a", torch.zeros(P))), expected_NP[SLOTS])
+    assert torch.equal(combine_elementwise(read_state_rows(state, "a", torch.zeros(P))), expected_NP[SLOTS])
     if has_copy:
         state.rows("a")
-    add_to_kept(state, "a", torch.ones(3, P))
+    add_to_state_rows(state, "a", torch.ones(3, P))
     assert state.changed == (not borrow and not has_copy)
     state.commit()
     expected_NP[SLOTS] += not borrow
@@ -79,7 +79,7 @@ def test_selection_agrees_with_a_stable_sort(k):
     rows_CP[5, :: 4 * k] *= 100  # the largest are in few groups
     expected_Ck = rows_CP.abs().argsort(dim=1, descending=True, stable=True)[:, :k].sort().values
     with threads(3):
-        assert torch.equal(chosen(rows_CP, magnitude, P, k), expected_Ck)
+        assert torch.equal(topk_positions(rows_CP, magnitude_sort_keys, P, k), expected_Ck)
 
 
 METHODS = {
@@ -96,6 +96,6 @@ def test_a_run_has_the_same_bits_without_the_loops(name, monkeypatch):
     fields = {"cohort": 5, "rounds": 6, "placement.threads": 2, "local.optimizer.momentum": 0.0}
     sim = wide().replaced(fields | METHODS[name])
     x_P = sim.run(None).x_P
-    assert elementwise.suits_loops(x_P)
+    assert elementwise.is_worth_numba_kernel(x_P)
     monkeypatch.setattr(elementwise, "LONG", np.inf)
     assert torch.equal(sim.run(None).x_P, x_P)

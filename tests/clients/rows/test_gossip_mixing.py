@@ -8,7 +8,7 @@ from scipy.sparse import csr_array
 
 from raysim._clients.rows import gossip_mixing as module
 from raysim._clients.rows.gossip_mixing import Mixing, mix
-from raysim._clients.rows.row_store import RowStore
+from raysim._clients.rows.row_store import ClientRowStore
 
 IDS = np.array([2, 3, 5, 8, 13, 21, 34])
 N, P = len(IDS), 19
@@ -28,11 +28,11 @@ def rows(seed=0):
 
 def store_of(ids, rows_NP, order=None):
     """A host with these clients, admitted in some order, and one more that takes no part."""
-    store = RowStore()
-    store.checkout(np.array([99]), "model", torch.zeros(P))
+    store = ClientRowStore()
+    store.checkout_rows(np.array([99]), "model", torch.zeros(P))
     store.admit(np.asarray(ids if order is None else order))
     for i in ids:
-        held, slots = store.checkout(np.array([i]), "model", torch.zeros(P))
+        held, slots = store.checkout_rows(np.array([i]), "model", torch.zeros(P))
         held.copy_(rows_NP[np.searchsorted(IDS, i)])
         if slots is not None:
             store.write("model", held, slots)
@@ -71,7 +71,7 @@ def test_bits_do_not_depend_on_the_hosts(seed, second, order):
         halo = x_NP[torch.from_numpy(np.searchsorted(IDS, far))]
         for _ in range(2):  # the second time in the memory that the first one left
             fresh = store_of(ids, x_NP)
-            put, slots = store.checkout(ids, "model", torch.zeros(P))
+            put, slots = store.checkout_rows(ids, "model", torch.zeros(P))
             put.copy_(fresh.pick("model", ids))
             if slots is not None:
                 store.write("model", put, slots)

@@ -12,7 +12,7 @@ from raysim.tuning.vectorised.run_together import Population
 import raysim as rs
 from raysim import parts
 from raysim._experiment import config
-from raysim._tools.check import diagnose
+from raysim._tools.check import check_for_doctor
 from tests.coordinator.invariants import mistakes
 from tests.coordinator.invariants.mistakes import MISTAKES, RIGHT, experiment, normalised, sending
 from tests.rules.published import METHODS
@@ -65,9 +65,11 @@ def test_a_rule_that_needs_all_its_steps_and_clients_is_checked_with_them():
 
 
 def test_the_doctor_reports_the_same():
-    assert diagnose(experiment()) == []
+    assert check_for_doctor(experiment()) == []
     problems = [
-        each for each in diagnose(experiment(rule=mistakes.MomentumInSelf())) if each.level == "problem"
+        each
+        for each in check_for_doctor(experiment(rule=mistakes.MomentumInSelf()))
+        if each.level == "problem"
     ]
     assert [each.name for each in problems] == ["invariant of resuming"]
     assert "server.state" in problems[0].advice

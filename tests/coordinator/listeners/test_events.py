@@ -69,7 +69,7 @@ def test_events_are_forgotten_once_they_are_fetched():
 
 def test_warnings_before_an_error_become_events():
     def fail():
-        with log.warnings_added():
+        with log.forward_warnings():
             warnings.warn("the storage is slow", stacklevel=1)
             raise ZeroDivisionError
 

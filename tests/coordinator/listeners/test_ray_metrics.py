@@ -10,7 +10,7 @@ from urllib.parse import unquote
 import pytest
 
 from raysim._coordinator.listeners.ray_metrics import Telemetry, name_of
-from raysim._coordinator.outcome import Tally
+from raysim._coordinator.outcome import RunningTotals
 from raysim._coordinator.run_driver import drive_run
 from raysim._report.events import Ended, Evaluated, Ready, Resumed, RoundDone
 from tests.support.experiments import digits
@@ -52,7 +52,7 @@ def last(telemetry, name):
 
 def tell(telemetry, event, rounds=0, worker_group=None):
     """An event after this many rounds, each with ten clients and half a second."""
-    tally = Tally(3200 * rounds, 640 * rounds, 10 * rounds, 0.5 * rounds)
+    tally = RunningTotals(3200 * rounds, 640 * rounds, 10 * rounds, 0.5 * rounds)
     telemetry.on_event(event, SimpleNamespace(tally=tally, worker_group=worker_group))
 
 

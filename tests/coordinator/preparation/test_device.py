@@ -10,7 +10,7 @@ from tests.support.experiments import digits
 
 
 def test_the_layers_of_a_network_decide_how_much_work_it_is():
-    from raysim._clients.hardware.gpu_choice import operations
+    from raysim._clients.hardware.gpu_choice import count_ops_and_flops
     from raysim._clients.neural_network.functional_call import NetworkFunction
 
     class Recurrent(nn.Module):
@@ -22,7 +22,7 @@ def test_the_layers_of_a_network_decide_how_much_work_it_is():
             return self.layer(x.flatten(1).unflatten(1, (8, 8)))[0][:, -1]
 
     dataset, _ = digits().load()
-    count = lambda net: operations(NetworkFunction(net, dataset.loss), dataset)
+    count = lambda net: count_ops_and_flops(NetworkFunction(net, dataset.loss), dataset)
     image = nn.Sequential(nn.Conv2d(1, 4, 3, padding=1), nn.Flatten(), nn.Linear(256, 10))
     few, flops = count(image)
     assert flops == 2 * (64 * 4 * 9 + 256 * 10)
@@ -42,7 +42,7 @@ def test_the_layers_of_a_network_decide_how_much_work_it_is():
 )
 def test_what_computes(place, words):
     ready = prepare(digits(placement=rs.Placement(**place)))
-    assert device_advice.computes(ready, []) == words
+    assert device_advice.describe_training_hardware(ready, []) == words
 
 
 def test_a_buffer_that_leaves_actors_without_work_is_told():
@@ -51,7 +51,7 @@ def test_a_buffer_that_leaves_actors_without_work_is_told():
         "execution": rs.Execution(block=5),
         "placement": rs.Placement(actors=4, device="cpu"),
     }
-    advice = lambda rule: " ".join(device_advice.advice(prepare(digits(rule=rule, **fields))))
+    advice = lambda rule: " ".join(device_advice.idle_hardware_advice(prepare(digits(rule=rule, **fields))))
     assert "2 of 4 actors have no work: a round has 2 blocks" in advice(rs.rules.FedBuff(buffer=8))
     assert "or more clients in a round" in advice(rs.rules.FedBuff(buffer=2))
     assert advice(rs.rules.FedBuff(buffer=20)) == advice(rs.rules.FedAsync()) == ""

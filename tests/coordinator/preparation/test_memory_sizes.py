@@ -11,7 +11,7 @@ from torch import nn
 import raysim as rs
 from raysim._coordinator.preparation import memory_sizes
 from raysim._coordinator.preparation.memory_sizes import ByteSizes
-from raysim._coordinator.preparation.peak_memory import footprint
+from raysim._coordinator.preparation.peak_memory import estimate_peak_memory
 from raysim._coordinator.prepare import prepare
 from raysim._tools.doctor.experiment import need
 from raysim._tools.planning.machines import ClusterSpec, Machine
@@ -35,7 +35,7 @@ def measured(sim):
 
 def estimates(sim):
     """Bytes by a run, the doctor and a plan."""
-    run = footprint(prepare(sim), 0).counted
+    run = estimate_peak_memory(prepare(sim), 0).counted
     plan = predict_run(sim, measured(sim), GPU).memory.gpu_bytes
     return np.array([run, need(sim).work, plan])
 
@@ -66,7 +66,12 @@ def test_all_four_count_the_same_sizes(monkeypatch):
         server_step=4 * MODEL,
         data=DATA,
     )
-    for command in (lambda s: footprint(prepare(s), 0), need, measured, lambda s: Population([s, s]).run()):
+    for command in (
+        lambda s: estimate_peak_memory(prepare(s), 0),
+        need,
+        measured,
+        lambda s: Population([s, s]).run(),
+    ):
         counted.clear()
         command(sim)
         assert set(counted) == {expected}

@@ -154,7 +154,7 @@ def test_a_plan_holds_a_huge_batch_to_the_machine_that_it_is_for(language, monke
     monkeypatch.setitem(measuring.FLOPS, "cpu", 1e6)
     sim = language(bigram, 5000, batch=10**9)
     facts = measuring.calibrate(sim, ray=False, rounds=1, seconds=0)
-    found = predicting.predict_run(sim, facts, predicting.on_this_machine(), per_node=1)
+    found = predicting.predict_run(sim, facts, predicting.local_cluster_spec(), per_node=1)
     assert found.memory.actor_bytes >= facts.step_bytes > 4 * 100_000 * 5000
 
 

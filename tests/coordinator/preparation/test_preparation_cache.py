@@ -8,7 +8,7 @@ import torch
 
 import raysim as rs
 from raysim._coordinator.preparation import network_stage
-from raysim._coordinator.preparation.preparation_cache import Reuse
+from raysim._coordinator.preparation.preparation_cache import PreparationCache
 from tuning import sweep
 
 BASE = """
@@ -48,7 +48,7 @@ CHANGES = [
 def test_nothing_leaks_from_one_experiment_into_the_next(change):
     both = [rs.Simulation.from_yaml(BASE, overrides) for overrides in ([], [change])]
     alone = [sim.run(None) for sim in both]
-    with Reuse().active():
+    with PreparationCache().active():
         for k in (0, 1, 1, 0):
             shared = both[k].run(None)
             assert torch.equal(shared.x_P, alone[k].x_P)
@@ -72,7 +72,7 @@ def test_a_sweep_splits_and_checks_once_for_each_seed(monkeypatch):
 
 def test_shared_data_are_still_checked_against_each_experiment():
     sim = rs.Simulation.from_yaml(BASE)
-    with Reuse().active():
+    with PreparationCache().active():
         sim.run(None)
         with pytest.raises(rs.ConfigError, match="memory"):
             sim.replaced({"local.steps": 10**9, "local.batch_size": 100}).run(None)

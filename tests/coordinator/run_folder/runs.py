@@ -7,7 +7,7 @@ import pytest
 import raysim as rs
 from raysim._coordinator.listeners.events import EventLog
 from raysim._coordinator.run_driver import drive_run
-from raysim._coordinator.run_folder.writer import begin
+from raysim._coordinator.run_folder.writer import write_new_run_files
 from tests.coordinator.moody import Moody
 
 URL = "moody://bucket/runs/x"
@@ -17,7 +17,7 @@ KEPT = rs.Local(optimizer=rs.optimizers.Adam(lr=0.01), epochs=1, batch_size=8, k
 
 def watched(sim, place, watch):
     """Run an experiment in this process. ``watch`` gets its events, and ends the run by raising."""
-    begin(place, sim.to_yaml())
+    write_new_run_files(place, sim.to_yaml())
     return drive_run(sim, place, log=EventLog(watch))
 
 

@@ -68,7 +68,7 @@ def act(what, sim, place, stop):
         return launch.resume(place, sim, on_event=interrupt).status
     if what == "note":
         file_io.folder(place).write(f"checkpoints/{last:06d}/notes.txt", "mine")
-    elif len(list(checkpoint.manifests(place))) > 1:
+    elif len(list(checkpoint.iter_checkpoint_manifests(place))) > 1:
         file_io.folder(place).write(f"checkpoints/{last:06d}/server.safetensors", "damaged")
     return None
 

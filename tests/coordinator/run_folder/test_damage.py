@@ -67,7 +67,7 @@ def test_a_manifest_without_a_field(run, bench, field):
 
 def test_a_checkpoint_of_a_later_version(run, bench):
     later = {"format": manifest.FORMAT + 1}
-    edit(run / LAST / "manifest.json", lambda facts: manifest.with_digest(facts | later))
+    edit(run / LAST / "manifest.json", lambda facts: manifest.add_format_and_digest(facts | later))
     resumes_from_round_2(run, bench, "later")
 
 
@@ -120,7 +120,7 @@ def forge(folder, tensors=None, rows=None, **facts):
         "files": {f.name: f.stat().st_size for f in files},
         "digests": {f.name: file_digest(f) for f in files},
     }
-    edit(folder / LAST / "manifest.json", lambda old: manifest.with_digest(old | sums | facts))
+    edit(folder / LAST / "manifest.json", lambda old: manifest.add_format_and_digest(old | sums | facts))
 
 
 @pytest.mark.parametrize(

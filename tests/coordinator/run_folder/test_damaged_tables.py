@@ -131,7 +131,7 @@ def test_nan_and_infinities_are_read_as_written(old):
     assert damage == ""
     assert str(back) == str(rows)
     written = {"rows": 2, "digest": before} if old else digest.lines()
-    assert manifest.metrics_mismatch(back, written) == ""
+    assert manifest.describe_metrics_mismatch(back, written) == ""
 
 
 def test_unreadable_metrics_are_not_taken_for_missing(tmp_path):

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 import raysim as rs
-from raysim._coordinator.run_folder.writer import begin
+from raysim._coordinator.run_folder.writer import write_new_run_files
 from raysim._coordinator.worker_group import LocalWorkerGroup
 from raysim._core.interfaces import DataError
 from raysim._experiment.storage import folder_lock
@@ -54,7 +54,7 @@ def test_a_run_that_would_overwrite_a_users_file_is_refused(tmp_path, name):
 def test_a_users_own_notes_are_not_those_of_a_failed_start(tmp_path):
     (tmp_path / "data_notes.json").write_text('{"notes": "mine"}')
     with refused("data_notes.json"):
-        begin(tmp_path, "rounds: 1")
+        write_new_run_files(tmp_path, "rounds: 1")
 
 
 @pytest.mark.parametrize("place", ["{}", "file://{}"])
@@ -118,7 +118,7 @@ def test_only_raysims_temporary_files_are_deleted(tmp_path):
     write_mine(tmp_path, mine + ours)
     link = "model.json.0a1b2c3d.tmp"  # raysim makes no links
     (tmp_path / link).symlink_to("draft.tmp")
-    folder_lock.tidy(tmp_path)
+    folder_lock.delete_stale_temp_files(tmp_path)
     assert sorted(n for n in content(tmp_path) if n != "checkpoints") == sorted([*mine, link])
 
 
@@ -128,7 +128,7 @@ def test_a_temporary_folder_in_which_another_process_still_writes(tmp_path, monk
 
     write_mine(tmp_path, ["checkpoints/000004.0a1b2c3d.tmp/server.safetensors"])
     monkeypatch.setattr(shutil, "rmtree", busy)
-    folder_lock.tidy(tmp_path)
+    folder_lock.delete_stale_temp_files(tmp_path)
 
 
 # ---- failed starts ---------------------------------------------------------------------------------------------------
@@ -239,7 +239,7 @@ def test_a_study_overwrites_no_users_file(tmp_path):
 
 
 def test_a_study_that_was_killed_during_a_start_continues(tmp_path):
-    begin(tmp_path / "a-0", SMALL.to_yaml())
+    write_new_run_files(tmp_path / "a-0", SMALL.to_yaml())
     study = Study("s", {"a": SMALL, "b": SMALL}).run(tmp_path)
     assert [len(tables) for tables in study.runs.values()] == [1, 1]
 

@@ -9,7 +9,7 @@ import pytest
 import torch
 
 import raysim as rs
-from raysim._coordinator.outcome import Tally
+from raysim._coordinator.outcome import RunningTotals
 from raysim._coordinator.run_folder import writer
 from raysim._core.server import Server
 from raysim._experiment.storage import checkpoint, file_io
@@ -30,7 +30,7 @@ def test_stop_and_resume_equals_one_run(tmp_path):
 
 def test_a_run_killed_before_it_wrote_run_json_is_resumed(tmp_path):
     sim = digits(rounds=2)
-    writer.begin(tmp_path / "run", sim.to_yaml())
+    writer.write_new_run_files(tmp_path / "run", sim.to_yaml())
     assert same(sim.run(None), rs.resume(tmp_path / "run"))
     (tmp_path / "run" / "run.json").unlink()
     with refused("raysim resume"):
@@ -89,7 +89,7 @@ def test_a_result_is_read_with_the_rounds_of_the_last_resume(tmp_path):
 def test_round_a_million_comes_after_round_999999(tmp_path):
     for round in (999_998, 999_999, 1_000_000):
         checkpoint.save(tmp_path, Server(torch.zeros(3), round), lambda folder: 0, {})
-    assert checkpoint.latest(tmp_path).manifest["round"] == 1_000_000
+    assert checkpoint.latest_checkpoint(tmp_path).manifest["round"] == 1_000_000
     assert sorted(f.name for f in (tmp_path / "checkpoints").iterdir()) == ["1000000", "999999"]
 
 
@@ -148,12 +148,12 @@ def test_a_table_and_figures_that_cannot_be_written_are_warnings(tmp_path, monke
 
 
 def test_more_bits_than_parquet_holds_as_whole_numbers_become_floats(tmp_path, monkeypatch):
-    add = Tally.add
+    add = RunningTotals.add
 
     def more(self, *rest):
         add(self, *rest)
         self.bits_up += 2**65
 
-    monkeypatch.setattr(Tally, "add", more)
+    monkeypatch.setattr(RunningTotals, "add", more)
     digits(rounds=2).run(tmp_path)
     assert pd.read_parquet(tmp_path / "metrics.parquet")["bits_up"].iloc[-1] == pytest.approx(2**66)

@@ -189,7 +189,7 @@ def elsewhere(folder, **parts):
         for name, value in parts.items():
             before = facts["origin"][name]
             facts["origin"][name] = before | value if isinstance(value, dict) else value
-        return manifest.with_digest(without("digest", "format")(facts))
+        return manifest.add_format_and_digest(without("digest", "format")(facts))
 
     for file in folder.glob("checkpoints/*/manifest.json"):
         edit(file, changed)
@@ -233,17 +233,17 @@ def test_other_numbers_are_refused_on_any_machine(folder):
 
 @pytest.mark.parametrize("shape", [(), (0,), (7,), (5, 0), (3, 4, 5)])
 def test_any_array_has_a_digest(shape):
-    one = provenance.of_arrays([np.zeros(shape, np.float32)])
-    assert one == provenance.of_arrays([np.zeros(shape, np.float32)])
-    assert one != provenance.of_arrays([np.ones((*shape, 1), np.float32)])
+    one = provenance.fingerprint_arrays([np.zeros(shape, np.float32)])
+    assert one == provenance.fingerprint_arrays([np.zeros(shape, np.float32)])
+    assert one != provenance.fingerprint_arrays([np.ones((*shape, 1), np.float32)])
 
 
 def test_a_digest_does_not_depend_on_the_memory_layout(monkeypatch):
     array = np.arange(60, dtype=np.float32).reshape(6, 10)
-    whole = provenance.of_arrays([array])
-    assert provenance.of_arrays([np.asfortranarray(array)])["digest"] == whole["digest"]
+    whole = provenance.fingerprint_arrays([array])
+    assert provenance.fingerprint_arrays([np.asfortranarray(array)])["digest"] == whole["digest"]
     monkeypatch.setattr(provenance, "PIECE", 64)
-    assert provenance.of_arrays([array])["digest"] == whole["digest"]
+    assert provenance.fingerprint_arrays([array])["digest"] == whole["digest"]
 
 
 def test_networks_with_unusual_parts_have_digests():
@@ -255,20 +255,20 @@ def test_networks_with_unusual_parts_have_digests():
 
     assert provenance.of_network(Own()) == provenance.of_network(Own())
     module = Own()
-    first = provenance.of_weights(module)
+    first = provenance.fingerprint_weights(module)
     module.seen += 1
-    assert provenance.of_weights(module) != first
+    assert provenance.fingerprint_weights(module) != first
 
 
 def test_digests_are_cheap():
     """100 MB take some 0.1 s on an idle core."""
     array = np.ones((25_000_000,), np.float32)
-    assert can_end_within(3, lambda: provenance.of_arrays([array]))
+    assert can_end_within(3, lambda: provenance.fingerprint_arrays([array]))
 
 
 def test_a_field_of_a_later_version_is_no_difference():
     sim = experiment()
-    then = {k: v for k, v in provenance.as_plain_data(sim).items() if k != "downlink"}
+    then = {k: v for k, v in provenance.experiment_to_plain_data(sim).items() if k != "downlink"}
     del then["local"]["shuffle"]
     assert ManifestRecord(then).differences(sim) == []
 
@@ -284,7 +284,7 @@ def test_computing_outputs_does_not_change_a_network():
             return self.block(x)
 
     net = Net()
-    provenance.of_outputs(
+    provenance.fingerprint_outputs(
         net, rs.data.Arrays(np.ones((4, 4)), [0, 1, 0, 1], np.ones((4, 4)), [0, 1, 0, 1]).load()
     )
     assert net.norm.num_batches_tracked == 0

@@ -14,7 +14,7 @@ import raysim as rs
 from raysim._coordinator import launch
 from raysim._coordinator.run_driver import drive_run
 from raysim._jobs.study.study import Study
-from raysim._report.tables import closing_table
+from raysim._report.tables import run_summary_table
 from tests.coordinator.run_folder.own_parts import X, arrays, experiment, net
 from tests.coordinator.run_folder.runs import refused
 from tests.support.experiments import same, stop_after
@@ -145,7 +145,7 @@ def test_a_run_stopped_between_evaluations_has_totals(tmp_path, capsys, monkeypa
     assert result.totals == expected == rs.Result.read(tmp_path / "run", sim).totals
     del expected["examples_seen"]  # only checkpoints have it
     assert {n: facts[n] for n in expected} == expected
-    Console(width=120).print(closing_table(result))
+    Console(width=120).print(run_summary_table(result))
     text = " ".join(capsys.readouterr().out.split())
     assert re.search(r"90 .*120", text)
     assert "round 0" in text  # of the last evaluation

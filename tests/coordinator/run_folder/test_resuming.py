@@ -235,7 +235,7 @@ def test_a_run_whose_rule_mistook_running_statistics_for_weights_is_a_warning(tm
     sim = own_parts.experiment(network, rule=rule)
     sim.run(tmp_path / "run")
     for file in tmp_path.glob("run/checkpoints/*/manifest.json"):
-        edit(file, lambda facts: manifest.with_digest({**facts, "format": 2}))
+        edit(file, lambda facts: manifest.add_format_and_digest({**facts, "format": 2}))
     with warnings.catch_warnings(record=True) as caught:
         warnings.simplefilter("always")
         rs.resume(tmp_path / "run", sim.replaced(rounds=4))

@@ -25,7 +25,9 @@ def run(monkeypatch, tmp_path):
         def tick(event):
             clock.now += {"round": 60.0, "checkpoint": writing}.get(event.kind, 0.0)
             if event.kind == "checkpoint":
-                kept[event.round] = sorted(facts["round"] for facts in checkpoint.manifests(folder))
+                kept[event.round] = sorted(
+                    facts["round"] for facts in checkpoint.iter_checkpoint_manifests(folder)
+                )
 
         return sim.run(folder, on_event=tick), kept
 

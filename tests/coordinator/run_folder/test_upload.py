@@ -67,14 +67,14 @@ def test_a_manifest_is_stored_last_and_deleted_first():
 
 
 def test_metrics_are_stored_before_run_json_counts_their_lines(monkeypatch):
-    late, file = [], file_io.Upload.file
+    late, file = [], file_io.FolderUploader.file
 
     def stored(self, name, *rest, **options):
         if name == "run.json":
             late.append("metrics.jsonl" in self.pending)
         file(self, name, *rest, **options)
 
-    monkeypatch.setattr(file_io.Upload, "file", stored)
+    monkeypatch.setattr(file_io.FolderUploader, "file", stored)
     monkeypatch.setattr(file_io, "SLOW_UPLOAD", -1.0)  # every upload counts as slow
     sim = digits(rounds=3, local=rs.Local(optimizer=rs.optimizers.SGD(lr=1e38), steps=3, batch_size=8))
     assert sim.run(URL).status == "diverged"
@@ -233,7 +233,7 @@ def test_slow_uploads_of_metrics_take_a_tenth_of_the_time(monkeypatch):
     """By a simulated clock, an upload takes 2 s and a round 1 s."""
     clock = [100.0]
     monkeypatch.setattr(file_io.time, "monotonic", lambda: clock[0])
-    folder = file_io.Upload(file_io.Storage(URL), require_owner=lambda age: None)
+    folder = file_io.FolderUploader(file_io.Storage(URL), require_owner=lambda age: None)
     (folder.path / "metrics.jsonl").write_text("{}\n")
     uploads = []
 
@@ -244,10 +244,10 @@ def test_slow_uploads_of_metrics_take_a_tenth_of_the_time(monkeypatch):
     Moody.refuse = staticmethod(slow)
     for _ in range(100):
         clock[0] += 1.0
-        folder.growing_file("metrics.jsonl")
+        folder.upload_throttled("metrics.jsonl")
     assert 4 <= len(uploads) <= 6
     assert "metrics.jsonl" in folder.pending
-    folder.retry()
+    folder.retry_pending_uploads()
     assert not folder.pending
 
 

@@ -3,15 +3,15 @@
 import dataclasses
 
 import raysim as rs
-from raysim._core.common.equality import same
+from raysim._core.common.equality import values_equal
 
 
 def test_classes_with_equal_defaults_differ():
     first, second = (dataclasses.make_dataclass(name, [("width", int, 8)]) for name in ("First", "Second"))
-    assert same(first, first)
-    assert same(first(), first())
-    assert not same(first, second)
+    assert values_equal(first, first)
+    assert values_equal(first(), first())
+    assert not values_equal(first, second)
 
 
 def test_classes_with_other_fields_differ():
-    assert not same(rs.rules.FedProx, rs.rules.Averaging)
+    assert not values_equal(rs.rules.FedProx, rs.rules.Averaging)

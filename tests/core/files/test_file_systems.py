@@ -6,7 +6,7 @@ import pytest
 from fsspec import AbstractFileSystem
 from fsspec.config import conf
 
-from raysim._core.files.file_systems import StorageError, advice, open_file_system, with_retries
+from raysim._core.files.file_systems import StorageError, open_file_system, storage_error_advice, with_retries
 
 
 @pytest.mark.parametrize(
@@ -26,7 +26,7 @@ def test_a_403_of_google_is_blamed_on_the_account_at_once(text, attempts, advise
     with pytest.raises(StorageError) as raised:
         with_retries(request, (0, 0))
     assert len(made) == attempts
-    assert advised in advice(raised.value)
+    assert advised in storage_error_advice(raised.value)
 
 
 class Azure(AbstractFileSystem):

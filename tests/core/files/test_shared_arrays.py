@@ -10,7 +10,7 @@ import numpy as np
 import pytest
 import torch
 
-from raysim._core.files.shared_arrays import SharedArrays, place_of
+from raysim._core.files.shared_arrays import SharedArrayFile, mapped_array_location
 
 pytestmark = pytest.mark.skipif(not os.path.isdir("/proc/self/fd"), reason="needs /proc")
 X = np.arange(300_000.0).reshape(600, 500)
@@ -19,7 +19,7 @@ X = np.arange(300_000.0).reshape(600, 500)
 @pytest.fixture
 def shared(tmp_path, monkeypatch):
     monkeypatch.setattr(tempfile, "tempdir", str(tmp_path))
-    with contextlib.closing(SharedArrays()) as arrays:
+    with contextlib.closing(SharedArrayFile()) as arrays:
         yield arrays
 
 
@@ -54,9 +54,9 @@ def test_a_copy_adds_to_the_same_file(shared):
 
 def test_only_the_same_numbers_have_the_same_place(shared):
     first, again, other = (pickle.loads(shared.dumps(array)) for array in (X, X, -X))
-    assert place_of(first) == place_of(again)
-    assert len(set(map(place_of, (first, other, first[1:], first[:-1], first.T)))) == 5
-    assert place_of(first.copy()) is None
+    assert mapped_array_location(first) == mapped_array_location(again)
+    assert len(set(map(mapped_array_location, (first, other, first[1:], first[:-1], first.T)))) == 5
+    assert mapped_array_location(first.copy()) is None
 
 
 def test_without_room_the_pickle_holds_the_array(shared):

@@ -10,9 +10,9 @@ LIKE, SHAPE = torch.empty(0), (large_vectors.LARGE // 4,)
 
 @pytest.fixture(autouse=True)
 def reusing():
-    large_vectors.reuse(True)
+    large_vectors.set_vector_caching(True)
     yield
-    large_vectors.reuse(False)
+    large_vectors.set_vector_caching(False)
 
 
 @pytest.mark.parametrize("part", [lambda x: x[5:9], lambda x: x.numpy()[5:9]], ids=["view", "array"])

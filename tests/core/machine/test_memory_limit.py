@@ -47,6 +47,6 @@ def test_the_limit(tmp_path, monkeypatch, member, files, variables, limit):
 def test_it_bounds_the_checks_and_the_object_store(monkeypatch):
     monkeypatch.setenv("SLURM_JOB_ID", "7")
     monkeypatch.setenv("SLURM_MEM_PER_NODE", "1024")
-    assert local_ray.object_store() == int(0.3 * GIB)
+    assert local_ray.object_store_bytes() == int(0.3 * GIB)
     with pytest.raises(rs.ConfigError, match="but this job has 1 GB"):
-        memory_estimate.require("It", 2 * GIB, "")
+        memory_estimate.require_enough_memory("It", 2 * GIB, "")

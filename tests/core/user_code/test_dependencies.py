@@ -17,9 +17,13 @@ from torch import nn
 
 import raysim as rs
 from raysim._clients.hardware import threads
-from raysim._core.user_code.code_record import record_of
-from raysim._core.user_code.import_paths import remember_imports
-from raysim._core.user_code.record_comparison import describe_changes, same_prints, without_uses
+from raysim._core.user_code.code_record import compute_code_record
+from raysim._core.user_code.import_paths import snapshot_user_imports
+from raysim._core.user_code.record_comparison import (
+    describe_code_changes,
+    is_same_code_record,
+    strip_dependency_digests,
+)
 from raysim._jobs import hardware_choice, local_capacity
 from tests.core.user_code.dependencies import WAYS, change, changes, load, package_of, set_value, write
 from tests.support.experiments import arrays
@@ -38,7 +42,7 @@ def project(tmp_path, monkeypatch):
         variable = f"{package_of(name).upper()}_RATE"
         monkeypatch.setenv(variable, "")  # so that it is removed again afterwards
         monkeypatch.delenv(variable)
-    forget = remember_imports()
+    forget = snapshot_user_imports()
     yield
     forget()
 
@@ -57,14 +61,14 @@ def first_version(name):
 def test_the_record_names_every_change():
     for name, means in CHANGES:
         module = first_version(name)
-        before = record_of(module.train)
+        before = compute_code_record(module.train)
         assert module.value() == 1, name
-        assert record_of(module.train) == before == record_of(load(name).train), name
+        assert compute_code_record(module.train) == before == compute_code_record(load(name).train), name
         module = change(name, means)
-        after = record_of(module.train)
+        after = compute_code_record(module.train)
         assert module.value() == 2, name
-        assert WAYS[name].named in describe_changes(before, after), (name, means)
-        assert not same_prints(before, after), (name, means)
+        assert WAYS[name].named in describe_code_changes(before, after), (name, means)
+        assert not is_same_code_record(before, after), (name, means)
         os.environ.pop(f"{package_of(name).upper()}_RATE", None)
 
 
@@ -118,9 +122,9 @@ def test_a_harmless_edit_changes_no_record(edit):
         WAYS.keys() - (set() if is_layout else BY_SOURCE) - (COUNT_IN_WHOLE if "import" in edit else set())
     )
     for name in sorted(names):
-        before = record_of(first_version(name).train)
+        before = compute_code_record(first_version(name).train)
         write(name, edit=HARMLESS[edit])
-        assert record_of(load(name).train) == before, name
+        assert compute_code_record(load(name).train) == before, name
 
 
 def test_a_requeued_and_moved_job_resumes(monkeypatch, tmp_path):
@@ -191,16 +195,16 @@ def test_flags_count_if_the_code_parses_them(monkeypatch):
     def parsing():
         return sys.argv[1:]
 
-    before = record_of(parsing), record_of(experiment)
+    before = compute_code_record(parsing), compute_code_record(experiment)
     monkeypatch.setattr(sys, "argv", [*sys.argv, "--decay=1"])
-    assert "sys.argv" in describe_changes(before[0], record_of(parsing))
-    assert record_of(experiment) == before[1]
+    assert "sys.argv" in describe_code_changes(before[0], compute_code_record(parsing))
+    assert compute_code_record(experiment) == before[1]
 
 
 def test_a_record_of_an_earlier_release_still_fits():
-    record = record_of(first_version("dotted_function").train)
-    assert without_uses(record) != record
-    assert same_prints(without_uses(record), record)
+    record = compute_code_record(first_version("dotted_function").train)
+    assert strip_dependency_digests(record) != record
+    assert is_same_code_record(strip_dependency_digests(record), record)
 
 
 # ---- other processes ----

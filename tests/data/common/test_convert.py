@@ -12,7 +12,7 @@ from numpy.lib.recfunctions import structured_to_unstructured
 import raysim as rs
 from raysim._core.plugin import ConfigError
 from raysim.data import Arrays
-from raysim.data.common.convert import as_numbers
+from raysim.data.common.convert import to_numeric_array
 
 N = 12
 RNG = np.random.Generator(np.random.PCG64(7))
@@ -349,7 +349,7 @@ def test_advice_for_other_owners(groups):
 
 
 def test_arrays_are_checked_without_a_copy():
-    assert as_numbers("x_train", X) is X
+    assert to_numeric_array("x_train", X) is X
 
 
 def test_owners_that_differ_in_white_space_or_accents_are_the_same():

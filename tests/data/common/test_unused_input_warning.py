@@ -19,7 +19,7 @@ from PIL import Image
 
 import raysim as rs
 from raysim._core import torchvision_import
-from raysim._core.files.file_paths import is_path_hint
+from raysim._core.files.file_paths import is_path_annotation
 from raysim._core.plugin import field_types
 from raysim._tools import describe
 from raysim.data.tokenizers import Bytes
@@ -279,7 +279,9 @@ def all_batches(kind, folder, lost):
 
 def test_every_reader_of_files_has_a_case():
     sources = describe.catalogue()["data"]
-    readers = {name for name, cls in sources.items() if any(map(is_path_hint, field_types(cls).values()))}
+    readers = {
+        name for name, cls in sources.items() if any(map(is_path_annotation, field_types(cls).values()))
+    }
     assert readers == {reader for reader, _ in CASES.values()}
 
 

@@ -4,7 +4,7 @@ import numpy as np
 import pytest
 
 from raysim._core import streams
-from raysim.data.pixels.images import channels_first, from_bytes
+from raysim.data.pixels.images import channels_first, normalise_byte_images
 
 
 def pixels(*shape):
@@ -17,14 +17,14 @@ def test_equals_the_plain_formula(shape):
     axes = (0, 2, 3) if len(shape) == 4 else None
     scaled = train / 255
     mean, std = scaled.mean(axes, keepdims=True), scaled.std(axes, keepdims=True)
-    x_train, x_test, notes = from_bytes(train, test, normalize=True)
+    x_train, x_test, notes = normalise_byte_images(train, test, normalize=True)
     assert x_train.dtype == x_test.dtype == np.float32
     assert x_train.flags.c_contiguous
     np.testing.assert_allclose(x_train, (scaled - mean) / std, atol=1e-6)
     np.testing.assert_allclose(x_test, (test / 255 - mean) / std, atol=1e-6)
     np.testing.assert_allclose(notes["bytes"]["mean"], mean.ravel(), atol=1e-12)
     np.testing.assert_allclose(notes["bytes"]["std"], std.ravel(), atol=1e-12)
-    as_they_are, _, notes = from_bytes(train, test, normalize=False)
+    as_they_are, _, notes = normalise_byte_images(train, test, normalize=False)
     np.testing.assert_allclose(as_they_are, scaled, atol=1e-7)
     assert set(notes["bytes"]["mean"]) == {0.0}
     assert set(notes["bytes"]["std"]) == {1.0}
@@ -33,7 +33,7 @@ def test_equals_the_plain_formula(shape):
 def test_a_constant_channel_is_only_centred():
     train = np.full((4, 2, 3, 3), 51, np.uint8)
     train[:, 1] = pixels(4, 3, 3)
-    x, _, _ = from_bytes(train, train, normalize=True)
+    x, _, _ = normalise_byte_images(train, train, normalize=True)
     assert not x[:, 0].any()
     assert abs(x[:, 1].std() - 1) < 1e-5
 

@@ -14,7 +14,7 @@ import raysim as rs
 from raysim._actors.transport import wrap_for_ray
 from raysim._core.interfaces import DataError
 from raysim._core.plugin import ConfigError
-from raysim._experiment.storage.provenance import of_data
+from raysim._experiment.storage.provenance import fingerprint_data
 from raysim.data import TorchDataset
 from raysim.data.augment import crop_and_flip
 from tests.data.pytorch.test_client_datasets import LOCAL, SETS, TEST, Mapped, experiment, of_client
@@ -118,7 +118,7 @@ def test_random_transforms_are_seeded_for_measuring_alone(draw, which):
     with pytest.raises(DataError, match=r"Local\(train="):
         experiment(data).load()
     (dataset, shards, sets), again = loaded(data), loaded(data)
-    assert of_data(dataset, shards) == of_data(*again[:2])
+    assert fingerprint_data(dataset, shards) == fingerprint_data(*again[:2])
     np.testing.assert_array_equal(
         dataset.x_train[:], np.stack([again[0].x_train[i] for i in range(len(dataset.x_train))])
     )

@@ -11,7 +11,7 @@ import pytest
 import torch
 
 import raysim as rs
-from raysim._core.files.tables.name_matching import natural_order
+from raysim._core.files.tables.name_matching import natural_argsort
 from raysim._experiment.experiment_file import read_file
 from raysim._experiment.storage import provenance
 from raysim._tools.new_experiment.proposing import propose
@@ -164,7 +164,7 @@ STAR = [(2, other) for other in range(12) if other != 2]
     ],
 )
 def test_names_are_sorted_as_people_sort_them(names):
-    assert natural_order(names[::-1]) == list(range(len(names)))[::-1]
+    assert natural_argsort(names[::-1]) == list(range(len(names)))[::-1]
 
 
 def gossip(data, edges=STAR, **fields):

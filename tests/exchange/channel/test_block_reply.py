@@ -5,7 +5,7 @@ import torch
 from torch import nn
 
 import raysim as rs
-from raysim._coordinator.run_driver import coordinator_of
+from raysim._coordinator.run_driver import start_standalone_coordinator
 from raysim._exchange.channel.exchange import Exchange
 from tests.support.experiments import digits
 from tests.support.workers import Hosts
@@ -17,7 +17,7 @@ def update(cohort, x_P):
 
 def test_hosts_are_sent_the_rules_own_function_and_values():
     clip = rs.privacy.AdaptiveClip(1.0)
-    run = coordinator_of(digits(uplink=(clip,), record="clients"))
+    run = start_standalone_coordinator(digits(uplink=(clip,), record="clients"))
     clients, x_P, sign = run.clients(), run.server.x_P, rs.compressors.Sign()
     request = clients.asked(Exchange(update, (x_P,), clients.plan), sign, sends=True)
     assert (request.function, request.shared, request.name, request.record) == (
@@ -35,7 +35,7 @@ def test_hosts_are_sent_the_rules_own_function_and_values():
 
 
 def test_a_rule_gets_one_answer_from_any_number_of_hosts():
-    run = coordinator_of(digits(execution=rs.Execution(block=2)))
+    run = start_standalone_coordinator(digits(execution=rs.Execution(block=2)))
     answers = []
     for fleet in (run.worker_group, Hosts(run.prepared.setup, 3)):
         run.rounds.worker_group = fleet
@@ -50,7 +50,7 @@ def test_a_keyword_weight_C_of_another_meaning_is_explained():
     def scaled(cohort, x_P, *, weight_C=None):
         return cohort.update(x_P)
 
-    run = coordinator_of(digits())
+    run = start_standalone_coordinator(digits())
     with pytest.raises(rs.ConfigError, match=r"scaled has the keyword weight_C.*another name"):
         run.clients().mean(scaled, run.server.x_P)
 
@@ -60,7 +60,7 @@ def test_a_failure_on_delivery_names_its_client():
         cohort.on_delivery(lambda parts: 1 / int(last not in cohort.ids_C))
         return cohort.update(x_P)
 
-    run = coordinator_of(digits())
+    run = start_standalone_coordinator(digits())
     clients = run.clients()
     last = clients.ids[-1]
     with pytest.raises(rs.ClientError, match=f"ZeroDivisionError for client {last} in round 0"):
@@ -85,7 +85,7 @@ def test_weights_give_the_sum_of_the_rows_in_every_layout(method, keep):
         assert sum(map(torch.numel, cohort.split(expected_P).values())) == cohort.P == len(x_P)
         seen.append(len(cohort))
 
-    run = coordinator_of(
+    run = start_standalone_coordinator(
         digits(model=rs.models.Custom(normalised), keep=keep, execution=rs.Execution(block=64))
     )
     clients, seen = run.clients(), []

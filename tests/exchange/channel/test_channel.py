@@ -7,7 +7,7 @@ import pytest
 import torch
 
 import raysim as rs
-from raysim._coordinator.run_driver import coordinator_of
+from raysim._coordinator.run_driver import start_standalone_coordinator
 from raysim._core.interfaces import Rule
 from raysim._exchange.channel.channel import Message
 from raysim._exchange.channel.sender import hostile_ids
@@ -38,7 +38,7 @@ class Plus(rs.privacy.Privacy):
 
 def clients_of(**changes):
     """The first round's cohort, and the server that it hears of."""
-    coordinator = coordinator_of(digits(**changes))
+    coordinator = start_standalone_coordinator(digits(**changes))
     return coordinator.clients(coordinator.server), coordinator.server
 
 
@@ -147,7 +147,7 @@ class Receives(Rule):
 
 def test_downlink_copies_follow_by_compressed_differences():
     compressor = rs.compressors.TopK(fraction=0.1)
-    coordinator = coordinator_of(digits(rule=Receives(), downlink=compressor))
+    coordinator = start_standalone_coordinator(digits(rule=Receives(), downlink=compressor))
     server = coordinator.server
     P = len(server.x_P)
     copy_P, k, bits = server.x_P.clone(), round(0.1 * P), 0
@@ -201,7 +201,7 @@ class Shown(Rule):
 
 
 def test_a_transforms_state_at_the_server_lasts():
-    coordinator = coordinator_of(digits(rule=Shown(), uplink=(Counts(),)))
+    coordinator = start_standalone_coordinator(digits(rule=Shown(), uplink=(Counts(),)))
     server = coordinator.server
     for number in range(3):
         clients = coordinator.clients(server)

@@ -7,7 +7,7 @@ import pytest
 import torch
 
 import raysim as rs
-from raysim._coordinator.run_driver import coordinator_of
+from raysim._coordinator.run_driver import start_standalone_coordinator
 from raysim._core.interfaces import Rule
 from raysim._exchange.channel import exchange as module
 from raysim._exchange.channel.channel import Message
@@ -16,7 +16,7 @@ from tests.support.experiments import digits
 
 @pytest.fixture
 def cohort():
-    coordinator = coordinator_of(digits())
+    coordinator = start_standalone_coordinator(digits())
     server = coordinator.server
     return coordinator.clients(plan=coordinator.prepared.plan(0)), server
 

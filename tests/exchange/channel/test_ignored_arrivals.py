@@ -6,7 +6,7 @@ import pytest
 
 import raysim as rs
 from raysim import parts
-from raysim._coordinator.legacy.corrections import wrong_in_format_8
+from raysim._coordinator.legacy.corrections import format_8_bugs
 from tests.support.experiments import digits
 
 
@@ -41,6 +41,6 @@ def test_an_unread_result_is_gone_and_its_bits_count(buffer, has_memory):
 
 
 def test_a_run_of_an_earlier_release_is_told():
-    assert list(wrong_in_format_8(SkipsEveryThird(False, 1)))
-    assert not list(wrong_in_format_8(rs.rules.AsyncSGD()))
-    assert not list(wrong_in_format_8(rs.rules.Averaging()))
+    assert list(format_8_bugs(SkipsEveryThird(False, 1)))
+    assert not list(format_8_bugs(rs.rules.AsyncSGD()))
+    assert not list(format_8_bugs(rs.rules.Averaging()))

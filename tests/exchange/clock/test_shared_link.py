@@ -9,7 +9,7 @@ import numpy as np
 import pytest
 
 from raysim._exchange.clock.base_classes import NEVER, SECOND
-from raysim._exchange.clock.server_link import delays
+from raysim._exchange.clock.server_link import contention_delays
 from raysim._exchange.clock.shared_link import FOREVER, TICKS, SharedLink
 from tests.system.reference.link import passed
 
@@ -29,7 +29,7 @@ def test_messages_end_as_on_the_plain_link(seed):
     begin, bits, own, cut = zip(*messages.values(), strict=True)
     own = np.array([rate or math.inf for rate in own])
     until = np.array([NEVER if at is None else at * SECOND for at in cut])
-    delay = delays(capacity, np.array(begin) * SECOND, np.zeros(14), np.array(bits), own, until)
+    delay = contention_delays(capacity, np.array(begin) * SECOND, np.zeros(14), np.array(bits), own, until)
     found = begin + bits / np.minimum(own, capacity) + delay
     for i, end in passed(Fraction(capacity), messages).items():
         assert found[i] > cut[i] if end == math.inf else found[i] == pytest.approx(end, abs=1e-12)
@@ -45,7 +45,7 @@ def test_a_link_that_is_rebuilt_at_every_event_continues_exactly(seed):
         while link.next < FOREVER:
             found += link.advance()
             if rebuilt:
-                link = SharedLink(capacity / 7, link.now, link.state.unsent())
+                link = SharedLink(capacity / 7, link.now, link.state.remaining_transfers())
                 found += link.advance() if link.next == link.now else []
         return sorted(found)
 
@@ -55,7 +55,7 @@ def test_a_link_that_is_rebuilt_at_every_event_continues_exactly(seed):
 
 def test_messages_that_take_turns_are_not_delayed():
     at = np.arange(50) * SECOND // 2
-    assert not delays(2 / 3, at, np.zeros(50), np.full(50, 0.25), np.full(50, 1 / 3)).any()
+    assert not contention_delays(2 / 3, at, np.zeros(50), np.full(50, 0.25), np.full(50, 1 / 3)).any()
 
 
 @pytest.mark.parametrize("load", [1.0, 5.0])
@@ -66,5 +66,5 @@ def test_work_grows_about_as_the_number_of_messages(load, sigma, monkeypatch):
     monkeypatch.setattr(heapq, "heappush", lambda heap, entry: pushes.append(push(heap, entry)))
     rng, n = np.random.default_rng(0), 4000
     at, own = rng.integers(0, 4 * SECOND, n), rng.lognormal(0, sigma, n)
-    assert delays(n / 4 / load, at, np.zeros(n), np.ones(n), own).any()
+    assert contention_delays(n / 4 / load, at, np.zeros(n), np.ones(n), own).any()
     assert len(pushes) < 10 * n

@@ -15,7 +15,7 @@ from raysim._clients.cohort import Cohort
 from raysim._clients.datasets.evaluation_sets import CLIENTS_TEST
 from raysim._clients.neural_network.batch import Batch
 from raysim._clients.neural_network.functional_call import NetworkFunction
-from raysim._coordinator.run_driver import coordinator_of
+from raysim._coordinator.run_driver import start_standalone_coordinator
 from raysim._core import streams
 from raysim._core.losses import CrossEntropy
 from raysim._exchange.evaluation import personal_models
@@ -34,7 +34,7 @@ def shortest(*calls, times=15):
 
 def of_clients():
     """Compare evaluating each of 1,000 clients with one forward pass on all of their examples."""
-    run = coordinator_of(
+    run = start_standalone_coordinator(
         rs.Simulation(
             data=rs.data.Digits(copies=40),
             partition=rs.partitions.Dirichlet(clients=1000, alpha=0.3),
@@ -43,7 +43,11 @@ def of_clients():
             evaluation=rs.Evaluation(test=0.5),
         )
     )
-    host, x_P, plan = run.worker_group.worker, run.server.x_P, run.prepared.plan_for(np.arange(1000), 0)
+    host, x_P, plan = (
+        run.worker_group.worker,
+        run.server.x_P,
+        run.prepared.plan_round_for_clients(np.arange(1000), 0),
+    )
     network, (x, y) = host.network, host.measured.of(CLIENTS_TEST)
     own_CP = x_P.repeat(int(np.diff(plan.bounds).max()), 1)
 
@@ -53,7 +57,7 @@ def of_clients():
             personal_models.scores(cohort, own_CP[: len(cohort)], CLIENTS_TEST, ())
 
     forward, server, theirs = shortest(
-        lambda: network.loss_and_hits(network.eval_outputs(x_P, x), y),
+        lambda: network.loss_and_correctness(network.eval_outputs(x_P, x), y),
         lambda: run.evaluator.on_clients(x_P, CLIENTS_TEST),
         own,
     )

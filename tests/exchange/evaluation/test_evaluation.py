@@ -16,7 +16,7 @@ from raysim._clients.hardware import memory_estimate
 from raysim._coordinator.coordinator import Coordinator
 from raysim._coordinator.prepare import prepare
 from raysim._coordinator.worker_group import HostLost, LocalWorkerGroup
-from raysim._exchange.evaluation.metric import fit_metrics
+from raysim._exchange.evaluation.metric import check_metrics_suit_dataset
 from tests.coordinator.config_errors import refused
 from tests.support.experiments import digits, ran, same
 from tests.support.workers import Hosts
@@ -183,15 +183,15 @@ def test_label_skew_by_hand():
 
 def test_a_diverged_client_counts_with_accuracy_zero():
     """The other clients' metrics do not change."""
-    from raysim._exchange.evaluation.client_metrics import count_diverged, of_model
+    from raysim._exchange.evaluation.client_metrics import count_diverged_clients, wrap_model_metrics
 
     found = {"loss": np.array([0.5, np.nan, np.inf, np.nan]), "accuracy": np.array([0.9, 0.1, 0.1, np.nan])}
-    loss, accuracy = of_model("own", CLIENTS_TEST, found, np.array([10, 10, 20, 0]))
+    loss, accuracy = wrap_model_metrics("own", CLIENTS_TEST, found, np.array([10, 10, 20, 0]))
     assert accuracy.summary("max", spread=True)["own_accuracy"] == pytest.approx(0.9 * 10 / 40)
     assert accuracy.summary("max", spread=True)["own_accuracy_min"] == 0
     assert loss.summary("min", spread=True)["own_loss"] == np.inf
     assert loss.summary("min", spread=True)["own_loss_median"] == np.inf
-    assert count_diverged([loss, accuracy]) == {"own": 2}
+    assert count_diverged_clients([loss, accuracy]) == {"own": 2}
 
 
 def test_diverged_models_are_reported():
@@ -250,7 +250,7 @@ def test_metrics_need_memory_for_all_outputs(monkeypatch):
     sim = digits(evaluation=rs.Evaluation(metrics=[rs.metrics.Perplexity()]))
     monkeypatch.setattr(memory_estimate, "physical", lambda: 1000.0)
     with refused(r"Metrics.* 0 MB"):
-        fit_metrics(sim.evaluation.metrics, sim.data.load())
+        check_metrics_suit_dataset(sim.evaluation.metrics, sim.data.load())
 
 
 def test_models_with_many_outputs_are_measured_on_few_examples_at_once(monkeypatch):
@@ -258,7 +258,7 @@ def test_models_with_many_outputs_are_measured_on_few_examples_at_once(monkeypat
     sim = digits(rounds=1, evaluation=rs.Evaluation(validation=0.2))
     whole = sim.run(None).metrics
     monkeypatch.setattr(memory_estimate, "OUTPUTS", 7 * 10 * 4)
-    assert memory_estimate.outputs_at_once(sim.load()[0]) == 7
+    assert memory_estimate.max_examples_at_once(sim.load()[0]) == 7
     pd.testing.assert_frame_equal(
         sim.run(None).metrics.drop(columns="seconds"), whole.drop(columns="seconds")
     )

@@ -10,7 +10,7 @@ from torch.nn import functional as F
 
 import raysim as rs
 from raysim._clients.datasets.evaluation_sets import CLIENTS_TEST
-from raysim._report.columns import descriptions_of
+from raysim._report.columns import column_descriptions
 from raysim._tools.doctor import backend
 from raysim._tools.doctor.experiment import need
 from raysim._tools.planning.measuring import calibrate
@@ -81,7 +81,7 @@ def test_the_result_has_the_measured_networks(model, rule, settings, tmp_path):
     table = result.clients.query("round == 2").set_index("client")
     tuned = "tuned_loss" in table
     assert result.kinds == table["kind"].tolist() == KINDS
-    assert all(map(descriptions_of, result.metrics.columns))
+    assert all(map(column_descriptions, result.metrics.columns))
     server = result.model(client="server")
     assert last["loss"] == loss_of(server)
     for client in (0, 1):

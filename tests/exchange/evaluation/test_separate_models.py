@@ -5,7 +5,7 @@ from dataclasses import dataclass
 import pytest
 
 import raysim as rs
-from raysim._coordinator.legacy.format_7_user_components import wrong_in_format_7
+from raysim._coordinator.legacy.format_7_user_components import format_7_bugs
 from tests.support.experiments import digits
 from tests.support.invariants import assert_measured_networks_are_returned
 
@@ -48,7 +48,7 @@ def test_the_tuned_model_is_the_same_without_the_own_one(name, tmp_path):
 @pytest.mark.parametrize("name", CASES)
 def test_only_affected_runs_of_earlier_releases_are_warned(name):
     def is_warned(changes):
-        return any("tuned" in fault for fault in wrong_in_format_7(experiment(changes), False))
+        return any("tuned" in fault for fault in format_7_bugs(experiment(changes), False))
 
     assert is_warned(CASES[name])
     assert not is_warned({})

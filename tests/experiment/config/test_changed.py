@@ -3,7 +3,7 @@
 import pytest
 
 import raysim as rs
-from raysim._core.callable_components import part_class_for
+from raysim._core.callable_components import component_class_for
 from raysim._experiment import config
 from raysim.models.custom import OwnNetwork
 from tests.support.experiments import digits
@@ -86,7 +86,7 @@ def test_a_mapping_for_a_parameter_replaces_it():
     def network(sizes):
         raise NotImplementedError
 
-    base = digits(model=part_class_for(network, OwnNetwork)(sizes={"hidden": 8}))
+    base = digits(model=component_class_for(network, OwnNetwork)(sizes={"hidden": 8}))
     for changes in ({"model.sizes": {"a.b": 1}}, {"model": {"sizes": {"a.b": 1}}}):
         assert vars(config.apply_changes(base, changes).model)["sizes"] == {"a.b": 1}
     with pytest.raises(rs.ConfigError, match=r"model\.sizes"):

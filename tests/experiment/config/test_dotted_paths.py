@@ -4,7 +4,7 @@ import pytest
 
 import raysim as rs
 from raysim._experiment import config
-from raysim._experiment.config.dotted_paths import entry, merge_changes, override
+from raysim._experiment.config.dotted_paths import list_index_of_key, merge_changes, override
 
 TEXT = """
 data: {name: Digits, copies: 2}
@@ -96,4 +96,8 @@ def test_an_override_replaces_a_mapping_and_a_variant_merges_into_it():
 
 
 def test_entries_are_counted_from_zero():
-    assert [entry(key, 3) for key in ("0", "2", "3", "-1", "01", "²", "x", "")] == [0, 2, *[None] * 6]
+    assert [list_index_of_key(key, 3) for key in ("0", "2", "3", "-1", "01", "²", "x", "")] == [
+        0,
+        2,
+        *[None] * 6,
+    ]

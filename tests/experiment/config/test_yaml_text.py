@@ -6,7 +6,7 @@ import time
 import pytest
 
 import raysim as rs
-from raysim._experiment.config.yaml_text import LOADERS, read_documents, read_text, read_yaml
+from raysim._experiment.config.yaml_text import LOADERS, read_text, read_yaml, read_yaml_documents
 
 BOTH = pytest.mark.parametrize("loader", LOADERS, ids=["c", "python"][-len(LOADERS) :])
 
@@ -139,9 +139,9 @@ def test_an_alias_is_a_value_of_its_own():
 
 
 def test_anchors_end_with_their_document():
-    assert read_documents("a: &a 1\n---\nb: 2\n", "It") == [{"a": 1}, {"b": 2}]
+    assert read_yaml_documents("a: &a 1\n---\nb: 2\n", "It") == [{"a": 1}, {"b": 2}]
     with pytest.raises(rs.ConfigError, match="line 3"):
-        read_documents("a: &a 1\n---\nb: *a\n", "It")
+        read_yaml_documents("a: &a 1\n---\nb: *a\n", "It")
 
 
 @pytest.mark.parametrize(

@@ -11,8 +11,8 @@ import torch
 from torch.utils.data import DataLoader, Subset, TensorDataset
 
 import raysim as rs
-from raysim._experiment.storage.digests import Digests
-from raysim._experiment.storage.field_effects import EFFECTS, NO_NUMBER, fields_without
+from raysim._experiment.storage.digests import DigestCache
+from raysim._experiment.storage.field_effects import EFFECTS, NO_NUMBER, fields_without_effects
 from raysim._experiment.storage.result_matching import ExperimentRecord
 from raysim._tools.planning.measuring import calibrate
 from tests.compatibility.sweeps.make_wrong import on_loaders
@@ -65,7 +65,7 @@ def test_a_field_without_an_effect_always_counts():
     later = dataclasses.make_dataclass(
         "Later", [("new", int, 0)], bases=(rs.Simulation,), frozen=True, kw_only=True
     )
-    assert "new" in fields_without(later(**vars(BASE)), NO_NUMBER)
+    assert "new" in fields_without_effects(later(**vars(BASE)), NO_NUMBER)
 
 
 @pytest.fixture(scope="module")
@@ -115,14 +115,14 @@ def test_who_accepts_another_value(stored, field, tmp_path):
 
 def key(simulation):
     """As a later process reads it from a file."""
-    written = json.dumps(ExperimentRecord.of(simulation, Digests()).to_json())
+    written = json.dumps(ExperimentRecord.of(simulation, DigestCache()).to_json())
     record = ExperimentRecord(**json.loads(written))
-    assert record.differences(simulation, digests=Digests()) == []
+    assert record.differences(simulation, digests=DigestCache()) == []
     return record.key
 
 
 def test_a_record_leaves_out_defaults_so_that_new_fields_do_not_change_it():
-    fields = ExperimentRecord.of(tiny(name="n", evaluate_every=1), Digests()).fields
+    fields = ExperimentRecord.of(tiny(name="n", evaluate_every=1), DigestCache()).fields
     assert set(fields) == {"data", "partition", "model", "local", "rounds"}
     assert fields["local"]["optimizer"] == {"name": "SGD", "lr": 0.1}
 

@@ -2,7 +2,7 @@
 
 from raysim._jobs.study.pairwise_tests import PairwiseTests
 from raysim._jobs.study.run_outcomes import read_samples
-from raysim._jobs.study.table_cells import Cells, tabulate
+from raysim._jobs.study.table_cells import ColumnCells, tabulate
 from raysim._report.units import direction
 from tests.tools.cli.small import FOUR_OF_TWELVE
 
@@ -18,7 +18,7 @@ TEXT = f"""{EXPERIMENT}study:
 def cells(runs, grid, column, target=None):
     """A column of made-up runs."""
     tests = PairwiseTests(column, read_samples(runs, column, target, 1, {}), direction(column), grid)
-    return Cells(runs, tests, grid.variants[0], target)
+    return ColumnCells(runs, tests, grid.variants[0], target)
 
 
 def tables(found, grid, columns, name):

@@ -144,7 +144,7 @@ def test_costs_of_a_target_have_their_speed_up():
 @pytest.mark.parametrize("points", [6, 60])
 def test_equal_curves_all_show(points):
     same = [run(np.linspace(2, 1, points))]
-    figure = curves_and_heat_maps.figure(dict.fromkeys("abcde", same), [("loss", "round")])
+    figure = curves_and_heat_maps.draw_variant_curves(dict.fromkeys("abcde", same), [("loss", "round")])
     figure.legends.clear()
     pixels = image.imread(io.BytesIO(figure.png()))[..., :3]
     for colour in plots.COLOURS[:5]:
@@ -155,7 +155,7 @@ def test_panels_follow_the_axes_keep_each_look_and_show_where_methods_differ():
     grid = study(f"conditions: {AXES}").grid
     rising = lambda end: [run([0.1, *np.linspace(0.85, end, 8)], "accuracy")]
     runs = {label: rising(0.9 if variant == "a" else 0.95) for label, _, variant in list(grid.cells())[1:]}
-    figure = curves_and_heat_maps.figure(runs, [("accuracy", "round")], grid=grid)
+    figure = curves_and_heat_maps.draw_variant_curves(runs, [("accuracy", "round")], grid=grid)
     assert [panel.get_title() for panel in figure.axes] == [
         c.replace(", ", ", size ") for c in grid.conditions
     ]

@@ -74,5 +74,5 @@ def test_a_file_in_another_place_counts_by_its_content(tmp_path):
         write_table(file, seed)
         experiments[name] = rs.Simulation.from_yaml(EXPERIMENT, [f"data.path={file}"])
     experiments["first"].run(tmp_path / "run")
-    assert run_folders.holds(tmp_path / "run", experiments["copy"])
-    assert not run_folders.holds(tmp_path / "run", experiments["other"])
+    assert run_folders.folder_holds_experiment(tmp_path / "run", experiments["copy"])
+    assert not run_folders.folder_holds_experiment(tmp_path / "run", experiments["other"])

@@ -10,11 +10,11 @@ from pathlib import Path
 import pytest
 
 import raysim as rs
-from raysim._core.user_code.import_paths import remember_imports
+from raysim._core.user_code.import_paths import snapshot_user_imports
 from raysim._experiment.storage.reading import read_metrics
 from raysim._experiment.storage.result_matching import ExperimentRecord
 from raysim._tools.cli import app
-from raysim._tools.web.index.folder_scan import scan
+from raysim._tools.web.index.folder_scan import open_folder_scanner
 from tests.jobs.study.small import EXPERIMENT
 
 RULE = """
@@ -34,7 +34,7 @@ study:
 
 
 def command(*words):
-    forget = remember_imports()
+    forget = snapshot_user_imports()
     try:
         with contextlib.redirect_stdout(io.StringIO()) as out:
             code = app(list(map(str, words)), standalone_mode=False)
@@ -79,7 +79,7 @@ def test_one_flag_repeats_an_edited_method_alone(tune, project):
     assert loss("out/set_aside/1/ours-few-0") == before < loss("out/ours-few-0")
     assert loss("out/set_aside/1/ours-short-few-0") < loss("out/ours-short-few-0")
     assert {file: file.read_bytes() for file in Path("out").glob("**/ours.2*/*.jsonl")} == baseline
-    assert sum(found.kind == "run" for found in scan(Path("out")).find_folders().values()) == 3
+    assert sum(found.kind == "run" for found in open_folder_scanner(Path("out")).find_folders().values()) == 3
     assert command("verify", "out/set_aside/1", "ours, few")[0] == 0
 
 

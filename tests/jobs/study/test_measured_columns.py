@@ -7,7 +7,7 @@ import pytest
 import raysim as rs
 from raysim._experiment import config
 from raysim._experiment.config.yaml_text import read_yaml
-from raysim._jobs.study.measured_columns import find_unmeasured
+from raysim._jobs.study.measured_columns import find_missing_column
 from raysim._jobs.study.variants import Panel
 from raysim._tools import describe
 from tests.jobs.study.small import EXPERIMENT
@@ -120,7 +120,7 @@ def test_every_column_of_a_built_in_part_passes(kind, cls):
     part = config.examples(cls)[0]
     simulation = experiment(part) if kind == "rule" else experiment(probes=[part])
     simulation = simulation.replaced(rounds=12, evaluate_every=1)
-    assert find_unmeasured(list(simulation.run(None).metrics), [simulation], may_run=True) is None
+    assert find_missing_column(list(simulation.run(None).metrics), [simulation], may_run=True) is None
 
 
 @pytest.mark.filterwarnings("ignore")
@@ -135,4 +135,4 @@ def test_every_column_of_a_built_in_part_passes(kind, cls):
 )
 def test_every_column_of_evaluations_and_devices_passes(changes):
     simulation = rs.Simulation.from_yaml(EXPERIMENT).replaced(read_yaml(f"{{{changes}}}"))
-    assert find_unmeasured(list(simulation.run(None).metrics), [simulation], may_run=True) is None
+    assert find_missing_column(list(simulation.run(None).metrics), [simulation], may_run=True) is None

@@ -8,7 +8,7 @@ import pytest
 from scipy import stats
 
 from raysim._jobs.study.conditions import Grid
-from raysim._jobs.study.difference_estimates import Sample
+from raysim._jobs.study.difference_estimates import VariantSample
 from raysim._jobs.study.pairwise_tests import OVERALL, PairwiseTests
 from raysim._jobs.study.verdict import SECOND_LOOK, describe_verdicts
 
@@ -17,7 +17,7 @@ WOBBLE = np.array([-1, -1, 0, 1, 1])
 
 def sample(values, first=0, **options):
     by_seed = dict(enumerate(map(float, values), first))
-    return Sample(by_seed, [seed for seed, value in by_seed.items() if math.isnan(value)], **options)
+    return VariantSample(by_seed, [seed for seed, value in by_seed.items() if math.isnan(value)], **options)
 
 
 def compare(*samples, column="loss", mode="min", **options):

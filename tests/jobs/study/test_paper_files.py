@@ -150,9 +150,9 @@ def test_labels_compile_and_none_reads_a_file(tmp_path):
 def test_figures_and_markdown_take_the_same_labels():
     figure = Figure()
     for label in (*FORMULAS, *TEXTS, *COMMANDS):
-        figure.text(0, 0, plots.typeset(label))
+        figure.text(0, 0, plots.escape_label_keeping_math(label))
     figure.savefig(io.BytesIO(), format="svg")
-    assert list(map(plots.typeset, FORMULAS)) == FORMULAS
+    assert list(map(plots.escape_label_keeping_math, FORMULAS)) == FORMULAS
     assert math_labels.to_markdown(r"a|b $|\beta|<1$") == r"a\|b $\vert \beta\vert \lt 1$"
 
 
@@ -186,9 +186,9 @@ def test_a_formula_in_double_quotes_is_restored_or_refused():
     for command in filter(str.isalpha, math_labels.COMMANDS):
         formula = rf"ours, $\{command} x$"
         if command[0] in "abefnrtvLP":
-            assert math_labels.one_line(read_yaml(f'"{formula}"')) == formula
+            assert math_labels.to_single_line(read_yaml(f'"{formula}"')) == formula
         else:
             with pytest.raises(rs.ConfigError, match="in single quotes"):
                 read_yaml(f'"{formula}"')
-    assert math_labels.to_latex("$\beta$") == plots.typeset("$\beta$") == r"$\beta$"
-    assert math_labels.one_line("$5\nor $6, a\tau") == "$5 or $6, a au"
+    assert math_labels.to_latex("$\beta$") == plots.escape_label_keeping_math("$\beta$") == r"$\beta$"
+    assert math_labels.to_single_line("$5\nor $6, a\tau") == "$5 or $6, a au"

@@ -13,7 +13,7 @@ from raysim._jobs.study.conditions import apply_conditions
 from raysim._jobs.study.plan import StudySettings
 from raysim._jobs.study.planning import complete_cells, edit_plan, plan_study
 from raysim._jobs.study.results import build_tables, collect_results
-from raysim._tools.planning.job_forecast import read_parts
+from raysim._tools.planning.job_forecast import read_job_parts
 from tests.jobs.study.small import EXPERIMENT
 
 BASE = rs.Simulation.from_yaml(EXPERIMENT)
@@ -110,6 +110,6 @@ def test_written_seeds_stay_exact_and_the_forecast_counts_the_others():
     text = f"{EXPERIMENT}study: {{variants: {{a: }}, tune: true}}"
     assert rs.Study("s", VARIANTS, seeds=1, tune=True).seeds == 1
     assert rs.Study.from_yaml(text, ["study.seeds=4"], seeds=1).anchored(Path()).seeds == 1
-    [usual], _ = read_parts(text, [], Path("s.yaml"))
-    [single], _ = read_parts(text, ["study.seeds=1"], Path("s.yaml"))
+    [usual], _ = read_job_parts(text, [], Path("s.yaml"))
+    [single], _ = read_job_parts(text, ["study.seeds=1"], Path("s.yaml"))
     assert usual.runs - single.runs == 14

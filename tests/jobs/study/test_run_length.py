@@ -11,7 +11,7 @@ import torch
 
 import raysim as rs
 from raysim._jobs.study import pilot_runs
-from raysim._jobs.study.run_length import stretched, with_length
+from raysim._jobs.study.run_length import rescale_to_rounds, with_rounds_and_schedules
 from raysim.optimizers import SGD, Cosine, StableDecay, Step, WarmUp
 from tests.jobs.study.pairs import arrays
 from tests.rules.test_invariants import EXAMPLES, FEW
@@ -57,16 +57,16 @@ def pilots(monkeypatch):
     ],
 )
 def test_schedules_of_a_run_of_40_rounds(written, rounds, expected):
-    assert with_length(small(written), rounds) == small(expected, rounds)
+    assert with_rounds_and_schedules(small(written), rounds) == small(expected, rounds)
 
 
 def test_steps_are_counted_in_epochs_too():
     by_epochs = lambda steps: small(local=rs.Local(SGD(Cosine(0.2, steps=steps)), epochs=1, batch_size=10))
-    assert rate(with_length(by_epochs(40 * 5), 10)).steps == 50
+    assert rate(with_rounds_and_schedules(by_epochs(40 * 5), 10)).steps == 50
 
 
 def test_along_rounds_the_schedule_after_a_warm_up_is_stretched_too():
-    assert rate(stretched(small(WarmUp(4, Cosine(0.2, 36))), 80)) == WarmUp(8, Cosine(0.2, 72))
+    assert rate(rescale_to_rounds(small(WarmUp(4, Cosine(0.2, 36))), 80)) == WarmUp(8, Cosine(0.2, 72))
 
 
 @pytest.mark.sample(8)
@@ -88,7 +88,7 @@ def test_every_rule_gets_the_rounds_of_a_whole_run(name, cost):
             pytest.skip("it diverges, or has no such cost")
         limited = plain.replaced(stop=[rs.Stop(**{cost: 1.0001 * whole[cost].iloc[23]})])
         expected = limited.run(None).metrics["round"].iloc[-1]
-    assert pilot_runs._measure_rounds(pilot_runs._pilot_of(limited), False) == expected
+    assert pilot_runs._count_rounds_by_pilot(pilot_runs._make_pilot_experiment(limited), False) == expected
 
 
 def test_steady_costs_take_a_short_pilot_and_trials_share_it(pilots):

@@ -5,8 +5,8 @@ import torch
 
 import raysim as rs
 from raysim._experiment import config
-from raysim._experiment.config.fields import field_at
-from raysim._jobs.study.settings_in_prose import WITHOUT_EFFECT, describe_settings, read_settings
+from raysim._experiment.config.fields import field_type_and_value
+from raysim._jobs.study.settings_in_prose import WITHOUT_EFFECT, describe_settings, settings_as_text
 
 TEXT = """
 data: Digits
@@ -24,7 +24,7 @@ def test_a_change_of_any_number_or_switch_shows():
     experiment = rs.Simulation.from_yaml(TEXT)
     shown = {}
     for path in config.all_paths(experiment):
-        value = field_at(experiment, path)[1]
+        value = field_type_and_value(experiment, path)[1]
         if path.partition(".")[0] in WITHOUT_EFFECT or type(value) not in (bool, int, float, type(None)):
             continue
         other = {bool: not value, int: (value or 0) + 1}.get(type(value), 0.123)
@@ -32,7 +32,7 @@ def test_a_change_of_any_number_or_switch_shows():
             changed = experiment.replaced({path: other})
         except (rs.ConfigError, UserWarning):  # the value does not fit, or has no effect
             continue
-        shown[path] = read_settings(changed) != read_settings(experiment)
+        shown[path] = settings_as_text(changed) != settings_as_text(experiment)
     assert len(shown) > 25
     assert all(shown.values()), shown
 
@@ -43,7 +43,7 @@ study:
   variants: {{plain: {{rule: Averaging}}, ours: {{rule: {{name: FedProx, mu: 0.037}}}}}}
   conditions: {{skew: {{high: , low: {{partition.alpha: 9.0}}}}, size: {{few: {{cohort: 2}}, many: {{cohort: 6}}}}}}
 """)
-    settings = {name: read_settings(each, ["local.optimizer.lr"]) for name, each in study.variants.items()}
+    settings = {name: settings_as_text(each, ["local.optimizer.lr"]) for name, each in study.variants.items()}
     *shared, _, ours, _, low, few, _ = describe_settings(settings, study.grid, told=["cohort"])
     assert shared[0].startswith("The data set is ")
     assert "The clients' optimiser is SGD (tuned learning rate, momentum = 0.83)." in shared
@@ -64,6 +64,6 @@ def test_folders_arrays_and_addresses_stay_out():
         rs.data.MNIST("/home/author"),
         rs.data.Arrays(x, y, x, y),
     ):
-        text = str(read_settings(experiment.replaced(data=data)))
+        text = str(settings_as_text(experiment.replaced(data=data)))
         assert type(data).__name__ in text
         assert not any(word in text for word in ("author", "0.777", "0x"))

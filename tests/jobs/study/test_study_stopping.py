@@ -6,7 +6,7 @@ import pytest
 
 import raysim as rs
 from raysim._core.plugin import ConfigError
-from raysim._jobs.study.curves_and_heat_maps import figure
+from raysim._jobs.study.curves_and_heat_maps import draw_variant_curves
 from raysim._jobs.study.study import Study
 from tests.jobs.study.small import TEXT
 from tests.tuning.parts import shown
@@ -45,5 +45,5 @@ def test_curves_are_means_over_the_same_rounds():
     def run(*rounds):
         return pd.DataFrame({"round": rounds, "loss": np.linspace(2, 1, len(rounds)), "bits_up": rounds})
 
-    drawn = figure({"a": [run(0, 5, 10, 13), run(0, 5, 10, 15)]}, [("loss", "round")])
+    drawn = draw_variant_curves({"a": [run(0, 5, 10, 13), run(0, 5, 10, 15)]}, [("loss", "round")])
     assert drawn.axes[0].get_lines()[0].get_xdata().tolist() == [0, 5, 10]

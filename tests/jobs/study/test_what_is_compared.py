@@ -9,7 +9,7 @@ import torch
 from torch import nn
 
 import raysim as rs
-from raysim._experiment.config.fields import field_at
+from raysim._experiment.config.fields import field_type_and_value
 from raysim.optimizers import SGD, Layers
 from tests.jobs.study.pairs import FEW, arrays, local
 from tests.rules.test_invariants import EXAMPLES, FEW as FEW_DIGITS
@@ -65,7 +65,7 @@ def test_every_declared_field_of_every_rule_has_an_effect(name):
         losses = lambda each: each.run(None).metrics.filter(like="loss")
         usual = losses(experiment)
         for path in declared_spaces(experiment):
-            value = field_at(experiment, path)[1]
+            value = field_type_and_value(experiment, path)[1]
             assert not losses(experiment.replaced({path: value * 0.7})).equals(usual), path
 
 

@@ -5,7 +5,7 @@ import math
 import numpy as np
 import pytest
 
-from raysim._report.figures.axis_range import GoodRange
+from raysim._report.figures.axis_range import RangeWithoutOutliers
 
 GOOD = [0.30, 0.31, 0.33, 0.36]
 
@@ -34,7 +34,7 @@ GOOD = [0.30, 0.31, 0.33, 0.36]
     ],
 )
 def test_the_range(values, mode, expected):
-    found = GoodRange.of(values, mode)
+    found = RangeWithoutOutliers.of(values, mode)
     assert (found.low, found.high, found.log) == expected
     finite = np.array(values)[np.isfinite(values)]
     assert (found.below, found.above) == (finite.min() < found.low, finite.max() > found.high)
@@ -42,5 +42,5 @@ def test_the_range(values, mode, expected):
 
 def test_a_cap_leaves_out_any_number_of_values_but_not_all():
     values = [0.3, 1e5, 1e10, 1e15, 1e20]
-    assert GoodRange.of(values, "min", cap=4.6).high == 0.3
-    assert GoodRange.of(values[1:], "min", cap=4.6).high == 1e20
+    assert RangeWithoutOutliers.of(values, "min", cap=4.6).high == 0.3
+    assert RangeWithoutOutliers.of(values[1:], "min", cap=4.6).high == 1e20

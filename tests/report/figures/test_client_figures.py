@@ -8,9 +8,9 @@ from raysim._core.interfaces import Dataset
 from raysim._core.losses import CrossEntropy, SquaredError
 from raysim._report.figures.client_figures import (
     draw_client_metrics,
-    draw_devices,
+    draw_device_distributions,
     draw_partition,
-    draw_round,
+    draw_round_diagnostics,
     draw_timeline,
 )
 from tests.report.drawn import drawn
@@ -88,9 +88,9 @@ def test_no_figure_shows_the_name_of_its_run():
     clients = pd.DataFrame({"round": 3, **columns})
     figures = [
         draw_timeline([("computes", client, 0.0, 2.0) for client in range(40)], [3.0], "fedavg-1"),
-        draw_devices({"speed": np.array([1.0, 2.0])}, np.empty(0), np.empty(0), "fedavg-1"),
+        draw_device_distributions({"speed": np.array([1.0, 2.0])}, np.empty(0), np.empty(0), "fedavg-1"),
         draw_client_metrics(clients, "loss", "fedavg-1"),
-        draw_round(clients, "fedavg-1"),
+        draw_round_diagnostics(clients, "fedavg-1"),
     ]
     texts = {text.get_text() for figure in figures for text in figure.findobj(Text)}
     assert not [text for text in texts if "fedavg" in text]

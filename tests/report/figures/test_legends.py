@@ -9,7 +9,7 @@ from matplotlib import rc_context
 from matplotlib.backends.backend_agg import FigureCanvasAgg
 
 from raysim._jobs.study import colours, curves_and_heat_maps
-from raysim._report.plots import curves, fit_width
+from raysim._report.plots import curves, resize_figure_to_width
 
 
 def run(i, rows):
@@ -33,12 +33,12 @@ def test_entries_differ_and_fit_and_the_panel_keeps_its_size(number, rows, study
     runs = {f"lr=0.{i}, steps=4": run(i, rows) for i in range(number)}
     with rc_context({"font.size": 8}):
         if study:
-            figure = curves_and_heat_maps.figure(
+            figure = curves_and_heat_maps.draw_variant_curves(
                 {name: [table, table] for name, table in runs.items()}, [("loss", "round")]
             )
         else:
             figure = curves(runs, "loss", ["round"])
-        shapes = shapes_by_colour(fit_width(figure, 3.3))
+        shapes = shapes_by_colour(resize_figure_to_width(figure, 3.3))
     assert sum(map(len, shapes.values())) == number
     for alike in shapes.values():
         assert all((a != b).sum() > 0.15 * (a | b).sum() for a, b in itertools.combinations(alike, 2))
@@ -50,7 +50,7 @@ def test_entries_differ_and_fit_and_the_panel_keeps_its_size(number, rows, study
 
 def test_a_long_label_gets_several_lines():
     long = "learning rate 0.1, server learning rate 0.03, batch size 16, momentum 0.9"
-    figure = fit_width(curves({long: run(0, 3), "b": run(1, 3)}, "loss", ["round"]), 3.3)
+    figure = resize_figure_to_width(curves({long: run(0, 3), "b": run(1, 3)}, "loss", ["round"]), 3.3)
     assert figure.legends[0].get_window_extent().width <= figure.bbox.width
     assert figure.legends[0].get_texts()[0].get_text().split() == long.split()
 
@@ -60,7 +60,7 @@ def test_all_seeds_of_many_variants_look_different(tmp_path):
     for i, place in enumerate(places):
         place.mkdir()
         colours.record(place, "s", i // 5)
-    assert len({(look["color"], look.get("marker")) for look in colours.looks(places)}) == 60
+    assert len({(look["color"], look.get("marker")) for look in colours.line_styles_by_folder(places)}) == 60
 
 
 def test_a_run_that_explodes_does_not_flatten_the_others():

@@ -4,7 +4,7 @@ import numpy as np
 import pytest
 
 from raysim import topologies as T
-from raysim._report.figures.topology import draw_topology, edges_of
+from raysim._report.figures.topology import draw_topology, edges_from_mixing_matrix
 from tests.report.drawn import drawn
 
 
@@ -42,7 +42,7 @@ def test_every_edge_is_drawn_once(topology, clients, edges):
 
 
 def test_edges_go_from_sender_to_receiver():
-    assert edges_of(T.OneSidedRing().mixing(3, 0)).tolist() == [[2, 0], [0, 1], [1, 2]]
+    assert edges_from_mixing_matrix(T.OneSidedRing().mixing(3, 0)).tolist() == [[2, 0], [0, 1], [1, 2]]
 
 
 @pytest.mark.sample(3)

@@ -13,7 +13,7 @@ from raysim._clients.hardware import memory_estimate
 from raysim._tools.new_experiment.proposing import propose
 from raysim.data import Table
 from raysim.data.tokenizers import Bytes
-from raysim.devices.table_files import require_clients, table_of
+from raysim.devices.table_files import read_device_table, require_clients
 from tests.core.files.tables.written_forms import workbook, zstandard
 from tests.system.advice.cases import HEARD, advised, experiment, follows, said, same, settings, with_test_set
 from tests.tools.new_experiment.test_by_content import PROSE, new
@@ -259,7 +259,9 @@ def _():
 def _():
     for names in (("7", "x"), ("17", "4")):
         file = saved(pd.DataFrame({"client": names, "up": 1}), f"{names[0]}.csv")
-        (fields,) = settings(said(lambda file=file: require_clients(file, table_of(file).written_n, 2)))
+        (fields,) = settings(
+            said(lambda file=file: require_clients(file, read_device_table(file).written_device_ids_n, 2))
+        )
         file = saved(pd.DataFrame({fields["clients"]: names, "up": 1}), f"new{file}")
         said(rs.devices.Column(file, "up").names)
         assert tuple(rs.devices.Column(file, "up", **fields).names()) == names

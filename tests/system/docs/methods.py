@@ -2,7 +2,7 @@
 
 import re
 
-from raysim._core.common.name_hints import name_key
+from raysim._core.common.name_hints import normalise_name
 from raysim._core.common.other_libraries_names import METHODS
 from raysim._exchange.rule import Rule
 from raysim._experiment import config
@@ -13,6 +13,6 @@ from tests.system.docs import ROOT, whole_text
 def check(namespace, folder):
     page, rules = whole_text("methods.md"), config.classes(Rule)
     assert {*rules, *ALIASES} <= set(re.findall(r"`(\w+)`", page))
-    assert set(map(name_key, METHODS)) <= set(map(name_key, re.findall(r"[\w-]+", page)))
+    assert set(map(normalise_name, METHODS)) <= set(map(normalise_name, re.findall(r"[\w-]+", page)))
     assert f"{len(rules)} rules" in page
     assert f"{len(rules)} rules" in (ROOT / "README.md").read_text(encoding="utf-8")

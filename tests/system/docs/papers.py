@@ -21,7 +21,7 @@ def check(namespace, folder):
 
 def check_smaller_papers():
     for source in paper_files.FOLDER, paper_files.PUBLISHED:
-        assert results_page.file_for(source) == results_page.MORE
+        assert results_page.results_page_path(source) == results_page.MORE
         for name, file in paper_files.find_papers(folder=ROOT / source).items():
             if not (paper := paper_files.read(file)).studies:
                 assert f"| [{name}](#{name}) | {paper.summary}" in more_papers.text()
@@ -32,7 +32,7 @@ def check_main_papers():
     text = (DOCS / "papers.md").read_text(encoding="utf-8")
     for file in paper_files.find_papers(folder=ROOT / paper_files.FOLDER).values():
         paper, file = paper_files.read(file), file.relative_to(ROOT)
-        assert results_page.has_own_part(file) == bool(paper.studies)
+        assert results_page.has_paper_section(file) == bool(paper.studies)
         if paper.studies:
             require_words(
                 paper, text.split(f"results of {file.as_posix()} -->")[1].split(results_page.END)[0]

@@ -15,7 +15,7 @@ from raysim._clients.neural_network.packed_inputs import unpack
 from raysim._core.client_kinds import ModelWithKinds
 from raysim._core.placement import Placement
 from raysim._experiment import config
-from raysim._experiment.rule_checks import warn_of_unread
+from raysim._experiment.rule_checks import warn_of_unused_fields
 from tests.support.experiments import needs_of
 
 D, R, SGD = rs.devices, rs.rules, rs.optimizers.SGD
@@ -84,7 +84,7 @@ def computed(model):
     data = rs.data.Teacher(examples=20, test=10) if type(model).__name__ == "TwoLayer" else data
     dataset = data.load()
     simulation = experiment(data=data, model=model)
-    warn_of_unread(simulation)
+    warn_of_unused_fields(simulation)
     network = simulation.initial_model(dataset).train()
     x = torch.from_numpy(dataset.x_train[:2])
     with torch.no_grad(), torch_generator.seeded(torch.tensor(0)):

@@ -10,9 +10,9 @@ from safetensors.torch import load_file
 from torch import nn
 
 import raysim as rs
-from raysim._clients.hardware.hardware_fingerprint import kernels, unlike
+from raysim._clients.hardware.hardware_fingerprint import actor_mismatch_warning, kernels
 from raysim._coordinator.incremental_run import IncrementalRun
-from raysim._coordinator.legacy.checkpoint_choices import read_choices
+from raysim._coordinator.legacy.checkpoint_choices import read_resume_choices
 from raysim._coordinator.preparation import device, device_advice
 from raysim._coordinator.prepare import prepare
 from raysim._tools.doctor import machine
@@ -61,12 +61,12 @@ def test_experiments_that_may_fail_on_a_gpu_stay_on_the_cpu(gpu):
 def test_a_resumed_run_stays_on_its_kind_of_device(gpu):
     sim, on_cpu = digits(**LARGE), {"form": "fused", "block": 3}
     began = {"origin": {"machine": {"gpu": "NVIDIA H200"}}}
-    ready = prepare(sim, read_choices(on_cpu))  # an earlier release recorded no GPU
+    ready = prepare(sim, read_resume_choices(on_cpu))  # an earlier release recorded no GPU
     assert (ready.device, ready.form, ready.block) == ("cpu", "fused", 3)
-    ready = prepare(sim, read_choices(began | on_cpu | {"device": "cpu"}))  # and went on on a laptop
+    ready = prepare(sim, read_resume_choices(began | on_cpu | {"device": "cpu"}))  # and went on on a laptop
     assert (ready.device, ready.form) == ("cuda", "inplace")
     several(gpu, 0)
-    ready = prepare(sim, read_choices(began | {"form": "stacked", "block": 30, "device": "cuda"}))
+    ready = prepare(sim, read_resume_choices(began | {"form": "stacked", "block": 30, "device": "cuda"}))
     assert ready.device == "cpu"
     assert ready.form != "stacked"
     with pytest.raises(rs.ConfigError, match="nvidia-smi"):
@@ -76,7 +76,7 @@ def test_a_resumed_run_stays_on_its_kind_of_device(gpu):
 def test_advice_for_gpus_and_actors_without_work(gpu, monkeypatch, tmp_path):
     several(gpu, 2)
     advice = lambda **place: " ".join(
-        device_advice.advice(prepare(digits(**LARGE, placement=rs.Placement(**place))))
+        device_advice.idle_hardware_advice(prepare(digits(**LARGE, placement=rs.Placement(**place))))
     )
     assert "placement.actors=2" in advice()
     assert "gpus_per_actor=1" in advice(actors=2)
@@ -115,8 +115,8 @@ def test_a_run_records_its_gpu_and_a_resume_names_the_change(gpu, tmp_path):
         "precision": "float32",
     }.items() <= recorded.items()
     gpu.name = "NVIDIA L4"
-    assert unlike([first, first]) is None
-    assert "Rehearsal GPU -> NVIDIA L4" in unlike([first, kernels("cuda")])
+    assert actor_mismatch_warning([first, first]) is None
+    assert "Rehearsal GPU -> NVIDIA L4" in actor_mismatch_warning([first, kernels("cuda")])
     tf32 = sim.replaced(rounds=3, execution=rs.Execution(precision="tf32"))
     with pytest.warns(UserWarning, match="Rehearsal GPU -> NVIDIA L4, precision float32 -> tf32"):
         rs.resume(tmp_path / "run", tf32)

@@ -15,7 +15,7 @@ from raysim._actors.cluster import local_ray
 from raysim._clients.hardware import gpu_memory, memory_estimate
 from raysim._core.user_code import import_paths
 from raysim._jobs import hardware_choice as job_hardware, runner
-from raysim._jobs.hardware_choice import ManyRuns, choose_hardware
+from raysim._jobs.hardware_choice import JobWorkload, choose_hardware
 from raysim._jobs.hardware_description import Hardware
 from tests.support import fake_cuda
 from tests.support.fake_cuda.state import GPU
@@ -58,7 +58,7 @@ def choose(monkeypatch):
     """Chooses the hardware for equal stacks, which are tried in this process instead of a worker."""
 
     def choose(experiment, stacks=24, stacked=1, **fields):
-        job = ManyRuns(experiment.placement, [[experiment] * stacked] * stacks, stacks * stacked, **fields)
+        job = JobWorkload(experiment.placement, [[experiment] * stacked] * stacks, stacks * stacked, **fields)
         return choose_hardware(job)
 
     monkeypatch.setattr(job_hardware, "PoolRunner", lambda *_: runner.Runner())

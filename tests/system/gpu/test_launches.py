@@ -12,7 +12,7 @@ from raysim import parts
 from raysim._clients import batches
 from raysim._clients.neural_network import dropout_keys
 from raysim._clients.training import forward_passes
-from raysim._coordinator.legacy.checkpoint_choices import read_choices
+from raysim._coordinator.legacy.checkpoint_choices import read_resume_choices
 from raysim._coordinator.prepare import prepare
 from raysim._core import streams
 from tests.rules.test_invariants import RULES
@@ -60,8 +60,13 @@ def test_blocks_follow_memory_and_not_the_actors():
     assert [prepare(simulation.replaced(placement=p)).block for p in (CUDA, two)] == [1000, 1000]
     ready = prepare(simulation.replaced(placement=CUDA))
     assert ready.form == "inplace"
-    began = {"form": "stacked", "block": 250, "device": "cuda", "network": ready.network_facts()}
-    resumed = prepare(simulation.replaced(placement=CUDA), read_choices(began))
+    began = {
+        "form": "stacked",
+        "block": 250,
+        "device": "cuda",
+        "network": ready.network_checkpoint_metadata(),
+    }
+    resumed = prepare(simulation.replaced(placement=CUDA), read_resume_choices(began))
     assert (resumed.form, resumed.block) == ("stacked", 250)
 
 
@@ -98,7 +103,7 @@ def test_masks_drawn_ahead_are_those_of_each_step(monkeypatch, room):
         for layer in (0, "network"):
             draw = lambda key, by: by((key, layer), 0.4, (0.0, 2.0), size, 5)  # noqa: B023
             expected = [draw(streams.key(key, "step", step), streams.mask) for key in key_C[:clients]]
-            found = torch.vmap(draw, (0, None))(keys.of_first(step, clients), dropout_keys.mask)
+            found = torch.vmap(draw, (0, None))(keys.keys_of_first_clients(step, clients), dropout_keys.mask)
             assert torch.equal(found.cpu(), torch.stack(expected))
             assert torch.equal(draw(keys.of_client(step, 1), dropout_keys.mask).cpu(), expected[1])
 

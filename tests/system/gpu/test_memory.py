@@ -59,7 +59,7 @@ def run(ready, room=math.inf, known=False):
     before = GPU.live
     coordinator = Coordinator(ready, LocalWorkerGroup(ready.setup, "cuda"))
     counts, begun = counts if known else leave(room), GPU.live - before
-    with coordinator.log.warnings_added():
+    with coordinator.log.forward_warnings():
         coordinator.begin()
     coordinator.run()
     host, texts = (
@@ -217,8 +217,10 @@ def test_a_stack_of_experiments_fits_too():
 
 @pytest.mark.parametrize("share", [1, 0.5, 0.25])
 def test_a_share_has_room_for_the_context(share):
-    gpu_memory.limit(share)
-    assert gpu_memory.usable(torch.device("cuda")) + gpu_memory.CONTEXT == pytest.approx(share * GPU.memory)
+    gpu_memory.limit_gpu_share(share)
+    assert gpu_memory.usable_bytes(torch.device("cuda")) + gpu_memory.CONTEXT == pytest.approx(
+        share * GPU.memory
+    )
 
 
 def test_trials_that_share_a_gpu_are_limited():

@@ -9,7 +9,7 @@ from torch.nn import functional as F
 from torch.utils.data import DataLoader, TensorDataset
 
 import raysim as rs
-from raysim._clients.user_training.gpu_detection import names_gpu
+from raysim._clients.user_training.gpu_detection import refers_to_gpu
 from tests.system.gpu.both import CPU, CUDA, close, python, run
 
 DEVICE = "cuda"
@@ -103,8 +103,8 @@ def test_asking_about_a_gpu_does_not_name_one():
         if torch.cuda.is_available() and device.type == "cuda":
             torch.backends.cuda.matmul.allow_tf32 = False
 
-    assert not names_gpu(asks)
-    assert names_gpu(functools.partial(asks, device=torch.device("cuda")))
+    assert not refers_to_gpu(asks)
+    assert refers_to_gpu(functools.partial(asks, device=torch.device("cuda")))
 
 
 def remembering(model, loader, client, device):

@@ -8,7 +8,7 @@ from torch import nn
 
 import raysim as rs
 from raysim._coordinator.prepare import prepare
-from raysim._coordinator.run_driver import coordinator_of
+from raysim._coordinator.run_driver import start_standalone_coordinator
 from raysim._tools.bench.server import copies
 from raysim.optimizers import SGD, Adam, Muon
 from tests.support.experiments import digits
@@ -67,7 +67,7 @@ def test_a_checkpoint_continues_on_either_device(tmp_path):
 
 def test_the_server_leaves_a_full_gpu(gpu):
     simulation = large(rs.rules.Averaging(ADAM), placement=CUDA)
-    coordinator = coordinator_of(simulation)
+    coordinator = start_standalone_coordinator(simulation)
     server = coordinator.step()
     gpu.others = gpu.free - 4 * server.x_P.nbytes // 2
     with pytest.warns(ResourceWarning) as warned:

@@ -11,9 +11,9 @@ import numpy as np
 import torch
 
 import raysim as rs
-from raysim._clients.datasets.lazy_permutation import ComputedOrder
+from raysim._clients.datasets.lazy_permutation import LazyPermutation
 from raysim._core import streams
-from raysim._exchange.clock.async_task_sampling import TaskDraws
+from raysim._exchange.clock.async_task_sampling import TaskRandomNumbers
 from raysim._exchange.clock.client_times import ClientTimes
 from raysim.selection.chosen_ids import Roll
 from raysim.selection.pool import Pool
@@ -77,7 +77,7 @@ class Draws:
         dataset, shards = sim.replaced(uplink=()).load()
         devices = sim.devices or (None if sim.rule.waits else rs.Devices(step_seconds=1.0))
         self.times = devices and ClientTimes(devices, sim.local, sim.seed, shards.sizes_N)
-        self.tasks = devices and TaskDraws(self.times, shards.number)
+        self.tasks = devices and TaskRandomNumbers(self.times, shards.number)
         self.shards, self.module = shards, sim.initial_model()
         x, y = _float64(dataset.x_train), _float64(dataset.y_train)
         self.test = _float64(dataset.x_test), _float64(dataset.y_test)
@@ -148,12 +148,12 @@ class Draws:
         """Yield a client's examples, epoch after epoch, in orders that do not depend on rounds."""
         for epoch in itertools.count():
             key = streams.key(streams.key(self.seed, "across rounds", client, draw), "order", epoch)
-            yield from ComputedOrder(len(self.clients[client].y), int(key))[:].tolist()
+            yield from LazyPermutation(len(self.clients[client].y), int(key))[:].tolist()
 
     def shared_order(self, purpose, epoch):
         """The order of all examples in an epoch, for clients that share them."""
         key = streams.bits(streams.key(self.seed, "shared examples", purpose), epoch + 1)[-1]
-        return ComputedOrder(len(self.labels), int(key))[:].tolist()
+        return LazyPermutation(len(self.labels), int(key))[:].tolist()
 
     def with_replacement(self, purpose, first, number):
         """Some of the endless independent draws from all examples."""

@@ -6,7 +6,7 @@ import math
 import numpy as np
 import torch
 
-from raysim._clients.dpsgd.batches_and_noise import poisson_batch, write_noise
+from raysim._clients.dpsgd.batches_and_noise import fill_gaussian_noise, sample_poisson_batch
 from raysim._core import streams
 
 ORDERS = [1 + k / 10 for k in range(1, 100)] + list(range(11, 65))
@@ -17,8 +17,8 @@ def drawn(seed, round, client, exchange, number, size, rate, parameters):
     key = streams.key(streams.key(streams.key(seed, round, "client", client), "private", exchange), number)
     batch, _, noise = streams.bits(key, 3).tolist()
     normal = torch.empty(1, parameters)
-    write_noise(normal, np.array([noise]), torch.ones(1, 1))
-    return poisson_batch(batch, size, rate).tolist(), normal[0].double()
+    fill_gaussian_noise(normal, np.array([noise]), torch.ones(1, 1))
+    return sample_poisson_batch(batch, size, rate).tolist(), normal[0].double()
 
 
 @functools.cache

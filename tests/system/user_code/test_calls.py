@@ -12,8 +12,8 @@ from torch import nn
 from torch.utils.data import DataLoader, TensorDataset
 
 import raysim as rs
-from raysim._clients.user_training.quick_copy import copier
-from raysim._clients.user_training.return_values import read_result
+from raysim._clients.user_training.quick_copy import make_module_copier
+from raysim._clients.user_training.return_values import load_weights_and_metrics
 from raysim._core import streams
 from tests.system.user_code.usual import experiment, net, sgd
 
@@ -122,7 +122,9 @@ Output = collections.namedtuple("Output", "global_step metrics")
     ],
 )
 def test_numbers_become_columns(returned, numbers):
-    assert read_result(returned, net(), dict, 30) == {f"train_{name}": v for name, v in numbers.items()}
+    assert load_weights_and_metrics(returned, net(), dict, 30) == {
+        f"train_{name}": v for name, v in numbers.items()
+    }
 
 
 @pytest.mark.parametrize(
@@ -140,7 +142,7 @@ def test_numbers_become_columns(returned, numbers):
 def test_returned_weights_become_the_clients(result):
     model = net().append(nn.BatchNorm1d(10))
     trained = net().append(nn.BatchNorm1d(10))
-    read_result(result(trained), model, model.state_dict, 30)
+    load_weights_and_metrics(result(trained), model, model.state_dict, 30)
     torch.testing.assert_close(model.state_dict(), trained.state_dict(), rtol=0, atol=0)
 
 
@@ -149,12 +151,12 @@ def test_differences_are_not_taken_for_weights_silently():
     model = net()
     end = copy.deepcopy(model.state_dict())
     small = {name: 0.01 * end[name] for name in end}
-    read_result({name: end[name] - begin[name] for name in end}, model, lambda: begin, 30)
+    load_weights_and_metrics({name: end[name] - begin[name] for name in end}, model, lambda: begin, 30)
     with pytest.warns(UserWarning, match="the entry 'gradients'"):
-        read_result({"gradients": small}, model, lambda: begin, 30)
+        load_weights_and_metrics({"gradients": small}, model, lambda: begin, 30)
     torch.testing.assert_close(model.state_dict(), end, rtol=0, atol=0)
     with pytest.warns(UserWarning, match="far smaller"):  # no network was trained
-        read_result(small, model, lambda: end, 30)
+        load_weights_and_metrics(small, model, lambda: end, 30)
 
 
 @pytest.mark.parametrize("quick", [True, False])
@@ -163,7 +165,7 @@ def test_a_copy_keeps_ties_and_shares_nothing(quick):
     model[1].weight = model[0].weight
     model.append(model[0])
     model.notes = [1] if quick else [model[0]]
-    make = copier(model)
+    make = make_module_copier(model)
     assert isinstance(make, functools.partial) != quick
     new = make()
     torch.testing.assert_close(new.state_dict(), model.state_dict(), rtol=0, atol=0)

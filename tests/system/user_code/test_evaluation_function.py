@@ -17,10 +17,10 @@ from torch.utils.data import DataLoader, TensorDataset
 import raysim as rs
 from raysim._clients.worker import ClientError
 from raysim._core.common.metric_names import BUILT_IN
-from raysim._exchange.evaluation.return_values import numbers_of
+from raysim._exchange.evaluation.return_values import parse_returned_metrics
 from raysim._report import tables
 from raysim._report.columns import OF_MODELS
-from raysim._report.headline_metric import shown_first
+from raysim._report.headline_metric import leading_columns
 from tests.support.experiments import same
 from tests.system.user_code.usual import experiment, net, remembering, sgd
 
@@ -198,9 +198,9 @@ def test_a_run_without_a_loss_is_shown_by_its_number(tmp_path):
 
 def test_a_number_without_a_direction_is_shown_too():
     result = judged(functools.partial(named, column="elbo"), test=0.2).run(None)
-    assert "elbo" in dict(tables._closing_rows(result))
+    assert "elbo" in dict(tables._run_summary_rows(result))
     assert "elbo" in tables.summarise_runs({"run": [result.metrics]})
-    assert shown_first([result.metrics]) == ["elbo", "train_loss"]
+    assert leading_columns([result.metrics]) == ["elbo", "train_loss"]
 
 
 def test_worst_clients_need_a_direction_and_clients_may_lack_numbers():
@@ -236,7 +236,7 @@ def test_a_client_that_diverged_is_not_left_out():
     ],
 )
 def test_results_as_people_write_them(returned, expected):
-    assert numbers_of(returned) == expected
+    assert parse_returned_metrics(returned) == expected
 
 
 @pytest.mark.parametrize(

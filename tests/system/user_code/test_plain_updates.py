@@ -6,10 +6,10 @@ import pytest
 
 from raysim import parts
 from raysim._clients.neural_network.functional_call import NetworkFacts
-from raysim._coordinator.invariants.run_rounds import play
+from raysim._coordinator.invariants.run_rounds import run_all_rounds
 from raysim._coordinator.prepare import prepare
 from raysim._coordinator.worker_group import LocalWorkerGroup
-from raysim._exchange.channel.plain_updates import is_plain_update
+from raysim._exchange.channel.plain_updates import only_returns_cohort_update
 from tests.system.user_code.brought_rules import Proximal, update
 from tests.system.user_code.test_natural_rules import adding
 from tests.tuning.stacks import experiment
@@ -31,17 +31,19 @@ def test_only_an_unread_update_is_plain():
         lambda c, x: c.train(x),
         lambda c: None,
     )
-    assert all(map(is_plain_update, plain))
-    assert not any(map(is_plain_update, others))
+    assert all(map(only_returns_cohort_update, plain))
+    assert not any(map(only_returns_cohort_update, others))
 
 
 def model_of(function, is_stored=False):
     sim = experiment(rule=adding(function), steps=1, rounds=3)
     ready = prepare(sim.replaced({"execution.form": "inplace"}))
-    facts = ready.network_facts()
+    facts = ready.network_checkpoint_metadata()
     if is_stored:
         del facts["sums_updates"]
-    return play(ready, LocalWorkerGroup(replace(ready.setup, facts=NetworkFacts.from_json(facts)))).server.x_P
+    return run_all_rounds(
+        ready, LocalWorkerGroup(replace(ready.setup, facts=NetworkFacts.from_json(facts)))
+    ).server.x_P
 
 
 def test_new_runs_round_as_the_built_in_function_and_stored_ones_as_they_began():

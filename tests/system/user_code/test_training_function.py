@@ -13,9 +13,9 @@ from torch.nn import functional as F
 from torch.utils.data import DataLoader, Subset
 
 import raysim as rs
-from raysim._clients.backends.block_size import choose_block
+from raysim._clients.backends.block_size import choose_block_size
 from raysim._clients.client_state import ClientState
-from raysim._clients.rows.row_store import RowStore
+from raysim._clients.rows.row_store import ClientRowStore
 from raysim._clients.user_training import client_context as states
 from raysim._tools.planning import measuring, predicting
 from tests.support.experiments import same
@@ -174,8 +174,8 @@ def test_a_state_comes_back_as_it_was():
         "empty": torch.zeros(0, 3, dtype=torch.float64),
         (1, "a"): {2: (2**70, 0.1, float("inf"), None, "é\n")},
     }
-    rows, cpu = ClientState(RowStore(), np.arange(2)), torch.device("cpu")
-    states.store(rows, 1, value | {"array": np.arange(3, dtype=np.uint8)[::-1]}, cpu)
+    rows, cpu = ClientState(ClientRowStore(), np.arange(2)), torch.device("cpu")
+    states.store_client_state(rows, 1, value | {"array": np.arange(3, dtype=np.uint8)[::-1]}, cpu)
     found = states.load(rows, 1, cpu)
     assert states.load(rows, 0, cpu) is None
     assert found.pop((1, "a")) == value.pop((1, "a"))
@@ -352,8 +352,8 @@ def test_a_run_can_be_planned():
     sim = own(recipe).replaced({"local.train": "tests.system.user_code.usual:recipe"})
     facts = measuring.calibrate(sim, ray=False, seconds=0.1)
     assert facts.backend == "own"
-    assert predicting.in_one_process(sim, facts) > 0
-    assert choose_block(1000, facts.row_floats, "cpu", backend=facts.backend) == 15
+    assert predicting.predict_in_process_seconds(sim, facts) > 0
+    assert choose_block_size(1000, facts.row_floats, "cpu", backend=facts.backend) == 15
 
 
 @pytest.mark.parametrize("when_needed", [False, True])

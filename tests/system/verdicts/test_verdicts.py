@@ -12,9 +12,9 @@ import numpy as np
 import pytest
 
 from raysim._jobs.study.conditions import Grid
-from raysim._jobs.study.difference_estimates import Sample
+from raysim._jobs.study.difference_estimates import VariantSample
 from raysim._jobs.study.pairwise_tests import OVERALL, PairwiseTests
-from tuning.variants.tuning_variance import estimate_luck
+from tuning.variants.tuning_variance import estimate_tuning_relative_sd
 
 STUDIES = 200
 GAP = 1.25
@@ -31,7 +31,7 @@ def read(task):
 def luck_of(task, *cell):
     table = read(task.replace("error", "loss"))  # by which it was tuned
     scores = table["scores"][cell]
-    return estimate_luck(
+    return estimate_tuning_relative_sd(
         scores[~np.isnan(scores)], table["finalists"][cell], table["fields"][cell], table["settled"][cell]
     )
 
@@ -47,7 +47,7 @@ def study(task, rivals, luck=luck_of, includes=None):
         cell = tuning, int(condition), method
         values = factor * results[cell][drawn].astype(float)
         failed = np.flatnonzero(np.isinf(values)).tolist()
-        samples[name] = Sample(
+        samples[name] = VariantSample(
             dict(enumerate(values)), failed, ("error" in task) / TEST_IMAGES, luck(task, *cell)
         )
         if includes is not None and includes[cell]:

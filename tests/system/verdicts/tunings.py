@@ -8,7 +8,7 @@ import raysim as rs
 from tests.system.verdicts import trainer
 from tests.system.verdicts.tasks import METHODS
 from tests.tuning.search import exact
-from tuning.search.scores import scores_of
+from tuning.search.scores import score_trials
 from tuning.storage.run_records import group_by_trial
 
 FIRST_TUNING = 200  # the search was developed on lower numbers
@@ -70,7 +70,7 @@ def has_settled(sweep):
     """Return whether a search had settled when it chose its finalists."""
     definition = sweep.definition
     runs = [run for run in sweep.runs if run.seed == definition.seeds[0] and not run.is_refinement]
-    scores = scores_of(group_by_trial(runs), definition.block, "min")
+    scores = score_trials(group_by_trial(runs), definition.block, "min")
     return definition.sampler.has_settled([run.values for run in runs], scores)
 
 

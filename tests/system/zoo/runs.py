@@ -24,7 +24,7 @@ EXPECTED_WARNINGS = pytest.mark.filterwarnings(
 
 
 def new_network(program):
-    with global_generators.seeded("zoo"):
+    with global_generators.seed_generators_inside("zoo"):
         return program.code.Net()
 
 
@@ -45,9 +45,11 @@ def simulation(program, **changes):
 def seeded(part, round, client):
     """The global generators as raysim seeds them for a call, so that programs may shuffle and draw noise."""
     if part == "train":
-        return global_generators.seeded(streams.key(SEED, round, "client", client, "own code"))
+        return global_generators.seed_generators_inside(
+            streams.key(SEED, round, "client", client, "own code")
+        )
     name = TEST if part == "test" else CLIENTS_TEST
-    return global_generators.seeded(streams.key(SEED, round, "evaluation", name, client))
+    return global_generators.seed_generators_inside(streams.key(SEED, round, "evaluation", name, client))
 
 
 def plain_loop(program, **options):

@@ -56,7 +56,7 @@ def test_two_workloads_in_turn(monkeypatch):
     for name, steps in (("short", 3), ("long", 30)):
         monkeypatch.setitem(WORKLOADS, name, dataclasses.replace(SMALL, steps=steps))
     monkeypatch.setattr(paired_timing, "TURN", 8)
-    found = paired_timing.beside("long", "short", turns=9)
+    found = paired_timing.time_two_workloads("long", "short", turns=9)
     assert found["ratio"] < 1
     assert 0 < found["updates_per_s"] < found["other_per_s"]
 
@@ -119,10 +119,10 @@ def test_networks_reach_the_weights_of_the_loop(name, process, monkeypatch):
 
 
 def test_networks_are_known_by_name():
-    assert suite.known_networks([]) == list(NETWORKS)
-    assert suite.known_networks(["vgg", "cnn"]) == ["vgg", "cnn"]
+    assert suite.resolve_network_names([]) == list(NETWORKS)
+    assert suite.resolve_network_names(["vgg", "cnn"]) == ["vgg", "cnn"]
     with pytest.raises(ConfigError):
-        suite.known_networks(["vgg16"])
+        suite.resolve_network_names(["vgg16"])
 
 
 @pytest.mark.slow

@@ -9,7 +9,7 @@ from raysim._tools.bench import losses
 @pytest.mark.parametrize("method", losses.METHODS)
 def test_both_sides_train_the_same_model(method, monkeypatch):
     monkeypatch.setattr(losses, "CLIENTS", 2)
-    loop = losses.MethodLoop(method, steps=2)
+    loop = losses.PytorchMethodLoop(method, steps=2)
     for _ in range(2):
         loop.round()
     result = losses.simulation(method, steps=2, rounds=2).run(None)

@@ -52,7 +52,10 @@ def test_both_ways_of_writing_compute_the_same():
         ]
     ]  # fmt: skip
     x, found = torch.linspace(-1, 1, 3 * 144).view(3, 1, 12, 12), []
-    for build in (layers.sequential, lambda each: layers.OwnForward(each, list(layers.FUNCTIONS), False)):
+    for build in (
+        layers.build_sequential,
+        lambda each: layers.OwnForward(each, list(layers.FUNCTIONS), False),
+    ):
         with torch.random.fork_rng():
             torch.manual_seed(0)
             net = build(listed)
@@ -115,4 +118,4 @@ def test_the_command_refuses(words):
 
 
 def test_forty_seeds_are_the_default():
-    assert suite.known_seeds([]) == list(range(40))
+    assert suite.parse_seed_ranges([]) == list(range(40))

@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from raysim._coordinator.listeners import events
-from raysim._report.broken_pipe import Tolerant, tolerate_closing
+from raysim._report.broken_pipe import BrokenPipeSafeStream, ignore_broken_pipes
 from raysim._report.events import RoundDone, Warned
 from raysim._report.progress import RunProgress
 from tests.support.commands import call
@@ -105,7 +105,7 @@ def test_the_first_signal_stops_a_run_and_handlers_are_restored(number):
     if signal.getsignal(number) == signal.SIG_IGN:
         pytest.skip("ignored here, as under nohup")
     before, stopped = {n: signal.getsignal(n) for n in events.ENDING_SIGNALS}, []
-    with events.interruptible(lambda: stopped.append(1)):
+    with events.stop_gracefully_on_signal(lambda: stopped.append(1)):
         os.kill(os.getpid(), number)
         assert stopped == [1]
         assert {
@@ -119,7 +119,7 @@ def test_ignored_and_handled_signals_stay_as_they_are():
     own = lambda *_: seen.append("own")
     before = signal.signal(signal.SIGHUP, signal.SIG_IGN), signal.signal(signal.SIGTERM, own)
     try:
-        with events.interruptible(lambda: seen.append("stopped")):
+        with events.stop_gracefully_on_signal(lambda: seen.append("stopped")):
             os.kill(os.getpid(), signal.SIGHUP)
             os.kill(os.getpid(), signal.SIGTERM)
         assert seen == ["own"]
@@ -151,8 +151,8 @@ def test_streams_are_restored_even_if_closed(monkeypatch):
     stream = io.StringIO()
     monkeypatch.setattr(sys, "stdout", stream)
     monkeypatch.setattr(sys, "stderr", None)
-    with tolerate_closing():
-        assert isinstance(sys.stdout, Tolerant)
+    with ignore_broken_pipes():
+        assert isinstance(sys.stdout, BrokenPipeSafeStream)
         print("a")
         stream.close()
         print("b")

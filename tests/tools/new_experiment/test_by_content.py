@@ -10,8 +10,8 @@ from PIL import Image
 from sklearn.datasets import dump_svmlight_file
 
 import raysim as rs
-from raysim._core.files.tables.header_detection import holds_values
-from raysim._core.files.tables.structure_detection import structure_of
+from raysim._core.files.tables.header_detection import is_data_row
+from raysim._core.files.tables.structure_detection import detect_file_structure
 from raysim._experiment.experiment_file import read_file
 from tests.support.commands import call
 
@@ -86,7 +86,7 @@ def test_formats_give_the_plain_result(name, capsys):
     write(ROWS, name)
     simulation = new(name)
     assert said in capsys.readouterr().out
-    assert structure_of(Path(name)) or name.endswith(".xlsx")
+    assert detect_file_structure(Path(name)) or name.endswith(".xlsx")
     plain = simulation.replaced(data=rs.data.Table(ROWS, "label"))
     assert_same(simulation.data.load(), plain.data.load())
     result = simulation.run(None)
@@ -197,7 +197,7 @@ def test_nominal_numbers_are_categories():
 )
 def test_names_are_told_from_values(first, below, values):
     rows = [row.format(i).replace("_", " ").split(",") for i in range(10) for row in below.split()]
-    assert holds_values(first.split(","), rows) is values
+    assert is_data_row(first.split(","), rows) is values
 
 
 @pytest.mark.parametrize(
@@ -206,7 +206,7 @@ def test_names_are_told_from_values(first, below, values):
 def test_prose_is_not_structured(start):
     for end in ("\n", "\n\t"):
         Path("a.txt").write_text(start + PROSE.replace("\n", end))
-        assert structure_of(Path("a.txt")) is None
+        assert detect_file_structure(Path("a.txt")) is None
 
 
 @pytest.mark.parametrize(

@@ -8,7 +8,13 @@ import raysim as rs
 from raysim._core.plugin import ConfigError
 from raysim._tools.planning import check, h200, measuring
 from raysim._tools.planning.machines import ClusterSpec, Machine
-from raysim._tools.planning.measuring import Calibration, CallCosts, Round, Stored, calibrate
+from raysim._tools.planning.measuring import (
+    ActorCallCosts,
+    Calibration,
+    MeanRoundMeasurement,
+    StoredBytes,
+    calibrate,
+)
 from raysim._tools.planning.predicting import predict_run
 from tests.support.experiments import digits
 
@@ -16,9 +22,10 @@ WORKER = Machine("worker", cpus=4, gpus=0, gbits=8.0, memory_gb=16)  # 1 GB/s
 HEAD = Machine("head", cpus=2, gpus=0, gbits=4.0, memory_gb=8)  # 0.5 GB/s
 FACTS = Calibration(
     "", "a processor", "cpu", cores=2, clients=100, cohort=100, parameters=1000, row_floats=1000, steps=1, largest=1.0,
-    round=Round(work_s=10.0, coordinator_s=0.5, exchanges=1, sent_bytes=4000, sum_bytes=4000, client_bytes=4),
-    evaluation_s=1.0, chunks=4, memory=Stored(data_client=100.0, data=1000, row=0, server=4000),
-    calls=CallCosts(True, call_s=1e-3, actor_s=2e-3, start_s=5.0, slowdown=(1.0, 1.25), process_bytes=2e8),
+    round=MeanRoundMeasurement(work_s=10.0, coordinator_s=0.5, exchanges=1, sent_bytes=4000,
+    sum_bytes=4000, client_bytes=4),
+    evaluation_s=1.0, chunks=4, memory=StoredBytes(data_client=100.0, data=1000, row=0, server=4000),
+    calls=ActorCallCosts(True, call_s=1e-3, actor_s=2e-3, start_s=5.0, slowdown=(1.0, 1.25), process_bytes=2e8),
 )  # fmt: skip
 LOCAL = rs.Local(optimizer=rs.optimizers.SGD(lr=0.1), steps=1, batch_size=8)
 SIM = digits(local=LOCAL, cohort=None, rounds=10, evaluate_every=5, execution=rs.Execution(block=5))
@@ -60,7 +67,7 @@ def test_gpus_share_a_round_equally_as_in_a_run():
 
 
 def test_rows_travel_between_actors_that_have_neighbours():
-    mixing = Round(work_s=1.0, exchanges=2, mixings=1, mixed_bytes=4000)
+    mixing = MeanRoundMeasurement(work_s=1.0, exchanges=2, mixings=1, mixed_bytes=4000)
     known = replace(FACTS, round=mixing, memory=replace(FACTS.memory, row=4000))
     halo = lambda rule, clients: on(2, 1, SIM.replaced(rule=rule), known, clients=clients).round.halo_bytes
     assert halo(RING, 100) == halo(RING, 10_000) == 4 * 4000  # two rows at each end of a half
@@ -147,16 +154,18 @@ def test_shortened_rounds_are_multiplied_to_whole_ones(fields, said, monkeypatch
 
 
 def test_an_h200_computes_or_waits_for_python():
-    each = Round(coordinator_s=0.5, exchanges=1, trained=100, examples=1e4, gradients=10)
+    each = MeanRoundMeasurement(coordinator_s=0.5, exchanges=1, trained=100, examples=1e4, gradients=10)
     facts = replace(FACTS, round=each, operations=10, flops=10**9, tests=10**4)
     forward_s = 1e13 / (0.3 * 66.9e12)
-    assert h200.seconds(SIM, facts) == pytest.approx(10 * (3 * forward_s + 0.5) + 3 * forward_s)
-    assert h200.seconds(SIM, facts, 200) == pytest.approx(10 * (6 * forward_s + 0.5) + 3 * forward_s)
+    assert h200.modelled_run_seconds(SIM, facts) == pytest.approx(10 * (3 * forward_s + 0.5) + 3 * forward_s)
+    assert h200.modelled_run_seconds(SIM, facts, 200) == pytest.approx(
+        10 * (6 * forward_s + 0.5) + 3 * forward_s
+    )
     starting_s = 10 * 20 * 10 * 5 * 20e-6  # gradients, blocks, operations
-    assert h200.seconds(SIM, replace(facts, flops=1)) == pytest.approx(
+    assert h200.modelled_run_seconds(SIM, replace(facts, flops=1)) == pytest.approx(
         10 * (starting_s + 0.5) + 3 * 4 * 10 * 20e-6
     )
-    assert h200.seconds(SIM, FACTS) is None  # of an earlier release
+    assert h200.modelled_run_seconds(SIM, FACTS) is None  # of an earlier release
 
 
 def test_a_calibration_belongs_to_an_experiment(tmp_path):
@@ -189,7 +198,7 @@ MODEL = 40e6
 LARGE = replace(
     FACTS,
     parameters=int(MODEL / 4),
-    round=Round(work_s=8.0, exchanges=1, sent_bytes=MODEL, sum_bytes=MODEL),
+    round=MeanRoundMeasurement(work_s=8.0, exchanges=1, sent_bytes=MODEL, sum_bytes=MODEL),
 )
 ALONE = SIM.replaced(execution=rs.Execution(block=1))
 

@@ -9,14 +9,14 @@ import pytest
 import raysim as rs
 from raysim._jobs import hardware_choice
 from raysim._jobs.hardware_description import Hardware
-from raysim._tools.planning.job_forecast import read_parts
+from raysim._tools.planning.job_forecast import read_job_parts
 from raysim._tools.planning.run_costs import RunCosts
 from raysim._tools.planning.schedule_replay import Timeline, replay_stages
 from tests.support.commands import call
 from tests.tuning.parts import TEXT
 from tests.tuning.regimes.speed_up import read_example, time_search
 from tuning.search.refinement import EXTRA_SEEDS
-from tuning.sweeps.expected_work import Stage, parts_of_regimes
+from tuning.sweeps.expected_work import Stage, estimate_regimes_work
 
 AWS = str(Path(__file__).parents[3] / "cluster" / "aws.yaml")
 SECOND = RunCosts(1.0)
@@ -68,7 +68,7 @@ def test_every_kind_of_job_has_a_plan(plan, block, runs):
 
 
 def parts_of(text, *overrides):
-    return read_parts(text, list(overrides), Path("job.yaml"))[0]
+    return read_job_parts(text, list(overrides), Path("job.yaml"))[0]
 
 
 def replay(stages, workers, costs=SECOND, start_s=0.0, share=0.0):
@@ -123,7 +123,7 @@ def test_a_noisy_search_is_refined():
 @pytest.mark.parametrize("at_once", [3, 6])
 def test_regimes_take_as_long_as_the_real_search_on_the_virtual_clock(tmp_path, at_once):
     probe = read_example(tmp_path, f"regimes.at_once={at_once}", "regimes.seeds=1")
-    stages = [stage for part in parts_of_regimes(probe) for stage in part.stages]
+    stages = [stage for part in estimate_regimes_work(probe) for stage in part.stages]
     assert replay(stages, 7).seconds == time_search(probe, 7, lambda _, runs: runs)
 
 

@@ -103,10 +103,10 @@ def test_workstations_are_taken_to_be_like_this_one(read):
 
 def test_kuberay_memory_is_read_in_its_units(read):
     assert read(KUBERAY, 1).worker.memory_gb == pytest.approx(30 * 2**30 / 1e9)
-    assert machines.kubernetes_quantity("500m") == 0.5
-    assert machines.kubernetes_quantity("16G") == 16e9
-    assert machines.kubernetes_quantity("64Ki") == 2**16
-    assert machines.kubernetes_quantity(4) == 4
+    assert machines.parse_kubernetes_quantity("500m") == 0.5
+    assert machines.parse_kubernetes_quantity("16G") == 16e9
+    assert machines.parse_kubernetes_quantity("64Ki") == 2**16
+    assert machines.parse_kubernetes_quantity(4) == 4
 
 
 @pytest.mark.parametrize(

@@ -28,7 +28,7 @@ class Laptop:
         """A run, once it is in one of these states (and more, if asked)."""
         cluster, end = Cluster(), time.monotonic() + PATIENCE
         while time.monotonic() < end:
-            run = run_states.run_of(cluster, cluster.job(id))
+            run = run_states.run_from_job(cluster, cluster.job(id))
             if run.state in wanted and seen(run):
                 return run
             over = run.job.over and run.state not in wanted

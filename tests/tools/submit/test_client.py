@@ -11,7 +11,7 @@ import pytest
 import requests
 
 from raysim._tools.submit import cluster as clusters, connection
-from raysim._tools.submit.cluster import Cluster, Job, read_nodes
+from raysim._tools.submit.cluster import Cluster, Job, parse_dashboard_nodes
 from tests.coordinator.config_errors import refused
 
 
@@ -154,7 +154,7 @@ def test_a_log_is_followed_over_a_connection_that_breaks(cluster, monkeypatch):
 
 def test_rays_variables_do_not_override_the_address(monkeypatch):
     monkeypatch.setenv("RAY_ADDRESS", "elsewhere")
-    with connection.only_this_address():
+    with connection.hide_ray_address_variables():
         assert "RAY_ADDRESS" not in os.environ
     assert os.environ["RAY_ADDRESS"] == "elsewhere"
 
@@ -184,7 +184,7 @@ def test_reserved_resources_count_as_used():
         a="0.6000000000000001/8.0 CPU (0.30000000000000004 used of 1.0 reserved in placement groups)\n0B/22GiB memory",
         b="5.0/8.0 CPU\n1.0/2.0 GPU (0.5 used of 0.5 reserved in placement groups)\n1.0/1.0 accelerator_type:H200",
     )
-    first, second = read_nodes(text)
+    first, second = parse_dashboard_nodes(text)
     assert (first.name, first.alive, first.cpus, first.cpus_used) == ("host-a", True, 8.0, 1.3)
     assert (first.gpus, first.gpus_used, first.gpu_names) == (0.0, 0.0, ())
     assert (first.memory, first.memory_used) == (64, 4)
@@ -194,13 +194,13 @@ def test_reserved_resources_count_as_used():
 
 @pytest.mark.parametrize("taken", [{}, {"a": ""}, {"a": "3 of 8 CPUs"}])
 def test_unknown_usage_is_not_zero(taken):
-    (found,) = read_nodes(summary(node("a"), **taken))
+    (found,) = parse_dashboard_nodes(summary(node("a"), **taken))
     assert (found.cpus, found.cpus_used) == (8.0, None)
 
 
 def test_the_latest_dead_nodes_come_last():
     gone = [node(str(i), "DEAD", has={}, raylet={"endTimeMs": str(i)}) for i in range(1, 100)]
-    first, *others = read_nodes(summary(*gone, node("a", mem=None)))
+    first, *others = parse_dashboard_nodes(summary(*gone, node("a", mem=None)))
     assert (first.name, first.memory) == ("host-a", None)
     assert [gone.name for gone in others] == [f"host-{i}" for i in range(99, 99 - clusters.LATEST_GONE, -1)]
     assert not any(gone.alive for gone in others)
@@ -211,4 +211,4 @@ def test_the_latest_dead_nodes_come_last():
 )
 def test_another_answer_is_refused(text):
     with refused("cluster's nodes"):
-        read_nodes(text)
+        parse_dashboard_nodes(text)

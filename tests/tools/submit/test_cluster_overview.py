@@ -5,7 +5,7 @@ import threading
 import pytest
 
 from raysim._tools.submit import cluster_overview
-from raysim._tools.submit.cluster_overview import Overview
+from raysim._tools.submit.cluster_overview import ClusterOverview
 from tests.tools.submit.fakes import FakeCluster, line
 
 
@@ -39,7 +39,7 @@ def test_runs_as_json_values(cluster):
     )
     cluster.put("y-1", "FAILED", line("failed", text="no room"), start=31.0, end=32.0, code=1)
     cluster.put("z-1", log=line("waiting", text="waiting for its turn after 1 run"), start=33.0)
-    found = Overview(cluster).look()
+    found = ClusterOverview(cluster).look()
     waits, failed, runs = found["jobs"]
     assert runs == {
         "id": "x-1.2", "state": "RUNNING", "round": 4, "rounds": 9, "loss": 0.5, "accuracy": None, "since": 30.0,
@@ -54,7 +54,7 @@ def test_runs_as_json_values(cluster):
 def test_logs_of_ended_runs_are_read_once(cluster):
     cluster.put("old", "SUCCEEDED", line("ended", status="finished"))
     cluster.put("new", log=line("round", round=1))
-    seen = Overview(cluster)
+    seen = ClusterOverview(cluster)
     seen.look()
     seen.look()
     assert sorted(cluster.asked) == ["new", "new", "old"]
@@ -68,7 +68,7 @@ def test_logs_of_ended_runs_are_read_once(cluster):
 def test_slow_logs_do_not_delay_the_overview(cluster, monkeypatch):
     monkeypatch.setattr(cluster_overview, "PATIENCE", 0.2)
     cluster.put("x", log=line("round", round=3))
-    seen = Overview(cluster)
+    seen = ClusterOverview(cluster)
     cluster.may.clear()
     assert states(seen.look()) == {"x": ""}
     cluster.may.set()
@@ -83,7 +83,7 @@ def test_slow_logs_do_not_delay_the_overview(cluster, monkeypatch):
 
 def test_a_run_keeps_its_state_while_its_log_is_unavailable(cluster):
     cluster.put("x", log=line("round", round=3))
-    seen = Overview(cluster)
+    seen = ClusterOverview(cluster)
     seen.look()
     cluster.logged["x"] = ""
     (job,) = seen.look()["jobs"]
@@ -99,7 +99,7 @@ def test_the_newest_of_many_runs_are_shown_and_all_waiting_ones_counted(cluster)
         cluster.put(f"x-{i}", log=line("waiting", text="its turn"), start=float(i + 1))
     for i in range(100):
         cluster.put(f"old-{i}", "SUCCEEDED", start=0.5)
-    seen = Overview(cluster)
+    seen = ClusterOverview(cluster)
     found = seen.look()
     assert [job["id"] for job in found["jobs"]] == [f"x-{i}" for i in range(299, 99, -1)]
     assert found["waiting"] == 300
@@ -113,5 +113,5 @@ def test_the_newest_of_many_runs_are_shown_and_all_waiting_ones_counted(cluster)
 
 def test_a_log_may_hold_anything(cluster):
     cluster.put("x", log=line("round", round="4", rounds=[1], loss=float("nan"), accuracy={}, folder=None))
-    (job,) = Overview(cluster).look()["jobs"]
+    (job,) = ClusterOverview(cluster).look()["jobs"]
     assert [job[name] for name in ("round", "rounds", "loss", "accuracy")] == [4, None, None, None]

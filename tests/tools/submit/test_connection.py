@@ -66,10 +66,10 @@ def dashboard(request):
 
 def test_the_address_comes_from_the_option_then_from_the_environment(monkeypatch):
     monkeypatch.setenv("RAY_API_SERVER_ADDRESS", "http://ray:1")
-    assert connection.address_of(None) == "http://ray:1"
+    assert connection.resolve_dashboard_url(None) == "http://ray:1"
     monkeypatch.setenv("RAYSIM_ADDRESS", "https://raysim:2/")
-    assert connection.address_of(None) == "https://raysim:2"
-    assert connection.address_of("127.0.0.1:8265") == "http://127.0.0.1:8265"
+    assert connection.resolve_dashboard_url(None) == "https://raysim:2"
+    assert connection.resolve_dashboard_url("127.0.0.1:8265") == "http://127.0.0.1:8265"
 
 
 @pytest.mark.parametrize(
@@ -84,7 +84,7 @@ def test_the_address_comes_from_the_option_then_from_the_environment(monkeypatch
 )
 def test_no_address(given, said):
     with refused(said):
-        connection.address_of(given)
+        connection.resolve_dashboard_url(given)
 
 
 def test_the_token_is_found_where_ray_reads_it(monkeypatch, tmp_path):

@@ -9,7 +9,7 @@ import pytest
 import raysim as rs
 from raysim._coordinator.listeners.events import EventLog
 from raysim._coordinator.run_driver import drive_run
-from raysim._coordinator.run_folder.writer import begin
+from raysim._coordinator.run_folder.writer import write_new_run_files
 from raysim._experiment.storage.reading import read_metrics
 from raysim._tools.submit import fetching, pack_folder
 from tests.coordinator.config_errors import refused
@@ -46,7 +46,7 @@ def run(tmp_path_factory):
     """A run of six rounds that was stopped after three."""
     folder = tmp_path_factory.mktemp("cluster") / "run"
     sim = digits(rounds=6, checkpoint_every=2)
-    begin(folder, sim.to_yaml())
+    write_new_run_files(folder, sim.to_yaml())
     log = EventLog(lambda event: log.stop() if event.get("round") == 3 else None)
     assert drive_run(sim, folder, log=log).status == "stopped"
     (folder / "checkpoints" / "000009.tmp").mkdir()

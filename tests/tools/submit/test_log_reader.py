@@ -20,7 +20,7 @@ LOG = (
 
 @pytest.mark.parametrize("size", [1, 7, 10_000])
 def test_a_log_cut_anywhere_gives_the_same_lines(size):
-    reader = log_reader.Reader()
+    reader = log_reader.JobLogReader()
     told = [t for i in range(0, len(LOG), size) for t in reader.read(LOG[i : i + size])] + reader.close()
     text = "\n".join(told)
     assert "Runtime env" not in text
@@ -31,28 +31,28 @@ def test_a_log_cut_anywhere_gives_the_same_lines(size):
 
 
 def test_raw_lines_are_only_those_of_the_job():
-    reader = log_reader.Reader(raw=True)
+    reader = log_reader.JobLogReader(raw=True)
     told = reader.read(LOG)
     assert [json.loads(t)["event"] for t in told] == ["waiting", "round", "failed"]
 
 
 def test_an_incomplete_last_line_is_returned_on_close():
-    reader = log_reader.Reader()
+    reader = log_reader.JobLogReader()
     assert reader.read("Killed") == []
     assert reader.close() == ["Killed"]
     assert reader.close() == []
 
 
 def test_the_last_line_has_all_facts():
-    assert log_reader.last(LOG)["text"] == "client 3 failed"
-    assert log_reader.last(LOG.rsplit("{", 1)[0])["loss"] == 0.5
-    assert log_reader.last("Running entrypoint\n") == {}
-    assert log_reader.last('{"event": "round", "run"') == {}
+    assert log_reader.last_log_line(LOG)["text"] == "client 3 failed"
+    assert log_reader.last_log_line(LOG.rsplit("{", 1)[0])["loss"] == 0.5
+    assert log_reader.last_log_line("Running entrypoint\n") == {}
+    assert log_reader.last_log_line('{"event": "round", "run"') == {}
 
 
 def test_lines_without_numbers_or_time():
-    assert log_reader.readable({"event": "round", "round": 1, "loss": None}) == "--:--:--  round 1/?"
-    ended = log_reader.readable(json.loads(line("ended", status="diverged")))
+    assert log_reader.format_log_line({"event": "round", "round": 1, "loss": None}) == "--:--:--  round 1/?"
+    ended = log_reader.format_log_line(json.loads(line("ended", status="diverged")))
     assert ended.endswith("ended: diverged")
 
 
@@ -74,11 +74,11 @@ def test_lines_without_numbers_or_time():
 )
 def test_lines_of_other_programs_are_passed_on(text):
     assert log_reader.parse_line(text) is None
-    assert log_reader.Reader().read(text + "\n") == [text]
+    assert log_reader.JobLogReader().read(text + "\n") == [text]
 
 
 @pytest.mark.parametrize("event", ["round", "resumed", "checkpoint", "prepared"])
 def test_a_line_without_its_numbers_is_shown(event):
-    (shown,) = log_reader.Reader().read(f'{{"run": "x", "event": "{event}", "time": 3}}\n')
+    (shown,) = log_reader.JobLogReader().read(f'{{"run": "x", "event": "{event}", "time": 3}}\n')
     assert shown.startswith("--:--:--")
     assert "?" in shown

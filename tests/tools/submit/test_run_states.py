@@ -40,7 +40,7 @@ ROUND, FAILED_LINE = {"event": "round"}, {"event": "failed", "text": "client 3 f
     ],
 )
 def test_the_table(status, facts, fields, state):
-    assert run_states.state_of(Job("x", status, **fields), facts) == state
+    assert run_states.derive_run_state(Job("x", status, **fields), facts) == state
     assert (state in run_states.RESUMABLE) == (state in ("STOPPED", "FAILED", "LOST"))
 
 
@@ -57,10 +57,10 @@ def test_states_from_run_json(status, state):
 def test_a_run_is_described_by_its_last_log_line():
     cluster = FakeCluster()
     job = cluster.put("x", log=line("waiting") + line("round", round=4, rounds=9, loss=0.5, folder="/abs/x"))
-    run = run_states.run_of(cluster, job)
+    run = run_states.run_from_job(cluster, job)
     assert (run.state, run.rounds, run.folder) == ("RUNNING", "4/9", "/abs/x")
     assert (run.facts["loss"], run.error) == (0.5, "")
-    run = run_states.run_of(cluster, cluster.put("y"))
+    run = run_states.run_from_job(cluster, cluster.put("y"))
     assert (run.state, run.rounds, run.folder) == ("WAITING", "0/9", "/runs/y")
 
 
@@ -75,7 +75,7 @@ def test_a_run_is_described_by_its_last_log_line():
 )
 def test_errors(log, fields, error):
     cluster = FakeCluster()
-    assert run_states.run_of(cluster, cluster.put("x", "FAILED", log, **fields)).error == error
+    assert run_states.run_from_job(cluster, cluster.put("x", "FAILED", log, **fields)).error == error
 
 
 def test_the_last_line_is_found_behind_rays_messages():
@@ -83,7 +83,7 @@ def test_the_last_line_is_found_behind_rays_messages():
     log = cluster.log
     cluster.log = lambda job, lines=-1: "".join(log(job).splitlines(keepends=True)[-lines:])
     job = cluster.put("x", log=line("round", round=4, rounds=9) + "raylet died\n" * 60)
-    assert (run_states.run_of(cluster, job).state, run_states.run_of(cluster, job).rounds) == (
+    assert (run_states.run_from_job(cluster, job).state, run_states.run_from_job(cluster, job).rounds) == (
         "RUNNING",
         "4/9",
     )
@@ -111,7 +111,7 @@ def test_attempts_of_a_run():
     cluster = FakeCluster()
     for id in ("x-1", "x-1.10", "x-1.2", "x-1-2", "x-1-2.2"):
         cluster.put(id)
-    assert [j.id for j in run_states.attempts(cluster.jobs(), "x-1")] == ["x-1", "x-1.2", "x-1.10"]
-    assert [j.id for j in run_states.attempts(cluster.jobs(), "x-1-2")] == ["x-1-2", "x-1-2.2"]
-    assert [j.id for j in run_states.latest(cluster.jobs())] == ["x-1.10", "x-1-2.2"]
-    assert run_states.base_of("x-1.v2") == "x-1.v2"
+    assert [j.id for j in run_states.jobs_of_run(cluster.jobs(), "x-1")] == ["x-1", "x-1.2", "x-1.10"]
+    assert [j.id for j in run_states.jobs_of_run(cluster.jobs(), "x-1-2")] == ["x-1-2", "x-1-2.2"]
+    assert [j.id for j in run_states.latest_job_per_run(cluster.jobs())] == ["x-1.10", "x-1-2.2"]
+    assert run_states.strip_attempt_suffix("x-1.v2") == "x-1.v2"

@@ -31,17 +31,17 @@ def program(file, text):
 
 def test_an_id_consists_of_name_and_content(tmp_path):
     code = folder(tmp_path)
-    first = upload.identity("my experiment: v2", "rounds: 3", code)
+    first = upload.run_id_from_content("my experiment: v2", "rounds: 3", code)
     assert first.startswith("my-experiment-v2-")
     assert len(first) == len("my-experiment-v2-") + 8
-    assert upload.identity("my experiment: v2", "rounds: 3", code) == first
-    assert upload.identity("my experiment: v2", "rounds: 4", code) != first
-    assert upload.identity("my experiment: v2", "rounds: 3", None) != first
+    assert upload.run_id_from_content("my experiment: v2", "rounds: 3", code) == first
+    assert upload.run_id_from_content("my experiment: v2", "rounds: 4", code) != first
+    assert upload.run_id_from_content("my experiment: v2", "rounds: 3", None) != first
     (code / ".hidden").write_text("changed")
-    assert upload.identity("my experiment: v2", "rounds: 3", code) == first
+    assert upload.run_id_from_content("my experiment: v2", "rounds: 3", code) == first
     (code / "own.py").write_text("changed")
-    assert upload.identity("my experiment: v2", "rounds: 3", code) != first
-    assert upload.identity("…", "rounds: 3", None).startswith("run-")
+    assert upload.run_id_from_content("my experiment: v2", "rounds: 3", code) != first
+    assert upload.run_id_from_content("…", "rounds: 3", None).startswith("run-")
 
 
 def test_uploaded_files(tmp_path):
@@ -86,9 +86,9 @@ def linked(tmp_path):
 
 def test_linked_folders_are_uploaded(linked):
     assert uploaded(linked) == ["data/a.npz", "more/b.npz", "more/most/c.npz", "own.py"]
-    first = upload.identity("x", "rounds: 3", linked)
+    first = upload.run_id_from_content("x", "rounds: 3", linked)
     (linked / "more/most/c.npz").write_text("changed")
-    assert upload.identity("x", "rounds: 3", linked) != first
+    assert upload.run_id_from_content("x", "rounds: 3", linked) != first
     with upload.pack_upload(REQUEST, "rounds: 3", linked) as environment:
         assert Path(environment["working_dir"], "more/most/c.npz").read_text() == "changed"
 
@@ -116,10 +116,12 @@ def test_a_link_to_too_much_is_named_and_the_rest_is_uploaded(linked, monkeypatc
 
 
 def test_data_of_the_experiment_that_stay_here_are_named(linked):
-    upload.warn_of_missing(["data", "./data/*.npz", "more/most/c.npz", "/mounted/x", "only/there"], linked)
+    upload.warn_of_paths_not_uploaded(
+        ["data", "./data/*.npz", "more/most/c.npz", "/mounted/x", "only/there"], linked
+    )
     for path in (".hidden", "../disk/b.npz", "venv/lib"):
         with pytest.warns(UserWarning, match=f"does not upload .*{path}: the experiment reads it"):
-            upload.warn_of_missing([path], linked)
+            upload.warn_of_paths_not_uploaded([path], linked)
 
 
 def shell(command, path):

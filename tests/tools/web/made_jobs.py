@@ -3,7 +3,7 @@
 import time
 
 from raysim._experiment.storage import file_io
-from raysim._experiment.storage.report_files import renew_report
+from raysim._experiment.storage.report_files import replace_report_after_job
 from raysim._report.charts import Axis, Chart, ChartGroup, Series
 from raysim._report.formatted_table import WrittenTable
 from raysim._report.job_progress import FILE, JobProgress, MethodProgress
@@ -51,7 +51,7 @@ def write_study(folder, methods=("ours", "theirs"), conditions=("IID",), seeds=2
     report = JobReport(
         "study", folder.name, f"{methods[0]} wins.", table, cautions=cautions, figures=(curves, *searches)
     )
-    with renew_report(folder, lambda: report):
+    with replace_report_after_job(folder, lambda: report):
         write_progress(folder, "finished", ended=seeds * len(runs), total=seeds * len(runs))
     return report
 

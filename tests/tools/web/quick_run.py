@@ -7,7 +7,7 @@ import sys
 import time
 from pathlib import Path
 
-from raysim._tools.web.queue.run_process import take_turn
+from raysim._tools.web.queue.run_process import claim_queued_run
 
 
 def run(root, command, file, option, folder, quiet):
@@ -27,5 +27,5 @@ def run(root, command, file, option, folder, quiet):
     leave(status="stopped" if signals else "finished", span=[begin, time.monotonic()], **facts)
 
 
-if __name__ == "__main__" and take_turn():
+if __name__ == "__main__" and claim_queued_run():
     run(*sys.argv[1:])

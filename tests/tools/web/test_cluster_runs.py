@@ -18,8 +18,8 @@ from raysim._experiment.storage.reading import read_metrics
 from raysim._tools.submit.cluster import ClusterNode
 from raysim._tools.web import cluster_calls, cluster_routes, ray_dashboard
 from raysim._tools.web.index.run_index import RunIndex
-from raysim._tools.web.page_server import application
-from raysim._tools.web.server_state import Site
+from raysim._tools.web.page_server import create_application
+from raysim._tools.web.server_state import ServerState
 from tests.support.experiments import digits
 from tests.tools.submit.fakes import FakeCluster, line
 
@@ -66,8 +66,8 @@ def fake(monkeypatch):
 @asynccontextmanager
 async def served(root, address=ADDRESS):
     """A page's server, and a browser."""
-    site = Site(root, RunIndex(root), cluster=address)
-    async with TestClient(TestServer(application(site), host="127.0.0.1")) as browser:
+    site = ServerState(root, RunIndex(root), cluster=address)
+    async with TestClient(TestServer(create_application(site), host="127.0.0.1")) as browser:
         browser.site = site
         yield browser
 

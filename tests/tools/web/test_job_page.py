@@ -19,7 +19,7 @@ import pytest
 import raysim as rs
 import tuning
 from raysim._tools.web import report_file
-from raysim._tools.web.index.folder_scan import DiskFolders
+from raysim._tools.web.index.folder_scan import DiskFolderScanner
 from raysim._tools.web.page_server import Server
 from tests.tools.web.browser import Watched, until
 from tests.tools.web.made_jobs import write_progress, write_study
@@ -142,13 +142,13 @@ def test_a_study_is_listed_in_place_of_its_runs(tmp_path, served):
 def test_the_folder_of_a_study_opens_before_its_runs_are_scanned(tmp_path, browser, monkeypatch):
     report = write_study(tmp_path)
     may_read = threading.Event()
-    find_folders = DiskFolders.find_folders
+    find_folders = DiskFolderScanner.find_folders
 
     def find_late(self):
         may_read.wait(200)
         return find_folders(self)
 
-    monkeypatch.setattr(DiskFolders, "find_folders", find_late)
+    monkeypatch.setattr(DiskFolderScanner, "find_folders", find_late)
     with (
         contextlib.closing(Server(tmp_path, port=0)) as server,
         contextlib.closing(Watched(browser, server.url)) as watched,

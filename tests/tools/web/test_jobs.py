@@ -14,8 +14,8 @@ from raysim._jobs.study import colours, study_outline
 from raysim._tools.web import figure_calls
 from raysim._tools.web.index.run_index import RunIndex
 from raysim._tools.web.page_server import Server
-from raysim._tools.web.run_routes import News
-from raysim._tools.web.server_state import Site
+from raysim._tools.web.run_routes import ClientUpdateStream
+from raysim._tools.web.server_state import ServerState
 from tests.tools.web.made_jobs import write_progress, write_study
 from tests.tools.web.made_runs import MadeRun, falling
 from tests.tools.web.test_access import asked
@@ -55,8 +55,8 @@ def test_files_of_other_programs_make_no_job(tmp_path, text):
 
 
 def test_a_job_is_sent_when_it_changes_and_its_version_follows_its_runs(tmp_path):
-    site = Site(tmp_path, RunIndex(tmp_path))
-    news = News(site)
+    site = ServerState(tmp_path, RunIndex(tmp_path))
+    news = ClientUpdateStream(site)
 
     def next_change():
         site.index.look()

@@ -23,7 +23,7 @@ from raysim._core.plugin import ConfigError
 from raysim._tools.web import figure_calls, figure_routes
 from raysim._tools.web.helper_process import HelperProcess
 from raysim._tools.web.index.run_index import RunIndex
-from raysim._tools.web.server_state import SITE, Site
+from raysim._tools.web.server_state import SITE, ServerState
 from tests.support.experiments import digits
 from tests.tuning.fakes import EXPERIMENT, laws
 from tests.tuning.parts import LR, tiny
@@ -69,7 +69,7 @@ def here(monkeypatch):
 async def served(root):
     """A browser that asks a server for answers: status, kind of content and text."""
     app = web.Application()
-    app[SITE] = Site(root, RunIndex(root))
+    app[SITE] = ServerState(root, RunIndex(root))
     app.cleanup_ctx.append(figure_routes.draw)
     app.add_routes(figure_routes.ROUTES)
     async with TestClient(TestServer(app, host="127.0.0.1")) as browser:
@@ -341,7 +341,7 @@ def test_the_cache_of_figures_is_limited(here, monkeypatch):
     monkeypatch.setattr(figure_routes, "KEPT", (3, 100))
 
     async def look():
-        drawings = figure_routes.Drawings()
+        drawings = figure_routes.CachedFigureRenderer()
         calls = drawings.process.calls
         ask = lambda word, files=None, wanted=True: drawings.ask(
             echo, word, files=files or {}, wanted=lambda: wanted
@@ -410,9 +410,9 @@ def test_very_large_figures_are_rasterised(monkeypatch):
 
     figure = Figure()
     figure.subplots().plot(range(3000), "o")
-    shapes = figure_calls._svg(figure)
+    shapes = figure_calls._render_compact_svg(figure)
     monkeypatch.setattr(figure_calls, "LARGEST", 50_000)
     assert shapes.count("<use") > 3000
-    pixels = figure_calls._svg(figure)
+    pixels = figure_calls._render_compact_svg(figure)
     assert pixels.count("<image") == 1
     assert len(pixels) < len(shapes) / 4

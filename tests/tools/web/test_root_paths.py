@@ -3,7 +3,7 @@ from pathlib import Path
 import pytest
 
 from raysim._core.plugin import ConfigError
-from raysim._tools.web.root_paths import inside
+from raysim._tools.web.root_paths import resolve_below_root
 
 
 @pytest.fixture
@@ -31,14 +31,14 @@ def root(tmp_path):
     ],
 )
 def test_paths_below_the_served_folder(root, path):
-    assert inside(root, path) == root / path
-    assert inside("s3://bucket/runs", path) == f"s3://bucket/runs/{path}"
-    assert inside(f"file://{root}", path) == f"file://{root}/{path}"
+    assert resolve_below_root(root, path) == root / path
+    assert resolve_below_root("s3://bucket/runs", path) == f"s3://bucket/runs/{path}"
+    assert resolve_below_root(f"file://{root}", path) == f"file://{root}/{path}"
 
 
 def test_an_empty_path_is_the_served_folder(root):
-    assert inside(root, "") == root
-    assert inside("s3://bucket/runs", "") == "s3://bucket/runs"
+    assert resolve_below_root(root, "") == root
+    assert resolve_below_root("s3://bucket/runs", "") == "s3://bucket/runs"
 
 
 @pytest.mark.parametrize(
@@ -60,7 +60,7 @@ def test_an_empty_path_is_the_served_folder(root):
 def test_malformed_paths_are_refused(root, path):
     for served in (root, f"file://{root}", "s3://bucket/runs"):
         with pytest.raises(ConfigError, match="not a path below"):
-            inside(served, path)
+            resolve_below_root(served, path)
 
 
 @pytest.mark.parametrize(
@@ -72,21 +72,21 @@ def test_symbolic_links_out_of_the_folder_are_refused(root, link, target):
     for path in (f"study/{link}", f"study/{link}/etc/passwd", "again", "again/not there"):
         for served in (root, f"file://{root}"):
             with pytest.raises(ConfigError, match="leaves the served folder"):
-                inside(served, path)
+                resolve_below_root(served, path)
 
 
 def test_symbolic_links_within_the_folder_are_followed(root):
     (root / "latest").symlink_to("study/a-0")
-    assert inside(root, "latest/run.json") == root / "study/a-0/run.json"
+    assert resolve_below_root(root, "latest/run.json") == root / "study/a-0/run.json"
 
 
 def test_circular_links_and_very_long_names(root):
     (root / "a").symlink_to("b")
     (root / "b").symlink_to("a")
     with pytest.raises(ConfigError, match="cycle"):
-        inside(root, "a/x")
+        resolve_below_root(root, "a/x")
     for path in ("x" * 5000, "/".join("x" * 5000)):
-        found = inside(root, path)
+        found = resolve_below_root(root, path)
         assert isinstance(found, Path)
         assert found.is_relative_to(root)
 
@@ -102,4 +102,4 @@ def test_circular_links_and_very_long_names(root):
 )
 def test_paths_with_special_meaning_in_urls_are_refused(served, path):
     with pytest.raises(ConfigError, match="special meaning"):
-        inside(served, path)
+        resolve_below_root(served, path)

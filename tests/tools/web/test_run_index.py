@@ -14,8 +14,8 @@ from raysim._experiment.storage import manifest
 from raysim._tools.web.index import run_index
 from raysim._tools.web.index.metrics_log import MetricsLog
 from raysim._tools.web.index.run_index import RunIndex
-from raysim._tools.web.run_routes import Curves, News, pack_curves
-from raysim._tools.web.server_state import Site
+from raysim._tools.web.run_routes import ClientUpdateStream, Curves, pack_curves
+from raysim._tools.web.server_state import ServerState
 from tests.tools.web.made_runs import MadeRun, falling, row, with_fields
 from tuning.storage import run_records
 
@@ -128,8 +128,8 @@ def test_columns_removed_from_memory_are_read_again(tmp_path, monkeypatch):
 def test_only_changes_are_sent(tmp_path):
     run = MadeRun(tmp_path / "a").add(falling(3))
     MadeRun(tmp_path / "b", with_fields(seed=7)).add(falling(3)).end()
-    site = Site(tmp_path, RunIndex(tmp_path), name="runs")
-    news = News(site)
+    site = ServerState(tmp_path, RunIndex(tmp_path), name="runs")
+    news = ClientUpdateStream(site)
     first, upto = news.after(0)
     assert first["all"]
     assert news.after(upto) == ({}, 0)  # an empty folder has nothing to say twice
@@ -155,9 +155,9 @@ def test_only_changes_are_sent(tmp_path):
 def test_many_runs_are_sent_in_several_messages(tmp_path):
     for i in range(450):
         MadeRun(tmp_path / str(i))
-    site = Site(tmp_path, RunIndex(tmp_path))
+    site = ServerState(tmp_path, RunIndex(tmp_path))
     site.index.look()
-    news, upto, seen = News(site), 0, []
+    news, upto, seen = ClientUpdateStream(site), 0, []
     while True:
         message, upto = news.after(upto)
         if not message:
@@ -215,9 +215,9 @@ def test_the_number_of_scanned_folders_is_limited(tmp_path, monkeypatch):
     monkeypatch.setattr(folder_scan, "FOLDERS", 20)
     for i in range(30):
         os.makedirs(tmp_path / f"{i}" / "deeper")
-    site = Site(tmp_path, RunIndex(tmp_path))
+    site = ServerState(tmp_path, RunIndex(tmp_path))
     site.index.look()
-    assert "too many subfolders" in News(site).after(0)[0]["trouble"]
+    assert "too many subfolders" in ClientUpdateStream(site).after(0)[0]["trouble"]
 
 
 def trials(folder, accuracies):
@@ -229,7 +229,7 @@ def trials(folder, accuracies):
     text = ""
     for i, accuracy in enumerate(accuracies):
         values, rows = {"local.optimizer.lr": 0.1 * i}, [row(3, 0.5) | {"accuracy": accuracy}]
-        text += run_records.as_line(run_records.Run(i, 0, values, "finished", rows), "00") + "\n"
+        text += run_records.run_to_json_line(run_records.Run(i, 0, values, "finished", rows), "00") + "\n"
     (folder / "trials.jsonl").write_text(text)
 
 
@@ -274,9 +274,9 @@ def test_a_new_run_in_the_same_folder_shows_its_own_rows(tmp_path):
 def test_a_broken_file_does_not_hide_other_runs(tmp_path, line):
     (MadeRun(tmp_path / "a").path / "metrics.jsonl").write_text(f"{line}\n{line}\n")
     MadeRun(tmp_path / "b", with_fields(local__optimizer__lr=math.inf)).add(falling(3))
-    site = Site(tmp_path, RunIndex(tmp_path))
+    site = ServerState(tmp_path, RunIndex(tmp_path))
     site.index.look()
-    message, _ = News(site).after(0)
+    message, _ = ClientUpdateStream(site).after(0)
     json.dumps(message, allow_nan=False)
     assert {row["path"]: row["rows"] for row in message["rows"]}["b"] == 3
     found = {row["path"]: row["config"] | message["base"] for row in message["rows"]}

@@ -20,7 +20,7 @@ from raysim._core.plugin import ConfigError
 from raysim._experiment.storage import folder_lock
 from raysim._tools.web.queue import queue_routes, run_queue, untrusted_yaml
 from raysim._tools.web.queue.run_queue import QueuedRun, QueueOwner, RunQueue
-from raysim._tools.web.server_state import SITE, Site
+from raysim._tools.web.server_state import SITE, ServerState
 from tests.support.processes import kill
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
@@ -40,7 +40,7 @@ def folder(tmp_path):
     """A served folder; runs that a test has left there end with it."""
     yield tmp_path
     for run in queued_runs(tmp_path):
-        if run.lives and run.pid:
+        if run.is_process_alive and run.pid:
             kill(run.pid)
 
 
@@ -205,7 +205,7 @@ def test_incomplete_entries_are_removed(root, serving):
 def test_an_entry_removed_by_another_server_is_over(root, serving):
     run = QueuedRun(put(root, "00000000000000000001"))
     shutil.rmtree(run.place)
-    assert (run.lives, run.has_begun, run.is_stopped, run.output_tail) == (False, False, False, "")
+    assert (run.is_process_alive, run.has_begun, run.is_stopped, run.output_tail) == (False, False, False, "")
     serving()._await(subprocess.Popen(["true"]), run)
     assert not run.place.exists()
 
@@ -354,8 +354,8 @@ def test_a_full_disk_is_reported_and_leaves_no_files(root, serving, monkeypatch)
 def test_studies_run_beside_the_queue(root, serving):
     serving()
     (root / ".raysim-queue").mkdir(exist_ok=True)
-    folder_lock.require_root(root)
-    folder_lock.require_vacant(root, "")
+    folder_lock.require_safe_root_folder(root)
+    folder_lock.require_no_file_conflicts(root, "")
 
 
 # ---- stopping ---
@@ -444,7 +444,7 @@ def test_the_page_checks_starts_and_stops(root, serving):
 
     queue = serving()
     queue.close()
-    talk(Site(root, None, queue=queue, checks=ReadHere()), conversation)
+    talk(ServerState(root, None, queue=queue, checks=ReadHere()), conversation)
     assert [place.name for place in root.iterdir() if place.name[0] != "."] == ["run-1"]
 
 
@@ -470,7 +470,7 @@ def test_invalid_requests_are_refused(root, serving):
         assert answer.status == 400
         assert (await client.post("/api/experiment/start", json={"text": "", "where": "there"})).status == 400
 
-    talk(Site(root, None, queue=serving(), checks=ReadHere()), conversation)
+    talk(ServerState(root, None, queue=serving(), checks=ReadHere()), conversation)
 
 
 def test_with_a_url_runs_start_on_the_cluster_only():
@@ -481,7 +481,7 @@ def test_with_a_url_runs_start_on_the_cluster_only():
         assert (await ask("runs/stop", path="a"))[0] == 409
         assert (await ask("experiment/check", text=EXPERIMENT))[1]["ok"]
 
-    talk(Site("memory://runs", None, checks=ReadHere()), conversation)
+    talk(ServerState("memory://runs", None, checks=ReadHere()), conversation)
 
 
 def test_real_runs_finish_and_stop(folder):
@@ -498,6 +498,6 @@ def test_real_runs_finish_and_stop(folder):
         assert "checkpoint" in (await ask("runs/stop", path="long-1"))[1]["message"]
         await asyncio.to_thread(until, lambda: not left_in_queue(folder))
 
-    talk(Site(folder, None, queue=queue), conversation)
+    talk(ServerState(folder, None, queue=queue), conversation)
     assert (status("run-1"), status("long-1")) == ("finished", "stopped")
     assert list((folder / "long-1" / "checkpoints").iterdir())

@@ -8,16 +8,16 @@ import pytest
 from raysim._jobs.study import colours
 from raysim._tools.web import report_file
 from raysim._tools.web.index.run_index import RunIndex
-from raysim._tools.web.run_routes import News
-from raysim._tools.web.server_state import Site
+from raysim._tools.web.run_routes import ClientUpdateStream
+from raysim._tools.web.server_state import ServerState
 from tests.tools.web.browser import Watched, until
 from tests.tools.web.made_runs import MadeRun, falling, row, with_fields
 from tests.tools.web.test_page import heads
 from tests.tuning.parts import LR, defined
 from tuning.results.table import summary_table
 from tuning.storage import sweep_outline
-from tuning.storage.run_records import Run, as_line
-from tuning.storage.sweep_folder import digest_of
+from tuning.storage.run_records import Run, run_to_json_line
+from tuning.storage.sweep_folder import sweep_text_digest
 
 LABEL = "keep 5% (no memory)"
 
@@ -32,7 +32,9 @@ def write_sweep(folder, curves, **options):
     ]
     folder.mkdir(parents=True, exist_ok=True)
     (folder / "sweep.yaml").write_text(text)
-    (folder / "trials.jsonl").write_text("".join(f"{as_line(run, digest_of(text))}\n" for run in runs))
+    (folder / "trials.jsonl").write_text(
+        "".join(f"{run_to_json_line(run, sweep_text_digest(text))}\n" for run in runs)
+    )
 
 
 def write_tuned_study(folder):
@@ -80,9 +82,9 @@ def test_a_run_gets_its_label_when_the_study_records_it(tmp_path):
 def test_another_programs_file_of_variants_is_ignored(tmp_path, text):
     MadeRun(tmp_path / "mine" / "a").add(falling(3)).end()
     (tmp_path / "mine" / "variants.json").write_text(text)
-    site = Site(tmp_path, RunIndex(tmp_path))
+    site = ServerState(tmp_path, RunIndex(tmp_path))
     site.index.look()
-    message = News(site).after(0)[0]
+    message = ClientUpdateStream(site).after(0)[0]
     assert [each["path"] for each in message["rows"]] == ["mine/a"]
     assert "folders" not in message
 

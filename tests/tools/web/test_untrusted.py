@@ -10,13 +10,13 @@ import time
 import pytest
 
 import raysim as rs
-from raysim._core.files.file_paths import is_path_hint
+from raysim._core.files.file_paths import is_path_annotation
 from raysim._core.plugin import ConfigError, Opaque, Plugin, field_types
 from raysim._core.user_code import import_paths
-from raysim._core.user_code.import_paths import looked_for_in
+from raysim._core.user_code.import_paths import search_modules_in
 from raysim._experiment import config
 from raysim._experiment.simulation import Simulation
-from raysim._tools.web.queue.untrusted_yaml import accept, check, confine_to
+from raysim._tools.web.queue.untrusted_yaml import accept, check, confine_to_folder
 from raysim.loggers.logger import Logger
 
 EXPERIMENT = """
@@ -112,14 +112,14 @@ def test_no_field_imports_what_a_browser_names(root, trap):
     assert len(parts) > 20
     for cls, field, hint in parts:
         for value in values:
-            with looked_for_in(root), confine_to(root), contextlib.suppress(ConfigError):
+            with search_modules_in(root), confine_to_folder(root), contextlib.suppress(ConfigError):
                 config.read_value(hint, value, field)
         assert not trap.exists(), (cls, field)
         assert "trap" not in sys.modules, (cls, field)
 
 
 def test_the_trap_is_sprung_where_code_may_run(root, trap):
-    with looked_for_in(root):
+    with search_modules_in(root):
         Simulation.from_yaml(EXPERIMENT.replace("rounds", "loss: trap:thing\nrounds"))
     assert trap.exists()
 
@@ -167,22 +167,22 @@ def test_no_path_leads_out_of_the_served_folder(root):
         "way_*/*.csv",
     )
     elsewhere = ("~/a.csv", "s3://bucket/a.csv", "file:///etc/passwd", "data/\0")
-    for cls, field, _ in [f for f in FIELDS if is_path_hint(f[2])]:
+    for cls, field, _ in [f for f in FIELDS if is_path_annotation(f[2])]:
         required = {f.name: "data/a.csv" for f in dataclasses.fields(cls) if f.default is dataclasses.MISSING}
         required |= {"dataset": "femnist"} if cls is rs.data.Leaf else {}
         required |= {"vocabulary": 9} if cls is rs.data.Corpus else {}
         for path in (*outside, *elsewhere):
-            with confine_to(root), pytest.raises(ConfigError, match=f"{field} .*below"):
+            with confine_to_folder(root), pytest.raises(ConfigError, match=f"{field} .*below"):
                 cls(**required | {field: path})
 
 
 def test_paths_inside_do_not_depend_on_the_working_folder(root, monkeypatch, tmp_path):
     monkeypatch.chdir(tmp_path)
     for path in ("data/a.npz", "./data//a.npz", root / "data" / "a.npz"):
-        with confine_to(root):
+        with confine_to_folder(root):
             assert rs.data.Npz(str(path)).path == str(root / "data" / "a.npz")
     (root / "way_out").unlink()
-    with confine_to(root):
+    with confine_to_folder(root):
         assert rs.data.ImageFolder(".").folder == str(root)
     assert rs.data.Npz("data/a.npz").path == "data/a.npz"
 
@@ -236,7 +236,7 @@ def test_every_text_field_has_been_reviewed():
     texts = {
         f"{cls.__name__}.{name}"
         for cls, name, hint in FIELDS
-        if re.search(r"\bstr\b", str(hint)) and "Literal" not in str(hint) and not is_path_hint(hint)
+        if re.search(r"\bstr\b", str(hint)) and "Literal" not in str(hint) and not is_path_annotation(hint)
     }
     assert texts == NO_PLACES | REFUSED_BY_NAME
 
@@ -332,7 +332,7 @@ def test_each_accepted_experiment_gets_a_folder_of_its_own(root):
 
 
 def test_restrictions_end_with_the_context(root):
-    with confine_to(root), pytest.raises(ConfigError):
+    with confine_to_folder(root), pytest.raises(ConfigError):
         rs.data.Npz("/etc/passwd")
     assert isinstance(rs.data.Npz("/etc/passwd"), Plugin)
 

@@ -18,7 +18,7 @@ def test_its_experiments_can_be_stacked():
 
 def test_a_line_names_both_times(monkeypatch):
     monkeypatch.setattr(vectorised_sweep, "TURNS", 1)
-    line = vectorised_sweep.time_stack(
+    line = vectorised_sweep.time_vectorised_vs_separate(
         "tiny", [vectorised_sweep.digits(lr).replaced(rounds=2, evaluate_every=2) for lr in (0.1, 0.2)]
     )
     alone, stack, ratio = (float(n) for n in re.findall(r"\d+\.\d+", line))
@@ -29,7 +29,7 @@ def test_a_line_names_both_times(monkeypatch):
 
 def test_trivial_trials_are_a_hundred():
     assert "100 trials in" in vectorised_sweep.time_sweep(
-        "trials", vectorised_sweep.trivial(how="population")
+        "trials", vectorised_sweep.make_tiny_sweep_runner(how="population")
     )
 
 

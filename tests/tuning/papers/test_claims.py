@@ -7,7 +7,7 @@ import pytest
 from scipy import stats
 
 from tuning.papers import Claim, final, reached, slope
-from tuning.papers.tuning_uncertainty import GAIN, Gain
+from tuning.papers.tuning_uncertainty import GAIN, TuningPerturbation
 
 
 def run(*losses):
@@ -118,7 +118,7 @@ def test_a_verdict_allows_for_the_luck_of_tuning(gains, answer, ends):
     losses = {"ours": 0.8, "theirs": 1.0, "unused": 3.0}
     runs = {label: pd.DataFrame({"round": [0, 1], "loss": [4, loss]}) for label, loss in losses.items()}
     for label, factor in gains.items():
-        runs[label].attrs[GAIN] = Gain("loss", factor, 0.0, 1)
+        runs[label].attrs[GAIN] = TuningPerturbation("loss", factor, 0.0, 1)
     ratio = lambda runs: final(runs["ours"]) / final(runs["theirs"])
     found = Claim("", "", ratio, below=1, is_ratio=True).tested([runs] * 3)
     assert (found.low, found.high) == pytest.approx((0.8, 0.8))

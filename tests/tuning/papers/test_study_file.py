@@ -12,7 +12,7 @@ from raysim._report.plot_options import View
 from tests.support.commands import call
 from tests.tuning.parts import LR
 from tuning.papers import Claim, Paper, Size, StudyFile, final, panels, paper_files, reached
-from tuning.papers.tuning_uncertainty import GAIN, gain_of
+from tuning.papers.tuning_uncertainty import GAIN, estimate_tuning_perturbation
 from tuning.storage.run_cache import RunCache
 
 EXPERIMENT = """
@@ -93,9 +93,9 @@ def test_tuned_settings_that_fail_on_new_seeds_decide_nothing(here, target):
     changes = ["data={name: Npz, path: cifar10.npz}", *[f"study.target={target}"] * bool(target)]
     study = rs.Study.from_yaml(EXPERIMENT + STUDY, changes, "same", 2).run(None)
     good = study.runs["plain"][0]
-    assert not gain_of(study.tuning, "plain", [good]).is_unstable
+    assert not estimate_tuning_perturbation(study.tuning, "plain", [good]).is_unstable
     tuned, written = (good.assign(loss=2.0 if target else np.inf) for _ in range(2))
-    tuned.attrs[GAIN] = gain_of(study.tuning, "plain", [good, tuned])
+    tuned.attrs[GAIN] = estimate_tuning_perturbation(study.tuning, "plain", [good, tuned])
     cost = lambda run: reached(run, target) if target else final(run)
     for rival, answer in {"tuned": "inconclusive", "written": "supported"}.items():
         claim = Claim("", "", lambda runs, rival=rival: cost(runs["good"]) - cost(runs[rival]), below=0)

@@ -64,7 +64,7 @@ def decisions(scheduler, name, values):
 
 
 def test_a_trial_that_continues_from_a_checkpoint_does_not_raise_the_bar_of_earlier_rounds():
-    scheduler = runner._scheduler(defined({LR: [0.1]}, tiny(rounds=9), scheduler="asha"))
+    scheduler = runner._build_scheduler(defined({LR: [0.1]}, tiny(rounds=9), scheduler="asha"))
     scheduler.set_search_properties("objective", "min")
     assert decisions(scheduler, "resumed", [-5.0, -4.0, -3.0, 2.0, 1.0]) == ["CONTINUE"] * 2
     assert decisions(scheduler, "better", [4.9, 3.9, 2.9]) == ["CONTINUE"] * 3
@@ -73,7 +73,7 @@ def test_a_trial_that_continues_from_a_checkpoint_does_not_raise_the_bar_of_earl
 
 def test_a_grid_is_tried_in_a_seeded_random_order_and_ended_trials_first():
     def order(rates, ended=(), **options):
-        return [unit[LR] for unit in runner._units(defined({LR: rates}, **options), ended)]
+        return [unit[LR] for unit in runner._initial_trial_configs(defined({LR: rates}, **options), ended)]
 
     rates = [i / 10 for i in range(1, 10)]
     assert order(rates) == rates

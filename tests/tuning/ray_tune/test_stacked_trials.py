@@ -14,7 +14,7 @@ from tests.tuning.parts import LR, Brittle, Wary, defined, tiny, training
 from tests.tuning.ray_tune.test_trainable import trial_of
 from tuning.ray_tune.callbacks import Sink
 from tuning.vectorised import Population
-from tuning.vectorised.eligibility import divide_stacks
+from tuning.vectorised.eligibility import split_groups_for_processes
 
 RATES = [0.03, 0.3, 1e38, 0.1]
 STACK = {"trial": 0, "seeds": "0", "stack": "0,1,2,3"}
@@ -72,7 +72,7 @@ def test_a_checkpoint_that_lacks_a_trial_is_refused(tmp_path):
     ("processes", "sizes"), [(1, [6, 2]), (3, [3, 3, 2]), (4, [2, 2, 2, 2]), (float("inf"), [1] * 8)]
 )
 def test_stacks_are_divided_until_no_process_is_idle(processes, sizes):
-    pieces = divide_stacks(["abcdef", "gh"], processes)
+    pieces = split_groups_for_processes(["abcdef", "gh"], processes)
     assert [len(piece) for piece in pieces] == sizes
     assert "".join(pieces) == "abcdefgh"
 

@@ -11,7 +11,7 @@ import raysim as rs
 import tuning
 from tests.tuning.parts import LR, Brittle, tiny, training
 from tuning.ray_tune.callbacks import Sink
-from tuning.results.progress import Watch
+from tuning.results.progress import SweepProgressReporter
 
 pytestmark = [pytest.mark.ray, pytest.mark.slow, pytest.mark.usefixtures("ray_session")]
 
@@ -70,7 +70,10 @@ def test_a_stage_that_began_without_tune_ends_without_it(tmp_path):
         if share == 0.5:
             signal.raise_signal(signal.SIGINT)
 
-    with mock.patch.object(Watch, "report_progress", interrupt), pytest.raises(KeyboardInterrupt):
+    with (
+        mock.patch.object(SweepProgressReporter, "report_progress", interrupt),
+        pytest.raises(KeyboardInterrupt),
+    ):
         tuning.sweep(experiment, LR, folder=tmp_path, **SEARCH)
     assert list(tmp_path.glob(".checkpoints/*"))
     found = tuning.sweep(experiment, LR, how="tune", folder=tmp_path, resume=True, **SEARCH)

@@ -89,5 +89,5 @@ def test_resuming_runs_again_what_failed_and_nothing_else(swept):
 def test_a_ray_without_the_hook_for_usage_statistics(monkeypatch):
     """The name is private, so a later Ray may lack it. Tune's messages must still be turned off."""
     monkeypatch.delattr("ray.air._internal.usage.tag_callbacks")
-    with runner._quiet():
+    with runner._silence_tune_logging():
         assert logging.getLogger("ray.tune").level == logging.CRITICAL

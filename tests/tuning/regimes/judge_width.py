@@ -21,10 +21,10 @@ from tests.tuning.regimes.test_exact_predictions import (
     optimum,
     steps_of,
 )
-from tuning.regimes.prediction import Laws
+from tuning.regimes.prediction import ValidatedScalingLaws
 from tuning.regimes.regimes_config import read
-from tuning.regimes.trials import Measure
-from tuning.regimes.value_search import AxisSearch, TrialRunner, spaces_of
+from tuning.regimes.trials import TrialScorer
+from tuning.regimes.value_search import AxisSearch, TrialRunner, initial_search_spaces
 
 
 def excess_of_prediction(method, seed, at_once):
@@ -39,10 +39,10 @@ def excess_of_prediction(method, seed, at_once):
     over = [f"local.optimizer.{name}" for name in fields]
     block = read({"values": VALUES, "target": TARGET, "max_rounds": 4000, "over": over, "at_once": at_once})
     experiment = tiny(local=rs.Local(start, steps=1, batch_size=1, keep_state=method != "SGD"), seed=seed)
-    spaces = spaces_of(block, experiment)
-    runner = TrialRunner(make, lambda runs: list(map(made_up, runs)), Measure(block))
-    tried = dict(AxisSearch(block, experiment, spaces, runner).each_value(lambda *_: None))
-    laws = Laws(block, spaces, tried, runner, seeds=range(seed + 3, seed + 6))
+    spaces = initial_search_spaces(block, experiment)
+    runner = TrialRunner(make, lambda runs: list(map(made_up, runs)), TrialScorer(block))
+    tried = dict(AxisSearch(block, experiment, spaces, runner).tune_each_value(lambda *_: None))
+    laws = ValidatedScalingLaws(block, spaces, tried, runner, seeds=range(seed + 3, seed + 6))
     if not laws.hold:
         return math.nan
     return steps_of(make(FAR, laws.point(FAR), seed, 1)) / optimum(method)[1] - 1

@@ -16,7 +16,7 @@ import raysim as rs
 from tests.tuning.parts import tiny
 from tests.tuning.search.exact import LR, MOMENTUM, SECONDARY, _least_squares
 from tuning.regimes import probe as probes
-from tuning.regimes.setting_laws import Setting
+from tuning.regimes.setting_laws import HyperparameterLaw
 from tuning.vectorised import run_together
 
 METHODS = {
@@ -108,7 +108,7 @@ def test_with_momentum_the_prediction_beats_keeping_the_settings():
 
 
 def test_a_wrong_law_does_not_become_the_prediction(monkeypatch):
-    monkeypatch.setattr(Setting, "factor", lambda *_: 2.0)
+    monkeypatch.setattr(HyperparameterLaw, "factor", lambda *_: 2.0)
     row = judge("SGD", 0)
     assert row["keeps"]
     assert row["predicted"] == row["kept"] < 1.1

@@ -15,7 +15,7 @@ from tests.support.commands import call
 from tests.tuning.fakes import EXPERIMENT, laws, parabola
 from tests.tuning.parts import LR, refused, tiny
 from tuning.regimes import Regimes, advice, critical_size_fits
-from tuning.regimes.scaling_laws import fit_law
+from tuning.regimes.scaling_laws import fit_scaling_law
 from tuning.vectorised import run_together
 
 pytestmark = pytest.mark.usefixtures("blank_figures")
@@ -174,12 +174,13 @@ def made_up(monkeypatch, needed, *overrides, folder=None):
 def test_a_fit_finds_its_law_and_covers_it(form):
     m, rng = np.array([2, 4, 8, 16, 32, 64]), np.random.default_rng(0)
     true = (lambda m: 3 * m / (m + 10)) if form == "saturating" else (lambda m: 3 * m**-0.4)
-    clean = fit_law(m, true(m), form, 0.95)
+    clean = fit_scaling_law(m, true(m), form, 0.95)
     assert (clean.factor, clean.shape()[0]) == pytest.approx(
         (3, 10 if form == "saturating" else -0.4), rel=0.005
     )
     noisy = [
-        fit_law(m, true(m) * np.exp(0.2 * rng.standard_normal(6) / m**0.5), form, 0.95) for _ in range(400)
+        fit_scaling_law(m, true(m) * np.exp(0.2 * rng.standard_normal(6) / m**0.5), form, 0.95)
+        for _ in range(400)
     ]
     covered = np.mean([low <= true(500) <= high for low, high in (law.interval(500) for law in noisy)])
     assert covered == pytest.approx(0.95, abs=0.03)
@@ -189,7 +190,7 @@ def test_a_fit_finds_its_law_and_covers_it(form):
 def test_a_printed_interval_covers_the_truth_if_all_sizes_scatter_alike(form):
     m, rng = np.array([1, 4, 16, 64, 256]), np.random.default_rng(0)
     shape, y = (10, m / (m + 10)) if form == "saturating" else (0.5, m**0.5)
-    found = [fit_law(m, y * rng.lognormal(0, 0.1, 5), form, 0.95).shape() for _ in range(400)]
+    found = [fit_scaling_law(m, y * rng.lognormal(0, 0.1, 5), form, 0.95).shape() for _ in range(400)]
     assert 0.93 < np.mean([low <= shape <= high for _, low, high in found]) < 0.995
 
 
@@ -210,7 +211,7 @@ def test_a_slow_starter_is_taken_up_again_if_the_leaders_stall(monkeypatch):
 def test_advice_agrees_with_the_measured_steps(costs, use):
     values = [2, 4, 8, 16, 32]
     fit = critical_size_fits.fit(values, [1 + 5 / m for m in values], 1)  # by which 8 is the last that pays
-    assert advice._value_to_use(fit, dict(zip(values, costs, strict=True))) == use
+    assert advice._recommended_value(fit, dict(zip(values, costs, strict=True))) == use
 
 
 def test_the_laws_of_several_fields_are_found(monkeypatch, tmp_path):
@@ -317,7 +318,9 @@ def test_a_search_on_a_grid_predicts_when_it_is_asked(monkeypatch):
 def test_the_three_regimes_and_their_borders(monkeypatch):
     laws(monkeypatch, lambda s: 30 * (1 + 8 / s.local.batch_size))
     probe = Regimes.from_yaml(EXPERIMENT).run()
-    assert critical_size_fits.borders(probe.findings["law"].fit, 1, 64) == pytest.approx((2, 32), rel=0.02)
+    assert critical_size_fits.regime_boundaries(probe.findings["law"].fit, 1, 64) == pytest.approx(
+        (2, 32), rel=0.02
+    )
     lines = probe.text().splitlines()
     assert [line.split(": ")[1] for line in lines[1:4]] == [
         "up to batch 2",

@@ -211,7 +211,7 @@ def test_studies_and_other_probes_have_room_beside_it(ran):
     assert (folder / "a-0" / "run.json").exists()
     probe(folder)
     probe(folder / "inner")
-    folder_lock.require_root(folder.parent)
+    folder_lock.require_safe_root_folder(folder.parent)
 
 
 @pytest.mark.parametrize("name", FILES)

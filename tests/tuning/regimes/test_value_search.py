@@ -7,7 +7,7 @@ import pytest
 from tests.tuning.fakes import curve, parabola
 from tests.tuning.parts import LR, defined, tiny
 from tuning.regimes.regimes_config import RegimesConfig
-from tuning.regimes.trials import Measure
+from tuning.regimes.trials import TrialScorer
 from tuning.regimes.value_search import RoundLimit, ValueSearch
 
 BLOCK = RegimesConfig(values=(1, 2, 4, 8), target=0.01, max_rounds=320)
@@ -20,7 +20,7 @@ def new_search():
 
 def train(request):
     table = curve(parabola(request.point[LR], best=0.3, least=50), request.rounds)
-    return replace(Measure(BLOCK).trial(request.point, tiny(), [table]), limit=request.rounds)
+    return replace(TrialScorer(BLOCK).trial(request.point, tiny(), [table]), limit=request.rounds)
 
 
 def finish(search):

@@ -4,13 +4,13 @@ import pandas as pd
 import pytest
 
 from raysim._core.placement import Placement
-from raysim._jobs.hardware_choice import ManyRuns
+from raysim._jobs.hardware_choice import JobWorkload
 from raysim._jobs.hardware_description import Hardware
-from raysim._jobs.idle_workers import advise_on_width
+from raysim._jobs.idle_workers import advise_on_idle_workers
 from tests.tuning.parts import refused
 from tests.tuning.regimes.speed_up import WIDE, best_rate, read_example, time_search
 from tuning.regimes.regimes_config import read
-from tuning.regimes.stages import stage_size, waves_of, width_of
+from tuning.regimes.stages import concurrent_value_groups, search_parallelism, stage_size
 
 BLOCK = {"values": [1, 2, 3, 4], "target": 0.1}
 SHORT = WIDE, "regimes.seeds=1", "regimes.trials=6", "regimes.values=[16, 24, 32, 48]"
@@ -23,8 +23,12 @@ def trials_of(probe):
 
 def test_values_go_side_by_side_only_in_a_wide_search_of_one_field():
     wide = read(BLOCK | {"at_once": 6})
-    assert waves_of(wide, fields=1) == [(1,), (2, 3), (4,)]
-    assert waves_of(wide, fields=2) == waves_of(read(BLOCK), fields=1) == [(1,), (2,), (3,), (4,)]
+    assert concurrent_value_groups(wide, fields=1) == [(1,), (2, 3), (4,)]
+    assert (
+        concurrent_value_groups(wide, fields=2)
+        == concurrent_value_groups(read(BLOCK), fields=1)
+        == [(1,), (2,), (3,), (4,)]
+    )
 
 
 def test_each_value_has_two_stages_or_more():
@@ -32,8 +36,8 @@ def test_each_value_has_two_stages_or_more():
 
 
 def test_an_idle_machine_gets_advice():
-    width = width_of(read(BLOCK), is_on_grid=False)
-    [line] = advise_on_width([width], ManyRuns(Placement(), [], runs=100), Hardware(most=64))
+    width = search_parallelism(read(BLOCK), is_on_grid=False)
+    [line] = advise_on_idle_workers([width], JobWorkload(Placement(), [], runs=100), Hardware(most=64))
     assert WIDE in line
 
 

@@ -17,7 +17,7 @@ from scipy import optimize
 import raysim as rs
 from tests.tuning.parts import LR, tiny
 from tuning.storage.run_records import Run
-from tuning.sweeps.sweep_config import read_block
+from tuning.sweeps.sweep_config import parse_sweep_config
 from tuning.variants import definitions
 from tuning.variants.special_cases import link_special_cases
 from tuning.variants.variant_sweep import VariantSweep
@@ -141,12 +141,12 @@ def start_of(name, repeat, off):
 
 def tuned(problems, start, repeat, trials="auto", noise=0.05, at_once=None):
     """The sweep of some problems by label, after all its runs."""
-    block = read_block({"search": "adaptive", "trials": trials, "seed": repeat, "at_once": at_once})
+    block = parse_sweep_config({"search": "adaptive", "trials": trials, "seed": repeat, "at_once": at_once})
     experiments = {
         label: tiny(seed=10 * repeat).replaced(each.changes).replaced({LR: start})
         for label, each in problems.items()
     }
-    sweep = VariantSweep("exact", definitions.of_experiments("exact", experiments, block, {}), None)
+    sweep = VariantSweep("exact", definitions.define_variant_sweeps("exact", experiments, block, {}), None)
     for label, found in sweep.variants.items():
         assert tuple(found.definition.spaces) == problems[label].fields
 

@@ -9,7 +9,7 @@ import numpy as np
 import pytest
 
 from tests.tuning.search import exact
-from tuning.variants.tuning_variance import TuningLuck
+from tuning.variants.tuning_variance import TuningVariance
 
 WHOLE = [pytest.mark.exhaustive, pytest.mark.timeout(3600)]
 QUICK = ("SGD 256", "heavy 16", "FedAvgM")
@@ -58,5 +58,5 @@ def test_a_search_without_noise_settles_early_and_one_that_is_cut_short_does_not
     whole, short = (exact.tuned(problem, 0.1, 0, trials, noise=0) for trials in ("auto", 8))
     assert len(whole.variants[""].definition.points) < 24
     assert not whole.missing()
-    assert [TuningLuck(each.variants).has_settled("") for each in (whole, short)] == [True, False]
+    assert [TuningVariance(each.variants).has_settled("") for each in (whole, short)] == [True, False]
     assert math.isclose(whole.winner_runs("")[0].values[exact.LR], exact.optimum("SGD 256")[0], rel_tol=0.04)

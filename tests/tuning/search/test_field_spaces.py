@@ -8,7 +8,7 @@ from torch import nn
 import raysim as rs
 from tests.compatibility.sweeps.make_wrong import on_loaders
 from tests.tuning.parts import LR, TEXT, defined, refused, tiny
-from tuning.search.field_spaces import require_effect
+from tuning.search.field_spaces import reject_ineffective_fields
 from tuning.sweeps.definition import SweepDefinition
 
 
@@ -89,7 +89,7 @@ def test_what_a_training_function_ignores_cannot_be_varied(path):
     timed = defined(
         {path: [1, 2]}, on_loaders().replaced({"local.epochs": 1}, devices=rs.Devices(step_seconds=1.0))
     )
-    require_effect(timed.known_experiments(), timed.spaces)
+    reject_ineffective_fields(timed.known_experiments(), timed.spaces)
 
 
 def test_only_the_files_that_are_varied_need_to_exist(tmp_path):

@@ -5,16 +5,16 @@ import pytest
 import raysim as rs
 from raysim._core.placement import Placement
 from raysim._jobs import idle_workers
-from raysim._jobs.hardware_choice import ManyRuns
+from raysim._jobs.hardware_choice import JobWorkload
 from raysim._jobs.hardware_description import Hardware
-from raysim._jobs.idle_workers import Width, advise_on_width
+from raysim._jobs.idle_workers import Width, advise_on_idle_workers
 from tests.tuning.parts import LR, defined, refused
 from tests.tuning.search.test_stored_search import study, trials
 from tuning import Sweep
 from tuning.search.stages import StagedSearch
 from tuning.storage.run_records import Run
 from tuning.storage.sweep_yaml import to_yaml
-from tuning.sweeps.sweep_work import OpenSweep, stacks_of
+from tuning.sweeps.sweep_work import OpenSweep, group_for_vectorising
 
 pytestmark = pytest.mark.usefixtures("blank_figures")
 
@@ -66,7 +66,7 @@ def test_a_run_that_has_ended_moves_no_other_into_another_stack():
     definition = defined([LR], search="adaptive", at_once=6)
     sweep = OpenSweep(definition, runs=[], folder=None, records=None, watch=None)
     keys = sweep.search.due
-    assert stacks_of(sweep, keys[1:]) == [keys[1:3], keys[3:]]
+    assert group_for_vectorising(sweep, keys[1:]) == [keys[1:3], keys[3:]]
 
 
 def test_the_default_is_not_stored():
@@ -110,7 +110,7 @@ def test_a_search_that_is_widened_keeps_its_trials(tmp_path):
 )
 def test_a_mostly_idle_job_says_what_to_write(widths, cores, concurrent, advised, monkeypatch):
     monkeypatch.setattr(idle_workers, "usable_cores", lambda: cores)
-    job = ManyRuns(Placement(), [], runs=9, concurrent=concurrent)
+    job = JobWorkload(Placement(), [], runs=9, concurrent=concurrent)
     hardware = Hardware(most=min(9, concurrent or cores), is_local=True)
-    lines = advise_on_width(widths, job, hardware)
+    lines = advise_on_idle_workers(widths, job, hardware)
     assert [f"sweep.at_once={advised}." in line for line in lines] == [True] * bool(advised)

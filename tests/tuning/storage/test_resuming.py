@@ -13,7 +13,7 @@ from tests.tuning.parts import LR, TEXT, defined, refused, tiny
 from tuning.search.stages import StagedSearch
 from tuning.storage import resuming
 from tuning.storage.run_records import Run
-from tuning.storage.sweep_folder import NEXT, SHORTER, Folder, digest_of
+from tuning.storage.sweep_folder import NEXT, SHORTER, Folder, sweep_text_digest
 from tuning.sweep import Sweep
 from tuning.vectorised import run_together
 
@@ -165,7 +165,7 @@ def test_a_crash_while_the_folder_changes_leaves_one_sweep_or_the_other(s, monke
     found = go(s, {LR: [0.3, 0.1, 0.2]}, resume=True)
     assert [run.trial for run in sorted(found.runs, key=lambda run: run.values[LR])] == [1, 2, 0]
     lines = map(json.loads, (s / "trials.jsonl").read_text().splitlines())
-    assert {line["sweep"] for line in lines} == {digest_of(Folder(s).text())}
+    assert {line["sweep"] for line in lines} == {sweep_text_digest(Folder(s).text())}
     assert not (s / NEXT).exists()
 
 

@@ -17,7 +17,7 @@ from tuning.sweep import Sweep
 
 def printed(folder):
     runs, outline = read_sweep(folder)
-    notes = Verdict(runs, outline).sentences()
+    notes = Verdict(runs, outline).caveat_sentences()
     return replace(table.table_with_units(table.summary_table(runs, outline), outline), notes=notes)
 
 

@@ -10,7 +10,7 @@ from raysim._tools.planning.virtual_clock import VirtualRunner
 from tests.jobs.test_any_order import Rounds, on_late_workers, require_same
 from tests.tuning.parts import LR, Brittle, tiny, training
 from tuning.vectorised import run_together
-from tuning.vectorised.stack_runs import PlannedRun, Store, run_stack
+from tuning.vectorised.stack_runs import PlannedRun, RunResultSink, run_vectorised_group
 
 pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("blank_figures")]  # the loops must be compiled
 FUSED = tiny(
@@ -40,7 +40,9 @@ def train(runner, trials, folder=None, may_divide=True):
     groups = []
     runs = [PlannedRun(i, trial, str(i)) for i, trial in enumerate(trials)]
     with runner.active():
-        run_stack(runner, runs, Store(lambda ended, _: groups.append(ended), folder), may_divide=may_divide)
+        run_vectorised_group(
+            runner, runs, RunResultSink(lambda ended, _: groups.append(ended), folder), may_divide=may_divide
+        )
     tables = {key: table for group in groups for key, table in group.items()}
     return pd.concat(tables).sort_index(), list(map(len, groups))
 

@@ -5,7 +5,7 @@ import pytest
 from tests.system.user_code.brought_rules import RULES
 from tests.tuning.stacks import held, rules
 from tuning.vectorised import Population, run_all, stackable
-from tuning.vectorised.splittable_stacks import is_divisible
+from tuning.vectorised.splittable_stacks import can_split_bit_exactly
 
 RULE = """
 import torch
@@ -102,6 +102,6 @@ def test_rules_from_papers_are_vectorised(rule):
 @pytest.mark.parametrize("at_clients", [PLAIN, f"{PLAIN} / x_P.norm()"])
 def test_a_part_of_a_stack_has_the_same_bits(at_clients):
     sims = [sim.replaced({"execution.form": "fused"}) for sim in trials("", at_clients)]
-    assert is_divisible(sims)
+    assert can_split_bit_exactly(sims)
     for sim, result in zip(sims, held(sims, divisible=True), strict=True):
         assert result.x_P.equal(Population([sim], divisible=True).run()[0].x_P)

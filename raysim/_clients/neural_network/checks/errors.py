@@ -27,7 +27,7 @@ ON_TWO_DEVICES = re.compile(
 # ---- errors ------------------------------------------------------------------------------------------------------
 
 
-def first_call(module: nn.Module, call: Callable[[], Any], inputs: Mapping[str, Tensor]) -> Any:
+def call_explaining_errors(module: nn.Module, call: Callable[[], Any], inputs: Mapping[str, Tensor]) -> Any:
     """Return ``call()``, which runs ``module`` on ``inputs`` for the first time.
 
     Raises:
@@ -36,19 +36,19 @@ def first_call(module: nn.Module, call: Callable[[], Any], inputs: Mapping[str, 
     try:
         return call()
     except Exception as error:  # a user's network may raise anything
-        where = failing_layer(module, call) or "its forward, the first time only"
+        where = find_failing_layer(module, call) or "its forward, the first time only"
         shown = "; ".join(
             f"{name} {str(t.dtype).removeprefix('torch.')} {list(t.shape)}".strip()
             for name, t in inputs.items()
         )
         raise ConfigError(
-            f"The model fails on the data's inputs ({shown}, examples first) in {where}: {first_line(error)}. "
-            f"{_advice(module, inputs, str(error))}"
+            f"The model fails on the data's inputs ({shown}, examples first) in {where}: {error_summary_line(error)}. "
+            f"{_advice_for_error(module, inputs, str(error))}"
         ) from error
 
 
 @contextmanager
-def gradient_explained() -> Iterator[None]:
+def explain_gradient_errors() -> Iterator[None]:
     """Explain errors in computing a gradient with respect to the network's parameters.
 
     Raises:
@@ -70,18 +70,18 @@ def gradient_explained() -> Iterator[None]:
         if "use_reentrant" in str(error):
             advice = "Call torch.utils.checkpoint with use_reentrant=False, or remove it."
         raise ConfigError(
-            f"The gradient of the model's loss cannot be computed: {first_line(error)}. {advice}"
+            f"The gradient of the model's loss cannot be computed: {error_summary_line(error)}. {advice}"
         ) from error
 
 
-def first_line(error: BaseException) -> str:
+def error_summary_line(error: BaseException) -> str:
     """Return the type and first line of an error, without a full stop."""
     lines = str(error).strip().splitlines()
     text = f"{type(error).__name__}: {lines[0]}" if lines else type(error).__name__
     return (text if len(text) <= 200 else text[:197] + "...").rstrip(".")
 
 
-def failing_layer(module: nn.Module, call: Callable[[], Any]) -> str:
+def find_failing_layer(module: nn.Module, call: Callable[[], Any]) -> str:
     """Return the innermost layer that is running when ``call`` fails, described; "" if none is, or if it succeeds."""
     running: list[str] = []
     hooks = []
@@ -100,7 +100,7 @@ def failing_layer(module: nn.Module, call: Callable[[], Any]) -> str:
     return ""
 
 
-def _advice(module: nn.Module, inputs: Mapping[str, Tensor], text: str) -> str:
+def _advice_for_error(module: nn.Module, inputs: Mapping[str, Tensor], text: str) -> str:
     if OFFSET in text:
         return COMPLEX
     if ON_TWO_DEVICES.search(text):
@@ -137,7 +137,7 @@ Calls = list[tuple[str, list[Tensor], list[Tensor], Tensor]]
 """For each layer call, innermost first: name, inputs, outputs, and the state of torch's generator after it."""
 
 
-def differing_layer(
+def find_differing_layer(
     module: nn.Module,
     call: Callable[[], Any],
     again: Callable[[], Any],
@@ -153,23 +153,23 @@ def differing_layer(
         tolerance: see ``equal``.
         skip: number of first examples that differ between the calls, and are not compared.
     """
-    first, second = record_layers(module, call), record_layers(module, again)
+    first, second = record_layer_calls(module, call), record_layer_calls(module, again)
     differing = [
         a[0]
         for a, b in zip(first, second, strict=False)
-        if equal(without_first(a[1], skip), without_first(b[1], skip), tolerance)
-        and not equal(without_first(a[2], skip), without_first(b[2], skip), tolerance)
+        if equal(drop_first_examples(a[1], skip), drop_first_examples(b[1], skip), tolerance)
+        and not equal(drop_first_examples(a[2], skip), drop_first_examples(b[2], skip), tolerance)
     ]
-    return first_described(differing)
+    return describe_first_layer(differing)
 
 
-def record_layers(module: nn.Module, call: Callable[[], Any]) -> Calls:
+def record_layer_calls(module: nn.Module, call: Callable[[], Any]) -> Calls:
     """Run ``call`` and return the inputs and outputs of every layer."""
     names = {layer: name for name, layer in module.named_modules()}
     calls: Calls = []
 
     def record(layer: nn.Module, args: Any, named: Any, out: Any) -> None:
-        copies = lambda value: [t.clone() for t in tensors_in(value)]
+        copies = lambda value: [t.clone() for t in nested_tensors(value)]
         calls.append((names[layer], copies([args, named]), copies(out), torch.get_rng_state()))
 
     hooks = [layer.register_forward_hook(record, with_kwargs=True) for layer in names]
@@ -182,21 +182,21 @@ def record_layers(module: nn.Module, call: Callable[[], Any]) -> Calls:
     return calls
 
 
-def first_described(names: list[str]) -> str:
+def describe_first_layer(names: list[str]) -> str:
     """Describe the first of some layers; "forward pass" for the network itself, or if there is none."""
     return f"layer '{names[0]}'" if names and names[0] else "forward pass"
 
 
-def tensors_in(value: Any) -> list[Tensor]:
+def nested_tensors(value: Any) -> list[Tensor]:
     """Return every tensor in nested tuples, lists and dicts."""
     if isinstance(value, Tensor):
         return [value]
     if isinstance(value, dict):
         value = list(value.values())
-    return [t for part in value for t in tensors_in(part)] if isinstance(value, (tuple, list)) else []
+    return [t for part in value for t in nested_tensors(part)] if isinstance(value, (tuple, list)) else []
 
 
-def without_first(tensors: list[Tensor], examples: int) -> list[Tensor]:
+def drop_first_examples(tensors: list[Tensor], examples: int) -> list[Tensor]:
     """Return tensors without their first examples."""
     return [t[examples:] for t in tensors if t.dim()] if examples else tensors
 
@@ -209,15 +209,17 @@ def equal(a: list[Tensor], b: list[Tensor], tolerance: float = 0.0) -> bool:
         b: tensors to compare them with; additional examples in them are ignored.
         tolerance: largest difference relative to the largest entry; 0 compares bits.
     """
-    return len(a) == len(b) and all(_close(x, _cut(y, x), tolerance) for x, y in zip(a, b, strict=True))
+    return len(a) == len(b) and all(
+        _are_tensors_close(x, _crop_to_shape(y, x), tolerance) for x, y in zip(a, b, strict=True)
+    )
 
 
-def _cut(longer: Tensor, like: Tensor) -> Tensor:
+def _crop_to_shape(longer: Tensor, like: Tensor) -> Tensor:
     """Cut a tensor to the shape of another, along whichever axis the examples are."""
     return longer[tuple(slice(n) for n in like.shape)] if longer.dim() == like.dim() else longer
 
 
-def _close(x: Tensor, y: Tensor, tolerance: float) -> bool:
+def _are_tensors_close(x: Tensor, y: Tensor, tolerance: float) -> bool:
     if x.shape != y.shape or not x.numel():
         return x.shape == y.shape
     if torch.equal(x, y):  # without copies

@@ -14,9 +14,14 @@ import torch
 from torch import Tensor
 
 from raysim._clients.neural_network.checks.outputs import describe_output
-from raysim._clients.neural_network.checks.plain_pytorch_steps import PlainSteps
-from raysim._clients.neural_network.functional_call import NetworkFunction, parts, selected, trial_parameters
-from raysim._clients.neural_network.packed_inputs import columns, unpack
+from raysim._clients.neural_network.checks.plain_pytorch_steps import PyTorchReference
+from raysim._clients.neural_network.functional_call import (
+    NetworkFunction,
+    output_items,
+    perturbed_parameters,
+    select_logits,
+)
+from raysim._clients.neural_network.packed_inputs import input_column_ranges, unpack
 from raysim._clients.neural_network.tensors import as_tensor
 from raysim._core.interfaces import Dataset
 from raysim._core.losses import HIDDEN
@@ -28,13 +33,13 @@ SAME = 0.03
 """Relative difference between gradients that may be rounding, even in bfloat16."""
 
 
-def find_loss(out: Any) -> str | int:
+def find_loss_key(out: Any) -> str | int:
     """Return the key, attribute or position of the loss in what a network returned.
 
     Raises:
         ConfigError: it returned no single number.
     """
-    numbers = [name for name, t in parts(out).items() if isinstance(t, Tensor) and t.dim() == 0]
+    numbers = [name for name, t in output_items(out).items() if isinstance(t, Tensor) and t.dim() == 0]
     if LOSS in numbers or len(numbers) == 1:
         return LOSS if LOSS in numbers else numbers[0]
     raise ConfigError(
@@ -43,7 +48,7 @@ def find_loss(out: Any) -> str | int:
     )
 
 
-def require_no_batch(layers: Sequence[str]) -> None:
+def reject_batch_norm(layers: Sequence[str]) -> None:
     """Refuse layers that normalise by a batch.
 
     Args:
@@ -72,7 +77,7 @@ def check_labels(dataset: Dataset, x_n: Tensor, labels: str, losses: Callable[[T
     Raises:
         ConfigError: the labels have one of these faults; the message gives advice.
     """
-    at = columns(dataset.inputs)[labels]
+    at = input_column_ranges(dataset.inputs)[labels]
     for part, x in (("x_train", dataset.x_train), ("x_test", dataset.x_test)):
         if not isinstance(x, np.ndarray):  # its rows are read when they are needed
             continue
@@ -83,7 +88,7 @@ def check_labels(dataset: Dataset, x_n: Tensor, labels: str, losses: Callable[[T
                 f"Example {most} of {part} has only labels that the network ignores ({HIDDEN}), so its mean loss is "
                 "0 / 0. Remove such examples."
             )
-    if _are_next_tokens(unpack(x_n, dataset.inputs), labels):
+    if _are_labels_shifted_inputs(unpack(x_n, dataset.inputs), labels):
         other = x_n.clone()
         other[:, at.start] = (x_n[:, at.start] + 1) % dataset.outputs
         if torch.equal(losses(x_n), losses(other)):
@@ -94,7 +99,7 @@ def check_labels(dataset: Dataset, x_n: Tensor, labels: str, losses: Callable[[T
             )
 
 
-def check_single_examples(plain: PlainSteps, dataset: Dataset, x_n: Tensor) -> None:
+def warn_if_loss_not_mean(plain: PyTorchReference, dataset: Dataset, x_n: Tensor) -> None:
     """Warn if the network's loss of a batch is not the mean of its losses of single examples.
 
     Args:
@@ -105,7 +110,7 @@ def check_single_examples(plain: PlainSteps, dataset: Dataset, x_n: Tensor) -> N
     Raises:
         ConfigError: single examples have no gradient, as with a contrastive loss.
     """
-    x_n, x_P = _equally_hidden(dataset, x_n), trial_parameters(plain.network)
+    x_n, x_P = _equalise_ignored_labels(dataset, x_n), perturbed_parameters(plain.network)
     try:
         whole, single = (plain.model_loss_gradient(x_P, batches) for batches in ([x_n], x_n.split(1)))
     except Exception:  # a network may be written for single examples
@@ -123,10 +128,10 @@ def check_single_examples(plain: PlainSteps, dataset: Dataset, x_n: Tensor) -> N
     )
 
 
-def _equally_hidden(dataset: Dataset, x_n: Tensor) -> Tensor:
+def _equalise_ignored_labels(dataset: Dataset, x_n: Tensor) -> Tensor:
     """Ignore more labels, so that as many count in each example, and all examples weigh alike."""
     x_n = x_n.clone()
-    labels_nL = x_n[:, columns(dataset.inputs)[vars(dataset.loss)["labels"]]]
+    labels_nL = x_n[:, input_column_ranges(dataset.inputs)[vars(dataset.loss)["labels"]]]
     if labels_nL.shape[1] > 1 and (labels_nL == HIDDEN).any():
         labels_nL[:, 0] = HIDDEN  # networks that shift their labels skip it
         count_nL = (labels_nL != HIDDEN).cumsum(1)
@@ -134,7 +139,7 @@ def _equally_hidden(dataset: Dataset, x_n: Tensor) -> Tensor:
     return x_n
 
 
-def _are_next_tokens(inputs: dict[str, Tensor], labels: str) -> bool:
+def _are_labels_shifted_inputs(inputs: dict[str, Tensor], labels: str) -> bool:
     """Return whether the labels that count are another input shifted by one."""
     y_n = inputs.pop(labels)
     if y_n.dim() != 2 or y_n.shape[1] < 2 or y_n.is_floating_point():
@@ -148,11 +153,11 @@ LOOKED_AT = 64
 
 
 @torch.no_grad()
-def counted_labels(network: NetworkFunction, dataset: Dataset) -> tuple[int, ...]:
+def find_label_columns(network: NetworkFunction, dataset: Dataset) -> tuple[int, ...]:
     """Return ``NetworkFacts.labels``, from the network's losses of one example with few labels and with all."""
     if not dataset.loss.of_network:
         return ()
-    at, x = columns(dataset.inputs)[vars(dataset.loss)["labels"]], dataset.x_train
+    at, x = input_column_ranges(dataset.inputs)[vars(dataset.loss)["labels"]], dataset.x_train
     x = x if isinstance(x, np.ndarray) else x[:LOOKED_AT]
     if at.stop - at.start < 2 or not (x[:, at] == HIDDEN).any():
         return ()
@@ -163,10 +168,12 @@ def counted_labels(network: NetworkFunction, dataset: Dataset) -> tuple[int, ...
     second_1[:, at] = HIDDEN
     second_1[:, at.start + 1] = 1
     network.train(False)
-    with network.parameters.at(network.split_row(trial_parameters(network))) as state:
+    with network.parameters.at(network.unflatten_parameters(perturbed_parameters(network))) as state:
 
         def loss(*examples: Tensor) -> float:
-            return float(selected(network.raw_output(state, torch.cat(examples), None), network.facts.output))
+            return float(
+                select_logits(network.raw_output(state, torch.cat(examples), None), network.facts.output)
+            )
 
         try:
             whole, second, both = loss(whole_1), loss(second_1), loss(whole_1, second_1)

@@ -12,14 +12,14 @@ from typing import Any
 import torch
 from torch import Tensor
 
-from raysim._clients.neural_network.classifier_outputs import Scores, is_single
+from raysim._clients.neural_network.classifier_outputs import Scores, has_single_output
 from raysim._clients.neural_network.client_view import find_head
-from raysim._clients.neural_network.functional_call import NetworkFunction, parts
-from raysim._core.common.torch_losses import takes_binary_logits, takes_classes, takes_probabilities
+from raysim._clients.neural_network.functional_call import NetworkFunction, output_items
+from raysim._core.common.torch_losses import is_bce_of_probabilities, is_bce_with_logits, is_multiclass_loss
 from raysim._core.interfaces import Dataset, Loss
 from raysim._core.losses import CrossEntropy, OwnLoss, SquaredError, name_of
 from raysim._core.plugin import ConfigError
-from raysim._core.traits import trait
+from raysim._core.traits import get_component_trait
 
 _ONE_OUTPUT = "With one output, use the loss BinaryCrossEntropy, or after a sigmoid nn.BCELoss()."
 LOGITS = "logits"
@@ -35,7 +35,7 @@ Call = Callable[[dict[str, Tensor], Tensor], Tensor]
 # ---- several outputs ---------------------------------------------------------------------------------------------
 
 
-def find_output(out: Any, y_n: Tensor, dataset: Dataset) -> str | int:
+def find_logits_key(out: Any, y_n: Tensor, dataset: Dataset) -> str | int:
     """Return the key, attribute or position of the scores: ``logits``, or the only tensor that fits the targets.
 
     Args:
@@ -46,7 +46,7 @@ def find_output(out: Any, y_n: Tensor, dataset: Dataset) -> str | int:
     Raises:
         ConfigError: no tensor, or several, could be the logits.
     """
-    named = parts(out)
+    named = output_items(out)
     if isinstance(named.get(LOGITS), Tensor):
         return LOGITS
     able = {
@@ -62,7 +62,7 @@ def find_output(out: Any, y_n: Tensor, dataset: Dataset) -> str | int:
             f"The model must return its scores or predictions, a tensor with an output for each of the {len(y_n)} "
             f"examples, got {describe_output(out)}. {advice}"
         )
-    candidates = [name for name, t in able.items() if _fits_exactly(t, y_n, dataset)] or list(able)
+    candidates = [name for name, t in able.items() if _matches_target_shape(t, y_n, dataset)] or list(able)
     if len(candidates) > 1:
         shapes = " and ".join(f"{name!r} {list(able[name].shape)}" for name in candidates)
         raise ConfigError(
@@ -72,13 +72,13 @@ def find_output(out: Any, y_n: Tensor, dataset: Dataset) -> str | int:
     return candidates[0]
 
 
-def require_output(out: Any, output: str | int) -> None:
+def require_output_key(out: Any, output: str | int) -> None:
     """Require that a network returned an output of this key, attribute or position.
 
     Raises:
         ConfigError: it did not; the message lists its outputs.
     """
-    if not isinstance(out, Tensor) and output not in parts(out):
+    if not isinstance(out, Tensor) and output not in output_items(out):
         raise ConfigError(
             f"The model's output {output!r} was requested, but it returns {describe_output(out)}."
         )
@@ -88,11 +88,11 @@ def describe_output(out: Any) -> str:
     """Describe what a network returned, for messages."""
     if isinstance(out, (tuple, list)) and not hasattr(out, "_fields"):
         return f"a {type(out).__name__} of {len(out)}"
-    names = ", ".join(map(str, parts(out)))
+    names = ", ".join(map(str, output_items(out)))
     return f"{type(out).__name__}{f' with {names}' if names else ''}"
 
 
-def _fits_exactly(out: Tensor, y_n: Tensor, dataset: Dataset) -> bool:
+def _matches_target_shape(out: Tensor, y_n: Tensor, dataset: Dataset) -> bool:
     per_class = dataset.loss.outputs_per_class
     scores = out.shape == (*y_n.shape, dataset.outputs)
     column = lambda t: t.unsqueeze(1) if t.dim() == 1 else t
@@ -104,7 +104,7 @@ def _fits_exactly(out: Tensor, y_n: Tensor, dataset: Dataset) -> bool:
 # ---- shapes ------------------------------------------------------------------------------------------------------
 
 
-def require_fit(out: Any, y_n: Tensor, dataset: Dataset) -> None:
+def require_outputs_fit_loss(out: Any, y_n: Tensor, dataset: Dataset) -> None:
     """Require one tensor of real numbers, with an output for each example, in the shape that the targets need.
 
     Args:
@@ -119,7 +119,8 @@ def require_fit(out: Any, y_n: Tensor, dataset: Dataset) -> None:
         raise ConfigError(f"The model's logits or predictions must be a tensor, got {describe_output(out)}.")
     if not out.is_floating_point():
         raise ConfigError(
-            f"The model must return differentiable real numbers, got {type_and_shape(out)}. Return the logits "
+            f"The model must return differentiable real numbers, got {describe_dtype_and_shape(out)}. "
+            "Return the logits "
             "themselves, before argmax, comparisons or rounding (for complex ones, the real part or the modulus)."
         )
     if out.dim() == 0 or len(out) != len(y_n):
@@ -128,16 +129,16 @@ def require_fit(out: Any, y_n: Tensor, dataset: Dataset) -> None:
             f"{list(out.shape)}. Keep the examples along the first axis: flatten with x.flatten(1), squeeze with "
             "squeeze(-1), create recurrent and attention layers with batch_first=True, and leave the loss to the data."
         )
-    _require_shape(dataset.loss, out, y_n, dataset)
+    _require_output_shape(dataset.loss, out, y_n, dataset)
 
 
 def _applies_sigmoid(loss: Loss) -> bool:
     if isinstance(loss, OwnLoss):
-        return takes_binary_logits(loss.function)
-    return trait(loss, "applies_sigmoid", inherited=False)
+        return is_bce_with_logits(loss.function)
+    return get_component_trait(loss, "applies_sigmoid", inherited=False)
 
 
-def describe_second_sigmoid(network: NetworkFunction) -> str:
+def describe_double_sigmoid(network: NetworkFunction) -> str:
     """Return the fault and its cure if both the network and its loss apply a sigmoid; else ""."""
     if not _applies_sigmoid(network.loss) or find_head(network).scores is not Scores.SIGMOIDS:
         return ""
@@ -147,7 +148,7 @@ def describe_second_sigmoid(network: NetworkFunction) -> str:
     )
 
 
-def require_last_layer(network: NetworkFunction, out: Tensor, y_n: Tensor) -> None:
+def check_last_layer_fits_loss(network: NetworkFunction, out: Tensor, y_n: Tensor) -> None:
     """Refuse a last layer that does not fit a cross-entropy: in its number of outputs, or by a sigmoid.
 
     Raises:
@@ -156,40 +157,45 @@ def require_last_layer(network: NetworkFunction, out: Tensor, y_n: Tensor) -> No
     loss = network.loss
     function = loss.function if isinstance(loss, OwnLoss) else None
     has_labels = y_n.dim() == 1 and not y_n.is_floating_point()
-    if has_labels and is_single(out) and takes_classes(function) and y_n.max() > 0:
+    if has_labels and has_single_output(out) and is_multiclass_loss(function) and y_n.max() > 0:
         raise ConfigError(f"The loss {name_of(loss)} needs an output for each class. {_ONE_OUTPUT}")
-    if has_labels and not is_single(out) and (_applies_sigmoid(loss) or takes_probabilities(function)):
+    if (
+        has_labels
+        and not has_single_output(out)
+        and (_applies_sigmoid(loss) or is_bce_of_probabilities(function))
+    ):
         raise ConfigError(
-            f"{name_of(loss)} needs outputs of the targets' shape, but the model returns {type_and_shape(out)}. Give "
+            f"{name_of(loss)} needs outputs of the targets' shape, "
+            f"but the model returns {describe_dtype_and_shape(out)}. Give "
             "its last layer a single output, or use the loss CrossEntropy."
         )
-    if takes_probabilities(function) and (out.min() < 0 or out.max() > 1):
+    if is_bce_of_probabilities(function) and (out.min() < 0 or out.max() > 1):
         raise ConfigError(
             f"The loss {name_of(loss)} needs probabilities, but the model returns numbers from {out.min():.3g} to "
             f"{out.max():.3g}. End the network in a sigmoid, or use the loss BinaryCrossEntropy, which takes logits."
         )
-    if fault := describe_second_sigmoid(network):
+    if fault := describe_double_sigmoid(network):
         raise ConfigError(fault)
 
 
-def type_and_shape(t: Tensor) -> str:
+def describe_dtype_and_shape(t: Tensor) -> str:
     """Return a tensor's dtype and shape, for messages."""
     return f"{str(t.dtype).removeprefix('torch.')} {list(t.shape)}"
 
 
-def _require_shape(loss: Loss, out: Tensor, y_n: Tensor, dataset: Dataset) -> None:
+def _require_output_shape(loss: Loss, out: Tensor, y_n: Tensor, dataset: Dataset) -> None:
     """Check the shapes for raysim's own losses, also inside others. A user's loss may take any shape."""
     for part in vars(loss).values():
         if isinstance(part, Loss):
-            _require_shape(part, out, y_n, dataset)
+            _require_output_shape(part, out, y_n, dataset)
     one_hot = isinstance(loss, SquaredError) and loss.outputs_per_class and not y_n.is_floating_point()
     if one_hot or type(loss).per_example is CrossEntropy.per_example:
-        _require_scores(out, y_n, dataset)
+        _require_logits_shape(out, y_n, dataset)
     elif type(loss).per_example is SquaredError.per_example:
-        _require_predictions(out, y_n)
+        _require_prediction_shape(out, y_n)
 
 
-def _require_scores(out: Tensor, y_n: Tensor, dataset: Dataset) -> None:
+def _require_logits_shape(out: Tensor, y_n: Tensor, dataset: Dataset) -> None:
     """Require a logit for each class, for each example or position."""
     largest = max(int(y.max()) for y in (dataset.y_train, dataset.y_test) if y.size)
     fits = out.dim() == y_n.dim() + 1 and out.shape[:-1] == y_n.shape
@@ -203,7 +209,8 @@ def _require_scores(out: Tensor, y_n: Tensor, dataset: Dataset) -> None:
         binary = f" {_ONE_OUTPUT}"
     if fits:
         raise ConfigError(
-            f"The model returns {out.shape[-1]} logits, {type_and_shape(out)}, but the {what} go up to {largest}, "
+            f"The model returns {out.shape[-1]} logits, {describe_dtype_and_shape(out)}, "
+            f"but the {what} go up to {largest}, "
             f"which needs at least {largest + 1}. Give its last layer {dataset.outputs} outputs.{binary}"
         )
     advice = "Flatten the remaining axes with x.flatten(1), or average over them, before the last layer."
@@ -218,11 +225,11 @@ def _require_scores(out: Tensor, y_n: Tensor, dataset: Dataset) -> None:
         )
     raise ConfigError(
         f"The loss of {what} {list(y_n.shape)} needs logits {axes}, here {[*y_n.shape, dataset.outputs]}, but the "
-        f"model returns {type_and_shape(out)}. {advice}{binary}"
+        f"model returns {describe_dtype_and_shape(out)}. {advice}{binary}"
     )
 
 
-def _require_predictions(out: Tensor, y_n: Tensor) -> None:
+def _require_prediction_shape(out: Tensor, y_n: Tensor) -> None:
     """Require a prediction for each target; [n] fits [n, 1]."""
     column = y_n.unsqueeze(1) if y_n.dim() == 1 else y_n
     if (out.unsqueeze(1) if out.dim() == 1 else out).shape == column.shape:
@@ -233,7 +240,8 @@ def _require_predictions(out: Tensor, y_n: Tensor) -> None:
     if out.dim() == 2 and column.shape[1:] == (1,) and bool((y_n == y_n.round()).all()):
         advice += " If the targets are class labels, give them as integers: np.asarray(y, np.int64)."
     raise ConfigError(
-        f"The model returns {type_and_shape(out)}, but the targets are {type_and_shape(column)}, and squared error "
+        f"The model returns {describe_dtype_and_shape(out)}, "
+        f"but the targets are {describe_dtype_and_shape(column)}, and squared error "
         f"compares them one by one. {advice}"
     )
 
@@ -241,7 +249,7 @@ def _require_predictions(out: Tensor, y_n: Tensor) -> None:
 # ---- classes before positions ------------------------------------------------------------------------------------
 
 
-def require_classes_last(call: Call, named: dict[str, Tensor], x_n: Tensor, length: int) -> None:
+def require_class_axis_last(call: Call, named: dict[str, Tensor], x_n: Tensor, length: int) -> None:
     """Refuse a sequence model that returns [n, classes, length], where both are equally long and shapes cannot tell.
 
     Torch's cross-entropy takes [n, classes, length], raysim [n, length, classes]. Over the wrong axis a network trains
@@ -257,7 +265,7 @@ def require_classes_last(call: Call, named: dict[str, Tensor], x_n: Tensor, leng
     Raises:
         ConfigError: the classes are the second axis.
     """
-    if _classes_first(call, named, x_n, length):
+    if _is_class_axis_first(call, named, x_n, length):
         raise ConfigError(
             "The model returns logits [examples, classes, length], as F.cross_entropy takes them, but raysim needs "
             f"[examples, length, classes]; both are {length} here, so it would train on the wrong axis. Return "
@@ -265,7 +273,7 @@ def require_classes_last(call: Call, named: dict[str, Tensor], x_n: Tensor, leng
         )
 
 
-def _classes_first(call: Call, named: dict[str, Tensor], x_n: Tensor, length: int) -> bool:
+def _is_class_axis_first(call: Call, named: dict[str, Tensor], x_n: Tensor, length: int) -> bool:
     out = call(named, x_n)
     for position in (length - 1, 0, length // 2):
         other = x_n.clone()
@@ -274,10 +282,10 @@ def _classes_first(call: Call, named: dict[str, Tensor], x_n: Tensor, length: in
         first, second = changed.any(1).sum(), changed.any(0).sum()
         if first != second:  # fewer positions than classes change
             return bool(first > second)
-    return _classes_first_by_parameters(call, named, x_n, out)
+    return _is_class_first_by_parameters(call, named, x_n, out)
 
 
-def _classes_first_by_parameters(call: Call, named: dict[str, Tensor], x_n: Tensor, out: Tensor) -> bool:
+def _is_class_first_by_parameters(call: Call, named: dict[str, Tensor], x_n: Tensor, out: Tensor) -> bool:
     """Decide by the parameters with an entry per class, if every output depends on every input.
 
     Other parameters may have an entry per position. If they disagree, or none decides, the order counts as right.

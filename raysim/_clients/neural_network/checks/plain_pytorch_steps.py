@@ -17,18 +17,18 @@ import torch
 from torch import Tensor, nn
 
 from raysim._clients.neural_network import torch_generator
-from raysim._clients.neural_network.checks.errors import equal, record_layers, tensors_in
-from raysim._clients.neural_network.copying import computes_in_switch
+from raysim._clients.neural_network.checks.errors import equal, nested_tensors, record_layer_calls
+from raysim._clients.neural_network.copying import mode_switch_uses_weights
 from raysim._clients.neural_network.functional_call import (
     EVALUATION,
     HALF,
     NetworkFunction,
-    selected,
-    tensor_named,
+    get_parameter_or_buffer,
+    select_logits,
 )
-from raysim._clients.neural_network.packed_inputs import arguments
+from raysim._clients.neural_network.packed_inputs import network_call_arguments
 from raysim._clients.neural_network.random_functions import KeyedRandomness, StreamDropout
-from raysim._clients.neural_network.train_eval_modes import start_training
+from raysim._clients.neural_network.train_eval_modes import enter_train_mode
 from raysim._core import streams
 
 DEPTH = 4
@@ -49,7 +49,7 @@ class StepBatch(NamedTuple):
     key: Tensor | None
 
 
-class PlainSteps:
+class PyTorchReference:
     """Computes losses and gradients with an ordinary module.
 
     Args:
@@ -64,15 +64,17 @@ class PlainSteps:
         """Return the mean loss of a batch, with the module's present values and mode."""
         (x_B, y_B, key), loss = step, self.network.loss
         if loss.of_network and (loss.of_batch or self.network.facts.plain):
-            return self._keyed_outputs(x_B, key)
+            return self._outputs_with_rng_key(x_B, key)
         if loss.of_network:  # which is defined on single examples
             keys = [None if key is None else streams.key(key, "example", b) for b in range(len(x_B))]
             return self.network.mean(
-                torch.stack(list(map(self._keyed_outputs, x_B.split(1), keys))), x_B, y_B
+                torch.stack(list(map(self._outputs_with_rng_key, x_B.split(1), keys))), x_B, y_B
             )
         if loss.of_batch:
-            return loss.whole_batch(self._keyed_outputs(x_B, key), y_B.clone()).mean()
-        return self.network.mean(loss.per_example(self._keyed_outputs(x_B, key), y_B.clone()), x_B, y_B)
+            return loss.whole_batch(self._outputs_with_rng_key(x_B, key), y_B.clone()).mean()
+        return self.network.mean(
+            loss.per_example(self._outputs_with_rng_key(x_B, key), y_B.clone()), x_B, y_B
+        )
 
     def eval_outputs(self, x_n: Tensor) -> Tensor:
         """Return what ``NetworkFunction.eval_outputs`` does, with the module's present values and mode."""
@@ -98,13 +100,15 @@ class PlainSteps:
 
         return self._gradient(x_P, loss)
 
-    def differing_layer(self, other: PlainSteps, x_P: Tensor, step: StepBatch) -> str:
+    def differing_layer(self, other: PyTorchReference, x_P: Tensor, step: StepBatch) -> str:
         """Return the first layer whose outputs differ in another copy; "" if none does."""
         calls = []
         for each in (self, other):
             with each._at(x_P):
                 calls.append(
-                    record_layers(each.module, functools.partial(each._keyed_outputs, step.x_B, step.key))
+                    record_layer_calls(
+                        each.module, functools.partial(each._outputs_with_rng_key, step.x_B, step.key)
+                    )
                 )
         pairs = zip(*calls, strict=False)
         return next((a[0] for a, b in pairs if a[0] != b[0] or not equal(a[2], b[2], 1e-4)), "")
@@ -112,24 +116,24 @@ class PlainSteps:
     def _gradient(self, x_P: Tensor, loss: Callable[[], Tensor]) -> Tensor:
         with self._at(x_P):
             loss().backward()
-            trained = [tensor_named(self.module, name) for name in self.network.columns]
+            trained = [get_parameter_or_buffer(self.module, name) for name in self.network.columns]
             gradients = [torch.zeros_like(p) if p.grad is None else p.grad.to_dense() for p in trained]
             return torch.cat([gradient.reshape(-1) for gradient in gradients])
 
-    def _keyed_outputs(self, x_B: Tensor, key: Tensor | None) -> Tensor:
+    def _outputs_with_rng_key(self, x_B: Tensor, key: Tensor | None) -> Tensor:
         """Return outputs with the random numbers that raysim draws from a key. The key is None if it draws none."""
         if key is None:
             return self._outputs(x_B)
         for name, ours in self.network.dropouts.items():
             layer = self.module.get_submodule(name)
-            layer.forward = functools.partial(_apply_dropout, layer, ours.drawing_from(key))
+            layer.forward = functools.partial(_apply_dropout, layer, ours.copy_with_key(key))
         draws = self.network.facts.draws
         with KeyedRandomness(key, draws) if draws else contextlib.nullcontext():
             return self._outputs(x_B)
 
     def _outputs(self, x_B: Tensor) -> Tensor:
-        args, named = arguments(self.network.inputs(x_B.clone()))
-        return selected(self.module(*args, **named), self.network.facts.output).float()
+        args, named = network_call_arguments(self.network.inputs(x_B.clone()))
+        return select_logits(self.module(*args, **named), self.network.facts.output).float()
 
     @contextlib.contextmanager
     def _at(self, x_P: Tensor) -> Iterator[None]:
@@ -137,18 +141,20 @@ class PlainSteps:
         network = self.network
         with (
             torch_generator.seeded(streams.key(0, "plain steps")),
-            _restore_module(self.module, frozen=bool(network.facts.plain) or computes_in_switch(self.module)),
+            _restore_module(
+                self.module, frozen=bool(network.facts.plain) or mode_switch_uses_weights(self.module)
+            ),
             torch.enable_grad(),
         ):
-            start_training(self.module)
-            for name, value in network.split_row(x_P).items():
+            enter_train_mode(self.module)
+            for name, value in network.unflatten_parameters(x_P).items():
                 if name not in network.averaged:
-                    tensor_named(self.module, name).data.copy_(value)
+                    get_parameter_or_buffer(self.module, name).data.copy_(value)
             self.module.zero_grad()
             yield
 
 
-def is_in_half(loss: Tensor) -> bool:
+def uses_half_precision(loss: Tensor) -> bool:
     """Return whether any result on the way from the parameters to a loss has 16 bits."""
     nodes: list[Any] = [loss.grad_fn]
     seen: set[Any] = {None}
@@ -201,7 +207,9 @@ def _restore_module(module: nn.Module, frozen: bool) -> Iterator[None]:
     finally:
         for container, content in contents:
             # Features that a hook has stored would keep the network from being copied again.
-            if _ids(container) != _ids(content) and (id(container) in layers or tensors_in(container)):
+            if _item_ids(container) != _item_ids(content) and (
+                id(container) in layers or nested_tensors(container)
+            ):
                 container.clear()
                 container.update(content) if isinstance(container, dict) else container.extend(content)
         for p, gradient, trained in parameters:
@@ -236,5 +244,5 @@ def _collect_containers(value: Any, found: dict[int, Any], depth: int) -> None:
         _collect_containers(vars(value), found, depth)
 
 
-def _ids(container: Any) -> list[int]:
+def _item_ids(container: Any) -> list[int]:
     return [id(part) for part in (container.values() if isinstance(container, dict) else container)]

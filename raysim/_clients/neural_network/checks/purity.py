@@ -26,15 +26,15 @@ from torch import Tensor, nn
 
 from raysim._clients.neural_network import torch_generator
 from raysim._clients.neural_network.checks.errors import (
-    differing_layer,
+    describe_first_layer,
+    drop_first_examples,
     equal,
-    first_described,
-    gradient_explained,
-    record_layers,
-    tensors_in,
-    without_first,
+    explain_gradient_errors,
+    find_differing_layer,
+    nested_tensors,
+    record_layer_calls,
 )
-from raysim._clients.neural_network.functional_call import NetworkFacts, NetworkFunction, trial_parameters
+from raysim._clients.neural_network.functional_call import NetworkFacts, NetworkFunction, perturbed_parameters
 from raysim._clients.neural_network.random_functions import KeyedRandomness
 from raysim._core import streams
 from raysim._core.plugin import ConfigError
@@ -61,10 +61,10 @@ class NetworkTrial:
         x_n = x_n[torch.arange(2 * FEW + 1) % len(x_n)]
         self.first, self.longer, self.other = x_n[:FEW], x_n[: FEW + 1], x_n[FEW : 2 * FEW]
         others = x_n[FEW + 1 :]
-        self.last_changed = torch.cat([self.first, _different_from(x_n[FEW], others)])
-        self.first_changed = torch.cat([_different_from(x_n[0], others), self.first[1:]])
-        self.x_P = trial_parameters(network)
-        self.state = network.split_row(self.x_P)
+        self.last_changed = torch.cat([self.first, _pick_different_example(x_n[FEW], others)])
+        self.first_changed = torch.cat([_pick_different_example(x_n[0], others), self.first[1:]])
+        self.x_P = perturbed_parameters(network)
+        self.state = network.unflatten_parameters(self.x_P)
         self.key, self.calls = streams.key(0, "purity"), 0
 
     def call(self, network: NetworkFunction, x_n: Tensor, training: bool, skip: int = 0) -> list[Tensor]:
@@ -83,7 +83,7 @@ class NetworkTrial:
         network.train(training)
         real_n = torch.tensor([skip <= i < FEW for i in range(len(x_n))]) if network.statistics else None
         out = network.outputs(dict(self.state), x_n.clone(), self.key if training else None, real_n)
-        return [t.clone() for t in tensors_in(out)]
+        return [t.clone() for t in nested_tensors(out)]
 
     @contextmanager
     def _forbid_global_rng(self, network: NetworkFunction, training: bool) -> Iterator[None]:
@@ -95,8 +95,10 @@ class NetworkTrial:
             drew = not torch.equal(before, torch.get_rng_state())
         if drew:
             before = torch.get_rng_state()
-            calls = record_layers(network.module, self._whole_call(network, self.first, training))
-            name = first_described([name for name, _, _, state in calls if not torch.equal(state, before)])
+            calls = record_layer_calls(network.module, self._call_without_vmap(network, self.first, training))
+            name = describe_first_layer(
+                [name for name, _, _, state in calls if not torch.equal(state, before)]
+            )
             raise ConfigError(
                 f"The model's {name} draws from torch's global generator in a way that raysim cannot replace."
             )
@@ -106,27 +108,29 @@ class NetworkTrial:
     @torch.no_grad()
     def find_facts(self) -> NetworkFacts:
         """Determine how to call the network: its random draws, whether it changes its inputs, and its memory format."""
-        few, more = ({t: self._draws(n, t) for t in (True, False)} for n in (FEW, FEW + 1))
-        axes = {t: _example_axes(few[t][0], more[t][0]) for t in (True, False)}
-        layers = [_example_axes(*shapes) for shapes in zip(few[True][1], more[True][1], strict=True)]
-        self._learn(
+        few, more = ({t: self._random_draw_shapes(n, t) for t in (True, False)} for n in (FEW, FEW + 1))
+        axes = {t: _find_batch_axes(few[t][0], more[t][0]) for t in (True, False)}
+        layers = [_find_batch_axes(*shapes) for shapes in zip(few[True][1], more[True][1], strict=True)]
+        self._update_facts(
             dropouts=tuple(axes or (0,) for axes in layers),
             draws=axes[True],
             evaluation_draws=axes[False],
         )
-        self._learn(writes_inputs=any(self._writes_inputs(training) for training in (True, False)))
+        self._update_facts(writes_inputs=any(self._mutates_inputs(training) for training in (True, False)))
         if self.network.on_cpu.has_images:
-            gains = self.network.on_cpu.gains_from_channels_last(lambda: self._outputs_with(False, False))
-            self._learn(channels_last=gains and self._suits_cpu_layers())
+            gains = self.network.on_cpu.gains_from_channels_last(
+                lambda: self._outputs_with_cpu_layers(False, False)
+            )
+            self._update_facts(channels_last=gains and self._can_use_cpu_layers())
         if self.network.on_cpu.has_replacements:
-            self._learn(replaced=True)
-            self._learn(replaced=self._suits_cpu_layers())
+            self._update_facts(replaced=True)
+            self._update_facts(replaced=self._can_use_cpu_layers())
         return self.network.facts
 
-    def _learn(self, **facts: Any) -> None:
+    def _update_facts(self, **facts: Any) -> None:
         self.network.set_facts(dataclasses.replace(self.network.facts, **facts))
 
-    def _draws(self, examples: int, training: bool) -> tuple[list, list[list]]:
+    def _random_draw_shapes(self, examples: int, training: bool) -> tuple[list, list[list]]:
         """Return the shapes of all draws of torch's random functions, and of the outputs of each dropout layer."""
         shapes: list[list] = [[] for _ in self.network.dropouts]
         hooks = [
@@ -141,26 +145,26 @@ class NetworkTrial:
                 hook.remove()
         return draws.shapes, shapes
 
-    def _writes_inputs(self, training: bool) -> bool:
+    def _mutates_inputs(self, training: bool) -> bool:
         x_n = self.first.clone()
         self.network.train(training)
         self.network.outputs(dict(self.state), x_n, self.key if training else None)
         return not torch.equal(x_n, self.first)
 
-    def _suits_cpu_layers(self) -> bool:
+    def _can_use_cpu_layers(self) -> bool:
         return not any(self._needs_plain_layers(training) for training in (False, True))
 
     def _needs_plain_layers(self, training: bool) -> bool:
         """Return whether the network fails or computes something else with ``CpuLayers``, as with ``x.view``."""
-        changed = self._outputs_with(True, training)
+        changed = self._outputs_with_cpu_layers(True, training)
         if training and changed is not None:  # values may be random
             return False
-        plain = self._outputs_with(False, training)
+        plain = self._outputs_with_cpu_layers(False, training)
         if plain is None or changed is None:
             return plain is not None
         return not equal(plain, changed, LAYOUT)
 
-    def _outputs_with(self, cpu_layers: bool, training: bool) -> list[Tensor] | None:
+    def _outputs_with_cpu_layers(self, cpu_layers: bool, training: bool) -> list[Tensor] | None:
         """Return the outputs with or without ``CpuLayers``, after a backward pass in training; None if either fails."""
         network = self.network
         network.train(training)
@@ -168,7 +172,7 @@ class NetworkTrial:
         state = {name: part.detach().requires_grad_(training) for name, part in self.state.items()}
         try:
             with torch.set_grad_enabled(training):
-                out = tensors_in(network.outputs(dict(state), self.first.clone(), None))
+                out = nested_tensors(network.outputs(dict(state), self.first.clone(), None))
                 if training and any(t.requires_grad for t in out):
                     total = torch.stack([t.sum() for t in out if t.requires_grad]).sum()
                     torch.autograd.grad(total, list(state.values()), allow_unused=True)
@@ -191,8 +195,8 @@ class NetworkTrial:
         """
         with torch.no_grad():
             for training in (True, False):
-                self._check_calls(new, training)
-        self._check_gradient()
+                self._check_calls_are_pure(new, training)
+        self._reject_random_backward()
         if new.facts.evaluation_draws:
             warnings.warn(
                 "The model uses randomness outside training too, as F.dropout(x) does without "
@@ -201,51 +205,55 @@ class NetworkTrial:
                 stacklevel=3,
             )
 
-    def _check_calls(self, new: NetworkFunction, training: bool) -> None:
-        before = _state_of(new)
+    def _check_calls_are_pure(self, new: NetworkFunction, training: bool) -> None:
+        before = _snapshot_module_state(new)
         first = self.call(new, self.first, training)
         other = self.call(new, self.other, training)
         longer = self.call(new, self.longer, training)
-        self._require_unwritten(new, before)
-        self._require_repeated(new, self.first, first, training)
-        called = _state_of(new)
-        self._require_repeated(new, self.first, first, training)
-        _require_same_attributes(called, _state_of(new))
+        self._require_tensors_unchanged(new, before)
+        self._require_repeatable_output(new, self.first, first, training)
+        called = _snapshot_module_state(new)
+        self._require_repeatable_output(new, self.first, first, training)
+        _require_same_attributes(called, _snapshot_module_state(new))
         # The network of this trial has computed other things before:
         if not equal(self.call(self.network, self.other, training), other):
-            raise ConfigError(self._not_repeatable(new, training))
+            raise ConfigError(self._nondeterminism_message(new, training))
         if new.loss.of_network:  # it sees single examples, or batches without padding
             return
         last_changed = [t[:FEW] for t in self.call(new, self.last_changed, training) if t.dim()]
         lengthened = [t[:FEW] for t in longer if t.dim()]
         if not equal(lengthened, last_changed, SAME_SIZE) or not equal(first, lengthened, OTHER_SIZE):
-            raise ConfigError(self._mixes(new, training, "one more example after them", self.longer))
+            raise ConfigError(
+                self._example_mixing_message(new, training, "one more example after them", self.longer)
+            )
         if not training:
             return
         plain = self.call(new, self.first, True, skip=1) if new.statistics else first
         first_changed = self.call(new, self.first_changed, True, skip=1)
-        if not equal(without_first(plain, 1), without_first(first_changed, 1), SAME_SIZE):
+        if not equal(drop_first_examples(plain, 1), drop_first_examples(first_changed, 1), SAME_SIZE):
             raise ConfigError(
-                self._mixes(new, training, "another example before them", self.first_changed, skip=1)
+                self._example_mixing_message(
+                    new, training, "another example before them", self.first_changed, skip=1
+                )
             )
 
-    def _require_repeated(
+    def _require_repeatable_output(
         self, new: NetworkFunction, x_n: Tensor, expected: list[Tensor], training: bool
     ) -> None:
         if not equal(self.call(new, x_n, training), expected):
-            raise ConfigError(self._not_repeatable(new, training))
+            raise ConfigError(self._nondeterminism_message(new, training))
 
-    def _require_unwritten(self, new: NetworkFunction, before: ModuleState) -> None:
-        written = before.changed_tensors(_state_of(new))
-        original = new.split_row(trial_parameters(new))
+    def _require_tensors_unchanged(self, new: NetworkFunction, before: ModuleState) -> None:
+        written = before.changed_tensors(_snapshot_module_state(new))
+        original = new.unflatten_parameters(perturbed_parameters(new))
         written += [name for name, part in self.state.items() if not torch.equal(part, original[name])]
         if written:
             raise ConfigError(f"The model changes '{written[0]}' in its forward pass.")
 
-    def _check_gradient(self) -> None:
+    def _reject_random_backward(self) -> None:
         """Refuse a backward pass that draws: it would recompute dropout with other units."""
         draws = self.network.facts.draws
-        self._learn(draws=())
+        self._update_facts(draws=())
         gradients = []
         for _ in range(2):
             with self._forbid_global_rng(self.network, True), KeyedRandomness(self.key, draws) as drawn:
@@ -264,9 +272,11 @@ class NetworkTrial:
         for layer in layers:
             layer.key.fill_(self.calls)  # the backward pass would draw from another key in each call
         count = lambda: (len(drawn.shapes), [layer.use for layer in layers])
-        with network.parameters.at(self.state, train=True) as state, gradient_explained():
+        with network.parameters.at(self.state, train=True) as state, explain_gradient_errors():
             out = [
-                t for t in tensors_in(network.outputs(state, self.first.clone(), self.key)) if t.requires_grad
+                t
+                for t in nested_tensors(network.outputs(state, self.first.clone(), self.key))
+                if t.requires_grad
             ]
             if not out:
                 return []
@@ -276,7 +286,7 @@ class NetworkTrial:
 
     # ---- messages ------------------------------------------------------------------------------------------------
 
-    def _whole_call(
+    def _call_without_vmap(
         self, network: NetworkFunction, x_n: Tensor, training: bool, skip: int = 0
     ) -> Callable[[], Any]:
         """Return a call in which layers can be watched. For ``ModelLoss`` they would be inside of vmap otherwise."""
@@ -288,17 +298,19 @@ class NetworkTrial:
     def _differing_layer(
         self, new: NetworkFunction, training: bool, second: Tensor, tolerance: float = 0.0, skip: int = 0
     ) -> str:
-        call = lambda x_n: self._whole_call(new, x_n, training, skip)
-        return differing_layer(new.module, call(self.first), call(second), tolerance, skip)
+        call = lambda x_n: self._call_without_vmap(new, x_n, training, skip)
+        return find_differing_layer(new.module, call(self.first), call(second), tolerance, skip)
 
-    def _not_repeatable(self, new: NetworkFunction, training: bool) -> str:
+    def _nondeterminism_message(self, new: NetworkFunction, training: bool) -> str:
         name = self._differing_layer(new, training, self.first)
         return (
             f"The model's {name} is not deterministic: the same batch and parameters gave two different outputs"
             f"{' in training mode' if training else ''}."
         )
 
-    def _mixes(self, new: NetworkFunction, training: bool, change: str, second: Tensor, skip: int = 0) -> str:
+    def _example_mixing_message(
+        self, new: NetworkFunction, training: bool, change: str, second: Tensor, skip: int = 0
+    ) -> str:
         name = self._differing_layer(new, training, second, OTHER_SIZE, skip)
         advice = ""
         if any(getattr(layer, "batch_first", True) is False for layer in new.module.modules()):
@@ -315,13 +327,13 @@ def _shape_recorder(into: list[tuple[int, ...]]) -> Callable[[nn.Module, Any, Te
     return lambda _layer, _inputs, out: into.append(tuple(out.shape))
 
 
-def _different_from(x: Tensor, x_n: Tensor) -> Tensor:
+def _pick_different_example(x: Tensor, x_n: Tensor) -> Tensor:
     """Return one example, [1, ...], that differs from ``x`` if there is one."""
     differs = [i for i, other in enumerate(x_n) if not torch.equal(other, x)]
     return x_n[differs[0] : differs[0] + 1] if differs else x_n[:1]
 
 
-def _example_axes(few: list[tuple[int, ...]], more: list[tuple[int, ...]]) -> tuple[int, ...]:
+def _find_batch_axes(few: list[tuple[int, ...]], more: list[tuple[int, ...]]) -> tuple[int, ...]:
     """Return the axis that grows with the number of examples in each shape; 0 if none does."""
     grown = [
         [i for i, (a, b) in enumerate(zip(s, t, strict=False)) if a != b]
@@ -361,14 +373,14 @@ class ModuleState:
         ]
 
 
-def _state_of(network: NetworkFunction) -> ModuleState:
+def _snapshot_module_state(network: NetworkFunction) -> ModuleState:
     module, row = network.module, set(network.names)
     parameters = {n: _checksum(p) for n, p in module.named_parameters() if n not in row}
     buffers = {n: b.detach().clone() for n, b in module.named_buffers() if n not in row}
     attributes = {
-        f"{layer_name}.{name}".lstrip("."): _summary(value, DEPTH)
+        f"{layer_name}.{name}".lstrip("."): _comparable_summary(value, DEPTH)
         for layer_name, layer in module.named_modules()
-        for name, value in _attributes(layer).items()
+        for name, value in _layer_attributes(layer).items()
     }
     return ModuleState(parameters | buffers, attributes)
 
@@ -384,7 +396,7 @@ def _require_same_attributes(before: ModuleState, after: ModuleState) -> None:
             )
 
 
-def _attributes(layer: nn.Module) -> dict[str, Any]:
+def _layer_attributes(layer: nn.Module) -> dict[str, Any]:
     """Return a layer's own attributes, and plain ones of its classes outside torch."""
     classes = [
         c
@@ -407,7 +419,7 @@ def _same_tensor(a: Tensor | int | None, b: Tensor | int | None) -> bool:
     return a.shape == b.shape and torch.equal(a.nan_to_num(), b.nan_to_num())
 
 
-def _summary(value: Any, depth: int) -> Any:
+def _comparable_summary(value: Any, depth: int) -> Any:
     """Summarise a value: numbers and strings by value, containers by entry, larger tensors by type only.
 
     A stored tensor does no harm unless a later call uses it, and then the outputs differ.
@@ -425,12 +437,12 @@ def _summary(value: Any, depth: int) -> Any:
         return type(value).__name__
     if isinstance(value, Mapping):
         entries = list(value.items())[:ENTRIES]
-        return {repr(k)[:80]: _summary(v, depth - 1) for k, v in entries} | {"": len(value)}
+        return {repr(k)[:80]: _comparable_summary(v, depth - 1) for k, v in entries} | {"": len(value)}
     if isinstance(value, (list, tuple)):
-        return [len(value), *(_summary(v, depth - 1) for v in list(value)[:ENTRIES])]
+        return [len(value), *(_comparable_summary(v, depth - 1) for v in list(value)[:ENTRIES])]
     if isinstance(value, (set, frozenset)):
         return [len(value), *sorted(repr(v)[:80] for v in value)[:ENTRIES]]
     held = getattr(value, "__dict__", None)
     length = len(value) if isinstance(value, Sized) and not isinstance(value, type) else None
-    inside = _summary(held, depth - 1) if isinstance(held, dict) and not callable(value) else None
+    inside = _comparable_summary(held, depth - 1) if isinstance(held, dict) and not callable(value) else None
     return [type(value).__name__, length, inside]

@@ -36,7 +36,7 @@ class Undropped(TorchFunctionMode):
         self._trails: dict[int, tuple[Tensor, Callable[[], Tensor]]] = {}
 
     @contextlib.contextmanager
-    def follow_calls(self, module: nn.Module) -> Iterator[None]:
+    def track_forward_calls(self, module: nn.Module) -> Iterator[None]:
         """Follow the calls of a network in this context."""
         # Hooks enter this mode last, so that it sees dropout before KeyedRandomness replaces it.
         enter = lambda *_: self.__enter__() and None

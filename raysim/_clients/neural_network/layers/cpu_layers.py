@@ -18,7 +18,7 @@ from torch.nn import functional as F
 from torch.overrides import TorchFunctionMode
 
 from raysim._clients.neural_network.layers.function_overrides import ReplacedFunctions
-from raysim._clients.neural_network.layers.recurrent import is_packed, recurrent
+from raysim._clients.neural_network.layers.recurrent import is_packed_sequence_call, recurrent
 from raysim._core.interfaces import Loss
 from raysim._core.losses import CrossEntropy
 
@@ -66,13 +66,15 @@ class CpuLayers:
         self._first = convolutions[0] if self.has_images else None
         layout = torch.channels_last
         for layer in convolutions if self.has_images else ():
-            layout = torch.contiguous_format if _is_heavy(layer) else layout
-            layer.register_forward_hook(functools.partial(self._in_format, layout))
+            layout = torch.contiguous_format if _is_large_convolution(layer) else layout
+            layer.register_forward_hook(functools.partial(self._convert_output_format, layout))
         replaceable = [layer for layer in layers if isinstance(layer, (nn.Conv1d, nn.GRU))]
-        replaceable += [layer for layer in convolutions if not self.has_images and _is_shortcut(layer)]
+        replaceable += [
+            layer for layer in convolutions if not self.has_images and _is_small_strided_1x1_conv(layer)
+        ]
         self.has_replacements = bool(replaceable)
         for layer in replaceable:
-            layer.forward = functools.partial(self._forward, layer.forward)
+            layer.forward = functools.partial(self._forward_with_fast_ops, layer.forward)
 
     def gains_from_channels_last(self, forward: Callable[[], object]) -> bool:
         """Return whether channels last saves more than reordering takes, for the network that ``forward`` calls."""
@@ -82,7 +84,7 @@ class CpuLayers:
             name.startswith(("max_pool2d", "batch_norm")) for name in called.names
         )
 
-    def grey_channels_last(self) -> contextlib.AbstractContextManager[Any]:
+    def greyscale_as_channels_last(self) -> contextlib.AbstractContextManager[Any]:
         """Return a context in which grey images count as channels last, so that the first outputs need no copy.
 
         It changes rounding, so the experiment's own loss does without it: stored runs keep their bits.
@@ -92,16 +94,18 @@ class CpuLayers:
             return contextlib.nullcontext()
         return first.register_forward_pre_hook(_as_channels_last)
 
-    def takes_mean(self, loss: Loss, out: Tensor, y_B: Tensor) -> bool:
+    def can_use_mean_cross_entropy(self, loss: Loss, out: Tensor, y_B: Tensor) -> bool:
         """Return whether ``F.cross_entropy`` gives the mean loss: the same gradient in a third of the operations."""
         labels = y_B.dim() == 1 and y_B.dtype == torch.int64
         return self.active and type(loss) is CrossEntropy and out.is_cpu and out.dim() == 2 and labels
 
-    def _in_format(self, layout: torch.memory_format, layer: nn.Module, inputs: Any, out: Tensor) -> Tensor:
+    def _convert_output_format(
+        self, layout: torch.memory_format, layer: nn.Module, inputs: Any, out: Tensor
+    ) -> Tensor:
         changes = self.active and self.channels_last and out.dim() == 4
         return out.contiguous(memory_format=layout) if changes else out
 
-    def _forward(self, forward: Callable[..., Any], *args: Any, **named: Any) -> Any:
+    def _forward_with_fast_ops(self, forward: Callable[..., Any], *args: Any, **named: Any) -> Any:
         if not (self.active and self.replaced) or torch.is_autocast_enabled("cpu"):
             return forward(*args, **named)
         with ReplacedFunctions(FASTER):
@@ -125,12 +129,12 @@ def _as_channels_last(layer: nn.Module, inputs: tuple[Any, ...]) -> Tensor | Non
     return inputs[0].clone(memory_format=torch.channels_last) if plain else None
 
 
-def _is_heavy(layer: nn.Conv2d) -> bool:
+def _is_large_convolution(layer: nn.Conv2d) -> bool:
     pixels = math.prod(layer.kernel_size)  # filters of one pixel are the same in both formats
     return pixels > 1 and pixels * layer.out_channels * layer.in_channels // layer.groups > HEAVY
 
 
-def _is_shortcut(layer: nn.Conv2d) -> bool:
+def _is_small_strided_1x1_conv(layer: nn.Conv2d) -> bool:
     strided = layer.kernel_size == (1, 1) and layer.stride != (1, 1)
     return strided and layer.in_channels * layer.out_channels <= LIGHT
 
@@ -161,7 +165,7 @@ def conv1d(
 
 def gru(x: Tensor, *rest: Any) -> Any:
     """Compute ``torch.gru``, for which torch takes the gradient of the weights in every time step."""
-    if is_packed(rest):
+    if is_packed_sequence_call(rest):
         return torch.gru(x, *rest)
     *_, dropout, train, _, batch_first = rest
     plain = not (dropout and train) and x.shape[int(batch_first)] >= LONG

@@ -10,7 +10,7 @@ from torch import Tensor
 from torch.overrides import TorchFunctionMode
 
 
-def is_gpu(value: Any) -> bool:
+def is_cuda_device(value: Any) -> bool:
     """Return whether a value is a CUDA device or the name of one."""
     if isinstance(value, str):
         return bool(re.fullmatch(r"cuda(:\d*)?", value))
@@ -26,12 +26,15 @@ class WithoutGpu(TorchFunctionMode):
             return func(*args, **kwargs)
         if func is Tensor.cuda:
             return args[0].cpu()
-        return func(*_on_cpu(args), **{name: _on_cpu(value) for name, value in kwargs.items()})
+        return func(
+            *_replace_cuda_with_cpu(args),
+            **{name: _replace_cuda_with_cpu(value) for name, value in kwargs.items()},
+        )
 
 
-def _on_cpu(value: Any) -> Any:
+def _replace_cuda_with_cpu(value: Any) -> Any:
     if type(value) in (list, tuple):
-        return type(value)(map(_on_cpu, value))
+        return type(value)(map(_replace_cuda_with_cpu, value))
     if isinstance(value, Tensor):
         return value.cpu() if value.is_cuda else value
-    return "cpu" if is_gpu(value) else value
+    return "cpu" if is_cuda_device(value) else value

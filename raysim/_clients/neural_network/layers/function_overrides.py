@@ -40,12 +40,12 @@ class ReplacedFunctions(TorchFunctionMode):
             return replacement(*args, **kwargs)
         if isinstance(func, types.FunctionType) and func.__globals__ is vars(F):
             with self:
-                return _without_overrides(func)(*args, **kwargs)
+                return _copy_without_override_check(func)(*args, **kwargs)
         return func(*args, **kwargs)
 
 
 @functools.cache
-def _without_overrides(function: types.FunctionType) -> types.FunctionType:
+def _copy_without_override_check(function: types.FunctionType) -> types.FunctionType:
     """Copy a function of ``torch.nn.functional`` so that only the functions it calls check for overrides."""
     names = ("has_torch_function", "has_torch_function_unary", "has_torch_function_variadic")
     variables = {**function.__globals__, **dict.fromkeys(names, lambda *_: False)}

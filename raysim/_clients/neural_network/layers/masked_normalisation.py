@@ -38,7 +38,7 @@ def masked_batch_norm(
     weight_F, bias_F = affine
     weight_F = x_BFL.new_ones(x_BFL.shape[1]) if weight_F is None else weight_F
     bias_F = x_BFL.new_zeros(x_BFL.shape[1]) if bias_F is None else bias_F
-    compute = _plain_forward if torch.compiler.is_compiling() else _Normalisation.apply
+    compute = _compilable_forward if torch.compiler.is_compiling() else _Normalisation.apply
     out, mean_F, var_F = compute(x_BFL, real_B / number, weight_F, bias_F, eps)
     return out.view(x.shape).to(x.dtype), (mean_F.detach(), var_F.detach()), number
 
@@ -47,21 +47,26 @@ def _forward(
     x_BFL: Tensor, share_B: Tensor, weight_F: Tensor, bias_F: Tensor, eps: float
 ) -> tuple[Tensor, Tensor, Tensor]:
     """Return z, m and the variance. Inputs may have a first axis of clients."""
-    mean_F = over_examples(share_B, x_BFL.sum(-1))
-    out_BFL = x_BFL - _beside(mean_F)
-    var_F = over_examples(share_B, torch.linalg.vector_norm(out_BFL, dim=-1).square())
+    mean_F = weighted_batch_sum(share_B, x_BFL.sum(-1))
+    out_BFL = x_BFL - _broadcast_per_channel(mean_F)
+    var_F = weighted_batch_sum(share_B, torch.linalg.vector_norm(out_BFL, dim=-1).square())
     scale_F = weight_F * (var_F + eps).rsqrt()
-    return out_BFL.mul_(_beside(scale_F)).add_(_beside(bias_F)), mean_F, var_F
+    return out_BFL.mul_(_broadcast_per_channel(scale_F)).add_(_broadcast_per_channel(bias_F)), mean_F, var_F
 
 
-def _plain_forward(
+def _compilable_forward(
     x_BFL: Tensor, share_B: Tensor, weight_F: Tensor, bias_F: Tensor, eps: float
 ) -> tuple[Tensor, Tensor, Tensor]:
     """Compute ``_forward`` for a compiler, which derives the backward pass and manages memory itself."""
-    mean_F = over_examples(share_B, x_BFL.sum(-1))
-    centred_BFL = x_BFL - _beside(mean_F)
-    var_F = over_examples(share_B, centred_BFL.square().sum(-1))
-    return centred_BFL * _beside(weight_F * (var_F + eps).rsqrt()) + _beside(bias_F), mean_F, var_F
+    mean_F = weighted_batch_sum(share_B, x_BFL.sum(-1))
+    centred_BFL = x_BFL - _broadcast_per_channel(mean_F)
+    var_F = weighted_batch_sum(share_B, centred_BFL.square().sum(-1))
+    return (
+        centred_BFL * _broadcast_per_channel(weight_F * (var_F + eps).rsqrt())
+        + _broadcast_per_channel(bias_F),
+        mean_F,
+        var_F,
+    )
 
 
 def _backward(
@@ -75,24 +80,26 @@ def _backward(
 ) -> tuple[Tensor, Tensor, Tensor]:
     """Return gradients with respect to x, w and b. Inputs may have a first axis of clients."""
     inverse_F = (var_F + eps).rsqrt()
-    by_x_BFL = (x_BFL - _beside(mean_F)).mul_(grad_BFL)
+    by_x_BFL = (x_BFL - _broadcast_per_channel(mean_F)).mul_(grad_BFL)
     total_F, along_F = (t.sum(-1).sum(-2) for t in (grad_BFL, by_x_BFL))
     tilt_F = inverse_F.square() * along_F
-    tilt_BF1, flat_BF1 = (share_B[..., None, None] * _beside(t) for t in (-tilt_F, mean_F * tilt_F - total_F))
+    tilt_BF1, flat_BF1 = (
+        share_B[..., None, None] * _broadcast_per_channel(t) for t in (-tilt_F, mean_F * tilt_F - total_F)
+    )
     # Four fast passes, because torch does not vectorise operations on three tensors:
     torch.mul(x_BFL, tilt_BF1, out=by_x_BFL)
-    by_x_BFL.add_(flat_BF1).add_(grad_BFL).mul_(_beside(weight_F * inverse_F))
+    by_x_BFL.add_(flat_BF1).add_(grad_BFL).mul_(_broadcast_per_channel(weight_F * inverse_F))
     return by_x_BFL, along_F * inverse_F, total_F
 
 
-def over_examples(share_B: Tensor, values_BF: Tensor) -> Tensor:
+def weighted_batch_sum(share_B: Tensor, values_BF: Tensor) -> Tensor:
     """Return the weighted sum over examples, [F], in float32 also where autocast would multiply in bfloat16."""
     if torch.is_autocast_enabled(values_BF.device.type):
         return (share_B.unsqueeze(-1) * values_BF).sum(-2)
     return (share_B.unsqueeze(-2) @ values_BF).squeeze(-2)
 
 
-def _beside(values_F: Tensor) -> Tensor:
+def _broadcast_per_channel(values_F: Tensor) -> Tensor:
     """Expand numbers per channel to broadcast with [B, F, L]."""
     return values_F[..., None, :, None]
 
@@ -109,7 +116,7 @@ class _Gradient(torch.autograd.Function):
     @staticmethod
     def vmap(info: Any, in_dims: tuple[int | None, ...], *inputs: Any) -> Any:
         """Compute all clients at once."""
-        return _Gradient.apply(*_clients_first(info, in_dims, inputs)), (0, 0, 0)
+        return _Gradient.apply(*_move_client_axis_first(info, in_dims, inputs)), (0, 0, 0)
 
 
 class _Normalisation(torch.autograd.Function):
@@ -133,10 +140,10 @@ class _Normalisation(torch.autograd.Function):
     @staticmethod
     def vmap(info: Any, in_dims: tuple[int | None, ...], *inputs: Any) -> Any:
         """Compute all clients at once."""
-        return _Normalisation.apply(*_clients_first(info, in_dims, inputs)), (0, 0, 0)
+        return _Normalisation.apply(*_move_client_axis_first(info, in_dims, inputs)), (0, 0, 0)
 
 
-def _clients_first(info: Any, in_dims: tuple[int | None, ...], inputs: tuple[Any, ...]) -> list[Any]:
+def _move_client_axis_first(info: Any, in_dims: tuple[int | None, ...], inputs: tuple[Any, ...]) -> list[Any]:
     """Move the axis of clients to the front, and add it where a tensor has none."""
     first = lambda t, axis: t.expand(info.batch_size, *t.shape) if axis is None else t.movedim(axis, 0)
     return [first(t, axis) if isinstance(t, Tensor) else t for t, axis in zip(inputs, in_dims, strict=True)]

@@ -31,7 +31,7 @@ GATED = ("lstm", "gru")
 # ---- torch's functions ---------------------------------------------------------------------------------------------
 
 
-def is_packed(rest: Sequence[Any]) -> bool:
+def is_packed_sequence_call(rest: Sequence[Any]) -> bool:
     """Return whether ``torch.lstm`` or a relative was called with a packed sequence.
 
     Args:
@@ -40,14 +40,14 @@ def is_packed(rest: Sequence[Any]) -> bool:
     return isinstance(rest[0], Tensor) and not isinstance(rest[1], list)  # batch sizes come first
 
 
-def on_cudnn(function: Callable[..., Any]) -> Callable[..., Any]:
+def wrap_rnn_for_cudnn(function: Callable[..., Any]) -> Callable[..., Any]:
     """Return ``torch.lstm`` or a relative for a single client on a GPU.
 
     cuDNN refuses a gradient in evaluation mode; in training mode without dropout it computes the same.
     """
 
     def run(x: Tensor, *rest: Any) -> Any:
-        at = -3 if is_packed(rest) else -4
+        at = -3 if is_packed_sequence_call(rest) else -4
         if torch.is_grad_enabled() and not rest[at + 1]:
             rest = (*rest[:at], 0.0, True, *rest[at + 2 :])
         with warnings.catch_warnings():
@@ -58,24 +58,24 @@ def on_cudnn(function: Callable[..., Any]) -> Callable[..., Any]:
     return run
 
 
-ON_GPUS = {f: on_cudnn(f) for f in (torch.lstm, torch.gru, torch.rnn_tanh, torch.rnn_relu)}
+ON_GPUS = {f: wrap_rnn_for_cudnn(f) for f in (torch.lstm, torch.gru, torch.rnn_tanh, torch.rnn_relu)}
 
 
-def keep_weights_in_place(module: nn.Module) -> None:
+def disable_flatten_parameters(module: nn.Module) -> None:
     """Keep recurrent layers from moving their weights into a buffer of cuDNN's, which they do on a GPU.
 
     A stack's weights have no address, and a single client's must stay in its row.
     """
     for layer in module.modules():
         if isinstance(layer, nn.RNNBase):
-            layer.flatten_parameters = _nothing
+            layer.flatten_parameters = _no_op
 
 
-def _nothing() -> None:
+def _no_op() -> None:
     pass
 
 
-def _lstm_in_half(*args: Any) -> Any:
+def _lstm_in_bfloat16(*args: Any) -> Any:
     """Compute ``torch.lstm`` in bfloat16, also on CPUs for which oneDNN has no such kernel."""
     try:
         return torch.lstm(*args)
@@ -89,14 +89,14 @@ def _lstm_in_half(*args: Any) -> Any:
         set_mkldnn(True)
 
 
-IN_HALF_ON_CPUS = {torch.lstm: _lstm_in_half}
+IN_HALF_ON_CPUS = {torch.lstm: _lstm_in_bfloat16}
 
 
 def recurrent(kind: str) -> Callable[..., tuple[Tensor, ...]]:
     """Return ``torch.lstm`` or a relative for a stack."""
 
     def run(x: Tensor, *rest: Any) -> tuple[Tensor, ...]:
-        if is_packed(rest):
+        if is_packed_sequence_call(rest):
             raise RuntimeError("packed sequences have no batching rule")
         hx, weights, biased, layers, dropout, train, both, batch_first = rest
         begin_h, begin_c = hx if kind == "lstm" else (hx, hx)
@@ -109,7 +109,7 @@ def recurrent(kind: str) -> Callable[..., tuple[Tensor, ...]]:
             results = []
             for at in range(layer * directions, (layer + 1) * directions):
                 own, back = weights[at * per : (at + 1) * per], at > layer * directions
-                results.append(_direction(kind, x_TB, begin_h[at], begin_c[at], own, biased, back))
+                results.append(_run_one_direction(kind, x_TB, begin_h[at], begin_c[at], own, biased, back))
             x_TB = torch.cat([out for out, _ in results], -1) if both else results[0][0]
             ends += [end for _, end in results]
         out = x_TB.transpose(0, 1) if batch_first else x_TB
@@ -118,7 +118,7 @@ def recurrent(kind: str) -> Callable[..., tuple[Tensor, ...]]:
     return run
 
 
-def cell(kind: str) -> Callable[..., Any]:
+def vmappable_rnn_cell(kind: str) -> Callable[..., Any]:
     """Return ``torch.lstm_cell`` or a relative for a stack."""
 
     def run(
@@ -139,7 +139,7 @@ def cell(kind: str) -> Callable[..., Any]:
     return run
 
 
-def _direction(
+def _run_one_direction(
     kind: str,
     x_TB: Tensor,
     h_B: Tensor,
@@ -187,7 +187,7 @@ def _forward(
     h, gates = part.new_empty(G, T + 1, B, H), part.new_empty(G, T, B, width if kind in GATED else 0)
     h[:, 0] = begin_h
     if kind == "lstm":
-        c = part.new_empty(G, T + 1, B, H, dtype=_wide(part))
+        c = part.new_empty(G, T + 1, B, H, dtype=_accumulation_dtype(part))
         c[:, 0] = begin_c
     else:
         c = part.new_empty(G, T if kind == "gru" else 0, B, H)
@@ -263,7 +263,7 @@ def _backward(
     return by_part, by_weight, by_from_h.sum((1, 2)), by_h, by_c
 
 
-def _wide(t: Tensor) -> torch.dtype:
+def _accumulation_dtype(t: Tensor) -> torch.dtype:
     """Return the precision of sums over time: at least float32."""
     return torch.promote_types(t.dtype, torch.float32)
 
@@ -280,7 +280,7 @@ class _ScanGradient(torch.autograd.Function):
     @staticmethod
     def vmap(info: Any, in_dims: tuple[int | None, ...], *inputs: Any) -> Any:
         """Compute all clients at once."""
-        join = functools.partial(_merge_axis, number=info.batch_size, at=0)
+        join = functools.partial(_merge_vmap_axis, number=info.batch_size, at=0)
         gradients = _ScanGradient.apply(*(join(t, axis) for t, axis in zip(inputs, in_dims, strict=True)))
         return tuple(t.unflatten(0, (info.batch_size, -1)) for t in gradients), (0,) * len(gradients)
 
@@ -315,14 +315,14 @@ class _Scan(torch.autograd.Function):
         shared = in_dims[2] is None and in_dims[3] is None
         places = (0, 2, None, None, 1, 1) if shared else (0,) * 6
         joined = (
-            t if at is None else _merge_axis(t, axis, info.batch_size, at)
+            t if at is None else _merge_vmap_axis(t, axis, info.batch_size, at)
             for t, axis, at in zip(inputs, in_dims, places, strict=True)
         )
         axis = 2 if shared else 0
         return tuple(t.unflatten(axis, (info.batch_size, -1)) for t in _Scan.apply(*joined)), (axis,) * 3
 
 
-def _merge_axis(value: Any, axis: int | None, number: int, at: int) -> Any:
+def _merge_vmap_axis(value: Any, axis: int | None, number: int, at: int) -> Any:
     """Join the axis of ``vmap`` with axis ``at`` of a tensor, which is repeated if it has none."""
     if not isinstance(value, Tensor):
         return value

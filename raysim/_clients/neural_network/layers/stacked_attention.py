@@ -78,7 +78,9 @@ class _AttentionGradient(torch.autograd.Function):
     @staticmethod
     def vmap(info: Any, in_dims: tuple[int | None, ...], *inputs: Any) -> Any:
         """Compute all clients at once."""
-        gradients = _AttentionGradient.apply(*_clients_first(info.batch_size, in_dims, inputs, 4, inputs[5]))
+        gradients = _AttentionGradient.apply(
+            *_move_client_axis_first(info.batch_size, in_dims, inputs, 4, inputs[5])
+        )
         return gradients, (0,) * len(gradients)
 
 
@@ -103,10 +105,10 @@ class _Attention(torch.autograd.Function):
     @staticmethod
     def vmap(info: Any, in_dims: tuple[int | None, ...], *inputs: Any) -> Any:
         """Compute all clients at once."""
-        return _Attention.apply(*_clients_first(info.batch_size, in_dims, inputs, 3)), 0
+        return _Attention.apply(*_move_client_axis_first(info.batch_size, in_dims, inputs, 3)), 0
 
 
-def _clients_first(
+def _move_client_axis_first(
     number: int, in_dims: tuple[int | None, ...], inputs: tuple[Any, ...], at_mask: int, every: bool = False
 ) -> list[Any]:
     """Move the axis of clients to the front, and add it where a tensor has none.
@@ -128,7 +130,7 @@ def _clients_first(
     return arranged
 
 
-def leave_masks_unread() -> None:
+def disable_hf_mask_skipping() -> None:
     """Make transformers apply every mask in a stack, because masks differ between clients.
 
     It always applies them while it traces a graph, when masks have no values; this makes it treat stacks the same.
@@ -137,10 +139,10 @@ def leave_masks_unread() -> None:
         module = sys.modules.get(name)
         asks = getattr(module, "is_tracing", None)
         if asks is not None and not isinstance(asks, functools.partial):
-            module.is_tracing = functools.partial(_has_no_values, asks)  # type: ignore[union-attr]  # it exists
+            module.is_tracing = functools.partial(_is_traced_or_vmapped, asks)  # type: ignore[union-attr]  # it exists
 
 
-def _has_no_values(asks: Callable[[Any], bool], t: Any = None) -> bool:
+def _is_traced_or_vmapped(asks: Callable[[Any], bool], t: Any = None) -> bool:
     if asks(t) or not isinstance(t, Tensor) or not t.numel():
         return asks(t)
     try:

@@ -17,7 +17,7 @@ from torch import Tensor
 from torch.nn import functional as F
 
 from raysim._clients.neural_network.layers.function_overrides import Functions, ReplacedFunctions
-from raysim._clients.neural_network.layers.recurrent import cell, recurrent
+from raysim._clients.neural_network.layers.recurrent import recurrent, vmappable_rnn_cell
 from raysim._clients.neural_network.layers.stacked_attention import attention
 from raysim._core.machine.torch_internals import tree_map, weight_norm
 
@@ -32,7 +32,7 @@ def stackable(device: torch.device, autocast: bool, target: str = "") -> Iterato
         target: the kind of device to choose functions for, "cpu" or another; that of ``device`` by default.
     """
     on_cpu = (target or device.type) == "cpu"
-    functions = _functions(on_cpu, device.type if autocast else "")
+    functions = _vmap_replacements(on_cpu, device.type if autocast else "")
     # This switch works for CPUs too, whose fast kernel has no rule either:
     fast = on_cpu and torch.backends.cuda.flash_sdp_enabled()
     if fast:
@@ -49,7 +49,7 @@ def stackable(device: torch.device, autocast: bool, target: str = "") -> Iterato
 
 
 @functools.cache
-def _functions(on_cpu: bool, autocast: str) -> Functions:
+def _vmap_replacements(on_cpu: bool, autocast: str) -> Functions:
     """Return the functions to replace; ``autocast`` is a kind of device, or "" for float32."""
     if on_cpu:
         replacements = {F.scaled_dot_product_attention: F.scaled_dot_product_attention} if autocast else {}
@@ -59,16 +59,16 @@ def _functions(on_cpu: bool, autocast: str) -> Functions:
             replacements[F.linear] = _linear
     half = {F.scaled_dot_product_attention, *LAYERS} if autocast else set()
     norms = (F.batch_norm, F.instance_norm, *((F.layer_norm, F.rms_norm) if on_cpu else ()))
-    replacements |= {f: _in_float32(f) for f in norms if autocast}
-    return {f: in_half(own, autocast) if f in half else own for f, own in replacements.items()}
+    replacements |= {f: _wrap_norm_in_float32(f) for f in norms if autocast}
+    return {f: wrap_in_bfloat16(own, autocast) if f in half else own for f, own in replacements.items()}
 
 
-def _in_float32(normalise: Callable[..., Tensor]) -> Callable[..., Tensor]:
+def _wrap_norm_in_float32(normalise: Callable[..., Tensor]) -> Callable[..., Tensor]:
     """Normalise in float32; inside ``vmap``, the kernel would get statistics and inputs of different types."""
     return lambda x, *args, **kwargs: normalise(x.float(), *args, **kwargs).to(x.dtype)
 
 
-def in_half(function: Callable[..., Any], kind: str) -> Callable[..., Any]:
+def wrap_in_bfloat16(function: Callable[..., Any], kind: str) -> Callable[..., Any]:
     """Compute in bfloat16 on this kind of device.
 
     Inside ``vmap``, autocast would leave some inputs or steps in float32; cuDNN's recurrent layers it would compute in
@@ -148,10 +148,10 @@ LAYERS: Functions = {
     torch.rnn_relu: recurrent("rnn_relu"),
 }
 CELLS: Functions = {
-    torch.lstm_cell: cell("lstm"),
-    torch.gru_cell: cell("gru"),
-    torch.rnn_tanh_cell: cell("rnn_tanh"),
-    torch.rnn_relu_cell: cell("rnn_relu"),
+    torch.lstm_cell: vmappable_rnn_cell("lstm"),
+    torch.gru_cell: vmappable_rnn_cell("gru"),
+    torch.rnn_tanh_cell: vmappable_rnn_cell("rnn_tanh"),
+    torch.rnn_relu_cell: vmappable_rnn_cell("rnn_relu"),
 }
 OTHERS: Functions = {
     torch.rms_norm: _rms_norm,

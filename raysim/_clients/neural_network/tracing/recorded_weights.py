@@ -12,7 +12,7 @@ from raysim._clients.neural_network.functional_call import NetworkFunction
 from raysim._clients.neural_network.tracing.stages import FROZEN, NONE
 
 
-class Weights:
+class TracedWeights:
     """Knows a network's tensors by their identity.
 
     Attributes:

@@ -15,17 +15,17 @@ from torch import Tensor, nn
 from torch.overrides import TorchFunctionMode
 
 from raysim._clients.neural_network import torch_generator
-from raysim._clients.neural_network.checks.errors import failing_layer, first_line
-from raysim._clients.neural_network.functional_call import NetworkFunction, selected
+from raysim._clients.neural_network.checks.errors import error_summary_line, find_failing_layer
+from raysim._clients.neural_network.functional_call import NetworkFunction, select_logits
 from raysim._clients.neural_network.random_functions import StreamDropout
-from raysim._clients.neural_network.tracing.recorded_weights import Weights
+from raysim._clients.neural_network.tracing.recorded_weights import TracedWeights
 from raysim._clients.neural_network.tracing.stage_table import (
     JOINING,
     OF_TOKENS,
     OF_TWO,
     RESHAPING,
     STAGES,
-    Call,
+    TracedCall,
 )
 from raysim._clients.neural_network.tracing.stages import (
     Dropout,
@@ -47,7 +47,7 @@ class NoStages(Exception):
     """A network does something that no stage does; the message says what, and in which layer."""
 
 
-def find_stages(network: NetworkFunction, training: bool = True) -> Graph:
+def trace_stage_graph(network: NetworkFunction, training: bool = True) -> Graph:
     """Return the stages that compute the same as a network.
 
     Args:
@@ -57,7 +57,7 @@ def find_stages(network: NetworkFunction, training: bool = True) -> Graph:
     Raises:
         NoStages: the network does anything else, changes gradients, or does not use each trained parameter once.
     """
-    x_n = _inputs(network)
+    x_n = _checked_trace_inputs(network)
     network.train(training)
     network.on_cpu.active = False
     initial = dict(zip(network.names, network.parameters.initial, strict=True))
@@ -84,14 +84,16 @@ def _record_graph(network: NetworkFunction, x_n: Tensor) -> Graph:
     except NoStages:
         raise
     except Exception as error:  # also an error of the network itself, which other checks explain
-        layer = failing_layer(network.module, lambda: _Recorder(network).record(x_n))
-        what = str(error) if isinstance(error, NotImplementedError) else f"fails ({first_line(error)})"
+        layer = find_failing_layer(network.module, lambda: _Recorder(network).record(x_n))
+        what = (
+            str(error) if isinstance(error, NotImplementedError) else f"fails ({error_summary_line(error)})"
+        )
         raise NoStages(
             f"{layer.replace(StreamDropout.__name__, 'Dropout') or 'the network'} {what}"
         ) from None
 
 
-def _inputs(network: NetworkFunction) -> Tensor:
+def _checked_trace_inputs(network: NetworkFunction) -> Tensor:
     """Return a few inputs, after checking what a recording would not show."""
     facts, x_n = network.facts, network.few
     if x_n is None or facts.inputs:
@@ -108,7 +110,7 @@ def _inputs(network: NetworkFunction) -> Tensor:
     return x_n.squeeze(1) if facts.series else x_n
 
 
-class _Result(NamedTuple):
+class _TracedTensor(NamedTuple):
     """A tensor as a stage has left it. A function with a gradient of its own would give it another ``grad_fn``."""
 
     number: int
@@ -123,9 +125,9 @@ class _Recorder(TorchFunctionMode):
     def __init__(self, network: NetworkFunction) -> None:
         super().__init__()
         self._network = network
-        self._weights = Weights(network)
+        self._weights = TracedWeights(network)
         self._nodes: list[Node] = []
-        self._results: dict[int, _Result] = {}  # by the id of the tensor
+        self._results: dict[int, _TracedTensor] = {}  # by the id of the tensor
         self._draws = itertools.count()
         self._uses = Counter[int]()
 
@@ -135,18 +137,20 @@ class _Recorder(TorchFunctionMode):
         self._add([], (0,), x_n)
         with self._patch_layers(), self:
             out = self._network.module(x_n)
-        out = selected(out, self._network.facts.output)
-        if not self._is_result(out) or self._number(out) != len(self._nodes):
+        out = select_logits(out, self._network.facts.output)
+        if not self._is_traced_tensor(out) or self._number(out) != len(self._nodes):
             raise NoStages("the network does not return the result of its last layer")
         if self._weights.unused:
             raise NoStages(f"the network does not use its parameter '{next(iter(self._weights.unused))}'")
         graph = Graph(self._nodes, self._weights.constants)
-        if len(graph.uses()) < len(graph.nodes):
+        if len(graph.result_use_counts()) < len(graph.nodes):
             raise NoStages("the network does not use the result of one of its layers")
         # The backend shifts the training set once, so all stages must see the shifted tokens.
-        before = itertools.takewhile(lambda node: isinstance(node.stage, TokenShift), graph.chains()[0])
+        before = itertools.takewhile(
+            lambda node: isinstance(node.stage, TokenShift), graph.split_into_chains()[0]
+        )
         if sum(isinstance(stage, TokenShift) for stage in graph.stages) > len(list(before)) * (
-            graph.uses()[0] == 1
+            graph.result_use_counts()[0] == 1
         ):
             raise NoStages("the network adds numbers to only some of its tokens")
         return graph
@@ -159,7 +163,7 @@ class _Recorder(TorchFunctionMode):
         if entry not in STAGES or not args:
             raise NotImplementedError(f"calls {entry}")
         operands = list(args[0]) if entry in JOINING else [*args, *kwargs.values()][: 1 + (entry in OF_TWO)]
-        results = list(filter(self._is_result, operands))
+        results = list(filter(self._is_traced_tensor, operands))
         _require_gradients([*operands, *args, *kwargs.values()], cut=entry == "detach")
         if not results:
             if entry not in (*RESHAPING, "getitem") or name == f"{entry}_":
@@ -175,24 +179,25 @@ class _Recorder(TorchFunctionMode):
         inputs = tuple(map(self._number, results))
         before = torch.empty_like(x, device="meta")
         returned = func(*args, **kwargs)
-        for k, out in enumerate(_parts(returned)):
-            again = lambda other, k=k: _parts(func(other, *rest, **kwargs))[k]
+        for k, out in enumerate(_as_tuple(returned)):
+            again = lambda other, k=k: _as_tuple(func(other, *rest, **kwargs))[k]
             call = self._call(entry, before, out, again, swapped)
-            self._add(_stages(entry, call, *rest, **kwargs), inputs, out)
+            self._add(_stages_for_call(entry, call, *rest, **kwargs), inputs, out)
         return returned
 
     def _call(
         self, entry: str, x: Tensor, out: Any, again: Callable[[Tensor], Tensor], swapped: bool
-    ) -> Call:
+    ) -> TracedCall:
         tokens = not x.is_floating_point()
         kind = torch.float32 if entry == "embedding" else x.dtype
         if not isinstance(out, Tensor) or out.dtype != kind or (tokens and entry not in OF_TOKENS):
             raise NotImplementedError(f"calls {entry} with other numbers than float32")
         if out.shape[:1] != x.shape[:1]:
             raise NotImplementedError(f"calls {entry} across examples")
-        return Call(
-            len(x), tuple(x.shape[1:]), tuple(out.shape[1:]), tokens, again, self._weights.column, self._draw,
-            self._is_result, self._weights.constant, swapped,
+        return TracedCall(
+            len(x), tuple(x.shape[1:]), tuple(out.shape[1:]), tokens, again, self._weights.column,
+            self._next_random_key_parts,
+            self._is_traced_tensor, self._weights.constant, swapped,
         )  # fmt: skip
 
     def _add(self, stages: list[Stage], inputs: tuple[int, ...], out: Tensor) -> None:
@@ -200,9 +205,9 @@ class _Recorder(TorchFunctionMode):
         for stage in stages:
             self._nodes.append(Node(stage, inputs))
             inputs = (len(self._nodes),)
-        self._results[id(out)] = _Result(inputs[0], out, out.grad_fn, out._version)
+        self._results[id(out)] = _TracedTensor(inputs[0], out, out.grad_fn, out._version)
 
-    def _is_result(self, x: Any) -> bool:
+    def _is_traced_tensor(self, x: Any) -> bool:
         return id(x) in self._results
 
     def _number(self, x: Tensor) -> int:
@@ -213,7 +218,7 @@ class _Recorder(TorchFunctionMode):
             raise NotImplementedError("takes something other than the result of a layer")
         return result.number
 
-    def _draw(self) -> tuple[tuple[int | str, ...], ...]:
+    def _next_random_key_parts(self) -> tuple[tuple[int | str, ...], ...]:
         """The purposes of a key in ``KeyedRandomness``."""
         return (("network", next(self._draws)),)
 
@@ -224,7 +229,7 @@ class _Recorder(TorchFunctionMode):
         network = self._network
         norms = {name: network.module.get_submodule(name) for name in network.running.names}
         own: dict[nn.Module, Callable[..., Stage | None]] = dict.fromkeys(
-            network.dropouts.values(), self._dropout
+            network.dropouts.values(), self._dropout_stage
         )
         own |= {layer: functools.partial(self._batch_norm, name) for name, layer in norms.items()}
         before = [(layer, vars(layer).get("forward")) for layer in own]
@@ -246,7 +251,7 @@ class _Recorder(TorchFunctionMode):
             self._add([stage], (number,), out)
         return out
 
-    def _dropout(self, layer: StreamDropout) -> Stage | None:
+    def _dropout_stage(self, layer: StreamDropout) -> Stage | None:
         if not layer.training or layer.p == 0:
             return None
         use = self._uses[layer.layer]
@@ -267,7 +272,7 @@ class _Recorder(TorchFunctionMode):
         return Normalisation(C, C, layer.eps, *columns, running, layer.momentum or 0.0)
 
 
-def _parts(returned: Any) -> tuple[Any, ...]:
+def _as_tuple(returned: Any) -> tuple[Any, ...]:
     return returned if isinstance(returned, tuple) else (returned,)
 
 
@@ -280,7 +285,7 @@ def _require_gradients(arguments: list[Any], cut: bool = False) -> None:
             raise NotImplementedError("computes without gradients, or has a gradient of its own")
 
 
-def _stages(entry: str, call: Call, /, *args: Any, **kwargs: Any) -> list[Stage]:
+def _stages_for_call(entry: str, call: TracedCall, /, *args: Any, **kwargs: Any) -> list[Stage]:
     try:
         found = STAGES[entry](call, *args, **kwargs) or []
     except (NotImplementedError, TypeError) as error:

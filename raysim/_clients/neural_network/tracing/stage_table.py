@@ -1,8 +1,9 @@
 """The table of torch's functions that the backend ``fused`` trains.
 
-An entry takes a ``Call`` in place of the function's input, and the other arguments by torch's names. It returns the
-stage that computes the same, several that do so one after the other, or None if the numbers stay as they are. It raises
-``NotImplementedError`` for arguments that no stage has, with the words that follow the function's name in a message.
+An entry takes a ``TracedCall`` in place of the function's input, and the other arguments by torch's names. It returns
+the stage that computes the same, several that do so one after the other, or None if the numbers stay as they are. It
+raises ``NotImplementedError`` for arguments that no stage has, with the words that follow the function's name in a
+message.
 """
 
 from __future__ import annotations
@@ -20,7 +21,7 @@ from torch import Tensor
 from raysim._clients.neural_network.tracing.stages import (
     NONE,
     Activation,
-    Combination,
+    BinaryOpStage,
     Concatenation,
     Convolution,
     Dropout,
@@ -32,7 +33,7 @@ from raysim._clients.neural_network.tracing.stages import (
     Softmax,
     Stage,
     TokenShift,
-    pixels_of,
+    window_pixel_indices,
 )
 
 TOKENS = 1 << 24
@@ -40,7 +41,7 @@ TOKENS = 1 << 24
 
 
 @dataclass(frozen=True)
-class Call:
+class TracedCall:
     """A call of one of torch's functions.
 
     Args:
@@ -68,44 +69,48 @@ class Call:
     swapped: bool = False
 
 
-def _require(fits: object, otherwise: str) -> None:
+def _require_supported(fits: object, otherwise: str) -> None:
     if not fits:
         raise NotImplementedError(otherwise)
 
 
-def _each(value: Any, axes: int) -> list[int]:
+def _expand_per_axis(value: Any, axes: int) -> list[int]:
     """Return a number for each axis. torch takes one number for all, alone or in a sequence."""
     return np.broadcast_to(np.ravel(value), axes).tolist()
 
 
-def _size(call: Call, axes: int) -> tuple[int, ...]:
+def _size(call: TracedCall, axes: int) -> tuple[int, ...]:
     """Return the size of the images; torch would take inputs with an axis fewer for a single image."""
-    _require(len(call.shape) == axes + 1, "without an axis of channels")
+    _require_supported(len(call.shape) == axes + 1, "without an axis of channels")
     return call.shape[1:]
 
 
-def _linear(call: Call, weight: Any, bias: Any = None) -> Stage:
-    _require(len(call.shape) == len(call.after) == 1, "on examples that are not vectors")
+def _linear_stage(call: TracedCall, weight: Any, bias: Any = None) -> Stage:
+    _require_supported(len(call.shape) == len(call.after) == 1, "on examples that are not vectors")
     (I,), (O,) = call.shape, call.after
     return LinearStage(I, O, call.column(weight, (O, I)), call.column(bias, (O,)))
 
 
-def _convolution(
-    call: Call, weight: Any, bias: Any = None, stride: Any = 1, padding: Any = 0, dilation: Any = 1, groups: int = 1
+def _convolution_stage(
+    call: TracedCall, weight: Any, bias: Any = None, stride: Any = 1, padding: Any = 0,
+    dilation: Any = 1, groups: int = 1
 ) -> Stage:  # fmt: skip
     O, _, *kernel = weight.shape
     C = call.shape[0]
     n = len(kernel)
-    size, dilation = _size(call, n), _each(dilation, n)
+    size, dilation = _size(call, n), _expand_per_axis(dilation, n)
     if isinstance(padding, str):
         added = [d * (k - 1) * (padding == "same") for k, d in zip(kernel, dilation, strict=True)]
     else:
-        added = [2 * p for p in _each(padding, n)]
+        added = [2 * p for p in _expand_per_axis(padding, n)]
     padded = np.add(size, added).tolist()
-    grid = lambda numbers, steps, firsts=(0,) * n: pixels_of(
+    grid = lambda numbers, steps, firsts=(0,) * n: window_pixel_indices(
         [a + s * np.arange(m)[:, None] for m, s, a in zip(numbers, steps, firsts, strict=True)], padded
     )[:, 0]
-    inside_N, window_Q = grid(size, [1] * n, [a // 2 for a in added]), grid(call.after[1:], _each(stride, n))
+    inside_N, window_Q = (
+        grid(size, [1] * n, [a // 2 for a in added]),
+        grid(call.after[1:], _expand_per_axis(stride, n)),
+    )
     columns = call.column(weight, weight.shape), call.column(bias, (O,))
     kernel_RK = grid(kernel, dilation).reshape(-1, kernel[-1])
     return Convolution(
@@ -113,40 +118,41 @@ def _convolution(
     )
 
 
-def _pooling_stage(call: Call, axes: list[np.ndarray], mean: bool) -> Stage:
+def _pooling_stage(call: TracedCall, axes: list[np.ndarray], mean: bool) -> Stage:
     size = call.shape[1:]
-    window_QK = pixels_of(axes, size)
+    window_QK = window_pixel_indices(axes, size)
     number_Q = (window_QK != NONE).sum(1)
-    _require(number_Q.all(), "with an empty window")
+    _require_supported(number_Q.all(), "with an empty window")
     # What a sum is divided by depends on padding and several options, so torch is asked.
     share_Q = call.again(torch.ones(1, 1, *size)).numpy().reshape(-1) / number_Q if mean else None
     return Pooling(call.shape[0], math.prod(size), window_QK, share_Q)
 
 
-def _windows(
-    call: Call, n: int, kernel: Any, stride: Any, padding: Any, dilation: Any = 1
+def _window_indices(
+    call: TracedCall, n: int, kernel: Any, stride: Any, padding: Any, dilation: Any = 1
 ) -> list[np.ndarray]:
     _size(call, n)
-    numbers = (_each(value, n) for value in (kernel, stride or kernel, padding, dilation))
+    numbers = (_expand_per_axis(value, n) for value in (kernel, stride or kernel, padding, dilation))
     return [
         s * np.arange(places)[:, None] - p + d * np.arange(k)
         for places, k, s, p, d in zip(call.after[1:], *numbers, strict=True)
     ]
 
 
-def _max_pool(
-    n: int, call: Call, kernel_size: Any, stride: Any = None, padding: Any = 0, dilation: Any = 1, *_: Any, **__: Any
+def _max_pool_stage(
+    n: int, call: TracedCall, kernel_size: Any, stride: Any = None, padding: Any = 0,
+    dilation: Any = 1, *_: Any, **__: Any
 ) -> Stage:  # fmt: skip
-    return _pooling_stage(call, _windows(call, n, kernel_size, stride, padding, dilation), mean=False)
+    return _pooling_stage(call, _window_indices(call, n, kernel_size, stride, padding, dilation), mean=False)
 
 
-def _avg_pool(
-    n: int, call: Call, kernel_size: Any, stride: Any = None, padding: Any = 0, *_: Any, **__: Any
+def _avg_pool_stage(
+    n: int, call: TracedCall, kernel_size: Any, stride: Any = None, padding: Any = 0, *_: Any, **__: Any
 ) -> Stage:
-    return _pooling_stage(call, _windows(call, n, kernel_size, stride, padding), mean=True)
+    return _pooling_stage(call, _window_indices(call, n, kernel_size, stride, padding), mean=True)
 
 
-def _adaptive_pool(n: int, mean: bool, call: Call, *_: Any, **__: Any) -> Stage:
+def _adaptive_pool_stage(n: int, mean: bool, call: TracedCall, *_: Any, **__: Any) -> Stage:
     axes = []
     for length, places in zip(_size(call, n), call.after[1:], strict=True):
         place_q1 = np.arange(places)[:, None]
@@ -156,11 +162,11 @@ def _adaptive_pool(n: int, mean: bool, call: Call, *_: Any, **__: Any) -> Stage:
     return _pooling_stage(call, axes, mean)
 
 
-def _reduction_stages(mean: bool, call: Call, dim: Any = (), keepdim: bool = False) -> list[Stage]:
+def _reduction_stages(mean: bool, call: TracedCall, dim: Any = (), keepdim: bool = False) -> list[Stage]:
     """Return the stages of a mean or sum along some axes: a pooling, after these axes are moved last."""
     axes = sorted(np.ravel(dim) % (len(call.shape) + 1) - 1)
-    _require(axes and axes[0] >= 0, "across examples")
-    index = np.moveaxis(_positions(call.shape), axes, range(-len(axes), 0)).reshape(-1)
+    _require_supported(axes and axes[0] >= 0, "across examples")
+    index = np.moveaxis(_flat_index_grid(call.shape), axes, range(-len(axes), 0)).reshape(-1)
     channels = math.prod(call.after)
     pixels = len(index) // channels
     share_Q = np.array([1 / pixels if mean else 1.0])
@@ -168,27 +174,29 @@ def _reduction_stages(mean: bool, call: Call, dim: Any = (), keepdim: bool = Fal
     return [pooling] if (np.diff(index) == 1).all() else [Gather(index, channels), pooling]
 
 
-def _group_norm(
-    call: Call, num_groups: int, weight: Any = None, bias: Any = None, eps: float = 1e-5
+def _group_norm_stage(
+    call: TracedCall, num_groups: int, weight: Any = None, bias: Any = None, eps: float = 1e-5
 ) -> Stage:
     C = call.shape[0]
     return Normalisation(C, num_groups, eps, call.column(weight, (C,)), call.column(bias, (C,)))
 
 
-def _layer_norm(
-    call: Call, normalized_shape: Any, weight: Any = None, bias: Any = None, eps: float = 1e-5, *_: Any
+def _layer_norm_stage(
+    call: TracedCall, normalized_shape: Any, weight: Any = None, bias: Any = None, eps: float = 1e-5, *_: Any
 ) -> Stage:
-    _require(tuple(np.ravel(normalized_shape)) == call.shape, "over a part of an example")
+    _require_supported(tuple(np.ravel(normalized_shape)) == call.shape, "over a part of an example")
     columns = call.column(weight, call.shape), call.column(bias, call.shape)
     return Normalisation(math.prod(call.shape), 1, eps, *columns)
 
 
-def _dropout(call: Call, p: float = 0.5, training: bool = True, inplace: bool = False) -> Stage | None:
+def _dropout_stage(
+    call: TracedCall, p: float = 0.5, training: bool = True, inplace: bool = False
+) -> Stage | None:
     return Dropout(p, 0, call.draw()) if training and p else None
 
 
-def _channel_dropout(
-    n: int, call: Call, p: float = 0.5, training: bool = True, inplace: bool = False
+def _channel_dropout_stage(
+    n: int, call: TracedCall, p: float = 0.5, training: bool = True, inplace: bool = False
 ) -> Stage | None:
     if not training or not p:
         return None
@@ -196,73 +204,83 @@ def _channel_dropout(
     return Dropout(p, call.shape[0], call.draw())
 
 
-def _softmax(log: bool, call: Call, dim: int | None = None, *_: Any, **__: Any) -> Stage:
-    _require(len(call.shape) == 1 and dim in (None, 1, -1), "over other numbers than all of an example")
+def _softmax_stage(log: bool, call: TracedCall, dim: int | None = None, *_: Any, **__: Any) -> Stage:
+    _require_supported(
+        len(call.shape) == 1 and dim in (None, 1, -1), "over other numbers than all of an example"
+    )
     return Softmax(log)
 
 
-def _embedding(
-    call: Call, weight: Any, padding_idx: int | None = None, max_norm: float | None = None, **other: Any
+def _embedding_stage(
+    call: TracedCall, weight: Any, padding_idx: int | None = None, max_norm: float | None = None, **other: Any
 ) -> Stage:
-    _require(max_norm is None and not other.get("scale_grad_by_freq"), "with max_norm or scale_grad_by_freq")
+    _require_supported(
+        max_norm is None and not other.get("scale_grad_by_freq"), "with max_norm or scale_grad_by_freq"
+    )
     number, width = weight.shape
-    _require(number <= TOKENS, f"with more than {TOKENS:,} tokens")
+    _require_supported(number <= TOKENS, f"with more than {TOKENS:,} tokens")
     padding = NONE if padding_idx is None else padding_idx % number
     return Embedding(number, width, call.column(weight, (number, width)), padding)
 
 
-def _positions(shape: Sequence[int]) -> np.ndarray:
+def _flat_index_grid(shape: Sequence[int]) -> np.ndarray:
     return np.arange(math.prod(shape)).reshape(shape)
 
 
-def _binary_stage(name: str, call: Call, other: Any, a: float = 1.0, b: float = 1.0) -> Stage:
+def _binary_stage(name: str, call: TracedCall, other: Any, a: float = 1.0, b: float = 1.0) -> Stage:
     """Return the stage that combines the input with a broadcast result, parameter or constant."""
-    _require(call.after == call.shape, "on two tensors that are both broadcast")
+    _require_supported(call.after == call.shape, "on two tensors that are both broadcast")
     shape = (1,) * (len(call.shape) + 1 - other.dim()) + tuple(other.shape)
-    index = np.broadcast_to(_positions(shape[1:]), call.shape).reshape(-1)
+    index = np.broadcast_to(_flat_index_grid(shape[1:]), call.shape).reshape(-1)
     if call.is_result(other):
-        _require(other.dim() == len(shape) and other.is_floating_point(), "across examples, or on tokens")
-        return Combination(name, index, NONE, a, b)
-    _require(shape[0] == 1, "across examples")
-    return Combination(name, index, call.column(other, other.shape), a, b)
+        _require_supported(
+            other.dim() == len(shape) and other.is_floating_point(), "across examples, or on tokens"
+        )
+        return BinaryOpStage(name, index, NONE, a, b)
+    _require_supported(shape[0] == 1, "across examples")
+    return BinaryOpStage(name, index, call.column(other, other.shape), a, b)
 
 
-def _by_channel(name: str, call: Call, other: Tensor) -> Stage:
+def _per_channel_stage(name: str, call: TracedCall, other: Tensor) -> Stage:
     """Return a function of the input and of a number for each of its channels, or one for all."""
     index = np.arange(other.numel()).repeat(math.prod(call.shape) // other.numel())
-    return Combination(name, index, call.column(other, other.shape))
+    return BinaryOpStage(name, index, call.column(other, other.shape))
 
 
-def _sum(a: float, b: float, call: Call, other: Any) -> Stage:
+def _weighted_sum_stage(a: float, b: float, call: TracedCall, other: Any) -> Stage:
     if call.swapped:
         a, b = b, a
-    return _binary_stage("total", call, other, a, b) if isinstance(other, Tensor) else _affine(a, b * other)
+    return (
+        _binary_stage("total", call, other, a, b)
+        if isinstance(other, Tensor)
+        else _affine_stage(a, b * other)
+    )
 
 
-def _add(call: Call, other: Any) -> Stage:
+def _add_stage(call: TracedCall, other: Any) -> Stage:
     if not call.tokens:
-        return _sum(1, 1, call, other)
+        return _weighted_sum_stage(1, 1, call, other)
     offset = np.asarray(other)
-    _require(offset.ndim <= len(call.shape) or len(offset) == 1, "on two tensors")
-    _require(call.after == call.shape and not call.is_result(other), "on two tensors")
+    _require_supported(offset.ndim <= len(call.shape) or len(offset) == 1, "on two tensors")
+    _require_supported(call.after == call.shape and not call.is_result(other), "on two tensors")
     return TokenShift(np.broadcast_to(offset, (1, *call.shape)).reshape(-1))
 
 
-def _mul(call: Call, other: Any) -> Stage:
-    return _binary_stage("product", call, other) if isinstance(other, Tensor) else _affine(other)
+def _mul_stage(call: TracedCall, other: Any) -> Stage:
+    return _binary_stage("product", call, other) if isinstance(other, Tensor) else _affine_stage(other)
 
 
-def _div(call: Call, other: Any) -> Stage:
-    _require(not call.swapped, "on a dividend that is broadcast")
-    return _binary_stage("quotient", call, other) if isinstance(other, Tensor) else _affine(1 / other)
+def _div_stage(call: TracedCall, other: Any) -> Stage:
+    _require_supported(not call.swapped, "on a dividend that is broadcast")
+    return _binary_stage("quotient", call, other) if isinstance(other, Tensor) else _affine_stage(1 / other)
 
 
-def _fixed_norm(
-    call: Call, running_mean: Any, running_var: Any, weight: Any = None, bias: Any = None, training: bool = False,
+def _frozen_batch_norm_stages(
+    call: TracedCall, running_mean: Any, running_var: Any, weight: Any = None, bias: Any = None, training: bool = False,
     momentum: float = 0.1, eps: float = 1e-5,
 ) -> list[Stage]:  # fmt: skip
     """Batch normalisation that is held in evaluation mode, as in a frozen body."""
-    _require(not training, "without running statistics")
+    _require_supported(not training, "without running statistics")
     scale = call.constant(lambda variance: (variance + eps).rsqrt(), running_var)
     steps = (
         ("total", call.constant(torch.neg, running_mean)),
@@ -270,60 +288,62 @@ def _fixed_norm(
         ("product", weight),
         ("total", bias),
     )
-    return [_by_channel(name, call, other) for name, other in steps if other is not None]
+    return [_per_channel_stage(name, call, other) for name, other in steps if other is not None]
 
 
-def _cat(call: Call, tensors: Sequence[Tensor], dim: int = 0) -> Stage:
+def _cat_stage(call: TracedCall, tensors: Sequence[Tensor], dim: int = 0) -> Stage:
     fits = all(call.is_result(t) and t.is_floating_point() for t in tensors)
-    _require(fits and dim % (len(call.shape) + 1), "on constants or tokens, or across examples")
+    _require_supported(fits and dim % (len(call.shape) + 1), "on constants or tokens, or across examples")
     ends = np.cumsum([t.shape[dim] for t in tensors])
-    parts = np.split(_positions(call.after), ends[:-1], dim - (dim > 0))
+    parts = np.split(_flat_index_grid(call.after), ends[:-1], dim - (dim > 0))
     return Concatenation(np.concatenate([part.reshape(-1) for part in parts]), call.after[0])
 
 
-def _selection(call: Call, *_: Any, **__: Any) -> Stage:
+def _infer_gather_stage(call: TracedCall, *_: Any, **__: Any) -> Stage:
     """Find out what a function does with numbers that it only moves, by calling it on their positions."""
     size = math.prod(call.shape)
-    _require(math.prod(call.after), "for no numbers")
+    _require_supported(math.prod(call.after), "for no numbers")
     numbers = torch.arange(1, call.examples * size + 1, dtype=torch.float64).view(-1, *call.shape)
     found_BN = call.again(numbers).reshape(call.examples, -1).long().numpy() - 1
     index = found_BN[0]
     alike = (found_BN == index + (index != NONE) * size * np.arange(call.examples)[:, None]).all()
-    _require(alike and index.max() < size, "across examples")
+    _require_supported(alike and index.max() < size, "across examples")
     return Gather(index, math.prod(call.after[:1]))
 
 
-def _getitem(call: Call, key: Any) -> Stage:
+def _getitem_stage(call: TracedCall, key: Any) -> Stage:
     first, *others = key if isinstance(key, tuple) else (key,)
-    _require(not any(isinstance(part, Tensor) for part in (first, *others)), "with a tensor as index")
+    _require_supported(
+        not any(isinstance(part, Tensor) for part in (first, *others)), "with a tensor as index"
+    )
     leaves_first = first is ... and sum(part is not None for part in others) <= len(call.shape)
-    _require(leaves_first or (isinstance(first, slice) and first == slice(None)), "across examples")
-    return _selection(call)
+    _require_supported(leaves_first or (isinstance(first, slice) and first == slice(None)), "across examples")
+    return _infer_gather_stage(call)
 
 
-def _split(call: Call, _: Any = None, dim: int = 0, **__: Any) -> Stage:
-    _require(dim % (len(call.shape) + 1), "across examples")
-    return _selection(call)
+def _split_stage(call: TracedCall, _: Any = None, dim: int = 0, **__: Any) -> Stage:
+    _require_supported(dim % (len(call.shape) + 1), "across examples")
+    return _infer_gather_stage(call)
 
 
-def _pad(call: Call, pad: Any, mode: str = "constant", value: float | None = None) -> Stage:
-    _require(not value, "with another value than zero")
-    return _selection(call)
+def _pad_stage(call: TracedCall, pad: Any, mode: str = "constant", value: float | None = None) -> Stage:
+    _require_supported(not value, "with another value than zero")
+    return _infer_gather_stage(call)
 
 
-def _interpolate(
-    call: Call, size: Any = None, scale_factor: Any = None, mode: str = "nearest", **_: Any
+def _interpolate_stage(
+    call: TracedCall, size: Any = None, scale_factor: Any = None, mode: str = "nearest", **_: Any
 ) -> Stage:
-    _require(mode == "nearest", f"in the mode {mode}")
-    return _selection(call)
+    _require_supported(mode == "nearest", f"in the mode {mode}")
+    return _infer_gather_stage(call)
 
 
-def _affine(factor: float, term: float = 0) -> Stage:
+def _affine_stage(factor: float, term: float = 0) -> Stage:
     return Activation("affine", factor, term, rising=factor >= 0)
 
 
-def _same(call: Call, *_: Any, **__: Any) -> None:
-    _require(math.prod(call.after) == math.prod(call.shape), "to other numbers")
+def _require_same_numel(call: TracedCall, *_: Any, **__: Any) -> None:
+    _require_supported(math.prod(call.after) == math.prod(call.shape), "to other numbers")
 
 
 RESHAPING = ("flatten", "unflatten", "view", "reshape", "squeeze", "unsqueeze", "contiguous", "float")
@@ -334,28 +354,28 @@ OF_TWO = ("add", "sub", "rsub", "mul", "div")
 JOINING = ("cat", "concat")
 """The functions of a list of results."""
 STAGES: dict[str, Callable[..., Stage | list[Stage] | None]] = {
-    "linear": _linear,
-    "conv1d": _convolution,
-    "conv2d": _convolution,
-    "embedding": _embedding,
-    "max_pool1d": partial(_max_pool, 1),
-    "max_pool2d": partial(_max_pool, 2),
-    "avg_pool1d": partial(_avg_pool, 1),
-    "avg_pool2d": partial(_avg_pool, 2),
-    "adaptive_max_pool1d": partial(_adaptive_pool, 1, False),
-    "adaptive_max_pool2d": partial(_adaptive_pool, 2, False),
-    "adaptive_avg_pool1d": partial(_adaptive_pool, 1, True),
-    "adaptive_avg_pool2d": partial(_adaptive_pool, 2, True),
+    "linear": _linear_stage,
+    "conv1d": _convolution_stage,
+    "conv2d": _convolution_stage,
+    "embedding": _embedding_stage,
+    "max_pool1d": partial(_max_pool_stage, 1),
+    "max_pool2d": partial(_max_pool_stage, 2),
+    "avg_pool1d": partial(_avg_pool_stage, 1),
+    "avg_pool2d": partial(_avg_pool_stage, 2),
+    "adaptive_max_pool1d": partial(_adaptive_pool_stage, 1, False),
+    "adaptive_max_pool2d": partial(_adaptive_pool_stage, 2, False),
+    "adaptive_avg_pool1d": partial(_adaptive_pool_stage, 1, True),
+    "adaptive_avg_pool2d": partial(_adaptive_pool_stage, 2, True),
     "mean": partial(_reduction_stages, True),
     "sum": partial(_reduction_stages, False),
-    "batch_norm": _fixed_norm,
-    "group_norm": _group_norm,
-    "layer_norm": _layer_norm,
-    "dropout": _dropout,
-    "dropout1d": partial(_channel_dropout, 1),
-    "dropout2d": partial(_channel_dropout, 2),
-    "softmax": partial(_softmax, False),
-    "log_softmax": partial(_softmax, True),
+    "batch_norm": _frozen_batch_norm_stages,
+    "group_norm": _group_norm_stage,
+    "layer_norm": _layer_norm_stage,
+    "dropout": _dropout_stage,
+    "dropout1d": partial(_channel_dropout_stage, 1),
+    "dropout2d": partial(_channel_dropout_stage, 2),
+    "softmax": partial(_softmax_stage, False),
+    "log_softmax": partial(_softmax_stage, True),
     "relu": lambda _, inplace=False: Activation("relu"),
     "tanh": lambda _: Activation("tanh"),
     "sigmoid": lambda _: Activation("sigmoid"),
@@ -372,22 +392,22 @@ STAGES: dict[str, Callable[..., Stage | list[Stage] | None]] = {
     "silu": lambda _, inplace=False: Activation("silu", rising=False),
     "hardswish": lambda _, inplace=False: Activation("hard_swish", rising=False),
     "hardsigmoid": lambda _, inplace=False: Activation("hard_sigmoid"),
-    "add": _add,
-    "sub": partial(_sum, 1, -1),
-    "rsub": partial(_sum, -1, 1),
-    "neg": lambda _: _affine(-1),
-    "mul": _mul,
-    "div": _div,
-    "prelu": lambda call, weight: _by_channel("prelu", call, weight),
-    "getitem": _getitem,
-    "chunk": _split,
-    "split": _split,
-    "pad": _pad,
-    "interpolate": _interpolate,
-    "clone": _same,
-    "detach": _same,  # the recording refuses it if it cuts a gradient off
-    **dict.fromkeys(("transpose", "permute", "expand", "expand_as"), _selection),
-    **dict.fromkeys(JOINING, _cat),
-    **dict.fromkeys(RESHAPING, _same),
+    "add": _add_stage,
+    "sub": partial(_weighted_sum_stage, 1, -1),
+    "rsub": partial(_weighted_sum_stage, -1, 1),
+    "neg": lambda _: _affine_stage(-1),
+    "mul": _mul_stage,
+    "div": _div_stage,
+    "prelu": lambda call, weight: _per_channel_stage("prelu", call, weight),
+    "getitem": _getitem_stage,
+    "chunk": _split_stage,
+    "split": _split_stage,
+    "pad": _pad_stage,
+    "interpolate": _interpolate_stage,
+    "clone": _require_same_numel,
+    "detach": _require_same_numel,  # the recording refuses it if it cuts a gradient off
+    **dict.fromkeys(("transpose", "permute", "expand", "expand_as"), _infer_gather_stage),
+    **dict.fromkeys(JOINING, _cat_stage),
+    **dict.fromkeys(RESHAPING, _require_same_numel),
 }
 """The name of one of torch's functions, without underscores around it -> its entry."""

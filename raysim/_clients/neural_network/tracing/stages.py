@@ -199,7 +199,7 @@ class Gather:
 
 
 @dataclass(frozen=True, eq=False)
-class Combination:
+class BinaryOpStage:
     """A function of each number and of one of a second operand.
 
     Args:
@@ -232,7 +232,7 @@ class Concatenation:
 
 Stage = (
     LinearStage | Convolution | Pooling | Normalisation | Activation | Dropout | Softmax | TokenShift | Embedding
-    | Gather | Combination | Concatenation
+    | Gather | BinaryOpStage | Concatenation
 )  # fmt: skip
 
 
@@ -260,13 +260,13 @@ class Graph:
         """The stages of all nodes."""
         return [node.stage for node in self.nodes]
 
-    def uses(self) -> Counter[int]:
+    def result_use_counts(self) -> Counter[int]:
         """Return how often each result is taken."""
         return Counter(result for node in self.nodes for result in node.inputs)
 
-    def chains(self) -> list[list[Node]]:
+    def split_into_chains(self) -> list[list[Node]]:
         """Cut the nodes into runs in which each takes only the result of the one before, and no other node does."""
-        uses = self.uses()
+        uses = self.result_use_counts()
         chains: list[list[Node]] = []
         for k, node in enumerate(self.nodes):
             if not chains or node.inputs != (k,) or uses[k] > 1:
@@ -275,7 +275,7 @@ class Graph:
         return chains
 
 
-def pixels_of(axes: Sequence[np.ndarray], size: Sequence[int]) -> np.ndarray:
+def window_pixel_indices(axes: Sequence[np.ndarray], size: Sequence[int]) -> np.ndarray:
     """Return the pixels of an image's windows, [places, pixels in a window]; ``NONE`` for those outside.
 
     Args:

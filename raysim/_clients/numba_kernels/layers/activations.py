@@ -14,27 +14,27 @@ from typing import Any
 import numpy as np
 
 from raysim._clients.neural_network.tracing.stages import Activation
-from raysim._clients.numba_kernels.compile import Callee, inlined
+from raysim._clients.numba_kernels.compile import LazyCompiledFunction, inlined
 from raysim._clients.numba_kernels.exponential import exp32, expm1
-from raysim._clients.numba_kernels.forward_backward import kernel, record, view_at
-from raysim._clients.numba_kernels.program_builder import Builder, Memory
+from raysim._clients.numba_kernels.forward_backward import example_buffer_view, kernel, record
+from raysim._clients.numba_kernels.program_builder import Buffer, ProgramBuilder
 
 SLOPES = record("slopes", "a b")
 ZERO, HALF, ONE, TWO, THREE = map(np.float32, [0, 0.5, 1, 2, 3])
-KERNELS: dict[str, Callee] = {}
+KERNELS: dict[str, LazyCompiledFunction] = {}
 """The forward kernels by the names of the activations."""
 
 
-def place(builder: Builder, stage: Activation) -> None:
+def add_activation_stage(builder: ProgramBuilder, stage: Activation) -> None:
     """Add an activation."""
-    slopes = Memory(builder.size, each=True)
-    builder.add(SLOPES, KERNELS[stage.name], by_slopes, slopes=slopes, a=stage.a, b=stage.b)
+    slopes = Buffer(builder.size, each=True)
+    builder.add(SLOPES, KERNELS[stage.name], activation_backward, slopes=slopes, a=stage.a, b=stage.b)
 
 
-def _apply(stage, now, i):
+def _activation_forward(stage, now, i):
     x, slopes, a, b = (
-        view_at(now, stage.x, i, stage.size),
-        view_at(now, stage.slopes, i, stage.size),
+        example_buffer_view(now, stage.x, i, stage.size),
+        example_buffer_view(now, stage.slopes, i, stage.size),
         stage.a,
         stage.b,
     )
@@ -42,21 +42,24 @@ def _apply(stage, now, i):
         x[j], slopes[j] = _function(x[j], a, b)
 
 
-_function: Any = None  # each activation has a copy of ``_apply`` in which this is its function
+_function: Any = None  # each activation has a copy of ``_activation_forward`` in which this is its function
 
 
 def activation(function: Callable[..., Any]) -> Any:
     """Decorator that gives a function its kernel. A closure would not do, since Numba cannot cache it."""
-    own = FunctionType(_apply.__code__, globals() | {"_function": inlined(function)})
+    own = FunctionType(_activation_forward.__code__, globals() | {"_function": inlined(function)})
     own.__qualname__ = function.__name__
     KERNELS[function.__name__] = kernel(SLOPES)(own)
     return inlined(function)
 
 
 @kernel(SLOPES)
-def by_slopes(stage, now, i):
+def activation_backward(stage, now, i):
     """Multiply the gradient by the slopes that the forward pass has kept."""
-    dx, slopes = view_at(now, stage.dx, i, stage.size), view_at(now, stage.slopes, i, stage.size)
+    dx, slopes = (
+        example_buffer_view(now, stage.dx, i, stage.size),
+        example_buffer_view(now, stage.slopes, i, stage.size),
+    )
     for j in range(len(dx)):
         dx[j] *= slopes[j]
 

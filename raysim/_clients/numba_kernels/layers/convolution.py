@@ -18,20 +18,25 @@ from raysim._clients.numba_kernels.arrays import clear, integers_at, numbers_at,
 from raysim._clients.numba_kernels.compile import inner
 from raysim._clients.numba_kernels.forward_backward import (
     add_gradient,
-    at,
+    example_address,
+    example_buffer_view,
     kernel,
+    parameter_address,
     record,
-    view_at,
-    weights_at,
 )
-from raysim._clients.numba_kernels.layers.data_movement import arrange
-from raysim._clients.numba_kernels.layers.pooling import largest_of, pool
-from raysim._clients.numba_kernels.program_builder import Builder, Memory, channels_last, whole_number
+from raysim._clients.numba_kernels.layers.data_movement import add_reorder_stage
+from raysim._clients.numba_kernels.layers.pooling import max_pool_fields, pool
+from raysim._clients.numba_kernels.program_builder import (
+    Buffer,
+    ProgramBuilder,
+    channels_last,
+    round_up_to_multiple,
+)
 from raysim._clients.numba_kernels.tiled_matmul import HALF, LANES, PIECES, PLACES, TALL
 
-products: Any = tiled_matmul.products
+products: Any = tiled_matmul.accumulate_products
 add_rows: Any = tiled_matmul.add_rows
-add_scaled: Any = tiled_matmul.add_scaled  # Numba supplies their first argument
+add_scaled: Any = tiled_matmul.add_scaled_pieces  # Numba supplies their first argument
 
 CONVOLUTION = record(
     "outputs places padded kernel weights runs pitch weight bias "
@@ -62,15 +67,21 @@ STRIP = 128
 """Places whose share of the filters' gradient is summed at once, while their numbers are in the first-level cache."""
 
 
-def place(builder: Builder, stage: Convolution, pooling: Pooling | None = None) -> None:
+def add_convolution_stage(
+    builder: ProgramBuilder, stage: Convolution, pooling: Pooling | None = None
+) -> None:
     """Add a convolution, and max pooling after it."""
     C, O, Q, kernel_RK = stage.channels, stage.outputs, len(stage.window_Q), stage.kernel_RK
-    arrange(builder, (np.arange(C)[:, None] + C * stage.inside_N).reshape(-1), C * stage.padded)
+    add_reorder_stage(builder, (np.arange(C)[:, None] + C * stage.inside_N).reshape(-1), C * stage.padded)
     builder.last.x.each = True
     if (np.diff(kernel_RK) != 1).any():  # with dilation, each pixel is a run
         kernel_RK = kernel_RK.reshape(-1, 1)
     run, length, K = C * kernel_RK[:, 0], C * kernel_RK.shape[1], C * kernel_RK.size
-    pitch, columns, piece = whole_number(length, HALF), whole_number(O, HALF), np.arange(0, length, HALF)
+    pitch, columns, piece = (
+        round_up_to_multiple(length, HALF),
+        round_up_to_multiple(O, HALF),
+        np.arange(0, length, HALF),
+    )
     o_O1, k_GK = np.arange(O)[:, None], channels_last(C, kernel_RK.size).reshape(stage.groups, -1)
     k_OK = k_GK.repeat(O // stage.groups, 0)
     filter_OK = (o_O1 * len(run) + k_OK // length) * pitch + k_OK % length
@@ -85,16 +96,16 @@ def place(builder: Builder, stage: Convolution, pooling: Pooling | None = None) 
         "filter_of": filter_OK,
         "change_of": filter_OK if pooling else k_OK * columns + o_O1,
     }
-    pooled = largest_of(pooling) if pooling else {"pooled": Q, "of": 0, "windows": 0, "origins": 0}
+    pooled = max_pool_fields(pooling) if pooling else {"pooled": Q, "of": 0, "windows": 0, "origins": 0}
     listed = O * pooled["pooled"] if pooling else 0
     builder.add(
-        CONVOLUTION, convolve, pooled_back if pooling else dense_back,
+        CONVOLUTION, conv_forward, pooled_conv_backward if pooling else dense_conv_backward,
         builder.values(channels_last(O, pooled["pooled"])),
         outputs=O, places=Q, padded=C * stage.padded, kernel=K, runs=len(run), pitch=pitch, weight=stage.weight,
         bias=stage.bias, weights=stage.weights, run=run, count=np.arange(O), pieces=len(run) * len(piece),
-        panels=Memory(whole_number(O, LANES) * (K + 1)), filters=Memory(O * len(run) * pitch),
-        changes=Memory(columns * len(run) * pitch), biases=Memory(O), z=Memory(O * Q if pooling else 0),
-        items=Memory(4 * listed + 2), factors=Memory(2 * listed), begins=Memory(2 * (O + Q + 2)), **pooled,
+        panels=Buffer(round_up_to_multiple(O, LANES) * (K + 1)), filters=Buffer(O * len(run) * pitch),
+        changes=Buffer(columns * len(run) * pitch), biases=Buffer(O), z=Buffer(O * Q if pooling else 0),
+        items=Buffer(4 * listed + 2), factors=Buffer(2 * listed), begins=Buffer(2 * (O + Q + 2)), **pooled,
         # Tiles read a few entries beyond the last, where they must find that one again.
         **{name: np.pad(table.reshape(-1), (0, PIECES), "edge") for name, table in rows.items()},
         **{name: table.astype(np.uint32) for name, table in weights.items()},
@@ -102,8 +113,8 @@ def place(builder: Builder, stage: Convolution, pooling: Pooling | None = None) 
 
 
 @inner
-def _sum_products(M, N, K, a, a_at, k_at, y, ly, apart, biased, z, z_at):
-    """``tiles.products`` for M rows and N columns; y's next 16 columns are ``apart`` numbers further.
+def _tiled_products(M, N, K, a, a_at, k_at, y, ly, apart, biased, z, z_at):
+    """``tiles.accumulate_products`` for M rows and N columns; y's next 16 columns are ``apart`` numbers further.
 
     The last columns come first, since what they write beyond a row is overwritten by the next row's first.
     """
@@ -115,54 +126,56 @@ def _sum_products(M, N, K, a, a_at, k_at, y, ly, apart, biased, z, z_at):
 
 
 @inner
-def _scatter(w, positions, target):
+def _scatter_weights(w, positions, target):
     position = positions_at(positions, len(w))
     for j in range(len(w)):
         target[position[j]] = w[j]
 
 
 @kernel(CONVOLUTION)
-def convolve(stage, now, i):
+def conv_forward(stage, now, i):
     """Apply the filters, which the first example copies from the client's row."""
     O, K, panel = stage.outputs, stage.kernel, LANES * (stage.kernel + 1)
     if i == 0:
-        w = numbers_at(weights_at(now, stage.weight), stage.weights)
-        panels = view_at(now, stage.panels, 0, O * panel)
-        _scatter(w, stage.panel_of, panels)
+        w = numbers_at(parameter_address(now, stage.weight), stage.weights)
+        panels = example_buffer_view(now, stage.panels, 0, O * panel)
+        _scatter_weights(w, stage.panel_of, panels)
         if stage.passes:
-            _scatter(w, stage.filter_of, view_at(now, stage.filters, 0, O * K))
+            _scatter_weights(w, stage.filter_of, example_buffer_view(now, stage.filters, 0, O * K))
         for o in range(O if stage.bias != NONE else 0):
-            panels[o // LANES * panel + o % LANES] = numbers_at(weights_at(now, stage.bias), O)[o]
+            panels[o // LANES * panel + o % LANES] = numbers_at(parameter_address(now, stage.bias), O)[o]
     x, z, filters = (
-        at(now, stage.x, i),
-        at(now, stage.z if stage.of else stage.y, i),
-        at(now, stage.panels, 0),
+        example_address(now, stage.x, i),
+        example_address(now, stage.z if stage.of else stage.y, i),
+        example_address(now, stage.panels, 0),
     )
-    _sum_products(stage.places, O, K, x, stage.window, stage.reads, filters, LANES, panel, 1, z, stage.pixel)
+    _tiled_products(
+        stage.places, O, K, x, stage.window, stage.reads, filters, LANES, panel, 1, z, stage.pixel
+    )
     if stage.of:
-        pool(stage, O, z, at(now, stage.y, i), at(now, stage.origins, i))
+        pool(stage, O, z, example_address(now, stage.y, i), example_address(now, stage.origins, i))
 
 
 @inner
-def _begin_back(stage, now, i):
+def _begin_backward(stage, now, i):
     """Clear the gradients that this example is the first to add to, and add that of the biases."""
-    O, biases = stage.outputs, view_at(now, stage.biases, 0, stage.outputs)
+    O, biases = stage.outputs, example_buffer_view(now, stage.biases, 0, stage.outputs)
     if i == 0:
-        clear(view_at(now, stage.changes, 0, -(-O // HALF) * HALF * stage.runs * stage.pitch))
+        clear(example_buffer_view(now, stage.changes, 0, -(-O // HALF) * HALF * stage.runs * stage.pitch))
         clear(biases)
     if stage.passes:
-        clear(view_at(now, stage.dx, i, stage.padded))
+        clear(example_buffer_view(now, stage.dx, i, stage.padded))
     if stage.trains_bias:
-        add_rows(O, stage.pooled, at(now, stage.dy, i), at(now, stage.biases, 0))
+        add_rows(O, stage.pooled, example_address(now, stage.dy, i), example_address(now, stage.biases, 0))
 
 
 @inner
-def _end_back(stage, now, i):
+def _apply_weight_gradient(stage, now, i):
     """After the last example: target <- beta source + alpha gradient."""
     if i + 1 < now.examples:
         return
     size, beta, alpha = stage.weights, now.beta, now.alpha
-    changes, position = view_at(now, stage.changes, 0, size), positions_at(stage.change_of, size)
+    changes, position = example_buffer_view(now, stage.changes, 0, size), positions_at(stage.change_of, size)
     source, target = (
         numbers_at(now.source + 4 * stage.weight, size),
         numbers_at(now.target + 4 * stage.weight, size),
@@ -170,24 +183,29 @@ def _end_back(stage, now, i):
     for j in range(size if stage.trains_weight else 0):
         target[j] = alpha * changes[position[j]] + (beta * source[j] if beta != 0 else np.float32(0))
     for o in range(stage.outputs if stage.trains_bias else 0):
-        add_gradient(now, stage.bias + o, view_at(now, stage.biases, 0, stage.outputs)[o])
+        add_gradient(now, stage.bias + o, example_buffer_view(now, stage.biases, 0, stage.outputs)[o])
 
 
 @kernel(CONVOLUTION)
-def dense_back(stage, now, i):
+def dense_conv_backward(stage, now, i):
     """Both gradients as products of matrices."""
-    _begin_back(stage, now, i)
-    O, Q, x, dy = stage.outputs, stage.places, at(now, stage.x, i), at(now, stage.dy, i)
-    changes, size = at(now, stage.changes, 0), stage.runs * stage.pitch
+    _begin_backward(stage, now, i)
+    O, Q, x, dy = (
+        stage.outputs,
+        stage.places,
+        example_address(now, stage.x, i),
+        example_address(now, stage.dy, i),
+    )
+    changes, size = example_address(now, stage.changes, 0), stage.runs * stage.pitch
     for q in range(0, Q if stage.trains_weight else 0, STRIP):
         window, dy_q = stage.window + 8 * q, dy + 4 * q * O
-        _sum_products(
+        _tiled_products(
             stage.kernel, O, min(STRIP, Q - q), x, stage.reads, window, dy_q, O, LANES, 0, changes, stage.change_row
         )  # fmt: skip
     for r in range(stage.runs if stage.passes else 0):
-        filters = at(now, stage.filters + r * stage.pitch, 0)
-        dx = at(now, stage.dx, i) + 4 * integers_at(stage.run, stage.runs)[r]
-        _sum_products(
+        filters = example_address(now, stage.filters + r * stage.pitch, 0)
+        dx = example_address(now, stage.dx, i) + 4 * integers_at(stage.run, stage.runs)[r]
+        _tiled_products(
             Q,
             stage.pitch,
             O,
@@ -201,17 +219,23 @@ def dense_back(stage, now, i):
             dx,
             stage.down_window,
         )
-    _end_back(stage, now, i)
+    _apply_weight_gradient(stage, now, i)
 
 
 @kernel(CONVOLUTION)
-def pooled_back(stage, now, i):
+def pooled_conv_backward(stage, now, i):
     """Both gradients from the outputs' gradients that are not zero."""
-    _begin_back(stage, now, i)
+    _begin_backward(stage, now, i)
     O, most = stage.outputs, stage.outputs * stage.pooled
-    place, factor = integers_at(at(now, stage.items, 0), most), view_at(now, stage.factors, 0, most)
-    begins = integers_at(at(now, stage.begins, 0), O + 1)
-    origins, dy = positions_at(at(now, stage.origins, i), most), view_at(now, stage.dy, i, most)
+    place, factor = (
+        integers_at(example_address(now, stage.items, 0), most),
+        example_buffer_view(now, stage.factors, 0, most),
+    )
+    begins = integers_at(example_address(now, stage.begins, 0), O + 1)
+    origins, dy = (
+        positions_at(example_address(now, stage.origins, i), most),
+        example_buffer_view(now, stage.dy, i, most),
+    )
     n, one, none = np.uint64(0), np.uint64(1), np.uint64(0)  # unsigned, so that Numba need not look for n < 0
     for o in range(O):
         begins[o], j = n, np.uint64(o)
@@ -221,41 +245,50 @@ def pooled_back(stage, now, i):
             j += np.uint64(O)
     begins[O] = n
     if stage.trains_weight:
-        _add_filters(stage, now, at(now, stage.x, i), place, begins)
+        _add_filter_gradient(stage, now, example_address(now, stage.x, i), place, begins)
     if stage.passes:
-        _add_inputs(stage, now, at(now, stage.dx, i), place, begins)
-    _end_back(stage, now, i)
+        _add_input_gradient(stage, now, example_address(now, stage.dx, i), place, begins)
+    _apply_weight_gradient(stage, now, i)
 
 
 @inner
-def _add_filters(stage, now, x, place, begins):
+def _add_filter_gradient(stage, now, x, place, begins):
     """Add the gradient of the filters: for each output, the sum of the windows that are listed."""
-    items, window = at(now, stage.items + 2 * len(place), 0), integers_at(stage.window, stage.places)
+    items, window = (
+        example_address(now, stage.items + 2 * len(place), 0),
+        integers_at(stage.window, stage.places),
+    )
     own = integers_at(items, len(place))
     for n in range(begins[stage.outputs]):
         own[n] = window[np.uint64(place[n])]
     for o in range(stage.outputs):
-        target, n = at(now, stage.changes + o * stage.runs * stage.pitch, 0), begins[o]
+        target, n = example_address(now, stage.changes + o * stage.runs * stage.pitch, 0), begins[o]
         for j in range(0, stage.pieces, PIECES):
             t_at, s_at, factors = (
                 stage.filter_piece + 8 * j,
                 stage.image_piece + 8 * j,
-                at(now, stage.factors + n, 0),
+                example_address(now, stage.factors + n, 0),
             )
             add_scaled(stage.pieces - j, target, t_at, x, s_at, items + 8 * n, factors, begins[o + 1] - n)
 
 
 @inner
-def _add_inputs(stage, now, dx, place, begins):
+def _add_input_gradient(stage, now, dx, place, begins):
     """Add the gradient of the input: at each place, the sum of the filters that are listed."""
     O, Q, most = stage.outputs, stage.places, len(place)
-    items, factors = at(now, stage.items + 2 * most, 0), at(now, stage.factors + most, 0)
+    items, factors = (
+        example_address(now, stage.items + 2 * most, 0),
+        example_address(now, stage.factors + most, 0),
+    )
     own, factor, sorted_factor = (
         integers_at(items, most),
-        view_at(now, stage.factors, 0, most),
+        example_buffer_view(now, stage.factors, 0, most),
         numbers_at(factors, most),
     )
-    ends, window = integers_at(at(now, stage.begins + 2 * (O + 1), 0), Q + 1), integers_at(stage.window, Q)
+    ends, window = (
+        integers_at(example_address(now, stage.begins + 2 * (O + 1), 0), Q + 1),
+        integers_at(stage.window, Q),
+    )
     for q in range(Q + 1):
         ends[q] = 0
     for n in range(begins[O]):
@@ -267,7 +300,7 @@ def _add_inputs(stage, now, dx, place, begins):
             j = ends[place[n]]
             own[j], sorted_factor[j] = o * stage.runs * stage.pitch, factor[n]
             ends[place[n]] = j + 1
-    filters, n = at(now, stage.filters, 0), 0
+    filters, n = example_address(now, stage.filters, 0), 0
     for q in range(Q):
         for j in range(0, stage.pieces if ends[q] > n else 0, PIECES):
             target, t_at, s_at = dx + 4 * window[q], stage.image_piece + 8 * j, stage.filter_piece + 8 * j

@@ -10,38 +10,46 @@ import numpy as np
 from raysim._clients.neural_network.tracing.stages import NONE, Concatenation, Gather
 from raysim._clients.numba_kernels.arrays import clear, positions_at
 from raysim._clients.numba_kernels.compile import inner
-from raysim._clients.numba_kernels.forward_backward import kernel, record, view_at
-from raysim._clients.numba_kernels.program_builder import Builder, Values, channels_last
+from raysim._clients.numba_kernels.forward_backward import example_buffer_view, kernel, record
+from raysim._clients.numba_kernels.program_builder import ActivationLayout, ProgramBuilder, channels_last
 
 MOVE = record("origins ends runs length outputs")
 """Runs of adjacent numbers, all of one length, with tables of where they begin in x and in y; the size of y."""
 
 
-def arrange(builder: Builder, order: np.ndarray, size: int = 0) -> None:
+def add_reorder_stage(builder: ProgramBuilder, order: np.ndarray, size: int = 0) -> None:
     """Bring the last outputs into this order, among ``size`` numbers of which the others are zero, unless they are."""
     last, size = builder.last, size or len(order)
     if size == last.x.size and np.array_equal(order, last.order):
         return
-    builder.add(MOVE, move, move_back, builder.values(order, size), **_runs(last.order, order))
+    builder.add(
+        MOVE,
+        copy_forward,
+        copy_backward,
+        builder.values(order, size),
+        **_copy_stage_fields(last.order, order),
+    )
 
 
-def fork(builder: Builder) -> None:
+def fork(builder: ProgramBuilder) -> None:
     """Go on with a copy of the last outputs, which later stages need too. Its gradient is added to theirs."""
     order = builder.last.order
-    builder.add(MOVE, move, add_back, builder.values(order), **_runs(order, order))
+    builder.add(
+        MOVE, copy_forward, accumulate_backward, builder.values(order), **_copy_stage_fields(order, order)
+    )
 
 
-def gather(builder: Builder, index: np.ndarray, order: np.ndarray) -> None:
+def gather(builder: ProgramBuilder, index: np.ndarray, order: np.ndarray) -> None:
     """Go on with the last outputs at these positions, or zeros for ``NONE``, in this order."""
     if np.array_equal(index, np.arange(builder.size)):
-        arrange(builder, order)
+        add_reorder_stage(builder, order)
         return
-    runs = _runs(builder.last.order[index[index != NONE]], order[index != NONE])
+    runs = _copy_stage_fields(builder.last.order[index[index != NONE]], order[index != NONE])
     runs["outputs"] = len(order)
-    builder.add(MOVE, select, select_back, builder.values(order), **runs)
+    builder.add(MOVE, select, gather_backward, builder.values(order), **runs)
 
 
-def place_selection(builder: Builder, stage: Gather) -> None:
+def add_gather_stage(builder: ProgramBuilder, stage: Gather) -> None:
     """Add a selection. A permutation only changes where later stages look."""
     index = stage.index
     if np.array_equal(np.sort(index), np.arange(builder.size)):
@@ -50,17 +58,17 @@ def place_selection(builder: Builder, stage: Gather) -> None:
         gather(builder, index, channels_last(stage.channels, len(index) // stage.channels))
 
 
-def place_concatenation(builder: Builder, stage: Concatenation, *others: Values) -> None:
+def add_concat_stage(builder: ProgramBuilder, stage: Concatenation, *others: ActivationLayout) -> None:
     """Add a concatenation of the last outputs and others."""
     out = builder.values(channels_last(stage.channels, len(stage.place) // stage.channels))
     ends = out.order[stage.place]
     for part in (builder.last, *others):
         builder.last = part
         own, ends = np.split(ends, [builder.size])
-        builder.add(MOVE, move, move_back, out, **_runs(part.order, own))
+        builder.add(MOVE, copy_forward, copy_backward, out, **_copy_stage_fields(part.order, own))
 
 
-def _runs(origins: np.ndarray, ends: np.ndarray) -> dict[str, Any]:
+def _copy_stage_fields(origins: np.ndarray, ends: np.ndarray) -> dict[str, Any]:
     """Return the fields of a stage that moves numbers from some places to others."""
     by_end = np.argsort(ends)
     origins = origins[by_end].astype(np.uint32)
@@ -87,34 +95,52 @@ ALL = 1 << 32  # the tables say where numbers are, so the length of a view does 
 
 
 @kernel(MOVE)
-def move(stage, now, i):
+def copy_forward(stage, now, i):
     """Copy x to y."""
     origins, ends = positions_at(stage.origins, stage.runs), positions_at(stage.ends, stage.runs)
-    _copy(view_at(now, stage.x, i, ALL), origins, view_at(now, stage.y, i, ALL), ends, stage.length)
+    _copy(
+        example_buffer_view(now, stage.x, i, ALL),
+        origins,
+        example_buffer_view(now, stage.y, i, ALL),
+        ends,
+        stage.length,
+    )
 
 
 @kernel(MOVE)
-def move_back(stage, now, i):
+def copy_backward(stage, now, i):
     """Copy dy to dx."""
     origins, ends = positions_at(stage.origins, stage.runs), positions_at(stage.ends, stage.runs)
-    _copy(view_at(now, stage.dy, i, ALL), ends, view_at(now, stage.dx, i, ALL), origins, stage.length)
+    _copy(
+        example_buffer_view(now, stage.dy, i, ALL),
+        ends,
+        example_buffer_view(now, stage.dx, i, ALL),
+        origins,
+        stage.length,
+    )
 
 
 @kernel(MOVE)
 def select(stage, now, i):
     """Copy x to y, which is zero elsewhere."""
-    y = view_at(now, stage.y, i, stage.outputs)
+    y = example_buffer_view(now, stage.y, i, stage.outputs)
     clear(y)
     origins = positions_at(stage.origins, stage.runs)
-    _copy(view_at(now, stage.x, i, ALL), origins, y, positions_at(stage.ends, stage.runs), stage.length)
+    _copy(
+        example_buffer_view(now, stage.x, i, ALL),
+        origins,
+        y,
+        positions_at(stage.ends, stage.runs),
+        stage.length,
+    )
 
 
 @inner
-def _add_back(stage, now, i):
+def _add_output_gradient(stage, now, i):
     origins = positions_at(stage.origins, stage.runs)
     ends = positions_at(stage.ends, stage.runs)
-    dx = view_at(now, stage.dx, i, ALL)
-    dy = view_at(now, stage.dy, i, ALL)
+    dx = example_buffer_view(now, stage.dx, i, ALL)
+    dy = example_buffer_view(now, stage.dy, i, ALL)
     for r in range(stage.runs):
         run = dy[ends[r] :]
         to = dx[origins[r] :]
@@ -123,13 +149,13 @@ def _add_back(stage, now, i):
 
 
 @kernel(MOVE)
-def add_back(stage, now, i):
+def accumulate_backward(stage, now, i):
     """Add dy to dx."""
-    _add_back(stage, now, i)
+    _add_output_gradient(stage, now, i)
 
 
 @kernel(MOVE)
-def select_back(stage, now, i):
+def gather_backward(stage, now, i):
     """Give each input the sum of the gradients of its copies."""
-    clear(view_at(now, stage.dx, i, stage.size))
-    _add_back(stage, now, i)
+    clear(example_buffer_view(now, stage.dx, i, stage.size))
+    _add_output_gradient(stage, now, i)

@@ -13,20 +13,25 @@ from numba import int64
 from raysim._clients.neural_network.tracing.stages import NONE, Convolution
 from raysim._clients.numba_kernels import tiled_matmul
 from raysim._clients.numba_kernels.arrays import clear, integers_at, numbers_at
-from raysim._clients.numba_kernels.compile import inner, separate
+from raysim._clients.numba_kernels.compile import compile_without_inlining, inner
 from raysim._clients.numba_kernels.forward_backward import (
     add_gradient,
-    at,
+    example_address,
+    example_buffer_view,
     kernel,
+    parameter_address,
     record,
-    view_at,
-    weights_at,
 )
-from raysim._clients.numba_kernels.layers.data_movement import arrange
-from raysim._clients.numba_kernels.program_builder import Builder, Memory, channels_last, whole_number
+from raysim._clients.numba_kernels.layers.data_movement import add_reorder_stage
+from raysim._clients.numba_kernels.program_builder import (
+    Buffer,
+    ProgramBuilder,
+    channels_last,
+    round_up_to_multiple,
+)
 from raysim._clients.numba_kernels.tiled_matmul import HALF, PIXELS
 
-by_lane: Any = tiled_matmul.by_lane
+by_lane: Any = tiled_matmul.per_channel_product_tile
 add_rows: Any = tiled_matmul.add_rows  # Numba supplies their first argument
 
 DEPTHWISE = record(
@@ -40,13 +45,13 @@ changes   their gradient
 """
 
 
-def place(builder: Builder, stage: Convolution) -> None:
+def add_depthwise_stage(builder: ProgramBuilder, stage: Convolution) -> None:
     """Add a depthwise convolution."""
     C = stage.channels
     Q = len(stage.window_Q)
     K = stage.kernel_RK.size
-    pitch = whole_number(C, HALF)
-    arrange(builder, (np.arange(C)[:, None] + C * stage.inside_N).reshape(-1), C * stage.padded)
+    pitch = round_up_to_multiple(C, HALF)
+    add_reorder_stage(builder, (np.arange(C)[:, None] + C * stage.inside_N).reshape(-1), C * stage.padded)
     builder.last.x.each = True
     tables: dict[str, Any] = {
         "window": C * stage.window_Q,
@@ -57,15 +62,15 @@ def place(builder: Builder, stage: Convolution) -> None:
     # Tiles read a few entries beyond the last, where they must find that one again.
     tables = {name: np.pad(table, (0, PIXELS), "edge") for name, table in tables.items()}
     builder.add(
-        DEPTHWISE, convolve, convolve_back, builder.values(channels_last(C, Q)),
+        DEPTHWISE, depthwise_forward, depthwise_backward, builder.values(channels_last(C, Q)),
         channels=C, pitch=pitch, places=Q, padded=C * stage.padded, kernel=K, weight=stage.weight, bias=stage.bias,
-        filters=Memory(pitch * (K + 1)), changes=Memory(pitch * (K + 1)), **tables,
+        filters=Buffer(pitch * (K + 1)), changes=Buffer(pitch * (K + 1)), **tables,
     )  # fmt: skip
 
 
-@separate(*[int64] * 11)
-def sum_by_channel(M, C, K, a, a_at, k_at, y, ly, biased, z, z_at):
-    """``tiles.by_lane`` for M rows and C channels.
+@compile_without_inlining(*[int64] * 11)
+def per_channel_products(M, C, K, a, a_at, k_at, y, ly, biased, z, z_at):
+    """``tiles.per_channel_product_tile`` for M rows and C channels.
 
     The last channels come first, since what they write beyond a row is overwritten by the next row's first.
     """
@@ -75,46 +80,57 @@ def sum_by_channel(M, C, K, a, a_at, k_at, y, ly, biased, z, z_at):
 
 
 @kernel(DEPTHWISE)
-def convolve(stage, now, i):
+def depthwise_forward(stage, now, i):
     """Apply the filters, which the first example copies from the client's row."""
     C, K, pitch = stage.channels, stage.kernel, stage.pitch
-    filters = view_at(now, stage.filters, 0, pitch * (K + 1))
-    w, bias = numbers_at(weights_at(now, stage.weight), C * K), numbers_at(weights_at(now, stage.bias), C)
+    filters = example_buffer_view(now, stage.filters, 0, pitch * (K + 1))
+    w, bias = (
+        numbers_at(parameter_address(now, stage.weight), C * K),
+        numbers_at(parameter_address(now, stage.bias), C),
+    )
     for c in range(0 if i else C):
         if stage.bias != NONE:
             filters[c] = bias[c]
         for k in range(K):
             filters[(k + 1) * pitch + c] = w[c * K + k]
-    x, y, rows = at(now, stage.x, i), at(now, stage.y, i), at(now, stage.filters, 0)
-    sum_by_channel(stage.places, C, K, x, stage.window, stage.reads, rows, pitch, 1, y, stage.pixel)
+    x, y, rows = (
+        example_address(now, stage.x, i),
+        example_address(now, stage.y, i),
+        example_address(now, stage.filters, 0),
+    )
+    per_channel_products(stage.places, C, K, x, stage.window, stage.reads, rows, pitch, 1, y, stage.pixel)
 
 
 @kernel(DEPTHWISE)
-def convolve_back(stage, now, i):
+def depthwise_backward(stage, now, i):
     """Add an example's gradients of biases and filters, and compute that of its input."""
     C, K, Q, pitch = stage.channels, stage.kernel, stage.places, stage.pitch
-    x, dy, changes = at(now, stage.x, i), at(now, stage.dy, i), at(now, stage.changes, 0)
+    x, dy, changes = (
+        example_address(now, stage.x, i),
+        example_address(now, stage.dy, i),
+        example_address(now, stage.changes, 0),
+    )
     if i == 0:
-        clear(view_at(now, stage.changes, 0, pitch * (K + 1)))
+        clear(example_buffer_view(now, stage.changes, 0, pitch * (K + 1)))
     if stage.trains_bias:
         add_rows(C, Q, dy, changes)
     if stage.trains_weight:
-        sum_by_channel(K, C, Q, x, stage.reads, stage.window, dy, C, 0, changes, stage.change_row)
+        per_channel_products(K, C, Q, x, stage.reads, stage.window, dy, C, 0, changes, stage.change_row)
     if stage.passes:
-        clear(view_at(now, stage.dx, i, stage.padded))
+        clear(example_buffer_view(now, stage.dx, i, stage.padded))
         for k in range(K):
-            dx = at(now, stage.dx, i) + 4 * integers_at(stage.reads, K)[k]
-            weights = at(now, stage.filters + (k + 1) * pitch, 0)
-            sum_by_channel(Q, C, 1, dy, stage.pixel, stage.pixel, weights, 0, 0, dx, stage.window)
+            dx = example_address(now, stage.dx, i) + 4 * integers_at(stage.reads, K)[k]
+            weights = example_address(now, stage.filters + (k + 1) * pitch, 0)
+            per_channel_products(Q, C, 1, dy, stage.pixel, stage.pixel, weights, 0, 0, dx, stage.window)
     if i + 1 == now.examples:
-        _end_back(stage, now)
+        _apply_weight_gradient(stage, now)
 
 
 @inner
-def _end_back(stage, now):
+def _apply_weight_gradient(stage, now):
     """Target <- beta source + alpha gradient."""
     K, pitch = stage.kernel, stage.pitch
-    changes = view_at(now, stage.changes, 0, pitch * (K + 1))
+    changes = example_buffer_view(now, stage.changes, 0, pitch * (K + 1))
     for c in range(stage.channels):
         if stage.trains_bias:
             add_gradient(now, stage.bias + c, changes[c])

@@ -9,9 +9,9 @@ import numpy as np
 from raysim._clients.neural_network.tracing.stages import Dropout
 from raysim._clients.numba_kernels.arrays import integers_at, positions_at
 from raysim._clients.numba_kernels.compile import inner
-from raysim._clients.numba_kernels.forward_backward import kernel, record, view_at
-from raysim._clients.numba_kernels.layers.activations import by_slopes
-from raysim._clients.numba_kernels.program_builder import Builder, Memory
+from raysim._clients.numba_kernels.forward_backward import example_buffer_view, kernel, record
+from raysim._clients.numba_kernels.layers.activations import activation_backward
+from raysim._clients.numba_kernels.program_builder import Buffer, ProgramBuilder
 from raysim._core import streams
 
 DROPOUT = record("slopes drawn draws draw_of key least", "scale")
@@ -25,12 +25,12 @@ least    the smallest of 2^24 integers that keeps a number
 GOLDEN, FIRST, SECOND = np.array([streams.GOLDEN, streams.MUL1, streams.MUL2]).view(np.uint64)
 
 
-def place(builder: Builder, stage: Dropout) -> None:
+def place(builder: ProgramBuilder, stage: Dropout) -> None:
     """Add a dropout."""
     size, draws = builder.size, stage.channels or builder.size
     draw_of = np.argsort(builder.last.order) // (size // draws)
     builder.add(
-        DROPOUT, drop, by_slopes, slopes=Memory(size, each=True), drawn=Memory(draws), draws=draws,
+        DROPOUT, drop, activation_backward, slopes=Buffer(size, each=True), drawn=Buffer(draws), draws=draws,
         draw_of=0 if np.array_equal(draw_of, np.arange(size)) else draw_of.astype(np.uint32),
         key=len(builder.dropouts), least=math.ceil(float(np.float32(stage.p)) * 2**24),
         scale=1 / (1 - stage.p) if stage.p < 1 else 0.0,
@@ -39,7 +39,7 @@ def place(builder: Builder, stage: Dropout) -> None:
 
 
 @inner
-def _draw(factors, z, least, scale):
+def _fill_dropout_mask(factors, z, least, scale):
     """Write the factors of the positions after the one whose counter is z."""
     for j in range(len(factors)):
         z += GOLDEN
@@ -53,10 +53,13 @@ def _draw(factors, z, least, scale):
 @kernel(DROPOUT)
 def drop(stage, now, i):
     """Multiply each number by 0 or 1 / (1 - p), and keep that as its slope."""
-    x, slopes = view_at(now, stage.x, i, stage.size), view_at(now, stage.slopes, i, stage.size)
-    drawn = view_at(now, stage.drawn, i, stage.draws) if stage.draw_of else slopes
+    x, slopes = (
+        example_buffer_view(now, stage.x, i, stage.size),
+        example_buffer_view(now, stage.slopes, i, stage.size),
+    )
+    drawn = example_buffer_view(now, stage.drawn, i, stage.draws) if stage.draw_of else slopes
     key = np.uint64(integers_at(now.keys, stage.key + 1)[stage.key])
-    _draw(drawn, key + np.uint64(i * stage.draws) * GOLDEN, np.int32(stage.least), stage.scale)
+    _fill_dropout_mask(drawn, key + np.uint64(i * stage.draws) * GOLDEN, np.int32(stage.least), stage.scale)
     draw_of = positions_at(stage.draw_of, stage.size if stage.draw_of else 0)
     for j in range(len(draw_of)):
         slopes[j] = drawn[draw_of[j]]

@@ -13,32 +13,38 @@ from numba import float32, int64
 from raysim._clients.neural_network.tracing.stages import NONE, LinearStage
 from raysim._clients.numba_kernels import tiled_matmul
 from raysim._clients.numba_kernels.arrays import integers_at, numbers_at
-from raysim._clients.numba_kernels.compile import inner, separate
-from raysim._clients.numba_kernels.forward_backward import at, kernel, record, view_at, weights_at
-from raysim._clients.numba_kernels.layers.data_movement import arrange
-from raysim._clients.numba_kernels.program_builder import Builder, Memory
+from raysim._clients.numba_kernels.compile import compile_without_inlining, inner
+from raysim._clients.numba_kernels.forward_backward import (
+    example_address,
+    example_buffer_view,
+    kernel,
+    parameter_address,
+    record,
+)
+from raysim._clients.numba_kernels.layers.data_movement import add_reorder_stage
+from raysim._clients.numba_kernels.program_builder import Buffer, ProgramBuilder
 from raysim._clients.numba_kernels.tiled_matmul import DOTS, LANES, MARKS, ROWS, RUN
 
-dots: Any = tiled_matmul.dots
-marks: Any = tiled_matmul.marks
-sparse_mixture: Any = tiled_matmul.sparse_mixture
+dots: Any = tiled_matmul.add_dot_product_tile
+marks: Any = tiled_matmul.nonzero_bitmask_address
+sparse_mixture: Any = tiled_matmul.sparse_gemm_row
 prefetch: Any = tiled_matmul.prefetch
-mixtures: Any = tiled_matmul.mixtures  # Numba supplies their first argument
+mixtures: Any = tiled_matmul.gemm_tile  # Numba supplies their first argument
 PANEL, STRIP = 1024, 32  # columns and rows at a time, which fix the order of sums
 SPARSE = 128  # zeros are skipped in a multiple of this many columns, whatever the width of a tile
 OUTPUTS, BATCH = 16, 2 * DOTS[0]  # rows at a time: of weights in the second-level cache, of x in the first
 LINEAR = record("inputs outputs weight bias sparse sums")
 
 
-def place(builder: Builder, stage: LinearStage, sparse: bool) -> None:
+def place(builder: ProgramBuilder, stage: LinearStage, sparse: bool) -> None:
     """Add a linear layer; with ``sparse`` its backward pass skips the gradients that are zero."""
-    arrange(builder, np.arange(stage.inputs))
-    out, sums = builder.values(np.arange(stage.outputs)), Memory(stage.outputs)
-    builder.add(LINEAR, apply, apply_back, out, whole=True, sparse=sparse, sums=sums, **vars(stage))
+    add_reorder_stage(builder, np.arange(stage.inputs))
+    out, sums = builder.values(np.arange(stage.outputs)), Buffer(stage.outputs)
+    builder.add(LINEAR, apply, linear_backward, out, whole=True, sparse=sparse, sums=sums, **vars(stage))
 
 
-@separate(*[int64] * 8)
-def multiply(B, I, O, x, lx, w, z, lz):
+@compile_without_inlining(*[int64] * 8)
+def add_matmul_transposed(B, I, O, x, lx, w, z, lz):
     """Z <- z + x w^T for x [B, I], contiguous w [O, I] and z [B, O], given as in ``tiled_matmul.py``."""
     M, N = DOTS
     for p in range(0, I, PANEL):
@@ -51,7 +57,7 @@ def multiply(B, I, O, x, lx, w, z, lz):
 
 
 @inner
-def load_ahead(coming, number, turn, turns, column, columns):
+def prefetch_rows(coming, number, turn, turns, column, columns):
     """Start to load some columns of every ``turns``-th row into the cache; arguments as for ``mix``."""
     while turn < number:
         row = integers_at(coming + 8 * turn, 1)[0]
@@ -60,7 +66,7 @@ def load_ahead(coming, number, turn, turns, column, columns):
         turn += turns
 
 
-@separate(*[int64] * 11, float32, float32, *[int64] * 3)
+@compile_without_inlining(*[int64] * 11, float32, float32, *[int64] * 3)
 def mix(M, K, I, a, am, ak, y, ly, source, target, lt, beta, alpha, sparse, coming, number):
     """Target <- beta source + alpha a y for a [M, K], y [K, I] and the others [M, I].
 
@@ -76,7 +82,7 @@ def mix(M, K, I, a, am, ak, y, ly, source, target, lt, beta, alpha, sparse, comi
             marked = marks(min(MARKS, M - first), rows, a_k + 4 * first * am, am, ak)
             for i in range(0, skipping, RUN):
                 for m in range(first, min(M, first + MARKS)):
-                    load_ahead(coming, ahead, m, M, i, RUN)
+                    prefetch_rows(coming, ahead, m, M, i, RUN)
                     s, t = old + 4 * (m * lt + i), target + 4 * (m * lt + i)
                     sparse_mixture(
                         marked, m - first, a_k + 4 * m * am, ak, y_k + 4 * i, ly, s, t, scale, alpha
@@ -84,7 +90,7 @@ def mix(M, K, I, a, am, ak, y, ly, source, target, lt, beta, alpha, sparse, comi
         for p in range(skipping, I, PANEL):
             for m in range(0, M, ROWS):
                 for i in range(p, min(I, p + PANEL), LANES):
-                    load_ahead(coming, ahead, m // ROWS, -(-M // ROWS), i, LANES)
+                    prefetch_rows(coming, ahead, m // ROWS, -(-M // ROWS), i, LANES)
                     a_mk, s, t = a_k + 4 * m * am, old + 4 * (m * lt + i), target + 4 * (m * lt + i)
                     mixtures(
                         min(ROWS, M - m), I - i, rows, a_mk, am, ak, y_k + 4 * i, ly, s, t, lt, scale, alpha
@@ -94,40 +100,45 @@ def mix(M, K, I, a, am, ak, y, ly, source, target, lt, beta, alpha, sparse, comi
 @kernel(LINEAR)
 def apply(stage, now, _):
     """Y <- x w^T + b."""
-    B, O, bias = now.examples, stage.outputs, numbers_at(weights_at(now, stage.bias), stage.outputs)
+    B, O, bias = now.examples, stage.outputs, numbers_at(parameter_address(now, stage.bias), stage.outputs)
     for i in range(B):
-        y = view_at(now, stage.y, i, O)
+        y = example_buffer_view(now, stage.y, i, O)
         for j in range(O):
             y[j] = np.float32(0) if stage.bias == NONE else bias[j]
-    multiply(
+    add_matmul_transposed(
         B,
         stage.inputs,
         O,
-        at(now, stage.x, 0),
+        example_address(now, stage.x, 0),
         now.row,
-        weights_at(now, stage.weight),
-        at(now, stage.y, 0),
+        parameter_address(now, stage.weight),
+        example_address(now, stage.y, 0),
         now.row,
     )
 
 
 @kernel(LINEAR)
-def apply_back(stage, now, _):
+def linear_backward(stage, now, _):
     """Dx <- dy w, and target <- beta source + alpha dy^T x. The first layer meanwhile loads the next batch."""
     B, I, O, row, beta, alpha = now.examples, stage.inputs, stage.outputs, now.row, now.beta, now.alpha
-    x, dy, column, zero = at(now, stage.x, 0), at(now, stage.dy, 0), 4 * stage.weight, np.float32(0)
+    x, dy, column, zero = (
+        example_address(now, stage.x, 0),
+        example_address(now, stage.dy, 0),
+        4 * stage.weight,
+        np.float32(0),
+    )
     if stage.passes:  # before the weight can change
-        dx = at(now, stage.dx, 0)
-        w = weights_at(now, stage.weight)
+        dx = example_address(now, stage.dx, 0)
+        w = parameter_address(now, stage.weight)
         mix(B, O, I, dy, row, 1, w, I, dx, dx, row, zero, np.float32(1), stage.sparse, 0, 0)
     old, new, ahead = now.source + column, now.target + column, now.ahead if stage.x == now.shared else 0
     if stage.trains_weight:
         mix(O, B, I, dy, 1, row, x, row, old, new, I, beta, alpha, stage.sparse, now.coming, ahead)
     if not stage.trains_bias:
         return
-    sums = view_at(now, stage.sums, 0, O)
+    sums = example_buffer_view(now, stage.sums, 0, O)
     for i in range(B):
-        own = view_at(now, stage.dy, i, O)
+        own = example_buffer_view(now, stage.dy, i, O)
         for j in range(O):
             sums[j] += own[j]
     source, target = numbers_at(now.source + 4 * stage.bias, O), numbers_at(now.target + 4 * stage.bias, O)

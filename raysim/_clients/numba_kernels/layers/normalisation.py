@@ -13,14 +13,14 @@ from raysim._clients.numba_kernels.arrays import doubles_at, numbers_at
 from raysim._clients.numba_kernels.compile import inlined, inner
 from raysim._clients.numba_kernels.forward_backward import (
     add_gradient,
-    at,
+    example_address,
+    example_buffer_view,
     kernel,
+    parameter_address,
     record,
-    view_at,
-    weights_at,
 )
-from raysim._clients.numba_kernels.layers.data_movement import arrange
-from raysim._clients.numba_kernels.program_builder import Builder, Memory, channels_last
+from raysim._clients.numba_kernels.layers.data_movement import add_reorder_stage
+from raysim._clients.numba_kernels.program_builder import Buffer, ProgramBuilder, channels_last
 
 NORMALISATION = record(
     "channels groups rows width weight bias running normal scales sums floats", "eps momentum"
@@ -34,35 +34,35 @@ WIDTH = 64
 """Columns from which a row's loop is worth its start."""
 
 
-def place(builder: Builder, stage: Normalisation) -> None:
+def place(builder: ProgramBuilder, stage: Normalisation) -> None:
     """Add a normalisation."""
     size, C = builder.size, stage.channels
-    arrange(builder, channels_last(C, size // C))
+    add_reorder_stage(builder, channels_last(C, size // C))
     width = next((w for w in range(C, size, C) if w >= WIDTH and size % w == 0), size)
     builder.add(
-        NORMALISATION, normalise, normalise_back,
-        whole=stage.running != NONE, rows=size // width, width=width, normal=Memory(size, each=True),
-        scales=Memory(width, each=True), sums=Memory(8 * width), floats=Memory(4 * width), **vars(stage),
+        NORMALISATION, norm_forward, norm_backward,
+        whole=stage.running != NONE, rows=size // width, width=width, normal=Buffer(size, each=True),
+        scales=Buffer(width, each=True), sums=Buffer(8 * width), floats=Buffer(4 * width), **vars(stage),
     )  # fmt: skip
 
 
 @inlined
-def _sums(stage, now, k):
-    return doubles_at(at(now, stage.sums + 2 * k * stage.width, 0), stage.width)
+def _float64_scratch(stage, now, k):
+    return doubles_at(example_address(now, stage.sums + 2 * k * stage.width, 0), stage.width)
 
 
 @inlined
-def _floats(stage, now, k):
-    return view_at(now, stage.floats + k * stage.width, 0, stage.width)
+def _float32_scratch(stage, now, k):
+    return example_buffer_view(now, stage.floats + k * stage.width, 0, stage.width)
 
 
 @inlined
-def _row(stage, now, place, i, r):
-    return view_at(now, place + r * stage.width, i, stage.width)
+def _example_row_view(stage, now, place, i, r):
+    return example_buffer_view(now, place + r * stage.width, i, stage.width)
 
 
 @inner
-def _average(stage, sums, examples, means):
+def _write_group_means(stage, sums, examples, means):
     """Write the mean of its group for each column, given the sums of columns; these are set to zero."""
     per = stage.channels // stage.groups
     share = stage.groups / (examples * stage.size)
@@ -83,7 +83,7 @@ def _average(stage, sums, examples, means):
 @inner
 def _read(stage, now, column, otherwise, values):
     """Copy a parameter for each column."""
-    given = numbers_at(weights_at(now, column), stage.channels)
+    given = numbers_at(parameter_address(now, column), stage.channels)
     for begin in range(0, stage.width, stage.channels):
         to = values[begin:]
         for c in range(stage.channels):
@@ -91,7 +91,7 @@ def _read(stage, now, column, otherwise, values):
 
 
 @inner
-def _write(stage, now, column, sums):
+def _add_parameter_gradient(stage, now, column, sums):
     """Add a parameter's gradient to the target, given that of each column; these are set to zero."""
     for c in range(stage.channels):
         total = 0.0
@@ -102,25 +102,25 @@ def _write(stage, now, column, sums):
 
 
 @inner
-def _moments(stage, now, first, last, mean, variance):
+def _group_mean_and_variance(stage, now, first, last, mean, variance):
     """Write the mean and the variance of each column's group in the examples from ``first`` to before ``last``."""
-    sums = _sums(stage, now, 0)
+    sums = _float64_scratch(stage, now, 0)
     for i in range(first, last):
         for r in range(stage.rows):
-            x = _row(stage, now, stage.x, i, r)
+            x = _example_row_view(stage, now, stage.x, i, r)
             for j in range(len(x)):
                 sums[j] += x[j]
-    _average(stage, sums, last - first, mean)
+    _write_group_means(stage, sums, last - first, mean)
     for i in range(first, last):
         for r in range(stage.rows):
-            x = _row(stage, now, stage.x, i, r)
+            x = _example_row_view(stage, now, stage.x, i, r)
             for j in range(len(x)):
                 sums[j] += (x[j] - mean[j]) * (x[j] - mean[j])
-    _average(stage, sums, last - first, variance)
+    _write_group_means(stage, sums, last - first, variance)
 
 
 @inner
-def _move_statistics(stage, now, mean, variance):
+def _update_running_statistics(stage, now, mean, variance):
     """Move the running statistics towards the batch's; a single number has no sample variance, and leaves them."""
     C, share = stage.channels, stage.momentum
     after, number = numbers_at(now.after + 4 * stage.running, 2 * C), now.examples * stage.size // C
@@ -130,37 +130,51 @@ def _move_statistics(stage, now, mean, variance):
 
 
 @kernel(NORMALISATION)
-def normalise(stage, now, first):
+def norm_forward(stage, now, first):
     """Normalise one example, or the batch."""
     last, W = now.examples if stage.running != NONE else first + 1, stage.width
-    mean, scale = _floats(stage, now, 0), view_at(now, stage.scales, first, W)
-    gain, bias, eps = _floats(stage, now, 2), _floats(stage, now, 3), stage.eps
+    mean, scale = _float32_scratch(stage, now, 0), example_buffer_view(now, stage.scales, first, W)
+    gain, bias, eps = _float32_scratch(stage, now, 2), _float32_scratch(stage, now, 3), stage.eps
     if first == 0:
         _read(stage, now, stage.weight, np.float32(1), gain)
         _read(stage, now, stage.bias, np.float32(0), bias)
-    _moments(stage, now, first, last, mean, scale)
+    _group_mean_and_variance(stage, now, first, last, mean, scale)
     if stage.running != NONE:
-        _move_statistics(stage, now, mean, scale)
+        _update_running_statistics(stage, now, mean, scale)
     for j in range(W):
         scale[j] = np.float32(1) / np.sqrt(scale[j] + eps)
     for i in range(first, last):
         for r in range(stage.rows):
-            x, normal = _row(stage, now, stage.x, i, r), _row(stage, now, stage.normal, i, r)
+            x, normal = (
+                _example_row_view(stage, now, stage.x, i, r),
+                _example_row_view(stage, now, stage.normal, i, r),
+            )
             for j in range(W):
                 value = (x[j] - mean[j]) * scale[j]
                 normal[j], x[j] = value, value * gain[j] + bias[j]
 
 
 @kernel(NORMALISATION)
-def normalise_back(stage, now, first):
+def norm_backward(stage, now, first):
     """With g = gain dy and normalised inputs n: dx = (g - mean(g) - n mean(g n)) / sqrt(variance + eps)."""
     last, W = now.examples if stage.running != NONE else first + 1, stage.width
-    plain, along = _sums(stage, now, 0), _sums(stage, now, 1)
-    of_gain, of_bias, gain = _sums(stage, now, 2), _sums(stage, now, 3), _floats(stage, now, 2)
-    mean, slope, scale = _floats(stage, now, 0), _floats(stage, now, 1), view_at(now, stage.scales, first, W)
+    plain, along = _float64_scratch(stage, now, 0), _float64_scratch(stage, now, 1)
+    of_gain, of_bias, gain = (
+        _float64_scratch(stage, now, 2),
+        _float64_scratch(stage, now, 3),
+        _float32_scratch(stage, now, 2),
+    )
+    mean, slope, scale = (
+        _float32_scratch(stage, now, 0),
+        _float32_scratch(stage, now, 1),
+        example_buffer_view(now, stage.scales, first, W),
+    )
     for i in range(first, last):
         for r in range(stage.rows):
-            dy, normal = _row(stage, now, stage.dx, i, r), _row(stage, now, stage.normal, i, r)
+            dy, normal = (
+                _example_row_view(stage, now, stage.dx, i, r),
+                _example_row_view(stage, now, stage.normal, i, r),
+            )
             for j in range(W):
                 plain[j] += dy[j]
                 along[j] += dy[j] * normal[j]
@@ -170,13 +184,16 @@ def normalise_back(stage, now, first):
     for j in range(W):
         of_gain[j] += along[j]
         along[j] *= gain[j]
-    _average(stage, plain, last - first, mean)
-    _average(stage, along, last - first, slope)
+    _write_group_means(stage, plain, last - first, mean)
+    _write_group_means(stage, along, last - first, slope)
     for i in range(first, last):
         for r in range(stage.rows):
-            dy, normal = _row(stage, now, stage.dx, i, r), _row(stage, now, stage.normal, i, r)
+            dy, normal = (
+                _example_row_view(stage, now, stage.dx, i, r),
+                _example_row_view(stage, now, stage.normal, i, r),
+            )
             for j in range(W):
                 dy[j] = (dy[j] * gain[j] - mean[j] - normal[j] * slope[j]) * scale[j]
     if last == now.examples:
-        _write(stage, now, stage.weight if stage.trains_weight else NONE, of_gain)
-        _write(stage, now, stage.bias if stage.trains_bias else NONE, of_bias)
+        _add_parameter_gradient(stage, now, stage.weight if stage.trains_weight else NONE, of_gain)
+        _add_parameter_gradient(stage, now, stage.bias if stage.trains_bias else NONE, of_bias)

@@ -10,9 +10,14 @@ from raysim._clients.neural_network.tracing.stages import NONE, Pooling
 from raysim._clients.numba_kernels import tiled_matmul
 from raysim._clients.numba_kernels.arrays import integers_at, positions_at
 from raysim._clients.numba_kernels.compile import inner
-from raysim._clients.numba_kernels.forward_backward import at, kernel, record, view_at
-from raysim._clients.numba_kernels.layers.data_movement import arrange
-from raysim._clients.numba_kernels.program_builder import Builder, Memory, channels_last
+from raysim._clients.numba_kernels.forward_backward import (
+    example_address,
+    example_buffer_view,
+    kernel,
+    record,
+)
+from raysim._clients.numba_kernels.layers.data_movement import add_reorder_stage
+from raysim._clients.numba_kernels.program_builder import Buffer, ProgramBuilder, channels_last
 
 largest: Any = tiled_matmul.largest
 weighted: Any = tiled_matmul.sum_scaled_rows  # Numba supplies their first argument
@@ -23,26 +28,26 @@ MEAN = record("channels pooled pixels begins items shares back_begins back_items
 """A sparse matrix by rows, and its transpose: where each row begins, and its columns and numbers."""
 
 
-def place(builder: Builder, stage: Pooling) -> None:
+def add_pooling_stage(builder: ProgramBuilder, stage: Pooling) -> None:
     """Add a pooling."""
     C, Q = stage.channels, len(stage.window_QK)
-    arrange(builder, channels_last(C, stage.pixels))
+    add_reorder_stage(builder, channels_last(C, stage.pixels))
     out = builder.values(channels_last(C, Q))
     if stage.share_Q is None:
-        builder.add(LARGEST, take_largest, take_largest_back, out, channels=C, **largest_of(stage))
+        builder.add(LARGEST, max_pool_forward, max_pool_backward, out, channels=C, **max_pool_fields(stage))
         return
     places, k = np.nonzero(stage.window_QK != NONE)
     pixels, shares = stage.window_QK[places, k], stage.share_Q[places].astype(np.float32)
     back = np.argsort(pixels, kind="stable")
     builder.add(
-        MEAN, take_mean, take_mean_back, out, channels=C, pooled=Q, pixels=stage.pixels,
+        MEAN, avg_pool_forward, avg_pool_backward, out, channels=C, pooled=Q, pixels=stage.pixels,
         begins=np.searchsorted(places, np.arange(Q + 1)), items=C * pixels, shares=shares,
         back_begins=np.searchsorted(pixels[back], np.arange(stage.pixels + 1)), back_items=C * places[back],
         back_shares=shares[back],
     )  # fmt: skip
 
 
-def largest_of(stage: Pooling) -> dict[str, Any]:
+def max_pool_fields(stage: Pooling) -> dict[str, Any]:
     """Return the fields that ``pool`` reads."""
     window_QK = stage.window_QK
     Q, K = window_QK.shape
@@ -50,7 +55,12 @@ def largest_of(stage: Pooling) -> dict[str, Any]:
         np.arange(Q), (window_QK != NONE).argmax(1), None
     ]  # reading it again changes nothing
     windows = np.where(window_QK == NONE, first_Q1, window_QK)
-    return {"pooled": Q, "of": K, "windows": windows, "origins": Memory(Q * stage.channels, each=True)}
+    return {
+        "pooled": Q,
+        "of": K,
+        "windows": windows,
+        "origins": Buffer(Q * stage.channels, each=True),
+    }
 
 
 @inner
@@ -62,26 +72,32 @@ def pool(stage, channels, x, y, origins):
 
 
 @kernel(LARGEST)
-def take_largest(stage, now, i):
+def max_pool_forward(stage, now, i):
     """Keep the largest number of each window."""
-    pool(stage, stage.channels, at(now, stage.x, i), at(now, stage.y, i), at(now, stage.origins, i))
+    pool(
+        stage,
+        stage.channels,
+        example_address(now, stage.x, i),
+        example_address(now, stage.y, i),
+        example_address(now, stage.origins, i),
+    )
 
 
 @kernel(LARGEST)
-def take_largest_back(stage, now, i):
+def max_pool_backward(stage, now, i):
     """Pass each gradient to the pixel that was largest."""
-    C, dx = np.uint64(stage.channels), view_at(now, stage.dx, i, stage.size)
+    C, dx = np.uint64(stage.channels), example_buffer_view(now, stage.dx, i, stage.size)
     for j in range(len(dx)):
         dx[j] = 0
     for q in range(stage.pooled):
-        dy = view_at(now, stage.dy + q * stage.channels, i, C)
-        origins = positions_at(at(now, stage.origins + q * stage.channels, i), C)
+        dy = example_buffer_view(now, stage.dy + q * stage.channels, i, C)
+        origins = positions_at(example_address(now, stage.origins + q * stage.channels, i), C)
         for c in range(C):
             dx[origins[c] * C + c] += dy[c]
 
 
 @inner
-def _multiply(rows, begins_at, items, shares, channels, x, y):
+def _sparse_matmul(rows, begins_at, items, shares, channels, x, y):
     begins = integers_at(begins_at, rows + 1)
     for r in range(rows):
         n = begins[r]
@@ -89,14 +105,16 @@ def _multiply(rows, begins_at, items, shares, channels, x, y):
 
 
 @kernel(MEAN)
-def take_mean(stage, now, i):
+def avg_pool_forward(stage, now, i):
     """Keep the mean of each window."""
-    x, y = at(now, stage.x, i), at(now, stage.y, i)
-    _multiply(stage.pooled, stage.begins, stage.items, stage.shares, stage.channels, x, y)
+    x, y = example_address(now, stage.x, i), example_address(now, stage.y, i)
+    _sparse_matmul(stage.pooled, stage.begins, stage.items, stage.shares, stage.channels, x, y)
 
 
 @kernel(MEAN)
-def take_mean_back(stage, now, i):
+def avg_pool_backward(stage, now, i):
     """Sum each pixel's shares of the gradients of its windows."""
-    dy, dx = at(now, stage.dy, i), at(now, stage.dx, i)
-    _multiply(stage.pixels, stage.back_begins, stage.back_items, stage.back_shares, stage.channels, dy, dx)
+    dy, dx = example_address(now, stage.dy, i), example_address(now, stage.dx, i)
+    _sparse_matmul(
+        stage.pixels, stage.back_begins, stage.back_items, stage.back_shares, stage.channels, dy, dx
+    )

@@ -6,21 +6,21 @@ import numpy as np
 
 from raysim._clients.neural_network.tracing.stages import Softmax
 from raysim._clients.numba_kernels.exponential import exp, log
-from raysim._clients.numba_kernels.forward_backward import kernel, record, view_at
-from raysim._clients.numba_kernels.program_builder import Builder, Memory
+from raysim._clients.numba_kernels.forward_backward import example_buffer_view, kernel, record
+from raysim._clients.numba_kernels.program_builder import Buffer, ProgramBuilder
 
 SOFTMAX = record("p log")
 
 
-def place(builder: Builder, stage: Softmax) -> None:
+def add_softmax_stage(builder: ProgramBuilder, stage: Softmax) -> None:
     """Add a softmax."""
-    builder.add(SOFTMAX, softmax, softmax_back, p=Memory(builder.size, each=True), log=stage.log)
+    builder.add(SOFTMAX, softmax, softmax_backward, p=Buffer(builder.size, each=True), log=stage.log)
 
 
 @kernel(SOFTMAX)
 def softmax(stage, now, i):
     """Keep the probabilities p, and replace x by p or by ln p."""
-    x, p = view_at(now, stage.x, i, stage.size), view_at(now, stage.p, i, stage.size)
+    x, p = example_buffer_view(now, stage.x, i, stage.size), example_buffer_view(now, stage.p, i, stage.size)
     largest, mass = np.float64(x[0]), 0.0
     for j in range(1, len(x)):
         largest = max(largest, np.float64(x[j]))
@@ -35,9 +35,13 @@ def softmax(stage, now, i):
 
 
 @kernel(SOFTMAX)
-def softmax_back(stage, now, i):
+def softmax_backward(stage, now, i):
     """Replace the gradient g by p (g - <g, p>), or for the logarithm by g - p Σ g."""
-    g, p, total = view_at(now, stage.dx, i, stage.size), view_at(now, stage.p, i, stage.size), 0.0
+    g, p, total = (
+        example_buffer_view(now, stage.dx, i, stage.size),
+        example_buffer_view(now, stage.p, i, stage.size),
+        0.0,
+    )
     for j in range(len(g)):
         total += g[j] if stage.log else g[j] * p[j]
     for j in range(len(g)):

@@ -8,9 +8,9 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
-from raysim._core.files.tables.decoding import UNDECODED, UNREADABLE, encoding_of, lines
+from raysim._core.files.tables.decoding import UNDECODED, UNREADABLE, decoded_lines, detect_file_encoding
 from raysim._core.files.tables.dialect import CsvFormat, Record
-from raysim._core.files.tables.sources import Progress
+from raysim._core.files.tables.sources import ReadProgress
 from raysim._core.files.tables.text_tables import TextTable
 from raysim._core.plugin import DataError
 
@@ -33,20 +33,24 @@ class ArffFile(TextTable):
     has_reals = True
     _unit = "row"
 
-    def __init__(self, file: Path, form: CsvFormat, progress: Progress) -> None:
+    def __init__(self, file: Path, form: CsvFormat, progress: ReadProgress) -> None:
         # The reader behind fetch_openml. SciPy's refuses strings, sparse rows and letters outside ASCII.
         from sklearn.externals import _arff
 
         self.name = str(file)
         self.form = replace(form, separator=",", decimal=".", missing_words=form.missing_words or ())
         try:
-            text = lines(file, encoding_of(file, form.encoding, form.strict, progress), progress)
-            content: Any = _arff.load(map(_plain, text))
+            text = decoded_lines(
+                file, detect_file_encoding(file, form.encoding, form.strict, progress), progress
+            )
+            content: Any = _arff.load(map(_normalise_declaration, text))
         except (_arff.ArffException, ValueError, *UNREADABLE) as error:
-            raise DataError(f"{file} cannot be read as ARFF: {_reason(error)}. Correct the file.") from None
+            raise DataError(
+                f"{file} cannot be read as ARFF: {_parser_error_text(error)}. Correct the file."
+            ) from None
         self.categories = {name for name, kind in content["attributes"] if isinstance(kind, list)}
         header = [name for name, _ in content["attributes"]]
-        self._cells = [header, *([*map(_cell, row)] for row in content["data"])]
+        self._cells = [header, *([*map(_value_to_cell_text, row)] for row in content["data"])]
         if any(UNDECODED.search("".join(row)) for row in self._cells):
             raise DataError(f"{file} is not valid {form.encoding} text. Save it with the encoding UTF-8.")
         self._find_header(at=0)
@@ -55,7 +59,7 @@ class ArffFile(TextTable):
         return enumerate(self._cells)
 
 
-def _plain(line: str) -> str:
+def _normalise_declaration(line: str) -> str:
     """Respell declarations for the reader, which rounds integers.
 
     It refuses tabs, dates, ranges, comments, and spaces around quoted values.
@@ -72,11 +76,11 @@ def _plain(line: str) -> str:
     return f"@attribute {attribute[1]} {kind}"
 
 
-def _cell(value: str | float | None) -> str:
+def _value_to_cell_text(value: str | float | None) -> str:
     return repr(value).removesuffix(".0") if isinstance(value, float) else str(value or "")
 
 
-def _reason(error: Exception) -> str:
+def _parser_error_text(error: Exception) -> str:
     try:
         return str(error).rstrip(".")[:200]
     except (TypeError, ValueError):  # the reader cannot format a message about a value with "%"

@@ -13,11 +13,18 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from raysim._core.files.tables.name_matching import tidy
-from raysim._core.files.tables.number_parsing import DIGITS, fits, integer, is_number, lost_digits, number
+from raysim._core.files.tables.name_matching import normalise_spaces_and_accents
+from raysim._core.files.tables.number_parsing import (
+    DIGITS,
+    digits_of_rounded_integer,
+    is_number,
+    is_number_with_mark,
+    parse_number,
+    strip_float_suffix,
+)
 from raysim._core.files.tables.rows import Rows
-from raysim._core.files.tables.sources import Source
-from raysim._core.files.tables.table_errors import DATES, Flaw, TableError, TableWarning
+from raysim._core.files.tables.sources import TableSource
+from raysim._core.files.tables.table_errors import DATES, ColumnProblem, TableError, TableWarning
 from raysim._core.plugin import DataError
 from raysim._core.warning_categories import DataWarning
 
@@ -33,7 +40,7 @@ _DATE = r"^\s*\d{1,4}[-/.]\d{1,2}[-/.]\d{1,4}([ T].*)?$"
 
 
 @dataclass(frozen=True)
-class Numbers:
+class NumericColumn:
     """A column of numbers.
 
     Args:
@@ -53,7 +60,7 @@ class Numbers:
 
 
 @dataclass(frozen=True)
-class WordColumn:
+class CategoricalColumn:
     """A column of words.
 
     Args:
@@ -84,7 +91,7 @@ class WordColumn:
 
 
 @dataclass(frozen=True)
-class Texts:
+class FreeTextColumn:
     """Free text, from one column or several.
 
     Args:
@@ -101,7 +108,7 @@ class Texts:
         return self.text_n == ""
 
 
-def as_texts(sources: Sequence[Source], names: Sequence[str]) -> Texts:
+def read_free_text_columns(sources: Sequence[TableSource], names: Sequence[str]) -> FreeTextColumn:
     """Read columns as they are written, so that "None" is a text too. Those of a row are joined by line breaks.
 
     Raises:
@@ -109,7 +116,7 @@ def as_texts(sources: Sequence[Source], names: Sequence[str]) -> Texts:
     """
     rows, columns = Rows([source.verbatim() for source in sources], names, as_text=names), []
     for name in names:
-        rows.require_usable(name)
+        rows.require_usable_column(name)
         values = rows.table[name]
         if pa.types.is_floating(values.type):  # as pandas reads a column without values
             values = pa.array(values.to_numpy(), from_pandas=True)
@@ -120,33 +127,33 @@ def as_texts(sources: Sequence[Source], names: Sequence[str]) -> Texts:
                 f"{rows.name}, column {name!r}, holds values of type {values.type}. Write one text in each row."
             ) from None
     joined = ["\n".join(cell for cell in row if cell and cell.strip()) for row in zip(*columns, strict=True)]
-    return Texts(names[0], np.array(joined, object))
+    return FreeTextColumn(names[0], np.array(joined, object))
 
 
-def as_column(rows: Rows, name: str) -> Numbers | WordColumn:
+def read_typed_column(rows: Rows, name: str) -> NumericColumn | CategoricalColumn:
     """Return a column as numbers or words, by its values.
 
     Raises:
         DataError: it holds dates, lists, no values, or a mix of numbers and words; with the first such row.
     """
     if rows.is_category(name):
-        return as_words(rows, name)
-    rows.require_usable(name)
+        return read_categorical_column(rows, name)
+    rows.require_usable_column(name)
     values = rows.table[name]
     if pa.types.is_temporal(values.type) and values.null_count < len(values):
         row = pc.index(values.is_valid(), True).as_py()
-        raise _dates(rows, name, row, values[row])
-    kind = _number_type(values.type)
+        raise _date_column_error(rows, name, row, values[row])
+    kind = _arrow_number_kind(values.type)
     if kind is None:
-        words = _words(rows, name)
-        _refuse_mixed(rows, words)
-        _warn_of_amounts(rows, words)
+        words = _encode_categories(rows, name)
+        _reject_false_categories(rows, words)
+        _warn_of_number_like_words(rows, words)
         return words
     if pa.types.is_boolean(values.type):
         values = values.cast(pa.int8())
-    numbers = Numbers(name, values.cast(pa.float64(), safe=False).to_numpy(), kind)
+    numbers = NumericColumn(name, values.cast(pa.float64(), safe=False).to_numpy(), kind)
     if numbers.missing_n.all():
-        raise _empty(rows, name)
+        raise _empty_column_error(rows, name)
     too_large_n = np.abs(numbers.value_n) > _LARGEST
     if too_large_n.any():
         row = int(too_large_n.argmax())
@@ -154,29 +161,29 @@ def as_column(rows: Rows, name: str) -> Numbers | WordColumn:
         raise TableError(
             f"{rows.place(row, name)}: {summary}. Correct it.",
             "Or leave it empty and set Table.missing.",
-            Flaw(summary, rows.position(row)),
+            ColumnProblem(summary, rows.position(row)),
         )
     return numbers
 
 
-def as_words(rows: Rows, name: str) -> WordColumn:
+def read_categorical_column(rows: Rows, name: str) -> CategoricalColumn:
     """Return a column of any type as words.
 
     Raises:
         DataError: it holds lists, no values, or identifiers that were rounded to floats.
     """
-    rows.require_usable(name)
-    column = _words(rows, name)
-    _check_identifiers(rows, column)
+    rows.require_usable_column(name)
+    column = _encode_categories(rows, name)
+    _check_float_rounded_ids(rows, column)
     return column
 
 
-def _words(rows: Rows, name: str) -> WordColumn:
+def _encode_categories(rows: Rows, name: str) -> CategoricalColumn:
     values = rows.table[name]
     if pa.types.is_floating(values.type):
         values = pa.chunked_array([pa.array(values.to_numpy(), from_pandas=True)])  # makes NaN null
     if values.null_count == len(values):
-        raise _empty(rows, name)
+        raise _empty_column_error(rows, name)
     try:
         text = values.cast(pa.string())
     except pa.ArrowException:
@@ -185,19 +192,19 @@ def _words(rows: Rows, name: str) -> WordColumn:
         raise TableError(
             f"{rows.place(row, name)}: {summary}. Split the column into several.",
             "Or leave it out of Table.features.",
-            Flaw(summary, rows.position(row), has_amounts=True),
+            ColumnProblem(summary, rows.position(row), has_amounts=True),
         ) from None
     coded = text.combine_chunks().dictionary_encode()
     written = coded.dictionary.to_pylist()
     spellings = defaultdict(list)
-    clean = {word: tidy(word) for word in written}
+    clean = {word: normalise_spaces_and_accents(word) for word in written}
     known = set(clean.values())
     for word, own in clean.items():
-        clean[word] = integer(own) if integer(own) in known else own
+        clean[word] = strip_float_suffix(own) if strip_float_suffix(own) in known else own
         spellings[clean[word]].append(word)
     blank = spellings.pop("", [])
     if not spellings:
-        raise _empty(rows, name)
+        raise _empty_column_error(rows, name)
     several = {word: sorted(ways) for word, ways in spellings.items() if len(ways) > 1}
     # Without several spellings, words are sorted as they are written: released versions numbered them so.
     key = (lambda word: word) if several else (lambda word: spellings[word][0])
@@ -205,10 +212,10 @@ def _words(rows: Rows, name: str) -> WordColumn:
     ordered = sorted(spellings, key=lambda word: (int(word) if integers else 0, key(word)))
     place = {word: i for i, word in enumerate(ordered)} | ({"": -1} if blank else {})
     rank = np.array([*(place[clean[word]] for word in written), -1])
-    return WordColumn(name, rank[coded.indices.fill_null(-1).to_numpy()], ordered, several)
+    return CategoricalColumn(name, rank[coded.indices.fill_null(-1).to_numpy()], ordered, several)
 
 
-def _number_type(kind: pa.DataType) -> Literal["real", "whole", "boolean"] | None:
+def _arrow_number_kind(kind: pa.DataType) -> Literal["real", "whole", "boolean"] | None:
     """Return which numbers an Arrow type holds: real, whole or boolean. Return None for text."""
     if pa.types.is_boolean(kind):
         return "boolean"
@@ -217,16 +224,20 @@ def _number_type(kind: pa.DataType) -> Literal["real", "whole", "boolean"] | Non
     return "real" if pa.types.is_floating(kind) or pa.types.is_decimal(kind) else None
 
 
-def _check_identifiers(rows: Rows, column: WordColumn) -> None:
+def _check_float_rounded_ids(rows: Rows, column: CategoricalColumn) -> None:
     """Refuse long integers that were stored as floats, if that splits or merges them; warn if it may."""
     words, types = column.words, rows.types[column.name]
-    digits = {word: length for word in words if (length := lost_digits(word))}
+    digits = {word: length for word in words if (length := digits_of_rounded_integer(word))}
     lengths, rounded = set(digits.values()), [*digits]
     harms = any(len(word) in lengths and word.isdecimal() for word in words) or any(
         map(_SHOWN.fullmatch, rounded)
     )
     if pa.float32() in types:
-        rounded = [word for word in words if fits(word, ".") and abs(number(word, ".")) > 1 << 24]
+        rounded = [
+            word
+            for word in words
+            if is_number_with_mark(word, ".") and abs(parse_number(word, ".")) > 1 << 24
+        ]
         harms = len(types) > 1
     long = [word for word in words if len(word) > DIGITS and word.isdecimal()]
     if not rounded and len(long) > 2 and not any(word[DIGITS:].strip("0") for word in long):
@@ -239,11 +250,11 @@ def _check_identifiers(rows: Rows, column: WordColumn) -> None:
     cure = "Export the column again from its source, as text."
     if harms:
         summary = f"{said}, so it does not say which one it was"
-        raise TableError(f"{place}: {summary}. {cure}", flaw=Flaw(summary, rows.position(row)))
+        raise TableError(f"{place}: {summary}. {cure}", flaw=ColumnProblem(summary, rows.position(row)))
     warnings.warn(f"{place}: {said}, so different ones may count as one. {cure}", DataWarning, stacklevel=3)
 
 
-def _refuse_mixed(rows: Rows, column: WordColumn) -> None:
+def _reject_false_categories(rows: Rows, column: CategoricalColumn) -> None:
     """Refuse words that are dates, formatted numbers, or numbers mixed with other words, unless named as categories."""
     matches, text = pc.match_substring_regex, pa.array(column.words)  # type: ignore[attr-defined]  # made at import
     like = lambda pattern: matches(text, pattern).to_numpy(zero_copy_only=False)
@@ -252,7 +263,7 @@ def _refuse_mixed(rows: Rows, column: WordColumn) -> None:
     first_row = lambda which_k: int(np.isin(column.code_n, np.flatnonzero(which_k)).argmax())
     if 2 * date_k.sum() > len(date_k):
         row = first_row(date_k)
-        raise _dates(rows, column.name, row, column.words[column.code_n[row]])
+        raise _date_column_error(rows, column.name, row, column.words[column.code_n[row]])
     if not number_k.any():
         return
     number_k |= np.array([is_number(word) for word in column.words])
@@ -279,7 +290,7 @@ def _refuse_mixed(rows: Rows, column: WordColumn) -> None:
         row, what = first_row(number_k), "a number among words"
     else:
         row = first_row(~number_k)
-        what, advice = not_a_number(column.words[column.code_n[row]], row)
+        what, advice = explain_non_numeric_cell(column.words[column.code_n[row]], row)
         if is_text and (~number_k).sum() == 1:
             field = "add it to Table.missing_words if it means a missing value, or "
     word = column.words[column.code_n[row]]
@@ -287,11 +298,11 @@ def _refuse_mixed(rows: Rows, column: WordColumn) -> None:
     raise TableError(
         f"{rows.place(row, column.name)}: {summary}. {advice}.",
         f"Or {field}add the column to Table.categories if its values are names.",
-        Flaw(summary, rows.position(row), has_amounts=not _ERROR.fullmatch(word)),
+        ColumnProblem(summary, rows.position(row), has_amounts=not _ERROR.fullmatch(word)),
     )
 
 
-def not_a_number(word: str, row: int) -> tuple[str, str]:
+def explain_non_numeric_cell(word: str, row: int) -> tuple[str, str]:
     """Return what a word among numbers is, and what to do about it."""
     if _ERROR.fullmatch(word):
         return "a spreadsheet's error", "Correct the formula, or empty the cell"
@@ -305,7 +316,7 @@ def not_a_number(word: str, row: int) -> tuple[str, str]:
     return "a word among numbers", "Correct it" + ("" if row else ", or delete the row if it holds units")
 
 
-def _warn_of_amounts(rows: Rows, column: WordColumn) -> None:
+def _warn_of_number_like_words(rows: Rows, column: CategoricalColumn) -> None:
     """Warn of words that become categories although they are probably amounts, dates or errors."""
     words, error = column.words, next(filter(_ERROR.fullmatch, column.words), None)
     if error:
@@ -319,7 +330,7 @@ def _warn_of_amounts(rows: Rows, column: WordColumn) -> None:
             return
         what = "a number with a unit or spaces, but each value counts as a word of its own. Write the numbers alone"
         position = rows.position(column.first_row(words[0]))
-        flaw = Flaw(f"{words[0]!r} is a number with a unit or spaces", position, has_amounts=True)
+        flaw = ColumnProblem(f"{words[0]!r} is a number with a unit or spaces", position, has_amounts=True)
     else:
         return
     word = error or words[0]
@@ -328,7 +339,7 @@ def _warn_of_amounts(rows: Rows, column: WordColumn) -> None:
     warnings.warn(TableWarning(message, field_advice, flaw), stacklevel=3)
 
 
-def _dates(rows: Rows, name: str, row: int, value: object) -> DataError:
+def _date_column_error(rows: Rows, name: str, row: int, value: object) -> DataError:
     return TableError(
         f"{rows.place(row, name)}: {str(value)!r} is a date or time, which networks cannot read. Replace it by a "
         "number (days since an event) or a word (the weekday).",
@@ -337,9 +348,9 @@ def _dates(rows: Rows, name: str, row: int, value: object) -> DataError:
     )
 
 
-def _empty(rows: Rows, name: str) -> DataError:
+def _empty_column_error(rows: Rows, name: str) -> DataError:
     return TableError(
         f"{rows.name}, column {name!r}, has no value in any row. Fill it in.",
         "Or list the other columns in Table.features.",
-        Flaw("has no value in any row"),
+        ColumnProblem("has no value in any row"),
     )

@@ -16,24 +16,24 @@ from raysim._core.files.tables.decoding import (
     BLOCK,
     UNDECODED,
     UNREADABLE,
-    encoding_of,
+    decoded_lines,
+    detect_file_encoding,
     is_utf8,
-    lines,
-    open_bytes,
+    open_decompressed,
 )
 from raysim._core.files.tables.dialect import (
     ABOVE,
     SEPARATORS,
     CsvFormat,
     Record,
-    filled_positions,
     names,
-    regularity,
+    non_blank_positions,
+    row_width_consistency,
     share_of_numbers,
 )
-from raysim._core.files.tables.header_detection import holds_values
+from raysim._core.files.tables.header_detection import is_data_row
 from raysim._core.files.tables.number_parsing import is_number
-from raysim._core.files.tables.sources import Progress
+from raysim._core.files.tables.sources import ReadProgress
 from raysim._core.files.tables.table_errors import TableError
 from raysim._core.files.tables.text_tables import TextTable
 from raysim._core.plugin import DataError
@@ -55,22 +55,24 @@ class CsvFile(TextTable):
         progress: receives lines of progress.
     """
 
-    def __init__(self, file: Path, form: CsvFormat, progress: Progress) -> None:
+    def __init__(self, file: Path, form: CsvFormat, progress: ReadProgress) -> None:
         self.file, self.form, self.name, self._progress = file, form, str(file), progress
         self._declared = self._spaced = self._stops = False
         csv.field_size_limit(max(csv.field_size_limit(), BLOCK))  # pyarrow's limit
         try:
-            self.form = replace(form, encoding=encoding_of(file, form.encoding, form.strict, progress))
+            self.form = replace(
+                form, encoding=detect_file_encoding(file, form.encoding, form.strict, progress)
+            )
             self._find_separator()
             self._find_header()
-            self._find_stops()
+            self._detect_trailing_periods()
             if any(map(UNDECODED.search, self._columns)):
                 raise self._encoding_error(self._header, "the header")
-            self._fit_header()
+            self._align_header_with_rows()
             if form.short_rows:
-                self._skip_copies()
+                self._skip_duplicate_columns()
         except _UNREADABLE as error:
-            raise self._unreadable(str(error)) from None
+            raise self._unreadable_file_error(str(error)) from None
 
     @property
     def is_table(self) -> bool:
@@ -81,17 +83,17 @@ class CsvFile(TextTable):
     @property
     def may_be_prose(self) -> bool:
         """Whether nothing shows it to be a table but lines with equally many words or commas."""
-        return (self.numbered or self._between == _SPACES) and not self.has_values
+        return (self.numbered or self._between == _SPACES) and not self.has_tabular_values
 
     @property
-    def has_values(self) -> bool:
+    def has_tabular_values(self) -> bool:
         """Whether the rows are even and hold numbers or labels, unlike sentences that happen to split evenly."""
-        share, width = regularity(self._first[1:])
+        share, width = row_width_consistency(self._first[1:])
         rows = [cells for _, cells in self._first[1:] if len(cells) == width]
         if share < _EVEN or len(rows) < 3 or len(self.names) < 2:
             return False
         columns = [[cell.strip() for cell in column] for column in zip(*rows, strict=True)]
-        if sum(2 * len(filled_positions(column)) > len(rows) for column in columns) < 2:
+        if sum(2 * len(non_blank_positions(column)) > len(rows) for column in columns) < 2:
             return False  # lines that are indented by a tab, or end in a comma
         if self._between == _SPACES:
             return share_of_numbers(self._first[1:]) >= 0.3
@@ -101,10 +103,10 @@ class CsvFile(TextTable):
     def _find_separator(self) -> None:
         """Take the separator that the file declares, or that splits off column ``y``, or that gives even rows."""
         form = self.form
-        excel = _EXCEL.fullmatch(next(lines(self.file, form.encoding, self._progress)))
+        excel = _EXCEL.fullmatch(next(decoded_lines(self.file, form.encoding, self._progress)))
         self._declared = bool(excel)
         tried = [excel[1]] if excel else dict.fromkeys([form.separator, *SEPARATORS])
-        first = {separator: self._top(separator) for separator in tried}
+        first = {separator: self._first_records(separator) for separator in tried}
         naming = [
             s
             for s in tried
@@ -114,15 +116,15 @@ class CsvFile(TextTable):
         ]
 
         def merit(separator: str) -> tuple[float, float, int]:
-            even, width = regularity(first[separator])
+            even, width = row_width_consistency(first[separator])
             # Without a header, decimal commas split rows as evenly as the separator does.
             return even, 0 if naming or width == 1 else share_of_numbers(first[separator][-3:]), width
 
         best = max(naming or tried, key=merit)
         if form.strict and form.separator != "," and not excel:
-            self._refuse_other_separator(best, first[form.separator])
+            self._reject_wrong_separator(best, first[form.separator])
             best = form.separator
-        elif not (naming or excel) and self._has_spaces(first[best]):
+        elif not (naming or excel) and self._is_space_separated(first[best]):
             best = _SPACES
         self._between = best
         self.kind = f"values separated by {_CALLED.get(best, repr(best))}"
@@ -134,41 +136,42 @@ class CsvFile(TextTable):
         self.form = replace(form, separator=best, decimal=decimal)
         self._spaced = any(re.match(' +"', cell) for _, cells in first[best] for cell in cells)
 
-    def _has_spaces(self, other: Sequence[Record]) -> bool:
+    def _is_space_separated(self, other: Sequence[Record]) -> bool:
         """Return whether spaces split the rows better than the separator that gave these records."""
-        spaced = self._top(_SPACES)
+        spaced = self._first_records(_SPACES)
         if not spaced or (len(spaced[0][1]) == 1 and ".csv" in self.file.name.lower()):
             return False  # one column, whose values contain spaces
         if all(cell.endswith((",", ";", "|")) for cell in spaced[-1][1][:-1] or [""]):
             return False  # the spaces follow separators
-        if regularity(other)[0] == 1 and (
-            regularity(spaced)[0] < 1 or holds_values(other[0][1], [cells for _, cells in other[1:]]) is False
+        if row_width_consistency(other)[0] == 1 and (
+            row_width_consistency(spaced)[0] < 1
+            or is_data_row(other[0][1], [cells for _, cells in other[1:]]) is False
         ):
             return False  # the separator also fits the header, so values contain the spaces: "Room 4"
         # The lower half is free of titles.
         spaced = spaced[len(spaced) // 2 :]
         other = other[len(other) // 2 :]
-        even = regularity(spaced)[0]
+        even = row_width_consistency(spaced)[0]
         if even < _EVEN:
             return False
-        gains = (even - regularity(other)[0], share_of_numbers(spaced) - share_of_numbers(other))
-        return regularity(other)[1] == 1 or (min(gains) >= 0 and max(gains) > 0)
+        gains = (even - row_width_consistency(other)[0], share_of_numbers(spaced) - share_of_numbers(other))
+        return row_width_consistency(other)[1] == 1 or (min(gains) >= 0 and max(gains) > 0)
 
-    def _find_stops(self) -> None:
+    def _detect_trailing_periods(self) -> None:
         """Drop the full stop with which the rows of C4.5's files may end, as those of UCI's adult.test do."""
         if self.numbered and self._between == "," and re.search(r"\.(data|test)", self.file.name.lower()):
             self._stops = all(cells[-1].rstrip().endswith(".") for _, cells in self._first)
 
-    def _top(self, separator: str) -> list[Record]:
+    def _first_records(self, separator: str) -> list[Record]:
         try:
-            return list(itertools.islice(self._split(separator), 2 * ABOVE))
+            return list(itertools.islice(self._iter_records(separator), 2 * ABOVE))
         except csv.Error:
             return []
 
-    def _refuse_other_separator(self, best: str, records: Sequence[Record]) -> None:
+    def _reject_wrong_separator(self, best: str, records: Sequence[Record]) -> None:
         """Refuse a file that is a single column because it has another separator than the one that was set."""
         given = self.form.separator
-        if best != given and records and regularity(records)[1] == 1:
+        if best != given and records and row_width_consistency(records)[1] == 1:
             line, cells = next((record for record in records if best in record[1][0]), records[0])
             if not any(names(other, self.form.y) for _, other in records):
                 raise DataError(
@@ -177,7 +180,7 @@ class CsvFile(TextTable):
                     f"{SEPARATORS[best]}."
                 )
 
-    def _fit_header(self) -> None:
+    def _align_header_with_rows(self) -> None:
         """Allow for a separator at the end of all rows but the header, or of the header alone; and for row names."""
         if self._skip_row_names():
             return
@@ -186,11 +189,11 @@ class CsvFile(TextTable):
             return
         if width < named and max(self._places) < width:
             self._columns = self._columns[:width]
-        elif width > named and not any(filled_positions(cells[named:]) for _, cells in self._rows()):
+        elif width > named and not any(non_blank_positions(cells[named:]) for _, cells in self._rows()):
             self._columns = [*self._columns, *[""] * (width - named)]
-            self._warn_of_index()
+            self._warn_of_pandas_index()
 
-    def _warn_of_index(self) -> None:
+    def _warn_of_pandas_index(self) -> None:
         """Rows that seem to end in a separator may instead begin with pandas' index, and have an empty last column."""
         rows = [cells for _, cells in self._first[1:]]
         if (
@@ -210,12 +213,12 @@ class CsvFile(TextTable):
         rows = [cells for _, cells in self._first[1:]]
         named = len(self._columns)
         extra = len(rows[0]) - named if rows and named > 1 and not self.numbered else 0
-        if extra < 1 or not any(filled_positions(cells[named:]) for _, cells in self._rows()):
+        if extra < 1 or not any(non_blank_positions(cells[named:]) for _, cells in self._rows()):
             return False
         widths = [len(cells) for cells in rows]
         if widths.count(named + extra) <= widths.count(named):
             return False
-        text = lines(self.file, self.form.encoding, self._progress)
+        text = decoded_lines(self.file, self.form.encoding, self._progress)
         quoted = next(itertools.islice(text, self._first[1][0] - 1, None)).startswith('"')
         labels = [cells[0].strip() for cells in rows]
         counting = any(labels == [str(start + i) for i in range(len(rows))] for start in (0, 1))
@@ -235,7 +238,7 @@ class CsvFile(TextTable):
         self.kind += ", with row names"
         return True
 
-    def _skip_copies(self) -> None:
+    def _skip_duplicate_columns(self) -> None:
         """Leave out columns with the name and all values of an earlier one, which joining tables creates."""
         first: dict[str, int] = {}
         copies = {
@@ -251,23 +254,23 @@ class CsvFile(TextTable):
         self.names = [self._columns[i] for i in self._places]
 
     def read(self, columns: Sequence[str], as_text: Collection[str]) -> pa.Table:
-        """Read some columns, those in ``as_text`` without parsing numbers."""
+        """Read some columns, those in ``path_to_str`` without parsing numbers."""
         try:
             if not (self._spaced or self._stops or self._between == _SPACES):
                 try:
-                    return self._table(self._as_it_is(), columns, as_text)
+                    return self._table(self._data_rows_as_utf8(), columns, as_text)
                 except (pa.ArrowException, UnicodeError):
                     pass  # the pass below names the mistake, or fills short rows
-            return self._table(self._content(self._valid_rows(columns)), columns, as_text)
+            return self._table(self._rows_to_csv_buffer(self._valid_rows(columns)), columns, as_text)
         except (pa.ArrowException, *_UNREADABLE) as error:
-            raise self._unreadable(str(error)) from None
+            raise self._unreadable_file_error(str(error)) from None
 
-    def _as_it_is(self) -> pa.Buffer:
+    def _data_rows_as_utf8(self) -> pa.Buffer:
         """Return the text in UTF-8 from the first row of values on, without empty rows."""
         line, _ = next(self._rows(), (None, None))
         if line is None:
             return pa.py_buffer(b"")
-        with open_bytes(self.file, self._progress) as stream:
+        with open_decompressed(self.file, self._progress) as stream:
             content = b"".join(iter(lambda: stream.read(BLOCK), b""))
         if not is_utf8(self.form.encoding):
             content = content.decode(self.form.encoding).encode()
@@ -281,11 +284,13 @@ class CsvFile(TextTable):
         return pa.py_buffer(content)
 
     def _all(self) -> Iterator[Record]:
-        return self._split(self._between)
+        return self._iter_records(self._between)
 
-    def _split(self, separator: str) -> Iterator[Record]:
+    def _iter_records(self, separator: str) -> Iterator[Record]:
         # Before Python 3.11, the module csv refuses NUL.
-        text = (line.replace("\0", " ") for line in lines(self.file, self.form.encoding, self._progress))
+        text = (
+            line.replace("\0", " ") for line in decoded_lines(self.file, self.form.encoding, self._progress)
+        )
         if separator == _SPACES:
             reader = csv.reader(_clean_lines(text), delimiter=" ", skipinitialspace=True)
         else:
@@ -305,19 +310,19 @@ class CsvFile(TextTable):
         for line, cells in self._rows():
             may_end = self.form.short_rows and not cells[0].startswith(("```", "#", "---"))
             if len(cells) > width or (len(cells) < width and not may_end):
-                raise self._ragged_error(line, cells)
+                raise self._ragged_row_error(line, cells)
             bad = next((i for i in needed if i < len(cells) and UNDECODED.search(cells[i])), None)
             if bad is not None:
                 raise self._encoding_error(line, f"column {self._columns[bad]!r}")
             yield line, cells
 
-    def _unreadable(self, reason: str) -> DataError:
+    def _unreadable_file_error(self, reason: str) -> DataError:
         return TableError(
             f"{self.name} cannot be read as CSV in {self.form.encoding}: {reason.strip().rstrip('.')}. Write it again.",
             "Or set Table.encoding.",
         )
 
-    def _ragged_error(self, line: int, cells: Sequence[str]) -> DataError:
+    def _ragged_row_error(self, line: int, cells: Sequence[str]) -> DataError:
         header, values = self._columns, len(cells)
         if values == 1:
             return DataError(
@@ -333,7 +338,7 @@ class CsvFile(TextTable):
         )
 
     def _encoding_error(self, line: int, where: str) -> DataError:
-        likely = encoding_of(self.file, "utf-8", True, self._progress)
+        likely = detect_file_encoding(self.file, "utf-8", True, self._progress)
         perhaps = "" if likely == self.form.encoding else f", perhaps {likely!r}"
         return TableError(
             f"{self.name}, line {line}, {where}: not valid {self.form.encoding} text. Save the file with the encoding "

@@ -21,33 +21,35 @@ NUMBER = re.compile(r"^\s*[+-]([$€£]?[.,]?[0-9]([.,'’\s]?[0-9])*[.,]?([eE][
 def write_csv(table: DataFrame, file: Any = None, **options: Any) -> str:
     """Write a table without its index, or return the text if there is no file; options are those of pandas."""
     safe = table.rename(columns=_escape_formula)
-    for at in marked_columns(table):
+    for at in formula_escaped_columns(table):
         cells = table.iloc[:, at].to_numpy(object, copy=True)  # map() would turn long integers into floats
         for row, cell in enumerate(cells):
             cells[row] = _escape_formula(cell)
         safe.isetitem(at, cells)
-    if any(map(_splits_row, table.columns)) or _columns_with(_splits_row, table):
+    if any(map(_has_bare_carriage_return, table.columns)) or _columns_with_matching_cell(
+        _has_bare_carriage_return, table
+    ):
         options["lineterminator"] = "\r\n"  # older Pythons quote only the characters of this
     return safe.to_csv(file, index=False, **options) or ""
 
 
-def marked_columns(table: DataFrame) -> list[int]:
+def formula_escaped_columns(table: DataFrame) -> list[int]:
     """Return the positions of the columns in which ``write_csv`` marks a cell."""
-    return _columns_with(_needs_mark, table)
+    return _columns_with_matching_cell(_needs_formula_escape, table)
 
 
-def _columns_with(test: Callable[[Any], bool], table: DataFrame) -> list[int]:
+def _columns_with_matching_cell(test: Callable[[Any], bool], table: DataFrame) -> list[int]:
     texts = (at for at, kind in enumerate(table.dtypes) if kind.kind in "OU")
     return [at for at in texts if any(map(test, table.iloc[:, at].tolist()))]
 
 
-def _splits_row(cell: Any) -> bool:
+def _has_bare_carriage_return(cell: Any) -> bool:
     return isinstance(cell, str) and "\r" in cell and "\n" not in cell
 
 
-def _needs_mark(cell: Any) -> bool:
+def _needs_formula_escape(cell: Any) -> bool:
     return isinstance(cell, str) and bool(FORMULA.match(cell)) and not NUMBER.match(cell)
 
 
 def _escape_formula(cell: Any) -> Any:
-    return f"'{cell}" if _needs_mark(cell) else cell
+    return f"'{cell}" if _needs_formula_escape(cell) else cell

@@ -18,13 +18,13 @@ from typing import IO, Any
 
 import pyarrow as pa
 
-from raysim._core.files.tables.sources import Progress, WatchedFile
+from raysim._core.files.tables.sources import ReadProgress, WatchedFile
 from raysim._core.plugin import DataError
 
 BLOCK = 1 << 23
 """Bytes read at once, and the longest row."""
 UNDECODED = re.compile("[\udc80-\udcff]")
-"""What ``lines`` gives for bytes that are not valid in the encoding."""
+"""What ``decoded_lines`` gives for bytes that are not valid in the encoding."""
 UNREADABLE = (
     UnicodeError,
     OSError,
@@ -57,7 +57,7 @@ _WESTERN = 0.8  # share of runs of non-ASCII bytes that must look like accents o
 
 
 @contextmanager
-def open_bytes(file: Path, progress: Progress) -> Iterator[Any]:
+def open_decompressed(file: Path, progress: ReadProgress) -> Iterator[Any]:
     """Open a file for reading decompressed bytes."""
     with WatchedFile(file, progress) as raw:
         yield decompress_stream(file, raw)
@@ -70,10 +70,10 @@ def decompress_stream(file: Path, raw: Any) -> Any:
     return decompress(raw) if decompress else raw
 
 
-def lines(file: Path, encoding: str, progress: Progress) -> Iterator[str]:
+def decoded_lines(file: Path, encoding: str, progress: ReadProgress) -> Iterator[str]:
     """Yield the lines of a file with their ends, without a byte order mark."""
     with (
-        open_bytes(file, progress) as stream,
+        open_decompressed(file, progress) as stream,
         io.TextIOWrapper(io.BufferedReader(stream), encoding, "surrogateescape", newline="") as text,
     ):
         yield next(text, "").lstrip("\ufeff")
@@ -85,7 +85,7 @@ def is_utf8(encoding: str) -> bool:
     return codecs.lookup(encoding).name == "utf-8"
 
 
-def encoding_of(file: Path, given: str, strict: bool, progress: Progress) -> str:
+def detect_file_encoding(file: Path, given: str, strict: bool, progress: ReadProgress) -> str:
     """Return the encoding of a text file: UTF-8 unless its bytes show another.
 
     Args:
@@ -97,7 +97,7 @@ def encoding_of(file: Path, given: str, strict: bool, progress: Progress) -> str
     Raises:
         DataError: the file is not text.
     """
-    with open_bytes(file, progress) as stream:
+    with open_decompressed(file, progress) as stream:
         first = stream.read(_FIRST)
         for start, kind in _BINARY.items():
             if first.startswith(start):
@@ -117,7 +117,7 @@ def encoding_of(file: Path, given: str, strict: bool, progress: Progress) -> str
         return "utf-8"
     if not codecs.lookup(given).name.startswith(("utf", "ascii")):
         return given
-    return "cp1252" if _is_western(block) else "utf-8"
+    return "cp1252" if _is_western_european_text(block) else "utf-8"
 
 
 def _sniff_encoding(first: bytes) -> str | None:
@@ -134,7 +134,7 @@ def _sniff_encoding(first: bytes) -> str | None:
     return None
 
 
-def _is_western(block: bytes) -> bool:
+def _is_western_european_text(block: bytes) -> bool:
     """Return whether other bytes than ASCII stand alone or within Latin words; in other scripts they come in runs."""
     runs = re.findall(rb"[\x80-\xff]+", block)
     foreign = re.findall(

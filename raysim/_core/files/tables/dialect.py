@@ -6,7 +6,7 @@ from collections import Counter
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from raysim._core.files.tables.name_matching import folded
+from raysim._core.files.tables.name_matching import normalise_and_casefold
 from raysim._core.files.tables.number_parsing import is_number
 
 Record = tuple[int, list[str]]
@@ -55,27 +55,27 @@ class CsvFormat:
     keys_are_names: bool = False
 
 
-def filled_positions(cells: Sequence[str]) -> set[int]:
+def non_blank_positions(cells: Sequence[str]) -> set[int]:
     """Return the positions of the cells that are not blank."""
     return {i for i, cell in enumerate(cells) if cell.strip()}
 
 
 def names(cells: Sequence[str], y: str) -> bool:
     """Return whether one of the cells is the name of a column."""
-    return bool(y) and folded(y) in map(folded, cells)
+    return bool(y) and normalise_and_casefold(y) in map(normalise_and_casefold, cells)
 
 
-def header_at(records: Sequence[Record], y: str) -> int:
+def find_header_row(records: Sequence[Record], y: str) -> int:
     """Return the position of the header among the first rows: the first that names column ``y`` and is no title.
 
     A title, a line about the export or a row of group names has few cells, and leaves columns without a name.
     """
     rows = [cells for _, cells in records]
-    uses = Counter(i for cells in rows[len(rows) // 2 :] for i in filled_positions(cells))
+    uses = Counter(i for cells in rows[len(rows) // 2 :] for i in non_blank_positions(cells))
     used = {i for i, number in uses.items() if 2 * number >= max(uses.values())}
 
     def is_title(cells: Sequence[str]) -> bool:
-        own = filled_positions(cells)
+        own = non_blank_positions(cells)
         unnamed = used - own - ({0} if len(own) > 1 else set())  # pandas gives its index no name
         return bool(unnamed) and len(own) <= max(2, len(used) // 2)
 
@@ -85,11 +85,11 @@ def header_at(records: Sequence[Record], y: str) -> int:
     # A row with numbers below a short header holds values.
     at = next(plain, None)
     first = naming[0] if naming else 0
-    return first if at is None or (at > first and not naming and _has_values(rows[at])) else at
+    return first if at is None or (at > first and not naming and _is_mostly_numeric(rows[at])) else at
 
 
-def _has_values(cells: Sequence[str]) -> bool:
-    return 2 * sum(map(is_number, cells)) >= len(filled_positions(cells))
+def _is_mostly_numeric(cells: Sequence[str]) -> bool:
+    return 2 * sum(map(is_number, cells)) >= len(non_blank_positions(cells))
 
 
 def share_of_numbers(records: Sequence[Record]) -> float:
@@ -98,7 +98,7 @@ def share_of_numbers(records: Sequence[Record]) -> float:
     return sum(map(is_number, cells)) / max(1, len(cells))
 
 
-def regularity(records: Sequence[Record]) -> tuple[float, int]:
+def row_width_consistency(records: Sequence[Record]) -> tuple[float, int]:
     """Return the share of rows that have the most frequent number of cells, and that number; (0, 1) for one column."""
     widths = Counter(len(cells) for _, cells in records)
     width, number = max(widths.items(), key=lambda item: (item[1], item[0]), default=(1, 0))

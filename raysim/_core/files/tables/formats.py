@@ -7,8 +7,8 @@ import re
 from pathlib import Path
 from typing import Literal
 
-from raysim._core.files.tables.decoding import UNREADABLE, encoding_of, open_bytes
-from raysim._core.files.tables.sources import Progress
+from raysim._core.files.tables.decoding import UNREADABLE, detect_file_encoding, open_decompressed
+from raysim._core.files.tables.sources import ReadProgress
 
 Format = Literal["JSON", "JSON Lines", "ARFF", "libsvm", "XML"]
 
@@ -17,23 +17,23 @@ _JSON = re.compile(r'(\[\s*)?\{\s*"[^"\n]*"\s*:|\[\s*\[\s*("|[-\d.eE+]+\s*,)')
 _LIBSVM = re.compile(r"[-+]?[.,\d]+([eE][-+]?\d+)?(\s+qid:\d+)?(\s+(0|[1-9]\d*):([-+.\deE]+|nan))*\s*(#.*)?")
 
 
-def read_beginning(file: Path, progress: Progress) -> str:
+def read_file_head(file: Path, progress: ReadProgress) -> str:
     """Return the first text of a file; "" if it is damaged, which its reader will explain.
 
     Raises:
         DataError: the file has a known format that is not text.
     """
     try:
-        with open_bytes(file, progress) as stream:
+        with open_decompressed(file, progress) as stream:
             first = stream.read(_BEGINNING)
         plain = first.isascii() and b"\0" not in first
-        encoding = "utf-8" if plain else encoding_of(file, "utf-8", False, progress)
+        encoding = "utf-8" if plain else detect_file_encoding(file, "utf-8", False, progress)
     except UNREADABLE:
         return ""
     return first.decode(encoding, "replace").lstrip("\ufeff")
 
 
-def format_in(text: str) -> Format | None:
+def detect_format(text: str) -> Format | None:
     """Return the format that a text begins like; None for separated values and for prose."""
     lines = [line for line in map(str.strip, re.split("[\r\n]", text)) if line and line[0] not in "%#"]
     if not lines:

@@ -7,25 +7,25 @@ import re
 from collections import Counter
 from collections.abc import Sequence
 
-from raysim._core.files.tables.name_matching import folded
-from raysim._core.files.tables.number_parsing import fits, is_number, number
+from raysim._core.files.tables.name_matching import normalise_and_casefold
+from raysim._core.files.tables.number_parsing import is_number, is_number_with_mark, parse_number
 
 _NO_NUMBER = re.compile(r"[-?.*]*|n/?a|nan|null|none|[-+]?inf|\\N", re.IGNORECASE)
 _COLUMNS = 100  # that are looked at, from each end
 _ROWS = 10  # from which it means something that a word does not recur
 
 
-def numbered_name(position: int) -> str:
+def default_column_name(position: int) -> str:
     """Return the name of a column that has none, by its position from 0."""
     return f"column {position + 1}"
 
 
-def is_numbered(name: str) -> bool:
-    """Return whether a name is one that ``numbered_name`` gives."""
-    return bool(re.fullmatch(r"column \d+", folded(name)))
+def is_default_column_name(name: str) -> bool:
+    """Return whether a name is one that ``default_column_name`` gives."""
+    return bool(re.fullmatch(r"column \d+", normalise_and_casefold(name)))
 
 
-def holds_values(first: Sequence[str], below: Sequence[Sequence[str]]) -> bool | None:
+def is_data_row(first: Sequence[str], below: Sequence[Sequence[str]]) -> bool | None:
     """Return whether a row holds values like the rows below it, and not their names; None if nothing shows it."""
     rows = [row for row in below if len(row) == len(first) and row != first]
     places = [i for i in range(len(first)) if min(i, len(first) - 1 - i) < _COLUMNS]
@@ -37,11 +37,15 @@ def holds_values(first: Sequence[str], below: Sequence[Sequence[str]]) -> bool |
             continue
         column = [word for row in rows if not _NO_NUMBER.fullmatch(word := row[i].strip())]
         uses = Counter(column)
-        if cell not in uses and _is_name(cell, column):
+        if cell not in uses and _is_likely_column_name(cell, column):
             named += 1
         elif len(column) >= max(_ROWS, 3 * len(uses)):
             recurs.append(cell in uses)
-    numbers = [number(cell, "." if fits(cell, ".") else ",") for cell in first if is_number(cell)]
+    numbers = [
+        parse_number(cell, "." if is_number_with_mark(cell, ".") else ",")
+        for cell in first
+        if is_number(cell)
+    ]
     steps = {b - a for a, b in itertools.pairwise(numbers)}
     ordered = all(step > 0 for step in steps) or all(step < 0 for step in steps)
     codes = len({value for value in numbers if isinstance(value, int)}) == len(numbers)
@@ -60,7 +64,7 @@ def holds_values(first: Sequence[str], below: Sequence[Sequence[str]]) -> bool |
     return True
 
 
-def _is_name(word: str, column: Sequence[str]) -> bool:
+def _is_likely_column_name(word: str, column: Sequence[str]) -> bool:
     """Return whether a word stands above numbers, or alone above sentences."""
     if sum(map(is_number, column)) > 0.9 * len(column):
         return True

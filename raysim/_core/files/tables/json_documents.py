@@ -8,9 +8,9 @@ from collections.abc import Iterator
 from typing import Any
 
 from raysim._core.files.tables.decoding import UNDECODED
-from raysim._core.files.tables.header_detection import holds_values
+from raysim._core.files.tables.header_detection import is_data_row
 from raysim._core.files.tables.json_lines import JsonLines
-from raysim._core.files.tables.name_matching import position_of
+from raysim._core.files.tables.name_matching import find_name_index
 from raysim._core.plugin import DataError
 
 _MEASURE = re.compile(
@@ -35,8 +35,8 @@ class JsonDocument(JsonLines):
             content = json.loads(text)
         except (ValueError, RecursionError) as error:
             raise DataError(f"{self.name} is not valid JSON ({error}). Copy or write it again.") from None
-        rows = self._within(content) if isinstance(content, dict) else content
-        if _all_are(rows, list):
+        rows = self._extract_rows(content) if isinstance(content, dict) else content
+        if _is_list_of_type(rows, list):
             rows = self._rows_of_lists(rows)
         for number, row in enumerate(rows, 1):
             if not isinstance(row, dict):
@@ -45,22 +45,22 @@ class JsonDocument(JsonLines):
                 )
             yield number, row
 
-    def _within(self, content: dict[str, Any]) -> list[Any]:
+    def _extract_rows(self, content: dict[str, Any]) -> list[Any]:
         """Return the rows that an object holds."""
         values = list(content.values())
         if {"users", "user_data"} <= set(content):
             raise DataError(
                 f"{self.name} is a file of LEAF. Use Leaf, or `raysim new`, with the folder that holds train and test."
             )
-        if _all_are(content.get("data"), list) and isinstance(content.get("columns"), list):
+        if _is_list_of_type(content.get("data"), list) and isinstance(content.get("columns"), list):
             return self._zip_records([*map(str, content["columns"])], content["data"])
-        lists = [key for key, value in content.items() if _all_are(value, dict)]
+        lists = [key for key, value in content.items() if _is_list_of_type(value, dict)]
         if len(lists) > 1:
             raise DataError(
                 f"{self.name} has records under the keys {', '.join(map(repr, lists[:5]))}. Save each list as a file "
                 "of its own."
             )
-        if _all_are(values, list) and len(values) > 1 and len(set(map(len, values))) == 1:
+        if _is_list_of_type(values, list) and len(values) > 1 and len(set(map(len, values))) == 1:
             return self._zip_records([*content], [*zip(*values, strict=True)])
         if lists:
             self.kind = f"JSON, the records under {lists[0]!r}"
@@ -68,13 +68,13 @@ class JsonDocument(JsonLines):
             if isinstance(schema, dict) and schema.get("primaryKey") == ["index"]:
                 self.only_by_name = ("index",)
             return content[lists[0]]
-        return self._rows_of_dicts(content) if _all_are(values, dict) else [content]
+        return self._rows_of_dicts(content) if _is_list_of_type(values, dict) else [content]
 
     def _rows_of_dicts(self, content: dict[str, dict[str, Any]]) -> list[dict[str, Any]]:
         """Return the rows of an object of columns or of rows. Numeric keys, or else the more numerous, are rows."""
         inner = dict.fromkeys(key for value in content.values() for key in value)
 
-        lacks_names = self.form.keys_are_names and position_of(self.form.y, [*content, *inner]) is None
+        lacks_names = self.form.keys_are_names and find_name_index(self.form.y, [*content, *inner]) is None
 
         def like_rows(keys: dict[str, Any]) -> tuple[bool, float, bool, int]:
             measures = (
@@ -90,10 +90,10 @@ class JsonDocument(JsonLines):
     def _rows_of_lists(self, rows: list[list[Any]]) -> list[dict[str, Any]]:
         """Return lists as records. The first list may hold the names."""
         first, *below = ([*map(str, row)] for row in rows[:100])
-        if _all_are(rows[0], str) and not self._lacks_header(first, holds_values(first, below)):
+        if _is_list_of_type(rows[0], str) and not self._lacks_header(first, is_data_row(first, below)):
             return self._zip_records(first, rows[1:])
         self.numbered = True
-        return self._zip_records(self._numbered_names(len(first)), rows)
+        return self._zip_records(self._default_column_names(len(first)), rows)
 
     def _zip_records(self, names: list[str], rows: list[Any]) -> list[dict[str, Any]]:
         if len(set(names)) < len(names):
@@ -108,5 +108,5 @@ class JsonDocument(JsonLines):
         return [dict(zip(names, row, strict=True)) for row in rows]
 
 
-def _all_are(values: Any, kind: type) -> bool:
+def _is_list_of_type(values: Any, kind: type) -> bool:
     return isinstance(values, list) and bool(values) and all(isinstance(value, kind) for value in values)

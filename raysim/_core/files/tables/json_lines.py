@@ -10,10 +10,10 @@ from typing import Any
 
 import pyarrow as pa
 
-from raysim._core.files.tables.decoding import UNDECODED, UNREADABLE, encoding_of, lines
+from raysim._core.files.tables.decoding import UNDECODED, UNREADABLE, decoded_lines, detect_file_encoding
 from raysim._core.files.tables.dialect import CsvFormat, Record
-from raysim._core.files.tables.sources import Progress
-from raysim._core.files.tables.table_errors import Flaw
+from raysim._core.files.tables.sources import ReadProgress
+from raysim._core.files.tables.table_errors import ColumnProblem
 from raysim._core.files.tables.text_tables import TextTable
 from raysim._core.plugin import DataError
 
@@ -34,17 +34,19 @@ class JsonLines(TextTable):
 
     kind = "JSON Lines"
 
-    def __init__(self, file: Path, form: CsvFormat, progress: Progress) -> None:
+    def __init__(self, file: Path, form: CsvFormat, progress: ReadProgress) -> None:
         self.file, self.name, self._progress = file, str(file), progress
         self._keys, self._records, self._nested = (
             dict[str, int](),
             list[Record](),
-            dict[str, tuple[Flaw, str]](),
+            dict[str, tuple[ColumnProblem, str]](),
         )
         self.form = replace(form, separator=",", decimal=form.decimal if form.strict else ".")
         try:
-            self.form = replace(self.form, encoding=encoding_of(file, form.encoding, form.strict, progress))
-            rows = dict(self._objects(lines(file, self.form.encoding, progress)))
+            self.form = replace(
+                self.form, encoding=detect_file_encoding(file, form.encoding, form.strict, progress)
+            )
+            rows = dict(self._objects(decoded_lines(file, self.form.encoding, progress)))
         except UNREADABLE as error:
             raise DataError(
                 f"{self.name} cannot be read: {str(error).rstrip('.')}. Write it again."
@@ -52,9 +54,9 @@ class JsonLines(TextTable):
         self._outer = {key for row in rows.values() for key in row}
         self._reals: set[str] = set()  # keys with real numbers, which are written with this decimal mark:
         self._mark = self.form.decimal
-        self._flatten(list(rows.values()))
+        self._flatten_nested_values(list(rows.values()))
         for line in list(rows):
-            self._add(line, rows.pop(line))
+            self._append_row(line, rows.pop(line))
         if not self._keys:
             raise DataError(f"{self.name} is empty. Write it again, with one JSON object in each line.")
         self.unusable = self._nested
@@ -78,9 +80,9 @@ class JsonLines(TextTable):
 
     def _objects(self, lines: Iterator[str]) -> Iterator[tuple[int, dict[str, Any]]]:
         """Yield the rows with their numbers."""
-        return ((line, self._object(line, text)) for line, text in enumerate(lines, 1) if text.strip())
+        return ((line, self._parse_line(line, text)) for line, text in enumerate(lines, 1) if text.strip())
 
-    def _flatten(self, rows: list[dict[str, Any]]) -> None:
+    def _flatten_nested_values(self, rows: list[dict[str, Any]]) -> None:
         """Add the parts of nested values to their rows. The whole values stay, to be copied beside predictions."""
         taken = set(self._outer)
         keys = dict.fromkeys(
@@ -90,7 +92,7 @@ class JsonLines(TextTable):
             deeper: dict[str, Any] = {}
             for key in keys:
                 having = [row for row in rows if row.get(key) is not None]
-                parts = _parts(key, [row[key] for row in having])
+                parts = _split_nested_values(key, [row[key] for row in having])
                 new = dict.fromkeys(name for part in parts for name in part)
                 if not new or taken & set(new) or len(new) * len(parts) > _SPARSEST * sum(map(len, parts)):
                     continue
@@ -101,7 +103,7 @@ class JsonLines(TextTable):
                 deeper |= new
             keys = deeper
 
-    def _object(self, line: int, text: str) -> dict[str, Any]:
+    def _parse_line(self, line: int, text: str) -> dict[str, Any]:
         where = f"{self.name}, line {line},"
         if UNDECODED.search(text):
             raise DataError(
@@ -121,14 +123,14 @@ class JsonLines(TextTable):
             )
         return row
 
-    def _add(self, line: int, row: dict[str, Any]) -> None:
+    def _append_row(self, line: int, row: dict[str, Any]) -> None:
         for key in row:
             self._keys.setdefault(key, len(self._keys))
         cells = [""] * len(self._keys)
         for key, value in row.items():
             if isinstance(value, (list, dict)):
                 why = "a list or object is neither a number nor a word"
-                flaw = Flaw(why, f"{self._unit} {line}", has_amounts=True)
+                flaw = ColumnProblem(why, f"{self._unit} {line}", has_amounts=True)
                 self._nested.setdefault(key, (flaw, "Split it into several keys, or leave it out"))
                 value = json.dumps(value, ensure_ascii=False)
             elif isinstance(value, float):
@@ -139,7 +141,7 @@ class JsonLines(TextTable):
             self._records.append((line, cells))
 
 
-def _parts(key: str, values: list[Any]) -> list[dict[str, Any]]:
+def _split_nested_values(key: str, values: list[Any]) -> list[dict[str, Any]]:
     """Return the parts of each value by name, if all are objects or all are lists of as many numbers; else []."""
     if all(isinstance(value, dict) for value in values):
         return [{f"{key}.{name}": part for name, part in value.items()} for value in values]

@@ -11,9 +11,9 @@ from typing import Any
 import numpy as np
 import pyarrow as pa
 
-from raysim._core.files.tables.decoding import UNREADABLE, encoding_of, lines
+from raysim._core.files.tables.decoding import UNREADABLE, decoded_lines, detect_file_encoding
 from raysim._core.files.tables.number_parsing import EXACT
-from raysim._core.files.tables.sources import Progress, Source
+from raysim._core.files.tables.sources import ReadProgress, TableSource
 from raysim._core.plugin import DataError
 
 MOST_FEATURES = 10_000
@@ -21,7 +21,7 @@ MOST_CELLS = 200_000_000
 _FEATURE = re.compile(r"feature (\d+)")
 
 
-class LibsvmFile(Source):
+class LibsvmFile(TableSource):
     """Lines such as ``+1 3:0.5 7:1``, as the columns "label", "feature 3" and "feature 7". Absent features are 0.
 
     Args:
@@ -31,12 +31,12 @@ class LibsvmFile(Source):
 
     kind = "libsvm"
 
-    def __init__(self, file: Path, progress: Progress) -> None:
+    def __init__(self, file: Path, progress: ReadProgress) -> None:
         from sklearn.datasets import load_svmlight_file
 
         self.name = str(file)
         try:
-            text = lines(file, encoding_of(file, "utf-8", False, progress), progress)
+            text = decoded_lines(file, detect_file_encoding(file, "utf-8", False, progress), progress)
             content = io.BytesIO("\n".join(map(str.rstrip, text)).encode(errors="replace"))
             # Features keep their numbers: a guess of the first one could differ between two files.
             loaded: Any = load_svmlight_file(content, zero_based=True, query_id=True)  # type: ignore[arg-type]
@@ -79,7 +79,7 @@ class LibsvmFile(Source):
         return self._others.get(name, np.zeros(self._x.shape[0]))
 
 
-def share_features(sources: Sequence[Source]) -> None:
+def unify_feature_columns(sources: Sequence[TableSource]) -> None:
     """Let each libsvm file of a table list the features of all."""
     files = [source for source in sources if isinstance(source, LibsvmFile)]
     used = sorted(

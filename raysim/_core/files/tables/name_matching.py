@@ -31,22 +31,22 @@ _SHOWN = 3  # groups of words listed in a warning
 _INVISIBLE = dict.fromkeys(map(ord, "\ufeff\u200b\u2060\u00ad")) | {0: " "}
 
 
-def tidy(word: str) -> str:
+def normalise_spaces_and_accents(word: str) -> str:
     """Strip white space, collapse it to single spaces inside, and compose accents."""
     return " ".join(unicodedata.normalize("NFC", word).translate(_INVISIBLE).split())
 
 
-def folded(name: str) -> str:
+def normalise_and_casefold(name: str) -> str:
     """Return a name tidied and without letter case."""
-    return tidy(name).casefold()
+    return normalise_spaces_and_accents(name).casefold()
 
 
-def words_in(name: str) -> list[str]:
+def split_name_into_words(name: str) -> list[str]:
     """Split a name into words and numbers in lower case, as "storeID_2" into store, id and 2."""
     return re.findall(r"[^\W\d_]+|\d+", re.sub(r"(?<=[a-z])(?=[A-Z])", " ", name).casefold())
 
 
-def natural_order(names: Sequence[str]) -> list[int]:
+def natural_argsort(names: Sequence[str]) -> list[int]:
     """Return the positions of names as people sort them: client_2 comes before client_10, and -2 before -1."""
     if all(map(_NUMBER.fullmatch, names)):
         return sorted(range(len(names)), key=lambda i: Decimal(names[i]))
@@ -54,11 +54,11 @@ def natural_order(names: Sequence[str]) -> list[int]:
     return sorted(range(len(names)), key=lambda i: _DIGITS.sub(with_length, names[i]))
 
 
-def position_of(name: str, names: Sequence[str]) -> int | None:
+def find_name_index(name: str, names: Sequence[str]) -> int | None:
     """Return the position of a name: an exact match, or the only one apart from spaces, or else from letter case."""
     if name in names:
         return names.index(name)
-    for plain in (tidy, folded):
+    for plain in (normalise_spaces_and_accents, normalise_and_casefold):
         wanted = plain(name)
         alike = [i for i, other in enumerate(names) if plain(other) == wanted]
         if alike:
@@ -66,7 +66,7 @@ def position_of(name: str, names: Sequence[str]) -> int | None:
     return None
 
 
-def warn_of_letter_case(what: str, words: Sequence[str]) -> None:
+def warn_of_near_duplicates(what: str, words: Sequence[str]) -> None:
     """Warn of words that differ only in letter case, width or a final full stop, and so may be the same."""
     alike = defaultdict(list)
     for word in words:

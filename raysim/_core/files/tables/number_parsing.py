@@ -26,27 +26,27 @@ _WRITTEN = {
 _AS_FLOAT = re.compile(r"-?\d(?:[.,]\d+[eE]\+?|[eE]\+)(?:1\d|[23]\d)|-?\d{1,40}\.0", re.ASCII)
 
 
-def _plain(word: str) -> str:
+def _normalise_number_text(word: str) -> str:
     return word.translate(_PLAIN).strip()
 
 
-def fits(word: str, mark: str) -> bool:
+def is_number_with_mark(word: str, mark: str) -> bool:
     """Return whether a word is a number with this decimal mark."""
-    return bool(_WRITTEN[mark].fullmatch(_plain(word)))
+    return bool(_WRITTEN[mark].fullmatch(_normalise_number_text(word)))
 
 
 def is_number(word: str) -> bool:
     """Return whether a word is a number with either decimal mark."""
-    return fits(word, ".") or fits(word, ",")
+    return is_number_with_mark(word, ".") or is_number_with_mark(word, ",")
 
 
-def number(word: str, mark: str) -> int | float:
+def parse_number(word: str, mark: str) -> int | float:
     """Return the number that a word is with this decimal mark."""
-    digits = re.sub(r"[ ',]" if mark == "." else r"[ '.]", "", _plain(word)).replace(",", ".")
+    digits = re.sub(r"[ ',]" if mark == "." else r"[ '.]", "", _normalise_number_text(word)).replace(",", ".")
     return int(digits) if len(digits) <= DIGITS and digits.lstrip("+-").isdecimal() else float(digits)
 
 
-def decimal_mark(columns: Iterable[Collection[str]]) -> str | None:
+def detect_decimal_mark(columns: Iterable[Collection[str]]) -> str | None:
     """Return the decimal mark that some numbers prove, the point if both occur; None if all could have either.
 
     Args:
@@ -57,7 +57,7 @@ def decimal_mark(columns: Iterable[Collection[str]]) -> str | None:
         words = {word for word in cells if word.strip()}
         if not re.search("[.,．，]", "".join(words)):
             continue
-        points, commas = ({word for word in words if fits(word, mark)} for mark in ".,")
+        points, commas = ({word for word in words if is_number_with_mark(word, mark)} for mark in ".,")
         if 2 * len(points | commas) < len(words):
             continue
         if points - commas:
@@ -67,7 +67,7 @@ def decimal_mark(columns: Iterable[Collection[str]]) -> str | None:
     return "," if comma else None
 
 
-def integer(word: str) -> str:
+def strip_float_suffix(word: str) -> str:
     """Return 7 for 7.0, which pandas writes if another value of the column is missing, and likewise for 1.5e+12."""
     if not _AS_FLOAT.fullmatch(word):
         return word
@@ -77,7 +77,7 @@ def integer(word: str) -> str:
     return str(int(value)) if value == int(value) and abs(value) < EXACT else word
 
 
-def lost_digits(word: str) -> int:
+def digits_of_rounded_integer(word: str) -> int:
     """Return the number of digits of an integer that is written as a float which cannot hold them all, or else 0."""
     if not _AS_FLOAT.fullmatch(word):
         return 0

@@ -17,19 +17,23 @@ from raysim._core.files.tables.arff_files import ArffFile
 from raysim._core.files.tables.csv_files import CsvFile
 from raysim._core.files.tables.dialect import CsvFormat
 from raysim._core.files.tables.extensions import EXCEL, JSON_LINES, PARQUET, TABLES
-from raysim._core.files.tables.formats import format_in, read_beginning
+from raysim._core.files.tables.formats import detect_format, read_file_head
 from raysim._core.files.tables.json_documents import JsonDocument
 from raysim._core.files.tables.json_lines import JsonLines
 from raysim._core.files.tables.libsvm_files import LibsvmFile
-from raysim._core.files.tables.name_matching import folded, position_of, tidy
-from raysim._core.files.tables.number_parsing import integer, is_number
-from raysim._core.files.tables.sources import ParquetFile, Progress, Source, with_column
+from raysim._core.files.tables.name_matching import (
+    find_name_index,
+    normalise_and_casefold,
+    normalise_spaces_and_accents,
+)
+from raysim._core.files.tables.number_parsing import is_number, strip_float_suffix
+from raysim._core.files.tables.sources import ParquetFile, ReadProgress, TableSource, replace_column
 from raysim._core.files.tables.table_errors import TableError
 from raysim._core.files.tables.workbooks import Workbook
 from raysim._core.plugin import DataError
 
 
-def open_path(path: Path, form: CsvFormat, progress: Progress) -> list[Source]:
+def open_table_sources(path: Path, form: CsvFormat, progress: ReadProgress) -> list[TableSource]:
     """Open a file, or the files of a folder of Parquet files.
 
     Raises:
@@ -38,24 +42,24 @@ def open_path(path: Path, form: CsvFormat, progress: Progress) -> list[Source]:
     if path.is_dir():
         return [ParquetFile(file, progress, path) for file in _parquet_files(path)]
     if not path.name.lower().endswith(TABLES):
-        text = read_beginning(path, progress)
-        if format_in(text) == "XML" or re.search("[\0-\x08]", text[:1000]):
+        text = read_file_head(path, progress)
+        if detect_format(text) == "XML" or re.search("[\0-\x08]", text[:1000]):
             raise DataError(
                 f"{path} has an unknown format. A table is separated values, JSON, ARFF or libsvm, or ends in .xlsx or "
                 ".parquet. Save it as one of these, for instance with pandas."
             )
-    return [open_file(path, form, progress)]
+    return [open_table_file(path, form, progress)]
 
 
-def open_file(file: Path, form: CsvFormat, progress: Progress) -> Source:
+def open_table_file(file: Path, form: CsvFormat, progress: ReadProgress) -> TableSource:
     """Open Parquet files and workbooks by their endings, and text by its content."""
     name = file.name.lower()
     if name.endswith(PARQUET):
         return ParquetFile(file, progress)
     if name.endswith(EXCEL):
         return Workbook(file, form)
-    text = read_beginning(file, progress)
-    found = format_in(text)
+    text = read_file_head(file, progress)
+    found = detect_format(text)
     if found == "libsvm":
         return LibsvmFile(file, progress)
     if found == "ARFF":
@@ -69,7 +73,7 @@ def open_file(file: Path, form: CsvFormat, progress: Progress) -> Source:
 
 
 @contextmanager
-def without_fields() -> Iterator[None]:
+def strip_field_advice() -> Iterator[None]:
     """Remove the advice about fields of ``Table`` from errors, for callers that have no such fields."""
     try:
         yield
@@ -103,17 +107,17 @@ class Rows:
 
     def __init__(
         self,
-        sources: Sequence[Source],
+        sources: Sequence[TableSource],
         columns: Sequence[str],
         as_text: Collection[str] = (),
         optional: Collection[str] = (),
     ) -> None:
         self.sources = sources
-        _require_one_width(sources)
+        _require_equal_column_count(sources)
         as_text = [*as_text, *filter(self.is_category, columns)]
         tables = []
         for source in sources:
-            written = names_in(source, columns, () if source is sources[0] else optional)
+            written = resolve_column_names(source, columns, () if source is sources[0] else optional)
             table = source.read(
                 [*dict.fromkeys(written.values())], [written[c] for c in as_text if c in written]
             )
@@ -134,14 +138,14 @@ class Rows:
     def name(self) -> str:
         """The subject of a message about the whole table."""
         names = [source.name for source in self.sources]
-        return names[0] if len(names) == 1 else f"The table in {_list_sources(names)}"
+        return names[0] if len(names) == 1 else f"The table in {_abbreviate_name_list(names)}"
 
-    def sources_of(self, chosen_n: np.ndarray) -> str:
+    def describe_row_sources(self, chosen_n: np.ndarray) -> str:
         """Name the sources of some rows, [n] bool, beginning with the one that has the most."""
         counts = Counter[str]()
         for source, own_m in zip(self.sources, np.split(chosen_n, self.start[1:-1]), strict=True):
             counts[source.name] += int(own_m.sum())
-        return _list_sources([name for name, count in counts.most_common() if count])
+        return _abbreviate_name_list([name for name, count in counts.most_common() if count])
 
     def place(self, row: int, column: str) -> str:
         """Return source, row and column of a value, to begin a message with."""
@@ -158,7 +162,7 @@ class Rows:
     def is_category(self, column: str) -> bool:
         """Return whether the first source declares that a column holds names."""
         first = self.sources[0]
-        at = position_of(column, first.names) if first.categories else None
+        at = find_name_index(column, first.names) if first.categories else None
         return at is not None and first.names[at] in first.categories
 
     def null_words(self, column: str) -> list[str]:
@@ -167,26 +171,26 @@ class Rows:
             words
             for source in self.sources
             for name, words in source.null_words.items()
-            if folded(name) == folded(column)
+            if normalise_and_casefold(name) == normalise_and_casefold(column)
         ]
         return sorted(set(itertools.chain(*words)))
 
-    def require_usable(self, column: str) -> None:
+    def require_usable_column(self, column: str) -> None:
         """Refuse a column with values that can only be copied."""
         for source in self.sources:
-            at = position_of(column, source.names) if source.unusable else None
+            at = find_name_index(column, source.names) if source.unusable else None
             if at is not None and source.names[at] in source.unusable:
                 flaw, cure = source.unusable[source.names[at]]
                 message = f"{source.name}, {flaw.position}, column {column!r}: {flaw.summary}. {cure}."
                 raise TableError(message, flaw=flaw)
 
 
-def _list_sources(names: Sequence[str]) -> str:
+def _abbreviate_name_list(names: Sequence[str]) -> str:
     more = f" and {len(names) - 3:,} more" if len(names) > 3 else ""
     return ", ".join(names[:3]) + more
 
 
-def _require_one_width(sources: Sequence[Source]) -> None:
+def _require_equal_column_count(sources: Sequence[TableSource]) -> None:
     """Refuse files without a header in which the same number may mean different columns."""
     bare = [source for source in sources if source.numbered]
     for source in bare[1:]:
@@ -197,17 +201,26 @@ def _require_one_width(sources: Sequence[Source]) -> None:
             )
 
 
-def names_in(source: Source, wanted: Sequence[str], optional: Collection[str] = ()) -> dict[str, str]:
+def resolve_column_names(
+    source: TableSource, wanted: Sequence[str], optional: Collection[str] = ()
+) -> dict[str, str]:
     """Return how a source spells the names of some columns.
 
     Raises:
         DataError: it lacks one that is not optional, or has one twice.
     """
     names, written = source.names, dict[str, str]()
-    cases, uses = Counter(map(folded, set(map(tidy, wanted)))), Counter(names)
+    cases, uses = (
+        Counter(map(normalise_and_casefold, set(map(normalise_spaces_and_accents, wanted)))),
+        Counter(names),
+    )
     for name in wanted:
-        at = position_of(name, names)
-        if at is not None and cases[folded(name)] > 1 and tidy(names[at]) != tidy(name):
+        at = find_name_index(name, names)
+        if (
+            at is not None
+            and cases[normalise_and_casefold(name)] > 1
+            and normalise_spaces_and_accents(names[at]) != normalise_spaces_and_accents(name)
+        ):
             at = None  # x is not X if both are wanted
         if at is not None and uses[names[at]] > 1:
             alike = [i for i, other in enumerate(names) if other == names[at]]
@@ -219,14 +232,14 @@ def names_in(source: Source, wanted: Sequence[str], optional: Collection[str] = 
         elif source.implies(name):
             written[name] = name
         elif name not in optional:
-            raise _no_column_error(source, name)
+            raise _missing_column_error(source, name)
     return written
 
 
-def _no_column_error(source: Source, name: str) -> DataError:
+def _missing_column_error(source: TableSource, name: str) -> DataError:
     names = source.names
-    by_fold = {folded(other): other for other in names}
-    close = [by_fold[key] for key in difflib.get_close_matches(folded(name), by_fold, n=1)]
+    by_fold = {normalise_and_casefold(other): other for other in names}
+    close = [by_fold[key] for key in difflib.get_close_matches(normalise_and_casefold(name), by_fold, n=1)]
     hint = f"Did you mean {close[0]!r}? " if close else ""
     shown = ", ".join(other[:80] for other in names[:20]) + (
         f" and {len(names) - 20} more" if len(names) > 20 else ""
@@ -242,7 +255,7 @@ def _decode_categories(table: pa.Table) -> pa.Table:
     """Replace dictionary-encoded columns (pandas' and Parquet's categories) by their values."""
     for field in table.schema:
         if pa.types.is_dictionary(field.type):
-            table = with_column(table, field.name, table[field.name].cast(field.type.value_type))
+            table = replace_column(table, field.name, table[field.name].cast(field.type.value_type))
     return table
 
 
@@ -259,11 +272,11 @@ def _concat_tables(tables: Sequence[pa.Table]) -> pa.Table:
         try:
             pa.concat_tables(columns, promote_options="permissive")
         except pa.ArrowException:
-            tables = [_as_text(table, name) for table in tables]
+            tables = [_cast_column_to_string(table, name) for table in tables]
     return pa.concat_tables(tables, promote_options="permissive")
 
 
-def _as_text(table: pa.Table, name: str) -> pa.Table:
+def _cast_column_to_string(table: pa.Table, name: str) -> pa.Table:
     if name not in table.column_names:
         return table
     values = table[name]
@@ -274,6 +287,6 @@ def _as_text(table: pa.Table, name: str) -> pa.Table:
     if pa.types.is_floating(
         values.type
     ):  # identifiers are spelled as in the other tables, and NaN is missing
-        spelled = lambda word: None if word in (None, "nan") else integer(word)
+        spelled = lambda word: None if word in (None, "nan") else strip_float_suffix(word)
         text = pa.array(map(spelled, text.to_pylist()), pa.string())
-    return with_column(table, name, text)
+    return replace_column(table, name, text)

@@ -17,7 +17,7 @@ from urllib.parse import unquote
 import numpy as np
 import pyarrow as pa
 
-from raysim._core.files.tables.table_errors import Flaw, TableError
+from raysim._core.files.tables.table_errors import ColumnProblem, TableError
 from raysim._core.plugin import DataError
 
 if TYPE_CHECKING:
@@ -28,7 +28,7 @@ FIRST_LINE, NEXT_LINE = 1.0, 2.0  # seconds before the first line of progress, a
 _MAGIC = b"PAR1"
 
 
-class Source:
+class TableSource:
     """A file or DataFrame that rows are read from.
 
     Args:
@@ -48,7 +48,7 @@ class Source:
     is_text: ClassVar[bool] = False
     only_by_name: Collection[str] = ()
     null_words: Mapping[str, Sequence[str]] = MappingProxyType({})
-    unusable: Mapping[str, tuple[Flaw, str]] = MappingProxyType({})
+    unusable: Mapping[str, tuple[ColumnProblem, str]] = MappingProxyType({})
     kind: str = ""
     categories: Collection[str] = ()
     numbered = False
@@ -62,12 +62,12 @@ class Source:
         """Return whether a column can be read although ``names`` may lack it, as in sparse formats."""
         return False
 
-    def verbatim(self) -> Source:
+    def verbatim(self) -> TableSource:
         """Return this source without words that mean a missing value."""
         return self
 
     def read(self, columns: Sequence[str], as_text: Collection[str]) -> pa.Table:
-        """Read some columns, those in ``as_text`` without parsing numbers."""
+        """Read some columns, those in ``path_to_str`` without parsing numbers."""
         raise NotImplementedError
 
     def place(self, row: int) -> str:
@@ -75,12 +75,12 @@ class Source:
         raise NotImplementedError
 
 
-def with_column(table: pa.Table, name: str, values: pa.Array | pa.ChunkedArray) -> pa.Table:
+def replace_column(table: pa.Table, name: str, values: pa.Array | pa.ChunkedArray) -> pa.Table:
     """Return a table with other values in one column."""
     return table.set_column(table.schema.get_field_index(name), name, values)
 
 
-class Progress:
+class ReadProgress:
     """Print the progress of slow reads to stderr if it is a terminal."""
 
     def __init__(self) -> None:
@@ -98,7 +98,7 @@ class Progress:
 class WatchedFile(io.FileIO):
     """A binary file that reports how much of it has been read."""
 
-    def __init__(self, file: Path, progress: Progress) -> None:
+    def __init__(self, file: Path, progress: ReadProgress) -> None:
         super().__init__(file)
         self._name, self._size, self._progress = file.name, max(1, file.stat().st_size), progress
 
@@ -108,7 +108,7 @@ class WatchedFile(io.FileIO):
         return super().read(-1 if size is None else size)
 
 
-class ParquetFile(Source):
+class ParquetFile(TableSource):
     """A Parquet file. Parent folders named ``column=value`` add constant columns (Hive partitioning).
 
     Args:
@@ -119,7 +119,7 @@ class ParquetFile(Source):
 
     kind = "Parquet"
 
-    def __init__(self, file: Path, progress: Progress, folder: Path | None = None) -> None:
+    def __init__(self, file: Path, progress: ReadProgress, folder: Path | None = None) -> None:
         self.file, self.name, self._progress = file, str(file), progress
         with self._open_reader() as reader:
             self.names: list[str] = list(reader.schema_arrow.names)
@@ -127,7 +127,9 @@ class ParquetFile(Source):
         parts = [
             part.partition("=") for part in itertools.takewhile(lambda part: part.find("=") > 0, parents)
         ]
-        self._constants = {unquote(name): _constant(unquote(value)) for name, _, value in reversed(parts)}
+        self._constants = {
+            unquote(name): _parse_partition_value(unquote(value)) for name, _, value in reversed(parts)
+        }
         self._constants = {name: value for name, value in self._constants.items() if name not in self.names}
         self.names += self._constants
         self.only_by_name = () if folder else tuple(self._constants)
@@ -172,7 +174,7 @@ class ParquetFile(Source):
         return f"row {row + 1}"
 
 
-def _constant(text: str) -> Any:
+def _parse_partition_value(text: str) -> Any:
     """Parse the value in the name of a folder."""
     if text == "__HIVE_DEFAULT_PARTITION__":
         return None
@@ -182,7 +184,7 @@ def _constant(text: str) -> Any:
     return {"true": True, "false": False}.get(text.lower(), text)
 
 
-class FrameSource(Source):
+class FrameSource(TableSource):
     """A pandas DataFrame; named levels of its index count as columns."""
 
     name = "The DataFrame"
@@ -212,13 +214,13 @@ class FrameSource(Source):
         try:
             array = pa.array(column, from_pandas=True)
         except (pa.ArrowException, OverflowError) as error:
-            raise self._unreadable(i, column, error) from None
+            raise self._unreadable_column_error(i, column, error) from None
         kind = array.type.value_type if pa.types.is_dictionary(array.type) else array.type
         if isinstance(kind, pa.BaseExtensionType):  # periods, and the intervals of pandas.cut
             return pa.array(column.map(str, na_action="ignore"), from_pandas=True)
         return array
 
-    def _unreadable(self, i: int, column: pd.Series, error: Exception) -> DataError:
+    def _unreadable_column_error(self, i: int, column: pd.Series, error: Exception) -> DataError:
         """Name the first value that has another type than those before it, or else pyarrow's reason."""
         name = self.names[i]
         values = column.tolist()

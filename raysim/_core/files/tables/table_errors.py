@@ -9,7 +9,7 @@ from raysim._core.warning_categories import DataWarning
 
 
 @dataclass(frozen=True)
-class Flaw:
+class ColumnProblem:
     """What is wrong with a column.
 
     Args:
@@ -25,7 +25,7 @@ class Flaw:
     has_amounts: bool = False
 
 
-DATES = Flaw("dates, which networks cannot read", has_dates=True)
+DATES = ColumnProblem("dates, which networks cannot read", has_dates=True)
 
 
 class TableFault(Exception):
@@ -37,7 +37,7 @@ class TableFault(Exception):
         flaw: what is wrong with the column, if the fault is in one.
     """
 
-    def __init__(self, message: str, field_advice: str = "", flaw: Flaw | None = None) -> None:
+    def __init__(self, message: str, field_advice: str = "", flaw: ColumnProblem | None = None) -> None:
         super().__init__(f"{message} {field_advice}".rstrip())
         self.message = message
         self.flaw = flaw

@@ -23,15 +23,24 @@ from raysim._core.files.tables.dialect import (
     COMMENTS,
     CsvFormat,
     Record,
-    filled_positions,
-    header_at,
+    find_header_row,
     names,
-    regularity,
+    non_blank_positions,
+    row_width_consistency,
 )
-from raysim._core.files.tables.header_detection import holds_values, is_numbered, numbered_name
-from raysim._core.files.tables.name_matching import folded
-from raysim._core.files.tables.number_parsing import decimal_mark, fits, is_number, number
-from raysim._core.files.tables.sources import Source, with_column
+from raysim._core.files.tables.header_detection import (
+    default_column_name,
+    is_data_row,
+    is_default_column_name,
+)
+from raysim._core.files.tables.name_matching import normalise_and_casefold
+from raysim._core.files.tables.number_parsing import (
+    detect_decimal_mark,
+    is_number,
+    is_number_with_mark,
+    parse_number,
+)
+from raysim._core.files.tables.sources import TableSource, replace_column
 from raysim._core.plugin import DataError
 from raysim._core.warning_categories import DataWarning
 
@@ -45,7 +54,7 @@ _NULL_NAMES = ("NA", "NULL", "null")
 _FIRST = 50  # values that show whether a column may hold numbers
 
 
-class TextTable(Source):
+class TextTable(TableSource):
     """Rows of cells, perhaps below a header and a title. Subclasses yield the rows, and call ``_find_header``.
 
     Args:
@@ -71,25 +80,25 @@ class TextTable(Source):
             raise DataError(
                 f"{self.name} is empty. Write it again, with the names of the columns in the first line."
             )
-        if at is None and self._number_columns(records):
+        if at is None and self._number_columns_if_no_header(records):
             return
-        self._above = header_at(records, self.form.y) if at is None else at
+        self._above = find_header_row(records, self.form.y) if at is None else at
         self._header, self._columns = records[self._above]
         self._first = records[self._above :]
-        self._name_columns()
+        self._drop_empty_unnamed_columns()
 
-    def _number_columns(self, records: list[Record]) -> bool:
+    def _number_columns_if_no_header(self, records: list[Record]) -> bool:
         """Number the columns if the table has no header, and return whether that is so."""
         y = self.form.y
         if not is_number(y) and any(names(cells, y) for _, cells in records[:ABOVE]):
             return False
-        width = regularity(records)[1]
-        start = next((i for i, (_, cells) in enumerate(records) if not _is_remark(cells, width)), 0)
+        width = row_width_consistency(records)[1]
+        start = next((i for i, (_, cells) in enumerate(records) if not _is_title_or_comment(cells, width)), 0)
         line, first = records[start]
         if len(first) != width:
             return False
         below = [cells for _, cells in itertools.islice(self._all(), start + 1, SAMPLE)]
-        values = holds_values(first, below)
+        values = is_data_row(first, below)
         if values and names(first, y):
             warnings.warn(
                 f"{self.name}, {self._unit} {line}, is read as the header because it holds {y!r}. If the file has no "
@@ -99,8 +108,8 @@ class TextTable(Source):
             )
         if not self._lacks_header(first, values):
             return False
-        later = header_at(records, "") - start
-        if later > 0 and holds_values(below[later - 1], below[later:]) is False:
+        later = find_header_row(records, "") - start
+        if later > 0 and is_data_row(below[later - 1], below[later:]) is False:
             return False  # it is a title with a number, above the header
         self.numbered = True
         self._above = start - 1
@@ -108,23 +117,25 @@ class TextTable(Source):
         self._first = records[start:]
         used = width
         if self.form.width not in (width, width + 1) and not any(
-            filled_positions(cells[width - 1 :]) for _, cells in self._rows()
+            non_blank_positions(cells[width - 1 :]) for _, cells in self._rows()
         ):
             used -= 1  # a separator ends each line
-        self._columns = self._numbered_names(used) + [""] * (width - used)
-        self._name_columns()
+        self._columns = self._default_column_names(used) + [""] * (width - used)
+        self._drop_empty_unnamed_columns()
         return True
 
     def _lacks_header(self, first: Sequence[str], values: bool | None) -> bool:
         """Return whether the first row holds values. If the table leaves it open, the column asked for decides."""
-        return not names(first, self.form.y) and (is_numbered(self.form.y) if values is None else values)
+        return not names(first, self.form.y) and (
+            is_default_column_name(self.form.y) if values is None else values
+        )
 
-    def _numbered_names(self, width: int) -> list[str]:
+    def _default_column_names(self, width: int) -> list[str]:
         """Return the names of columns without a header: those of the training rows, if these are known."""
         form = self.form
-        known = [*map(numbered_name, range(form.width or width))]
+        known = [*map(default_column_name, range(form.width or width))]
         if width == len(known) - 1:
-            known = [name for name in known if name != folded(form.predicted)]
+            known = [name for name in known if name != normalise_and_casefold(form.predicted)]
         if width != len(known):
             raise DataError(
                 f"{self.name} has {width} columns and no header, but the training rows had {form.width}. Give the "
@@ -139,9 +150,9 @@ class TextTable(Source):
         header = ", without a header (columns count from 1)" if self.numbered else ""
         return self.kind + header + (f", from {self._unit} {start} on" if start > 1 else "")
 
-    def _name_columns(self) -> None:
+    def _drop_empty_unnamed_columns(self) -> None:
         """Leave out columns without name and values, which a separator at the end of each line creates."""
-        blank = set(range(len(self._columns))) - filled_positions(self._columns)
+        blank = set(range(len(self._columns))) - non_blank_positions(self._columns)
         for _, cells in self._rows() if blank else ():
             blank -= {i for i in blank if i < len(cells) and cells[i].strip()}
             if not blank:
@@ -152,9 +163,9 @@ class TextTable(Source):
     @property
     def is_table(self) -> bool:
         """Whether there are several columns, and most rows have as many cells."""
-        return len(self.names) > 1 and regularity(self._first)[0] >= 0.5
+        return len(self.names) > 1 and row_width_consistency(self._first)[0] >= 0.5
 
-    def verbatim(self) -> Source:
+    def verbatim(self) -> TableSource:
         """Return this source without words that mean a missing value."""
         other = copy.copy(self)
         other.form = replace(self.form, missing_words=())
@@ -181,11 +192,11 @@ class TextTable(Source):
             DataError: with the line and column of the first mistake.
         """
         try:
-            return self._table(self._content(self._rows()), columns, as_text)
+            return self._table(self._rows_to_csv_buffer(self._rows()), columns, as_text)
         except pa.ArrowException as error:
             raise DataError(f"{self.name} cannot be read: {str(error).rstrip('.')}.") from None
 
-    def _content(self, rows: Iterable[Record]) -> pa.Buffer:
+    def _rows_to_csv_buffer(self, rows: Iterable[Record]) -> pa.Buffer:
         """Return rows as plain CSV in UTF-8, each as long as the header."""
         text, width = io.StringIO(), len(self._columns)
         writer = csv.writer(text, delimiter=self.form.separator)
@@ -201,38 +212,48 @@ class TextTable(Source):
         stated = (
             self.form.decimal if self.has_reals or (self.form.strict and self.form.decimal == ",") else None
         )
-        mark = stated or decimal_mark(map(cells, free))
+        mark = stated or detect_decimal_mark(map(cells, free))
         table = self._parse_all(content, columns, as_text, mark or self.form.decimal)
         if mark is None:  # later rows may show it, or else the other columns
             others = (cells(name) for name in self.names if name not in columns)
-            mark = decimal_mark(_numerals(table, free).values()) or decimal_mark(others if free else ())
+            mark = detect_decimal_mark(_number_like_text_values(table, free).values()) or detect_decimal_mark(
+                others if free else ()
+            )
             if mark not in (None, self.form.decimal):
                 table = self._parse_all(content, columns, as_text, mark)
         if not self.has_reals and mark in (None, self.form.decimal):
             for name in free:
-                self._warn_of_thousands(name, table[name], cells(name), proven=mark is not None)
+                self._warn_of_thousands_separator(name, table[name], cells(name), proven=mark is not None)
         self.form = replace(self.form, decimal=mark or self.form.decimal)
-        for name, words in _numerals(table, free).items():
-            table = with_column(table, name, self._numbers(name, table[name], words, proven=mark is not None))
-        return self._with_nulls(table, content, [f.name for f in table.schema if pa.types.is_string(f.type)])
+        for name, words in _number_like_text_values(table, free).items():
+            table = replace_column(
+                table,
+                name,
+                self._convert_formatted_numbers(name, table[name], words, proven=mark is not None),
+            )
+        return self._apply_missing_words(
+            table, content, [f.name for f in table.schema if pa.types.is_string(f.type)]
+        )
 
     def _parse_all(
         self, content: pa.Buffer, columns: Sequence[str], as_text: Collection[str], mark: str
     ) -> pa.Table:
-        table = self._parse(content, columns, as_text, decimal_point=mark)
+        table = self._parse_with_pyarrow(content, columns, as_text, decimal_point=mark)
         if any(pa.types.is_binary(field.type) for field in table.schema):
             raise pa.ArrowInvalid("it holds bytes that are not text")
         # If all cells are quoted, pyarrow reads an empty one as text, and so its whole column.
         words = [f.name for f in table.schema if pa.types.is_string(f.type) and f.name not in as_text]
         quoted = [name for name in words if pc.index(table[name], "").as_py() >= 0]
         if quoted:
-            numbers = self._parse(content, quoted, (), decimal_point=mark, quoted_strings_can_be_null=True)
+            numbers = self._parse_with_pyarrow(
+                content, quoted, (), decimal_point=mark, quoted_strings_can_be_null=True
+            )
             for name in quoted:
                 if not pa.types.is_string(numbers[name].type) and numbers[name].null_count < len(numbers):
-                    table = with_column(table, name, numbers[name])
+                    table = replace_column(table, name, numbers[name])
         return table
 
-    def _parse(
+    def _parse_with_pyarrow(
         self, content: pa.Buffer, columns: Sequence[str], as_text: Collection[str], **convert: Any
     ) -> pa.Table:
         options = {"strings_can_be_null": True, "quoted_strings_can_be_null": False} | convert
@@ -255,7 +276,7 @@ class TextTable(Source):
             ),
         ).rename_columns([*key])
 
-    def _numbers(
+    def _convert_formatted_numbers(
         self, name: str, values: pa.ChunkedArray, words: Sequence[str], proven: bool
     ) -> pa.ChunkedArray:
         """Convert a column of numbers that pyarrow does not read, such as 1,234.5. Others are returned as they are.
@@ -269,7 +290,7 @@ class TextTable(Source):
         mark, missing = self.form.decimal, {*MISSING, *(self.form.missing_words or ())}
         present = [word for word in words if word.strip() not in missing]
         codes = all(re.fullmatch(r"\s*\d{3}\s\d{3}\s*", word) for word in present)  # such as postcodes
-        if codes or not all(fits(word, mark) for word in present):
+        if codes or not all(is_number_with_mark(word, mark) for word in present):
             return values
         unclear = None if proven or mark == "," else next((word for word in present if "," in word), None)
         if unclear and self.form.separator != ",":
@@ -281,28 +302,28 @@ class TextTable(Source):
                 DataWarning,
                 stacklevel=2,
             )
-        numbers = pa.array([None if word.strip() in missing else number(word, mark) for word in words])
+        numbers = pa.array([None if word.strip() in missing else parse_number(word, mark) for word in words])
         return pa.chunked_array([numbers]).take(pc.index_in(values, pa.array(words)))  # type: ignore[attr-defined]
 
-    def _with_nulls(self, table: pa.Table, content: pa.Buffer, words: Sequence[str]) -> pa.Table:
+    def _apply_missing_words(self, table: pa.Table, content: pa.Buffer, words: Sequence[str]) -> pa.Table:
         """Apply ``CsvFormat.missing_words`` to text columns; by default, remember which words were read as missing."""
         chosen = self.form.missing_words
         lacking = [name for name in words if chosen or table[name].null_count]
         if not lacking:
             return table
-        written = self._parse(content, lacking, lacking, strings_can_be_null=False)
+        written = self._parse_with_pyarrow(content, lacking, lacking, strings_can_be_null=False)
         for name in lacking:
             if chosen is None:
                 nulls = written[name].filter(table[name].is_null()).unique().to_pylist()
                 self.null_words = {**self.null_words, name: [word for word in _NULL_NAMES if word in nulls]}
             else:
                 text = written[name].to_pandas()
-                table = with_column(
+                table = replace_column(
                     table, name, pa.chunked_array([text.where(~text.isin(chosen), None)], pa.string())
                 )
         return table
 
-    def _warn_of_thousands(
+    def _warn_of_thousands_separator(
         self, name: str, values: pa.ChunkedArray, cells: Sequence[str], proven: bool
     ) -> None:
         """Warn if 350.000 is read as 350 although the point may separate thousands."""
@@ -314,7 +335,9 @@ class TextTable(Source):
         value_n = values.to_numpy()
         value_n = value_n[np.isfinite(value_n)]
         # If all numbers of a feature are in thousands, standardising removes the factor.
-        matters = (value_n % 1 == 0).any() or folded(name) == folded(self.form.y)
+        matters = (value_n % 1 == 0).any() or normalise_and_casefold(name) == normalise_and_casefold(
+            self.form.y
+        )
         european = point == "." and self.form.separator == ";" and not proven
         if (matters or european) and (np.abs(value_n) < 1000).all():
             warnings.warn(
@@ -325,14 +348,14 @@ class TextTable(Source):
             )
 
 
-def _is_remark(cells: Sequence[str], width: int) -> bool:
+def _is_title_or_comment(cells: Sequence[str], width: int) -> bool:
     """Return whether a row above a table of this width is a title or a comment."""
     if len(cells) == width:  # spreadsheets fill a title's row with separators
-        return width > 2 and filled_positions(cells) == {0} and " " in cells[0].strip()
+        return width > 2 and non_blank_positions(cells) == {0} and " " in cells[0].strip()
     return len(cells) == 1 or cells[0].startswith(COMMENTS)
 
 
-def _numerals(table: pa.Table, names: Iterable[str]) -> dict[str, list[str]]:
+def _number_like_text_values(table: pa.Table, names: Iterable[str]) -> dict[str, list[str]]:
     """Return the different values of those text columns whose first values include a number."""
     text = {name: table[name].unique().drop_null() for name in names if pa.types.is_string(table[name].type)}
     return {

@@ -11,9 +11,9 @@ from pathlib import Path
 from typing import Any
 
 from raysim._core.files.tables.dialect import ABOVE, CsvFormat, Record, names
-from raysim._core.files.tables.name_matching import position_of
+from raysim._core.files.tables.name_matching import find_name_index
 from raysim._core.files.tables.number_parsing import EXACT
-from raysim._core.files.tables.table_errors import Flaw, TableError
+from raysim._core.files.tables.table_errors import ColumnProblem, TableError
 from raysim._core.files.tables.text_tables import TextTable
 from raysim._core.plugin import DataError
 
@@ -58,7 +58,9 @@ class Workbook(TextTable):
         except (
             Exception
         ) as error:  # openpyxl lets the errors of zipfile, XML parsers and its own code through
-            raise DataError(f"{file} cannot be read as an Excel workbook: {self._cause(error)}") from None
+            raise DataError(
+                f"{file} cannot be read as an Excel workbook: {self._explain_open_error(error)}"
+            ) from None
         width = max((len(cells) for _, cells in sheet.records), default=0)
         for _, cells in sheet.records:
             cells += [""] * (width - len(cells))
@@ -66,7 +68,7 @@ class Workbook(TextTable):
         self._find_header()
         cure = "Open the workbook in a spreadsheet program and save it"
         self.unusable = {
-            self._columns[at]: (Flaw("the formula has no stored value", f"row {row}"), cure)
+            self._columns[at]: (ColumnProblem("the formula has no stored value", f"row {row}"), cure)
             for row, at in reversed(uncomputed)
             if row > self._header
         }
@@ -74,7 +76,7 @@ class Workbook(TextTable):
     def _all(self) -> Iterator[Record]:
         return iter(self._records)
 
-    def _cause(self, error: Exception) -> str:
+    def _explain_open_error(self, error: Exception) -> str:
         with open(self.file, "rb") as file:
             first = file.read(2)
         if first == b"PK":
@@ -91,26 +93,30 @@ class Workbook(TextTable):
 
         with open(self.file, "rb") as file:
             book = openpyxl.load_workbook(file, read_only=True, keep_links=False)
-            title = self._choose(book.worksheets)
+            title = self._choose_sheet(book.worksheets)
             if title is None:
                 return _Sheet(), []
             self.form = replace(self.form, sheet=title)
             self.name += f", sheet {title!r}" if len(book.worksheets) > 1 else ""
-            sheet = self._cells(book[title])
+            sheet = self._read_sheet_cells(book[title])
             if not sheet.formulas:
                 return sheet, []
-            values = self._cells(
+            values = self._read_sheet_cells(
                 openpyxl.load_workbook(file, read_only=True, data_only=True)[title], sheet.formulas
             )
         return values, values.formulas
 
-    def _choose(self, sheets: list[Any]) -> str | None:
+    def _choose_sheet(self, sheets: list[Any]) -> str | None:
         """Return the title of the sheet to read; None if all are empty."""
         titles, y = [sheet.title for sheet in sheets], self.form.y
-        tops = {s.title: self._cells(s, most=2 * ABOVE).records for s in sheets if s.sheet_state == "visible"}
+        tops = {
+            s.title: self._read_sheet_cells(s, most=2 * ABOVE).records
+            for s in sheets
+            if s.sheet_state == "visible"
+        }
         self.sheets = [title for title, top in tops.items() if top]
         if self.form.sheet is not None:
-            at = position_of(self.form.sheet, titles)
+            at = find_name_index(self.form.sheet, titles)
             if at is None:
                 raise DataError(
                     f"{self.name} has no sheet {self.form.sheet!r}, but {', '.join(map(repr, titles))}."
@@ -130,7 +136,7 @@ class Workbook(TextTable):
             )
         return max(naming or self.sheets, key=size, default=None)
 
-    def _cells(
+    def _read_sheet_cells(
         self, sheet: Any, formulas: list[tuple[int, int]] | None = None, most: int | None = None
     ) -> _Sheet:
         """Read a sheet, or its first rows.

@@ -29,7 +29,7 @@ class Encoded(NamedTuple):
     shapes: list[torch.Size]
 
 
-def round_again(
+def quantise_sums_in_place(
     sums: list[Tensor], encoded: Encoded, key: Tensor, population: tuple[int, int], round: int
 ) -> None:
     """Round sums [..., P] in place. Columns after those of the shapes are running statistics, and stay.
@@ -46,10 +46,12 @@ def round_again(
         for place in np.ndindex(*total.shape[:-1]):
             row_1P = total[place][None, :width]
             key_1 = streams.key(key, p, *place).reshape(1).to(total.device)
-            sender = Sender(np.array([-1]), key_1, _no_memory, encoded.shapes, population, round=round)
+            sender = Sender(
+                np.array([-1]), key_1, _fresh_compressor_state, encoded.shapes, population, round=round
+            )
             rounded_1P, _ = encoded.compressor.apply(row_1P.clone(), sender)
             row_1P.copy_(rounded_1P)
 
 
-def _no_memory(name: str, fill_P: Tensor) -> Tensor:
+def _fresh_compressor_state(name: str, fill_P: Tensor) -> Tensor:
     return fill_P.clone().reshape(1, -1)

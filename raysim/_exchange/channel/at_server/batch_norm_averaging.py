@@ -24,7 +24,7 @@ from raysim._exchange.channel.exchange import Partial
 FEW = 1024  # columns by which a model is recognised
 
 
-class ServerStatistics:
+class ServerRunningStatistics:
     """The running statistics of one round.
 
     Args:
@@ -49,7 +49,7 @@ class ServerStatistics:
             return self.begun_S if self._has_stepped else None
         return torch.add(self.begun_S, self.moved_S, alpha=self._share)
 
-    def for_exchange(self) -> tuple[Tensor, Tensor | None]:
+    def statistics_to_send(self) -> tuple[Tensor, Tensor | None]:
         """Return ``Exchange.statistics_S`` and ``latest_S``. Until now, a rule could combine the changes otherwise."""
         latest_S = self._latest()
         if self._has_stepped and latest_S is not None:
@@ -57,7 +57,7 @@ class ServerStatistics:
             self.moved_S = self.moved_CS = None
         return self.begun_S, latest_S
 
-    def take_out(self, reply: Partial) -> None:
+    def extract_statistics_changes(self, reply: Partial) -> None:
         """Remember the changes of statistics in the whole cohort's answer, and take them out of its rows."""
         if reply.moved is None:
             return
@@ -70,7 +70,7 @@ class ServerStatistics:
         whole = reply.rows or abs(reply.weight - 1) < 1e-6  # a mean, up to rounding
         self._share = 1.0 if whole or not reply.weight else 1 / reply.weight
         self.moved_CS = moved.clone() if reply.rows else None
-        self.moved_S = moved.clone() if self.moved_CS is None else _mean_of_finite(self.moved_CS)
+        self.moved_S = moved.clone() if self.moved_CS is None else _mean_of_finite_rows(self.moved_CS)
         self._rows_CK = (
             reply.parts[reply.moved][:, self._few].clone() if reply.rows and self._own_rule else None
         )
@@ -107,7 +107,7 @@ class ServerStatistics:
         return server.at(x_P)
 
 
-def _mean_of_finite(rows_CS: Tensor) -> Tensor:
+def _mean_of_finite_rows(rows_CS: Tensor) -> Tensor:
     """The mean over clients that have not diverged: rules that gather rows may leave out others."""
     finite_C = rows_CS.isfinite().all(1)
     return rows_CS[finite_C].mean(0) if finite_C.any() else rows_CS.mean(0)

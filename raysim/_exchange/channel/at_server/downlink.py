@@ -18,11 +18,15 @@ from raysim._clients.rows.neighbours import SentRows
 from raysim._core import streams
 from raysim._core.server import ServerState
 from raysim._core.warning_categories import UnusedFieldWarning
-from raysim._exchange.channel.at_server.by_client_kind import ForEachKind, cut, is_model
+from raysim._exchange.channel.at_server.by_client_kind import (
+    PerKindValues,
+    has_model_width,
+    slice_to_client_kind,
+)
 from raysim._exchange.channel.channel import Channel, Message
-from raysim._exchange.channel.client_uplink import matters
+from raysim._exchange.channel.client_uplink import is_significant_size
 from raysim._exchange.channel.encoding import FLOAT
-from raysim._exchange.channel.sender import Sender, with_repeat
+from raysim._exchange.channel.sender import Sender, name_with_repeat_suffix
 from raysim._exchange.channel.transforms import Compressor
 
 
@@ -55,7 +59,7 @@ class Downlink:
 
     def send(self, name: str, shared: tuple[Any, ...], free: bool) -> tuple[Any, ...]:
         """Return the values as clients receive them. Unless ``free``, count the bits of each new or changed one."""
-        return tuple(self._value(f"{name}.{i}", value, free) for i, value in enumerate(shared))
+        return tuple(self._send_nested_value(f"{name}.{i}", value, free) for i, value in enumerate(shared))
 
     def alone_for(self, ids: np.ndarray) -> np.ndarray:
         """Return the bits that each of these clients downloads only if it is in the cohort."""
@@ -73,7 +77,7 @@ class Downlink:
     def settle(self, answered: bool) -> None:
         """Warn at the end of the round if messages bypassed the compressor; ``answered`` if clients sent anything."""
         unused = answered and not self._shortened
-        if self.channel.downlink and (unused or matters(self._in_full, self.channel.P)):
+        if self.channel.downlink and (unused or is_significant_size(self._in_full, self.channel.P)):
             warnings.warn(
                 f"Simulation.downlink does not compress {'anything' if unused else 'all'} that this rule sends. It "
                 "acts on tensors [..., parameters] that are passed to a client function, and not on shorter ones, "
@@ -82,20 +86,22 @@ class Downlink:
                 stacklevel=2,
             )
 
-    def _value(self, name: str, value: Any, free: bool) -> Any:
+    def _send_nested_value(self, name: str, value: Any, free: bool) -> Any:
         """Send a value, recursing into tuples, lists and dictionaries, and return it as clients receive it."""
         if type(value) in (tuple, list):
-            return type(value)(self._value(f"{name}.{i}", part, free) for i, part in enumerate(value))
+            return type(value)(
+                self._send_nested_value(f"{name}.{i}", part, free) for i, part in enumerate(value)
+            )
         if type(value) in (dict, OrderedDict, ServerState):
-            parts = {key: self._value(f"{name}.{key}", part, free) for key, part in value.items()}
+            parts = {key: self._send_nested_value(f"{name}.{key}", part, free) for key, part in value.items()}
             return OrderedDict(parts) if isinstance(value, OrderedDict) else parts
         if isinstance(value, tuple) and hasattr(value, "_fields"):  # a named tuple
-            return type(value)(*self._value(name, tuple(value), free))
+            return type(value)(*self._send_nested_value(name, tuple(value), free))
         if isinstance(value, np.ndarray) and value.ndim and not free:
-            self._count_in_full(value.size)
-        return self._down(name, value, free)
+            self._count_uncompressed_download(value.size)
+        return self._send_leaf_value(name, value, free)
 
-    def _down(self, name: str, value: Any, free: bool) -> Any:
+    def _send_leaf_value(self, name: str, value: Any, free: bool) -> Any:
         """Count and compress one value that is not a container, and return it as clients receive it."""
         tensor: Any = value.value if isinstance(value, Message) else value
         is_message = isinstance(tensor, Table) or (isinstance(tensor, Tensor) and tensor.dim())
@@ -103,48 +109,48 @@ class Downlink:
         if free or not is_message or isinstance(value, SentRows):
             return value.value if isinstance(value, Message) else value
         table = value if isinstance(value, Table) else None
-        self._forget_if_changed(tensor)
+        self._invalidate_if_mutated(tensor)
         for sent, received in self._received:
             if sent is tensor:
-                return self._as_table(table, received) if table else received
+                return self._table_as_received(table, received) if table else received
         received, compressor = tensor, self.channel.downlink
-        if held := [had for sent, had in self._held if self._is_same(sent, value)]:
+        if held := [had for sent, had in self._held if self._matches_held_tensor(sent, value)]:
             received = held[0]
         elif isinstance(value, Message):
-            self._to_all(value.bits)
+            self._count_bits_to_all_clients(value.bits)
         elif (
             table
             and compressor
             and table.group_N is self.channel.group_N
             and tensor.shape[1:] == (self.channel.P,)
         ):
-            received = self._groups_received(name, tensor, compressor)
+            received = self._send_compressed_group_rows(name, tensor, compressor)
         elif table:
-            self._count_in_full(tensor[0].numel())
+            self._count_uncompressed_download(tensor[0].numel())
         elif compressor is not None and tensor.shape[-1] == self.channel.P and tensor.numel():
-            received = self._rows_received(name, tensor, compressor)
+            received = self._send_compressed_rows(name, tensor, compressor)
         else:
-            self._count_in_full(tensor.numel())
+            self._count_uncompressed_download(tensor.numel())
         self._received.append((tensor, received))
-        return self._as_table(table, received) if table else received
+        return self._table_as_received(table, received) if table else received
 
-    def _forget_if_changed(self, tensor: Any) -> None:
+    def _invalidate_if_mutated(self, tensor: Any) -> None:
         """Let a tensor count as new if the user's rule has changed it since it was sent."""
         if not self.channel.own_rule or not isinstance(tensor, Tensor):
             return
-        if not is_equal(self._as_sent.get(id(tensor)), tensor):
+        if not are_equal_tensors(self._as_sent.get(id(tensor)), tensor):
             self._received = [pair for pair in self._received if pair[0] is not tensor]
             self._as_sent[id(tensor)] = tensor.detach().clone()
 
-    def _is_same(self, held: Tensor, value: Any) -> bool:
+    def _matches_held_tensor(self, held: Tensor, value: Any) -> bool:
         """Return whether clients already hold ``value``. A user's rule has a copy, so its numbers are compared."""
-        return is_equal(held, value) if self.channel.own_rule else held is value
+        return are_equal_tensors(held, value) if self.channel.own_rule else held is value
 
-    def _as_table(self, table: Table, received: Tensor) -> Table:
+    def _table_as_received(self, table: Table, received: Tensor) -> Table:
         compressed = table.group_N is self.channel.group_N and received is not table.rows
         return Table(received, table.group_N) if compressed else table
 
-    def _groups_received(self, name: str, rows_GP: Tensor, compressor: Compressor) -> Tensor:
+    def _send_compressed_group_rows(self, name: str, rows_GP: Tensor, compressor: Compressor) -> Tensor:
         """Compress each group's row for all clients of that group, and return the rows as received, [G, P].
 
         Simulated time counts the longest of these messages.
@@ -152,44 +158,46 @@ class Downlink:
         trained, received_GP = self.channel.P - self.channel.statistics, rows_GP.clone()
         bits_G = np.zeros(len(rows_GP), np.int64)
         for g, row_P in enumerate(rows_GP):
-            received_GP[g, :trained], bits_G[g] = self._send_difference(
+            received_GP[g, :trained], bits_G[g] = self._send_compressed_difference(
                 f"{name}:{g}", row_P[:trained], compressor
             )
         self._shortened = True
         self.downloaded += int(bits_G.max())
-        self.bits += int(bits_G @ self.channel.sizes_G)
-        self.to_cohort(FLOAT * self.channel.statistics)
+        self.bits += int(bits_G @ self.channel.group_sizes_G)
+        self.count_bits_to_cohort(FLOAT * self.channel.statistics)
         return received_GP
 
-    def _rows_received(self, name: str, rows: Tensor, compressor: Compressor) -> Tensor:
+    def _send_compressed_rows(self, name: str, rows: Tensor, compressor: Compressor) -> Tensor:
         """Compress each row of [..., P] as one message, and return them as received. Running statistics stay exact."""
         if rows.dim() > 1:
             return torch.stack(
-                [self._rows_received(f"{name}:{e}", r, compressor) for e, r in enumerate(rows)]
+                [self._send_compressed_rows(f"{name}:{e}", r, compressor) for e, r in enumerate(rows)]
             )
         self._shortened, trained = True, self.channel.P - self.channel.statistics
-        received_P, bits = self._send_difference(name, rows[:trained], compressor)
-        self._to_all(bits)
+        received_P, bits = self._send_compressed_difference(name, rows[:trained], compressor)
+        self._count_bits_to_all_clients(bits)
         if not self.channel.statistics:
             return received_P
-        self.to_cohort(FLOAT * self.channel.statistics)
+        self.count_bits_to_cohort(FLOAT * self.channel.statistics)
         return torch.cat([received_P, rows[trained:]])
 
-    def _count_in_full(self, numbers: int) -> None:
+    def _count_uncompressed_download(self, numbers: int) -> None:
         """Count uncompressed 32-bit numbers that each client of the cohort downloads."""
         self._in_full += numbers
-        self.to_cohort(FLOAT * numbers)
+        self.count_bits_to_cohort(FLOAT * numbers)
 
-    def to_cohort(self, bits: int) -> None:
+    def count_bits_to_cohort(self, bits: int) -> None:
         """Count bits that each client of the cohort downloads."""
         self.downloaded_alone += bits
         self.downloaded, self.bits = self.downloaded + bits, self.bits + bits * self._number
 
-    def _to_all(self, bits: int) -> None:
+    def _count_bits_to_all_clients(self, bits: int) -> None:
         """Count bits that every client of the experiment downloads."""
         self.downloaded, self.bits = self.downloaded + bits, self.bits + bits * self._total
 
-    def _send_difference(self, name: str, value_P: Tensor, compressor: Compressor) -> tuple[Tensor, int]:
+    def _send_compressed_difference(
+        self, name: str, value_P: Tensor, compressor: Compressor
+    ) -> tuple[Tensor, int]:
         """Update the clients' copy v̂ of a value v by a compressed difference: v̂ <- v̂ + C(v - v̂).
 
         The first time v is sent in full. Every client receives every message, or its copy would fall behind.
@@ -211,7 +219,7 @@ class Downlink:
             return fetched[at]
 
         key_1 = streams.key(
-            self.channel.seed, self._round, with_repeat(f"downlink.{name}", self._repeats[name])
+            self.channel.seed, self._round, name_with_repeat_suffix(f"downlink.{name}", self._repeats[name])
         ).reshape(1)
         self._repeats[name] += 1
         sender = Sender(
@@ -229,7 +237,7 @@ class Downlink:
         return self.copies[f"{name}.copy"], int(bits)
 
 
-def is_equal(a: Any, b: Any) -> bool:
+def are_equal_tensors(a: Any, b: Any) -> bool:
     """Return whether both values are tensors with the same numbers."""
     if not isinstance(a, Tensor) or not isinstance(b, Tensor) or a.layout != torch.strided:
         return False
@@ -237,13 +245,13 @@ def is_equal(a: Any, b: Any) -> bool:
     return is_alike and (a is b or torch.equal(a, b) or torch.allclose(a, b, 0, 0, equal_nan=True))
 
 
-def leaves(value: Any) -> Iterator[Any]:
+def iter_nested_values(value: Any) -> Iterator[Any]:
     """Yield the values inside the tuples, lists and dictionaries that ``Downlink.send`` opens."""
     if type(value) in (dict, OrderedDict, ServerState):
         value = list(value.values())
     if type(value) in (tuple, list) or (isinstance(value, tuple) and hasattr(value, "_fields")):
         for part in value:
-            yield from leaves(part)
+            yield from iter_nested_values(part)
     else:
         yield value
 
@@ -263,17 +271,17 @@ class KindDownlink(Downlink):
         """See ``Downlink``."""
         return super().alone_for(ids) + self._alone_G[self._kinds.kind_N[ids]]
 
-    def _value(self, name: str, value: Any, free: bool) -> Any:
-        if free or not is_model(value, self._kinds.P):
-            return super()._value(name, value, free)
+    def _send_nested_value(self, name: str, value: Any, free: bool) -> Any:
+        if free or not has_model_width(value, self._kinds.P):
+            return super()._send_nested_value(name, value, free)
         rows: Any = value.rows if isinstance(value, Table) else value
-        self._forget_if_changed(rows)
+        self._invalidate_if_mutated(rows)
         earlier = [received for sent, received in self._received if sent is rows]
-        earlier += [received for sent, received in self._held if self._is_same(sent, rows)]
+        earlier += [received for sent, received in self._held if self._matches_held_tensor(sent, rows)]
         if earlier:
             received = earlier[0]
         else:
-            received = ForEachKind(
+            received = PerKindValues(
                 tuple(self._send_to_kind(name, value, kind) for kind in range(len(self._kinds)))
             )
         self._received.append((rows, received))
@@ -290,7 +298,9 @@ class KindDownlink(Downlink):
         link = Downlink(channel, plan, int(self._kinds.clients_G[kind]), ServerState())
         link.copies = self.copies
         link._repeats = self._repeats
-        received = link._value(f"{name}.kind {kind}", cut(value, self._kinds, kind), free=False)
+        received = link._send_nested_value(
+            f"{name}.kind {kind}", slice_to_client_kind(value, self._kinds, kind), free=False
+        )
         self.bits += link.bits
         self.downloaded = self.downloaded + in_kind_C * link.downloaded
         self._alone_G[kind] += link.downloaded_alone

@@ -16,13 +16,19 @@ from dataclasses import replace
 from torch import Tensor
 
 from raysim._core.server import Deferred
-from raysim._exchange.channel.exchange import Exchange, Hold, Partial, WorkerGroup, ask
+from raysim._exchange.channel.exchange import (
+    Exchange,
+    HoldSumsRequest,
+    Partial,
+    WorkerGroup,
+    run_uncounted_exchange,
+)
 
 SURELY_FINITE = 1e38
 """A bound on magnitudes below which no rounding leads to float32's largest number, 3.4e38."""
 
 
-class HeldSums:
+class WorkerHeldSums:
     """The server's list of the sums that workers hold. They drop those to which nothing refers any more.
 
     Args:
@@ -37,11 +43,11 @@ class HeldSums:
     def mean(self, request: Exchange, run: Callable[[Exchange], Partial]) -> Tensor | Deferred:
         """Run a request for one mean, and leave that on the workers unless it may have diverged."""
         ticket = next(self._tickets)
-        reply = run(replace(request, hold=Hold(ticket, tuple(self._wanted))))
+        reply = run(replace(request, hold=HoldSumsRequest(ticket, tuple(self._wanted))))
         collect = Exchange(request.function, (), request.plan, measure=True, collect=ticket)
-        mean = Deferred(functools.partial(self._collect_sum, collect), reply.width)
+        mean = Deferred(functools.partial(self._fetch_sum_from_workers, collect), reply.width)
         self._wanted[ticket] = mean
         return mean if reply.bound < SURELY_FINITE else mean.read()
 
-    def _collect_sum(self, request: Exchange) -> Tensor:
-        return ask(self._worker_group, request).parts[0]
+    def _fetch_sum_from_workers(self, request: Exchange) -> Tensor:
+        return run_uncounted_exchange(self._worker_group, request).parts[0]

@@ -36,15 +36,17 @@ class MessageNames:
         """
         name, (inner, bound) = name_of(function), _unwrap_function(function)
         if getattr(inner, "__qualname__", "") != name or inner is not function or name == "<lambda>":
-            name = _with_number(name, _place(f"{name}.codes", inner, kept))
+            name = _add_number_suffix(name, _register_code_index(f"{name}.codes", inner, kept))
         earlier, identity = self._named.setdefault(name, []), (getattr(inner, "__code__", inner), *bound)
-        index = next((i for i, other in enumerate(earlier) if _same(identity, other)), len(earlier))
+        index = next(
+            (i for i, other in enumerate(earlier) if _are_same_bound_values(identity, other)), len(earlier)
+        )
         if index == len(earlier):
             earlier.append(identity)
-        return _with_number(name, index, "+")
+        return _add_number_suffix(name, index, "+")
 
 
-def _with_number(name: str, place: int, sign: str = "#") -> str:
+def _add_number_suffix(name: str, place: int, sign: str = "#") -> str:
     return f"{name}{sign}{place + 1}" if place else name
 
 
@@ -59,24 +61,24 @@ def _unwrap_function(function: Any) -> tuple[Any, tuple[Any, ...]]:
     if not isinstance(function, types.FunctionType):
         return type(function), (function,)
     defaults = (*(function.__defaults__ or ()), *(function.__kwdefaults__ or {}).items())
-    return function, (*defaults, *map(_contents, function.__closure__ or ()))
+    return function, (*defaults, *map(_closure_cell_value, function.__closure__ or ()))
 
 
-def _contents(cell: types.CellType) -> Any:
+def _closure_cell_value(cell: types.CellType) -> Any:
     try:
         return cell.cell_contents
     except ValueError:  # not assigned yet
         return None
 
 
-def _same(a: Any, b: Any) -> bool:
+def _are_same_bound_values(a: Any, b: Any) -> bool:
     """Compare numbers and texts by value, and all else by identity."""
     if isinstance(a, tuple) and isinstance(b, tuple):
-        return len(a) == len(b) and all(map(_same, a, b))
+        return len(a) == len(b) and all(map(_are_same_bound_values, a, b))
     return a is b or (type(a) is type(b) and isinstance(a, _PLAIN) and a == b)
 
 
-def _place(entry: str, inner: Any, kept: MutableMapping[str, Tensor]) -> int:
+def _register_code_index(entry: str, inner: Any, kept: MutableMapping[str, Tensor]) -> int:
     """Return the index of a function's code among those seen under one name, and add it to ``kept`` if it is new."""
     if str(inner.__module__).startswith("raysim."):  # built-in functions never share a name
         return 0

@@ -11,8 +11,8 @@ from torch import Tensor, nn
 from raysim._clients.neural_network import torch_generator
 from raysim._clients.neural_network.classifier_outputs import Scores
 from raysim._clients.neural_network.client_view import NO_HEAD, find_head
-from raysim._clients.neural_network.train_eval_modes import held_layers
-from raysim._clients.user_training.client_modules import Modules
+from raysim._clients.neural_network.train_eval_modes import layers_kept_in_eval
+from raysim._clients.user_training.client_modules import ClientModuleFactory
 from raysim._clients.work_counts import FORWARD
 from raysim._core import streams
 from raysim._core.plugin import ConfigError
@@ -34,10 +34,12 @@ class ServerModel(nn.Module):
         module: the network itself. Calls of it or of its layers take no simulated time.
     """
 
-    def __init__(self, modules: Modules, x_P: Tensor, key: Tensor, count: Callable[[float], None]) -> None:
+    def __init__(
+        self, modules: ClientModuleFactory, x_P: Tensor, key: Tensor, count: Callable[[float], None]
+    ) -> None:
         super().__init__()
         self.module, _ = modules.new(x_P)
-        self._held = held_layers(self.module)
+        self._held = layers_kept_in_eval(self.module)
         self._copies = modules
         self._key = key
         self._count = count
@@ -75,7 +77,7 @@ class ServerModel(nn.Module):
         network = self._copies.network
         x_B = x_B.to(network.device)
         with torch_generator.seeded(streams.key(self._key, self._calls)):
-            out_B = network.on_device(network.outputs_of, self.module, x_B).float()
+            out_B = network.on_device(network.outputs_of_module, self.module, x_B).float()
         self._count(len(x_B) * (1.0 if out_B.requires_grad else FORWARD))
         return out_B
 

@@ -11,11 +11,11 @@ import torch
 from torch import Tensor
 
 from raysim._clients.hardware import global_generators
-from raysim._clients.hardware.out_of_memory_retry import out_of_memory
+from raysim._clients.hardware.out_of_memory_retry import is_out_of_memory
 from raysim._clients.neural_network.tensors import move_tensors
 from raysim._clients.public_examples import PublicExamples, public_examples
 from raysim._clients.row_layout import Layout
-from raysim._clients.user_training.client_modules import Modules
+from raysim._clients.user_training.client_modules import ClientModuleFactory
 from raysim._clients.worker import ClientWorker
 from raysim._core import streams
 from raysim._core.gpu_arithmetic import gpu_arithmetic
@@ -27,7 +27,7 @@ NO_ROOM = "The GPU has no room for the server's training, which takes place on t
 
 
 @dataclass
-class ServerWork:
+class ServerRoundProgress:
     """The server's work in a round.
 
     Args:
@@ -41,7 +41,7 @@ class ServerWork:
     models: int = 0
 
 
-class ServerSide:
+class ServerTrainingContext:
     """The server's networks and public examples on one device, as the function in ``Clients.on_gpu`` receives them.
 
     Args:
@@ -57,10 +57,10 @@ class ServerSide:
 
     def __init__(
         self,
-        copies: Callable[[], Modules],
+        copies: Callable[[], ClientModuleFactory],
         layout: Layout,
         dataset: Dataset | None,
-        progress: ServerWork,
+        progress: ServerRoundProgress,
         count: Callable[[float], None],
         device: torch.device = torch.device("cpu"),  # noqa: B008 (it is immutable)
     ) -> None:
@@ -92,22 +92,22 @@ class ServerSide:
                 "Leave keep out."
             )
         copies = self._copies()
-        copies.network.require_calls("A server that computes with the network")
+        copies.network.require_callable_network("A server that computes with the network")
         self._progress.models += 1
         key = self.key(f"model {self._progress.models}")
         return ServerModel(copies, x_P.to(self.device), key, self.server_computes)
 
 
-def work_on(
-    worker: ClientWorker, progress: ServerWork, function: Callable[..., Any], *values: Any
-) -> tuple[Any, ServerWork, list[float]] | None:
+def run_server_work_on_gpu(
+    worker: ClientWorker, progress: ServerRoundProgress, function: Callable[..., Any], *values: Any
+) -> tuple[Any, ServerRoundProgress, list[float]] | None:
     """Call ``function(side, *values)`` with a worker's GPU.
 
     Returns:
         Its result on the CPU, the progress after it, and the examples for the clock; None if memory ran out.
     """
     counted: list[float] = []
-    side = ServerSide(
+    side = ServerTrainingContext(
         lambda: worker.modules, worker.layout, worker.dataset, progress, counted.append, worker.device
     )
     worker.release()
@@ -116,12 +116,12 @@ def work_on(
     try:
         with (
             gpu_arithmetic(worker.device, worker.arithmetic),
-            global_generators.seeded(side.key("on the GPU")),
+            global_generators.seed_generators_inside(side.key("on the GPU")),
             torch.enable_grad(),
         ):
             return move_tensors(function(side, *values), torch.device("cpu")), progress, counted
     except Exception as error:
-        if not out_of_memory(error):
+        if not is_out_of_memory(error):
             raise
         return None
     finally:

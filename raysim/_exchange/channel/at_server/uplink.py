@@ -18,17 +18,17 @@ from raysim._core.common.norms import SHORT, UNIT
 from raysim._core.machine.portable_kernels import square_root
 from raysim._core.plugin import ConfigError
 from raysim._core.server import ServerState
-from raysim._core.traits import trait
+from raysim._core.traits import get_component_trait
 from raysim._exchange.channel.at_server.downlink import Downlink
 from raysim._exchange.channel.channel import Channel
-from raysim._exchange.channel.client_uplink import warn_of_untouched
+from raysim._exchange.channel.client_uplink import warn_transforms_skipped
 from raysim._exchange.channel.encoding import FLOAT
-from raysim._exchange.channel.exchange import Partial, Stage
-from raysim._exchange.channel.privacy_read_tracking import EPSILON, WatchedReports, broken_by
-from raysim._exchange.channel.round_ledger import Ledger
+from raysim._exchange.channel.exchange import Partial, UplinkStage
+from raysim._exchange.channel.privacy_read_tracking import EPSILON, WatchedReports, epsilons_voided_by_report
+from raysim._exchange.channel.round_ledger import RoundLedger
 from raysim._exchange.channel.sender import hostile_ids
 from raysim._exchange.channel.server_context import ServerContext
-from raysim._exchange.channel.sign_abstention import with_abstention
+from raysim._exchange.channel.sign_abstention import with_default_abstention
 from raysim._exchange.channel.sparse_mean import OverSenders
 from raysim._exchange.channel.transforms import Attack, Compressor, Transform
 
@@ -54,7 +54,7 @@ class Uplink:
         plan: RoundPlan,
         total: int,
         state: ServerState,
-        ledger: Ledger,
+        ledger: RoundLedger,
         late_C: np.ndarray,
     ) -> None:
         self.channel, self.ids_C, self.total = channel, plan.ids_C, total
@@ -69,7 +69,7 @@ class Uplink:
                 number=len(plan.ids_C),
                 total=total,
                 state=dict(state.uplink.get(i, {})),
-                reports=_reports_for(channel.uplink, i, ledger),
+                reports=_privacy_tracked_reports(channel.uplink, i, ledger),
                 note=ledger.note,
                 key=streams.key(channel.seed, plan.round, "uplink", i),
                 ids_C=plan.ids_C,
@@ -86,7 +86,9 @@ class Uplink:
         """What the transforms keep at the server, by their position."""
         return {i: context.state for i, context in enumerate(self._contexts) if context.state}
 
-    def announce(self, last: Compressor | None, downlink: Downlink, watched: Watch) -> tuple[Stage, ...]:
+    def announce(
+        self, last: Compressor | None, downlink: Downlink, watched: Watch
+    ) -> tuple[UplinkStage, ...]:
         """Return the transforms of an exchange's rows, with the values that clients need for them.
 
         Args:
@@ -99,26 +101,34 @@ class Uplink:
         if last is not None:
             check_order((*self.channel.uplink, last))
         for transform, context in zip(self.channel.uplink, self._contexts, strict=True):
-            if self._is_idle(transform):
-                stages.append(Stage(transform, {}))
+            if self._is_inactive_attack(transform):
+                stages.append(UplinkStage(transform, {}))
                 continue
             told = transform.told(context)
-            downlink.to_cohort(FLOAT * sum(value.numel() for value in told.values()))
+            downlink.count_bits_to_cohort(FLOAT * sum(value.numel() for value in told.values()))
             stages.append(
-                Stage(with_abstention(transform), told | self._honest_statistics(transform, watched))
+                UplinkStage(
+                    with_default_abstention(transform),
+                    told | self._honest_update_statistics(transform, watched),
+                )
             )
-        return (*stages, *([] if last is None else [Stage(last, self._honest_statistics(last, watched))]))
+        return (
+            *stages,
+            *([] if last is None else [UplinkStage(last, self._honest_update_statistics(last, watched))]),
+        )
 
-    def _is_idle(self, transform: Transform) -> bool:
+    def _is_inactive_attack(self, transform: Transform) -> bool:
         """Return whether a transform is an attack that is not active in this round."""
-        return isinstance(transform, Attack) and not self._plan.any_began(trait(transform, "active_rounds"))
+        return isinstance(transform, Attack) and not self._plan.has_client_started_in(
+            get_component_trait(transform, "active_rounds")
+        )
 
     @property
     def idle(self) -> bool:
         """True if all transforms are inactive attacks. Sums then have the same rounding errors as in an honest run."""
-        return all(map(self._is_idle, self.channel.uplink))
+        return all(map(self._is_inactive_attack, self.channel.uplink))
 
-    def _honest_statistics(self, transform: Transform, watched: Watch) -> dict[str, Tensor]:
+    def _honest_update_statistics(self, transform: Transform, watched: Watch) -> dict[str, Tensor]:
         """Return the statistics of honest clients' rows that an attack observes; zeros if no client is honest.
 
         The keys are "N.mean", "N.std" and "N.row" for output number N of the client function.
@@ -158,7 +168,7 @@ class Uplink:
             self._rows += width // self.channel.P if self.channel.P else 0
             self._numbers += width
 
-    def receive_sums(
+    def apply_server_transforms(
         self, parts: tuple[Tensor, ...], weight_C: np.ndarray, equal: bool
     ) -> tuple[Tensor, ...]:
         """Apply the transforms' server side to weighted sums. ``equal``: clients weigh the same in any cohort."""
@@ -174,7 +184,7 @@ class Uplink:
     def settle(self, cohort_shows: bool) -> None:
         """Let the transforms update their state at the end of the round, and warn of messages that bypassed them."""
         if self._numbers and not self._rows:
-            warn_of_untouched(self.channel.uplink, "shorter rows that this rule sends")
+            warn_transforms_skipped(self.channel.uplink, "shorter rows that this rule sends")
         equal = self._equal and not cohort_shows
         for transform, context in zip(self.channel.uplink, self._contexts, strict=True):
             transform.settle(replace(context, rows=self._rows, equal=equal, keeps=self._keeps))
@@ -189,7 +199,9 @@ class Uplink:
             transform.settle_skipped(replace(context, rows=self._rows))
 
 
-def _reports_for(transforms: tuple[Transform, ...], place: int, ledger: Ledger) -> WatchedReports:
+def _privacy_tracked_reports(
+    transforms: tuple[Transform, ...], place: int, ledger: RoundLedger
+) -> WatchedReports:
     """Return the clients' reports for the transform at index ``place``, wrapped to void ε if reading them leaks.
 
     ε stays valid only if the transform reads reports that it made itself, and no privacy mechanism follows it.
@@ -199,7 +211,7 @@ def _reports_for(transforms: tuple[Transform, ...], place: int, ledger: Ledger) 
     def notice(name: str) -> None:
         reason = f"{type(transforms[place]).__name__} reads the clients' report '{name}', which has no noise"
         if name not in stage_reports:
-            ledger.withdraw(broken_by(name), reason)
+            ledger.withdraw(epsilons_voided_by_report(name), reason)
         elif any(later.covers for later in transforms[place + 1 :]):
             ledger.withdraw((EPSILON,), f"{reason}. To adapt the norm, give the mechanism clip=AdaptiveClip")
 

@@ -8,7 +8,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from raysim._core.interfaces import Data
-from raysim._experiment.storage.data_outline import Array, ExampleForm
+from raysim._experiment.storage.data_outline import ArraySpec, ExampleSchema
 from raysim._experiment.storage.manifest import Origin
 from raysim.data import CIFAR10, CIFAR100, MNIST, FashionMNIST, Text
 
@@ -21,11 +21,11 @@ _IMAGES: dict[type, tuple[list[int], int]] = {
 }
 
 
-def from_origin(origin: Origin, notes: Mapping[str, Any]) -> ExampleForm | None:
+def schema_from_fingerprints(origin: Origin, notes: Mapping[str, Any]) -> ExampleSchema | None:
     """Return the form by the shapes in the fingerprints of the data and of the network's outputs, if they have any."""
-    x = _array(origin["data"]["x_test"]["kind"])
-    y = _array(origin["data"]["y_test"]["kind"])
-    scores = _array(origin["outputs"]["kind"])
+    x = _parse_array_spec(origin["data"]["x_test"]["kind"])
+    y = _parse_array_spec(origin["data"]["y_test"]["kind"])
+    scores = _parse_array_spec(origin["outputs"]["kind"])
     if x is None or y is None or scores is None:
         return None
     outputs = scores["shape"][-1] if scores["shape"] else 1
@@ -36,12 +36,12 @@ def from_origin(origin: Origin, notes: Mapping[str, Any]) -> ExampleForm | None:
     inputs = [x]
     if "texts" in notes and isinstance(tokenizer, dict) and tokenizer.get("mask"):
         length = max(1, x["shape"][0] // 2)
-        inputs = [_integers([length], x["below"], name) for name in ("input_ids", "attention_mask")]
+        inputs = [_integer_array_spec([length], x["below"], name) for name in ("input_ids", "attention_mask")]
     standardized = isinstance(notes.get("y"), Mapping) and "std" in notes["y"]
-    return ExampleForm(inputs=inputs, targets=y, outputs=outputs, categories=[], standardized=standardized)
+    return ExampleSchema(inputs=inputs, targets=y, outputs=outputs, categories=[], standardized=standardized)
 
 
-def client_names(origin: Origin, notes: Mapping[str, Any]) -> list[str]:
+def client_names_from_notes(origin: Origin, notes: Mapping[str, Any]) -> list[str]:
     """Return the owners in the notes, if each of them was one client, in that order."""
     owners = notes.get("clients") or []
     names = owners.get("names", []) if isinstance(owners, Mapping) else owners
@@ -50,35 +50,37 @@ def client_names(origin: Origin, notes: Mapping[str, Any]) -> list[str]:
     return [str(name) for name in names] if by_owner and all_train else []
 
 
-def of_text(text: Text, tokens: int) -> ExampleForm:
+def text_example_schema(text: Text, tokens: int) -> ExampleSchema:
     """Return the form of a text with so many different tokens, for format 1, which recorded no shapes."""
-    window = _integers([text.length], tokens)
-    return _with_labels(window, window)
+    window = _integer_array_spec([text.length], tokens)
+    return _classification_schema(window, window)
 
 
-def of_images(data: Data | None) -> ExampleForm | None:
+def image_example_schema(data: Data | None) -> ExampleSchema | None:
     """Return the form of a known set of images, for that release too; None for other data."""
     if type(data) not in _IMAGES:
         return None
     shape, classes = _IMAGES[type(data)]
-    return _with_labels(Array(name="", shape=shape, dtype="float32", below=1), _integers([], classes))
+    return _classification_schema(
+        ArraySpec(name="", shape=shape, dtype="float32", below=1), _integer_array_spec([], classes)
+    )
 
 
-def _with_labels(x: Array, y: Array) -> ExampleForm:
-    return ExampleForm(inputs=[x], targets=y, outputs=y["below"], categories=[], standardized=False)
+def _classification_schema(x: ArraySpec, y: ArraySpec) -> ExampleSchema:
+    return ExampleSchema(inputs=[x], targets=y, outputs=y["below"], categories=[], standardized=False)
 
 
-def _integers(shape: list[int], below: int, name: str = "") -> Array:
-    return Array(name=name, shape=shape, dtype="int64", below=below)
+def _integer_array_spec(shape: list[int], below: int, name: str = "") -> ArraySpec:
+    return ArraySpec(name=name, shape=shape, dtype="int64", below=below)
 
 
-def _array(kind: str) -> Array | None:
+def _parse_array_spec(kind: str) -> ArraySpec | None:
     found = _KIND.match(kind)
     if found is None:
         return None
     dtype = "float32" if found[1] == "f" else "int64"
-    return Array(name="", shape=json.loads(found[2])[1:], dtype=dtype, below=1)
+    return ArraySpec(name="", shape=json.loads(found[2])[1:], dtype=dtype, below=1)
 
 
-ANY = _with_labels(_integers([1], 1), _integers([], 1))
+ANY = _classification_schema(_integer_array_spec([1], 1), _integer_array_spec([], 1))
 """For a model that does not look at the data."""

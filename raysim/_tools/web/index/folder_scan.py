@@ -41,7 +41,7 @@ Stamp = tuple[int, int, int]
 
 
 @dataclass(frozen=True)
-class Found:
+class ScannedFolder:
     """A folder with a run, a sweep or a probe of regimes, with the sweeps of several variants, or with another job.
 
     Args:
@@ -55,7 +55,7 @@ class Found:
     changed: float = 0.0
 
 
-class Scan(Protocol):
+class FolderScanner(Protocol):
     """Access to the served folder."""
 
     pause: float
@@ -63,7 +63,7 @@ class Scan(Protocol):
     left_out: str
     """A message about what the last scan skipped and why, or ""."""
 
-    def find_folders(self) -> dict[str, Found]:
+    def find_folders(self) -> dict[str, ScannedFolder]:
         """Return all runs and sweeps by their relative path; "" is the served folder itself."""
         ...
 
@@ -72,7 +72,7 @@ class Scan(Protocol):
         ...
 
 
-def scan(root: Path | str) -> Scan:
+def open_folder_scanner(root: Path | str) -> FolderScanner:
     """Return access to a folder, a path or a URL.
 
     Raises:
@@ -84,7 +84,7 @@ def scan(root: Path | str) -> Scan:
         raise ConfigError(
             f"{root} is the folder of a {kind}. Serve the folder that contains it: {root.parent}"
         )
-    return StoredFolders(str(root)) if is_url(root) else DiskFolders(Path(root))
+    return UrlFolderScanner(str(root)) if is_url(root) else DiskFolderScanner(Path(root))
 
 
 def folder_type(names: Collection[str]) -> Kind | None:
@@ -96,7 +96,7 @@ def folder_type(names: Collection[str]) -> Kind | None:
     return "regimes" if "regimes.csv" in names else None
 
 
-def _parent_type(names: Collection[str]) -> Kind | None:
+def _job_folder_type(names: Collection[str]) -> Kind | None:
     """Return the type of a job's folder whose runs are in subfolders."""
     if VARIANTS in names:
         return "variants"
@@ -108,23 +108,23 @@ def _is_skipped(name: str, beside: Collection[str]) -> bool:
     return name.startswith(".") or (name in _SKIPPED and VARIANTS not in beside)
 
 
-class DiskFolders:
-    """Folders on a disk; see ``Scan``."""
+class DiskFolderScanner:
+    """Folders on a disk; see ``FolderScanner``."""
 
     pause = 1.0
 
     def __init__(self, root: Path) -> None:
         self.root, self.left_out = root, ""
 
-    def find_folders(self) -> dict[str, Found]:
-        """See ``Scan``."""
+    def find_folders(self) -> dict[str, ScannedFolder]:
+        """See ``FolderScanner``."""
         self._left, self._unnamed = FOLDERS, ""
         folders = dict(self._below("", 0))
         too_many = "This folder has too many subfolders to show all of them. Serve one of them instead."
         self.left_out = self._unnamed if self._left > 0 else too_many
         return folders
 
-    def _below(self, path: str, depth: int) -> Iterator[tuple[str, Found]]:
+    def _below(self, path: str, depth: int) -> Iterator[tuple[str, ScannedFolder]]:
         self._left -= 1
         try:
             with os.scandir(self.root / path) as entries:
@@ -132,7 +132,7 @@ class DiskFolders:
             if kind := folder_type(inside):
                 yield path, _stat_folder(kind, inside)
                 return
-            if kind := _parent_type(inside):
+            if kind := _job_folder_type(inside):
                 yield path, _stat_folder(kind, inside)
         except OSError:  # removed in the meantime, or not readable
             return
@@ -146,7 +146,7 @@ class DiskFolders:
             yield from self._below(f"{path}/{name}" if path else name, depth + 1)
 
     def read(self, path: str, name: str, start: int = 0) -> bytes:
-        """See ``Scan``."""
+        """See ``FolderScanner``."""
         try:
             file = os.open(self.root / path / name, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK)
         except OSError:
@@ -159,39 +159,39 @@ class DiskFolders:
             return opened.read(LARGEST)
 
 
-def _stat_folder(kind: Kind, inside: Mapping[str, os.DirEntry[str]]) -> Found:
+def _stat_folder(kind: Kind, inside: Mapping[str, os.DirEntry[str]]) -> ScannedFolder:
     facts = {name: inside[name].stat(follow_symlinks=False) for name in FILES[kind] if name in inside}
     stamps = {name: (s.st_ino, s.st_size, s.st_mtime_ns) for name, s in facts.items()}
-    return Found(kind, stamps, max(s.st_mtime for s in facts.values()))
+    return ScannedFolder(kind, stamps, max(s.st_mtime for s in facts.values()))
 
 
-class StoredFolders:
-    """Folders behind a URL, which are slower to scan; see ``Scan``."""
+class UrlFolderScanner:
+    """Folders behind a URL, which are slower to scan; see ``FolderScanner``."""
 
     pause = 20.0
 
     def __init__(self, url: str) -> None:
         self.storage, self.left_out, self._scans = Storage(url), "", 0
 
-    def find_folders(self) -> dict[str, Found]:
-        """See ``Scan``."""
+    def find_folders(self) -> dict[str, ScannedFolder]:
+        """See ``FolderScanner``."""
         self._scans += 1
         return dict(self._below("", 0))
 
-    def _below(self, path: str, depth: int) -> Iterator[tuple[str, Found]]:
+    def _below(self, path: str, depth: int) -> Iterator[tuple[str, ScannedFolder]]:
         inside = self.storage.entries(path)
         if kind := folder_type(inside):
-            yield path, self._found(kind, inside)
+            yield path, self._stat_remote_folder(kind, inside)
             return
-        if kind := _parent_type(inside):
-            yield path, self._found(kind, inside)
+        if kind := _job_folder_type(inside):
+            yield path, self._stat_remote_folder(kind, inside)
         for name, entry in inside.items():
             if entry is None and not _is_skipped(name, inside) and depth < DEPTH:
                 yield from self._below(f"{path}/{name}" if path else name, depth + 1)
 
-    def _found(self, kind: Kind, inside: Mapping[str, tuple[int, str] | None]) -> Found:
+    def _stat_remote_folder(self, kind: Kind, inside: Mapping[str, tuple[int, str] | None]) -> ScannedFolder:
         files = {name: entry for name in FILES[kind] if (entry := inside.get(name))}
-        return Found(
+        return ScannedFolder(
             kind, {name: (0, size, self._file_version(name, tag)) for name, (size, tag) in files.items()}
         )
 
@@ -200,5 +200,5 @@ class StoredFolders:
         return zlib.crc32(tag.encode()) if tag or name not in ("run.json", PROGRESS) else self._scans
 
     def read(self, path: str, name: str, start: int = 0) -> bytes:
-        """See ``Scan``. Storage is read in whole files."""
+        """See ``FolderScanner``. Storage is read in whole files."""
         return (self.storage.read(f"{path}/{name}" if path else name) or b"")[start:]

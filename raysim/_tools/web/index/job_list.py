@@ -11,8 +11,15 @@ from typing import Any
 
 from raysim._report.job_progress import JobProgress
 from raysim._report.job_report import MARK
-from raysim._tools.web.index.folder_scan import OUTLINE, PROGRESS, REPORT, VARIANT, Found, Scan
-from raysim._tools.web.index.run_entry import json_object, read_variants
+from raysim._tools.web.index.folder_scan import (
+    OUTLINE,
+    PROGRESS,
+    REPORT,
+    VARIANT,
+    FolderScanner,
+    ScannedFolder,
+)
+from raysim._tools.web.index.run_entry import parse_json_object, read_variants
 
 METHODS = 12  # maximum rows in the table of a job's progress
 
@@ -26,15 +33,15 @@ class JobList:
         scan: reads files of the served folder.
     """
 
-    def __init__(self, scan: Scan) -> None:
+    def __init__(self, scan: FolderScanner) -> None:
         self.facts: dict[str, Facts] = {}
         """By the job's path; replaced, never changed. A job's ``version`` changes whenever its report may have."""
         self._scan = scan
-        self._cache: dict[str, tuple[Found, Facts]] = {}
-        self._folders: Mapping[str, Found] = {}
+        self._cache: dict[str, tuple[ScannedFolder, Facts]] = {}
+        self._folders: Mapping[str, ScannedFolder] = {}
         self._lock = threading.Lock()
 
-    def update(self, folders: Mapping[str, Found]) -> None:
+    def update(self, folders: Mapping[str, ScannedFolder]) -> None:
         """Take the result of a scan."""
         with self._lock:
             self._folders = folders
@@ -46,15 +53,17 @@ class JobList:
             if any(job.get("state") == "running" for job in self.facts.values()):
                 self._list_jobs(self._folders)
 
-    def _list_jobs(self, folders: Mapping[str, Found]) -> None:
+    def _list_jobs(self, folders: Mapping[str, ScannedFolder]) -> None:
         self._cache = {
-            path: (found, self._read_facts(path, found))
+            path: (found, self._read_job_metadata(path, found))
             for path, found in folders.items()
             if found.kind != "run"
         }
         jobs: dict[str, Facts] = {path: {"kind": "study"} for path in _find_studies(folders)}
         jobs |= {path: facts for path, (_, facts) in self._cache.items() if facts}
-        contents: dict[str, list[Found]] = {path: [] for path in jobs if not _is_part(path, jobs)}
+        contents: dict[str, list[ScannedFolder]] = {
+            path: [] for path in jobs if not _is_nested_in_job(path, jobs)
+        }
         for path, found in folders.items():
             home = path
             while home and home not in contents:
@@ -65,7 +74,7 @@ class JobList:
             path: jobs[path] | _describe_changes(jobs[path], inside) for path, inside in contents.items()
         }
 
-    def _read_facts(self, path: str, found: Found) -> Facts:
+    def _read_job_metadata(self, path: str, found: ScannedFolder) -> Facts:
         """Return what a folder's own files say of its job; {} if they are another program's."""
         before, facts = self._cache.get(path, (None, {}))
         if found == before and facts.get("state") != "running":  # no file changes when a job is killed
@@ -78,7 +87,9 @@ class JobList:
         elif OUTLINE in found.stamps:
             facts["kind"] = "study"
         with contextlib.suppress(ValueError, KeyError):
-            if REPORT in found.stamps and MARK in (report := json_object(self._scan.read(path, REPORT))):
+            if REPORT in found.stamps and MARK in (
+                report := parse_json_object(self._scan.read(path, REPORT))
+            ):
                 facts |= {"kind": str(report["kind"]), "verdict": str(report["verdict"])}
         with contextlib.suppress(ValueError, OverflowError):
             if PROGRESS in found.stamps:
@@ -86,14 +97,14 @@ class JobList:
         return facts
 
 
-def _find_studies(folders: Mapping[str, Found]) -> list[str]:
+def _find_studies(folders: Mapping[str, ScannedFolder]) -> list[str]:
     """Return the folders that hold mostly a study's runs, since earlier releases marked only the runs."""
     children = Counter(posixpath.dirname(path) for path in folders if path)
     marked = Counter(posixpath.dirname(path) for path, found in folders.items() if VARIANT in found.stamps)
     return [path for path, count in marked.items() if 2 * count > children[path]]
 
 
-def _is_part(path: str, jobs: Mapping[str, Facts]) -> bool:
+def _is_nested_in_job(path: str, jobs: Mapping[str, Facts]) -> bool:
     """Return whether a folder holds a study's tuning, or one variant of a sweep."""
     parent, name = posixpath.split(path)
     return bool(path) and parent in jobs and (name == "tuning" or jobs[parent]["kind"] == "sweep")
@@ -111,7 +122,7 @@ def _describe_progress(progress: JobProgress) -> Facts:
     }
 
 
-def _describe_changes(job: Facts, folders: list[Found]) -> Facts:
+def _describe_changes(job: Facts, folders: list[ScannedFolder]) -> Facts:
     stamps = sorted(stamp for found in folders for name, stamp in found.stamps.items() if name != PROGRESS)
     changed = max((found.changed for found in folders), default=0.0)
     # The progress counts too, since it is ahead of the scan, which also skips the runs of regimes.

@@ -54,24 +54,24 @@ class MetricsLog:
         lines = content.split(b"\n")[:-1]
         if not lines or self.damage:
             return
-        untouched, self._sum = manifest.count_intact(lines, self._sum)
+        untouched, self._sum = manifest.count_intact_lines(lines, self._sum)
         new_columns, good = _parse_lines(lines[:untouched])
         if good < len(lines):
             self.damage = f"line {self.rows + good + 1} of metrics.jsonl was changed after the run wrote it"
         self.bytes += sum(len(line) + 1 for line in lines[:good])
-        self._add(new_columns, good)
+        self._append_rounds(new_columns, good)
 
     def add_rows(self, rows: Sequence[Mapping[str, Any]]) -> None:
         """Add rows that have been parsed already."""
-        self._add(_columns_of(rows), len(rows))
+        self._append_rounds(_rows_to_columns(rows), len(rows))
 
-    def _add(self, found: dict[str, Values], number: int) -> None:
+    def _append_rounds(self, found: dict[str, Values], number: int) -> None:
         """Append values of ``number`` rounds by name. Missing values become NaN."""
         if len(self.summary.keys() | found.keys()) > MOST:
             self.damage = f"metrics.jsonl has more than {MOST} metrics"
             return
         for name, (value_R, last) in found.items():
-            self.summary[name] = _summary(value_R, last, self.summary.get(name))
+            self.summary[name] = _update_last_min_max(value_R, last, self.summary.get(name))
             if self.columns is not None:
                 column = self.columns.setdefault(name, array("d"))
                 column.extend([math.nan] * (self.rows - len(column)))
@@ -81,7 +81,7 @@ class MetricsLog:
         self.rows += number  # set last, because other threads read it
 
 
-def _summary(value_R: np.ndarray, last: float, before: Summary | None) -> Summary:
+def _update_last_min_max(value_R: np.ndarray, last: float, before: Summary | None) -> Summary:
     _, least, most = before or (math.nan, math.nan, math.nan)
     finite = value_R[np.isfinite(value_R)]
     if len(finite):
@@ -99,23 +99,25 @@ def _parse_lines(lines: list[bytes]) -> tuple[dict[str, Values], int]:
         with contextlib.suppress(pa.ArrowInvalid):
             table = arrow_json.read_json(io.BytesIO(content), read_options=_ONE_THREAD)
     if table is None or table.num_rows != len(lines):
-        rows = list(_objects(lines))
-        return _columns_of(rows), len(rows)
+        rows = list(_parse_json_rows(lines))
+        return _rows_to_columns(rows), len(rows)
     numeric = (pa.types.is_integer, pa.types.is_floating, pa.types.is_boolean)
     names = [name for name in table.column_names if any(is_kind(table[name].type) for is_kind in numeric)]
-    return {name: _floats(table[name]) for name in names if name != manifest.CHECKSUM}, len(lines)
+    return {name: _arrow_column_to_floats(table[name]) for name in names if name != manifest.CHECKSUM}, len(
+        lines
+    )
 
 
-def _objects(lines: list[bytes]) -> Iterator[dict[str, Any]]:
+def _parse_json_rows(lines: list[bytes]) -> Iterator[dict[str, Any]]:
     for line in lines:
         try:
             row = manifest.parse_json(line.decode())
-            yield {name: manifest.decode_number(value) for name, value in row.items()}
+            yield {name: manifest.decode_non_finite(value) for name, value in row.items()}
         except ValueError:
             return
 
 
-def _floats(column: pa.ChunkedArray) -> Values:
+def _arrow_column_to_floats(column: pa.ChunkedArray) -> Values:
     if pa.types.is_boolean(column.type):
         column = column.cast(pa.int8())
     column = column.cast(pa.float64(), safe=False)
@@ -123,17 +125,17 @@ def _floats(column: pa.ChunkedArray) -> Values:
     return column.to_numpy(), existing[-1].as_py() if len(existing) else math.nan
 
 
-def _columns_of(rows: Sequence[Mapping[str, Any]]) -> dict[str, Values]:
+def _rows_to_columns(rows: Sequence[Mapping[str, Any]]) -> dict[str, Values]:
     columns: dict[str, Values] = {}
     for name in dict.fromkeys(name for row in rows for name in row if name != manifest.CHECKSUM):
-        values = [_number(row.get(name)) for row in rows]
+        values = [_float_or_none(row.get(name)) for row in rows]
         existing = [value for value in values if value is not None]
         if existing:
             columns[name] = np.array([math.nan if value is None else value for value in values]), existing[-1]
     return columns
 
 
-def _number(value: Any) -> float | None:
+def _float_or_none(value: Any) -> float | None:
     try:
         return float(value) if isinstance(value, (int, float)) else None
     except OverflowError:  # an integer of hundreds of digits

@@ -14,8 +14,8 @@ from raysim._experiment.config.yaml_text import read_yaml
 from raysim._experiment.storage import manifest
 from raysim._experiment.storage.file_io import is_url
 from raysim._experiment.storage.folder_lock import gone
-from raysim._report.headline_metric import ranks_clients
-from raysim._tools.web.index.folder_scan import VARIANT, VARIANTS, Found, Scan
+from raysim._report.headline_metric import is_ranked_by_client_metric
+from raysim._tools.web.index.folder_scan import VARIANT, VARIANTS, FolderScanner, ScannedFolder
 from raysim._tools.web.index.metrics_log import MetricsLog
 from raysim._tools.web.index.sweep_order import SweepOrder
 
@@ -23,7 +23,7 @@ Config = dict[str, Any]
 """An experiment by dotted path: ``rule`` is the name of its rule, ``rule.server.lr`` a field."""
 
 
-class Entry:
+class RunTableEntry:
     """A line of the table.
 
     Args:
@@ -51,11 +51,11 @@ class Entry:
 
     # ---- reading ---
 
-    def read_status(self, scan: Scan, found: Found) -> bool:
+    def read_status(self, scan: FolderScanner, found: ScannedFolder) -> bool:
         """Read status and experiment. Return False if run.json belongs to another program."""
         text = scan.read(self.path, "run.json").decode(errors="replace")
-        self.config = configuration(scan.read(self.path, "experiment.yaml").decode(errors="replace"))
-        variant = json_object(scan.read(self.path, VARIANT)) if VARIANT in found.stamps else {}
+        self.config = flat_experiment_config(scan.read(self.path, "experiment.yaml").decode(errors="replace"))
+        variant = parse_json_object(scan.read(self.path, VARIANT)) if VARIANT in found.stamps else {}
         self.label = variant["label"] if isinstance(variant.get("label"), str) else ""
         if not text and "run.json" not in found.stamps:  # it has just started, or was killed while starting
             self.facts, self.written = {"status": "running", "round": 0}, None
@@ -73,11 +73,11 @@ class Entry:
         self.written = facts.get("metrics", {}).get("rows")
         return True
 
-    def is_lost(self, root: Path | str) -> bool:
+    def has_dead_process(self, root: Path | str) -> bool:
         """Return True if the run should be running, but its process has ended."""
         return self.facts["status"] == "running" and not is_url(root) and gone(Path(root) / self.path)
 
-    def read_metrics(self, scan: Scan, size: int, same: bool) -> None:
+    def read_metrics(self, scan: FolderScanner, size: int, same: bool) -> None:
         """Read new metrics, or all of them again if the run was resumed from a checkpoint.
 
         Args:
@@ -86,23 +86,23 @@ class Entry:
             same: True if the file seems to have only grown since it was last read.
         """
         if same:
-            self._read_on(self.log, scan, size)
+            self._read_new_metrics(self.log, scan, size)
         if not same or self.log.damage:
-            self.log = self._read_on(MetricsLog(), scan, size)
+            self.log = self._read_new_metrics(MetricsLog(), scan, size)
         wrong, rows = self.log.damage, self.log.rows
         if not wrong and self.written not in (None, rows):
             wrong = f"metrics.jsonl has {rows} lines, but {self.written} were written"
         if wrong:
             self.facts |= {"status": "damaged", "message": f"{wrong[0].upper()}{wrong[1:]}."}
 
-    def restore(self, scan: Scan) -> None:
+    def restore(self, scan: FolderScanner) -> None:
         """Reload columns that were evicted from memory. Their version is kept if they have not changed."""
-        log = self._read_on(MetricsLog(), scan, self.log.bytes)
+        log = self._read_new_metrics(MetricsLog(), scan, self.log.bytes)
         if log.rows == self.log.rows:
             log.version = self.log.version
         self.log = log
 
-    def _read_on(self, log: MetricsLog, scan: Scan, size: int) -> MetricsLog:
+    def _read_new_metrics(self, log: MetricsLog, scan: FolderScanner, size: int) -> MetricsLog:
         before = -1
         while before < log.bytes < size:
             before = log.bytes
@@ -136,14 +136,16 @@ class Entry:
             "version": self.log.version,
             "rows": self.log.rows,
             "metrics": {
-                name: [_number(v) for v in values] for name, values in summary.items() if name != "round"
+                name: [_json_safe_number(v) for v in values]
+                for name, values in summary.items()
+                if name != "round"
             },
             "config": {k: v for k, v in self.config.items() if k not in base or base[k] != v},
             "without": [k for k in base if k not in self.config],
         }
 
 
-class Trials:
+class SweepTrialReader:
     """The trials of a sweep, read as they end.
 
     Args:
@@ -157,19 +159,19 @@ class Trials:
         self._personal = False
         self._order: SweepOrder | None = None
 
-    def read_on(self, scan: Scan) -> Iterator[Entry]:
+    def read_on(self, scan: FolderScanner) -> Iterator[RunTableEntry]:
         """Yield new trials. Lines that were changed are skipped, as in the terminal."""
         if not self._base:
             text = scan.read(self.path, "sweep.yaml").decode(errors="replace")
-            self._base = configuration(text, "sweep")
-            self._seeds = configuration(text).get("sweep.seeds", 1) != 1
-            self._personal = ranks_clients(text)
+            self._base = flat_experiment_config(text, "sweep")
+            self._seeds = flat_experiment_config(text).get("sweep.seeds", 1) != 1
+            self._personal = is_ranked_by_client_metric(text)
             self._order = SweepOrder(text)
         while complete := _complete_lines(scan.read(self.path, "trials.jsonl", self.bytes)):
             self.bytes += len(complete)
             for line in complete.decode(errors="replace").splitlines():
                 try:
-                    yield self._entry(manifest.parse_json(line))
+                    yield self._entry_for_trial(manifest.parse_json(line))
                     if self._order:
                         self._order.add(line)
                 except (manifest.Damaged, KeyError, TypeError, ValueError, AttributeError):
@@ -179,11 +181,11 @@ class Trials:
         """Return the order of the trials that were read; see ``SweepOrder.facts``."""
         return self._order.facts() if self._order else {}
 
-    def _entry(self, run: dict[str, Any]) -> Entry:
+    def _entry_for_trial(self, run: dict[str, Any]) -> RunTableEntry:
         has_digest = run["status"] != "failed" and ("digest" in run or "sweep" in run)
         if has_digest and run.get("digest") != manifest.trial_digest(run):
             raise manifest.Damaged("it was changed after it was written")
-        entry = Entry(f"{self.path}#{int(run['trial'])}-{int(run['seed'])}", "trial")
+        entry = RunTableEntry(f"{self.path}#{int(run['trial'])}-{int(run['seed'])}", "trial")
         entry.trial = int(run["trial"])
         entry.name = label(run["values"]) + f", seed {run['seed']}" * self._seeds
         values = {path.removesuffix(".name"): value for path, value in run["values"].items()}
@@ -197,15 +199,15 @@ class Trials:
         return entry
 
 
-def read_variants(scan: Scan, path: str) -> dict[str, Any]:
+def read_variants(scan: FolderScanner, path: str) -> dict[str, Any]:
     """Return ``variants`` of a sweep with variants: [label, subfolder] of each; {} if the file is another program's."""
-    variants = json_object(scan.read(path, VARIANTS)).get("variants")
+    variants = parse_json_object(scan.read(path, VARIANTS)).get("variants")
     if isinstance(variants, dict) and all(isinstance(name, str) for name in variants.values()):
         return {"variants": list(variants.items())}
     return {}
 
 
-def json_object(content: bytes) -> dict[str, Any]:
+def parse_json_object(content: bytes) -> dict[str, Any]:
     """Return the object in a JSON file; {} if it has none."""
     with contextlib.suppress(manifest.Damaged):
         return manifest.parse_json(content)
@@ -216,7 +218,7 @@ def _complete_lines(content: bytes) -> bytes:
     return content[: content.rfind(b"\n") + 1]
 
 
-def configuration(text: str, *omitted: str) -> Config:
+def flat_experiment_config(text: str, *omitted: str) -> Config:
     """Return an experiment's YAML by dotted path, without some top-level blocks; {} if it is invalid."""
     with contextlib.suppress(ConfigError):
         tree = read_yaml(text)
@@ -232,6 +234,6 @@ def plain(config: Config) -> Config:
     return {path: value if finite(value) else str(value) for path, value in config.items()}
 
 
-def _number(value: float) -> float | str:
+def _json_safe_number(value: float) -> float | str:
     """A number with seven digits, or text if it is not finite."""
     return float(f"{value:.7g}") if math.isfinite(value) else str(value)

@@ -16,9 +16,15 @@ from pathlib import Path
 from typing import Any
 
 from raysim._tools.web.index import folder_scan
-from raysim._tools.web.index.folder_scan import Found, Stamp
+from raysim._tools.web.index.folder_scan import ScannedFolder, Stamp
 from raysim._tools.web.index.job_list import JobList
-from raysim._tools.web.index.run_entry import Config, Entry, Trials, configuration, read_variants
+from raysim._tools.web.index.run_entry import (
+    Config,
+    RunTableEntry,
+    SweepTrialReader,
+    flat_experiment_config,
+    read_variants,
+)
 
 SHARE = 0.1  # fraction of the thread's time spent scanning
 IDLE_SHARE = 0.025  # the same after a scan that found no change
@@ -36,14 +42,14 @@ class RunIndex:
     """
 
     def __init__(self, root: Path | str) -> None:
-        self.root, self.scan = root, folder_scan.scan(root)
+        self.root, self.scan = root, folder_scan.open_folder_scanner(root)
         self.queued: Callable[[], dict[str, dict[str, Any]]] = dict
         """Queued runs: facts by path (see ``run_queue.py``)."""
         self.id = secrets.token_hex(4)
         """Identifies this index; change numbers from another index are invalid here."""
         self.number = 0
         self.looked, self.trouble = False, ""
-        self.entries: dict[str, Entry] = {}
+        self.entries: dict[str, RunTableEntry] = {}
         self.gone: dict[str, int] = {}
         self.base: Config = {}
         """The first experiment that was found; others are sent as differences from it."""
@@ -51,14 +57,14 @@ class RunIndex:
         """Facts about sweeps by their path: the order of their trials, or their variants. Replaced, never changed."""
         self.jobs = JobList(self.scan)
         self._stamps: dict[str, dict[str, Any]] = {}
-        self._trials: dict[str, Trials] = {}
+        self._trials: dict[str, SweepTrialReader] = {}
         self._requested: dict[str, float] = {}
         self._took = 0.0  # duration of the last scan in seconds
         self._lock, self._reading, self._end = threading.Lock(), threading.Lock(), threading.Event()
 
     # ---- queries ---
 
-    def since(self, number: int, most: int) -> tuple[list[Entry], list[str], int]:
+    def since(self, number: int, most: int) -> tuple[list[RunTableEntry], list[str], int]:
         """Return the entries changed after a number, paths removed since, and the number of the last change.
 
         Args:
@@ -72,7 +78,7 @@ class RunIndex:
             upto = changed[-1].number if len(changed) == most else self.number
             return changed, [path for path, n in self.gone.items() if number < n <= upto], upto
 
-    def columns(self, path: str) -> Entry | None:
+    def columns(self, path: str) -> RunTableEntry | None:
         """Return a run with its columns in memory, or None if there is no such run."""
         entry = self.entries.get(path)
         if entry is not None:
@@ -87,7 +93,7 @@ class RunIndex:
     def start(self) -> None:
         """Scan repeatedly and follow running jobs, in threads, until ``close``."""
         self._threads = [
-            threading.Thread(target=self._watch, name="raysim-index", daemon=True),
+            threading.Thread(target=self._poll_folder_loop, name="raysim-index", daemon=True),
             threading.Thread(target=self._follow_jobs, name="raysim-progress", daemon=True),
         ]
         for thread in self._threads:
@@ -105,7 +111,7 @@ class RunIndex:
             with contextlib.suppress(Exception):  # the scan reports storage that cannot be reached
                 self.jobs.refresh_progress()
 
-    def _watch(self) -> None:
+    def _poll_folder_loop(self) -> None:
         with contextlib.suppress(OSError, AttributeError):  # not all systems have priorities of threads
             os.setpriority(os.PRIO_PROCESS, threading.get_native_id(), NICENESS)
         pause = 0.0
@@ -127,7 +133,7 @@ class RunIndex:
         self.jobs.update(folders)
         queued = {path: facts for path, facts in self.queued().items() if path not in folders}
         for path in [p for p, e in self.entries.items() if e.home not in folders and p not in queued]:
-            self._remove(path)
+            self._remove_entry(path)
         for path in self.folders.keys() - folders.keys():
             self._stamps.pop(path, None)
         self.folders = {path: facts for path, facts in self.folders.items() if path in folders}
@@ -138,43 +144,45 @@ class RunIndex:
                 with self._reading:
                     self._read_safely(read, path, changed[path])
         for path, facts in queued.items():
-            self._add_queued(path, facts)
+            self._add_queued_run(path, facts)
         for entry in list(self.entries.values()):
-            if entry.kind == "run" and entry.is_lost(self.root):
+            if entry.kind == "run" and entry.has_dead_process(self.root):
                 entry.facts |= {"status": "lost", "message": "Its process has ended."}
-                self._publish(entry)
+                self._publish_entry(entry)
         self._free_memory()
         self.looked = True
 
-    def _read_safely(self, read: Callable[[str, Found], None], path: str, found: Found) -> None:
+    def _read_safely(
+        self, read: Callable[[str, ScannedFolder], None], path: str, found: ScannedFolder
+    ) -> None:
         """Read a run. An error is shown on that run's row and does not affect the others."""
         try:
             read(path, found)
         except Exception as error:
             self._stamps[path] = found.stamps  # try again when the files change
-            entry = self.entries.get(path) or Entry(path)
+            entry = self.entries.get(path) or RunTableEntry(path)
             entry.facts = {
                 "status": "damaged",
                 "message": f"It cannot be read: {type(error).__name__}: {error}",
             }
-            self._publish(entry)
+            self._publish_entry(entry)
 
-    def _read(self, path: str, found: Found) -> None:
+    def _read(self, path: str, found: ScannedFolder) -> None:
         if found.kind == "variants":
             self.folders = self.folders | {path: read_variants(self.scan, path)}
         if found.kind in ("sweep", "variants", "job"):
             return
         entry = self.entries.get(path)
         if entry is None or entry.kind != found.kind:
-            entry = Entry(path, found.kind)
+            entry = RunTableEntry(path, found.kind)
         entry.changed = found.changed or (time.time() if self.looked else 0.0)  # storage may not report times
         if found.kind == "regimes":
             entry.facts = {"status": "finished"}
         elif not entry.read_status(self.scan, found):
             return
-        self._publish(entry)
+        self._publish_entry(entry)
 
-    def _read_metrics(self, path: str, found: Found) -> None:
+    def _read_metrics(self, path: str, found: ScannedFolder) -> None:
         before, self._stamps[path] = self._stamps.get(path, {}), found.stamps
         if found.kind == "sweep" and any(
             before.get(name) != found.stamps[name] for name in folder_scan.SWEEP
@@ -187,36 +195,36 @@ class RunIndex:
         if was != now or entry.written not in (None, entry.log.rows):
             same = was[0] in (0, now[0]) and now[1] >= entry.log.bytes
             entry.read_metrics(self.scan, now[1], same)
-            self._publish(entry)
+            self._publish_entry(entry)
 
-    def _read_trials(self, path: str, found: Found, before: Mapping[str, Stamp]) -> None:
+    def _read_trials(self, path: str, found: ScannedFolder, before: Mapping[str, Stamp]) -> None:
         """Read new trials of a sweep, or all of them if the sweep was started again or changed."""
         number, size, _ = found.stamps["trials.jsonl"]
-        trials = self._trials.setdefault(path, Trials(path))
+        trials = self._trials.setdefault(path, SweepTrialReader(path))
         is_new_file = "trials.jsonl" in before and before["trials.jsonl"][0] != number
         is_changed = "sweep.yaml" in before and before["sweep.yaml"] != found.stamps["sweep.yaml"]
         if size < trials.bytes or is_new_file or is_changed:
             for old in [p for p, e in self.entries.items() if e.kind == "trial" and e.home == path]:
-                self._remove(old)
+                self._remove_entry(old)
             self._stamps[path] = found.stamps
-            trials = self._trials[path] = Trials(path)
+            trials = self._trials[path] = SweepTrialReader(path)
         for entry in trials.read_on(self.scan):
             entry.changed = found.changed
-            self._publish(entry)
+            self._publish_entry(entry)
         with contextlib.suppress(
             KeyError
         ):  # trials of other fields than sweep.yaml has are listed without an order
             self.folders = self.folders | {path: trials.facts()}
 
-    def _add_queued(self, path: str, facts: dict[str, Any]) -> None:
-        entry = self.entries.get(path) or Entry(path, "queued")
+    def _add_queued_run(self, path: str, facts: dict[str, Any]) -> None:
+        entry = self.entries.get(path) or RunTableEntry(path, "queued")
         shown = {"status": facts["status"], "message": facts.get("error")}
         if entry.facts != shown:
             entry.facts, entry.changed = shown, facts["since"]
-            entry.config = entry.config or configuration(facts["text"])
-            self._publish(entry)
+            entry.config = entry.config or flat_experiment_config(facts["text"])
+            self._publish_entry(entry)
 
-    def _publish(self, entry: Entry) -> None:
+    def _publish_entry(self, entry: RunTableEntry) -> None:
         with self._lock:
             self.number += 1
             entry.number = self.number
@@ -224,7 +232,7 @@ class RunIndex:
             self.gone.pop(entry.path, None)
             self.base = self.base or entry.config
 
-    def _remove(self, path: str) -> None:
+    def _remove_entry(self, path: str) -> None:
         with self._lock:
             self.number += 1
             self.gone[path] = self.number

@@ -7,7 +7,7 @@ import math
 from typing import TYPE_CHECKING, Any
 
 from raysim._core.plugin import ConfigError
-from raysim._core.user_code.import_paths import imports_refused
+from raysim._core.user_code.import_paths import forbid_user_imports
 
 if TYPE_CHECKING:
     from tuning.storage.run_records import Run
@@ -26,7 +26,7 @@ class SweepOrder:
 
         self._outline: SweepOutline | None = None
         self._runs: dict[tuple[int, int], Run] = {}
-        with contextlib.suppress(ConfigError), imports_refused("is code, which the page does not run."):
+        with contextlib.suppress(ConfigError), forbid_user_imports("is code, which the page does not run."):
             self._outline = sweep_outline.SweepOutline.read(text)
 
     def add(self, line: str) -> None:

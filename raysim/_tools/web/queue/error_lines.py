@@ -16,7 +16,7 @@ _NAMED = re.compile(r"\b([A-Z]\w*)(?:\.([a-z]\w*))?| has no field '([^']+)'")
 """Matches a part in a message, optionally with a field, or a field that does not exist."""
 
 
-def line_of(message: str, text: str) -> int | None:
+def find_error_line(message: str, text: str) -> int | None:
     """Return the line of a mistake, counted from 1, or None if it cannot be found.
 
     Args:
@@ -31,54 +31,56 @@ def line_of(message: str, text: str) -> int | None:
     if place is None or not isinstance(top, yaml.MappingNode):
         return None
     if place[1] == "experiment":
-        return _of_part(place[2], top)
-    line, part = _follow_path(top, re.findall(r"[^.\[\]]+", place[1]))
+        return _line_of_named_component(place[2], top)
+    line, part = _locate_field_path(top, re.findall(r"[^.\[\]]+", place[1]))
     fields = [field or missing for _, field, missing in _NAMED.findall(place[2])]
-    return next((entry for field in fields if (entry := _keys(part).get(field))), (line, part))[0]
+    return next((entry for field in fields if (entry := _mapping_fields(part).get(field))), (line, part))[0]
 
 
-def _follow_path(top: yaml.Node, path: list[str]) -> tuple[int | None, yaml.Node]:
+def _locate_field_path(top: yaml.Node, path: list[str]) -> tuple[int | None, yaml.Node]:
     """Return the line and value at a path, or at its longest existing prefix."""
     line, at = None, top
     for name in path:
         if isinstance(at, yaml.SequenceNode) and name.isdigit() and int(name) < len(at.value):
             at = at.value[int(name)]
-            line = _line(at)
-        elif name in _keys(at):
-            line, at = _keys(at)[name]
+            line = _node_line_number(at)
+        elif name in _mapping_fields(at):
+            line, at = _mapping_fields(at)[name]
     return line, at
 
 
-def _of_part(message: str, top: yaml.Node) -> int | None:
+def _line_of_named_component(message: str, top: yaml.Node) -> int | None:
     """Return the line of the first field, or else the first part, that a message about the whole experiment names."""
-    parts = {"Simulation": (None, top), **dict(reversed(list(_parts(top, set()))))}
+    parts = {"Simulation": (None, top), **dict(reversed(list(_walk_component_nodes(top, set()))))}
     for name, field, missing in sorted(_NAMED.findall(message), key=lambda found: found[1:] == ("", "")):
         line, part = parts.get(name or "Simulation", (None, None))
-        if found := _keys(part).get(field or missing, (line, part))[0]:
+        if found := _mapping_fields(part).get(field or missing, (line, part))[0]:
             return found
     return None
 
 
-def _parts(node: yaml.Node, seen: set[int]) -> Iterator[tuple[str, tuple[int, yaml.Node]]]:
+def _walk_component_nodes(node: yaml.Node, seen: set[int]) -> Iterator[tuple[str, tuple[int, yaml.Node]]]:
     """Yield the parts of an experiment by name, such as ``Averaging``, or by field, such as ``Local``."""
     if id(node) in seen:  # an alias
         return
     seen.add(id(node))
-    for key, (line, value) in _keys(node).items():
+    for key, (line, value) in _mapping_fields(node).items():
         yield key.title(), (line, value)
         if isinstance(value, yaml.ScalarNode):
             yield value.value, (line, node if key == "name" else value)
-        yield from _parts(value, seen)
+        yield from _walk_component_nodes(value, seen)
     for value in node.value if isinstance(node, yaml.SequenceNode) else ():
         if isinstance(value, yaml.ScalarNode):
-            yield value.value, (_line(value), value)
-        yield from _parts(value, seen)
+            yield value.value, (_node_line_number(value), value)
+        yield from _walk_component_nodes(value, seen)
 
 
-def _keys(node: yaml.Node | None) -> dict[str, tuple[int, yaml.Node]]:
+def _mapping_fields(node: yaml.Node | None) -> dict[str, tuple[int, yaml.Node]]:
     """The fields of a mapping with their lines; {} for other nodes."""
     pairs = node.value if isinstance(node, yaml.MappingNode) else ()
-    keys = {key.value: (_line(key), value) for key, value in pairs if isinstance(key, yaml.ScalarNode)}
+    keys = {
+        key.value: (_node_line_number(key), value) for key, value in pairs if isinstance(key, yaml.ScalarNode)
+    }
     for names in Execution.other_names.items():  # a message may use the name that the text does not
         for name, other in (names, names[::-1]):
             if name in keys:
@@ -86,5 +88,5 @@ def _keys(node: yaml.Node | None) -> dict[str, tuple[int, yaml.Node]]:
     return keys
 
 
-def _line(node: yaml.Node) -> int:
+def _node_line_number(node: yaml.Node) -> int:
     return node.start_mark.line + 1

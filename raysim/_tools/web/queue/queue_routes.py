@@ -12,7 +12,7 @@ from pydantic import BaseModel, ConfigDict, ValidationError
 from raysim._core.plugin import ConfigError
 from raysim._tools.web import cluster_routes
 from raysim._tools.web.queue.run_queue import RunQueue
-from raysim._tools.web.server_state import SITE, Site
+from raysim._tools.web.server_state import SITE, ServerState
 
 SECONDS = 30.0  # time limit for reading an experiment
 
@@ -54,7 +54,7 @@ async def start(request: web.Request) -> web.Response:
     try:
         if body.where == "cluster":
             return web.json_response(await cluster_routes.submit(site, body.text), status=201)
-        queue, checked = _queue(site), await _read(site, "accept", body.text)
+        queue, checked = _require_run_queue(site), await _read(site, "accept", body.text)
         if checked["ok"]:
             await asyncio.to_thread(queue.add, body.text, checked)
             return web.json_response({"path": checked["path"]}, status=201)
@@ -67,7 +67,7 @@ async def stop(request: web.Request) -> web.Response:
     """Stop a run after its round, or remove it from the queue."""
     body = await _body(request, StopBody)
     try:
-        message = await asyncio.to_thread(_queue(request.app[SITE]).stop, body.path)
+        message = await asyncio.to_thread(_require_run_queue(request.app[SITE]).stop, body.path)
     except ConfigError as error:
         return web.json_response({"message": str(error)}, status=409)
     return web.json_response({"message": message})
@@ -81,7 +81,7 @@ async def close(app: web.Application) -> None:
         site.queue.close()
 
 
-def _queue(site: Site) -> RunQueue:
+def _require_run_queue(site: ServerState) -> RunQueue:
     if site.queue is None:
         raise ConfigError(
             f"Runs need a folder on a disk, but this server shows {site.root}. Start the run on the cluster."
@@ -89,7 +89,7 @@ def _queue(site: Site) -> RunQueue:
     return site.queue
 
 
-async def _read(site: Site, function: str, text: str) -> dict[str, Any]:
+async def _read(site: ServerState, function: str, text: str) -> dict[str, Any]:
     """Call a function of ``untrusted_yaml.py`` on an experiment."""
     root = str(site.root) if isinstance(site.root, Path) else None
     try:

@@ -14,12 +14,12 @@ from pathlib import Path
 
 from raysim._core.plugin import ConfigError
 from raysim._tools.web.queue.run_queue import QueuedRun
-from raysim._tools.web.queue.untrusted_yaml import confine_to, read
+from raysim._tools.web.queue.untrusted_yaml import confine_to_folder, read
 
 NICENESS = 5
 
 
-def take_turn() -> bool:
+def claim_queued_run() -> bool:
     """Mark the run as started. Return False if it has started before, or was stopped."""
     signal.signal(signal.SIGINT, signal.SIG_DFL)  # imports may swallow an interrupt
     try:
@@ -40,13 +40,13 @@ def main(root: str, arguments: list[str]) -> None:
     os.nice(NICENESS)
     importlib.import_module("raysim._coordinator.launch")
     signal.signal(signal.SIGINT, signal.default_int_handler)
-    _check(Path(root))
+    _revalidate_experiment(Path(root))
     sys.argv = ["raysim", *arguments]
-    with confine_to(Path(root)):
+    with confine_to_folder(Path(root)):
         runpy.run_module("raysim._tools.cli", run_name="__main__")
 
 
-def _check(root: Path) -> None:
+def _revalidate_experiment(root: Path) -> None:
     """Repeat the page's checks, since files can also reach the queue's folder without the page."""
     from raysim._core.interfaces import DataError
 
@@ -56,5 +56,5 @@ def _check(root: Path) -> None:
         sys.exit(f"raysim: {error}")
 
 
-if __name__ == "__main__" and take_turn():
+if __name__ == "__main__" and claim_queued_run():
     main(sys.argv[1], sys.argv[2:])

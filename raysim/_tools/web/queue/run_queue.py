@@ -33,7 +33,7 @@ from raysim._core.files.locks import lock_file
 from raysim._core.machine.cores import cores as available_cores
 from raysim._core.plugin import ConfigError
 from raysim._tools.web.queue.untrusted_yaml import NAME
-from raysim._tools.web.root_paths import inside
+from raysim._tools.web.root_paths import resolve_below_root
 
 FOLDER = ".raysim-queue"
 TEXT = f"{NAME}.yaml"  # the file's name becomes the name of an experiment without one
@@ -102,21 +102,21 @@ class QueuedRun:
         written = (place / "request.json").read_bytes()
         self.text = (place / TEXT).read_text(encoding="utf-8")
         self.request = QueueEntry.model_validate_json(written)
-        inside(self.root, self.request.path)
+        resolve_below_root(self.root, self.request.path)
 
     @property
-    def is_ours(self) -> bool:
+    def is_owned_by_this_server(self) -> bool:
         """True if this server may start and stop it."""
-        here, host = QueueOwner.here(self.root), self._process()[1]
+        here, host = QueueOwner.here(self.root), self._read_pid_and_host()[1]
         return self.request.sender == here and host in (None, here.host)
 
     @property
     def pid(self) -> int | None:
         """Id of its process, if that is or was on this machine."""
-        pid, host = self._process()
+        pid, host = self._read_pid_and_host()
         return pid if host == os.uname().nodename else None
 
-    def _process(self) -> tuple[int | None, str | None]:
+    def _read_pid_and_host(self) -> tuple[int | None, str | None]:
         with contextlib.suppress(OSError, ValueError):
             pid, _, host = (self.place / "begun").read_text().partition(" ")
             return int(pid), host
@@ -154,7 +154,7 @@ class QueuedRun:
         return file
 
     @property
-    def lives(self) -> bool:
+    def is_process_alive(self) -> bool:
         """True if its process is alive."""
         try:
             file = self.lock(0)
@@ -185,7 +185,7 @@ class RunQueue:
         self._known: dict[str, QueuedRun] = {}
         self._entries: dict[str, dict[str, Any]] = {}
         self._news, self._closed = threading.Event(), False
-        threading.Thread(target=self._watch, name="raysim-queue", daemon=True).start()
+        threading.Thread(target=self._poll_queue_loop, name="raysim-queue", daemon=True).start()
 
     def close(self) -> None:
         """Start no more runs; those that are running continue."""
@@ -211,9 +211,9 @@ class RunQueue:
         try:
             with self._hold_lock():
                 runs = self.runs()
-                if sum(run.is_ours for run in runs) >= MOST:
+                if sum(run.is_owned_by_this_server for run in runs) >= MOST:
                     raise ConfigError(f"The queue is full: it has {MOST} runs. Wait for some, or stop them.")
-                self._write(text, request, [run.place.name for run in runs])
+                self._write_queue_entry(text, request, [run.place.name for run in runs])
         except ConfigError:
             _remove_if_empty(self.root / request.path)
             raise
@@ -232,7 +232,7 @@ class RunQueue:
             ConfigError: the run was not started here, or has ended.
         """
         with self._hold_lock():
-            runs = sorted(self.runs(), key=lambda run: not run.is_ours)
+            runs = sorted(self.runs(), key=lambda run: not run.is_owned_by_this_server)
             run = next((run for run in runs if run.request.path == path), None)
             if run is None:
                 raise ConfigError(
@@ -241,14 +241,14 @@ class RunQueue:
                 )
             if run.is_stopped:
                 return f"{path} is stopping already, after the current round."
-            if run.has_begun and not run.is_ours:
+            if run.has_begun and not run.is_owned_by_this_server:
                 raise ConfigError(f"{path} was started {run.request.sender}. Stop it on that page.")
-            if not run.lives:
-                ended = self._has_written(run)
+            if not run.is_process_alive:
+                ended = self._has_run_output(run)
                 run.remove()
                 return f"{path} has ended." if ended else f"{path} was removed from the queue."
             (run.place / "stopped").touch()
-            if run.is_ours and run.pid is not None:
+            if run.is_owned_by_this_server and run.pid is not None:
                 with contextlib.suppress(ProcessLookupError):  # it has just ended
                     os.kill(run.pid, signal.SIGINT)
         return f"{path} will stop after the current round, with a checkpoint."
@@ -288,7 +288,7 @@ class RunQueue:
                 continue
         return list(self._known.values())
 
-    def _write(self, text: str, request: QueueEntry, before: list[str]) -> None:
+    def _write_queue_entry(self, text: str, request: QueueEntry, before: list[str]) -> None:
         last = max((int(name) for name in before if name.isdecimal()), default=0)
         place = self.place / f"{max(time.time_ns(), last + 1):020d}"
         place.mkdir()
@@ -303,54 +303,56 @@ class RunQueue:
 
     # ---- the thread ---
 
-    def _watch(self) -> None:
+    def _poll_queue_loop(self) -> None:
         while not self._closed:
             with contextlib.suppress(OSError, ConfigError):  # the disk may work again later
                 if self.place.exists():
                     with self._hold_lock():
-                        self._look()
+                        self._update_queue()
             self._news.wait(PAUSE)
             self._news.clear()
 
-    def _look(self) -> None:
+    def _update_queue(self) -> None:
         """Remove ended runs, start those that fit, and update ``entries``."""
         living, waiting, failed, others = [], [], [], []
         for run in self.runs():
-            if not run.is_ours:
+            if not run.is_owned_by_this_server:
                 others.append(run)
-            elif run.lives:
+            elif run.is_process_alive:
                 living.append(run)
             elif not run.has_begun:
                 waiting.append(run)
-            elif run.is_stopped or self._has_written(run):
+            elif run.is_stopped or self._has_run_output(run):
                 run.remove()
             else:
                 failed.append(run)
         for run in failed[:-KEPT]:
             run.remove()
-        while waiting and self._start(waiting[0], living, len(waiting)):
+        while waiting and self._start_if_cores_free(waiting[0], living, len(waiting)):
             living.append(waiting.pop(0))
-        shown = [(run, "waiting", _elsewhere(run)) for run in others if not run.has_begun]
-        shown += [(run, "starting", "") for run in living if not self._has_written(run)]
+        shown = [(run, "waiting", _other_machine_message(run)) for run in others if not run.has_begun]
+        shown += [(run, "starting", "") for run in living if not self._has_run_output(run)]
         shown += [(run, "waiting", "") for run in waiting]
         shown += [(run, "failed", run.output_tail or _SILENT) for run in failed[-KEPT:]]
-        self._entries = {run.request.path: _entry(run, *how) for run, *how in shown}
+        self._entries = {run.request.path: _queue_entry_json(run, *how) for run, *how in shown}
 
-    def _has_written(self, run: QueuedRun) -> bool:
+    def _has_run_output(self, run: QueuedRun) -> bool:
         return (self.root / run.request.path / "run.json").exists()
 
-    def _start(self, run: QueuedRun, living: list[QueuedRun], waiting: int) -> bool:
+    def _start_if_cores_free(self, run: QueuedRun, living: list[QueuedRun], waiting: int) -> bool:
         """Start a run if enough cores are free."""
         free = self.cores - sum(min(self.cores, other.request.cores) for other in living)
         if self._closed or min(self.cores, run.request.cores) > free or (file := run.lock()) is None:
             return False
         try:
-            self._spawn(run, file, run.request.threads or _share(living, waiting, free))
+            self._spawn_run_process(
+                run, file, run.request.threads or _fair_thread_share(living, waiting, free)
+            )
         finally:
             os.close(file)
         return True
 
-    def _spawn(self, run: QueuedRun, file: int, threads: int) -> None:
+    def _spawn_run_process(self, run: QueuedRun, file: int, threads: int) -> None:
         """Start a run's process, which inherits the locked file."""
         folder = str(self.root / run.request.path)
         with (run.place / "printed.txt").open("ab") as printed:
@@ -376,19 +378,19 @@ class RunQueue:
 _SILENT = "The process exited before the run started and printed nothing. Check memory and disk space."
 
 
-def _elsewhere(run: QueuedRun) -> str:
+def _other_machine_message(run: QueuedRun) -> str:
     return (
         f"It was added {run.request.sender}, and starts when that folder is served on that machine. If the "
         "folder was copied or renamed, stop this run and start it again."
     )
 
 
-def _entry(run: QueuedRun, status: str, error: str) -> dict[str, Any]:
+def _queue_entry_json(run: QueuedRun, status: str, error: str) -> dict[str, Any]:
     request = run.request
     return {"name": request.name, "status": status, "error": error, "since": request.since, "text": run.text}
 
 
-def _share(living: list[QueuedRun], waiting: int, free: float) -> int:
+def _fair_thread_share(living: list[QueuedRun], waiting: int, free: float) -> int:
     """Return the threads for a run that uses the free cores: an equal share, counting runs about to start."""
     alike = sum(run.request.threads is None for run in living)
     return max(1, int(free + alike) // (alike + min(waiting, int(free))))

@@ -1,7 +1,8 @@
 """Read experiments sent by a browser. They may use raysim's parts, but no other code and no outside files.
 
-Import paths and file paths are rejected where they are read (``imports_refused``, ``paths_ruled``), before anything is
-imported or opened. Fields that access outside resources but are not declared as paths are rejected here by name.
+Import paths and file paths are rejected where they are read (``forbid_user_imports``, ``enforce_path_rule``), before
+anything is imported or opened. Fields that access outside resources but are not declared as paths are rejected here by
+name.
 """
 
 from __future__ import annotations
@@ -16,8 +17,8 @@ from typing import TYPE_CHECKING, Any
 
 from raysim._core.files.folder_names import command
 from raysim._core.plugin import ConfigError, Plugin
-from raysim._tools.web.queue.error_lines import line_of
-from raysim._tools.web.root_paths import inside
+from raysim._tools.web.queue.error_lines import find_error_line
+from raysim._tools.web.root_paths import resolve_below_root
 
 if TYPE_CHECKING:
     from raysim._experiment.simulation import Simulation
@@ -43,16 +44,16 @@ _ELSEWHERE = {
 
 
 @contextlib.contextmanager
-def confine_to(root: Path | None) -> Iterator[None]:
+def confine_to_folder(root: Path | None) -> Iterator[None]:
     """Within this context, experiments can import nothing, and their paths must stay below a folder.
 
     Args:
         root: the served folder, without symbolic links; None for a run elsewhere, which can use relative paths only.
     """
-    from raysim._core.files.file_paths import paths_ruled
-    from raysim._core.user_code.import_paths import imports_refused
+    from raysim._core.files.file_paths import enforce_path_rule
+    from raysim._core.user_code.import_paths import forbid_user_imports
 
-    with imports_refused(_CODE), paths_ruled(functools.partial(_below, root)):
+    with forbid_user_imports(_CODE), enforce_path_rule(functools.partial(_require_path_below_root, root)):
         yield
 
 
@@ -61,7 +62,7 @@ def read(text: str, root: Path | None) -> Simulation:
 
     Args:
         text: YAML.
-        root: see ``confine_to``.
+        root: see ``confine_to_folder``.
 
     Raises:
         ConfigError: as for ``raysim run``; or the experiment needs code or files that it may not use.
@@ -80,9 +81,9 @@ def read(text: str, root: Path | None) -> Simulation:
             "loggers: they write outside the run's folder, which experiments from a browser may not do. Omit "
             f"them, or {_TERMINAL}"
         )
-    with confine_to(root):
+    with confine_to_folder(root):
         simulation = Simulation.from_yaml(text, name=NAME)
-        _require_here(simulation, root)
+        _reject_outside_resources(simulation, root)
     if any(part.startswith(".") for part in simulation.name.split("/")):
         raise ConfigError(
             f"name: {simulation.name!r} begins with a dot, and the page does not show such folders. Remove the dot."
@@ -95,7 +96,7 @@ def check(text: str, root: str | None = None) -> dict[str, Any]:
 
     Args:
         text: YAML.
-        root: see ``confine_to``.
+        root: see ``confine_to_folder``.
 
     Returns:
         ``ok``. If it is true, also ``name``, ``summary``, and the ``cores`` and ``threads`` that the run needs (threads
@@ -106,13 +107,13 @@ def check(text: str, root: str | None = None) -> dict[str, Any]:
     try:
         simulation = read(text, None if root is None else Path(root))
     except (ConfigError, DataError) as error:
-        return {"ok": False, "message": str(error), "line": line_of(str(error), text)}
+        return {"ok": False, "message": str(error), "line": find_error_line(str(error), text)}
     placement = simulation.placement
     cores = placement.actors * placement.cpus_per_actor or placement.process_cpus
     return {
         "ok": True,
         "name": simulation.name,
-        "summary": _summary(simulation),
+        "summary": _summarise_experiment(simulation),
         "cores": max(1, cores),
         "threads": 1 if placement.actors else placement.threads,
     }
@@ -120,7 +121,7 @@ def check(text: str, root: str | None = None) -> dict[str, Any]:
 
 def accept(text: str, root: str) -> dict[str, Any]:
     """Check an experiment and, if it can run, make its folder: ``path`` in the result of ``check``."""
-    from raysim._coordinator.run_folder.writer import fresh
+    from raysim._coordinator.run_folder.writer import create_numbered_run_folder
 
     if (Path(root) / "run.json").exists():
         raise ConfigError(
@@ -128,11 +129,11 @@ def accept(text: str, root: str) -> dict[str, Any]:
         )
     checked = check(text, root)
     if checked["ok"]:
-        checked["path"] = fresh(checked["name"], Path(root)).relative_to(root).as_posix()
+        checked["path"] = create_numbered_run_folder(checked["name"], Path(root)).relative_to(root).as_posix()
     return checked
 
 
-def _summary(simulation: Simulation) -> str:
+def _summarise_experiment(simulation: Simulation) -> str:
     """Return a summary such as "100 clients, 50 rounds, Averaging"."""
     clients = getattr(simulation.partition, "clients", None)
     numbers = {"client": clients if isinstance(clients, int) else None, "round": simulation.rounds}
@@ -143,7 +144,7 @@ def _summary(simulation: Simulation) -> str:
 # ---- paths ---
 
 
-def _below(root: Path | None, path: str) -> str:
+def _require_path_below_root(root: Path | None, path: str) -> str:
     """Return the path if it, and everything it matches as a pattern, is below the folder.
 
     Raises:
@@ -161,35 +162,39 @@ def _below(root: Path | None, path: str) -> str:
             raise ValueError("a relative path: it is used where the experiment runs")
         return path
     try:
-        place = _inside(root, plain)
+        place = _resolve_inside_root(root, plain)
         for match in matching_paths(place):
-            _require_no_link_out(root, Path(_inside(root, PurePosixPath(match))))
+            _reject_escaping_symlinks(root, Path(_resolve_inside_root(root, PurePosixPath(match))))
     except (ConfigError, OSError):
         raise ValueError(_BELOW) from None
     return str(place)
 
 
-def _inside(root: Path, path: PurePosixPath) -> Path:
+def _resolve_inside_root(root: Path, path: PurePosixPath) -> Path:
     relative = path.relative_to(root) if path.is_relative_to(root) else path
-    return Path(inside(root, "" if relative == PurePosixPath() else str(relative)))
+    return Path(resolve_below_root(root, "" if relative == PurePosixPath() else str(relative)))
 
 
-def _require_no_link_out(root: Path, place: Path) -> None:
+def _reject_escaping_symlinks(root: Path, place: Path) -> None:
     """Refuse a folder that contains, at any depth, a symbolic link out of the served one."""
     left, seen = [place], {place}
     while left:
         folder = left.pop()
         with os.scandir(folder) if folder.is_dir() else contextlib.nullcontext(()) as entries:
             for entry in entries:
-                inner = _inside(root, PurePosixPath(entry.path)) if entry.is_symlink() else Path(entry.path)
+                inner = (
+                    _resolve_inside_root(root, PurePosixPath(entry.path))
+                    if entry.is_symlink()
+                    else Path(entry.path)
+                )
                 if entry.is_dir() and inner not in seen:
                     left.append(inner)
                     seen.add(inner)
 
 
-def _require_here(simulation: Simulation, root: Path | None) -> None:
+def _reject_outside_resources(simulation: Simulation, root: Path | None) -> None:
     """Refuse fields that access outside resources but are not declared as paths."""
-    for where, part in _parts(simulation, ""):
+    for where, part in _walk_plugins(simulation, ""):
         for field in dataclasses.fields(part):  # type: ignore[arg-type]  # every plug-in is a dataclass
             name, value = f"{type(part).__name__}.{field.name}", getattr(part, field.name)
             if name in _ELSEWHERE and value is not None:
@@ -200,12 +205,12 @@ def _require_here(simulation: Simulation, root: Path | None) -> None:
 
 def _require_folder(root: Path | None, where: str, name: str, path: str) -> None:
     try:
-        _below(root, path)
+        _require_path_below_root(root, path)
     except ValueError as error:
         raise ConfigError(f"{where}: {name} must be {error}, got {path!r}.") from None
 
 
-def _parts(plugin: Plugin, where: str) -> Iterator[tuple[str, Plugin]]:
+def _walk_plugins(plugin: Plugin, where: str) -> Iterator[tuple[str, Plugin]]:
     """Yield a plug-in and all plug-ins in it with their dotted paths."""
     yield where or "experiment", plugin
     for name, value in vars(plugin).items():
@@ -215,4 +220,4 @@ def _parts(plugin: Plugin, where: str) -> Iterator[tuple[str, Plugin]]:
         )
         for place, part in several.items():
             if isinstance(part, Plugin):
-                yield from _parts(part, place)
+                yield from _walk_plugins(part, place)

@@ -14,8 +14,8 @@ from collections.abc import Callable
 
 import numpy as np
 
-from raysim._core.files.folder_names import expanded
-from raysim._core.files.read_on_driver import on_driver
+from raysim._core.files.folder_names import expand_user_path
+from raysim._core.files.read_on_driver import runs_on_driver
 from raysim._core.files.text_files import decode_text
 from raysim._core.interfaces import Data, Dataset
 from raysim._core.losses import CrossEntropy
@@ -26,7 +26,7 @@ from raysim.data.tokens.token_rows import windows
 FAULTS = "a byte order mark, speakers' names, or headings that were taken for speakers"
 
 
-@on_driver
+@runs_on_driver
 def legacy_readings(data: Data) -> list[Dataset]:
     """Return the data as the releases up to format 3 and as 0.4.0 read them, if they could; only for a text."""
     readings = []
@@ -38,18 +38,20 @@ def legacy_readings(data: Data) -> list[Dataset]:
 
 
 def _read_up_to_format_3(data: Text) -> Dataset:
-    text = expanded(data.path).read_text(encoding="utf-8")
-    return _dataset(data, text, r"(?:\A|(?<=\n\n))([^\n:]{1,40}):\n", np.asarray)
+    text = expand_user_path(data.path).read_text(encoding="utf-8")
+    return _build_text_dataset(data, text, r"(?:\A|(?<=\n\n))([^\n:]{1,40}):\n", np.asarray)
 
 
 def _read_in_format_4(data: Text) -> Dataset:
-    content = expanded(data.path).read_bytes()
+    content = expand_user_path(data.path).read_bytes()
     text = decode_text(gzip.decompress(content) if content.startswith(b"\x1f\x8b") else content)
     text = text.replace("\r\n", "\n").replace("\r", "\n").replace("\n\ufeff", "\n")
-    return _dataset(data, text, r"(?m)^(?:\A|[^\S\n]*\n)([^\n:]{1,40}):[^\S\n]*\n", unify_spelling)
+    return _build_text_dataset(data, text, r"(?m)^(?:\A|[^\S\n]*\n)([^\n:]{1,40}):[^\S\n]*\n", unify_spelling)
 
 
-def _dataset(data: Text, text: str, speaker: str, unified: Callable[[np.ndarray], np.ndarray]) -> Dataset:
+def _build_text_dataset(
+    data: Text, text: str, speaker: str, unified: Callable[[np.ndarray], np.ndarray]
+) -> Dataset:
     """Raises ValueError if no speaker has two windows."""
     pieces = re.split(speaker, text)
     by_name: dict[str, list[str]] = {}

@@ -10,7 +10,7 @@ from torch import nn
 from torch.nn import functional as F
 
 import raysim as rs
-from raysim._clients.neural_network.checks.trial_step import prove_network
+from raysim._clients.neural_network.checks.trial_step import check_and_wrap_network
 from raysim._clients.worker import ClientError
 from raysim._coordinator.launch import resume
 from raysim._core.interfaces import Dataset, Loss
@@ -204,10 +204,10 @@ def test_tokens_beyond_the_embedding_are_found_in_any_example():
 
 def test_a_data_set_may_lack_a_test_set_or_have_larger_test_images():
     x, y, fields = X.numpy(), Y.numpy(), {"loss": CrossEntropy(), "outputs": 3}
-    prove_network(linear()(), Dataset(x, y, x[:0], y[:0], **fields))
+    check_and_wrap_network(linear()(), Dataset(x, y, x[:0], y[:0], **fields))
     pooled = Calling(lambda layers, x: layers[0](x).mean((2, 3)), nn.Conv2d(1, 3, 3))
     small, large = (np.zeros((60, 1, size, size), np.float32) for size in (8, 12))
-    prove_network(pooled, Dataset(small, y, large, y, **fields))
+    check_and_wrap_network(pooled, Dataset(small, y, large, y, **fields))
 
 
 # ---- which axis is the classes -------------------------------------------------------------------------------
@@ -248,23 +248,23 @@ class Reader(nn.Module):
 def test_classes_before_positions_are_refused_even_if_both_are_equally_long(kind):
     arrays = data(TOKENS, TOKENS).load()
     torch.manual_seed(0)
-    prove_network(Reader(kind), arrays)
+    check_and_wrap_network(Reader(kind), arrays)
     if kind != "mixer":  # whose layer over positions looks like one over classes, and is let through
         with pytest.raises(ConfigError, match=r"9.*out\.transpose\(1, 2\)"):
-            prove_network(Reader(kind, turned=True), arrays)
+            check_and_wrap_network(Reader(kind, turned=True), arrays)
 
 
 def test_classes_before_positions_are_refused_by_their_shape():
     short = data(TOKENS[:, :-1], TOKENS[:, 1:]).load()
-    prove_network(Reader("none"), short)
+    check_and_wrap_network(Reader("none"), short)
     with pytest.raises(ConfigError, match=r"out\.transpose\(1, 2\)"):
-        prove_network(Reader("none", turned=True), short)
+        check_and_wrap_network(Reader("none", turned=True), short)
     flat = Calling(lambda layers, x: layers[0](x).flatten(0, 1), Reader("none"))
     with pytest.raises(ConfigError, match=r"x\.flatten\(1\)"):
-        prove_network(flat, short)
+        check_and_wrap_network(flat, short)
     last = Calling(lambda layers, x: layers[0](x)[:, -1], Reader("none"))
     with pytest.raises(ConfigError, match="every position"):
-        prove_network(last, short)
+        check_and_wrap_network(last, short)
 
 
 # ---- losses --------------------------------------------------------------------------------------------------

@@ -344,14 +344,14 @@ def test_dropout_outside_training_warns_and_is_reproducible():
 def test_the_users_network_does_not_change():
     net = Net(lambda self, h: F.dropout(h, 0.5, self.training), drop=nn.Dropout(0.1))
     before = {name: t.clone() for name, t in net.state_dict().items()}
-    trial_step.prove_network(net, data().load())
+    trial_step.check_and_wrap_network(net, data().load())
     assert net.training
     assert type(net.drop) is nn.Dropout
     assert all(torch.equal(t, before[name]) for name, t in net.state_dict().items())
 
 
 def test_one_example_is_enough():
-    network = trial_step.prove_network(RIGHT["functional dropout"](), data(X[:1], Y[:1]).load())
+    network = trial_step.check_and_wrap_network(RIGHT["functional dropout"](), data(X[:1], Y[:1]).load())
     assert network.facts.draws == (0,)
 
 
@@ -399,4 +399,4 @@ def test_the_proof_is_cheap(model, digits, seconds):
     dataset = (digits or rs.data.Arrays(x, np.arange(12) % 10, x, np.arange(12) % 10)).load()
     with torch_generator.seeded(torch.tensor(0)):
         net = model.build(dataset)
-    assert can_end_within(seconds, lambda: trial_step.prove_network(net, dataset))
+    assert can_end_within(seconds, lambda: trial_step.check_and_wrap_network(net, dataset))

@@ -4,7 +4,7 @@ import pytest
 import torch
 from torch import nn
 
-from raysim._clients.neural_network.checks.trial_step import prove_network
+from raysim._clients.neural_network.checks.trial_step import check_and_wrap_network
 from raysim._clients.neural_network.functional_call import NetworkFacts
 from raysim._clients.neural_network.layers.cpu_layers import CpuLayers
 from raysim._core.interfaces import Dataset
@@ -35,7 +35,7 @@ def shortcut(**options):
 def replaced(build):
     y = torch.arange(60).numpy() % 3
     dataset = Dataset(SERIES.numpy(), y, SERIES.numpy(), y, CrossEntropy(), 3)
-    return prove_network(build(), dataset).facts.replaced
+    return check_and_wrap_network(build(), dataset).facts.replaced
 
 
 @pytest.mark.sample(5)
@@ -99,4 +99,4 @@ def test_shallow_networks_use_channels_last_only_for_layers_that_gain(after, exp
     net = nn.Sequential(nn.Conv2d(1, 8, 3), *after(), nn.AdaptiveAvgPool2d(1), nn.Flatten(), nn.Linear(8, 3))
     y = torch.arange(60).numpy() % 3
     dataset = Dataset(SERIES.numpy(), y, SERIES.numpy(), y, CrossEntropy(), 3)
-    assert prove_network(net, dataset).facts.channels_last == expected
+    assert check_and_wrap_network(net, dataset).facts.channels_last == expected

@@ -12,7 +12,7 @@ import pandas as pd
 import pytest
 
 import raysim as rs
-from raysim._core.files.tables.name_matching import tidy
+from raysim._core.files.tables.name_matching import normalise_spaces_and_accents
 from raysim._exchange.clock.client_times import ClientTimes
 from raysim._tools.cli.predict import predict
 from tests.core.files.tables.written_forms import REFUSED, SAME, saved
@@ -90,14 +90,14 @@ def predictions(path, folder):
 def links(path, _):
     column = rs.devices.Column(path, "up", clients="phone")
     times = ClientTimes(rs.Devices(up=column), LOCAL, 0, np.ones(4, np.int64))
-    assert [*map(tidy, column.names())] == NAMES
+    assert [*map(normalise_spaces_and_accents, column.names())] == NAMES
     return times.up_N
 
 
 def sessions(path, _):
     trace, ids = rs.devices.Trace(path, clients="phone"), np.arange(4)
     times = ClientTimes(rs.Devices(availability=trace), LOCAL, 0, np.ones(4, np.int64))
-    assert [*map(tidy, trace.names())] == NAMES
+    assert [*map(normalise_spaces_and_accents, trace.names())] == NAMES
     return np.concatenate([times.next(ids, 0), times.left(ids, times.next(ids, 0))])
 
 

@@ -8,10 +8,10 @@ import pandas as pd
 import pytest
 
 import raysim as rs
-from raysim._core.files.tables.columns import as_column, as_words
+from raysim._core.files.tables.columns import read_categorical_column, read_typed_column
 from raysim._core.files.tables.dialect import CsvFormat
 from raysim._core.files.tables.rows import Rows
-from raysim._core.files.tables.sources import Progress
+from raysim._core.files.tables.sources import ReadProgress
 from raysim.data.tables.rows import open_sources
 from tests.core.files.tables.written_forms import json_lines, saved, workbook
 
@@ -24,7 +24,7 @@ def in_a_folder(tmp_path, monkeypatch):
 
 
 def rows(path, as_text=(), **form):
-    sources = open_sources(path, CsvFormat(**form), Progress())
+    sources = open_sources(path, CsvFormat(**form), ReadProgress())
     return Rows(sources, sources[0].names, as_text)
 
 
@@ -56,21 +56,23 @@ def parquet(frame):
 )
 def test_a_decimal_mark_follows_from_the_numbers_that_prove_it(text, form, numbers):
     Path("t.csv").write_text(text, encoding="utf-8")
-    assert as_column(rows("t.csv", **form), "a").value_n.tolist() == numbers
+    assert read_typed_column(rows("t.csv", **form), "a").value_n.tolist() == numbers
 
 
 def test_marks_that_nothing_proves_give_a_warning():
     with pytest.warns(UserWarning, match="'90,000' is read as a thousands separator"):
-        assert as_column(rows(write(saved(), a=["90,000", "950"], b=[1, 2])), "a").value_n[0] == 90_000
+        assert (
+            read_typed_column(rows(write(saved(), a=["90,000", "950"], b=[1, 2])), "a").value_n[0] == 90_000
+        )
     with pytest.warns(UserWarning, match=r"'1\.200' is read as the decimal point"):
         rows(write(saved(sep=";"), a=["1.200", "2.500"], b=[1, 2]))
 
 
 def test_real_numbers_of_a_workbook_are_never_taken_for_thousands():
     table = rows(write(workbook(), a=[1.234, 5], b=["2,5", "3"]))
-    assert as_column(table, "a").value_n.tolist() == [1.234, 5]
+    assert read_typed_column(table, "a").value_n.tolist() == [1.234, 5]
     table = rows("t.xlsx", decimal=",")
-    assert [as_column(table, name).value_n.tolist() for name in "ab"] == [[1.234, 5], [2.5, 3]]
+    assert [read_typed_column(table, name).value_n.tolist() for name in "ab"] == [[1.234, 5], [2.5, 3]]
 
 
 @pytest.mark.parametrize(
@@ -83,17 +85,17 @@ def test_real_numbers_of_a_workbook_are_never_taken_for_thousands():
 )
 def test_warnings_of_words_that_are_hardly_categories(words, said):
     with pytest.warns(UserWarning, match=said):
-        assert len(as_column(rows(write(saved(), a=words, b=1)), "a").words) == len(words)
+        assert len(read_typed_column(rows(write(saved(), a=words, b=1)), "a").words) == len(words)
 
 
 def test_encodings_are_judged_by_the_whole_file():
     Path("t.csv").write_bytes(b"a,b\n" + b"x,1\n" * 2_200_000 + "Jörg,2\n".encode("cp1252"))
-    assert as_words(rows("t.csv"), "a").words == ["Jörg", "x"]
+    assert read_categorical_column(rows("t.csv"), "a").words == ["Jörg", "x"]
     Path("t.csv").write_bytes("a,b\nJörg,1\nZoë,2\nÅsa,3\n".encode() + b"cut\xc3,4\n")
     with pytest.raises(rs.DataError, match="line 5, column 'a'"):
         rows("t.csv")
     Path("t.csv").write_bytes("a,b\nМосква,1\n".encode("cp1251"))
-    assert as_words(rows("t.csv", encoding="cp1251", strict=False), "a").words == ["Москва"]
+    assert read_categorical_column(rows("t.csv", encoding="cp1251", strict=False), "a").words == ["Москва"]
 
 
 def test_a_sheet_by_its_name():
@@ -114,18 +116,18 @@ def test_formulas_give_their_stored_values():
             for empty in (b"<v />", b"<v/>", b"<v></v>"):
                 content = content.replace(empty, b"<v>2.5</v>")
             computed.writestr(name, content)
-    assert as_column(rows("t.xlsx"), "a").value_n.tolist() == [2.5, 3]
+    assert read_typed_column(rows("t.xlsx"), "a").value_n.tolist() == [2.5, 3]
 
 
 @pytest.mark.parametrize("form", [saved(), parquet, json_lines()])
 def test_long_identifiers(form):
     exact = write(form, "1", who=IDS, x=1)
-    assert as_words(rows(exact, ["who"]), "who").words == [*map(str, IDS)]
+    assert read_categorical_column(rows(exact, ["who"]), "who").words == [*map(str, IDS)]
     rounded = write(form, "2", who=np.array(IDS, float), x=1)
     with pytest.warns(UserWarning, match="stored as a float"):
-        as_words(rows(rounded, ["who"]), "who")
+        read_categorical_column(rows(rounded, ["who"]), "who")
     with pytest.raises(rs.DataError, match=r"2\.\w+, .*stored as a float"):
-        as_words(rows("[12].*", ["who"]), "who")
+        read_categorical_column(rows("[12].*", ["who"]), "who")
 
 
 @pytest.mark.parametrize(
@@ -143,10 +145,10 @@ def test_identifiers_in_floats_that_hold_them_or_not():
     ids = [120_000_000_000, 123_456_789_012]
     write(saved(), "1", who=ids, x=1)
     write(parquet, "2", who=np.array(ids, float), x=1)
-    assert as_words(rows("[12].*", ["who"]), "who").code_n.tolist() == [0, 1, 0, 1]
+    assert read_categorical_column(rows("[12].*", ["who"]), "who").code_n.tolist() == [0, 1, 0, 1]
     write(parquet, "2", who=np.array(ids, np.float32), x=1)
     with pytest.raises(rs.DataError, match="stored as a float"):
-        as_words(rows("[12].*", ["who"]), "who")
+        read_categorical_column(rows("[12].*", ["who"]), "who")
 
 
 @pytest.mark.parametrize(
