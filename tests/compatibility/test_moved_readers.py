@@ -11,6 +11,7 @@ from raysim.old_names import OldName
 from tests.support.experiments import digits
 
 
+@pytest.mark.filterwarnings("ignore::raysim.old_names.OldName")  # the module has an old name too
 @pytest.mark.parametrize("module", ["raysim.spec", "raysim.spec.reading"])
 def test_load_reads_a_text(module):
     with pytest.warns(OldName, match="Simulation.from_yaml"):

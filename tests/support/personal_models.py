@@ -44,7 +44,7 @@ class Stepwise:
             self.worker.rows.take(every, {"model": (np.ones(len(every), bool), start_NP)})
 
     @property
-    def host(self):
+    def worker(self):
         return self.coordinator.worker_group.worker
 
     @property

@@ -6,6 +6,7 @@ from functools import cache
 from importlib.util import resolve_name
 from pathlib import Path
 
+from raysim import old_names
 from raysim._core import warning_categories
 from raysim._core.traits import TRAITS
 from raysim._experiment import config
@@ -396,6 +397,7 @@ def test_each_way_to_search_a_message_is_found():
 def test_strings_that_name_a_private_module_name_one_that_exists():
     """Such strings go to ``python -m`` or ``import_module``, where no type checker follows them."""
     texts = (text.value for path in SOURCES for text in strings_in(tree(path)))
-    for name in {name for text in texts for name in re.findall(r"raysim\._[a-z]+(?:\.[a-z_0-9]+)*", text)}:
+    names = {name for text in texts for name in re.findall(r"raysim\._[a-z]+(?:\.[a-z_0-9]+)*", text)}
+    for name in names - old_names.NAMES.keys():
         parent, _, last = name.rpartition(".")
         assert name in MODULES or (parent in MODULES and last in MODULES[parent].read_text()), name

@@ -104,7 +104,7 @@ def test_files_as_people_write_them(write, tmp_path):
 @pytest.mark.filterwarnings("ignore:Graph.edges has weights", "ignore:.*is read as an edge")
 def test_edges_and_neighbours_are_not_confused(tmp_path):
     file, rng = tmp_path / "edges", np.random.default_rng(0)
-    for graph in filter(nx.ensure_connected, nx.graph_atlas_g()[2:209]):  # all of two to six nodes
+    for graph in filter(nx.is_connected, nx.graph_atlas_g()[2:209]):  # all of two to six nodes
         edges = lambda more, graph=graph: "".join(f"{a} {b} {more()}\n" for a, b in graph.edges)
         texts = [edges(str), edges(lambda: 1), edges(rng.random), neighbours(graph, ",", ",")]
         for text in [*texts, "\n".join(["# networkx", *nx.generate_adjlist(graph)])]:
@@ -214,7 +214,7 @@ def test_numbers_written_as_floats_keep_their_order(form, tmp_path):
 @pytest.mark.parametrize("weight", [(), (0.5,)], ids=["plain", "weighted"])
 def test_the_header_of_pandas_never_adds_an_edge_silently(separator, index, weight, tmp_path):
     file = tmp_path / "edges"
-    for graph in filter(nx.ensure_connected, nx.graph_atlas_g()[4:53]):  # all of three to five nodes
+    for graph in filter(nx.is_connected, nx.graph_atlas_g()[4:53]):  # all of three to five nodes
         pd.DataFrame([(*edge, *weight) for edge in graph.edges]).to_csv(file, sep=separator, index=index)
         with warnings.catch_warnings(record=True) as caught:
             warnings.simplefilter("always")

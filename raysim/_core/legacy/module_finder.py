@@ -94,7 +94,10 @@ class _Forwarder:
             return resolve_name(self._renamed[name])
         if not name.startswith("__"):
             submodule = f"{self._old}.{name}"
-            if "__path__" in vars(sys.modules.get(self._old, self)) and _new_modules(submodule):
+            is_package = "__path__" in vars(sys.modules.get(self._old, self))
+            # A function that a package exports hides a submodule of the same name, as it does in the new package.
+            is_hidden = any(callable(vars(home).get(name)) for home in self._homes)
+            if is_package and not is_hidden and _new_modules(submodule):
                 return import_module(submodule)
             for home in reversed(self._homes):
                 if hasattr(home, name):

@@ -138,7 +138,8 @@ def test_costs_of_a_target_have_their_speed_up():
     after = lambda rounds: run([0.0 if i >= rounds else 2.0 for i in range(9)])
     rounds = {"a, x": (6, 6), "b, x": (1, 3), "c, x": (2, 99), "d, x": (99, 99)}
     found = cells({k: list(map(after, each)) for k, each in rounds.items()}, grid, "round", {"loss": 1.0})
-    assert found.table("t").rows == (("x", "6", "2 ± 1 (3.0×)", "1 of 2 seeds", "never"),)
+    [table] = tabulate("t", [found])
+    assert table.rows == (("x", "6", "2 ± 1 (3.0×)", "1 of 2 seeds", "never"),)
 
 
 @pytest.mark.parametrize("points", [6, 60])
