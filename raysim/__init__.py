@@ -50,11 +50,11 @@ if TYPE_CHECKING:
         topologies,
         tuning as tuning,
     )
-    from raysim._clients.execution import Execution
+    from raysim._clients.backend_choice import Execution
     from raysim._clients.worker import ClientError
     from raysim._coordinator.launch import resume, run
     from raysim._core.interfaces import DataError
-    from raysim._core.local_training import Local
+    from raysim._core.local_training_settings import Local
     from raysim._core.placement import Placement
     from raysim._core.plugin import ConfigError
     from raysim._core.warning_categories import (
@@ -69,15 +69,15 @@ if TYPE_CHECKING:
         UnusedFieldWarning,
     )
     from raysim._exchange.clock.devices import Devices
-    from raysim._exchange.evaluation.evaluation import Evaluation
-    from raysim._exchange.evaluation.test_set import TestSet
+    from raysim._exchange.evaluation.evaluation_settings import Evaluation
+    from raysim._exchange.evaluation.extra_test_sets import TestSet
     from raysim._experiment.result import Result
     from raysim._experiment.simulation import Simulation
-    from raysim._experiment.stopping import Stop
+    from raysim._experiment.stop_rules import Stop
     from raysim._jobs.study.study import Study
     from raysim._report import events
     from raysim._tools.check import check as check
-    from raysim._tools.job_folder import read_report as read_report
+    from raysim._tools.open_job_folder import read_report as read_report
     from raysim._tools.web.page_server import serve
     from raysim.data import augmentations, partitions
     from raysim.data.public import Public
@@ -149,18 +149,18 @@ _HOMES = {
     "ConfigError": "raysim._core.plugin",
     "DataError": "raysim._core.interfaces",
     "Devices": "raysim._exchange.clock.devices",
-    "Evaluation": "raysim._exchange.evaluation.evaluation",
-    "Execution": "raysim._clients.execution",
-    "Local": "raysim._core.local_training",
+    "Evaluation": "raysim._exchange.evaluation.evaluation_settings",
+    "Execution": "raysim._clients.backend_choice",
+    "Local": "raysim._core.local_training_settings",
     "Placement": "raysim._core.placement",
     "Result": "raysim._experiment.result",
     "Simulation": "raysim._experiment.simulation",
-    "Stop": "raysim._experiment.stopping",
+    "Stop": "raysim._experiment.stop_rules",
     "Study": "raysim._jobs.study.study",
     "Public": "raysim.data.public",
-    "TestSet": "raysim._exchange.evaluation.test_set",
+    "TestSet": "raysim._exchange.evaluation.extra_test_sets",
     "check": "raysim._tools.check",
-    "read_report": "raysim._tools.job_folder",
+    "read_report": "raysim._tools.open_job_folder",
     "resume": "raysim._coordinator.launch",
     "run": "raysim._coordinator.launch",
     "serve": "raysim._tools.web.page_server",

@@ -20,35 +20,39 @@ T = TypeVar("T")
 
 NAMES = {
     "raysim.tuning.vectorised.run_together.run_all": "raysim.tuning.vectorised.run_all",
-    "raysim._core.interfaces.as_tensor": "raysim._clients.neural_network.tensors.as_tensor",
+    "raysim._core.interfaces.as_tensor": "raysim._clients.neural_network.array_to_tensor.as_tensor",
     "raysim._tools.describe.described": "raysim._tools.describe.description_of",
     "raysim._tools.describe.kind_of": "raysim._tools.describe.category_of",
     "raysim._tools.doctor.Finding": "raysim._tools.doctor.Diagnosis",
     "raysim._tools.doctor.diagnosis.Finding": "raysim._tools.doctor.Diagnosis",
     "raysim._tools.doctor.asked": "raysim._tools.doctor.run_check",
     "raysim._tools.doctor.diagnosis.asked": "raysim._tools.doctor.diagnosis.run_check",
-    "raysim._clients.execution.BLOCKS": "raysim._clients.backends.block_size.BLOCKS",
-    "raysim._clients.execution.CPU_BLOCK": "raysim._clients.backends.block_size.CPU_BLOCK",
-    "raysim._clients.execution.CPU_BLOCK_BYTES": "raysim._clients.backends.block_size.CPU_BLOCK_BYTES",
-    "raysim._clients.execution.GPU_BLOCK": "raysim._clients.backends.block_size.GPU_BLOCK",
-    "raysim._clients.execution.cpu_block": "raysim._clients.backends.block_size.cpu_block",
+    "raysim._clients.backend_choice.BLOCKS": "raysim._clients.backends.block_size.BLOCKS",
+    "raysim._clients.backend_choice.CPU_BLOCK": "raysim._clients.backends.block_size.CPU_BLOCK",
+    "raysim._clients.backend_choice.CPU_BLOCK_BYTES": "raysim._clients.backends.block_size.CPU_BLOCK_BYTES",
+    "raysim._clients.backend_choice.GPU_BLOCK": "raysim._clients.backends.block_size.GPU_BLOCK",
+    "raysim._clients.backend_choice.cpu_block": "raysim._clients.backends.block_size.cpu_block",
     "raysim.models.norms.check_norm": "raysim.old_names.check_norm",
     "raysim.models.norms.group_normalised": "raysim.old_names.group_normalised",
     "raysim.rules.fednova.sgd_momentum": "raysim.old_names.sgd_momentum",
     "raysim.rules.asynchronous.stale_update": "raysim.rules.averaging.local_update",
-    "raysim._coordinator.run_folder.resuming.experiment": "raysim._experiment.storage.experiment_comparison.experiment",
-    "raysim._coordinator.run_folder.resuming.recorded_simulation": (
-        "raysim._experiment.storage.experiment_comparison.recorded_simulation"
+    "raysim._coordinator.run_folder.resume_checks.experiment": (
+        "raysim._experiment.storage.refuse_changed_experiment.experiment"
     ),
-    "raysim._coordinator.run_folder.resuming.require_unchanged": (
-        "raysim._experiment.storage.experiment_comparison.require_unchanged"
+    "raysim._coordinator.run_folder.resume_checks.recorded_simulation": (
+        "raysim._experiment.storage.refuse_changed_experiment.recorded_simulation"
     ),
-    "raysim._coordinator.run_folder.resuming.require_same_experiment": (
-        "raysim._experiment.storage.experiment_comparison.require_same_experiment"
+    "raysim._coordinator.run_folder.resume_checks.require_unchanged": (
+        "raysim._experiment.storage.refuse_changed_experiment.require_unchanged"
     ),
-    "raysim._coordinator.run_folder.writer.read_experiment": "raysim._experiment.storage.reading.read_experiment",
-    "raysim._coordinator.run_folder.writer.read_metrics": "raysim._experiment.storage.reading.read_metrics",
-    "raysim._coordinator.run_folder.writer.read_status": "raysim._experiment.storage.reading.read_status",
+    "raysim._coordinator.run_folder.resume_checks.require_same_experiment": (
+        "raysim._experiment.storage.refuse_changed_experiment.require_same_experiment"
+    ),
+    "raysim._coordinator.run_folder.writer.read_experiment": (
+        "raysim._experiment.storage.read_run_folder.read_experiment"
+    ),
+    "raysim._coordinator.run_folder.writer.read_metrics": "raysim._experiment.storage.read_run_folder.read_metrics",
+    "raysim._coordinator.run_folder.writer.read_status": "raysim._experiment.storage.read_run_folder.read_status",
     "raysim._coordinator.run_folder.writer.save_figure": "raysim._experiment.storage.file_io.save_figure",
     "raysim._experiment.config.changed": "raysim._experiment.config.apply_changes",
     "raysim._experiment.config.kinds": "raysim._experiment.config.part_types",

@@ -10,21 +10,20 @@ Suffixes name the axes of a tensor: C clients, P parameters, B examples of a bat
 """
 
 from raysim._clients.broadcast_table import Table
+from raysim._clients.client_blocks import Shards
 from raysim._clients.client_kinds import Kinds
 from raysim._clients.client_state import ClientState
 from raysim._clients.cohort import Cohort
-from raysim._clients.neural_network.batch import Batch
-from raysim._clients.neural_network.client_view import Net
+from raysim._clients.neural_network.features_and_head import Net
+from raysim._clients.neural_network.stacked_minibatch import Batch
 from raysim._clients.public_examples import PublicExamples
 from raysim._clients.regularisers import Pull, Term, correction, proximal
-from raysim._clients.round_plan import Shards
-from raysim._clients.rows.neighbours import Neighbours
-from raysim._clients.rule_loss import Each, Frozen, RuleLoss, loss
+from raysim._clients.rows.neighbour_rows import Neighbours
+from raysim._clients.rule_defined_loss import Each, Frozen, RuleLoss, loss
 from raysim._clients.user_training.client_context import Client
 from raysim._core import streams
-from raysim._core.by_client_name import ClientNames
 from raysim._core.client_kinds import Kind, ModelWithKinds, Width
-from raysim._core.common.norms import directions, norms
+from raysim._core.common.safe_norms import directions, norms
 from raysim._core.interfaces import (
     Aggregator,
     Data,
@@ -36,8 +35,8 @@ from raysim._core.interfaces import (
     RuleTraits,
     Topology,
 )
-from raysim._core.local_training import Local
-from raysim._core.optimizer import (
+from raysim._core.local_training_settings import Local
+from raysim._core.optimizer_interface import (
     Accumulation,
     Coefficient,
     Objective,
@@ -62,21 +61,22 @@ from raysim._core.plugin import (
     Schedule,
     at_round,
 )
-from raysim._core.server import Deferred, Server, ServerState
+from raysim._core.server_state import Deferred, Server, ServerState
+from raysim._core.values_by_client_name import ClientNames
 from raysim._exchange.channel.async_arrivals import Arrivals
 from raysim._exchange.channel.at_server.all_reduce_rounding import Encoded
-from raysim._exchange.channel.at_server.server_model import ServerModel
-from raysim._exchange.channel.between_clients import compress
-from raysim._exchange.channel.channel import Message
-from raysim._exchange.channel.clients import Clients
-from raysim._exchange.channel.encoding import Code, Field
-from raysim._exchange.channel.sender import Hostile, Sender
-from raysim._exchange.channel.server_context import ServerContext
+from raysim._exchange.channel.at_server.server_side_network import ServerModel
+from raysim._exchange.channel.clients_api import Clients
+from raysim._exchange.channel.message_bit_packing import Code, Field
+from raysim._exchange.channel.peer_message_compression import compress
+from raysim._exchange.channel.sender_state import Hostile, Sender
 from raysim._exchange.channel.sparse_mean import OverSenders
-from raysim._exchange.channel.transforms import Attack, Compressor, Privacy, Transform
+from raysim._exchange.channel.transform_base_classes import Attack, Compressor, Privacy, Transform
+from raysim._exchange.channel.transform_pipeline import Message
+from raysim._exchange.channel.transform_server_context import ServerContext
 from raysim._exchange.clock.base_classes import NEVER, SECOND, Availability, Distribution, Seconds, Waiting
-from raysim._exchange.evaluation.metric import Metric
-from raysim._exchange.evaluation.probe import Probe
+from raysim._exchange.evaluation.metric_interface import Metric
+from raysim._exchange.evaluation.probe_interface import Probe
 from raysim._exchange.rule import Kept, Rule
 from raysim.data.augmentations.augmentation import Augmentation, Levels
 from raysim.data.tokenizers.tokenizer import Tokenizer, Vocabulary, plain

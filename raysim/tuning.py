@@ -16,17 +16,17 @@ __all__ = ["Regimes", "Sweep", "VariantSweep", "sweep"]
 __path__ = [str(tuning_folder())]
 
 if TYPE_CHECKING:  # type checkers know the files by their folder only
-    from tuning.legacy import released_fields  # noqa: F401
+    from tuning.legacy import old_experiment_formats  # noqa: F401
     from tuning.ray_tune.adaptive_searcher import AdaptiveSearcher as AdaptiveSearcher
     from tuning.regimes import Regimes, regimes_config  # noqa: F401
-    from tuning.results import figures, folder_reports, table, verdict  # noqa: F401
+    from tuning.results import caveats, figures, report_from_folder, table  # noqa: F401
     from tuning.search import spaces  # noqa: F401
-    from tuning.storage import run_cache, run_records, sweep_folder, sweep_outline  # noqa: F401
+    from tuning.storage import run_cache, run_records, sweep_folder, sweep_metadata  # noqa: F401
     from tuning.sweep import Sweep, sweep, sweep_from_yaml
-    from tuning.sweeps import definition, expected_work, sweep_config  # noqa: F401
-    from tuning.variants import for_study, variant_sweep  # noqa: F401
+    from tuning.sweeps import definition, forecast_stages, sweep_config  # noqa: F401
+    from tuning.variants import study_tuning_phase, variant_sweep  # noqa: F401
     from tuning.variants.variant_sweep import VariantSweep
-    from tuning.vectorised import single_run_check, splittable_stacks, stack_runs  # noqa: F401
+    from tuning.vectorised import compare_with_single_runs, run_stack_with_fallback, splittable_stacks  # noqa: F401
 else:
     Regimes = import_module(".regimes", __name__).Regimes
     Sweep = import_module(".sweep", __name__).Sweep
@@ -34,14 +34,14 @@ else:
     sweep_from_yaml = import_module(".sweep", __name__).sweep_from_yaml
     sweep = import_module(".sweep", __name__).sweep
     _MODULES = {
-        "legacy": ("released_fields",),
+        "legacy": ("old_experiment_formats",),
         "regimes": ("regimes_config",),
-        "results": ("figures", "folder_reports", "table", "verdict"),
+        "results": ("figures", "report_from_folder", "table", "caveats"),
         "search": ("spaces",),
-        "storage": ("run_cache", "run_records", "sweep_folder", "sweep_outline"),
-        "sweeps": ("definition", "expected_work", "sweep_config"),
-        "variants": ("for_study", "variant_sweep"),
-        "vectorised": ("single_run_check", "splittable_stacks", "stack_runs"),
+        "storage": ("run_cache", "run_records", "sweep_folder", "sweep_metadata"),
+        "sweeps": ("definition", "forecast_stages", "sweep_config"),
+        "variants": ("study_tuning_phase", "variant_sweep"),
+        "vectorised": ("compare_with_single_runs", "splittable_stacks", "run_stack_with_fallback"),
     }
 
     def __getattr__(name: str) -> object:

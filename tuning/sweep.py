@@ -18,17 +18,17 @@ from pathlib import Path
 from typing import Any
 
 from raysim._core.common.name_hints import with_argument_hints
-from raysim._core.files.folder_names import expand_user_path
+from raysim._core.files.check_folder_names import expand_user_path
 from raysim._core.plugin import ConfigError, shown
-from raysim._experiment.config.sweep_overrides import read_yaml_with_overrides
+from raysim._experiment.config.override_search_spaces import read_yaml_with_overrides
 from raysim._experiment.config.yaml_text import read_text
 from raysim._experiment.simulation import Simulation
 
-from .results.best import NoBest as NoBest
+from .results.best_configuration import NoBest as NoBest
 from .sweeps.definition import SweepDefinition
-from .sweeps.single_sweep import ROOT as ROOT, Sweep as Sweep
 from .sweeps.sweep_config import parse_sweep_config
-from .variants import definitions
+from .sweeps.sweep_without_variants import ROOT as ROOT, Sweep as Sweep
+from .variants import build_variant_sweeps
 from .variants.variant_sweep import VariantSweep
 
 
@@ -75,7 +75,7 @@ def sweep(
     elif options.get("variants"):
         name = experiment.name or "sweep"
         prepared = VariantSweep(
-            name, definitions.variants_from_experiment(experiment, {"over": over, **options}), folder
+            name, build_variant_sweeps.variants_from_experiment(experiment, {"over": over, **options}), folder
         )
     else:
         prepared = Sweep(plan_of(experiment, over, overrides, options), folder)
@@ -89,7 +89,9 @@ def sweep_from_yaml(
     name, parent = (file.stem, file.parent) if file else ("", None)
     block = read_yaml_with_overrides(text, overrides or []).get("sweep")
     if isinstance(block, dict) and block.get("variants"):
-        return VariantSweep(*definitions.variants_from_yaml(text, overrides or [], name, parent), folder)
+        return VariantSweep(
+            *build_variant_sweeps.variants_from_yaml(text, overrides or [], name, parent), folder
+        )
     return Sweep(SweepDefinition.from_yaml(text, overrides, name, parent), folder)
 
 

@@ -17,7 +17,7 @@ from raysim.tuning.papers import Claim, Paper, curves
 from scipy.special import eval_legendre
 
 import raysim as rs
-from raysim._report import plots
+from raysim._report import learning_curves
 from raysim.parts import Data, Dataset, Partition, streams
 
 LR = 8.0
@@ -100,7 +100,7 @@ def figure(seeds):
     for degree, label in zip(EIGENVALUES, labels, strict=True):
         steps = seeds[0][label]["round"]
         drawn.axes[0].plot(steps, np.exp(-expected(degree) * steps), "k:", linewidth=1)
-    plots.make_logarithmic(drawn.axes[0], decades=2)
+    learning_curves.make_logarithmic(drawn.axes[0], decades=2)
     drawn.axes[0].set(ylim=(0.05, 1.5), xlabel="gradient steps", ylabel="error along the target")
     drawn.axes[0].set_title("dotted: theory", fontsize="medium")
     return drawn

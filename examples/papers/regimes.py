@@ -24,7 +24,7 @@ from raysim.tuning.regimes.critical_size_fits import fit
 from raysim.tuning.regimes.learning_rate_search import Goal
 from studies.recursion import Recursion
 
-from raysim._report import plots
+from raysim._report import learning_curves
 from raysim._report.notebook_figure import Figure
 
 STUDIES = Path(__file__).parent / "studies"
@@ -132,14 +132,14 @@ def draw(seeds):
         figure.subplots(1, 2), ("Least squares", "MNIST"), (METHODS, (ON_MNIST,)), strict=True
     ):
         for method in methods:
-            sizes, colour = batches(seeds[0], method), plots.line_style(method == "SGD")["color"]
+            sizes, colour = batches(seeds[0], method), learning_curves.line_style(method == "SGD")["color"]
             steps_SB = np.array([[measured_steps(runs, method, batch) for batch in sizes] for runs in seeds])
             panel.loglog(sizes, steps_SB.mean(0), "o", color=colour, label=f"{method}, measured")
             panel.fill_between(sizes, steps_SB.min(0), steps_SB.max(0), color=colour, alpha=0.15, linewidth=0)
             if method in METHODS:
                 exact = [exact_steps(seeds[0], method, batch) for batch in sizes]
                 panel.loglog(sizes, exact, color=colour, label=f"{method}, recursion")
-        plots.quieten(panel)
+        learning_curves.quieten(panel)
         panel.set(xlabel="batch size", ylabel="steps to the target")
         panel.set_title(title, loc="left", fontsize="medium")
         panel.legend(frameon=False, fontsize="small")

@@ -12,7 +12,7 @@ minutes of one core.
 from raysim.tuning.papers import Claim, Paper, reached
 
 import raysim as rs
-from raysim._tools.bench.networks import fedavg_cnn
+from raysim._tools.bench.typical_networks import fedavg_cnn
 
 TARGET, LABEL = {"accuracy": 0.99}, "IID, one epoch in batches of 10"
 

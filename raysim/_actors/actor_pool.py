@@ -22,16 +22,16 @@ from ray.exceptions import (
 )
 
 from raysim._actors import column_slices, transport
-from raysim._actors.between_nodes import THROUGH_HEAD, BetweenNodes, PostedRowsRef
 from raysim._actors.client_actor import ClientActor
 from raysim._actors.cluster import placement_groups, reservations
 from raysim._actors.cluster.bundles import actor_bundles
-from raysim._actors.node_link import LinkError
-from raysim._actors.snapshot import exit_handlers, snapshot
+from raysim._actors.gloo_links import LinkError
+from raysim._actors.node_transfers import THROUGH_HEAD, BetweenNodes, PostedRowsRef
+from raysim._actors.snapshot import code_snapshot, run_exit_handlers
 from raysim._actors.transport import ActorSocketClient
+from raysim._clients.client_blocks import RoundPlan
 from raysim._clients.datasets.file_array import FileArray
 from raysim._clients.hardware.hardware_fingerprint import actor_mismatch_warning
-from raysim._clients.round_plan import RoundPlan
 from raysim._clients.worker import WorkerSetup
 from raysim._coordinator.worker_group import HostLost, NoHosts
 from raysim._core.placement import Placement
@@ -42,7 +42,7 @@ from raysim._core.warning_categories import (
     WarningRecord,
     reissue_warnings,
 )
-from raysim._exchange.channel.exchange import HEAVY, ROWS_LIMIT, Exchange, Partial
+from raysim._exchange.channel.requests_and_replies import HEAVY, ROWS_LIMIT, Exchange, Partial
 
 LOST = (RayActorError, ObjectLostError, OutOfMemoryError, LinkError)
 STORED = 1 << 17
@@ -129,7 +129,7 @@ class ActorPool:
         light = replace(data, x_train=nothing, y_train=nothing, x_test=nothing, y_test=nothing, groups=None)
         parameters = list(setup.module.parameters())
         self._light = ray.put(
-            snapshot.attach_job_snapshot(
+            code_snapshot.attach_job_snapshot(
                 transport.wrap_for_ray(replace(setup, dataset=light), parameters, read_only=True)
             )
         )
@@ -296,9 +296,11 @@ class ActorPool:
 
     def close(self) -> None:
         """End the actors, or let them wait for the next run if ``ActorReservation.again`` is set."""
-        if snapshot.job_has_user_code():
-            last = exit_handlers.flush_files if self.reserved.again else exit_handlers.run_exit_handlers
-            exit_handlers.call_in_live_actors([self.actors[i] for i in self.present], last)
+        if code_snapshot.job_has_user_code():
+            last = (
+                run_exit_handlers.flush_files if self.reserved.again else run_exit_handlers.run_exit_handlers
+            )
+            run_exit_handlers.call_in_live_actors([self.actors[i] for i in self.present], last)
         if self.reserved.again:
             if self.heavy:
                 with contextlib.suppress(RayError):  # the cluster is gone
@@ -494,9 +496,9 @@ _idle: list[ActorPool] = []
 
 def run_actor_exit_handlers() -> None:
     """Run the user's exit handlers in this actor, and in the client actors that wait for its next run."""
-    for pool in _idle if snapshot.job_has_user_code() else ():
-        exit_handlers.call_in_live_actors(pool.actors, exit_handlers.run_exit_handlers)
-    exit_handlers.run_exit_handlers()
+    for pool in _idle if code_snapshot.job_has_user_code() else ():
+        run_exit_handlers.call_in_live_actors(pool.actors, run_exit_handlers.run_exit_handlers)
+    run_exit_handlers.run_exit_handlers()
 
 
 def start(placement: Placement, reserved: placement_groups.ActorReservation, i: int) -> Any:

@@ -21,29 +21,29 @@ import torch
 from torch import Tensor
 
 from raysim._actors import column_slices, transport
-from raysim._actors.between_nodes import PostedRowsRef, Received
-from raysim._actors.cluster import local_ray
+from raysim._actors.cluster import start_local_ray
 from raysim._actors.column_slices import Sums
-from raysim._actors.node_link import NodeLink
-from raysim._actors.snapshot import snapshot
+from raysim._actors.gloo_links import NodeLink
+from raysim._actors.node_transfers import PostedRowsRef, Received
+from raysim._actors.snapshot import code_snapshot
 from raysim._clients.datasets.file_array import AnyArray, FileArray
 from raysim._clients.hardware import gpu_memory
-from raysim._clients.hardware.allocator import release_freed_memory, resident, retain_freed_memory
 from raysim._clients.hardware.hardware_fingerprint import kernels
+from raysim._clients.hardware.malloc_tuning import release_freed_memory, resident, retain_freed_memory
 from raysim._clients.hardware.threads import restore_thread_counts, set_thread_count
 from raysim._clients.hardware.torch_defaults import use_torch_defaults
-from raysim._clients.neural_network.tensors import as_tensor
+from raysim._clients.neural_network.array_to_tensor import as_tensor
 from raysim._clients.worker import ClientWorker, WorkerSetup
-from raysim._coordinator.audit.on_worker import AuditRequest, find_fault
+from raysim._coordinator.audit.audit_on_worker import AuditRequest, find_fault
 from raysim._coordinator.listeners.events import reset_warning_filters
-from raysim._core.machine import large_vectors
+from raysim._core.machine import mmap_tensor_pool
 from raysim._core.plugin import ConfigError
 from raysim._core.warning_categories import WarningRecord, to_warning_records
 from raysim._exchange.channel.at_server.server_training import run_server_work_on_gpu
-from raysim._exchange.channel.block_reply import run_exchange_on_worker
-from raysim._exchange.channel.exchange import HEAVY, Partial
-from raysim._experiment.storage import checkpoint, remote_rows
-from raysim._experiment.storage.remote_rows import RemoteRowFile
+from raysim._exchange.channel.requests_and_replies import HEAVY, Partial
+from raysim._exchange.channel.run_client_function import run_exchange_on_worker
+from raysim._experiment.storage import checkpoint, client_checkpoints_at_url
+from raysim._experiment.storage.client_checkpoints_at_url import RemoteRowFile
 
 PAGE = 4096  # bytes
 
@@ -56,7 +56,7 @@ def with_actor_lock(method: Callable[..., Any]) -> Callable[..., Any]:
         # A user's module may have changed torch's defaults when this process imported it.
         with (
             actor.busy,
-            snapshot.job_call_context(),
+            code_snapshot.job_call_context(),
             use_torch_defaults(),
             warnings.catch_warnings(record=True) as caught,
         ):
@@ -101,7 +101,7 @@ class ClientActor:
         self.posted: dict[PostedRowsRef, Future[Any]] = {}
         self.held: Sums = {}
         retain_freed_memory()
-        local_ray.unblock_signals_for_children()
+        start_local_ray.unblock_signals_for_children()
         if setup is not None:
             self.set_up(setup, threads, fraction, *arrays)
 
@@ -120,7 +120,7 @@ class ClientActor:
             ConfigError: Ray gave this actor a GPU that torch cannot use.
             DataError: the experiment's data cannot be read on this node.
         """
-        self.warned += snapshot.variable_mismatch_warnings()
+        self.warned += code_snapshot.variable_mismatch_warnings()
         self.worker: Any = None  # frees its memory first
         if self.threads:
             restore_thread_counts(self.threads)
@@ -140,9 +140,9 @@ class ClientActor:
         names = ("x_train", "y_train", "x_test", "y_test")
         dataset = replace(setup.dataset, **dict(zip(names, arrays, strict=True)))
         self.worker = ClientWorker(replace(setup, dataset=dataset), "cuda" if fraction > 0 else "cpu")
-        if 4 * self.worker.network.P >= large_vectors.LARGE:
+        if 4 * self.worker.network.P >= mmap_tensor_pool.LARGE:
             release_freed_memory()
-        large_vectors.set_vector_caching(True)
+        mmap_tensor_pool.set_vector_caching(True)
         return self.worker.backend_name
 
     @with_actor_lock
@@ -150,7 +150,7 @@ class ClientActor:
         """Free the memory of the experiment, to wait for another."""
         self.worker = None
         self.received, self.held = {}, {}
-        large_vectors.set_vector_caching(False)
+        mmap_tensor_pool.set_vector_caching(False)
         gpu_memory.empty_cache()
         release_freed_memory()
 
@@ -351,18 +351,20 @@ class ClientActor:
 
     def find_storage_obstacle(self, url: str, token: str) -> str:
         """See ``remote_rows.diagnose_folder_access``."""
-        return remote_rows.diagnose_folder_access(url, token)
+        return client_checkpoints_at_url.diagnose_folder_access(url, token)
 
     @with_actor_lock
     def upload_rows(self, url: str, name: str) -> RemoteRowFile:
         """Write this worker's rows into a checkpoint behind a URL."""
-        return remote_rows.upload_worker_rows(self.worker.rows, url, name)
+        return client_checkpoints_at_url.upload_worker_rows(self.worker.rows, url, name)
 
     @with_actor_lock
     def download_rows(self, files: list[RemoteRowFile]) -> np.ndarray:
         """As ``load_client_state_rows``, from behind a URL."""
         return checkpoint.load_client_state_rows(
-            self.worker.rows, remote_rows.download_one_at_a_time(files), self.worker.examples.shards.number
+            self.worker.rows,
+            client_checkpoints_at_url.download_one_at_a_time(files),
+            self.worker.examples.shards.number,
         )
 
 

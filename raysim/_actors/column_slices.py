@@ -13,8 +13,8 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from raysim._clients.neural_network.tensors import as_tensor
-from raysim._exchange.channel.exchange import Node, SummationTree
+from raysim._clients.neural_network.array_to_tensor import as_tensor
+from raysim._exchange.channel.requests_and_replies import Node, SummationTree
 
 NARROW = 1024
 """A part of a sum with fewer columns is not cut, and travels with the calls."""

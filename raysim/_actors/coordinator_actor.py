@@ -7,13 +7,13 @@ from typing import TYPE_CHECKING, Any
 
 from torch import Tensor
 
-from raysim._actors.cluster import local_ray
-from raysim._actors.snapshot import exit_handlers, snapshot
+from raysim._actors.cluster import start_local_ray
+from raysim._actors.snapshot import code_snapshot, run_exit_handlers
 from raysim._actors.transport import wrap_for_ray
 from raysim._coordinator.listeners.events import EventLog
 from raysim._coordinator.listeners.ray_metrics import Telemetry, name_of
-from raysim._coordinator.outcome import RunOutcome
 from raysim._coordinator.run_driver import drive_run
+from raysim._coordinator.run_outcome import RunOutcome
 from raysim._core.warning_categories import reissue_warnings
 from raysim._report.events import Event
 
@@ -25,7 +25,7 @@ class CoordinatorActor:
     """Runs experiments one after another. One of its two threads runs the experiment, the other answers requests."""
 
     def __init__(self) -> None:
-        local_ray.unblock_signals_for_children()
+        start_local_ray.unblock_signals_for_children()
 
     def ready(self) -> bool:
         """Return True: the actor has started."""
@@ -48,16 +48,16 @@ class CoordinatorActor:
 
     def run(self) -> RunOutcome:
         """Run the prepared experiment to its end, and return the outcome, wrapped for transport through Ray."""
-        local_ray.unblock_signals_for_children()
+        start_local_ray.unblock_signals_for_children()
         with self.log.forward_warnings():
-            reissue_warnings(snapshot.variable_mismatch_warnings())
+            reissue_warnings(code_snapshot.variable_mismatch_warnings())
         try:
-            with snapshot.job_call_context():
+            with code_snapshot.job_call_context():
                 outcome = drive_run(
                     self.simulation, self.place, self.resume, self.log, self.telemetry, self.reserved
                 )
         finally:
-            exit_handlers.flush_files()
+            run_exit_handlers.flush_files()
         parameters = outcome.module.parameters() if outcome.module is not None else ()
         tensors = [value for value in outcome.server.parts() if isinstance(value, Tensor)]
         return wrap_for_ray(outcome, [*tensors, *parameters])

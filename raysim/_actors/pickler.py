@@ -18,7 +18,7 @@ import torch
 from torch import Tensor
 
 from raysim._actors.snapshot.variable_paths import Place
-from raysim._clients.neural_network import gradient_hooks, parametrized
+from raysim._clients.neural_network import gradient_hooks, pickle_parametrized_layers
 from raysim._core.user_code import traversal
 
 
@@ -71,8 +71,8 @@ class Pickler(ray.cloudpickle.CloudPickler):
                 )
         if obj is MISSING:  # in the fields of a script's dataclass, where a copy would count as a default
             return pkgutil.resolve_name, ("dataclasses:MISSING",)
-        if parametrized.is_parametrized_layer(obj):
-            return parametrized.pickle_parametrized_layer(obj)
+        if pickle_parametrized_layers.is_parametrized_layer(obj):
+            return pickle_parametrized_layers.pickle_parametrized_layer(obj)
         reduced = super().reducer_override(obj)
         if reduced is not NotImplemented and traversal.is_user_function(obj):
             _add_script_variables(obj, reduced[2][1]["__globals__"])

@@ -20,22 +20,22 @@ import torch
 from torch import Tensor
 
 from raysim._actors.actor_pool import LOST, ActorPool, Pair
-from raysim._actors.between_nodes import PostedRowsRef
 from raysim._actors.cluster import placement_groups
+from raysim._actors.node_transfers import PostedRowsRef
 from raysim._actors.transport import is_small_enough_to_inline, tensor_to_numpy
+from raysim._clients.client_blocks import RoundPlan, assign_blocks_to_actors, split_evenly_over_actors
 from raysim._clients.datasets.evaluation_sets import TEST, EvalResults, chunks
-from raysim._clients.round_plan import RoundPlan, assign_blocks_to_actors, split_evenly_over_actors
 from raysim._clients.rows.gossip_mixing import Mixing, count_halo_transfer_chunks
 from raysim._clients.worker import WorkerSetup
-from raysim._coordinator.audit.on_worker import AuditRequest
+from raysim._coordinator.audit.audit_on_worker import AuditRequest
 from raysim._coordinator.worker_group import HostLost, pool_loss_and_accuracy
-from raysim._core.files.file_systems import EXTRAS
+from raysim._core.files.fsspec_storage import EXTRAS
 from raysim._core.placement import Placement
 from raysim._core.warning_categories import InfrastructureWarning, WarningRecord, reissue_warnings
-from raysim._exchange.channel.at_server.by_client_kind import run_exchange_per_kind
-from raysim._exchange.channel.exchange import ROWS_LIMIT, Exchange, Partial
+from raysim._exchange.channel.at_server.split_exchange_by_network import run_exchange_per_kind
+from raysim._exchange.channel.requests_and_replies import ROWS_LIMIT, Exchange, Partial
+from raysim._experiment.storage.client_checkpoints_at_url import RemoteRowFile
 from raysim._experiment.storage.manifest import CheckpointError
-from raysim._experiment.storage.remote_rows import RemoteRowFile
 
 T = TypeVar("T")
 

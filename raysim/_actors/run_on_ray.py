@@ -23,21 +23,21 @@ from ray.util.scheduling_strategies import NodeAffinitySchedulingStrategy, Place
 from raysim._actors import actor_pool, warm_actors
 from raysim._actors.cluster import placement_groups, reservations
 from raysim._actors.cluster.bundles import process_bundle
-from raysim._actors.cluster.survey import SEEING
+from raysim._actors.cluster.node_survey import SEEING
 from raysim._actors.coordinator_actor import CoordinatorActor
-from raysim._actors.snapshot import snapshot
+from raysim._actors.snapshot import code_snapshot
 from raysim._actors.transport import wrap_for_ray
 from raysim._actors.warm_actors import StartedActors
 from raysim._coordinator.coordinator import RETRIES
 from raysim._coordinator.listeners.events import STOP, Watch, stop_gracefully_on_signal
-from raysim._coordinator.outcome import RunOutcome
-from raysim._coordinator.run_folder import crashed_runs
+from raysim._coordinator.run_folder import mark_crashed_runs
+from raysim._coordinator.run_outcome import RunOutcome
 from raysim._coordinator.worker_group import HostLost
-from raysim._core.files.file_systems import reason
+from raysim._core.files.fsspec_storage import reason
 from raysim._core.placement import Placement
 from raysim._core.plugin import ConfigError
-from raysim._core.user_code.errors import remote_error_to_raise
-from raysim._core.user_code.sources import FrozenModuleSources
+from raysim._core.user_code.source_snapshot import FrozenModuleSources
+from raysim._core.user_code.user_error_tracebacks import remote_error_to_raise
 from raysim._core.warning_categories import InfrastructureWarning
 from raysim._experiment.storage import checkpoint, file_io
 from raysim._experiment.storage.manifest import STATUS
@@ -69,7 +69,7 @@ def run(simulation: Simulation, place: Path | str | None, again: bool, watch: Wa
         CoordinatorLost: the coordinator died repeatedly, or there is no node for another.
     """
     _reject_in_memory_folder(place)
-    with snapshot.taken(simulation, is_single=True) as begun:
+    with code_snapshot.taken(simulation, is_single=True) as begun:
         return _run_to_end(_RunSupervisor(simulation, place, again, watch), begun.sources)
 
 
@@ -116,7 +116,7 @@ class _RunSupervisor:
         actor_reservation = None
         if started.placement.actors:
             actor_reservation = replace(started.reserved, own=False, again=started.can_stay_warm)
-        sent = snapshot.attach_job_snapshot(wrap_for_ray(self.simulation))
+        sent = code_snapshot.attach_job_snapshot(wrap_for_ray(self.simulation))
         try:
             self._await_coordinator_start(started)
             ray.get(started.coordinator.prepare.remote(sent, folder, self.again, actor_reservation))
@@ -132,7 +132,9 @@ class _RunSupervisor:
     def _handle_coordinator_death(self, error: RayError) -> None:
         """Record that the coordinator died, and prepare the next attempt or raise ``CoordinatorLost``."""
         what = f"The coordinator of the run died, possibly with its node ({type(error).__name__})."
-        crashed_runs.mark_crashed_run_as_ended(self.place, "stopped" if self.stopping else "failed", what)
+        mark_crashed_runs.mark_crashed_run_as_ended(
+            self.place, "stopped" if self.stopping else "failed", what
+        )
         self.losses += 1
         if self.stopping or self.losses > RETRIES:
             raise CoordinatorLost(f"{what} {checkpoint.resume_advice(self.place)}") from None

@@ -5,7 +5,7 @@ faster for small models: a Unix socket for calls (some 50 µs each, where Ray ta
 processes map for arrays, which are copied once instead of being serialised. Ray still starts the actors and notices
 when they die.
 
-Large arrays go through Ray's object store (``between_nodes.py``), which brings each to a node once.
+Large arrays go through Ray's object store (``node_transfers.py``), which brings each to a node once.
 """
 
 from __future__ import annotations
@@ -32,21 +32,21 @@ import ray.cloudpickle
 import torch
 from torch import Tensor
 
-from raysim._actors import loader_workers
+from raysim._actors import dataloader_worker_pickling
 from raysim._actors.cluster import placement_groups
 from raysim._actors.column_slices import add_sums_in_tree
 from raysim._actors.pickler import Pickler, is_plain_tensor, tensor_identity_key
-from raysim._actors.snapshot import snapshot
+from raysim._actors.snapshot import code_snapshot
 from raysim._actors.snapshot.variable_paths import variable_value_at_path
 from raysim._clients.broadcast_table import LazyTable, Table
+from raysim._clients.client_blocks import RoundPlan
 from raysim._clients.hardware.memory_alignment import align_tensor
-from raysim._clients.neural_network import parametrized
-from raysim._clients.neural_network.tensors import as_tensor
-from raysim._clients.round_plan import RoundPlan
-from raysim._core.machine import large_vectors
+from raysim._clients.neural_network import pickle_parametrized_layers
+from raysim._clients.neural_network.array_to_tensor import as_tensor
+from raysim._core.machine import mmap_tensor_pool
 from raysim._core.plugin import ConfigError
 from raysim._core.user_code import import_paths
-from raysim._exchange.channel.exchange import Exchange, Partial
+from raysim._exchange.channel.requests_and_replies import Exchange, Partial
 from raysim.data import Loaders, TorchDataset
 
 SIDE = 4 << 20  # bytes of shared memory each way; for larger messages Ray's object store is as fast
@@ -440,7 +440,8 @@ def pickle_value(value: Any) -> bytes:
 # ---- experiments that use the user's modules ---
 
 
-loader_workers.enable_cloudpickle_in_worker()  # every process that receives an experiment imports this module
+# Every process that receives an experiment imports this module.
+dataloader_worker_pickling.enable_cloudpickle_in_worker()
 
 
 def wrap_for_ray(
@@ -455,9 +456,9 @@ def wrap_for_ray(
         always: wrap in any case; for values other than experiments that may hold the user's data sets.
     """
     apart = {tensor_identity_key(t): t.detach() for t in tensors if is_plain_tensor(t)}
-    if sum(t.nbytes for t in apart.values()) < large_vectors.LARGE:
+    if sum(t.nbytes for t in apart.values()) < mmap_tensor_pool.LARGE:
         apart = {}
-    needed = always or import_paths.added or apart or snapshot.job_has_user_code()
+    needed = always or import_paths.added or apart or code_snapshot.job_has_user_code()
     needed = needed or _holds_user_datasets(value) or _has_parametrized_network(value)
     return _PortablePayload(value, apart, read_only) if needed else value
 
@@ -471,7 +472,7 @@ def _holds_user_datasets(value: Any) -> bool:
 def _has_parametrized_network(value: Any) -> bool:
     """Return whether an experiment, its setup or its outcome holds a network that torch refuses to pickle."""
     fields = getattr(value, "__dict__", {})
-    if any(map(parametrized.has_parametrized_layer, fields.values())):
+    if any(map(pickle_parametrized_layers.has_parametrized_layer, fields.values())):
         return True
     return any(_has_parametrized_network(fields[name]) for name in ("base", "model") if name in fields)
 
@@ -486,7 +487,7 @@ class _PortablePayload:
 
     def __reduce__(self) -> tuple[Any, ...]:
         file = io.BytesIO()
-        Pickler(file, self.apart, snapshot.variable_path_finder()).dump(self.value)
+        Pickler(file, self.apart, code_snapshot.variable_path_finder()).dump(self.value)
         arrays = {key: t.view(-1).view(torch.uint8).numpy() for key, t in self.apart.items()}
         return _unpickle_payload, (tuple(import_paths.added), file.getvalue(), arrays, self.read_only)
 

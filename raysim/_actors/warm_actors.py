@@ -21,9 +21,9 @@ import ray
 from ray.exceptions import RayError
 
 from raysim._actors.actor_pool import run_actor_exit_handlers
-from raysim._actors.cluster import local_ray
+from raysim._actors.cluster import start_local_ray
 from raysim._actors.cluster.placement_groups import ActorReservation
-from raysim._actors.snapshot import exit_handlers
+from raysim._actors.snapshot import run_exit_handlers
 from raysim._core.placement import Placement
 
 PATIENCE = 60.0  # seconds
@@ -57,7 +57,7 @@ class StartedActors:
     def end(self) -> None:
         """End the coordinator and its client actors, and free their resources."""
         if self.own_files:
-            exit_handlers.call_in_live_actors([self.coordinator], run_actor_exit_handlers)
+            run_exit_handlers.call_in_live_actors([self.coordinator], run_actor_exit_handlers)
         self.kill()
         with contextlib.suppress(ValueError):
             self.reserved.release()
@@ -73,7 +73,7 @@ class StartedActors:
         same = (self.placement, self.folder) == (
             placement,
             os.getcwd(),
-        ) and local_ray.is_ray_started_by_raysim()
+        ) and start_local_ray.is_ray_started_by_raysim()
         return same and _latest_source_mtime(self.own_files) < self.begun
 
 

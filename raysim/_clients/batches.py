@@ -18,14 +18,14 @@ import numpy as np
 import torch
 from torch import Tensor
 
+from raysim._clients.client_blocks import Shards
 from raysim._clients.datasets.lazy_permutation import permutation_values_at
-from raysim._clients.datasets.shared_examples import ExampleSequences
+from raysim._clients.datasets.shared_partition_sampler import ExampleSequences
 from raysim._clients.hardware import gpu_memory
-from raysim._clients.neural_network.batch import Batch
 from raysim._clients.neural_network.dropout_keys import StepKeys
-from raysim._clients.round_plan import Shards
+from raysim._clients.neural_network.stacked_minibatch import Batch
 from raysim._core import streams
-from raysim._core.local_training import Local
+from raysim._core.local_training_settings import Local
 
 MASKS_AHEAD = 1 << 24
 """Most dropout mask elements that a GPU draws ahead for later steps. For larger masks, launch overhead is minor."""

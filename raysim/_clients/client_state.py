@@ -9,9 +9,9 @@ import numpy as np
 import torch
 from torch import Tensor
 
+from raysim._clients.rows.client_state_store import ClientRowStore
 from raysim._clients.rows.elementwise import ScatteredRows, combine_elementwise_into, is_worth_numba_kernel
-from raysim._clients.rows.row_store import ClientRowStore
-from raysim._core.machine import large_vectors
+from raysim._core.machine import mmap_tensor_pool
 
 
 class ClientState:
@@ -63,7 +63,7 @@ class ClientState:
         rows_CP = (
             self.rows(name)
             if name in self._out
-            else self._rows_without_copy(name, large_vectors.zeros(change_CP[0]))
+            else self._rows_without_copy(name, mmap_tensor_pool.zeros(change_CP[0]))
         )
         self._committing |= isinstance(rows_CP, ScatteredRows)
         combine_elementwise_into(rows_CP, rows_CP, ("+", change_CP))

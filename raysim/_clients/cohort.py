@@ -22,40 +22,36 @@ from torch.nn import functional as F
 from raysim import old_names
 from raysim._clients.backends import gradient_accumulation
 from raysim._clients.backends.local_step import compute_step_gradient
-from raysim._clients.backends.stacked_loss import backend_for_rule_loss
+from raysim._clients.backends.stacked_rule_loss import backend_for_rule_loss
 from raysim._clients.batch_norm_statistics import BlockStatistics
 from raysim._clients.batches import Batches, per_client_example_indices, whole
 from raysim._clients.broadcast_table import Table
+from raysim._clients.client_blocks import RoundPlan, Shards
 from raysim._clients.client_kinds import Kinds
 from raysim._clients.client_state import ClientState
 from raysim._clients.datasets.epoch_position import advance_step_counters, epoch_shuffle_keys
-from raysim._clients.datasets.shared_examples import ExampleSequences
+from raysim._clients.datasets.shared_partition_sampler import ExampleSequences
 from raysim._clients.dpsgd.poisson_batch import GRADIENTS, Lots, PoissonBatchSampler
-from raysim._clients.hardware.global_generators import contains_user_code
+from raysim._clients.hardware.global_random_generators import contains_user_code
 from raysim._clients.neural_network import buffers_and_frozen_weights
-from raysim._clients.neural_network.batch import Batch
-from raysim._clients.neural_network.classifier_outputs import Scores
-from raysim._clients.neural_network.client_view import find_head, head_names
-from raysim._clients.neural_network.copying import copy_network, move_network
+from raysim._clients.neural_network.copy_network import copy_network, move_network
+from raysim._clients.neural_network.features_and_head import find_head, head_names
+from raysim._clients.neural_network.logits_detection import Scores
+from raysim._clients.neural_network.stacked_minibatch import Batch
 from raysim._clients.optimizer_formulas import needs_loss
 from raysim._clients.public_examples import PublicExamples
 from raysim._clients.regularisers import Pull, Term
-from raysim._clients.round_plan import RoundPlan, Shards
 from raysim._clients.row_layout import Layout
-from raysim._clients.rows.neighbours import Neighbours, SentRows
-from raysim._clients.rule_loss import RuleLoss, RuleLossArguments, bind_loss_to_block
+from raysim._clients.rows.neighbour_rows import Neighbours, SentRows
+from raysim._clients.rule_defined_loss import RuleLoss, RuleLossArguments, bind_loss_to_block
 from raysim._clients.skipped_work import IDLE, skip_mask_from_where
-from raysim._clients.training.forward_passes import label_counts, model_outputs_on_inputs, sums_over_examples
-from raysim._clients.training.local_training import (
-    LocalStep,
-    LocalTraining,
-    Models,
-    optimizer_state_name,
-    scalar_or_column,
-    weighted_sum,
+from raysim._clients.training.inference_passes import (
+    label_counts,
+    model_outputs_on_inputs,
+    sums_over_examples,
 )
 from raysim._clients.training.per_layer_optimizer import bind_layer_shapes, find_per_layer_optimizer
-from raysim._clients.training.per_row_hyperparameters import slice_hyperparameters
+from raysim._clients.training.per_trial_hyperparameters import slice_hyperparameters
 from raysim._clients.training.phases import (
     Given,
     Phase,
@@ -63,7 +59,15 @@ from raysim._clients.training.phases import (
     require_synchronous_rule,
     validate_rule_inputs,
 )
-from raysim._clients.user_client_function import (
+from raysim._clients.training.training_inputs_and_result import (
+    LocalStep,
+    LocalTraining,
+    Models,
+    optimizer_state_name,
+    scalar_or_column,
+    weighted_sum,
+)
+from raysim._clients.user_client_function_support import (
     UserFunctionCall,
     train_and_revert_skipped,
     zero_skipped_gradients,
@@ -71,15 +75,15 @@ from raysim._clients.user_client_function import (
 from raysim._clients.work_counts import FORWARD, ExtraWork, Work
 from raysim._clients.worker import ClientWorker
 from raysim._core import streams
-from raysim._core.local_training import Local
-from raysim._core.machine import large_vectors
-from raysim._core.optimizer import Optimizer
+from raysim._core.local_training_settings import Local
+from raysim._core.machine import mmap_tensor_pool
 from raysim._core.optimizer_calls import (
     init_persistent_state,
     is_user_optimizer,
 )
+from raysim._core.optimizer_interface import Optimizer
 from raysim._core.plugin import ConfigError, Schedule, is_per_step_schedule
-from raysim._core.user_training import UNKNOWN_STEP_SIZE
+from raysim._core.user_training_components import UNKNOWN_STEP_SIZE
 from raysim._core.warning_categories import TrainingWarning
 
 ONE_STEP_SIZE = (
@@ -539,7 +543,9 @@ class Cohort:
         It must if a user-defined client function may keep it, or if a single row becomes the weighted sum in place.
         """
         if self.own or (is_summed and len(self) == 1):
-            return large_vectors.empty(torch.empty(0, device=self.device), (len(self), self.worker.network.P))
+            return mmap_tensor_pool.empty(
+                torch.empty(0, device=self.device), (len(self), self.worker.network.P)
+            )
         return self.worker.buffer(len(self))
 
     def _find_skipping_clients(self, where: Tensor | np.ndarray | None) -> np.ndarray | None:
@@ -717,7 +723,7 @@ class Cohort:
             start = network.initial().to(self.device) if start is None else start
             states = [init_persistent_state(each, start.expand(len(self), -1)) for each in optimizers]
         else:  # the state of raysim's optimisers does not depend on the weights
-            probe = large_vectors.zeros(torch.empty(0, device=self.device), (1, network.P))
+            probe = mmap_tensor_pool.zeros(torch.empty(0, device=self.device), (1, network.P))
             states = [slice_hyperparameters(each, 0, 1).init(probe) for each in optimizers]
         kept = {}
         for name, first in (states[0] | states[-1]).items():

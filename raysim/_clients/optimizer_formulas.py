@@ -8,13 +8,13 @@ from __future__ import annotations
 
 import torch
 
-from raysim._core.optimizer import Formula as Formula, Optimizer, Scaled as Scaled, Velocity
 from raysim._core.optimizer_calls import (
     call_optimizer_update,
     init_optimizer_state,
     is_user_optimizer,
 )
-from raysim._core.user_training import OwnOptimizer
+from raysim._core.optimizer_interface import Formula as Formula, Optimizer, Scaled as Scaled, Velocity
+from raysim._core.user_training_components import OwnOptimizer
 
 
 def has_valid_shortcut(optimizer: Optimizer, method: str) -> bool:

@@ -7,7 +7,7 @@ from typing import NamedTuple
 import torch
 from torch import Tensor
 
-from raysim._clients.neural_network.tensors import as_tensor
+from raysim._clients.neural_network.array_to_tensor import as_tensor
 from raysim._core.interfaces import Dataset
 from raysim._core.plugin import ConfigError
 

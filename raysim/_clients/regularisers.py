@@ -13,7 +13,7 @@ from typing import Any
 import torch
 from torch import Tensor
 
-from raysim._clients.training.per_row_hyperparameters import slice_hyperparameters
+from raysim._clients.training.per_trial_hyperparameters import slice_hyperparameters
 
 
 @dataclass(frozen=True)

@@ -13,13 +13,13 @@ import torch
 from torch import Tensor
 
 from raysim._clients.client_state import ClientState
+from raysim._clients.neural_network.batch_norm_buffers import without_last
+from raysim._clients.neural_network.find_hidden_matrices import expert_weight_names, hidden_matrix_names
 from raysim._clients.neural_network.functional_call import NetworkFunction
-from raysim._clients.neural_network.hidden_matrices import expert_weight_names, hidden_matrix_names
-from raysim._clients.neural_network.running_statistics import without_last
 from raysim._clients.regularisers import Pull, Term
 from raysim._clients.training.per_layer_optimizer import ByLayer, bind_layer_shapes
-from raysim._core.local_training import Local
-from raysim._core.optimizer import Optimizer, Shapes
+from raysim._core.local_training_settings import Local
+from raysim._core.optimizer_interface import Optimizer, Shapes
 
 
 class Training(Protocol):

@@ -9,7 +9,7 @@ import torch
 from torch import Tensor
 
 from raysim._clients.work_counts import ExtraWork, count_examples_in_steps
-from raysim._core.local_training import Local
+from raysim._core.local_training_settings import Local
 from raysim._core.plugin import ConfigError, shown
 
 IDLE = "steps without a pass"

@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 import numpy as np
 
-from raysim._core.local_training import Local
+from raysim._core.local_training_settings import Local
 
 # As a fraction of a full pass: the backward pass takes about twice as long as the forward pass.
 FORWARD = 1 / 3

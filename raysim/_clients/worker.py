@@ -1,7 +1,7 @@
 """A worker: the clients of one process, on one device. Each Ray actor has one; without Ray there is a single worker.
 
-It holds their data, network, persistent state and training buffers. ``_exchange/channel/block_reply.py`` runs exchanges
-on it.
+It holds their data, network, persistent state and training buffers. ``_exchange/channel/run_client_function.py`` runs
+exchanges on it.
 """
 
 from __future__ import annotations
@@ -23,39 +23,39 @@ from raysim import old_names
 from raysim._clients.backends import BACKENDS, Backend, Own, Plain
 from raysim._clients.backends.gradient_check import can_stack
 from raysim._clients.batches import Batches
+from raysim._clients.client_blocks import PerClientOverrides, RoundPlan, Shards
 from raysim._clients.client_kinds import SERVER, Kinds
 from raysim._clients.datasets.evaluation_sets import TEST, EvalResults, EvaluationSets
 from raysim._clients.datasets.examples_on_disk import load_training_set
 from raysim._clients.datasets.file_array import CorpusArray, FileArray
-from raysim._clients.datasets.shared_examples import ExampleSequences
-from raysim._clients.hardware import global_generators, gpu_memory, memory_estimate
+from raysim._clients.datasets.shared_partition_sampler import ExampleSequences
+from raysim._clients.hardware import global_random_generators, gpu_memory, memory_estimate
 from raysim._clients.hardware.memory_alignment import align_tensor
 from raysim._clients.hardware.out_of_memory_retry import AdaptiveBatcher, is_out_of_memory
 from raysim._clients.hardware.server_on_device import ServerOnDevice
+from raysim._clients.neural_network.array_to_tensor import as_tensor
 from raysim._clients.neural_network.functional_call import (
     FEW,
     NetworkFacts,
     NetworkFunction,
     get_parameter_or_buffer,
 )
-from raysim._clients.neural_network.tensors import as_tensor
 from raysim._clients.public_examples import PublicExamples, public_examples
-from raysim._clients.round_plan import PerClientOverrides, RoundPlan, Shards
 from raysim._clients.rows.client_kind_store import KindRows
+from raysim._clients.rows.client_state_store import ClientRowStore
 from raysim._clients.rows.gossip_mixing import Mixing, chunk_column_slice, mix
 from raysim._clients.rows.personal_layers import make_row_layout
-from raysim._clients.rows.row_store import ClientRowStore
-from raysim._clients.rows.sent_updates import SentUpdates
-from raysim._clients.training.local_training import LocalStep, LocalTraining
-from raysim._clients.user_training.client_loaders import ClientLoaders
+from raysim._clients.rows.recorded_updates import SentUpdates
+from raysim._clients.training.training_inputs_and_result import LocalStep, LocalTraining
 from raysim._clients.user_training.client_modules import ClientModuleFactory
-from raysim._clients.user_training.function_device import FunctionDeviceFinder
-from raysim._clients.user_training.plain_network import make_network_function
+from raysim._clients.user_training.loaders_for_functions import ClientLoaders
+from raysim._clients.user_training.move_to_function_device import FunctionDeviceFinder
+from raysim._clients.user_training.stateful_networks import make_network_function
 from raysim._core import streams
-from raysim._core.gpu_arithmetic import Arithmetic, with_gpu_arithmetic
+from raysim._core.gpu_precision_settings import Arithmetic, with_gpu_arithmetic
 from raysim._core.interfaces import Dataset
-from raysim._core.local_training import Local
-from raysim._core.machine import large_vectors
+from raysim._core.local_training_settings import Local
+from raysim._core.machine import mmap_tensor_pool
 from raysim._core.plugin import ConfigError
 from raysim._core.warning_categories import GpuMemoryWarning
 
@@ -169,7 +169,7 @@ class ClientWorker:
         self._load_data()
         self.rows, self.sent = ClientRowStore(self.device, setup.visitors), SentUpdates()
         self.held: dict[int, Any] = {}
-        """Sums that the server may still collect, by ticket (see ``_exchange/channel/at_server/lazy_means.py``)."""
+        """Sums that the server may still collect, by ticket (see ``means_kept_on_workers.py``)."""
         self.server = ServerOnDevice()
         self.layout = make_row_layout(self.network, setup.keep)
         self.local = self.layout.local(setup.local)
@@ -180,7 +180,7 @@ class ClientWorker:
         owner = parent or self
         self.stacks = AdaptiveBatcher(self.device, owner.release, owner.leave_device)
         self.costs: dict[Hashable, Any] = {}
-        """The memory that each kind of work takes on a GPU, as ``gpu_batch_size.py`` has measured it."""
+        """The memory that each kind of work takes on a GPU, as ``clients_per_gpu_batch.py`` has measured it."""
         self._buffer = torch.empty(0)
         self.set_backend(setup.backend)
         tested = (
@@ -195,7 +195,7 @@ class ClientWorker:
             gc.collect()  # vectorised batch sizes must not depend on when garbage is collected
         self.on_device = gpu_memory.allocated_bytes(self.device)
         """Bytes of data and network on a GPU, before anything is computed."""
-        self.own_code = global_generators.contains_user_code((setup.local, data.loss, data.augment))
+        self.own_code = global_random_generators.contains_user_code((setup.local, data.loss, data.augment))
         """True if local training runs code of the user's, which may draw from the global generators."""
         # Data in a file are always streamed, so they need no warning.
         self._must_warn = self.streamed and not isinstance(data.x_train, FileArray)
@@ -314,7 +314,7 @@ class ClientWorker:
         results = []
         for c in chunks:
             attempt = lambda a, b, c=c: measure(*(t[a:b] for t in self.measured.chunk(part, c)))
-            seeded = global_generators.seed_generators_inside(self.seed, "evaluation", part, c)
+            seeded = global_random_generators.seed_generators_inside(self.seed, "evaluation", part, c)
             with seeded if self.own_code else contextlib.nullcontext():
                 results += self.stacks.over(
                     "evaluation", 0, self.measured.size(part, c), attempt, unit="example"
@@ -485,7 +485,7 @@ class ClientWorker:
         """Memory to train in, [rows, P]; every call returns the same memory."""
         if len(self._buffer) < rows:
             self._buffer = torch.empty(0)  # before the larger one is allocated
-            self._buffer = large_vectors.empty(self._buffer.to(self.device), (rows, self.network.P))
+            self._buffer = mmap_tensor_pool.empty(self._buffer.to(self.device), (rows, self.network.P))
         return self._buffer[:rows]
 
     @contextlib.contextmanager

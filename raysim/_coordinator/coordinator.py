@@ -19,50 +19,50 @@ from typing import TYPE_CHECKING, Any, Literal, cast
 
 from torch import Tensor
 
-from raysim._clients.hardware import global_generators
-from raysim._clients.round_plan import RoundPlan
+from raysim._clients.client_blocks import RoundPlan
+from raysim._clients.hardware import global_random_generators
 from raysim._clients.row_layout import Layout
 from raysim._clients.training.per_layer_optimizer import bind_layer_shapes
-from raysim._coordinator.audit.schedule import Auditor
+from raysim._coordinator.audit.audit_schedule import Auditor
 from raysim._coordinator.listeners import heartbeat
 from raysim._coordinator.listeners.events import EventLog
-from raysim._coordinator.measuring.cohort_table import build_cohort_table, losses
-from raysim._coordinator.measuring.evaluating import (
+from raysim._coordinator.measuring.evaluate_models import (
     reject_duplicate_columns,
     run_probes,
     without_reestimated_stats,
 )
+from raysim._coordinator.measuring.evaluate_with_user_function import make_evaluator
 from raysim._coordinator.measuring.examples_seen import examples_seen
-from raysim._coordinator.measuring.function_evaluating import make_evaluator
-from raysim._coordinator.outcome import RunningTotals, RunOutcome
-from raysim._coordinator.preparation.server_hardware import make_server_step_runner
+from raysim._coordinator.measuring.per_client_round_records import build_cohort_table, losses
+from raysim._coordinator.preparation.server_step_device import make_server_step_runner
 from raysim._coordinator.prepare import PreparedExperiment
-from raysim._coordinator.privacy.guarantee import PrivacyGuarantee
+from raysim._coordinator.privacy.epsilon_validity import PrivacyGuarantee
 from raysim._coordinator.rounds.asynchronous import AsynchronousRounds
-from raysim._coordinator.rounds.ring_rounds import RingRounds
-from raysim._coordinator.rounds.rounds import RoundScheduler
-from raysim._coordinator.rounds.timed_round import TimedRounds
-from raysim._coordinator.rounds.unused_settings import check_for_unused_settings
+from raysim._coordinator.rounds.ring_membership_changes import RingRounds
+from raysim._coordinator.rounds.round_scheduler import RoundScheduler
+from raysim._coordinator.rounds.steps_and_deadlines import TimedRounds
+from raysim._coordinator.rounds.unused_setting_warnings import check_for_unused_settings
 from raysim._coordinator.run_folder.checkpoint_timer import CheckpointTimer
 from raysim._coordinator.run_folder.writer import RunRecord
+from raysim._coordinator.run_outcome import RunningTotals, RunOutcome
 from raysim._coordinator.worker_group import HostLost, NoHosts, RunWorkerGroup
 from raysim._core.common.tensor_serialisation import require_storable
 from raysim._core.common.token_counts import tokens_per_example
-from raysim._core.machine import large_vectors
-from raysim._core.optimizer import Optimizer
+from raysim._core.machine import mmap_tensor_pool
+from raysim._core.optimizer_interface import Optimizer
 from raysim._core.plugin import ConfigError, shown
-from raysim._core.server import Deferred, Server, copy_server
+from raysim._core.server_state import Deferred, Server, copy_server
 from raysim._core.warning_categories import InfrastructureWarning, TrainingWarning
 from raysim._exchange.channel.async_arrivals import Arrivals
-from raysim._exchange.channel.at_server.by_client_kind import restore_untrained_weights
-from raysim._exchange.channel.at_server.in_id_order import clients_view_for_rule
-from raysim._exchange.channel.clients import Clients
+from raysim._exchange.channel.at_server.sort_cohort_by_id import clients_view_for_rule
+from raysim._exchange.channel.at_server.split_exchange_by_network import restore_untrained_weights
+from raysim._exchange.channel.clients_api import Clients
 from raysim._exchange.channel.hierarchical import top_bits
 from raysim._exchange.clock.base_classes import NoMoreRounds
 from raysim._exchange.clock.round_clock import simulated_time_columns
 from raysim._exchange.rule import Rule
-from raysim._experiment.rule_checks import warn_of_unused_fields
-from raysim._experiment.stopping import Ending, require_budget_counters, stops_of
+from raysim._experiment.component_compatibility import warn_of_unused_fields
+from raysim._experiment.stop_rules import Ending, require_budget_counters, stops_of
 from raysim._report.events import Ended, Evaluated, Event, Listener, Resumed, RoundDone, Saved, Warned
 
 if TYPE_CHECKING:
@@ -124,7 +124,7 @@ class Coordinator:
         self._repeats = 0  # retries of the current round after lost workers
         self._rollbacks = 0  # returns to the last checkpoint since it was written
         self._timer = CheckpointTimer(self.simulation.checkpoint_seconds if record else 0)
-        self._own_code = global_generators.contains_user_code(prepared.simulation)
+        self._own_code = global_random_generators.contains_user_code(prepared.simulation)
         self._rule = bind_layer_shapes(prepared.simulation.rule, prepared.layout.shared_parameters)
         if prepared.channel.own_rule:
             self._stepper.with_layers = functools.partial(_bind_optimizer_to_layers, prepared.layout)
@@ -142,7 +142,7 @@ class Coordinator:
         """Return a context that seeds the global generators, so that user code draws alike if a round is repeated."""
         if not self._own_code:
             return contextlib.nullcontext()
-        return global_generators.seed_generators_inside(self.simulation.seed, round, "server", purpose)
+        return global_random_generators.seed_generators_inside(self.simulation.seed, round, "server", purpose)
 
     # ---- the run ---------------------------------------------------------------------------------------------
 
@@ -240,7 +240,7 @@ class Coordinator:
         with self.log.forward_warnings():
             # 1. Choose the cohort.
             begin = time.perf_counter()
-            large_vectors.release_cached_vectors()
+            mmap_tensor_pool.release_cached_vectors()
             server = without_reestimated_stats(self.server)
             with self._seed_generators(server.round, "cohort"):
                 clients = self.clients(server)

@@ -15,7 +15,7 @@ if TYPE_CHECKING:
     from pandas import DataFrame
 
     from raysim._experiment.simulation import Simulation
-    from raysim._experiment.storage.data_outline import ClientsOutline
+    from raysim._experiment.storage.data_metadata import ClientsOutline
     from raysim._report.notebook_figure import Figure
 
 MOST = 20_000  # devices whose availability is sampled
@@ -44,7 +44,7 @@ def draw_run_setup(kind: str, place: Path | str, experiment: Callable[[], Simula
         experiment: returns the run's experiment, if the figure needs it.
         title: as for ``draw_experiment``.
     """
-    from raysim._experiment.storage.data_outline import read_outline
+    from raysim._experiment.storage.data_metadata import read_outline
     from raysim._report.figures.client_figures import draw_label_distribution
 
     outline = read_outline(place)
@@ -103,7 +103,7 @@ def _draw_rule_topology(simulation: Simulation, _: str, recorded: ClientsOutline
 
 
 def _draw_client_timeline(simulation: Simulation, title: str, _: object) -> Figure:
-    from raysim._coordinator.timeline import timeline
+    from raysim._coordinator.client_timelines import timeline
     from raysim._report.figures.client_figures import draw_timeline
 
     activity = timeline(simulation)
@@ -111,11 +111,11 @@ def _draw_client_timeline(simulation: Simulation, title: str, _: object) -> Figu
 
 
 def _draw_device_profiles(simulation: Simulation, title: str, recorded: ClientsOutline | None) -> Figure:
-    from raysim._clients.client_names import ClientRoster
+    from raysim._clients.match_client_names import ClientRoster
     from raysim._exchange.clock.base_classes import SECOND
     from raysim._exchange.clock.client_times import ClientTimes
-    from raysim._exchange.evaluation.held_out import training_mask_for_count
-    from raysim._experiment.storage.data_outline import outline_clients
+    from raysim._exchange.evaluation.choose_held_out_examples import training_mask_for_count
+    from raysim._experiment.storage.data_metadata import outline_clients
     from raysim._report.figures.client_figures import draw_device_distributions
 
     if simulation.devices is None:

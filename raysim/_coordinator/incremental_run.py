@@ -12,12 +12,12 @@ from typing import TYPE_CHECKING, Any
 
 from raysim._clients.hardware.torch_defaults import use_torch_defaults
 from raysim._clients.neural_network.buffers_and_frozen_weights import StateChanged
-from raysim._coordinator.legacy.checkpoint_choices import read_resume_choices
+from raysim._coordinator.legacy.checkpoint_device_and_backend import read_resume_choices
 from raysim._coordinator.listeners.events import EventLog
-from raysim._coordinator.preparation.resume_choices import ResumeChoices
+from raysim._coordinator.preparation.settings_from_checkpoint import ResumeChoices
 from raysim._coordinator.run_driver import RunDriver
 from raysim._coordinator.run_folder.writer import checkpoint_metadata
-from raysim._core.server import Server
+from raysim._core.server_state import Server
 from raysim._experiment.storage import checkpoint, manifest
 
 if TYPE_CHECKING:

@@ -23,23 +23,29 @@ from raysim._coordinator.listeners.events import (
     stop_gracefully_on_signal,
 )
 from raysim._coordinator.listeners.logger_listener import Loggers, RunLogging
-from raysim._coordinator.outcome import RunOutcome
 from raysim._coordinator.run_driver import drive_run
-from raysim._coordinator.run_folder import resuming, writer
+from raysim._coordinator.run_folder import resume_checks, writer
+from raysim._coordinator.run_outcome import RunOutcome
 from raysim._core.common.name_hints import with_argument_hints
-from raysim._core.files.file_paths import make_field_paths_absolute, paths_in_experiment
-from raysim._core.files.folder_names import command, expand_user_path
+from raysim._core.files.check_folder_names import command, expand_user_path
+from raysim._core.files.path_fields import make_field_paths_absolute, paths_in_experiment
 from raysim._core.interfaces import DataError
 from raysim._core.placement import IN_JOB, IN_WORKER, Placement
 from raysim._core.plugin import ConfigError
-from raysim._core.user_code import component_copies
+from raysim._core.user_code import reset_components
 from raysim._core.warning_categories import InfrastructureWarning
 from raysim._experiment.config.writing import user_objects_in_rounds
 from raysim._experiment.experiment_file import read_file
 from raysim._experiment.result import Result
 from raysim._experiment.simulation import Simulation
-from raysim._experiment.storage import experiment_comparison, file_io, folder_lock, provenance, reading
-from raysim._experiment.storage.moved_files import path_or_glob_exists
+from raysim._experiment.storage import (
+    file_io,
+    folder_lock,
+    provenance,
+    read_run_folder,
+    refuse_changed_experiment,
+)
+from raysim._experiment.storage.find_moved_files import path_or_glob_exists
 from raysim._report.progress import RunProgress
 
 
@@ -98,7 +104,7 @@ def drive(
         on_event: see ``Simulation.run``.
         group: loggers of the study that the run belongs to; None to start the run's own.
     """
-    component_copies.restore_component_attributes(
+    reset_components.restore_component_attributes(
         user_objects_in_rounds(simulation)
     )  # before its record is written
     simulation = with_absolute_paths(simulation)
@@ -171,7 +177,7 @@ def resume(
         CheckpointError: the run is too damaged to continue.
     """
     path = file_io.normalise_path_or_url(folder)
-    status = reading.read_status_or_start(path)
+    status = read_run_folder.read_status_or_start(path)
     if file_io.content(path, "run.json") is None:
         folder_lock.require_started_run(path)
     if overrides:
@@ -179,10 +185,10 @@ def resume(
             raise ConfigError(
                 "Give either overrides or a Simulation, not both. Change the Simulation directly."
             )
-        recorded = experiment_comparison.experiment(path, None)
+        recorded = refuse_changed_experiment.experiment(path, None)
         simulation = recorded.from_yaml(provenance.experiment_text(recorded), list(overrides))
     _require_unfinished(path, status, simulation)
-    wanted = experiment_comparison.experiment(
+    wanted = refuse_changed_experiment.experiment(
         path, None if simulation is None else with_absolute_paths(simulation)
     )
     if file_io.is_url(path):
@@ -210,11 +216,11 @@ def run_or_resume(simulation: Simulation, folder: str | Path, *, progress: bool 
     path = file_io.normalise_path_or_url(folder)
     if file_io.content(path, "run.json") is None:
         return drive(simulation, path, progress=progress)
-    status = reading.read_status(path)
+    status = read_run_folder.read_status(path)
     complete = status["status"] == "finished" and simulation.rounds <= status["round"]
     if complete or status["status"] == "diverged":
-        simulation = experiment_comparison.experiment(path, with_absolute_paths(simulation))
-        resuming.require_unchanged_data_files(path, simulation)
+        simulation = refuse_changed_experiment.experiment(path, with_absolute_paths(simulation))
+        resume_checks.require_unchanged_data_files(path, simulation)
         return None
     return resume(path, simulation, progress=progress)
 

@@ -9,16 +9,9 @@ from typing import Any
 import numpy as np
 from torch import Tensor
 
+from raysim._clients.backend_choice import initial_backend
 from raysim._clients.backends.block_size import count_work_shares
-from raysim._clients.client_kinds import Kinds
-from raysim._clients.execution import initial_backend
-from raysim._clients.hardware.allocator import release_freed_memory
-from raysim._clients.hardware.gpu_choice import training_flops
-from raysim._clients.hardware.hardware_fingerprint import require_portable
-from raysim._clients.hardware.memory_estimate import expected_distinct_clients
-from raysim._clients.neural_network.buffers_and_frozen_weights import ExtraStateTensors
-from raysim._clients.neural_network.functional_call import NetworkFunction
-from raysim._clients.round_plan import (
+from raysim._clients.client_blocks import (
     ALIKE,
     PerClientOverrides,
     RoundPlan,
@@ -27,38 +20,49 @@ from raysim._clients.round_plan import (
     plan_round,
     sample_cohort_ids,
 )
+from raysim._clients.client_kinds import Kinds
+from raysim._clients.hardware.gpu_or_cpu_choice import training_flops
+from raysim._clients.hardware.hardware_fingerprint import require_portable
+from raysim._clients.hardware.malloc_tuning import release_freed_memory
+from raysim._clients.hardware.memory_estimate import expected_distinct_clients
+from raysim._clients.neural_network.buffers_and_frozen_weights import ExtraStateTensors
+from raysim._clients.neural_network.functional_call import NetworkFunction
 from raysim._clients.row_layout import Layout
 from raysim._clients.rows.personal_layers import default_personal_parameters, make_row_layout
 from raysim._clients.worker import WorkerSetup
-from raysim._coordinator import restarts
+from raysim._coordinator import restart_on_changed_buffers
 from raysim._coordinator.preparation import minimum_memory, preparation_cache
 from raysim._coordinator.preparation.batch_norm_checks import check_running_stats_support
-from raysim._coordinator.preparation.client_kinds import assign_client_kinds
-from raysim._coordinator.preparation.device import RuleTrial
-from raysim._coordinator.preparation.execution_stage import choose_device_and_backend
-from raysim._coordinator.preparation.memory_sizes import ByteSizes, estimate_byte_sizes
-from raysim._coordinator.preparation.message_stage import (
+from raysim._coordinator.preparation.build_and_check_network import (
+    BuiltNetwork,
+    build_network,
+    warn_of_double_softmax,
+)
+from raysim._coordinator.preparation.build_channel_and_clock import (
     build_channel,
     build_simulated_client_times,
     match_graph_to_client_names,
 )
-from raysim._coordinator.preparation.network_choice import report_plain_copy_fallback
-from raysim._coordinator.preparation.network_stage import BuiltNetwork, build_network, warn_of_double_softmax
-from raysim._coordinator.preparation.resume_choices import ResumeChoices
-from raysim._coordinator.preparation.step_counters import require_warm_up_ends
-from raysim._coordinator.preparation.unbatched_optimizers import safe_block_size_for_optimizer
-from raysim._coordinator.privacy.example_privacy import calibrate_dpsgd_noise
+from raysim._coordinator.preparation.build_client_networks import assign_client_kinds
+from raysim._coordinator.preparation.choose_device import RuleTrial
+from raysim._coordinator.preparation.choose_device_and_backend import choose_device_and_backend
+from raysim._coordinator.preparation.detect_unbatched_optimizers import safe_block_size_for_optimizer
+from raysim._coordinator.preparation.memory_sizes import ByteSizes, estimate_byte_sizes
+from raysim._coordinator.preparation.network_call_mode import report_plain_copy_fallback
+from raysim._coordinator.preparation.refuse_warmup_counters import require_warm_up_ends
+from raysim._coordinator.preparation.settings_from_checkpoint import ResumeChoices
+from raysim._coordinator.privacy.dpsgd_budgets import calibrate_dpsgd_noise
 from raysim._core import streams
 from raysim._core.interfaces import Dataset
-from raysim._core.machine import large_vectors
+from raysim._core.machine import mmap_tensor_pool
 from raysim._core.optimizer_calls import state_size_per_client
-from raysim._exchange.channel.channel import Channel
+from raysim._exchange.channel.transform_pipeline import Channel
 from raysim._exchange.clock.client_times import ClientTimes
+from raysim._exchange.evaluation.choose_held_out_examples import training_client_mask
 from raysim._exchange.evaluation.client_names import build_client_roster
-from raysim._exchange.evaluation.held_out import training_client_mask
 from raysim._exchange.rule import Rule
 from raysim._experiment.simulation import Simulation, check_client_shards, check_stop_rule_metrics
-from raysim._experiment.stopping import stops_of
+from raysim._experiment.stop_rules import stops_of
 from raysim.rules.asynchronous import fraction_finishing_per_round
 
 
@@ -126,7 +130,7 @@ class PreparedExperiment:
 
     def initial(self) -> Tensor:
         """Return the initial shared parameters, [P]."""
-        return large_vectors.copy(self.layout.shared(self.network.initial()))
+        return mmap_tensor_pool.copy(self.layout.shared(self.network.initial()))
 
     @property
     def row(self) -> int:
@@ -142,7 +146,7 @@ class PreparedExperiment:
     @property
     def large(self) -> bool:
         """True if vectors of the model's size take most of the run's memory."""
-        return 4 * self.network.P >= large_vectors.LARGE
+        return 4 * self.network.P >= mmap_tensor_pool.LARGE
 
     @property
     def shares(self) -> int:
@@ -223,7 +227,7 @@ def prepare(
     simulation: Simulation,
     resumed: ResumeChoices | None = None,
     read: Dataset | None = None,
-    found: ExtraStateTensors = restarts.NOTHING,
+    found: ExtraStateTensors = restart_on_changed_buffers.NOTHING,
     try_rule: RuleTrial | None = None,
 ) -> PreparedExperiment:
     """Load the data, check the network, and choose backend and block.
@@ -232,7 +236,8 @@ def prepare(
         simulation: the experiment.
         resumed: the choices that the checkpoint records, if the run is resumed.
         read: the data, if they are read already.
-        found: the buffers and frozen weights that earlier attempts saw training change (see ``restarts.py``).
+        found: the buffers and frozen weights that earlier attempts saw training change (see
+            ``restart_on_changed_buffers.py``).
         try_rule: see ``choose_device``.
 
     Raises:
@@ -242,7 +247,9 @@ def prepare(
     dataset, shards = _load_data(simulation, read)
     attempt = functools.partial(_prepare_with_loaded_data, simulation, dataset, shards, resumed, try_rule)
     # The checks may find buffers that training changes; the run is then prepared again.
-    prepared = attempt(found) if resumed else restarts.retry_on_new_shared_state(attempt, found)
+    prepared = (
+        attempt(found) if resumed else restart_on_changed_buffers.retry_on_new_shared_state(attempt, found)
+    )
     # Timing the backends takes steps before the coordinator checks their memory, so check it here.
     if prepared.backend == "fastest" and not simulation.placement.actors:
         prepared.require_step()
@@ -261,7 +268,7 @@ def _prepare_with_loaded_data(
 ) -> PreparedExperiment:
     """Run the stages that follow the loading of the data; arguments as for ``prepare``."""
     build = functools.partial(build_network, sim, dataset, shards, resumed, found)
-    is_usual = found == restarts.NOTHING and not resumed
+    is_usual = found == restart_on_changed_buffers.NOTHING and not resumed
     networks = preparation_cache.get_or_make("network", sim, build) if is_usual else build()
     network = networks.function
     if resumed is None:

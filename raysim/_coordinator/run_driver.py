@@ -12,8 +12,8 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any, TypeVar
 
-from raysim._clients.hardware.allocator import release_freed_memory, reusing_memory
 from raysim._clients.hardware.gpu_memory import empty_cache_on_exit
+from raysim._clients.hardware.malloc_tuning import release_freed_memory, reusing_memory
 from raysim._clients.hardware.threads import threads
 from raysim._clients.hardware.torch_defaults import use_torch_defaults
 from raysim._clients.neural_network.buffers_and_frozen_weights import (
@@ -21,24 +21,27 @@ from raysim._clients.neural_network.buffers_and_frozen_weights import (
     NeedsPlainCopies,
     StateChanged,
 )
-from raysim._clients.numba_kernels.cache import is_filled
-from raysim._coordinator import restarts
+from raysim._clients.numba_kernels.cache_folder import is_filled
+from raysim._coordinator import restart_on_changed_buffers
 from raysim._coordinator.coordinator import Coordinator
-from raysim._coordinator.invariants.on_gpu import why_rule_may_fail_on_gpu
-from raysim._coordinator.legacy.checkpoint_choices import read_resume_choices, with_legacy_round_definition
-from raysim._coordinator.legacy.reader_corrections import load_legacy_data_for_resume
+from raysim._coordinator.invariants.check_rule_on_gpu import why_rule_may_fail_on_gpu
+from raysim._coordinator.legacy.checkpoint_device_and_backend import (
+    read_resume_choices,
+    with_legacy_round_definition,
+)
+from raysim._coordinator.legacy.data_reader_bugs import load_legacy_data_for_resume
 from raysim._coordinator.listeners.events import EventLog, Watch
 from raysim._coordinator.listeners.ray_metrics import Telemetry
-from raysim._coordinator.outcome import RunOutcome
 from raysim._coordinator.preparation import peak_memory
 from raysim._coordinator.preparation.device_advice import describe_training_hardware, idle_hardware_advice
-from raysim._coordinator.preparation.resume_choices import ResumeChoices
+from raysim._coordinator.preparation.settings_from_checkpoint import ResumeChoices
 from raysim._coordinator.prepare import PreparedExperiment, prepare
 from raysim._coordinator.run_folder.writer import RunFolder, RunRecord
+from raysim._coordinator.run_outcome import RunOutcome
 from raysim._coordinator.worker_group import HostLost, LocalWorkerGroup, NoHosts
 from raysim._core.interfaces import Dataset
-from raysim._core.machine import large_vectors
-from raysim._core.user_code import component_copies
+from raysim._core.machine import mmap_tensor_pool
+from raysim._core.user_code import reset_components
 from raysim._core.warning_categories import PerformanceWarning
 from raysim._experiment.config.writing import user_objects_in_rounds
 from raysim._experiment.simulation import Simulation
@@ -110,11 +113,11 @@ def drive_run(
 def reuse_memory() -> Iterator[None]:
     """Cache freed memory and the server's vectors between rounds. Use it only if the run is alone in its process."""
     with reusing_memory():
-        large_vectors.set_vector_caching(True)
+        mmap_tensor_pool.set_vector_caching(True)
         try:
             yield
         finally:
-            large_vectors.set_vector_caching(False)
+            mmap_tensor_pool.set_vector_caching(False)
 
 
 class RunDriver:
@@ -150,12 +153,14 @@ class RunDriver:
         self._reserved = reserved
         self._while_running = while_running
         self._workers = ExitStack()
-        self._found = restarts.NOTHING  # the tensors that abandoned attempts saw training change
+        self._found = (
+            restart_on_changed_buffers.NOTHING
+        )  # the tensors that abandoned attempts saw training change
         self._has_workers = self._gave_up = False
 
     def start(self, resumed: ResumeChoices | None = None, read: Dataset | None = None) -> None:
         """Start the workers, and evaluate the initial model or restore the folder's checkpoint; see ``prepare``."""
-        self._found = restarts.NOTHING
+        self._found = restart_on_changed_buffers.NOTHING
         self._run_with_restarts(lambda: self._prepare_and_start(resumed, read), again=lambda: None)
 
     @use_torch_defaults()
@@ -183,14 +188,14 @@ class RunDriver:
             self._prepare_and_start(None, None)
             return again()
 
-        return restarts.retry_on_new_shared_state(attempt, self._found, self._give_up)
+        return restart_on_changed_buffers.retry_on_new_shared_state(attempt, self._found, self._give_up)
 
     def _prepare_and_start(self, resumed: ResumeChoices | None, read: Dataset | None) -> None:
         """Prepare the experiment, start its workers and coordinator, and evaluate or restore the model."""
         parts = user_objects_in_rounds(self._simulation)
         if resumed is None:
-            component_copies.restore_component_attributes(parts)
-        self._workers.enter_context(component_copies.track_attribute_changes(parts))
+            reset_components.restore_component_attributes(parts)
+        self._workers.enter_context(reset_components.track_attribute_changes(parts))
         with self._log.forward_warnings():
             prepared = prepare(
                 self._simulation, resumed, read, self._found, try_rule=why_rule_may_fail_on_gpu
@@ -225,7 +230,9 @@ class RunDriver:
 
 
 def start_standalone_coordinator(
-    simulation: Simulation, watch: Watch | None = None, found: ExtraStateTensors = restarts.NOTHING
+    simulation: Simulation,
+    watch: Watch | None = None,
+    found: ExtraStateTensors = restart_on_changed_buffers.NOTHING,
 ) -> Coordinator:
     """Prepare an experiment and start its workers; return the coordinator, which writes no folder.
 

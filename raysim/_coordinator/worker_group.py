@@ -10,17 +10,17 @@ from typing import Any, Protocol
 import numpy as np
 from torch import Tensor
 
+from raysim._clients.client_blocks import RoundPlan
 from raysim._clients.datasets.evaluation_sets import TEST, EvalResults, chunks
 from raysim._clients.hardware import gpu_memory
 from raysim._clients.hardware.hardware_fingerprint import kernels
-from raysim._clients.round_plan import RoundPlan
 from raysim._clients.rows.gossip_mixing import Mixing
 from raysim._clients.worker import ClientWorker, WorkerSetup
-from raysim._coordinator.audit.on_worker import AuditRequest, find_fault
-from raysim._exchange.channel.at_server.by_client_kind import run_exchange_per_kind
+from raysim._coordinator.audit.audit_on_worker import AuditRequest, find_fault
 from raysim._exchange.channel.at_server.server_training import run_server_work_on_gpu
-from raysim._exchange.channel.block_reply import run_exchange_on_worker
-from raysim._exchange.channel.exchange import Exchange, Partial, WorkerGroup
+from raysim._exchange.channel.at_server.split_exchange_by_network import run_exchange_per_kind
+from raysim._exchange.channel.requests_and_replies import Exchange, Partial, WorkerGroup
+from raysim._exchange.channel.run_client_function import run_exchange_on_worker
 from raysim._experiment.storage import checkpoint
 
 
@@ -48,7 +48,7 @@ class RunWorkerGroup(WorkerGroup, Protocol):
         ...
 
     def find_fault(self, audit: AuditRequest, x_P: Tensor) -> str:
-        """Run an audit on one worker; see ``audit/on_worker.py``."""
+        """Run an audit on one worker; see ``audit/audit_on_worker.py``."""
         ...
 
     def save_rows(self, folder: Path) -> int:

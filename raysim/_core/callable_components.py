@@ -12,7 +12,7 @@ import keyword
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any, ClassVar, TypeVar
 
-from raysim._core.function_arguments import CLIENT, Binding
+from raysim._core.match_function_arguments import CLIENT, Binding
 from raysim._core.plugin import ConfigError, Plugin, shown
 from raysim._core.traits import TRAITS
 

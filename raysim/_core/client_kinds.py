@@ -11,10 +11,10 @@ import numpy as np
 from torch import Tensor, nn
 
 from raysim._core import streams
-from raysim._core.by_client_name import series_to_mapping
 from raysim._core.interfaces import Dataset, Model
 from raysim._core.plugin import ConfigError
 from raysim._core.traits import get_component_trait
+from raysim._core.values_by_client_name import series_to_mapping
 
 Assign = Literal["random", "speed"] | tuple[int, ...] | dict[str | int, int]
 """Who gets which network: by chance, the costliest to the fastest devices, or the number of each client's kind,

@@ -14,10 +14,10 @@ from scipy.sparse import csr_array
 from torch import Tensor, nn
 
 from raysim import old_names
-from raysim._core.by_client_name import ClientNames
-from raysim._core.local_training import Local
-from raysim._core.optimizer import Accumulation, Coefficient, Objective, Optimizer, Rows
+from raysim._core.local_training_settings import Local
+from raysim._core.optimizer_interface import Accumulation, Coefficient, Objective, Optimizer, Rows
 from raysim._core.plugin import ConfigError, DataError, Plugin
+from raysim._core.values_by_client_name import ClientNames
 
 __all__ = [
     "Accumulation",
@@ -40,7 +40,7 @@ __all__ = [
 ]
 
 __getattr__ = old_names.names(
-    __name__, Rule="raysim._exchange.rule", Probe="raysim._exchange.evaluation.probe"
+    __name__, Rule="raysim._exchange.rule", Probe="raysim._exchange.evaluation.probe_interface"
 )
 
 

@@ -9,9 +9,9 @@ from fnmatch import fnmatchcase
 from typing import Any, NamedTuple
 
 from raysim._core.common.name_hints import with_argument_hints
-from raysim._core.optimizer import Optimizer
+from raysim._core.optimizer_interface import Optimizer
 from raysim._core.plugin import ConfigError, CountOrZero, NonNegative, Plugin, Rate, fields_of
-from raysim._core.user_training import NoOptimizer, OwnOptimizer
+from raysim._core.user_training_components import NoOptimizer, OwnOptimizer
 
 SETTINGS = ("optimizer", "lr", "lr_factor", "weight_decay")
 

@@ -13,7 +13,7 @@ from pydantic import BeforeValidator
 from torch import Tensor, nn
 from torch.nn import functional as F
 
-from raysim._core.common.torch_losses import (
+from raysim._core.common.recognise_torch_losses import (
     ELEMENTWISE,
     is_bce_of_probabilities,
     is_bce_with_logits,

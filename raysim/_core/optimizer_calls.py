@@ -19,8 +19,8 @@ import torch
 from torch import Tensor
 from torch.nn import functional as F
 
-from raysim._core.common.nested_tensors import map_leaves, map_tensors
-from raysim._core.optimizer import SHAPES, Coefficient, Optimizer, Rows, StepLoss
+from raysim._core.common.map_nested_tensors import map_leaves, map_tensors
+from raysim._core.optimizer_interface import SHAPES, Coefficient, Optimizer, Rows, StepLoss
 from raysim._core.plugin import ConfigError
 
 NOT_KEPT = (

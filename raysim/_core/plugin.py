@@ -20,7 +20,7 @@ from typing import Annotated, Any, ClassVar
 
 from pydantic import ConfigDict, Field, InstanceOf, TypeAdapter, ValidationError
 
-from raysim._core.common import name_hints, value_hints
+from raysim._core.common import name_hints, yaml_mistake_hints
 from raysim._core.traits import prevent_traits_as_defaults
 from raysim._core.value_conversion import LEVELS, NotPlain, plain
 
@@ -273,7 +273,10 @@ def _validate_value(where: str, adapter: TypeAdapter, value: Any) -> Any:
         field = where.rpartition(".")[2]
         if "is_instance_of" in str(error):
             cure = _non_component_hint(field, value) or cure
-        cure = value_hints.hint_for_rejected_value(field, value, [e["type"] for e in error.errors()]) or cure
+        cure = (
+            yaml_mistake_hints.hint_for_rejected_value(field, value, [e["type"] for e in error.errors()])
+            or cure
+        )
         raise ConfigError(f"{where} {_validation_error_clause(error)}, got {shown(value)}.{cure}") from None
 
 

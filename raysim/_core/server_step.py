@@ -9,13 +9,13 @@ from typing import NamedTuple
 
 from torch import Tensor
 
-from raysim._core.machine import large_vectors
-from raysim._core.optimizer import Optimizer
+from raysim._core.machine import mmap_tensor_pool
 from raysim._core.optimizer_calls import (
     call_server_update,
     init_persistent_state,
     is_user_optimizer,
 )
+from raysim._core.optimizer_interface import Optimizer
 
 RunJobs = Callable[[Iterable[Callable[[], object]]], object]
 """A function that runs jobs in any order or concurrently, and returns when all are done."""
@@ -38,11 +38,11 @@ class Stepper:
         self, optimizer: Optimizer, x_P: Tensor, grad_P: Tensor, state: Mapping[str, Tensor], lr: float
     ) -> Stepped:
         """Take one optimiser step on copies of the model [P] and the state, so that a round can be undone."""
-        x_1P = large_vectors.copy(x_P).unsqueeze(0)
+        x_1P = mmap_tensor_pool.copy(x_P).unsqueeze(0)
         rows = init_persistent_state(optimizer, x_1P)
         for name in state.keys() if is_user_optimizer(optimizer) else rows.keys() & state.keys():
-            rows[name] = large_vectors.copy(state[name]).unsqueeze(0)
-        rows = call_server_update(optimizer, x_1P, large_vectors.copy(grad_P).unsqueeze(0), rows, lr)
+            rows[name] = mmap_tensor_pool.copy(state[name]).unsqueeze(0)
+        rows = call_server_update(optimizer, x_1P, mmap_tensor_pool.copy(grad_P).unsqueeze(0), rows, lr)
         return Stepped(x_1P[0], {**state, **{name: value[0] for name, value in rows.items()}})
 
     @contextmanager

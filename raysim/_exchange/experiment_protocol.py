@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from typing import Protocol
 
-from raysim._core.local_training import Local
-from raysim._exchange.channel.transforms import Attack, Compressor, Privacy
+from raysim._core.local_training_settings import Local
+from raysim._exchange.channel.transform_base_classes import Attack, Compressor, Privacy
 from raysim._exchange.clock.base_classes import Waiting
 from raysim._exchange.clock.devices import Devices
-from raysim._exchange.evaluation.evaluation import Evaluation
-from raysim._exchange.evaluation.probe import Probe
+from raysim._exchange.evaluation.evaluation_settings import Evaluation
+from raysim._exchange.evaluation.probe_interface import Probe
 from raysim._exchange.rule import Rule
 from raysim.selection import Selection
 

@@ -13,9 +13,9 @@ from torch import Tensor
 from raysim._clients.cohort import Cohort
 from raysim._core.client_kinds import Kind
 from raysim._core.interfaces import RuleTraits
-from raysim._core.server import Server
+from raysim._core.server_state import Server
 from raysim._core.traits import get_component_trait
-from raysim._exchange.channel.clients import Clients
+from raysim._exchange.channel.clients_api import Clients
 
 ClientGroups = int | str | tuple[int | str, ...] | dict[str | int, int | str]
 """A number of groups, a column of the data that names each client's group, or each client's group: in a list,

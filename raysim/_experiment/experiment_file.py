@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Sequence
 from pathlib import Path
 
-from raysim._core.files.file_paths import resolve_paths_in_folder
-from raysim._core.files.folder_names import command, expand_user_path
+from raysim._core.files.check_folder_names import command, expand_user_path
+from raysim._core.files.path_fields import resolve_paths_in_folder
 from raysim._core.plugin import ConfigError
-from raysim._core.user_code.code_header import strip_code_folders
+from raysim._core.user_code.find_moved_code import candidate_code_folders
 from raysim._core.user_code.import_paths import search_modules_in
-from raysim._core.user_code.search_folders import candidate_code_folders
+from raysim._core.user_code.yaml_code_header import strip_code_folders
 from raysim._experiment.config.dotted_paths import override
 from raysim._experiment.config.reading import SEVERAL, build_experiment, read
 from raysim._experiment.config.yaml_text import read_text

@@ -17,12 +17,12 @@ from raysim._clients.neural_network.export import KINDS, SUFFIXES, save_network
 from raysim._clients.neural_network.export_check import Inputs, explain_export_errors
 from raysim._core import streams
 from raysim._core.files.atomic_writes import staged_folder
-from raysim._core.files.folder_names import expand_user_path
+from raysim._core.files.check_folder_names import expand_user_path
 from raysim._core.plugin import ConfigError, DataError
 from raysim._core.warning_categories import ResultWarning
 from raysim.data.common.optional_packages import import_optional
 from raysim.data.tokenizers import Pretrained, portable
-from raysim.data.tokens import run_tokenizer
+from raysim.data.tokens import find_run_tokenizer
 from raysim.models import adapter_folder, building, language_folder, text_folder
 from raysim.models.lora import adapted_layers
 from raysim.models.pretrained import silence_transformers
@@ -134,7 +134,7 @@ def save_language_model(
     import_optional("transformers", "hf")
     tokenizer, caution = None, ""
     try:
-        tokenizer = run_tokenizer.rebuild_run_tokenizer(data, notes)
+        tokenizer = find_run_tokenizer.rebuild_run_tokenizer(data, notes)
     except DataError as error:
         caution = (
             f"{folder} has the network, but no tokenizer. {error} Add the one that made the tokens with "
@@ -188,22 +188,22 @@ def save_table_predictor(
         table: the table it was trained on.
         notes: ``Dataset.notes`` of the training rows.
     """
-    from raysim.data.tables import new_rows, program_check
+    from raysim.data.tables import check_exported_model, predict_new_rows
 
     if table.text:
         raise ConfigError(
             "After a run on a table's text, a folder can hold the model TextEncoder, or adapters. Save this network "
             "as .safetensors, .pt2 or .onnx."
         )
-    new_rows.require_shared_encoding(notes)
+    predict_new_rows.require_shared_encoding(notes)
     with staged_folder(folder) as place, tempfile.TemporaryDirectory() as scratch:
         network = Path(scratch) / "model.onnx"
         save_network(module, network, inputs)  # refuses if onnx is missing
-        from raysim.data.tables import onnx_program
+        from raysim.data.tables import onnx_export
 
-        _, scores = new_rows.call_network(module, inputs(), notes)
-        onnx_program.write(place, network, table, notes, scores)
-        program_check.require_same_predictions(place / "model.onnx", module, table, notes)
+        _, scores = predict_new_rows.call_network(module, inputs(), notes)
+        onnx_export.write(place, network, table, notes, scores)
+        check_exported_model.require_same_predictions(place / "model.onnx", module, table, notes)
 
 
 def _warn_of_standardised_outputs(unit: building.InUnit | None, path: Path) -> None:

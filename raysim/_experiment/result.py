@@ -20,22 +20,23 @@ from raysim import old_names
 from raysim._clients.client_kinds import Kinds
 from raysim._clients.hardware.torch_defaults import use_torch_defaults
 from raysim._clients.neural_network import buffers_and_frozen_weights, torch_generator
-from raysim._clients.neural_network.copying import copy_network
-from raysim._clients.neural_network.running_statistics import trained_state_tensors
+from raysim._clients.neural_network.batch_norm_buffers import trained_state_tensors
+from raysim._clients.neural_network.copy_network import copy_network
 from raysim._clients.rows.personal_layers import server_model_with_personal_mean
 from raysim._core import streams
 from raysim._core.common.name_hints import instance_getattr_with_hint
 from raysim._core.interfaces import DataError, Dataset
 from raysim._core.plugin import ConfigError
-from raysim._core.server import Server, ServerState
+from raysim._core.server_state import Server, ServerState
 from raysim._core.traits import get_component_trait
 from raysim._core.warning_categories import ResultWarning
-from raysim._exchange.evaluation.client_kind_models import OF_CLIENTS
-from raysim._exchange.evaluation.prediction import RulePredictionHooks
+from raysim._exchange.evaluation.global_model_per_client_kind import OF_CLIENTS
+from raysim._exchange.evaluation.rule_prediction_hooks import RulePredictionHooks
 from raysim._exchange.rule import has_custom_predict
 from raysim._experiment.simulation import Simulation
-from raysim._experiment.storage import client_models, experiment_comparison, file_io, reading
+from raysim._experiment.storage import file_io, read_client_model, read_run_folder, refuse_changed_experiment
 from raysim._experiment.storage.rebuild_network import ADVICE, NetworkRebuilder
+from raysim._report.column_formatting import format_with_unit, label
 from raysim._report.formatted_table import Format, render_tables
 from raysim._report.headline_metric import (
     default_headline_column,
@@ -44,10 +45,9 @@ from raysim._report.headline_metric import (
     is_personalised_run,
     metrics_table,
 )
-from raysim._report.notebook import image
-from raysim._report.plots import curves, plot_run_overview
-from raysim._report.tables import final_and_best_value, final_values_table, summarise_runs
-from raysim._report.units import format_with_unit, label
+from raysim._report.learning_curves import curves, plot_run_overview
+from raysim._report.notebook_output import image
+from raysim._report.run_tables import final_and_best_value, final_values_table, summarise_runs
 from raysim.data.tables.tabular_data import Table
 from raysim.models import building
 
@@ -221,7 +221,7 @@ class Result:
         round = int(self.totals.get("round", 0)) if round is None else round
         return [
             self._network_with_weights(x_P).eval()
-            for x_P in client_models.read_server_models(self.folder, round, name)
+            for x_P in read_client_model.read_server_models(self.folder, round, name)
         ]
 
     def _network_for_inference(
@@ -235,7 +235,7 @@ class Result:
             assert self.folder is not None
             assert client is not None
             round = int(self.totals.get("round", 0)) if round is None else round
-            server, kept = client_models.read_server_and_client_state(
+            server, kept = read_client_model.read_server_and_client_state(
                 self.folder, round, self._number(client), self._client_kinds
             )
             RulePredictionHooks(self._source.part("rule"), server, kept.get).register_hooks(module)
@@ -300,7 +300,7 @@ class Result:
         import pandas as pd
 
         if self.folder is not None:
-            return reading.read_cohorts(self.folder, round)
+            return read_run_folder.read_cohorts(self.folder, round)
         table = pd.concat(self._cohorts, ignore_index=True) if self._cohorts else None
         return (
             table
@@ -356,19 +356,19 @@ class Result:
             has_own = tuned or self._personal or self.simulation.rule.own_models
             if not has_own:
                 server = Server(self.x_P, last, ServerState(kinds=self._of_kinds))
-                return client_models.restrict_server_to_kind(server, self._client_kinds, kind).x_P
+                return read_client_model.restrict_server_to_kind(server, self._client_kinds, kind).x_P
         if self.folder is None:
             wanted = f"checkpoint of round {round}" if client in (None, SERVER) else "models of its clients"
             raise ConfigError(f"This run has no folder, and so no {wanted}. Give run() a folder.")
         if client is None or client == SERVER:
-            return server_model_with_personal_mean(reading.read_server_at_round(self.folder, round))
+            return server_model_with_personal_mean(read_run_folder.read_server_at_round(self.folder, round))
         number = self._number(client)
         if not tuned:
-            with contextlib.suppress(client_models.NeedsExamples):
-                return client_models.read_client_model(
+            with contextlib.suppress(read_client_model.NeedsExamples):
+                return read_client_model.read_client_model(
                     self.folder, round, number, self._source.part("rule"), self._client_kinds
                 )
-        from raysim._coordinator.measuring.recomputed_models import (
+        from raysim._coordinator.measuring.recompute_personal_models import (
             recompute_client_model,  # upward, since clients compute
         )
 
@@ -439,7 +439,7 @@ class Result:
                 buffers_and_frozen_weights.parameters_and_buffers(self._module)
             )
         else:
-            names = {} if self.folder is None else reading.read_integer_buffer_dtypes(self.folder)
+            names = {} if self.folder is None else read_run_folder.read_integer_buffer_dtypes(self.folder)
         return {
             name: buffers_and_frozen_weights.TYPES[kind]
             for name, kind in names.items()
@@ -467,12 +467,12 @@ class Result:
             ConfigError: the experiment's data is not a ``Table``.
             DataError: the rows lack a column, or a value cannot be read.
         """
-        from raysim.data.tables import new_rows
+        from raysim.data.tables import predict_new_rows
 
         table = self._table()
         given = str(rows) if isinstance(rows, Path) else rows
         module = self._network_for_inference(None, client, tuned, share_frozen=True).eval()
-        return new_rows.predict(module, table, self.data_notes, given)
+        return predict_new_rows.predict(module, table, self.data_notes, given)
 
     @use_torch_defaults()
     def save(
@@ -668,12 +668,12 @@ class Result:
             CheckpointError: the last checkpoint is damaged.
         """
         place = file_io.normalise_path_or_url(folder)
-        status = reading.read_status(place)
-        simulation = experiment_comparison.recorded_simulation(place, simulation, network)
-        rows = reading.read_metrics(place)
-        last, server = reading.read_last_checkpoint(place, status)
+        status = read_run_folder.read_status(place)
+        simulation = refuse_changed_experiment.recorded_simulation(place, simulation, network)
+        rows = read_run_folder.read_metrics(place)
+        last, server = read_run_folder.read_last_checkpoint(place, status)
         x_P = server_model_with_personal_mean(server)
-        notes = reading.read_data_notes(place)
+        notes = read_run_folder.read_data_notes(place)
         totals = {"round": server.round, **last["tally"]}
         if rows and rows[-1]["round"] > server.round:  # the run diverged, or is in progress
             totals = rows[-1]
@@ -686,8 +686,8 @@ class Result:
             status.get("seconds", 0.0),
             module=None if network is None else building.with_unstandardised_outputs(network, notes),
             totals={name: totals[name] for name in _TOTALS if totals.get(name) is not None},
-            shapes=reading.read_layer_names(place, len(x_P)),
-            clients=reading.read_clients(place, rows=last.get("client_rows", 0)),
+            shapes=read_run_folder.read_layer_names(place, len(x_P)),
+            clients=read_run_folder.read_clients(place, rows=last.get("client_rows", 0)),
             reason=status.get("reason", ""),
             data_notes=notes,
             kinds=server.state.kinds,
@@ -725,4 +725,4 @@ def _has_personalised_rule(experiment: str) -> bool:
     return re.search(rf"\b({'|'.join(personal)})\b", experiment) is not None
 
 
-__getattr__ = old_names.names(__name__, VARIANCE="raysim._clients.neural_network.running_statistics")
+__getattr__ = old_names.names(__name__, VARIANCE="raysim._clients.neural_network.batch_norm_buffers")

@@ -14,48 +14,48 @@ from pydantic import Field
 from torch import nn
 from torch.nn.parameter import is_lazy
 
+from raysim._clients.backend_choice import Execution
+from raysim._clients.client_blocks import Shards
 from raysim._clients.datasets.file_array import LazyArray
 from raysim._clients.datasets.lazy_permutation import AnyOrder
-from raysim._clients.execution import Execution
-from raysim._clients.hardware import global_generators, memory_estimate
+from raysim._clients.hardware import global_random_generators, memory_estimate
 from raysim._clients.hardware.torch_defaults import use_torch_defaults
 from raysim._clients.neural_network import torch_generator
-from raysim._clients.neural_network.copying import copy_network
+from raysim._clients.neural_network.copy_network import copy_network
 from raysim._clients.public_examples import NO_PUBLIC
-from raysim._clients.round_plan import Shards
 from raysim._core import streams
 from raysim._core.common.name_hints import instance_getattr_with_hint, with_argument_hints
 from raysim._core.common.placeholder_data import require_real_arrays
-from raysim._core.files.folder_names import require_valid_folder_name
+from raysim._core.files.check_folder_names import require_valid_folder_name
 from raysim._core.files.job_input_cache import Changed
 from raysim._core.files.read_on_driver import runs_on_driver
 from raysim._core.interfaces import Data, DataError, Dataset, Model, Partition
-from raysim._core.local_training import Local
+from raysim._core.local_training_settings import Local
 from raysim._core.losses import GivenLoss
 from raysim._core.placement import Placement
 from raysim._core.plugin import ConfigError, Count, CountOrZero, NonNegative, Plugin
 from raysim._core.traits import get_component_trait
-from raysim._exchange.channel.transforms import Attack, Compressor, Privacy
+from raysim._exchange.channel.transform_base_classes import Attack, Compressor, Privacy
 from raysim._exchange.clock.base_classes import Waiting
 from raysim._exchange.clock.devices import Devices
-from raysim._exchange.evaluation.client_names import build_client_roster
-from raysim._exchange.evaluation.evaluation import Evaluation
-from raysim._exchange.evaluation.held_out import (
+from raysim._exchange.evaluation.choose_held_out_examples import (
     count_training_clients,
     fit_loss_to_training_split,
     split_held_out_examples,
     training_client_mask,
 )
-from raysim._exchange.evaluation.metric import check_metrics_suit_dataset
-from raysim._exchange.evaluation.probe import Probe
+from raysim._exchange.evaluation.client_names import build_client_roster
+from raysim._exchange.evaluation.evaluation_settings import Evaluation
+from raysim._exchange.evaluation.metric_interface import check_metrics_suit_dataset
+from raysim._exchange.evaluation.probe_interface import Probe
 from raysim._exchange.rule import Rule
 from raysim._experiment import config
+from raysim._experiment.component_compatibility import check_rule_compatibility, warn_of_global_rng_use
 from raysim._experiment.config.dotted_paths import find_ellipses
-from raysim._experiment.rule_checks import check_rule_compatibility, warn_of_global_rng_use
-from raysim._experiment.stopping import Stop
+from raysim._experiment.stop_rules import Stop
 from raysim._report import experiment_repr
+from raysim._report.check_test_set_names import reject_column_name_clashes
 from raysim._report.events import Event
-from raysim._report.test_set_names import reject_column_name_clashes
 from raysim.attacks.periods import merge_periods, poison_by_period
 from raysim.data.common import loading, test_sets
 from raysim.data.leaks import warn_of_leaks
@@ -65,9 +65,9 @@ from raysim.data.partitions.partitioner import as_partition
 from raysim.data.partitions.shared import find_shared_partition, pool_examples, shards_sharing_pool
 from raysim.data.partitions.shifted import apply_shift, nested_shift_partitions
 from raysim.data.public import Public, as_public, partition_non_public, with_public_examples
-from raysim.data.pytorch import user_items
+from raysim.data.pytorch import original_items
+from raysim.data.pytorch.loader_index_ranges import GivenLoaders
 from raysim.data.pytorch.non_array_datasets import fall_back_to_loaders
-from raysim.data.pytorch.user_loaders import GivenLoaders
 from raysim.data.user_data import OwnData, as_data
 from raysim.loggers.logger import Logger
 from raysim.models import building
@@ -241,7 +241,7 @@ class Simulation(Plugin):
         with memory_estimate.explain_out_of_memory(
             f"The partition {type(self.partition).__name__}", "Use fewer clients."
         ):
-            return global_generators.call_and_check_repeatable(
+            return global_random_generators.call_and_check_repeatable(
                 lambda: partition_non_public(self.partition.split, dataset, self.public, self.seed),
                 lambda shares: map(np.asarray, shares),
                 f"The partition {type(self.partition).__name__}",
@@ -346,7 +346,7 @@ def build_seeded_network(model: Model, seed: int, dataset: Dataset, lazy: bool =
         with torch_generator.seeded(streams.key(seed, "model")):
             return building.build(model, dataset, lazy)
 
-    module = global_generators.call_and_check_repeatable(
+    module = global_random_generators.call_and_check_repeatable(
         build_seeded,
         lambda net: (p.detach().cpu().float().numpy() for p in net.parameters() if not is_lazy(p)),
         f"The model {type(model).__name__}",
@@ -368,7 +368,7 @@ def _load_and_partition_data(sim: Simulation, read: Dataset | None) -> tuple[Dat
     check_client_shards(sim, shards)
     dataset = loading.reorder_examples(dataset, order, sim.data, source)
     shifts = nested_shift_partitions(sim.partition)
-    clean = user_items.marks(dataset) if items and (sim.uplink or shifts) else None
+    clean = original_items.marks(dataset) if items and (sim.uplink or shifts) else None
     for shift in shifts:
         dataset = apply_shift(dataset, shift, shards, trains_N, sim.seed)
     dataset = fit_loss_to_training_split(dataset, shards)
@@ -380,21 +380,21 @@ def _load_and_partition_data(sim: Simulation, read: Dataset | None) -> tuple[Dat
     if items:
         for first, data in periods.items():
             periods[first] = dataclasses.replace(
-                data, items=user_items.items_in_stored_order(items, order, data, clean)
+                data, items=original_items.items_in_stored_order(items, order, data, clean)
             )
     return merge_periods(periods), shards
 
 
-def _add_loss_and_extra_sets(sim: Simulation, read: Dataset) -> tuple[Dataset, user_items.Items | None]:
+def _add_loss_and_extra_sets(sim: Simulation, read: Dataset) -> tuple[Dataset, original_items.Items | None]:
     """Return the data with their loss, test sets and public examples; and the items for the user's functions."""
     warn_of_leaks(sim.data, read)
     dataset = dataclasses.replace(read, items=None, test_items=None)
     dataset = loading.with_loss(dataset, sim.loss, type(sim.data).__name__)
     trains = getattr(sim.local, "train", None) is not None
-    items = user_items.user_training_items(read, trains, dataset.loss.of_network)
+    items = original_items.user_training_items(read, trains, dataset.loss.of_network)
     if getattr(sim.evaluation, "function", None) is not None:
-        items = items or user_items.user_training_items(read, True, dataset.loss.of_network)
-        dataset = dataclasses.replace(dataset, test_items=user_items.user_test_items(read))
+        items = items or original_items.user_training_items(read, True, dataset.loss.of_network)
+        dataset = dataclasses.replace(dataset, test_items=original_items.user_test_items(read))
     if not trains:
         require_real_arrays(dataset, "Local.optimizer", "Use Local.train")
     if sim.evaluation.metrics:
@@ -463,7 +463,7 @@ def _read_data_or_placeholder(simulation: Simulation, read: Callable[[Data], Dat
 def _read(data: Data) -> Dataset:
     if type(data).__module__.startswith("raysim.") and not isinstance(data, OwnData):
         return loading.read(data)
-    return global_generators.call_and_check_repeatable(
+    return global_random_generators.call_and_check_repeatable(
         lambda: loading.read(data),
         lambda read: (
             a for a in (read.x_train, read.y_train, read.x_test, read.y_test) if not isinstance(a, LazyArray)

@@ -12,12 +12,12 @@ from pathlib import Path
 from raysim._coordinator.listeners.warning_once import deduplicate_warnings
 from raysim._core.warning_categories import WarningRecord
 from raysim._jobs.progress_file import keep_progress_file_updated
-from raysim._report import broken_pipe, job_display
+from raysim._report import broken_pipe, job_progress_display
 from raysim._report.events import Event, Waiting, Warned
 from raysim._report.job_events import JobListener, Notice, Started
-from raysim._report.job_progress import JobProgress, Kind
+from raysim._report.job_progress_data import JobProgress, Kind
 from raysim._report.job_tracker import JobProgressTracker
-from raysim._report.notebook import in_notebook
+from raysim._report.notebook_output import in_notebook
 from raysim._report.progress import is_interactive_output
 
 Tell = Callable[[str], object]
@@ -78,17 +78,17 @@ def join_or_start_job_reporting(
 def _add_progress_display(job: _JobReporting, prints: bool) -> None:
     console = broken_pipe.console()
     if console.is_interactive:
-        job.views.enter_context(job_display.show_in_terminal(console, job.tracker.current))
+        job.views.enter_context(job_progress_display.show_in_terminal(console, job.tracker.current))
     elif in_notebook():
-        job.views.enter_context(job_display.show_in_notebook(job.tracker.current))
+        job.views.enter_context(job_progress_display.show_in_notebook(job.tracker.current))
     if prints:
-        tell = functools.partial(job_display.print_line, console)
+        tell = functools.partial(job_progress_display.print_line, console)
         is_live = console.is_interactive or in_notebook()
         job.listeners.append(functools.partial(_emit_event_line, tell, with_runs=not is_live))
 
 
 def _emit_event_line(tell: Tell, event: Event, progress: JobProgress, with_runs: bool = True) -> None:
-    if line := job_display.format_event_for_log(event, progress, with_runs):
+    if line := job_progress_display.format_event_for_log(event, progress, with_runs):
         tell(line)
 
 

@@ -24,29 +24,29 @@ import torch
 
 from raysim._actors.snapshot.side_effect_guard import user_objects_in_experiments
 from raysim._clients.hardware import gpu_memory
-from raysim._clients.hardware.gpu_batch_size import ROOM
-from raysim._clients.hardware.gpu_choice import CORES, RoundTimes, estimate_round_times
+from raysim._clients.hardware.clients_per_gpu_batch import ROOM
+from raysim._clients.hardware.gpu_or_cpu_choice import CORES, RoundTimes, estimate_round_times
 from raysim._clients.hardware.threads import usable_cores
-from raysim._coordinator.invariants.on_gpu import why_rule_may_fail_on_gpu
+from raysim._coordinator.invariants.check_rule_on_gpu import why_rule_may_fail_on_gpu
 from raysim._coordinator.invariants.small_experiment import suppress_side_effects
-from raysim._coordinator.preparation.device import (
+from raysim._coordinator.preparation.choose_device import (
     has_usable_gpu,
     is_user_code_written_for_gpu,
     reason_to_avoid_gpu,
 )
 from raysim._coordinator.prepare import PreparedExperiment
-from raysim._core.files.file_systems import reason
+from raysim._core.files.fsspec_storage import reason
 from raysim._core.machine import portable_kernels
-from raysim._core.machine.cores import cores
+from raysim._core.machine.usable_cores import cores
 from raysim._core.placement import IN_JOB, Placement
-from raysim._core.user_code.saved_variables import SavedVariables
+from raysim._core.user_code.save_and_restore_variables import SavedVariables
 from raysim._core.warning_categories import PerformanceWarning
 from raysim._experiment import config
 from raysim._experiment.simulation import Simulation
-from raysim._jobs import local_capacity
+from raysim._jobs import local_time_and_memory
 from raysim._jobs.event_reporting import notify
 from raysim._jobs.hardware_description import AS_PLACED, Hardware, runs_on_cluster_workers
-from raysim._jobs.local_capacity import (
+from raysim._jobs.local_time_and_memory import (
     Kind,
     LocalCapacity,
     can_run_in_subprocess,
@@ -55,7 +55,7 @@ from raysim._jobs.local_capacity import (
     prepare_and_measure_kinds,
 )
 from raysim._jobs.runner import PoolRunner
-from raysim._report.units import format_count
+from raysim._report.column_formatting import format_count
 from raysim.data import Arrays
 
 MOST_PROCESSES = 200  # default limit on the processes of a job, as in Ray Tune; ``concurrent`` overrides it
@@ -163,7 +163,7 @@ class JobWorkload:
             # Code with effects that cannot be undone, such as writing files, starts in this process. That shows
             # whether it also changes the variables of the program.
             if self.can_use_subprocesses and not self._snapshot_user_variables().lasting:
-                return self.capacity.processes if self.capacity.seconds > local_capacity.WORTH else 0
+                return self.capacity.processes if self.capacity.seconds > local_time_and_memory.WORTH else 0
         return 0
 
     def _snapshot_user_variables(self) -> SavedVariables:
@@ -347,7 +347,7 @@ def choose_processes_per_gpu(
     works = (
         prepare_and_measure_kinds(kinds, _estimate_work) if may_choose or (may_stay and sharing > 1) else []
     )
-    if may_stay and sum(work.rounds * work.times.on_gpu for work in works) < local_capacity.WORTH:
+    if may_stay and sum(work.rounds * work.times.on_gpu for work in works) < local_time_and_memory.WORTH:
         sharing = 1
     if may_choose and not _is_faster_on_gpus(job, works, gpus, width, sharing):
         sharing = 0
@@ -441,8 +441,8 @@ def _with_limit(job: JobWorkload, hardware: Hardware) -> Hardware:
         return replace(hardware, most=hardware.most or job.limit)
     from raysim._actors.cluster import (  # import Ray
         capacity,
-        local_ray,
         placement_groups,
+        start_local_ray,
         unreserved_placement,
     )
 
@@ -450,7 +450,7 @@ def _with_limit(job: JobWorkload, hardware: Hardware) -> Hardware:
     bundles = hardware.bundles(placement) * (job.seeds if placement.actors else 1)
     fitting = capacity.count_bundle_sets_that_fit(bundles)
     # Such runs place their actors without reserving resources; see ``placement_groups.reserve``.
-    is_crowded = fitting < 1 and local_ray.is_ray_started_by_raysim() and not placement.gpus_per_actor
+    is_crowded = fitting < 1 and start_local_ray.is_ray_started_by_raysim() and not placement.gpus_per_actor
     if (
         placement.actors
         and job.route != "tune"

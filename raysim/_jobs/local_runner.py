@@ -8,18 +8,18 @@ from collections.abc import Callable, Hashable
 from dataclasses import replace
 from time import monotonic
 
-from raysim._actors.snapshot import snapshot
+from raysim._actors.snapshot import code_snapshot
 from raysim._actors.snapshot.side_effect_guard import (
     FailedOnWorker,
     MustStay,
     SideEffectGuard,
     find_monkey_patch,
 )
-from raysim._coordinator import call_context
+from raysim._coordinator import job_task_context
 from raysim._core.files.job_input_cache import Changed
 from raysim._core.user_code import import_paths
 from raysim._core.warning_categories import PerformanceWarning
-from raysim._jobs import local_capacity
+from raysim._jobs import local_time_and_memory
 from raysim._jobs.event_reporting import notify
 from raysim._jobs.hardware_choice import JobWorkload
 from raysim._jobs.hardware_description import Hardware
@@ -38,7 +38,7 @@ class LocalRunner(PoolRunner):
         self._job = job
         self._may_move = True
         self._handler = signal.getsignal(signal.SIGINT)
-        has_own_code = snapshot.job_has_user_code() and not import_paths.is_command()
+        has_own_code = code_snapshot.job_has_user_code() and not import_paths.is_command()
         self._guard = (
             SideEffectGuard(job.experiments) if has_own_code or job.user_program_components else None
         )
@@ -58,7 +58,7 @@ class LocalRunner(PoolRunner):
             return False  # a run would remove the pool's handler at its end
         return (
             seconds > PROVEN_SLOW
-            or sum(batch.seconds_left() for batch in self._batches) > local_capacity.WORTH
+            or sum(batch.seconds_left() for batch in self._batches) > local_time_and_memory.WORTH
         )
 
     def _move_to_workers(self) -> None:
@@ -91,7 +91,7 @@ class LocalRunner(PoolRunner):
         """See ``Runner``."""
         if not self.has_workers:
             self._wait_for_earlier_items()
-            return call_context.call_then_collect_garbage(function)
+            return job_task_context.call_then_collect_garbage(function)
         if not self._guard:
             return super().call(function, affinity, name)
         failure = ""
@@ -102,11 +102,11 @@ class LocalRunner(PoolRunner):
                 self._fall_back_to_this_process(str(why).partition(". ")[0])
         except FailedOnWorker as error:
             failure = str(error)
-        except call_context.JobStopped:  # another call may have brought the job back
+        except job_task_context.JobStopped:  # another call may have brought the job back
             pass
         self._wait_for_earlier_items()
-        with call_context.defer_signals(), Runner(self.hardware).active():
-            result = call_context.call_then_collect_garbage(function)
+        with job_task_context.defer_signals(), Runner(self.hardware).active():
+            result = job_task_context.call_then_collect_garbage(function)
         if self.has_workers:
             self._fall_back_to_this_process(f"{name} fails in other processes with {failure}")
         return result

@@ -15,20 +15,20 @@ import ray.cloudpickle
 import torch
 from ray.exceptions import RayError
 
-from raysim._actors.cluster import local_ray, placement_groups
-from raysim._actors.cluster.driver_node import DriverNodeHandle
-from raysim._actors.snapshot import exit_handlers, snapshot
+from raysim._actors.cluster import placement_groups, start_local_ray
+from raysim._actors.cluster.driver_file_transfer import DriverNodeHandle
+from raysim._actors.snapshot import code_snapshot, run_exit_handlers
 from raysim._actors.transport import wrap_for_ray
 from raysim._clients.hardware import gpu_memory
-from raysim._coordinator import call_context
-from raysim._coordinator.call_context import CallResult
+from raysim._coordinator import job_task_context
+from raysim._coordinator.job_task_context import CallResult
 from raysim._coordinator.listeners import heartbeat
 from raysim._coordinator.listeners.events import reset_warning_filters
 from raysim._coordinator.preparation.preparation_cache import PreparationCache
 from raysim._coordinator.worker_group import HostLost
-from raysim._core.files.file_systems import reason
+from raysim._core.files.fsspec_storage import reason
 from raysim._core.placement import IN_WORKER
-from raysim._core.user_code.errors import short_traceback
+from raysim._core.user_code.user_error_tracebacks import short_traceback
 from raysim._core.warning_categories import to_warning_records
 
 
@@ -50,8 +50,8 @@ class Worker:
         if 0 < gpus < 1 and torch.cuda.is_available():
             gpu_memory.limit_gpu_share(gpus)
         os.environ[IN_WORKER] = "1"
-        local_ray.unblock_signals_for_children()
-        self._driver = call_context.driver = driver
+        start_local_ray.unblock_signals_for_children()
+        self._driver = job_task_context.driver = driver
         self._reuse = PreparationCache(reused)
 
     def name(self) -> str:
@@ -60,7 +60,7 @@ class Worker:
 
     def call(self, pickled: bytes) -> CallResult:
         """Make a call. Only the loss of another process is raised, so that the call is repeated."""
-        local_ray.unblock_signals_for_children()
+        start_local_ray.unblock_signals_for_children()
         with (
             self._driver.read_data_on_driver() if self._driver else contextlib.nullcontext(),
             self._reuse.active(),
@@ -71,15 +71,17 @@ class Worker:
         ):
             reset_warning_filters()
             try:
-                with snapshot.job_call_context():
+                with code_snapshot.job_call_context():
                     function: Callable[[], Any] = ray.cloudpickle.loads(pickled)
-                    answer = CallResult(call_context.call_then_collect_garbage(function))
+                    answer = CallResult(job_task_context.call_then_collect_garbage(function))
             except (RayError, HostLost):
                 raise
             except (Exception, KeyboardInterrupt) as error:
                 answer = CallResult(error=_picklable_error(error))
-        exit_handlers.flush_files()
-        return replace(answer, warnings=(*to_warning_records(caught), *snapshot.variable_mismatch_warnings()))
+        run_exit_handlers.flush_files()
+        return replace(
+            answer, warnings=(*to_warning_records(caught), *code_snapshot.variable_mismatch_warnings())
+        )
 
     def take_beat(self) -> bool:
         """Return whether a round has ended since the last question."""
@@ -87,7 +89,7 @@ class Worker:
 
     def stop(self) -> None:
         """Ask the call in progress to end."""
-        call_context.STOPPING.set()
+        job_task_context.STOPPING.set()
 
 
 def pickle_call(function: Callable[[], Any]) -> bytes:

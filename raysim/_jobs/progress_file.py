@@ -7,8 +7,8 @@ from collections.abc import Callable
 from pathlib import Path
 
 from raysim._experiment.storage import file_io
-from raysim._report.job_display import update_in_background
-from raysim._report.job_progress import FILE, JobProgress
+from raysim._report.job_progress_data import FILE, JobProgress
+from raysim._report.job_progress_display import update_in_background
 
 PAUSE = 2.0  # seconds between files, which also show that the job is alive
 URL_PAUSE = 10.0

@@ -20,7 +20,7 @@ from typing import Any, TypeVar
 
 import greenlet
 
-from raysim._coordinator.call_context import JobStopped, call_then_collect_garbage
+from raysim._coordinator.job_task_context import JobStopped, call_then_collect_garbage
 from raysim._coordinator.listeners.events import stop_gracefully_on_signal
 from raysim._core.placement import Placement
 from raysim._jobs.hardware_description import AS_PLACED, Hardware
@@ -143,14 +143,14 @@ class PoolRunner(Runner):
         self._awaited: dict[threading.Event, Future[None]] = {}
 
     def _create_pool(self) -> Pool[Any]:
-        from raysim._actors.cluster import driver_node, placement_groups  # import Ray
-        from raysim._jobs.local_workers import LocalPool
-        from raysim._jobs.ray_workers import RayPool
+        from raysim._actors.cluster import driver_file_transfer, placement_groups  # import Ray
+        from raysim._jobs.local_worker_pool import LocalPool
+        from raysim._jobs.ray_worker_pool import RayPool
 
         if self.hardware.is_local:
             return LocalPool(self.hardware.most, self._reused)
         placement_groups.connect(self._placement)
-        driver = self._held.enter_context(driver_node.serve_files())
+        driver = self._held.enter_context(driver_file_transfer.serve_files())
         return RayPool(self._placement, self.hardware, driver, self._reused)
 
     def _get_or_create_pool(self) -> Pool[Any]:

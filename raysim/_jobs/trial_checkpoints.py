@@ -12,13 +12,13 @@ from typing import Any, Protocol
 
 from raysim._clients.hardware.threads import threads
 from raysim._clients.hardware.torch_defaults import use_torch_defaults
-from raysim._coordinator import call_context
+from raysim._coordinator import job_task_context
 from raysim._coordinator.incremental_run import IncrementalRun
 from raysim._coordinator.listeners import heartbeat
 from raysim._coordinator.listeners.events import EventLog, Watch
 from raysim._coordinator.run_driver import reuse_memory
 from raysim._coordinator.run_folder.checkpoint_timer import CheckpointTimer
-from raysim._core.files.file_systems import reason
+from raysim._core.files.fsspec_storage import reason
 from raysim._core.plugin import ConfigError
 from raysim._core.warning_categories import InfrastructureWarning, WarningRecord
 from raysim._experiment.simulation import Simulation
@@ -77,7 +77,7 @@ def train_to_end(work: Resumable, simulation: Simulation, folder: Path | None) -
         KeyboardInterrupt: the job was stopped.
     """
     timer = CheckpointTimer(simulation.checkpoint_seconds if folder else 0)
-    is_stopping = call_context.STOPPING.is_set
+    is_stopping = job_task_context.STOPPING.is_set
     with threads(simulation.placement.threads):
         if folder:
             _load_checkpoint(work, folder / STATE)
@@ -92,8 +92,8 @@ def train_to_end(work: Resumable, simulation: Simulation, folder: Path | None) -
 def _load_checkpoint(work: Resumable, source: Path) -> None:
     with tempfile.TemporaryDirectory(prefix="raysim-") as copy:
         try:
-            if call_context.driver:
-                call_context.driver.receive(source, Path(copy))
+            if job_task_context.driver:
+                job_task_context.driver.receive(source, Path(copy))
                 source = Path(copy)
             if file_io.list_folder(source):
                 work.load(source)
@@ -109,8 +109,8 @@ def _save_checkpoint(work: Resumable, target: Path) -> None:
     try:
         with tempfile.TemporaryDirectory(prefix="raysim-") as written:
             work.save(Path(written))
-            if call_context.driver:
-                call_context.driver.send(Path(written), target)
+            if job_task_context.driver:
+                job_task_context.driver.send(Path(written), target)
             else:
                 partial = Path(shutil.copytree(written, file_io.temporary_name(target)))
                 shutil.rmtree(target, ignore_errors=True)

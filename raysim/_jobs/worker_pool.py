@@ -13,13 +13,13 @@ from concurrent.futures import Future
 from dataclasses import dataclass, field
 from typing import Any, Generic, TypeVar
 
-from raysim._coordinator.call_context import CallResult, JobStopped
 from raysim._coordinator.coordinator import RETRIES
+from raysim._coordinator.job_task_context import CallResult, JobStopped
 from raysim._coordinator.worker_group import HostLost
 from raysim._core.plugin import ConfigError
 from raysim._core.warning_categories import InfrastructureWarning
 from raysim._jobs.event_reporting import notify
-from raysim._report.units import duration
+from raysim._report.column_formatting import duration
 
 GRACE = 25.0  # seconds in which calls may reach a checkpoint after a signal. Slurm usually kills after 30
 SILENCE = 300.0  # seconds without a round after which a run is reported as stalled; more if rounds are slow

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from typing import TYPE_CHECKING, Any, TextIO
 
-from raysim._report.notebook import in_notebook
+from raysim._report.notebook_output import in_notebook
 
 if TYPE_CHECKING:
     from rich.console import Console

@@ -11,12 +11,12 @@ import re
 from collections.abc import Collection, Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
-from raysim._core.common.metric_names import BUILT_IN, USUAL, metric_of_column
+from raysim._core.common.common_metric_names import BUILT_IN, USUAL, metric_of_column
 from raysim._core.traits import get_component_trait
 from raysim._exchange.experiment_protocol import Experiment
 from raysim._exchange.rule import Rule, has_custom_predict
-from raysim._report.columns import find_column_info
-from raysim._report.units import unit
+from raysim._report.column_definitions import find_column_info
+from raysim._report.column_formatting import unit
 
 if TYPE_CHECKING:
     from pandas import DataFrame

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from typing import ClassVar
 
 from raysim._report.events import Event
-from raysim._report.job_progress import JobProgress
+from raysim._report.job_progress_data import JobProgress
 
 JobListener = Callable[[Event, JobProgress], object]
 """Is called with each event, and the progress after it."""

@@ -10,7 +10,7 @@ from typing import Any
 
 from raysim._report.events import Event, Waiting
 from raysim._report.job_events import Advanced, PhaseChanged, Planned, Ranked, RunsEnded, Started
-from raysim._report.job_progress import DONE, WAITING, JobProgress, Kind, MethodProgress, State
+from raysim._report.job_progress_data import DONE, WAITING, JobProgress, Kind, MethodProgress, State
 
 
 class JobProgressTracker:

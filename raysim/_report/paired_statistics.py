@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 import numpy as np
 
-from raysim._report.units import is_loss_column
+from raysim._report.column_formatting import is_loss_column
 
 
 class MeanDifference(NamedTuple):

@@ -14,9 +14,10 @@ from html import escape
 from itertools import takewhile
 from typing import TYPE_CHECKING, Any
 
-from raysim._core.common.metric_names import USUAL
+from raysim._core.common.common_metric_names import USUAL
 from raysim._core.warning_categories import TrainingWarning, WarningRecord
 from raysim._report.broken_pipe import console
+from raysim._report.column_formatting import duration, format_count, format_with_unit, rate
 from raysim._report.events import (
     Evaluated,
     Event,
@@ -28,9 +29,8 @@ from raysim._report.events import (
     Waiting,
     Warned,
 )
-from raysim._report.notebook import UpdatableCellOutput, in_notebook
+from raysim._report.notebook_output import UpdatableCellOutput, in_notebook
 from raysim._report.output_above_progress import redirect_output_above_display
-from raysim._report.units import duration, format_count, format_with_unit, rate
 
 if TYPE_CHECKING:
     from raysim._report.result_protocol import EndedRun
@@ -92,13 +92,13 @@ class RunProgress(Listener):
         """Stop the bar and print the closing table."""
         self._stop()
         if self.shown:
-            from raysim._report.tables import advice, run_summary_table
+            from raysim._report.run_tables import advice, run_summary_table
 
             self.console.print(run_summary_table(result))
             for line in advice(result).splitlines():  # commands are not wrapped, so that they can be copied
                 self.console.print(line, style="bold", markup=False, soft_wrap=line.startswith("  "))
         elif self.shown is None and result.status == "diverged":
-            from raysim._report.tables import advice
+            from raysim._report.run_tables import advice
 
             warnings.warn(advice(result), TrainingWarning, stacklevel=_user_call_stacklevel())
 

@@ -11,9 +11,9 @@ import re
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Literal
 
-from raysim._report import units
-from raysim._report.columns import find_column_info
-from raysim._report.targets import HOW, first_index_at_target
+from raysim._report import column_formatting
+from raysim._report.column_definitions import find_column_info
+from raysim._report.cost_to_target import HOW, first_index_at_target
 
 if TYPE_CHECKING:
     from pandas import DataFrame
@@ -41,7 +41,7 @@ def parse_cost_budget(at: At) -> Budget | None:
     """Return the cost's column and its limit if ``at`` is a budget; else None."""
     for name, limit in at.items() if isinstance(at, dict) else ():
         column = "round" if name == "rounds" else name
-        if units.is_cost_column(column):
+        if column_formatting.is_cost_column(column):
             return column, limit
     return None
 
@@ -103,7 +103,7 @@ def evaluated_rows(rows: Sequence[Row], metric: str) -> list[Row]:
 # ---- how a run went ------------------------------------------------------------------------------------------------
 
 
-def has_diverged(rows: Sequence[Row], at: At = "last", mode: units.Mode | None = None) -> bool:
+def has_diverged(rows: Sequence[Row], at: At = "last", mode: column_formatting.Mode | None = None) -> bool:
     """Return whether a run's last loss is not finite. What happens beyond a budget or a target does not count.
 
     Args:
@@ -137,7 +137,7 @@ def has_loss_exploded(rows: Sequence[Row], deciding: Sequence[Row], metric: str)
 
 
 def progress_towards_target(
-    rows: Sequence[Row], target: Mapping[str, float], mode: units.Mode | None = None
+    rows: Sequence[Row], target: Mapping[str, float], mode: column_formatting.Mode | None = None
 ) -> float:
     """Return the fraction of the way from a run's first value to a target; losses are compared in logarithms."""
     if _first_index_reaching_target(rows, target, mode) is not None:
@@ -242,7 +242,7 @@ def cost_to_target(
     rows: Sequence[Row],
     target: Mapping[str, float],
     cost: str,
-    mode: units.Mode | None = None,
+    mode: column_formatting.Mode | None = None,
     interpolate: bool = False,
 ) -> float:
     """Return what a run had spent when it first reached a target; NaN if it never did.
@@ -287,9 +287,9 @@ def cost_of_interval_before_target(rows: Sequence[Row], target: Mapping[str, flo
 
 
 def _first_index_reaching_target(
-    rows: Sequence[Row], target: Mapping[str, float], mode: units.Mode | None
+    rows: Sequence[Row], target: Mapping[str, float], mode: column_formatting.Mode | None
 ) -> int | None:
     [(metric, value)] = target.items()
     return first_index_at_target(
-        [column_value_or_nan(row, metric) for row in rows], value, units.better(metric, mode, HOW)
+        [column_value_or_nan(row, metric) for row in rows], value, column_formatting.better(metric, mode, HOW)
     )

@@ -6,8 +6,8 @@ from collections.abc import Collection
 from dataclasses import dataclass
 
 from raysim import tuning
-from raysim._coordinator.invariants.findings import Finding, check_invariants, own_parts
-from raysim._coordinator.invariants.invariants import INVARIANTS, describe_error
+from raysim._coordinator.invariants.check_invariants import Finding, check_invariants, own_parts
+from raysim._coordinator.invariants.definitions import INVARIANTS, describe_error
 from raysim._coordinator.invariants.small_experiment import (
     SmallExperiment,
     snapshot_user_variables,
@@ -71,7 +71,7 @@ def check(simulation: Simulation, *, skip: Collection[str] = (), raises: bool = 
         raise ConfigError(
             f"raysim.check needs a Simulation that has your component in it, got {shown(simulation)}."
         )
-    invariants = INVARIANTS | {"vectorising": tuning.single_run_check.check_vectorised_invariant}
+    invariants = INVARIANTS | {"vectorising": tuning.compare_with_single_runs.check_vectorised_invariant}
     skipped = {skip} if isinstance(skip, str) else set(skip)
     if unknown := skipped - invariants.keys():
         raise ConfigError(

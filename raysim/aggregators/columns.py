@@ -11,7 +11,7 @@ import torch
 from pydantic import Field
 from torch import Tensor
 
-from raysim._core.common.norms import norms
+from raysim._core.common.safe_norms import norms
 from raysim._core.machine.portable_kernels import square_root
 from raysim._core.plugin import CountOrZero
 

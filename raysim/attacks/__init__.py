@@ -4,7 +4,7 @@ To add one, write a file here and add its name below.
 """
 
 from raysim._core.common.name_hints import add_hints_to_package
-from raysim._exchange.channel.transforms import Attack
+from raysim._exchange.channel.transform_base_classes import Attack
 from raysim.attacks.alie import LittleIsEnough
 from raysim.attacks.backdoor import Backdoor
 from raysim.attacks.during import During

@@ -12,13 +12,13 @@ import torch
 from pydantic import BeforeValidator, Field
 from torch import Tensor
 
+from raysim._clients.client_blocks import Shards
 from raysim._clients.datasets.file_array import FileArray, LazyArray
-from raysim._clients.round_plan import Shards
 from raysim._core import streams
 from raysim._core.interfaces import Dataset, NamedSet
 from raysim._core.plugin import ConfigError, Count, CountOrZero, Probability
-from raysim._exchange.channel.sender import Hostile, Sender
-from raysim._exchange.channel.transforms import Attack
+from raysim._exchange.channel.sender_state import Hostile, Sender
+from raysim._exchange.channel.transform_base_classes import Attack
 from raysim._exchange.evaluation.class_names import is_single_label_dataset, resolve_class_indices
 from raysim.attacks.poisoning import byzantine_example_indices, with_changed_rows
 from raysim.attacks.trigger import build_trigger

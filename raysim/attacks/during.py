@@ -7,13 +7,13 @@ from dataclasses import dataclass
 
 from torch import Tensor
 
-from raysim._clients.round_plan import Shards
+from raysim._clients.client_blocks import Shards
 from raysim._core.interfaces import Dataset, RuleTraits
 from raysim._core.plugin import ConfigError, Count
 from raysim._core.traits import get_component_trait
-from raysim._exchange.channel.sender import Sender
-from raysim._exchange.channel.server_context import ServerContext
-from raysim._exchange.channel.transforms import ALL_ROUNDS, Attack, can_poison_data
+from raysim._exchange.channel.sender_state import Sender
+from raysim._exchange.channel.transform_base_classes import ALL_ROUNDS, Attack, can_poison_data
+from raysim._exchange.channel.transform_server_context import ServerContext
 from raysim._exchange.experiment_protocol import Experiment
 from raysim.selection.compatibility_checks import is_uniform
 

@@ -10,11 +10,11 @@ from typing import ClassVar, Literal
 import numpy as np
 from torch import Tensor
 
-from raysim._clients.round_plan import Shards
+from raysim._clients.client_blocks import Shards
 from raysim._core.interfaces import Dataset
 from raysim._core.plugin import ConfigError, CountOrZero, Positive
-from raysim._exchange.channel.sender import Hostile, Sender
-from raysim._exchange.channel.transforms import Attack
+from raysim._exchange.channel.sender_state import Hostile, Sender
+from raysim._exchange.channel.transform_base_classes import Attack
 from raysim.attacks.poisoning import byzantine_example_indices
 
 

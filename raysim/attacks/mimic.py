@@ -7,8 +7,8 @@ from dataclasses import dataclass
 
 from torch import Tensor
 
-from raysim._exchange.channel.sender import Hostile
-from raysim._exchange.channel.transforms import Attack
+from raysim._exchange.channel.sender_state import Hostile
+from raysim._exchange.channel.transform_base_classes import Attack
 
 
 @dataclass(frozen=True)

@@ -9,8 +9,8 @@ from torch import Tensor
 
 from raysim._core import streams
 from raysim._core.plugin import NonNegative
-from raysim._exchange.channel.sender import Hostile
-from raysim._exchange.channel.transforms import Attack
+from raysim._exchange.channel.sender_state import Hostile
+from raysim._exchange.channel.transform_base_classes import Attack
 
 
 @dataclass(frozen=True)

@@ -7,12 +7,16 @@ from dataclasses import replace
 
 import numpy as np
 
-from raysim._clients.hardware import global_generators
-from raysim._clients.round_plan import Shards
+from raysim._clients.client_blocks import Shards
+from raysim._clients.hardware import global_random_generators
 from raysim._core.common.placeholder_data import require_real_arrays
 from raysim._core.interfaces import Dataset
 from raysim._core.traits import get_component_trait
-from raysim._exchange.channel.transforms import Transform, activation_change_rounds, can_poison_data
+from raysim._exchange.channel.transform_base_classes import (
+    Transform,
+    activation_change_rounds,
+    can_poison_data,
+)
 
 TRAINING = ("x_train", "y_train", "augment")
 
@@ -25,10 +29,10 @@ def poison_by_period(
     periods = dict.fromkeys([0, *activation_change_rounds(attacks.values())], dataset)
     for i, attack in attacks.items():
         require_real_arrays(dataset, type(attack).__name__)
-        may_write = len(periods) > 1 and global_generators.contains_user_code(attack)
+        may_write = len(periods) > 1 and global_random_generators.contains_user_code(attack)
         versions = {}  # so that periods with the same attacks share their arrays
         for before in {id(data): data for data in periods.values()}.values():
-            with global_generators.seed_generators_inside(seed, "poison", i):
+            with global_random_generators.seed_generators_inside(seed, "poison", i):
                 after = attack.poison(_copy_training_set(before) if may_write else before, shards, seed)
             versions[id(before), True] = after
             versions[id(before), False] = replace(after, **{name: getattr(before, name) for name in TRAINING})

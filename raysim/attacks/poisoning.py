@@ -8,9 +8,9 @@ from typing import Any, TypeVar, cast
 
 import numpy as np
 
+from raysim._clients.client_blocks import Shards
 from raysim._clients.datasets.file_array import AnyArray, Change, FileArray
-from raysim._clients.round_plan import Shards
-from raysim._exchange.channel.sender import hostile_ids
+from raysim._exchange.channel.sender_state import hostile_ids
 
 T = TypeVar("T")
 

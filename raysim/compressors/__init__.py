@@ -4,7 +4,7 @@ To add one, write a file here and add its name below.
 """
 
 from raysim._core.common.name_hints import add_hints_to_package
-from raysim._exchange.channel.transforms import Compressor
+from raysim._exchange.channel.transform_base_classes import Compressor
 from raysim.compressors.bins import Bins
 from raysim.compressors.block_float import BlockFloat
 from raysim.compressors.by_layer import ByLayer

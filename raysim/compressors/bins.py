@@ -10,13 +10,13 @@ import torch
 from pydantic import Field as Limits
 from torch import Tensor
 
-from raysim._core.common.norms import rescale_for_safe_norm
-from raysim._core.machine import large_vectors
+from raysim._core.common.safe_norms import rescale_for_safe_norm
+from raysim._core.machine import mmap_tensor_pool
 from raysim._core.machine.portable_kernels import square_root
 from raysim._core.plugin import Positive
-from raysim._exchange.channel.encoding import Code, Field
-from raysim._exchange.channel.sender import Sender
-from raysim._exchange.channel.transforms import Compressor
+from raysim._exchange.channel.message_bit_packing import Code, Field
+from raysim._exchange.channel.sender_state import Sender
+from raysim._exchange.channel.transform_base_classes import Compressor
 from raysim.compressors.exact_topk import PIECE
 from raysim.compressors.layers import layer_widths
 
@@ -63,7 +63,7 @@ class Bins(Compressor):
     def decode(self, code: Code, sender: Sender) -> Tensor:
         """Return the mean of each number's bin."""
         widths, bins_CP, means = layer_widths(sender.shapes), code["bins"].values, code["means"].values
-        rows_CP = large_vectors.empty(means, bins_CP.shape)
+        rows_CP = mmap_tensor_pool.empty(means, bins_CP.shape)
         layers = rows_CP.split(widths, 1), bins_CP.split(widths, 1), means.split(1 << self.bits, 1)
         for layer_Cn, bins_Cn, mean_CB in zip(*layers, strict=True):
             for values, bins in zip(_column_chunks(layer_Cn), _column_chunks(bins_Cn), strict=True):

@@ -9,11 +9,11 @@ import torch
 from torch import Tensor
 from torch.nn.functional import pad
 
-from raysim._core.machine import large_vectors
+from raysim._core.machine import mmap_tensor_pool
 from raysim._core.plugin import Count
-from raysim._exchange.channel.encoding import Code, Field
-from raysim._exchange.channel.sender import Sender
-from raysim._exchange.channel.transforms import Compressor
+from raysim._exchange.channel.message_bit_packing import Code, Field
+from raysim._exchange.channel.sender_state import Sender
+from raysim._exchange.channel.transform_base_classes import Compressor
 from raysim.compressors.layers import layer_widths
 
 MANTISSA = 23  # bits of a float32's mantissa
@@ -110,7 +110,7 @@ class BlockFloat(Compressor):
         sign = 1 << (small.bits - 1)
         floats_CP = code["floats"].values
         scales = code["scales"].values
-        rows_CP = large_vectors.empty(scales, floats_CP.shape)
+        rows_CP = mmap_tensor_pool.empty(scales, floats_CP.shape)
         done = 0
         for layer_Cn, floats_Cn in _layer_view_pairs(sender, rows_CP, floats_CP):
             number_CBd = self._split_into_blocks(floats_Cn).to(torch.int32)

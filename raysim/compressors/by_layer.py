@@ -13,11 +13,11 @@ from torch import Tensor
 
 from raysim._core.plugin import ConfigError
 from raysim._core.traits import get_component_trait
-from raysim._exchange.channel.encoding import FLOAT, Code, Field
-from raysim._exchange.channel.named_shapes import NamedShapes
-from raysim._exchange.channel.sender import Sender
+from raysim._exchange.channel.message_bit_packing import FLOAT, Code, Field
+from raysim._exchange.channel.parameter_shapes import NamedShapes
+from raysim._exchange.channel.sender_state import Sender
 from raysim._exchange.channel.sign_abstention import innermost_compressor
-from raysim._exchange.channel.transforms import Compressor, SideBySide, for_sums
+from raysim._exchange.channel.transform_base_classes import Compressor, SideBySide, for_sums
 from raysim.compressors.layers import layer_widths
 
 SHOWN = 12  # names in an error message

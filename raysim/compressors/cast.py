@@ -10,9 +10,9 @@ import torch
 from torch import Tensor
 
 from raysim._core.warning_categories import TrainingWarning
-from raysim._exchange.channel.encoding import Code, Field
-from raysim._exchange.channel.sender import Sender
-from raysim._exchange.channel.transforms import Compressor
+from raysim._exchange.channel.message_bit_packing import Code, Field
+from raysim._exchange.channel.sender_state import Sender
+from raysim._exchange.channel.transform_base_classes import Compressor
 
 BITS = 16
 TYPES = {"bfloat16": torch.bfloat16, "float16": torch.float16}

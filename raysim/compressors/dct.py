@@ -9,11 +9,11 @@ from dataclasses import dataclass, replace
 import torch
 from torch import Tensor
 
-from raysim._core.machine import large_vectors
+from raysim._core.machine import mmap_tensor_pool
 from raysim._core.plugin import Count
-from raysim._exchange.channel.encoding import Code
-from raysim._exchange.channel.sender import Sender
-from raysim._exchange.channel.transforms import Compressor, InBasis, for_sums
+from raysim._exchange.channel.message_bit_packing import Code
+from raysim._exchange.channel.sender_state import Sender
+from raysim._exchange.channel.transform_base_classes import Compressor, InBasis, for_sums
 from raysim.compressors.tiles import iter_layer_tilings
 
 ROUNDING = 2.0**-20
@@ -65,11 +65,13 @@ class DCT(InBasis):
 
     def encode(self, rows_CP: Tensor, sender: Sender) -> Code:
         """Compress the coefficients."""
-        return self.compressor.encode(self.turn(large_vectors.copy(rows_CP), sender.shapes), sender)
+        return self.compressor.encode(self.turn(mmap_tensor_pool.copy(rows_CP), sender.shapes), sender)
 
     def decode(self, code: Code, sender: Sender) -> Tensor:
         """Decode the coefficients, and transform them back."""
-        return self.turn(large_vectors.copy(self.compressor.decode(code, sender)), sender.shapes, back=True)
+        return self.turn(
+            mmap_tensor_pool.copy(self.compressor.decode(code, sender)), sender.shapes, back=True
+        )
 
     def apply(self, rows_CP: Tensor, sender: Sender) -> tuple[Tensor, Tensor | float | None]:
         """Encode and decode in the memory of the rows."""

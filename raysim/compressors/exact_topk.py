@@ -53,7 +53,7 @@ def largest(rank_CP: Tensor, k: int) -> Tensor:
 
 def _select_with_kernel(rows_CP: Tensor, k: int) -> Tensor:
     """Select a small share by magnitude, on all threads and without a copy."""
-    from raysim._clients.numba_kernels.row_loops import top_k_indices
+    from raysim._clients.numba_kernels.elementwise_and_topk import top_k_indices
 
     C, P = rows_CP.shape
     at_Ck = np.empty((C, k), np.int64)

@@ -9,11 +9,11 @@ import torch
 from torch import Tensor
 
 from raysim._clients.rows.elementwise import Operation, combine_elementwise_into
-from raysim._core.machine import large_vectors
+from raysim._core.machine import mmap_tensor_pool
 from raysim._core.plugin import Probability
-from raysim._exchange.channel.encoding import Code
-from raysim._exchange.channel.sender import Sender
-from raysim._exchange.channel.transforms import Compressor, contraction, for_sums
+from raysim._exchange.channel.message_bit_packing import Code
+from raysim._exchange.channel.sender_state import Sender
+from raysim._exchange.channel.transform_base_classes import Compressor, contraction, for_sums
 
 
 @dataclass(frozen=True)
@@ -80,7 +80,7 @@ class Feedback(Compressor):
 
     def _add_to_memory(self, rows_CP: Tensor, sender: Sender) -> Tensor:
         """Add the rows to the memory, and return it."""
-        memory_CP = sender.memory("memory", large_vectors.zeros(rows_CP[0]))
+        memory_CP = sender.memory("memory", mmap_tensor_pool.zeros(rows_CP[0]))
         decay: list[Operation] = [] if self.decay == 1 else [("*", self.decay)]
         combine_elementwise_into(memory_CP, memory_CP, *decay, ("+", rows_CP))
         return memory_CP

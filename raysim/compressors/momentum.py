@@ -11,9 +11,9 @@ from torch import Tensor
 
 from raysim._core.plugin import BelowOne
 from raysim._core.traits import get_component_trait
-from raysim._exchange.channel.encoding import Code
-from raysim._exchange.channel.sender import Sender
-from raysim._exchange.channel.transforms import Compressor, contraction, for_sums
+from raysim._exchange.channel.message_bit_packing import Code
+from raysim._exchange.channel.sender_state import Sender
+from raysim._exchange.channel.transform_base_classes import Compressor, contraction, for_sums
 from raysim._exchange.experiment_protocol import Experiment
 
 

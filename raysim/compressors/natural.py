@@ -9,9 +9,9 @@ import torch
 from torch import Tensor
 
 from raysim._core import streams
-from raysim._exchange.channel.encoding import Code, Field
-from raysim._exchange.channel.sender import Sender
-from raysim._exchange.channel.transforms import Compressor
+from raysim._exchange.channel.message_bit_packing import Code, Field
+from raysim._exchange.channel.sender_state import Sender
+from raysim._exchange.channel.transform_base_classes import Compressor
 
 MANTISSA = 23  # bits of a float32's mantissa, below eight bits of exponent and the sign
 INFINITE = 0xFF << MANTISSA

@@ -12,12 +12,12 @@ from torch import Tensor
 
 from raysim._clients.hardware.memory_alignment import aligned_row_stride
 from raysim._core import streams
-from raysim._core.common.norms import rescale_for_safe_norm
+from raysim._core.common.safe_norms import rescale_for_safe_norm
 from raysim._core.machine.portable_kernels import square_root
 from raysim._core.plugin import Count
-from raysim._exchange.channel.encoding import Code, Field
-from raysim._exchange.channel.sender import Sender
-from raysim._exchange.channel.transforms import Compressor
+from raysim._exchange.channel.message_bit_packing import Code, Field
+from raysim._exchange.channel.sender_state import Sender
+from raysim._exchange.channel.transform_base_classes import Compressor
 from raysim.compressors.layers import layer_widths
 
 NOISE = 1e-5  # a smaller remainder of a direction, relative to its length, may be rounding

@@ -10,9 +10,9 @@ from torch import Tensor
 
 from raysim._core import streams
 from raysim._core.plugin import Positive
-from raysim._exchange.channel.encoding import Code, Field
-from raysim._exchange.channel.sender import Sender
-from raysim._exchange.channel.transforms import Compressor
+from raysim._exchange.channel.message_bit_packing import Code, Field
+from raysim._exchange.channel.sender_state import Sender
+from raysim._exchange.channel.transform_base_classes import Compressor
 from raysim.compressors.sign import unpack_signs
 
 

@@ -10,9 +10,9 @@ import torch
 from torch import Tensor
 
 from raysim._core import streams
-from raysim._exchange.channel.encoding import FLOAT, Code, Field
-from raysim._exchange.channel.sender import Sender
-from raysim._exchange.channel.transforms import Compressor
+from raysim._exchange.channel.message_bit_packing import FLOAT, Code, Field
+from raysim._exchange.channel.sender_state import Sender
+from raysim._exchange.channel.transform_base_classes import Compressor
 from raysim.compressors.layers import layer_widths
 
 TRITS = 5  # in a byte: 3^5 = 243

@@ -9,11 +9,11 @@ import torch
 from pydantic import Field as Limits
 from torch import Tensor
 
-from raysim._core.machine import large_vectors
+from raysim._core.machine import mmap_tensor_pool
 from raysim._core.plugin import ConfigError, Count
-from raysim._exchange.channel.encoding import FLOAT, Code, Field
-from raysim._exchange.channel.sender import Sender
-from raysim._exchange.channel.transforms import Compressor
+from raysim._exchange.channel.message_bit_packing import FLOAT, Code, Field
+from raysim._exchange.channel.sender_state import Sender
+from raysim._exchange.channel.transform_base_classes import Compressor
 from raysim.compressors.exact_topk import magnitude_sort_keys, topk_positions
 from raysim.compressors.tiles import Tiling, choose_tiling, iter_layer_tilings
 from raysim.compressors.topk import kept, position_bits
@@ -105,7 +105,7 @@ class TileTopK(Compressor):
             else:
                 at = torch.arange(tiles.size, device=values_CK.device).repeat(C * tiles.number)
             positions.append(at.reshape(C, tiles.number, -1))
-        rows_CP = large_vectors.empty(values_CK, (C, sum(shape.numel() for shape in sender.shapes)))
+        rows_CP = mmap_tensor_pool.empty(values_CK, (C, sum(shape.numel() for shape in sender.shapes)))
         return rows_CP.zero_().scatter_(1, self._columns(positions, sender), values_CK)
 
     def apply(self, rows_CP: Tensor, sender: Sender) -> tuple[Tensor, Tensor | float | None]:

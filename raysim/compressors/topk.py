@@ -11,9 +11,9 @@ from pydantic import Field as Limits
 from torch import Tensor
 
 from raysim._clients.rows.elementwise import set_to_zero
-from raysim._exchange.channel.encoding import FLOAT, Code, Field
-from raysim._exchange.channel.sender import Sender
-from raysim._exchange.channel.transforms import Compressor
+from raysim._exchange.channel.message_bit_packing import FLOAT, Code, Field
+from raysim._exchange.channel.sender_state import Sender
+from raysim._exchange.channel.transform_base_classes import Compressor
 from raysim.compressors.exact_topk import magnitude_sort_keys, topk_positions
 from raysim.compressors.layers import layer_widths
 

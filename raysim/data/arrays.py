@@ -12,16 +12,21 @@ from typing import Annotated, Any
 import numpy as np
 
 from raysim._clients.datasets.file_array import AnyArray
-from raysim._core.by_client_name import client_names_of
 from raysim._core.interfaces import Data, Dataset
 from raysim._core.losses import HIDDEN, CrossEntropy, GivenLoss, MarkedCrossEntropy, OwnLoss, SquaredError
 from raysim._core.plugin import ConfigError, Count, Opaque
+from raysim._core.values_by_client_name import client_names_of
 from raysim._core.warning_categories import DataWarning
 from raysim.data.augmentations import Augmentation
 from raysim.data.augmentations.augmentation import with_augmentation
-from raysim.data.common.convert import as_float32, to_named_owner_ids, to_numeric_array, warn_of_large_targets
+from raysim.data.common.convert_to_numpy import (
+    as_float32,
+    to_named_owner_ids,
+    to_numeric_array,
+    warn_of_large_targets,
+)
 from raysim.data.common.multiple_inputs import Inputs, as_inputs, each, pack_inputs, require_same_names
-from raysim.data.pixels.images import channels_first, normalise_byte_images
+from raysim.data.pixels.standardise_images import channels_first, normalise_byte_images
 
 # Without ``Arrays.classes``, integers count as amounts rather than labels
 MOST_TOKENS = 10_000_000  # if tokens exceed this,

@@ -14,12 +14,12 @@ import numpy as np
 from raysim._core.files.tables.name_matching import PART_WORDS, Part, split_name_into_words
 from raysim._core.interfaces import DataError
 from raysim._core.warning_categories import DataWarning
-from raysim.data.common.archives import array_byte_sizes, read_archive_arrays
 from raysim.data.common.duplicate_rows import find_pooled_files, hash_rows
-from raysim.data.common.examples import draw_test_examples, keep_every_label_in_training
+from raysim.data.common.examples_to_dataset import draw_test_examples, keep_every_label_in_training
+from raysim.data.common.numpy_archives import array_byte_sizes, read_archive_arrays
 from raysim.data.common.unused_input_warning import LeftOut
-from raysim.data.tables.file_clients import client_names
-from raysim.data.tables.training_files import POOLED, held_out_files
+from raysim.data.tables.exclude_non_training_files import POOLED, held_out_files
+from raysim.data.tables.one_client_per_file import client_names
 
 TEST_SHARE = 0.2
 _INPUTS = ("x", "features", "inputs", "images", "data", "arr0")

@@ -16,17 +16,17 @@ import numpy as np
 from raysim._clients.datasets.file_array import CorpusArray
 from raysim._clients.datasets.lazy_permutation import LazyPermutation
 from raysim._clients.hardware import memory_estimate
-from raysim._core.files.file_paths import PathText, require_matching_files
-from raysim._core.files.folder_names import expand_user_path
-from raysim._core.files.suffixes import add_suffix
+from raysim._core.files.case_insensitive_suffixes import add_suffix
+from raysim._core.files.check_folder_names import expand_user_path
+from raysim._core.files.path_fields import PathText, require_matching_files
 from raysim._core.interfaces import Data, DataError, Dataset
 from raysim._core.losses import CrossEntropy
 from raysim._core.plugin import ConfigError, Count
 from raysim._core.warning_categories import DataWarning
 from raysim.data.common.unused_input_warning import LeftOut, held_out, record_input_usage
 from raysim.data.tokens import token_folder
+from raysim.data.tokens.megatron_index_files import is_index_file, is_megatron_prefix
 from raysim.data.tokens.token_files import TokenFile
-from raysim.data.tokens.token_indices import is_index_file, is_megatron_prefix
 
 SUFFIXES = (".bin", ".npy")
 DATATROVE = ".ds"

@@ -11,9 +11,9 @@ from typing import Annotated, Any
 
 import numpy as np
 
-from raysim._clients.neural_network.packed_inputs import pack
-from raysim._core.files.file_paths import PathText
-from raysim._core.files.folder_names import expand_user_path
+from raysim._clients.neural_network.pack_multiple_inputs import pack
+from raysim._core.files.check_folder_names import expand_user_path
+from raysim._core.files.path_fields import PathText
 from raysim._core.interfaces import Data, DataError, Dataset, Input
 from raysim._core.plugin import ConfigError, Count, Opaque, shown
 from raysim._core.warning_categories import UnusedFieldWarning
@@ -21,15 +21,21 @@ from raysim.data.augmentations import Augmentation
 from raysim.data.augmentations.augmentation import with_augmentation
 from raysim.data.common.arrow_columns import arrow_column_to_array
 from raysim.data.common.client_attributes import attribute_per_owner
-from raysim.data.common.examples import NO_LABELS, RawExamples, TestPart, make_dataset, split_train_test
+from raysim.data.common.examples_to_dataset import (
+    NO_LABELS,
+    RawExamples,
+    TestPart,
+    make_dataset,
+    split_train_test,
+)
+from raysim.data.common.normalise_spelling import unify_spelling
 from raysim.data.common.optional_packages import import_optional, require_exactly_one_field
-from raysim.data.common.spelling import unify_spelling
 from raysim.data.common.unused_input_warning import LeftOut, is_held_out_split_name, record_input_usage
 from raysim.data.image_folder import files_below, is_image
 from raysim.data.pixels import image_files
-from raysim.data.pytorch.user_items import OwnItems
+from raysim.data.pytorch.original_items import OwnItems
 from raysim.data.tokenizers import AnyTokenizer
-from raysim.data.tokens.token_rows import text_dataset
+from raysim.data.tokens.texts_to_token_rows import text_dataset
 from raysim.data.torch_dataset import TorchDataset
 
 

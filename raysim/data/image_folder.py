@@ -10,14 +10,14 @@ from typing import Any, Literal, NamedTuple
 
 import numpy as np
 
-from raysim._core.files.file_paths import PathText
-from raysim._core.files.folder_names import expand_user_path
+from raysim._core.files.check_folder_names import expand_user_path
+from raysim._core.files.path_fields import PathText
 from raysim._core.interfaces import Data, DataError, Dataset
 from raysim._core.plugin import ConfigError, Count
 from raysim._core.warning_categories import DataWarning
 from raysim.data.augmentations import Augmentation
 from raysim.data.augmentations.augmentation import with_augmentation
-from raysim.data.common.examples import RawExamples, TestPart, make_dataset, split_train_test
+from raysim.data.common.examples_to_dataset import RawExamples, TestPart, make_dataset, split_train_test
 from raysim.data.common.unused_input_warning import LeftOut, record_input_usage
 from raysim.data.pixels import image_files
 

@@ -13,19 +13,25 @@ from typing import Any, Literal, NamedTuple
 import numpy as np
 import pydantic_core
 
-from raysim._core.files.file_paths import PathText
-from raysim._core.files.folder_names import expand_user_path
-from raysim._core.files.suffixes import case_insensitive_glob
-from raysim._core.files.text_files import decode_text, detect_unicode_encoding
+from raysim._core.files.case_insensitive_suffixes import case_insensitive_glob
+from raysim._core.files.check_folder_names import expand_user_path
+from raysim._core.files.path_fields import PathText
+from raysim._core.files.unicode_decoding import decode_text, detect_unicode_encoding
 from raysim._core.interfaces import Data, DataError, Dataset
 from raysim._core.plugin import ConfigError, Count
-from raysim.data.common.examples import NO_LABELS, ClientExamples, RawExamples, join_clients, make_dataset
+from raysim.data.common.examples_to_dataset import (
+    NO_LABELS,
+    ClientExamples,
+    RawExamples,
+    join_clients,
+    make_dataset,
+)
 from raysim.data.common.unused_input_warning import LeftOut, record_input_usage
 from raysim.data.image_folder import files_below
 from raysim.data.pixels import image_files
-from raysim.data.pixels.images import levels
+from raysim.data.pixels.standardise_images import levels
 from raysim.data.tokenizers import AnyTokenizer, Tokenizer, Words
-from raysim.data.tokens.token_rows import text_dataset
+from raysim.data.tokens.texts_to_token_rows import text_dataset
 
 _KEYS = {"users": list, "user_data": dict}  # types of the entries in a file
 _TEXT = 4  # position of the text in a tweet: id, date, query, user, text

@@ -8,10 +8,10 @@ from raysim._clients.datasets.file_array import CorpusArray, LazyArray
 from raysim._core.common.placeholder_data import placeholder_reason
 from raysim._core.interfaces import Data, Dataset
 from raysim._core.traits import get_component_trait
+from raysim.data.common.cross_process_cache import compute_once_per_job, content_cache_key, is_worth_sharing
 from raysim.data.common.duplicate_rows import warn_of_test_leakage
-from raysim.data.common.shared_cache import compute_once_per_job, content_cache_key, is_worth_sharing
 from raysim.data.loaders import Loaders
-from raysim.data.pytorch.example_keys import example_identity_keys
+from raysim.data.pytorch.example_identities import example_identity_keys
 
 
 def warn_of_leaks(data: Data, read: Dataset) -> None:

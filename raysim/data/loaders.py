@@ -10,16 +10,16 @@ from typing import Annotated, Any
 import numpy as np
 from torch.utils import data as torch_data
 
-from raysim._clients.client_names import ClientRoster
 from raysim._clients.datasets.evaluation_sets import CLIENTS_TEST, VALIDATION
-from raysim._core.by_client_name import series_to_mapping
+from raysim._clients.match_client_names import ClientRoster
 from raysim._core.common.placeholder_data import Unread
 from raysim._core.interfaces import Data, Dataset
 from raysim._core.plugin import ConfigError, Count, Opaque, shown
-from raysim.data.common.convert import to_owner_ids
+from raysim._core.values_by_client_name import series_to_mapping
+from raysim.data.common.convert_to_numpy import to_owner_ids
 from raysim.data.pytorch.client_datasets import call_seeded, is_dataset_factory, needs_argument
+from raysim.data.pytorch.loader_index_ranges import GivenLoaders, LoaderSource, require_reusable
 from raysim.data.pytorch.loader_sizes import stated_length
-from raysim.data.pytorch.user_loaders import GivenLoaders, LoaderSource, require_reusable
 
 
 @dataclass(frozen=True)

@@ -7,14 +7,14 @@ from pathlib import Path
 
 import numpy as np
 
-from raysim._core.files.file_paths import PathText, require_matching_files
-from raysim._core.files.folder_names import expand_user_path
+from raysim._core.files.check_folder_names import expand_user_path
+from raysim._core.files.path_fields import PathText, require_matching_files
 from raysim._core.interfaces import Data, DataError, Dataset
 from raysim._core.plugin import ConfigError, Count
 from raysim.data.arrays import Arrays
 from raysim.data.augmentations import Augmentation
 from raysim.data.augmentations.augmentation import with_augmentation
-from raysim.data.common.archives import array_byte_sizes, is_archive, read_archive_arrays
+from raysim.data.common.numpy_archives import array_byte_sizes, is_archive, read_archive_arrays
 from raysim.data.common.unused_input_warning import LeftOut, is_held_out_split_name, record_input_usage
 from raysim.data.image_folder import files_below
 

@@ -9,9 +9,9 @@ from pathlib import Path
 import numpy as np
 
 from raysim._clients.datasets.file_array import FileArray, memmap_as_file_array
-from raysim._clients.datasets.row_file import FixedPathResolver
-from raysim._core.files.file_paths import PathText, require_existing_file
-from raysim._core.files.folder_names import expand_user_path
+from raysim._clients.datasets.row_file_reader import FixedPathResolver
+from raysim._core.files.check_folder_names import expand_user_path
+from raysim._core.files.path_fields import PathText, require_existing_file
 from raysim._core.interfaces import Data, DataError, Dataset
 from raysim._core.plugin import ConfigError, Count
 from raysim.data.arrays import Arrays

@@ -10,13 +10,13 @@ from typing import Annotated, Any
 import numpy as np
 from pydantic import Field
 
+from raysim._clients.client_blocks import IndexVectors, Shards
 from raysim._clients.datasets.file_array import LazyArray
-from raysim._clients.hardware import global_generators, memory_estimate
-from raysim._clients.round_plan import IndexVectors, Shards
+from raysim._clients.hardware import global_random_generators, memory_estimate
 from raysim._core import streams
 from raysim._core.common.name_hints import with_argument_hints
 from raysim._core.common.placeholder_data import require_real_arrays
-from raysim._core.files.file_paths import PathText
+from raysim._core.files.path_fields import PathText
 from raysim._core.interfaces import Data, DataError, Dataset, Loss
 from raysim._core.plugin import ConfigError, Count, Opaque, Plugin
 from raysim._core.traits import get_component_trait
@@ -70,7 +70,7 @@ class Public(Plugin):
     def warnings_in(self, experiment: Any) -> Iterator[str]:
         """Warn if nothing reads the examples. A share has its use even then: a baseline gets the same clients."""
         rule = experiment.rule
-        is_read = get_component_trait(rule, "needs_public") or global_generators.contains_user_code(
+        is_read = get_component_trait(rule, "needs_public") or global_random_generators.contains_user_code(
             [rule, experiment.probes]
         )
         if self.share is None and not is_read:
@@ -113,7 +113,7 @@ def with_public_examples(
         )
     try:
         if public.share is None:
-            with global_generators.seed_generators_inside("public"):
+            with global_random_generators.seed_generators_inside("public"):
                 x, y = test_sets.load_encoded_examples(public, data, read, public=True, labels=public.labels)
             test_sets.require_examples(x, x if y is None else y)
         else:

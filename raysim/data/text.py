@@ -10,16 +10,16 @@ from typing import Annotated, Any, ClassVar
 import numpy as np
 from pydantic import Field
 
-from raysim._core.files.file_paths import PathText, require_existing_file
-from raysim._core.files.text_files import decode_text
+from raysim._core.files.path_fields import PathText, require_existing_file
+from raysim._core.files.unicode_decoding import decode_text
 from raysim._core.interfaces import Data, DataError, Dataset
 from raysim._core.losses import CrossEntropy
 from raysim._core.plugin import Count
 from raysim.data.common.unused_input_warning import LeftOut, record_input_usage
 from raysim.data.tokenizers import AnyTokenizer
-from raysim.data.tokens.speeches import split_by_speaker
-from raysim.data.tokens.structured import warn_unless_prose
-from raysim.data.tokens.token_rows import windows
+from raysim.data.tokens.split_play_by_speaker import split_by_speaker
+from raysim.data.tokens.structured_file_warning import warn_unless_prose
+from raysim.data.tokens.texts_to_token_rows import windows
 
 _WHOLE = "Set Text.speakers=false to read the whole text as one stream, and split that with IID."
 

@@ -10,17 +10,17 @@ from typing import Any
 
 import numpy as np
 
-from raysim._core.files.file_paths import PathText
-from raysim._core.files.folder_names import expand_user_path
-from raysim._core.files.suffixes import case_insensitive_glob
+from raysim._core.files.case_insensitive_suffixes import case_insensitive_glob
+from raysim._core.files.check_folder_names import expand_user_path
+from raysim._core.files.path_fields import PathText
 from raysim._core.interfaces import Data, DataError, Dataset
 from raysim._core.plugin import ConfigError, Count
-from raysim.data.common.examples import NO_LABELS, ClientExamples, join_clients, make_dataset
+from raysim.data.common.examples_to_dataset import NO_LABELS, ClientExamples, join_clients, make_dataset
 from raysim.data.common.optional_packages import import_optional
 from raysim.data.common.unused_input_warning import LeftOut, record_input_usage
-from raysim.data.pixels.images import levels
+from raysim.data.pixels.standardise_images import levels
 from raysim.data.tokenizers import AnyTokenizer, Characters, Tokenizer, Words
-from raysim.data.tokens.token_rows import text_dataset
+from raysim.data.tokens.texts_to_token_rows import text_dataset
 
 _EXAMPLES = "examples"  # the HDF5 group with a subgroup per client
 _TEXTS: dict[str, tuple[Tokenizer, int]] = {"snippets": (Characters(), 80), "tokens": (Words(), 20)}

@@ -12,8 +12,8 @@ import numpy as np
 from raysim._core import streams
 from raysim._core.interfaces import Data, DataError, Dataset
 from raysim._core.plugin import ConfigError, Count, Opaque, shown
-from raysim.data.common.convert import to_owner_ids
-from raysim.data.common.examples import RawExamples, make_dataset, split_train_test
+from raysim.data.common.convert_to_numpy import to_owner_ids
+from raysim.data.common.examples_to_dataset import RawExamples, make_dataset, split_train_test
 from raysim.data.pytorch import lazy_rows
 from raysim.data.pytorch.client_datasets import (
     ClientSets,
@@ -22,8 +22,8 @@ from raysim.data.pytorch.client_datasets import (
     is_dataset_factory,
     needs_argument,
 )
-from raysim.data.pytorch.items import ItemReader
-from raysim.data.pytorch.user_items import OwnItems, OwnTests
+from raysim.data.pytorch.items_to_arrays import ItemReader
+from raysim.data.pytorch.original_items import OwnItems, OwnTests
 
 
 @dataclass(frozen=True)

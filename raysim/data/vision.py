@@ -15,8 +15,8 @@ from typing import Any, ClassVar
 import numpy as np
 
 from raysim._core import torchvision_import
-from raysim._core.files.file_paths import PathText
-from raysim._core.files.folder_names import expand_user_path
+from raysim._core.files.check_folder_names import expand_user_path
+from raysim._core.files.path_fields import PathText
 from raysim._core.interfaces import Data, DataError, Dataset
 from raysim._core.losses import CrossEntropy
 from raysim._core.warning_categories import DataWarning
@@ -24,8 +24,8 @@ from raysim.data.augment import crop_and_flip
 from raysim.data.augmentations import Augmentation
 from raysim.data.augmentations.augmentation import with_augmentation
 from raysim.data.common.unused_input_warning import record_input_usage
-from raysim.data.pixels import idx_files, vision_files
-from raysim.data.pixels.images import channels_first, normalise_byte_images
+from raysim.data.pixels import find_mnist_and_cifar, idx_files
+from raysim.data.pixels.standardise_images import channels_first, normalise_byte_images
 
 _UNREADABLE = (
     RuntimeError,
@@ -161,7 +161,7 @@ class CIFAR100(Data):
 def _load_image_dataset(data: MNIST | FashionMNIST | CIFAR10 | CIFAR100) -> Dataset:
     train, test = _read(data)
     name = type(data).__name__
-    if (published := vision_files.identify_mnist_variant(train.targets)) not in (None, name):
+    if (published := find_mnist_and_cifar.identify_mnist_variant(train.targets)) not in (None, name):
         warnings.warn(
             f"The files in {data.root} are those of {published}. Use {published} in place of {name}.",
             DataWarning,
@@ -190,8 +190,8 @@ def _read(data: MNIST | FashionMNIST | CIFAR10 | CIFAR100) -> list[Any]:
     kind = idx_files.READERS.get(name) or getattr(torchvision_import.datasets(), name)
     root = expand_user_path(data.root)
     root = root.parent if root.is_file() else root  # the download itself was named
-    needed = vision_files.needed_files(kind, root)
-    found = vision_files.find_files(kind, root)
+    needed = find_mnist_and_cifar.needed_files(kind, root)
+    found = find_mnist_and_cifar.find_files(kind, root)
     # Files elsewhere may be those of another set with the same names.
     is_packed_in_place = list(found.values()) == [file.with_suffix(".gz") for file in needed]
     if data.download and is_packed_in_place:
@@ -202,7 +202,9 @@ def _read(data: MNIST | FashionMNIST | CIFAR10 | CIFAR100) -> list[Any]:
             return _open_train_and_test(kind, root, data.download)
         # The user's folder may be read-only, or in use by other runs.
         with tempfile.TemporaryDirectory() as scratch:
-            vision_files.unpack(found, vision_files.needed_files(kind, Path(scratch))[0].parent)
+            find_mnist_and_cifar.unpack(
+                found, find_mnist_and_cifar.needed_files(kind, Path(scratch))[0].parent
+            )
             return _open_train_and_test(kind, Path(scratch), download=False)
     except _UNREADABLE as error:
         raise DataError(_message(kind, root, found, data, error)) from error
@@ -224,7 +226,7 @@ def _message(
     error: Exception,
 ) -> str:
     """Return a message about the required files, what is wrong with them, and how to get them."""
-    files = vision_files.needed_files(kind, root)
+    files = find_mnist_and_cifar.needed_files(kind, root)
     missing = [file.name for file in files if file.name not in found]
     folder = [*found.values(), *files][0].parent.absolute()
     packed = f"{kind.filename} in {root.absolute()}" if hasattr(kind, "filename") else "their .gz files"

@@ -8,8 +8,8 @@ from typing import ClassVar
 import numpy as np
 from torch import Tensor
 
-from raysim._core.by_client_name import ClientList
 from raysim._core.plugin import ConfigError, Positive
+from raysim._core.values_by_client_name import ClientList
 from raysim._exchange.clock.base_classes import Distribution
 
 

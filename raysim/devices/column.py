@@ -8,7 +8,7 @@ from dataclasses import dataclass
 import numpy as np
 from torch import Tensor
 
-from raysim._core.files.file_paths import PathText
+from raysim._core.files.path_fields import PathText
 from raysim._core.plugin import ConfigError
 from raysim._exchange.clock.base_classes import Distribution
 from raysim.devices.table_files import column_to_floats, find_column, read_device_table

@@ -19,7 +19,7 @@ from raysim.devices.units import factor, split
 if TYPE_CHECKING:
     import pandas as pd
 
-    from raysim._core.files.tables.sources import TableSource
+    from raysim._core.files.tables.parquet_and_dataframes import TableSource
 
 MILLISECONDS = 1e11
 """Timestamps above this cannot be seconds since 1970, as they would lie after the year 5000."""

@@ -24,8 +24,8 @@ from raysim.devices.units import split
 if TYPE_CHECKING:
     import pandas as pd
 
-    from raysim._core.files.tables.rows import Rows
-    from raysim._core.files.tables.sources import TableSource
+    from raysim._core.files.tables.joined_rows import Rows
+    from raysim._core.files.tables.parquet_and_dataframes import TableSource
 
 ADVICE = (
     "Use a .csv, .xlsx, .jsonl or .parquet file with a column 'client' (numbers from 0, or names; another column of "
@@ -84,10 +84,10 @@ def file_mtime_and_size(path: str) -> tuple[int, int]:
 def _read(file: Path, clients: str, _: tuple[int, int]) -> DeviceTable:
     import pandas as pd  # imported late, like the reader: they take half a second
 
-    from raysim._core.files.tables.columns import read_categorical_column
+    from raysim._core.files.tables.column_arrays import read_categorical_column
     from raysim._core.files.tables.dialect import CsvFormat
-    from raysim._core.files.tables.rows import open_table_file, strip_field_advice
-    from raysim._core.files.tables.sources import ReadProgress
+    from raysim._core.files.tables.joined_rows import open_table_file, strip_field_advice
+    from raysim._core.files.tables.parquet_and_dataframes import ReadProgress
 
     with strip_field_advice():
         source = open_table_file(
@@ -138,7 +138,7 @@ def _table_by_number(source: TableSource, number_n: np.ndarray) -> DeviceTable:
 
 
 def _rows(source: TableSource, header: str, as_text: bool) -> Rows:
-    from raysim._core.files.tables.rows import Rows, strip_field_advice
+    from raysim._core.files.tables.joined_rows import Rows, strip_field_advice
 
     with strip_field_advice():
         rows = Rows([source], [header], [header] if as_text else [])
@@ -187,7 +187,7 @@ def find_column(source: TableSource, name: str) -> pd.Series:
     """Return a column named without its unit. Of a file of text it has numbers, or else the text as it is written."""
     import pyarrow as pa
 
-    from raysim._core.files.tables.text_tables import MISSING
+    from raysim._core.files.tables.column_type_inference import MISSING
 
     header = find_header(source, name)
     rows = _rows(source, header, as_text=False)
@@ -211,7 +211,7 @@ def column_to_floats(source: TableSource, column: pd.Series, empty: bool = False
     """
     import pandas as pd
 
-    from raysim._core.files.tables.columns import explain_non_numeric_cell
+    from raysim._core.files.tables.column_arrays import explain_non_numeric_cell
     from raysim._core.files.tables.number_parsing import is_number
 
     if column.dtype.kind == "m":

@@ -10,7 +10,7 @@ from typing import NamedTuple
 import numpy as np
 from torch import Tensor
 
-from raysim._core.files.file_paths import PathText
+from raysim._core.files.path_fields import PathText
 from raysim._core.plugin import ConfigError
 from raysim._exchange.clock.base_classes import LONGEST, NEVER, SECOND, Availability
 from raysim.devices.session_times import session_times

@@ -12,17 +12,17 @@ from typing import Any
 
 from torch import nn
 
-from raysim._clients.hardware import global_generators
+from raysim._clients.hardware import global_random_generators
 from raysim._clients.user_training import pass_counter
 from raysim._clients.user_training.client_context import Client
 from raysim._clients.user_training.returned_weights import extract_state_dict
 from raysim._core.callable_components import component_class_for
-from raysim._core.local_training import Local
+from raysim._core.local_training_settings import Local
 from raysim._core.plugin import ConfigError, shown
 from raysim._core.user_code.fingerprint import fingerprint
-from raysim._core.user_training import OwnEvaluation, OwnTraining
+from raysim._core.user_training_components import OwnEvaluation, OwnTraining
 from raysim._core.warning_categories import TrainingWarning
-from raysim._exchange.evaluation.evaluation import Evaluation
+from raysim._exchange.evaluation.evaluation_settings import Evaluation
 from raysim._experiment.simulation import Simulation
 from raysim.data import Loaders
 from raysim.flower.file_changes import undo_file_changes
@@ -297,7 +297,7 @@ class _HandlerDryRun:
 
     def _query_example_count(self, kind: str, partition: int, state: dict[Any, Any]) -> int:
         arrays = _model_arrays(self._model, self.sent if kind == EVALUATE else None)
-        with global_generators.seed_generators_inside("first reply", kind, partition):
+        with global_random_generators.seed_generators_inside("first reply", kind, partition):
             reply = self.app.send(kind, partition, 1, arrays, self._settings[kind], state)
         if kind == TRAIN and not partition:
             names = tuple(_weights_from_reply(reply, self._model))

@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import urlsplit
 
-from raysim._core.files.folder_names import expand_user_path
+from raysim._core.files.check_folder_names import expand_user_path
 from raysim._core.plugin import ConfigError
 from raysim.loggers.logger import Logger, LoggerRun, Row, RunInfo, numbers
 

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from raysim._core.files.folder_names import expand_user_path
+from raysim._core.files.check_folder_names import expand_user_path
 from raysim._core.plugin import ConfigError
 from raysim.loggers.logger import Logger, LoggerRun, Row, RunInfo, numbers
 

@@ -13,7 +13,7 @@ import torch
 from torch import Tensor
 
 from raysim._clients.datasets.file_array import FileArray, LazyArray
-from raysim._clients.neural_network.packed_inputs import append_packed_input
+from raysim._clients.neural_network.pack_multiple_inputs import append_packed_input
 from raysim._core.interfaces import Dataset, Input, Loss
 from raysim._core.plugin import ConfigError
 

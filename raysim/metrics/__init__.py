@@ -1,7 +1,7 @@
 """Metrics besides loss and accuracy. To add one, write a file here and add its name below."""
 
 from raysim._core.common.name_hints import add_hints_to_package
-from raysim._exchange.evaluation.metric import Metric
+from raysim._exchange.evaluation.metric_interface import Metric
 from raysim.metrics.classification import BalancedAccuracy, MacroF1, TopKAccuracy
 from raysim.metrics.function_metric import OwnMetric
 from raysim.metrics.probabilities import CalibrationError, Perplexity

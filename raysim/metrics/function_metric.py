@@ -10,7 +10,7 @@ from typing import Annotated, Any, Literal
 from torch import Tensor
 
 from raysim._core.plugin import ConfigError, Opaque, shown
-from raysim._exchange.evaluation.metric import Metric
+from raysim._exchange.evaluation.metric_interface import Metric
 
 
 @dataclass(frozen=True)

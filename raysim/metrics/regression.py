@@ -11,7 +11,7 @@ from torch import Tensor
 from raysim._core.interfaces import Loss
 from raysim._core.losses import name_of
 from raysim._core.plugin import ConfigError
-from raysim._exchange.evaluation.metric import Metric
+from raysim._exchange.evaluation.metric_interface import Metric
 
 
 class OfNumbers(Metric):

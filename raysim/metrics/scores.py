@@ -11,7 +11,7 @@ from torch.nn import functional as F
 from raysim._core.interfaces import Loss
 from raysim._core.losses import HIDDEN, SquaredError, is_binary_cross_entropy, name_of
 from raysim._core.plugin import ConfigError
-from raysim._exchange.evaluation.metric import Metric
+from raysim._exchange.evaluation.metric_interface import Metric
 
 
 class OfClasses(Metric):

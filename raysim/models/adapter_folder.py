@@ -19,7 +19,8 @@ import torch
 from torch import nn
 
 from raysim._clients.neural_network import torch_generator
-from raysim._clients.neural_network.copying import deep_copy
+from raysim._clients.neural_network.batch_norm_buffers import trained_state_tensors
+from raysim._clients.neural_network.copy_network import deep_copy
 from raysim._clients.neural_network.export import untie_shared_tensors
 from raysim._clients.neural_network.export_check import (
     Inputs,
@@ -29,7 +30,6 @@ from raysim._clients.neural_network.export_check import (
     export_tolerance,
     outputs,
 )
-from raysim._clients.neural_network.running_statistics import trained_state_tensors
 from raysim._core import streams
 from raysim._core.files.atomic_writes import staged_folder
 from raysim._core.plugin import ConfigError

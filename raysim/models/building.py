@@ -15,8 +15,8 @@ from torch import Tensor, nn
 
 from raysim._clients.hardware import memory_estimate
 from raysim._clients.hardware.network_size import Size, check_size_while_building
-from raysim._clients.neural_network.copying import copy_network, deep_copy
-from raysim._clients.neural_network.packed_inputs import network_call_arguments, unpack
+from raysim._clients.neural_network.copy_network import copy_network, deep_copy
+from raysim._clients.neural_network.pack_multiple_inputs import network_call_arguments, unpack
 from raysim._core.common.placeholder_data import placeholder_reason
 from raysim._core.interfaces import Dataset, Model
 from raysim._core.losses import Standardized

@@ -10,9 +10,9 @@ from typing import Any
 import torch
 from torch import Tensor, nn
 
-from raysim._clients.neural_network.copying import copy_network
+from raysim._clients.neural_network.batch_norm_buffers import trained_state_tensors
+from raysim._clients.neural_network.copy_network import copy_network
 from raysim._clients.neural_network.functional_call import Output, output_items, select_logits
-from raysim._clients.neural_network.running_statistics import trained_state_tensors
 from raysim._core.client_kinds import Assign, Kind, ModelWithKinds
 from raysim._core.interfaces import Dataset, Model
 from raysim._core.plugin import ConfigError, Positive

@@ -12,7 +12,7 @@ import torch
 from torch import Tensor, nn
 from torch.nn import functional as F
 
-from raysim._clients.neural_network.copying import copy_network
+from raysim._clients.neural_network.copy_network import copy_network
 from raysim._core.client_kinds import ModelWithKinds
 from raysim._core.interfaces import Dataset, Model
 from raysim._core.machine.torch_internals import Norm

@@ -15,8 +15,8 @@ from typing import Any, NamedTuple
 import torch
 from torch import Tensor, nn
 
-from raysim._clients.neural_network.copying import copy_network
-from raysim._clients.neural_network.running_statistics import trained_state_tensors
+from raysim._clients.neural_network.batch_norm_buffers import trained_state_tensors
+from raysim._clients.neural_network.copy_network import copy_network
 from raysim._core.machine.torch_internals import Norm
 from raysim._core.plugin import ConfigError
 

@@ -9,7 +9,7 @@ from typing import Any, ClassVar
 import torch
 from torch import nn
 
-from raysim._clients.neural_network.checks.errors import error_summary_line
+from raysim._clients.neural_network.checks.explain_layer_errors import error_summary_line
 from raysim._core.interfaces import DataError, Dataset, Model
 from raysim._core.plugin import BelowOne, ConfigError
 from raysim.models.length_bucketing import enable_padding_skipping

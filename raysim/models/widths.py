@@ -11,9 +11,9 @@ import torch
 from pydantic import Field
 from torch import Tensor, nn
 
-from raysim._clients.neural_network.copying import copy_network
+from raysim._clients.neural_network.copy_network import copy_network
 from raysim._clients.neural_network.functional_call import FEW
-from raysim._clients.neural_network.packed_inputs import network_call_arguments, unpack
+from raysim._clients.neural_network.pack_multiple_inputs import network_call_arguments, unpack
 from raysim._core.client_kinds import Assign, ModelWithKinds, Width
 from raysim._core.interfaces import Dataset
 from raysim._core.plugin import ConfigError, Positive

@@ -10,7 +10,7 @@ import torch
 from torch import Tensor
 
 from raysim._core import streams
-from raysim._core.common.norms import directions, rescale_for_safe_norm
+from raysim._core.common.safe_norms import directions, rescale_for_safe_norm
 from raysim._core.interfaces import Objective
 from raysim._core.plugin import ConfigError, Count, Positive
 

@@ -15,7 +15,7 @@ from raysim._clients.training.row_arithmetic import (
     subtract_quotient,
 )
 from raysim._core.interfaces import Coefficient, Optimizer, Rows
-from raysim._core.machine import large_vectors
+from raysim._core.machine import mmap_tensor_pool
 from raysim._core.plugin import BelowOne, NonNegative, Positive, Rate
 
 
@@ -109,7 +109,7 @@ class AdamW(Optimizer):
 
 def init_adam_state(x_CP: Tensor, initial: Coefficient, counter: bool) -> Rows:
     """Return the state before the first step."""
-    rows = {"mean": large_vectors.zeros(x_CP), "square": large_vectors.zeros(x_CP)}
+    rows = {"mean": mmap_tensor_pool.zeros(x_CP), "square": mmap_tensor_pool.zeros(x_CP)}
     if not is_zero(initial):
         rows["square"].add_(initial)
     return rows | {"step": x_CP.new_zeros(len(x_CP), 1)} if counter else rows

@@ -11,9 +11,9 @@ from pydantic import Field
 from torch import Tensor
 
 from raysim._clients.training.row_arithmetic import add, some
-from raysim._core.common.norms import rescale_for_safe_norm
+from raysim._core.common.safe_norms import rescale_for_safe_norm
 from raysim._core.interfaces import Optimizer, Rows
-from raysim._core.optimizer import StepLoss
+from raysim._core.optimizer_interface import StepLoss
 from raysim._core.plugin import ConfigError, Count, Positive, Rate, Schedule, shown
 from raysim._exchange.experiment_protocol import Experiment
 

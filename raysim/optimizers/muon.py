@@ -13,8 +13,8 @@ import torch
 from torch import Tensor
 
 from raysim._clients.training.row_arithmetic import add, is_zero
-from raysim._core.common.norms import rescale_for_safe_norm
-from raysim._core.optimizer import SHAPES, Coefficient, Optimizer, Rows, Shapes
+from raysim._core.common.safe_norms import rescale_for_safe_norm
+from raysim._core.optimizer_interface import SHAPES, Coefficient, Optimizer, Rows, Shapes
 from raysim._core.plugin import BelowOne, ConfigError, NonNegative, Positive, Rate
 from raysim._core.server_step import RunJobs
 from raysim.optimizers.adam import adam_step, init_adam_state

@@ -7,10 +7,10 @@ from typing import Any, ClassVar
 
 from torch import Tensor
 
-from raysim._core.common.norms import rescale_for_safe_norm
+from raysim._core.common.safe_norms import rescale_for_safe_norm
 from raysim._core.interfaces import Coefficient, Rows
 from raysim._core.machine.portable_kernels import square_root
-from raysim._core.optimizer import StepLoss
+from raysim._core.optimizer_interface import StepLoss
 from raysim._core.plugin import ConfigError, Positive
 from raysim.optimizers.sgd import SGD
 

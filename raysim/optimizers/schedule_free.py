@@ -15,8 +15,8 @@ from raysim._clients.training.row_arithmetic import (
     root_into,
     subtract_quotient,
 )
-from raysim._core.machine import large_vectors
-from raysim._core.optimizer import Coefficient, Optimizer, Rows, StepLoss
+from raysim._core.machine import mmap_tensor_pool
+from raysim._core.optimizer_interface import Coefficient, Optimizer, Rows, StepLoss
 from raysim._core.plugin import BelowOne, ConfigError, NonNegative, Positive, Rate
 
 TINY = torch.finfo(torch.float32).tiny
@@ -74,7 +74,7 @@ class ScheduleFreeAdamW(Optimizer):
     def init(self, x_CP: Tensor) -> Rows:
         """Zeros for z - x, v and the x of the last step; for each row the counts, and 1 / C - 1."""
         numbers = ("step", "largest_lr", "weight", "round_weight", "lever")
-        wide = {name: large_vectors.zeros(x_CP) for name in ("ahead", "square", "last")}
+        wide = {name: mmap_tensor_pool.zeros(x_CP) for name in ("ahead", "square", "last")}
         return wide | {name: x_CP.new_zeros(len(x_CP), 1) for name in numbers}
 
     def update(self, x_CP: Tensor, grad_CP: Tensor, state: Rows, lr: Coefficient) -> None:
@@ -92,7 +92,7 @@ class ScheduleFreeAdamW(Optimizer):
         )
         ahead.addcmul_(last.sub_(x), state["lever"], value=-1)
         last.copy_(x)  # a layer without a gradient is put back to this state
-        y_CP = large_vectors.copy(x_CP)
+        y_CP = mmap_tensor_pool.copy(x_CP)
         add(y_CP[:, :trained], ahead, 1 - self.beta1)
         loss_C, grad_CP = objective.value_and_grad(y_CP)
 

@@ -10,7 +10,7 @@ from torch import Tensor
 from raysim._clients.optimizer_formulas import Velocity
 from raysim._clients.training.row_arithmetic import add, decay_and_add, is_zero
 from raysim._core.interfaces import Accumulation, Coefficient, Optimizer, Rows
-from raysim._core.machine import large_vectors
+from raysim._core.machine import mmap_tensor_pool
 from raysim._core.plugin import BelowOne, ConfigError, NonNegative, Rate
 
 
@@ -53,7 +53,7 @@ class SGD(Optimizer):
 
     def init(self, x_CP: Tensor) -> Rows:
         """Return the initial state: a zero velocity, [C, P], with momentum, and no entries without it."""
-        return {} if is_zero(self.momentum) else {"velocity": large_vectors.zeros(x_CP)}
+        return {} if is_zero(self.momentum) else {"velocity": mmap_tensor_pool.zeros(x_CP)}
 
     def update(self, x_CP: Tensor, grad_CP: Tensor, state: Rows, lr: Coefficient) -> None:
         """Take one step in place on the C flattened models, [C, P]. This may overwrite the gradient."""
@@ -74,7 +74,7 @@ class SGD(Optimizer):
 
         Without momentum the target is the parameters. With momentum it is the velocity, unless the step also has
         Nesterov's momentum, weight decay, or hyperparameters that differ between rows (tensors [C, 1], see
-        ``_clients/training/per_row_hyperparameters.py``).
+        ``_clients/training/per_trial_hyperparameters.py``).
         """
         if "velocity" not in state:
             decay = not is_zero(self.weight_decay)

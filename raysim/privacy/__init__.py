@@ -4,8 +4,8 @@ To add a mechanism, write a file here and add its name below.
 """
 
 from raysim._core.common.name_hints import add_hints_to_package
-from raysim._core.dpsgd import DPSGD
-from raysim._exchange.channel.transforms import Privacy
+from raysim._core.dpsgd_settings import DPSGD
+from raysim._exchange.channel.transform_base_classes import Privacy
 from raysim.privacy.clip import AdaptiveClip, Clip
 from raysim.privacy.mechanism import GaussianMechanism
 

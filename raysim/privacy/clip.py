@@ -12,11 +12,11 @@ from pydantic import Field
 from torch import Tensor
 
 from raysim._core import streams
-from raysim._core.common.norms import rescale_for_safe_norm
+from raysim._core.common.safe_norms import rescale_for_safe_norm
 from raysim._core.plugin import NonNegative, Positive
-from raysim._exchange.channel.sender import Sender
-from raysim._exchange.channel.server_context import ServerContext
-from raysim._exchange.channel.transforms import Privacy
+from raysim._exchange.channel.sender_state import Sender
+from raysim._exchange.channel.transform_base_classes import Privacy
+from raysim._exchange.channel.transform_server_context import ServerContext
 
 _EXPONENT = 700.0  # larger ones overflow in exp
 

@@ -18,9 +18,9 @@ from raysim._core.interfaces import RuleTraits
 from raysim._core.plugin import ConfigError, NonNegative, Positive
 from raysim._core.traits import get_component_trait
 from raysim._core.warning_categories import PrivacyWarning, UnusedFieldWarning
-from raysim._exchange.channel.sender import Sender
-from raysim._exchange.channel.server_context import ServerContext
-from raysim._exchange.channel.transforms import Privacy
+from raysim._exchange.channel.sender_state import Sender
+from raysim._exchange.channel.transform_base_classes import Privacy
+from raysim._exchange.channel.transform_server_context import ServerContext
 from raysim.privacy import accounting
 from raysim.privacy.clip import AdaptiveClip, Clip, Clipping
 

@@ -10,9 +10,9 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from raysim._clients.round_plan import sample_cohort_ids
+from raysim._clients.client_blocks import sample_cohort_ids
 from raysim._core.plugin import ConfigError
-from raysim._exchange.channel.transforms import Transform
+from raysim._exchange.channel.transform_base_classes import Transform
 from raysim._exchange.experiment_protocol import Experiment
 from raysim._exchange.rule import Rule
 from raysim.privacy import accounting

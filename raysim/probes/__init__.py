@@ -4,7 +4,7 @@ To add one, write a file here and add its name below.
 """
 
 from raysim._core.common.name_hints import add_hints_to_package
-from raysim._exchange.evaluation.probe import Probe
+from raysim._exchange.evaluation.probe_interface import Probe
 from raysim.probes.consensus import Consensus
 from raysim.probes.deviation import GradientDeviation
 from raysim.probes.drift import Drift

@@ -10,11 +10,11 @@ import torch
 from torch import Tensor
 
 from raysim._clients.cohort import Cohort
-from raysim._core.common.norms import norms
+from raysim._core.common.safe_norms import norms
 from raysim._core.plugin import ConfigError
-from raysim._core.server import Server
-from raysim._exchange.channel.clients import Clients
-from raysim._exchange.evaluation.probe import Probe
+from raysim._core.server_state import Server
+from raysim._exchange.channel.clients_api import Clients
+from raysim._exchange.evaluation.probe_interface import Probe
 from raysim._exchange.rule import Rule
 from raysim.probes.replay import (
     cohort_mean,

@@ -8,9 +8,9 @@ from typing import Any
 from torch import Tensor
 
 from raysim._clients.cohort import Cohort
-from raysim._core.server import Server
-from raysim._exchange.channel.clients import Clients
-from raysim._exchange.evaluation.probe import Probe
+from raysim._core.server_state import Server
+from raysim._exchange.channel.clients_api import Clients
+from raysim._exchange.evaluation.probe_interface import Probe
 from raysim._exchange.rule import Rule
 from raysim.probes.replay import cohort_mean, finite, models, rule_and_server_as_shared, squared_distance
 

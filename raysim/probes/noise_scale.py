@@ -11,15 +11,15 @@ from pydantic import Field
 from torch import Tensor
 
 from raysim._clients.cohort import Cohort
-from raysim._clients.neural_network.batch import Batch
+from raysim._clients.neural_network.stacked_minibatch import Batch
 from raysim._core import streams
-from raysim._core.common.norms import norms
+from raysim._core.common.safe_norms import norms
 from raysim._core.common.token_counts import tokens_per_example
 from raysim._core.plugin import Count
-from raysim._core.server import Server
-from raysim._exchange.channel.clients import Clients
-from raysim._exchange.channel.exchange import Exchange
-from raysim._exchange.evaluation.probe import Probe
+from raysim._core.server_state import Server
+from raysim._exchange.channel.clients_api import Clients
+from raysim._exchange.channel.requests_and_replies import Exchange
+from raysim._exchange.evaluation.probe_interface import Probe
 from raysim._exchange.rule import Rule
 from raysim.probes.replay import finite
 

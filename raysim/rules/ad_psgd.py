@@ -11,9 +11,9 @@ from torch import Tensor
 
 from raysim._core import streams
 from raysim._core.interfaces import Topology
-from raysim._core.local_training import Local
+from raysim._core.local_training_settings import Local
 from raysim._core.plugin import ConfigError
-from raysim._core.server import Server
+from raysim._core.server_state import Server
 from raysim._exchange.channel.async_arrivals import Arrivals
 from raysim.rules.asynchronous import Asynchronous
 

@@ -11,8 +11,8 @@ from torch import Tensor
 from raysim._clients.cohort import Cohort
 from raysim._core.interfaces import Optimizer
 from raysim._core.plugin import Rate, at_round
-from raysim._core.server import Server
-from raysim._exchange.channel.clients import Clients
+from raysim._core.server_state import Server
+from raysim._exchange.channel.clients_api import Clients
 from raysim._exchange.rule import Rule
 from raysim.rules.averaging import local_update
 

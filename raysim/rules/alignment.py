@@ -16,15 +16,15 @@ from raysim._clients.cohort import Cohort
 from raysim._clients.optimizer_formulas import is_plain
 from raysim._clients.rows.elementwise import combine_elementwise_into
 from raysim._core.interfaces import Optimizer, Rows
-from raysim._core.local_training import Local
-from raysim._core.optimizer import StepLoss
+from raysim._core.local_training_settings import Local
 from raysim._core.optimizer_calls import (
     call_optimizer_step,
     init_optimizer_state,
 )
+from raysim._core.optimizer_interface import StepLoss
 from raysim._core.plugin import ConfigError, NonNegative
-from raysim._core.server import Server
-from raysim._exchange.channel.clients import Clients
+from raysim._core.server_state import Server
+from raysim._exchange.channel.clients_api import Clients
 from raysim._exchange.experiment_protocol import Experiment
 from raysim.rules.averaging import Weighted, Weighting
 

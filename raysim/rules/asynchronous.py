@@ -10,8 +10,8 @@ from torch import Tensor
 from raysim import old_names
 from raysim._clients.broadcast_table import Table
 from raysim._clients.cohort import Cohort
-from raysim._core.local_training import Local
-from raysim._core.server import Server
+from raysim._core.local_training_settings import Local
+from raysim._core.server_state import Server
 from raysim._exchange.channel.async_arrivals import Arrivals
 from raysim._exchange.rule import Rule
 from raysim.rules.averaging import local_update

@@ -14,9 +14,9 @@ from torch import Tensor
 from raysim._clients.broadcast_table import Table
 from raysim._clients.cohort import Cohort
 from raysim._core.interfaces import Optimizer
-from raysim._core.machine import large_vectors
-from raysim._core.server import Server
-from raysim._exchange.channel.clients import Clients
+from raysim._core.machine import mmap_tensor_pool
+from raysim._core.server_state import Server
+from raysim._exchange.channel.clients_api import Clients
 from raysim._exchange.rule import Rule
 
 Weighting = Literal["examples", "uniform"]
@@ -66,7 +66,7 @@ class Averaging(Weighted):
 
     def round(self, clients: Clients, server: Server) -> Server:
         """Send the global model x to the clients, average their updates, and take the server's step."""
-        gradient_P = large_vectors.negative(self.cohort_mean(clients, local_update, server.x_P))
+        gradient_P = mmap_tensor_pool.negative(self.cohort_mean(clients, local_update, server.x_P))
         return server.step(self.server, gradient_P)
 
 

@@ -12,13 +12,13 @@ from pydantic import Field
 from raysim._clients.cohort import Cohort
 from raysim._clients.training.row_arithmetic import add
 from raysim._core.interfaces import Topology
-from raysim._core.local_training import Local
+from raysim._core.local_training_settings import Local
 from raysim._core.plugin import ConfigError
-from raysim._core.server import Server
-from raysim._exchange.channel.between_clients import compress_in_place
-from raysim._exchange.channel.clients import Clients
-from raysim._exchange.channel.sender import Sender
-from raysim._exchange.channel.transforms import Compressor
+from raysim._core.server_state import Server
+from raysim._exchange.channel.clients_api import Clients
+from raysim._exchange.channel.peer_message_compression import compress_in_place
+from raysim._exchange.channel.sender_state import Sender
+from raysim._exchange.channel.transform_base_classes import Compressor
 from raysim._exchange.rule import Rule
 from raysim.rules.client_models import adapt, begin, kept, lazy_mean_model, own
 
@@ -30,9 +30,9 @@ class ChocoSGD(Rule):
     x_i ← local training of x_i;  x_i ← x_i + γ (s_i - x̂_i);  q_i = C(x_i - x̂_i), sent to the neighbours;
     x̂_i ← x̂_i + q_i;  s_i ← s_i + Σ_j w_ij q_j.
 
-    x̂_i is the neighbours' estimate of x_i, zero at first, and s_i = Σ_j w_ij x̂_j. The order of the steps is that of the
-    authors' code (epfml/ChocoSGD, parallel_choco_v); the first paper compresses before it averages. The code compresses
-    each layer separately, raysim the whole model.
+    x̂_i is the neighbours' estimate of x_i, zero at first, and s_i = Σ_j w_ij x̂_j. The order of the steps is that of
+    the authors' code (epfml/ChocoSGD, parallel_choco_v); the first paper compresses before it averages. The code
+    compresses each layer separately, raysim the whole model.
 
     Without a compressor and with γ = 1 this is ``Gossip`` with combine-then-adapt.
 

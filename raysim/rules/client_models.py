@@ -6,8 +6,8 @@ import torch
 from torch import Tensor
 
 from raysim._clients.cohort import Cohort
-from raysim._core.server import Deferred, Server
-from raysim._exchange.channel.clients import Clients
+from raysim._core.server_state import Deferred, Server
+from raysim._exchange.channel.clients_api import Clients
 
 
 def personal(cohort: Cohort, x_P: Tensor) -> Tensor:

@@ -8,8 +8,8 @@ import torch
 from torch import Tensor
 
 from raysim._clients.cohort import Cohort
-from raysim._core.server import Server
-from raysim._exchange.channel.clients import Clients
+from raysim._core.server_state import Server
+from raysim._exchange.channel.clients_api import Clients
 from raysim.rules.averaging import Weighted
 
 

@@ -10,15 +10,15 @@ import torch
 from torch import Tensor
 
 from raysim._clients.cohort import Cohort
-from raysim._core.local_training import Local
-from raysim._core.machine import large_vectors
+from raysim._core.local_training_settings import Local
+from raysim._core.machine import mmap_tensor_pool
 from raysim._core.plugin import ConfigError, Count
-from raysim._core.server import Server
+from raysim._core.server_state import Server
 from raysim._exchange.channel.at_server.all_reduce_rounding import Encoded
-from raysim._exchange.channel.channel import Message
-from raysim._exchange.channel.clients import Clients
-from raysim._exchange.channel.exchange import result_as_tuple
-from raysim._exchange.channel.transforms import Compressor
+from raysim._exchange.channel.clients_api import Clients
+from raysim._exchange.channel.requests_and_replies import result_as_tuple
+from raysim._exchange.channel.transform_base_classes import Compressor
+from raysim._exchange.channel.transform_pipeline import Message
 from raysim._exchange.experiment_protocol import Experiment
 from raysim._exchange.rule import Rule
 from raysim.compressors import Cast
@@ -126,7 +126,7 @@ class DESLOC(Rule):
             clients.run(adopt_moments, names, *moments)
         else:
             change_P = clients.mean(local_update, server.x_P, uniform=True)
-        return server.step(None, large_vectors.negative(change_P))
+        return server.step(None, mmap_tensor_pool.negative(change_P))
 
 
 def _average_in_bfloat16(clients: Clients, names: tuple[str, ...]) -> None:

@@ -10,12 +10,12 @@ import torch
 from torch import Tensor
 
 from raysim._clients.optimizer_formulas import is_stateful_optimizer
-from raysim._core.machine import large_vectors
-from raysim._core.optimizer import Optimizer
+from raysim._core.machine import mmap_tensor_pool
+from raysim._core.optimizer_interface import Optimizer
 from raysim._core.plugin import BelowOne, Rate, Schedule, at_round, shown
-from raysim._core.server import Server
-from raysim._core.user_training import OwnOptimizer
-from raysim._exchange.channel.clients import Clients
+from raysim._core.server_state import Server
+from raysim._core.user_training_components import OwnOptimizer
+from raysim._exchange.channel.clients_api import Clients
 from raysim._exchange.experiment_protocol import Experiment
 from raysim._exchange.rule import Rule
 from raysim.rules.averaging import local_update
@@ -74,7 +74,7 @@ class DiLoCo(Rule):
 
     def round(self, clients: Clients, server: Server) -> Server:
         """One exchange: workers receive x and send their update."""
-        gradient_P = large_vectors.negative(clients.mean(local_update, server.x_P, uniform=True))
+        gradient_P = mmap_tensor_pool.negative(clients.mean(local_update, server.x_P, uniform=True))
         return nesterov_outer_step(server, gradient_P, self.lr, self.momentum)
 
 
@@ -86,9 +86,9 @@ def _has_state(optimizer: Optimizer) -> bool:
 
 def nesterov_outer_step(server: Server, gradient_P: Tensor, lr: float | Schedule, momentum: float) -> Server:
     """The server after a step of Nesterov SGD: v <- momentum v + g, x <- x - lr (g + momentum v)."""
-    velocity_P = large_vectors.add(
-        gradient_P, server.state.get("velocity", large_vectors.zeros(gradient_P)), momentum
+    velocity_P = mmap_tensor_pool.add(
+        gradient_P, server.state.get("velocity", mmap_tensor_pool.zeros(gradient_P)), momentum
     )
-    step_P = large_vectors.add(gradient_P, velocity_P, momentum)
+    step_P = mmap_tensor_pool.add(gradient_P, velocity_P, momentum)
     x_P = torch.add(server.x_P, step_P, alpha=-at_round(lr, server.round), out=step_P)
     return server.at(x_P, velocity=velocity_P)

@@ -15,10 +15,10 @@ from raysim._clients.broadcast_table import Table
 from raysim._clients.cohort import Cohort
 from raysim._clients.regularisers import proximal
 from raysim._core.plugin import NonNegative, Positive
-from raysim._core.server import Server
+from raysim._core.server_state import Server
 from raysim._core.warning_categories import TrainingWarning
-from raysim._exchange.channel.clients import Clients
-from raysim._exchange.channel.exchange import require_rows_fit_memory
+from raysim._exchange.channel.clients_api import Clients
+from raysim._exchange.channel.requests_and_replies import require_rows_fit_memory
 from raysim._exchange.experiment_protocol import Experiment
 from raysim._exchange.rule import Rule
 from raysim.rules.client_models import personal

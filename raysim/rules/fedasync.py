@@ -14,7 +14,7 @@ from raysim._clients.broadcast_table import Table
 from raysim._clients.cohort import Cohort
 from raysim._clients.regularisers import proximal
 from raysim._core.plugin import NonNegative, Positive
-from raysim._core.server import Server
+from raysim._core.server_state import Server
 from raysim._exchange.channel.async_arrivals import Arrivals
 from raysim._exchange.experiment_protocol import Experiment
 from raysim.rules.asynchronous import Asynchronous

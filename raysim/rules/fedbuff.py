@@ -7,7 +7,7 @@ from typing import ClassVar
 
 from raysim._core.interfaces import Optimizer
 from raysim._core.plugin import Count, NonNegative
-from raysim._core.server import Server
+from raysim._core.server_state import Server
 from raysim._exchange.channel.async_arrivals import Arrivals
 from raysim.rules.asynchronous import Asynchronous
 

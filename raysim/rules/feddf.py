@@ -11,15 +11,15 @@ import torch
 from torch import Tensor
 from torch.nn import functional as F
 
-from raysim._clients.hardware.global_generators import contains_user_code
-from raysim._clients.neural_network.classifier_outputs import has_single_output
-from raysim._clients.neural_network.tensors import move_tensors
+from raysim._clients.hardware.global_random_generators import contains_user_code
+from raysim._clients.neural_network.array_to_tensor import move_tensors
+from raysim._clients.neural_network.logits_detection import has_single_output
 from raysim._core import streams
 from raysim._core.plugin import ConfigError, Count, CountOrZero, Positive
-from raysim._core.server import Server
-from raysim._exchange.channel.at_server.server_model import ServerModel
+from raysim._core.server_state import Server
+from raysim._exchange.channel.at_server.server_side_network import ServerModel
 from raysim._exchange.channel.at_server.server_training import ServerTrainingContext
-from raysim._exchange.channel.clients import Clients
+from raysim._exchange.channel.clients_api import Clients
 from raysim._exchange.rule import Rule
 from raysim.rules.averaging import Weighting, local_update
 

@@ -13,8 +13,8 @@ from raysim._clients.cohort import Cohort
 from raysim._clients.regularisers import Term
 from raysim._clients.rows.elementwise import ScatteredRows, combine_elementwise
 from raysim._core.plugin import Positive
-from raysim._core.server import Server
-from raysim._exchange.channel.clients import Clients
+from raysim._core.server_state import Server
+from raysim._exchange.channel.clients_api import Clients
 from raysim._exchange.rule import Rule
 
 

@@ -14,16 +14,16 @@ from torch.nn import functional as F
 
 from raysim._clients.cohort import Cohort
 from raysim._clients.neural_network import torch_generator
-from raysim._clients.neural_network.classifier_outputs import Scores, class_labels
-from raysim._clients.neural_network.client_view import Net
-from raysim._clients.neural_network.tensors import move_tensors
-from raysim._clients.rule_loss import loss
+from raysim._clients.neural_network.array_to_tensor import move_tensors
+from raysim._clients.neural_network.features_and_head import Net
+from raysim._clients.neural_network.logits_detection import Scores, class_labels
+from raysim._clients.rule_defined_loss import loss
 from raysim._clients.work_counts import FORWARD
 from raysim._core import streams
 from raysim._core.plugin import ConfigError, Count, NonNegative, Positive, Probability
-from raysim._core.server import Server
+from raysim._core.server_state import Server
 from raysim._exchange.channel.at_server.server_training import ServerTrainingContext
-from raysim._exchange.channel.clients import Clients
+from raysim._exchange.channel.clients_api import Clients
 from raysim._exchange.rule import Rule
 from raysim.rules.averaging import Weighting
 from raysim.rules.feddf import mean_of_gathered_rows, run_server_training, server_device

@@ -9,13 +9,13 @@ from typing import ClassVar
 from torch import Tensor
 
 from raysim._clients.cohort import Cohort
-from raysim._clients.neural_network.client_view import Net
-from raysim._clients.rule_loss import loss
+from raysim._clients.neural_network.features_and_head import Net
+from raysim._clients.rule_defined_loss import loss
 from raysim._core import streams
 from raysim._core.plugin import ConfigError, Count, CountOrZero
-from raysim._core.server import Server
-from raysim._exchange.channel.channel import Message
-from raysim._exchange.channel.clients import Clients
+from raysim._core.server_state import Server
+from raysim._exchange.channel.clients_api import Clients
+from raysim._exchange.channel.transform_pipeline import Message
 from raysim._exchange.experiment_protocol import Experiment
 from raysim._exchange.rule import Rule
 from raysim.rules.local_only import begun

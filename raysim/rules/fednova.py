@@ -15,10 +15,10 @@ from raysim._clients.optimizer_formulas import as_sgd_formula
 from raysim._clients.regularisers import Term, proximal
 from raysim._clients.training.per_layer_optimizer import ByLayer
 from raysim._core.interfaces import Optimizer
-from raysim._core.local_training import Local
+from raysim._core.local_training_settings import Local
 from raysim._core.plugin import ConfigError, NonNegative, at_round
-from raysim._core.server import Server
-from raysim._exchange.channel.clients import Clients
+from raysim._core.server_state import Server
+from raysim._exchange.channel.clients_api import Clients
 from raysim.rules.averaging import Weighted, Weighting
 
 __getattr__ = old_names.names(__name__)

@@ -11,13 +11,13 @@ from torch import Tensor
 from torch.nn import functional as F
 
 from raysim._clients.cohort import Cohort
-from raysim._clients.neural_network.classifier_outputs import Scores, class_labels
-from raysim._clients.neural_network.client_view import Net
-from raysim._clients.rule_loss import loss
+from raysim._clients.neural_network.features_and_head import Net
+from raysim._clients.neural_network.logits_detection import Scores, class_labels
+from raysim._clients.rule_defined_loss import loss
 from raysim._core.plugin import ConfigError, NonNegative
-from raysim._core.server import Server
-from raysim._exchange.channel.channel import Message
-from raysim._exchange.channel.clients import Clients
+from raysim._core.server_state import Server
+from raysim._exchange.channel.clients_api import Clients
+from raysim._exchange.channel.transform_pipeline import Message
 from raysim._exchange.rule import Kept, Rule
 from raysim.rules.local_only import begun
 

@@ -11,8 +11,8 @@ from raysim._clients.cohort import Cohort
 from raysim._clients.regularisers import proximal
 from raysim._core.interfaces import Optimizer
 from raysim._core.plugin import NonNegative
-from raysim._core.server import Server
-from raysim._exchange.channel.clients import Clients
+from raysim._core.server_state import Server
+from raysim._exchange.channel.clients_api import Clients
 from raysim.rules.averaging import Weighted, Weighting
 
 

@@ -9,10 +9,10 @@ from torch import Tensor
 
 from raysim._clients.cohort import Cohort
 from raysim._core.interfaces import Optimizer
-from raysim._core.local_training import Local
+from raysim._core.local_training_settings import Local
 from raysim._core.plugin import ConfigError, Count
-from raysim._core.server import Server
-from raysim._exchange.channel.clients import Clients
+from raysim._core.server_state import Server
+from raysim._exchange.channel.clients_api import Clients
 from raysim.rules.averaging import Weighted, Weighting
 
 

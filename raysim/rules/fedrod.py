@@ -9,17 +9,17 @@ import torch
 from torch import Tensor
 
 from raysim._clients.cohort import Cohort
-from raysim._clients.neural_network.client_view import Net
-from raysim._clients.rule_loss import Each, loss
-from raysim._clients.training.single_steps import single_steps
+from raysim._clients.neural_network.features_and_head import Net
+from raysim._clients.rule_defined_loss import Each, loss
+from raysim._clients.training.step_by_step_training import single_steps
 from raysim._core.interfaces import Optimizer
-from raysim._core.local_training import Local
+from raysim._core.local_training_settings import Local
 from raysim._core.optimizer_calls import (
     init_optimizer_state,
 )
 from raysim._core.plugin import ConfigError, NonNegative
-from raysim._core.server import Server
-from raysim._exchange.channel.clients import Clients
+from raysim._core.server_state import Server
+from raysim._exchange.channel.clients_api import Clients
 from raysim.rules.averaging import Weighted, Weighting
 from raysim.rules.label_shifts import logit_shifted_loss
 from raysim.rules.local_checks import reject_loss_based_optimizer, require_one_memory

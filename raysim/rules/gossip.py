@@ -11,10 +11,10 @@ from torch import Tensor
 
 from raysim._clients.cohort import Cohort
 from raysim._core.interfaces import Topology
-from raysim._core.local_training import Local
+from raysim._core.local_training_settings import Local
 from raysim._core.plugin import ConfigError, Count, CountOrZero
-from raysim._core.server import Server
-from raysim._exchange.channel.clients import Clients
+from raysim._core.server_state import Server
+from raysim._exchange.channel.clients_api import Clients
 from raysim._exchange.rule import Rule
 from raysim.rules.client_models import adapt, average_all_models, begin, kept, lazy_mean_model, own
 from raysim.rules.local_checks import require_training_losses

@@ -11,14 +11,14 @@ import torch
 from torch import Tensor
 
 from raysim._clients.cohort import Cohort
-from raysim._clients.neural_network.classifier_outputs import Scores
-from raysim._clients.neural_network.client_view import Net
-from raysim._clients.neural_network.running_statistics import trained_state_tensors
-from raysim._clients.rule_loss import Each, RuleLoss, loss
+from raysim._clients.neural_network.batch_norm_buffers import trained_state_tensors
+from raysim._clients.neural_network.features_and_head import Net
+from raysim._clients.neural_network.logits_detection import Scores
+from raysim._clients.rule_defined_loss import Each, RuleLoss, loss
 from raysim._core.client_kinds import Kind, ModelWithKinds, Width, client_kind_widths
 from raysim._core.plugin import ConfigError
-from raysim._core.server import Server
-from raysim._exchange.channel.clients import Clients
+from raysim._core.server_state import Server
+from raysim._exchange.channel.clients_api import Clients
 from raysim.rules.averaging import Weighted, Weighting
 
 

@@ -13,18 +13,18 @@ from torch import Tensor
 
 from raysim._clients.broadcast_table import Table
 from raysim._clients.cohort import Cohort
-from raysim._clients.training.local_training import weighted_sum
-from raysim._core.by_client_name import series_to_mapping
+from raysim._clients.training.training_inputs_and_result import weighted_sum
 from raysim._core.interfaces import Optimizer
-from raysim._core.local_training import Local
-from raysim._core.machine import large_vectors
+from raysim._core.local_training_settings import Local
+from raysim._core.machine import mmap_tensor_pool
 from raysim._core.plugin import ConfigError, Count, CountOrZero, Positive
-from raysim._core.server import Server
+from raysim._core.server_state import Server
+from raysim._core.values_by_client_name import series_to_mapping
 from raysim._core.warning_categories import TrainingWarning
-from raysim._exchange.channel.clients import Clients
-from raysim._exchange.channel.transforms import Compressor, contraction
+from raysim._exchange.channel.clients_api import Clients
+from raysim._exchange.channel.transform_base_classes import Compressor, contraction
 from raysim._exchange.clock.base_classes import SecondsOrZero
-from raysim._exchange.clock.group_clocks import GroupServerLink
+from raysim._exchange.clock.group_server_clocks import GroupServerLink
 from raysim._exchange.experiment_protocol import Experiment
 from raysim._exchange.rule import ClientGroups, Rule
 from raysim.rules.averaging import Weighting, local_update
@@ -145,10 +145,10 @@ class Hierarchical(Rule):
         active_K = weight_G.nonzero()[:, 0]
         change_KP = models_GP[active_K].sub_(start_P)
         if server.round + 1 < kept["due"]:
-            x_P = large_vectors.add(top_P, weighted_sum(change_KP, share_G[active_K]))
+            x_P = mmap_tensor_pool.add(top_P, weighted_sum(change_KP, share_G[active_K]))
             return server.at(x_P, **kept | {"top": top_P, "models": models_GP, "weights": weight_G})
         change_KP = groups.send_up(change_KP, active_K.numpy(), link, self.uplink)
-        gradient_P = large_vectors.negative(weighted_sum(change_KP, share_G[active_K]))
+        gradient_P = mmap_tensor_pool.negative(weighted_sum(change_KP, share_G[active_K]))
         after = replace(server, x_P=top_P).step(self.server, gradient_P)
         start_P = groups.send_down(after.x_P, link, self.downlink)
         begun = self._period_start_state(replace(after, round=after.round + 1), start_P, groups.group_N)

@@ -9,8 +9,8 @@ import torch
 from torch import Tensor
 from torch.nn import functional as F
 
-from raysim._clients.neural_network.classifier_outputs import class_labels
-from raysim._clients.neural_network.client_view import Net
+from raysim._clients.neural_network.features_and_head import Net
+from raysim._clients.neural_network.logits_detection import class_labels
 from raysim._core.plugin import ConfigError
 
 SURE = 15.0

@@ -14,12 +14,12 @@ from torch import Tensor
 
 from raysim._clients.cohort import Cohort, Table
 from raysim._clients.regularisers import Pull, Term, proximal
-from raysim._core.local_training import Local
+from raysim._core.local_training_settings import Local
 from raysim._core.plugin import ConfigError, Count, NonNegative, Positive
-from raysim._core.server import Server
+from raysim._core.server_state import Server
 from raysim._core.warning_categories import TrainingWarning
-from raysim._exchange.channel.clients import Clients
-from raysim._exchange.channel.encoding import FLOAT
+from raysim._exchange.channel.clients_api import Clients
+from raysim._exchange.channel.message_bit_packing import FLOAT
 from raysim._exchange.experiment_protocol import Experiment
 from raysim._exchange.rule import Rule
 from raysim.rules.client_models import begin, lazy_mean_model, own

@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from raysim._clients.optimizer_formulas import is_plain, is_stateful_optimizer, needs_loss
-from raysim._core.local_training import Local
+from raysim._core.local_training_settings import Local
 from raysim._core.plugin import ConfigError, at_round
 
 

@@ -9,9 +9,9 @@ import torch
 from torch import Tensor
 
 from raysim._clients.cohort import Cohort
-from raysim._core.server import Server
-from raysim._exchange.channel.channel import Message
-from raysim._exchange.channel.clients import Clients
+from raysim._core.server_state import Server
+from raysim._exchange.channel.clients_api import Clients
+from raysim._exchange.channel.transform_pipeline import Message
 from raysim._exchange.rule import Rule
 
 

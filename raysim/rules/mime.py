@@ -12,10 +12,10 @@ from raysim._clients.cohort import Cohort
 from raysim._clients.optimizer_formulas import as_sgd_formula
 from raysim._clients.regularisers import Term, correction
 from raysim._clients.training.row_arithmetic import is_zero
-from raysim._core.local_training import Local
+from raysim._core.local_training_settings import Local
 from raysim._core.plugin import BelowOne, ConfigError, Rate, at_round
-from raysim._core.server import Server
-from raysim._exchange.channel.clients import Clients
+from raysim._core.server_state import Server
+from raysim._exchange.channel.clients_api import Clients
 from raysim.rules.averaging import Weighted, Weighting
 
 

@@ -9,12 +9,12 @@ from torch import Tensor
 from torch.nn import functional as F
 
 from raysim._clients.cohort import Cohort
-from raysim._clients.neural_network.client_view import Net
-from raysim._clients.rule_loss import Frozen, loss
+from raysim._clients.neural_network.features_and_head import Net
+from raysim._clients.rule_defined_loss import Frozen, loss
 from raysim._core.interfaces import Optimizer
 from raysim._core.plugin import NonNegative, Positive
-from raysim._core.server import Server
-from raysim._exchange.channel.clients import Clients
+from raysim._core.server_state import Server
+from raysim._exchange.channel.clients_api import Clients
 from raysim.rules.averaging import Weighted, Weighting
 
 

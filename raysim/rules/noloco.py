@@ -12,13 +12,13 @@ from pydantic import Field
 from raysim._clients.cohort import Cohort
 from raysim._clients.training.row_arithmetic import add
 from raysim._core.interfaces import Topology
-from raysim._core.local_training import Local
+from raysim._core.local_training_settings import Local
 from raysim._core.plugin import BelowOne, ConfigError, Rate, at_round
-from raysim._core.server import Server
-from raysim._exchange.channel.clients import Clients
-from raysim._exchange.channel.encoding import FLOAT
-from raysim._exchange.channel.sender import Sender
-from raysim._exchange.channel.transforms import Compressor
+from raysim._core.server_state import Server
+from raysim._exchange.channel.clients_api import Clients
+from raysim._exchange.channel.message_bit_packing import FLOAT
+from raysim._exchange.channel.sender_state import Sender
+from raysim._exchange.channel.transform_base_classes import Compressor
 from raysim._exchange.rule import Rule
 from raysim.rules.client_models import begin, kept, lazy_mean_model, own
 from raysim.rules.gossip import keep_change

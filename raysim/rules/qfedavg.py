@@ -10,11 +10,11 @@ from torch import Tensor
 
 from raysim._clients.cohort import Cohort
 from raysim._clients.optimizer_formulas import is_stateful_optimizer, needs_loss
-from raysim._core.common.norms import rescale_for_safe_norm
-from raysim._core.local_training import Local
+from raysim._core.common.safe_norms import rescale_for_safe_norm
+from raysim._core.local_training_settings import Local
 from raysim._core.plugin import ConfigError, NonNegative, Positive
-from raysim._core.server import Server
-from raysim._exchange.channel.clients import Clients
+from raysim._core.server_state import Server
+from raysim._exchange.channel.clients_api import Clients
 from raysim._exchange.rule import Rule
 
 TINY = 1e-10  # added to losses, as in the authors' code, since 0^(q-1) is undefined for q < 1

@@ -7,7 +7,7 @@ from dataclasses import replace
 from raysim._clients.cohort import ONE_STEP_SIZE
 from raysim._clients.optimizer_formulas import needs_loss
 from raysim._core.layer_settings import Group
-from raysim._core.local_training import Local
+from raysim._core.local_training_settings import Local
 from raysim._core.plugin import ConfigError, find_schedules, shown
 from raysim._core.traits import get_component_trait
 from raysim._exchange.experiment_protocol import Experiment

@@ -15,11 +15,11 @@ from raysim._clients.cohort import Cohort
 from raysim._clients.optimizer_formulas import is_stateful_optimizer, needs_loss
 from raysim._clients.regularisers import Term, correction
 from raysim._core import streams
-from raysim._core.local_training import Local
+from raysim._core.local_training_settings import Local
 from raysim._core.plugin import ConfigError
-from raysim._core.server import Server
-from raysim._exchange.channel.channel import Message
-from raysim._exchange.channel.clients import Clients
+from raysim._core.server_state import Server
+from raysim._exchange.channel.clients_api import Clients
+from raysim._exchange.channel.transform_pipeline import Message
 from raysim._exchange.rule import Rule
 
 

@@ -13,10 +13,10 @@ from raysim._clients.cohort import Cohort
 from raysim._clients.optimizer_formulas import is_stateful_optimizer, needs_loss
 from raysim._clients.regularisers import correction
 from raysim._clients.rows.elementwise import combine_elementwise
-from raysim._core.local_training import Local
+from raysim._core.local_training_settings import Local
 from raysim._core.plugin import ConfigError, Rate, at_round
-from raysim._core.server import Server
-from raysim._exchange.channel.clients import Clients
+from raysim._core.server_state import Server
+from raysim._exchange.channel.clients_api import Clients
 from raysim._exchange.rule import Rule
 from raysim.rules.alignment import full_gradient
 

@@ -9,8 +9,8 @@ import numpy as np
 import torch
 
 from raysim._core.plugin import BelowOne, Positive
-from raysim._core.server import Server
-from raysim._exchange.channel.clients import Clients
+from raysim._core.server_state import Server
+from raysim._exchange.channel.clients_api import Clients
 from raysim.rules.averaging import Weighted, Weighting, local_update
 
 

@@ -14,16 +14,16 @@ from torch import Tensor
 
 from raysim._clients.cohort import Cohort
 from raysim._clients.optimizer_formulas import is_stateful_optimizer
-from raysim._core.local_training import Local
-from raysim._core.machine import large_vectors
+from raysim._core.local_training_settings import Local
+from raysim._core.machine import mmap_tensor_pool
 from raysim._core.plugin import BelowOne, ConfigError, Count, CountOrZero, Rate, at_round
-from raysim._core.server import Server
+from raysim._core.server_state import Server
 from raysim._exchange.channel.at_server.all_reduce_rounding import Encoded
-from raysim._exchange.channel.channel import Message
-from raysim._exchange.channel.clients import Clients
-from raysim._exchange.channel.named_shapes import NamedShapes
-from raysim._exchange.channel.sender import Sender
-from raysim._exchange.channel.transforms import Compressor
+from raysim._exchange.channel.clients_api import Clients
+from raysim._exchange.channel.parameter_shapes import NamedShapes
+from raysim._exchange.channel.sender_state import Sender
+from raysim._exchange.channel.transform_base_classes import Compressor
+from raysim._exchange.channel.transform_pipeline import Message
 from raysim._exchange.rule import Rule
 from raysim.rules.client_models import begin, own
 
@@ -106,11 +106,11 @@ class StreamingDiLoCo(Rule):
     def round(self, clients: Clients, server: Server) -> Server:
         """For each fragment: workers send its change, and receive its new value."""
         begin(clients, server)
-        x_P, lr = large_vectors.copy(server.x_P), at_round(self.lr, server.round)
+        x_P, lr = mmap_tensor_pool.copy(server.x_P), at_round(self.lr, server.round)
         velocity_P = (
-            large_vectors.copy(server.state["velocity"])
+            mmap_tensor_pool.copy(server.state["velocity"])
             if "velocity" in server.state
-            else large_vectors.zeros(x_P)
+            else mmap_tensor_pool.zeros(x_P)
         )
         for turn, fragment in enumerate(assign_layers_to_fragments(clients.columns, self.fragments)):
             x_K = _take_fragment(x_P, fragment)
@@ -121,8 +121,8 @@ class StreamingDiLoCo(Rule):
             )
             if self.delay:
                 clients.run(train_on, self, turn)
-            velocity_K = large_vectors.add(change_K, _take_fragment(velocity_P, fragment), self.momentum)
-            x_K = large_vectors.add(x_K, large_vectors.add(change_K, velocity_K, self.momentum), -lr)
+            velocity_K = mmap_tensor_pool.add(change_K, _take_fragment(velocity_P, fragment), self.momentum)
+            x_K = mmap_tensor_pool.add(x_K, mmap_tensor_pool.add(change_K, velocity_K, self.momentum), -lr)
             for row_P, value_K in ((x_P, x_K), (velocity_P, velocity_K)):
                 for part, value in zip(fragment, _split_fragment(value_K, fragment), strict=True):
                     row_P[part] = value

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from raysim._core.interfaces import RuleTraits
-from raysim._core.local_training import Local
+from raysim._core.local_training_settings import Local
 from raysim._core.plugin import ConfigError
 from raysim._core.traits import get_component_trait
 from raysim._exchange.clock.devices import Devices

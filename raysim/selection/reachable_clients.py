@@ -11,7 +11,7 @@ import functools
 import numpy as np
 from torch import Tensor
 
-from raysim._clients.round_plan import Shards, sample_cohort_ids
+from raysim._clients.client_blocks import Shards, sample_cohort_ids
 from raysim._core import streams
 from raysim._exchange.clock.base_classes import NEVER, SECOND, NoMoreRounds
 from raysim._exchange.clock.client_times import ClientTimes

@@ -10,7 +10,7 @@ from collections.abc import Sequence
 
 import numpy as np
 
-from raysim._core.files.file_paths import (
+from raysim._core.files.path_fields import (
     is_path_rule_active,
     matching_paths,
     require_existing_file,
@@ -19,7 +19,7 @@ from raysim._core.files.file_paths import (
 from raysim._core.files.tables.dialect import ABOVE, SEPARATORS, Record, non_blank_positions
 from raysim._core.files.tables.name_matching import normalise_and_casefold
 from raysim._core.files.tables.number_parsing import is_number
-from raysim._core.files.text_files import decode_text
+from raysim._core.files.unicode_decoding import decode_text
 from raysim._core.plugin import ConfigError, DataError, shown
 from raysim._core.user_code.import_paths import module_search_folders
 from raysim._core.warning_categories import DataWarning

@@ -13,10 +13,10 @@ from typing import Any
 import numpy as np
 from scipy.sparse import csr_array
 
-from raysim._core.by_client_name import ClientNames
 from raysim._core.files.tables.name_matching import natural_argsort
 from raysim._core.interfaces import Topology
 from raysim._core.plugin import ConfigError, shown
+from raysim._core.values_by_client_name import ClientNames
 from raysim._core.warning_categories import DataWarning
 from raysim.topologies.edge_files import edges_in_file
 from raysim.topologies.edge_lists import Node, to_edge_list

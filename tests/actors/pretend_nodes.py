@@ -18,7 +18,7 @@ from ray.exceptions import RayActorError
 from raysim._actors import actor_pool
 from raysim._actors.client_actor import ClientActor
 from raysim._actors.cluster import placement_groups
-from raysim._actors.node_link import NodeLink
+from raysim._actors.gloo_links import NodeLink
 from raysim._actors.ray_worker_group import RayWorkerGroup
 from raysim._core.placement import Placement
 

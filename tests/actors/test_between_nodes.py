@@ -10,14 +10,14 @@ import numpy as np
 import pytest
 
 import raysim as rs
-from raysim._actors import actor_pool, node_link, ray_worker_group
-from raysim._clients.round_plan import plan_round
+from raysim._actors import actor_pool, gloo_links, ray_worker_group
+from raysim._clients.client_blocks import plan_round
 from raysim._clients.rows import gossip_mixing
 from raysim._coordinator.listeners.events import EventLog
 from raysim._coordinator.prepare import prepare
 from raysim._coordinator.run_driver import drive_run
 from raysim._coordinator.run_folder import writer
-from raysim._exchange.channel import exchange
+from raysim._exchange.channel import requests_and_replies
 from raysim._experiment.storage import checkpoint
 from tests.actors.pretend_nodes import HEAD, Cluster
 from tests.coordinator.client_actors import conducted
@@ -74,14 +74,14 @@ def test_bits_are_those_of_one_process_on_any_number_of_nodes(name, monkeypatch)
 
 def test_the_comparison_notices_a_last_bit_of_one_slice(monkeypatch):
     sim = large("averaging")
-    expected, total = conducted(sim), node_link._total
+    expected, total = conducted(sim), gloo_links._total
 
     def faulty(sums, blocks):
         found = total(sums, blocks)
         next(iter(found.values()))[0][:100].mul_(1 + 2**-23)
         return found
 
-    monkeypatch.setattr(node_link, "_total", faulty)
+    monkeypatch.setattr(gloo_links, "_total", faulty)
     assert not same(expected, conducted(sim.replaced(placement=Cluster(monkeypatch, 8).placement)))
 
 
@@ -140,7 +140,7 @@ def test_dense_graphs_are_mixed_in_turns_with_the_same_bits(monkeypatch):
 def test_a_median_divides_rows_that_no_process_may_gather(monkeypatch):
     sim = large("median")
     expected = conducted(sim)
-    for module in (exchange, actor_pool, ray_worker_group):
+    for module in (requests_and_replies, actor_pool, ray_worker_group):
         monkeypatch.setattr(module, "ROWS_LIMIT", 5 * MODEL)
     with pytest.raises(rs.ConfigError, match="Gathering the rows of 16 clients"):
         conducted(sim)
@@ -183,8 +183,8 @@ def test_vectors_that_are_almost_the_same_are_told_apart(monkeypatch):
 def test_nodes_that_cannot_connect_use_the_object_store(monkeypatch):
     sim = large("averaging")
     expected, cluster, log = conducted(sim), Cluster(monkeypatch, 3), EventLog()
-    monkeypatch.setattr(node_link, "PATIENCE", 0.5)
-    monkeypatch.setattr(node_link.NodeLink, "_connect", lambda *_: os.close(-1))
+    monkeypatch.setattr(gloo_links, "PATIENCE", 0.5)
+    monkeypatch.setattr(gloo_links.NodeLink, "_connect", lambda *_: os.close(-1))
     assert same(expected, conducted(sim.replaced(placement=cluster.placement), log=log))
     assert warned(log).count("cannot connect to each other directly") == 1
 
@@ -252,7 +252,7 @@ def test_rows_pass_through_the_head_if_a_node_cannot_use_the_storage(method, mon
     sim = large("scaffold", checkpoint_every=1)
     expected, url = conducted(sim), begun(sim, tmp_path)
     cluster = Cluster(monkeypatch, 3)
-    monkeypatch.setattr("raysim._core.files.file_systems.PAUSES", ())
+    monkeypatch.setattr("raysim._core.files.fsspec_storage.PAUSES", ())
     own_path = lambda storage, name: f"{storage.root}/{name}" if name else storage.root
     blocked = Path(tmp_path / "a file")
     blocked.touch()

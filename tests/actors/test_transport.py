@@ -20,7 +20,7 @@ from raysim._actors.transport import ActorSocketClient, ActorSocketServer, Addre
 from raysim._clients.broadcast_table import LazyTable, Table
 from raysim._coordinator.prepare import prepare
 from raysim._coordinator.run_driver import drive_run
-from raysim._exchange.channel.exchange import Exchange
+from raysim._exchange.channel.requests_and_replies import Exchange
 from tests.coordinator.client_actors import conducted, on
 from tests.experiment.config.own import as_new_process, project
 from tests.support.experiments import digits, same

@@ -9,7 +9,7 @@ import pytest
 import torch
 
 import raysim as rs
-from raysim._report import units
+from raysim._report import column_formatting
 from raysim.attacks import Backdoor, Scale
 from raysim.tuning import sweep
 
@@ -108,7 +108,9 @@ def test_data_on_disk_stay_there_and_give_the_same_bits(tmp_path):
     assert np.array_equal(pickle.loads(pickle.dumps(x))[:], sim.load()[0].x_train)
     found = numbers(on_disk.run(tmp_path / "run"))
     assert found.equals(numbers(sim.run(None)))
-    assert units.format_with_unit("attack_success_2", found["attack_success_2"].iloc[-1]).endswith("%")
+    assert column_formatting.format_with_unit(
+        "attack_success_2", found["attack_success_2"].iloc[-1]
+    ).endswith("%")
     assert np.array_equal(np.load(files[1]), BYTES[:120])
 
 

@@ -4,7 +4,7 @@ import numpy as np
 import pytest
 
 import raysim as rs
-from raysim._clients.round_plan import Shards
+from raysim._clients.client_blocks import Shards
 from raysim._core.interfaces import Dataset
 from raysim._core.losses import CrossEntropy, SquaredError
 from raysim.rules.averaging import local_update

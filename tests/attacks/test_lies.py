@@ -7,7 +7,7 @@ import pytest
 import torch
 
 import raysim as rs
-from raysim._coordinator.invariants.run_rounds import run_all_rounds
+from raysim._coordinator.invariants.run_without_evaluation import run_all_rounds
 from raysim._coordinator.prepare import prepare
 from raysim._coordinator.worker_group import LocalWorkerGroup
 from raysim.rules.averaging import local_update

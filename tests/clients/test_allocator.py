@@ -6,12 +6,12 @@ import sys
 
 import pytest
 
-from raysim._clients.hardware import allocator
+from raysim._clients.hardware import malloc_tuning
 
 # In a new process, whose heap has no free room yet; the module is loaded without torch.
 FAULTS = f"""
 import resource, runpy
-reusing_memory = runpy.run_path({allocator.__file__!r})["reusing_memory"]
+reusing_memory = runpy.run_path({malloc_tuning.__file__!r})["reusing_memory"]
 resident = lambda: int(open("/proc/self/statm").read().split()[1])
 
 def faults():

@@ -8,9 +8,9 @@ import torch
 from hypothesis import given, settings, strategies as st
 
 from raysim._clients.batches import Batches, ShardedTrainingSet, whole
-from raysim._clients.round_plan import Shards, assign_blocks_to_actors, plan_round, sample_cohort_ids
+from raysim._clients.client_blocks import Shards, assign_blocks_to_actors, plan_round, sample_cohort_ids
 from raysim._core import streams
-from raysim._core.local_training import Local
+from raysim._core.local_training_settings import Local
 from raysim.optimizers import SGD
 
 

@@ -10,10 +10,10 @@ from torch.utils.data import DataLoader, TensorDataset
 
 import raysim as rs
 from raysim._clients.batches import Batches, ShardedTrainingSet
+from raysim._clients.client_blocks import Shards
 from raysim._clients.datasets.epoch_position import epoch_shuffle_keys
-from raysim._clients.round_plan import Shards
-from raysim._coordinator.audit.schedule import Auditor
-from raysim._coordinator.rounds.first_message import FirstMessageCost
+from raysim._coordinator.audit.audit_schedule import Auditor
+from raysim._coordinator.rounds.measure_first_message import FirstMessageCost
 from raysim._experiment import config
 from tests.rules.test_invariants import RULES
 from tests.support.experiments import digits

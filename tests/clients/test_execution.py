@@ -9,13 +9,13 @@ import torch
 from torch import nn
 
 import raysim as rs
-from raysim._clients.backends import Backend, compiled
+from raysim._clients.backends import Backend, torch_compiled
 from raysim._clients.backends.block_size import choose_block_size
-from raysim._clients.round_plan import plan_round
+from raysim._clients.client_blocks import plan_round
 from raysim._clients.worker import ClientWorker, WorkerSetup
 from raysim._coordinator.run_driver import start_standalone_coordinator
-from raysim._exchange.channel.block_reply import run_exchange_on_worker
-from raysim._exchange.channel.exchange import Exchange
+from raysim._exchange.channel.requests_and_replies import Exchange
+from raysim._exchange.channel.run_client_function import run_exchange_on_worker
 from tests.support.experiments import arrays, digits, same
 
 MOMENTUM = rs.optimizers.SGD(lr=0.05, momentum=0.9)
@@ -44,7 +44,7 @@ def test_compiled_agrees_on_ragged_clients():
 
 
 def test_compiled_falls_back_to_stacked_without_a_compiler(monkeypatch):
-    monkeypatch.setattr(compiled, "has_compiler", lambda: False)
+    monkeypatch.setattr(torch_compiled, "has_compiler", lambda: False)
     with pytest.warns(UserWarning, match=r"No C\+\+ compiler"):
         result = digits(execution=in_blocks("compiled")).run(None)
     assert same(result, digits(execution=in_blocks("stacked")).run(None))

@@ -8,8 +8,8 @@ from torch.nn import functional as F
 
 import raysim as rs
 from raysim._clients.backends import InPlace, Loop, Stacked
-from raysim._clients.neural_network.batch import Batch
 from raysim._clients.neural_network.functional_call import NetworkFunction
+from raysim._clients.neural_network.stacked_minibatch import Batch
 from raysim._core import streams
 from raysim._core.losses import CrossEntropy, SquaredError
 

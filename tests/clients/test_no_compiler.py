@@ -3,7 +3,7 @@
 import pytest
 
 import raysim as rs
-from raysim._clients.backends import compiled
+from raysim._clients.backends import torch_compiled
 from tests.support.experiments import digits, same
 
 
@@ -12,7 +12,7 @@ from tests.support.experiments import digits, same
 def test_a_host_that_cannot_compile_trains_as_stacked(monkeypatch):
     from torch._inductor import config
 
-    monkeypatch.setattr(compiled, "has_compiler", lambda: True)  # the coordinator has one
+    monkeypatch.setattr(torch_compiled, "has_compiler", lambda: True)  # the coordinator has one
     run = lambda form: digits(rounds=2, execution=rs.Execution(form=form, block=3)).run(None)
     # monkeypatch would delete these settings afterwards, and later tests would find no compiler.
     broken = config.patch({"cpp.cxx": ("no-such-compiler",), "force_disable_caches": True})
@@ -26,4 +26,4 @@ def test_a_gpu_without_triton_or_a_compiler_is_known_where_it_is(missing, named,
     monkeypatch.delenv("CC", raising=False)
     monkeypatch.setattr("importlib.util.find_spec", lambda name: None if missing == name else object())
     monkeypatch.setattr("shutil.which", lambda name: None)
-    assert named in compiled.missing_triton_message()
+    assert named in torch_compiled.missing_triton_message()

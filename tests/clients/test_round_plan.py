@@ -14,7 +14,7 @@ from raysim._clients.backends.block_size import (
     idle_actor_advice,
     idle_actors_and_best_block,
 )
-from raysim._clients.round_plan import (
+from raysim._clients.client_blocks import (
     PerClientOverrides,
     Shards,
     assign_blocks_to_actors,
@@ -23,7 +23,7 @@ from raysim._clients.round_plan import (
     plan_round,
     sample_cohort_ids,
 )
-from raysim._core.local_training import Local
+from raysim._core.local_training_settings import Local
 from raysim.optimizers import SGD
 from tests.support.experiments import digits
 

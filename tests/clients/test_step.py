@@ -8,7 +8,7 @@ import torch
 import raysim as rs
 from raysim._clients import cohort
 from raysim._clients.backends import BACKENDS, local_step as step_module
-from raysim._clients.training.local_training import LocalStep
+from raysim._clients.training.training_inputs_and_result import LocalStep
 from raysim.parts import Rule
 from tests.support.experiments import digits
 

@@ -11,7 +11,7 @@ import time
 
 import ray
 
-from raysim._actors.cluster import local_ray
+from raysim._actors.cluster import start_local_ray
 
 CALLS = 12
 
@@ -32,7 +32,7 @@ def measure(**options):
 
 
 if __name__ == "__main__":
-    with local_ray._bind_to_localhost(), local_ray.without_api_server():
+    with start_local_ray._bind_to_localhost(), start_local_ray.without_api_server():
         ray.init(address="local", num_cpus=2, num_gpus=2, include_dashboard=False)
     measure()
     measure(max_calls=0)

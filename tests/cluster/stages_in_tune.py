@@ -13,7 +13,7 @@ import time
 
 from ray import tune
 
-from raysim._actors.cluster import local_ray
+from raysim._actors.cluster import start_local_ray
 
 WIDTH, STAGES = 4, 6
 
@@ -51,7 +51,7 @@ class ByStages(tune.search.Searcher):
 
 def main(seconds=10.0):
     os.environ["TUNE_MAX_PENDING_TRIALS_PG"] = str(WIDTH)
-    local_ray.start(WIDTH)
+    start_local_ray.start(WIDTH)
     with tempfile.TemporaryDirectory() as folder:
         config = tune.TuneConfig(search_alg=ByStages(seconds), num_samples=WIDTH * STAGES, reuse_actors=True)
         no_checkpoint = tune.CheckpointConfig(checkpoint_at_end=False)

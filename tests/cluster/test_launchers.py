@@ -8,7 +8,7 @@ from unittest.mock import Mock
 import pytest
 import yaml
 
-from raysim._actors.cluster import capacity, node_facts
+from raysim._actors.cluster import capacity, node_report_script
 from tests.cluster.launchers import CLOUDS, FOLDER, RAY_UP, STARTS, comment, launcher, prepared, text, workers
 
 MARKET = "ray.io/market-type"
@@ -188,14 +188,14 @@ def test_the_manual_installs_on_the_laptop_what_setup_installs_on_the_head():
 
 
 def test_the_manuals_commands_exist():
-    from raysim._tools.cli import jobs
+    from raysim._tools.cli import cluster_jobs
 
     block = (
         MANUAL.read_text().split("## Run on AWS, Google Cloud or Azure")[1].split("```sh")[1].split("```")[0]
     )
     used = {shlex.split(line, comments=True)[1] for line in block.splitlines() if line.startswith("raysim ")}
     assert used == {"submit", "logs", "fetch"}
-    assert all(callable(getattr(jobs, name)) for name in used)
+    assert all(callable(getattr(cluster_jobs, name)) for name in used)
 
 
 def test_google_s_gpu_image_has_a_driver_that_is_still_offered():
@@ -208,7 +208,9 @@ def test_google_s_gpu_image_has_a_driver_that_is_still_offered():
 def test_a_run_waits_for_listed_machines_that_still_install(tmp_path, monkeypatch, joined, grows):
     """By the file that `ray up` leaves on the head, in which all three machines have one type without resources."""
     (tmp_path / "config").write_text(yaml.safe_dump(prepared("local")))
-    monkeypatch.setattr(node_facts, "monitors", lambda _: [{"autoscaling-config": str(tmp_path / "config")}])
+    monkeypatch.setattr(
+        node_report_script, "monitors", lambda _: [{"autoscaling-config": str(tmp_path / "config")}]
+    )
     monkeypatch.setattr("ray._private.state.state.get_cluster_config", lambda: None)
     monkeypatch.setattr("ray.get_runtime_context", Mock())
     monkeypatch.setattr("ray.nodes", lambda: [{"Alive": True, "NodeID": "", "Resources": {}}] * joined)

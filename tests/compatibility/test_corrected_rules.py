@@ -3,7 +3,7 @@
 import pytest
 
 import raysim as rs
-from raysim._coordinator.legacy.format_5_rules import format_5_rule_bugs
+from raysim._coordinator.legacy.format_5_rule_bugs import format_5_rule_bugs
 from raysim._coordinator.prepare import prepare
 from tests.rules.test_loss_invariants import experiment
 

@@ -6,7 +6,7 @@ import warnings
 import pytest
 
 import raysim as rs
-from raysim._coordinator.legacy.reader_corrections import format_4_augmentation_bugs
+from raysim._coordinator.legacy.data_reader_bugs import format_4_augmentation_bugs
 from raysim._experiment.storage import manifest
 from tests.exchange.clock.test_nothing_is_free import SGD, experiment, frozen_body, plain
 from tests.losses.test_ignored_tokens import Tagger, X, Y

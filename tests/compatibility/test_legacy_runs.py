@@ -11,7 +11,7 @@ from raysim import tuning
 from raysim._experiment.storage.manifest import FORMAT, trial_digest
 from tests.rules.test_hierarchical import FromTable
 from tests.support.experiments import digits
-from tuning.legacy.runs import LegacyRuns
+from tuning.legacy.reused_run_warnings import LegacyRuns
 from tuning.storage.run_cache import RunCache
 
 r, LR = rs.rules, "local.optimizer.lr"

@@ -60,7 +60,7 @@ def test_a_program_hears_of_it_unless_it_says_otherwise(tmp_path, options, told)
     )
     code, _, errors = in_python(*options, "-c", "import mine", cwd=tmp_path)
     assert (code != 0) == (told is None)
-    assert errors.count("raysim._exchange.channel.encoding") == (0 if told is False else 1)
+    assert errors.count("raysim._exchange.channel.message_bit_packing") == (0 if told is False else 1)
 
 
 @pytest.mark.filterwarnings("ignore::raysim.old_names.OldName")
@@ -72,7 +72,7 @@ def test_a_moved_command_keeps_its_exit_code(module, monkeypatch):
         Path, "read_text", lambda file, **how: busy() if file.name == "stat" else read(file, **how)
     )
     monkeypatch.setattr("time.sleep", lambda _: None)
-    monkeypatch.delitem(sys.modules, "raysim._tools.planning.check", raising=False)
+    monkeypatch.delitem(sys.modules, "raysim._tools.planning.check_predictions", raising=False)
     monkeypatch.delitem(sys.modules, module, raising=False)
     with pytest.raises(SystemExit, match="2"):
         runpy.run_module(module, run_name="__main__")

@@ -172,7 +172,7 @@ def test_the_study_of_all_rules(old, monkeypatch, capsys):
 
 
 def test_a_calibration(old, monkeypatch):
-    monkeypatch.setattr("raysim._tools.planning.measuring.calibrate", None)  # it is not measured again
+    monkeypatch.setattr("raysim._tools.planning.measure_rounds.calibrate", None)  # it is not measured again
     assert call("plan", "experiment.yaml", "--no-ray", "--calibration", "calibration.json") == 0
     assert call("plan", "experiment.yaml", "model=MLP", "--calibration", "calibration.json") == 2
     assert json.loads(Path("calibration.json").read_text())["clients"] == 3

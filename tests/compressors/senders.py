@@ -4,8 +4,8 @@ import numpy as np
 import torch
 
 from raysim._core import streams
-from raysim._exchange.channel.named_shapes import NamedShapes
-from raysim._exchange.channel.sender import Sender
+from raysim._exchange.channel.parameter_shapes import NamedShapes
+from raysim._exchange.channel.sender_state import Sender
 
 NAMES = ("a.weight", "a.bias", "b.weight", "b.bias", "gain")
 SHAPES = NamedShapes([torch.Size(s) for s in ((7, 9), (7,), (4, 3, 2), (4,), ())], NAMES)

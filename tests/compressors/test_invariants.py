@@ -6,8 +6,8 @@ import pytest
 import torch
 
 import raysim as rs
-from raysim._exchange.channel.encoding import bits_of, pack, unpack
-from raysim._exchange.channel.named_shapes import NamedShapes
+from raysim._exchange.channel.message_bit_packing import bits_of, pack, unpack
+from raysim._exchange.channel.parameter_shapes import NamedShapes
 from tests.compressors.examples import ALL, EXAMPLES, RANDOM, innermost
 from tests.compressors.senders import SHAPES, P, in_blocks, rows, sender
 

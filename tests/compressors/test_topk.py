@@ -6,7 +6,7 @@ import torch
 from hypothesis import given, settings, strategies as st
 
 import raysim as rs
-from raysim._exchange.channel.encoding import bits_of
+from raysim._exchange.channel.message_bit_packing import bits_of
 from raysim.compressors import exact_topk
 from tests.compressors.senders import SHAPES, P, largest, rows, sender
 

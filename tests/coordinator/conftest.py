@@ -2,7 +2,7 @@
 
 import pytest
 
-from raysim._core.files import file_systems
+from raysim._core.files import fsspec_storage
 from tests.coordinator import moody
 
 
@@ -10,5 +10,5 @@ from tests.coordinator import moody
 def moody_storage(monkeypatch, tmp_path):
     """An empty storage, no pauses, and working folders that the test can see."""
     moody.forget()
-    monkeypatch.setattr(file_systems, "PAUSES", (0.0, 0.0))
+    monkeypatch.setattr(fsspec_storage, "PAUSES", (0.0, 0.0))
     monkeypatch.setattr("tempfile.tempdir", str(tmp_path))

@@ -7,9 +7,9 @@ import fsspec
 from fsspec.implementations.local import LocalFileSystem
 
 from raysim._core.interfaces import Rule
-from raysim._experiment.storage import row_files
+from raysim._experiment.storage import client_state_files
 
-write = row_files.write_row_file
+write = client_state_files.write_row_file
 
 
 class Refusing(LocalFileSystem):
@@ -50,7 +50,7 @@ class Averaging(Rule):
 
 def update(cohort, x_P, full):
     there = bool(full) and cohort.round >= 2 and Path(full).exists()
-    row_files.write_row_file = no_room if there else write
+    client_state_files.write_row_file = no_room if there else write
     return cohort.train(x_P).sub_(x_P)
 
 

@@ -14,7 +14,7 @@ import pytest
 
 import raysim as rs
 from raysim._clients.datasets.file_array import memmap_as_file_array
-from raysim._clients.datasets.row_file import FixedPathResolver
+from raysim._clients.datasets.row_file_reader import FixedPathResolver
 from raysim._core.interfaces import DataError
 from tests.coordinator.client_actors import KEPT, conducted, on
 from tests.support.experiments import same

@@ -18,16 +18,16 @@ from torch import nn
 
 import raysim as rs
 from raysim._actors import transport
-from raysim._actors.between_nodes import BetweenNodes
 from raysim._actors.column_slices import add_sums_in_tree
+from raysim._actors.node_transfers import BetweenNodes
 from raysim._clients.hardware import memory_estimate
-from raysim._clients.rows.row_store import ClientRowStore
+from raysim._clients.rows.client_state_store import ClientRowStore
 from raysim._coordinator.preparation import peak_memory
 from raysim._coordinator.prepare import prepare
 from raysim._coordinator.run_driver import start_standalone_coordinator
 from raysim._core.plugin import ConfigError
-from raysim._exchange.channel.exchange import SummationTree, count_partial_sums_sent
-from raysim._experiment.storage import checkpoint, row_files
+from raysim._exchange.channel.requests_and_replies import SummationTree, count_partial_sums_sent
+from raysim._experiment.storage import checkpoint, client_state_files
 from raysim._experiment.storage.manifest import CheckpointError
 from raysim._report.events import Ready
 from raysim._tools.bench import large_models
@@ -203,7 +203,7 @@ def test_files_of_rows_are_those_of_safetensors(tmp_path):
 @pytest.mark.parametrize("kept", [0, 4, 20, -1])
 def test_a_file_of_rows_that_is_cut_short_is_refused(kept, tmp_path):
     content = io.BytesIO()
-    row_files.write_row_file(some_rows(), content)
+    client_state_files.write_row_file(some_rows(), content)
     (tmp_path / "rows").write_bytes(content.getvalue()[:kept])
     with pytest.raises(CheckpointError, match="cannot be read"):
         checkpoint.load_client_state_rows(ClientRowStore(), [tmp_path / "rows"], 8)

@@ -9,11 +9,11 @@ from torch import nn
 
 import raysim as rs
 from raysim._actors.client_actor import ClientActor
-from raysim._coordinator.audit.schedule import Auditor
+from raysim._coordinator.audit.audit_schedule import Auditor
 from raysim._coordinator.incremental_run import IncrementalRun
 from raysim._coordinator.prepare import prepare
-from raysim._core import gpu_arithmetic
-from raysim._core.gpu_arithmetic import Arithmetic
+from raysim._core import gpu_precision_settings
+from raysim._core.gpu_precision_settings import Arithmetic
 from tests.support.plain import with_batches
 from tuning.vectorised.run_together import Population
 
@@ -30,7 +30,7 @@ def precision():
 def settings():
     """All that raysim may change, as torch's older and newer functions tell it."""
     return (
-        [torch._C._get_fp32_precision_getter(*place) for place in gpu_arithmetic.PLACES],
+        [torch._C._get_fp32_precision_getter(*place) for place in gpu_precision_settings.PLACES],
         [_read(f) for f in (torch.get_float32_matmul_precision, lambda: backends.cudnn.allow_tf32)],
         (backends.cudnn.benchmark, backends.cudnn.deterministic, torch.get_deterministic_debug_mode()),
         torch.utils.deterministic.fill_uninitialized_memory,
@@ -47,8 +47,8 @@ def _read(function):
 @pytest.fixture(autouse=True)
 def own_settings(monkeypatch):
     """Let the CPU pass for a GPU, and undo what a test sets."""
-    monkeypatch.setattr(gpu_arithmetic, "GPUS", ("cpu",))
-    before = gpu_arithmetic._SavedTorchSettings()
+    monkeypatch.setattr(gpu_precision_settings, "GPUS", ("cpu",))
+    before = gpu_precision_settings._SavedTorchSettings()
     before.restore()
     yield
     before.restore()
@@ -64,7 +64,7 @@ class Reading(nn.Module):
         self.layer = nn.Linear(6, 3)
 
     def forward(self, x):
-        if gpu_arithmetic._wanted:
+        if gpu_precision_settings._wanted:
             deterministic = backends.cudnn.deterministic, torch.get_deterministic_debug_mode() > 0
             self.seen.add((self.training, *precision(), *deterministic, backends.cudnn.benchmark))
         return self.layer(x.flatten(1))
@@ -131,7 +131,7 @@ def _set(text):
 def test_the_callers_settings_are_restored(own):
     _set(own)
     before = settings()
-    with gpu_arithmetic.gpu_arithmetic(CPU, Arithmetic()):
+    with gpu_precision_settings.gpu_arithmetic(CPU, Arithmetic()):
         assert precision() == ["float32"] * 3
         assert torch.get_float32_matmul_precision() == "highest"  # both are errors if names are mixed
         assert not backends.cudnn.allow_tf32
@@ -145,7 +145,7 @@ def test_the_callers_settings_are_restored(own):
 
 def test_experiments_in_one_process_use_tf32_only_together():
     tf32, full = Arithmetic(tf32=True), Arithmetic()
-    first, second = (gpu_arithmetic.gpu_arithmetic(CPU, wanted) for wanted in (tf32, full))
+    first, second = (gpu_precision_settings.gpu_arithmetic(CPU, wanted) for wanted in (tf32, full))
     before, found = settings(), []
     for step in (first.__enter__, second.__enter__, lambda: second.__exit__(None, None, None)):
         step()
@@ -157,7 +157,7 @@ def test_experiments_in_one_process_use_tf32_only_together():
 
 def test_strict_determinism_of_the_caller_stays():
     torch.use_deterministic_algorithms(True)
-    with gpu_arithmetic.gpu_arithmetic(CPU, Arithmetic(deterministic=False)):
+    with gpu_precision_settings.gpu_arithmetic(CPU, Arithmetic(deterministic=False)):
         assert torch.get_deterministic_debug_mode() == 2
 
 
@@ -166,7 +166,7 @@ def test_products_on_gpus_are_deterministic():
 
 
 def test_cpus_keep_the_callers_settings(monkeypatch):
-    monkeypatch.setattr(gpu_arithmetic, "GPUS", ("cuda",))
+    monkeypatch.setattr(gpu_precision_settings, "GPUS", ("cuda",))
     before = settings()
-    with gpu_arithmetic.gpu_arithmetic(CPU, Arithmetic()):
+    with gpu_precision_settings.gpu_arithmetic(CPU, Arithmetic()):
         assert settings() == before

@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 import torch
 
-from raysim._core.server import ClockState, FlightState, PersonalState, Server, ServerState
+from raysim._core.server_state import ClockState, FlightState, PersonalState, Server, ServerState
 from raysim.optimizers import SGD
 
 ONE = torch.ones(1)

@@ -15,9 +15,9 @@ from raysim._clients.hardware import threads
 from raysim._coordinator.listeners.events import EventLog
 from raysim._core.files.tables.table_errors import DATES, TableError, TableWarning
 from raysim._core.warning_categories import GpuMemoryWarning, WarningRecord
-from raysim._experiment.rule_checks import warn_of_unused_fields
-from raysim._jobs import hardware_choice, local_capacity
-from raysim._jobs.study.validation import suppress_trial_warnings
+from raysim._experiment.component_compatibility import warn_of_unused_fields
+from raysim._jobs import hardware_choice, local_time_and_memory
+from raysim._jobs.study.keep_test_set_unused import suppress_trial_warnings
 from raysim._report.events import Warned
 from tests.tuning.parts import LR, Leaky, tiny, training
 
@@ -57,7 +57,7 @@ def test_a_study_keeps_the_category():
 
 @pytest.mark.slow
 def test_local_workers_keep_the_category(monkeypatch, earlier_patches_ignored):
-    monkeypatch.setattr(local_capacity, "WORTH", 0)
+    monkeypatch.setattr(local_time_and_memory, "WORTH", 0)
     for module in (hardware_choice, threads):
         monkeypatch.setattr(module, "usable_cores", mock.Mock(return_value=2))
     lines = []

@@ -13,11 +13,11 @@ from torch.nn import functional as F
 
 import raysim as rs
 from raysim._clients.batches import Batches
+from raysim._clients.client_blocks import Shards
 from raysim._clients.datasets.examples_on_disk import load_training_set
 from raysim._clients.datasets.lazy_permutation import LazyPermutation, permutation_values_at
 from raysim._clients.hardware import memory_estimate
-from raysim._clients.round_plan import Shards
-from raysim._core.files import file_paths
+from raysim._core.files import path_fields
 from raysim.data.tokens import token_files
 from tests.coordinator.client_actors import conducted, on
 from tests.support.experiments import same
@@ -201,10 +201,10 @@ def test_fields_that_do_not_fit(tmp_path):
 
 def test_lists_of_paths_are_beside_the_experiments_file(tmp_path):
     paths = [raw(tmp_path / name, tokens()) for name in ("a.bin", "b.bin")]
-    data = file_paths.resolve_paths_in_folder(corpus(["a.bin", "b.bin"]), tmp_path)
+    data = path_fields.resolve_paths_in_folder(corpus(["a.bin", "b.bin"]), tmp_path)
     assert data == corpus(paths)
-    assert file_paths.paths_in_experiment(data) == list(map(str, paths))
-    assert file_paths.with_moved_paths(corpus([tmp_path / "gone" / "a.bin", paths[1]]), data) == data
+    assert path_fields.paths_in_experiment(data) == list(map(str, paths))
+    assert path_fields.with_moved_paths(corpus([tmp_path / "gone" / "a.bin", paths[1]]), data) == data
 
 
 def test_a_compressed_text(tmp_path):

@@ -14,9 +14,9 @@ from raysim._clients.datasets.evaluation_sets import CLIENTS_TEST, TEST, VALIDAT
 from raysim._clients.worker import ClientWorker
 from raysim._coordinator.legacy.corrections import format_4_bugs
 from raysim._coordinator.prepare import prepare
-from raysim._exchange.evaluation.held_out import training_client_mask
+from raysim._exchange.evaluation.choose_held_out_examples import training_client_mask
 from raysim._experiment.storage.provenance import comparable_yaml
-from raysim._tools.planning.dry_run import dry_run
+from raysim._tools.planning.paper_dry_run import dry_run
 from raysim.data import Loaders, TorchDataset
 
 pytestmark = pytest.mark.filterwarnings("ignore:The run has no test loss")

@@ -10,7 +10,7 @@ from numpy.lib.npyio import NpzFile
 
 import raysim as rs
 from raysim._core.files import job_input_cache
-from raysim.data.common import shared_cache
+from raysim.data.common import cross_process_cache
 from tests.actors.snapshot.test_inputs import experiment
 
 pytestmark = pytest.mark.skipif(not os.path.isdir("/proc/self/fd"), reason="needs /proc")
@@ -30,7 +30,7 @@ def test_workers_share_one_copy_for_each_seed(kind, file, monkeypatch):
     sims = [experiment(own.get(kind) or rs.data.Npz(str(file)), seed=seed) for seed in (0, 1)]
     expected = [sim.load()[0] for sim in sims]
     if kind == "no room":
-        monkeypatch.setattr(shared_cache, "MEMORY_SHARE", 0)
+        monkeypatch.setattr(cross_process_cache, "MEMORY_SHARE", 0)
     with job_input_cache.cache_job_inputs() as kept:
         for sim, data in zip(sims * 2, expected * 2, strict=True):
             job_input_cache.CURRENT.set(copy.deepcopy(kept))  # as a worker gets it
@@ -46,9 +46,9 @@ def test_each_caller_hears_the_warnings():
     with job_input_cache.cache_job_inputs():
         with warnings.catch_warnings():
             warnings.simplefilter("ignore")
-            shared_cache.compute_once_per_job("a", lambda: warnings.warn("odd rows", stacklevel=1))
+            cross_process_cache.compute_once_per_job("a", lambda: warnings.warn("odd rows", stacklevel=1))
         with pytest.warns(UserWarning, match="odd rows"):
-            shared_cache.compute_once_per_job("a", pytest.fail)
+            cross_process_cache.compute_once_per_job("a", pytest.fail)
 
 
 def test_a_study_reads_once_to_run_and_once_to_be_read(file, tmp_path, monkeypatch, blank_figures):

@@ -6,7 +6,7 @@ import torch
 from PIL import Image
 from torch.utils.data import Dataset, Subset, TensorDataset
 
-from raysim._clients.neural_network.packed_inputs import unpack
+from raysim._clients.neural_network.pack_multiple_inputs import unpack
 from raysim._core import streams
 from raysim._core.interfaces import DataError
 from raysim._core.plugin import ConfigError

@@ -6,7 +6,7 @@ import torch
 
 import raysim as rs
 from raysim._core import streams
-from raysim._core.server import ServerState
+from raysim._core.server_state import ServerState
 from raysim._exchange.clock.base_classes import NEVER, SECOND, Availability, Distribution
 from raysim._exchange.clock.client_times import ClientTimes
 from raysim._exchange.clock.in_flight_clients import InFlightQueue

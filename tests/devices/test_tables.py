@@ -7,7 +7,7 @@ import pandas as pd
 import pytest
 
 import raysim as rs
-from raysim._clients.client_names import ClientRoster
+from raysim._clients.match_client_names import ClientRoster
 from raysim._exchange.clock.base_classes import NEVER, SECOND
 from raysim._exchange.clock.client_times import ClientTimes
 from tests.support.experiments import digits

@@ -13,7 +13,7 @@ import raysim as rs
 from raysim._clients.neural_network.export import convert_user_inputs, save_network
 from raysim._clients.neural_network.export_check import load_onnx_model
 from raysim._core.files.atomic_writes import staged_file, staged_folder
-from raysim.data.tables.program_check import require_same_predictions
+from raysim.data.tables.check_exported_model import require_same_predictions
 from tests.data.tables.sales_data import sales, simulation
 from tests.support.experiments import digits
 

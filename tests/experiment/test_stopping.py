@@ -9,8 +9,8 @@ import pytest
 import raysim as rs
 from raysim._coordinator import run_driver
 from raysim._coordinator.worker_group import HostLost, LocalWorkerGroup
-from raysim._exchange.evaluation.metric import Metric
-from raysim._experiment.stopping import why_over
+from raysim._exchange.evaluation.metric_interface import Metric
+from raysim._experiment.stop_rules import why_over
 from raysim._report.progress import RunProgress
 from tests.coordinator.run_folder.damage import Killed
 from tests.coordinator.run_folder.runs import KEPT, refused, watched

@@ -11,7 +11,7 @@ import pytest
 import raysim as rs
 from raysim._coordinator.coordinator import Coordinator
 from raysim._coordinator.worker_group import LocalWorkerGroup
-from raysim._jobs import searches
+from raysim._jobs import run_searches
 from raysim._tools.planning.virtual_clock import VirtualRunner
 from tests.tuning.parts import LR, Brittle, refused, tiny, training
 from tuning.regimes import regimes as find_regimes
@@ -64,8 +64,8 @@ def require_same(a, b):
 def on_late_workers(monkeypatch, delay):
     """Put jobs on four virtual workers, where a call takes ``delay(function)`` seconds."""
     runner = VirtualRunner(4, lambda function, _: delay(function))
-    monkeypatch.setattr(searches, "choose_hardware", lambda *_: runner.hardware)
-    monkeypatch.setattr(searches, "PoolRunner", lambda *_: runner)
+    monkeypatch.setattr(run_searches, "choose_hardware", lambda *_: runner.hardware)
+    monkeypatch.setattr(run_searches, "PoolRunner", lambda *_: runner)
     return runner
 
 

@@ -20,7 +20,7 @@ from raysim._jobs.event_reporting import (
     report_wait,
     report_warning,
 )
-from raysim._report.job_progress import FILE, JobProgress
+from raysim._report.job_progress_data import FILE, JobProgress
 from raysim._tools.submit import tuning_jobs
 from tests.tuning.fakes import EXPERIMENT, laws, parabola
 from tests.tuning.parts import LR, refused, tiny

@@ -16,7 +16,7 @@ import torch
 import raysim as rs
 from raysim._clients.hardware import memory_estimate, threads
 from raysim._coordinator.worker_group import HostLost
-from raysim._jobs import hardware_choice, local_capacity, local_workers, worker_pool
+from raysim._jobs import hardware_choice, local_time_and_memory, local_worker_pool, worker_pool
 from raysim._jobs.event_reporting import job_reporting_context
 from raysim._jobs.hardware_choice import JobWorkload, choose_hardware
 from raysim._jobs.hardware_description import Hardware
@@ -66,7 +66,7 @@ def test_other_jobs_stay_in_this_process(fields, four_cores):
     "job", [job if job is tuned else pytest.param(job, marks=pytest.mark.slow) for job in JOBS]
 )
 def test_processes_change_no_bit(job, four_cores, monkeypatch, tmp_path):
-    monkeypatch.setattr(local_capacity, "WORTH", 0)
+    monkeypatch.setattr(local_time_and_memory, "WORTH", 0)
     alone, sizes, close = job(tmp_path / "a", concurrent=1), [], worker_pool.Pool.close
     monkeypatch.setattr(worker_pool.Pool, "close", lambda it: (sizes.append(len(it._processes)), close(it)))
     require_same(job(tmp_path / "b", concurrent=2), alone)
@@ -98,7 +98,7 @@ def test_the_pool_survives_its_calls_and_leaves_no_process(four_cores, monkeypat
 
 
 def test_processes_that_cannot_start_end_the_job(monkeypatch):
-    monkeypatch.setattr(local_workers, "_PROGRAM", "")
+    monkeypatch.setattr(local_worker_pool, "_PROGRAM", "")
     runner = PoolRunner(rs.Placement(), Hardware(most=2, is_local=True))
     with refused("cannot start.*concurrent"), runner.active():
         runner.each(lambda _: runner.call(time.time), range(9))

@@ -11,7 +11,7 @@ import warnings
 
 import pytest
 
-from raysim._coordinator.call_context import CallResult
+from raysim._coordinator.job_task_context import CallResult
 from raysim._coordinator.worker_group import HostLost
 from raysim._core.warning_categories import WarningRecord
 from raysim._tools.planning.virtual_clock import VirtualPool, VirtualRunner

@@ -12,7 +12,7 @@ import ray
 import raysim as rs
 from raysim._coordinator.listeners import heartbeat
 from raysim._coordinator.worker_group import HostLost
-from raysim._jobs import ray_workers, worker_pool
+from raysim._jobs import ray_worker_pool, worker_pool
 from raysim._jobs.event_reporting import job_reporting_context
 from raysim._jobs.hardware_description import Hardware
 from raysim._jobs.runner import PoolRunner
@@ -27,7 +27,7 @@ def groups():
 
 
 def test_the_pool_grows_to_its_limit_shrinks_and_survives_its_calls(monkeypatch):
-    monkeypatch.setattr(ray_workers.RayPool, "idle_seconds", 1.0)
+    monkeypatch.setattr(ray_worker_pool.RayPool, "idle_seconds", 1.0)
     monkeypatch.setattr(worker_pool, "RETRIES", 1)
     lines, before = [], groups()
     runner = PoolRunner(rs.Placement(), Hardware(most=2))

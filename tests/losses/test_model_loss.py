@@ -34,7 +34,7 @@ def test_training_equals_plain_torch(form):
 
 
 def test_dropout_differs_between_examples():
-    from raysim._clients.neural_network.checks.trial_step import check_and_wrap_network
+    from raysim._clients.neural_network.checks.trial_training_step import check_and_wrap_network
 
     network = check_and_wrap_network(
         Judge(0.5), ModelLoss().applied_to(data(torch.ones(60, 6), Y * 0).load())

@@ -235,7 +235,7 @@ def test_columns():
 
 
 def test_directions_are_known_by_column():
-    from raysim._report.units import direction
+    from raysim._report.column_formatting import direction
 
     for metric in (*CLASSES, *NUMBERS):
         assert direction(metric.column) == direction(f"val_{metric.column}") == metric.better

@@ -5,7 +5,7 @@ import pytest
 import torch
 
 import raysim as rs
-from raysim._clients.neural_network.checks.trial_step import check_and_wrap_network
+from raysim._clients.neural_network.checks.trial_training_step import check_and_wrap_network
 from tests.models.test_transformer import TOKENS, text
 
 THEIR_NAMES = {

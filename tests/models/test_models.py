@@ -6,7 +6,7 @@ import torch
 from torch import nn
 
 from raysim._clients.neural_network import torch_generator
-from raysim._clients.neural_network.linear_chain import find_linear_chain
+from raysim._clients.neural_network.linear_chain_training import find_linear_chain
 from raysim._core import streams
 from raysim._core.interfaces import Dataset
 from raysim._core.losses import CrossEntropy

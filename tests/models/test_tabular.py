@@ -5,7 +5,7 @@ import pytest
 import torch
 
 import raysim as rs
-from raysim._clients.neural_network.packed_inputs import unpack
+from raysim._clients.neural_network.pack_multiple_inputs import unpack
 from tests.data.tables.sales_data import sales, simulation
 
 DATA = rs.data.Table(sales(), y="churned", clients="store", encode="integers")

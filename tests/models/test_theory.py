@@ -7,8 +7,8 @@ import torch
 import raysim as rs
 from raysim._clients.backends import InPlace, Loop
 from raysim._clients.neural_network import torch_generator
-from raysim._clients.neural_network.batch import Batch
 from raysim._clients.neural_network.functional_call import NetworkFunction
+from raysim._clients.neural_network.stacked_minibatch import Batch
 from raysim._core import streams
 from raysim._core.losses import SquaredError
 from raysim.models import DeepReLU, TwoLayer

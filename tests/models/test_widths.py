@@ -8,7 +8,7 @@ from torch import nn
 from torch.nn import functional as F
 
 import raysim as rs
-from raysim._clients.neural_network.running_statistics import trained_state_tensors
+from raysim._clients.neural_network.batch_norm_buffers import trained_state_tensors
 from raysim.models import CNN, MLP, ByClient, Custom, Widths
 
 DATA = rs.data.Digits().load()

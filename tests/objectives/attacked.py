@@ -1,7 +1,7 @@
 """A batch under attack, computed as in the engine."""
 
 from raysim._clients.backends import Stacked
-from raysim._clients.neural_network.batch import Batch
+from raysim._clients.neural_network.stacked_minibatch import Batch
 
 
 def attacked(attack, task, x_CP, batch, key_C):

@@ -7,8 +7,8 @@ from torch import nn
 
 import raysim as rs
 from raysim._clients.backends import Loop
-from raysim._clients.neural_network.batch import Batch
 from raysim._clients.neural_network.functional_call import NetworkFunction
+from raysim._clients.neural_network.stacked_minibatch import Batch
 from raysim._core import streams
 from raysim._core.losses import CrossEntropy, SquaredError
 from raysim.objectives import Adversarial

@@ -9,18 +9,18 @@ from torch import nn
 from torch.nn import functional as F
 
 import raysim as rs
-from raysim._clients.backends import Loop, Stacked, compiled
-from raysim._clients.neural_network.batch import Batch
+from raysim._clients.backends import Loop, Stacked, torch_compiled
+from raysim._clients.client_blocks import plan_round
 from raysim._clients.neural_network.functional_call import NetworkFunction
-from raysim._clients.round_plan import plan_round
+from raysim._clients.neural_network.stacked_minibatch import Batch
 from raysim._clients.worker import ClientWorker, WorkerSetup
-from raysim._coordinator.invariants.run_rounds import run_all_rounds
+from raysim._coordinator.invariants.run_without_evaluation import run_all_rounds
 from raysim._coordinator.prepare import prepare
 from raysim._coordinator.worker_group import LocalWorkerGroup
 from raysim._core import streams
 from raysim._core.interfaces import Objective, Optimizer
-from raysim._exchange.channel.block_reply import run_exchange_on_worker
-from raysim._exchange.channel.exchange import Exchange
+from raysim._exchange.channel.requests_and_replies import Exchange
+from raysim._exchange.channel.run_client_function import run_exchange_on_worker
 from raysim.objectives import Adversarial
 from tests.objectives.attacked import attacked
 from tests.rules.flat import average
@@ -63,7 +63,7 @@ def test_forms_agree_on_ragged_clients(fields):
 
 
 @pytest.mark.slow
-@pytest.mark.skipif(not compiled.has_compiler(), reason="torch.compile needs a C++ compiler on a CPU")
+@pytest.mark.skipif(not torch_compiled.has_compiler(), reason="torch.compile needs a C++ compiler on a CPU")
 @pytest.mark.filterwarnings("ignore")  # torch's compiler warns about itself
 def test_compiled_agrees_on_ragged_clients(traced):
     fields = {

@@ -6,12 +6,12 @@ import torch
 from torch import nn
 
 import raysim as rs
-from raysim._clients.backends import BACKENDS, Backend, compiled
+from raysim._clients.backends import BACKENDS, Backend, torch_compiled
 from raysim._clients.backends.local_step import BatchObjective
-from raysim._clients.neural_network.batch import Batch
 from raysim._clients.neural_network.functional_call import NetworkFunction
+from raysim._clients.neural_network.stacked_minibatch import Batch
 from raysim._clients.regularisers import Term
-from raysim._clients.training.local_training import LocalStep
+from raysim._clients.training.training_inputs_and_result import LocalStep
 from raysim._coordinator.run_driver import start_standalone_coordinator
 from raysim._core.losses import CrossEntropy
 from raysim.optimizers import Armijo, PolyakStep
@@ -170,7 +170,7 @@ def test_forms_agree_on_ragged_clients(optimizer, form):
 
     Steps are compared in the first round: rounding decides those of a client that has learnt its examples by heart.
     """
-    if form == "compiled" and (not optimizer.searches or not compiled.has_compiler()):
+    if form == "compiled" and (not optimizer.searches or not torch_compiled.has_compiler()):
         pytest.skip("needs a C++ compiler, and minutes")
     one, other = (some(optimizer, form=f, rounds=2).run(None) for f in ("loop", form))
     torch.testing.assert_close(one.x_P, other.x_P, rtol=1e-3, atol=1e-4)

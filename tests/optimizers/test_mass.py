@@ -8,7 +8,7 @@ import torch
 
 import raysim as rs
 from raysim._core.plugin import ConfigError
-from raysim._core.server import Server
+from raysim._core.server_state import Server
 from raysim.optimizers import SGD, MaSS
 from tests.support.experiments import digits
 

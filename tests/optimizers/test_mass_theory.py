@@ -13,8 +13,8 @@ import torch
 import raysim as rs
 from raysim._clients.backends import InPlace
 from raysim._clients.neural_network import torch_generator
-from raysim._clients.neural_network.batch import Batch
 from raysim._clients.neural_network.functional_call import NetworkFunction
+from raysim._clients.neural_network.stacked_minibatch import Batch
 from raysim._core import streams
 from raysim.optimizers import SGD, MaSS
 from tests.optimizers.test_constants import decoupled

@@ -8,7 +8,7 @@ import torch
 from torch import nn
 
 import raysim as rs
-from raysim._clients.neural_network.hidden_matrices import expert_weight_names, hidden_matrix_names
+from raysim._clients.neural_network.find_hidden_matrices import expert_weight_names, hidden_matrix_names
 from tests.support.experiments import arrays, digits
 from tests.system.reference.steps import Steps
 from tests.tuning import stacks

@@ -5,7 +5,7 @@ import pytest
 import torch
 
 import raysim as rs
-from raysim._clients.backends import compiled
+from raysim._clients.backends import torch_compiled
 from raysim.optimizers import PolyakStep
 from tests.optimizers.clients_by_hand import WithLoss, two_steps
 
@@ -145,7 +145,7 @@ def test_local_training_equals_clients_by_hand():
 
 
 @pytest.mark.slow
-@pytest.mark.skipif(not compiled.has_compiler(), reason="torch.compile needs a C++ compiler on a CPU")
+@pytest.mark.skipif(not torch_compiled.has_compiler(), reason="torch.compile needs a C++ compiler on a CPU")
 @pytest.mark.filterwarnings("ignore")  # torch's compiler warns about itself
 def test_compiled_agrees(traced):
     sim = two_steps(PolyakStep(lr=0.1, growth=1.3), rounds=3)

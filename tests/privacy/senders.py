@@ -4,7 +4,7 @@ import pytest
 import torch
 
 from raysim._core import streams
-from raysim._exchange.channel.sender import Sender
+from raysim._exchange.channel.sender_state import Sender
 
 
 def sender(C, first=0, round=0, known=None):

@@ -5,7 +5,7 @@ from dataclasses import replace
 import numpy as np
 import pytest
 
-from raysim._coordinator.privacy.guarantee import PrivacyGuarantee
+from raysim._coordinator.privacy.epsilon_validity import PrivacyGuarantee
 from raysim._exchange.channel.round_ledger import RoundLedger
 from raysim.privacy import GaussianMechanism
 from tests.privacy import audit

@@ -14,7 +14,7 @@ import raysim as rs
 from raysim._clients.dpsgd import batches_and_noise, clipped_gradients
 from raysim._coordinator.run_driver import start_standalone_coordinator
 from raysim._core import streams
-from raysim._tools.planning.dry_run import start_and_resume
+from raysim._tools.planning.paper_dry_run import start_and_resume
 from raysim.privacy import example_accounting
 from tests.privacy.networks import NETWORKS, one_step
 from tests.support import invariants

@@ -7,7 +7,7 @@ import numpy as np
 import pytest
 
 import raysim as rs
-from raysim._clients.round_plan import sample_cohort_ids
+from raysim._clients.client_blocks import sample_cohort_ids
 from tests.support.experiments import digits
 
 AdaptiveClip, Clip, Gaussian = rs.privacy.AdaptiveClip, rs.privacy.Clip, rs.privacy.GaussianMechanism

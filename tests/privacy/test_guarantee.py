@@ -8,10 +8,10 @@ import torch
 
 import raysim as rs
 from raysim import parts
-from raysim._coordinator.legacy.format_4_privacy import format_4_privacy_bugs
+from raysim._coordinator.legacy.format_4_privacy_bugs import format_4_privacy_bugs
 from raysim._coordinator.prepare import prepare
-from raysim._coordinator.privacy.guarantee import PrivacyGuarantee
-from raysim._experiment.stopping import Ending
+from raysim._coordinator.privacy.epsilon_validity import PrivacyGuarantee
+from raysim._experiment.stop_rules import Ending
 from tests.privacy.own_parts import Adding, update
 from tests.privacy.test_unrelated_data import FIRST, OPTIONS, experiment
 from tests.selection.small import clients

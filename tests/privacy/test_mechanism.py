@@ -9,7 +9,7 @@ import torch
 from scipy.stats import chi2
 
 import raysim as rs
-from raysim._clients.round_plan import sample_cohort_ids
+from raysim._clients.client_blocks import sample_cohort_ids
 from raysim._coordinator.run_driver import start_standalone_coordinator
 from raysim._core import streams
 from raysim._core.interfaces import Rule

@@ -14,7 +14,7 @@ from torch import nn
 import raysim as rs
 from raysim import parts
 from raysim._clients.rows.personal_layers import server_model_with_personal_mean
-from raysim._coordinator.privacy.guarantee import PrivacyGuarantee
+from raysim._coordinator.privacy.epsilon_validity import PrivacyGuarantee
 from raysim._coordinator.run_driver import start_standalone_coordinator
 from raysim._experiment import config
 from tests.privacy import own_parts

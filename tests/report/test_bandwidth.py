@@ -5,7 +5,7 @@ import pandas as pd
 import pytest
 
 import raysim as rs
-from raysim._report.bandwidth import time_to_target_tables
+from raysim._report.time_against_bandwidth import time_to_target_tables
 from tests.support.experiments import digits
 
 RATES = [1e4, 1e6]

@@ -9,7 +9,7 @@ import torch
 
 import raysim as rs
 from raysim._experiment import config
-from raysim._report import columns, progress, units
+from raysim._report import column_definitions, column_formatting, progress
 from raysim._tools import describe
 from raysim.parts import Attack, Compressor, Metric, Objective, Optimizer, Privacy, Probe, Rule
 from raysim.tuning import Regimes, sweep
@@ -125,25 +125,29 @@ def seen():
 
 
 def descriptions(table, name):
-    return [column for group, column in columns.column_descriptions(name, ("low",)) if group.table == table]
+    return [
+        column
+        for group, column in column_definitions.column_descriptions(name, ("low",))
+        if group.table == table
+    ]
 
 
 def test_every_column_has_one_description_and_every_description_a_column(seen):
     unexplained = sorted(pair for pair in seen if len(descriptions(*pair)) != 1)
-    assert unexplained == [], "Describe each of these once in raysim/_report/columns.py."
+    assert unexplained == [], "Describe each of these once in raysim/_report/column_definitions.py."
     used = {(table, column.name) for table, name in seen for column in descriptions(table, name)}
     assert {
-        (group.table, column.name) for group in columns.GROUPS for column in group.columns
+        (group.table, column.name) for group in column_definitions.GROUPS for column in group.columns
     } - used == set()
 
 
 def test_columns_without_a_condition_are_in_every_run():
-    always = {name for name, column in columns.METRICS.items() if not column.when}
+    always = {name for name, column in column_definitions.METRICS.items() if not column.when}
     assert set(BASE.run(folder=None).metrics.columns) == always | {"accuracy", "train_loss"}
 
 
 def test_conditions_name_parts_and_fields_that_exist():
-    for column in (column for group in columns.GROUPS for column in group.columns):
+    for column in (column for group in column_definitions.GROUPS for column in group.columns):
         for part, field in re.findall(r"``([A-Z][a-z]\w+)(?:[.(](\w+))?", column.when + column.meaning):
             assert not field or field in {card.name for card in describe.fields(describe.find(part))}
             assert describe.find(part).__name__ == part
@@ -152,7 +156,9 @@ def test_conditions_name_parts_and_fields_that_exist():
 def test_directions_are_those_of_the_metrics():
     for metric in (cls() for cls in config.classes(Metric).values() if cls is not rs.metrics.OwnMetric):
         assert (
-            units.direction(metric.column) == units.direction(f"own_{metric.column}_worst") == metric.better
+            column_formatting.direction(metric.column)
+            == column_formatting.direction(f"own_{metric.column}_worst")
+            == metric.better
         )
 
 

@@ -5,7 +5,7 @@ import dataclasses
 import pytest
 
 import raysim as rs
-from raysim._coordinator.legacy.format_4_training import format_4_metric_bugs
+from raysim._coordinator.legacy.format_4_training_bugs import format_4_metric_bugs
 from raysim._coordinator.prepare import prepare
 from raysim._experiment.result import has_stored_personal_models
 from raysim._report.headline_metric import is_ranked_by_client_metric, personalised_column_if_needed

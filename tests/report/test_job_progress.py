@@ -10,9 +10,9 @@ from rich.cells import cell_len
 
 from raysim._report import job_tracker
 from raysim._report.events import Waiting
-from raysim._report.job_display import render_job_progress
 from raysim._report.job_events import Advanced, PhaseChanged, Planned, Ranked, RunsEnded, Started
-from raysim._report.job_progress import SILENCE, JobProgress
+from raysim._report.job_progress_data import SILENCE, JobProgress
+from raysim._report.job_progress_display import render_job_progress
 
 
 @pytest.fixture

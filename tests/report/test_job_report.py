@@ -9,8 +9,8 @@ import pytest
 
 import raysim as rs
 from raysim._report.formatted_table import WrittenTable
-from raysim._report.job_report import JobReport
-from raysim._report.job_summary import print_job_summary
+from raysim._report.job_report_data import JobReport
+from raysim._report.print_job_report import print_job_summary
 from tests.jobs.study.small import EXPERIMENT, TEXT
 from tests.support.commands import call
 from tuning import papers

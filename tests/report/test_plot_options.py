@@ -9,7 +9,7 @@ import pytest
 from matplotlib.figure import Figure
 
 import raysim as rs
-from raysim._report.plots import curves, resize_figure_to_width
+from raysim._report.learning_curves import curves, resize_figure_to_width
 from tests.support.commands import call
 
 STUDY = """

@@ -12,7 +12,7 @@ import pandas as pd
 import pytest
 
 from raysim._core.plugin import ConfigError
-from raysim._report.plots import curves, escape_for_matplotlib, plot_run_overview
+from raysim._report.learning_curves import curves, escape_for_matplotlib, plot_run_overview
 from tests.report.drawn import drawn
 
 

@@ -8,8 +8,8 @@ import pytest
 from rich.console import Console
 
 from raysim._core.plugin import ConfigError
-from raysim._report import units
-from raysim._report.tables import compare_cost_to_target, comparison_table, final_and_best_value
+from raysim._report import column_formatting
+from raysim._report.run_tables import compare_cost_to_target, comparison_table, final_and_best_value
 
 
 def run(losses, accuracies):
@@ -88,4 +88,4 @@ def test_summary_of_a_run_that_never_was_finite():
     ],
 )
 def test_numbers_for_people(column, value, text):
-    assert units.format_with_unit(column, value) == text
+    assert column_formatting.format_with_unit(column, value) == text

@@ -7,7 +7,7 @@ from torch.nn import functional as F
 from torch.nn.utils import parameters_to_vector, vector_to_parameters
 
 import raysim as rs
-from raysim._clients.round_plan import sample_cohort_ids
+from raysim._clients.client_blocks import sample_cohort_ids
 from tests.support.experiments import digits
 
 

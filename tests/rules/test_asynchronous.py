@@ -7,7 +7,7 @@ import pytest
 import torch
 
 import raysim as rs
-from raysim._coordinator.legacy.checkpoint_choices import with_legacy_round_definition
+from raysim._coordinator.legacy.checkpoint_device_and_backend import with_legacy_round_definition
 from raysim._experiment.storage import checkpoint
 from tests.rules.event_loop import WorkerGroup, close, speeds
 from tests.support.experiments import arrays, same

@@ -8,7 +8,7 @@ import torch
 from torch import nn
 
 import raysim as rs
-from raysim._experiment.rule_checks import warn_of_unused_fields
+from raysim._experiment.component_compatibility import warn_of_unused_fields
 from tests.rules.flat import ByHand, average
 from tests.support.experiments import arrays, digits
 

@@ -12,8 +12,8 @@ from rich.console import Console
 from torch import nn
 
 import raysim as rs
-from raysim._exchange.channel.exchange import SummationTree
-from raysim._report.tables import run_summary_table
+from raysim._exchange.channel.requests_and_replies import SummationTree
+from raysim._report.run_tables import run_summary_table
 from raysim.parts import DataError, Rule, Table, local_update
 from tests.rules.flat import ByHand, average, sampled
 from tests.support.experiments import arrays, same

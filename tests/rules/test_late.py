@@ -7,8 +7,8 @@ import numpy as np
 import pytest
 
 import raysim as rs
-from raysim._clients.round_plan import sample_cohort_ids
-from raysim._coordinator.invariants.run_rounds import run_all_rounds
+from raysim._clients.client_blocks import sample_cohort_ids
+from raysim._coordinator.invariants.run_without_evaluation import run_all_rounds
 from raysim._coordinator.prepare import prepare
 from raysim._coordinator.worker_group import LocalWorkerGroup
 from tests.rules.decentralized import problem, sgd, small

@@ -5,7 +5,7 @@ import pytest
 import torch
 
 import raysim as rs
-from raysim._clients.round_plan import sample_cohort_ids
+from raysim._clients.client_blocks import sample_cohort_ids
 from raysim._core import streams
 from tests.rules.votes import PLAIN, StochasticSign, moved, voting, with_gradients
 from tests.support.experiments import digits

@@ -6,7 +6,7 @@ import torch
 
 import raysim as rs
 from raysim._core import streams
-from raysim._exchange.channel.sender import Sender
+from raysim._exchange.channel.sender_state import Sender
 from tests.rules.votes import PLAIN, StochasticSign, moved
 
 MajorityVote = rs.rules.MajorityVote

@@ -6,7 +6,7 @@ import torch
 from torch import nn
 
 import raysim as rs
-from raysim._core.server import Server
+from raysim._core.server_state import Server
 from raysim.probes.replay import rule_and_server_as_shared
 from tests.rules.flat import ByHand, on_quadratics, sampled
 from tests.support.experiments import ran

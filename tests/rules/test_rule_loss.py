@@ -191,7 +191,7 @@ class TestInEachForm:
 
 
 def test_clients_are_stacked(monkeypatch):
-    monkeypatch.delattr("raysim._clients.backends.loop.Loop.rule_gradient")
+    monkeypatch.delattr("raysim._clients.backends.client_loop.Loop.rule_gradient")
     net = network(nn.BatchNorm1d(8), nn.Dropout(0.1))
     for rule in (MOON, rs.rules.FedLC(), with_loss(noisy)):
         assert simulation(rule, net, "stacked").run(None).status == "finished"

@@ -9,8 +9,8 @@ import torch
 from torch import nn
 
 import raysim as rs
-from raysim._coordinator.audit.schedule import Auditor
-from raysim._core.optimizer import Optimizer
+from raysim._coordinator.audit.audit_schedule import Auditor
+from raysim._core.optimizer_interface import Optimizer
 from raysim.rules.streaming import assign_layers_to_fragments
 from tests.rules.flat import ByHand, average
 from tests.support import invariants

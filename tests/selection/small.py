@@ -4,7 +4,7 @@ import numpy as np
 import torch
 
 import raysim as rs
-from raysim._clients.round_plan import Shards
+from raysim._clients.client_blocks import Shards
 from raysim.selection.chosen_ids import Roll
 from raysim.selection.pool import Pool
 from raysim.selection.reachable_clients import Reach

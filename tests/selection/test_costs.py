@@ -4,7 +4,7 @@ import pytest
 import torch
 
 import raysim as rs
-from raysim._coordinator.timeline import timeline
+from raysim._coordinator.client_timelines import timeline
 from tests.selection.small import MODEL, clients, cohorts, sessions
 from tests.support.experiments import ran
 

@@ -8,7 +8,7 @@ import torch
 
 import raysim as rs
 from raysim._coordinator.prepare import prepare
-from raysim._coordinator.rounds.rounds import RoundScheduler
+from raysim._coordinator.rounds.round_scheduler import RoundScheduler
 from raysim._experiment import config
 from raysim.parts import Selection
 from tests.selection.small import clients, cohorts

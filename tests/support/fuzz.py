@@ -28,7 +28,7 @@ import yaml
 import raysim as rs
 from raysim._core.interfaces import DataError
 from raysim._jobs.study.study import Study
-from raysim._tools.planning import machines
+from raysim._tools.planning import machine_specs
 from tests.support.mutations import override_of, text_mutated, tree_mutated
 from tuning.regimes import Regimes
 from tuning.sweeps.definition import SweepDefinition
@@ -73,7 +73,7 @@ def build(file: Path, text: str, overrides: list[str]) -> None:
     if file.parent.name == "cluster":
         with tempfile.TemporaryDirectory() as folder:
             (Path(folder) / file.name).write_bytes(text.encode(errors="surrogatepass"))
-            machines.read(Path(folder) / file.name, 2)
+            machine_specs.read(Path(folder) / file.name, 2)
         return
     given = file.read_text()
     if "\nstudy:" in given:

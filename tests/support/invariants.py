@@ -14,7 +14,7 @@ from raysim._actors.ray_worker_group import RayWorkerGroup
 from raysim._actors.transport import wrap_for_ray
 from raysim._clients.datasets.evaluation_sets import CLIENTS_TEST
 from raysim._clients.worker import ClientWorker
-from raysim._coordinator.invariants.run_rounds import run_all_rounds, run_with_interruptions
+from raysim._coordinator.invariants.run_without_evaluation import run_all_rounds, run_with_interruptions
 from raysim._coordinator.prepare import prepare
 from raysim._coordinator.worker_group import LocalWorkerGroup
 from raysim._core.placement import Placement

@@ -7,7 +7,7 @@ import random
 
 from raysim._core.interfaces import Data, Model, Objective, Optimizer, Partition, Probe, Rule, Topology
 from raysim._core.plugin import Schedule, field_types
-from raysim._exchange.channel.transforms import Attack, Compressor, Privacy
+from raysim._exchange.channel.transform_base_classes import Attack, Compressor, Privacy
 from raysim._experiment import config
 from raysim._tools import describe
 from tests.support.hostile_text import TOKENS, VALUES

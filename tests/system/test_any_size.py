@@ -14,7 +14,7 @@ from torch import nn
 
 import raysim as rs
 from raysim._core import streams
-from raysim._core.common import norms
+from raysim._core.common import safe_norms
 from raysim._core.plugin import Plugin
 from raysim._experiment import config
 from raysim._tools import describe
@@ -80,7 +80,7 @@ def as_in_float64(monkeypatch):
     def compare(compute, rows_CP, scale):
         got = compute(rows_CP.clone())
         with monkeypatch.context() as patch:
-            patch.setattr(norms, "SHORT", 0.0)
+            patch.setattr(safe_norms, "SHORT", 0.0)
             assert_close(got, compute(rows_CP.double()), scale)
 
     return compare

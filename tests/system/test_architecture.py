@@ -179,18 +179,18 @@ TESTED_BY_CLASS = {
     "raysim/privacy/*": "AdaptiveClip GaussianMechanism Poisson",
     "raysim/_coordinator/privacy/unprotected_settings.py": "AdaptiveClip GaussianMechanism",
     "raysim/_coordinator/privacy/rule_leak_detection.py": "FedExP",
-    "raysim/_experiment/stopping.py": "GaussianMechanism",
-    "raysim/_jobs/study/validation.py": "GaussianMechanism",
+    "raysim/_experiment/stop_rules.py": "GaussianMechanism",
+    "raysim/_jobs/study/keep_test_set_unused.py": "GaussianMechanism",
     # A shortcut or a theorem assumes this exact part, and would be wrong for an edited copy.
     "raysim/_tools/bench/*": "Adam SGD",
     "raysim/_jobs/hardware_choice.py": "Arrays",
-    "raysim/_coordinator/rounds/rounds.py": "Uniform",
+    "raysim/_coordinator/rounds/round_scheduler.py": "Uniform",
     "raysim/selection/compatibility_checks.py": "Uniform",
-    "raysim/_jobs/study/pilot_runs.py": "GaussianMechanism Uniform",
-    "raysim/_jobs/study/run_length.py": "Constant Cosine GaussianMechanism InverseSqrt StableDecay WarmUp",
+    "raysim/_jobs/study/rounds_within_budget.py": "GaussianMechanism Uniform",
+    "raysim/_jobs/study/fit_schedules_to_length.py": "Constant Cosine GaussianMechanism InverseSqrt StableDecay WarmUp",
     "tuning/vectorised/*": "Uniform",
     "tuning/regimes/*": "Averaging MaSS SGD Uniform",
-    "tuning/variants/special_cases.py": "Averaging SGD",
+    "tuning/variants/special_case_variants.py": "Averaging SGD",
     # The engine's own losses, and the wrappers of users' code.
     "*": "CrossEntropy SquaredError Custom OwnLoss OwnMetric Loaders TorchDataset",
 }
@@ -267,7 +267,7 @@ def test_each_way_to_test_for_a_class_is_found():
 
 
 def test_the_common_checks_import_no_built_in_part():
-    for name in ("raysim._experiment.rule_checks", "raysim.rules.recipe_checks"):
+    for name in ("raysim._experiment.component_compatibility", "raysim.rules.recipe_checks"):
         assert not any(parts_named(tree(MODULES[name])).values())
 
 
@@ -320,12 +320,12 @@ SEARCHES = re.compile(
 ALLOWED_SEARCHES = {
     # Keys of dictionaries, and marks in stored files.
     ("raysim._core.common.tensor_serialisation", "plain values"),
-    ("raysim._core.server", "personal layers"),
-    ("raysim._tools.new_experiment.tables", "with missing values"),
-    ("raysim._report.columns", "gradient noise scale"),
-    ("raysim._report.columns", "times the length of an example"),
-    ("raysim._core.user_code.code_header", "exists in Python only"),
-    ("tuning.legacy.released_fields", "in Python only"),
+    ("raysim._core.server_state", "personal layers"),
+    ("raysim._tools.new_experiment.propose_for_tables", "with missing values"),
+    ("raysim._report.column_definitions", "gradient noise scale"),
+    ("raysim._report.column_definitions", "times the length of an example"),
+    ("raysim._core.user_code.yaml_code_header", "exists in Python only"),
+    ("tuning.legacy.old_experiment_formats", "in Python only"),
     ("tuning.storage.sweep_folder", "Not complete"),
     # These are torch's words, which raysim repeats.
     ("raysim._clients.backends.gradient_check", "batching rule"),

@@ -6,7 +6,7 @@ import pytest
 
 import raysim as rs
 from raysim._jobs.study.study import Study
-from raysim._tools.planning import machines
+from raysim._tools.planning import machine_specs
 from tuning.regimes import Regimes
 from tuning.sweeps.definition import SweepDefinition
 
@@ -211,6 +211,6 @@ def test_entries_of_a_list_are_changed_by_number_in_a_variant():
 def test_clusters_that_are_not_what_they_should_be(tmp_path, text, said):
     (tmp_path / "cluster.yaml").write_text(text)
     with pytest.raises(rs.ConfigError) as error:
-        machines.read(tmp_path / "cluster.yaml", 2)
+        machine_specs.read(tmp_path / "cluster.yaml", 2)
     assert said in str(error.value)
     assert str(error.value).startswith("The cluster ")

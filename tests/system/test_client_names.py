@@ -18,11 +18,11 @@ from torch.nn.utils import parameters_to_vector
 from torch.utils.data import DataLoader, TensorDataset
 
 import raysim as rs
-from raysim._coordinator.legacy.format_5_clients import format_5_client_matching_bugs
+from raysim._coordinator.legacy.format_5_client_bugs import format_5_client_matching_bugs
 from raysim._coordinator.prepare import prepare
 from raysim._core.user_code.fingerprint import fingerprint
-from raysim._experiment.storage.client_models import read_client_model
-from raysim._experiment.storage.digests import DigestCache
+from raysim._experiment.storage.input_digests import DigestCache
+from raysim._experiment.storage.read_client_model import read_client_model
 from raysim._experiment.storage.result_matching import ExperimentRecord
 
 SIZES = [5, 9, 7, 12, 6, 8, 10, 11, 13, 14, 15]

@@ -13,7 +13,7 @@ from raysim._core.plugin import ConfigError
 from raysim._experiment import config
 from raysim._experiment.config.reading import SEVERAL
 from raysim._jobs.study.study import Study
-from raysim._tools.cli.common import read
+from raysim._tools.cli.read_experiments import read
 from tuning import Regimes
 from tuning.sweeps.definition import SweepDefinition
 

@@ -21,7 +21,7 @@ from raysim._core.user_code.import_paths import search_modules_in
 from raysim._experiment import config
 from raysim._experiment.config.dotted_paths import merge_changes
 from raysim._tools.cli import app
-from raysim._tools.cli.common import read, read_study
+from raysim._tools.cli.read_experiments import read, read_study
 from raysim.tuning import Regimes, sweep_from_yaml
 from tests.system.docs import DOCS, ROOT, blocks, commands, prose, whole_text, with_details
 

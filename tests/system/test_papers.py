@@ -9,14 +9,14 @@ import pytest
 from raysim._tools.bench import pytorch_baseline, workloads
 from raysim._tools.bench.one_measurement import measure
 from tests.system.docs.more_papers import answers
-from tuning.papers import Results, Size, paper_files
+from tuning.papers import Results, Size, read_paper_files
 
 pytestmark = pytest.mark.slow
 
 ROOT = Path(__file__).parents[2]
-PAPERS = sorted((ROOT / paper_files.FOLDER).glob("*.py"))
-PUBLISHED = sorted((ROOT / paper_files.PUBLISHED).glob("*.py"))
-AT_SCALE = sorted((ROOT / paper_files.AT_SCALE).glob("*.py"))
+PAPERS = sorted((ROOT / read_paper_files.FOLDER).glob("*.py"))
+PUBLISHED = sorted((ROOT / read_paper_files.PUBLISHED).glob("*.py"))
+AT_SCALE = sorted((ROOT / read_paper_files.AT_SCALE).glob("*.py"))
 TUNED = [file for file in PAPERS if "Paper.of_studies" in file.read_text(encoding="utf-8")]
 NOISY = ("gossip_pga", "stochastic_sign")
 """Papers with a claim that holds in the mean of three short runs, but barely or not in the first."""
@@ -26,7 +26,7 @@ NOISY = ("gossip_pga", "stochastic_sign")
 @pytest.mark.ray
 @pytest.mark.parametrize("file", sorted({*PAPERS} - {*TUNED}), ids=lambda file: file.stem)
 def test_supported_claims_hold_in_short_runs(file, ray_session):
-    paper, written = paper_files.read(file), answers(file.stem)
+    paper, written = read_paper_files.read(file), answers(file.stem)
     for found in paper.run(Size("short"), seeds=3 if file.stem in NOISY else 1).findings:
         if written[found.claim.text] == "supported":
             assert found.claim.holds(found.value), (found.claim.text, found.measured_text)
@@ -35,7 +35,7 @@ def test_supported_claims_hold_in_short_runs(file, ray_session):
 @pytest.mark.parametrize("file", TUNED, ids=lambda file: file.stem)
 def test_tuned_papers_run_to_their_table_and_figure(file):
     """On digits and with few trials, which decides nothing. A wrong label would otherwise show after an hour."""
-    results = paper_files.read(file).run(Size("short"), seeds=1)
+    results = read_paper_files.read(file).run(Size("short"), seeds=1)
     assert not any(math.isnan(found.value) for found in results.findings)
     assert all(panel.lines for panel in results.figure().axes)
 
@@ -43,7 +43,7 @@ def test_tuned_papers_run_to_their_table_and_figure(file):
 @pytest.mark.parametrize("file", TUNED, ids=lambda file: file.stem)
 @pytest.mark.parametrize("size", ["usual", "full"])
 def test_tuned_papers_have_the_same_labels_at_every_size(file, size, tmp_path):
-    paper = paper_files.read(file)
+    paper = read_paper_files.read(file)
     methods = lambda size: {label.rstrip("0123456789") for label in paper.experiments(size)}
     assert methods(Size(size, tmp_path)) == methods(Size("short"))
 
@@ -56,7 +56,7 @@ def test_thousands_of_clients_train_far_faster_than_one_after_the_other():
 
 @pytest.mark.parametrize("file", [*PAPERS, *PUBLISHED], ids=lambda file: file.stem)
 def test_experiments_of_every_size_can_be_made(file, tmp_path):
-    paper = paper_files.read(file)
+    paper = read_paper_files.read(file)
     for size in ("short", "usual", "full"):
         assert paper.experiments(Size(size, tmp_path if file in PUBLISHED else None))
 
@@ -64,7 +64,7 @@ def test_experiments_of_every_size_can_be_made(file, tmp_path):
 @pytest.mark.parametrize("file", PAPERS, ids=lambda file: file.stem)
 def test_experiments_at_the_scale_of_the_paper_can_be_made(file, tmp_path, monkeypatch):
     monkeypatch.chdir(ROOT)
-    assert paper_files.read(paper_files.full_scale_paper_file(file.relative_to(ROOT))).experiments(
+    assert read_paper_files.read(read_paper_files.full_scale_paper_file(file.relative_to(ROOT))).experiments(
         Size("full", tmp_path)
     )
 
@@ -72,7 +72,7 @@ def test_experiments_at_the_scale_of_the_paper_can_be_made(file, tmp_path, monke
 @pytest.mark.parametrize("file", [*PUBLISHED, *AT_SCALE], ids=lambda file: file.stem)
 def test_claims_find_the_runs_that_they_compare(file, tmp_path):
     """A wrong label would otherwise show after hours of training."""
-    paper = paper_files.read(file)
+    paper = read_paper_files.read(file)
     table = pd.DataFrame(dict.fromkeys(("round", "accuracy", "sim_seconds", "bits_up"), (0, 1)))
     table["client_accuracy_mean"] = table["accuracy"]
     table = table.assign(**dict.fromkeys(("loss", "train_loss", "deviation_relative"), (2, 0.5)))

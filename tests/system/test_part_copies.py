@@ -18,7 +18,7 @@ from raysim._core.callable_components import component_class_for
 from raysim._core.layer_settings import Layers
 from raysim._core.traits import TRAITS, get_component_trait
 from raysim._experiment import config
-from raysim._experiment.rule_checks import warn_of_unused_fields
+from raysim._experiment.component_compatibility import warn_of_unused_fields
 from raysim.parts import Rule
 from raysim.selection.selection import OwnSelection
 from tests.support.experiments import arrays, needs_of, same

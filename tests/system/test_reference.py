@@ -11,10 +11,10 @@ from rich.console import Console
 import raysim as rs
 from raysim import parts, tuning
 from raysim._core.plugin import paper
-from raysim._report import columns
+from raysim._report import column_definitions
 from raysim._tools import describe
 from raysim._tools.cli import COMMANDS, app, main
-from raysim._tools.describe import docstrings, markdown, reference_pages
+from raysim._tools.describe import markdown, parse_docstrings, reference_pages
 from raysim._tools.describe.component_catalogue import components_with_same_name
 from raysim.rules.aliases import ALIASES
 from tests.support.experiments import digits
@@ -113,7 +113,9 @@ def test_docstrings_are_read_alike_with_and_without_their_indentation():
     for cls in (cls for group in describe.catalogue().values() for cls in group.values()):
         first, _, rest = inspect.cleandoc(cls.__doc__).partition("\n")
         indented = re.sub("^(?=.)", "    ", rest, flags=re.M)
-        assert docstrings.read(f"{first}\n{rest}\n") == docstrings.read(f"{first}\n{indented}\n    ")
+        assert parse_docstrings.read(f"{first}\n{rest}\n") == parse_docstrings.read(
+            f"{first}\n{indented}\n    "
+        )
 
 
 def test_every_public_name_is_there(written):
@@ -123,7 +125,9 @@ def test_every_public_name_is_there(written):
     assert [name for name in (*names, *parts.__all__) if not listed(name)] == []
     assert all(name in found or f"The function {name}" in found for name in tuning.__all__)
     tables = sections(written["metrics.md"])
-    assert all(words(c.meaning) in tables[group.title] for group in columns.GROUPS for c in group.columns)
+    assert all(
+        words(c.meaning) in tables[group.title] for group in column_definitions.GROUPS for c in group.columns
+    )
     assert "Clients.mean" in found
     assert "Clients.settled" not in found
 

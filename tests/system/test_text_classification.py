@@ -19,10 +19,10 @@ from torch import nn
 from typer.testing import CliRunner
 
 import raysim as rs
-from raysim._clients.neural_network.packed_inputs import unpack
+from raysim._clients.neural_network.pack_multiple_inputs import unpack
 from raysim._experiment.experiment_file import read_file
 from raysim._tools.cli import app
-from raysim._tools.new_experiment import texts
+from raysim._tools.new_experiment import propose_for_text_columns
 from raysim.data.tokenizers import Bytes, Characters, Pretrained, Words
 from raysim.models import LoRA, TextEncoder
 from tests.system.test_part_copies import copied
@@ -378,8 +378,10 @@ PROPOSED = {
 @pytest.mark.parametrize("name", PROPOSED)
 def test_proposals(name, encoder, monkeypatch):
     frame, options, fields, words = PROPOSED[name]
-    monkeypatch.setattr(texts, "ENGLISH", encoder)
-    monkeypatch.setattr(texts, "MULTILINGUAL", str(shutil.copytree(encoder, "multilingual")))
+    monkeypatch.setattr(propose_for_text_columns, "ENGLISH", encoder)
+    monkeypatch.setattr(
+        propose_for_text_columns, "MULTILINGUAL", str(shutil.copytree(encoder, "multilingual"))
+    )
     frame.to_csv("t.csv", index=False)
     code, said = command(f"new t.csv {options}")
     assert code == 0, said

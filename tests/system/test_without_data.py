@@ -16,7 +16,7 @@ import raysim as rs
 from raysim import tuning
 from raysim._coordinator.experiment_figures import draw_experiment, draw_run_setup
 from raysim._core.user_code import import_paths
-from raysim._experiment.storage.moved_files import find_moved_file
+from raysim._experiment.storage.find_moved_files import find_moved_file
 from raysim.parts import Model
 from tests.compatibility import projects
 from tests.support.commands import call

@@ -11,7 +11,7 @@ from raysim._core.interfaces import Optimizer
 from raysim._core.plugin import ConfigError, Count, Opaque, Rate, field_docs, paper, summary
 from raysim._experiment import config
 from raysim._experiment.config.yaml_text import read_yaml
-from raysim._experiment.stopping import Stop
+from raysim._experiment.stop_rules import Stop
 from raysim._tools import describe
 from raysim._tools.describe.component_catalogue import components_with_same_name
 from raysim.data.tokenizers import Pretrained

@@ -12,15 +12,15 @@ import tempfile
 import time
 
 import raysim as rs
-from raysim._clients.hardware.allocator import resident
-from raysim._jobs import local_capacity
+from raysim._clients.hardware.malloc_tuning import resident
+from raysim._jobs import local_time_and_memory
 from tests.tuning.parts import LR, tiny
 
 
 def measure_time(runs, folder):
     """The runs train in other processes, however short they are. Imports are not counted."""
-    local_capacity.WORTH = 0
-    importlib.import_module("raysim._jobs.ray_workers")
+    local_time_and_memory.WORTH = 0
+    importlib.import_module("raysim._jobs.ray_worker_pool")
     tiny().run(None, progress=False)
     counted = min(runs, 500)
     clock = [time.process_time()]

@@ -25,12 +25,12 @@ import pandas as pd
 
 import raysim as rs
 from raysim._coordinator.preparation.preparation_cache import PreparationCache
-from raysim._jobs import folder_runs, searches
+from raysim._jobs import run_in_own_folder, run_searches
 from raysim._jobs.hardware_description import Hardware
 from raysim._jobs.runner import PoolRunner
 from raysim._tools.planning.virtual_clock import VirtualRunner
 from tests.system.verdicts import tasks, trainer
-from tuning.vectorised import run_together, splittable_stacks, stack_runs
+from tuning.vectorised import run_stack_with_fallback, run_together, splittable_stacks
 from tuning.vectorised.merge_hyperparameters import NotStackable
 
 EXAMPLE = Path(__file__).parents[2] / "examples" / "tuned_mnist.yaml"
@@ -119,10 +119,12 @@ def run_study(runner, calls, tune, tell=None):
     """Run the study with these fields of ``tune``, and return its trials."""
     with (
         mock.patch.multiple(
-            searches, choose_hardware=lambda *_: runner.hardware, PoolRunner=lambda *_: runner
+            run_searches, choose_hardware=lambda *_: runner.hardware, PoolRunner=lambda *_: runner
         ),
-        mock.patch.multiple(stack_runs, _train=calls.train_stack, is_divisible=calls.is_divisible),
-        mock.patch.object(folder_runs, "_train", calls.train_compared),
+        mock.patch.multiple(
+            run_stack_with_fallback, _train=calls.train_stack, is_divisible=calls.is_divisible
+        ),
+        mock.patch.object(run_in_own_folder, "_train", calls.train_compared),
     ):
         study = read_study(f"study.tune={tune}").run(None, tell=tell)
     assert not study.tuning.failed, study.tuning.failed[0].error
@@ -170,7 +172,7 @@ def confirm_on_ray(loss_of, seconds=120):
     """Run the default job with its costs scaled so that the virtual clock expects so many seconds."""
     import ray
 
-    from raysim._actors.cluster import local_ray
+    from raysim._actors.cluster import start_local_ray
 
     losses = {}
     tune = {"seed": 0}
@@ -178,7 +180,7 @@ def confirm_on_ray(loss_of, seconds=120):
     virtual, _ = run_virtually(loss_of, RAY_WORKERS, tune)
     factor = seconds / virtual
     launched = time.monotonic()
-    local_ray.start(RAY_WORKERS)
+    start_local_ray.start(RAY_WORKERS)
     with contextlib.ExitStack() as stack:
         stack.callback(ray.shutdown)
         runner = PoolRunner(rs.Placement(), Hardware(most=RAY_WORKERS))

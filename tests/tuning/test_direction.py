@@ -8,8 +8,8 @@ import pytest
 
 import tuning
 from raysim._jobs.study.curves_and_heat_maps import Grid
-from raysim._report.tables import compare_cost_to_target, comparison_table
-from raysim._report.units import direction
+from raysim._report.column_formatting import direction
+from raysim._report.run_tables import compare_cost_to_target, comparison_table
 from raysim._tools.cli.compare import compare_runs
 from raysim.rules import Averaging
 from tests.jobs.study.small import tables

@@ -8,7 +8,7 @@ import numpy as np
 import pytest
 
 import raysim as rs
-from raysim._clients.hardware.allocator import MB, resident
+from raysim._clients.hardware.malloc_tuning import MB, resident
 from raysim._jobs import hardware_choice
 from tests.tuning.parts import LR, tiny
 from tuning.regimes import regimes

@@ -50,12 +50,12 @@ def train(config: dict[str, Any], data: dict[str, np.ndarray]) -> None:
 
 def main() -> None:
     """Run the sweep, and print the rounds of all trials and the best accuracy."""
-    from raysim._actors.cluster import local_ray
+    from raysim._actors.cluster import start_local_ray
 
     space = json.loads(Path("plain.json").read_text())
     asha = space.pop("asha")
     scheduler = asha and ASHAScheduler("round", max_t=space["rounds"], **asha)
-    local_ray.start()  # the same Ray as raysim's, on this machine only
+    start_local_ray.start()  # the same Ray as raysim's, on this machine only
     tuner = tune.Tuner(
         tune.with_parameters(train, data=dict(np.load("examples.npz"))),
         param_space={"point": tune.grid_search(space.pop("points")), **space},

@@ -18,9 +18,9 @@ from typing import Any
 
 import numpy as np
 
-from raysim._core.machine.cores import cores
+from raysim._core.machine.usable_cores import cores
 from raysim._experiment.simulation import Simulation
-from raysim._tools.bench.measuring import Row, Stopwatch, run_python
+from raysim._tools.bench.timing_helpers import Row, Stopwatch, run_python
 
 from ..ray_tune.schedulers import Asha, given_or_tenth_of_rounds
 from ..sweep import Sweep

@@ -14,9 +14,9 @@ from dataclasses import replace
 
 import numpy as np
 
-from raysim._core.local_training import Local
+from raysim._core.local_training_settings import Local
 from raysim._experiment.simulation import Simulation
-from raysim._tools.bench.measuring import Stopwatch
+from raysim._tools.bench.timing_helpers import Stopwatch
 from raysim._tools.bench.workloads import WORKLOADS, simulation
 from raysim.data import Digits
 from raysim.data.partitions import IID

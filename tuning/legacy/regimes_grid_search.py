@@ -11,7 +11,7 @@ import pandas as pd
 from raysim._experiment.simulation import Simulation
 from raysim.privacy.noise_calibration import is_noise_set_by_budget
 
-from ..regimes.experiments import Experiments
+from ..regimes.experiment_at_value import Experiments
 from ..regimes.learning_rate_search import Goal, StepSizeSearch
 from ..regimes.progress import VariantProgressReporter
 from ..regimes.regimes_config import (
@@ -19,8 +19,8 @@ from ..regimes.regimes_config import (
     server_optimizer,
 )
 from ..regimes.result import FEW_ROUNDS, Finding, RegimesResult
-from ..regimes.theory import TheoryConstants
-from ..regimes.value_search import TrialRunner
+from ..regimes.theoretical_critical_batch import TheoryConstants
+from ..regimes.tune_at_each_value import TrialRunner
 
 FIRST = 32  # the first value is tried for max_rounds / FIRST rounds; later ones follow from the value before
 AIM = 10  # rounds to the target, once rounds are shortened

@@ -2,12 +2,12 @@
 
 from raysim._report.plot_options import View
 
-from . import paper_files as paper_files, results_page as results_page
+from . import read_paper_files as paper_files, results_page as results_page  # noqa: F401
 from .claims import Claim, Finding, Runs, best, final, reached, slope
 from .experiment_scale import Size
+from .experiment_yaml import StudyFile
 from .figures import panels
 from .paper import Paper, Results, curves
-from .study_file import StudyFile
 
 __all__ = [
     "Claim",

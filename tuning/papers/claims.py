@@ -13,10 +13,10 @@ import pandas as pd
 
 from raysim import old_names
 from raysim._jobs.study.curves_and_heat_maps import aggregate_over_seeds
+from raysim._report.column_formatting import direction
 from raysim._report.paired_statistics import confidence_half_width
 from raysim._report.run_scoring import cost_to_target, table_to_metric_rows
-from raysim._report.tables import final_total_or_mean, has_diverged
-from raysim._report.units import direction
+from raysim._report.run_tables import final_total_or_mean, has_diverged
 
 from .tuning_uncertainty import GAIN
 

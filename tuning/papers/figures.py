@@ -9,9 +9,9 @@ from typing import TYPE_CHECKING
 import pandas as pd
 
 from raysim._jobs.study import curves_and_heat_maps
-from raysim._report import plots
+from raysim._report import learning_curves
 from raysim._report.plot_options import View
-from raysim._report.tables import has_diverged
+from raysim._report.run_tables import has_diverged
 
 from .claims import Runs
 
@@ -44,7 +44,7 @@ def panels(seeds: list[Runs], drawings: Sequence[Drawing]) -> Figure:
         named = labels if isinstance(labels, Mapping) else {label: label for label in labels}
         runs = dict(_runs_to_plot(name, [each[label] for each in seeds]) for name, label in named.items())
         looks = [
-            plots.variant_style(k)
+            learning_curves.variant_style(k)
             | {"label": _label_with_values(name, tables[0].attrs.get("chosen_text", ""))}
             for k, (name, tables) in enumerate(runs.items())
         ]
@@ -76,4 +76,4 @@ def _runs_to_plot(name: str, tables: list[pd.DataFrame]) -> tuple[str, list[pd.D
 
 
 def _label_with_values(name: str, values: str) -> str:
-    return plots.escape_for_matplotlib(f"{name}: {values}" if values else name)
+    return learning_curves.escape_for_matplotlib(f"{name}: {values}" if values else name)

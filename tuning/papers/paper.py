@@ -14,13 +14,13 @@ from raysim._experiment.simulation import Simulation
 from raysim._jobs.study import curves_and_heat_maps as summary
 from raysim._jobs.study.variants import require_run_count_limit
 from raysim._report.formatted_table import WrittenTable
-from raysim._report.notebook import image
+from raysim._report.notebook_output import image
 
 from ..storage.run_cache import RunCache
 from ..vectorised.run_together import stackable_groups
 from .claims import Claim, Finding, Runs
 from .experiment_scale import USUAL as USUAL, Size as Size
-from .study_file import StudyFile
+from .experiment_yaml import StudyFile
 
 if TYPE_CHECKING:
     from raysim._report.notebook_figure import Figure

@@ -22,7 +22,7 @@ from raysim._core.files.atomic_writes import staged_file
 from raysim._core.plugin import ConfigError
 
 from .paper import Results
-from .paper_files import PUBLISHED
+from .read_paper_files import PUBLISHED
 
 MANUAL, MORE = Path("docs") / "papers.md", Path("examples") / "papers" / "README.md"
 SIGN = "<!-- written by `raysim papers`"

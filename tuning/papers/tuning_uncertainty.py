@@ -10,8 +10,8 @@ from typing import NamedTuple
 import pandas as pd
 
 from raysim._jobs.study.difference_estimates import Scale
-from raysim._report import run_scoring, units
-from raysim._report.tables import final_total_or_mean, has_diverged
+from raysim._report import column_formatting, run_scoring
+from raysim._report.run_tables import final_total_or_mean, has_diverged
 
 from ..variants.tuning_variance import TuningVariance
 from ..variants.variant_sweep import VariantSweep
@@ -41,11 +41,11 @@ class TuningPerturbation(NamedTuple):
     def apply(self, table: pd.DataFrame) -> pd.DataFrame:
         """Return a run's metrics with the gain."""
         names = (
-            [name for name in map(str, table) if units.is_cost_column(name)]
-            if units.is_cost_column(self.column)
+            [name for name in map(str, table) if column_formatting.is_cost_column(name)]
+            if column_formatting.is_cost_column(self.column)
             else [self.column]
         )
-        most = 1 if units.unit(self.column) == "fraction" else None
+        most = 1 if column_formatting.unit(self.column) == "fraction" else None
         return table.assign(
             **{name: (self.factor * table[name] + self.shift).clip(upper=most) for name in names}
         )

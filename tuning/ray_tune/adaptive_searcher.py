@@ -16,11 +16,11 @@ from ray.tune.result import DEFAULT_METRIC
 
 from raysim._core.plugin import ConfigError, shown
 
-from ..search.adaptive import STAGE, AdaptiveSearch, trial_limit
-from ..search.coordinates import Point
+from ..search.bayesian_optimisation import STAGE, AdaptiveSearch, trial_limit
+from ..search.configuration_vectors import Point
 from ..search.scores import metric_to_score
+from .batch_searcher import StageSearcher
 from .param_space import ParamSpace
-from .stage_searcher import StageSearcher
 
 EXPLODED = 1e4  # a score that is so many times the usual size counts as diverged
 RESTART_SECONDS = 60.0

@@ -9,9 +9,9 @@ from typing import TYPE_CHECKING, Any
 import optuna
 from optuna.trial import TrialState
 
-from ..results.optuna_study import to_optuna_distributions, to_optuna_params
+from ..results.as_optuna_study import to_optuna_distributions, to_optuna_params
 from ..search.spaces import Listed
-from .unique_searcher import ATTEMPTS, STARTUP, Point, Proposals
+from .deduplicating_searcher import ATTEMPTS, STARTUP, Point, Proposals
 
 if TYPE_CHECKING:
     from ..sweeps.definition import SweepDefinition

@@ -15,9 +15,9 @@ import numpy as np
 
 from raysim._core.plugin import ConfigError, shown
 
-from ..search.coordinates import Point
+from ..search.configuration_vectors import Point
 from ..search.spaces import Listed, Range, Space
-from .user_objects import is_tune_instance, is_uniform_or_log_uniform, read_domain
+from .inspect_user_tune_objects import is_tune_instance, is_uniform_or_log_uniform, read_domain
 
 Keys = tuple[Any, ...]
 """The way to a value through nested dictionaries and lists."""

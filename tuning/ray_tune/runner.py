@@ -18,10 +18,10 @@ from ray.tune.schedulers import (
     TrialScheduler,
 )
 
-from raysim._actors.cluster import capacity, driver_node, ray_internals, reservations
-from raysim._actors.snapshot import snapshot
+from raysim._actors.cluster import capacity, driver_file_transfer, ray_internals, reservations
+from raysim._actors.snapshot import code_snapshot
 from raysim._actors.transport import wrap_for_ray
-from raysim._core.files.file_systems import reason
+from raysim._core.files.fsspec_storage import reason
 from raysim._core.plugin import ConfigError
 from raysim._core.warning_categories import InfrastructureWarning, WarningRecord
 from raysim._experiment.storage import file_io
@@ -33,11 +33,12 @@ from raysim._report.run_scoring import column_value_or_nan
 from ..search.spaces import Range, share
 from ..storage.run_records import Run, group_by_trial
 from ..sweeps.definition import Key, SweepDefinition
-from ..sweeps.run_lengths import KnownLengths
+from ..sweeps.rounds_within_budget import KnownLengths
+from ..sweeps.running_sweep_state import OpenSweep, group_for_vectorising
 from ..sweeps.sweep_config import most_points
-from ..sweeps.sweep_work import OpenSweep, group_for_vectorising
-from .callbacks import Keep, Recorder, Refusal, Sink, send_results_to
-from .recovery import LastingPBT, retry_lost_trials
+from .inspect_user_tune_objects import OfRayTune
+from .lost_node_recovery import LastingPBT, retry_lost_trials
+from .monitor_tune_loop import Supervisor
 from .reported_metric import (
     JUDGED,
     AshaByRound,
@@ -46,8 +47,9 @@ from .reported_metric import (
     objective,
     objective_without_value,
 )
+from .result_callbacks import Keep, Recorder, Refusal, Sink, send_results_to
+from .run_user_searcher import GivenScheduler, GivenSearch
 from .schedulers import PBT, Asha, Median, given_or_tenth_of_rounds
-from .supervision import Supervisor
 from .sweep_stages import SweepStages, matches_proposals, record_proposals
 from .trainable import SweepTrial
 from .trial_base import Units, hyperparameter_values, stable_trial_id
@@ -57,8 +59,6 @@ from .trial_resources import (
     resources as resources,
     trial_bundles,
 )
-from .user_objects import OfRayTune
-from .user_search import GivenScheduler, GivenSearch
 
 
 def _build_scheduler(definition: SweepDefinition) -> TrialScheduler | None:
@@ -158,7 +158,7 @@ def run(sweep: OpenSweep, hardware: Hardware = AS_PLACED) -> None:
         tried.update(run.key for run in runs)
         sweep.keep(*runs)
 
-    with driver_node.serve_files() as driver:
+    with driver_file_transfer.serve_files() as driver:
         fit = functools.partial(_fit_or_restore_tuner, sweep, root, keep_as_tried, tried, driver, hardware)
         if tune.Tuner.can_restore(str(root / NAME)):
             try:
@@ -256,7 +256,7 @@ def _fit_or_restore_tuner(
     root: Path,
     keep: Keep,
     tried: set[Key],
-    driver: driver_node.DriverNodeHandle,
+    driver: driver_file_transfer.DriverNodeHandle,
     hardware: Hardware,
     units: Units,
 ) -> None:
@@ -304,7 +304,7 @@ def _fit_or_restore_tuner(
 def trainable(
     definition: SweepDefinition,
     kept: list[Run] | None = None,
-    driver: driver_node.DriverNodeHandle | None = None,
+    driver: driver_file_transfer.DriverNodeHandle | None = None,
     hardware: Hardware = AS_PLACED,
     lengths: KnownLengths | None = None,
 ) -> type[tune.Trainable]:
@@ -319,7 +319,7 @@ def trainable(
     """
     ended = {} if definition.uses_pbt else _finished_trial_results(definition, kept or [])
     parameters = {
-        "definition": snapshot.attach_job_snapshot(wrap_for_ray(definition)),
+        "definition": code_snapshot.attach_job_snapshot(wrap_for_ray(definition)),
         "ended": ended,
         "driver": driver,
         "lengths": dict(lengths or {}),

@@ -11,7 +11,7 @@ from pydantic import Field
 from raysim._core.plugin import ConfigError, Count, Plugin, Positive, Probability, shown
 from raysim._experiment import config
 
-from .user_objects import OfRayTune
+from .inspect_user_tune_objects import OfRayTune
 
 
 @dataclass(frozen=True)

@@ -16,7 +16,7 @@ from raysim._jobs.trial_checkpoints import FACTS, read_trial_metadata
 from raysim._report.events import Warned
 
 from ..storage.run_records import status_from_metrics
-from ..sweeps.run_checks import require_metric
+from ..sweeps.run_warnings import require_metric
 from ..vectorised.run_together import advice_from_event
 from .reported_metric import (
     JUDGED,

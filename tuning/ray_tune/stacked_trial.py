@@ -15,7 +15,7 @@ from raysim._report.headline_metric import metrics_table
 from raysim._report.run_scoring import table_to_metric_rows
 
 from ..storage.run_records import status_from_metrics
-from ..sweeps.run_checks import require_metric
+from ..sweeps.run_warnings import require_metric
 from ..vectorised.run_together import ResumableGroupRun, describe_group_failure, describe_vectorised_group
 from .reported_metric import objective, objective_without_value, rounds_per_report
 from .trial_base import TrialContext, vectorised_config_indices, vectorised_config_values

@@ -8,9 +8,9 @@ from typing import Any
 
 from raysim._experiment.storage import file_io
 
-from ..sweeps.sweep_work import OpenSweep
-from .callbacks import current_sink
-from .stage_searcher import StageSearcher
+from ..sweeps.running_sweep_state import OpenSweep
+from .batch_searcher import StageSearcher
+from .result_callbacks import current_sink
 
 PROPOSED = "proposed.jsonl"
 """A file in Ray Tune's folder with the runs that its snapshot may hold."""

@@ -14,9 +14,9 @@ import torch
 from ray import tune
 
 from raysim._actors.actor_pool import run_actor_exit_handlers
-from raysim._actors.cluster import local_ray, ray_internals
-from raysim._actors.cluster.driver_node import DriverNodeHandle
-from raysim._actors.snapshot import exit_handlers, snapshot
+from raysim._actors.cluster import ray_internals, start_local_ray
+from raysim._actors.cluster.driver_file_transfer import DriverNodeHandle
+from raysim._actors.snapshot import code_snapshot, run_exit_handlers
 from raysim._clients.hardware import gpu_memory
 from raysim._clients.hardware.threads import set_thread_count
 from raysim._coordinator.preparation.preparation_cache import PreparationCache
@@ -24,7 +24,7 @@ from raysim._coordinator.run_folder.checkpoint_timer import CheckpointTimer
 from raysim._experiment.storage.manifest import CheckpointError
 from raysim._jobs.hardware_description import AS_PLACED, Hardware
 
-from ..sweeps.run_lengths import KnownLengths, RunLengths
+from ..sweeps.rounds_within_budget import KnownLengths, RunLengths
 from .single_trial import SingleTrial
 from .stacked_trial import StackedTrial
 from .trial_base import (
@@ -72,7 +72,7 @@ class SweepTrial(tune.Trainable):
         assert definition is not None
         if os.path.isdir(working_folder):  # another node may lack it
             os.chdir(working_folder)
-        local_ray.unblock_signals_for_children()
+        start_local_ray.unblock_signals_for_children()
         self.driver = driver or DriverNodeHandle()
         set_thread_count(definition.base.placement.threads)
         share = hardware.share or definition.block.gpus
@@ -94,7 +94,7 @@ class SweepTrial(tune.Trainable):
     def cleanup(self) -> None:
         """Free what the runs hold."""
         self.work.close()
-        exit_handlers.flush_files()
+        run_exit_handlers.flush_files()
 
     def stop(self) -> None:
         """End the last trial of this process."""
@@ -117,9 +117,9 @@ class SweepTrial(tune.Trainable):
         """Run up to the next report."""
         if self.known is not None:  # it ended after Tune's last snapshot
             return dict(self.known)
-        with snapshot.job_call_context():
+        with code_snapshot.job_call_context():
             result = self.work.step()
-        records = [*json.loads(result["warnings"]), *snapshot.variable_mismatch_warnings()]
+        records = [*json.loads(result["warnings"]), *code_snapshot.variable_mismatch_warnings()]
         return result | {"should_checkpoint": self.timer.due, "warnings": json.dumps(records)}
 
     def save(self, checkpoint_dir: str | None = None) -> Any:
@@ -168,5 +168,5 @@ class SweepTrial(tune.Trainable):
     def load_checkpoint(self, checkpoint: Any) -> None:
         """Continue from a checkpoint."""
         if self.known is None:
-            with snapshot.job_call_context():
+            with code_snapshot.job_call_context():
                 self.work.load(Path(checkpoint))

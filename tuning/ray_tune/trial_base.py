@@ -6,7 +6,7 @@ import json
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
-from raysim._actors.cluster.driver_node import DriverNodeHandle
+from raysim._actors.cluster.driver_file_transfer import DriverNodeHandle
 from raysim._coordinator.preparation.preparation_cache import PreparationCache
 from raysim._core.placement import Placement
 from raysim._experiment.simulation import Simulation
@@ -14,7 +14,7 @@ from raysim._jobs.hardware_description import Hardware
 
 if TYPE_CHECKING:
     from ..sweeps.definition import SweepDefinition
-    from ..sweeps.run_lengths import RunLengths
+    from ..sweeps.rounds_within_budget import RunLengths
 
 NOT_VALUES = ("trial", "seeds", "stack", "stack_values")
 Units = list[dict[str, Any]]

@@ -11,7 +11,7 @@ from ray import tune
 from raysim._actors import warm_actors
 from raysim._actors.cluster import capacity, placement_groups, reservations
 from raysim._actors.cluster.bundles import STRATEGY, Bundle, bundles_per_node
-from raysim._core.machine.cores import cores
+from raysim._core.machine.usable_cores import cores
 from raysim._core.placement import Placement
 from raysim._core.plugin import ConfigError
 from raysim._jobs.hardware_description import AS_PLACED, Hardware

@@ -10,19 +10,24 @@ from typing import Any, Literal
 import numpy as np
 import pandas as pd
 
-from raysim._experiment.config.fields import format_field_value
+from raysim._experiment.config.list_fields import format_field_value
+from raysim._report.column_formatting import (
+    PRIVACY,
+    format_data_size,
+    format_mean_and_std,
+    label as column_label,
+)
 from raysim._report.field_labels import field_labels
 from raysim._report.formatted_table import WrittenTable
 from raysim._report.run_scoring import has_unspent_budget, parse_cost_budget, table_to_metric_rows
-from raysim._report.units import PRIVACY, format_data_size, format_mean_and_std, label as column_label
 
-from ..results.ranking import format_budget
+from ..results.ranking_criterion import format_budget
 from . import critical_size_fits, scaling_law_texts
-from .axis import axis_display_name, format_axis_value
 from .critical_size_fits import CriticalSizeFit
 from .regimes_config import RegimesConfig, server_optimizer
 from .result import Finding, RegimesResult
-from .value_search import fields_at_edge
+from .scaling_axis import axis_display_name, format_axis_value
+from .tune_at_each_value import fields_at_edge
 
 NAMES = {"batch_size": "batch"}  # headings that are shorter than the axis in words
 _BOUND = {"high": "≥ ", "low": "≤ "}  # marks a best learning rate at the edge of the search

@@ -11,20 +11,20 @@ from typing import TYPE_CHECKING, Any
 import numpy as np
 from matplotlib.ticker import FuncFormatter, LogLocator, NullLocator
 
-from raysim._experiment.config.fields import format_field_value
-from raysim._report import plots
+from raysim._experiment.config.list_fields import format_field_value
+from raysim._report import learning_curves
+from raysim._report.column_formatting import axis_label, scale
 from raysim._report.field_labels import field_labels
+from raysim._report.learning_curves import escape_for_matplotlib
 from raysim._report.notebook_figure import Figure
-from raysim._report.plots import escape_for_matplotlib
-from raysim._report.units import axis_label, scale
 
 from . import critical_size_fits
 from .advice import cost_axis_title, format_size, table
-from .axis import axis_display_name
+from .hyperparameter_scaling_laws import is_searched_as_one_minus, near_best_tolerance, trials_near_best
 from .result import Finding, RegimesResult
+from .scaling_axis import axis_display_name
 from .scaling_law_texts import format_percent
-from .setting_laws import is_searched_as_one_minus, near_best_tolerance, trials_near_best
-from .trials import TrialScorer
+from .trial_measurements import TrialScorer
 
 if TYPE_CHECKING:
     from matplotlib.axes import Axes
@@ -32,7 +32,12 @@ if TYPE_CHECKING:
 _SHADES = ("#e3f0fa", "#fff3dc", "#f3e3df")  # linear scaling, diminishing returns, saturation
 _REGIMES = ("linear\nscaling", "diminishing\nreturns", "saturation")
 _HEIGHT, _ROW = 0.045, 0.06  # height of the marks and spacing of their rows, as fractions of the panel
-_MEASURED, _THEORY, _NOISE, _PREDICTED = plots.COLOURS[0], plots.COLOURS[2], plots.COLOURS[4], "0.1"
+_MEASURED, _THEORY, _NOISE, _PREDICTED = (
+    learning_curves.COLOURS[0],
+    learning_curves.COLOURS[2],
+    learning_curves.COLOURS[4],
+    "0.1",
+)
 
 
 def figure(regimes: RegimesResult) -> Figure:
@@ -282,7 +287,7 @@ def _padded_axis_limits(values: tuple[float, ...]) -> tuple[float, float]:
 def _format_y_ticks(panel: Axes, values: np.ndarray) -> None:
     """Plain numbers on the vertical axis."""
     decades = float(np.log10(values.max() / values.min())) if len(values) else 1.0
-    plots.make_logarithmic(panel, decades)
+    learning_curves.make_logarithmic(panel, decades)
 
 
 def _bits(panel: Axes, regimes: RegimesResult) -> None:

@@ -13,8 +13,8 @@ import pandas as pd
 from raysim._core.plugin import ConfigError, Count, Plugin, Positive
 from raysim._experiment.simulation import Simulation
 from raysim._report import run_scoring
-from raysim._report.tables import has_diverged
-from raysim._report.units import Mode, better
+from raysim._report.column_formatting import Mode, better
+from raysim._report.run_tables import has_diverged
 
 HOW = (
     "mode: max or mode: min in the block regimes (regimes.mode=max on the command line, mode='max' in Python)"

@@ -9,10 +9,10 @@ An experiment's YAML with one more block:
       target: 0.3                          # of the loss; or budget: {rounds: 100}
       predict: [400]
 
-At each value the fields are tuned (``value_search.py``; for blocks of earlier releases ``regimes_grid_search.py``), on
-validation examples, and the winners are tested (``variant_search.py``). Regimes are
-fitted to the costs (``critical_size_fits.py``), and shown beside theory and the gradient noise scale. Laws are fitted
-to the settings (``setting_laws.py``), and tested (``prediction.py``).
+At each value the fields are tuned (``tune_at_each_value.py``; for blocks of earlier releases
+``regimes_grid_search.py``), on validation examples, and the winners are tested (``measure_variant_along_axis.py``).
+Regimes are fitted to the costs (``critical_size_fits.py``), and shown beside theory and the gradient noise scale. Laws
+are fitted to the settings (``hyperparameter_scaling_laws.py``), and tested (``predict_from_scaling_laws.py``).
 
 For a language model, batch sizes are fitted and shown in tokens: those in one step of all clients of a round.
 
@@ -35,47 +35,48 @@ import numpy as np
 import pandas as pd
 
 from raysim import old_names
-from raysim._actors.snapshot.snapshot import with_job_snapshot
+from raysim._actors.snapshot.code_snapshot import with_job_snapshot
 from raysim._clients.hardware.torch_defaults import use_torch_defaults
 from raysim._coordinator.listeners.events import treat_batch_signals_as_ctrl_c
 from raysim._core.common.token_counts import tokens_per_example
-from raysim._core.files.file_paths import make_field_paths_absolute, resolve_paths_in_folder
-from raysim._core.files.folder_names import require_valid_folder_name
+from raysim._core.files.check_folder_names import require_valid_folder_name
+from raysim._core.files.path_fields import make_field_paths_absolute, resolve_paths_in_folder
 from raysim._core.plugin import ConfigError, shown
 from raysim._core.warning_categories import ResultWarning
 from raysim._experiment import config
 from raysim._experiment.config.dotted_paths import merge_changes
-from raysim._experiment.config.fields import field_type_and_value
-from raysim._experiment.config.sweep_overrides import read_yaml_with_overrides
+from raysim._experiment.config.list_fields import field_type_and_value
+from raysim._experiment.config.override_search_spaces import read_yaml_with_overrides
 from raysim._experiment.simulation import Simulation
 from raysim._experiment.storage import file_io, folder_lock, provenance
+from raysim._experiment.storage.local_mirror_of_url import working_folder
 from raysim._experiment.storage.report_files import replace_report_after_job
-from raysim._experiment.storage.url_mirror import working_folder
 from raysim._jobs.event_reporting import job_reporting_context, report, report_start
 from raysim._jobs.hardware_choice import JobWorkload
+from raysim._jobs.run_searches import Search, run_searches
 from raysim._jobs.runner import Runner
-from raysim._jobs.searches import Search, run_searches
 from raysim._jobs.study import budgets
-from raysim._jobs.study.legacy.studies import CUT, warn_of_legacy_differences
-from raysim._jobs.study.measured_columns import require_measured, runs_locally
+from raysim._jobs.study.check_requested_columns import require_measured, runs_locally
+from raysim._jobs.study.fit_schedules_to_length import has_finite_schedule, planned_privacy
+from raysim._jobs.study.legacy.resume_old_studies import CUT, warn_of_legacy_differences
 from raysim._jobs.study.run_folders import folder_names_by_label
-from raysim._jobs.study.run_length import has_finite_schedule, planned_privacy
 from raysim._jobs.study.variants import prefix_errors_with_variant, require_run_count_limit, variant
 from raysim._report.formatted_table import WrittenTable
 from raysim._report.headline_metric import misleading_metric_warning
 from raysim._report.job_events import Planned
-from raysim._report.job_report import JobReport
+from raysim._report.job_report_data import JobReport
 
-from ..legacy.probes import LegacyTrials
-from ..legacy.runs import warn_of_legacy_costs
+from ..legacy.old_regime_trials import LegacyTrials
+from ..legacy.reused_run_warnings import warn_of_legacy_costs
 from ..search.default_ranges import with_starting_values
 from ..search.spaces import Range, Space
 from ..storage.run_cache import RunCache
 from ..storage.run_records import shared_selection_column
-from . import advice, critical_size_fits, files, noise_scale, scaling_law_texts
-from .axis import LIKE_A_BATCH, experiment_at_axis_value
-from .experiments import Experiments
-from .prediction import ValidatedScalingLaws
+from . import advice, critical_size_fits, noise_scale, scaling_law_texts, write_result_files
+from .concurrent_trials import has_enlarged_stages, search_parallelism, variant_workload
+from .experiment_at_value import Experiments
+from .measure_variant_along_axis import VariantSearch, reads_test_set, set_up_validation_split
+from .predict_from_scaling_laws import ValidatedScalingLaws
 from .progress import VariantProgressReporter
 from .regimes_config import (
     RegimesConfig,
@@ -88,11 +89,10 @@ from .regimes_config import (
 )
 from .regimes_report import build_report
 from .result import Finding, RegimesResult
-from .stages import has_enlarged_stages, search_parallelism, variant_workload
-from .theory import TheoryConstants, theory
-from .trials import TrialScorer
-from .value_search import COLD, initial_search_spaces
-from .variant_search import VariantSearch, reads_test_set, set_up_validation_split
+from .scaling_axis import LIKE_A_BATCH, experiment_at_axis_value
+from .theoretical_critical_batch import TheoryConstants, theory
+from .trial_measurements import TrialScorer
+from .tune_at_each_value import COLD, initial_search_spaces
 
 if TYPE_CHECKING:
     from raysim._report.notebook_figure import Figure
@@ -244,14 +244,14 @@ class Regimes:
                 self._search_all_variants(RunCache(None))
                 return self
             place = file_io.normalise_path_or_url(folder)
-            files.require_no_foreign_files(place)
+            write_result_files.require_no_foreign_files(place)
             with (
                 replace_report_after_job(place, self.report),
-                working_folder(place, ("tried", files.PREDICTED, *folder_lock.PROBE)) as working,
+                working_folder(place, ("tried", write_result_files.PREDICTED, *folder_lock.PROBE)) as working,
             ):
                 self._search_all_variants(RunCache(working.path, fresh, shown=place, upload=working.store))
                 warn_of_legacy_costs(working.path, self.table(), place)
-                files.write_results(working.path, self.result, self.predicted_files())
+                write_result_files.write_results(working.path, self.result, self.predicted_files())
         return self
 
     def _search_all_variants(self, cache: RunCache) -> None:
@@ -434,7 +434,7 @@ class Regimes:
                 )
                 comments = "\n# ".join(" ".join(line.split()) for line in said)
                 texts[name] = (
-                    f"{files.HEAD}{comments}\n{provenance.experiment_text(self.predict(value, label))}"
+                    f"{write_result_files.HEAD}{comments}\n{provenance.experiment_text(self.predict(value, label))}"
                 )
         return texts
 

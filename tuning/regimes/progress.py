@@ -6,14 +6,14 @@ import math
 from collections.abc import Mapping
 
 from raysim._jobs.event_reporting import report
-from raysim._report import units
+from raysim._report import column_formatting
 from raysim._report.job_events import PhaseChanged, Planned, Ranked
 
 from ..search.spaces import label as describe_point
 from .learning_rate_search import StepSizeSearch
 from .regimes_config import RegimesConfig
-from .trials import TrialScorer
-from .value_search import ValueSearch
+from .trial_measurements import TrialScorer
+from .tune_at_each_value import ValueSearch
 
 
 class VariantProgressReporter:
@@ -50,7 +50,7 @@ class VariantProgressReporter:
         self._report_best(
             value,
             trials=len(search.ranked),
-            metric=units.label(block.metric) if block.target is None else block.unit,
+            metric=column_formatting.label(block.metric) if block.target is None else block.unit,
             measured=measured,
             best=block.number(measured) if math.isfinite(measured) else "",
             settings=describe_point(best.point),

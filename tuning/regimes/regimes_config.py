@@ -11,32 +11,39 @@ import numpy as np
 from pydantic import Field
 
 from raysim._clients.optimizer_formulas import as_sgd_formula, is_stateful_optimizer
-from raysim._core.local_training import Local
-from raysim._core.optimizer import Optimizer
+from raysim._core.local_training_settings import Local
+from raysim._core.optimizer_interface import Optimizer
 from raysim._core.plugin import ConfigError, Count, Plugin, Positive, shown
 from raysim._core.warning_categories import TrainingWarning, UnusedFieldWarning
 from raysim._experiment import config
 from raysim._experiment.simulation import Simulation
 from raysim._jobs.study.comparable_metrics import with_evaluation_period
+from raysim._report.column_formatting import (
+    Mode,
+    better,
+    format_data_size,
+    format_with_unit,
+    is_cumulative_column,
+    label,
+)
 from raysim._report.run_scoring import is_of_clients
-from raysim._report.units import Mode, better, format_data_size, format_with_unit, is_cumulative_column, label
 from raysim.optimizers.mass import MaSS
 from raysim.optimizers.sgd import SGD
 from raysim.rules import Averaging
 
-from ..ray_tune.user_objects import convert_tune_objects
+from ..ray_tune.inspect_user_tune_objects import convert_tune_objects
 from ..search.default_ranges import is_rate_replaced
-from ..search.field_spaces import reject_ineffective_fields
 from ..search.spaces import Listed
+from ..search.typed_spaces import reject_ineffective_fields
 from ..sweeps.sweep_config import SAMPLES, normalise_search_spaces
-from .axis import (
+from .learning_rate_search import HOW, Grid
+from .scaling_axis import (
     PATHS,
     axis_short_name,
     experiment_at_axis_value,
     require_numeric_axis,
     with_client_count as with_clients,
 )
-from .learning_rate_search import HOW, Grid
 
 PER_FURTHER_FIELD = 14  # fewer trials than in a study, since the search starts from the value before
 COSTS = {

@@ -13,17 +13,17 @@ import numpy as np
 import pandas as pd
 
 from raysim._experiment.storage import file_io
-from raysim._report.charts import Axis, Chart, ChartGroup, Series, Style, scale_and_round_values
+from raysim._report.chart_data import Axis, Chart, ChartGroup, Series, Style, scale_and_round_values
+from raysim._report.column_formatting import format_count
 from raysim._report.field_labels import field_labels
 from raysim._report.formatted_table import WrittenTable
-from raysim._report.job_report import JobReport
-from raysim._report.units import format_count
+from raysim._report.job_report_data import JobReport
 
 from . import advice
-from .axis import axis_display_name
+from .hyperparameter_scaling_laws import is_searched_as_one_minus
 from .result import Finding, RegimesResult
-from .setting_laws import is_searched_as_one_minus
-from .trials import TrialScorer
+from .scaling_axis import axis_display_name
+from .trial_measurements import TrialScorer
 
 _POINTS = 50  # of a fitted curve
 _PREDICTED = "predicted, with interval"

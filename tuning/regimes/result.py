@@ -12,10 +12,10 @@ from raysim.optimizers import MaSS
 
 from ..search.spaces import Space
 from .critical_size_fits import CriticalSizeFit
-from .prediction import ValidatedScalingLaws
+from .predict_from_scaling_laws import ValidatedScalingLaws
 from .regimes_config import RegimesConfig
-from .theory import TheoryConstants
-from .trials import Point, Trial, TrialScorer
+from .theoretical_critical_batch import TheoryConstants
+from .trial_measurements import Point, Trial, TrialScorer
 
 FEW_ROUNDS = 3
 """A target that falls in fewer rounds is placed too coarsely by interpolating between them."""

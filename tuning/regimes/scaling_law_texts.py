@@ -4,16 +4,16 @@ from __future__ import annotations
 
 import math
 
-from raysim._experiment.config.fields import format_field_value
+from raysim._experiment.config.list_fields import format_field_value
 from raysim._report.field_labels import field_labels
 
-from .axis import axis_display_name, format_axis_value
-from .prediction import ValidatedScalingLaws
+from .hyperparameter_scaling_laws import HyperparameterLaw, is_searched_as_one_minus
+from .predict_from_scaling_laws import ValidatedScalingLaws
 from .regimes_config import RegimesConfig
 from .result import Finding
+from .scaling_axis import axis_display_name, format_axis_value
 from .scaling_laws import FEWEST
-from .setting_laws import HyperparameterLaw, is_searched_as_one_minus
-from .trials import Point, TrialScorer
+from .trial_measurements import Point, TrialScorer
 
 _FAR = 30.0  # an m0 this far outside the measured values stands for 0 or infinity
 

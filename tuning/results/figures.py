@@ -12,14 +12,14 @@ import pandas as pd
 from matplotlib.collections import LineCollection
 from matplotlib.patheffects import withStroke
 
-from raysim._experiment.config.fields import format_field_value
-from raysim._report import plots
+from raysim._experiment.config.list_fields import format_field_value
+from raysim._report import learning_curves
+from raysim._report.column_formatting import axis_label, format_with_unit, is_loss_column, scale
 from raysim._report.field_labels import field_labels
 from raysim._report.figures.axis_range import ON_AN_AXIS, RangeWithoutOutliers, readable_text_colour
 from raysim._report.figures.legends import add_legend
+from raysim._report.learning_curves import escape_for_matplotlib
 from raysim._report.notebook_figure import Figure
-from raysim._report.plots import escape_for_matplotlib
-from raysim._report.units import axis_label, format_with_unit, is_loss_column, scale
 
 from ..search.spaces import Listed
 from . import table as tables
@@ -28,7 +28,7 @@ if TYPE_CHECKING:
     from matplotlib.axes import Axes
 
     from ..storage.run_records import Run
-    from ..storage.sweep_outline import SweepOutline
+    from ..storage.sweep_metadata import SweepOutline
 
 
 class SweepPlotter:
@@ -123,7 +123,7 @@ class SweepPlotter:
     def draw_series(self, panel: Any, table: pd.DataFrame, field: str, i: int, name: str = "") -> None:
         """Draw a line with its band; hollow points were stopped by the scheduler, crosses have no value."""
         place = self.value_to_position_map(field)
-        colour = plots.COLOURS[i % len(plots.COLOURS)]
+        colour = learning_curves.COLOURS[i % len(learning_curves.COLOURS)]
         table = table.iloc[np.argsort(place(table[field]), kind="stable")]
         stable = table[np.isfinite(table["_mean"])]
         xs = place(stable[field])
@@ -184,7 +184,9 @@ class SweepPlotter:
         """Set labels, scales and grid."""
         panel.set(xlabel=self.names[field], ylabel=escape_for_matplotlib(self.label))
         if self.on_axis.log:
-            plots.make_logarithmic(panel, math.log10(self.on_axis.high) - math.log10(self.on_axis.low))
+            learning_curves.make_logarithmic(
+                panel, math.log10(self.on_axis.high) - math.log10(self.on_axis.low)
+            )
         if self.off.any():
             beyond = self.table.loc[self.off, "_mean"]
             note = f"▲ up to {beyond.max():.3g}" if self.on_axis.above else f"▼ down to {beyond.min():.3g}"
@@ -211,7 +213,7 @@ class SweepPlotter:
     def scale_axis(self, panel: Any, field: str, axis: Literal["x", "y"]) -> None:
         """Give the axis of a field its scale."""
         if self.is_logarithmic(field):
-            plots.set_log_scale_with_zero(panel, self.table[field].to_numpy(np.float64), axis)
+            learning_curves.set_log_scale_with_zero(panel, self.table[field].to_numpy(np.float64), axis)
 
     def mark_best(self, panel: Any, field: str, worded: bool = True) -> None:
         """Mark the best configuration with a ring, and with ``worded`` describe it."""
@@ -314,7 +316,7 @@ def _draw_small_multiples(drawing: SweepPlotter, fields: list[str]) -> Figure:
         best = stable.groupby(field)["_height"].agg("min" if drawing.outline.mode == "min" else "max")
         # Otherwise the line would go through every point.
         if drawing.table[field].nunique() < len(drawing.table):
-            panel.plot(place(best.index.to_series()), best.to_numpy(), "o-", color=plots.COLOURS[0])
+            panel.plot(place(best.index.to_series()), best.to_numpy(), "o-", color=learning_curves.COLOURS[0])
         drawing.format_axes(panel, field)
         drawing.mark_best(panel, field, worded=False)
         panel.label_outer(remove_inner_ticks=False)

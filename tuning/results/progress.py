@@ -11,18 +11,18 @@ from typing import TYPE_CHECKING
 
 from raysim._coordinator.listeners.logger_listener import flat_config_for_loggers, open_loggers
 from raysim._jobs.event_reporting import notify, report, report_warning
-from raysim._report import units
+from raysim._report import column_formatting
 from raysim._report.job_events import Advanced, PhaseChanged, Planned, Ranked, RunsEnded
 from raysim._report.run_scoring import parse_metric_target
 from raysim.loggers.logger import RunInfo
 
 from ..search import spaces
 from ..storage.run_records import Run
-from ..storage.sweep_yaml import recorded_text
+from ..storage.write_sweep_yaml import recorded_text
 from . import table as tables
 
 if TYPE_CHECKING:
-    from ..search.stages import StagedSearch
+    from ..search.staged_search import StagedSearch
 
 _PAUSE = 0.2  # seconds between reports on runs in progress
 
@@ -123,7 +123,7 @@ class SweepProgressReporter:
             self._best = min(rivals, key=self._ranks.__getitem__)
             _, value, best = self._ranks[self._best]
             settings = spaces.label(next(iter(self._trials[self._best].values())).values)
-            metric = f"best {units.label(self._outline.block.metric)}"
+            metric = f"best {column_formatting.label(self._outline.block.metric)}"
             report(Ranked(self._name, metric, value, best, trials=len(self._trials), settings=settings))
         return new
 

@@ -8,18 +8,18 @@ from typing import Any
 
 import pandas as pd
 
-from raysim._experiment.config.fields import format_field_value
+from raysim._experiment.config.list_fields import format_field_value
 from raysim._jobs.study.protocol_text import join_words
-from raysim._report.charts import Axis, Chart, ChartGroup, Series, Style, scale_and_round_values
+from raysim._report.chart_data import Axis, Chart, ChartGroup, Series, Style, scale_and_round_values
+from raysim._report.column_formatting import format_count
 from raysim._report.field_labels import field_labels
 from raysim._report.formatted_table import WrittenTable, build_pivot_table
-from raysim._report.units import format_count
 
 from ..search.spaces import Listed, label
 from ..storage.run_records import Run, group_by_trial, run_report_paths
-from ..storage.sweep_outline import SweepOutline
-from . import ranking, table as tables
-from .best import why_no_best
+from ..storage.sweep_metadata import SweepOutline
+from . import ranking_criterion, table as tables
+from .best_configuration import why_no_best
 from .figures import MAX_LINES, SweepPlotter
 
 
@@ -33,7 +33,7 @@ class SweepReport:
         self._drawing = SweepPlotter(runs, outline)
         self._table = self._drawing.table
         self._labels = field_labels(outline.spaces)
-        self._measure = ranking.describe_ranking_metric(outline.block.metric, outline.block.at)
+        self._measure = ranking_criterion.describe_ranking_metric(outline.block.metric, outline.block.at)
 
     def verdict(self) -> str:
         """Name the best configuration with its result, or say why there is none."""

@@ -9,9 +9,18 @@ from typing import TYPE_CHECKING, Any
 import numpy as np
 import pandas as pd
 
-from raysim._experiment.config.fields import format_field_value
-from raysim._experiment.stopping import format_reason_once, why_over
-from raysim._experiment.storage.field_effects import top_level_field
+from raysim._experiment.config.list_fields import format_field_value
+from raysim._experiment.stop_rules import format_reason_once, why_over
+from raysim._experiment.storage.effects_of_field_changes import top_level_field
+from raysim._report.column_formatting import (
+    PRIVACY,
+    duration,
+    format_mean_and_std,
+    format_with_unit,
+    is_cumulative_column,
+    label,
+)
+from raysim._report.cost_to_target import in_words
 from raysim._report.formatted_table import WrittenTable
 from raysim._report.paired_statistics import equal
 from raysim._report.run_scoring import (
@@ -20,21 +29,12 @@ from raysim._report.run_scoring import (
     parse_metric_target,
     search_boundary_side,
 )
-from raysim._report.targets import in_words
-from raysim._report.units import (
-    PRIVACY,
-    duration,
-    format_mean_and_std,
-    format_with_unit,
-    is_cumulative_column,
-    label,
-)
 
 from ..storage.run_records import closest_value_to_target, group_by_trial
 
 if TYPE_CHECKING:
     from ..storage.run_records import Run
-    from ..storage.sweep_outline import SweepOutline
+    from ..storage.sweep_metadata import SweepOutline
     from ..sweeps.definition import SweepDefinition
 
 NO_VALUE = "not measured"

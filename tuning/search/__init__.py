@@ -1,15 +1,17 @@
 """Chooses the configurations of a sweep without Ray.
 
-spaces.py          search spaces: lists of values, and ranges
-field_spaces.py    reads a sweep's spaces with the types of their fields
-default_ranges.py  the fields that an experiment's components declare worth tuning, and ranges around their values
-axes.py            the round values that a search may try, numbered along each space
-coordinates.py     configurations as vectors
-gaussian_process.py, surrogate_model.py   the surrogate model, which predicts the scores of untried configurations
-adaptive.py        the search that follows that model; studies, sweeps and regimes use it
-scores.py          turns runs into scores, of which less is better
-stages.py          the search of a sweep, with its state: ask it for runs, and tell it their results
-neighbours.py      configurations around a good one, without the model
-refinement.py      goes on with more seeds where results are noisy
-quasi_random.py    draws that cover a cube evenly
+spaces.py                                search spaces: lists of values, and ranges
+typed_spaces.py                          reads a sweep's spaces with the types of their fields
+default_ranges.py                        the fields that an experiment's components declare worth tuning, and ranges
+                                         around their values
+space_to_axis.py                         the round values that a search may try, numbered along each space
+configuration_vectors.py                 configurations as vectors
+gaussian_process.py, surrogate_model.py  the surrogate model, which predicts the scores of untried configurations
+bayesian_optimisation.py                 the search that follows that model; studies, sweeps and regimes use it
+scores.py                                turns runs into scores, of which less is better
+staged_search.py                         the search of a sweep, with its state: ask it for runs, and tell it their
+                                         results
+neighbouring_configurations.py           configurations around a good one, without the model
+compass_search.py                        goes on with more seeds where results are noisy
+quasi_random.py                          draws that cover a cube evenly
 """

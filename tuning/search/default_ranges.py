@@ -11,20 +11,20 @@ from collections.abc import Iterator, Mapping
 from typing import Any
 
 from raysim._core.layer_settings import Layers
-from raysim._core.optimizer import Optimizer
+from raysim._core.optimizer_interface import Optimizer
 from raysim._core.plugin import ConfigError, Plugin, Schedule, fields_of, shown
 from raysim._core.traits import get_component_trait
-from raysim._core.user_training import OwnCode
+from raysim._core.user_training_components import OwnCode
 from raysim._core.warning_categories import UnusedFieldWarning
 from raysim._exchange.rule import Rule
 from raysim._experiment import config
 from raysim._experiment.config.dotted_paths import merge_changes
-from raysim._experiment.config.fields import field_type_and_value
+from raysim._experiment.config.list_fields import field_type_and_value
 from raysim._experiment.simulation import Simulation
 from raysim.rules.aliases import ALIASES
 
-from .axes import LINEAR, PER_DECADE, Axis
-from .coordinates import is_learning_rate
+from .configuration_vectors import is_learning_rate
+from .space_to_axis import LINEAR, PER_DECADE, Axis
 from .spaces import Listed, Range, Space
 
 AUTO = "auto"

@@ -6,7 +6,7 @@ import math
 from collections.abc import Mapping, Sequence
 from statistics import fmean
 
-from raysim._report import run_scoring, units
+from raysim._report import column_formatting, run_scoring
 
 from ..storage.run_records import Run
 from ..sweeps.sweep_config import SweepConfig
@@ -18,7 +18,7 @@ def metric_to_score(column: str, value: float, mode: str) -> float:
     """Return a value as a score. An accuracy's is the error, so a share of it means as much at 99 % as at 90 %."""
     if not math.isfinite(value):
         return math.inf
-    return value if mode == "min" else (units.unit(column) == "fraction") - value
+    return value if mode == "min" else (column_formatting.unit(column) == "fraction") - value
 
 
 def penalise_missed_targets(scores: Sequence[float], shares: Sequence[float]) -> list[float]:
@@ -51,7 +51,9 @@ def score_trials(
 
     def value(run: Run) -> float:
         rows = run.deciding_rows(block.metric, mode, block.at)
-        if rows and target and units.is_cost_column(column):  # many runs reach a target in the same round
+        if (
+            rows and target and column_formatting.is_cost_column(column)
+        ):  # many runs reach a target in the same round
             return run_scoring.cost_to_target(run.rows, target, column, interpolate=True)
         return run_scoring.finite_column_mean(rows, column)
 

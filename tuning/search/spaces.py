@@ -27,7 +27,7 @@ from raysim._core import streams
 from raysim._core.plugin import ConfigError, Plugin, rebuilt_by_name, shown
 from raysim._core.user_code.fingerprint import fingerprint
 from raysim._experiment import config
-from raysim._experiment.config.fields import label as label, names as names
+from raysim._experiment.config.list_fields import label as label, names as names
 from raysim._jobs.study.variants import EXPERIMENTS
 
 from .quasi_random import halton_draws

@@ -21,17 +21,17 @@ from raysim._core.user_code.record_comparison import describe_code_changes
 from raysim._core.warning_categories import PerformanceWarning
 from raysim._experiment import config
 from raysim._experiment.simulation import Simulation
-from raysim._experiment.storage.digests import DigestCache
+from raysim._experiment.storage.input_digests import DigestCache
 from raysim._experiment.storage.result_matching import CodeChange, DataChange, ExperimentRecord
 from raysim._jobs.study.variants import StaleRuns
-from raysim._report.units import format_count
+from raysim._report.column_formatting import format_count
 
-from ..legacy import studies as legacy_studies, sweeps as legacy_sweeps
+from ..legacy import resume_old_studies as legacy_studies, resume_old_sweeps as legacy_sweeps
 from ..search import spaces
-from ..search.stages import StagedSearch
+from ..search.staged_search import StagedSearch
 from ..sweeps.definition import SweepDefinition
+from .read_sweep_yaml import StoredSweep
 from .run_records import Run, group_by_trial, has_all_or_none_stopped
-from .stored_sweep import StoredSweep
 from .sweep_folder import SHORTER
 
 Point = dict[str, Any]

@@ -15,38 +15,44 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 from pyarrow import ArrowException
 
-from raysim._actors.snapshot.snapshot import with_job_snapshot
-from raysim._coordinator.legacy.reused_runs import (
+from raysim._actors.snapshot.code_snapshot import with_job_snapshot
+from raysim._coordinator.legacy.reused_run_warnings import (
     has_known_bugs_in_format,
     is_format_without_adjustments,
     warn_of_buggy_reused_runs,
     warn_of_changed_clients,
 )
 from raysim._coordinator.run_folder.writer import make_parquet_compatible
-from raysim._core.files.file_paths import paths_in_experiment, with_mapped_paths
+from raysim._core.files.path_fields import paths_in_experiment, with_mapped_paths
 from raysim._core.placement import Placement
 from raysim._core.plugin import ConfigError
-from raysim._core.user_code.code_header import strip_code_folders
 from raysim._core.user_code.record_comparison import strip_accepted_changes, strip_dependency_digests
+from raysim._core.user_code.yaml_code_header import strip_code_folders
 from raysim._experiment import config
 from raysim._experiment.simulation import Simulation
 from raysim._experiment.storage import file_io, folder_lock, provenance
-from raysim._experiment.storage.digests import READ_BY, DigestCache
-from raysim._experiment.storage.field_effects import NO_NUMBER, reset_fields_with_effects
+from raysim._experiment.storage.effects_of_field_changes import NO_NUMBER, reset_fields_with_effects
+from raysim._experiment.storage.find_moved_files import with_moved_paths
+from raysim._experiment.storage.input_digests import READ_BY, DigestCache
 from raysim._experiment.storage.manifest import FORMAT, file_digest
-from raysim._experiment.storage.moved_files import with_moved_paths
 from raysim._jobs.event_reporting import job_reporting_context, notify, report, report_start
 from raysim._jobs.hardware_choice import JobWorkload
+from raysim._jobs.run_searches import Search, run_searches
 from raysim._jobs.runner import Runner
-from raysim._jobs.searches import Search, run_searches
 from raysim._jobs.trial_checkpoints import remove_checkpoints
 from raysim._report.job_events import PhaseChanged, Planned, RunsEnded
-from raysim._report.tables import has_diverged
+from raysim._report.run_tables import has_diverged
 
-from ..legacy.released_fields import OF_FORMAT_1, OF_FORMAT_2, as_legacy_tree
-from ..legacy.runs import LegacyRuns
+from ..legacy.old_experiment_formats import OF_FORMAT_1, OF_FORMAT_2, as_legacy_tree
+from ..legacy.reused_run_warnings import LegacyRuns
 from ..vectorised.eligibility import stackable_groups
-from ..vectorised.stack_runs import Outcome, PlannedRun, RunResultSink, metrics_or_raise, run_vectorised_group
+from ..vectorised.run_stack_with_fallback import (
+    Outcome,
+    PlannedRun,
+    RunResultSink,
+    metrics_or_raise,
+    run_vectorised_group,
+)
 from .sweep_folder import IN_DATA_LINE, OWNERS
 
 DIGITS = 16  # length of a digest in a file's name

@@ -12,8 +12,9 @@ import numpy as np
 from pydantic import TypeAdapter, ValidationError
 
 from raysim._core.plugin import ConfigError
-from raysim._exchange.evaluation.evaluation import Evaluation
+from raysim._exchange.evaluation.evaluation_settings import Evaluation
 from raysim._experiment.storage.manifest import FORMAT, Damaged, parse_json, trial_digest
+from raysim._report.column_formatting import Mode, direction, format_with_unit, label
 from raysim._report.run_scoring import (
     At,
     Row,
@@ -23,7 +24,6 @@ from raysim._report.run_scoring import (
     parse_metric_target,
     rows_with_best_value,
 )
-from raysim._report.units import Mode, direction, format_with_unit, label
 
 
 @dataclass

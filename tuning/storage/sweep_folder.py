@@ -13,7 +13,7 @@ tune/            Ray Tune's own folder, if it was used
 .checkpoints/    without Ray Tune, the state of unfinished runs
 loggers.json     ids of the sweep in loggers
 lock             locked by the process that runs the sweep; has its pid
-owner.json       replaces the lock if the folder is at a URL: see _experiment/storage/url_mirror.py
+owner.json       replaces the lock if the folder is at a URL: see _experiment/storage/local_mirror_of_url.py
 """
 
 from __future__ import annotations
@@ -28,15 +28,15 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 
 from raysim._coordinator.listeners.logger_listener import IDS
-from raysim._core.files.file_systems import StorageError
-from raysim._core.files.folder_names import command
+from raysim._core.files.check_folder_names import command
+from raysim._core.files.fsspec_storage import StorageError
 from raysim._core.files.locks import lock_file
 from raysim._core.plugin import ConfigError
 from raysim._core.warning_categories import InfrastructureWarning
 from raysim._experiment.storage import file_io, folder_lock
 from raysim._experiment.storage.file_io import text, write
+from raysim._experiment.storage.local_mirror_of_url import LocalWorkingFolder, working_folder
 from raysim._experiment.storage.manifest import Damaged
-from raysim._experiment.storage.url_mirror import LocalWorkingFolder, working_folder
 from raysim._jobs import trial_checkpoints
 from raysim._jobs.progress_file import is_progress_file
 

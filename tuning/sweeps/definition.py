@@ -9,33 +9,33 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
-from raysim._core.files.file_paths import make_field_paths_absolute, resolve_paths_in_folder
+from raysim._core.files.path_fields import make_field_paths_absolute, resolve_paths_in_folder
 from raysim._core.plugin import ConfigError
+from raysim._core.user_code.find_moved_code import candidate_code_folders
 from raysim._core.user_code.import_paths import search_modules_in
-from raysim._core.user_code.search_folders import candidate_code_folders
-from raysim._exchange.evaluation.metric import Metric
+from raysim._exchange.evaluation.metric_interface import Metric
 from raysim._experiment import config
 from raysim._experiment.config.dotted_paths import merge_changes
-from raysim._experiment.config.fields import field_type_and_value
-from raysim._experiment.config.sweep_overrides import read_yaml_with_overrides as read_tree
+from raysim._experiment.config.list_fields import field_type_and_value
+from raysim._experiment.config.override_search_spaces import read_yaml_with_overrides as read_tree
 from raysim._experiment.simulation import Simulation
 from raysim._experiment.storage import provenance
-from raysim._experiment.storage.moved_files import read_with_moved_code, with_moved_paths
+from raysim._experiment.storage.find_moved_files import read_with_moved_code, with_moved_paths
 from raysim._jobs.study import budgets
 from raysim._jobs.study.comparable_metrics import is_loss_column, loss_independent_metric
 from raysim._report import run_scoring
-from raysim._report.units import Mode, direction
+from raysim._report.column_formatting import Mode, direction
 
-from ..legacy.released_members import ReleasedMembers
+from ..legacy.deprecated_members import ReleasedMembers
 from ..ray_tune import schedulers
 from ..ray_tune.schedulers import PBT, Scheduler
-from ..results import comparable
+from ..results import incomparable_metrics
 from ..search import spaces
-from ..search.adaptive import AdaptiveSearch
+from ..search.bayesian_optimisation import AdaptiveSearch
 from ..search.default_ranges import AUTO, fields_to_tune, neutral_values, with_starting_values
-from ..search.field_spaces import read_spaces, with_field_values
 from ..search.spaces import Listed, label
-from ..storage.sweep_outline import SweepOutline
+from ..search.typed_spaces import read_spaces, with_field_values
+from ..storage.sweep_metadata import SweepOutline
 from .sweep_checks import SweepChecks
 from .sweep_config import (
     SAMPLES as SAMPLES,
@@ -210,7 +210,7 @@ class SweepDefinition(ReleasedMembers):
         if (
             by_function
             or not is_loss_column(self.block.metric)
-            or not comparable.fields_changing_loss(self.spaces)
+            or not incomparable_metrics.fields_changing_loss(self.spaces)
         ):
             return None
         shared = loss_independent_metric(self.kinds)

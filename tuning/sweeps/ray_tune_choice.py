@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 from typing import Literal
 
-from raysim._core.machine.cores import cores
+from raysim._core.machine.usable_cores import cores
 from raysim._core.placement import IN_JOB, Placement
 from raysim._core.plugin import ConfigError
 from raysim._jobs.hardware_description import AS_PLACED, Hardware, runs_on_cluster_workers

@@ -6,25 +6,25 @@ import functools
 import itertools
 from collections.abc import Sequence
 
-from raysim._coordinator.call_context import format_error
+from raysim._coordinator.job_task_context import format_error
 from raysim._coordinator.listeners.warning_once import deduplicate_warnings
 from raysim._core.files.job_input_cache import Changed
 from raysim._core.warning_categories import ResultWarning, UnusedFieldWarning, WarningRecord, is_fatal_warning
 from raysim._jobs import trial_checkpoints
 from raysim._jobs.event_reporting import has_listeners, notify, report_warning
+from raysim._jobs.run_searches import Search
 from raysim._jobs.runner import Runner
-from raysim._jobs.searches import Search
-from raysim._jobs.study.measured_columns import USUAL_COLUMNS, find_missing_column, runs_locally
+from raysim._jobs.study.check_requested_columns import USUAL_COLUMNS, find_missing_column, runs_locally
 from raysim._report.run_scoring import parse_metric_target, table_to_metric_rows
 
-from ..legacy.runs import warn_of_legacy_runs
+from ..legacy.reused_run_warnings import warn_of_legacy_runs
 from ..results.progress import log_runs
 from ..search import spaces
-from ..search.stages import Proposal
+from ..search.staged_search import Proposal
 from ..storage.run_records import Run, status_from_metrics
-from ..vectorised.stack_runs import Outcome, PlannedRun, RunResultSink, run_vectorised_group
+from ..vectorised.run_stack_with_fallback import Outcome, PlannedRun, RunResultSink, run_vectorised_group
 from .definition import Key, SweepDefinition
-from .run_checks import (
+from .run_warnings import (
     describe_substitution,
     describe_unused_placement,
     metric_warnings,
@@ -32,7 +32,7 @@ from .run_checks import (
     require_direction,
     require_metric,
 )
-from .sweep_work import (
+from .running_sweep_state import (
     OpenSweep,
     group_for_vectorising,
     has_runs_without_device,

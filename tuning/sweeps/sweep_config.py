@@ -23,7 +23,7 @@ import math
 from dataclasses import dataclass, field, replace
 from typing import Any, Literal
 
-from raysim._core.common import value_hints
+from raysim._core.common import yaml_mistake_hints
 from raysim._core.plugin import (
     ConfigError,
     Count,
@@ -38,10 +38,10 @@ from raysim._experiment import config
 from raysim._experiment.config.registry import unknown_name_hint
 from raysim._report import run_scoring
 
-from ..ray_tune.user_objects import OfRayTune, convert_tune_objects
-from ..results import ranking
+from ..ray_tune.inspect_user_tune_objects import OfRayTune, convert_tune_objects
+from ..results import ranking_criterion
 from ..search import spaces
-from ..search.adaptive import STAGE, trial_limit
+from ..search.bayesian_optimisation import STAGE, trial_limit
 from ..search.default_ranges import AUTO
 from ..search.spaces import Range
 
@@ -151,7 +151,7 @@ class SweepConfig(Plugin):
     @property
     def which(self) -> str:
         """The qualifier to put before the metric's name, such as "final", "best" or the target."""
-        return ranking.metric_name_prefix(self.at)
+        return ranking_criterion.metric_name_prefix(self.at)
 
     @property
     def ranking_columns(self) -> tuple[str, ...]:
@@ -181,7 +181,7 @@ def _require_consistent(block: SweepConfig, name: str) -> None:
         raise ConfigError(f"{name}.trials is auto, which belongs to search: adaptive. Write a number.")
     if not isinstance(block.at, dict):
         return
-    ranking.check_ranking_criterion(block.at, f"{name}.at")
+    ranking_criterion.check_ranking_criterion(block.at, f"{name}.at")
     if has_scheduler and not run_scoring.averaging_window_size(block.at):
         kind = "target" if run_scoring.parse_metric_target(block.at) else "budget"
         raise ConfigError(
@@ -226,7 +226,7 @@ def parse_sweep_config(tree: Any, name: str = "sweep") -> SweepConfig:
 def _check_config_field(name: str, key: Any, value: Any) -> None:
     known = field_types(SweepConfig)
     if key not in known:
-        advice = value_hints.hint_for_unknown_key(str(key), "", known) or unknown_name_hint(
+        advice = yaml_mistake_hints.hint_for_unknown_key(str(key), "", known) or unknown_name_hint(
             key, [*known, "trials"]
         )
         raise ConfigError(f"{name} has no field {shown(key)}. {advice}".strip())

@@ -9,21 +9,21 @@ from dataclasses import dataclass, replace
 import pandas as pd
 
 from raysim._experiment import config
-from raysim._experiment.config.fields import field_type_and_value, format_field_value
+from raysim._experiment.config.list_fields import field_type_and_value, format_field_value
 from raysim._experiment.simulation import Simulation
-from raysim._jobs.study import validation
+from raysim._jobs.study import keep_test_set_unused
 from raysim._jobs.study.conditions import Grid
 from raysim._jobs.study.protocol_text import format_range
 from raysim._jobs.study.settings_in_prose import join_words
 from raysim._jobs.study.verdict import format_cell_labels, quote_names
-from raysim._report import run_scoring, units
+from raysim._report import column_formatting, run_scoring
 from raysim._report.field_labels import field_labels
 from raysim._report.formatted_table import WrittenTable, build_pivot_table
 from raysim._report.headline_metric import has_client_validation_data
 
-from ..results import ranking
-from ..results.best import why_no_best
-from . import tuned_fields
+from ..results import ranking_criterion
+from ..results.best_configuration import why_no_best
+from . import fixed_and_tuned_fields
 from .tuning_variance import LUCK_RULE, TuningVariance
 from .variant_sweep import EDGE, EDGE_NOTE, VariantSweep, unique_path_suffixes
 
@@ -116,7 +116,7 @@ class TuningReport:
         rows = tuple(
             (label, *(cell(label) or "–" for cell in cells.values()), trials[label]) for label in sweeps
         )
-        measure = ranking.describe_ranking_metric(block.metric, block.at)
+        measure = ranking_criterion.describe_ranking_metric(block.metric, block.at)
         title = f"{self.sweep.name}: values chosen on other seeds, by {measure}"
         sentences = [self._describe_held_out()]
         heads = ("variant", *cells, "trials")
@@ -159,16 +159,20 @@ class TuningReport:
         paths = list(dict.fromkeys(path for found in sweeps for path in found.outline.spaces))
         seeds = max(len({run.seed for run in found.runs}) for found in sweeps)
         further = f", and the best ones on up to {seeds}" if seeds > block.seeds else ""
-        stages = f", in stages of {units.format_count(block.at_once, 'trial')}" if block.at_once else ""
+        stages = (
+            f", in stages of {column_formatting.format_count(block.at_once, 'trial')}"
+            if block.at_once
+            else ""
+        )
         sentences = [
             f"Each variant is tuned{' under each condition' if self.grid else ''} with "
             f"{format_range(numbers['trials'])} "
-            f"trials, by {ranking.describe_ranking_metric(block.metric, block.at)}.",
+            f"trials, by {ranking_criterion.describe_ranking_metric(block.metric, block.at)}.",
             f"We tune {join_words(field_labels(paths).values())}, as far as a variant has them."
             if paths
             else "",
             f"The search is {block.search}{stages}; each trial runs on "
-            f"{units.format_count(block.seeds, 'seed')}{further}.",
+            f"{column_formatting.format_count(block.seeds, 'seed')}{further}.",
             f"That takes {len(self.sweep.runs):,} runs, on seeds that the comparison does not use.",
             self._describe_held_out(),
             ""
@@ -194,7 +198,7 @@ class TuningReport:
             yield why_no_best(found.runs, found.outline, "study.target")
         elif self.at == "best" and not found.table()["value_round"].iloc[0]:
             yield "no round improved on the initial model, so its runs go on to their end."
-        idle = dict(tuned_fields.without_effect(found.runs))
+        idle = dict(fixed_and_tuned_fields.without_effect(found.runs))
         for path, values in idle.items():
             is_numeric = all(type(value) in (int, float) for value in values)
             span = (
@@ -204,13 +208,15 @@ class TuningReport:
             )
             yield f"{path} has no effect: its trials tie{span}."
         if not idle and len(table := found.table()) > 1 and table["tied"].all():
-            yield f"all trials tie by {units.label(found.outline.block.metric)}, so the first is taken."
+            yield f"all trials tie by {column_formatting.label(found.outline.block.metric)}, so the first is taken."
         if any(part.where == "rule" for part in config.own_parts(self.variants[label])):
             yield self._describe_untuned(label)
 
     def _describe_untuned(self, label: str) -> str:
         known = [*self.sweep.variants[label].outline.spaces, *self.fixed[label]]
-        return tuned_fields.describe_untuned(tuned_fields.untuned_numeric_fields(self.variants[label], known))
+        return fixed_and_tuned_fields.describe_untuned(
+            fixed_and_tuned_fields.untuned_numeric_fields(self.variants[label], known)
+        )
 
     def _describe_tuned_fields(self) -> Iterator[str]:
         """Yield a line for each variant, or for each of its cells if they differ."""
@@ -230,8 +236,8 @@ class TuningReport:
     def _describe_similar_variants(self) -> Iterator[str]:
         tuned = {label: list(found.outline.spaces) for label, found in self.sweep.variants.items()}
         for variants in self.by_condition:
-            for group in tuned_fields.equivalent_variant_groups(variants, tuned):
-                paths = tuned_fields.differing_fields(variants, group, tuned[group[0]])
+            for group in fixed_and_tuned_fields.equivalent_variant_groups(variants, tuned):
+                paths = fixed_and_tuned_fields.differing_fields(variants, group, tuned[group[0]])
                 yield (
                     f"{quote_names(group)} differ only in {', '.join(paths)}, where the search starts, so tuning makes "
                     f"them the same method. To keep their values, write over: {{{paths[0]}: null}} in each."
@@ -239,7 +245,9 @@ class TuningReport:
 
     def _describe_held_out(self) -> str:
         lacking = {
-            label: each for label, each in self.variants.items() if validation.needs_validation_split(each)
+            label: each
+            for label, each in self.variants.items()
+            if keep_test_set_unused.needs_validation_split(each)
         }
         if not lacking:
             return ""
@@ -247,9 +255,9 @@ class TuningReport:
             label
             for label, each in lacking.items()
             if label not in self.earlier
-            and has_client_validation_data(validation.with_validation_stop_rules(each, self.target))
+            and has_client_validation_data(keep_test_set_unused.with_validation_stop_rules(each, self.target))
         ]
-        text = f"Tuning holds out {validation.HELD_OUT * 100:g} % of each client's examples."
+        text = f"Tuning holds out {keep_test_set_unused.HELD_OUT * 100:g} % of each client's examples."
         if stop:
             return f"{text} So do the compared runs of {quote_names(stop)}, whose stop rules read them."
         return f"{text} The compared runs train on them too."

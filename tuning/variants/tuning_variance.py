@@ -13,17 +13,17 @@ from collections.abc import Mapping
 import numpy as np
 
 from raysim._jobs.study.difference_estimates import Scale
-from raysim._report import run_scoring, units
+from raysim._report import column_formatting, run_scoring
 from raysim._report.paired_statistics import trial_seed_residual_std
 
-from ..search.adaptive import AdaptiveSearch
+from ..search.bayesian_optimisation import AdaptiveSearch
 from ..search.scores import score_trials
 from ..search.spaces import Listed
-from ..search.stages import USUAL_TRIALS, as_special_case
+from ..search.staged_search import USUAL_TRIALS, as_special_case
 from ..storage.run_records import Run, group_by_trial
-from ..storage.sweep_outline import SweepOutline
-from ..sweeps.single_sweep import Sweep
+from ..storage.sweep_metadata import SweepOutline
 from ..sweeps.sweep_config import FINALISTS
+from ..sweeps.sweep_without_variants import Sweep
 
 MIN_LUCK = 0.0225  # what a search that has settled leaves in each field
 ALIKE = 1e-3  # runs of two rules that compute the same differ by rounding, which training amplifies
@@ -170,7 +170,7 @@ class _VariantTrials:
         metric = self._block.metric
         is_negated = (
             Scale.for_metric_column(metric, self.definition.mode).is_share
-            and units.unit(metric) != "fraction"
+            and column_formatting.unit(metric) != "fraction"
         )
         return scores + 1 if is_negated and min(self._scores) >= -1 else scores
 
@@ -185,7 +185,7 @@ class _VariantTrials:
 
     def has_fixed_cost(self, column: str) -> bool:
         """Return whether a column is a cost that the chosen values do not affect."""
-        if not units.is_cost_column(column) or run_scoring.parse_metric_target(self._block.at):
+        if not column_formatting.is_cost_column(column) or run_scoring.parse_metric_target(self._block.at):
             return False
         costs = {self._column_at_scored_rounds(runs[0], column) for runs in self._runs.values()}
         return len(set(filter(math.isfinite, costs))) < 2

@@ -19,15 +19,15 @@ from typing import TYPE_CHECKING, Any, overload
 
 import pandas as pd
 
-from raysim._actors.snapshot.snapshot import with_job_snapshot
+from raysim._actors.snapshot.code_snapshot import with_job_snapshot
 from raysim._clients.hardware.torch_defaults import use_torch_defaults
 from raysim._coordinator.listeners.events import treat_batch_signals_as_ctrl_c
-from raysim._core.files.folder_names import command, require_valid_folder_name
+from raysim._core.files.check_folder_names import command, require_valid_folder_name
 from raysim._core.plugin import ConfigError
-from raysim._experiment.config.fields import format_field_value, names
+from raysim._experiment.config.list_fields import format_field_value, names
 from raysim._experiment.simulation import Simulation
 from raysim._experiment.storage import file_io, folder_lock
-from raysim._experiment.storage.digests import DigestCache
+from raysim._experiment.storage.input_digests import DigestCache
 from raysim._experiment.storage.report_files import replace_report_after_job
 from raysim._jobs.event_reporting import (
     job_reporting_context,
@@ -36,13 +36,13 @@ from raysim._jobs.event_reporting import (
     report_start,
 )
 from raysim._jobs.progress_file import is_progress_file
-from raysim._jobs.searches import Search, run_searches
+from raysim._jobs.run_searches import Search, run_searches
 from raysim._jobs.study.comparable_metrics import MetricComparability
+from raysim._jobs.study.condition_panels import MOST
 from raysim._jobs.study.conditions import Grid
+from raysim._jobs.study.outcomes_for_tests import read_samples
 from raysim._jobs.study.pairwise_tests import PairwiseTests
-from raysim._jobs.study.panels import MOST
 from raysim._jobs.study.run_folders import folder_names_by_label, run_folder_in_study
-from raysim._jobs.study.run_outcomes import read_samples
 from raysim._jobs.study.variants import prefix_errors_with_variant
 from raysim._jobs.study.verdict import (
     describe_verdicts,
@@ -50,23 +50,23 @@ from raysim._jobs.study.verdict import (
     quote_first_names,
     summarise_verdict,
 )
-from raysim._report import run_scoring, units
-from raysim._report.charts import ChartGroup
+from raysim._report import column_formatting, run_scoring
+from raysim._report.chart_data import ChartGroup
 from raysim._report.formatted_table import Format, WrittenTable, render_tables
 from raysim._report.job_events import Planned
-from raysim._report.job_report import JobReport
+from raysim._report.job_report_data import JobReport
 from raysim._report.paired_statistics import equal
 
-from ..results import ranking, table as tables
-from ..results.best import NoBest
+from ..results import ranking_criterion, table as tables
+from ..results.best_configuration import NoBest
 from ..storage.run_records import Run, group_by_trial, run_report_paths
 from ..storage.sweep_folder import VARIANTS, Folder
-from ..storage.sweep_outline import SweepOutline
+from ..storage.sweep_metadata import SweepOutline
 from ..sweeps.definition import SweepDefinition
 from ..sweeps.running import make_search_job
-from ..sweeps.single_sweep import NO_RUNS, ROOT, Sweep
-from ..sweeps.sweep_work import OpenSweep
-from .special_cases import link_special_cases
+from ..sweeps.running_sweep_state import OpenSweep
+from ..sweeps.sweep_without_variants import NO_RUNS, ROOT, Sweep
+from .special_case_variants import link_special_cases
 from .tuning_variance import TuningVariance
 
 if TYPE_CHECKING:
@@ -374,9 +374,9 @@ class VariantSweep:
             rows.append(
                 (str(label), self.values_text(str(label)) or "–", str(row["trials"]), result, *further)
             )
-        heads = ("variant", "best values", "trials", *map(units.label, [metric, *more]))
+        heads = ("variant", "best values", "trials", *map(column_formatting.label, [metric, *more]))
         best = [i for i, mean in enumerate(winners[metric]) if equal(mean, winners[metric].iloc[0])]
-        measure = ranking.describe_ranking_metric(metric, outline.block.at)
+        measure = ranking_criterion.describe_ranking_metric(metric, outline.block.at)
         title = f"{self.name}: the winner of each variant, by {measure}"
         runs = [
             (i, 3, run_report_paths(self.winner_runs(label), folder + self._folders[label]))
@@ -418,7 +418,7 @@ class VariantSweep:
         from ..results.sweep_report import (
             SweepReport,  # imported late, because matplotlib takes half a second
         )
-        from .figure import chart_best_by_trial_count
+        from .best_by_trials_figure import chart_best_by_trial_count
 
         if not self.runs:
             return JobReport("sweep", self.name, NO_RUNS)
@@ -452,7 +452,7 @@ class VariantSweep:
             and best[0] in (tests := self._compare_winners_pairwise()).best()
         ):
             return summarise_verdict(tests)
-        measure = ranking.describe_ranking_metric(outline.block.metric, outline.block.at)
+        measure = ranking_criterion.describe_ranking_metric(outline.block.metric, outline.block.at)
         return f"Best by {measure}: {quote_first_names(best)}. The differences have not been tested."
 
     def cautions(self) -> list[str]:
@@ -527,7 +527,7 @@ class VariantSweep:
 
     def figure(self) -> Figure:
         """Draw each variant's best result so far against the number of trials."""
-        from .figure import draw_best_by_trial_count
+        from .best_by_trials_figure import draw_best_by_trial_count
 
         return draw_best_by_trial_count(self.name, self._variants_with_runs(), self._grid)
 

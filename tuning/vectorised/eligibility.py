@@ -16,16 +16,21 @@ from raysim._core.optimizer_calls import (
 )
 from raysim._core.plugin import Plugin, Schedule, fields_of, shown
 from raysim._core.traits import get_component_trait
-from raysim._exchange.channel.transforms import ALL_ROUNDS, Transform
+from raysim._exchange.channel.transform_base_classes import ALL_ROUNDS, Transform
 from raysim._exchange.rule import Rule
 from raysim._experiment import config
 from raysim._experiment.simulation import Simulation
-from raysim._experiment.stopping import Ending
-from raysim._experiment.storage.field_effects import NO_NUMBER, Effect, fields_without_effects, has_effect
+from raysim._experiment.stop_rules import Ending
+from raysim._experiment.storage.effects_of_field_changes import (
+    NO_NUMBER,
+    Effect,
+    fields_without_effects,
+    has_effect,
+)
 from raysim._report.headline_metric import has_client_test_data, has_personal_models
 from raysim.selection import Uniform
 
-from .user_rules import needs_runtime_guard
+from .vectorise_user_rules import needs_runtime_guard
 
 T = TypeVar("T")
 

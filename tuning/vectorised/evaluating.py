@@ -12,9 +12,9 @@ from torch import Tensor
 from raysim._clients.datasets.evaluation_sets import chunks
 from raysim._clients.hardware import threads
 from raysim._clients.neural_network.functional_call import NetworkFunction
-from raysim._clients.neural_network.linear_chain import loss_and_gradient
+from raysim._clients.neural_network.linear_chain_training import loss_and_gradient
 from raysim._clients.worker import ClientWorker
-from raysim._core.gpu_arithmetic import gpu_arithmetic
+from raysim._core.gpu_precision_settings import gpu_arithmetic
 
 MODELS = 32  # models evaluated at once; more are no faster and take more memory
 CACHED = 250  # examples that stay in the cache while one model after the other reads them

@@ -12,18 +12,18 @@ from pathlib import Path
 import numpy as np
 import torch
 
-from raysim._clients.hardware import global_generators
+from raysim._clients.client_blocks import RoundPlan
+from raysim._clients.hardware import global_random_generators
 from raysim._clients.hardware.torch_defaults import use_torch_defaults
 from raysim._clients.neural_network.buffers_and_frozen_weights import NeedsPlainCopies
-from raysim._clients.round_plan import RoundPlan
 from raysim._clients.rows.personal_layers import server_model_with_personal_mean
-from raysim._coordinator.audit.on_worker import find_fault
-from raysim._coordinator.audit.schedule import Auditor
+from raysim._coordinator.audit.audit_on_worker import find_fault
+from raysim._coordinator.audit.audit_schedule import Auditor
 from raysim._coordinator.prepare import PreparedExperiment
 from raysim._coordinator.worker_group import pool_loss_and_accuracy
 from raysim._core.common.equality import values_equal
-from raysim._core.server import Server
-from raysim._exchange.channel.exchange import Exchange
+from raysim._core.server_state import Server
+from raysim._exchange.channel.requests_and_replies import Exchange
 from raysim._experiment.simulation import Simulation
 from raysim._experiment.storage import checkpoint
 from raysim._experiment.storage.manifest import CheckpointError
@@ -32,7 +32,7 @@ from .evaluating import evaluate_models
 from .merge_hyperparameters import NotStackable
 from .stack import VectorisedWorker
 from .trial import Measured, Request, VectorisedTrial
-from .user_rules import UserRuleGuard, needs_runtime_guard
+from .vectorise_user_rules import UserRuleGuard, needs_runtime_guard
 
 _ROUNDING = ("may_factor", "skips_padding", "sums_updates")
 """The ``NetworkFacts`` that affect rounding. They are checkpointed, so that a resumed group computes the same bits."""
@@ -79,7 +79,7 @@ class LockstepTrials:
             for i, s in enumerate(simulations)
         ]
         self.round = 0
-        self._has_own_code = global_generators.contains_user_code(list(simulations))
+        self._has_own_code = global_random_generators.contains_user_code(list(simulations))
         groups = [[trial] for trial in self.trials] if is_divisible else [self.trials]
         self._auditors = [
             (group, Auditor(replace(self._prepared, simulation=simulations[group[0].number]), len(group)))
@@ -102,7 +102,7 @@ class LockstepTrials:
     ) -> None:
         """Run up to ``rounds`` rounds, stopping early once ``pauses()`` is true; ``watch`` gets the fraction done."""
         until = self.round + rounds
-        initial_rng_state = global_generators.state()
+        initial_rng_state = global_random_generators.state()
         torch_threads = torch.get_num_threads()  # a per-thread setting
         with ThreadPoolExecutor(len(self.trials), "trial", torch.set_num_threads, (torch_threads,)) as pool:
             try:
@@ -110,7 +110,7 @@ class LockstepTrials:
                     live = [t for t in self.trials if not t.over]
                     begin = time.perf_counter()
                     _run_round(self._worker, live, pool, self._check_user_rule)
-                    if self._has_own_code and global_generators.state() != initial_rng_state:
+                    if self._has_own_code and global_random_generators.state() != initial_rng_state:
                         raise NotStackable(
                             "a component draws from a global random generator, which each run seeds"
                         )
@@ -249,7 +249,7 @@ def _can_batch_requests(a: Request, b: Request) -> bool:
         same_cohort = values_equal(a.plan.ids_C, b.plan.ids_C) and np.array_equal(
             a.plan.weight_C, b.plan.weight_C
         )
-        same_keys = a.number == b.number or not global_generators.contains_user_code(a.function)
+        same_keys = a.number == b.number or not global_random_generators.contains_user_code(a.function)
         return same_cohort and same_steps and same_keys and values_equal(kind(a), kind(b))
     if isinstance(a, Exchange) or isinstance(b, Exchange):
         return False

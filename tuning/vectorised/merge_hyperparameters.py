@@ -15,8 +15,8 @@ import torch
 from torch import Tensor
 
 from raysim._clients.broadcast_table import Table
-from raysim._clients.rows.neighbours import SentRows
-from raysim._clients.training.per_row_hyperparameters import copy_with_per_row_values
+from raysim._clients.rows.neighbour_rows import SentRows
+from raysim._clients.training.per_trial_hyperparameters import copy_with_per_row_values
 from raysim._core.common.equality import values_equal
 from raysim._core.plugin import Plugin, fields_of
 

@@ -18,16 +18,16 @@ from typing import Any
 import pandas as pd
 
 from raysim import old_names
+from raysim._clients.backend_choice import is_worth_vectorising_on_cpu, median_batch_size
 from raysim._clients.backends import BACKENDS
 from raysim._clients.backends.block_size import max_block_size
-from raysim._clients.execution import is_worth_vectorising_on_cpu, median_batch_size
-from raysim._clients.hardware.allocator import reusing_memory
+from raysim._clients.client_blocks import RoundPlan
 from raysim._clients.hardware.gpu_memory import empty_cache_on_exit
+from raysim._clients.hardware.malloc_tuning import reusing_memory
 from raysim._clients.hardware.memory_estimate import STACKED as MEMORY
 from raysim._clients.hardware.threads import threads
 from raysim._clients.hardware.torch_defaults import use_torch_defaults
-from raysim._clients.round_plan import RoundPlan
-from raysim._coordinator.invariants.on_gpu import why_rule_may_fail_on_gpu
+from raysim._coordinator.invariants.check_rule_on_gpu import why_rule_may_fail_on_gpu
 from raysim._coordinator.launch import needs_coordinator_actor
 from raysim._coordinator.prepare import PreparedExperiment, prepare
 from raysim._core.optimizer_calls import state_size_per_client
@@ -37,12 +37,12 @@ from raysim._jobs.trial_checkpoints import FACTS, ResumableSingleRun, read_trial
 from raysim._report.events import Event, Ready
 from raysim._report.headline_metric import is_personalised_run, metrics_table
 
+from .compare_with_single_runs import require_match_with_single_runs
 from .eligibility import differences, stackable, stackable_groups as stackable_groups
 from .lockstep import LockstepTrials
 from .merge_hyperparameters import NotStackable
-from .single_run_check import require_match_with_single_runs
 from .splittable_stacks import can_split_bit_exactly
-from .user_rules import count_client_state_rows
+from .vectorise_user_rules import count_client_state_rows
 
 ALONE = 1 << 26  # bytes of a trial; see ``require_gain``
 

@@ -15,13 +15,13 @@ from collections.abc import Sequence
 
 from raysim._clients.hardware.threads import threads
 from raysim._clients.hardware.torch_defaults import use_torch_defaults
-from raysim._coordinator.invariants.on_gpu import why_rule_may_fail_on_gpu
+from raysim._coordinator.invariants.check_rule_on_gpu import why_rule_may_fail_on_gpu
 from raysim._coordinator.prepare import prepare
 from raysim._experiment.simulation import Simulation
 
+from .compare_with_single_runs import unverified_user_components
 from .eligibility import stackable
-from .single_run_check import unverified_user_components
-from .user_rules import count_client_state_rows, needs_runtime_guard
+from .vectorise_user_rules import count_client_state_rows, needs_runtime_guard
 
 
 def is_splittable_config(simulation: Simulation) -> bool:

@@ -18,32 +18,35 @@ import torch
 from torch import Tensor
 
 from raysim._clients.batches import Batches
+from raysim._clients.client_blocks import RoundPlan
 from raysim._clients.client_state import ClientState
 from raysim._clients.cohort import Cohort
 from raysim._clients.hardware import threads
-from raysim._clients.hardware.gpu_batch_size import client_batch_size_limit
+from raysim._clients.hardware.clients_per_gpu_batch import client_batch_size_limit
 from raysim._clients.hardware.out_of_memory_retry import is_out_of_memory
-from raysim._clients.round_plan import RoundPlan
 from raysim._clients.rows.gossip_mixing import Mixing
-from raysim._clients.training.local_training import LocalStep
 from raysim._clients.training.per_layer_optimizer import bind_layer_shapes
-from raysim._clients.training.per_row_hyperparameters import copy_with_per_row_values
+from raysim._clients.training.per_trial_hyperparameters import copy_with_per_row_values
+from raysim._clients.training.training_inputs_and_result import LocalStep
 from raysim._clients.work_counts import Work
 from raysim._clients.worker import ClientWorker, WorkerSetup
-from raysim._core.gpu_arithmetic import with_gpu_arithmetic
-from raysim._core.local_training import Local
-from raysim._core.optimizer import Optimizer
+from raysim._core.gpu_precision_settings import with_gpu_arithmetic
+from raysim._core.local_training_settings import Local
+from raysim._core.optimizer_interface import Optimizer
 from raysim._core.plugin import Rate, is_per_step_schedule
-from raysim._exchange.channel.block_reply import (
+from raysim._exchange.channel.requests_and_replies import Exchange, Partial, Reduce, name_of
+from raysim._exchange.channel.run_client_function import (
     BlockResult,
     Parts,
     memory_usage_key,
     move_value_to_device,
     run_block,
 )
-from raysim._exchange.channel.exchange import Exchange, Partial, Reduce, name_of
-from raysim._exchange.channel.plain_updates import can_sum_in_client_function, only_returns_cohort_update
 from raysim._exchange.channel.server_value_copies import ServerValueCopies
+from raysim._exchange.channel.update_sum_fast_path import (
+    can_sum_in_client_function,
+    only_returns_cohort_update,
+)
 from raysim.rules.averaging import local_update
 from raysim.rules.fedprox import proximal_update
 
@@ -55,7 +58,7 @@ from .merge_hyperparameters import (
     merge_values,
 )
 from .trial import GossipRequest
-from .user_rules import can_merge_requests, is_elementwise_function, require_vectorisable_calls
+from .vectorise_user_rules import can_merge_requests, is_elementwise_function, require_vectorisable_calls
 
 Numbers = tuple[Any, Any, Sequence[Rate]]
 
@@ -335,7 +338,7 @@ class VectorisedWorker:
         self.block = rows
         self.is_divisible = is_divisible
         self.guarded_block = 0
-        """The clients in a block of a single run, if the rule is guarded; see ``user_rules.py``."""
+        """The clients in a block of a single run, if the rule is guarded; see ``vectorise_user_rules.py``."""
         self._plan: VectorisedCohortPlan | None = None
         self._planned_rows = rows
         self._postponed: list[Callable[[], None]] | None = None

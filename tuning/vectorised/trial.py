@@ -16,24 +16,24 @@ from typing import Any, Protocol
 import numpy as np
 from torch import Tensor
 
+from raysim._clients.client_blocks import RoundPlan, lr_of_round
 from raysim._clients.datasets.evaluation_sets import TEST, EvalResults, chunks
-from raysim._clients.round_plan import RoundPlan, lr_of_round
 from raysim._clients.rows.gossip_mixing import Mixing
 from raysim._clients.rows.personal_layers import server_model_with_personal_mean
 from raysim._clients.worker import ClientWorker
-from raysim._coordinator.audit.on_worker import AuditRequest
+from raysim._coordinator.audit.audit_on_worker import AuditRequest
 from raysim._coordinator.coordinator import Coordinator
 from raysim._coordinator.listeners.events import EventLog
 from raysim._coordinator.prepare import PreparedExperiment
-from raysim._coordinator.privacy.guarantee import PrivacyGuarantee
-from raysim._coordinator.rounds.unused_settings import check_for_unused_settings
-from raysim._core.server import Server
+from raysim._coordinator.privacy.epsilon_validity import PrivacyGuarantee
+from raysim._coordinator.rounds.unused_setting_warnings import check_for_unused_settings
+from raysim._core.server_state import Server
 from raysim._exchange.channel.async_arrivals import Arrivals
-from raysim._exchange.channel.clients import Clients
-from raysim._exchange.channel.exchange import Exchange, Partial
+from raysim._exchange.channel.clients_api import Clients
+from raysim._exchange.channel.requests_and_replies import Exchange, Partial
 from raysim._exchange.clock.base_classes import NoMoreRounds
+from raysim._experiment.component_compatibility import warn_of_unused_fields
 from raysim._experiment.result import Result
-from raysim._experiment.rule_checks import warn_of_unused_fields
 from raysim._experiment.storage.checkpoint import Checkpoint
 from raysim._report.events import Event, Warned
 

@@ -15,7 +15,7 @@ from typing import Any
 import ray
 import yaml
 
-from raysim._actors.cluster import node_facts, ray_internals
+from raysim._actors.cluster import node_report_script, ray_internals
 from raysim._actors.cluster.bundles import Bundle, bundles_per_node
 
 KUBERAY = "RAY_USAGE_STATS_KUBERAY_IN_USE"  # set in KubeRay's pods
@@ -132,7 +132,7 @@ def _last_node_launch_error(kind: str) -> str:
 
 def _read_autoscaler_limits() -> dict[str, Any] | None:
     with contextlib.suppress(OSError, yaml.YAMLError, AttributeError, TypeError, ValueError, RecursionError):
-        return node_facts.autoscaler(ray.get_runtime_context().gcs_address)
+        return node_report_script.autoscaler(ray.get_runtime_context().gcs_address)
     return None
 
 
@@ -142,7 +142,7 @@ def _has_kuberay_autoscaler() -> bool:
         return False
     context = ray.get_runtime_context()
     head = any("node:__internal_head__" in node for node in nodes(context.get_node_id()))
-    return head and not node_facts.monitors(context.gcs_address)
+    return head and not node_report_script.monitors(context.gcs_address)
 
 
 def count_bundle_sets_that_fit(bundles: list[Bundle], may_grow: bool = True) -> float:

@@ -18,13 +18,13 @@ from ray.exceptions import RayActorError, RayError, RaySystemError, RayTaskError
 from ray.util.placement_group import PlacementGroup
 from ray.util.scheduling_strategies import NodeAffinitySchedulingStrategy, PlacementGroupSchedulingStrategy
 
-from raysim._actors.cluster import capacity, local_ray, reservations, unreserved_placement as seats
+from raysim._actors.cluster import capacity, reservations, start_local_ray, unreserved_placement
 from raysim._actors.cluster.bundles import Bundle, actor_bundles, actors_per_bundle, process_bundle
 from raysim._actors.cluster.unreserved_placement import ActorSlot
 from raysim._clients.hardware import memory_estimate
 from raysim._coordinator.listeners.events import preserve_signal_handlers
 from raysim._core.machine import portable_kernels
-from raysim._core.machine.cores import cores
+from raysim._core.machine.usable_cores import cores
 from raysim._core.placement import IN_JOB, Placement
 from raysim._core.plugin import ConfigError
 
@@ -54,7 +54,7 @@ def connect(placement: Placement, imports: Sequence[str] = ()) -> None:
     address = placement.address or ("auto" if IN_JOB in os.environ else None)
     if address is None:
         _require_memory_for_actors(placement)
-        local_ray.start(math.ceil(placement.actors * placement.cpus_per_actor), imports)
+        start_local_ray.start(math.ceil(placement.actors * placement.cpus_per_actor), imports)
         return
     require_reachable_address(address)
     try:
@@ -129,7 +129,7 @@ def actor_start_failure_reason(error: Exception) -> str:
 
 def inline_bytes() -> int:
     """Return the size up to which an array should travel with the call itself."""
-    return int(0.9 * int(os.environ.get(local_ray.DIRECT, 100_000)))
+    return int(0.9 * int(os.environ.get(start_local_ray.DIRECT, 100_000)))
 
 
 # ---- reserving ---
@@ -205,12 +205,16 @@ def reserve(placement: Placement, tell: reservations.Tell) -> ActorReservation:
     """
     if _lent:
         return _lent[-1]
-    group = seats.inherited_placement_group()
-    if group and (inside := seats.slots_in_placement_group(group, placement)):
+    group = unreserved_placement.inherited_placement_group()
+    if group and (inside := unreserved_placement.slots_in_placement_group(group, placement)):
         return ActorReservation(group, own=False, seats=inside)
-    if local_ray.is_ray_started_by_raysim() and not placement.gpus_per_actor and len(capacity.nodes()) == 1:
+    if (
+        start_local_ray.is_ray_started_by_raysim()
+        and not placement.gpus_per_actor
+        and len(capacity.nodes()) == 1
+    ):
         _require_memory_for_actors(placement)
-        return ActorReservation(None, seats=seats.slots_on_current_node(placement.actors))
+        return ActorReservation(None, seats=unreserved_placement.slots_on_current_node(placement.actors))
     try:
         return ActorReservation(reserve_actors(placement, tell))
     except ConfigError as error:
@@ -303,7 +307,7 @@ def _resource_shortage_message(placement: Placement, kind: str, need: float, hav
     advice = f"Use fewer actors or a smaller {field}."
     if kind == "GPU" and have == 0:
         advice = "Leave gpus_per_actor at 0 to use CPUs, or join a cluster with GPUs (placement.address)."
-        if local_ray.is_ray_started_by_raysim():
+        if start_local_ray.is_ray_started_by_raysim():
             from raysim._clients.hardware.gpu_memory import explain_missing_gpu  # imports torch
 
             growth += f": {explain_missing_gpu()}"

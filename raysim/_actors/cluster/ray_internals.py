@@ -4,7 +4,7 @@ import inspect
 import pkgutil
 from typing import Any
 
-from raysim._core.machine.private_names import LazyPrivateImports
+from raysim._core.machine.private_api_lookup import LazyPrivateImports
 
 _PATHS = {
     "ENABLE_CLUSTER": "ray._private.ray_constants:ENABLE_RAY_CLUSTER",

@@ -27,10 +27,10 @@ import torch
 
 from raysim._actors.snapshot.variable_paths import CODE, entries
 from raysim._core.callable_components import Called
-from raysim._core.files.shared_arrays import SMALLEST
+from raysim._core.files.memory_mapped_pickling import SMALLEST
 from raysim._core.user_code import traversal
-from raysim._core.user_code.bytecode import names_referenced_by
-from raysim._core.user_code.sources import FrozenModuleSources
+from raysim._core.user_code.names_in_bytecode import names_referenced_by
+from raysim._core.user_code.source_snapshot import FrozenModuleSources
 from raysim._core.user_code.traversal import PLAIN
 from raysim._core.user_code.user_modules import is_user_module
 from raysim.data import Arrays

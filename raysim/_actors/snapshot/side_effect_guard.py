@@ -22,14 +22,14 @@ from typing import Any, NoReturn
 
 import torch
 
-from raysim._actors.snapshot import print_forwarding, snapshot, variable_paths
+from raysim._actors.snapshot import code_snapshot, print_forwarding, variable_paths
 from raysim._actors.snapshot.change_detection import VariableChecksums
-from raysim._clients.hardware import global_generators
-from raysim._coordinator import call_context
+from raysim._clients.hardware import global_random_generators
+from raysim._coordinator import job_task_context
 from raysim._coordinator.listeners import heartbeat
 from raysim._core.files import job_input_cache
 from raysim._core.user_code import import_paths
-from raysim._core.user_code.sources import is_fully_imported
+from raysim._core.user_code.source_snapshot import is_fully_imported
 from raysim._experiment import config
 from raysim._experiment.simulation import Simulation
 
@@ -63,7 +63,7 @@ class SideEffectGuard:
 
     def __init__(self, experiments: Sequence[Simulation]) -> None:
         self._parts = user_objects_in_experiments(experiments)
-        self._checksums = VariableChecksums(self._parts, snapshot.current_sources())
+        self._checksums = VariableChecksums(self._parts, code_snapshot.current_sources())
         # A worker loads these once, so it recognises them in later calls, and reuses what it has prepared.
         things = [part.thing for sim in experiments for part in config.own_parts(sim.replaced(loggers=()))]
         self._shared = {id(each): each for each in (*self._parts.values(), *things)}
@@ -75,7 +75,7 @@ class SideEffectGuard:
             raise MustStay(self._checksums.obstacle)
         if name := self._checksums.find_changed_variable():
             raise MustStay(f"your code changes {name}")
-        modules = [name for name in snapshot.current_sources().files if name in sys.modules]
+        modules = [name for name in code_snapshot.current_sources().files if name in sys.modules]
         for name in modules:
             if not is_fully_imported(name):
                 raise MustStay(f"an import of {name} starts the job")
@@ -128,7 +128,7 @@ def _pickle_with_shared_refs(value: Any, shared: dict[int, Any]) -> bytes:
 
     file = io.BytesIO()
     try:
-        Sender(file, {}, snapshot.variable_path_finder()).dump(value)
+        Sender(file, {}, code_snapshot.variable_path_finder()).dump(value)
     except Exception as error:  # from the objects' own code
         raise MustStay(f"the experiment cannot be pickled ({error})") from None
     return file.getvalue()
@@ -161,10 +161,13 @@ def _call_guarded(common: bytes, pickled: bytes, settings: dict[str, Any], level
         function = receiver.load()
     except (Exception, SystemExit) as error:  # from the objects' own code
         _abort_worker_call(f"other processes cannot load the experiment ({error})")
-    for name in [*snapshot.unsynced_variable_names(), *dict(settings.items() - _torch_settings().items())]:
+    for name in [
+        *code_snapshot.unsynced_variable_names(),
+        *dict(settings.items() - _torch_settings().items()),
+    ]:
         _abort_worker_call(f"{name} differs in other processes")
     with (
-        print_forwarding.relay_output(call_context.send_to_job_process, levels),
+        print_forwarding.relay_output(job_task_context.send_to_job_process, levels),
         _abort_if_variables_change(parts | {"the experiment": function}),
     ):
         try:
@@ -175,10 +178,10 @@ def _call_guarded(common: bytes, pickled: bytes, settings: dict[str, Any], level
 
 @contextlib.contextmanager
 def _abort_if_variables_change(values: dict[str, Any]) -> Iterator[None]:
-    checksums = VariableChecksums(values, snapshot.current_sources())
+    checksums = VariableChecksums(values, code_snapshot.current_sources())
     if checksums.obstacle:
         _abort_worker_call(checksums.obstacle)
-    generators = global_generators.state()
+    generators = global_random_generators.state()
     due = 0.0
 
     def compare(is_storing: bool) -> None:
@@ -188,7 +191,7 @@ def _abort_if_variables_change(values: dict[str, Any]) -> Iterator[None]:
             return
         if name := checksums.find_changed_variable():
             _abort_worker_call(f"your code changes {name}")
-        if is_storing and global_generators.state() != generators:  # within a round, they are seeded
+        if is_storing and global_random_generators.state() != generators:  # within a round, they are seeded
             _abort_worker_call("your code changes a global random generator")
         due = begin + (time.monotonic() - begin) / SHARE
 
@@ -202,5 +205,5 @@ def _abort_if_variables_change(values: dict[str, Any]) -> Iterator[None]:
 
 def _abort_worker_call(why: str) -> NoReturn:
     """An exception would let the run write to its folder."""
-    call_context.send_to_job_process(call_context.CallResult(error=MustStay(why)))
+    job_task_context.send_to_job_process(job_task_context.CallResult(error=MustStay(why)))
     os._exit(0)

@@ -10,23 +10,23 @@ import torch
 from torch import Tensor
 
 from raysim._clients.backends import gradient_accumulation
-from raysim._clients.backends.gradients import GradientBackend
+from raysim._clients.backends.gradient_backend import GradientBackend
 from raysim._clients.backends.local_step import BatchObjective
 from raysim._clients.batches import Batches, ShardedTrainingSet
-from raysim._clients.hardware.global_generators import contains_user_code
-from raysim._clients.neural_network.batch import Batch
+from raysim._clients.hardware.global_random_generators import contains_user_code
 from raysim._clients.neural_network.functional_call import NetworkFunction
+from raysim._clients.neural_network.stacked_minibatch import Batch
 from raysim._clients.optimizer_formulas import has_variable_pass_count
 from raysim._clients.skipped_work import IDLE
-from raysim._clients.training.local_training import LocalStep, LocalTraining, LocalTrainingResult
+from raysim._clients.training.training_inputs_and_result import LocalStep, LocalTraining, LocalTrainingResult
 from raysim._clients.work_counts import PASSES
 from raysim._core import streams
-from raysim._core.optimizer import Objective, Optimizer, Rows
 from raysim._core.optimizer_calls import (
     init_optimizer_state,
     is_user_optimizer,
     state_of_first_clients,
 )
+from raysim._core.optimizer_interface import Objective, Optimizer, Rows
 
 
 class Backend(GradientBackend):

@@ -1,4 +1,4 @@
-"""Choose how many clients are in a block; ``round_plan.py`` divides a round into blocks of that size.
+"""Choose how many clients are in a block; ``client_blocks.py`` divides a round into blocks of that size.
 
 Runs, the predictor and ``raysim doctor`` all use this module.
 """
@@ -10,7 +10,7 @@ import math
 import numpy as np
 
 from raysim._clients.backends import BACKENDS
-from raysim._clients.round_plan import number_of_blocks
+from raysim._clients.client_blocks import number_of_blocks
 
 # Bytes of parameters and optimiser state in a block on a CPU, measured by `raysim bench --blocks`. Smaller blocks pay
 # for dispatch. Larger ones leave the cache, the more so the more processes share it: on two busy cores a block of 25

@@ -13,14 +13,14 @@ import torch
 from torch import Tensor
 
 from raysim._clients.backends.backend import Backend
-from raysim._clients.backends.loop import Loop
+from raysim._clients.backends.client_loop import Loop
 from raysim._clients.dpsgd.batches_and_noise import fill_gaussian_noise
 from raysim._clients.dpsgd.clipped_gradients import NUMBERS, TRIED, ClippedGradientSummer
 from raysim._clients.dpsgd.poisson_batch import Lot, PoissonBatchSampler, SampledPoissonBatches
-from raysim._clients.neural_network.batch import Batch
 from raysim._clients.neural_network.functional_call import NetworkFunction
-from raysim._clients.rule_loss import BlockLoss
-from raysim._clients.training.local_training import LocalTraining, LocalTrainingResult
+from raysim._clients.neural_network.stacked_minibatch import Batch
+from raysim._clients.rule_defined_loss import BlockLoss
+from raysim._clients.training.training_inputs_and_result import LocalTraining, LocalTrainingResult
 from raysim._core import streams
 from raysim._core.interfaces import Loss
 from raysim._core.losses import name_of

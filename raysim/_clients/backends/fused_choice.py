@@ -10,12 +10,12 @@ from collections.abc import Sequence
 
 import torch
 
-from raysim._clients.backends.fused import network_stage_graph
-from raysim._clients.backends.fused_formulas import has_kernel_formula
+from raysim._clients.backends.fused_numba import network_stage_graph
+from raysim._clients.backends.fused_optimizer_arrays import has_kernel_formula
 from raysim._clients.neural_network.functional_call import NetworkFunction
-from raysim._clients.neural_network.tracing.recording import NoStages
-from raysim._clients.neural_network.tracing.stages import FROZEN, Convolution, LinearStage, Stage
-from raysim._core.local_training import Local
+from raysim._clients.neural_network.tracing.layer_descriptions import FROZEN, Convolution, LinearStage, Stage
+from raysim._clients.neural_network.tracing.trace_forward import NoStages
+from raysim._core.local_training_settings import Local
 from raysim._core.plugin import is_per_step_schedule
 
 COMPILED_FROM = 1.5e9

@@ -12,10 +12,10 @@ from typing import Any, NamedTuple
 import torch
 from torch import Tensor
 
-from raysim._clients.backends.gradients import GradientBackend
-from raysim._clients.neural_network.batch import Batch
+from raysim._clients.backends.gradient_backend import GradientBackend
 from raysim._clients.neural_network.functional_call import NetworkFunction
-from raysim._clients.rule_loss import BlockLoss
+from raysim._clients.neural_network.stacked_minibatch import Batch
+from raysim._clients.rule_defined_loss import BlockLoss
 from raysim._core import streams
 
 

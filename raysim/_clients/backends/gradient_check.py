@@ -16,16 +16,16 @@ from torch import Tensor, nn
 
 from raysim._clients.backends import Backend, Loop
 from raysim._clients.batches import ShardedTrainingSet
+from raysim._clients.client_blocks import Shards
 from raysim._clients.datasets.examples_on_disk import load_training_set
 from raysim._clients.hardware.out_of_memory_retry import is_out_of_memory
-from raysim._clients.neural_network.batch import Batch
-from raysim._clients.neural_network.checks.errors import find_failing_layer
+from raysim._clients.neural_network.array_to_tensor import as_tensor
+from raysim._clients.neural_network.checks.explain_layer_errors import find_failing_layer
 from raysim._clients.neural_network.functional_call import FEW, NetworkFunction, perturbed_parameters
-from raysim._clients.neural_network.tensors import as_tensor
-from raysim._clients.round_plan import Shards
-from raysim._clients.user_training.plain_network import make_network_function
+from raysim._clients.neural_network.stacked_minibatch import Batch
+from raysim._clients.user_training.stateful_networks import make_network_function
 from raysim._core import streams
-from raysim._core.gpu_arithmetic import Arithmetic, gpu_arithmetic
+from raysim._core.gpu_precision_settings import Arithmetic, gpu_arithmetic
 from raysim._core.interfaces import Dataset
 from raysim._core.plugin import ConfigError
 from raysim._core.warning_categories import LoopWarning

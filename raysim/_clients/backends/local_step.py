@@ -1,8 +1,8 @@
 """One local step: batch gradient, the rule's regulariser (``Term``), clipping, the optimiser's update, and ``Pull``.
 
 All backends and all rules' gradients go through here. Only torch's own optimisers (``user_training/training_loop.py``)
-and the Numba loops (``_clients/numba_kernels/two_pass_steps.py``) reimplement it, for the features that their backends
-list.
+and the Numba loops (``_clients/numba_kernels/full_gradient_optimizer_steps.py``) reimplement it, for the features that
+their backends list.
 """
 
 from __future__ import annotations
@@ -16,18 +16,18 @@ from torch import Tensor
 from torch.linalg import vector_norm
 
 from raysim._clients.backends import gradient_accumulation
-from raysim._clients.backends.gradients import GradientBackend, Saved
+from raysim._clients.backends.gradient_backend import GradientBackend, Saved
 from raysim._clients.dpsgd.poisson_batch import Lot
-from raysim._clients.neural_network.batch import Batch
+from raysim._clients.neural_network.stacked_minibatch import Batch
 from raysim._clients.regularisers import Term
-from raysim._clients.training.local_training import LocalStep, freeze_columns
 from raysim._clients.training.row_arithmetic import is_zero
+from raysim._clients.training.training_inputs_and_result import LocalStep, freeze_columns
 from raysim._clients.work_counts import FORWARD
 from raysim._core import streams
-from raysim._core.optimizer import Optimizer, Rows
 from raysim._core.optimizer_calls import (
     call_optimizer_step,
 )
+from raysim._core.optimizer_interface import Optimizer, Rows
 
 _ADDED = 1e-6  # epsilon added to a gradient's norm, as in PyTorch
 

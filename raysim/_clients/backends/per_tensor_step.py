@@ -14,12 +14,12 @@ from torch import Tensor
 
 from raysim._clients.backends.local_step import finish_gradient
 from raysim._clients.neural_network.functional_call import NetworkFunction
-from raysim._clients.training.local_training import LocalStep
 from raysim._clients.training.per_layer_optimizer import ByLayer
-from raysim._core.optimizer import Rows
+from raysim._clients.training.training_inputs_and_result import LocalStep
 from raysim._core.optimizer_calls import (
     call_optimizer_update,
 )
+from raysim._core.optimizer_interface import Rows
 
 LARGE = 1 << 15
 LARGE_ON_GPUS = 1 << 20

@@ -13,32 +13,32 @@ from typing import Any
 import torch
 from torch import Tensor, nn
 
-from raysim._clients.backends.client_batches import iter_batches_by_client
-from raysim._clients.backends.loop import Loop
-from raysim._clients.hardware import global_generators
+from raysim._clients.backends.batches_in_client_order import iter_batches_by_client
+from raysim._clients.backends.client_loop import Loop
+from raysim._clients.hardware import global_random_generators
 from raysim._clients.neural_network.buffers_and_frozen_weights import view_complex_as_real
 from raysim._clients.neural_network.functional_call import NetworkFunction, get_parameter_or_buffer
-from raysim._clients.training.local_training import (
+from raysim._clients.training.training_inputs_and_result import (
     LocalStep,
     LocalTraining,
     LocalTrainingResult,
     optimizer_state_name,
 )
 from raysim._clients.user_training import client_context as states
+from raysim._clients.user_training.call_training_function import TrainFunctionCaller
 from raysim._clients.user_training.client_context import Client
-from raysim._clients.user_training.client_loaders import ClientLoaders
-from raysim._clients.user_training.client_loss import Received
+from raysim._clients.user_training.client_loss_on_module import Received
 from raysim._clients.user_training.client_modules import ClientModuleFactory
-from raysim._clients.user_training.function_call import TrainFunctionCaller
-from raysim._clients.user_training.function_device import FunctionDeviceFinder, ModelAndDataDevices
+from raysim._clients.user_training.loaders_for_functions import ClientLoaders
+from raysim._clients.user_training.move_to_function_device import FunctionDeviceFinder, ModelAndDataDevices
 from raysim._clients.user_training.regularisers import ClientRegularisers
 from raysim._clients.user_training.training_loop import TorchOptimizerLoop
 from raysim._clients.work_counts import PASSES, STEPS
-from raysim._core.function_arguments import OPTIMIZER, SCHEDULER
-from raysim._core.gpu_arithmetic import Arithmetic
-from raysim._core.local_training import Local
+from raysim._core.gpu_precision_settings import Arithmetic
+from raysim._core.local_training_settings import Local
+from raysim._core.match_function_arguments import OPTIMIZER, SCHEDULER
 from raysim._core.plugin import ConfigError, Schedule
-from raysim._core.user_training import NOT_ON_ROWS, OwnOptimizer
+from raysim._core.user_training_components import NOT_ON_ROWS, OwnOptimizer
 from raysim._core.warning_categories import ReproducibilityWarning, TrainingWarning
 
 _NOT_MOVED_BY_FUNCTION = (
@@ -116,7 +116,7 @@ class Own(Loop):
         key_C = clients.key("own code").cpu()
         device = self.network.device
         found: list[dict[str, float]] = []
-        with global_generators.restore_generators_on_exit():
+        with global_random_generators.restore_generators_on_exit():
             for c, (end_P, begin_P) in enumerate(zip(x_CP, training.begin.expand_as(x_CP), strict=True)):
                 tries = self._caller is not None and not clients.round and self._tries > 0
                 train = functools.partial(self._train, training, c, begin_P, key_C[c], steps)
@@ -168,7 +168,7 @@ class Own(Loop):
         client, kept = self._client(training, c, received, devices.model)
         frozen = self._freeze_parameters(tensors, step)
         additions = ClientRegularisers(self._modules, tensors, step.term, step.pull)
-        global_generators.seed(key)
+        global_random_generators.seed(key)
         if self._caller is None:
             with torch.enable_grad(), self._modules.seed_module(model, key):
                 numbers = self._train_with_torch_optimizer(model, client, steps, step, additions, kept)

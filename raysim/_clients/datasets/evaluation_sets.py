@@ -10,12 +10,12 @@ import torch
 from torch import Tensor
 
 from raysim._clients.batches import ShardedTrainingSet
+from raysim._clients.client_blocks import Shards
 from raysim._clients.datasets.examples_on_disk import StreamedExamples
 from raysim._clients.datasets.file_array import AnyArray, CorpusArray, FileArray, LazyArray
 from raysim._clients.hardware.memory_alignment import ALIGN, align_tensor
 from raysim._clients.hardware.memory_estimate import max_examples_at_once, output_bytes_per_example
-from raysim._clients.neural_network.tensors import as_tensor
-from raysim._clients.round_plan import Shards
+from raysim._clients.neural_network.array_to_tensor import as_tensor
 from raysim._core.interfaces import Dataset, NamedSet
 
 TEST, VALIDATION, CLIENTS_TEST, UNSEEN = "test", "validation", "clients' test", "unseen"

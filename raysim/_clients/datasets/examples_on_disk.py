@@ -17,9 +17,9 @@ import torch
 from torch import Tensor
 
 from raysim._clients.batches import Batches, ShardedTrainingSet
+from raysim._clients.client_blocks import Shards
 from raysim._clients.datasets.file_array import AnyArray, CorpusArray, FileArray, LazyArray
-from raysim._clients.neural_network.tensors import as_tensor
-from raysim._clients.round_plan import Shards
+from raysim._clients.neural_network.array_to_tensor import as_tensor
 from raysim._core.interfaces import Dataset
 
 AHEAD = 4 << 20  # bytes of inputs that are read ahead; at least one batch

@@ -14,7 +14,7 @@ from typing import Any, TypeVar
 import numpy as np
 
 from raysim._clients.datasets.lazy_permutation import AnyOrder, LazyPermutation
-from raysim._clients.datasets.row_file import SAMPLE, FixedPathResolver, RowFile
+from raysim._clients.datasets.row_file_reader import SAMPLE, FixedPathResolver, RowFile
 from raysim._core.interfaces import DataError
 from raysim._core.plugin import ConfigError
 

@@ -19,15 +19,15 @@ from torch.func import grad_and_value, vmap
 
 from raysim._clients.hardware.out_of_memory_retry import is_out_of_memory
 from raysim._clients.neural_network.functional_call import ClientLoss, NetworkFunction, perturbed_parameters
-from raysim._clients.neural_network.layers.stacked_attention import disable_hf_mask_skipping
-from raysim._clients.neural_network.layers.stacked_functions import stackable
+from raysim._clients.neural_network.layers.vmap_attention import disable_hf_mask_skipping
+from raysim._clients.neural_network.layers.vmap_replacements import stackable
 from raysim._clients.neural_network.per_example_gradients import (
     DenseGradients,
     Gradients,
     Unsuited,
     example_gradients,
 )
-from raysim._clients.rule_loss import BlockLoss
+from raysim._clients.rule_defined_loss import BlockLoss
 from raysim._core import streams
 
 NUMBERS = {"cpu": 1 << 22, "cuda": 1 << 26}

@@ -15,9 +15,9 @@ from torch import Tensor
 
 from raysim._clients.batches import Batches, ShardedTrainingSet
 from raysim._clients.dpsgd.batches_and_noise import sample_poisson_batch
-from raysim._clients.neural_network.batch import Batch
+from raysim._clients.neural_network.stacked_minibatch import Batch
 from raysim._core import streams
-from raysim._core.local_training import Local
+from raysim._core.local_training_settings import Local
 
 GRADIENTS = "private gradients"
 """With the number of the exchange, the name under which clients report how many they computed in it."""

@@ -14,15 +14,15 @@ from typing import Any, Protocol, runtime_checkable
 import torch
 from torch import Tensor
 
-from raysim._clients.hardware.allocator import release_free_heap
+from raysim._clients.hardware.malloc_tuning import release_free_heap
 from raysim._clients.hardware.out_of_memory_retry import is_out_of_memory
 from raysim._clients.hardware.server_on_device import StateOnDevice, move_to_cpu
 from raysim._clients.hardware.threads import run_jobs
 from raysim._clients.optimizer_formulas import by_coordinate
 from raysim._clients.worker import ClientWorker
-from raysim._core.gpu_arithmetic import gpu_arithmetic
-from raysim._core.machine import large_vectors
-from raysim._core.optimizer import Coefficient, Optimizer, Rows
+from raysim._core.gpu_precision_settings import gpu_arithmetic
+from raysim._core.machine import mmap_tensor_pool
+from raysim._core.optimizer_interface import Coefficient, Optimizer, Rows
 from raysim._core.server_step import RunJobs, Stepped, Stepper
 
 SLICE = 1 << 18
@@ -59,7 +59,7 @@ class CoreStepper(Stepper):
         self, optimizer: Optimizer, x_P: Tensor, grad_P: Tensor, state: Mapping[str, Tensor], lr: float
     ) -> Stepped:
         """See ``Stepper``. If the experiment gives torch several threads, these already divide the step."""
-        if x_P.nbytes >= large_vectors.LARGE:
+        if x_P.nbytes >= mmap_tensor_pool.LARGE:
             release_free_heap()  # the copies of model and state take the place of the gradients of training
         if _is_large_builtin_cpu_step(optimizer, x_P, grad_P) and torch.get_num_threads() == 1:
             if isinstance(optimizer, ParallelStepOptimizer):
@@ -77,8 +77,8 @@ class CoreStepper(Stepper):
     ) -> Stepped:
         """Copy and step each slice while it is in the cache."""
         names = _state_names(optimizer, x_P)
-        new_P = large_vectors.empty(x_P)
-        wide = {name: large_vectors.empty(state[name]) for name in names if state[name].shape == x_P.shape}
+        new_P = mmap_tensor_pool.empty(x_P)
+        wide = {name: mmap_tensor_pool.empty(state[name]) for name in names if state[name].shape == x_P.shape}
 
         def step_slice(part: slice) -> Rows:
             counters = {name: state[name].clone() for name in names if name not in wide}
@@ -99,7 +99,7 @@ class CoreStepper(Stepper):
     ) -> Stepped:
         given = (x_P, grad_P, *state.values())
         x_1P, grad_1P, *rows = self._run_jobs(
-            functools.partial(large_vectors.copy, row.unsqueeze(0)) for row in given
+            functools.partial(mmap_tensor_pool.copy, row.unsqueeze(0)) for row in given
         )
         named = dict(zip(state, rows, strict=True))
         optimizer.update_in_jobs(x_1P, grad_1P, named, lr, self._run_jobs)

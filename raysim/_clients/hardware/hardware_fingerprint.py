@@ -15,7 +15,7 @@ from raysim._core.machine import portable_kernels
 from raysim._core.plugin import ConfigError
 
 if TYPE_CHECKING:
-    from raysim._clients.execution import Execution
+    from raysim._clients.backend_choice import Execution
 
 
 def kernels(device: str = "cpu") -> dict[str, str]:

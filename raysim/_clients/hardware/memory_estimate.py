@@ -16,7 +16,7 @@ if TYPE_CHECKING:  # queued jobs import this module, and must use little memory
     import numpy as np
 
     from raysim._core.interfaces import Dataset
-    from raysim._core.local_training import Local
+    from raysim._core.local_training_settings import Local
 
 OUTPUTS = 1 << 29  # bytes of outputs computed at once; losses and gradients take the same again
 STACKED = 1 << 30  # maximum bytes of client state for all trials that are vectorised together

@@ -9,8 +9,8 @@ from typing import Any
 import torch
 from torch import Tensor
 
-from raysim._core.machine import large_vectors
-from raysim._core.optimizer import Rows
+from raysim._core.machine import mmap_tensor_pool
+from raysim._core.optimizer_interface import Rows
 from raysim._core.warning_categories import GpuMemoryWarning
 
 NO_ROOM = "The GPU has no room for the server's optimiser, which continues on the CPU."
@@ -85,4 +85,4 @@ def move_to_cpu(row: Tensor) -> Tensor:
     """Return a tensor on the CPU. A large one is copied into the run's pool of reusable buffers."""
     if row.is_cpu:
         return row
-    return large_vectors.empty(torch.empty(0, dtype=row.dtype, device="cpu"), row.shape).copy_(row)
+    return mmap_tensor_pool.empty(torch.empty(0, dtype=row.dtype, device="cpu"), row.shape).copy_(row)

@@ -16,7 +16,7 @@ from typing import Any, TypeVar
 import numpy as np
 import torch
 
-from raysim._core.machine.cores import cores
+from raysim._core.machine.usable_cores import cores
 
 T = TypeVar("T")
 _clients = 1

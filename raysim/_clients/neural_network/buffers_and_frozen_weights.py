@@ -1,7 +1,8 @@
 """Store buffers and frozen parameters that user code changes in a client's row, its flat parameter vector.
 
 Nobody declares them. A run begins without any, and a client that changes one raises ``StateChanged``; the run then
-begins again with it (``_coordinator/restarts.py``). So what never changes takes no memory in rows, and no traffic.
+begins again with it (``_coordinator/restart_on_changed_buffers.py``). So what never changes takes no memory in rows,
+and no traffic.
 
 Rows are float32, whatever the type of the tensor; ``cast_from_float32`` is the way back. A complex tensor has a last
 axis of 2 in a row.
@@ -21,7 +22,7 @@ from typing import Any
 import torch
 from torch import Tensor, nn
 
-from raysim._clients.neural_network.running_statistics import VARIANCE, trained_state_tensors
+from raysim._clients.neural_network.batch_norm_buffers import VARIANCE, trained_state_tensors
 from raysim._core.plugin import ConfigError
 
 EXACT = 2**24
@@ -49,8 +50,8 @@ class ExtraStateTensors:
         unset: those averaged buffers that begin as ``UNSET``, with their shapes after training.
         irregular: buffers that were taken for such, until a client left them unset or with another shape.
         drops_unset: changes of buffers that would begin as ``UNSET`` are dropped with a warning.
-        plain: why every call of the network takes a plain copy of it (see ``user_training/plain_network.py``); "" if
-            raysim's own copy computes the same.
+        plain: why every call of the network takes a plain copy of it (see ``user_training/stateful_networks.py``); ""
+            if raysim's own copy computes the same.
     """
 
     unfrozen: tuple[str, ...] = ()

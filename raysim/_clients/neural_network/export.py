@@ -11,8 +11,10 @@ import numpy as np
 import torch
 from torch import Tensor, nn
 
-from raysim._clients.neural_network.checks.errors import error_summary_line
-from raysim._clients.neural_network.copying import deep_copy
+from raysim._clients.neural_network.array_to_tensor import as_tensor
+from raysim._clients.neural_network.batch_norm_buffers import trained_state_tensors
+from raysim._clients.neural_network.checks.explain_layer_errors import error_summary_line
+from raysim._clients.neural_network.copy_network import deep_copy
 from raysim._clients.neural_network.export_check import (
     Inputs,
     are_outputs_close,
@@ -22,9 +24,7 @@ from raysim._clients.neural_network.export_check import (
     load_onnx_model,
     outputs,
 )
-from raysim._clients.neural_network.packed_inputs import network_call_arguments, unpack
-from raysim._clients.neural_network.running_statistics import trained_state_tensors
-from raysim._clients.neural_network.tensors import as_tensor
+from raysim._clients.neural_network.pack_multiple_inputs import network_call_arguments, unpack
 from raysim._core.common.placeholder_data import require_real_arrays
 from raysim._core.files.atomic_writes import staged_file
 from raysim._core.interfaces import Dataset

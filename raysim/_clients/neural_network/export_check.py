@@ -12,8 +12,8 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from raysim._clients.neural_network.checks.errors import error_summary_line, nested_tensors
-from raysim._clients.neural_network.packed_inputs import network_call_arguments
+from raysim._clients.neural_network.checks.explain_layer_errors import error_summary_line, nested_tensors
+from raysim._clients.neural_network.pack_multiple_inputs import network_call_arguments
 from raysim._core.plugin import ConfigError
 
 Inputs = Mapping[str, Tensor]

@@ -1,7 +1,7 @@
 """Call a network and its loss as functions of one client's parameters.
 
 A client's *row* ``x_P`` is a flat vector of P numbers. It holds the trainable parameters in the order of
-``named_parameters()``, followed by the running statistics of batch normalisation (see ``running_statistics.py``) and
+``named_parameters()``, followed by the running statistics of batch normalisation (see ``batch_norm_buffers.py``) and
 all other tensors that training changes (``buffers_and_frozen_weights.py``). One ``torch.split`` cuts it into named
 tensors: slicing it for each layer would allocate a full-length zero vector per layer in the backward pass.
 
@@ -26,7 +26,11 @@ from torch.func import functional_call, vmap
 from torch.nn import functional as F
 
 from raysim import old_names
-from raysim._clients.neural_network.batch import Batch
+from raysim._clients.neural_network.batch_norm_buffers import (
+    RunningStatistics,
+    reject_unsupported_norms,
+    trained_state_tensors,
+)
 from raysim._clients.neural_network.buffers_and_frozen_weights import (
     UNSET,
     ExtraStateTensors,
@@ -35,30 +39,30 @@ from raysim._clients.neural_network.buffers_and_frozen_weights import (
     is_unset_placeholder,
     view_complex_as_real,
 )
-from raysim._clients.neural_network.checks.errors import ON_TWO_DEVICES
-from raysim._clients.neural_network.copying import copy_network, move_network, reject_unsupported_layers
+from raysim._clients.neural_network.checks.explain_layer_errors import ON_TWO_DEVICES
+from raysim._clients.neural_network.copy_network import copy_network, move_network, reject_unsupported_layers
 from raysim._clients.neural_network.gradient_hooks import names_with_hooks, run_post_accumulate_hooks
-from raysim._clients.neural_network.layers.cpu_layers import CpuLayers
+from raysim._clients.neural_network.keyed_random_functions import (
+    KeyedRandomness,
+    replace_dropout,
+    use_dropout_key,
+)
 from raysim._clients.neural_network.layers.cuda_to_cpu import WithoutGpu
+from raysim._clients.neural_network.layers.fast_cpu_layers import CpuLayers
 from raysim._clients.neural_network.layers.function_overrides import ReplacedFunctions
 from raysim._clients.neural_network.layers.recurrent import (
     IN_HALF_ON_CPUS,
     ON_GPUS,
     disable_flatten_parameters,
 )
-from raysim._clients.neural_network.layers.stacked_attention import disable_hf_mask_skipping
-from raysim._clients.neural_network.layers.stacked_functions import stackable, wrap_in_bfloat16
-from raysim._clients.neural_network.linear_chain import find_linear_chain
-from raysim._clients.neural_network.packed_inputs import network_call_arguments, unpack
-from raysim._clients.neural_network.random_functions import KeyedRandomness, replace_dropout, use_dropout_key
-from raysim._clients.neural_network.running_statistics import (
-    RunningStatistics,
-    reject_unsupported_norms,
-    trained_state_tensors,
-)
+from raysim._clients.neural_network.layers.vmap_attention import disable_hf_mask_skipping
+from raysim._clients.neural_network.layers.vmap_replacements import stackable, wrap_in_bfloat16
+from raysim._clients.neural_network.linear_chain_training import find_linear_chain
+from raysim._clients.neural_network.pack_multiple_inputs import network_call_arguments, unpack
+from raysim._clients.neural_network.stacked_minibatch import Batch
 from raysim._clients.neural_network.train_eval_modes import layers_kept_in_eval
 from raysim._core import streams
-from raysim._core.gpu_arithmetic import Strictly
+from raysim._core.gpu_precision_settings import Strictly
 from raysim._core.interfaces import Input, Loss
 from raysim._core.losses import (
     HIDDEN,
@@ -85,7 +89,7 @@ ClientLoss = Callable[[dict[str, Tensor], Tensor, Tensor, Tensor | None, Tensor 
 
 @dataclass(frozen=True)
 class NetworkFacts:
-    """How to call a network, as found out before the run (see ``trial_step.py``).
+    """How to call a network, as found out before the run (see ``trial_training_step.py``).
 
     Args:
         dropouts: for each dropout layer, the axis of the examples in each of its calls.
@@ -108,7 +112,8 @@ class NetworkFacts:
         may_factor: the backend "fused" may factor the first layer, which rounds differently; False in runs that began
             without that.
         skips_padding: likewise, whether it may skip padding in full-batch gradients of clients of unequal size.
-        sums_updates: likewise, whether it may sum the updates of a user's client function; see ``plain_updates.py``.
+        sums_updates: likewise, whether it may sum the updates of a user's client function; see
+            ``update_sum_fast_path.py``.
     """
 
     dropouts: tuple[tuple[int, ...], ...] = ()

@@ -12,7 +12,7 @@ from typing import Any, NamedTuple
 import torch
 from torch import Tensor, nn
 
-from raysim._clients.neural_network.checks.errors import ON_TWO_DEVICES
+from raysim._clients.neural_network.checks.explain_layer_errors import ON_TWO_DEVICES
 
 
 class ParameterHooks(NamedTuple):

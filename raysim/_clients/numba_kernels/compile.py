@@ -17,7 +17,7 @@ from typing import Any
 from llvmlite import binding
 from numba import cfunc, config as numba_config, njit, types
 
-from raysim._clients.numba_kernels.cache import folder
+from raysim._clients.numba_kernels.cache_folder import folder
 from raysim._core.files.locks import lock_file
 
 config: Any = numba_config  # its names are created when it is loaded

@@ -18,15 +18,18 @@ import torch
 from torch import Tensor
 
 from raysim._clients.hardware import threads
-from raysim._clients.neural_network.tracing.stages import NONE, Graph, LinearStage, Node
-from raysim._clients.numba_kernels.distinct_examples import BlockExampleBuffers, ClientBatches
-from raysim._clients.numba_kernels.factored_loops import sum_weight_updates, train_factored_clients
+from raysim._clients.neural_network.tracing.layer_descriptions import NONE, Graph, LinearStage, Node
+from raysim._clients.numba_kernels.factored_first_layer_loops import (
+    sum_weight_updates,
+    train_factored_clients,
+)
+from raysim._clients.numba_kernels.gather_distinct_examples import BlockExampleBuffers, ClientBatches
 from raysim._clients.numba_kernels.layers.linear import SPARSE
-from raysim._clients.numba_kernels.program import CompiledNetwork, has_sparse_gradient
+from raysim._clients.numba_kernels.network_program import CompiledNetwork, has_sparse_gradient
 from raysim._clients.numba_kernels.program_builder import round_up_to_multiple
 from raysim._clients.numba_kernels.sparse_inputs import add_sparse_weight_updates
 from raysim._clients.numba_kernels.tiled_matmul import LANES
-from raysim._clients.training.local_training import weighted_sum
+from raysim._clients.training.training_inputs_and_result import weighted_sum
 
 WIDE = 1 << 12
 """Weights from which the copies of a layer take longer than the further calls."""

@@ -16,8 +16,8 @@ from llvmlite import ir
 from numba import from_dtype, int64, types
 from numba.extending import intrinsic
 
-from raysim._clients.neural_network.tracing.stages import FROZEN
-from raysim._clients.numba_kernels.arrays import address, numbers_at
+from raysim._clients.neural_network.tracing.layer_descriptions import FROZEN
+from raysim._clients.numba_kernels.array_views import address, numbers_at
 from raysim._clients.numba_kernels.compile import LazyCompiledFunction, inlined, inner
 
 

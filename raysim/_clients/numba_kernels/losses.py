@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import numpy as np
 
-from raysim._clients.numba_kernels.arrays import address, doubles_at
+from raysim._clients.numba_kernels.array_views import address, doubles_at
 from raysim._clients.numba_kernels.compile import inner
-from raysim._clients.numba_kernels.exponential import exp_of_row, log
+from raysim._clients.numba_kernels.exp_and_log import exp_of_row, log
 from raysim._clients.numba_kernels.tiled_matmul import LANES
 
 

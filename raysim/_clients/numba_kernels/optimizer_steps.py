@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import numpy as np
 
-from raysim._clients.numba_kernels.arrays import address, copy
+from raysim._clients.numba_kernels.array_views import address, copy
 from raysim._clients.numba_kernels.compile import inlined, inner
 from raysim._clients.numba_kernels.forward_backward import backward, forward
 from raysim._clients.numba_kernels.losses import mean_loss_and_gradient

@@ -7,7 +7,7 @@ from typing import Any
 
 import numpy as np
 
-from raysim._clients.neural_network.tracing.stages import NONE
+from raysim._clients.neural_network.tracing.layer_descriptions import NONE
 from raysim._clients.numba_kernels.compile import LazyCompiledFunction
 from raysim._clients.numba_kernels.tiled_matmul import LANES
 

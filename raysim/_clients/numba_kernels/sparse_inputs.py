@@ -1,8 +1,8 @@
 """A linear layer's two large products for inputs that mostly equal one background value, compiled by Numba.
 
 Such are images on a plain background, also after normalisation, bags of words and one-hot columns. With x = c + s for
-that number c, only the s that are not zero are listed and multiplied. Shape letters as in ``factored_loops.py``; here
-rows of H numbers are padded to whole vectors.
+that number c, only the s that are not zero are listed and multiplied. Shape letters as in
+``factored_first_layer_loops.py``; here rows of H numbers are padded to whole vectors.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ import numpy as np
 from numba import int64
 
 from raysim._clients.numba_kernels import tiled_matmul
-from raysim._clients.numba_kernels.arrays import address, claim, integers_at, numbers_at
+from raysim._clients.numba_kernels.array_views import address, claim, integers_at, numbers_at
 from raysim._clients.numba_kernels.compile import compile_without_inlining, inner, jit_entry_point
 from raysim._clients.numba_kernels.tiled_matmul import LANES, LISTED
 

@@ -8,17 +8,17 @@ from __future__ import annotations
 
 import numpy as np
 
-from raysim._clients.numba_kernels.arrays import address, claim, copy, numbers_at
+from raysim._clients.numba_kernels.array_views import address, claim, copy, numbers_at
 from raysim._clients.numba_kernels.compile import inlined, inner, jit_entry_point
 from raysim._clients.numba_kernels.forward_backward import backward, forward
-from raysim._clients.numba_kernels.losses import mean_loss_and_gradient
-from raysim._clients.numba_kernels.optimizer_steps import pull_and_subtract_start, step
-from raysim._clients.numba_kernels.two_pass_steps import (
+from raysim._clients.numba_kernels.full_gradient_optimizer_steps import (
     LANES,
     clip_factor,
     step_parameter_groups,
     zero_frozen_gradients,
 )
+from raysim._clients.numba_kernels.losses import mean_loss_and_gradient
+from raysim._clients.numba_kernels.optimizer_steps import pull_and_subtract_start, step
 
 TOGETHER = 96
 """Examples of clients with the same model that ``sum_client_gradients`` takes at once, unless one client has more."""

@@ -8,7 +8,7 @@ from typing import TypeVar
 import numpy as np
 from torch import Tensor
 
-from raysim._clients.rows.row_store import ClientRowStore, Kept
+from raysim._clients.rows.client_state_store import ClientRowStore, Kept
 
 T = TypeVar("T")
 

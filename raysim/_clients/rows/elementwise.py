@@ -43,7 +43,7 @@ def is_worth_numba_kernel(rows: Tensor) -> bool:
     return (
         _is_readable_by_address(rows)
         and rows.shape[-1] >= LONG
-        and "raysim._clients.numba_kernels.program" in sys.modules
+        and "raysim._clients.numba_kernels.network_program" in sys.modules
     )
 
 
@@ -92,7 +92,7 @@ def set_to_zero(rows_CP: Tensor) -> None:
 
 
 def _combine_with_numba(target: Tensor | ScatteredRows, operands: list[Operand], signs: str) -> None:
-    from raysim._clients.numba_kernels.row_loops import evaluate_row_expression
+    from raysim._clients.numba_kernels.elementwise_and_topk import evaluate_row_expression
 
     C, P = _operand_shape(target)
     spread = [

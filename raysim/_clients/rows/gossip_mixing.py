@@ -16,7 +16,7 @@ from scipy.sparse import csr_array
 from torch import Tensor
 from torch.nn import functional as F
 
-from raysim._clients.rows.row_store import ClientRowStore
+from raysim._clients.rows.client_state_store import ClientRowStore
 
 CHUNK = 2 << 20  # bytes of rows mixed at a time: smaller chunks cost calls, larger ones leave the cache
 TABLE = 32 << 20  # bytes of own and neighbours' rows that are copied side by side at a time

@@ -17,23 +17,23 @@ import torch
 from torch import Tensor
 
 from raysim._clients.client_state import ClientState
-from raysim._clients.neural_network.client_view import head_names
+from raysim._clients.neural_network.features_and_head import head_names
 from raysim._clients.neural_network.functional_call import NetworkFunction
 from raysim._clients.optimizer_formulas import needs_loss
 from raysim._clients.regularisers import Pull, Shift, Term
 from raysim._clients.row_layout import Layout, Training
-from raysim._clients.training.local_training import freeze_columns
+from raysim._clients.training.training_inputs_and_result import freeze_columns
 from raysim._core.interfaces import RuleTraits
-from raysim._core.local_training import Local
-from raysim._core.optimizer import Coefficient, Optimizer, Rows
+from raysim._core.local_training_settings import Local
 from raysim._core.optimizer_calls import (
     call_optimizer_update,
     init_optimizer_state,
     join_optimizer_states,
     optimizer_substate,
 )
+from raysim._core.optimizer_interface import Coefficient, Optimizer, Rows
 from raysim._core.plugin import ConfigError, Count, Opaque, Rate
-from raysim._core.server import Server
+from raysim._core.server_state import Server
 from raysim._core.traits import get_component_trait
 
 ROWS = "personal layers"

@@ -11,14 +11,14 @@ from torch import Tensor
 
 from raysim._clients.optimizer_formulas import by_coordinate
 from raysim._core.layer_settings import Group, resolve_parameter_groups
-from raysim._core.local_training import Local
-from raysim._core.optimizer import SHAPES, Coefficient, Optimizer, Rows, Shapes
+from raysim._core.local_training_settings import Local
 from raysim._core.optimizer_calls import (
     call_optimizer_update,
     init_optimizer_state,
     join_optimizer_states,
     optimizer_substate,
 )
+from raysim._core.optimizer_interface import SHAPES, Coefficient, Optimizer, Rows, Shapes
 from raysim._core.plugin import Plugin
 
 T = TypeVar("T", bound=Plugin)

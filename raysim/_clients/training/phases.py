@@ -12,12 +12,12 @@ import torch
 from torch import Tensor
 
 from raysim._clients.batches import Batches, ShardedTrainingSet
-from raysim._clients.datasets.shared_examples import ExampleSequences
+from raysim._clients.client_blocks import PerClientOverrides, Shards
+from raysim._clients.datasets.shared_partition_sampler import ExampleSequences
 from raysim._clients.neural_network.functional_call import NetworkFunction
-from raysim._clients.round_plan import PerClientOverrides, Shards
 from raysim._clients.work_counts import ExtraWork
 from raysim._clients.worker import ClientWorker
-from raysim._core.local_training import Local
+from raysim._core.local_training_settings import Local
 from raysim._core.plugin import ConfigError
 
 Given = tuple[Tensor, Tensor | None]

@@ -19,7 +19,7 @@ import torch
 from torch import Tensor, nn
 
 from raysim._clients.client_state import ClientState
-from raysim._clients.user_training.client_loss import Received
+from raysim._clients.user_training.client_loss_on_module import Received
 from raysim._core.plugin import ConfigError, shown
 
 LENGTH = "own state"

@@ -19,7 +19,7 @@ from raysim._clients.neural_network.buffers_and_frozen_weights import (
     is_float32_representable,
     view_complex_as_real,
 )
-from raysim._clients.neural_network.copying import (
+from raysim._clients.neural_network.copy_network import (
     copy_sharing_parameters,
     mode_switch_uses_weights,
     move_network,
@@ -28,7 +28,7 @@ from raysim._clients.neural_network.copying import (
 from raysim._clients.neural_network.functional_call import NetworkFunction, get_parameter_or_buffer
 from raysim._clients.neural_network.train_eval_modes import enter_train_mode
 from raysim._clients.user_training import generator_seeding
-from raysim._clients.user_training.quick_copy import make_module_copier
+from raysim._clients.user_training.fast_network_copy import make_module_copier
 from raysim._core.machine.torch_internals import Norm
 from raysim._core.plugin import ConfigError
 from raysim._core.warning_categories import TrainingWarning

@@ -10,7 +10,7 @@ import numpy as np
 from torch import Tensor
 from torch.utils import data as torch_data
 
-from raysim._clients.user_training.loader import Shuffled, StoredItems
+from raysim._clients.user_training.client_dataloader import Shuffled, StoredItems
 from raysim._core.user_code import traversal
 from raysim._core.user_code.traversal import CONTAINERS, PLAIN
 

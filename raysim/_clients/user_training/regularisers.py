@@ -15,7 +15,7 @@ from torch.optim.optimizer import register_optimizer_step_post_hook, register_op
 from raysim._clients.neural_network.buffers_and_frozen_weights import cast_from_float32, view_complex_as_real
 from raysim._clients.regularisers import Pull, Shift, Term
 from raysim._clients.user_training.client_modules import ClientModuleFactory
-from raysim._clients.user_training.copied_parameters import CopiedParameterMap
+from raysim._clients.user_training.match_copied_parameters import CopiedParameterMap
 from raysim._core.plugin import ConfigError
 
 Chosen = dict[int, Tensor]

@@ -13,12 +13,12 @@ from torch import Tensor, nn
 from torch.optim.lr_scheduler import ReduceLROnPlateau
 
 from raysim._clients.neural_network.functional_call import NetworkFunction
-from raysim._clients.training.local_training import LocalStep
+from raysim._clients.training.training_inputs_and_result import LocalStep
 from raysim._clients.user_training.client_context import Client
 from raysim._clients.user_training.regularisers import ClientRegularisers
-from raysim._core.local_training import Local
+from raysim._core.local_training_settings import Local
 from raysim._core.plugin import ConfigError, shown
-from raysim._core.user_training import OwnOptimizer
+from raysim._core.user_training_components import OwnOptimizer
 
 
 class TorchOptimizerLoop:

@@ -11,14 +11,14 @@ import warnings
 import numpy as np
 from torch import Tensor, nn
 
-from raysim._clients.hardware import global_generators
-from raysim._clients.neural_network.checks.errors import equal
-from raysim._clients.neural_network.checks.model_loss import warn_if_loss_not_mean
+from raysim._clients.hardware import global_random_generators
+from raysim._clients.neural_network.array_to_tensor import as_tensor
+from raysim._clients.neural_network.checks.explain_layer_errors import equal
+from raysim._clients.neural_network.checks.model_computes_loss import warn_if_loss_not_mean
 from raysim._clients.neural_network.checks.plain_pytorch_steps import PyTorchReference, StepBatch
-from raysim._clients.neural_network.copying import copy_network
+from raysim._clients.neural_network.copy_network import copy_network
 from raysim._clients.neural_network.functional_call import NetworkFunction, perturbed_parameters
 from raysim._clients.neural_network.layers.cuda_to_cpu import WithoutGpu
-from raysim._clients.neural_network.tensors import as_tensor
 from raysim._clients.user_training import generator_seeding
 from raysim._core import streams
 from raysim._core.interfaces import Dataset
@@ -76,7 +76,7 @@ def _try_gradient(plain: PyTorchReference, x_P: Tensor, step: StepBatch) -> list
     try:
         with (
             warnings.catch_warnings(),
-            global_generators.seed_generators_inside("audit"),
+            global_random_generators.seed_generators_inside("audit"),
             generator_seeding.seed_generators(held, streams.key(0)),
         ):
             warnings.simplefilter("ignore")

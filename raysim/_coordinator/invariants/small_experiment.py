@@ -13,34 +13,34 @@ from typing import Any
 import numpy as np
 import torch
 
-from raysim._clients.hardware import global_generators
-from raysim._clients.hardware.gpu_choice import training_flops
+from raysim._clients.hardware import global_random_generators
+from raysim._clients.hardware.gpu_or_cpu_choice import training_flops
 from raysim._clients.hardware.threads import threads
 from raysim._clients.hardware.torch_defaults import use_torch_defaults
 from raysim._clients.neural_network.buffers_and_frozen_weights import ExtraStateTensors
-from raysim._clients.rows.row_store import ClientRowStore
-from raysim._coordinator import restarts
+from raysim._clients.rows.client_state_store import ClientRowStore
+from raysim._coordinator import restart_on_changed_buffers
 from raysim._coordinator.invariants.compare_runs import (
     MODEL,
     Observed,
     metric_histories,
     perturb_initial_model,
 )
-from raysim._coordinator.invariants.run_rounds import RoundsResult, Watch, run_all_rounds
+from raysim._coordinator.invariants.run_without_evaluation import RoundsResult, Watch, run_all_rounds
 from raysim._coordinator.preparation.preparation_cache import PreparationCache
 from raysim._coordinator.prepare import PreparedExperiment, prepare
-from raysim._coordinator.rounds.unused_settings import check_for_unused_settings
+from raysim._coordinator.rounds.unused_setting_warnings import check_for_unused_settings
 from raysim._coordinator.worker_group import LocalWorkerGroup
 from raysim._core import streams
 from raysim._core.interfaces import Dataset, Partition
 from raysim._core.placement import Placement
 from raysim._core.plugin import ConfigError, DataError
-from raysim._core.server import Server
-from raysim._core.user_code.saved_variables import SavedVariables
+from raysim._core.server_state import Server
+from raysim._core.user_code.save_and_restore_variables import SavedVariables
 from raysim._exchange.channel.async_arrivals import Arrivals
-from raysim._exchange.channel.clients import Clients
-from raysim._exchange.channel.exchange import Exchange, Partial
-from raysim._exchange.evaluation.evaluation import Evaluation
+from raysim._exchange.channel.clients_api import Clients
+from raysim._exchange.channel.requests_and_replies import Exchange, Partial
+from raysim._exchange.evaluation.evaluation_settings import Evaluation
 from raysim._experiment.simulation import Simulation
 from raysim.data.partitions import IID
 from raysim.data.partitions.shared import find_shared_partition
@@ -132,7 +132,7 @@ def suppress_side_effects(variables: SavedVariables) -> Iterator[None]:
         stack.enter_context(contextlib.redirect_stdout(io.StringIO()))
         stack.enter_context(warnings.catch_warnings())
         warnings.simplefilter("ignore")
-        stack.enter_context(global_generators.restore_generators_on_exit(locked=False))
+        stack.enter_context(global_random_generators.restore_generators_on_exit(locked=False))
         stack.enter_context(PreparationCache().active())
         stack.enter_context(use_torch_defaults())
         stack.enter_context(threads(1))
@@ -175,7 +175,7 @@ class SmallExperiment:
         self.variables = variables
         self.level = 0
         self._most_flops = most_flops
-        restarts.retry_on_new_shared_state(self._prepare_and_run_baseline)
+        restart_on_changed_buffers.retry_on_new_shared_state(self._prepare_and_run_baseline)
 
     def _prepare_and_run_baseline(self, found: ExtraStateTensors) -> None:
         self._found = found

@@ -18,19 +18,22 @@ import numpy as np
 from safetensors.numpy import load_file, save_file
 
 from raysim._clients.neural_network import torch_generator
-from raysim._coordinator.legacy.format_4_privacy import format_4_privacy_bugs
-from raysim._coordinator.legacy.format_4_training import format_4_metric_bugs, format_4_training_bugs
-from raysim._coordinator.legacy.format_5_clients import format_5_client_matching_bugs, format_5_user_code_bugs
-from raysim._coordinator.legacy.format_5_rules import format_5_rule_bugs
-from raysim._coordinator.legacy.format_6_clients import format_6_bugs
-from raysim._coordinator.legacy.format_7_user_components import format_7_bugs
-from raysim._coordinator.legacy.reader_corrections import format_4_augmentation_bugs
+from raysim._coordinator.legacy.data_reader_bugs import format_4_augmentation_bugs
+from raysim._coordinator.legacy.format_4_privacy_bugs import format_4_privacy_bugs
+from raysim._coordinator.legacy.format_4_training_bugs import format_4_metric_bugs, format_4_training_bugs
+from raysim._coordinator.legacy.format_5_client_bugs import (
+    format_5_client_matching_bugs,
+    format_5_user_code_bugs,
+)
+from raysim._coordinator.legacy.format_5_rule_bugs import format_5_rule_bugs
+from raysim._coordinator.legacy.format_6_client_bugs import format_6_bugs
+from raysim._coordinator.legacy.format_7_user_component_bugs import format_7_bugs
 from raysim._core import streams
 from raysim._core.losses import Standardized
 from raysim._core.plugin import Plugin
 from raysim._core.traits import get_component_trait
-from raysim._core.user_code.bytecode import names_referenced_by
-from raysim._core.user_code.saved_variables import SavedVariables
+from raysim._core.user_code.names_in_bytecode import names_referenced_by
+from raysim._core.user_code.save_and_restore_variables import SavedVariables
 from raysim._core.warning_categories import ReproducibilityWarning
 from raysim._exchange.channel.sign_abstention import innermost_compressor
 from raysim._exchange.rule import Rule

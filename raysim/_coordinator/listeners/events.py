@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager
 from typing import TYPE_CHECKING, Any
 
-from raysim._core.machine.child_processes import reset_sigterm_after_fork
+from raysim._core.machine.child_sigterm_reset import reset_sigterm_after_fork
 from raysim._report.events import STOP, Event, Listener, Warned
 
 if TYPE_CHECKING:

@@ -19,15 +19,15 @@ from queue import SimpleQueue
 from typing import TYPE_CHECKING, Any
 
 from raysim._coordinator.listeners.events import Watch
-from raysim._core.files.file_systems import reason
+from raysim._core.files.fsspec_storage import reason
 from raysim._core.plugin import ConfigError
 from raysim._core.warning_categories import InfrastructureWarning, WarningRecord
-from raysim._experiment.config.fields import flat
+from raysim._experiment.config.list_fields import flat
 from raysim._experiment.config.yaml_text import read_yaml
 from raysim._experiment.result import run_name
 from raysim._experiment.storage import file_io, manifest, provenance
 from raysim._report.events import Evaluated, Event, Listener, Resumed, Warned
-from raysim._report.plots import plot_run_overview
+from raysim._report.learning_curves import plot_run_overview
 from raysim._report.result_protocol import EndedRun
 from raysim.loggers.logger import Logger, LoggerRun, Row, RunInfo
 

@@ -13,11 +13,11 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 from urllib.parse import quote
 
-from raysim._clients.hardware.allocator import resident
+from raysim._clients.hardware.malloc_tuning import resident
 from raysim._report.events import Ended, Evaluated, Event, Listener, Ready, Resumed, RoundDone
 
 if TYPE_CHECKING:
-    from raysim._coordinator.outcome import RunningTotals
+    from raysim._coordinator.run_outcome import RunningTotals
 
 ASCII = "".join(map(chr, range(32, 127)))  # Ray allows no other characters in tags: "é" becomes "%C3%A9"
 PERIOD = 1.0  # minimum seconds between updates, since there may be thousands of rounds per second

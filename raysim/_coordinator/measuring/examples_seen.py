@@ -12,9 +12,9 @@ from collections import defaultdict
 import numpy as np
 
 from raysim._clients.work_counts import EXAMPLES, Work, count_examples_in_steps
-from raysim._core.local_training import Local
+from raysim._core.local_training_settings import Local
 from raysim._exchange.channel.async_arrivals import Arrivals
-from raysim._exchange.channel.clients import Clients
+from raysim._exchange.channel.clients_api import Clients
 
 
 def examples_seen(clients: Clients | Arrivals, local: Local, sizes_N: np.ndarray) -> int:

@@ -8,9 +8,9 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from raysim._clients.hardware import global_generators
+from raysim._clients.hardware import global_random_generators
+from raysim._clients.neural_network.array_to_tensor import as_tensor
 from raysim._clients.neural_network.functional_call import NetworkFunction
-from raysim._clients.neural_network.tensors import as_tensor
 from raysim._core.losses import HIDDEN, CrossEntropy, MarkedCrossEntropy, SquaredError, Standardized
 from raysim._core.machine.torch_internals import Norm
 from raysim._core.traits import get_component_trait
@@ -95,7 +95,7 @@ def has_cross_example_dependence(prepared: PreparedExperiment) -> bool:
     x_P = _perturbed_weights(network)
     outputs = []
     for rows in ([0, middle, last], [middle] * 3):
-        with global_generators.seed_generators_inside("across examples"), torch.no_grad():
+        with global_random_generators.seed_generators_inside("across examples"), torch.no_grad():
             out_n = network.eval_outputs(x_P, as_tensor(data.x_test[rows]))
         outputs.append(out_n[1].float())
     is_coarse = any(p.dtype.itemsize < 4 for p in network.module.parameters())
@@ -106,7 +106,7 @@ def has_cross_example_dependence(prepared: PreparedExperiment) -> bool:
 def _perturbed_weights(network: NetworkFunction) -> Tensor:
     """Return a row near the initial one. A layer that begins at zero would hide what comes before it."""
     x_P = network.initial().clone()
-    with global_generators.seed_generators_inside("across examples"):
+    with global_random_generators.seed_generators_inside("across examples"):
         parameters_P = x_P[: network.P - network.statistics]
         parameters_P.add_(torch.randn_like(parameters_P), alpha=0.01)
     return x_P

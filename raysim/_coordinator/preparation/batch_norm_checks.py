@@ -9,9 +9,9 @@ from typing import TYPE_CHECKING
 import numpy as np
 import torch
 
+from raysim._clients.client_blocks import Shards
+from raysim._clients.neural_network.array_to_tensor import as_tensor
 from raysim._clients.neural_network.functional_call import NetworkFunction
-from raysim._clients.neural_network.tensors import as_tensor
-from raysim._clients.round_plan import Shards
 from raysim._core import streams
 from raysim._core.interfaces import Dataset
 from raysim._core.plugin import ConfigError

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from raysim._clients.backends.block_size import idle_actor_advice
-from raysim._clients.hardware.gpu_choice import is_gpu_worthwhile
-from raysim._coordinator.preparation.device import (
+from raysim._clients.hardware.gpu_or_cpu_choice import is_gpu_worthwhile
+from raysim._coordinator.preparation.choose_device import (
     count_available_gpus,
     gpu_sharing_advice,
     has_usable_gpu,

@@ -6,7 +6,7 @@ import torch
 from torch import Tensor, nn
 
 from raysim._clients.neural_network import buffers_and_frozen_weights, torch_generator
-from raysim._clients.neural_network.copying import copy_network
+from raysim._clients.neural_network.copy_network import copy_network
 from raysim._coordinator.prepare import PreparedExperiment
 from raysim._core import streams
 from raysim._core.plugin import ConfigError

@@ -15,9 +15,9 @@ from raysim._clients.datasets.file_array import FileArray
 from raysim._clients.neural_network.functional_call import NetworkFunction
 from raysim._clients.rows.personal_layers import make_row_layout
 from raysim._core.interfaces import Dataset
-from raysim._core.machine import large_vectors
-from raysim._core.optimizer import Optimizer
+from raysim._core.machine import mmap_tensor_pool
 from raysim._core.optimizer_calls import state_size_per_client
+from raysim._core.optimizer_interface import Optimizer
 from raysim._exchange.experiment_protocol import Experiment
 from raysim._exchange.rule import Rule
 
@@ -92,7 +92,7 @@ def _count_server_vectors(rule: Rule, P: int) -> tuple[float, float]:
         return 1, 2
     if not isinstance(optimizer, Optimizer):  # other rules are taken to keep a momentum
         return 2, 3
-    state_rows = state_size_per_client(optimizer, large_vectors.zeros(torch.empty(0), (P,))) / P
+    state_rows = state_size_per_client(optimizer, mmap_tensor_pool.zeros(torch.empty(0), (P,))) / P
     return 1 + state_rows, 3 + state_rows
 
 

@@ -13,14 +13,14 @@ from torch import nn
 from raysim._clients.hardware import memory_estimate
 from raysim._clients.hardware.network_size import Size
 from raysim._clients.neural_network import torch_generator
-from raysim._clients.neural_network.checks.trial_step import sample_check_examples
+from raysim._clients.neural_network.checks.trial_training_step import sample_check_examples
 from raysim._clients.neural_network.functional_call import NetworkFunction, count_activations
 from raysim._coordinator.preparation.memory_sizes import LIBRARIES, PROCESS
 from raysim._core import streams
 from raysim._core.interfaces import Dataset, Model
-from raysim._core.local_training import Local
+from raysim._core.local_training_settings import Local
 from raysim._core.losses import CrossEntropy
-from raysim._core.machine import large_vectors
+from raysim._core.machine import mmap_tensor_pool
 from raysim._core.traits import get_component_trait
 from raysim._core.warning_categories import PerformanceWarning
 from raysim.models.custom import has_user_network
@@ -35,9 +35,9 @@ SHORTENED = 32
 
 def require_memory_for_checks(outputs: int, size: Size) -> None:
     """Refuse a large network if its checks alone would pass the memory: a job would be killed without a reason."""
-    if size.nbytes >= large_vectors.LARGE:
+    if size.nbytes >= mmap_tensor_pool.LARGE:
         checks = LIBRARIES + PROCESS + 4.0 * size.trained * CHECKS
-        needed = max(size.nbytes, checks / ERROR if 4 * size.trained >= large_vectors.LARGE else 0)
+        needed = max(size.nbytes, checks / ERROR if 4 * size.trained >= mmap_tensor_pool.LARGE else 0)
         advice = "Use a smaller network, or more memory."
         memory_estimate.require_enough_memory(
             f"This run, with {outputs:,} outputs and {size.parameters:,} parameters,", needed, advice
@@ -61,7 +61,7 @@ def require_memory_for_test_windows(model: Model, module: nn.Module, dataset: Da
     each = max(
         memory_estimate.output_bytes_per_example(dataset), 3 * 4 * _count_attention_scores(model, dataset)
     )  # also masked, and as shares
-    if each >= large_vectors.LARGE:
+    if each >= mmap_tensor_pool.LARGE:
         number = len(sample_check_examples(dataset)[0])
         what = f"Checking the network on {_format_example_count(dataset, number)}"
         memory_estimate.require_enough_memory(what, float(number) * each, "Use a smaller length.")
@@ -137,7 +137,7 @@ def warn_if_step_exceeds_memory(network: NetworkFunction, dataset: Dataset, loca
 def _has_large_logits(dataset: Dataset, local: Local, batch: int) -> bool:
     """Return whether a step has many logits at once. DP-SGD computes in pieces, and so may a user's function."""
     whole = isinstance(dataset.loss, CrossEntropy) and not local.privacy and not local.train
-    return whole and batch * memory_estimate.output_bytes_per_example(dataset) >= large_vectors.LARGE
+    return whole and batch * memory_estimate.output_bytes_per_example(dataset) >= mmap_tensor_pool.LARGE
 
 
 def _memory_saving_advice(batch: int) -> str:

@@ -10,9 +10,9 @@ import math
 import warnings
 from typing import NamedTuple
 
+from raysim._clients.client_blocks import number_of_blocks
 from raysim._clients.datasets.evaluation_sets import evaluation_chunk_size
 from raysim._clients.hardware import memory_estimate
-from raysim._clients.round_plan import number_of_blocks
 from raysim._coordinator.preparation.memory_sizes import LIBRARIES, PROCESS, RAY
 from raysim._coordinator.preparation.minimum_memory import CHECKS, ERROR, estimate_step_bytes
 from raysim._coordinator.prepare import PreparedExperiment

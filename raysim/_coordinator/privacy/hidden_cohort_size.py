@@ -8,9 +8,9 @@ from typing import Any
 
 import numpy as np
 
-from raysim._exchange.channel.clients import Clients
-from raysim._exchange.channel.exchange import Exchange, Partial, result_as_tuple
-from raysim._exchange.channel.transforms import Compressor
+from raysim._exchange.channel.clients_api import Clients
+from raysim._exchange.channel.requests_and_replies import Exchange, Partial, result_as_tuple
+from raysim._exchange.channel.transform_base_classes import Compressor
 
 
 class SecretCohort(Clients):

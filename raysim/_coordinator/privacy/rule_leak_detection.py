@@ -8,8 +8,7 @@ from collections.abc import Iterator
 from typing import Any
 
 from raysim._exchange.channel.async_arrivals import Arrivals
-from raysim._exchange.channel.clients import Clients
-from raysim._exchange.channel.exchange import name_of
+from raysim._exchange.channel.clients_api import Clients
 from raysim._exchange.channel.privacy_read_tracking import (
     BOTH,
     EPSILON,
@@ -17,6 +16,7 @@ from raysim._exchange.channel.privacy_read_tracking import (
     epsilons_voided_by_report,
     proxy_attribute_reads,
 )
+from raysim._exchange.channel.requests_and_replies import name_of
 from raysim._exchange.rule import Rule
 from raysim.rules.client_models import looked_at
 from raysim.rules.fedexp import LENGTH, FedExP

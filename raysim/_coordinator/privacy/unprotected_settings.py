@@ -7,12 +7,12 @@ from typing import TYPE_CHECKING
 
 import numpy as np
 
-from raysim._clients.hardware.global_generators import contains_user_code
+from raysim._clients.hardware.global_random_generators import contains_user_code
 from raysim._clients.optimizer_formulas import has_variable_pass_count
 from raysim._core.traits import get_component_trait
 from raysim._exchange.channel.privacy_read_tracking import EPSILON, EXAMPLE_EPSILON
 from raysim._exchange.channel.sign_abstention import with_default_abstention
-from raysim._exchange.channel.transforms import Compressor, Transform
+from raysim._exchange.channel.transform_base_classes import Compressor, Transform
 from raysim._experiment.simulation import load_unpartitioned_data
 from raysim._report.headline_metric import has_only_client_test_data, personalised_column_if_needed
 from raysim.data.partitions.partitioner import OwnPartitioner, Partitioner

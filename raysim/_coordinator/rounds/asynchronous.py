@@ -9,16 +9,16 @@ import torch
 from torch import Tensor
 
 from raysim._clients.broadcast_table import Table
-from raysim._clients.round_plan import PerClientOverrides, plan_async_round
+from raysim._clients.client_blocks import PerClientOverrides, plan_async_round
 from raysim._clients.work_counts import Work
 from raysim._coordinator.prepare import PreparedExperiment
-from raysim._coordinator.rounds.first_message import FirstMessageCost
-from raysim._coordinator.rounds.rounds import RoundScheduler
-from raysim._core.server import FlightState, Server
+from raysim._coordinator.rounds.measure_first_message import FirstMessageCost
+from raysim._coordinator.rounds.round_scheduler import RoundScheduler
+from raysim._core.server_state import FlightState, Server
 from raysim._exchange.channel.async_arrivals import Arrivals
-from raysim._exchange.channel.clients import Clients
-from raysim._exchange.channel.exchange import Exchange, WorkerGroup
-from raysim._exchange.channel.transforms import activation_change_rounds
+from raysim._exchange.channel.clients_api import Clients
+from raysim._exchange.channel.requests_and_replies import Exchange, WorkerGroup
+from raysim._exchange.channel.transform_base_classes import activation_change_rounds
 from raysim._exchange.clock.base_classes import require_time
 from raysim._exchange.clock.client_times import ClientTimes
 from raysim._exchange.clock.in_flight_clients import AGAIN, ClientTasks, InFlightQueue

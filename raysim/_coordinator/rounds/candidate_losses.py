@@ -14,12 +14,12 @@ from raysim._clients.work_counts import Work
 from raysim._coordinator.prepare import PreparedExperiment
 from raysim._core.client_kinds import Kind
 from raysim._core.plugin import ConfigError
-from raysim._core.server import Server
+from raysim._core.server_state import Server
 from raysim._core.traits import get_component_trait
-from raysim._exchange.channel.channel import Message
-from raysim._exchange.channel.clients import Clients
-from raysim._exchange.channel.encoding import FLOAT
-from raysim._exchange.channel.exchange import WorkerGroup
+from raysim._exchange.channel.clients_api import Clients
+from raysim._exchange.channel.message_bit_packing import FLOAT
+from raysim._exchange.channel.requests_and_replies import WorkerGroup
+from raysim._exchange.channel.transform_pipeline import Message
 from raysim._exchange.clock.round_clock import RoundClock, Span
 
 

@@ -4,7 +4,7 @@ experiment.yaml      the experiment with every field, and the versions that ran 
 run.json             the run's status, and digests of its files (see _experiment/storage/manifest.py)
 model.json           names and shapes of the parameters
 data_notes.json      what was done to the data, if their class reports that
-data_outline.json    shapes of the examples, and sizes and names of the clients (see storage/data_outline.py)
+data_outline.json    shapes of the examples, and sizes and names of the clients (see storage/data_metadata.py)
 owner.json           the process that writes here (see _experiment/storage/folder_lock.py)
 metrics.jsonl        a line for each evaluated round
 metrics.parquet      the same as a table, at the end
@@ -34,21 +34,22 @@ from pyarrow import ArrowException
 
 from raysim import old_names
 from raysim._clients.hardware import hardware_fingerprint
-from raysim._clients.hardware.allocator import release_freed_memory
+from raysim._clients.hardware.malloc_tuning import release_freed_memory
 from raysim._clients.neural_network.buffers_and_frozen_weights import special_dtype_keys
 from raysim._coordinator.legacy import corrections
 from raysim._coordinator.listeners import heartbeat
 from raysim._coordinator.preparation import preparation_cache
-from raysim._coordinator.run_folder import resuming
-from raysim._core.files.file_systems import StorageError, reason, storage_error_advice
-from raysim._core.files.folder_names import command
+from raysim._coordinator.run_folder import resume_checks
+from raysim._core.files.check_folder_names import command
+from raysim._core.files.fsspec_storage import StorageError, reason, storage_error_advice
 from raysim._core.plugin import ConfigError
-from raysim._core.server import Server
+from raysim._core.server_state import Server
 from raysim._core.warning_categories import InfrastructureWarning
-from raysim._experiment.stopping import Ending, written
-from raysim._experiment.storage import checkpoint, file_io, folder_lock, manifest, provenance, reading
+from raysim._experiment.stop_rules import Ending, written
+from raysim._experiment.storage import checkpoint, file_io, folder_lock, manifest, provenance, read_run_folder
 from raysim._experiment.storage.checkpoint import Checkpoint
-from raysim._experiment.storage.data_outline import data_outline_json
+from raysim._experiment.storage.client_checkpoints_at_url import RemoteRowFile
+from raysim._experiment.storage.data_metadata import data_outline_json
 from raysim._experiment.storage.manifest import (
     CLIENTS,
     COHORTS,
@@ -62,7 +63,6 @@ from raysim._experiment.storage.manifest import (
     Origin,
     Row,
 )
-from raysim._experiment.storage.remote_rows import RemoteRowFile
 from raysim._report.events import Ended, Evaluated, Event, Listener, RoundDone, Saved
 from raysim._report.headline_metric import is_personalised_run
 
@@ -71,8 +71,8 @@ if TYPE_CHECKING:
     from pandas import DataFrame
 
     from raysim._coordinator.listeners.events import EventLog
-    from raysim._coordinator.outcome import RunningTotals
     from raysim._coordinator.prepare import PreparedExperiment
+    from raysim._coordinator.run_outcome import RunningTotals
     from raysim._coordinator.worker_group import RunWorkerGroup
     from raysim._experiment.simulation import Simulation
 
@@ -272,7 +272,9 @@ class RunFolder(RunRecord):
             folders = checkpoint.checkpoint_folders(
                 self.root, self.path, rows=not simulation.placement.actors
             )
-            self.last, self._unusable = resuming.choose_checkpoint(folders, self.path, simulation, self.place)
+            self.last, self._unusable = resume_checks.choose_checkpoint(
+                folders, self.path, simulation, self.place
+            )
             for name, digests in manifest.listed_file_digests(self.path).items():
                 current = manifest.file_digest(file_io.content(self.path, name) or b"")
                 self._files[name] = [current] if current in digests else digests
@@ -316,7 +318,7 @@ class RunFolder(RunRecord):
             data = preparation_cache.get_or_make("fingerprints", prepared.simulation, digest)
             self._origin = provenance.origin_of(prepared.simulation, prepared.setup, data=data)
             return
-        self._origin = resuming.load_and_verify_run_origin(self.place, self.path, self.last, prepared)
+        self._origin = resume_checks.load_and_verify_run_origin(self.place, self.path, self.last, prepared)
         if self.last:
             self.last = corrections.upgrade_checkpoint(self.last, prepared, self.place)
 
@@ -331,7 +333,7 @@ class RunFolder(RunRecord):
                 if not self.upload:
                     raise
                 folders = checkpoint.checkpoint_folders(self.root, self.path)
-                last, self._unusable = resuming.choose_checkpoint(
+                last, self._unusable = resume_checks.choose_checkpoint(
                     folders, self.path, run.simulation, self.place
                 )
                 self.last = last and corrections.upgrade_checkpoint(last, run.prepared, self.place)
@@ -341,7 +343,7 @@ class RunFolder(RunRecord):
         """Cut the folder back to the last checkpoint; return the metrics and the results by client up to it."""
         gpus = hardware_fingerprint.gpu_run_fingerprint(run.worker_group.kernels, run.simulation.execution)
         if self.resume:
-            resuming.warn_of_changed_gpus(self.place, self._origin, gpus)
+            resume_checks.warn_of_changed_gpus(self.place, self._origin, gpus)
         else:
             self._origin["machine"] |= gpus
         saved = self.last.manifest if self.last else {}
@@ -354,7 +356,11 @@ class RunFolder(RunRecord):
         self._unusable, self._metrics = [], manifest.MetricsDigest()
         with self._guard_write(METRICS) as file:
             file_io.write(file, "".join(map(self._metrics.add, rows)))
-        tables = reading.read_clients(self.path, saved["round"], saved.get("client_rows", 0)) if saved else []
+        tables = (
+            read_run_folder.read_clients(self.path, saved["round"], saved.get("client_rows", 0))
+            if saved
+            else []
+        )
         if not saved:
             self._write_model_and_data_info(run.prepared)
         self._client_tables, self._cohort_rows, run.cohorts = len(tables), saved.get("cohort_rows", 0), []

@@ -10,7 +10,7 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from raysim._core.by_client_name import Named
+from raysim._core.values_by_client_name import Named
 
 
 def values_equal(a: Any, b: Any) -> bool:

@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
-from raysim._core.files.suffixes import case_insensitive_glob
+from raysim._core.files.case_insensitive_suffixes import case_insensitive_glob
 from raysim._core.plugin import ConfigError
 
 

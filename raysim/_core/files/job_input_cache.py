@@ -49,7 +49,7 @@ class JobInputCache:
 
     def __init__(self, folder: Path, files: Iterable[Path]) -> None:
         # It imports torch, which a job that waits for its cluster must not load.
-        from raysim._core.files.shared_arrays import SharedArrayFile
+        from raysim._core.files.memory_mapped_pickling import SharedArrayFile
 
         self.folder = folder
         self.arrays = SharedArrayFile()

@@ -10,7 +10,7 @@ from contextvars import ContextVar
 from pathlib import Path
 from typing import Any, ParamSpec, TypeVar
 
-from raysim._core.files.file_paths import require_existing_file
+from raysim._core.files.path_fields import require_existing_file
 
 P = ParamSpec("P")
 T = TypeVar("T")

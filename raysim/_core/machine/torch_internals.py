@@ -1,6 +1,6 @@
 """The private names of torch that raysim uses. ``torch._foreach_*`` are in its manual, and not listed."""
 
-from raysim._core.machine.private_names import LazyPrivateImports
+from raysim._core.machine.private_api_lookup import LazyPrivateImports
 
 _PATHS = {
     "BatchNorm": "torch.nn.modules.batchnorm:_BatchNorm",

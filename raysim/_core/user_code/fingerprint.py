@@ -2,8 +2,8 @@
 
 ``fingerprint`` returns a few words and a digest, such as ``float32[60, 6] 1f0c9a...`` or ``mine.net code:77b2e0...``.
 This is a stored format, so what it covers is fixed: a function's code, its closure, and the global variables that it
-names. ``code_record.py`` adds all else that the code can reach. Code of Python, raysim and installed packages counts by
-name, so that updating a package changes nothing.
+names. ``code_digests.py`` adds all else that the code can reach. Code of Python, raysim and installed packages counts
+by name, so that updating a package changes nothing.
 
 Functions are digested by their byte code, constants and names, because that is the code that runs. Source text would
 let changed code resume: it is read from the file, which may have been edited since the import, and two lambdas on one
@@ -30,10 +30,10 @@ from typing import Any, TypeVar
 import numpy as np
 import torch
 
-from raysim._core.by_client_name import Named
 from raysim._core.legacy import module_names
-from raysim._core.user_code.bytecode import nested_code_objects
 from raysim._core.user_code.import_paths import is_own
+from raysim._core.user_code.names_in_bytecode import nested_code_objects
+from raysim._core.values_by_client_name import Named
 
 T = TypeVar("T")
 

@@ -20,7 +20,7 @@ from pathlib import Path
 from types import ModuleType
 from typing import Any
 
-from raysim._core.machine import open_files
+from raysim._core.machine import flush_open_files
 from raysim._core.plugin import ConfigError, shown
 from raysim._core.warning_categories import ReproducibilityWarning
 
@@ -122,7 +122,7 @@ def import_by_path(path: str, where: str) -> Any:
         else _add_module_to_sys_path(place, where)
     )
     if is_command():
-        open_files.register_flush_at_exit()
+        flush_open_files.register_flush_at_exit()
     thing: Any = _import_or_explain(module, where)
     _warn_if_edited_after_import(thing)
     for part in name.split("."):

@@ -25,8 +25,8 @@ from torch import Tensor
 from torch.utils.data import DataLoader
 
 from raysim._core.callable_components import Called
-from raysim._core.user_code.bytecode import DottedNameAccess, names_referenced_by
 from raysim._core.user_code.import_paths import is_own
+from raysim._core.user_code.names_in_bytecode import DottedNameAccess, names_referenced_by
 from raysim._core.user_code.user_modules import (
     absolute_module_name,
     import_if_user_module,

@@ -13,11 +13,11 @@ import torch
 from torch import Tensor
 
 from raysim._clients.broadcast_table import LazyTable, Table
-from raysim._clients.rows.sent_updates import cosine
+from raysim._clients.rows.recorded_updates import cosine
 from raysim._core import streams
-from raysim._core.server import ClockState, Server
+from raysim._core.server_state import ClockState, Server
 from raysim._core.warning_categories import TrainingWarning
-from raysim._exchange.channel.clients import Clients
+from raysim._exchange.channel.clients_api import Clients
 from raysim._exchange.channel.message_recorder import COMPARED
 from raysim._exchange.channel.round_ledger import RoundLedger
 from raysim._exchange.clock.in_flight_clients import (

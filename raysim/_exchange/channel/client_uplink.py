@@ -14,13 +14,13 @@ from raysim._clients.broadcast_table import Table
 from raysim._clients.cohort import Cohort
 from raysim._core.plugin import ConfigError
 from raysim._core.warning_categories import UnusedFieldWarning
-from raysim._exchange.channel.encoding import FLOAT
-from raysim._exchange.channel.exchange import Exchange, name_of, result_as_tuple
-from raysim._exchange.channel.named_shapes import NamedShapes
+from raysim._exchange.channel.message_bit_packing import FLOAT
+from raysim._exchange.channel.parameter_shapes import NamedShapes
+from raysim._exchange.channel.requests_and_replies import Exchange, name_of, result_as_tuple
 from raysim._exchange.channel.round_ledger import OF_STAGE
-from raysim._exchange.channel.sender import Sender
+from raysim._exchange.channel.sender_state import Sender
 from raysim._exchange.channel.sparse_mean import OverSenders
-from raysim._exchange.channel.transforms import Transform
+from raysim._exchange.channel.transform_base_classes import Transform
 
 Known = list[dict[str, Tensor]]
 """The values that the server has announced for each transform."""

@@ -14,18 +14,18 @@ import torch
 from torch import Tensor
 
 from raysim._clients.broadcast_table import Table
-from raysim._clients.round_plan import RoundPlan
+from raysim._clients.client_blocks import RoundPlan
 from raysim._core import streams
-from raysim._core.server import ServerState
+from raysim._core.server_state import ServerState
 from raysim._exchange.channel.at_server.downlink import Downlink
 from raysim._exchange.channel.at_server.uplink import Uplink
-from raysim._exchange.channel.channel import Channel
-from raysim._exchange.channel.encoding import FLOAT
-from raysim._exchange.channel.exchange import Exchange, Partial
-from raysim._exchange.channel.sender import Sender
+from raysim._exchange.channel.message_bit_packing import FLOAT
+from raysim._exchange.channel.requests_and_replies import Exchange, Partial
+from raysim._exchange.channel.sender_state import Sender
 from raysim._exchange.channel.sign_abstention import with_default_abstention
-from raysim._exchange.channel.transforms import Compressor
-from raysim._exchange.clock.group_clocks import GroupServerLink
+from raysim._exchange.channel.transform_base_classes import Compressor
+from raysim._exchange.channel.transform_pipeline import Channel
+from raysim._exchange.clock.group_server_clocks import GroupServerLink
 from raysim._exchange.clock.round_clock import RoundClock
 
 _UP, _DOWN = "top up.", "top down."  # prefixes of what compressors keep

@@ -10,11 +10,11 @@ import torch
 from torch import Tensor
 
 from raysim._clients.cohort import Cohort
-from raysim._clients.hardware import global_generators
-from raysim._clients.rows.sent_updates import Task
-from raysim._clients.training.local_training import weighted_sum
+from raysim._clients.hardware import global_random_generators
+from raysim._clients.rows.recorded_updates import Task
+from raysim._clients.training.training_inputs_and_result import weighted_sum
 from raysim._exchange.channel.client_uplink import sparse_mean_compressor
-from raysim._exchange.channel.exchange import Exchange, result_as_tuple
+from raysim._exchange.channel.requests_and_replies import Exchange, result_as_tuple
 
 COMPARED = ("update_norm", "cosine")
 """Names of the metrics that ``compare_with_step`` reports."""
@@ -40,9 +40,9 @@ def recorded_sum(cohort: Cohort, exchange: Exchange, weight_C: Tensor) -> Tensor
     end = cohort.begin + len(cohort)
     again = Cohort(cohort.worker, cohort.plan, cohort.begin, end, measure=True, exchange=exchange.number)
     summed = lambda: exchange.function(again, *exchange.shared, weight_C=weight_C)
-    with global_generators.restore_generators_on_exit():  # every call draws the same numbers
+    with global_random_generators.restore_generators_on_exit():  # every call draws the same numbers
         total = summed() if _may_sum_without_rows(again, exchange) else None
-    with global_generators.restore_generators_on_exit():
+    with global_random_generators.restore_generators_on_exit():
         rows = exchange.function(cohort, *exchange.shared)
     record(result_as_tuple(rows), cohort, exchange)
     if total is None and cohort.trains:
@@ -57,7 +57,9 @@ def _may_sum_without_rows(cohort: Cohort, exchange: Exchange) -> bool:
         return True
     if cohort.worker.backend_name != "fused":
         return False
-    is_unknown = global_generators.contains_user_code(exchange.function)  # it may train with other steps
+    is_unknown = global_random_generators.contains_user_code(
+        exchange.function
+    )  # it may train with other steps
     return is_unknown or cohort.worker.backend.factors(cohort.batches(0, len(cohort)), cohort.step)
 
 

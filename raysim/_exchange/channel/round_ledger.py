@@ -13,8 +13,8 @@ from raysim import old_names
 from raysim._clients.skipped_work import LOSS_STEPS, WHOLE_TRAINING
 from raysim._clients.work_counts import EXAMPLES, Work
 from raysim._core.warning_categories import TrainingWarning
-from raysim._exchange.channel.encoding import FLOAT
-from raysim._exchange.channel.exchange import Partial
+from raysim._exchange.channel.message_bit_packing import FLOAT
+from raysim._exchange.channel.requests_and_replies import Partial
 
 BITS = "message_bits"  # metric: bits that each client sent through transforms
 OF_STAGE = "report of stage "  # prefix of a transform's report; its position, a space and the name follow
@@ -65,7 +65,7 @@ class RoundLedger:
         self._loss_steps_C: np.ndarray | None = None  # see ``LOSS_STEPS``
 
     def withdraw(self, columns: tuple[str, ...], reason: str) -> None:
-        """Mark these columns of ε as invalid, if the run has them (see ``_coordinator/privacy/guarantee.py``)."""
+        """Mark these columns of ε as invalid, if the run has them (see ``epsilon_validity.py``)."""
         for column in columns:
             self.withdrawn.setdefault(column, reason)
 

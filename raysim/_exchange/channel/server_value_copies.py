@@ -9,7 +9,7 @@ import numpy as np
 from torch import Tensor
 
 from raysim._clients.broadcast_table import Table
-from raysim._core.common.nested_tensors import map_leaves
+from raysim._core.common.map_nested_tensors import map_leaves
 
 
 class ServerValueCopies:

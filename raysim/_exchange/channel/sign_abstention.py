@@ -8,8 +8,8 @@ from dataclasses import dataclass
 import torch
 from torch import Tensor
 
-from raysim._exchange.channel.sender import Sender
-from raysim._exchange.channel.transforms import Compressor, SideBySide, Transform
+from raysim._exchange.channel.sender_state import Sender
+from raysim._exchange.channel.transform_base_classes import Compressor, SideBySide, Transform
 
 
 @dataclass(frozen=True)

@@ -8,11 +8,11 @@ from dataclasses import dataclass
 import torch
 from torch import Tensor
 
-from raysim._core.machine import large_vectors
+from raysim._core.machine import mmap_tensor_pool
 from raysim._core.plugin import ConfigError
-from raysim._exchange.channel.sender import Sender
+from raysim._exchange.channel.sender_state import Sender
 from raysim._exchange.channel.sign_abstention import innermost_compressor
-from raysim._exchange.channel.transforms import Compressor, InBasis, SideBySide
+from raysim._exchange.channel.transform_base_classes import Compressor, InBasis, SideBySide
 
 
 @dataclass(frozen=True)
@@ -61,7 +61,7 @@ class OverSenders(Compressor):
                 "With OverSenders a client function must return one row as long as the model for each client. Send "
                 "other values in an exchange of their own."
             )
-        return torch.ne(parts[0], 0, out=large_vectors.empty(parts[0]))
+        return torch.ne(parts[0], 0, out=mmap_tensor_pool.empty(parts[0]))
 
     def mean(self, total_P: Tensor, senders_P: Tensor, shapes: list[torch.Size]) -> Tensor:
         """Return the mean from the sums of messages and of marks; it overwrites both."""

@@ -17,12 +17,12 @@ from raysim._clients.broadcast_table import Table
 from raysim._clients.skipped_work import SKIPPED
 from raysim._clients.work_counts import PASSES, Work
 from raysim._core.plugin import Plugin
-from raysim._core.server import Server
+from raysim._core.server_state import Server
 from raysim._core.warning_categories import ResultWarning
 from raysim._exchange.channel.at_server.downlink import iter_nested_values
-from raysim._exchange.channel.channel import Message
 from raysim._exchange.channel.client_uplink import is_significant_size
-from raysim._exchange.channel.exchange import Exchange, Partial, name_of
+from raysim._exchange.channel.requests_and_replies import Exchange, Partial, name_of
+from raysim._exchange.channel.transform_pipeline import Message
 
 PLANNED = (
     "Clients pass through the network more often than their steps declare, as in a line search or a measurement after "

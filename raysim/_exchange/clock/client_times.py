@@ -12,10 +12,10 @@ import torch
 from torch import Tensor
 
 from raysim._clients.client_kinds import Kinds
-from raysim._clients.client_names import ClientRoster
+from raysim._clients.match_client_names import ClientRoster
 from raysim._clients.work_counts import Work
 from raysim._core import streams
-from raysim._core.local_training import Local
+from raysim._core.local_training_settings import Local
 from raysim._core.plugin import ConfigError
 from raysim._core.warning_categories import TrainingWarning
 from raysim._exchange.clock.base_classes import LONGEST, NEVER, SECOND, Availability, Distribution

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from raysim._core.files.file_paths import paths_in_experiment
+from raysim._core.files.path_fields import paths_in_experiment
 from raysim._core.interfaces import RuleTraits
-from raysim._core.local_training import Local
+from raysim._core.local_training_settings import Local
 from raysim._core.plugin import ConfigError
 from raysim._core.traits import get_component_trait
 from raysim._exchange.clock.base_classes import Waiting

@@ -11,8 +11,8 @@ from typing import Annotated, Any
 import numpy as np
 from pydantic import Field
 
-from raysim._clients.client_names import ClientRoster
-from raysim._clients.hardware.global_generators import contains_user_code
+from raysim._clients.hardware.global_random_generators import contains_user_code
+from raysim._clients.match_client_names import ClientRoster
 from raysim._core.common.name_hints import with_argument_hints
 from raysim._core.plugin import ConfigError, Count, Plugin, Positive, Probability
 from raysim._core.traits import get_component_trait

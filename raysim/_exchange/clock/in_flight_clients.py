@@ -19,7 +19,7 @@ import torch
 from torch import Tensor
 
 from raysim._core.plugin import ConfigError
-from raysim._core.server import ServerState
+from raysim._core.server_state import ServerState
 from raysim._exchange.clock.async_task_sampling import TaskRandomNumbers
 from raysim._exchange.clock.base_classes import LONGEST, NEVER, SECOND, NoMoreRounds
 from raysim._exchange.clock.client_times import ClientTimes, duration_too_long_message

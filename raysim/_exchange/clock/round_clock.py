@@ -9,15 +9,15 @@ from dataclasses import replace
 import numpy as np
 import torch
 
-from raysim._clients.round_plan import RoundPlan
+from raysim._clients.client_blocks import RoundPlan
 from raysim._clients.rows.gossip_mixing import Mixing
 from raysim._clients.work_counts import Work
-from raysim._core.server import ClockState, ServerState
+from raysim._core.server_state import ClockState, ServerState
 from raysim._exchange.clock.base_classes import SECOND
 from raysim._exchange.clock.client_times import ClientTimes, to_nanoseconds
-from raysim._exchange.clock.collectives import CollectiveCost
 from raysim._exchange.clock.devices import bandwidth_column_name
-from raysim._exchange.clock.group_clocks import GroupClocks
+from raysim._exchange.clock.group_server_clocks import GroupClocks
+from raysim._exchange.clock.ring_collective_times import CollectiveCost
 from raysim._exchange.clock.server_link import contention_delays
 
 Span = tuple[str, np.ndarray, np.ndarray, np.ndarray]

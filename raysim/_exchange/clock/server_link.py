@@ -1,4 +1,4 @@
-"""The server's link in each direction, which all messages in flight share fairly (see ``shared_link.py``).
+"""The server's link in each direction, which all messages in flight share fairly (see ``fair_bandwidth_sharing.py``).
 
 The link is at the server: a download passes it before its latency, and an upload after. A message that is cut off,
 because its client leaves, frees its share. While the link is not overloaded, no message is delayed.
@@ -17,7 +17,7 @@ from torch import Tensor
 from raysim._core.plugin import ConfigError
 from raysim._exchange.clock.base_classes import LONGEST, NEVER, SECOND
 from raysim._exchange.clock.client_times import ClientTimes, duration_too_long_message
-from raysim._exchange.clock.shared_link import FOREVER, TICKS, LinkState, SharedLink, Transfer
+from raysim._exchange.clock.fair_bandwidth_sharing import FOREVER, TICKS, LinkState, SharedLink, Transfer
 
 Upload = tuple[int, float, float, int]
 """What follows a download: the task's end without delays, the upload's bits and own rate, and when it is cut off."""

@@ -11,11 +11,11 @@ from dataclasses import dataclass
 import numpy as np
 import torch
 
+from raysim._clients.client_blocks import Shards
 from raysim._clients.datasets.evaluation_sets import CLIENTS_TEST, UNSEEN, VALIDATION, EvalResults
 from raysim._clients.neural_network.functional_call import NetworkFunction
-from raysim._clients.round_plan import Shards
 from raysim._core.warning_categories import ResultWarning
-from raysim._exchange.evaluation.metric import Metric, convert_outputs_for_metric
+from raysim._exchange.evaluation.metric_interface import Metric, convert_outputs_for_metric
 
 TENTH = 0.1  # share of the clients in "worst" and "best"
 _PREFIX = {CLIENTS_TEST: "", VALIDATION: "val_", UNSEEN: ""}

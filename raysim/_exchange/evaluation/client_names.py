@@ -7,9 +7,9 @@ from collections.abc import Callable
 
 import numpy as np
 
-from raysim._clients.client_names import ClientRoster, Names
+from raysim._clients.client_blocks import Shards
 from raysim._clients.datasets.evaluation_sets import UNSEEN
-from raysim._clients.round_plan import Shards
+from raysim._clients.match_client_names import ClientRoster, Names
 from raysim._core.interfaces import Dataset
 
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import numpy as np
 
+from raysim._clients.client_blocks import Shards
 from raysim._clients.datasets.file_array import LazyArray
-from raysim._clients.round_plan import Shards
 from raysim._core.interfaces import Dataset
 
 

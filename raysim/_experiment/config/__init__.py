@@ -14,8 +14,8 @@ from typing import TYPE_CHECKING, Any
 from raysim import old_names
 
 if TYPE_CHECKING:
-    from raysim._experiment.config.differences import Difference, changes_since, defaults
-    from raysim._experiment.config.fields import admits, all_paths, hint, plugins_in
+    from raysim._experiment.config.diff_experiments import Difference, changes_since, defaults
+    from raysim._experiment.config.list_fields import admits, all_paths, hint, plugins_in
     from raysim._experiment.config.reading import (
         apply_changes,
         build,
@@ -57,7 +57,7 @@ __all__ = [
     "write_yaml",
 ]
 
-_MODULES = ("yaml_text", "fields", "registry", "reading", "writing", "differences")
+_MODULES = ("yaml_text", "list_fields", "registry", "reading", "writing", "diff_experiments")
 
 
 def __getattr__(name: str) -> Any:

@@ -25,15 +25,10 @@ from collections.abc import Sequence
 from typing import Any, TypeVar
 
 from raysim import old_names
-from raysim._core.common import value_hints
+from raysim._core.common import yaml_mistake_hints
 from raysim._core.common.other_libraries_names import FIELDS
 from raysim._core.plugin import ConfigError, Opaque, Plugin, field_types, fields_of, shown
-from raysim._core.user_code.code_header import (
-    parse_code_fingerprints,
-    parse_code_folders,
-    python_only_components,
-)
-from raysim._core.user_code.code_record import compute_code_record
+from raysim._core.user_code.code_digests import compute_code_record
 from raysim._core.user_code.import_paths import (
     import_by_path,
     import_path_of,
@@ -41,9 +36,14 @@ from raysim._core.user_code.import_paths import (
     search_modules_in,
 )
 from raysim._core.user_code.record_comparison import is_same_code_record
+from raysim._core.user_code.yaml_code_header import (
+    parse_code_fingerprints,
+    parse_code_folders,
+    python_only_components,
+)
 from raysim._core.warning_categories import ReproducibilityWarning
 from raysim._experiment.config.dotted_paths import Edit, merge_changes, override
-from raysim._experiment.config.fields import plugins_in
+from raysim._experiment.config.list_fields import plugins_in
 from raysim._experiment.config.registry import look_up, unknown_name_hint
 from raysim._experiment.config.writing import OwnPart, own_parts
 from raysim._experiment.config.yaml_text import read_yaml
@@ -149,7 +149,7 @@ def build(cls: type[P], tree: dict[str, Any], where: str, named: bool = True) ->
     given = {cls.other_names.get(k, k): value for k, value in tree.items() if not (named and k == "name")}
     for name in given:
         if name not in hints:
-            usual = value_hints.hint_for_unknown_key(str(name), given[name], hints)
+            usual = yaml_mistake_hints.hint_for_unknown_key(str(name), given[name], hints)
             advice = _misplaced_field_hint(name, given, hints) or (
                 f"{usual}Known: {', '.join(hints)}." if usual else unknown_name_hint(name, hints)
             )

@@ -35,11 +35,11 @@ from raysim._core.interfaces import Aggregator, Data, Loss, Model, Objective, Op
 from raysim._core.losses import OwnLoss
 from raysim._core.plugin import ConfigError, Plugin, Schedule, shown
 from raysim._core.user_code.import_paths import import_by_path, is_import_path
-from raysim._core.user_training import OwnEvaluation, OwnOptimizer, OwnScheduler, OwnTraining
-from raysim._exchange.channel.transforms import Attack, Compressor, Privacy
+from raysim._core.user_training_components import OwnEvaluation, OwnOptimizer, OwnScheduler, OwnTraining
+from raysim._exchange.channel.transform_base_classes import Attack, Compressor, Privacy
 from raysim._exchange.clock.base_classes import Availability, Distribution, Waiting
-from raysim._exchange.evaluation.metric import Metric
-from raysim._exchange.evaluation.probe import Probe
+from raysim._exchange.evaluation.metric_interface import Metric
+from raysim._exchange.evaluation.probe_interface import Probe
 from raysim._exchange.rule import Rule
 from raysim.data.augmentations import Augmentation
 from raysim.data.partitions.partitioner import OwnPartitioner, is_partitioner

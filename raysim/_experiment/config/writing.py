@@ -11,7 +11,7 @@ from raysim._core.callable_components import user_code_of_class
 from raysim._core.losses import OwnLoss
 from raysim._core.plugin import ConfigError, Opaque, Plugin, field_types, rebuilt_by_name
 from raysim._core.user_code.import_paths import import_path_of, is_own
-from raysim._core.user_training import NoOptimizer, OwnCode
+from raysim._core.user_training_components import NoOptimizer, OwnCode
 from raysim._experiment.config.registry import classes, part_types
 from raysim._experiment.config.yaml_text import write_yaml
 from raysim.metrics import OwnMetric

@@ -21,7 +21,7 @@ from typing import Any
 import yaml
 from yaml.constructor import SafeConstructor
 
-from raysim._core.files.text_files import decode_text
+from raysim._core.files.unicode_decoding import decode_text
 from raysim._core.plugin import ConfigError, shown
 
 LENGTH = 5_000_000  # characters of a text

@@ -29,16 +29,17 @@ import torch
 from safetensors import SafetensorError
 from safetensors.torch import load_file as load_tensors, save_file as save_tensors
 
-from raysim._clients.rows.row_store import ClientRowStore, Kept
+from raysim._clients.rows.client_state_store import ClientRowStore, Kept
 from raysim._core.common import tensor_serialisation
 from raysim._core.files.atomic_writes import apply_umask_to_weights
-from raysim._core.files.file_systems import StorageError, reason
-from raysim._core.files.folder_names import command
-from raysim._core.machine import large_vectors
+from raysim._core.files.check_folder_names import command
+from raysim._core.files.fsspec_storage import StorageError, reason
+from raysim._core.machine import mmap_tensor_pool
 from raysim._core.plugin import ConfigError
-from raysim._core.server import Server
+from raysim._core.server_state import Server
 from raysim._core.warning_categories import InfrastructureWarning
-from raysim._experiment.storage import file_io, folder_lock, row_files
+from raysim._experiment.storage import client_state_files, file_io, folder_lock
+from raysim._experiment.storage.client_checkpoints_at_url import RemoteRowFile
 from raysim._experiment.storage.manifest import (
     METRICS,
     CheckpointError,
@@ -50,7 +51,6 @@ from raysim._experiment.storage.manifest import (
     parse_json,
     verify_file_digest,
 )
-from raysim._experiment.storage.remote_rows import RemoteRowFile
 
 ROWS_URL = "rows.url"
 
@@ -180,7 +180,7 @@ def _write_checkpoint_files(
     folder.mkdir()
     tensors = {"x_P": server.x_P, **tensor_serialisation.state_to_tensors(server.state)}
     save_tensors(
-        {n: large_vectors.copy(t.detach()) for n, t in tensors.items()}, folder / "server.safetensors"
+        {n: mmap_tensor_pool.copy(t.detach()) for n, t in tensors.items()}, folder / "server.safetensors"
     )
     apply_umask_to_weights(folder)
     facts = {"round": server.round, "row_files": len(uploaded) or save_rows(folder), **facts}
@@ -504,7 +504,7 @@ def rows_packed(store: ClientRowStore) -> bytes:
     """Return all rows of a worker as the content of a file; b"" if it has none."""
     content = io.BytesIO()
     if len(store.ids_with_rows()):
-        row_files.write_row_file(store, content)
+        client_state_files.write_row_file(store, content)
     return content.getvalue()
 
 
@@ -513,7 +513,7 @@ def save_rows(store: ClientRowStore, file: Path) -> int:
     if not len(store.ids_with_rows()):
         return 0
     with open(file, "wb") as content:
-        row_files.write_row_file(store, content)
+        client_state_files.write_row_file(store, content)
     return 1
 
 
@@ -535,7 +535,7 @@ def load_client_state_rows(
     for file in files:
         name = file if isinstance(file, Path) else "another node's checkpoint"
         try:
-            tensors = row_files.read(file)
+            tensors = client_state_files.read(file)
         except (OSError, ValueError) as error:
             raise CheckpointError(f"The clients' rows in {name} cannot be read: {error}.") from None
         ids = tensors.get("ids", np.empty(0))

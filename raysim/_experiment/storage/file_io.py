@@ -20,15 +20,15 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, TypeVar
 
-from raysim._core.files import file_systems
-from raysim._core.files.file_systems import (
+from raysim._core.files import fsspec_storage
+from raysim._core.files.check_folder_names import expand_user_path
+from raysim._core.files.fsspec_storage import (
     EXTRAS,
     StorageError,
     open_file_system,
     storage_error_advice,
     with_retries,
 )
-from raysim._core.files.folder_names import expand_user_path
 from raysim._core.plugin import ConfigError
 from raysim._core.warning_categories import InfrastructureWarning
 
@@ -179,7 +179,7 @@ class Storage:
         ]
         for what, step in steps:
             try:
-                with_retries(step, file_systems.PAUSES[:1])
+                with_retries(step, fsspec_storage.PAUSES[:1])
             except StorageError as error:
                 raise ConfigError(f"{self.url} {what}: {error}. {storage_error_advice(error)}") from None
 

@@ -22,7 +22,7 @@ from datetime import datetime, timezone
 from pathlib import Path
 from typing import Any
 
-from raysim._core.files.folder_names import command
+from raysim._core.files.check_folder_names import command
 from raysim._core.placement import IN_WORKER
 from raysim._core.plugin import ConfigError
 from raysim._experiment.storage import file_io, manifest

@@ -9,11 +9,11 @@ from typing import Any
 
 from raysim._core.interfaces import Data, Model
 from raysim._core.plugin import ConfigError, Plugin
-from raysim._core.user_code.code_header import python_only_components
+from raysim._core.user_code.yaml_code_header import python_only_components
 from raysim._exchange.rule import Rule
 from raysim._experiment import config
-from raysim._experiment.storage import experiment_comparison, provenance, reading, result_matching
-from raysim._experiment.storage.moved_files import read_with_moved_code, with_moved_paths
+from raysim._experiment.storage import provenance, read_run_folder, refuse_changed_experiment, result_matching
+from raysim._experiment.storage.find_moved_files import read_with_moved_code, with_moved_paths
 
 _FRAMES = {"data.path.frame": ("path", "rows.csv"), "data.test.frame": ("test", 0.2)}
 """Stand-ins for a table's DataFrames. New rows are encoded by its other fields and its notes."""
@@ -33,10 +33,10 @@ def load_stored_component(place: Path | str, name: str) -> Any:
     Raises:
         ConfigError: the part exists in Python only, cannot be built here, or is not what the run began with.
     """
-    text = reading.read_experiment(place)
+    text = read_run_folder.read_experiment(place)
     tree = config.read_yaml(text, "experiment.yaml")
     hidden = [field for field in python_only_components(text).split(", ") if re.match(rf"{name}\b", field)]
-    began = experiment_comparison.read_run_start_record(place)
+    began = refuse_changed_experiment.read_run_start_record(place)
     recorded = None if began is None else began.origin["experiment"].get(name)
     # An incomplete file names a user's class without its module.
     unnamed = bool(python_only_components(text)) and provenance.has_user_code(recorded) and not hidden

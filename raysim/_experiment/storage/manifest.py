@@ -8,7 +8,8 @@ version, which is still listed. ``manifest.json`` lists the files of one checkpo
 ``seconds``, in which two runs of one experiment differ. The manifest of each checkpoint, and run.json at the end, have
 the number of lines so far and their digest. NaN is written as null and infinities as words, as strict JSON requires.
 
-``experiment.yaml`` has no digest, because users may edit it: ``experiment_comparison.py`` compares it with the origin.
+``experiment.yaml`` has no digest, because users may edit it: ``refuse_changed_experiment.py`` compares it with the
+origin.
 
 Earlier releases wrote fewer digests, and the first one none. A file without a digest is read as it is.
 """

@@ -29,42 +29,42 @@ import numpy as np
 import torch
 from torch import Tensor, nn
 
+from raysim._clients.client_blocks import Shards
 from raysim._clients.datasets.file_array import AnyArray, FileArray
 from raysim._clients.hardware import hardware_fingerprint
 from raysim._clients.neural_network import torch_generator
-from raysim._clients.neural_network.checks.errors import nested_tensors
-from raysim._clients.neural_network.copying import deep_copy
-from raysim._clients.neural_network.packed_inputs import network_call_arguments, unpack
-from raysim._clients.round_plan import Shards
+from raysim._clients.neural_network.checks.explain_layer_errors import nested_tensors
+from raysim._clients.neural_network.copy_network import deep_copy
+from raysim._clients.neural_network.pack_multiple_inputs import network_call_arguments, unpack
 from raysim._clients.worker import WorkerSetup
 from raysim._core import streams
-from raysim._core.by_client_name import client_names_of
 from raysim._core.callable_components import Called, user_code_of_class
-from raysim._core.files import file_paths
+from raysim._core.files import path_fields
 from raysim._core.files.read_on_driver import fetch_driver_file
 from raysim._core.interfaces import Data, Dataset, Model, Partition
 from raysim._core.placement import SUBMITTED
 from raysim._core.plugin import ConfigError, Opaque, Plugin, field_types, rebuilt_by_name
 from raysim._core.traits import get_component_trait
-from raysim._core.user_code.code_header import format_code_header
-from raysim._core.user_code.code_record import compute_code_record
+from raysim._core.user_code.code_digests import compute_code_record
 from raysim._core.user_code.fingerprint import defining_module_name, fingerprint
 from raysim._core.user_code.import_paths import import_folder_of, import_path_of, is_own
+from raysim._core.user_code.yaml_code_header import format_code_header
+from raysim._core.values_by_client_name import client_names_of
 from raysim._exchange.clock.devices import Devices
-from raysim._exchange.evaluation.evaluation import Evaluation
-from raysim._exchange.evaluation.test_set import TestSet
+from raysim._exchange.evaluation.evaluation_settings import Evaluation
+from raysim._exchange.evaluation.extra_test_sets import TestSet
 from raysim._experiment import config
 from raysim._experiment.config.yaml_text import read_yaml, write_yaml
 from raysim._experiment.simulation import Simulation
-from raysim._experiment.stopping import written
-from raysim._experiment.storage.field_effects import NO_NUMBER, has_effect
+from raysim._experiment.stop_rules import written
+from raysim._experiment.storage.effects_of_field_changes import NO_NUMBER, has_effect
+from raysim._experiment.storage.find_moved_files import read_with_moved_code, with_moved_paths
 from raysim._experiment.storage.manifest import FORMAT, ArrayFingerprint, Origin
-from raysim._experiment.storage.moved_files import read_with_moved_code, with_moved_paths
+from raysim.data.common.cross_process_cache import compute_once_per_job, content_cache_key
 from raysim.data.common.loading import load
-from raysim.data.common.shared_cache import compute_once_per_job, content_cache_key
 from raysim.data.loaders import Loaders
 from raysim.data.public import Public
-from raysim.data.pytorch.user_loaders import GivenLoaders, loader_fingerprint_arrays
+from raysim.data.pytorch.loader_index_ranges import GivenLoaders, loader_fingerprint_arrays
 
 READERS = ("data", "devices", "evaluation", "public")
 """Fields whose files are recorded by digests."""
@@ -211,7 +211,7 @@ def parse_experiment(text: str, place: Any) -> Simulation:
 def data_paths(simulation: Simulation) -> list[str]:
     """Return the paths of the files whose content a run records by digests, as given and absolute."""
     readers = (getattr(simulation, name) for name in READERS)
-    paths = [path for part in readers if part is not None for path in file_paths.paths_in_experiment(part)]
+    paths = [path for part in readers if part is not None for path in path_fields.paths_in_experiment(part)]
     paths = [
         path for path in paths if path != pretrained_network_folder(simulation)
     ]  # no digest of the data covers that
@@ -393,7 +393,7 @@ class FileDigests(NamedTuple):
 
 def file_digests(data: Data) -> FileDigests | None:
     """Return digests of the content of a data set's files; None if the data are not from files."""
-    if not file_paths.paths_in_experiment(data):
+    if not path_fields.paths_in_experiment(data):
         return None
     return compute_once_per_job(content_cache_key("digests", data), lambda: FileDigests.of(load(data)))
 
@@ -409,7 +409,7 @@ def digest_test_files(evaluation: Evaluation, public: Public | None = None) -> s
     sets = [*evaluation.test_sets, public] if public else evaluation.test_sets
     digests = [digest_example_files(each.data) for each in sets if each.data is not None]
     for path in (each.path for each in sets if each.path is not None):
-        places = file_paths.require_matching_files(path, "Give the file that the test set is in.")
+        places = path_fields.require_matching_files(path, "Give the file that the test set is in.")
         files = [file for place in places for file in (place, *sorted(place.rglob("*"))) if file.is_file()]
         digests.append(fingerprint_arrays(np.fromfile(file, np.uint8) for file in files)["digest"])
     return " ".join(filter(None, digests)) or None
@@ -417,7 +417,7 @@ def digest_test_files(evaluation: Evaluation, public: Public | None = None) -> s
 
 def fingerprint_device_files(devices: Devices | None) -> dict[str, ArrayFingerprint]:
     """Return the fingerprint of files about devices as "devices"; nothing if there are none."""
-    files = [] if devices is None else file_paths.paths_in_experiment(devices)
+    files = [] if devices is None else path_fields.paths_in_experiment(devices)
     if not files:
         return {}
     advice = "Give the table that the experiment's devices are in."

@@ -17,28 +17,28 @@ import torch
 from torch import nn
 
 from raysim._clients.client_kinds import Kinds
-from raysim._clients.hardware import global_generators
-from raysim._clients.neural_network.copying import copy_network
-from raysim._clients.neural_network.running_statistics import trained_state_tensors
-from raysim._core.files.folder_names import expand_user_path
+from raysim._clients.hardware import global_random_generators
+from raysim._clients.neural_network.batch_norm_buffers import trained_state_tensors
+from raysim._clients.neural_network.copy_network import copy_network
+from raysim._core.files.check_folder_names import expand_user_path
 from raysim._core.interfaces import DataError, Dataset, Model
 from raysim._core.plugin import ConfigError
 from raysim._core.traits import get_component_trait
 from raysim._core.warning_categories import ResultWarning
 from raysim._exchange.evaluation.client_names import client_names
 from raysim._experiment.simulation import Simulation, build_seeded_network, load_unpartitioned_data
-from raysim._experiment.storage import experiment_comparison, provenance
-from raysim._experiment.storage.data_outline import (
+from raysim._experiment.storage import provenance, refuse_changed_experiment
+from raysim._experiment.storage.data_metadata import (
     DataOutline,
     ExampleSchema,
     infer_example_schema,
     make_synthetic_dataset,
     read_outline,
 )
-from raysim._experiment.storage.legacy import inferred_outline
+from raysim._experiment.storage.find_moved_files import find_moved_file
+from raysim._experiment.storage.legacy import infer_data_metadata
 from raysim._experiment.storage.load_component import load_stored_component
 from raysim._experiment.storage.manifest import Origin
-from raysim._experiment.storage.moved_files import find_moved_file
 from raysim.data import Text
 from raysim.data.common import loading
 from raysim.models import Custom
@@ -103,7 +103,7 @@ class NetworkRebuilder:
         model = self.base_model()
         if isinstance(model, (Custom, OwnNetwork)):  # these take no data
             module = self._build_network(
-                self._synthetic_dataset(self._example_schema or inferred_outline.ANY)
+                self._synthetic_dataset(self._example_schema or infer_data_metadata.ANY)
             )
         elif _is_builtin_model(model) and self._example_schema is not None:
             module = self._build_network(self._synthetic_dataset(self._example_schema))
@@ -115,7 +115,10 @@ class NetworkRebuilder:
     def kinds(self, module: nn.Module, kind_N: np.ndarray) -> Kinds:
         """Return the untrained networks of the clients, given the server's and the kind of each client."""
         data = self.examples()
-        with _suppress_warnings(), global_generators.seed_generators_inside(self.part("seed"), "kinds"):
+        with (
+            _suppress_warnings(),
+            global_random_generators.seed_generators_inside(self.part("seed"), "kinds"),
+        ):
             each = tuple(self.part("model").kinds(data, module))
         return Kinds(each, (), kind_N, np.ones(len(each)), self._P)
 
@@ -239,7 +242,7 @@ class NetworkRebuilder:
         if self._stored_data_outline is not None:
             return self._stored_data_outline["examples"]
         if self._stored_run_origin is not None:
-            return inferred_outline.schema_from_fingerprints(self._stored_run_origin, self._notes)
+            return infer_data_metadata.schema_from_fingerprints(self._stored_run_origin, self._notes)
         if self._place is None:
             return None
         model = self.component_or_none("model")
@@ -248,14 +251,14 @@ class NetworkRebuilder:
             and _is_builtin_model(model)
             and not get_component_trait(model, "adapts_model")
         ):
-            return inferred_outline.text_example_schema(data, self._infer_vocabulary_size(data))
-        return inferred_outline.image_example_schema(data)
+            return infer_data_metadata.text_example_schema(data, self._infer_vocabulary_size(data))
+        return infer_data_metadata.image_example_schema(data)
 
     def _infer_vocabulary_size(self, text: Text) -> int:
         """The number of tokens, from the number of parameters, to which each token adds the same."""
         networks = (
             self._build_network(
-                make_synthetic_dataset(inferred_outline.text_example_schema(text, tokens), {})
+                make_synthetic_dataset(infer_data_metadata.text_example_schema(text, tokens), {})
             )
             for tokens in (1, 2)
         )
@@ -282,7 +285,7 @@ class NetworkRebuilder:
         return (
             []
             if self._stored_run_origin is None
-            else inferred_outline.client_names_from_notes(self._stored_run_origin, self._notes)
+            else infer_data_metadata.client_names_from_notes(self._stored_run_origin, self._notes)
         )
 
     @functools.cached_property
@@ -292,7 +295,9 @@ class NetworkRebuilder:
     @functools.cached_property
     def _stored_run_origin(self) -> Origin | None:
         with contextlib.suppress(ConfigError):  # the folder is gone
-            began = None if self._place is None else experiment_comparison.read_run_start_record(self._place)
+            began = (
+                None if self._place is None else refuse_changed_experiment.read_run_start_record(self._place)
+            )
             return None if began is None else began.origin
         return None
 

@@ -17,8 +17,8 @@ from pathlib import Path
 from raysim._core.plugin import ConfigError
 from raysim._core.warning_categories import InfrastructureWarning
 from raysim._experiment.storage import file_io
-from raysim._experiment.storage.url_mirror import THREADS
-from raysim._report.job_report import MARK, JobReport
+from raysim._experiment.storage.local_mirror_of_url import THREADS
+from raysim._report.job_report_data import MARK, JobReport
 
 DATA = "report.json"
 TEXT = "report.txt"

@@ -1,7 +1,7 @@
 """Decides whether a stored result belongs to an experiment.
 
 Runs, studies, sweeps, regimes and plans all ask an ``ExperimentRecord``. Each stored format has one reader here, and
-``field_effects.py`` says which fields may differ.
+``effects_of_field_changes.py`` says which fields may differ.
 """
 
 from __future__ import annotations
@@ -15,23 +15,28 @@ from typing import Any
 
 from raysim._core.callable_components import Called
 from raysim._core.common.equality import values_equal
-from raysim._core.files import file_paths
+from raysim._core.files import path_fields
 from raysim._core.plugin import Opaque, Plugin, field_types, rebuilt_by_name, shown
-from raysim._core.user_code.code_header import parse_code_fingerprints, python_only_components
-from raysim._core.user_code.code_record import compute_code_record
+from raysim._core.user_code.code_digests import compute_code_record
 from raysim._core.user_code.fingerprint import diff_ignoring_module_names
 from raysim._core.user_code.record_comparison import (
     is_same_code_record,
     strip_accepted_changes,
     strip_dependency_digests,
 )
+from raysim._core.user_code.yaml_code_header import parse_code_fingerprints, python_only_components
 from raysim._experiment import config
-from raysim._experiment.config.differences import CodeChange, Difference, is_count_vs_fraction_change
+from raysim._experiment.config.diff_experiments import CodeChange, Difference, is_count_vs_fraction_change
 from raysim._experiment.simulation import Simulation
 from raysim._experiment.storage import provenance
-from raysim._experiment.storage.digests import READ_BY, DigestCache
-from raysim._experiment.storage.field_effects import NO_NUMBER, Effect, fields_without_effects, has_effect
-from raysim._experiment.storage.moved_files import forbid_run_folder_imports, path_or_glob_exists
+from raysim._experiment.storage.effects_of_field_changes import (
+    NO_NUMBER,
+    Effect,
+    fields_without_effects,
+    has_effect,
+)
+from raysim._experiment.storage.find_moved_files import forbid_run_folder_imports, path_or_glob_exists
+from raysim._experiment.storage.input_digests import READ_BY, DigestCache
 from raysim.data.loaders import Loaders
 
 DIGESTED = "(by its digest)"
@@ -174,7 +179,7 @@ def changed_fields(
 
 def is_same_component(recorded: Any, part: Any, name: str) -> bool:
     """Return whether the field ``name`` of an experiment is as a manifest has it."""
-    files = file_paths.paths_in_experiment(part) if isinstance(part, Plugin) else []
+    files = path_fields.paths_in_experiment(part) if isinstance(part, Plugin) else []
     changes = _diff_plain_data(recorded, provenance.component_to_plain_data(part), name)
     return all(_is_path_only_change(change, files) for change in changes)
 
@@ -215,7 +220,7 @@ class _PlainDataWriter:
         }
 
     def _is_digested_file_path(self, value: Any, hint: Any) -> bool:
-        return isinstance(value, str) and value in self._files and file_paths.is_path_annotation(hint)
+        return isinstance(value, str) and value in self._files and path_fields.is_path_annotation(hint)
 
     def _value_to_plain_data(self, value: Any, hint: Any) -> Any:
         if self._is_digested_file_path(value, hint):

@@ -1,25 +1,30 @@
 """Studies: variants of one experiment, each run with several seeds and compared.
 
-study.py                the public class; variants.py reads the YAML block ``study``
-built_in_studies.py     the studies that ship with raysim, from rules.yaml and attacks.yaml
-plan.py                 the frozen plan, with a cell for each label; planning.py makes it from settings and folder
-running.py              runs a plan, or reads its runs; study_runs.py and run_folders.py execute and store them
-results.py              a plan with its runs, from which the report is built
-compared_runs.py        each variant's runs, with schedules fitted to their length; budgets.py adds the budget
-run_length.py           what depends on a run's length; pilot_runs.py finds the length that a budget allows
-validation.py           keeps test examples out of choices; comparable_metrics.py makes metrics mean the same
-measured_columns.py     finds requested metrics that no run would measure
-conditions.py           conditions and their axes; ablations.py adds ablations and sensitivity
-condition_conflicts.py  finds conditions that undo what tells variants apart; condition_hints.py explains their errors
-pairwise_tests.py       the significance tests, with run_outcomes.py and difference_estimates.py
-verdict.py              their outcome in sentences
-study_tables.py         the tables, with table_cells.py, paired_differences.py and caveats.py
-study_figures.py        the figures, with curves_and_heat_maps.py, panels.py and colours.py
-paper_files.py          tables and figures as files for a paper, with protocol_text.py and settings_in_prose.py
-study_report.py         the report that all views show, with study_charts.py
-stored_study.py         a report from the stored runs alone, with study_outline.py
-redo_variant.py         repeats one variant; verify_cell.py repeats a cell, with the modules of code_archive.py
-legacy/                 studies that earlier releases began
+study.py                       the public class; variants.py reads the YAML block ``study``
+built_in_studies.py            the studies that ship with raysim, from rules.yaml and attacks.yaml
+plan.py                        the frozen plan, with a cell for each label; planning.py makes it from settings and
+                               folder
+running.py                     runs a plan, or reads its runs; execute_compared_runs.py and run_folders.py execute and
+                               store them
+results.py                     a plan with its runs, from which the report is built
+build_compared_experiments.py  each variant's runs, with schedules fitted to their length; budgets.py adds the budget
+fit_schedules_to_length.py     what depends on a run's length; rounds_within_budget.py finds the length that a budget
+                               allows
+keep_test_set_unused.py        keeps test examples out of choices; comparable_metrics.py makes metrics mean the same
+check_requested_columns.py     finds requested metrics that no run would measure
+conditions.py                  conditions and their axes; ablations.py adds ablations and sensitivity
+condition_conflicts.py         finds conditions that undo what tells variants apart; condition_error_hints.py explains
+                               their errors
+pairwise_tests.py              the significance tests, with outcomes_for_tests.py and difference_estimates.py
+verdict.py                     their outcome in sentences
+study_tables.py                the tables, with table_cells.py, paired_differences.py and caveats.py
+study_figures.py               the figures, with curves_and_heat_maps.py, condition_panels.py and colours.py
+export_for_paper.py            tables and figures as files for a paper, with protocol_text.py and settings_in_prose.py
+study_report.py                the report that all views show, with study_charts.py
+report_from_stored_runs.py     a report from the stored runs alone, with unfinished_study_metadata.py
+set_variant_aside.py           repeats one variant; rerun_table_cell.py repeats a cell, with the modules of
+                               code_archive.py
+legacy/                        studies that earlier releases began
 
 Sweeps and regimes use the same modules for lengths, validation and comparable metrics.
 """

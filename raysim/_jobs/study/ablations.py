@@ -7,10 +7,10 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
-from raysim._core.files.file_paths import resolve_paths_in_folder
+from raysim._core.files.path_fields import resolve_paths_in_folder
 from raysim._core.plugin import ConfigError, shown
 from raysim._core.user_code.import_paths import module_search_folders, search_modules_in
-from raysim._experiment.config.fields import format_field_value, names
+from raysim._experiment.config.list_fields import format_field_value, names
 from raysim._experiment.simulation import Simulation
 from raysim._jobs.study.conditions import Changes, Grid
 from raysim._jobs.study.variants import changes_by_label, prefix_errors_with_variant

@@ -10,8 +10,8 @@ from typing import Any
 from raysim._core.common.equality import values_equal
 from raysim._core.plugin import ConfigError, shown
 from raysim._experiment.simulation import Simulation
-from raysim._experiment.stopping import BUDGETS, Stop
-from raysim._jobs.study.run_length import (
+from raysim._experiment.stop_rules import BUDGETS, Stop
+from raysim._jobs.study.fit_schedules_to_length import (
     budgets_limiting_rounds,
     needs_length_in_advance,
     planned_privacy,
@@ -19,8 +19,8 @@ from raysim._jobs.study.run_length import (
 )
 from raysim._jobs.study.variants import prefix_errors_with_variant
 from raysim._report import run_scoring
-from raysim._report.tables import Runs
-from raysim._report.units import format_with_unit, label
+from raysim._report.column_formatting import format_with_unit, label
+from raysim._report.run_tables import Runs
 
 KNOWN = ("rounds", *(name for name in BUDGETS if name != "seconds"))
 """Wall time is left out, since it depends on how the runs are stacked."""
@@ -40,7 +40,7 @@ def _validate_budget(budget: Any, where: str) -> None:
 def limit_all_to_budget(
     variants: Mapping[str, Simulation], budget: Mapping[str, float] | None, where: str = "study.budget"
 ) -> dict[str, Simulation]:
-    """Return experiments that end before they exceed a budget. ``pilot_runs.py`` finds the length that they then have.
+    """Return experiments that end before they exceed a budget. ``rounds_within_budget.py`` finds their length.
 
     Raises:
         ConfigError: it is no budget, or a variant does not count that cost.

@@ -6,11 +6,11 @@ import math
 from collections.abc import Iterator, Mapping, Sequence
 
 from raysim._experiment.simulation import Simulation
-from raysim._jobs.study import validation
-from raysim._jobs.study.compared_runs import ComparedVariant
-from raysim._jobs.study.run_length import describe_length_mismatches
+from raysim._jobs.study import keep_test_set_unused
+from raysim._jobs.study.build_compared_experiments import ComparedVariant
+from raysim._jobs.study.fit_schedules_to_length import describe_length_mismatches
 from raysim._jobs.study.verdict import quote_names
-from raysim._report.tables import Runs, final_total_or_mean, has_diverged
+from raysim._report.run_tables import Runs, final_total_or_mean, has_diverged
 
 
 def list_study_caveats(
@@ -65,10 +65,10 @@ def _run_length_caveats(
 
 def stop_rule_caveats(variants: Mapping[str, Simulation], target: dict[str, float] | None) -> Iterator[str]:
     """Yield which variants are ended by their test examples."""
-    labels = [label for label, each in variants.items() if validation.stops_on_test(each, target)]
+    labels = [label for label, each in variants.items() if keep_test_set_unused.stops_on_test(each, target)]
     if not labels:
         return
     cure = "Set evaluation.validation, and let the rules watch columns such as val_loss."
-    if any(validation.has_client_level_privacy(variants[label]) for label in labels):
+    if any(keep_test_set_unused.has_client_level_privacy(variants[label]) for label in labels):
         cure = "The clients' validation examples are private, so leave the rules out."
     yield f"Stop rules of {quote_names(labels)} read test examples, so the results are optimistic. {cure}"

@@ -13,7 +13,7 @@ from pathlib import Path
 
 from raysim._core.plugin import ConfigError
 from raysim._core.user_code.import_paths import import_folder_of, is_own
-from raysim._core.user_code.sources import possible_imports
+from raysim._core.user_code.source_snapshot import possible_imports
 from raysim._experiment import config
 from raysim._experiment.simulation import Simulation
 from raysim._experiment.storage import file_io

@@ -11,7 +11,7 @@ from typing import Any
 
 from raysim._core.plugin import ConfigError
 from raysim._experiment.storage import file_io, manifest
-from raysim._report.plots import COLOURS, line_style
+from raysim._report.learning_curves import COLOURS, line_style
 
 FILE = "study_variant.json"
 

@@ -17,7 +17,7 @@ from raysim._core.common.equality import values_equal
 from raysim._core.interfaces import DataError, Loss
 from raysim._core.plugin import ConfigError
 from raysim._core.user_code.fingerprint import fingerprint
-from raysim._exchange.evaluation.metric import Metric, check_metrics_suit_dataset
+from raysim._exchange.evaluation.metric_interface import Metric, check_metrics_suit_dataset
 from raysim._experiment.simulation import Simulation, load_unpartitioned_data
 from raysim.metrics import R2, TopKAccuracy
 

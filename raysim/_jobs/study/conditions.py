@@ -13,10 +13,10 @@ from raysim._core.common.equality import values_equal
 from raysim._core.plugin import ConfigError, Plugin, shown
 from raysim._experiment import config
 from raysim._experiment.config.dotted_paths import Edit, merge_changes, split_off_list_additions
-from raysim._experiment.config.fields import flat
+from raysim._experiment.config.list_fields import flat
 from raysim._experiment.simulation import Simulation
 from raysim._jobs.study.condition_conflicts import Choices, ConditionOverwrite, find_overwrites
-from raysim._jobs.study.condition_hints import explain_condition_errors
+from raysim._jobs.study.condition_error_hints import explain_condition_errors
 from raysim._jobs.study.variants import (
     changes_by_label,
     fields_set_by,

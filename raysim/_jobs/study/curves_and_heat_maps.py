@@ -13,18 +13,18 @@ from typing_extensions import Unpack
 
 from raysim._core.plugin import ConfigError
 from raysim._experiment.simulation import Simulation
-from raysim._experiment.stopping import format_reason_once, why_over
+from raysim._experiment.stop_rules import format_reason_once, why_over
+from raysim._jobs.study.condition_panels import draw_panel_grid
 from raysim._jobs.study.conditions import Grid as Grid
-from raysim._jobs.study.panels import draw_panel_grid
 from raysim._jobs.study.variants import HEAT_MAP, Panel
-from raysim._report import plots
-from raysim._report.bandwidth import BANDWIDTH, draw_time_to_target
+from raysim._report import learning_curves
+from raysim._report.column_formatting import axis_label, direction, duration, format_with_unit, scale
 from raysim._report.figures.axis_range import RangeWithoutOutliers, readable_text_colour
 from raysim._report.headline_metric import headline_columns
+from raysim._report.learning_curves import escape_for_matplotlib
 from raysim._report.plot_options import Options, View
-from raysim._report.plots import escape_for_matplotlib
-from raysim._report.tables import Runs, has_diverged, require_column, summarise_runs
-from raysim._report.units import axis_label, direction, duration, format_with_unit, scale
+from raysim._report.run_tables import Runs, has_diverged, require_column, summarise_runs
+from raysim._report.time_against_bandwidth import BANDWIDTH, draw_time_to_target
 
 if TYPE_CHECKING:
     from raysim._report.notebook_figure import Figure
@@ -103,9 +103,10 @@ def draw_variant_curves(
         )
     lines = list(grid.variants if grid else runs)
     order = list(dict.fromkeys([*variants, *lines]))
-    names = list(map(plots.escape_label_keeping_math, view.names(lines)))
+    names = list(map(learning_curves.escape_label_keeping_math, view.names(lines)))
     looks = {
-        v: plots.variant_style(order.index(v)) | {"label": name} for name, v in zip(names, lines, strict=True)
+        v: learning_curves.variant_style(order.index(v)) | {"label": name}
+        for name, v in zip(names, lines, strict=True)
     }
 
     def draw(pair: tuple[str, str], panel: Any, condition: str = "") -> None:
@@ -127,11 +128,11 @@ def draw_variant_curves(
         draw(pair, panel)
     # Use the legend of the panel with the most lines.
     panels.sort(key=lambda panel: -len(panel.get_legend_handles_labels()[0]))
-    plots.add_title_and_legend(
+    learning_curves.add_title_and_legend(
         out,
         panels,
         names,
-        view.title and plots.escape_label_keeping_math(str(view.title)),
+        view.title and learning_curves.escape_label_keeping_math(str(view.title)),
         band_caption(runs),
     )
     return out
@@ -144,14 +145,14 @@ def draw_curves(
     metric, against = pair
     means = {variant: aggregate_over_seeds(tables, "mean") for variant, tables in runs.items()}
     for turn, (look, (variant, tables)) in enumerate(zip(looks, runs.items(), strict=True)):
-        plots.draw_learning_curve(
+        learning_curves.draw_learning_curve(
             panel, means[variant], against, metric, means, look, turn if "marker" in look else None
         )
         if len(tables) > 1:
             _draw_min_max_band(panel, tables, metric, against, means, look["color"])
-    plots.format_panel_axes(panel, means, against, [metric], view)
+    learning_curves.format_panel_axes(panel, means, against, [metric], view)
     if direction(metric) == "max" and view.xlim is None and view.ylim is None:
-        plots.zoom_to_late_rounds(panel, means, metric)
+        learning_curves.zoom_to_late_rounds(panel, means, metric)
 
 
 def band_caption(runs: Runs) -> str:
@@ -186,7 +187,10 @@ def _draw_min_max_band(
     """A band from the smallest to the largest value over seeds."""
     mean, low, high = (aggregate_over_seeds(tables, how) for how in ("mean", "min", "max"))
     if y in mean and x in mean:
-        per_x, per_y = plots.column_divisor_and_unit(means, x)[0], plots.column_divisor_and_unit(means, y)[0]
+        per_x, per_y = (
+            learning_curves.column_divisor_and_unit(means, x)[0],
+            learning_curves.column_divisor_and_unit(means, y)[0],
+        )
         xs, lows, highs = (np.asarray(v, float) for v in (mean[x], low[y], high[y]))
         finite = np.isfinite(lows) & np.isfinite(highs)
         if len(np.unique(xs[finite])) > 1:  # a single point has no width, nor has a rule that sends no bits
@@ -274,12 +278,12 @@ def _draw_heat_map_cells(
     image = panel.imshow(values, aspect="auto", **shown.colours())
     panel.set_xticks(
         range(mean.shape[1]),
-        map(plots.escape_label_keeping_math, mean.columns),
+        map(learning_curves.escape_label_keeping_math, mean.columns),
         rotation=40,
         ha="right",
         rotation_mode="anchor",
     )
-    panel.set_yticks(range(mean.shape[0]), map(plots.escape_label_keeping_math, mean.index))
+    panel.set_yticks(range(mean.shape[0]), map(learning_curves.escape_label_keeping_math, mean.index))
     panel.tick_params(length=0)
     for (i, j), value in np.ndenumerate(values.filled(math.nan)):
         text = (

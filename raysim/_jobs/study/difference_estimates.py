@@ -14,8 +14,8 @@ from typing import NamedTuple
 
 import numpy as np
 
-from raysim._core.common.metric_names import SHARES, metric_of_column
-from raysim._report.units import Mode, unit
+from raysim._core.common.common_metric_names import SHARES, metric_of_column
+from raysim._report.column_formatting import Mode, unit
 
 LEVEL = 0.05  # the chance that any two equal methods of a table are told apart
 TOLERANCE = 0.1  # results within this share of each other count as equal

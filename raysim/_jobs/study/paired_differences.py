@@ -10,9 +10,9 @@ import pandas as pd
 
 from raysim._jobs.study.pairwise_tests import OVERALL, PairwiseTests
 from raysim._jobs.study.verdict import WITHIN
+from raysim._report.column_formatting import label, scale
 from raysim._report.formatted_table import WrittenTable
 from raysim._report.paired_statistics import MeanDifference, paired_difference
-from raysim._report.units import label, scale
 
 _COLUMNS = (
     *("variant", "baseline", "metric", "difference", "low", "high", "seeds", "clear"),

@@ -22,8 +22,8 @@ from raysim._jobs.study.difference_estimates import (
     VariantSample,
     estimate_difference,
 )
+from raysim._report.column_formatting import Mode
 from raysim._report.paired_statistics import is_tie
-from raysim._report.units import Mode
 
 Answer = Literal["better", "equal", "undecided", "worse"]
 

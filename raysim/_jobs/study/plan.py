@@ -9,18 +9,18 @@ from typing import TYPE_CHECKING, Any
 
 from raysim._core.placement import Placement
 from raysim._experiment.simulation import Simulation
-from raysim._jobs.study import run_folders, validation
+from raysim._jobs.study import keep_test_set_unused, run_folders
 from raysim._jobs.study.ablations import Derived
-from raysim._jobs.study.compared_runs import ComparedVariant
+from raysim._jobs.study.build_compared_experiments import ComparedVariant
 from raysim._jobs.study.condition_conflicts import ConditionOverwrite
 from raysim._jobs.study.conditions import Grid
-from raysim._jobs.study.study_outline import StudyOutline
+from raysim._jobs.study.unfinished_study_metadata import StudyOutline
 from raysim._jobs.study.variants import Panel
+from raysim._report.column_formatting import Mode
 from raysim._report.run_scoring import At, averaging_window_size
-from raysim._report.units import Mode
 
 if TYPE_CHECKING:
-    from raysim.tuning import for_study
+    from raysim.tuning import study_tuning_phase
 
 PlannedRun = tuple[str, str, Simulation]
 """A label, the name of the run's folder, and the experiment."""
@@ -116,7 +116,7 @@ class StudyPlan:
 
     settings: StudySettings
     cells: Mapping[str, StudyCell]
-    tuning: for_study.StudyTuning | None = None
+    tuning: study_tuning_phase.StudyTuning | None = None
     stored: Path | str | None = None
     notices: tuple[str, ...] = ()
     default_seeds: int = 1
@@ -175,4 +175,6 @@ class StudyPlan:
         """Return the column and direction that choose each run's best round, unless tuning chooses the round."""
         if self.settings.at != "best" or self.tuning is not None:
             return None
-        return validation.best_round_column(self.settings.panels[0].metric, self.variants().values())
+        return keep_test_set_unused.best_round_column(
+            self.settings.panels[0].metric, self.variants().values()
+        )

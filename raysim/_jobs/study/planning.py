@@ -10,7 +10,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from raysim._coordinator.legacy.reused_runs import is_up_to_release_7
+from raysim._coordinator.legacy.reused_run_warnings import is_up_to_release_7
 from raysim._core.common.equality import values_equal
 from raysim._core.plugin import ConfigError
 from raysim._core.warning_categories import ResultWarning
@@ -21,18 +21,18 @@ from raysim._experiment.storage.file_io import list_folder
 from raysim._jobs.event_reporting import notify
 from raysim._jobs.study import budgets, comparable_metrics, run_folders
 from raysim._jobs.study.ablations import Derived
-from raysim._jobs.study.compared_runs import ComparedVariant
+from raysim._jobs.study.build_compared_experiments import ComparedVariant
 from raysim._jobs.study.condition_conflicts import ConditionOverwrite, warn_of_overwrites
-from raysim._jobs.study.legacy import studies
+from raysim._jobs.study.legacy import resume_old_studies
 from raysim._jobs.study.plan import StudyCell, StudyPlan, StudySettings
-from raysim._jobs.study.study_outline import read_outline
+from raysim._jobs.study.unfinished_study_metadata import read_outline
 from raysim._jobs.study.variants import require_run_count_limit
-from raysim._report.tables import Runs
-from raysim._report.units import format_count
+from raysim._report.column_formatting import format_count
+from raysim._report.run_tables import Runs
 from raysim.rules.aliases import ALIASES
 
 if TYPE_CHECKING:
-    from raysim.tuning import for_study
+    from raysim.tuning import study_tuning_phase
 
 TUNED_SEEDS = 15
 """The default of a tuned study. After all its trials, these runs cost little and decide much."""
@@ -83,7 +83,7 @@ def plan_study(settings: StudySettings, stored: Path | str | None = None) -> Stu
     plan = _plan_legacy_study(settings, tuning, variants, stored)
     if settings.seeds is None and plan.default_seeds > 1 and _is_legacy_study(stored):
         slugs = [cell.slug for cell in plan.cells.values()]
-        plan = replace(plan, default_seeds=studies.count_legacy_seeds(stored, slugs))
+        plan = replace(plan, default_seeds=resume_old_studies.count_legacy_seeds(stored, slugs))
     elif (
         settings.seeds is None
         and tuning
@@ -169,12 +169,12 @@ def _has_runs(settings: StudySettings, labels: Sequence[str], stored: Path | str
     )
 
 
-def _new_tuning(settings: StudySettings) -> for_study.StudyTuning | None:
+def _new_tuning(settings: StudySettings) -> study_tuning_phase.StudyTuning | None:
     if settings.tune is None:
         return None
-    from raysim.tuning import for_study
+    from raysim.tuning import study_tuning_phase
 
-    return for_study.StudyTuning(
+    return study_tuning_phase.StudyTuning(
         settings.name, settings.tune, target=settings.target, budget=settings.budget, grid=settings.grid
     )
 
@@ -199,7 +199,7 @@ def _comparable_variants(settings: StudySettings) -> dict[str, Simulation]:
 
 def _build_plan(
     settings: StudySettings,
-    tuning: for_study.StudyTuning | None,
+    tuning: study_tuning_phase.StudyTuning | None,
     variants: Mapping[str, Simulation],
     earlier: Mapping[str, Any],
 ) -> StudyPlan:
@@ -216,7 +216,7 @@ def _build_plan(
     return plan
 
 
-def _has_unbounded_search(tuning: for_study.StudyTuning) -> bool:
+def _has_unbounded_search(tuning: study_tuning_phase.StudyTuning) -> bool:
     """Return whether some search is limited neither by a number of trials nor by a grid."""
     from raysim.tuning import spaces
 
@@ -315,7 +315,7 @@ def _complete_cell(plan: StudyPlan, cell: StudyCell, compared: ComparedVariant) 
 
 def _is_legacy_study(stored: Path | str) -> bool:
     """Return whether a release up to 0.7 made a compared run or a trial in a study's folder."""
-    if studies.list_legacy_runs(stored):
+    if resume_old_studies.list_legacy_runs(stored):
         return True
     if run_folders.TUNING not in list_folder(stored):
         return False
@@ -350,28 +350,33 @@ def _find_legacy_settings(settings: StudySettings, stored: Path | str) -> StudyS
 
 def _plan_legacy_study(
     settings: StudySettings,
-    tuning: for_study.StudyTuning | None,
+    tuning: study_tuning_phase.StudyTuning | None,
     variants: dict[str, Simulation],
     stored: Path | str,
 ) -> StudyPlan:
     """Return the plan in which the variants that a release up to 0.6 began run as they are written."""
     written = {
-        label: studies.legacy_variant(each, settings.budget) for label, each in settings.variants.items()
+        label: resume_old_studies.legacy_variant(each, settings.budget)
+        for label, each in settings.variants.items()
     }
     faults: list[str] = []
     if tuning is None:
-        earlier = studies.find_legacy_untuned_variants(stored, written, variants, settings.seeds or 1)
+        earlier = resume_old_studies.find_legacy_untuned_variants(
+            stored, written, variants, settings.seeds or 1
+        )
         faults += itertools.chain.from_iterable(earlier.values())
     else:
         earlier = tuning.legacy_spaces_by_variant(
             run_folders.run_folder_in_study(stored, run_folders.TUNING), list(variants)
         )
         for label in earlier:
-            faults += studies.legacy_differences_if_tuned(written[label], variants[label], settings.target)
+            faults += resume_old_studies.legacy_differences_if_tuned(
+                written[label], variants[label], settings.target
+            )
     plan = _build_plan(settings, tuning, variants | {label: written[label] for label in earlier}, earlier)
     if tuning is not None:
         faults += itertools.chain.from_iterable(tuning.faults.values())
-    studies.warn_of_legacy_differences(f"study in {stored}", faults)
+    resume_old_studies.warn_of_legacy_differences(f"study in {stored}", faults)
     return plan
 
 
@@ -379,4 +384,4 @@ def warn_of_corrected_verdict(plan: StudyPlan, runs: Runs, corrections: Callable
     """Warn if the release that made these runs printed another verdict on them."""
     if plan.stored is not None:
         names = [f"{plan.cells[label].slug}-{tables[0].attrs['seed']}" for label, tables in runs.items()]
-        studies.warn_of_legacy_verdict(plan.stored, names, corrections)
+        resume_old_studies.warn_of_legacy_verdict(plan.stored, names, corrections)

@@ -14,9 +14,9 @@ from raysim._jobs.study.settings_in_prose import (
 )
 from raysim._jobs.study.study_tables import StudyTables
 from raysim._jobs.study.verdict import describe_test_procedure
-from raysim._report.tables import all_metric_tables, has_diverged
-from raysim._report.targets import in_words
-from raysim._report.units import format_count, label
+from raysim._report.column_formatting import format_count, label
+from raysim._report.cost_to_target import in_words
+from raysim._report.run_tables import all_metric_tables, has_diverged
 
 _IN_PROSE = ("cohort", "rounds", "seed", "local.steps", "local.epochs", "local.batch_size")
 

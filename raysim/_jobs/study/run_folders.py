@@ -11,7 +11,7 @@ from typing import Any
 
 import pandas as pd
 
-from raysim._coordinator.legacy.reused_runs import (
+from raysim._coordinator.legacy.reused_run_warnings import (
     has_known_bugs_in_format,
     is_format_without_adjustments,
     is_up_to_release_7,
@@ -19,22 +19,22 @@ from raysim._coordinator.legacy.reused_runs import (
     warn_of_user_component_bugs,
 )
 from raysim._coordinator.listeners.logger_listener import Loggers
-from raysim._coordinator.run_folder import resuming
-from raysim._core.files.folder_names import command
+from raysim._coordinator.run_folder import resume_checks
+from raysim._core.files.check_folder_names import command
 from raysim._core.plugin import ConfigError
 from raysim._core.warning_categories import ReproducibilityWarning
 from raysim._experiment.simulation import Simulation
-from raysim._experiment.stopping import written
+from raysim._experiment.stop_rules import written
 from raysim._experiment.storage import (
     checkpoint,
-    experiment_comparison,
     file_io,
     folder_lock,
-    reading,
+    read_run_folder,
+    refuse_changed_experiment,
     result_matching,
 )
 from raysim._experiment.storage.folder_lock import gone
-from raysim._jobs.folder_runs import run_in_folder
+from raysim._jobs.run_in_own_folder import run_in_folder
 from raysim._jobs.runner import Runner
 from raysim._jobs.study.variants import StaleRuns
 from raysim._report.headline_metric import is_personalised_run, metrics_table
@@ -89,7 +89,7 @@ def state(place: Path | str) -> str:
     """Return the status of a run, even if it has not started or its process has died."""
     if not has_run(place):
         return "not begun"
-    status = reading.read_status(place)["status"]
+    status = read_run_folder.read_status(place)["status"]
     return "running, but its process has died" if status == "running" and gone(place) else status
 
 
@@ -128,12 +128,12 @@ def folder_holds_experiment(place: Path | str, simulation: Simulation) -> bool:
     """Return whether a folder holds a run of this experiment, whose data may be copies of the run's files."""
     if not has_run(place):
         return False
-    text = reading.read_experiment(place)
+    text = read_run_folder.read_experiment(place)
     if not result_matching.changed_fields(text, simulation, place):
         return True
     try:
-        experiment_comparison.require_same_experiment(text, simulation, place)
-        resuming.require_unchanged_data_files(place, simulation)
+        refuse_changed_experiment.require_same_experiment(text, simulation, place)
+        resume_checks.require_unchanged_data_files(place, simulation)
     except ConfigError:
         return False
     return True
@@ -164,26 +164,26 @@ def read_ended_run(simulation: Simulation, place: Path | str) -> pd.DataFrame:
     """Return the metrics of a finished run, with a warning if its data have changed."""
     require_same_experiment(simulation, place)
     try:
-        resuming.require_unchanged_data_files(place, simulation)
+        resume_checks.require_unchanged_data_files(place, simulation)
     except ConfigError:
         warnings.warn(
             "The data files have changed since the study ran. For new results, run it with fresh=True.",
             ReproducibilityWarning,
             stacklevel=3,
         )
-    return metrics_table(reading.read_metrics(place), is_personalised_run(simulation))
+    return metrics_table(read_run_folder.read_metrics(place), is_personalised_run(simulation))
 
 
 def _reuse_run(simulation: Simulation, place: Path | str) -> pd.DataFrame:
     """Return the metrics of a finished run in place of running it, which needs the same data."""
     require_same_experiment(simulation, place)
     try:
-        resuming.require_unchanged_data_files(place, simulation)
+        resume_checks.require_unchanged_data_files(place, simulation)
     except ConfigError as error:
         raise ConfigError(
             f"{error} To read the finished runs, use --ended (in Python Study.read). {_CURE}"
         ) from None
-    return metrics_table(reading.read_metrics(place), is_personalised_run(simulation))
+    return metrics_table(read_run_folder.read_metrics(place), is_personalised_run(simulation))
 
 
 def warn_of_legacy_runs(root: Path | str, experiments: list[tuple[str, str, Simulation]]) -> None:
@@ -262,12 +262,14 @@ def delete_run_files(place: Path | str) -> None:
 def require_same_experiment(simulation: Simulation, place: Path | str) -> None:
     """Refuse a folder with a run of another experiment; its placement does not matter."""
     try:
-        experiment_comparison.require_same_experiment(reading.read_experiment(place), simulation, place)
-        experiment_comparison.require_unchanged(place, simulation)  # nor corrected since
+        refuse_changed_experiment.require_same_experiment(
+            read_run_folder.read_experiment(place), simulation, place
+        )
+        refuse_changed_experiment.require_unchanged(place, simulation)  # nor corrected since
     except ConfigError as error:
         raise StaleRuns(str(error), _CURE) from None
     rules = written(simulation.stop)
-    if reading.read_status_or_start(place).get("stop", rules) != rules:
+    if read_run_folder.read_status_or_start(place).get("stop", rules) != rules:
         raise ConfigError(
             f"The run in {place} was resumed with other stop rules than those of this study. {_CURE}"
         )

@@ -17,16 +17,16 @@ from raysim._core.plugin import ConfigError
 from raysim._core.warning_categories import ResultWarning
 from raysim._jobs.event_reporting import notify, report, report_start
 from raysim._jobs.hardware_choice import JobWorkload
+from raysim._jobs.run_searches import Search, run_searches
 from raysim._jobs.runner import Runner
-from raysim._jobs.searches import Search, run_searches
-from raysim._jobs.study import curves_and_heat_maps, redo_variant, run_folders, validation
+from raysim._jobs.study import curves_and_heat_maps, keep_test_set_unused, run_folders, set_variant_aside
+from raysim._jobs.study.check_requested_columns import require_measured
 from raysim._jobs.study.code_archive import UserCodeArchive
-from raysim._jobs.study.measured_columns import require_measured
+from raysim._jobs.study.execute_compared_runs import COMPARED, StudyRuns
 from raysim._jobs.study.plan import PlannedRun, StudyCell, StudyPlan
 from raysim._jobs.study.planning import complete_cells
 from raysim._jobs.study.results import StudyResults, collect_results, draw_figure
-from raysim._jobs.study.study_outline import write_outline
-from raysim._jobs.study.study_runs import COMPARED, StudyRuns
+from raysim._jobs.study.unfinished_study_metadata import write_outline
 from raysim._jobs.study.variants import StaleRuns
 from raysim._report.headline_metric import misleading_metric_warning, personalised_column_if_needed
 from raysim._report.job_events import PhaseChanged, Planned
@@ -52,7 +52,9 @@ def run_plan(plan: StudyPlan, root: Path | str | None, fresh: bool = False) -> S
                 message += " Its finished runs are kept; run the study again to continue."
             raise KeyboardInterrupt(message) from None
         except StaleRuns as error:
-            raise redo_variant.add_redo_hint(error, plan.variant_names().get(error.label), root) from None
+            raise set_variant_aside.add_redo_hint(
+                error, plan.variant_names().get(error.label), root
+            ) from None
         results = job.results()
         loggers.draw(name, functools.partial(draw_figure, results))
     return results
@@ -170,7 +172,7 @@ class _StudyJob:
         with tuning.hold_open(folder, fresh) as searches:
             self._write_outline_and_announce()
             if tuning.varies_loss:  # the metric that the compared runs share then depends on all winners
-                with validation.suppress_trial_warnings():
+                with keep_test_set_unused.suppress_trial_warnings():
                     trials = [
                         replace(self._build_search(label, each), run=each.run)
                         for label, each in searches.items()
@@ -231,7 +233,7 @@ class _StudyJob:
     def _run_variant(self, label: str, trials: Search | None, runner: Runner) -> None:
         tuning = self._plan.tuning
         if trials and tuning and not tuning.varies_loss:
-            with validation.suppress_trial_warnings():
+            with keep_test_set_unused.suppress_trial_warnings():
                 trials.run(runner)
             self._complete_cells([label])
         report(PhaseChanged(label, "comparing"))

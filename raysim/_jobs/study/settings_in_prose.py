@@ -11,9 +11,9 @@ from typing import Any
 
 from raysim._core.callable_components import user_code_of_class
 from raysim._core.common.equality import values_equal
-from raysim._core.files.file_paths import is_path_annotation
+from raysim._core.files.path_fields import is_path_annotation
 from raysim._core.plugin import Plugin, field_types
-from raysim._core.user_training import NoOptimizer
+from raysim._core.user_training_components import NoOptimizer
 from raysim._experiment import config
 from raysim._experiment.simulation import Simulation
 from raysim._jobs.study.conditions import Grid

@@ -12,25 +12,25 @@ from typing import TYPE_CHECKING, Any, overload
 import pandas as pd
 from typing_extensions import Unpack
 
-from raysim._actors.snapshot.snapshot import with_job_snapshot
+from raysim._actors.snapshot.code_snapshot import with_job_snapshot
 from raysim._clients.hardware.torch_defaults import use_torch_defaults
 from raysim._core.common.name_hints import instance_getattr_with_hint, with_argument_hints
-from raysim._core.files.file_paths import resolve_paths_in_folder
-from raysim._core.files.folder_names import expand_user_path, require_valid_folder_name
+from raysim._core.files.check_folder_names import expand_user_path, require_valid_folder_name
 from raysim._core.files.job_input_cache import cache_job_inputs
+from raysim._core.files.path_fields import resolve_paths_in_folder
 from raysim._core.placement import Placement
 from raysim._core.plugin import ConfigError, validate_field_value
 from raysim._core.user_code.import_paths import search_modules_in
 from raysim._experiment import config
 from raysim._experiment.config.dotted_paths import merge_changes
-from raysim._experiment.config.sweep_overrides import read_yaml_with_overrides
+from raysim._experiment.config.override_search_spaces import read_yaml_with_overrides
 from raysim._experiment.simulation import Simulation
 from raysim._experiment.storage.report_files import replace_report_after_job
 from raysim._jobs.event_reporting import job_reporting_context
-from raysim._jobs.study import built_in_studies, redo_variant, run_folders, variants as written
+from raysim._jobs.study import built_in_studies, run_folders, set_variant_aside, variants as written
 from raysim._jobs.study.ablations import parse_derived_variants
 from raysim._jobs.study.condition_conflicts import warn_of_overwrites
-from raysim._jobs.study.condition_hints import explain_condition_errors
+from raysim._jobs.study.condition_error_hints import explain_condition_errors
 from raysim._jobs.study.conditions import (
     Changes,
     Grid,
@@ -39,7 +39,7 @@ from raysim._jobs.study.conditions import (
     read_conditions,
     search_spaces_by_cell,
 )
-from raysim._jobs.study.paper_files import tidy_curves, write_paper
+from raysim._jobs.study.export_for_paper import tidy_curves, write_paper
 from raysim._jobs.study.plan import StudyPlan, StudySettings
 from raysim._jobs.study.planning import draft_plan, edit_plan, plan_study
 from raysim._jobs.study.protocol_text import describe_protocol
@@ -49,13 +49,13 @@ from raysim._jobs.study.study_figures import draw_derived_variants
 from raysim._jobs.study.study_report import build_report
 from raysim._jobs.study.study_tables import StudyTables
 from raysim._jobs.study.variants import HEAT_MAP, Panel
+from raysim._report.column_formatting import format_count, is_cost_column
 from raysim._report.formatted_table import Format, render_tables
 from raysim._report.headline_metric import default_headline_column
-from raysim._report.job_report import JobReport
+from raysim._report.job_report_data import JobReport
 from raysim._report.plot_options import Options
 from raysim._report.run_scoring import At
-from raysim._report.tables import all_metric_tables
-from raysim._report.units import format_count, is_cost_column
+from raysim._report.run_tables import all_metric_tables
 
 if TYPE_CHECKING:
     from raysim._report.notebook_figure import Figure
@@ -380,7 +380,7 @@ class Study:
             replace_report_after_job(root, self.report),
         ):
             if root is not None and redo:
-                redo_variant.archive_variant_results(self._results_with_user_edits().plan, root, redo)
+                set_variant_aside.archive_variant_results(self._results_with_user_edits().plan, root, redo)
             plan = self._replan_for_folder(stored=None if fresh else root)
             self._set_result_attributes(run_plan(plan, root, fresh=fresh))
         return self
@@ -610,9 +610,9 @@ def _build_variants(
         steps, over = written.split_off_search_spaces(label, (block.variants[variant], *changes))
         if tune is None:
             return written.variant(tree, label, *steps)
-        from raysim.tuning import for_study
+        from raysim.tuning import study_tuning_phase
 
-        return for_study.build_variant_with_defaults(tree, label, steps, tune, over)
+        return study_tuning_phase.build_variant_with_defaults(tree, label, steps, tune, over)
 
     grid = Grid.without_conditions(block.variants)
     conditions: dict[str, tuple[Changes, ...]] = {"": ()}

@@ -7,15 +7,15 @@ from collections.abc import Sequence
 
 import numpy as np
 
+from raysim._jobs.study.condition_panels import MOST, count_panels_per_row
 from raysim._jobs.study.conditions import Grid
 from raysim._jobs.study.curves_and_heat_maps import aggregate_over_seeds, band_caption
-from raysim._jobs.study.panels import MOST, count_panels_per_row
-from raysim._report import plots
-from raysim._report.bandwidth import BANDWIDTH, times_to_target
-from raysim._report.charts import Axis, Chart, ChartGroup, Series, scale_and_round_values
-from raysim._report.tables import Runs
-from raysim._report.targets import in_words
-from raysim._report.units import axis_label, direction, label, scale
+from raysim._report import learning_curves
+from raysim._report.chart_data import Axis, Chart, ChartGroup, Series, scale_and_round_values
+from raysim._report.column_formatting import axis_label, direction, label, scale
+from raysim._report.cost_to_target import in_words
+from raysim._report.run_tables import Runs
+from raysim._report.time_against_bandwidth import BANDWIDTH, times_to_target
 
 MAX_POINTS = 100  # of a curve
 
@@ -40,8 +40,8 @@ def chart_curves(
 
 def _chart_mean_curves(title: str, runs: Runs, order: Sequence[str], y: str, x: str) -> Chart:
     means = {variant: aggregate_over_seeds(tables, "mean") for variant, tables in runs.items()}
-    per_x, x_unit = plots.column_divisor_and_unit(means, x)
-    per_y, y_unit = plots.column_divisor_and_unit(means, y)
+    per_x, x_unit = learning_curves.column_divisor_and_unit(means, x)
+    per_y, y_unit = learning_curves.column_divisor_and_unit(means, y)
     series = []
     for variant, mean in means.items():
         if x not in mean or y not in mean:
@@ -62,14 +62,14 @@ def _chart_mean_curves(title: str, runs: Runs, order: Sequence[str], y: str, x: 
         }
         xs = scale_and_round_values(x_n[rows], per_x)
         series.append(Series(label=variant, xs=xs, style="line", colour=order.index(variant), **values))
-    x_scale, y_scale, top, _ = plots.choose_axis_scales(means, x, [y])
+    x_scale, y_scale, top, _ = learning_curves.choose_axis_scales(means, x, [y])
     limits = None
     if top is not None:
-        bottom = float(plots.finite_column_values(means, [y]).min())
+        bottom = float(learning_curves.finite_column_values(means, [y]).min())
         limits = None, (top + 0.1 * (top - bottom)) / per_y
     elif direction(y) == "max" and y_scale == "linear":
         heights = [value for each in series for value in (*each.ys, *each.high) if value is not None]
-        limits = plots.y_limits_for_late_rounds(
+        limits = learning_curves.y_limits_for_late_rounds(
             means, y, min(heights, default=math.nan), max(heights, default=math.nan)
         )
     low, high = limits or (None, None)

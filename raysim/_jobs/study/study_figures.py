@@ -10,15 +10,15 @@ from typing import TYPE_CHECKING, Any
 import numpy as np
 
 from raysim._core.plugin import ConfigError
-from raysim._experiment.config.fields import field_type_and_value, format_field_value
+from raysim._experiment.config.list_fields import field_type_and_value, format_field_value
 from raysim._jobs.study import curves_and_heat_maps
-from raysim._jobs.study.panels import draw_panel_grid
+from raysim._jobs.study.condition_panels import draw_panel_grid
 from raysim._jobs.study.study_tables import StudyTables
 from raysim._jobs.study.table_cells import ColumnCells
 from raysim._jobs.study.variants import HEAT_MAP
-from raysim._report import plots
+from raysim._report import learning_curves
+from raysim._report.column_formatting import axis_label
 from raysim._report.plot_options import Options, View
-from raysim._report.units import axis_label
 
 if TYPE_CHECKING:
     from matplotlib.axes import Axes
@@ -46,7 +46,7 @@ def draw_panels(study: StudyTables, pairs: Sequence[tuple[str, str]], options: O
         study.runs, study.grid, [metric for metric, _ in pairs], study.last
     )
     if view.title:
-        figure.suptitle(plots.escape_label_keeping_math(str(view.title)), fontsize="large")
+        figure.suptitle(learning_curves.escape_label_keeping_math(str(view.title)), fontsize="large")
     return figure
 
 
@@ -80,8 +80,8 @@ def _draw_sensitivity(study: StudyTables, cells: ColumnCells, path: str, panel: 
         np.array([how(cells.values(label)) for label in labels]) / divisor
         for how in (np.mean, np.min, np.max)
     )
-    look = plots.variant_style(study.order.index(study.baseline))
-    panel.plot(x_n, mean_n, label=plots.escape_label_keeping_math(study.baseline), **look)
+    look = learning_curves.variant_style(study.order.index(study.baseline))
+    panel.plot(x_n, mean_n, label=learning_curves.escape_label_keeping_math(study.baseline), **look)
     panel.fill_between(x_n, low_n, high_n, color=look["color"], alpha=0.15, linewidth=0)
     if start in labels:
         panel.plot(places[start], cells.means[start] / divisor, "k*", markersize=7, label="its own value")
@@ -90,19 +90,21 @@ def _draw_sensitivity(study: StudyTables, cells: ColumnCells, path: str, panel: 
         why = "not reached" if cells.target else "diverged"
         panel.plot(lost, edge, "kx", transform=panel.get_xaxis_transform(), label=why)
     panel.set(
-        xlabel=plots.escape_for_matplotlib(path),
-        ylabel=plots.escape_for_matplotlib(axis_label(cells.tests.column, unit)),
+        xlabel=learning_curves.escape_for_matplotlib(path),
+        ylabel=learning_curves.escape_for_matplotlib(axis_label(cells.tests.column, unit)),
     )
-    plots.quieten(panel)
+    learning_curves.quieten(panel)
 
 
 def _set_x_axis_positions(panel: Axes, values: dict[str, Any]) -> dict[str, float]:
     """Give the horizontal axis a scale for these values, and return their places on it."""
     if not all(type(value) in (int, float) for value in values.values()):
         texts = list(dict.fromkeys(map(format_field_value, values.values())))
-        panel.set_xticks(range(len(texts)), [plots.escape_for_matplotlib(text, 16) for text in texts])
+        panel.set_xticks(
+            range(len(texts)), [learning_curves.escape_for_matplotlib(text, 16) for text in texts]
+        )
         return {label: texts.index(format_field_value(value)) for label, value in values.items()}
     numbers = np.array(list(values.values()), np.float64)
     if numbers.min() >= 0 and numbers.max() >= 20 * numbers[numbers > 0].min(initial=np.inf):
-        plots.set_log_scale_with_zero(panel, numbers, "x")
+        learning_curves.set_log_scale_with_zero(panel, numbers, "x")
     return values

@@ -10,10 +10,10 @@ from raysim._jobs.study.study_charts import chart_curves
 from raysim._jobs.study.study_tables import StudyTables
 from raysim._jobs.study.variants import Panel
 from raysim._jobs.study.verdict import format_cell_labels, summarise_verdict
-from raysim._report.bandwidth import BANDWIDTH
-from raysim._report.charts import ChartGroup
-from raysim._report.job_report import JobReport
-from raysim._report.tables import has_diverged, require_column
+from raysim._report.chart_data import ChartGroup
+from raysim._report.job_report_data import JobReport
+from raysim._report.run_tables import has_diverged, require_column
+from raysim._report.time_against_bandwidth import BANDWIDTH
 
 MAX_COLUMNS = 8
 """More conditions than these become the rows of the tables, of which a view can leave some out."""

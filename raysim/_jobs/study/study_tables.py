@@ -9,23 +9,30 @@ from typing import Protocol
 
 import pandas as pd
 
-from raysim._exchange.evaluation.evaluation import Evaluation
+from raysim._exchange.evaluation.evaluation_settings import Evaluation
 from raysim._experiment.simulation import Simulation
-from raysim._jobs.study import budgets, validation
+from raysim._jobs.study import budgets, keep_test_set_unused
 from raysim._jobs.study.ablations import Derived
 from raysim._jobs.study.comparable_metrics import MetricComparability
 from raysim._jobs.study.conditions import Grid
+from raysim._jobs.study.outcomes_for_tests import read_samples
 from raysim._jobs.study.paired_differences import difference_table, differences_dataframe
 from raysim._jobs.study.pairwise_tests import OVERALL, PairwiseTests
-from raysim._jobs.study.run_outcomes import read_samples
 from raysim._jobs.study.table_cells import CellsWithUnits, ColumnCells, tabulate
 from raysim._jobs.study.variants import HEAT_MAP, Panel
 from raysim._jobs.study.verdict import ONE_SEED, WITHIN, describe_verdicts, quote_first_names
-from raysim._report.bandwidth import time_to_target_tables
+from raysim._report.column_formatting import (
+    PRIVACY,
+    Mode,
+    direction,
+    is_cost_column,
+    is_cumulative_column,
+    label,
+)
 from raysim._report.formatted_table import WrittenTable, build_pivot_table
 from raysim._report.headline_metric import default_headline_column, headline_columns, leading_columns, notes
 from raysim._report.run_scoring import At, averaging_window_size
-from raysim._report.tables import (
+from raysim._report.run_tables import (
     Runs,
     all_metric_tables,
     columns_to_print,
@@ -33,7 +40,7 @@ from raysim._report.tables import (
     require_column,
     summarise_runs,
 )
-from raysim._report.units import PRIVACY, Mode, direction, is_cost_column, is_cumulative_column, label
+from raysim._report.time_against_bandwidth import time_to_target_tables
 
 
 class TuningSummary(Protocol):
@@ -115,7 +122,7 @@ class StudyTables:
             return self.curves
         require_column(self.curves, by[0])
         return {
-            name: [validation.truncate_at_best_round(t, *by) for t in tables]
+            name: [keep_test_set_unused.truncate_at_best_round(t, *by) for t in tables]
             for name, tables in self.curves.items()
         }
 

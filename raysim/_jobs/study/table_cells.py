@@ -14,12 +14,7 @@ import numpy as np
 
 from raysim._jobs.study.conditions import Grid
 from raysim._jobs.study.pairwise_tests import OVERALL, Answer, PairwiseTests
-from raysim._report.figures.axis_range import ON_AN_AXIS, RangeWithoutOutliers
-from raysim._report.formatted_table import Key, WrittenTable, build_pivot_table
-from raysim._report.paired_statistics import is_tie
-from raysim._report.tables import Runs, has_diverged
-from raysim._report.targets import in_words
-from raysim._report.units import (
+from raysim._report.column_formatting import (
     axis_label,
     direction,
     is_cost_column,
@@ -27,6 +22,11 @@ from raysim._report.units import (
     label as column_label,
     scale,
 )
+from raysim._report.cost_to_target import in_words
+from raysim._report.figures.axis_range import ON_AN_AXIS, RangeWithoutOutliers
+from raysim._report.formatted_table import Key, WrittenTable, build_pivot_table
+from raysim._report.paired_statistics import is_tie
+from raysim._report.run_tables import Runs, has_diverged
 
 
 @dataclass(frozen=True)

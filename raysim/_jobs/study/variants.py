@@ -28,9 +28,9 @@ from typing import Any
 from raysim._core.plugin import ConfigError, Count, Plugin, field_types, shown
 from raysim._experiment import config
 from raysim._experiment.config.dotted_paths import find_ellipses, merge_changes, split_off_list_additions
-from raysim._experiment.config.fields import flat
+from raysim._experiment.config.list_fields import flat
 from raysim._experiment.simulation import Simulation
-from raysim._report.targets import validate_target
+from raysim._report.cost_to_target import validate_target
 
 EXPERIMENTS = 10_000  # maximum experiments in a study, sweep or probe
 RUNS = 100_000  # maximum runs, counting all seeds

@@ -10,7 +10,7 @@ from statistics import fmean
 from raysim._jobs.study.conditions import Grid
 from raysim._jobs.study.difference_estimates import FAILURE, LEVEL, LUCK_CORRELATION, TOLERANCE
 from raysim._jobs.study.pairwise_tests import OVERALL, PairwiseTests
-from raysim._report.units import is_cost_column, label, unit
+from raysim._report.column_formatting import is_cost_column, label, unit
 
 WITHIN = f"within {100 * TOLERANCE:g} %"
 MAX_NAMES = 5  # in a short sentence

@@ -12,7 +12,7 @@ if TYPE_CHECKING:
     from matplotlib.axes import Axes
     from matplotlib.cm import ScalarMappable
 
-    from raysim._report.units import Mode
+    from raysim._report.column_formatting import Mode
 
 IN_COLOURS, ON_AN_AXIS = 4.0, 6.0
 """How far a range reaches from the best value, in distances of the median. The eye reads places better than colours."""

@@ -9,8 +9,8 @@ from typing import Any, Literal
 import numpy as np
 from matplotlib.axes import Axes
 
-from raysim._report import plots
-from raysim._report.charts import Axis, ChartGroup, Series
+from raysim._report import learning_curves
+from raysim._report.chart_data import Axis, ChartGroup, Series
 from raysim._report.figures.legends import add_legend
 from raysim._report.notebook_figure import Figure
 
@@ -30,16 +30,16 @@ def draw_charts(group: ChartGroup) -> Figure:
             _draw_series(panel, series)
         _configure_axis(panel, "x", chart.x)
         _configure_axis(panel, "y", chart.y)
-        panel.set_title(plots.escape_label_keeping_math(chart.title), fontsize="medium")
-        plots.quieten(panel)
+        panel.set_title(learning_curves.escape_label_keeping_math(chart.title), fontsize="medium")
+        learning_curves.quieten(panel)
         handles, labels = panel.get_legend_handles_labels()
         legend |= dict(zip(labels, handles, strict=True))
-    figure.suptitle(plots.escape_label_keeping_math(group.title), fontsize="large")
+    figure.suptitle(learning_curves.escape_label_keeping_math(group.title), fontsize="large")
     add_legend(
         figure,
         list(legend.values()),
         list(legend),
-        textwrap.fill(plots.escape_for_matplotlib(group.caption, 400), 70),
+        textwrap.fill(learning_curves.escape_for_matplotlib(group.caption, 400), 70),
     )
     return figure
 
@@ -60,8 +60,8 @@ def _draw_series(panel: Axes, series: Series) -> None:
             "markersize": 9,
         },
     }
-    look = plots.variant_style(series.colour) | looks[series.style]
-    panel.plot(x_n, y_n, label=plots.escape_label_keeping_math(series.label), **look)
+    look = learning_curves.variant_style(series.colour) | looks[series.style]
+    panel.plot(x_n, y_n, label=learning_curves.escape_label_keeping_math(series.label), **look)
     if series.low and look["linestyle"]:
         panel.fill_between(x_n, low_n, high_n, color=look["color"], alpha=0.15, linewidth=0)
     elif series.low:
@@ -70,14 +70,17 @@ def _draw_series(panel: Axes, series: Series) -> None:
 
 def _configure_axis(panel: Axes, name: Literal["x", "y"], axis: Axis) -> None:
     drawn = panel.xaxis if name == "x" else panel.yaxis
-    drawn.set_label_text(plots.escape_for_matplotlib(axis.title))
+    drawn.set_label_text(learning_curves.escape_for_matplotlib(axis.title))
     highest = drawn.get_data_interval()[1]
     if axis.is_log and highest > 0:
-        plots.make_logarithmic(panel, math.log10(highest / drawn.get_minpos()), name)
+        learning_curves.make_logarithmic(panel, math.log10(highest / drawn.get_minpos()), name)
     if axis.ticks:
         places = range(0, len(axis.ticks), math.ceil(len(axis.ticks) / _MAX_TICKS))
         drawn.set_ticks(
-            places, [plots.escape_for_matplotlib(axis.ticks[i], 24) for i in places], rotation=25, ha="right"
+            places,
+            [learning_curves.escape_for_matplotlib(axis.ticks[i], 24) for i in places],
+            rotation=25,
+            ha="right",
         )
     if axis.low is not None or axis.high is not None:
         # The margins follow the range that is shown, and not the outliers.

@@ -12,8 +12,8 @@ import numpy as np
 
 from raysim._core.interfaces import Dataset
 from raysim._core.plugin import ConfigError
-from raysim._report.plots import COLOURS, escape_for_matplotlib, make_logarithmic, quieten
-from raysim._report.units import axis_label, scale
+from raysim._report.column_formatting import axis_label, scale
+from raysim._report.learning_curves import COLOURS, escape_for_matplotlib, make_logarithmic, quieten
 
 if TYPE_CHECKING:
     from matplotlib.axes import Axes

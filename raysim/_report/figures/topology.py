@@ -9,7 +9,7 @@ from scipy.sparse import csr_array
 
 from raysim._core.interfaces import Topology
 from raysim._core.traits import get_component_trait
-from raysim._report.plots import COLOURS, escape_for_matplotlib
+from raysim._report.learning_curves import COLOURS, escape_for_matplotlib
 from raysim.topologies.grid import grid_dimensions
 from raysim.topologies.spectrum import beta, period
 

@@ -23,13 +23,13 @@ from raysim._actors.cluster import placement_groups
 from raysim._clients.hardware.hardware_fingerprint import kernels
 from raysim._coordinator.listeners.events import EventLog
 from raysim._coordinator.run_driver import drive_run
-from raysim._core.gpu_arithmetic import Arithmetic, gpu_arithmetic
-from raysim._core.machine.cores import cores
+from raysim._core.gpu_precision_settings import Arithmetic, gpu_arithmetic
+from raysim._core.machine.usable_cores import cores
 from raysim._core.placement import Placement
 from raysim._report.events import STOP, Event, RoundDone
-from raysim._tools.bench.measuring import Row, Stopwatch, run_python
-from raysim._tools.bench.networks import NETWORKS
 from raysim._tools.bench.pytorch_baseline import ReferenceLoop, ReferenceStack
+from raysim._tools.bench.timing_helpers import Row, Stopwatch, run_python
+from raysim._tools.bench.typical_networks import NETWORKS
 from raysim._tools.bench.workloads import WORKLOADS, Workload, simulation
 
 PARTS = {

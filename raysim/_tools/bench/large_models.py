@@ -19,7 +19,13 @@ import torch
 from torch import Tensor, nn
 
 from raysim._report.events import Event, Ready
-from raysim._tools.bench.measuring import HAS_COUNTERS, ProcessMemory, RoundTimer, Stopwatch, call_in_process
+from raysim._tools.bench.timing_helpers import (
+    HAS_COUNTERS,
+    ProcessMemory,
+    RoundTimer,
+    Stopwatch,
+    call_in_process,
+)
 
 if TYPE_CHECKING:
     from raysim._experiment.simulation import Simulation
@@ -122,8 +128,8 @@ def train_pytorch_baseline(case: LargeModelCase, rule: str, rounds: int) -> dict
 def simulation(case: LargeModelCase, rule: str, rounds: int, actors: int, form: Any = "auto") -> Simulation:
     """Return the same experiment for raysim. It is evaluated on one batch, at the start and at the end."""
     # Imported here, since the loop by hand should not pay for them.
-    from raysim._clients.execution import Execution
-    from raysim._core.local_training import Local
+    from raysim._clients.backend_choice import Execution
+    from raysim._core.local_training_settings import Local
     from raysim._core.placement import Placement
     from raysim._experiment.simulation import Simulation
     from raysim.data import Arrays

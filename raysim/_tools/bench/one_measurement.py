@@ -13,9 +13,9 @@ from raysim._actors.cluster import placement_groups
 from raysim._coordinator.listeners.events import EventLog
 from raysim._coordinator.run_driver import drive_run
 from raysim._report.events import Event, RoundDone
-from raysim._tools.bench import machine, paired_timing, pytorch_baseline
-from raysim._tools.bench.measuring import Stopwatch, memory
-from raysim._tools.bench.networks import NETWORKS
+from raysim._tools.bench import machine_flops, paired_timing, pytorch_baseline
+from raysim._tools.bench.timing_helpers import Stopwatch, memory
+from raysim._tools.bench.typical_networks import NETWORKS
 from raysim._tools.bench.workloads import WORKLOADS, simulation
 
 WARM = 3
@@ -80,17 +80,19 @@ def main() -> None:
             )
         print(json.dumps(paired_timing.time_two_workloads(args.workload, args.beside, args.rounds or 300)))  # noqa: T201
     elif args.workload == "sgemm":
-        print(json.dumps({"gflops": machine.sgemm(args.threads)}))  # noqa: T201
+        print(json.dumps({"gflops": machine_flops.sgemm(args.threads)}))  # noqa: T201
     elif args.workload == "reference":
         w = {**WORKLOADS, **NETWORKS}[args.of]
         rate = pytorch_baseline.baseline_updates_per_second(w, args.rounds or max(2, w.rounds // 5))
-        print(json.dumps({"updates_per_s": rate, "flops": machine.flops(w)}))  # noqa: T201
+        print(json.dumps({"updates_per_s": rate, "flops": machine_flops.flops(w)}))  # noqa: T201
     elif args.workload == "pair":
         changes = {"rounds": args.rounds} if args.rounds else {}
         found = paired_timing.pair(args.of, args.form, **changes)
         w = (WORKLOADS | NETWORKS)[args.of]
         if len(w.shape) == 3:  # images; torch does not count the operations of recurrent layers
-            found["of_sgemm"] = found["updates_per_s"] * machine.flops(w) / (1e9 * machine.sgemm(1))
+            found["of_sgemm"] = (
+                found["updates_per_s"] * machine_flops.flops(w) / (1e9 * machine_flops.sgemm(1))
+            )
         print(json.dumps(found))  # noqa: T201
     else:
         found = measure(args.workload, args.actors, args.form, args.block, args.rounds, args.threads)

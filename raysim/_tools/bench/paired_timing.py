@@ -15,14 +15,14 @@ from typing import Any
 import numpy as np
 import torch
 
-from raysim._clients.hardware.allocator import reusing_memory
+from raysim._clients.hardware.malloc_tuning import reusing_memory
 from raysim._clients.hardware.threads import threads
 from raysim._coordinator.coordinator import Coordinator
 from raysim._coordinator.listeners.events import EventLog
 from raysim._coordinator.run_driver import drive_run, start_standalone_coordinator
-from raysim._tools.bench.measuring import RoundTimer, reference_process, time_call
-from raysim._tools.bench.networks import NETWORKS
 from raysim._tools.bench.pytorch_baseline import ReferenceLoop
+from raysim._tools.bench.timing_helpers import RoundTimer, reference_process, time_call
+from raysim._tools.bench.typical_networks import NETWORKS
 from raysim._tools.bench.workloads import WORKLOADS, Workload, simulation
 
 WARM = 2

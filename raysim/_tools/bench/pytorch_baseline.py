@@ -15,7 +15,7 @@ from torch.nn import functional as F
 from raysim._clients.neural_network import torch_generator
 from raysim._core import streams
 from raysim._core.plugin import ConfigError
-from raysim._tools.bench.measuring import Stopwatch
+from raysim._tools.bench.timing_helpers import Stopwatch
 from raysim._tools.bench.workloads import LR, Workload, random_examples
 from raysim.optimizers import SGD, Adam
 

@@ -10,9 +10,9 @@ from typing import Any
 
 from raysim._core.plugin import ConfigError
 from raysim._tools.bench import paired_timing
-from raysim._tools.bench.measuring import ONE_THREAD, run_python
-from raysim._tools.bench.networks import NETWORKS
 from raysim._tools.bench.random_networks import draw_workload
+from raysim._tools.bench.timing_helpers import ONE_THREAD, run_python
+from raysim._tools.bench.typical_networks import NETWORKS
 from raysim._tools.bench.workloads import WORKLOADS, Workload
 
 Tell = Callable[[str], None]

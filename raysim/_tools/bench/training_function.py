@@ -17,10 +17,10 @@ from torch.utils.data import DataLoader, TensorDataset
 
 from raysim._clients.hardware.threads import threads
 from raysim._core import streams
-from raysim._core.local_training import Local
+from raysim._core.local_training_settings import Local
 from raysim._core.placement import Placement
 from raysim._experiment.simulation import Simulation
-from raysim._tools.bench.measuring import RoundTimer, time_call
+from raysim._tools.bench.timing_helpers import RoundTimer, time_call
 from raysim.data import Arrays
 from raysim.data.partitions import IID
 

@@ -10,11 +10,11 @@ import numpy as np
 import torch
 from torch import nn
 
-from raysim._clients.execution import Execution
-from raysim._clients.round_plan import IndexVectors
+from raysim._clients.backend_choice import Execution
+from raysim._clients.client_blocks import IndexVectors
 from raysim._core import streams
 from raysim._core.interfaces import Dataset, Optimizer, Partition
-from raysim._core.local_training import Local
+from raysim._core.local_training_settings import Local
 from raysim._core.placement import Placement
 from raysim._exchange.clock.devices import Devices
 from raysim._exchange.rule import Rule

@@ -15,19 +15,19 @@ from typing import Annotated, Any
 
 import typer
 
-from raysim._tools.cli.browser import report, serve
+from raysim._tools.cli.cluster_jobs import fetch, logs, runs, status, stop, submit
 from raysim._tools.cli.compare import compare, verify
 from raysim._tools.cli.describe_doctor_bench import BenchCommand, bench, describe, doctor
 from raysim._tools.cli.help_texts import Command, Program
-from raysim._tools.cli.jobs import fetch, logs, runs, status, stop, submit
 from raysim._tools.cli.new import new
 from raysim._tools.cli.papers import papers
 from raysim._tools.cli.plan import plan
 from raysim._tools.cli.plot import plot
 from raysim._tools.cli.predict import predict
 from raysim._tools.cli.run import resume, run
+from raysim._tools.cli.serve_and_report import report, serve
+from raysim._tools.cli.sweep_and_regimes import regimes, sweep
 from raysim._tools.cli.tokenize import tokenize
-from raysim._tools.cli.tuning import regimes, sweep
 
 app = typer.Typer(
     cls=Program,
@@ -78,7 +78,7 @@ def _format_warning(message: Any, *_: Any, **__: Any) -> str:
 
 
 def _print_short_traceback(_: object, error: BaseException, __: object) -> None:
-    from raysim._core.user_code.errors import short_traceback
+    from raysim._core.user_code.user_error_tracebacks import short_traceback
 
     typer.echo(short_traceback(error), err=True)
 

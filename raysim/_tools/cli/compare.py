@@ -12,7 +12,6 @@ import typer
 from raysim._core.machine.fast_imports import preload
 from raysim._core.warning_categories import UnusedFieldWarning
 from raysim._report.broken_pipe import ignore_broken_pipes
-from raysim._tools.cli.common import FAILED, STOPPED, config_error, expand_home, read_study
 from raysim._tools.cli.job_output import Details, describe_written_files
 from raysim._tools.cli.output_files import figure_file, save_figure_and_print, write_figure
 from raysim._tools.cli.plot import (
@@ -28,14 +27,15 @@ from raysim._tools.cli.plot import (
     parse_width_inches,
     view_options,
 )
+from raysim._tools.cli.read_experiments import FAILED, STOPPED, config_error, expand_home, read_study
 from raysim._tools.cli.read_runs import tables
 
 if TYPE_CHECKING:
     from raysim._jobs.study.study import Study
     from raysim._jobs.study.variants import Panel
-    from raysim._report.job_report import JobReport
+    from raysim._report.column_formatting import Mode
+    from raysim._report.job_report_data import JobReport
     from raysim._report.plot_options import Options
-    from raysim._report.units import Mode
 
 
 @ignore_broken_pipes()
@@ -108,8 +108,8 @@ def compare(
     preload("raysim._jobs.study.study")
     from raysim._jobs.study.run_folders import study_root
     from raysim._jobs.study.study import Study
-    from raysim._report.job_summary import print_job_summary
-    from raysim._tools.job_folder import find_report
+    from raysim._report.print_job_report import print_job_summary
+    from raysim._tools.open_job_folder import find_report
 
     given, options = list(runs or []), view_options(xscale, yscale, xlim, ylim, xlabel, ylabel, title, labels)
     study = Study.of_rules(given, seeds) if rules else Study.of_attacks(given, seeds) if attacks else None
@@ -174,8 +174,8 @@ def verify(
 
     This runs the copy of the code in the study's folder. The exit code is 1 if the numbers differ.
     """
-    preload("raysim._jobs.study.verify_cell")
-    from raysim._jobs.study.verify_cell import verify_cell
+    preload("raysim._jobs.study.rerun_table_cell")
+    from raysim._jobs.study.rerun_table_cell import verify_cell
 
     if not verify_cell(expand_home(folder), label, overrides or [], typer.echo):
         raise typer.Exit(FAILED)
@@ -185,7 +185,7 @@ def _print_stored_report(
     report: JobReport, unusable: list[str], out: Path | None, width: str | None, details: bool
 ) -> None:
     """Print the report of a folder. Its figure is written only on request, since the folder may be read-only."""
-    from raysim._report.job_summary import print_job_summary
+    from raysim._report.print_job_report import print_job_summary
 
     if unusable:
         cure = " Give the study's YAML file instead, and its folder with --folder." * (report.kind == "study")
@@ -212,14 +212,14 @@ def _write_figures(
 
 def _require_columns(study: Study, panels: tuple[Panel, ...]) -> None:
     """Refuse a column of --metric or --against that no run would have, before the runs."""
+    from raysim._jobs.study.check_requested_columns import require_measured, runs_locally
     from raysim._jobs.study.curves_and_heat_maps import drawn_columns
-    from raysim._jobs.study.measured_columns import require_measured, runs_locally
 
     experiments = list(study.variants.values())
     if panels and study.tuning is not None:
-        from raysim.tuning import for_study
+        from raysim.tuning import study_tuning_phase
 
-        experiments += for_study.categorical_alternatives(study.tuning)
+        experiments += study_tuning_phase.categorical_alternatives(study.tuning)
     may_run = all(map(runs_locally, experiments))  # a study that has ended must need no cluster
     require_measured({"--metric or --against": drawn_columns(panels, study.target)}, experiments, may_run)
 
@@ -264,7 +264,7 @@ def compare_runs(
     from rich.console import Console
 
     from raysim._report.headline_metric import default_headline_column, notes
-    from raysim._report.tables import compare_cost_to_target, comparison_table
+    from raysim._report.run_tables import compare_cost_to_target, comparison_table
 
     metrics = tables(folders)
     said = () if metric else notes(metrics.values())

@@ -8,9 +8,9 @@ from typing import Annotated, Any
 import typer
 
 from raysim._core.plugin import ConfigError
-from raysim._tools.cli.common import config_error, expand_home, read
 from raysim._tools.cli.help_texts import Command
 from raysim._tools.cli.output_files import table_output_path
+from raysim._tools.cli.read_experiments import config_error, expand_home, read
 
 
 def describe(
@@ -34,7 +34,7 @@ def describe(
     from raysim._tools import describe as known
 
     if schema:
-        from raysim._tools.describe.schema import schema_text
+        from raysim._tools.describe.json_schema import schema_text
 
         if name or yaml or write:
             raise config_error(
@@ -99,12 +99,12 @@ def doctor(
 
 BENCHMARKS = {
     "sweep": "raysim.tuning.benchmarks.sweep_bench",
-    "decoder": "raysim._tools.bench.decoder",
+    "decoder": "raysim._tools.bench.decoder_model_timing",
     "large": "raysim._tools.bench.large_models",
-    "losses": "raysim._tools.bench.losses",
+    "losses": "raysim._tools.bench.rule_loss_timing",
     "own_code": "raysim._tools.bench.training_function",
     "private": "raysim._tools.bench.dpsgd",
-    "selection": "raysim._tools.bench.selection",
+    "selection": "raysim._tools.bench.client_selection_timing",
 }
 """The modules of the benchmarks that have their own options."""
 
@@ -172,7 +172,7 @@ def bench(
         importlib.import_module(BENCHMARKS[first]).main(names[1:])
         return
 
-    from raysim._clients.execution import Execution
+    from raysim._clients.backend_choice import Execution
     from raysim._tools.bench import suite
 
     if first != "drawn" and (form != "auto" or unusual or graphs):

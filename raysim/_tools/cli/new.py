@@ -9,9 +9,9 @@ from typing import Annotated
 
 import typer
 
-from raysim._core.files.folder_names import command
+from raysim._core.files.check_folder_names import command
 from raysim._core.files.install_paths import PACKAGE
-from raysim._tools.cli.common import config_error, expand_home
+from raysim._tools.cli.read_experiments import config_error, expand_home
 from raysim._tools.cli.tokenize import periodic_progress_printer
 
 
@@ -118,11 +118,11 @@ def _unused_output_path(out: Path | None, name: str) -> Path:
 
 
 def _write_experiment_file(file: Path, text: str) -> None:
-    from raysim._tools.describe import schema
+    from raysim._tools.describe import json_schema
 
     try:
         file.parent.mkdir(parents=True, exist_ok=True)
-        file.write_text(schema.LINK + text, encoding="utf-8")
+        file.write_text(json_schema.LINK + text, encoding="utf-8")
     except OSError as error:
         raise config_error(
             f"{file} cannot be written: {error.strerror}. Choose another file with --out."
@@ -131,7 +131,7 @@ def _write_experiment_file(file: Path, text: str) -> None:
 
 def _write_schema(file: Path) -> None:
     """Write the schema beside an experiment, so that editors complete and check its fields."""
-    from raysim._tools.describe import schema
+    from raysim._tools.describe import json_schema
 
     with contextlib.suppress(OSError):  # the experiment runs without it
-        file.with_name(schema.FILE).write_text(schema.schema_text(), encoding="utf-8")
+        file.with_name(json_schema.FILE).write_text(json_schema.schema_text(), encoding="utf-8")

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 import typer
 
 from raysim._report.broken_pipe import SIGN
-from raysim._tools.cli.common import config_error, expand_home
+from raysim._tools.cli.read_experiments import config_error, expand_home
 
 if TYPE_CHECKING:
     from raysim._report.notebook_figure import Figure

@@ -9,8 +9,8 @@ from typing import TYPE_CHECKING, Annotated, Literal
 import typer
 
 from raysim._report.broken_pipe import ignore_broken_pipes
-from raysim._tools.cli.common import STOPPED, config_error
 from raysim._tools.cli.output_files import figure_file, save_figure_and_print, table_output_path
+from raysim._tools.cli.read_experiments import STOPPED, config_error
 
 if TYPE_CHECKING:
     from tuning.papers import Paper, Results, Size
@@ -127,7 +127,7 @@ def _test(name: str, paper: Paper, size: Size, seeds: int | None, folder: Path, 
     """Test a paper, and print its results."""
     from rich.console import Console
 
-    from raysim._report.units import duration
+    from raysim._report.column_formatting import duration
     from raysim.tuning import run_cache
 
     typer.echo(f"\n{name}: {paper.about.strip().splitlines()[0]}")
@@ -152,20 +152,20 @@ def _dry_run_papers(asked: dict[str, Paper], size: Size, seeds: int | None) -> N
     """Try all experiments and print their predicted time; exit with 1 if any failed."""
     from rich.console import Console
 
-    from raysim._tools.planning import dry_run
+    from raysim._tools.planning import paper_dry_run
 
     found = {}
     for name, paper in asked.items():
         tell = lambda line, name=name: typer.echo(f"{name}: {line}", err=True)
         runs = seeds or paper.seeds_at(size)
         if not paper.studies:
-            found[name] = dry_run.dry_run(paper.experiments(size), tell), runs
+            found[name] = paper_dry_run.dry_run(paper.experiments(size), tell), runs
         for study in paper.studies:
             found[study.path.stem] = (
-                dry_run.dry_run(study.experiments(size), tell),
+                paper_dry_run.dry_run(study.experiments(size), tell),
                 runs + study.tuning_runs(size),
             )
-    Console(highlight=False).print(dry_run.dry_run_table(found))
+    Console(highlight=False).print(paper_dry_run.dry_run_table(found))
     typer.echo("Times on an H200 come from counted operations. No GPU was measured.")
     failed = [(name, *item) for name, (tried, _) in found.items() for item in tried.failed.items()]
     if failed:

@@ -9,12 +9,12 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
-from raysim._tools.cli.common import config_error, expand_home, read, text
+from raysim._tools.cli.read_experiments import config_error, expand_home, read, text
 
 if TYPE_CHECKING:
     from raysim._experiment.simulation import Simulation
-    from raysim._tools.planning.machines import ClusterSpec
-    from raysim._tools.planning.measuring import Calibration
+    from raysim._tools.planning.machine_specs import ClusterSpec
+    from raysim._tools.planning.measure_rounds import Calibration
     from raysim._tools.planning.predicting import Forecast
 
 
@@ -65,7 +65,7 @@ def plan(
     """
     from raysim._experiment import config
     from raysim._experiment.config.reading import SEVERAL
-    from raysim._tools.planning import machines, measuring, predicting
+    from raysim._tools.planning import machine_specs, measure_rounds, predicting
 
     if clients == math.inf:
         raise config_error("--clients is infinite: give a number, such as 1e6.")
@@ -77,7 +77,7 @@ def plan(
         "gpu_memory_gb": gpu_memory_gb,
     }
     if cluster is not None:
-        where = machines.read(expand_home(cluster), nodes, worker_type, **known)
+        where = machine_specs.read(expand_home(cluster), nodes, worker_type, **known)
     elif nodes > 1 or worker_type or any(value is not None for value in known.values()):
         raise config_error(
             "--nodes, --worker-type and the options for machines need a cluster: add --cluster cluster/aws.yaml."
@@ -104,9 +104,9 @@ def plan(
 
     file = calibration and expand_home(calibration)
     if file and file.exists():
-        facts = measuring.Calibration.read(file, simulation)
+        facts = measure_rounds.Calibration.read(file, simulation)
     else:
-        facts = measuring.calibrate(simulation, ray=ray, tell=tell)
+        facts = measure_rounds.calibrate(simulation, ray=ray, tell=tell)
         if file:
             facts.save(file)
     number = None if clients is None else round(clients)
@@ -125,15 +125,15 @@ def _print_forecast(
     from rich.console import Console
     from rich.table import Table
 
-    from raysim._report.units import duration
-    from raysim._tools.planning import h200, predicting
+    from raysim._report.column_formatting import duration
+    from raysim._tools.planning import h200_time_model, predicting
 
     nodes = where.nodes
     rows = predicting.rows(found)
-    h200_s = h200.modelled_run_seconds(simulation, facts, number)
+    h200_s = h200_time_model.modelled_run_seconds(simulation, facts, number)
     if h200_s is not None:
         rows.append(("in all on one H200", f"{duration(h200_s)}, not measured"))
-        found.notes.append(h200.model_assumptions_note(simulation))
+        found.notes.append(h200_time_model.model_assumptions_note(simulation))
 
     if json:
         typer.echo(format.dumps(predicting.forecast_as_json(found) | {"h200_model_s": h200_s}, indent=1))

@@ -11,8 +11,8 @@ from typing import TYPE_CHECKING, Annotated, Any
 import typer
 
 from raysim._core.warning_categories import MissingExperimentWarning
-from raysim._tools.cli.common import config_error, expand_home, read
 from raysim._tools.cli.output_files import Out, figure_file, save_figure_and_print, table_output_path
+from raysim._tools.cli.read_experiments import config_error, expand_home, read
 from raysim._tools.cli.read_runs import tables
 
 if TYPE_CHECKING:
@@ -141,7 +141,7 @@ _UNITS = {"in": 1.0, "cm": 1 / 2.54, "mm": 1 / 25.4, "pt": 1 / 72.27}
 @contextmanager
 def figure_width_context(width: str | None) -> Iterator[Callable[[Figure], Figure]]:
     """Set the font size for a width, and yield a function that resizes a figure to that width."""
-    from raysim._report.plots import resize_figure_to_width, style_for_width
+    from raysim._report.learning_curves import resize_figure_to_width, style_for_width
 
     if width is None:
         yield lambda figure: figure
@@ -200,7 +200,7 @@ def _plot_learning_curves(
     """Learning curves of runs, or of a sweep's configurations, with their numbers."""
     from raysim._jobs.study import curves_and_heat_maps
     from raysim._report.headline_metric import default_headline_column
-    from raysim._report.tables import all_metric_tables
+    from raysim._report.run_tables import all_metric_tables
 
     lines = _read_sweep_metrics(runs[0]) if len(runs) == 1 else {}
     if lines:
@@ -217,7 +217,7 @@ def _plot_learning_curves(
 def draw_runs(runs: dict[str, DataFrame], metric: str, against: list[str], options: Options) -> Figure:
     """Draw the curves of runs, those of a study in its colours."""
     from raysim._jobs.study.colours import line_styles_by_folder
-    from raysim._report.plots import curves
+    from raysim._report.learning_curves import curves
 
     return curves(
         runs,
@@ -252,7 +252,7 @@ def _read_sweep_metrics(folder: str) -> dict[str, list[DataFrame]]:
 
 def _configuration_labels(trials: dict[int, dict[str, Any]]) -> dict[int, str]:
     """Names of a sweep's configurations: "lr=0.1, steps=4"; or "FedProx" if they differ in such a part alone."""
-    from raysim._experiment.config.fields import label
+    from raysim._experiment.config.list_fields import label
 
     words = {trial: list(values.values()) for trial, values in trials.items()}
     if all(len(values) == 1 and isinstance(values[0], str) for values in words.values()):
@@ -266,8 +266,8 @@ def _configuration_labels(trials: dict[int, dict[str, Any]]) -> dict[int, str]:
 def _plot_experiment(kind: str, path: Path, out: Path | None) -> tuple[Figure, Path]:
     """A figure of an experiment, given as a YAML file or a run's folder."""
     from raysim._coordinator.experiment_figures import draw_experiment, draw_run_setup
-    from raysim._experiment.storage import provenance, reading
-    from raysim._experiment.storage.moved_files import forbid_run_folder_imports
+    from raysim._experiment.storage import provenance, read_run_folder
+    from raysim._experiment.storage.find_moved_files import forbid_run_folder_imports
 
     run = expand_home(path).is_dir()
     name = f"{path.name if run else path.stem}-{kind}"
@@ -279,7 +279,10 @@ def _plot_experiment(kind: str, path: Path, out: Path | None) -> tuple[Figure, P
         if not (place / "run.json").exists():
             return draw_experiment(kind, read(path / "experiment.yaml"), name), file
         return draw_run_setup(
-            kind, place, lambda: provenance.parse_experiment(reading.read_experiment(place), place), name
+            kind,
+            place,
+            lambda: provenance.parse_experiment(read_run_folder.read_experiment(place), place),
+            name,
         ), file
 
 

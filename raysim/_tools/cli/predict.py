@@ -8,7 +8,7 @@ from typing import Annotated
 import typer
 
 from raysim._core.files.tables.extensions import EXCEL, JSON_LINES, PARQUET
-from raysim._tools.cli.common import config_error, expand_home
+from raysim._tools.cli.read_experiments import config_error, expand_home
 
 
 def predict(
@@ -31,7 +31,7 @@ def predict(
     """Predict new rows with a model that was trained on a table."""
     from raysim._experiment.result import Result
     from raysim._experiment.storage.load_component import load_stored_component
-    from raysim.data.tables import new_rows, prediction_rows
+    from raysim.data.tables import append_predictions, predict_new_rows
 
     if out is not None and expand_home(out).exists():
         raise config_error(f"{out} exists. Choose another file with --out, or delete it.")
@@ -42,4 +42,6 @@ def predict(
     by_number = client is not None and client.isdecimal() and client not in names.get("names", ())
     predictions = result.predict(rows, int(client) if client and by_number else client)
     table = load_stored_component(result.folder or folder, "data")  # a Table, or predict() would have raised
-    prediction_rows.write(predictions, new_rows.complete(result.data_notes, table), out and expand_home(out))
+    append_predictions.write(
+        predictions, predict_new_rows.complete(result.data_notes, table), out and expand_home(out)
+    )

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 import typer
 
-from raysim._tools.cli.common import config_error
+from raysim._tools.cli.read_experiments import config_error
 
 if TYPE_CHECKING:
     from pandas import DataFrame
@@ -23,7 +23,7 @@ def tables(folders: list[str]) -> dict[str, DataFrame]:
     """
     from raysim._experiment.result import has_stored_personal_models
     from raysim._experiment.storage.file_io import normalise_path_or_url
-    from raysim._experiment.storage.reading import read_status
+    from raysim._experiment.storage.read_run_folder import read_status
     from raysim._report.headline_metric import metrics_table
 
     places = [normalise_path_or_url(folder) for folder in folders]
@@ -60,7 +60,7 @@ def _read_metrics_or_reason(place: Path | str, alone: bool) -> tuple[list[dict[s
         ConfigError: the folder does not exist, or it is the only one and has no run.
     """
     from raysim._experiment.storage import file_io
-    from raysim._experiment.storage.reading import read_metrics, read_status
+    from raysim._experiment.storage.read_run_folder import read_metrics, read_status
 
     skippable = (isinstance(place, str) or place.exists()) and not alone
     if skippable and file_io.text(place, "run.json") is None:
@@ -79,7 +79,7 @@ def _read_metrics_or_reason(place: Path | str, alone: bool) -> tuple[list[dict[s
 
 def _describe_early_end(place: Path | str, evaluated: int) -> list[str]:
     """Return a message if a run ended before its last round, or some rounds after its last evaluation."""
-    from raysim._experiment.storage.reading import read_status
+    from raysim._experiment.storage.read_run_folder import read_status
 
     status = read_status(place)
     if status.get("reason"):

@@ -9,7 +9,7 @@ import typer
 
 from raysim._core.machine.fast_imports import preload
 from raysim._report.broken_pipe import ignore_broken_pipes
-from raysim._tools.cli.common import DIVERGED, STOPPED, expand_home, read
+from raysim._tools.cli.read_experiments import DIVERGED, STOPPED, expand_home, read
 
 if TYPE_CHECKING:
     from raysim._experiment.result import Result
@@ -45,7 +45,7 @@ def run(
     """Run an experiment."""
     preload("raysim._coordinator.launch")
     from raysim._coordinator import launch
-    from raysim._experiment.storage import file_io, reading
+    from raysim._experiment.storage import file_io, read_run_folder
 
     simulation = read(experiment, overrides, code=code and expand_home(code))
     if not continue_:
@@ -56,7 +56,7 @@ def run(
     if result is not None:
         _exit_with_run_status(result, quiet)
         return
-    status = reading.read_status(place)["status"]
+    status = read_run_folder.read_status(place)["status"]
     typer.echo(str(place) if quiet else f"The run in {place} has {status}; there is nothing to continue.")
     raise typer.Exit(DIVERGED if status == "diverged" else 0)
 

@@ -9,8 +9,8 @@ from typing import Annotated
 
 import typer
 
-from raysim._core.files.folder_names import command
-from raysim._tools.cli.common import expand_home
+from raysim._core.files.check_folder_names import command
+from raysim._tools.cli.read_experiments import expand_home
 
 _SECONDS = 5  # between two lines of progress
 

@@ -11,23 +11,23 @@ from typing import Any
 
 from torch import nn
 
-from raysim._clients.execution import Execution
+from raysim._clients.backend_choice import Execution
 from raysim._core.callable_components import component_class_for
 from raysim._core.common import name_hints
-from raysim._core.dpsgd import DPSGD
+from raysim._core.dpsgd_settings import DPSGD
 from raysim._core.layer_settings import Layers
-from raysim._core.local_training import Local
+from raysim._core.local_training_settings import Local
 from raysim._core.placement import Placement
 from raysim._core.plugin import ConfigError, Opaque, Plugin, field_docs, field_types, fields_of
 from raysim._core.user_code.import_paths import import_by_path, is_import_path
-from raysim._core.user_training import NoOptimizer
+from raysim._core.user_training_components import NoOptimizer
 from raysim._exchange.clock.devices import Devices
-from raysim._exchange.evaluation.evaluation import Evaluation
-from raysim._exchange.evaluation.test_set import TestSet
+from raysim._exchange.evaluation.evaluation_settings import Evaluation
+from raysim._exchange.evaluation.extra_test_sets import TestSet
 from raysim._experiment import config
 from raysim._experiment.simulation import Simulation
-from raysim._experiment.stopping import Stop
-from raysim._report.columns import METRICS
+from raysim._experiment.stop_rules import Stop
+from raysim._report.column_definitions import METRICS
 from raysim.data.public import Public
 from raysim.models.custom import OwnNetwork
 from raysim.rules.aliases import ALIASES

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable
 
-from raysim._tools.describe.docstrings import TextBlock
+from raysim._tools.describe.parse_docstrings import TextBlock
 
 WIDTH = 120
 _KEPT = re.compile(r"``(.+?)``|`(.+?)`|(https?://\S+)")

@@ -15,9 +15,9 @@ from raysim import parts, tuning
 from raysim._core.plugin import ConfigError, Plugin, field_types
 from raysim._experiment.config.registry import KINDS
 from raysim._jobs.study.variants import Panel, StudyConfig
-from raysim._report import columns
-from raysim._report.job_report import JobReport
-from raysim._tools.describe import commands, docstrings, markdown, members
+from raysim._report import column_definitions
+from raysim._report.job_report_data import JobReport
+from raysim._tools.describe import api_as_markdown, commands_as_markdown, markdown, parse_docstrings
 from raysim._tools.describe.component_catalogue import PARTS, catalogue, fields, known_as
 from raysim.rules.aliases import ALIASES
 from raysim.tuning import definition
@@ -243,7 +243,7 @@ def _document_other_exports(package: ModuleType) -> Iterator[str]:
 
 def _document_component(heading: str, cls: type[Plugin], methods: bool = False) -> Iterator[str]:
     """A part with its formula, fields and paper, and the methods that users call: all, or the static ones."""
-    doc = docstrings.read(cls.__doc__)
+    doc = parse_docstrings.read(cls.__doc__)
     yield f"### {heading}"
     yield from markdown.docstring_body(doc.body)
     facts = lambda f: (_type(f.type), f.default if f.default == "required" else f"default `{f.default}`")
@@ -252,7 +252,7 @@ def _document_component(heading: str, cls: type[Plugin], methods: bool = False) 
     if doc.texts.get("Paper", "none.") != "none.":
         yield markdown.paragraph(markdown.text(f"Paper: {doc.texts['Paper']}"))
     inner = {name for name, member in vars(cls).items() if not isinstance(member, staticmethod)}
-    yield from members.members(cls, (), _hidden_member_names(cls.__name__) if methods else inner)
+    yield from api_as_markdown.members(cls, (), _hidden_member_names(cls.__name__) if methods else inner)
 
 
 def _type(words: str) -> str:
@@ -278,15 +278,22 @@ def _hidden_member_names(name: str) -> Collection[str]:
 def _document_object(name: str, thing: Any) -> list[str]:
     """A function, a module or a class, under a heading."""
     if isinstance(thing, ModuleType):
-        return [f"### {name}", *members.document_module_functions(name, thing, _hidden_member_names(name))]
+        return [
+            f"### {name}",
+            *api_as_markdown.document_module_functions(name, thing, _hidden_member_names(name)),
+        ]
     if not isinstance(thing, type):
-        return [f"### {name}", *members.function(name, thing)]
+        return [f"### {name}", *api_as_markdown.function(name, thing)]
     ours = [base for base in thing.__mro__[1:] if base.__module__.startswith("raysim.")]
     public = [base for base in ours if base.__name__ in parts.__all__]
-    head = members.doc_without_args(thing) if name in _MADE_BY_RAYSIM else members.describe_constructor(thing)
+    head = (
+        api_as_markdown.doc_without_args(thing)
+        if name in _MADE_BY_RAYSIM
+        else api_as_markdown.describe_constructor(thing)
+    )
     head += [f"Base class: {markdown.link(public[0].__name__, 'parts.md')}."] if public else []
     inherited = [base for base in ours if base not in public]
-    return [f"### {name}", *head, *members.members(thing, inherited, _hidden_member_names(name))]
+    return [f"### {name}", *head, *api_as_markdown.members(thing, inherited, _hidden_member_names(name))]
 
 
 def _experiments_page() -> Iterator[str]:
@@ -307,14 +314,14 @@ def _experiments_page() -> Iterator[str]:
     for name, thing in others.items():
         yield from _document_object(name, thing)
     yield "### events"
-    yield from members.docstring_sections(docstrings.read(raysim.events.__doc__))
+    yield from api_as_markdown.docstring_sections(parse_docstrings.read(raysim.events.__doc__))
     for name, thing in vars(raysim.events).items():
         if (
             isinstance(thing, type)
             and thing.__module__ == raysim.events.__name__
             and not name.startswith("_")
         ):
-            yield from (f"#### events.{name}", *members.describe_constructor(thing))
+            yield from (f"#### events.{name}", *api_as_markdown.describe_constructor(thing))
 
 
 def _result_page() -> Iterator[str]:
@@ -336,26 +343,26 @@ def _studies_page() -> Iterator[str]:
     yield from _document_component("The block study", StudyConfig)
     yield from _document_component("Panel", Panel)
     yield from _document_object("Study", raysim.Study)
-    yield from ("### The function read_report", *members.function("read_report", raysim.read_report))
+    yield from ("### The function read_report", *api_as_markdown.function("read_report", raysim.read_report))
     yield from _document_object("JobReport", JobReport)
     yield "## Sweeps"
     yield from _document_component("The block sweep", definition.SweepConfig)
     yield "### Search spaces"
-    yield from members.docstring_sections(docstrings.read(inner("search.spaces").__doc__))
+    yield from api_as_markdown.docstring_sections(parse_docstrings.read(inner("search.spaces").__doc__))
     for scheduler in (schedulers.Asha, schedulers.Median, schedulers.PBT):
         yield from _document_component(f"The scheduler {scheduler.__name__.lower()}", scheduler)
-    yield from ("### The function sweep", *members.function("sweep", tuning.sweep))
+    yield from ("### The function sweep", *api_as_markdown.function("sweep", tuning.sweep))
     yield from _document_object("Sweep", tuning.Sweep)
     yield from _document_object("VariantSweep", tuning.VariantSweep)
-    yield from ("### AdaptiveSearcher", *members.describe_constructor(tuning.AdaptiveSearcher))
+    yield from ("### AdaptiveSearcher", *api_as_markdown.describe_constructor(tuning.AdaptiveSearcher))
     yield "## Searches of regimes"
     yield from _document_component("The block regimes", inner("regimes.regimes_config").RegimesConfig)
     yield from _document_component("The field steps", inner("regimes.learning_rate_search").Grid)
-    yield from ("### The function regimes", *members.function("regimes", inner("regimes").regimes))
+    yield from ("### The function regimes", *api_as_markdown.function("regimes", inner("regimes").regimes))
     yield from _document_object("Regimes", tuning.Regimes)
     yield from (
         "### Finding",
-        *members.docstring_sections(docstrings.read(inner("regimes.result").Finding.__doc__)),
+        *api_as_markdown.docstring_sections(parse_docstrings.read(inner("regimes.result").Finding.__doc__)),
     )
 
 
@@ -366,7 +373,7 @@ def _user_components_page() -> Iterator[str]:
     )
     defined = {name: thing for name, thing in exported.items() if is_defined(thing)}
     bases = [name for name, thing in defined.items() if isinstance(thing, type) and issubclass(thing, Plugin)]
-    yield from members.docstring_sections(docstrings.read(parts.__doc__))
+    yield from api_as_markdown.docstring_sections(parse_docstrings.read(parts.__doc__))
     shared = ", ".join(markdown.link(name, "simulation.md") for name in parts.__all__ if name not in exported)
     yield markdown.paragraph(f"[Custom components](../parts.md) has examples. The module also has {shared}.")
     for heading, names in (
@@ -377,7 +384,9 @@ def _user_components_page() -> Iterator[str]:
         for name in names:
             yield from _document_object(name, defined[name])
     yield "## Types and constants"
-    yield markdown.bullet_list(members.constant(parts, name) for name in exported if name not in defined)
+    yield markdown.bullet_list(
+        api_as_markdown.constant(parts, name) for name in exported if name not in defined
+    )
 
 
 # ---- columns and commands --------------------------------------------------------------------------------------------
@@ -393,10 +402,12 @@ def _metric_columns_page() -> Iterator[str]:
         "Every run has `round`, `loss`, `bits_up`, `bits_down`, `client_updates`, `examples_seen` and `seconds`. A "
         "plain run of a classifier has `train_loss` and `accuracy` as well, and no others."
     )
-    tables = dict.fromkeys(group.table for group in columns.GROUPS)
-    titles = lambda table: ", ".join(markdown.link(g.title) for g in columns.GROUPS if g.table == table)
+    tables = dict.fromkeys(group.table for group in column_definitions.GROUPS)
+    titles = lambda table: ", ".join(
+        markdown.link(g.title) for g in column_definitions.GROUPS if g.table == table
+    )
     yield markdown.bullet_list(f"`{table}`: {titles(table)}" for table in tables)
-    for group in columns.GROUPS:
+    for group in column_definitions.GROUPS:
         yield from (
             f"## {group.title}",
             markdown.paragraph(f"In `{group.table}`. {markdown.text(group.about)}"),
@@ -406,10 +417,13 @@ def _metric_columns_page() -> Iterator[str]:
             for column in group.columns
         )
         words = dict.fromkeys(
-            word for column in group.columns for word in columns.column_name_placeholders(column.name)
+            word
+            for column in group.columns
+            for word in column_definitions.column_name_placeholders(column.name)
         )
         yield from (
-            markdown.paragraph(markdown.text(f"{word} is {columns.PLACEHOLDERS[word]}")) for word in words
+            markdown.paragraph(markdown.text(f"{word} is {column_definitions.PLACEHOLDERS[word]}"))
+            for word in words
         )
 
 
@@ -417,7 +431,7 @@ def _commands_page(functions: Sequence[Callable[..., Any]]) -> Iterator[str]:
     yield markdown.paragraph(
         "`raysim COMMAND --help` prints the same with an example, and `raysim --version` the version."
     )
-    summary = lambda function: markdown.text(docstrings.read(function.__doc__).body[0].lines[0])
+    summary = lambda function: markdown.text(parse_docstrings.read(function.__doc__).body[0].lines[0])
     yield markdown.bullet_list(f"{markdown.link(f'raysim {f.__name__}')}: {summary(f)}" for f in functions)
     for function in functions:
-        yield from (f"## raysim {function.__name__}", *commands.command(function))
+        yield from (f"## raysim {function.__name__}", *commands_as_markdown.command(function))

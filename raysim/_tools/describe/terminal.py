@@ -9,7 +9,12 @@ from typing import Any
 
 from raysim._core.interfaces import Topology
 from raysim._core.plugin import ConfigError, Plugin, paper, summary
-from raysim._report.columns import METRICS, PLACEHOLDERS, column_descriptions, column_name_placeholders
+from raysim._report.column_definitions import (
+    METRICS,
+    PLACEHOLDERS,
+    column_descriptions,
+    column_name_placeholders,
+)
 from raysim._tools.describe.component_catalogue import (
     catalogue,
     category_of,
@@ -18,7 +23,7 @@ from raysim._tools.describe.component_catalogue import (
     find,
     known_as,
 )
-from raysim._tools.describe.docstrings import TextBlock, read
+from raysim._tools.describe.parse_docstrings import TextBlock, read
 from raysim.topologies.spectrum import beta, period
 
 

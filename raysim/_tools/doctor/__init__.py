@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from raysim import old_names
-from raysim._tools.doctor import backend, cluster, machine
+from raysim._tools.doctor import cluster, explain_backend, machine
 from raysim._tools.doctor.diagnosis import Diagnosis, report, run_check
 
 if TYPE_CHECKING:
@@ -26,7 +26,7 @@ def examine(
         storage: path or URL that all nodes of the cluster should share.
     """
     findings = [run_check(check) for check in machine.CHECKS]
-    findings += backend.examine(simulation, here=address is None) if simulation else []
+    findings += explain_backend.examine(simulation, here=address is None) if simulation else []
     if address is None:
         return [*findings, run_check(machine.ray_runs, "ray starts")]
     return findings + cluster.examine(address, simulation, storage)

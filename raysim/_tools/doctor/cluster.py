@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from raysim._actors.cluster.bundles import bundles_per_node
-from raysim._tools.doctor import experiment
+from raysim._tools.doctor import experiment_fits_cluster
 from raysim._tools.doctor.diagnosis import GB, Diagnosis, NoAnswer, answer, run_check
 
 if TYPE_CHECKING:
@@ -18,7 +18,7 @@ SURVEY = [
     "-c",
     "import importlib.util as u, sys, types; m = types.ModuleType('raysim'); "
     "m.__path__ = list(u.find_spec('raysim').submodule_search_locations); sys.modules['raysim'] = m; "
-    "from raysim._actors.cluster.survey import main; main(sys.argv[1:])",
+    "from raysim._actors.cluster.node_survey import main; main(sys.argv[1:])",
 ]
 """The survey as a program. It skips raysim's ``__init__``, to start quickly."""
 _SECONDS = 600.0  # for a survey: two minutes for each of three queries to a node
@@ -53,7 +53,7 @@ def examine(
     ]
     if survey["storage"]:
         findings.append(run_check(lambda: check_storage(survey), "storage"))
-    return findings + (experiment.examine(simulation, survey) if simulation else [])
+    return findings + (experiment_fits_cluster.examine(simulation, survey) if simulation else [])
 
 
 def _connection_error_advice(error: str) -> str:
@@ -240,7 +240,7 @@ def fractions(found: dict[str, Any]) -> Diagnosis:
 def _actors(found: dict[str, Any], bundle: dict[str, float], each: int = 1) -> str:
     """The number of actors that fit now, and after the autoscaler has added nodes."""
     here = each * sum(bundles_per_node(bundle, node["has"]) for node in found["nodes"])
-    most = here + each * experiment.to_come(found, bundle)
+    most = here + each * experiment_fits_cluster.to_come(found, bundle)
     return f"{here} (up to {most} when nodes are added)" if most > here else str(here)
 
 

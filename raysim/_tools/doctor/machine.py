@@ -11,7 +11,7 @@ from collections.abc import Callable
 from importlib.metadata import PackageNotFoundError, version
 from pathlib import Path
 
-from raysim._core.machine.cores import cores
+from raysim._core.machine.usable_cores import cores
 from raysim._tools.doctor.diagnosis import GB, Diagnosis, NoAnswer, answer
 
 OLDEST = (3, 10)  # of Python
@@ -104,7 +104,7 @@ def torchvision() -> Diagnosis:
 
 def compiler() -> Diagnosis:
     """Look for a C++ compiler, which execution.backend: compiled needs on a CPU."""
-    from raysim._clients.backends.compiled import has_compiler
+    from raysim._clients.backends.torch_compiled import has_compiler
 
     if has_compiler():
         return Diagnosis("ok", "c++ compiler", "found; execution.backend: compiled works on the CPU")

@@ -11,7 +11,7 @@ from raysim._core.files.tables.header_detection import is_default_column_name
 from raysim._core.interfaces import DataError
 from raysim._tools.new_experiment import name_heuristics
 from raysim._tools.new_experiment.column_survey import FEW, MOST_WORDS, SurveyedColumn
-from raysim.data.tables.columns import CategoricalColumn, NumericColumn
+from raysim.data.tables.required_columns import CategoricalColumn, NumericColumn
 
 LAST = "the last column that suits"
 """The weakest reason for a target."""

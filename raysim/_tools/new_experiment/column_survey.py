@@ -11,17 +11,17 @@ from functools import cached_property
 import numpy as np
 import pyarrow as pa
 
+from raysim._core.files.tables.column_type_inference import MISSING
 from raysim._core.files.tables.table_errors import DATES, ColumnProblem, TableError, TableFault, TableWarning
-from raysim._core.files.tables.text_tables import MISSING
 from raysim._core.interfaces import DataError
 from raysim._tools.new_experiment import name_heuristics
-from raysim.data.tables.columns import (
+from raysim.data.tables.required_columns import (
     CategoricalColumn,
     NumericColumn,
     read_categorical_column,
     read_typed_column,
 )
-from raysim.data.tables.rows import Rows
+from raysim.data.tables.resolve_files_and_columns import Rows
 
 FEW = 5
 """Minimum number of rows per client or category."""

@@ -12,30 +12,33 @@ import numpy as np
 from raysim._core.files.tables.csv_files import CsvFile
 from raysim._core.files.tables.dialect import CsvFormat
 from raysim._core.files.tables.extensions import COMPRESSED
-from raysim._core.files.tables.rows import strip_field_advice
-from raysim._core.files.tables.sources import ReadProgress
-from raysim._core.files.tables.structure_detection import NO_TABLES, detect_file_structure
+from raysim._core.files.tables.joined_rows import strip_field_advice
+from raysim._core.files.tables.parquet_and_dataframes import ReadProgress
+from raysim._core.files.tables.structured_or_prose import NO_TABLES, detect_file_structure
 from raysim._core.interfaces import DataError
 from raysim._core.plugin import ConfigError
-from raysim._tools.new_experiment import column_roles, language_model, table_files
-from raysim._tools.new_experiment.draft import (
+from raysim._tools.new_experiment import column_roles, find_train_and_test_files, propose_language_model
+from raysim._tools.new_experiment.commented_yaml import (
     ExperimentDraft,
     ExplainedField,
     Request,
     fedavg_training,
     random_partition_fields,
 )
-from raysim._tools.new_experiment.images import images
-from raysim._tools.new_experiment.known_datasets import draft_for_standard_images, has_token_file_name
-from raysim._tools.new_experiment.leaf import leaf, leaf_folder
 from raysim._tools.new_experiment.name_heuristics import are_table_shards
-from raysim._tools.new_experiment.tables import NoTarget, table
-from raysim.data.common.archives import is_archive
+from raysim._tools.new_experiment.propose_for_images import images
+from raysim._tools.new_experiment.propose_for_leaf import leaf, leaf_folder
+from raysim._tools.new_experiment.propose_for_tables import NoTarget, table
+from raysim._tools.new_experiment.recognise_known_datasets import (
+    draft_for_standard_images,
+    has_token_file_name,
+)
+from raysim.data.common.numpy_archives import is_archive
 from raysim.data.image_folder import is_hidden, is_image
-from raysim.data.tables.fields import TABLES
-from raysim.data.tables.file_clients import FILE
+from raysim.data.tables.config_field_types import TABLES
+from raysim.data.tables.one_client_per_file import FILE
+from raysim.data.tokens.megatron_index_files import is_megatron_prefix
 from raysim.data.tokens.token_folder import RECORD
-from raysim.data.tokens.token_indices import is_megatron_prefix
 from raysim.data.tokens.tokenizing import USUAL
 
 KINDS = (
@@ -83,16 +86,16 @@ def propose(
     request = Request(beside, target, None if number else clients, number, named, encoder)
     tokens = has_token_file_name(path)
     if (path / RECORD).is_file() or (tokens and (tokenizer or (path.parent / RECORD).is_file())):
-        return language_model.draft_from_tokens(path, request, tokenizer)
+        return propose_language_model.draft_from_tokens(path, request, tokenizer)
     draft = None if tokenizer else _draft_unless_documents(path, request)
     if draft is None:
-        return language_model.draft_from_documents(path, request, tokenizer, progress)
+        return propose_language_model.draft_from_documents(path, request, tokenizer, progress)
     fields = {choice.name for choice in draft.data}
     # Documents often come with a source or a length, which look like a target.
     if (
         "text" in fields
         and column_roles.LAST in dict(draft.chosen)["target"]
-        and language_model.first_rows(path)
+        and propose_language_model.first_rows(path)
     ):
         doubt = f"the target is a guess; for a language model of the texts, give --tokenizer {USUAL}"
         draft.chosen = [*draft.chosen, ("check", doubt)]
@@ -112,12 +115,12 @@ def _draft_unless_documents(path: Path, request: Request) -> ExperimentDraft | N
     except DataError as error:
         if request.target or request.owner or request.encoder or request.texts == ():
             raise
-        rows = language_model.first_rows(path)
+        rows = propose_language_model.first_rows(path)
         # Any other flaw of a table must be reported: a language model in its place would hide it.
         unlabelled = isinstance(error, NoTarget) or len(set().union(*rows)) == 1
-        if unlabelled and rows and (request.texts or language_model.text_column(rows)):
+        if unlabelled and rows and (request.texts or propose_language_model.text_column(rows)):
             return None
-        if not path.name.lower().endswith(_PLAIN) and language_model.has_only_plain_text(path):
+        if not path.name.lower().endswith(_PLAIN) and propose_language_model.has_only_plain_text(path):
             return None
         raise
 
@@ -138,14 +141,14 @@ def _draft_by_format(path: Path, request: Request) -> ExperimentDraft:
     if not structure and name.endswith(_PLAIN):
         return _draft_for_text_or_table(path, request)
     if structure or name.endswith((*TABLES, *COMPRESSED, ".data", ".dat")):
-        return table(table_files.sibling_split_files(path), request)
+        return table(find_train_and_test_files.sibling_split_files(path), request)
     raise DataError(f"{path} is of no kind that raysim reads. Give {KINDS}.")
 
 
 def _draft_for_text_or_table(file: Path, request: Request) -> ExperimentDraft:
     source = CsvFile(file, CsvFormat(), ReadProgress())
     if source.is_table and (request.target or not source.may_be_prose):
-        return table(table_files.sibling_split_files(file), request)
+        return table(find_train_and_test_files.sibling_split_files(file), request)
     draft = _draft_for_text(file, request)
     if source.is_table:
         doubt = f"lines have {len(source.names)} {source.kind}; if it is a table, give --target -1 or another column"
@@ -162,18 +165,18 @@ def _draft_for_folder(path: Path, request: Request) -> ExperimentDraft:
         folders[:] = sorted(name for name in folders if not is_hidden(name))
         files += [Path(place) / name for name in sorted(names)]
     pictures = [file for file in files if is_image(file.name)]
-    tables = [file for file in files if table_files.has_table_file_name(file)]
+    tables = [file for file in files if find_train_and_test_files.has_table_file_name(file)]
     # A few figures may lie beside tables, and a .txt file of annotations beside each image.
     if len(pictures) > 3 * sum(file.suffix.lower() != ".txt" for file in tables):
         return images(path, pictures, request)
     is_note = lambda file: (
         file.suffix.lower() == ".json"
-        or (file.suffix.lower() == ".txt" and not table_files.has_table_content(file))
+        or (file.suffix.lower() == ".txt" and not find_train_and_test_files.has_table_content(file))
     )
     if all(map(is_note, tables)) and (draft := draft_for_standard_images(path, request)):
         return draft
     if all(file.suffix.lower() == ".txt" for file in tables):
-        tables = table_files.filter_tables_by_content(files) or tables
+        tables = find_train_and_test_files.filter_tables_by_content(files) or tables
     if sum(map(is_archive, files)) > len(tables):  # a summary may lie beside the clients' arrays
         try:
             return _draft_for_arrays(path, request)
@@ -182,7 +185,7 @@ def _draft_for_folder(path: Path, request: Request) -> ExperimentDraft:
                 raise
     if not tables:
         raise DataError(f"{path} has no data that raysim reads. Give {KINDS}.")
-    return table(table_files.find_table_files(path, tables), request)
+    return table(find_train_and_test_files.find_table_files(path, tables), request)
 
 
 def _reject_column_options(path: Path, request: Request) -> None:

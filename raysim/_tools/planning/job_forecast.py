@@ -11,30 +11,30 @@ from typing import TypeAlias
 
 from raysim._core.placement import Placement
 from raysim._core.user_code.import_paths import search_modules_in
-from raysim._experiment.config.sweep_overrides import read_yaml_with_overrides
+from raysim._experiment.config.override_search_spaces import read_yaml_with_overrides
 from raysim._jobs.hardware_choice import JobWorkload, choose_processes_per_gpu
 from raysim._jobs.hardware_description import Hardware
-from raysim._jobs.local_capacity import WORTH, group_runs_by_shape
 from raysim._jobs.local_runner import PROVEN_SLOW, WARM_UP
+from raysim._jobs.local_time_and_memory import WORTH, group_runs_by_shape
 from raysim._jobs.study import Study
 from raysim._jobs.study.condition_conflicts import warn_of_overwrites
-from raysim._jobs.study.pilot_runs import estimate_rounds, with_tiny_learning_rates
+from raysim._jobs.study.rounds_within_budget import estimate_rounds, with_tiny_learning_rates
 from raysim._jobs.study.variants import prefix_errors_with_variant
+from raysim._report.column_formatting import duration, format_count
 from raysim._report.formatted_table import WrittenTable
-from raysim._report.units import duration, format_count
-from raysim._tools.planning import h200, measuring, predicting
-from raysim._tools.planning.machines import ClusterSpec
-from raysim._tools.planning.run_costs import BRIEF_S, RunCosts, measure_costs
+from raysim._tools.planning import h200_time_model, measure_rounds, predicting
+from raysim._tools.planning.machine_specs import ClusterSpec
+from raysim._tools.planning.measure_run_costs import BRIEF_S, RunCosts, measure_costs
+from raysim._tools.planning.remove_budgets import without_budgets
 from raysim._tools.planning.schedule_replay import Timeline, replay_stages
-from raysim._tools.planning.without_budgets import without_budgets
-from raysim.tuning import Regimes, Sweep, expected_work, sweep_from_yaml
+from raysim.tuning import Regimes, Sweep, forecast_stages, sweep_from_yaml
 
-JobPart: TypeAlias = expected_work.JobPart
+JobPart: TypeAlias = forecast_stages.JobPart
 
 # Assumed seconds, which matter only for short jobs.
 COMMAND_S = 8.0  # to start the command, and to write its tables and figures
 LOCAL_START_S = 5.0  # to start a process without Ray
-GPU_FLOPS = h200.EFFICIENCY * h200.PEAK["float32"]
+GPU_FLOPS = h200_time_model.EFFICIENCY * h200_time_model.PEAK["float32"]
 NOTES = (
     "Each run counts up to its limit of rounds or its budget. Runs that diverge or reach a target take less.",
     "Each core or GPU is taken to be as fast as the device measured here; set --speed if it is not.",
@@ -108,7 +108,7 @@ def read_job_parts(text: str, overrides: list[str], file: Path) -> tuple[list[Jo
     with search_modules_in(file.parent):
         if "regimes" in tree:
             regimes = Regimes.from_yaml(text, overrides, file.stem).anchored(file.parent)
-            return list(expected_work.estimate_regimes_work(regimes)), regimes.block.concurrent
+            return list(forecast_stages.estimate_regimes_work(regimes)), regimes.block.concurrent
         if "study" in tree:
             study = Study.from_yaml(text, overrides, file.stem).anchored(file.parent)
             warn_of_overwrites(study.grid.overwrites if study.grid else ())
@@ -118,7 +118,7 @@ def read_job_parts(text: str, overrides: list[str], file: Path) -> tuple[list[Jo
         sweeps = {whole.definition.name: whole} if isinstance(whole, Sweep) else whole.variants
         definitions = {label: sweep.search.definition for label, sweep in sweeps.items()}
         parts = list(
-            expected_work.estimate_sweep_work(definitions, are_variants=not isinstance(whole, Sweep))
+            forecast_stages.estimate_sweep_work(definitions, are_variants=not isinstance(whole, Sweep))
         )
     return parts, min(filter(None, (each.block.concurrent for each in definitions.values())), default=None)
 
@@ -126,11 +126,11 @@ def read_job_parts(text: str, overrides: list[str], file: Path) -> tuple[list[Jo
 def _parts_of_study(study: Study) -> Iterator[JobPart]:
     sweeps = study.tuning.variants if study.tuning else {}
     definitions = {label: sweep.search.definition for label, sweep in sweeps.items()}
-    tuned = {part.label: part for part in expected_work.estimate_sweep_work(definitions, are_variants=True)}
+    tuned = {part.label: part for part in forecast_stages.estimate_sweep_work(definitions, are_variants=True)}
     for label, experiment in study.variants.items():
         trials = tuned.get(label) or JobPart(label, experiment, [], [], [])
         runs = study.count_runs(label)
-        compared = expected_work.Stage([1] * runs, kind="compared", has_new_seeds=True)
+        compared = forecast_stages.Stage([1] * runs, kind="compared", has_new_seeds=True)
         yield JobPart(
             label,
             experiment,
@@ -147,7 +147,7 @@ def predict_job(
     per_node: int | None,
     speed: float,
     tell: Callable[[str], None],
-    clock: measuring.Clock = time.perf_counter,
+    clock: measure_rounds.Clock = time.perf_counter,
 ) -> JobForecast:
     """Measure a few rounds of each part here, and play the job on a virtual clock.
 
@@ -190,7 +190,7 @@ def predict_job(
             hardware = replace(hardware, most=most)
             start_s += alone_s * (1 - 1 / most)
     if hardware.most:
-        start_s += LOCAL_START_S if hardware.is_local else measuring.ActorCallCosts.start_s
+        start_s += LOCAL_START_S if hardware.is_local else measure_rounds.ActorCallCosts.start_s
     usual = replay_stages(stages, hardware, start_s)
     noisy = replay_stages(
         {stage: cost for part, cost in pairs for stage in part.noisy_stages}, hardware, start_s
@@ -238,7 +238,7 @@ def _cap_by_gpu_memory(hardware: Hardware, cluster: ClusterSpec, gpu_bytes: floa
 
 
 def _measure_part(
-    part: JobPart, cluster: ClusterSpec, per_node: int, speed: float, clock: measuring.Clock
+    part: JobPart, cluster: ClusterSpec, per_node: int, speed: float, clock: measure_rounds.Clock
 ) -> tuple[RunCosts, float]:
     """Return the costs of a part's runs, and the bytes that one needs on a GPU."""
     place = part.experiment.placement
@@ -246,7 +246,7 @@ def _measure_part(
     here = here.replaced(
         placement=Placement(threads=place.threads, device="auto" if cluster.worker.gpus else "cpu")
     )
-    facts = measuring.calibrate(here, ray=False, seconds=BRIEF_S, clock=clock)
+    facts = measure_rounds.calibrate(here, ray=False, seconds=BRIEF_S, clock=clock)
     here = without_budgets(here).replaced(rounds=max(1, estimate_rounds(here)))
     actors = max(1, place.actors)
     nodes = replace(cluster, nodes=min(cluster.nodes, math.ceil(actors / per_node)))

@@ -23,17 +23,17 @@ from typing import TYPE_CHECKING, Any
 import numpy as np
 
 from raysim._clients.backends.block_size import choose_block_size, count_work_shares, idle_actor_advice
-from raysim._clients.round_plan import number_of_blocks
+from raysim._clients.client_blocks import number_of_blocks
 from raysim._clients.rows.gossip_mixing import HALO
 from raysim._coordinator.preparation.memory_sizes import CUDA_CONTEXT, ByteSizes
 from raysim._core.interfaces import Aggregator, Topology
 from raysim._core.plugin import ConfigError
 from raysim._core.traits import get_component_trait
-from raysim._exchange.channel.exchange import HEAVY, ROWS_LIMIT
-from raysim._report.units import duration, format_data_size
+from raysim._exchange.channel.requests_and_replies import HEAVY, ROWS_LIMIT
+from raysim._report.column_formatting import duration, format_data_size
 from raysim._tools.planning import traffic
-from raysim._tools.planning.machines import ClusterSpec, Machine, here
-from raysim._tools.planning.measuring import Calibration, MeanRoundMeasurement, busiest_actor_share
+from raysim._tools.planning.machine_specs import ClusterSpec, Machine, here
+from raysim._tools.planning.measure_rounds import Calibration, MeanRoundMeasurement, busiest_actor_share
 
 if TYPE_CHECKING:
     from raysim._experiment.simulation import Simulation

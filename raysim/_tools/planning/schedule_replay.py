@@ -9,9 +9,9 @@ from collections.abc import Callable, Iterable
 from typing import NamedTuple
 
 from raysim._jobs.hardware_description import Hardware
-from raysim._tools.planning.run_costs import RunCosts
+from raysim._tools.planning.measure_run_costs import RunCosts
 from raysim._tools.planning.virtual_clock import VirtualRunner
-from raysim.tuning import expected_work
+from raysim.tuning import forecast_stages
 
 
 class Timeline(NamedTuple):
@@ -23,7 +23,9 @@ class Timeline(NamedTuple):
     peak: int
 
 
-def replay_stages(costs: dict[expected_work.Stage, RunCosts], hardware: Hardware, start_s: float) -> Timeline:
+def replay_stages(
+    costs: dict[forecast_stages.Stage, RunCosts], hardware: Hardware, start_s: float
+) -> Timeline:
     """Return what some stages take on the processes of some hardware, each of which takes ``start_s`` to start."""
     spans: list[tuple[float, float]] = []
 
@@ -34,7 +36,7 @@ def replay_stages(costs: dict[expected_work.Stage, RunCosts], hardware: Hardware
     runner = VirtualRunner(max(1, hardware.most), record_call, start_s)
     ended = {stage: threading.Event() for stage in costs}
 
-    def play_stack(stage: expected_work.Stage, runs: int) -> None:
+    def play_stack(stage: forecast_stages.Stage, runs: int) -> None:
         cost = costs[stage]
         spreads = stage.kind == "adaptive" and cost.is_divisible and runner.count_free_workers() >= runs
         if runs > 1 and (spreads or not cost.is_stackable):
@@ -50,7 +52,7 @@ def replay_stages(costs: dict[expected_work.Stage, RunCosts], hardware: Hardware
         else:
             runner.call(lambda: seconds)
 
-    def play_stage(stage: expected_work.Stage) -> None:
+    def play_stage(stage: forecast_stages.Stage) -> None:
         for earlier in stage.after:
             runner.wait_for(ended[earlier])
         if stage.proposing_s:

@@ -1,7 +1,7 @@
 """Predict the bytes that a round moves between machines, and the seconds that they take on their links.
 
 Small vectors go from the head to every actor, and their sums back. Large ones travel in slices from node to node
-(``_actors/node_link.py``), so that the head sends and receives each once. A link is taken to carry one direction
+(``_actors/gloo_links.py``), so that the head sends and receives each once. A link is taken to carry one direction
 at a time, since a node sends what it has just received or computed.
 """
 
@@ -11,8 +11,8 @@ import math
 from dataclasses import dataclass
 
 from raysim._actors.column_slices import count_slices_per_node
-from raysim._exchange.channel.exchange import HEAVY, count_partial_sums_sent
-from raysim._tools.planning.measuring import MeanRoundMeasurement
+from raysim._exchange.channel.requests_and_replies import HEAVY, count_partial_sums_sent
+from raysim._tools.planning.measure_rounds import MeanRoundMeasurement
 
 INLINE_BYTES = 90_000  # Ray sends larger tensors once to each node, smaller ones with each call
 

@@ -6,7 +6,7 @@ import math
 from collections.abc import Callable
 from typing import Any
 
-from raysim._coordinator.call_context import CallResult
+from raysim._coordinator.job_task_context import CallResult
 from raysim._core.placement import Placement
 from raysim._jobs.hardware_description import Hardware
 from raysim._jobs.runner import PoolRunner, Runner

@@ -1,14 +1,15 @@
 """Runs on a Ray cluster, controlled from a laptop through the dashboard's port.
 
-connection.py      address and token of the dashboard
-cluster.py         jobs, logs and nodes
-upload.py          what a job brings along: experiment, code, and the command that starts it
-submitting.py      submit an experiment or a study, resume and stop runs
-job_entrypoint.py  the job on the cluster; log_reader.py reads its log
-job_kinds.py       tells runs, sweeps, tuned studies and probes of regimes apart; tuning_jobs.py runs the last three
-run_states.py      the state of a run; cluster_overview.py: all runs, for the page
-fetching.py        download a run's folder; pack_folder.py is the job that packs it
-slurm.py           a Ray cluster on the nodes of a Slurm job
+dashboard_connection.py  address and token of the dashboard
+dashboard_client.py      jobs, logs and nodes
+upload.py                what a job brings along: experiment, code, and the command that starts it
+submitting.py            submit an experiment or a study, resume and stop runs
+job_entrypoint.py        the job on the cluster; log_reader.py reads its log
+detect_job_type.py       tells runs, sweeps, tuned studies and probes of regimes apart; tuning_jobs.py runs the last
+                         three
+run_states.py            the state of a run; cluster_overview.py: all runs, for the page
+fetching.py              download a run's folder; pack_folder.py is the job that packs it
+ray_on_slurm.py          a Ray cluster on the nodes of a Slurm job
 
 Nothing that comes from the cluster is unpickled.
 """

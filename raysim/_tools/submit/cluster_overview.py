@@ -13,9 +13,9 @@ from concurrent.futures import ThreadPoolExecutor, wait
 from dataclasses import asdict, dataclass, replace
 from typing import Any
 
-from raysim._core.files.folder_names import command
+from raysim._core.files.check_folder_names import command
 from raysim._tools.submit import run_states
-from raysim._tools.submit.cluster import Cluster, Job
+from raysim._tools.submit.dashboard_client import Cluster, Job
 from raysim._tools.submit.run_states import ClusterRun
 
 SHOWN = 200  # number of most recent runs to list

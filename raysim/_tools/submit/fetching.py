@@ -14,11 +14,11 @@ from pathlib import Path, PurePosixPath
 from typing import Any
 
 from raysim._core.plugin import ConfigError
-from raysim._experiment.storage import file_io, folder_lock, reading
+from raysim._experiment.storage import file_io, folder_lock, read_run_folder
 from raysim._experiment.storage.file_io import is_url
 from raysim._experiment.storage.manifest import Damaged, parse_json
-from raysim._tools.submit import job_kinds, log_reader, pack_folder, upload
-from raysim._tools.submit.cluster import Cluster, Job
+from raysim._tools.submit import detect_job_type, log_reader, pack_folder, upload
+from raysim._tools.submit.dashboard_client import Cluster, Job
 
 LOOK, PATIENCE = 0.5, 600.0  # seconds between polls of the packing job, and its timeout
 
@@ -46,19 +46,19 @@ def fetch(cluster: Cluster | None, folder: str, to: Path, checkpoints: bool) -> 
             shutil.rmtree(root)  # files copied before the storage failed
             root.mkdir()
             _download_via_dashboard(cluster, folder, root, checkpoints)
-        if _job_type(root) in (None, job_kinds.RUN):
+        if _job_type(root) in (None, detect_job_type.RUN):
             _require_run(root, folder)
         _move_download_into_place(root, to)
     return to
 
 
-def _job_type(folder: Path) -> job_kinds.JobType | None:
-    return job_kinds.job_type_of_folder(file_io.list_folder(folder))
+def _job_type(folder: Path) -> detect_job_type.JobType | None:
+    return detect_job_type.job_type_of_folder(file_io.list_folder(folder))
 
 
 def _require_run(root: Path, folder: str) -> None:
     try:
-        reading.read_status(root)
+        read_run_folder.read_status(root)
     except ConfigError as error:
         raise ConfigError(str(error).replace(str(root), folder)) from None  # not the temporary copy's path
 
@@ -137,12 +137,12 @@ def _extract_member_safely(tar: tarfile.TarFile, member: tarfile.TarInfo, root: 
 def _move_download_into_place(root: Path, to: Path) -> None:
     """Move the download into place, replacing an earlier copy of the same run."""
     kind = _job_type(to)
-    if kind and kind is not job_kinds.RUN:
+    if kind and kind is not detect_job_type.RUN:
         _require_safe_to_replace(kind, root, to)
     elif kind:
         if not _is_same_run(root, to):
             raise ConfigError(f"{to} holds another run. Choose another folder with --to.")
-        if reading.read_status(to)["round"] > reading.read_status(root)["round"]:
+        if read_run_folder.read_status(to)["round"] > read_run_folder.read_status(root)["round"]:
             raise ConfigError(
                 f"The run in {to} has more rounds than the cluster's. Choose another folder with --to."
             )
@@ -161,22 +161,22 @@ def _move_download_into_place(root: Path, to: Path) -> None:
 def _is_same_run(root: Path, to: Path) -> bool:
     """Return whether two folders hold the same run, which may have got more rounds since."""
     here = file_io.text(to, "experiment.yaml")
-    if here is None or _job_type(root) is not job_kinds.RUN:
+    if here is None or _job_type(root) is not detect_job_type.RUN:
         return False
-    origin = reading.read_status(to).get("origin")  # format 1 recorded none
-    same_origin = origin is not None and origin == reading.read_status(root).get("origin")
+    origin = read_run_folder.read_status(to).get("origin")  # format 1 recorded none
+    same_origin = origin is not None and origin == read_run_folder.read_status(root).get("origin")
     return same_origin or here == file_io.text(root, "experiment.yaml")
 
 
-def _require_safe_to_replace(kind: job_kinds.JobType, root: Path, to: Path) -> None:
+def _require_safe_to_replace(kind: detect_job_type.JobType, root: Path, to: Path) -> None:
     """Refuse to replace a sweep or probe unless the download has all its results."""
     if _job_type(root) is not kind or not _finished_run_keys(to) <= _finished_run_keys(root):
         raise ConfigError(
             f"{to} holds a {kind.word} with results that the download lacks. Choose another folder with --to."
         )
     if kind in (
-        job_kinds.SWEEP,
-        job_kinds.VARIANTS,
+        detect_job_type.SWEEP,
+        detect_job_type.VARIANTS,
     ):  # neither need be in the download, and old ones would not fit it
         (to / "best.yaml").unlink(missing_ok=True)
         if (root / "tune").exists() or file_io.text(to, kind.file) != file_io.text(root, kind.file):

@@ -26,13 +26,13 @@ from pathlib import Path
 from typing import Any
 
 from raysim._coordinator.listeners import log_lines
-from raysim._core.files.folder_names import command
+from raysim._core.files.check_folder_names import command
 from raysim._core.placement import Placement
 from raysim._core.plugin import ConfigError
 from raysim._experiment.config.dotted_paths import override
 from raysim._experiment.config.yaml_text import read_yaml
 from raysim._report.events import Evaluated, Event, Resumed, RoundDone, Saved, Warned
-from raysim._tools.submit import job_kinds
+from raysim._tools.submit import detect_job_type
 from raysim._tools.submit.upload import REQUEST
 
 CODES = {"finished": 0, "failed": 1, "diverged": 3, "stopped": 130}
@@ -93,8 +93,8 @@ def main() -> int:
         placement = checked_placement(request, folder)
         _connect_to_cluster(log)
         text = experiment_text(request, folder)
-        kind = job_kinds.job_type_of_config(read_yaml(text) or {})
-        if kind is not job_kinds.RUN:
+        kind = detect_job_type.job_type_of_config(read_yaml(text) or {})
+        if kind is not detect_job_type.RUN:
             log.facts["work"] = kind.word
             log("starting")
             from raysim._tools.submit import tuning_jobs
@@ -118,7 +118,7 @@ def checked_placement(request: dict[str, Any], folder: str) -> Placement:
     """
     from raysim._experiment.storage import file_io
 
-    existing = job_kinds.job_type_of_folder(file_io.list_folder(folder))
+    existing = detect_job_type.job_type_of_folder(file_io.list_folder(folder))
     if existing is not None and not request["resume"]:
         raise ConfigError(
             f"{folder} already holds a {existing.word}, from another cluster. Resume it with "
@@ -157,8 +157,8 @@ def experiment_text(request: dict[str, Any], folder: str) -> str:
     """Return the experiment: the one in the run's folder when resuming, else the uploaded one."""
     from raysim._experiment.storage import file_io
 
-    begun = job_kinds.job_type_of_folder(file_io.list_folder(folder)) if request["resume"] else None
-    kinds = [begun] if begun else job_kinds.KINDS if request["resume"] else []
+    begun = detect_job_type.job_type_of_folder(file_io.list_folder(folder)) if request["resume"] else None
+    kinds = [begun] if begun else detect_job_type.KINDS if request["resume"] else []
     text = next(filter(None, (file_io.text(folder, kind.file) for kind in kinds)), None)
     if text is None:
         try:
@@ -227,7 +227,7 @@ def exit_code(error: Exception) -> int | None:
 
 def report_failure(error: Exception, log: Log) -> int:
     """Log an error, with a traceback if its message is not enough. Return the exit code."""
-    from raysim._core.user_code.errors import short_traceback
+    from raysim._core.user_code.user_error_tracebacks import short_traceback
 
     name, code = type(error).__name__, exit_code(error)
     lines = short_traceback(error).splitlines()[-TRACE:] if code is None else []

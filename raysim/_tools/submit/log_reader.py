@@ -10,7 +10,7 @@ from datetime import datetime
 from typing import Any
 
 from raysim._coordinator.listeners import log_lines
-from raysim._report.units import format_with_unit
+from raysim._report.column_formatting import format_with_unit
 
 _FROM_RAY = re.compile(r"Running entrypoint for job |\S+ \S+\tINFO job_manager\.py")
 

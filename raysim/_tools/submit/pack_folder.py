@@ -15,10 +15,10 @@ import tempfile
 from pathlib import Path
 from typing import Any
 
-from raysim._core.files.file_systems import StorageError, storage_error_advice
+from raysim._core.files.fsspec_storage import StorageError, storage_error_advice
 from raysim._core.plugin import ConfigError
 from raysim._experiment.storage import file_io
-from raysim._tools.submit import job_kinds
+from raysim._tools.submit import detect_job_type
 from raysim._tools.submit.upload import REQUEST
 
 KEPT = 900  # seconds after which the archive is deleted in any case
@@ -66,7 +66,7 @@ def pack(folder: str, file: Path, checkpoints: bool) -> None:
             copy(folder, root, checkpoints)
         else:
             root = Path(folder).expanduser()
-        if job_kinds.job_type_of_folder(file_io.list_folder(root)) is None:
+        if detect_job_type.job_type_of_folder(file_io.list_folder(root)) is None:
             raise ConfigError(f"{folder} is not a run's folder: it has no run.json.")
         with tarfile.open(file, "w:gz", compresslevel=1) as tar:
             for path in sorted(root.rglob("*"), key=_copy_order_key):

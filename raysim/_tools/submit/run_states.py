@@ -28,7 +28,7 @@ from typing import Any
 
 from raysim._core.plugin import ConfigError
 from raysim._tools.submit import log_reader
-from raysim._tools.submit.cluster import Cluster, Job
+from raysim._tools.submit.dashboard_client import Cluster, Job
 
 WAITING, RUNNING, FINISHED = "WAITING", "RUNNING", "FINISHED"
 DIVERGED, STOPPED, FAILED, LOST = "DIVERGED", "STOPPED", "FAILED", "LOST"

@@ -17,15 +17,15 @@ from shlex import quote
 from typing import TYPE_CHECKING, Any
 from urllib.parse import urlsplit
 
-from raysim._core.files.file_paths import paths_in_experiment
+from raysim._core.files.path_fields import paths_in_experiment
 from raysim._core.placement import Placement
 from raysim._core.plugin import ConfigError
 from raysim._core.user_code.import_paths import import_folder_of, search_modules_in
 from raysim._experiment import config
 from raysim._experiment.config.yaml_text import read_text
 from raysim._experiment.storage.file_io import is_url
-from raysim._tools.submit import job_kinds, run_states, upload
-from raysim._tools.submit.cluster import Cluster, Job
+from raysim._tools.submit import detect_job_type, run_states, upload
+from raysim._tools.submit.dashboard_client import Cluster, Job
 
 if TYPE_CHECKING:
     from raysim._experiment.simulation import Simulation
@@ -254,7 +254,7 @@ def _validate_before_submit(
         from raysim._experiment.simulation import Simulation
 
         with search_modules_in(*([code] if code else [])):
-            if job_kinds.job_type_of_config(config.read(facts["experiment"])) is job_kinds.RUN:
+            if detect_job_type.job_type_of_config(config.read(facts["experiment"])) is detect_job_type.RUN:
                 Simulation.from_yaml(facts["experiment"], overrides)
             else:
                 from raysim._tools.submit import tuning_jobs

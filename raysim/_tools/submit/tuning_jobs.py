@@ -15,16 +15,16 @@ from raysim._jobs.event_reporting import listen_to_jobs
 from raysim._jobs.study import Study, run_folders
 from raysim._jobs.study.condition_conflicts import warn_of_overwrites
 from raysim._report.events import Event, Waiting
-from raysim._report.job_display import format_event_for_log
-from raysim._report.job_progress import JobProgress
-from raysim._tools.submit import job_kinds
+from raysim._report.job_progress_data import JobProgress
+from raysim._report.job_progress_display import format_event_for_log
+from raysim._tools.submit import detect_job_type
 from raysim.tuning import (
     Regimes,
     Sweep,
     definition,
     sweep_folder,
     sweep_from_yaml,
-    sweep_outline,
+    sweep_metadata,
     variant_sweep,
 )
 
@@ -44,18 +44,18 @@ def validate_tuning_file(
         The text to send, with the overrides and the name in it; the name; and its experiments.
     """
     tree = definition.read_tree(text, overrides)
-    kind = job_kinds.job_type_of_config(tree)
+    kind = detect_job_type.job_type_of_config(tree)
     config.name_it(tree, name, kind.block)
     block = tree[kind.block]
-    if kind is job_kinds.SWEEP and isinstance(block, dict) and block.get("how", "auto") == "auto":
+    if kind is detect_job_type.SWEEP and isinstance(block, dict) and block.get("how", "auto") == "auto":
         block["how"] = "auto" if block.get("search") == "adaptive" else "tune"
     if isinstance(tree.get("placement"), dict):
         tree["placement"].pop("address", None)  # the job's cluster counts
     text = config.write_yaml(tree)
-    if kind is job_kinds.REGIMES:
+    if kind is detect_job_type.REGIMES:
         probe = Regimes.from_yaml(text)
         return text, probe.name, list(probe.variants.values())
-    if kind is job_kinds.STUDY:
+    if kind is detect_job_type.STUDY:
         study = Study.from_yaml(text)
         if study.grid is not None:  # only the job sees the folder, which decides whether it is refused
             warn_of_overwrites(study.grid.overwrites)
@@ -74,14 +74,14 @@ def validate_tuning_file(
 
 def run(text: str, overrides: list[str], folder: str, log: Log) -> str:
     """Run or resume a sweep, tuned study or probe; return "finished", "stopped", "diverged" or "failed"."""
-    kind = job_kinds.job_type_of_config(config.read(text))
-    if kind is job_kinds.SWEEP:
+    kind = detect_job_type.job_type_of_config(config.read(text))
+    if kind is detect_job_type.SWEEP:
         return _run_sweep_job(text, overrides, file_io.normalise_path_or_url(folder), log)
     text, _, _ = validate_tuning_file(text, overrides)
     file_io.folder(folder).write(kind.file, text)  # to resume it on another cluster
-    if kind is job_kinds.VARIANTS:
+    if kind is detect_job_type.VARIANTS:
         return _run_sweep_job(text, [], file_io.normalise_path_or_url(folder), log)
-    if kind is job_kinds.STUDY:
+    if kind is detect_job_type.STUDY:
         return _run_study_job(text, folder, log)
     try:
         with _log_events(log):
@@ -156,17 +156,17 @@ def _log_events(log: Log) -> AbstractContextManager[None]:
     return listen_to_jobs(log_event)
 
 
-def stored_status(url: str, kind: job_kinds.JobType) -> dict[str, Any]:
+def stored_status(url: str, kind: detect_job_type.JobType) -> dict[str, Any]:
     """Return what the folder of a sweep, study or probe says of its state, in the fields of a job's log."""
-    if last_file := {job_kinds.REGIMES: "regimes.csv", job_kinds.STUDY: STUDY_TABLE}.get(kind):
+    if last_file := {detect_job_type.REGIMES: "regimes.csv", detect_job_type.STUDY: STUDY_TABLE}.get(kind):
         finished = file_io.content(url, last_file) is not None
         return {"status": "finished" if finished else "running", "work": kind.word}
-    names = variant_sweep.read_variants(url)[1].values() if kind is job_kinds.VARIANTS else None
+    names = variant_sweep.read_variants(url)[1].values() if kind is detect_job_type.VARIANTS else None
     folders = [
         sweep_folder.Folder(place)
         for place in ([run_folders.run_folder_in_study(url, n) for n in names] if names else [url])
     ]
-    sweeps = [(sweep_outline.SweepOutline.read(folder.text()), folder.runs()) for folder in folders]
+    sweeps = [(sweep_metadata.SweepOutline.read(folder.text()), folder.runs()) for folder in folders]
     total = sum(outline.block.count_runs(outline.count_trials(own)) for outline, own in sweeps)
     runs = [run for _, own in sweeps for run in own]
     failed = [run.error for run in runs if run.status == "failed"]

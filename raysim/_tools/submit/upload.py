@@ -15,11 +15,11 @@ from tempfile import TemporaryDirectory
 from typing import Any
 
 from raysim._core.files import install_paths
-from raysim._core.files.file_paths import matching_paths
+from raysim._core.files.path_fields import matching_paths
 from raysim._core.machine import portable_kernels
 from raysim._core.plugin import ConfigError
 from raysim._core.warning_categories import InfrastructureWarning
-from raysim._tools.submit import job_kinds
+from raysim._tools.submit import detect_job_type
 
 REQUEST, EXPERIMENT = "raysim-job.json", "experiment.yaml"  # files in the job's working folder
 LIMIT = (100 << 20) - 200_000
@@ -123,7 +123,7 @@ def _size_in_zip(file: Path, code: Path) -> int:
 
 def _holds_results(folder: Path) -> bool:
     has = lambda name: os.path.exists(folder / name)
-    return any(has(kind.file) and any(map(has, kind.marks)) for kind in job_kinds.KINDS)
+    return any(has(kind.file) and any(map(has, kind.marks)) for kind in detect_job_type.KINDS)
 
 
 def _report_skipped_path(path: Path, why: str) -> None:

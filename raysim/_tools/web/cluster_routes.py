@@ -1,6 +1,6 @@
 """Routes for a Ray cluster: its jobs and nodes, and actions on its runs.
 
-See ``ray_dashboard.py`` for how the cluster is queried.
+See ``cluster_connection.py`` for how the cluster is queried.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from pydantic import BaseModel, ConfigDict, Field, ValidationError
 
 from raysim._core.plugin import ConfigError
 from raysim._experiment.storage.file_io import is_url
-from raysim._tools.web.ray_dashboard import Dashboard
+from raysim._tools.web.cluster_connection import Dashboard
 from raysim._tools.web.server_state import SITE, ServerState
 
 NO_CLUSTER = "This server shows no cluster. To add one, start it with raysim serve --address http://HOST:8265"

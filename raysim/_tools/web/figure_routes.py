@@ -20,10 +20,10 @@ from aiohttp import web
 from raysim._core.plugin import ConfigError
 from raysim._experiment.config.yaml_text import read_yaml
 from raysim._experiment.storage.file_io import Storage
-from raysim._tools.web import figure_calls
+from raysim._tools.web import draw_figures
 from raysim._tools.web.helper_process import HelperProcess
 from raysim._tools.web.index.folder_scan import SWEEP, FolderScanner
-from raysim._tools.web.root_paths import resolve_below_root
+from raysim._tools.web.safe_paths import resolve_below_root
 from raysim._tools.web.server_state import SITE
 
 TITLES = {
@@ -127,7 +127,7 @@ def _parse_yaml_mapping(content: bytes) -> dict[str, Any]:
 
 
 class CachedFigureRenderer:
-    """Calls functions of ``figure_calls.py`` in a helper process, one at a time, and caches their results.
+    """Calls functions of ``draw_figures.py`` in a helper process, one at a time, and caches their results.
 
     Args:
         seconds: time limit for a call; by default that of a figure.
@@ -208,7 +208,7 @@ async def show_picture(request: web.Request) -> web.Response:
         content = await asyncio.to_thread(request.app[SITE].index.scan.read, path, "regimes.png")
         return web.Response(body=content, content_type="image/png")
     metric = request.query.get("metric", "loss") if kind == "clients" else ""
-    text = await ask_helper(request, available[kind], figure_calls.draw, kind, str(place), metric)
+    text = await ask_helper(request, available[kind], draw_figures.draw, kind, str(place), metric)
     return web.Response(text=text, content_type="image/svg+xml", headers={"Content-Security-Policy": ALLOWED})
 
 
@@ -217,7 +217,7 @@ async def show_table(request: web.Request) -> web.Response:
     path, place, available = await _folder(request)
     read = request.app[SITE].index.scan.read
     if "sweep" in available:
-        table = await ask_helper(request, available["sweep"], figure_calls.sweep_table, str(place), ROWS)
+        table = await ask_helper(request, available["sweep"], draw_figures.sweep_table, str(place), ROWS)
         best = await asyncio.to_thread(read, path, "best.yaml")
         return web.json_response({"kind": "sweep", **table, "best": best.decode(errors="replace") or None})
     if "regimes" in available:

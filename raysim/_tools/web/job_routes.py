@@ -12,11 +12,11 @@ from collections.abc import AsyncIterator
 from aiohttp import web
 
 from raysim._core.plugin import ConfigError
-from raysim._report.job_report import JobReport
-from raysim._tools.web import figure_calls
+from raysim._report.job_report_data import JobReport
+from raysim._tools.web import draw_figures
 from raysim._tools.web.figure_routes import CachedFigureRenderer, ask_helper
 from raysim._tools.web.index.folder_scan import REPORT
-from raysim._tools.web.root_paths import resolve_below_root
+from raysim._tools.web.safe_paths import resolve_below_root
 from raysim._tools.web.server_state import SITE, ServerState
 
 PATIENCE = 600.0  # time limit for building a report from thousands of runs, in seconds
@@ -61,7 +61,7 @@ async def show_current(request: web.Request) -> web.Response:
     if job is None:
         raise web.HTTPNotFound(text=f"{path!r} has no study, sweep or search of regimes.")
     files = {"version": job["version"]}
-    text = await ask_helper(request, files, figure_calls.job_report, str(site.root), path, helper=REPORTS)
+    text = await ask_helper(request, files, draw_figures.job_report, str(site.root), path, helper=REPORTS)
     return web.json_response(text=text)
 
 

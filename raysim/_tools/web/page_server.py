@@ -15,11 +15,11 @@ from aiohttp import web
 from aiohttp.http import HttpProcessingError
 
 from raysim._core.plugin import ConfigError
-from raysim._tools.web import access, cluster_routes, figure_routes, job_routes, run_routes
+from raysim._tools.web import cluster_routes, figure_routes, job_routes, request_security, run_routes
 from raysim._tools.web.index.run_index import RunIndex
 from raysim._tools.web.queue import queue_routes
 from raysim._tools.web.queue.run_queue import RunQueue
-from raysim._tools.web.root_paths import resolve_root
+from raysim._tools.web.safe_paths import resolve_root
 from raysim._tools.web.server_state import ASSETS, SITE, ServerState
 
 _LOG = logging.getLogger("raysim.web")
@@ -134,10 +134,10 @@ class Server:
 
 def create_application(site: ServerState) -> web.Application:
     """Return the web application with all routes of the page."""
-    app = web.Application(middlewares=[access.guard], client_max_size=access.LARGEST_BODY)
+    app = web.Application(middlewares=[request_security.guard], client_max_size=request_security.LARGEST_BODY)
     app[SITE], app[run_routes.STREAMS] = site, weakref.WeakSet()
     app.on_shutdown.append(run_routes.end_streams)
-    app.on_response_prepare.append(access.add_headers)
+    app.on_response_prepare.append(request_security.add_headers)
     app.cleanup_ctx.append(cluster_routes.connect)
     app.cleanup_ctx.append(figure_routes.draw)
     app.cleanup_ctx.append(job_routes.provide_helper)
@@ -146,7 +146,7 @@ def create_application(site: ServerState) -> web.Application:
         [
             web.get("/", _static_asset_handler("index.html")),
             web.get("/login", _static_asset_handler("login.html")),
-            web.post("/login", access.login),
+            web.post("/login", request_security.login),
             web.static("/assets", ASSETS),
             *run_routes.ROUTES,
             *job_routes.ROUTES,
@@ -158,7 +158,7 @@ def create_application(site: ServerState) -> web.Application:
     return app
 
 
-def _static_asset_handler(name: str) -> access.Handler:
+def _static_asset_handler(name: str) -> request_security.Handler:
     async def answer(_: web.Request) -> web.StreamResponse:
         return web.FileResponse(ASSETS / name)
 

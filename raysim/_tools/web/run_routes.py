@@ -14,7 +14,7 @@ import numpy as np
 from aiohttp import web
 from pydantic import BaseModel, ConfigDict, Field, ValidationError
 
-from raysim._report.units import (
+from raysim._report.column_formatting import (
     direction_over_rounds,
     is_count_column,
     is_cumulative_column,

@@ -11,9 +11,9 @@ from aiohttp import web
 from raysim._tools.web.helper_process import HelperProcess
 
 if TYPE_CHECKING:
+    from raysim._tools.web.cluster_connection import Dashboard
     from raysim._tools.web.index.run_index import RunIndex
     from raysim._tools.web.queue.run_queue import RunQueue
-    from raysim._tools.web.ray_dashboard import Dashboard
 
 ASSETS = Path(__file__).parent / "assets"
 

@@ -11,7 +11,7 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from raysim._clients.hardware import global_generators
+from raysim._clients.hardware import global_random_generators
 from raysim._core import streams
 from raysim._core.interfaces import Dataset
 from raysim._core.plugin import ConfigError, Plugin
@@ -115,7 +115,7 @@ def with_augmentation(dataset: Dataset, parts: Sequence[Augmentation]) -> Datase
         part.fit(levels)
     change = Augmented(tuple(parts), levels)
     with (
-        global_generators.restore_generators_on_exit()
+        global_random_generators.restore_generators_on_exit()
     ):  # the trial leaves the program's random numbers as they are
         change(torch.from_numpy(x[:TRIED].copy())[None], streams.key(0, torch.zeros(1, dtype=torch.int64)))
     return dataclasses.replace(dataset, augment=change)

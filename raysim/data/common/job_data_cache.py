@@ -21,15 +21,15 @@ from typing import Any
 import numpy as np
 
 from raysim._clients.datasets.file_array import CorpusArray, FileArray, LazyArray, in_pieces
-from raysim._clients.hardware import global_generators
+from raysim._clients.hardware import global_random_generators
 from raysim._core.callable_components import Called
-from raysim._core.files import file_paths, job_input_cache
+from raysim._core.files import job_input_cache, path_fields
 from raysim._core.files.job_input_cache import Changed, JobInputCache
 from raysim._core.interfaces import Data, Dataset
 from raysim._core.plugin import Plugin
 from raysim._core.user_code.fingerprint import fingerprint
 from raysim._core.user_code.import_paths import import_path_of
-from raysim.data.common.shared_cache import can_share, compute_once_per_job, content_cache_key
+from raysim.data.common.cross_process_cache import can_share, compute_once_per_job, content_cache_key
 
 
 def read_consistently_in_job(data: Data, read: Callable[[], Dataset]) -> Dataset:
@@ -42,8 +42,8 @@ def read_consistently_in_job(data: Data, read: Callable[[], Dataset]) -> Dataset
     if kept is None:
         return read()
     own: list[Any] = []
-    name = _stable_cache_key(file_paths.make_field_paths_absolute(data), kept, own)
-    if name is None or not (own or file_paths.paths_in_experiment(data)):
+    name = _stable_cache_key(path_fields.make_field_paths_absolute(data), kept, own)
+    if name is None or not (own or path_fields.paths_in_experiment(data)):
         return read()
     first = kept.folder / hashlib.sha256(name.encode()).hexdigest()
     shared_name = None if own else content_cache_key("read", data)
@@ -70,7 +70,7 @@ def _read_and_compare(
         )
     if not first.exists() or (first / digest).exists():
         return dataset
-    with global_generators.restore_generators_on_exit():
+    with global_random_generators.restore_generators_on_exit():
         if (
             is_own and _dataset_checksum(read(), kept) != digest
         ):  # the user's code draws new data in every call

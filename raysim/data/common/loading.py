@@ -23,14 +23,14 @@ from raysim._core.files import job_input_cache
 from raysim._core.interfaces import Data, Dataset, Loss
 from raysim._core.losses import OwnLoss, Standardized, name_of
 from raysim._core.plugin import ConfigError, shown
-from raysim.data.common.convert import require_finite, to_numeric_array
-from raysim.data.common.job_data_cache import read_consistently_in_job
-from raysim.data.common.shared_cache import (
+from raysim.data.common.convert_to_numpy import require_finite, to_numeric_array
+from raysim.data.common.cross_process_cache import (
     can_share,
     compute_once_per_job,
     content_cache_key,
     is_worth_sharing,
 )
+from raysim.data.common.job_data_cache import read_consistently_in_job
 
 PIECE = 1 << 22  # numbers moved at once; small compared with the data
 LONG_ROW = 2048  # bytes from which a call for each row is faster than strips of columns
@@ -160,7 +160,7 @@ def check_dataset(dataset: Any, name: str) -> Dataset:
             raise ConfigError(
                 f"{name}: {part} has {parts[part].shape[1]} columns, and its inputs "
                 f"{', '.join(given.name for given in dataset.inputs)} take {width}. Create both with "
-                "raysim._clients.neural_network.packed_inputs.pack."
+                "raysim._clients.neural_network.pack_multiple_inputs.pack."
             )
     return dataclasses.replace(dataset, **parts)
 

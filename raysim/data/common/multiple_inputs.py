@@ -8,10 +8,10 @@ from typing import Any
 import numpy as np
 
 from raysim._clients.datasets.file_array import AnyArray, memmap_as_file_array
-from raysim._clients.neural_network.packed_inputs import pack
+from raysim._clients.neural_network.pack_multiple_inputs import pack
 from raysim._core.interfaces import Input
 from raysim._core.plugin import ConfigError
-from raysim.data.common.convert import as_float32, require_finite, to_numeric_array
+from raysim.data.common.convert_to_numpy import as_float32, require_finite, to_numeric_array
 
 Inputs = AnyArray | Mapping[str, np.ndarray]
 """One array of inputs, or several by name."""

@@ -17,7 +17,7 @@ from typing import Any, NamedTuple
 
 import numpy as np
 
-from raysim._core.files.file_systems import (
+from raysim._core.files.fsspec_storage import (
     open_file_system,
     reason,
     storage_error_advice,
@@ -28,7 +28,7 @@ from raysim._core.files.locks import lock_file
 from raysim._core.interfaces import DataError
 from raysim._core.plugin import ConfigError
 from raysim.data.common.arrow_columns import arrow_column_to_array
-from raysim.data.common.convert import NUMBERS
+from raysim.data.common.convert_to_numpy import NUMBERS
 
 ROWS = 256  # examples to read at once, or more if they are small
 _PIECE = 1 << 20  # bytes to read at once

@@ -11,10 +11,10 @@ import numpy as np
 import torch
 
 from raysim._clients.datasets.file_array import AnyArray, FileArray
-from raysim._clients.hardware import global_generators, memory_estimate
-from raysim._clients.neural_network.packed_inputs import unpack
+from raysim._clients.hardware import global_random_generators, memory_estimate
+from raysim._clients.neural_network.pack_multiple_inputs import unpack
 from raysim._core.common.placeholder_data import require_real_arrays
-from raysim._core.files.file_paths import require_existing_file
+from raysim._core.files.path_fields import require_existing_file
 from raysim._core.files.read_on_driver import runs_on_driver
 from raysim._core.interfaces import Data, DataError, Dataset, Loss, NamedSet
 from raysim._core.losses import HIDDEN
@@ -25,12 +25,12 @@ from raysim._exchange.evaluation.class_names import (
     is_single_label_dataset,
     resolve_class_indices,
 )
-from raysim._exchange.evaluation.test_set import TestSet
+from raysim._exchange.evaluation.extra_test_sets import TestSet
 from raysim.data.common import loading
-from raysim.data.common.archives import read_archive_arrays
-from raysim.data.common.convert import as_float32, to_numeric_array
+from raysim.data.common.convert_to_numpy import as_float32, to_numeric_array
 from raysim.data.common.multiple_inputs import as_inputs, pack_inputs
-from raysim.data.pixels.images import channels_first, standardise_bytes, unstandardise_to_bytes
+from raysim.data.common.numpy_archives import read_archive_arrays
+from raysim.data.pixels.standardise_images import channels_first, standardise_bytes, unstandardise_to_bytes
 from raysim.data.pytorch.client_datasets import is_dataset_or_loader
 from raysim.data.tables.tabular_data import Table
 from raysim.data.tokenizers import Tokenizer
@@ -60,7 +60,7 @@ def with_test_sets(
     for each in asked:
         require_real_arrays(dataset, "Evaluation.test_sets")
         try:
-            with global_generators.seed_generators_inside("test set"):
+            with global_random_generators.seed_generators_inside("test set"):
                 x, y = _apply_user_transform(
                     each, *_filter_labels(each, *_load_test_set(each, data, read), read), read
                 )
@@ -101,7 +101,9 @@ def load_encoded_examples(
     is_frame = pandas is not None and isinstance(asked.x, pandas.DataFrame) and asked.y is None
     is_archive = asked.path is not None and asked.path.lower().endswith(".npz")
     if get_component_trait(data, "reads_table") and (is_frame or (asked.path is not None and not is_archive)):
-        from raysim.data.tables.test_rows import encode_test_rows  # imports pyarrow, which takes a while
+        from raysim.data.tables.encode_test_rows import (
+            encode_test_rows,  # imports pyarrow, which takes a while
+        )
 
         x, y = encode_test_rows(asked.x if asked.path is None else asked.path, cast("Table", data), like)
         return x, y if labels else None

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 import numpy as np
 import torch
 
-from raysim._clients.round_plan import IndexVectors
+from raysim._clients.client_blocks import IndexVectors
 from raysim._core import streams
 from raysim._core.interfaces import Dataset, Partition
 from raysim._core.plugin import Count, CountOrZero, Positive

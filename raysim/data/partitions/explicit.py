@@ -9,9 +9,9 @@ from typing import Annotated, Any
 import numpy as np
 import torch
 
-from raysim._core.by_client_name import NamedEntries, client_names_of, series_to_mapping
 from raysim._core.interfaces import Dataset, Partition
 from raysim._core.plugin import ConfigError, Opaque
+from raysim._core.values_by_client_name import NamedEntries, client_names_of, series_to_mapping
 
 
 @dataclass(frozen=True, eq=False)

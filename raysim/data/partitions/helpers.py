@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import numpy as np
 
-from raysim._clients.round_plan import IndexVectors
+from raysim._clients.client_blocks import IndexVectors
 from raysim._core import streams
 from raysim._core.common.placeholder_data import require_real_arrays
 from raysim._core.interfaces import Dataset

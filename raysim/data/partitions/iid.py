@@ -6,9 +6,9 @@ from dataclasses import dataclass
 
 import numpy as np
 
+from raysim._clients.client_blocks import IndexVectors
 from raysim._clients.datasets.file_array import CorpusArray
 from raysim._clients.datasets.lazy_permutation import LazyPermutation
-from raysim._clients.round_plan import IndexVectors
 from raysim._core import streams
 from raysim._core.interfaces import Dataset, Partition
 from raysim._core.plugin import Count

@@ -7,10 +7,10 @@ from typing import Any
 
 import numpy as np
 
+from raysim._clients.client_blocks import Shards
 from raysim._clients.datasets.evaluation_sets import UNSEEN
 from raysim._clients.datasets.lazy_permutation import AnyOrder
-from raysim._clients.round_plan import Shards
-from raysim._core.by_client_name import client_names_of
+from raysim._core.values_by_client_name import client_names_of
 
 
 def with_client_names(shards: Shards, order_n: AnyOrder, partition: Any) -> Shards:

@@ -8,9 +8,9 @@ from typing import Any
 
 import numpy as np
 
+from raysim._clients.client_blocks import Shards
 from raysim._clients.datasets.lazy_permutation import AnyOrder, LazyPermutation
-from raysim._clients.datasets.shared_examples import TrainingSetSharing
-from raysim._clients.round_plan import Shards
+from raysim._clients.datasets.shared_partition_sampler import TrainingSetSharing
 from raysim._core.interfaces import Dataset, Partition
 from raysim._core.plugin import ConfigError, Count
 from raysim.data.partitions.helpers import require_examples

@@ -9,9 +9,9 @@ from typing import Annotated
 import numpy as np
 from pydantic import BeforeValidator
 
+from raysim._clients.client_blocks import Shards
 from raysim._clients.datasets.evaluation_sets import UNSEEN
 from raysim._clients.datasets.file_array import FileArray
-from raysim._clients.round_plan import Shards
 from raysim._core import streams
 from raysim._core.common.placeholder_data import require_real_arrays
 from raysim._core.interfaces import Dataset, Partition

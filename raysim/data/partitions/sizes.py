@@ -6,7 +6,7 @@ from dataclasses import dataclass
 
 import numpy as np
 
-from raysim._clients.round_plan import IndexVectors
+from raysim._clients.client_blocks import IndexVectors
 from raysim._core.interfaces import Dataset, Partition
 from raysim._core.plugin import Count, NonNegative
 from raysim.data.partitions.helpers import apportion, indices_per_client, require_examples, seeded_permutation

@@ -7,7 +7,7 @@ from pathlib import Path
 import numpy as np
 
 from raysim._core import torchvision_import
-from raysim.data.pixels import vision_files
+from raysim.data.pixels import find_mnist_and_cifar
 
 _DIGITS = ("zero", "one", "two", "three", "four", "five", "six", "seven", "eight", "nine")
 
@@ -24,7 +24,7 @@ class MNIST:
     classes = tuple(f"{k} - {word}" for k, word in enumerate(_DIGITS))
 
     def __init__(self, root: Path, train: bool, download: bool) -> None:
-        files = vision_files.needed_files(type(self), root)
+        files = find_mnist_and_cifar.needed_files(type(self), root)
         if all(file.is_file() for file in files):
             images, labels = files[:2] if train else files[2:]
             self.data = _read_idx_array(images, axes=3)

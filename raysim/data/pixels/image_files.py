@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, Literal, NamedTuple
 import numpy as np
 
 from raysim._core.interfaces import DataError
-from raysim._core.machine.cores import cores
+from raysim._core.machine.usable_cores import cores
 
 if TYPE_CHECKING:
     from PIL.Image import Image

@@ -12,7 +12,7 @@ import numpy as np
 import torch
 from torch.utils import data as torch_data
 
-from raysim._clients.hardware import global_generators
+from raysim._clients.hardware import global_random_generators
 from raysim._core import streams
 from raysim._core.interfaces import DataError
 from raysim._core.plugin import ConfigError, shown
@@ -129,7 +129,7 @@ def seed_generators(key: int) -> None:
 
 def call_seeded(function: Callable[..., Any], *arguments: Any, key: int = 0) -> Any:
     """Call a function that makes data, with the same random numbers in every process."""
-    with global_generators.restore_generators_on_exit():
+    with global_random_generators.restore_generators_on_exit():
         seed_generators(key)
         return function(*arguments)
 
@@ -198,7 +198,7 @@ class ClientSets:
             return self.source[client]
         data = self._open.get(client)
         if data is None:
-            with global_generators.restore_generators_on_exit():  # also keeps other threads out
+            with global_random_generators.restore_generators_on_exit():  # also keeps other threads out
                 data = self._build_client_dataset(client)
                 self._cache_open_dataset(client, data)
         return data
@@ -228,7 +228,7 @@ class ClientSets:
         if not callable(self.source):
             return np.array([len(data) for data in self.source], np.int64)
         assert self.names is not None
-        with global_generators.restore_generators_on_exit():
+        with global_random_generators.restore_generators_on_exit():
             return np.array(
                 [len(self._build_client_dataset(client)) for client in range(len(self.names))], np.int64
             )

@@ -12,10 +12,10 @@ from raysim._clients.datasets.file_array import LazyArray
 from raysim._core import streams
 from raysim._core.interfaces import DataError, Dataset
 from raysim._core.losses import HIDDEN, MarkedCrossEntropy
-from raysim.data.common.examples import RawExamples
-from raysim.data.common.spelling import unify_spelling
-from raysim.data.pixels.images import channels_first, standardise_bytes
-from raysim.data.pytorch.items import ItemReader
+from raysim.data.common.examples_to_dataset import RawExamples
+from raysim.data.common.normalise_spelling import unify_spelling
+from raysim.data.pixels.standardise_images import channels_first, standardise_bytes
+from raysim.data.pytorch.items_to_arrays import ItemReader
 
 TESTS = 10_000  # examples that suffice for the server's test set
 SAMPLE_CLIENTS, SAMPLE_ITEMS = 16, 32  # read at the start, to learn shapes, classes and the scale of bytes

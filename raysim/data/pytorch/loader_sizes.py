@@ -11,8 +11,8 @@ import numpy as np
 from torch import Tensor
 from torch.utils import data as torch_data
 
-from raysim._clients.user_training.client_loaders import length_of
-from raysim.data.pytorch.sampled_examples import count_served_examples
+from raysim._clients.user_training.loaders_for_functions import length_of
+from raysim.data.pytorch.count_sampled_examples import count_served_examples
 
 _COUNTS_OF_GRAPHS = ("num_graphs", "num_events", "num_nodes")  # of a batch, a stream of edges, and one graph
 _MOST_FIELDS = 64

@@ -8,7 +8,7 @@ from torch.utils.data import Subset
 
 from raysim._core.common.placeholder_data import Unread
 from raysim._core.interfaces import Data, Dataset
-from raysim.data.common.convert import to_owner_ids
+from raysim.data.common.convert_to_numpy import to_owner_ids
 from raysim.data.loaders import Loaders
 from raysim.data.pytorch.client_datasets import (
     call_seeded,

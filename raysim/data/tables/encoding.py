@@ -15,22 +15,22 @@ from typing import Any, NamedTuple
 import numpy as np
 
 from raysim._clients.hardware import memory_estimate
-from raysim._clients.neural_network.packed_inputs import pack
-from raysim._core.files.tables.columns import CategoricalColumn, NumericColumn
+from raysim._clients.neural_network.pack_multiple_inputs import pack
+from raysim._core.files.tables.column_arrays import CategoricalColumn, NumericColumn
 from raysim._core.files.tables.csv_files import CsvFile
-from raysim._core.files.tables.rows import Rows
+from raysim._core.files.tables.joined_rows import Rows
 from raysim._core.interfaces import DataError, Dataset, Input, Loss
 from raysim._core.losses import CrossEntropy, SquaredError, Standardized
 from raysim._core.plugin import ConfigError
 from raysim._core.warning_categories import DataWarning
-from raysim.data.common.convert import warn_of_large_targets
+from raysim.data.common.convert_to_numpy import warn_of_large_targets
 from raysim.data.common.unused_input_warning import record_input_usage
-from raysim.data.tables.columns import Columns
-from raysim.data.tables.fields import Encode, Missing, Standardize
-from raysim.data.tables.prediction_rows import category_codes, label_type_note
+from raysim.data.tables.append_predictions import category_codes, label_type_note
+from raysim.data.tables.config_field_types import Encode, Missing, Standardize
+from raysim.data.tables.required_columns import Columns
 from raysim.data.tables.splits import Split
 from raysim.data.tokenizers import Tokenizer, Vocabulary
-from raysim.data.tokens.token_rows import pad_tokens, tokenise_for_classification
+from raysim.data.tokens.texts_to_token_rows import pad_tokens, tokenise_for_classification
 
 _MAX_ONE_HOT = 1000  # categories of a column
 _FEW = 100  # categories that are accepted even if they are more than half as many as rows

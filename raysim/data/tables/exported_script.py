@@ -14,11 +14,11 @@ from pathlib import Path
 import numpy as np
 from onnxruntime import InferenceSession
 
-from raysim._core.files.tables.columns import CategoricalColumn
-from raysim._core.files.tables.rows import open_table_sources, strip_field_advice
-from raysim._core.files.tables.sources import ReadProgress
+from raysim._core.files.tables.column_arrays import CategoricalColumn
+from raysim._core.files.tables.joined_rows import open_table_sources, strip_field_advice
+from raysim._core.files.tables.parquet_and_dataframes import ReadProgress
 from raysim._core.plugin import DataError
-from raysim.data.tables import prediction_rows
+from raysim.data.tables import append_predictions
 
 UNKNOWN = "\ufffd unknown"
 
@@ -30,18 +30,18 @@ def main(paths: list[Path], folder: Path) -> None:
         if not path.exists():
             raise DataError(f"No file at {path.absolute()}.")
     with strip_field_advice():
-        form = prediction_rows.csv_format_from_notes(notes)
+        form = append_predictions.csv_format_from_notes(notes)
         sources = [source for path in paths for source in open_table_sources(path, form, ReadProgress())]
-        frame, columns = prediction_rows.read(sources, notes)
+        frame, columns = append_predictions.read(sources, notes)
     inputs = {}
     for column, note in zip(columns, notes["features"], strict=True):
         if isinstance(column, CategoricalColumn):
             words = np.array([UNKNOWN, *(word or "" for word in note["categories"])], object)
-            inputs[column.name] = words[prediction_rows.category_codes(column, note)]
+            inputs[column.name] = words[append_predictions.category_codes(column, note)]
         else:
             inputs[column.name] = column.value_n
     out = InferenceSession(folder / "model.onnx").run(None, inputs)[-1]  # probabilities, or predicted numbers
-    prediction_rows.write(prediction_rows.with_predictions(frame, np.asarray(out), notes["y"]), notes)
+    append_predictions.write(append_predictions.with_predictions(frame, np.asarray(out), notes["y"]), notes)
 
 
 if __name__ == "__main__":

@@ -8,15 +8,15 @@ from dataclasses import dataclass
 
 import numpy as np
 
-from raysim._core.files.tables.columns import CategoricalColumn, NumericColumn, read_typed_column
+from raysim._core.files.tables.column_arrays import CategoricalColumn, NumericColumn, read_typed_column
+from raysim._core.files.tables.joined_rows import Rows
 from raysim._core.files.tables.name_matching import TOTAL
-from raysim._core.files.tables.rows import Rows
 from raysim._core.interfaces import DataError
 from raysim._core.warning_categories import DataWarning
-from raysim.data.common.examples import draw_test_examples, keep_every_label_in_training
+from raysim.data.common.examples_to_dataset import draw_test_examples, keep_every_label_in_training
 from raysim.data.common.unused_input_warning import LeftOut
-from raysim.data.tables.columns import Columns
-from raysim.data.tables.fields import Missing
+from raysim.data.tables.config_field_types import Missing
+from raysim.data.tables.required_columns import Columns
 
 _MIN_ROWS = 5  # for a row of totals: the last of fewer rows may be the sum of the others by chance
 

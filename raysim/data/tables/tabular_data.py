@@ -12,8 +12,8 @@ from typing import TYPE_CHECKING, ClassVar, Literal
 
 import numpy as np
 
-from raysim._core.files.file_paths import matching_paths
-from raysim._core.files.folder_names import expand_user_path
+from raysim._core.files.check_folder_names import expand_user_path
+from raysim._core.files.path_fields import matching_paths
 from raysim._core.files.tables.extensions import EXCEL
 from raysim._core.files.tables.name_matching import find_name_index, warn_of_near_duplicates
 from raysim._core.interfaces import Data, DataError, Dataset
@@ -22,7 +22,7 @@ from raysim._core.warning_categories import DataWarning
 from raysim.data.common.client_attributes import attribute_per_owner
 from raysim.data.common.unused_input_warning import LeftOut, record_input_usage
 from raysim.data.image_folder import files_below
-from raysim.data.tables.fields import (
+from raysim.data.tables.config_field_types import (
     DataFrame,
     Encode,
     Missing,
@@ -36,8 +36,8 @@ from raysim.data.tokenizers import AnyTokenizer
 
 if TYPE_CHECKING:
     from raysim._core.files.tables.dialect import CsvFormat
-    from raysim._core.files.tables.sources import TableSource as RowSource
-    from raysim.data.tables.columns import Columns
+    from raysim._core.files.tables.parquet_and_dataframes import TableSource as RowSource
+    from raysim.data.tables.required_columns import Columns
 
 
 @dataclass(frozen=True)
@@ -226,11 +226,11 @@ class Table(Data):
 
     def by_owner(self, column: str) -> dict[str, str]:
         """See ``Data``."""
-        from raysim._core.files.tables.columns import read_categorical_column
-        from raysim._core.files.tables.rows import Rows
-        from raysim._core.files.tables.sources import ReadProgress
-        from raysim.data.tables.file_clients import clients_by_file, is_client_per_file
-        from raysim.data.tables.rows import open_sources
+        from raysim._core.files.tables.column_arrays import read_categorical_column
+        from raysim._core.files.tables.joined_rows import Rows
+        from raysim._core.files.tables.parquet_and_dataframes import ReadProgress
+        from raysim.data.tables.one_client_per_file import clients_by_file, is_client_per_file
+        from raysim.data.tables.resolve_files_and_columns import open_sources
 
         if self.clients is None:
             raise ConfigError("the rows have no clients. Set Table.clients to the column that names them.")
@@ -274,7 +274,7 @@ class Table(Data):
         self, sources: list[RowSource], tests: list[RowSource]
     ) -> tuple[list[RowSource], list[RowSource], dict[str, str]]:
         """Return the training and the test files, and the cause for each that the user may expect to train."""
-        from raysim.data.tables.training_files import held_out_files
+        from raysim.data.tables.exclude_non_training_files import held_out_files
 
         held = held_out_files([source.name for source in sources])
         if (
@@ -297,10 +297,10 @@ class Table(Data):
 
     def _read(self, checks_files: bool) -> tuple[Columns, dict[str, str]]:
         """Return the columns of the files that are used, and why each other file of the pattern does not train."""
-        from raysim._core.files.tables.sources import ReadProgress
-        from raysim.data.tables.file_clients import is_client_per_file
-        from raysim.data.tables.rows import open_sources
-        from raysim.data.tables.training_files import POOLED, pooled_or_empty_files
+        from raysim._core.files.tables.parquet_and_dataframes import ReadProgress
+        from raysim.data.tables.exclude_non_training_files import POOLED, pooled_or_empty_files
+        from raysim.data.tables.one_client_per_file import is_client_per_file
+        from raysim.data.tables.resolve_files_and_columns import open_sources
 
         form = self._csv_format()
         progress = ReadProgress()
@@ -320,16 +320,16 @@ class Table(Data):
 
     def _columns(self, sources: list[RowSource], tests: list[RowSource]) -> Columns:
         """Read the columns that are needed."""
-        from raysim._core.files.tables.columns import (
+        from raysim._core.files.tables.column_arrays import (
             CategoricalColumn,
             read_categorical_column,
             read_free_text_columns,
             read_typed_column,
         )
-        from raysim._core.files.tables.rows import Rows
-        from raysim.data.tables.columns import Columns, read_target_column
-        from raysim.data.tables.file_clients import clients_by_file, is_client_per_file
-        from raysim.data.tables.rows import default_features
+        from raysim._core.files.tables.joined_rows import Rows
+        from raysim.data.tables.one_client_per_file import clients_by_file, is_client_per_file
+        from raysim.data.tables.required_columns import Columns, read_target_column
+        from raysim.data.tables.resolve_files_and_columns import default_features
 
         self._check_test_files(sources, tests)
         by_file = is_client_per_file(self.clients, sources[0])

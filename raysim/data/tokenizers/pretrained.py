@@ -11,9 +11,9 @@ from typing import Annotated, Any, ClassVar
 import numpy as np
 from pydantic import BeforeValidator
 
-from raysim._core.files.file_paths import PathText
-from raysim._core.files.folder_names import expand_user_path
-from raysim._core.files.text_files import decode_text
+from raysim._core.files.check_folder_names import expand_user_path
+from raysim._core.files.path_fields import PathText
+from raysim._core.files.unicode_decoding import decode_text
 from raysim._core.interfaces import DataError
 from raysim._core.plugin import ConfigError, Opaque, shown
 from raysim.data.common.optional_packages import import_optional, require_exactly_one_field

@@ -1,6 +1,6 @@
 """A file of tokens: its format, checks of a sample of it, and reading runs of tokens from it.
 
-Tokens are read as in ``row_file.py``, and for the same reason: pages of a mapped file count as the memory of the
+Tokens are read as in ``row_file_reader.py``, and for the same reason: pages of a mapped file count as the memory of the
 process. A file is open only while it is read, since a corpus may have more shards than a process may keep open.
 """
 
@@ -15,8 +15,8 @@ from pathlib import Path
 import numpy as np
 
 from raysim._core.interfaces import DataError
-from raysim.data.tokens import structured
-from raysim.data.tokens.token_indices import dtype_from_index
+from raysim.data.tokens import structured_file_warning
+from raysim.data.tokens.megatron_index_files import dtype_from_index
 
 HEADER = (
     1024  # bytes before the tokens in files of llm.c: 256 int32, which begin with format, version and count
@@ -86,7 +86,7 @@ class TokenFile:
             file._require_plausible_dtype(sample)
         file._require_within_vocabulary(start_n, sample)
         if not file.offset:
-            structured.warn_unless_tokens(path)
+            structured_file_warning.warn_unless_tokens(path)
         return file
 
     def read(self, start_n: np.ndarray, length: int) -> np.ndarray:
@@ -145,7 +145,7 @@ class TokenFile:
         if sample.shape[1] < ENOUGH:
             return
         if self.dtype.itemsize > 1 and _is_text(sample.tobytes()[:BLOCK]):
-            if found := structured.describe_structured_text(Path(self.path)):
+            if found := structured_file_warning.describe_structured_text(Path(self.path)):
                 raise DataError(f"{self.path} holds text, not tokens. {found}")
             raise DataError(
                 f"{self.path} holds text, not tokens. Use Text for it, or tokenise it first; to train on its bytes, "

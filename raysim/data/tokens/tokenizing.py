@@ -26,7 +26,7 @@ from raysim._core.warning_categories import DataWarning
 from raysim.data.common.unused_input_warning import held_out
 from raysim.data.tokenizers import Pretrained, portable
 from raysim.data.tokenizers.pretrained import size_of, tokenise_texts, tokenizer_from_path_or_hub
-from raysim.data.tokens import documents
+from raysim.data.tokens import read_documents
 from raysim.data.tokens.token_folder import TOKENIZER, Record
 
 USUAL = "openai-community/gpt2"
@@ -75,7 +75,7 @@ def tokenize(
         DataError: the documents or the tokenizer cannot be read, or differ from those that the folder was begun with.
         ConfigError: the folder cannot be written.
     """
-    sources, others = documents.find_document_files(paths, without=folder)
+    sources, others = read_documents.find_document_files(paths, without=folder)
     if others:
         warnings.warn(
             f"{len(others):,} files are left out, as they do not look like documents: "
@@ -84,7 +84,7 @@ def tokenize(
             stacklevel=2,
         )
     earlier = Record.of(folder)
-    reader = documents.DocumentReader(column or (earlier.column if earlier else "text"))
+    reader = read_documents.DocumentReader(column or (earlier.column if earlier else "text"))
     with contextlib.ExitStack() as stack:
         stream = stack.enter_context(contextlib.closing(_ChunkStream(sources, reader)))
         if earlier is None:
@@ -112,7 +112,9 @@ class _ChunkStream:
         digest: of the pieces so far.
     """
 
-    def __init__(self, sources: Sequence[documents.DocumentFile], reader: documents.DocumentReader) -> None:
+    def __init__(
+        self, sources: Sequence[read_documents.DocumentFile], reader: read_documents.DocumentReader
+    ) -> None:
         self.digest = hashlib.sha256()
         self._reader = reader
         self._bytes = sum(source.file.stat().st_size for source in sources)
@@ -142,7 +144,7 @@ class _ChunkStream:
         read = self._done + self._current * self._reader.share()
         return f"{read / self._bytes:.0%} of {self._bytes / 1e6:,.1f} MB"
 
-    def _all(self, sources: Sequence[documents.DocumentFile]) -> Generator[_DocumentChunk]:
+    def _all(self, sources: Sequence[read_documents.DocumentFile]) -> Generator[_DocumentChunk]:
         validation, test = held_out([source.file.absolute() for source in sources])
         parts = dict.fromkeys(test, "test") | dict.fromkeys(validation, "val")
         for source in sources:
@@ -270,7 +272,7 @@ def _tokenise_remaining(
     record.write(folder)
 
 
-def _warn_of_losses(record: Record, reader: documents.DocumentReader) -> None:
+def _warn_of_losses(record: Record, reader: read_documents.DocumentReader) -> None:
     if reader.empty:
         warnings.warn(
             f"{reader.empty.total():,} rows have no text in {reader.column!r} and are left out, in "

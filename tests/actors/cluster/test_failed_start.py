@@ -11,7 +11,7 @@ import pytest
 import ray
 from ray._private import services
 
-from raysim._actors.cluster import local_ray
+from raysim._actors.cluster import start_local_ray
 from raysim._core.plugin import ConfigError
 from tests.support.processes import alive
 from tests.support.shared_ray import start_shared_ray
@@ -52,7 +52,7 @@ def restore_shared_ray():
 
 @pytest.fixture(autouse=True)
 def without_ray(monkeypatch):
-    for name in local_ray.PATIENT:  # so that they are removed again
+    for name in start_local_ray.PATIENT:  # so that they are removed again
         monkeypatch.setenv(name, "")
         monkeypatch.delenv(name)
     ray.shutdown()
@@ -68,11 +68,11 @@ def test_the_second_attempt_succeeds_and_nothing_is_left_of_the_first(tmp_path, 
     monkeypatch.setattr(services, "RAYLET_EXECUTABLE", str(program))
     others = {child.pid for child in psutil.Process().children(recursive=True)}
     with pytest.warns(UserWarning, match="Ray did not start, so raysim tries again"):
-        local_ray.start()
+        start_local_ray.start()
     first = set(map(int, (tmp_path / "pids").read_text().split())) - others
     assert len(first) >= 5
     assert not list(filter(alive, first))
-    assert local_ray.is_ray_started_by_raysim()
+    assert start_local_ray.is_ray_started_by_raysim()
     assert ray.get(ray.remote(lambda: os.getpid()).remote()) != os.getpid()
 
 
@@ -87,7 +87,7 @@ def test_agents_that_always_start_too_slowly_for_ray_get_more_time(tmp_path, mon
     (tmp_path / "sitecustomize.py").write_text(SLOW_AGENTS)
     monkeypatch.setenv("PYTHONPATH", str(tmp_path), prepend=os.pathsep)
     with pytest.warns(UserWarning, match="tries again"):
-        local_ray.start()
+        start_local_ray.start()
     read = ray.remote(runtime_env={"env_vars": {"WORD": "late"}})(lambda: os.environ["WORD"])
     assert ray.get(read.remote()) == "late"
 
@@ -99,7 +99,7 @@ def test_the_last_failure_is_explained(monkeypatch):
         pytest.warns(UserWarning, match="tries again"),
         pytest.raises(ConfigError, match=r"did not start in 3 attempts.*its load is.*RAY_TMPDIR") as caught,
     ):
-        local_ray.start()
+        start_local_ray.start()
     logs = str(caught.value).partition("logs are in ")[2].split()[0].rstrip(".")
     assert Path(logs).is_dir()
     assert not ray.is_initialized()

@@ -153,7 +153,7 @@ def test_a_model_is_stored_once_a_round_and_the_head_gets_one_sum(cluster, tmp_p
 LOSING = """
 import json, sys, ray
 import raysim as rs
-from raysim._actors.between_nodes import BetweenNodes
+from raysim._actors.node_transfers import BetweenNodes
 from raysim._actors.cluster import placement_groups
 from raysim._coordinator.run_driver import drive_run
 add, sums = BetweenNodes.add, []

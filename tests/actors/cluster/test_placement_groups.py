@@ -12,7 +12,7 @@ from hypothesis import given, strategies as st
 from ray._private import ray_constants, services
 
 import raysim as rs
-from raysim._actors.cluster import capacity, node_facts, placement_groups, reservations as reserving
+from raysim._actors.cluster import capacity, node_report_script, placement_groups, reservations as reserving
 from raysim._actors.cluster.bundles import actor_bundles, actors_per_bundle, bundles_per_node
 from raysim._coordinator.launch import drive, needs_coordinator_actor
 from raysim._coordinator.listeners.events import EventLog
@@ -115,7 +115,7 @@ def grows(tmp_path, monkeypatch):
     file = tmp_path / "cloud.yaml"
     file.write_text(GROWS)
     monitors = [{"logs-dir": "y"}, {"autoscaling-config": str(file)}]
-    monkeypatch.setattr(node_facts, "monitors", lambda address: monitors)
+    monkeypatch.setattr(node_report_script, "monitors", lambda address: monitors)
     return file
 
 
@@ -126,7 +126,7 @@ def test_growth_from_the_launchers_configuration(monkeypatch, grows):
     assert capacity.growth() is None
     monkeypatch.setenv(capacity.KUBERAY, "1")
     assert capacity.growth() is None  # this head has a monitor that does not scale
-    monkeypatch.setattr(node_facts, "monitors", lambda address: [])
+    monkeypatch.setattr(node_report_script, "monitors", lambda address: [])
     assert capacity.growth().holds([{"CPU": 64, "GPU": 8}] * 1000)
 
 

@@ -12,7 +12,7 @@ import torch
 from ray import tune
 
 import raysim as rs
-from raysim._core.machine.cores import cores
+from raysim._core.machine.usable_cores import cores
 from tests.support.experiments import digits
 from tests.system.docs import whole_text
 

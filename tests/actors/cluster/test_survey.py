@@ -9,7 +9,7 @@ import sys
 import pytest
 import ray.cloudpickle
 
-from raysim._actors.cluster import node_facts, placement_groups, survey
+from raysim._actors.cluster import node_report_script, node_survey, placement_groups
 from raysim._core.placement import Placement
 from tests.coordinator.config_errors import refused
 
@@ -18,9 +18,9 @@ NODES = {"a": {"address": "10.0.0.1"}, "b": {"address": "10.0.0.2"}, "c": {"addr
 
 def asked(question):
     """The answer of the program that nodes run, run here."""
-    command = [sys.executable, "-c", *survey.survey_script_and_argument(question)]
+    command = [sys.executable, "-c", *node_survey.survey_script_and_argument(question)]
     done = subprocess.run(command, capture_output=True, text=True, check=True, timeout=120)
-    return survey.parse_replies(done.stdout)
+    return node_survey.parse_replies(done.stdout)
 
 
 def test_a_node_reports_its_versions():
@@ -46,16 +46,16 @@ def test_different_code_has_a_different_digest(tmp_path, monkeypatch):
     (package / "__init__.py").write_text("x = 1\n")
     monkeypatch.setattr(sys, "path", [str(tmp_path)])
     monkeypatch.delitem(sys.modules, "raysim")
-    first = node_facts.code_digest()
+    first = node_report_script.code_digest()
     (package / "notes.txt").write_text("later")
-    assert node_facts.code_digest() == first
+    assert node_report_script.code_digest() == first
     (package / "__init__.py").write_text("x = 2\n")
-    second = node_facts.code_digest()
+    second = node_report_script.code_digest()
     (package / "__init__.py").rename(package / "other.py")
     (package / "__init__.py").touch()
-    assert len({first, second, node_facts.code_digest()}) == 3
+    assert len({first, second, node_report_script.code_digest()}) == 3
     monkeypatch.setattr("importlib.util.find_spec", lambda _: None)
-    assert node_facts.code_digest() is None
+    assert node_report_script.code_digest() is None
 
 
 def test_the_task_runs_on_nodes_without_raysim():
@@ -65,7 +65,7 @@ sys.modules["raysim"] = None  # importing it fails
 task = pickle.loads(bytes.fromhex(sys.stdin.read()))
 print(task("import sys; print('FOUND' + sys.argv[1])", "{}").strip())
 """
-    sent = ray.cloudpickle.dumps(survey.make_survey_function()).hex()
+    sent = ray.cloudpickle.dumps(node_survey.make_survey_function()).hex()
     done = subprocess.run(
         [sys.executable, "-c", code], input=sent, capture_output=True, text=True, check=False, timeout=60
     )
@@ -76,12 +76,12 @@ print(task("import sys; print('FOUND' + sys.argv[1])", "{}").strip())
     ("output", "answer"),
     [
         ('noise\nFOUND{"machine": 1}\n', {"machine": 1}),
-        ("Traceback\nImportError: x\n", survey.failed_node_reply("ImportError: x")),
-        ("", survey.failed_node_reply("no output")),
+        ("Traceback\nImportError: x\n", node_survey.failed_node_reply("ImportError: x")),
+        ("", node_survey.failed_node_reply("no output")),
     ],
 )
 def test_answers_in_the_output_of_a_node(output, answer):
-    assert survey.parse_replies(output) == answer
+    assert node_survey.parse_replies(output) == answer
 
 
 LAUNCHED = """
@@ -105,9 +105,9 @@ def test_limits_are_those_of_the_autoscaler_of_this_cluster(tmp_path):
     process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
     try:
         process.stdout.readline()
-        found = node_facts.autoscaler("127.0.0.9:1")
-        assert node_facts.autoscaler("127.0.0.9:2") is None
-        assert node_facts.autoscaler("127.0.0.9:11") is None  # of which the other is the beginning
+        found = node_report_script.autoscaler("127.0.0.9:1")
+        assert node_report_script.autoscaler("127.0.0.9:2") is None
+        assert node_report_script.autoscaler("127.0.0.9:11") is None  # of which the other is the beginning
     finally:
         process.communicate("")
     assert found["types"] == {
@@ -125,12 +125,12 @@ def test_limits_are_those_of_the_autoscaler_of_this_cluster(tmp_path):
 def test_files_are_written_to_storage_and_removed(tmp_path, where):
     where = where.format(tmp_path)
     for name in ("m-1", "m-2", "other-1"):
-        assert node_facts.storage(where, "leave", name) == [name]
-    assert node_facts.storage(where, "seen", "m-") == ["m-1", "m-2"]
-    node_facts.storage(where, "clear", "m-1")
-    assert node_facts.storage(where, "seen", "m") == ["m-2"]
+        assert node_report_script.storage(where, "leave", name) == [name]
+    assert node_report_script.storage(where, "seen", "m-") == ["m-1", "m-2"]
+    node_report_script.storage(where, "clear", "m-1")
+    assert node_report_script.storage(where, "seen", "m") == ["m-2"]
     with pytest.raises(FileNotFoundError):
-        node_facts.storage(where, "clear", "m-1")
+        node_report_script.storage(where, "clear", "m-1")
 
 
 def shared(monkeypatch, places, locked=()):
@@ -140,12 +140,14 @@ def shared(monkeypatch, places, locked=()):
         _, task, name = question["storage"]
         if task == "clear" and id in locked:
             return {"errors": {"storage": "PermissionError"}}
-        return node_facts.main({"storage": [str(places[id]), task, name]})
+        return node_report_script.main({"storage": [str(places[id]), task, name]})
 
-    monkeypatch.setattr(survey, "ask", lambda questions: {id: answer(id, q) for id, q in questions.items()})
-    names = survey.unique_file_name_per_node(NODES)
-    left = survey.ask({id: {"storage": ["/runs", "leave", names[id]]} for id in NODES})
-    return survey.survey_storage("/runs", names, left, NODES)
+    monkeypatch.setattr(
+        node_survey, "ask", lambda questions: {id: answer(id, q) for id, q in questions.items()}
+    )
+    names = node_survey.unique_file_name_per_node(NODES)
+    left = node_survey.ask({id: {"storage": ["/runs", "leave", names[id]]} for id in NODES})
+    return node_survey.survey_storage("/runs", names, left, NODES)
 
 
 def test_storage_that_all_nodes_share(monkeypatch, tmp_path):
@@ -172,7 +174,7 @@ def test_nodes_that_cannot_write_or_delete_are_named(monkeypatch, tmp_path):
 def test_an_address_without_a_cluster_is_reported_at_once(monkeypatch, closed_port):
     monkeypatch.setattr(ray, "is_initialized", lambda: False)
     for join in (
-        survey.ping_head_with_token,
+        node_survey.ping_head_with_token,
         lambda address: placement_groups.connect(Placement(address=address)),
     ):
         with refused(rf"No Ray cluster .*placement\.address '127\.0\.0\.1:{closed_port}'"):

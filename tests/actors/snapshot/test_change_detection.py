@@ -11,9 +11,9 @@ import torch
 import raysim as rs
 from raysim._actors.snapshot.change_detection import VariableChecksums
 from raysim._actors.snapshot.side_effect_guard import find_monkey_patch
-from raysim._clients.hardware import global_generators
-from raysim._core.files.shared_arrays import SharedArrayFile
-from raysim._core.user_code.sources import FrozenModuleSources
+from raysim._clients.hardware import global_random_generators
+from raysim._core.files.memory_mapped_pickling import SharedArrayFile
+from raysim._core.user_code.source_snapshot import FrozenModuleSources
 from tests.tuning.parts import tiny
 
 IMPORTS = "import collections, io, itertools, queue, types, numpy as np, pandas as pd, torch\n"
@@ -92,10 +92,10 @@ def test_training_changes_no_part(has_own_loop):
         local = rs.Local(train=train, batch_size=5)
         experiment = experiment.replaced(data=rs.data.TorchDataset(*sets), local=local)
     checksums = VariableChecksums({"experiment": experiment}, FrozenModuleSources())
-    generators = global_generators.state()
+    generators = global_random_generators.state()
     experiment.run(None)
     assert (checksums.obstacle, checksums.find_changed_variable()) == ("", "")
-    assert global_generators.state() == generators
+    assert global_random_generators.state() == generators
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="needs /proc")

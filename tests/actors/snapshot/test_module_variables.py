@@ -8,15 +8,15 @@ import numpy as np
 import pytest
 import torch
 
-from raysim._actors.snapshot import module_variables
+from raysim._actors.snapshot import send_module_variables
 from raysim._core.files.job_input_cache import Changed
-from raysim._core.user_code.sources import FrozenModuleSources
+from raysim._core.user_code.source_snapshot import FrozenModuleSources
 
 
 def sent(module):
     sources = FrozenModuleSources()
     sources.collect(module)
-    return pickle.loads(pickle.dumps(module_variables.ModuleVariables(sources)))
+    return pickle.loads(pickle.dumps(send_module_variables.ModuleVariables(sources)))
 
 
 SETTINGS = """
@@ -87,7 +87,7 @@ def load():
 
 
 def test_large_variables_are_compared_and_caches_are_filled_again(module, monkeypatch):
-    monkeypatch.setattr(module_variables, "LARGEST", 20_000)
+    monkeypatch.setattr(send_module_variables, "LARGEST", 20_000)
     old = module(LARGE)
     old.load()
     kept = sent(old)

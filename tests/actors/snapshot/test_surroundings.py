@@ -9,8 +9,8 @@ import ray.cloudpickle
 import torch
 
 from raysim._actors import transport
-from raysim._actors.snapshot import snapshot
-from raysim._jobs import local_workers
+from raysim._actors.snapshot import code_snapshot
+from raysim._jobs import local_worker_pool
 
 
 @pytest.mark.parametrize(
@@ -20,8 +20,8 @@ def test_keys_of_clouds_stay_on_this_machine(name, module, monkeypatch):
     monkeypatch.setenv(name, "made-up key")
     monkeypatch.setenv("MY_DECAY", "made-up decay")
     mine = module(f"import os\ndef read(): return os.environ[{name!r}], os.environ['MY_DECAY']")
-    with snapshot.taken(mine.read):
-        sent = ray.cloudpickle.dumps(snapshot.attach_job_snapshot(None, on_ray=False))
+    with code_snapshot.taken(mine.read):
+        sent = ray.cloudpickle.dumps(code_snapshot.attach_job_snapshot(None, on_ray=False))
     assert b"made-up decay" in sent
     assert b"made-up key" not in sent
 
@@ -34,7 +34,7 @@ def test_a_function_may_name_any_backend_of_torch():
 
 def test_a_worker_imports_nothing_from_the_working_folder(tmp_path):
     (tmp_path / "signal.py").write_text("raise SystemExit(1)")
-    start = local_workers._PROGRAM.partition("from raysim")[0]
+    start = local_worker_pool._PROGRAM.partition("from raysim")[0]
     subprocess.run(
         [sys.executable, "-c", start, "0", "0", "0", *filter(None, sys.path)], cwd=tmp_path, check=True
     )

@@ -5,7 +5,7 @@ import pytest
 from torch import nn
 
 import raysim as rs
-from raysim._clients import execution
+from raysim._clients import backend_choice
 from raysim._coordinator.prepare import prepare
 from raysim._tools.bench import random_graph_blocks
 from tests.support.experiments import digits, same
@@ -57,7 +57,7 @@ def test_a_run_resumes_in_the_form_that_it_began_with(tmp_path, monkeypatch):
     block = random_graph_blocks.Block(lambda x, f: x + f(x).tanh(), nn.Linear(300, 300))
     sim = experiment(perceptron(300, nn.Dropout(0.2), nn.Tanh(), block))
     with monkeypatch.context() as earlier:
-        earlier.setattr(execution, "suits_fused", lambda *_: False)
+        earlier.setattr(backend_choice, "suits_fused", lambda *_: False)
         uninterrupted = sim.run(None)
         sim.replaced(rounds=2).run(tmp_path / "run")
     assert same(rs.resume(tmp_path / "run", sim), uninterrupted)

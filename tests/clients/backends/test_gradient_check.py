@@ -3,7 +3,7 @@
 import pytest
 
 from raysim._clients.backends import gradient_check
-from raysim._clients.backends.loop import Loop
+from raysim._clients.backends.client_loop import Loop
 from raysim._clients.worker import ClientWorker
 from raysim._coordinator.prepare import prepare
 from tests.support.experiments import digits

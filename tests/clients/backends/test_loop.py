@@ -10,10 +10,10 @@ import torch
 from torch import nn
 
 import raysim as rs
-from raysim._clients.backends import Backend, Loop, client_batches, per_tensor_step
+from raysim._clients.backends import Backend, Loop, batches_in_client_order, per_tensor_step
 from raysim._clients.batches import Batches, ShardedTrainingSet
+from raysim._clients.client_blocks import Shards
 from raysim._clients.neural_network.functional_call import NetworkFunction
-from raysim._clients.round_plan import Shards
 from raysim._core import streams
 from raysim.parts import Optimizer
 from tests.support.plain import Calling, X, Y, assert_as_in_torch, data, made, with_batches
@@ -26,7 +26,7 @@ START_N = np.array([0, 23, 39, 48, 51])
 def small_pieces(monkeypatch):
     """Weights are pieces of their own and biases are joined; a few steps are gathered at once."""
     monkeypatch.setattr(per_tensor_step, "LARGE", 20)
-    monkeypatch.setattr(client_batches, "GATHERED", 100)
+    monkeypatch.setattr(batches_in_client_order, "GATHERED", 100)
 
 
 @pytest.mark.parametrize(
@@ -47,7 +47,9 @@ def test_a_client_sees_the_batches_of_its_stack_without_padding(augment, sizes, 
             batch = batches.at(k, keep=True)
             real = slice(None) if batch.weight_CB is None else batch.weight_CB[c] > 0
             expected.append((batch.x_CB[c, real].clone(), batch.y_CB[c, real].clone(), batch.key_C[c]))
-    found = [tuple(t.clone() for t in step) for step in client_batches.iter_batches_by_client(batches)]
+    found = [
+        tuple(t.clone() for t in step) for step in batches_in_client_order.iter_batches_by_client(batches)
+    ]
     torch.testing.assert_close(found, expected, rtol=0, atol=0)
 
 

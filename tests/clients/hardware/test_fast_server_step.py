@@ -10,10 +10,10 @@ import raysim as rs
 from raysim._clients.hardware.fast_server_step import SLICE, CoreStepper
 from raysim._clients.hardware.threads import _job_pool, threads
 from raysim._clients.training.per_layer_optimizer import bind_layer_shapes
-from raysim._core.machine.cores import cores
-from raysim._core.server import Server
+from raysim._core.machine.usable_cores import cores
+from raysim._core.server_state import Server
 from raysim._core.server_step import Stepper
-from raysim._tools.bench.server import llama_layer_shapes, time_optimizer_steps
+from raysim._tools.bench.server_step_timing import llama_layer_shapes, time_optimizer_steps
 from raysim.optimizers import SGD, Adagrad, Adam, AdamW, MaSS, Muon, Yogi
 from tests.support.experiments import digits
 

@@ -1,6 +1,6 @@
 """Sizes of stacks on a GPU; ``tests/system/gpu/test_memory.py`` has runs with little memory."""
 
-from raysim._clients.hardware.gpu_batch_size import MemoryCost
+from raysim._clients.hardware.clients_per_gpu_batch import MemoryCost
 
 
 def test_sizes_of_stacks_ignore_small_differences():

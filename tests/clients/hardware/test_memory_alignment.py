@@ -4,7 +4,7 @@ import numpy as np
 import torch
 
 from raysim._clients.hardware.memory_alignment import ALIGN, align_tensor, aligned_row_stride
-from raysim._clients.rows.row_store import ClientRowStore
+from raysim._clients.rows.client_state_store import ClientRowStore
 from raysim._coordinator.run_driver import start_standalone_coordinator
 
 
@@ -29,7 +29,7 @@ def test_rows_are_aligned_in_views_and_in_copies():
 
 def test_results_do_not_depend_on_the_alignment_of_the_model():
     """A model read from a file or a message lies anywhere: the round must not show it."""
-    from raysim._core.server import Server
+    from raysim._core.server_state import Server
     from tests.support.experiments import digits
 
     results = []

@@ -13,7 +13,7 @@ import torch
 
 import raysim as rs
 from raysim._clients.backends import BACKENDS
-from raysim._clients.neural_network.batch import Batch
+from raysim._clients.neural_network.stacked_minibatch import Batch
 from raysim._core import streams
 from tests.support.experiments import ran
 

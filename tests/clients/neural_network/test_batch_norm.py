@@ -9,8 +9,8 @@ from torch import nn
 from torch.nn import functional as F
 
 import raysim as rs
-from raysim._clients.round_plan import sample_cohort_ids
-from raysim._coordinator.invariants.run_rounds import run_all_rounds, run_with_interruptions
+from raysim._clients.client_blocks import sample_cohort_ids
+from raysim._coordinator.invariants.run_without_evaluation import run_all_rounds, run_with_interruptions
 from raysim._coordinator.prepare import prepare
 from raysim._coordinator.worker_group import LocalWorkerGroup
 from raysim._core import torchvision_import

@@ -8,7 +8,7 @@ from torch import nn
 from torch.nn import functional as F
 from torch.utils.checkpoint import checkpoint
 
-from raysim._clients.neural_network.copying import deep_copy
+from raysim._clients.neural_network.copy_network import deep_copy
 from tests.support.plain import assert_as_in_torch
 
 

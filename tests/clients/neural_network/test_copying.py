@@ -3,7 +3,7 @@
 import torch
 from torch import nn
 
-from raysim._clients.neural_network.copying import move_network
+from raysim._clients.neural_network.copy_network import move_network
 
 
 class ForgetsToReturn(nn.Linear):

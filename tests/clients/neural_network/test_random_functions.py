@@ -9,7 +9,7 @@ from torch.func import vmap
 from torch.nn import functional as F
 
 import raysim as rs
-from raysim._clients.neural_network.random_functions import KeyedRandomness, draw_batch_axis_first
+from raysim._clients.neural_network.keyed_random_functions import KeyedRandomness, draw_batch_axis_first
 from raysim._core import streams
 
 KEY = streams.key(3)

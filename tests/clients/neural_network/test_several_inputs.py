@@ -9,7 +9,7 @@ from torch import nn
 from torch.nn import functional as F
 
 import raysim as rs
-from raysim._clients.neural_network.packed_inputs import pack, unpack
+from raysim._clients.neural_network.pack_multiple_inputs import pack, unpack
 from raysim._core.interfaces import Data, Dataset, Input
 from raysim._core.losses import CrossEntropy
 from tests.support.experiments import same

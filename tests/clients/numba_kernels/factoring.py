@@ -20,9 +20,9 @@ def watch_factoring(patch):
 
 def always_factor(patch, inputs="dense"):
     """Factor layers of any size, and take their inputs as "dense" or "sparse", whatever that costs."""
-    from raysim._clients.numba_kernels import distinct_examples, factored_first_layer
+    from raysim._clients.numba_kernels import factored_first_layer, gather_distinct_examples
 
     patch.setattr(factored_first_layer, "WIDE", 1)
     patch.setattr(factored_first_layer, "ROW", 1e12)
-    patch.setattr(distinct_examples, "DENSE", {"dense": -1, "sparse": 1e12}[inputs])
+    patch.setattr(gather_distinct_examples, "DENSE", {"dense": -1, "sparse": 1e12}[inputs])
     return watch_factoring(patch)

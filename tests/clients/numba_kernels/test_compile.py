@@ -21,7 +21,7 @@ rs.Simulation(
 """
 READ = """
 import numpy as np
-from raysim._clients.numba_kernels.file_rows import read_rows
+from raysim._clients.numba_kernels.read_file_rows import read_rows
 read_rows(0, 0, 4, np.arange(0), 0, 4)
 """
 WITH_FLOCK = """

@@ -3,8 +3,8 @@
 import numba
 import numpy as np
 
-from raysim._clients.numba_kernels.arrays import address, doubles_at
-from raysim._clients.numba_kernels.exponential import exp, exp_of_row
+from raysim._clients.numba_kernels.array_views import address, doubles_at
+from raysim._clients.numba_kernels.exp_and_log import exp, exp_of_row
 
 
 @numba.njit

@@ -13,7 +13,7 @@ from torch import nn
 from torch.nn import functional as F
 
 import raysim as rs
-from raysim._clients.backends.fused import network_stage_graph
+from raysim._clients.backends.fused_numba import network_stage_graph
 from raysim._clients.hardware import threads
 from raysim._clients.numba_kernels.factored_first_layer import can_factor_first_layer
 from raysim._coordinator.coordinator import Coordinator
@@ -304,13 +304,13 @@ def trials(inputs="dense", **changes):
 
 @pytest.mark.parametrize("inputs", INPUTS)
 def test_the_trials_of_a_stack_share_the_products_of_their_examples(inputs, monkeypatch):
-    from raysim._clients.numba_kernels import distinct_examples
+    from raysim._clients.numba_kernels import gather_distinct_examples
 
     stack = trials(inputs, cohort=5)
     together(stack)
-    calls, listed, list_examples = watch_factoring(monkeypatch), [], distinct_examples.list_examples
+    calls, listed, list_examples = watch_factoring(monkeypatch), [], gather_distinct_examples.list_examples
     counting = lambda *given: (listed.append(given[-1][1]), list_examples(*given))
-    monkeypatch.setattr(distinct_examples, "list_examples", counting)
+    monkeypatch.setattr(gather_distinct_examples, "list_examples", counting)
     Population([sim.replaced(placement=rs.Placement(threads=1)) for sim in stack]).run()
     assert calls == {inputs: 3 * 3}
     assert listed.count(5) == 3

@@ -11,10 +11,10 @@ import torch
 from torch import nn
 
 import raysim as rs
-from raysim._clients.backends.inplace import InPlace
+from raysim._clients.backend_choice import choose_backend
+from raysim._clients.backends.inplace_linear import InPlace
 from raysim._clients.broadcast_table import LazyTable
 from raysim._clients.datasets.examples_on_disk import load_training_set
-from raysim._clients.execution import choose_backend
 from raysim._coordinator.listeners.events import EventLog
 from raysim._coordinator.prepare import prepare
 from raysim._coordinator.run_driver import drive_run
@@ -227,7 +227,7 @@ def test_diverging_clients_are_detected(lr):
 def test_processes_that_start_together_compile_once(tmp_path):
     code = """
 import numpy as np
-from raysim._clients.numba_kernels.file_rows import read_rows
+from raysim._clients.numba_kernels.read_file_rows import read_rows
 
 read_rows(0, 0, 4, np.arange(0), 0, 4)
 print(sum(read_rows.stats.cache_misses.values()), sum(read_rows.stats.cache_hits.values()))

@@ -10,7 +10,7 @@ from torch.nn import functional as F
 import raysim as rs
 from raysim import parts
 from raysim._clients.backends import Backend, fused_choice
-from raysim._clients.backends.fused import unsupported_reason
+from raysim._clients.backends.fused_numba import unsupported_reason
 from raysim._coordinator.incremental_run import IncrementalRun
 from raysim._coordinator.prepare import prepare
 from raysim._tools.bench import random_graph_blocks

@@ -9,11 +9,11 @@ from torch import nn
 from torch.nn import functional as F
 
 from raysim._clients.backends import Fused, Loop
-from raysim._clients.backends.fused import unsupported_reason
-from raysim._clients.neural_network.batch import Batch
+from raysim._clients.backends.fused_numba import unsupported_reason
+from raysim._clients.neural_network.batch_norm_buffers import trained_state_tensors
 from raysim._clients.neural_network.functional_call import NetworkFacts, NetworkFunction
-from raysim._clients.neural_network.running_statistics import trained_state_tensors
-from raysim._clients.neural_network.tracing import stage_table
+from raysim._clients.neural_network.stacked_minibatch import Batch
+from raysim._clients.neural_network.tracing import supported_functions
 from raysim._core import streams
 from raysim._core.losses import CrossEntropy, SquaredError
 from tests.support.plain import Calling
@@ -167,7 +167,7 @@ def on_images(layer):
 
 def test_every_entry_is_tested():
     elsewhere = {"linear", "conv2d", "flatten", "view", "unsqueeze", "contiguous", "float", "embedding"}
-    assert set(stage_table.STAGES) <= {*VECTORS, *IMAGES, *DROPPING, *elsewhere, "detach"}
+    assert set(supported_functions.STAGES) <= {*VECTORS, *IMAGES, *DROPPING, *elsewhere, "detach"}
 
 
 @pytest.mark.parametrize("name", VECTORS)

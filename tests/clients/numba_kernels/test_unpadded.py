@@ -10,7 +10,7 @@ from torch import nn
 from torch.nn import functional as F
 
 import raysim as rs
-from raysim._clients.backends import fused
+from raysim._clients.backends import fused_numba
 from raysim._clients.cohort import Cohort
 from raysim._clients.hardware.threads import threads
 from raysim._clients.worker import ClientWorker
@@ -77,7 +77,7 @@ def test_a_stored_run_resumes_as_it_began(is_earlier, monkeypatch, tmp_path):
     """Releases up to 7c846e47 always padded."""
     with monkeypatch.context() as patch:
         if is_earlier:
-            patch.setattr("raysim._clients.backends.fused.PADDED", np.inf)
+            patch.setattr("raysim._clients.backends.fused_numba.PADDED", np.inf)
         expected = FEDGA.run(None)
         stop_after(patch, 1)
         FEDGA.run(tmp_path / "run")
@@ -95,9 +95,9 @@ def test_kept_gradients_save_a_pass_and_change_no_bit(trials, monkeypatch):
     stack, calls, write = (
         [FEDGA.replaced({"rule.beta": beta}) for beta in (0.01, 0.1)],
         [],
-        fused._write_gradients,
+        fused_numba._write_gradients,
     )
-    monkeypatch.setattr(fused, "_write_gradients", lambda *given: calls.append(1) or write(*given))
+    monkeypatch.setattr(fused_numba, "_write_gradients", lambda *given: calls.append(1) or write(*given))
     run = lambda: Population(stack).run()[1].x_P if trials == 2 else FEDGA.run(None).x_P
     x_P, once = run(), len(calls)
     monkeypatch.setattr("raysim._clients.backends.gradient_cache.MEMORY", 0)
@@ -121,9 +121,9 @@ def test_convolutions_of_equal_clients_save_that_pass_too(monkeypatch):
         rounds=3,
         execution=rs.Execution(form="fused"),
     )
-    calls, write = [], fused._write_gradients
-    monkeypatch.setattr(fused, "_write_gradients", lambda *given: calls.append(1) or write(*given))
+    calls, write = [], fused_numba._write_gradients
+    monkeypatch.setattr(fused_numba, "_write_gradients", lambda *given: calls.append(1) or write(*given))
     x_P, once = sim.run(None).x_P, len(calls)
-    monkeypatch.setattr(fused.Fused, "unpadded_gradient", lambda *_: None)
+    monkeypatch.setattr(fused_numba.Fused, "unpadded_gradient", lambda *_: None)
     assert torch.equal(sim.run(None).x_P, x_P)
     assert len(calls) == 2 * once + sim.rounds

@@ -10,8 +10,8 @@ import raysim as rs
 from raysim._clients.client_state import ClientState, add_to_state_rows, read_state_rows
 from raysim._clients.hardware.threads import threads
 from raysim._clients.rows import elementwise
+from raysim._clients.rows.client_state_store import ClientRowStore
 from raysim._clients.rows.elementwise import ScatteredRows, combine_elementwise, combine_elementwise_into
-from raysim._clients.rows.row_store import ClientRowStore
 from raysim.compressors.exact_topk import magnitude_sort_keys, topk_positions
 from tests.clients.numba_kernels.test_factored_first_layer import wide
 
@@ -21,7 +21,7 @@ SLOTS = np.array([5, 0, 3])
 
 @pytest.fixture(autouse=True)
 def with_loops():
-    importlib.import_module("raysim._clients.numba_kernels.program")
+    importlib.import_module("raysim._clients.numba_kernels.network_program")
     assert elementwise.is_worth_numba_kernel(torch.zeros(P))
 
 

@@ -7,8 +7,8 @@ from hypothesis import given, settings, strategies as st
 from scipy.sparse import csr_array
 
 from raysim._clients.rows import gossip_mixing as module
+from raysim._clients.rows.client_state_store import ClientRowStore
 from raysim._clients.rows.gossip_mixing import Mixing, mix
-from raysim._clients.rows.row_store import ClientRowStore
 
 IDS = np.array([2, 3, 5, 8, 13, 21, 34])
 N, P = len(IDS), 19

@@ -5,7 +5,7 @@ import pytest
 import torch
 from hypothesis import given, settings, strategies as st
 
-from raysim._clients.rows.row_store import ClientRowStore
+from raysim._clients.rows.client_state_store import ClientRowStore
 from raysim._core.plugin import ConfigError
 from raysim._experiment.storage.checkpoint import load_client_state_rows, rows_packed
 

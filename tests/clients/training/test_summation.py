@@ -6,7 +6,7 @@ import pytest
 import torch
 from hypothesis import given, settings, strategies as st
 
-from raysim._exchange.channel.exchange import SummationTree
+from raysim._exchange.channel.requests_and_replies import SummationTree
 
 
 @settings(max_examples=80, deadline=None)

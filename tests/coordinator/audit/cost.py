@@ -5,7 +5,7 @@ from dataclasses import replace
 from unittest import mock
 
 import raysim as rs
-from raysim._coordinator.audit.schedule import Auditor
+from raysim._coordinator.audit.audit_schedule import Auditor
 from raysim._tools.bench.workloads import WORKLOADS, simulation
 from tuning.benchmarks.sweep_bench import EXPERIMENT, OVER
 

@@ -10,8 +10,8 @@ from torch import nn
 
 import raysim as rs
 from raysim._clients import backends
-from raysim._clients.backends import fused, stacked
-from raysim._clients.neural_network import functional_call, random_functions, running_statistics
+from raysim._clients.backends import fused_numba, stacked_vmap
+from raysim._clients.neural_network import batch_norm_buffers, functional_call, keyed_random_functions
 from raysim._coordinator.incremental_run import IncrementalRun
 from raysim._coordinator.worker_group import LocalWorkerGroup
 from raysim._report.events import Warned
@@ -29,7 +29,9 @@ def altered(monkeypatch, owner, name, change):
 
 def padding_counts(monkeypatch):
     """The short last batch is trained with its padding."""
-    altered(monkeypatch, fused, "_sizes", lambda sizes, batches: (sizes[0] * 0 + batches.width, sizes[1]))
+    altered(
+        monkeypatch, fused_numba, "_sizes", lambda sizes, batches: (sizes[0] * 0 + batches.width, sizes[1])
+    )
 
 
 def momentum_is_lost(monkeypatch):
@@ -43,7 +45,7 @@ def a_gradient_is_too_long(monkeypatch):
         found[1][:, -3:] *= 1.01
         return found
 
-    altered(monkeypatch, stacked.Stacked, "gradient", longer)
+    altered(monkeypatch, stacked_vmap.Stacked, "gradient", longer)
 
 
 def rows_change_places(monkeypatch):
@@ -60,13 +62,13 @@ def variances_are_biased(monkeypatch):
         out, (mean_F, var_F) = found
         return out, (mean_F, var_F - (var_F - 0.9 * kept[1]) / len(x))
 
-    altered(monkeypatch, running_statistics, "_batch_norm", biased)
+    altered(monkeypatch, batch_norm_buffers, "_batch_norm", biased)
 
 
 def dropout_stays_on_in_tests(monkeypatch):
     altered(
         monkeypatch,
-        random_functions.StreamDropout,
+        keyed_random_functions.StreamDropout,
         "forward",
         lambda out, layer, x: out if layer.training else out / 2,
     )
@@ -96,7 +98,7 @@ FAULTS = [
 @pytest.mark.parametrize(("plant", "form", "build"), FAULTS, ids=[fault[0].__name__ for fault in FAULTS])
 def test_a_planted_fault_is_found(plant, form, build, monkeypatch):
     monkeypatch.setattr(
-        "raysim._clients.execution.can_stack", lambda *_: True
+        "raysim._clients.backend_choice.can_stack", lambda *_: True
     )  # only the audit is to find it
     plant(monkeypatch)
     with pytest.warns(UserWarning, match=PLAIN):
@@ -165,7 +167,7 @@ def late_fault(monkeypatch, audited):
     def doubled(found, *_):
         return found[0], found[1] * (2 if 2 in audited else 1)
 
-    altered(monkeypatch, stacked.Stacked, "gradient", doubled)
+    altered(monkeypatch, stacked_vmap.Stacked, "gradient", doubled)
 
 
 def test_the_rounds_of_audits(audited):
@@ -179,7 +181,7 @@ def test_a_run_that_stops_early_is_audited_at_its_end(audited):
 
 
 def test_audits_of_a_costly_network_are_fewer(audited, monkeypatch):
-    monkeypatch.setattr("raysim._coordinator.audit.schedule.FREE", 0)
+    monkeypatch.setattr("raysim._coordinator.audit.audit_schedule.FREE", 0)
     experiment(Net, "loop", rounds=11).run(None)
     assert audited == [0]
 
@@ -208,7 +210,7 @@ def test_a_trial_begins_again():
 @pytest.mark.filterwarnings(f"ignore:.*{PLAIN}")
 def test_a_stack_of_trials_falls_apart(monkeypatch):
     a_gradient_is_too_long(monkeypatch)
-    monkeypatch.setattr("raysim._clients.execution.can_stack", lambda *_: True)
+    monkeypatch.setattr("raysim._clients.backend_choice.can_stack", lambda *_: True)
     first = experiment(Net, "stacked")
     sims = [first.replaced({"local.optimizer.lr": lr}) for lr in (0.1, 0.2)]
     told = []

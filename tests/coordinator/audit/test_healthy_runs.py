@@ -7,7 +7,7 @@ import torch
 from torch import nn
 
 import raysim as rs
-from raysim._coordinator.audit.schedule import Auditor
+from raysim._coordinator.audit.audit_schedule import Auditor
 from raysim._tools.bench.random_networks import draw_workload
 from raysim._tools.bench.workloads import simulation
 
@@ -25,7 +25,7 @@ def drawn_run(seed, form, rounds, **changes):
 
 @pytest.fixture(autouse=True)
 def all_audits(monkeypatch):
-    monkeypatch.setattr("raysim._coordinator.audit.schedule.FREE", 1e18)
+    monkeypatch.setattr("raysim._coordinator.audit.audit_schedule.FREE", 1e18)
 
 
 @pytest.mark.sample(6)

@@ -13,7 +13,7 @@ from torch.nn import functional as F
 
 import raysim as rs
 from raysim._clients import backends
-from raysim._clients.neural_network import linear_chain
+from raysim._clients.neural_network import linear_chain_training
 from raysim._coordinator.prepare import prepare
 from raysim.losses import ModelLoss
 from tests.support.plain import Calling, X, Y, data, made
@@ -237,7 +237,7 @@ def test_windows_in_every_notation(convolution, pool):
 
 def test_a_form_that_ignores_something_is_replaced(monkeypatch):
     """The recogniser is made blind to hooks."""
-    monkeypatch.setattr(linear_chain, "is_plain", isinstance)
+    monkeypatch.setattr(linear_chain_training, "is_plain", isinstance)
     monkeypatch.setattr(backends.InPlace, "stacks", False)
     build = changed(lambda net: net[1].register_full_backward_hook(lambda _, g, __: (1.01 * g[0],)))
     with pytest.warns(UserWarning, match=r"'inplace' the model does not train as in PyTorch: '0\."):

@@ -10,8 +10,8 @@ from urllib.parse import unquote
 import pytest
 
 from raysim._coordinator.listeners.ray_metrics import Telemetry, name_of
-from raysim._coordinator.outcome import RunningTotals
 from raysim._coordinator.run_driver import drive_run
+from raysim._coordinator.run_outcome import RunningTotals
 from raysim._report.events import Ended, Evaluated, Ready, Resumed, RoundDone
 from tests.support.experiments import digits
 

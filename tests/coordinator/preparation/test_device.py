@@ -10,7 +10,7 @@ from tests.support.experiments import digits
 
 
 def test_the_layers_of_a_network_decide_how_much_work_it_is():
-    from raysim._clients.hardware.gpu_choice import count_ops_and_flops
+    from raysim._clients.hardware.gpu_or_cpu_choice import count_ops_and_flops
     from raysim._clients.neural_network.functional_call import NetworkFunction
 
     class Recurrent(nn.Module):

@@ -13,9 +13,9 @@ from raysim._coordinator.preparation import memory_sizes
 from raysim._coordinator.preparation.memory_sizes import ByteSizes
 from raysim._coordinator.preparation.peak_memory import estimate_peak_memory
 from raysim._coordinator.prepare import prepare
-from raysim._tools.doctor.experiment import need
-from raysim._tools.planning.machines import ClusterSpec, Machine
-from raysim._tools.planning.measuring import calibrate
+from raysim._tools.doctor.experiment_fits_cluster import need
+from raysim._tools.planning.machine_specs import ClusterSpec, Machine
+from raysim._tools.planning.measure_rounds import calibrate
 from raysim._tools.planning.predicting import predict_run
 from tests.support.experiments import digits
 

@@ -12,8 +12,8 @@ from torch import nn
 import raysim as rs
 from raysim._clients.hardware import memory_estimate, network_size
 from raysim._coordinator.prepare import prepare
-from raysim._tools.doctor.backend import examine
-from raysim._tools.planning import measuring, predicting
+from raysim._tools.doctor.explain_backend import examine
+from raysim._tools.planning import measure_rounds, predicting
 from tests.support.experiments import digits
 
 M = rs.models
@@ -47,7 +47,7 @@ def refused_everywhere(sim, said):
         sim.run(None)
     assert str(error.value) in str(examine(sim, here=True))
     with pytest.raises(rs.ConfigError, match=said):
-        measuring.calibrate(sim, ray=False)
+        measure_rounds.calibrate(sim, ray=False)
 
 
 def layers(**options):
@@ -151,9 +151,9 @@ def test_a_huge_batch_is_refused_and_the_advice_works(language):
 
 
 def test_a_plan_holds_a_huge_batch_to_the_machine_that_it_is_for(language, monkeypatch):
-    monkeypatch.setitem(measuring.FLOPS, "cpu", 1e6)
+    monkeypatch.setitem(measure_rounds.FLOPS, "cpu", 1e6)
     sim = language(bigram, 5000, batch=10**9)
-    facts = measuring.calibrate(sim, ray=False, rounds=1, seconds=0)
+    facts = measure_rounds.calibrate(sim, ray=False, rounds=1, seconds=0)
     found = predicting.predict_run(sim, facts, predicting.local_cluster_spec(), per_node=1)
     assert found.memory.actor_bytes >= facts.step_bytes > 4 * 100_000 * 5000
 

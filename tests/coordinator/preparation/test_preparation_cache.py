@@ -7,7 +7,7 @@ import pytest
 import torch
 
 import raysim as rs
-from raysim._coordinator.preparation import network_stage
+from raysim._coordinator.preparation import build_and_check_network
 from raysim._coordinator.preparation.preparation_cache import PreparationCache
 from tuning import sweep
 
@@ -64,7 +64,7 @@ def test_a_sweep_splits_and_checks_once_for_each_seed(monkeypatch):
         monkeypatch.setattr(owner, name, lambda *given: calls.update([name]) or real(*given))
 
     count(rs.Simulation, "split")
-    count(network_stage, "network_of")
+    count(build_and_check_network, "network_of")
     over = {"local.optimizer.lr": [0.1, 0.2], "local.batch_size": [2, 4, 8]}
     sweep(rs.Simulation.from_yaml(BASE), over, seeds=2, folder=None, progress=False)
     assert calls == {"split": 2, "network_of": 2}

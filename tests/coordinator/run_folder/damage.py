@@ -22,7 +22,7 @@ import raysim as rs
 from raysim._coordinator.run_folder.writer import RunFolder
 from raysim._experiment.storage.manifest import CheckpointError
 from raysim._report.events import RoundDone
-from raysim._report.tables import compare_cost_to_target
+from raysim._report.run_tables import compare_cost_to_target
 from raysim._tools.cli.read_runs import tables
 from tests.coordinator.run_folder.damages import DAMAGES
 from tests.coordinator.run_folder.runs import watched

@@ -13,7 +13,7 @@ from safetensors.torch import load_file, save_file
 import raysim as rs
 from raysim._experiment.storage import manifest
 from raysim._experiment.storage.manifest import CheckpointError, file_digest
-from raysim._experiment.storage.reading import read_metrics
+from raysim._experiment.storage.read_run_folder import read_metrics
 from tests.coordinator.run_folder.damage import experiment
 from tests.coordinator.run_folder.damages import DAMAGES, replace, unseal
 from tests.coordinator.run_folder.runs import edit, flip, refused, without

@@ -10,9 +10,9 @@ import pandas as pd
 import pytest
 
 import raysim as rs
-from raysim._experiment.storage import file_io, manifest, reading
+from raysim._experiment.storage import file_io, manifest, read_run_folder
 from raysim._experiment.storage.manifest import CheckpointError
-from raysim._experiment.storage.reading import read_metrics
+from raysim._experiment.storage.read_run_folder import read_metrics
 from tests.coordinator.run_folder.damage import Killed, experiment
 from tests.coordinator.run_folder.runs import edit, flip, refused, without
 from tests.support.experiments import digits, same, stop_after
@@ -166,12 +166,12 @@ def measured(stopped, copied):
 
 def test_a_flipped_bit_in_the_results_by_client(measured):
     file, draw = measured / "clients.parquet", random.Random(0)
-    whole, before = file.read_bytes(), reading.read_clients(measured)[0]
+    whole, before = file.read_bytes(), read_run_folder.read_clients(measured)[0]
     assert set(before["round"]) == {0, 1, 2}
     for _ in range(100):
         flip(file, draw.randrange(len(whole)), draw.randrange(8))
         with pytest.warns(UserWarning, match=r"clients\.parquet"):
-            assert reading.read_clients(measured) == []
+            assert read_run_folder.read_clients(measured) == []
         file.write_bytes(whole)
 
 
@@ -197,7 +197,7 @@ def test_a_run_killed_between_run_json_and_the_results_by_client(measured, kille
         assert hashlib.sha256(file.read_bytes()).hexdigest() == known[1]
     with warnings.catch_warnings():
         warnings.simplefilter("error")
-        assert len(reading.read_clients(measured)) == 1
+        assert len(read_run_folder.read_clients(measured)) == 1
 
 
 def test_results_by_client_of_an_earlier_release_have_no_digest(measured):
@@ -213,7 +213,7 @@ def test_results_by_client_of_an_earlier_release_have_no_digest(measured):
 def test_the_first_results_by_client_after_those_of_an_earlier_release(measured, monkeypatch):
     """A kill between run.json and the new version leaves the old one, which no run.json has listed before."""
     edit(measured / "run.json", without("files", "digest"))
-    before = reading.read_clients(measured)[0]
+    before = read_run_folder.read_clients(measured)[0]
     write = file_io.write
 
     def killed_at_clients(file, content):
@@ -225,7 +225,7 @@ def test_the_first_results_by_client_after_those_of_an_earlier_release(measured,
     with pytest.raises(Killed):
         rs.resume(measured)
     assert len(json.loads((measured / "run.json").read_text())["files"]["clients.parquet"]) == 2
-    assert reading.read_clients(measured)[0].equals(before)
+    assert read_run_folder.read_clients(measured)[0].equals(before)
 
 
 def test_an_edited_number_in_run_json(measured):

@@ -9,9 +9,9 @@ import pytest
 import torch
 
 import raysim as rs
-from raysim._coordinator.outcome import RunningTotals
 from raysim._coordinator.run_folder import writer
-from raysim._core.server import Server
+from raysim._coordinator.run_outcome import RunningTotals
+from raysim._core.server_state import Server
 from raysim._experiment.storage import checkpoint, file_io
 from raysim._experiment.storage.manifest import CheckpointError
 from tests.coordinator.run_folder.runs import KEPT, edit, refused, watched, without

@@ -14,7 +14,7 @@ import raysim as rs
 from raysim._coordinator import launch
 from raysim._coordinator.run_driver import drive_run
 from raysim._jobs.study.study import Study
-from raysim._report.tables import run_summary_table
+from raysim._report.run_tables import run_summary_table
 from tests.coordinator.run_folder.own_parts import X, arrays, experiment, net
 from tests.coordinator.run_folder.runs import refused
 from tests.support.experiments import same, stop_after

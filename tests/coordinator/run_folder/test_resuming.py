@@ -11,8 +11,8 @@ from torch import nn
 
 import raysim as rs
 from raysim._coordinator import launch
-from raysim._experiment.storage import manifest, reading, result_matching
-from raysim._experiment.storage.reading import read_experiment
+from raysim._experiment.storage import manifest, read_run_folder, result_matching
+from raysim._experiment.storage.read_run_folder import read_experiment
 from tests.compatibility.own_run_parts import Damped
 from tests.coordinator.run_folder import own_parts
 from tests.coordinator.run_folder.damage import Killed, experiment
@@ -92,7 +92,7 @@ def test_edited_names_of_layers_in_a_run_of_an_earlier_release(tmp_path):
     digest = manifest.digest({"parameters": list(shapes.items())})
     for stored in (shapes, {"weight": [3, 2], "bias": [2]}):
         (tmp_path / "model.json").write_text(json.dumps({"parameters": stored, "digest": digest}))
-        assert reading.read_layer_names(tmp_path, 8) == (shapes if stored is shapes else {})
+        assert read_run_folder.read_layer_names(tmp_path, 8) == (shapes if stored is shapes else {})
 
 
 def test_the_advised_command_works_for_a_name_with_spaces(bench, tmp_path, capsys):

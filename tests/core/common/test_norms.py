@@ -5,7 +5,7 @@ import math
 import pytest
 import torch
 
-from raysim._core.common.norms import directions, norms, rescale_for_safe_norm
+from raysim._core.common.safe_norms import directions, norms, rescale_for_safe_norm
 from tests.aggregators.rows import rows
 
 

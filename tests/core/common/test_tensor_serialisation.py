@@ -10,7 +10,7 @@ import torch
 from torch import nn
 
 import raysim as rs
-from raysim._core.server import Server
+from raysim._core.server_state import Server
 from raysim._experiment.storage import checkpoint
 from raysim.parts import Rule, local_update
 from tests.support.experiments import digits

@@ -6,7 +6,12 @@ import pytest
 from fsspec import AbstractFileSystem
 from fsspec.config import conf
 
-from raysim._core.files.file_systems import StorageError, open_file_system, storage_error_advice, with_retries
+from raysim._core.files.fsspec_storage import (
+    StorageError,
+    open_file_system,
+    storage_error_advice,
+    with_retries,
+)
 
 
 @pytest.mark.parametrize(

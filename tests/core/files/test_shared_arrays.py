@@ -10,7 +10,7 @@ import numpy as np
 import pytest
 import torch
 
-from raysim._core.files.shared_arrays import SharedArrayFile, mapped_array_location
+from raysim._core.files.memory_mapped_pickling import SharedArrayFile, mapped_array_location
 
 pytestmark = pytest.mark.skipif(not os.path.isdir("/proc/self/fd"), reason="needs /proc")
 X = np.arange(300_000.0).reshape(600, 500)

@@ -8,7 +8,7 @@ import numpy as np
 import pytest
 
 import raysim as rs
-from raysim._coordinator.legacy.reader_corrections import describe_legacy_misreading
+from raysim._coordinator.legacy.data_reader_bugs import describe_legacy_misreading
 from tests.data.tables.test_lost_rows import patients
 from tests.tools.new_experiment.test_proposing import proposed
 

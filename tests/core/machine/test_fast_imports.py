@@ -2,7 +2,7 @@
 
 import pytest
 
-from raysim._tools.bench.measuring import run_python
+from raysim._tools.bench.timing_helpers import run_python
 
 PROGRAM = """
 import gc, json, sys, {}

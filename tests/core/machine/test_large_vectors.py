@@ -3,41 +3,41 @@
 import pytest
 import torch
 
-from raysim._core.machine import large_vectors
+from raysim._core.machine import mmap_tensor_pool
 
-LIKE, SHAPE = torch.empty(0), (large_vectors.LARGE // 4,)
+LIKE, SHAPE = torch.empty(0), (mmap_tensor_pool.LARGE // 4,)
 
 
 @pytest.fixture(autouse=True)
 def reusing():
-    large_vectors.set_vector_caching(True)
+    mmap_tensor_pool.set_vector_caching(True)
     yield
-    large_vectors.set_vector_caching(False)
+    mmap_tensor_pool.set_vector_caching(False)
 
 
 @pytest.mark.parametrize("part", [lambda x: x[5:9], lambda x: x.numpy()[5:9]], ids=["view", "array"])
 def test_a_vector_is_reused_when_its_last_part_is_freed(part):
-    x = large_vectors.empty(LIKE, SHAPE).fill_(1)
+    x = mmap_tensor_pool.empty(LIKE, SHAPE).fill_(1)
     place, kept = x.data_ptr(), part(x)
     del x
-    other = large_vectors.empty(LIKE, SHAPE).fill_(2)
+    other = mmap_tensor_pool.empty(LIKE, SHAPE).fill_(2)
     assert kept.tolist() == [1] * 4
     del kept
-    again = large_vectors.empty(other)
+    again = mmap_tensor_pool.empty(other)
     assert (again.data_ptr(), again[0]) == (place, 1)
 
 
 def test_zeros_are_never_a_used_vector():
-    large_vectors.empty(LIKE, SHAPE).fill_(1)
-    large_vectors.zeros(LIKE, SHAPE).fill_(1)
-    assert not large_vectors.zeros(LIKE, SHAPE).any()
+    mmap_tensor_pool.empty(LIKE, SHAPE).fill_(1)
+    mmap_tensor_pool.zeros(LIKE, SHAPE).fill_(1)
+    assert not mmap_tensor_pool.zeros(LIKE, SHAPE).any()
 
 
 @pytest.mark.parametrize("size", [7, SHAPE[0] + 7])
 def test_results_are_those_of_torch(size):
     x, y = torch.randn(2, size, generator=torch.Generator().manual_seed(0))
-    assert torch.equal(large_vectors.add(x, y, -1), x - y)
-    assert torch.equal(large_vectors.add(x, y.double(), 0.3), torch.add(x, y.double(), alpha=0.3))
-    assert torch.equal(large_vectors.add(x, y[None]), x + y[None])
-    assert torch.equal(large_vectors.negative(x), -x)
-    assert torch.equal(large_vectors.copy(x.expand(2, -1)), x.expand(2, -1))
+    assert torch.equal(mmap_tensor_pool.add(x, y, -1), x - y)
+    assert torch.equal(mmap_tensor_pool.add(x, y.double(), 0.3), torch.add(x, y.double(), alpha=0.3))
+    assert torch.equal(mmap_tensor_pool.add(x, y[None]), x + y[None])
+    assert torch.equal(mmap_tensor_pool.negative(x), -x)
+    assert torch.equal(mmap_tensor_pool.copy(x.expand(2, -1)), x.expand(2, -1))

@@ -5,7 +5,7 @@ import math
 import pytest
 
 import raysim as rs
-from raysim._actors.cluster import local_ray
+from raysim._actors.cluster import start_local_ray
 from raysim._clients.hardware import memory_estimate
 from raysim._core.machine import memory_limit
 
@@ -47,6 +47,6 @@ def test_the_limit(tmp_path, monkeypatch, member, files, variables, limit):
 def test_it_bounds_the_checks_and_the_object_store(monkeypatch):
     monkeypatch.setenv("SLURM_JOB_ID", "7")
     monkeypatch.setenv("SLURM_MEM_PER_NODE", "1024")
-    assert local_ray.object_store_bytes() == int(0.3 * GIB)
+    assert start_local_ray.object_store_bytes() == int(0.3 * GIB)
     with pytest.raises(rs.ConfigError, match="but this job has 1 GB"):
         memory_estimate.require_enough_memory("It", 2 * GIB, "")

@@ -12,7 +12,7 @@ from numpy.lib.recfunctions import structured_to_unstructured
 import raysim as rs
 from raysim._core.plugin import ConfigError
 from raysim.data import Arrays
-from raysim.data.common.convert import to_numeric_array
+from raysim.data.common.convert_to_numpy import to_numeric_array
 
 N = 12
 RNG = np.random.Generator(np.random.PCG64(7))

@@ -19,7 +19,7 @@ from PIL import Image
 
 import raysim as rs
 from raysim._core import torchvision_import
-from raysim._core.files.file_paths import is_path_annotation
+from raysim._core.files.path_fields import is_path_annotation
 from raysim._core.plugin import field_types
 from raysim._tools import describe
 from raysim.data.tokenizers import Bytes

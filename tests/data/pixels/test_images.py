@@ -4,7 +4,7 @@ import numpy as np
 import pytest
 
 from raysim._core import streams
-from raysim.data.pixels.images import channels_first, normalise_byte_images
+from raysim.data.pixels.standardise_images import channels_first, normalise_byte_images
 
 
 def pixels(*shape):

@@ -13,7 +13,7 @@ from torch.nn import functional
 from torch.utils.data import DataLoader, Dataset, Subset, SubsetRandomSampler, TensorDataset
 
 import raysim as rs
-from raysim._clients.neural_network.packed_inputs import unpack
+from raysim._clients.neural_network.pack_multiple_inputs import unpack
 from raysim._core.interfaces import DataError
 from raysim._core.plugin import ConfigError
 from raysim.data import TorchDataset

@@ -14,7 +14,7 @@ import raysim as rs
 from raysim._clients.datasets.evaluation_sets import CLIENTS_TEST
 from raysim._experiment.storage import manifest
 from raysim.data import Loaders
-from raysim.data.pytorch import loader_sizes, user_loaders
+from raysim.data.pytorch import loader_index_ranges, loader_sizes
 from tests.data.test_loaders import ROWS, SETS, SIZES, WHOLE, X, experiment, of_client, opened, train
 
 pytestmark = pytest.mark.filterwarnings("ignore:The run has no test loss")
@@ -140,7 +140,9 @@ def test_a_run_with_the_earlier_weights_resumes_with_a_warning(tmp_path, monkeyp
     with monkeypatch.context() as earlier:
         earlier.setattr(manifest, "FORMAT", 5)
         earlier.setattr(
-            user_loaders, "size_of", lambda each: loader_sizes.LoaderSize(loader_sizes.stated_length(each))
+            loader_index_ranges,
+            "size_of",
+            lambda each: loader_sizes.LoaderSize(loader_sizes.stated_length(each)),
         )
         sim.replaced(rounds=1).run(tmp_path)
     with pytest.warns(UserWarning, match="numbers of examples in loaders"):

@@ -9,7 +9,7 @@ import pandas as pd
 import pytest
 
 import raysim as rs
-from raysim._core.files.tables import sources
+from raysim._core.files.tables import parquet_and_dataframes
 from tests.data.tables.sales_data import sales, simulation
 from tests.support.commands import call
 from tests.support.experiments import same, stop_after
@@ -101,7 +101,7 @@ def test_progress_lines_while_reading(tmp_path, monkeypatch):
     sales().to_csv(tmp_path / "sales.csv", index=False)
     sales().to_parquet(tmp_path / "sales.parquet")
     for seconds, says in ((0.0, "Reading sales"), (60.0, "")):
-        monkeypatch.setattr(sources, "FIRST_LINE", seconds)
+        monkeypatch.setattr(parquet_and_dataframes, "FIRST_LINE", seconds)
         for name in ("sales.csv", "sales.parquet"):
             monkeypatch.setattr(sys, "stderr", Terminal())
             rs.data.Table(tmp_path / name, y="churned").load()

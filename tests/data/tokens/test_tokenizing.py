@@ -15,7 +15,7 @@ import pytest
 
 import raysim as rs
 from raysim.data import Corpus
-from raysim.data.tokens import documents, tokenizing
+from raysim.data.tokens import read_documents, tokenizing
 from raysim.data.tokens.token_folder import Record
 from raysim.data.tokens.tokenizing import tokenize
 from tests.data.tiny_tokenizer import TEXTS, lines, tiny_tokenizer, tokens_in, tokens_of, written
@@ -65,7 +65,7 @@ def test_every_form_gives_the_tokens_of_transformers(name, tiny):
 @pytest.mark.parametrize("style", ["bytes", "marks"])
 def test_a_long_text_is_cut_without_a_trace(style, monkeypatch):
     monkeypatch.setattr(tokenizing, "_PIECE", 90)
-    monkeypatch.setattr(documents, "_BLOCK", 101)
+    monkeypatch.setattr(read_documents, "_BLOCK", 101)
     tokenizer, text = tiny_tokenizer("own", style), "\n".join(TEXTS)
     record = tokenize([written("a.txt", "\ufeff" + text.replace("\n", "\r\n"))], OUT, "own")
     assert record.pieces > 20

@@ -6,7 +6,7 @@ from torch import nn
 
 import raysim as rs
 from raysim._coordinator.run_driver import start_standalone_coordinator
-from raysim._exchange.channel.exchange import Exchange
+from raysim._exchange.channel.requests_and_replies import Exchange
 from tests.support.experiments import digits
 from tests.support.workers import Hosts
 

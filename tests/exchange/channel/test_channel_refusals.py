@@ -7,7 +7,7 @@ import torch
 from scipy.sparse import eye_array
 
 import raysim as rs
-from raysim._exchange.channel.channel import Channel
+from raysim._exchange.channel.transform_pipeline import Channel
 from tests.support.experiments import digits
 
 c, F, P = rs.compressors, rs.compressors.Feedback, rs.privacy

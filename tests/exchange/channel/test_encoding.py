@@ -4,7 +4,7 @@ import pytest
 import torch
 from hypothesis import given, settings, strategies as st
 
-from raysim._exchange.channel.encoding import Field, bits_of, pack, unpack
+from raysim._exchange.channel.message_bit_packing import Field, bits_of, pack, unpack
 
 
 def test_most_significant_bits_first_and_no_gaps():

@@ -3,7 +3,7 @@
 import pytest
 
 import raysim as rs
-from raysim._exchange.channel.transforms import Attack, Compressor, Privacy
+from raysim._exchange.channel.transform_base_classes import Attack, Compressor, Privacy
 from raysim._experiment import config
 from tests.rules.test_invariants import FEW
 from tests.support import invariants

@@ -6,7 +6,7 @@ import numpy as np
 import pytest
 
 import raysim as rs
-from raysim._exchange.clock.equal_time import equal_time_steps
+from raysim._exchange.clock.steps_by_client_speed import equal_time_steps
 from tests.support.personal_models import few
 
 d, r = rs.devices, rs.rules

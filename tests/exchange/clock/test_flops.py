@@ -8,7 +8,7 @@ from torch.nn import functional as F
 from torch.nn.attention import SDPBackend, sdpa_kernel
 
 import raysim as rs
-from raysim._clients.hardware.gpu_choice import _count_operations
+from raysim._clients.hardware.gpu_or_cpu_choice import _count_operations
 
 GENERATOR = torch.Generator().manual_seed(0)
 RING = (torch.eye(8) + torch.eye(8).roll(1, 0)).to_sparse()  # 16 entries

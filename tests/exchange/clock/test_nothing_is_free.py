@@ -21,7 +21,7 @@ from torch.utils.flop_counter import FlopCounterMode
 import raysim as rs
 from raysim._clients.backends import Own
 from raysim._clients.cohort import Cohort
-from raysim._exchange.channel import block_reply
+from raysim._exchange.channel import run_client_function
 from raysim._experiment import config
 from raysim.parts import Compressor, Optimizer, Rule, Table
 from tests.rules.test_invariants import RULES
@@ -54,7 +54,7 @@ def experiment(**changes):
 def beneath(monkeypatch):
     """Operations and bits of all clients, outside measurements."""
     found = types.SimpleNamespace(flops=0, up=0, down={}, kept=[])
-    run_block, gradient = block_reply.run_block, Cohort.gradient
+    run_block, gradient = run_client_function.run_block, Cohort.gradient
 
     def counted(cohort, exchange):
         if cohort.measure:
@@ -80,7 +80,7 @@ def beneath(monkeypatch):
         found.flops -= again and found.counter.get_total_flops() - before
         return result
 
-    monkeypatch.setattr(block_reply, "run_block", counted)
+    monkeypatch.setattr(run_client_function, "run_block", counted)
     monkeypatch.setattr(Cohort, "gradient", remembered)
     return found
 
@@ -121,7 +121,7 @@ def test_rules(rule, beneath):
 @pytest.mark.parametrize("rule", [case for case in RULES if not case.values[0].waits])
 def test_asynchronous_rules(rule, beneath, monkeypatch):
     """Clients are alike, so the first ones arrive after one task."""
-    counted, tasks = block_reply.run_block, []
+    counted, tasks = run_client_function.run_block, []
 
     def of_a_task(cohort, exchange):
         before = beneath.flops
@@ -129,7 +129,7 @@ def test_asynchronous_rules(rule, beneath, monkeypatch):
         tasks.append((beneath.flops - before) / len(cohort))
         return result
 
-    monkeypatch.setattr(block_reply, "run_block", of_a_task)
+    monkeypatch.setattr(run_client_function, "run_block", of_a_task)
     simulation = experiment(
         rule=rule, local=invariants.local_for(rule), execution=rs.Execution(form="loop"), rounds=1
     )

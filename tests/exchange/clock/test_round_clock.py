@@ -158,7 +158,7 @@ def naive_steps(times, mean):
 
 
 def test_steps_by_speed():
-    from raysim._exchange.clock.equal_time import equal_time_steps
+    from raysim._exchange.clock.steps_by_client_speed import equal_time_steps
 
     for seed in range(30):
         times = np.random.default_rng(seed).integers(1, 60, 7)

@@ -4,7 +4,7 @@ import numpy as np
 import pytest
 
 import raysim as rs
-from raysim._coordinator.timeline import timeline
+from raysim._coordinator.client_timelines import timeline
 from tests.exchange.clock.test_round_clock import N, P, experiment, seconds
 from tests.support.experiments import same, stop_after
 from tests.system.reference.simulator import Simulator

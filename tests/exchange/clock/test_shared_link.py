@@ -9,8 +9,8 @@ import numpy as np
 import pytest
 
 from raysim._exchange.clock.base_classes import NEVER, SECOND
+from raysim._exchange.clock.fair_bandwidth_sharing import FOREVER, TICKS, SharedLink
 from raysim._exchange.clock.server_link import contention_delays
-from raysim._exchange.clock.shared_link import FOREVER, TICKS, SharedLink
 from tests.system.reference.link import passed
 
 

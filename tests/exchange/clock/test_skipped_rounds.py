@@ -3,8 +3,8 @@
 import pytest
 
 import raysim as rs
-from raysim._coordinator.timeline import timeline
-from raysim._experiment.stopping import why_over
+from raysim._coordinator.client_timelines import timeline
+from raysim._experiment.stop_rules import why_over
 from tests.exchange.clock import test_message_times
 from tests.exchange.clock.test_round_clock import N, P, experiment
 from tests.support.experiments import same

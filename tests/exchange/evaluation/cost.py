@@ -13,12 +13,12 @@ import raysim as rs
 from raysim._clients.backends import BACKENDS
 from raysim._clients.cohort import Cohort
 from raysim._clients.datasets.evaluation_sets import CLIENTS_TEST
-from raysim._clients.neural_network.batch import Batch
 from raysim._clients.neural_network.functional_call import NetworkFunction
+from raysim._clients.neural_network.stacked_minibatch import Batch
 from raysim._coordinator.run_driver import start_standalone_coordinator
 from raysim._core import streams
 from raysim._core.losses import CrossEntropy
-from raysim._exchange.evaluation import personal_models
+from raysim._exchange.evaluation import evaluate_personal_models
 
 
 def shortest(*calls, times=15):
@@ -54,7 +54,7 @@ def of_clients():
     def own():
         for begin, end in zip(plan.bounds[:-1], plan.bounds[1:], strict=True):
             cohort = Cohort(host, plan, int(begin), int(end), measure=True)
-            personal_models.scores(cohort, own_CP[: len(cohort)], CLIENTS_TEST, ())
+            evaluate_personal_models.scores(cohort, own_CP[: len(cohort)], CLIENTS_TEST, ())
 
     forward, server, theirs = shortest(
         lambda: network.loss_and_correctness(network.eval_outputs(x_P, x), y),

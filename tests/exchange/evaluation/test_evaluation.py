@@ -16,7 +16,7 @@ from raysim._clients.hardware import memory_estimate
 from raysim._coordinator.coordinator import Coordinator
 from raysim._coordinator.prepare import prepare
 from raysim._coordinator.worker_group import HostLost, LocalWorkerGroup
-from raysim._exchange.evaluation.metric import check_metrics_suit_dataset
+from raysim._exchange.evaluation.metric_interface import check_metrics_suit_dataset
 from tests.coordinator.config_errors import refused
 from tests.support.experiments import digits, ran, same
 from tests.support.workers import Hosts

@@ -7,9 +7,9 @@ from torch import nn
 from torch.nn import functional as F
 
 import raysim as rs
-from raysim._coordinator.legacy.format_4_training import format_4_metric_bugs
-from raysim._coordinator.legacy.format_5_clients import format_5_user_code_bugs
-from raysim._coordinator.measuring import evaluating
+from raysim._coordinator.legacy.format_4_training_bugs import format_4_metric_bugs
+from raysim._coordinator.legacy.format_5_client_bugs import format_5_user_code_bugs
+from raysim._coordinator.measuring import evaluate_models
 from raysim._coordinator.measuring.guessed_loss_check import GuessedLossCaveat
 from raysim._coordinator.prepare import prepare
 from raysim._experiment.storage import manifest
@@ -92,7 +92,7 @@ def test_runs_that_stored_the_guess(tmp_path, monkeypatch):
     study = rs.Study("s", {"a": yes_or_no(rounds=1)})
     with monkeypatch.context() as earlier:
         earlier.setattr(manifest, "FORMAT", 4)
-        earlier.setattr(evaluating, "check_guessed_loss", lambda ready: GuessedLossCaveat())
+        earlier.setattr(evaluate_models, "check_guessed_loss", lambda ready: GuessedLossCaveat())
         study.run(tmp_path)
     with pytest.warns(UserWarning, match="reuses runs .* loss was a guess"):
         study.read(tmp_path)

@@ -10,10 +10,10 @@ from torch.nn import functional as F
 
 import raysim as rs
 from raysim._clients.datasets.evaluation_sets import CLIENTS_TEST
-from raysim._report.columns import column_descriptions
-from raysim._tools.doctor import backend
-from raysim._tools.doctor.experiment import need
-from raysim._tools.planning.measuring import calibrate
+from raysim._report.column_definitions import column_descriptions
+from raysim._tools.doctor import explain_backend
+from raysim._tools.doctor.experiment_fits_cluster import need
+from raysim._tools.planning.measure_rounds import calibrate
 from raysim.models import MLP, ByClient, Widths
 
 DIGITS = rs.data.Digits().load()
@@ -125,7 +125,7 @@ def test_plan_and_doctor_count_each_network():
     sim = experiment(Widths(MLP(hidden=(8,)), (1, 0.5), shares=(0.25, 0.75)), rs.rules.LocalOnly())
     # Stored rows are padded to a multiple of 16 numbers.
     assert calibrate(sim, ray=False, rounds=1, seconds=0).memory.row == 4 * (624 + 3 * 320) / 4
-    assert "3 clients with width 0.5 (310 numbers" in str(backend.examine(sim, here=True)[0])
+    assert "3 clients with width 0.5 (310 numbers" in str(explain_backend.examine(sim, here=True)[0])
     kept = need(sim).work - need(sim.replaced(rule=rs.rules.Averaging())).work
     assert kept == pytest.approx(4 * (610 + 3 * 310))
 

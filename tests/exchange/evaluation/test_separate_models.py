@@ -5,7 +5,7 @@ from dataclasses import dataclass
 import pytest
 
 import raysim as rs
-from raysim._coordinator.legacy.format_7_user_components import format_7_bugs
+from raysim._coordinator.legacy.format_7_user_component_bugs import format_7_bugs
 from tests.support.experiments import digits
 from tests.support.invariants import assert_measured_networks_are_returned
 

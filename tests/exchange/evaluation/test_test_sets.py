@@ -10,7 +10,7 @@ from torch.nn import functional as F
 
 import raysim as rs
 from raysim import TestSet
-from raysim._report import tables, units
+from raysim._report import column_formatting, run_tables
 from raysim.parts import Probe
 from raysim.tuning import sweep
 
@@ -68,7 +68,7 @@ def test_every_source_gives_the_columns_of_plain_pytorch(tmp_path):
     }
     for each in sets:
         assert {m: result.metrics[each.column(m)].iloc[-1] for m in wanted} == pytest.approx(wanted, rel=1e-5)
-    assert "disk accuracy" in dict(tables._run_summary_rows(result))
+    assert "disk accuracy" in dict(run_tables._run_summary_rows(result))
 
 
 def test_the_test_examples_filtered_and_changed_leave_the_run_as_it_is():
@@ -171,7 +171,7 @@ def test_stops_studies_sweeps_and_plots_know_the_columns():
     loss = result.metrics["dark_loss"]
     stopped = sim.replaced(stop=[rs.Stop(target={"dark_loss": loss.min()})]).run(None)
     assert stopped.totals["round"] == loss.argmin()
-    assert units.format_with_unit("dark_accuracy", 0.5) == "50.0 %"
+    assert column_formatting.format_with_unit("dark_accuracy", 0.5) == "50.0 %"
     table = (
         rs.Study("s", {"one": sim}, columns=("dark_loss",), target={"dark_accuracy": 0.1}).run(None).table()
     )

@@ -11,10 +11,10 @@ import torch
 from torch.utils.data import DataLoader, Subset, TensorDataset
 
 import raysim as rs
-from raysim._experiment.storage.digests import DigestCache
-from raysim._experiment.storage.field_effects import EFFECTS, NO_NUMBER, fields_without_effects
+from raysim._experiment.storage.effects_of_field_changes import EFFECTS, NO_NUMBER, fields_without_effects
+from raysim._experiment.storage.input_digests import DigestCache
 from raysim._experiment.storage.result_matching import ExperimentRecord
-from raysim._tools.planning.measuring import calibrate
+from raysim._tools.planning.measure_rounds import calibrate
 from tests.compatibility.sweeps.make_wrong import on_loaders
 from tests.tuning.parts import tiny
 from tuning.storage.run_cache import RunCache

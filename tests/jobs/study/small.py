@@ -1,9 +1,9 @@
 """A small experiment, and a study of two step sizes with two seeds."""
 
+from raysim._jobs.study.outcomes_for_tests import read_samples
 from raysim._jobs.study.pairwise_tests import PairwiseTests
-from raysim._jobs.study.run_outcomes import read_samples
 from raysim._jobs.study.table_cells import ColumnCells, tabulate
-from raysim._report.units import direction
+from raysim._report.column_formatting import direction
 from tests.tools.cli.small import FOUR_OF_TWELVE
 
 EXPERIMENT = f"{FOUR_OF_TWELVE}rounds: 3\n"

@@ -12,7 +12,7 @@ import raysim as rs
 from raysim._jobs.study import curves_and_heat_maps
 from raysim._jobs.study.conditions import Grid
 from raysim._jobs.study.table_cells import tabulate
-from raysim._report import plots
+from raysim._report import learning_curves
 from tests.jobs.study.small import EXPERIMENT, cells
 
 LR = "local.optimizer.lr"
@@ -148,7 +148,7 @@ def test_equal_curves_all_show(points):
     figure = curves_and_heat_maps.draw_variant_curves(dict.fromkeys("abcde", same), [("loss", "round")])
     figure.legends.clear()
     pixels = image.imread(io.BytesIO(figure.png()))[..., :3]
-    for colour in plots.COLOURS[:5]:
+    for colour in learning_curves.COLOURS[:5]:
         assert (abs(pixels - colors.to_rgb(colour)).max(2) < 0.12).sum() > 8
 
 

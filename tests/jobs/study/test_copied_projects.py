@@ -7,8 +7,8 @@ import numpy as np
 import pytest
 
 import raysim as rs
-from raysim._exchange.channel.clients import Clients
-from raysim._jobs import searches
+from raysim._exchange.channel.clients_api import Clients
+from raysim._jobs import run_searches
 from raysim._jobs.study import run_folders
 from tests.jobs.study.test_daily_loop import command, edit
 
@@ -59,7 +59,7 @@ def test_nothing_trains_again(job, transfer, tmp_path, monkeypatch, blank_figure
 
     monkeypatch.chdir(transfer(project, tmp_path / "elsewhere"))
     # Regimes cannot know that no run is due, so they try an own rule for a few rounds.
-    monkeypatch.setattr(searches, "warn_of_broken_invariants", lambda _: None)
+    monkeypatch.setattr(run_searches, "warn_of_broken_invariants", lambda _: None)
     monkeypatch.setattr(Clients, "exchange", lambda *_, **__: pytest.fail("clients train again"))
     assert command(*words, "job.yaml")[0] == 0
     assert set(Path("runs/job").glob("*/")) == folders

@@ -11,9 +11,9 @@ import pytest
 from rich.console import Console
 
 from raysim._core.plugin import ConfigError
-from raysim._experiment.stopping import format_reason_once
+from raysim._experiment.stop_rules import format_reason_once
 from raysim._jobs.study.curves_and_heat_maps import describe_run_ending, draw_variant_curves
-from raysim._report.tables import final_values_table, summarise_runs
+from raysim._report.run_tables import final_values_table, summarise_runs
 
 
 def metrics(losses, **more):

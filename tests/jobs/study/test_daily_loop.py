@@ -11,7 +11,7 @@ import pytest
 
 import raysim as rs
 from raysim._core.user_code.import_paths import snapshot_user_imports
-from raysim._experiment.storage.reading import read_metrics
+from raysim._experiment.storage.read_run_folder import read_metrics
 from raysim._experiment.storage.result_matching import ExperimentRecord
 from raysim._tools.cli import app
 from raysim._tools.web.index.folder_scan import open_folder_scanner

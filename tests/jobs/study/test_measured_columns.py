@@ -7,7 +7,7 @@ import pytest
 import raysim as rs
 from raysim._experiment import config
 from raysim._experiment.config.yaml_text import read_yaml
-from raysim._jobs.study.measured_columns import find_missing_column
+from raysim._jobs.study.check_requested_columns import find_missing_column
 from raysim._jobs.study.variants import Panel
 from raysim._tools import describe
 from tests.jobs.study.small import EXPERIMENT

@@ -14,7 +14,7 @@ from markdown_it import MarkdownIt
 
 import raysim as rs
 from raysim._experiment.config.yaml_text import read_yaml
-from raysim._report import math_labels, plots
+from raysim._report import learning_curves, math_labels
 from raysim._report.formatted_table import WrittenTable
 from raysim._report.notebook_figure import Figure
 from tests.jobs.study.small import EXPERIMENT
@@ -150,9 +150,9 @@ def test_labels_compile_and_none_reads_a_file(tmp_path):
 def test_figures_and_markdown_take_the_same_labels():
     figure = Figure()
     for label in (*FORMULAS, *TEXTS, *COMMANDS):
-        figure.text(0, 0, plots.escape_label_keeping_math(label))
+        figure.text(0, 0, learning_curves.escape_label_keeping_math(label))
     figure.savefig(io.BytesIO(), format="svg")
-    assert list(map(plots.escape_label_keeping_math, FORMULAS)) == FORMULAS
+    assert list(map(learning_curves.escape_label_keeping_math, FORMULAS)) == FORMULAS
     assert math_labels.to_markdown(r"a|b $|\beta|<1$") == r"a\|b $\vert \beta\vert \lt 1$"
 
 
@@ -190,5 +190,7 @@ def test_a_formula_in_double_quotes_is_restored_or_refused():
         else:
             with pytest.raises(rs.ConfigError, match="in single quotes"):
                 read_yaml(f'"{formula}"')
-    assert math_labels.to_latex("$\beta$") == plots.escape_label_keeping_math("$\beta$") == r"$\beta$"
+    assert (
+        math_labels.to_latex("$\beta$") == learning_curves.escape_label_keeping_math("$\beta$") == r"$\beta$"
+    )
     assert math_labels.to_single_line("$5\nor $6, a\tau") == "$5 or $6, a au"

@@ -7,7 +7,7 @@ import pytest
 
 import raysim as rs
 from tests.tuning.parts import LR
-from tuning.search.adaptive import trial_limit
+from tuning.search.bayesian_optimisation import trial_limit
 
 WHOLE = [pytest.mark.exhaustive, pytest.mark.timeout(3600)]
 SEEDS = 5

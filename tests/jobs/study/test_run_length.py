@@ -10,8 +10,8 @@ import pytest
 import torch
 
 import raysim as rs
-from raysim._jobs.study import pilot_runs
-from raysim._jobs.study.run_length import rescale_to_rounds, with_rounds_and_schedules
+from raysim._jobs.study import rounds_within_budget
+from raysim._jobs.study.fit_schedules_to_length import rescale_to_rounds, with_rounds_and_schedules
 from raysim.optimizers import SGD, Cosine, StableDecay, Step, WarmUp
 from tests.jobs.study.pairs import arrays
 from tests.rules.test_invariants import EXAMPLES, FEW
@@ -35,8 +35,10 @@ def rate(experiment):
 @pytest.fixture
 def pilots(monkeypatch):
     """The limit of rounds of each pilot run."""
-    run, limits = pilot_runs._run_pilot, []
-    monkeypatch.setattr(pilot_runs, "_run_pilot", lambda pilot: limits.append(pilot.rounds) or run(pilot))
+    run, limits = rounds_within_budget._run_pilot, []
+    monkeypatch.setattr(
+        rounds_within_budget, "_run_pilot", lambda pilot: limits.append(pilot.rounds) or run(pilot)
+    )
     return limits
 
 
@@ -88,14 +90,19 @@ def test_every_rule_gets_the_rounds_of_a_whole_run(name, cost):
             pytest.skip("it diverges, or has no such cost")
         limited = plain.replaced(stop=[rs.Stop(**{cost: 1.0001 * whole[cost].iloc[23]})])
         expected = limited.run(None).metrics["round"].iloc[-1]
-    assert pilot_runs._count_rounds_by_pilot(pilot_runs._make_pilot_experiment(limited), False) == expected
+    assert (
+        rounds_within_budget._count_rounds_by_pilot(
+            rounds_within_budget._make_pilot_experiment(limited), False
+        )
+        == expected
+    )
 
 
 def test_steady_costs_take_a_short_pilot_and_trials_share_it(pilots):
     rs.Study("s", {"a": small()}, 1, tune={"trials": 5, "recheck": 0}, budget={"client_updates": 50}).run(
         None
     )
-    assert pilots == [pilot_runs.FEW] * 2  # one for the tuning, and one for the compared run
+    assert pilots == [rounds_within_budget.FEW] * 2  # one for the tuning, and one for the compared run
 
 
 def test_no_pilot_without_anything_to_plan(pilots):
@@ -108,11 +115,11 @@ def test_a_start_that_diverges_has_its_length_too():
         Cosine(1e38, 40), selection=rs.selection.Poisson(), cohort=2, stop=[rs.Stop(client_updates=30)]
     )
     sound = drawn.replaced({f"{LR}.lr": 0.1}).run(None).metrics["round"].iloc[-1]
-    assert pilot_runs.rounds_within_budget(drawn) == sound < 40
+    assert rounds_within_budget.rounds_within_budget(drawn) == sound < 40
 
 
 def test_a_pilot_that_fails_is_named_and_leaves_the_run_as_it_is(monkeypatch):
-    monkeypatch.setattr(pilot_runs, "_run_pilot", lambda pilot: 1 / 0)
+    monkeypatch.setattr(rounds_within_budget, "_run_pilot", lambda pilot: 1 / 0)
     with pytest.warns(UserWarning, match="stay planned for 40 rounds.*ZeroDivisionError"):
         study = rs.Study("s", {"a": small()}, budget={"client_updates": 50}).run(None)
     assert "ends after round 40, whenever the runs end" in study.table("text")

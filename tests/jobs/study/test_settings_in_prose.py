@@ -5,7 +5,7 @@ import torch
 
 import raysim as rs
 from raysim._experiment import config
-from raysim._experiment.config.fields import field_type_and_value
+from raysim._experiment.config.list_fields import field_type_and_value
 from raysim._jobs.study.settings_in_prose import WITHOUT_EFFECT, describe_settings, settings_as_text
 
 TEXT = """

@@ -9,7 +9,7 @@ from rich.console import Console
 
 import raysim as rs
 from raysim._core.interfaces import Aggregator
-from raysim._exchange.channel.transforms import Attack
+from raysim._exchange.channel.transform_base_classes import Attack
 from raysim._experiment import config
 from raysim._jobs.study.study import Panel, Study
 from tests.coordinator.run_folder.runs import refused

@@ -4,12 +4,17 @@ import itertools
 
 import pytest
 
-from raysim._jobs.study import comparable_metrics, pilot_runs, run_length, validation
+from raysim._jobs.study import (
+    comparable_metrics,
+    fit_schedules_to_length,
+    keep_test_set_unused,
+    rounds_within_budget,
+)
 from raysim._report import run_scoring
 from tests.jobs.study import pairs
 from tests.jobs.study.pairs import FEATURES, INVARIANTS, PAIRS, TARGET, Pair
 from tuning.search import default_ranges
-from tuning.variants import tuned_fields
+from tuning.variants import fixed_and_tuned_fields
 
 pytestmark = pytest.mark.filterwarnings(
     "ignore:.*(reads (val_)?accuracy|has no effect. Releases|round is skipped|Simulation.keep get no noise)"
@@ -36,14 +41,14 @@ def test_regimes_choose_without_test_labels(feature, name):
 one_more = lambda find: lambda *given: find(*given) + 1
 FAULTS = {
     "noise for the limit": (
-        run_length,
+        fit_schedules_to_length,
         "planned_privacy",
         lambda _: lambda e: {},
         "bits_up",
         "private clients",
         0,
     ),
-    "one round too many": (pilot_runs, "_extrapolate", one_more, "bits_up", "cosine", 1),
+    "one round too many": (rounds_within_budget, "_extrapolate", one_more, "bits_up", "cosine", 1),
     "rare evaluations": (
         comparable_metrics,
         "with_same_evaluations",
@@ -52,10 +57,17 @@ FAULTS = {
         "rare evaluations",
         1,
     ),
-    "stops on test": (validation, "stops_on_test", lambda _: lambda *_: [], "tuned", "stop at a target", 2),
+    "stops on test": (
+        keep_test_set_unused,
+        "stops_on_test",
+        lambda _: lambda *_: [],
+        "tuned",
+        "stop at a target",
+        2,
+    ),
     "an idle rate": (default_ranges, "is_rate_replaced", lambda _: lambda e: False, "tuned", "one cycle", 3),
     "a tuned condition": (
-        tuned_fields,
+        fixed_and_tuned_fields,
         "fixed_by_conditions",
         lambda _: lambda *_: {},
         "conditions",

@@ -15,8 +15,8 @@ import raysim as rs
 from raysim._report.paired_statistics import paired_difference
 from tests.support.commands import call
 from tests.tuning.parts import LR, is_about_trial, refused
-from tuning.results.best import why_no_best
-from tuning.search.axes import DECADE
+from tuning.results.best_configuration import why_no_best
+from tuning.search.space_to_axis import DECADE
 
 pytestmark = pytest.mark.usefixtures("blank_figures")
 FEW = {"trials": 3, "recheck": 0}

@@ -9,7 +9,7 @@ import torch
 from torch import nn
 
 import raysim as rs
-from raysim._experiment.config.fields import field_type_and_value
+from raysim._experiment.config.list_fields import field_type_and_value
 from raysim.optimizers import SGD, Layers
 from tests.jobs.study.pairs import FEW, arrays, local
 from tests.rules.test_invariants import EXAMPLES, FEW as FEW_DIGITS

@@ -9,7 +9,7 @@ from matplotlib import rc_context
 from matplotlib.backends.backend_agg import FigureCanvasAgg
 
 from raysim._jobs.study import colours, curves_and_heat_maps
-from raysim._report.plots import curves, resize_figure_to_width
+from raysim._report.learning_curves import curves, resize_figure_to_width
 
 
 def run(i, rows):

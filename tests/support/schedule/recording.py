@@ -57,7 +57,8 @@ def needs_of_import(module):
     if module.partition(".")[0] in EXTRAS:
         return {"extras"}
     is_compiled = (
-        module.startswith("raysim._clients.numba_kernels") and module != "raysim._clients.numba_kernels.cache"
+        module.startswith("raysim._clients.numba_kernels")
+        and module != "raysim._clients.numba_kernels.cache_folder"
     )
     return {"numba"} if is_compiled else set()
 

@@ -3,7 +3,7 @@
 import re
 
 from tests.system.docs import DOCS, ROOT, more_papers
-from tuning.papers import paper_files, results_page
+from tuning.papers import read_paper_files, results_page
 
 
 def require_words(paper, written):
@@ -20,18 +20,18 @@ def check(namespace, folder):
 
 
 def check_smaller_papers():
-    for source in paper_files.FOLDER, paper_files.PUBLISHED:
+    for source in read_paper_files.FOLDER, read_paper_files.PUBLISHED:
         assert results_page.results_page_path(source) == results_page.MORE
-        for name, file in paper_files.find_papers(folder=ROOT / source).items():
-            if not (paper := paper_files.read(file)).studies:
+        for name, file in read_paper_files.find_papers(folder=ROOT / source).items():
+            if not (paper := read_paper_files.read(file)).studies:
                 assert f"| [{name}](#{name}) | {paper.summary}" in more_papers.text()
                 require_words(paper, more_papers.section(name))
 
 
 def check_main_papers():
     text = (DOCS / "papers.md").read_text(encoding="utf-8")
-    for file in paper_files.find_papers(folder=ROOT / paper_files.FOLDER).values():
-        paper, file = paper_files.read(file), file.relative_to(ROOT)
+    for file in read_paper_files.find_papers(folder=ROOT / read_paper_files.FOLDER).values():
+        paper, file = read_paper_files.read(file), file.relative_to(ROOT)
         assert results_page.has_paper_section(file) == bool(paper.studies)
         if paper.studies:
             require_words(

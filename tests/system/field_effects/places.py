@@ -11,11 +11,11 @@ import torch
 
 import raysim as rs
 from raysim._clients.neural_network import torch_generator
-from raysim._clients.neural_network.packed_inputs import unpack
+from raysim._clients.neural_network.pack_multiple_inputs import unpack
 from raysim._core.client_kinds import ModelWithKinds
 from raysim._core.placement import Placement
 from raysim._experiment import config
-from raysim._experiment.rule_checks import warn_of_unused_fields
+from raysim._experiment.component_compatibility import warn_of_unused_fields
 from tests.support.experiments import needs_of
 
 D, R, SGD = rs.devices, rs.rules, rs.optimizers.SGD

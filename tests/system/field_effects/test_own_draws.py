@@ -10,10 +10,10 @@ from torch import nn
 from torch.nn import functional as F
 
 import raysim as rs
-from raysim._clients.hardware import global_generators
+from raysim._clients.hardware import global_random_generators
 from raysim._core.interfaces import Aggregator, Optimizer, Partition, Probe, Rule
 from raysim._core.plugin import Rate
-from raysim._exchange.channel.transforms import Attack, Privacy
+from raysim._exchange.channel.transform_base_classes import Attack, Privacy
 from raysim._exchange.clock.base_classes import Distribution
 from raysim.data.augmentations import Augmentation
 from tests.support.experiments import same
@@ -109,9 +109,9 @@ def test_a_loss_that_draws_is_refused():
 
 
 def test_the_programs_own_numbers_go_on_as_without_the_run():
-    before = global_generators.state()
+    before = global_random_generators.state()
     of("rule").run(None)
-    assert global_generators.state() == before
+    assert global_random_generators.state() == before
 
 
 def test_a_run_resumes_with_the_same_numbers(tmp_path):

@@ -13,7 +13,7 @@ from ray import tune
 import raysim as rs
 from raysim._actors.ray_worker_group import RayWorkerGroup
 from raysim._coordinator.prepare import prepare
-from raysim._exchange.channel.exchange import Exchange
+from raysim._exchange.channel.requests_and_replies import Exchange
 from raysim._tools import doctor
 from raysim.rules.averaging import local_update
 from tests.support import fake_cuda

@@ -12,8 +12,8 @@ from torch import nn
 import raysim as rs
 from raysim._clients.hardware.hardware_fingerprint import actor_mismatch_warning, kernels
 from raysim._coordinator.incremental_run import IncrementalRun
-from raysim._coordinator.legacy.checkpoint_choices import read_resume_choices
-from raysim._coordinator.preparation import device, device_advice
+from raysim._coordinator.legacy.checkpoint_device_and_backend import read_resume_choices
+from raysim._coordinator.preparation import choose_device, device_advice
 from raysim._coordinator.prepare import prepare
 from raysim._tools.doctor import machine
 from tests.support.commands import call
@@ -86,7 +86,7 @@ def test_advice_for_gpus_and_actors_without_work(gpu, monkeypatch, tmp_path):
     shared = {"actors": 4, "gpus_per_actor": 0.5}
     assert "MPS" in advice(**shared)
     (tmp_path / "control").touch()
-    monkeypatch.setenv(device.MPS[0], str(tmp_path))
+    monkeypatch.setenv(choose_device.MPS[0], str(tmp_path))
     assert advice(**shared) == ""
 
 

@@ -11,7 +11,7 @@ from raysim.tuning.regimes.regimes_config import read
 from raysim.tuning.storage.sweep_folder import Folder
 
 import raysim as rs
-from raysim._actors.cluster import local_ray
+from raysim._actors.cluster import start_local_ray
 from raysim._clients.hardware import gpu_memory, memory_estimate
 from raysim._core.user_code import import_paths
 from raysim._jobs import hardware_choice as job_hardware, runner
@@ -283,7 +283,7 @@ def test_four_runs_train_on_quarters_of_one_gpu_unasked(tmp_path, monkeypatch):
     model = {"name": "tests.system.gpu.counted_network:network_of_four", "folder": str(tmp_path)}
     experiment = LONG.replaced({"model": model, "stop": {"target": {"loss": 2.29}}, "evaluate_every": 1})
     monkeypatch.setenv("PYTHONPATH", shared_modules()["PYTHONPATH"])
-    monkeypatch.setattr(local_ray, "cores", lambda: 4)
+    monkeypatch.setattr(start_local_ray, "cores", lambda: 4)
     ray.shutdown()
     try:
         found, lines = swept(experiment, [0.1, 0.2, 0.3, 0.4], f"memory://{tmp_path.name}/sweep", chunk=1)

@@ -11,8 +11,8 @@ import raysim as rs
 from raysim import parts
 from raysim._clients import batches
 from raysim._clients.neural_network import dropout_keys
-from raysim._clients.training import forward_passes
-from raysim._coordinator.legacy.checkpoint_choices import read_resume_choices
+from raysim._clients.training import inference_passes
+from raysim._coordinator.legacy.checkpoint_device_and_backend import read_resume_choices
 from raysim._coordinator.prepare import prepare
 from raysim._core import streams
 from tests.rules.test_invariants import RULES
@@ -187,6 +187,6 @@ class WithSums(parts.Rule):
 
 @pytest.mark.parametrize("function", ["moments", "branching"])
 def test_sums_over_examples_and_their_time(monkeypatch, function):
-    monkeypatch.setattr(forward_passes, "IN_STACK", 50)
-    monkeypatch.setitem(forward_passes.AT_ONCE, "cuda", 64)
+    monkeypatch.setattr(inference_passes, "IN_STACK", 50)
+    monkeypatch.setitem(inference_passes.AT_ONCE, "cuda", 64)
     agree(ragged(True, rule=WithSums(function), devices=rs.Devices(step_seconds=0.1)), "stacked")

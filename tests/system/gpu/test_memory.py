@@ -14,8 +14,8 @@ from raysim.tuning.vectorised import Population
 from torch import nn
 
 import raysim as rs
-from raysim._clients.hardware import gpu_batch_size, gpu_memory
-from raysim._clients.hardware.gpu_batch_size import FEW
+from raysim._clients.hardware import clients_per_gpu_batch, gpu_memory
+from raysim._clients.hardware.clients_per_gpu_batch import FEW
 from raysim._coordinator.prepare import prepare
 from raysim._coordinator.run_driver import Coordinator
 from raysim._coordinator.worker_group import LocalWorkerGroup
@@ -241,7 +241,7 @@ def test_a_stack_of_convolutions_stays_below_the_limit_of_their_kernel(gpu, monk
     expected, _, _ = run(ready)
     monkeypatch.setattr(gpu, "most_numbers", 5 * 4 * 288)
     if known:
-        monkeypatch.setattr(gpu_batch_size, "MOST_NUMBERS", gpu.most_numbers)
+        monkeypatch.setattr(clients_per_gpu_batch, "MOST_NUMBERS", gpu.most_numbers)
     found, _, said = run(ready)
     agree(found, expected)
     assert bool(said) != known

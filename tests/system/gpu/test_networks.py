@@ -15,7 +15,7 @@ from raysim._core import streams
 from raysim._core.interfaces import Model
 from raysim._experiment import config as spec
 from raysim._tools.bench import pytorch_baseline
-from raysim._tools.bench.networks import CharRNN
+from raysim._tools.bench.typical_networks import CharRNN
 from raysim._tools.bench.workloads import Workload
 from tests.clients.neural_network.every_layer import LAYERS, in_bfloat16
 from tests.support.experiments import digits, same

@@ -9,7 +9,7 @@ from torch.nn import functional as F
 from torch.utils.data import DataLoader, TensorDataset
 
 import raysim as rs
-from raysim._clients.user_training.gpu_detection import refers_to_gpu
+from raysim._clients.user_training.detect_gpu_code import refers_to_gpu
 from tests.system.gpu.both import CPU, CUDA, close, python, run
 
 DEVICE = "cuda"

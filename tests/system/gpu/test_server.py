@@ -9,7 +9,7 @@ from torch import nn
 import raysim as rs
 from raysim._coordinator.prepare import prepare
 from raysim._coordinator.run_driver import start_standalone_coordinator
-from raysim._tools.bench.server import copies
+from raysim._tools.bench.server_step_timing import copies
 from raysim.optimizers import SGD, Adam, Muon
 from tests.support.experiments import digits
 from tests.system.gpu.both import CPU, CUDA, agree, close, run

@@ -12,7 +12,7 @@ from torch import nn
 from torch.utils.data import DataLoader, TensorDataset
 
 import raysim as rs
-from raysim._clients.user_training.quick_copy import make_module_copier
+from raysim._clients.user_training.fast_network_copy import make_module_copier
 from raysim._clients.user_training.return_values import load_weights_and_metrics
 from raysim._core import streams
 from tests.system.user_code.usual import experiment, net, sgd

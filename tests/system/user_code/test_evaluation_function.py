@@ -16,10 +16,10 @@ from torch.utils.data import DataLoader, TensorDataset
 
 import raysim as rs
 from raysim._clients.worker import ClientError
-from raysim._core.common.metric_names import BUILT_IN
+from raysim._core.common.common_metric_names import BUILT_IN
 from raysim._exchange.evaluation.return_values import parse_returned_metrics
-from raysim._report import tables
-from raysim._report.columns import OF_MODELS
+from raysim._report import run_tables
+from raysim._report.column_definitions import OF_MODELS
 from raysim._report.headline_metric import leading_columns
 from tests.support.experiments import same
 from tests.system.user_code.usual import experiment, net, remembering, sgd
@@ -198,8 +198,8 @@ def test_a_run_without_a_loss_is_shown_by_its_number(tmp_path):
 
 def test_a_number_without_a_direction_is_shown_too():
     result = judged(functools.partial(named, column="elbo"), test=0.2).run(None)
-    assert "elbo" in dict(tables._run_summary_rows(result))
-    assert "elbo" in tables.summarise_runs({"run": [result.metrics]})
+    assert "elbo" in dict(run_tables._run_summary_rows(result))
+    assert "elbo" in run_tables.summarise_runs({"run": [result.metrics]})
     assert leading_columns([result.metrics]) == ["elbo", "train_loss"]
 
 

@@ -12,7 +12,7 @@ from torch.utils import data as td
 
 import raysim as rs
 from raysim._clients.user_training import generator_seeding
-from raysim._coordinator.legacy.format_5_clients import format_5_user_code_bugs
+from raysim._coordinator.legacy.format_5_client_bugs import format_5_user_code_bugs
 from raysim._coordinator.prepare import prepare
 from raysim.data import Loaders, TorchDataset
 from tests.system.user_code.usual import sgd

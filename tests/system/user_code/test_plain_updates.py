@@ -6,10 +6,10 @@ import pytest
 
 from raysim import parts
 from raysim._clients.neural_network.functional_call import NetworkFacts
-from raysim._coordinator.invariants.run_rounds import run_all_rounds
+from raysim._coordinator.invariants.run_without_evaluation import run_all_rounds
 from raysim._coordinator.prepare import prepare
 from raysim._coordinator.worker_group import LocalWorkerGroup
-from raysim._exchange.channel.plain_updates import only_returns_cohort_update
+from raysim._exchange.channel.update_sum_fast_path import only_returns_cohort_update
 from tests.system.user_code.brought_rules import Proximal, update
 from tests.system.user_code.test_natural_rules import adding
 from tests.tuning.stacks import experiment

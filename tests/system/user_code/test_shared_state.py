@@ -13,7 +13,7 @@ from torch.utils.data import DataLoader, TensorDataset
 
 import raysim as rs
 from raysim._coordinator.incremental_run import IncrementalRun
-from raysim._tools.planning.measuring import calibrate
+from raysim._tools.planning.measure_rounds import calibrate
 
 X = torch.randn(4, 16, 8, generator=torch.Generator().manual_seed(0))
 *SETS, TEST = [TensorDataset(x, x[:, :3].argmax(1)) for x in X]

@@ -15,9 +15,9 @@ from torch.utils.data import DataLoader, Subset
 import raysim as rs
 from raysim._clients.backends.block_size import choose_block_size
 from raysim._clients.client_state import ClientState
-from raysim._clients.rows.row_store import ClientRowStore
+from raysim._clients.rows.client_state_store import ClientRowStore
 from raysim._clients.user_training import client_context as states
-from raysim._tools.planning import measuring, predicting
+from raysim._tools.planning import measure_rounds, predicting
 from tests.support.experiments import same
 from tests.system.user_code.usual import assert_close, by_hand, experiment, net, recipe, remembering, sgd
 
@@ -350,7 +350,7 @@ def test_a_term_enters_each_step_once(parts, closes):
 
 def test_a_run_can_be_planned():
     sim = own(recipe).replaced({"local.train": "tests.system.user_code.usual:recipe"})
-    facts = measuring.calibrate(sim, ray=False, seconds=0.1)
+    facts = measure_rounds.calibrate(sim, ray=False, seconds=0.1)
     assert facts.backend == "own"
     assert predicting.predict_in_process_seconds(sim, facts) > 0
     assert choose_block_size(1000, facts.row_floats, "cpu", backend=facts.backend) == 15

@@ -6,7 +6,7 @@ import torch
 
 import raysim as rs
 from raysim._clients.datasets.evaluation_sets import CLIENTS_TEST, TEST
-from raysim._clients.hardware import global_generators
+from raysim._clients.hardware import global_random_generators
 from raysim._core import streams
 from tests.system.zoo.catalogue import SIZES
 from tests.system.zoo.plain_loop import PlainLoop, precise
@@ -24,7 +24,7 @@ EXPECTED_WARNINGS = pytest.mark.filterwarnings(
 
 
 def new_network(program):
-    with global_generators.seed_generators_inside("zoo"):
+    with global_random_generators.seed_generators_inside("zoo"):
         return program.code.Net()
 
 
@@ -45,11 +45,13 @@ def simulation(program, **changes):
 def seeded(part, round, client):
     """The global generators as raysim seeds them for a call, so that programs may shuffle and draw noise."""
     if part == "train":
-        return global_generators.seed_generators_inside(
+        return global_random_generators.seed_generators_inside(
             streams.key(SEED, round, "client", client, "own code")
         )
     name = TEST if part == "test" else CLIENTS_TEST
-    return global_generators.seed_generators_inside(streams.key(SEED, round, "evaluation", name, client))
+    return global_random_generators.seed_generators_inside(
+        streams.key(SEED, round, "evaluation", name, client)
+    )
 
 
 def plain_loop(program, **options):

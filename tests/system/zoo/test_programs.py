@@ -10,7 +10,7 @@ from torch.nn.utils import parametrizations
 
 import raysim as rs
 from raysim._actors.transport import wrap_for_ray
-from raysim._clients.neural_network.copying import copy_network
+from raysim._clients.neural_network.copy_network import copy_network
 from raysim._coordinator import run_driver
 from raysim._core import torchvision_import
 from tests.support.invariants import Fleets

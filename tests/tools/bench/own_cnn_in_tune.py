@@ -22,7 +22,7 @@ from torch import nn
 from torch.nn.utils import parameters_to_vector, vector_to_parameters
 
 import raysim as rs
-from raysim._actors.cluster import local_ray
+from raysim._actors.cluster import start_local_ray
 
 RATES = [0.02, 0.05, 0.1, 0.2]
 SEEDS = 2
@@ -110,7 +110,7 @@ def train_plainly(config, arrays, rounds):
 
 def tune_with_ray(arrays, rounds, folder):
     """Trials have a core each, reuse their processes, and share the arrays in Ray's object store."""
-    local_ray.start()
+    start_local_ray.start()
     try:
         tuner = tune.Tuner(
             tune.with_parameters(train_plainly, arrays=arrays, rounds=rounds),

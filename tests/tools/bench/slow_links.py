@@ -130,13 +130,13 @@ def experiment(name, rounds, seconds=PASS_SECONDS):
 def predicted_seconds(name, rounds, nodes):
     from dataclasses import replace
 
-    from raysim._tools.planning import machines, measuring, predicting
+    from raysim._tools.planning import machine_specs, measure_rounds, predicting
 
     sim = experiment(name, rounds, 0.0)
-    facts = measuring.calibrate(sim, ray=False, seconds=0.0)
+    facts = measure_rounds.calibrate(sim, ray=False, seconds=0.0)
     facts = replace(facts, round=replace(facts.round, work_s=facts.round.work_s + training_seconds(name)))
-    worker, head = (machines.Machine("node", cpus, 0, GBITS, 16) for cpus in (1, 0))
-    return predicting.predict_run(sim, facts, machines.ClusterSpec(worker, head, nodes)).round_s
+    worker, head = (machine_specs.Machine("node", cpus, 0, GBITS, 16) for cpus in (1, 0))
+    return predicting.predict_run(sim, facts, machine_specs.ClusterSpec(worker, head, nodes)).round_s
 
 
 def training_seconds(name):

@@ -12,14 +12,14 @@ import torch
 from raysim import ConfigError
 from raysim._tools.bench import (
     gpu,
-    machine,
-    measuring,
+    machine_flops,
     one_measurement,
     paired_timing,
     pytorch_baseline,
     suite,
+    timing_helpers,
 )
-from raysim._tools.bench.networks import NETWORKS
+from raysim._tools.bench.typical_networks import NETWORKS
 from raysim._tools.bench.workloads import WORKLOADS, Workload, mlp, simulation
 
 SMALL = Workload(mlp(8), (784,), 12, 6, 3, 4, 2, momentum=0.9)
@@ -40,7 +40,7 @@ def test_reference_loop_and_raysim_agree(monkeypatch):
 def test_flops_are_those_of_the_products():
     """Per step: two products forward, two for the weights, one for the hidden layer, 2 flops each multiply-add."""
     by_hand = 2 * 3 * (2 * 784 * 8 + 2 * 8 * 10 + 8 * 10) * 2
-    assert machine.flops(SMALL) == by_hand
+    assert machine_flops.flops(SMALL) == by_hand
 
 
 def test_measuring(monkeypatch):
@@ -94,16 +94,16 @@ def test_failures_are_shown():
 
 
 def test_memory_of_a_process_tree_is_seen():
-    before = measuring.memory().total
+    before = timing_helpers.memory().total
     block = torch.ones(30_000_000)
-    assert 100 < (measuring.memory().total - before) / 2**20 < 200
+    assert 100 < (timing_helpers.memory().total - before) / 2**20 < 200
     del block
 
 
 @pytest.fixture(scope="module")
 def process():
     """One for the loops of all networks, since it takes seconds to import torch."""
-    with measuring.reference_process() as started:
+    with timing_helpers.reference_process() as started:
         yield started
 
 

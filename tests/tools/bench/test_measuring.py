@@ -7,14 +7,14 @@ from unittest import mock
 import pytest
 
 from raysim._report.events import RoundDone
-from raysim._tools.bench import large_models, measuring, selection
+from raysim._tools.bench import client_selection_timing, large_models, timing_helpers
 from raysim._tools.bench.workloads import WORKLOADS
 from raysim._tools.cli.describe_doctor_bench import BENCHMARKS
 from tests.support.commands import call
 from tests.support.processes import alive, until
 from tests.system.docs import ROOT
 
-on_linux = pytest.mark.skipif(not measuring.HAS_COUNTERS, reason="needs Linux's counters of memory")
+on_linux = pytest.mark.skipif(not timing_helpers.HAS_COUNTERS, reason="needs Linux's counters of memory")
 MEANS = re.compile(
     r"\b(import|from) (\w+, )*(time|timeit|datetime|subprocess|multiprocessing|resource|psutil|tracemalloc)\b"
     r"|/proc\b|ProcessPoolExecutor|sys\.executable|os\.(system|popen|fork|spawn|times)"
@@ -28,7 +28,7 @@ def test_no_other_file_measures():
 
 
 def test_rounds_are_compared_in_pairs_after_the_warm_up():
-    timer = measuring.RoundTimer(iter([1, 3, 20, 8]).__next__, lambda: 1, warm=1)
+    timer = timing_helpers.RoundTimer(iter([1, 3, 20, 8]).__next__, lambda: 1, warm=1)
     for total in (100, 101, 103, 107):
         timer(mock.Mock(RoundDone, seconds=total))
         timer(object())
@@ -54,8 +54,8 @@ if child:
 
 @on_linux
 def test_the_peak_has_all_processes_and_their_shared_memory_once(monkeypatch):
-    monkeypatch.setattr(measuring, "SAMPLES_PER_SECOND", 10)
-    measured = measuring.run_python(["-c", TWO_PROCESSES], with_memory=True)
+    monkeypatch.setattr(timing_helpers, "SAMPLES_PER_SECOND", 10)
+    measured = timing_helpers.run_python(["-c", TWO_PROCESSES], with_memory=True)
     assert measured.result() == {}
     assert 180e6 < measured.peak.total < 230e6
     assert 60e6 < measured.peak.ray < 80e6
@@ -64,8 +64,8 @@ def test_the_peak_has_all_processes_and_their_shared_memory_once(monkeypatch):
 @on_linux
 def test_a_measurement_ends_with_the_last_result():
     program = "import time; time.sleep(0.1); print('{}'); time.sleep(0.5); x = b'x' * 10**8; time.sleep(0.1)"
-    stopwatch = measuring.Stopwatch()
-    measured = measuring.run_python(["-uc", program], with_memory=True)
+    stopwatch = timing_helpers.Stopwatch()
+    measured = timing_helpers.run_python(["-uc", program], with_memory=True)
     assert 0.1 < measured.seconds < stopwatch.seconds() - 0.1
     assert 0 < measured.peak.total < 50e6
 
@@ -74,16 +74,16 @@ def test_a_limit_ends_all_processes_and_keeps_their_results():
     program = (
         "import json, os, time; pid = os.fork(); pid and print(json.dumps({'pid': pid})); time.sleep(60)"
     )
-    measured = measuring.run_python(["-Suc", program], limit=1)
+    measured = timing_helpers.run_python(["-Suc", program], limit=1)
     assert measured.exit_code is None
     [row] = measured.rows()
     until(lambda: not alive(row["pid"]), seconds=20)
 
 
 def test_a_call_returns_its_result_or_its_error():
-    assert measuring.call_in_process("json", "loads", '{"it\'s": 1}')[0] == {"it's": 1}
+    assert timing_helpers.call_in_process("json", "loads", '{"it\'s": 1}')[0] == {"it's": 1}
     with pytest.raises(RuntimeError, match="JSONDecodeError"):
-        measuring.call_in_process("json", "loads", "")
+        timing_helpers.call_in_process("json", "loads", "")
 
 
 @pytest.mark.parametrize("name", BENCHMARKS)
@@ -99,7 +99,7 @@ def test_a_benchmark_has_its_own_options(name, capsys):
 def in_this_process(module, monkeypatch):
     def called(name, function, *arguments):
         assert name == module.__name__
-        return getattr(module, function)(*arguments), measuring.ProcessMemory(2 * 10**9)
+        return getattr(module, function)(*arguments), timing_helpers.ProcessMemory(2 * 10**9)
 
     monkeypatch.setattr(module, "call_in_process", called)
 
@@ -115,8 +115,8 @@ def test_the_table_of_large_models(monkeypatch, capsys):
 
 
 def test_the_lines_of_selections(monkeypatch, capsys):
-    in_this_process(selection, monkeypatch)
-    monkeypatch.setattr(selection, "ROUNDS", 2)
+    in_this_process(client_selection_timing, monkeypatch)
+    monkeypatch.setattr(client_selection_timing, "ROUNDS", 2)
     assert call("bench", "selection", "200") == 0
     names = re.findall(r"(\w+) +200 clients: .* 2000 MB", capsys.readouterr().out)
-    assert names == list(selection.CASES)
+    assert names == list(client_selection_timing.CASES)

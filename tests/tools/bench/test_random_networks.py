@@ -8,7 +8,7 @@ import torch
 from torch import nn
 
 from raysim import ConfigError
-from raysim._tools.bench import layers, pytorch_baseline, suite
+from raysim._tools.bench import networks_from_layer_lists, pytorch_baseline, suite
 from raysim._tools.bench.random_graph_blocks import UNUSUAL
 from raysim._tools.bench.random_networks import draw_workload
 from raysim._tools.bench.workloads import WORKLOADS, simulation
@@ -37,14 +37,14 @@ def test_networks_fit_their_data(small):
 def test_every_layer_and_setting_is_drawn():
     workloads = [draw_workload(seed, unusual=seed % 2 == 1, graph=seed % 3 == 0) for seed in range(200)]
     words = {word.partition("(")[0].strip(";") for w in workloads for word in w.description.split()}
-    assert words >= {*layers.MODULES, "frozen", "SGD", "Adam", "Sequential:", "forward:"}
+    assert words >= {*networks_from_layer_lists.MODULES, "frozen", "SGD", "Adam", "Sequential:", "forward:"}
     assert {len(w.shape) for w in workloads} == {1, 3}
     assert {w.per_client % w.batch > 0 for w in workloads} == {False, True}
 
 
 def test_both_ways_of_writing_compute_the_same():
     listed = [
-        layers.LayerSpec(kind, arguments)
+        networks_from_layer_lists.LayerSpec(kind, arguments)
         for kind, *arguments in [
             ("conv", 1, 4, 3), ("dropout2d", 0.5), ("leaky", 0.2), ("maxpool", 3, 2), ("gelu",), ("avgpool", 2),
             ("view", 16), ("tanh",), ("linear", 16, 5), ("dropout", 0.2), ("sigmoid",), ("flatten",), ("relu",),
@@ -53,8 +53,10 @@ def test_both_ways_of_writing_compute_the_same():
     ]  # fmt: skip
     x, found = torch.linspace(-1, 1, 3 * 144).view(3, 1, 12, 12), []
     for build in (
-        layers.build_sequential,
-        lambda each: layers.OwnForward(each, list(layers.FUNCTIONS), False),
+        networks_from_layer_lists.build_sequential,
+        lambda each: networks_from_layer_lists.OwnForward(
+            each, list(networks_from_layer_lists.FUNCTIONS), False
+        ),
     ):
         with torch.random.fork_rng():
             torch.manual_seed(0)
@@ -64,8 +66,14 @@ def test_both_ways_of_writing_compute_the_same():
 
 
 def test_layers_may_be_registered_out_of_order():
-    listed = [layers.LayerSpec("linear", (3, 4)), layers.LayerSpec("layernorm", (4,))]
-    assert [type(m) for m in layers.OwnForward(listed, (), True).children()] == [nn.LayerNorm, nn.Linear]
+    listed = [
+        networks_from_layer_lists.LayerSpec("linear", (3, 4)),
+        networks_from_layer_lists.LayerSpec("layernorm", (4,)),
+    ]
+    assert [type(m) for m in networks_from_layer_lists.OwnForward(listed, (), True).children()] == [
+        nn.LayerNorm,
+        nn.Linear,
+    ]
 
 
 def comparable(w):

@@ -7,7 +7,7 @@ import numpy as np
 import pytest
 
 import raysim as rs
-from raysim._core.files import file_paths
+from raysim._core.files import path_fields
 from raysim._jobs.study.study import Study
 from tests.support.commands import call
 from tests.support.experiments import stop_after
@@ -277,15 +277,15 @@ def test_a_study_moved_with_its_data_is_recognised(here, project, monkeypatch):
 
 def test_all_paths_of_an_experiment_are_known():
     sim = rs.Simulation.from_yaml(OWN)
-    assert file_paths.paths_in_experiment(sim) == ["own.npz"]
-    assert file_paths.paths_in_experiment(file_paths.make_field_paths_absolute(sim)) == [
+    assert path_fields.paths_in_experiment(sim) == ["own.npz"]
+    assert path_fields.paths_in_experiment(path_fields.make_field_paths_absolute(sim)) == [
         str(Path("own.npz").absolute())
     ]
     downloaded = (rs.data.MNIST(), rs.data.FashionMNIST(), rs.data.CIFAR10(), rs.data.CIFAR100())
     for made in (rs.data.Text("t.txt"), *downloaded):
-        assert len(file_paths.paths_in_experiment(sim.replaced(data=made))) == 1
+        assert len(path_fields.paths_in_experiment(sim.replaced(data=made))) == 1
     home = sim.replaced(data=rs.data.Npz("~/own.npz"))
-    assert file_paths.make_field_paths_absolute(home) is home
+    assert path_fields.make_field_paths_absolute(home) is home
 
 
 def test_a_job_finds_relative_paths_in_its_own_folder(here, monkeypatch):

@@ -9,7 +9,7 @@ import pytest
 
 from raysim._experiment import config
 from raysim._tools.cli import main
-from raysim._tools.describe.schema import FILE, schema_text
+from raysim._tools.describe.json_schema import FILE, schema_text
 
 ROOT = Path(__file__).parents[3]
 FILES = sorted([*(ROOT / "examples").rglob("*.yaml"), *(ROOT / "raysim/_jobs/study").glob("*.yaml")])

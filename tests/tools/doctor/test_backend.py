@@ -5,7 +5,7 @@ from torch import nn
 
 import raysim as rs
 from raysim._tools.cli import main
-from raysim._tools.doctor import backend, machine
+from raysim._tools.doctor import explain_backend, machine
 from tests.support.experiments import digits
 
 SGD = rs.optimizers.SGD(0.1)
@@ -29,7 +29,7 @@ SAID = {
 
 @pytest.mark.parametrize("words", SAID)
 def test_the_form_and_the_reason(words):
-    (finding,) = backend.examine(SAID[words], here=True)
+    (finding,) = explain_backend.examine(SAID[words], here=True)
     assert finding.level == "ok"
     assert words in f"{finding.what} {finding.advice}"
 
@@ -40,20 +40,22 @@ def test_what_a_run_would_warn_of_is_a_finding():
         layer.weight.register_hook(lambda gradient: gradient.clamp(-1, 1))
         return layer
 
-    found = backend.examine(experiment(hooked, execution=rs.Execution()).replaced(cohort=30), here=True)
+    found = explain_backend.examine(
+        experiment(hooked, execution=rs.Execution()).replaced(cohort=30), here=True
+    )
     assert "'2.weight' has a hook on its gradient" in found[0].what
     assert [finding.level for finding in found] == ["ok", "warning"]
 
 
 def test_missing_data_is_a_problem_only_where_the_experiment_runs(tmp_path):
     sim = digits(data=rs.data.Npz(tmp_path / "missing.npz"))
-    assert [finding.level for finding in backend.examine(sim, here=True)] == ["problem"]
-    assert backend.examine(sim, here=False) == []
+    assert [finding.level for finding in explain_backend.examine(sim, here=True)] == ["problem"]
+    assert explain_backend.examine(sim, here=False) == []
 
 
 def test_the_command_needs_no_cluster(tmp_path, monkeypatch, capsys):
     monkeypatch.setattr(machine, "CHECKS", [])
-    monkeypatch.setattr(machine, "ray_runs", lambda: backend.Diagnosis("ok", "ray", "starts"))
+    monkeypatch.setattr(machine, "ray_runs", lambda: explain_backend.Diagnosis("ok", "ray", "starts"))
     (tmp_path / "sim.yaml").write_text(digits().to_yaml())
     with pytest.raises(SystemExit, match="0"):
         main(["doctor", "--experiment", str(tmp_path / "sim.yaml")])

@@ -3,7 +3,7 @@
 import pytest
 
 import raysim as rs
-from raysim._tools.doctor import cluster, experiment
+from raysim._tools.doctor import cluster, experiment_fits_cluster
 from tests.support.experiments import digits
 from tests.support.surveys import H200, found, node, place, scaling
 
@@ -34,10 +34,14 @@ def test_nodes_that_the_autoscaler_may_add_count():
     here = found(node(cpus=0, head=True), node("10.0.0.2", 4, 2), autoscaler=limits)
     what = cluster.autoscaler(here).what
     assert what == "workers: 0 to 3 gpu (4 CPUs, 2 GPUs); 0 to 8 cpu (16 CPUs, 0 GPUs), at most 5 in total"
-    assert experiment.to_come(here, {"GPU": 1.0, "CPU": 2.0}) == 2 * 2  # one of the three is there
-    assert experiment.to_come(here, {"CPU": 1.0}) == 4 * 16  # four more in all, of the roomiest kind
+    assert (
+        experiment_fits_cluster.to_come(here, {"GPU": 1.0, "CPU": 2.0}) == 2 * 2
+    )  # one of the three is there
+    assert (
+        experiment_fits_cluster.to_come(here, {"CPU": 1.0}) == 4 * 16
+    )  # four more in all, of the roomiest kind
     assert "4 (up to 12 when nodes are added) with gpus_per_actor 0.5" in cluster.fractions(here).what
-    assert experiment.to_come(found(node()), {"CPU": 1.0}) == 0
+    assert experiment_fits_cluster.to_come(found(node()), {"CPU": 1.0}) == 0
 
 
 HEAD = node(cpus=0, head=True)
@@ -74,7 +78,7 @@ CUDA = {"device": "cuda"}
     ],
 )  # fmt: skip
 def test_placement_of_an_experiment(actors, fields, there, level, what):
-    finding = experiment.placement(place(actors, **fields), there)
+    finding = experiment_fits_cluster.placement(place(actors, **fields), there)
     assert (finding.level, what in f"{finding.what}. {finding.advice}") == (level, True), finding
     assert bool(finding.advice) == (level != "ok")
 
@@ -85,7 +89,7 @@ def test_memory_of_an_actor_by_hand():
         optimizer=rs.optimizers.SGD(lr=0.1, momentum=0.9), epochs=1, batch_size=8, keep_state=True
     )
     blocks_of_3 = digits(local=momentum, placement=rs.Placement(actors=2))  # 30 clients
-    need = experiment.need(blocks_of_3)
+    need = experiment_fits_cluster.need(blocks_of_3)
     assert need.work == 4 * (3 * 2 * 1210 + 4 * 1210) + 4 * 30 * 1210 / 2
     dataset = rs.data.Digits().load()
     assert need.data == sum(getattr(dataset, f"{a}_{b}").nbytes for a in "xy" for b in ("train", "test"))
@@ -112,43 +116,47 @@ TIGHT = found(node(cpus=8) | {"has": {"CPU": 8.0, "memory": 2e9, "object_store_m
     ],
 )
 def test_memory_against_what_a_fraction_of_a_gpu_or_a_node_has(actors, fields, there, level, what):
-    finding = experiment.memory(place(actors, **fields), there)
+    finding = experiment_fits_cluster.memory(place(actors, **fields), there)
     assert (finding.level, what in f"{finding.what}. {finding.advice}") == (level, True), finding
 
 
 def test_rows_that_a_rule_may_keep_are_a_warning():
     plain = digits(cohort=None)
-    need = experiment.need(plain)
+    need = experiment_fits_cluster.need(plain)
     memory = need.process + need.work + 4 * 1210 * 20  # too little for a row for each of 30 clients
     there = found(node() | {"has": {"CPU": 1.0, "memory": memory, "object_store_memory": 1e9}})
-    assert experiment.memory(plain, there).level == "ok"
-    assert experiment.memory(plain.replaced(rule=rs.rules.Scaffold()), there).level == "warning"
+    assert experiment_fits_cluster.memory(plain, there).level == "ok"
+    assert experiment_fits_cluster.memory(plain.replaced(rule=rs.rules.Scaffold()), there).level == "warning"
     gossip = rs.rules.Gossip(topology=rs.topologies.Ring())
-    assert experiment.memory(plain.replaced(rule=gossip), there).level == "problem"
+    assert experiment_fits_cluster.memory(plain.replaced(rule=gossip), there).level == "problem"
 
 
 def test_a_gpu_trains_part_of_a_block_that_does_not_fit(monkeypatch):
-    needed = experiment.Need("text", process=0.6e9, work=4e9, data=1e9, least=0.1e9)
-    monkeypatch.setattr(experiment, "need", lambda simulation: needed)
-    levels = [experiment.memory(place(1, **HALF), free(gigabytes)).level for gigabytes in (12, 6, 1)]
+    needed = experiment_fits_cluster.Need("text", process=0.6e9, work=4e9, data=1e9, least=0.1e9)
+    monkeypatch.setattr(experiment_fits_cluster, "need", lambda simulation: needed)
+    levels = [
+        experiment_fits_cluster.memory(place(1, **HALF), free(gigabytes)).level for gigabytes in (12, 6, 1)
+    ]
     assert levels == ["ok", "warning", "problem"]
 
 
 def test_the_data_set_counts_towards_the_object_store(monkeypatch):
     """Ray's `memory` leaves the object store out; data that finds no room there goes to the disk, and is said."""
-    needed = experiment.Need("text", 0.4e9, 0.1e9, 9e9)
-    monkeypatch.setattr(experiment, "need", lambda simulation: needed)
+    needed = experiment_fits_cluster.Need("text", 0.4e9, 0.1e9, 9e9)
+    monkeypatch.setattr(experiment_fits_cluster, "need", lambda simulation: needed)
     roomy, tight = ({"CPU": 8.0, "memory": 10e9, "object_store_memory": store} for store in (10e9, 5e9))
-    fits = experiment.memory(place(8), found(node() | {"has": roomy}))
+    fits = experiment_fits_cluster.memory(place(8), found(node() | {"has": roomy}))
     assert (fits.level, "1.2 GB of a node" in fits.what) == ("ok", True), fits
-    disk = experiment.memory(place(8), found(node() | {"has": tight}))
+    disk = experiment_fits_cluster.memory(place(8), found(node() | {"has": tight}))
     assert (disk.level, "larger than an object store of 5.0 GB" in disk.what) == ("warning", True), disk
     assert "--object-store-memory" in disk.advice
 
 
 def test_missing_local_data_is_a_warning():
     """Laptops need not have what the cluster has."""
-    placed, memory = experiment.examine(digits(data=rs.data.Npz(path="/nowhere.npz")), found(node()))
+    placed, memory = experiment_fits_cluster.examine(
+        digits(data=rs.data.Npz(path="/nowhere.npz")), found(node())
+    )
     assert placed.level == "ok"
     assert memory.level == "warning"
     assert "/nowhere.npz" in memory.what
@@ -157,7 +165,9 @@ def test_missing_local_data_is_a_warning():
 def test_actors_without_work_are_a_warning():
     """A round has 8 clients in blocks of 3."""
     work = lambda actors, **fields: [
-        f.what for f in experiment.examine(place(actors, **fields), ON_GPUS) if f.name == "work of actors"
+        f.what
+        for f in experiment_fits_cluster.examine(place(actors, **fields), ON_GPUS)
+        if f.name == "work of actors"
     ]
     assert work(3) == []
     assert "1 of 4" in work(4)[0]

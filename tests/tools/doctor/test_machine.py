@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 import torch
 
-from raysim._core.machine.cores import cores
+from raysim._core.machine.usable_cores import cores
 from raysim._tools import doctor
 from raysim._tools.doctor import machine
 from raysim._tools.doctor.diagnosis import NoAnswer
@@ -43,7 +43,7 @@ SMALL = {"shutil.disk_usage": lambda _: Usage(64e6, 0, 64e6)}
         (SMALL, machine.shared_memory, "warning", "--shm-size"),
         (SMALL, machine.disk, "warning", ""),
         (
-            {"raysim._clients.backends.compiled.has_compiler": lambda: False},
+            {"raysim._clients.backends.torch_compiled.has_compiler": lambda: False},
             machine.compiler,
             "warning",
             "g++",

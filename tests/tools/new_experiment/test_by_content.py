@@ -11,7 +11,7 @@ from sklearn.datasets import dump_svmlight_file
 
 import raysim as rs
 from raysim._core.files.tables.header_detection import is_data_row
-from raysim._core.files.tables.structure_detection import detect_file_structure
+from raysim._core.files.tables.structured_or_prose import detect_file_structure
 from raysim._experiment.experiment_file import read_file
 from tests.support.commands import call
 

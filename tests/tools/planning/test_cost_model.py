@@ -6,9 +6,9 @@ import pytest
 
 import raysim as rs
 from raysim._core.plugin import ConfigError
-from raysim._tools.planning import check, h200, measuring
-from raysim._tools.planning.machines import ClusterSpec, Machine
-from raysim._tools.planning.measuring import (
+from raysim._tools.planning import check_predictions, h200_time_model, measure_rounds
+from raysim._tools.planning.machine_specs import ClusterSpec, Machine
+from raysim._tools.planning.measure_rounds import (
     ActorCallCosts,
     Calibration,
     MeanRoundMeasurement,
@@ -142,7 +142,7 @@ SGD = rs.optimizers.SGD(0.01)
 def test_shortened_rounds_are_multiplied_to_whole_ones(fields, said, monkeypatch):
     sim = digits(**fields)
     whole = quick(sim)
-    monkeypatch.setitem(measuring.FLOPS, "cpu", 1e3)
+    monkeypatch.setitem(measure_rounds.FLOPS, "cpu", 1e3)
     short = quick(sim)
     assert not whole.shortened
     assert f"{said}, 32 of 360 test examples" == short.shortened
@@ -157,15 +157,17 @@ def test_an_h200_computes_or_waits_for_python():
     each = MeanRoundMeasurement(coordinator_s=0.5, exchanges=1, trained=100, examples=1e4, gradients=10)
     facts = replace(FACTS, round=each, operations=10, flops=10**9, tests=10**4)
     forward_s = 1e13 / (0.3 * 66.9e12)
-    assert h200.modelled_run_seconds(SIM, facts) == pytest.approx(10 * (3 * forward_s + 0.5) + 3 * forward_s)
-    assert h200.modelled_run_seconds(SIM, facts, 200) == pytest.approx(
+    assert h200_time_model.modelled_run_seconds(SIM, facts) == pytest.approx(
+        10 * (3 * forward_s + 0.5) + 3 * forward_s
+    )
+    assert h200_time_model.modelled_run_seconds(SIM, facts, 200) == pytest.approx(
         10 * (6 * forward_s + 0.5) + 3 * forward_s
     )
     starting_s = 10 * 20 * 10 * 5 * 20e-6  # gradients, blocks, operations
-    assert h200.modelled_run_seconds(SIM, replace(facts, flops=1)) == pytest.approx(
+    assert h200_time_model.modelled_run_seconds(SIM, replace(facts, flops=1)) == pytest.approx(
         10 * (starting_s + 0.5) + 3 * 4 * 10 * 20e-6
     )
-    assert h200.modelled_run_seconds(SIM, FACTS) is None  # of an earlier release
+    assert h200_time_model.modelled_run_seconds(SIM, FACTS) is None  # of an earlier release
 
 
 def test_a_calibration_belongs_to_an_experiment(tmp_path):
@@ -188,10 +190,14 @@ def test_the_memory_of_real_actors_is_predicted():
     facts = calibrate(sim, actors=2, seconds=0)
     assert facts.calls.measured
     assert len(facts.calls.slowdown) == 2
-    seconds, memory = check.measure_on_actors(sim, 1)
+    seconds, memory = check_predictions.measure_on_actors(sim, 1)
     assert seconds > 0
     if memory:  # Linux tells
-        assert 1 / check.BETWEEN < on(1, 1, sim, facts, head=None).memory.actor_bytes / memory < check.BETWEEN
+        assert (
+            1 / check_predictions.BETWEEN
+            < on(1, 1, sim, facts, head=None).memory.actor_bytes / memory
+            < check_predictions.BETWEEN
+        )
 
 
 MODEL = 40e6

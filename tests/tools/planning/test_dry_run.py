@@ -4,7 +4,7 @@ import numpy as np
 import pytest
 
 import raysim as rs
-from raysim._tools.planning.dry_run import dry_run
+from raysim._tools.planning.paper_dry_run import dry_run
 from raysim._tools.planning.shortened_runs import FewerTests
 from tests.support.experiments import digits
 

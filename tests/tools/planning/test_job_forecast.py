@@ -10,13 +10,13 @@ import raysim as rs
 from raysim._jobs import hardware_choice
 from raysim._jobs.hardware_description import Hardware
 from raysim._tools.planning.job_forecast import read_job_parts
-from raysim._tools.planning.run_costs import RunCosts
+from raysim._tools.planning.measure_run_costs import RunCosts
 from raysim._tools.planning.schedule_replay import Timeline, replay_stages
 from tests.support.commands import call
 from tests.tuning.parts import TEXT
 from tests.tuning.regimes.speed_up import read_example, time_search
-from tuning.search.refinement import EXTRA_SEEDS
-from tuning.sweeps.expected_work import Stage, estimate_regimes_work
+from tuning.search.compass_search import EXTRA_SEEDS
+from tuning.sweeps.forecast_stages import Stage, estimate_regimes_work
 
 AWS = str(Path(__file__).parents[3] / "cluster" / "aws.yaml")
 SECOND = RunCosts(1.0)

@@ -3,7 +3,7 @@
 import pytest
 
 from raysim._core.plugin import ConfigError
-from raysim._tools.planning import machines
+from raysim._tools.planning import machine_specs
 
 AWS = """
 cluster_name: x
@@ -54,7 +54,7 @@ def read(tmp_path):
 
     def reading(text, nodes, *given, **known):
         (tmp_path / "cluster.yaml").write_text(text)
-        return machines.read(tmp_path / "cluster.yaml", nodes, *given, **known)
+        return machine_specs.read(tmp_path / "cluster.yaml", nodes, *given, **known)
 
     return reading
 
@@ -98,15 +98,15 @@ def test_other_providers(read, text, cpus, gpus, most):
 
 def test_workstations_are_taken_to_be_like_this_one(read):
     found = read("provider: {type: local, head_ip: a, worker_ips: [b, c]}\ncluster_name: x\n", 2)
-    assert (found.most, found.worker.cpus) == (2, machines.here().cpus)
+    assert (found.most, found.worker.cpus) == (2, machine_specs.here().cpus)
 
 
 def test_kuberay_memory_is_read_in_its_units(read):
     assert read(KUBERAY, 1).worker.memory_gb == pytest.approx(30 * 2**30 / 1e9)
-    assert machines.parse_kubernetes_quantity("500m") == 0.5
-    assert machines.parse_kubernetes_quantity("16G") == 16e9
-    assert machines.parse_kubernetes_quantity("64Ki") == 2**16
-    assert machines.parse_kubernetes_quantity(4) == 4
+    assert machine_specs.parse_kubernetes_quantity("500m") == 0.5
+    assert machine_specs.parse_kubernetes_quantity("16G") == 16e9
+    assert machine_specs.parse_kubernetes_quantity("64Ki") == 2**16
+    assert machine_specs.parse_kubernetes_quantity(4) == 4
 
 
 @pytest.mark.parametrize(
@@ -129,8 +129,8 @@ def test_bad_clusters_are_said(read, text, worker, said):
 
 
 def test_every_instance_of_the_table_is_whole():
-    for name in machines.INSTANCES:
-        found = machines.instance(name)
+    for name in machine_specs.INSTANCES:
+        found = machine_specs.instance(name)
         assert found is not None
         assert found.cpus >= 2
         assert found.gbits > 0

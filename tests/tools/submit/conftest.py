@@ -5,7 +5,7 @@ import time
 import pytest
 
 from raysim._tools.submit import run_states
-from raysim._tools.submit.cluster import Cluster
+from raysim._tools.submit.dashboard_client import Cluster
 from tests.support.commands import call
 
 PATIENCE = 400  # seconds: a busy machine imports torch for a minute

@@ -4,7 +4,7 @@ import json
 from dataclasses import replace
 from pathlib import Path
 
-from raysim._tools.submit.cluster import Job
+from raysim._tools.submit.dashboard_client import Job
 from raysim._tools.submit.upload import REQUEST
 
 

@@ -10,8 +10,8 @@ from types import SimpleNamespace
 import pytest
 import requests
 
-from raysim._tools.submit import cluster as clusters, connection
-from raysim._tools.submit.cluster import Cluster, Job, parse_dashboard_nodes
+from raysim._tools.submit import dashboard_client, dashboard_connection
+from raysim._tools.submit.dashboard_client import Cluster, Job, parse_dashboard_nodes
 from tests.coordinator.config_errors import refused
 
 
@@ -140,13 +140,13 @@ def test_a_file_is_downloaded_from_the_log_folder(cluster, tmp_path):
 
 
 def test_a_log_is_followed_over_a_connection_that_breaks(cluster, monkeypatch):
-    monkeypatch.setattr(clusters, "PAUSE", 0.0)
+    monkeypatch.setattr(dashboard_client, "PAUSE", 0.0)
     broken = RuntimeError("WebSocket connection closed unexpectedly")
     cluster._ray.tails = [["one\n", "two\n", broken], [broken], ["one\ntw", "o\nthree\n"]]
     told = []
     cluster.follow("x", told.append)
     assert "".join(told) == "one\ntwo\nthree\n"
-    cluster._ray.tails = [[OSError("refused")] for _ in range(clusters.PATIENCE + 1)]
+    cluster._ray.tails = [[OSError("refused")] for _ in range(dashboard_client.PATIENCE + 1)]
     with refused(r"http://here:1: refused.*raysim logs x --follow"):
         cluster.follow("x", told.append)
     assert cluster._ray.tails == []
@@ -154,7 +154,7 @@ def test_a_log_is_followed_over_a_connection_that_breaks(cluster, monkeypatch):
 
 def test_rays_variables_do_not_override_the_address(monkeypatch):
     monkeypatch.setenv("RAY_ADDRESS", "elsewhere")
-    with connection.hide_ray_address_variables():
+    with dashboard_connection.hide_ray_address_variables():
         assert "RAY_ADDRESS" not in os.environ
     assert os.environ["RAY_ADDRESS"] == "elsewhere"
 
@@ -202,7 +202,9 @@ def test_the_latest_dead_nodes_come_last():
     gone = [node(str(i), "DEAD", has={}, raylet={"endTimeMs": str(i)}) for i in range(1, 100)]
     first, *others = parse_dashboard_nodes(summary(*gone, node("a", mem=None)))
     assert (first.name, first.memory) == ("host-a", None)
-    assert [gone.name for gone in others] == [f"host-{i}" for i in range(99, 99 - clusters.LATEST_GONE, -1)]
+    assert [gone.name for gone in others] == [
+        f"host-{i}" for i in range(99, 99 - dashboard_client.LATEST_GONE, -1)
+    ]
     assert not any(gone.alive for gone in others)
 
 

@@ -9,8 +9,8 @@ import time
 import pytest
 
 import raysim as rs
-from raysim._tools.submit import connection, run_states
-from raysim._tools.submit.cluster import Cluster
+from raysim._tools.submit import dashboard_connection, run_states
+from raysim._tools.submit.dashboard_client import Cluster
 from tests.jobs.study.test_tuned import TEXT as TUNED
 from tests.support.experiments import digits, same
 from tests.tools.submit.heads import head
@@ -178,7 +178,7 @@ def test_a_failing_run_and_a_head_that_is_lost(laptop, cluster, tmp_path, monkey
     (tmp_path / "long.yaml").write_text(sim.to_yaml())
     storage = f"file://{tmp_path}/shared"
     with head(authenticated=False) as first:
-        assert connection.headers(first.address) == {}
+        assert dashboard_connection.headers(first.address) == {}
         monkeypatch.setenv("RAYSIM_ADDRESS", first.address)
         too_large = laptop("submit", "long.yaml", "placement.actors=3").strip()
         id = laptop("submit", "long.yaml", "--storage", storage).strip()

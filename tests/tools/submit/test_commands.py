@@ -6,8 +6,8 @@ from pathlib import Path
 import pytest
 
 import raysim as rs
-from raysim._tools.cli import jobs
-from raysim._tools.submit import connection
+from raysim._tools.cli import cluster_jobs
+from raysim._tools.submit import dashboard_connection
 from tests.support.commands import call
 from tests.tools.submit.fakes import FakeCluster, line
 
@@ -25,8 +25,8 @@ def cluster(monkeypatch, tmp_path):
     monkeypatch.chdir(tmp_path)
     Path("tiny.yaml").write_text(TINY)
     fake = FakeCluster()
-    monkeypatch.setattr(jobs, "connect_cluster", lambda address: fake)
-    for name in connection.VARIABLES:
+    monkeypatch.setattr(cluster_jobs, "connect_cluster", lambda address: fake)
+    for name in dashboard_connection.VARIABLES:
         monkeypatch.delenv(name, raising=False)
     return fake
 
@@ -165,7 +165,7 @@ def test_status_by_url_without_a_cluster(command, monkeypatch, tmp_path):
     def gone(address):
         raise rs.ConfigError("Nothing answers at http://gone:1.")
 
-    monkeypatch.setattr(jobs, "connect_cluster", gone)
+    monkeypatch.setattr(cluster_jobs, "connect_cluster", gone)
     monkeypatch.setenv("RAYSIM_ADDRESS", "http://gone:1")
     told = command("status", url)
     assert "Nothing answers at http://gone:1." in told.err

@@ -12,8 +12,8 @@ import pytest
 from ray._private.authentication import http_token_authentication
 
 import raysim as rs
-from raysim._tools.submit import connection
-from raysim._tools.submit.cluster import Cluster
+from raysim._tools.submit import dashboard_connection
+from raysim._tools.submit.dashboard_client import Cluster
 from tests.coordinator.config_errors import refused
 
 SECRET = "0123456789abcdef-secret"
@@ -21,7 +21,7 @@ SECRET = "0123456789abcdef-secret"
 
 @pytest.fixture(autouse=True)
 def nothing_set(monkeypatch, tmp_path):
-    for name in (*connection.VARIABLES, "RAY_AUTH_TOKEN", "RAY_AUTH_TOKEN_PATH", "RAY_AUTH_MODE"):
+    for name in (*dashboard_connection.VARIABLES, "RAY_AUTH_TOKEN", "RAY_AUTH_TOKEN_PATH", "RAY_AUTH_MODE"):
         monkeypatch.delenv(name, raising=False)
     monkeypatch.setenv("HOME", str(tmp_path))
 
@@ -66,10 +66,10 @@ def dashboard(request):
 
 def test_the_address_comes_from_the_option_then_from_the_environment(monkeypatch):
     monkeypatch.setenv("RAY_API_SERVER_ADDRESS", "http://ray:1")
-    assert connection.resolve_dashboard_url(None) == "http://ray:1"
+    assert dashboard_connection.resolve_dashboard_url(None) == "http://ray:1"
     monkeypatch.setenv("RAYSIM_ADDRESS", "https://raysim:2/")
-    assert connection.resolve_dashboard_url(None) == "https://raysim:2"
-    assert connection.resolve_dashboard_url("127.0.0.1:8265") == "http://127.0.0.1:8265"
+    assert dashboard_connection.resolve_dashboard_url(None) == "https://raysim:2"
+    assert dashboard_connection.resolve_dashboard_url("127.0.0.1:8265") == "http://127.0.0.1:8265"
 
 
 @pytest.mark.parametrize(
@@ -84,21 +84,21 @@ def test_the_address_comes_from_the_option_then_from_the_environment(monkeypatch
 )
 def test_no_address(given, said):
     with refused(said):
-        connection.resolve_dashboard_url(given)
+        dashboard_connection.resolve_dashboard_url(given)
 
 
 def test_the_token_is_found_where_ray_reads_it(monkeypatch, tmp_path):
-    assert connection.token() is None
+    assert dashboard_connection.token() is None
     (tmp_path / ".ray").mkdir()
     (tmp_path / ".ray" / "auth_token").write_text("from home\n")
-    assert connection.token() == "from home"
+    assert dashboard_connection.token() == "from home"
     monkeypatch.setenv("RAY_AUTH_TOKEN_PATH", str(tmp_path / "nowhere"))
-    assert connection.token() is None
+    assert dashboard_connection.token() is None
     (tmp_path / "token").write_text("from file")
     monkeypatch.setenv("RAY_AUTH_TOKEN_PATH", str(tmp_path / "token"))
-    assert connection.token() == "from file"
+    assert dashboard_connection.token() == "from file"
     monkeypatch.setenv("RAY_AUTH_TOKEN", "from text")
-    assert connection.token() == "from text"
+    assert dashboard_connection.token() == "from text"
 
 
 @pytest.mark.parametrize("dashboard", [lambda _: VERSION], indirect=True)
@@ -116,7 +116,7 @@ def test_the_token_is_not_sent_to_a_dashboard_that_needs_none(dashboard, monkeyp
     monkeypatch.setattr(http_token_authentication, "auth_utils", authenticated)
     monkeypatch.setattr("ray._raylet.AuthenticationTokenLoader", SimpleNamespace(instance=lambda: finding))
     monkeypatch.setenv("RAY_AUTH_TOKEN", SECRET)
-    assert connection.headers(dashboard.address) == {}
+    assert dashboard_connection.headers(dashboard.address) == {}
     cluster = Cluster(dashboard.address)
     dashboard.answer = lambda bearer: (404, "")
     assert cluster.job("any") is None
@@ -128,16 +128,16 @@ def test_the_token_is_not_sent_to_a_dashboard_that_needs_none(dashboard, monkeyp
 @pytest.mark.parametrize("dashboard", [with_token], indirect=True)
 def test_the_token_is_sent_to_a_dashboard_that_asks_for_it(dashboard, monkeypatch):
     with refused("needs a token"):
-        connection.headers(dashboard.address)
+        dashboard_connection.headers(dashboard.address)
     monkeypatch.setenv("RAY_AUTH_TOKEN_PATH", "/nowhere/token")
     with refused(r"/nowhere/token .*RAY_AUTH_TOKEN_PATH"):
-        connection.headers(dashboard.address)
+        dashboard_connection.headers(dashboard.address)
     monkeypatch.setenv("RAY_AUTH_TOKEN", "another-clusters-token")
     with refused(r"rejects .*RAY_AUTH_TOKEN") as error:
-        connection.headers(dashboard.address)
+        dashboard_connection.headers(dashboard.address)
     assert "another-clusters-token" not in str(error.value)
     monkeypatch.setenv("RAY_AUTH_TOKEN", SECRET)
-    assert connection.headers(dashboard.address) == {"Authorization": f"Bearer {SECRET}"}
+    assert dashboard_connection.headers(dashboard.address) == {"Authorization": f"Bearer {SECRET}"}
 
 
 @pytest.mark.parametrize(
@@ -147,7 +147,7 @@ def test_the_token_is_sent_to_a_dashboard_that_asks_for_it(dashboard, monkeypatc
 )
 def test_a_server_that_is_not_a_dashboard(dashboard):
     with refused(r"not a Ray dashboard \(status (200|404|302)\)"):
-        connection.headers(dashboard.address)
+        dashboard_connection.headers(dashboard.address)
 
 
 def test_an_address_without_a_server():
@@ -155,23 +155,23 @@ def test_an_address_without_a_server():
         probe.bind(("127.0.0.1", 0))
         port = probe.getsockname()[1]
     with refused(r"Connection refused.*tunnel") as error:
-        connection.headers(f"http://127.0.0.1:{port}")
+        dashboard_connection.headers(f"http://127.0.0.1:{port}")
     assert "HTTPConnectionPool" not in str(error.value)
 
 
 def test_a_server_that_does_not_answer(monkeypatch):
-    monkeypatch.setattr(connection, "TIMES", (1.0, 0.05))
+    monkeypatch.setattr(dashboard_connection, "TIMES", (1.0, 0.05))
     with socket.socket() as silent:
         silent.bind(("127.0.0.1", 0))
         silent.listen()
         with refused(r"does not answer within 0 s"):
-            connection.headers(f"http://127.0.0.1:{silent.getsockname()[1]}")
+            dashboard_connection.headers(f"http://127.0.0.1:{silent.getsockname()[1]}")
 
 
 @pytest.mark.parametrize("dashboard", [lambda _: VERSION], indirect=True)
 def test_rays_client_does_not_log_uploads(dashboard):
     code = (
-        "import logging; from raysim._tools.submit.cluster import Cluster; "
+        "import logging; from raysim._tools.submit.dashboard_client import Cluster; "
         f"Cluster({dashboard.address!r}); "
         "print(logging.getLogger('ray.dashboard.modules.dashboard_sdk').isEnabledFor(logging.INFO))"
     )

@@ -10,7 +10,7 @@ import raysim as rs
 from raysim._coordinator.listeners.events import EventLog
 from raysim._coordinator.run_driver import drive_run
 from raysim._coordinator.run_folder.writer import write_new_run_files
-from raysim._experiment.storage.reading import read_metrics
+from raysim._experiment.storage.read_run_folder import read_metrics
 from raysim._tools.submit import fetching, pack_folder
 from tests.coordinator.config_errors import refused
 from tests.support.experiments import digits, same

@@ -3,7 +3,7 @@
 import pytest
 
 from raysim._tools.submit import run_states
-from raysim._tools.submit.cluster import Job
+from raysim._tools.submit.dashboard_client import Job
 from tests.coordinator.config_errors import refused
 from tests.tools.submit.fakes import FakeCluster, line
 

@@ -4,10 +4,10 @@ import time
 
 from raysim._experiment.storage import file_io
 from raysim._experiment.storage.report_files import replace_report_after_job
-from raysim._report.charts import Axis, Chart, ChartGroup, Series
+from raysim._report.chart_data import Axis, Chart, ChartGroup, Series
 from raysim._report.formatted_table import WrittenTable
-from raysim._report.job_progress import FILE, JobProgress, MethodProgress
-from raysim._report.job_report import JobReport
+from raysim._report.job_progress_data import FILE, JobProgress, MethodProgress
+from raysim._report.job_report_data import JobReport
 from tests.tools.web.made_runs import MadeRun, falling, with_fields
 
 

@@ -14,9 +14,9 @@ from aiohttp.test_utils import TestClient, TestServer
 
 import raysim as rs
 from raysim._core.plugin import ConfigError
-from raysim._experiment.storage.reading import read_metrics
-from raysim._tools.submit.cluster import ClusterNode
-from raysim._tools.web import cluster_calls, cluster_routes, ray_dashboard
+from raysim._experiment.storage.read_run_folder import read_metrics
+from raysim._tools.submit.dashboard_client import ClusterNode
+from raysim._tools.web import cluster_actions, cluster_connection, cluster_routes
 from raysim._tools.web.index.run_index import RunIndex
 from raysim._tools.web.page_server import create_application
 from raysim._tools.web.server_state import ServerState
@@ -57,9 +57,9 @@ class Watched(FakeCluster):
 @pytest.fixture
 def fake(monkeypatch):
     found = Watched()
-    monkeypatch.setattr(ray_dashboard, "HelperProcess", Here)
-    monkeypatch.setattr(cluster_calls, "cluster_at", lambda _: found)
-    cluster_calls.cached_overview.cache_clear()
+    monkeypatch.setattr(cluster_connection, "HelperProcess", Here)
+    monkeypatch.setattr(cluster_actions, "cluster_at", lambda _: found)
+    cluster_actions.cached_overview.cache_clear()
     return found
 
 
@@ -124,7 +124,7 @@ def test_simultaneous_browsers_cost_one_request(fake, tmp_path):
 
 
 def test_a_lost_cluster_is_reported_until_it_is_back(fake, tmp_path, monkeypatch):
-    monkeypatch.setattr(ray_dashboard, "FRESH", 0.0)
+    monkeypatch.setattr(cluster_connection, "FRESH", 0.0)
 
     async def conversation(browser):
         fake.gone = "Nothing answers at http://fake:8265."
@@ -223,10 +223,10 @@ def test_downloads_run_one_at_a_time(monkeypatch):
             running -= 1
 
     async def fetch_twice():
-        cluster = ray_dashboard.Dashboard(ADDRESS)
+        cluster = cluster_connection.Dashboard(ADDRESS)
         await asyncio.gather(cluster.call("fetch", "a"), cluster.call("fetch", "a"))
 
-    monkeypatch.setattr(ray_dashboard, "HelperProcess", Slow)
+    monkeypatch.setattr(cluster_connection, "HelperProcess", Slow)
     asyncio.run(fetch_twice())
     assert most == 1
 

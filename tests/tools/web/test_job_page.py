@@ -18,7 +18,7 @@ import pytest
 
 import raysim as rs
 import tuning
-from raysim._tools.web import report_file
+from raysim._tools.web import standalone_html
 from raysim._tools.web.index.folder_scan import DiskFolderScanner
 from raysim._tools.web.page_server import Server
 from tests.tools.web.browser import Watched, until
@@ -165,7 +165,7 @@ def test_labels_stay_text_on_a_phone_and_in_a_file(tmp_path, browser, served):
     labels = ("<img src=x onerror=alert(1)>", "</script><b>a & b</b>")
     report = write_study(tmp_path / "a #1", methods=labels, conditions=labels)
     write_progress(tmp_path / "a #1", "failed", label=labels[0], error=labels[1])
-    report_file.write(tmp_path, tmp_path / "page.html")
+    standalone_html.write(tmp_path, tmp_path / "page.html")
     with contextlib.closing(Watched(browser, (tmp_path / "page.html").as_uri())) as file:
         for page in (served(size=(400, 800)).page, file.open()):
             page.get_by_role("link", name="a #1").click()

@@ -10,8 +10,8 @@ import time
 import pytest
 
 from raysim._core.plugin import ConfigError
-from raysim._jobs.study import colours, study_outline
-from raysim._tools.web import figure_calls
+from raysim._jobs.study import colours, unfinished_study_metadata
+from raysim._tools.web import draw_figures
 from raysim._tools.web.index.run_index import RunIndex
 from raysim._tools.web.page_server import Server
 from raysim._tools.web.run_routes import ClientUpdateStream
@@ -33,7 +33,7 @@ def test_each_job_is_one_entry(tmp_path):
     write_tuned_study(tmp_path / "released")
     write_sweep(tmp_path / "sweeps" / "rates", [[[2.3, 1.0]]])
     (tmp_path / "begun").mkdir()
-    (tmp_path / "begun" / study_outline.OUTLINE).write_text("{}")
+    (tmp_path / "begun" / unfinished_study_metadata.OUTLINE).write_text("{}")
     MadeRun(tmp_path / "single").add(falling(3)).end()
     colours.record(MadeRun(tmp_path / "copied-0").add(falling(3)).end().path, "s", 0, "copied")
     for root in (tmp_path, tmp_path.as_uri()):
@@ -109,7 +109,7 @@ def test_reports_outside_the_served_folder_are_not_sent(tmp_path):
         assert asked(server, "GET", "/api/report/stored?path=linked") == (200, "null")
     assert "verdict" not in list_jobs(root)["linked"]
     with pytest.raises(ConfigError, match="leaves the served folder"):
-        figure_calls.job_report(str(root), "linked")
+        draw_figures.job_report(str(root), "linked")
 
 
 def test_a_variant_cannot_name_a_folder_outside(tmp_path):
@@ -119,7 +119,7 @@ def test_a_variant_cannot_name_a_folder_outside(tmp_path):
         json.dumps({"name": "s", "variants": {"a": "../outside"}})
     )
     with pytest.raises(ConfigError, match=r"variants\.json"):
-        figure_calls.job_report(str(tmp_path / "runs"), "")
+        draw_figures.job_report(str(tmp_path / "runs"), "")
 
 
 @pytest.mark.slow

@@ -20,7 +20,7 @@ from aiohttp.test_utils import TestClient, TestServer
 import raysim as rs
 import tuning
 from raysim._core.plugin import ConfigError
-from raysim._tools.web import figure_calls, figure_routes
+from raysim._tools.web import draw_figures, figure_routes
 from raysim._tools.web.helper_process import HelperProcess
 from raysim._tools.web.index.run_index import RunIndex
 from raysim._tools.web.server_state import SITE, ServerState
@@ -410,9 +410,9 @@ def test_very_large_figures_are_rasterised(monkeypatch):
 
     figure = Figure()
     figure.subplots().plot(range(3000), "o")
-    shapes = figure_calls._render_compact_svg(figure)
-    monkeypatch.setattr(figure_calls, "LARGEST", 50_000)
+    shapes = draw_figures._render_compact_svg(figure)
+    monkeypatch.setattr(draw_figures, "LARGEST", 50_000)
     assert shapes.count("<use") > 3000
-    pixels = figure_calls._render_compact_svg(figure)
+    pixels = draw_figures._render_compact_svg(figure)
     assert pixels.count("<image") == 1
     assert len(pixels) < len(shapes) / 4

@@ -7,7 +7,7 @@ import re
 import numpy as np
 import pytest
 
-from raysim._tools.web import report_file
+from raysim._tools.web import standalone_html
 from tests.support.commands import call
 from tests.tools.web.browser import Watched, until
 from tests.tools.web.made_runs import MadeRun, falling, many
@@ -20,7 +20,7 @@ def test_a_report_has_the_same_page_and_loads_nothing(tmp_path, browser):
     many(tmp_path / "runs", 10, rows=30, metrics=1)
     name = "</script><script>alert(1)</script>".replace("/", "∕")
     MadeRun(tmp_path / "runs" / name).add(falling(3)).end("failed", error="</script><b>no</b>")
-    report_file.write(tmp_path / "runs", tmp_path / "report.html")
+    standalone_html.write(tmp_path / "runs", tmp_path / "report.html")
     watched = Watched(browser, (tmp_path / "report.html").as_uri())
     asked = []
     watched.page.on("request", lambda request: asked.append(request.url))
@@ -37,8 +37,8 @@ def test_a_report_has_the_same_page_and_loads_nothing(tmp_path, browser):
 def test_reports_keep_a_part_of_long_runs(tmp_path, monkeypatch):
     rows = falling(1000)
     MadeRun(tmp_path / "runs" / "a").add(rows).end()
-    monkeypatch.setattr(report_file, "NUMBERS", 800)
-    report_file.write(tmp_path / "runs", tmp_path / "report.html")
+    monkeypatch.setattr(standalone_html, "NUMBERS", 800)
+    standalone_html.write(tmp_path / "runs", tmp_path / "report.html")
     text = (tmp_path / "report.html").read_text()
     content = json.loads(re.search(r'id="report">(.*?)</script>', text, re.S)[1])
     rounds = np.frombuffer(base64.b64decode(content["columns"]["a"]["round"]), "<f8")

@@ -3,7 +3,7 @@ from pathlib import Path
 import pytest
 
 from raysim._core.plugin import ConfigError
-from raysim._tools.web.root_paths import resolve_below_root
+from raysim._tools.web.safe_paths import resolve_below_root
 
 
 @pytest.fixture

@@ -6,7 +6,7 @@ import random
 import pytest
 
 from raysim._jobs.study import colours
-from raysim._tools.web import report_file
+from raysim._tools.web import standalone_html
 from raysim._tools.web.index.run_index import RunIndex
 from raysim._tools.web.run_routes import ClientUpdateStream
 from raysim._tools.web.server_state import ServerState
@@ -15,7 +15,7 @@ from tests.tools.web.made_runs import MadeRun, falling, row, with_fields
 from tests.tools.web.test_page import heads
 from tests.tuning.parts import LR, defined
 from tuning.results.table import summary_table
-from tuning.storage import sweep_outline
+from tuning.storage import sweep_metadata
 from tuning.storage.run_records import Run, run_to_json_line
 from tuning.storage.sweep_folder import sweep_text_digest
 
@@ -62,7 +62,7 @@ def test_the_order_is_that_of_the_sweeps_table_however_it_ranks(tmp_path):
         write_sweep(tmp_path / "s", curves, **options)
         index.look()
         order = [trial for trial, _ in index.folders["s"]["order"]]
-        assert order == summary_table(*sweep_outline.read_sweep(tmp_path / "s"))["trial"].tolist()
+        assert order == summary_table(*sweep_metadata.read_sweep(tmp_path / "s"))["trial"].tolist()
         orders.add(tuple(order))
     assert len(orders) == len(rankings)
 
@@ -93,7 +93,7 @@ def test_another_programs_file_of_variants_is_ignored(tmp_path, text):
 @pytest.mark.timeout(300)
 def test_a_tuned_study_on_the_page(tmp_path, browser, served):
     write_tuned_study(tmp_path / "s")
-    report_file.write(tmp_path / "s", tmp_path / "report.html")
+    standalone_html.write(tmp_path / "s", tmp_path / "report.html")
     report = Watched(browser, (tmp_path / "report.html").as_uri())
     report.open("#group=1")
     for watched in (served("#group=1&folder=s"), report):

@@ -10,7 +10,7 @@ import time
 import pytest
 
 import raysim as rs
-from raysim._core.files.file_paths import is_path_annotation
+from raysim._core.files.path_fields import is_path_annotation
 from raysim._core.plugin import ConfigError, Opaque, Plugin, field_types
 from raysim._core.user_code import import_paths
 from raysim._core.user_code.import_paths import search_modules_in

@@ -10,7 +10,7 @@ import pytest
 import raysim as rs
 from tests.support.commands import call
 from tests.support.experiments import digits
-from tuning.papers import Claim, Paper, Size, final, paper_files, results_page
+from tuning.papers import Claim, Paper, Size, final, read_paper_files, results_page
 from tuning.storage.run_cache import RunCache
 
 FILE = '''"""Steps of 0.1 learn faster than steps of 0.001.
@@ -133,7 +133,7 @@ def test_a_page_that_lacks_a_mark_is_left_alone(here):
     assert call("papers") == 0
     assert Path("examples/RESULTS.md").exists()
     with pytest.raises(rs.ConfigError, match="lost the comments"):
-        results_page.write(file, paper_files.FOLDER, {})
+        results_page.write(file, read_paper_files.FOLDER, {})
     assert file.read_text() == damaged
 
 
@@ -184,8 +184,8 @@ def test_two_rounds_at_the_scale_of_a_paper(tmp_path):
         x_test=noise[40:],
         y_test=labels[40:],
     )
-    file = Path(__file__).parents[3] / paper_files.FOLDER / "leader.py"
-    found = paper_files.read(file).experiments(Size("full", tmp_path))
+    file = Path(__file__).parents[3] / read_paper_files.FOLDER / "leader.py"
+    found = read_paper_files.read(file).experiments(Size("full", tmp_path))
     table = found["LSGD"].replaced({"rounds": 2, "evaluate_every": 1}).run(None).metrics
     assert np.isfinite(table["loss"]).all()
 

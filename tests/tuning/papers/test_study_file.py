@@ -11,7 +11,7 @@ import raysim as rs
 from raysim._report.plot_options import View
 from tests.support.commands import call
 from tests.tuning.parts import LR
-from tuning.papers import Claim, Paper, Size, StudyFile, final, panels, paper_files, reached
+from tuning.papers import Claim, Paper, Size, StudyFile, final, panels, reached, read_paper_files
 from tuning.papers.tuning_uncertainty import GAIN, estimate_tuning_perturbation
 from tuning.storage.run_cache import RunCache
 
@@ -64,7 +64,7 @@ def here(tmp_path, monkeypatch):
 
 
 def the_paper():
-    return paper_files.read(FOLDER / "tuned.py")
+    return read_paper_files.read(FOLDER / "tuned.py")
 
 
 def test_claims_get_what_compare_gives(here):
@@ -203,16 +203,16 @@ def test_check_counts_the_runs_of_tuning(here, capsys):
 
 
 def test_a_retired_paper_stands_for_its_heirs(here, capsys, monkeypatch):
-    for heir in paper_files.RETIRED["small_cifar"]:
+    for heir in read_paper_files.RETIRED["small_cifar"]:
         (FOLDER / f"{heir}.py").write_text(PAPER)
         monkeypatch.delitem(sys.modules, heir, raising=False)  # raysim's own, from another test
     try:
         assert call("papers", "small_cifar", "--published", "--data", ".", "--write", "yaml") == 0
     finally:
-        for heir in paper_files.RETIRED["small_cifar"]:
+        for heir in read_paper_files.RETIRED["small_cifar"]:
             sys.modules.pop(heir, None)
     assert "now tested by grad_align, mass" in capsys.readouterr().out
-    assert {path.name for path in Path("yaml").iterdir()} == set(paper_files.RETIRED["small_cifar"])
+    assert {path.name for path in Path("yaml").iterdir()} == set(read_paper_files.RETIRED["small_cifar"])
 
 
 def test_one_diverged_seed_does_not_hide_the_others():

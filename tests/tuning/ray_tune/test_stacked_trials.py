@@ -12,7 +12,7 @@ import tuning
 from raysim._experiment.storage.manifest import CheckpointError
 from tests.tuning.parts import LR, Brittle, Wary, defined, tiny, training
 from tests.tuning.ray_tune.test_trainable import trial_of
-from tuning.ray_tune.callbacks import Sink
+from tuning.ray_tune.result_callbacks import Sink
 from tuning.vectorised import Population
 from tuning.vectorised.eligibility import split_groups_for_processes
 

@@ -10,7 +10,7 @@ import ray
 import raysim as rs
 import tuning
 from tests.tuning.parts import LR, Counting, refused, tiny, training
-from tuning.ray_tune.callbacks import Sink
+from tuning.ray_tune.result_callbacks import Sink
 
 pytestmark = [pytest.mark.slow, pytest.mark.ray]
 

@@ -10,7 +10,7 @@ import pytest
 import raysim as rs
 import tuning
 from tests.tuning.parts import LR, Brittle, tiny, training
-from tuning.ray_tune.callbacks import Sink
+from tuning.ray_tune.result_callbacks import Sink
 from tuning.results.progress import SweepProgressReporter
 
 pytestmark = [pytest.mark.ray, pytest.mark.slow, pytest.mark.usefixtures("ray_session")]

@@ -21,10 +21,10 @@ from tests.tuning.regimes.test_exact_predictions import (
     optimum,
     steps_of,
 )
-from tuning.regimes.prediction import ValidatedScalingLaws
+from tuning.regimes.predict_from_scaling_laws import ValidatedScalingLaws
 from tuning.regimes.regimes_config import read
-from tuning.regimes.trials import TrialScorer
-from tuning.regimes.value_search import AxisSearch, TrialRunner, initial_search_spaces
+from tuning.regimes.trial_measurements import TrialScorer
+from tuning.regimes.tune_at_each_value import AxisSearch, TrialRunner, initial_search_spaces
 
 
 def excess_of_prediction(method, seed, at_once):

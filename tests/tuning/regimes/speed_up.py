@@ -14,7 +14,7 @@ from unittest import mock
 import pandas as pd
 
 import raysim as rs
-from raysim._jobs import searches
+from raysim._jobs import run_searches
 from raysim._jobs.hardware_description import Hardware
 from raysim._tools.planning.virtual_clock import VirtualRunner
 from tests.system.docs.samples import write_play
@@ -65,8 +65,8 @@ def time_search(probe, workers, seconds_of_stack, folder=None):
 
     with (
         mock.patch.object(run_together, "run_group", train),
-        mock.patch.object(searches, "PoolRunner", create_runner),
-        mock.patch.object(searches, "choose_hardware", lambda job: Hardware(most=min(workers, job.runs))),
+        mock.patch.object(run_searches, "PoolRunner", create_runner),
+        mock.patch.object(run_searches, "choose_hardware", lambda job: Hardware(most=min(workers, job.runs))),
     ):
         probe.run(folder=folder)
     return runners[0].now()

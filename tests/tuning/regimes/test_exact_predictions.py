@@ -16,7 +16,7 @@ import raysim as rs
 from tests.tuning.parts import tiny
 from tests.tuning.search.exact import LR, MOMENTUM, SECONDARY, _least_squares
 from tuning.regimes import probe as probes
-from tuning.regimes.setting_laws import HyperparameterLaw
+from tuning.regimes.hyperparameter_scaling_laws import HyperparameterLaw
 from tuning.vectorised import run_together
 
 METHODS = {

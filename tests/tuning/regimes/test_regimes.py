@@ -8,7 +8,7 @@ import pytest
 import raysim as rs
 from tests.tuning.fakes import EXPERIMENT, MASS, laws, parabola
 from tuning.regimes import Regimes
-from tuning.regimes.theory import theory
+from tuning.regimes.theoretical_critical_batch import theory
 
 
 def said(monkeypatch, needed, *overrides):

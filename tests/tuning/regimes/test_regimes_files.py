@@ -10,7 +10,7 @@ from typer.testing import CliRunner
 
 from raysim._experiment.storage import folder_lock
 from raysim._jobs.study.study import Study
-from raysim._tools.cli.tuning import regimes as command
+from raysim._tools.cli.sweep_and_regimes import regimes as command
 from tests.support.experiments import digits
 from tests.tuning.fakes import EXPERIMENT, laws, parabola
 from tests.tuning.parts import refused

@@ -9,7 +9,7 @@ from tests.tuning.fakes import MASS
 from tests.tuning.parts import refused, tiny
 from tests.tuning.regimes.least_squares import least_squares
 from tuning.regimes import Regimes, regimes
-from tuning.regimes.theory import theory
+from tuning.regimes.theoretical_critical_batch import theory
 
 pytestmark = pytest.mark.slow
 

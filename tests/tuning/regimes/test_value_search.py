@@ -7,8 +7,8 @@ import pytest
 from tests.tuning.fakes import curve, parabola
 from tests.tuning.parts import LR, defined, tiny
 from tuning.regimes.regimes_config import RegimesConfig
-from tuning.regimes.trials import TrialScorer
-from tuning.regimes.value_search import RoundLimit, ValueSearch
+from tuning.regimes.trial_measurements import TrialScorer
+from tuning.regimes.tune_at_each_value import RoundLimit, ValueSearch
 
 BLOCK = RegimesConfig(values=(1, 2, 4, 8), target=0.01, max_rounds=320)
 

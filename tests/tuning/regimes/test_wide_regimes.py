@@ -6,11 +6,11 @@ import pytest
 from raysim._core.placement import Placement
 from raysim._jobs.hardware_choice import JobWorkload
 from raysim._jobs.hardware_description import Hardware
-from raysim._jobs.idle_workers import advise_on_idle_workers
+from raysim._jobs.idle_worker_advice import advise_on_idle_workers
 from tests.tuning.parts import refused
 from tests.tuning.regimes.speed_up import WIDE, best_rate, read_example, time_search
+from tuning.regimes.concurrent_trials import concurrent_value_groups, search_parallelism, stage_size
 from tuning.regimes.regimes_config import read
-from tuning.regimes.stages import concurrent_value_groups, search_parallelism, stage_size
 
 BLOCK = {"values": [1, 2, 3, 4], "target": 0.1}
 SHORT = WIDE, "regimes.seeds=1", "regimes.trials=6", "regimes.values=[16, 24, 32, 48]"

@@ -18,8 +18,8 @@ import raysim as rs
 from tests.tuning.parts import LR, tiny
 from tuning.storage.run_records import Run
 from tuning.sweeps.sweep_config import parse_sweep_config
-from tuning.variants import definitions
-from tuning.variants.special_cases import link_special_cases
+from tuning.variants import build_variant_sweeps
+from tuning.variants.special_case_variants import link_special_cases
 from tuning.variants.variant_sweep import VariantSweep
 
 MOMENTUM, SECONDARY = "local.optimizer.momentum", "local.optimizer.secondary"
@@ -146,7 +146,9 @@ def tuned(problems, start, repeat, trials="auto", noise=0.05, at_once=None):
         label: tiny(seed=10 * repeat).replaced(each.changes).replaced({LR: start})
         for label, each in problems.items()
     }
-    sweep = VariantSweep("exact", definitions.define_variant_sweeps("exact", experiments, block, {}), None)
+    sweep = VariantSweep(
+        "exact", build_variant_sweeps.define_variant_sweeps("exact", experiments, block, {}), None
+    )
     for label, found in sweep.variants.items():
         assert tuple(found.definition.spaces) == problems[label].fields
 

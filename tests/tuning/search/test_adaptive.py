@@ -12,14 +12,14 @@ import torch
 from scipy.stats import qmc
 
 import raysim as rs
-from raysim._core.optimizer import Optimizer
+from raysim._core.optimizer_interface import Optimizer
 from raysim._exchange.rule import Rule
 from raysim._experiment import config
 from tests.tuning.parts import LR, defined, refused, tiny, training
 from tuning.search import spaces
-from tuning.search.adaptive import AdaptiveSearch
-from tuning.search.axes import DECADE, Axis
+from tuning.search.bayesian_optimisation import AdaptiveSearch
 from tuning.search.default_ranges import SCALES
+from tuning.search.space_to_axis import DECADE, Axis
 from tuning.search.spaces import Listed, Range
 
 OPTIMA = 10 ** np.random.default_rng(0).uniform(-1, 0, 20)

@@ -7,9 +7,9 @@ import pytest
 import raysim as rs
 from tests.tuning.parts import LR, defined, tiny
 from tuning import Sweep
-from tuning.search.stages import StagedSearch
+from tuning.search.staged_search import StagedSearch
 from tuning.storage.run_records import Run
-from tuning.variants.special_cases import link_special_cases
+from tuning.variants.special_case_variants import link_special_cases
 
 BEST = 0.3
 

@@ -10,7 +10,7 @@ from tests.tuning.parts import LR, defined, is_about_trial, tiny
 from tests.tuning.search.exact import finish_searches
 from tuning import Sweep
 from tuning.search import gaussian_process
-from tuning.search.adaptive import trial_limit
+from tuning.search.bayesian_optimisation import trial_limit
 
 FEDPROX = rs.rules.FedProx(mu=0.1)
 

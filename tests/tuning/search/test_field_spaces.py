@@ -8,7 +8,7 @@ from torch import nn
 import raysim as rs
 from tests.compatibility.sweeps.make_wrong import on_loaders
 from tests.tuning.parts import LR, TEXT, defined, refused, tiny
-from tuning.search.field_spaces import reject_ineffective_fields
+from tuning.search.typed_spaces import reject_ineffective_fields
 from tuning.sweeps.definition import SweepDefinition
 
 

@@ -7,7 +7,7 @@ import pytest
 import raysim as rs
 from tests.tuning.parts import is_about_trial, tiny
 from tuning import Sweep
-from tuning.search import adaptive, gaussian_process
+from tuning.search import bayesian_optimisation, gaussian_process
 
 pytestmark = pytest.mark.usefixtures("blank_figures")
 RULES = {"FedAvgM": rs.rules.FedAvgM(), "FedAvg": rs.rules.FedAvg()}
@@ -16,9 +16,9 @@ RULES = {"FedAvgM": rs.rules.FedAvgM(), "FedAvg": rs.rules.FedAvg()}
 def on_another_machine(monkeypatch):
     """Far more than rounding changes there, so that hardly any proposal is the same."""
     monkeypatch.setattr(gaussian_process, "LENGTH", 0.3)
-    monkeypatch.setattr(adaptive, "TOLERANCE", 0.0)
-    draws = adaptive.even_draws
-    monkeypatch.setattr(adaptive, "even_draws", lambda *given: draws(*given) ** 2)
+    monkeypatch.setattr(bayesian_optimisation, "TOLERANCE", 0.0)
+    draws = bayesian_optimisation.even_draws
+    monkeypatch.setattr(bayesian_optimisation, "even_draws", lambda *given: draws(*given) ** 2)
 
 
 def study(folder, tune, stop_after=None, rules=RULES):

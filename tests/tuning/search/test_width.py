@@ -4,17 +4,17 @@ import pytest
 
 import raysim as rs
 from raysim._core.placement import Placement
-from raysim._jobs import idle_workers
+from raysim._jobs import idle_worker_advice
 from raysim._jobs.hardware_choice import JobWorkload
 from raysim._jobs.hardware_description import Hardware
-from raysim._jobs.idle_workers import Width, advise_on_idle_workers
+from raysim._jobs.idle_worker_advice import Width, advise_on_idle_workers
 from tests.tuning.parts import LR, defined, refused
 from tests.tuning.search.test_stored_search import study, trials
 from tuning import Sweep
-from tuning.search.stages import StagedSearch
+from tuning.search.staged_search import StagedSearch
 from tuning.storage.run_records import Run
-from tuning.storage.sweep_yaml import to_yaml
-from tuning.sweeps.sweep_work import OpenSweep, group_for_vectorising
+from tuning.storage.write_sweep_yaml import to_yaml
+from tuning.sweeps.running_sweep_state import OpenSweep, group_for_vectorising
 
 pytestmark = pytest.mark.usefixtures("blank_figures")
 
@@ -109,7 +109,7 @@ def test_a_search_that_is_widened_keeps_its_trials(tmp_path):
     ],
 )
 def test_a_mostly_idle_job_says_what_to_write(widths, cores, concurrent, advised, monkeypatch):
-    monkeypatch.setattr(idle_workers, "usable_cores", lambda: cores)
+    monkeypatch.setattr(idle_worker_advice, "usable_cores", lambda: cores)
     job = JobWorkload(Placement(), [], runs=9, concurrent=concurrent)
     hardware = Hardware(most=min(9, concurrent or cores), is_local=True)
     lines = advise_on_idle_workers(widths, job, hardware)

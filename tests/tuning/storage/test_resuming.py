@@ -10,7 +10,7 @@ import raysim as rs
 import tuning
 from tests.support.commands import call
 from tests.tuning.parts import LR, TEXT, defined, refused, tiny
-from tuning.search.stages import StagedSearch
+from tuning.search.staged_search import StagedSearch
 from tuning.storage import resuming
 from tuning.storage.run_records import Run
 from tuning.storage.sweep_folder import NEXT, SHORTER, Folder, sweep_text_digest

@@ -10,8 +10,8 @@ import raysim as rs
 import tuning
 from tests.tuning.parts import LR, refused, tiny
 from tuning.results import table
-from tuning.results.verdict import Verdict
-from tuning.storage.sweep_outline import SweepOutline, read_sweep
+from tuning.results.caveats import Verdict
+from tuning.storage.sweep_metadata import SweepOutline, read_sweep
 from tuning.sweep import Sweep
 
 

@@ -9,7 +9,7 @@ import raysim as rs
 from raysim.tuning import VariantSweep, sweep
 from tests.support.commands import call
 from tests.tuning.parts import LR, Brittle, refused, tiny, training
-from tuning.variants.figure import best_so_far
+from tuning.variants.best_by_trials_figure import best_so_far
 
 pytestmark = pytest.mark.usefixtures("blank_figures")
 TEXT = """

@@ -10,7 +10,7 @@ from raysim._tools.planning.virtual_clock import VirtualRunner
 from tests.jobs.test_any_order import Rounds, on_late_workers, require_same
 from tests.tuning.parts import LR, Brittle, tiny, training
 from tuning.vectorised import run_together
-from tuning.vectorised.stack_runs import PlannedRun, RunResultSink, run_vectorised_group
+from tuning.vectorised.run_stack_with_fallback import PlannedRun, RunResultSink, run_vectorised_group
 
 pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("blank_figures")]  # the loops must be compiled
 FUSED = tiny(

@@ -17,8 +17,12 @@ import torch
 from torch import Tensor, nn
 
 from raysim._clients.neural_network import torch_generator
-from raysim._clients.neural_network.checks.errors import equal, nested_tensors, record_layer_calls
-from raysim._clients.neural_network.copying import mode_switch_uses_weights
+from raysim._clients.neural_network.checks.explain_layer_errors import (
+    equal,
+    nested_tensors,
+    record_layer_calls,
+)
+from raysim._clients.neural_network.copy_network import mode_switch_uses_weights
 from raysim._clients.neural_network.functional_call import (
     EVALUATION,
     HALF,
@@ -26,8 +30,8 @@ from raysim._clients.neural_network.functional_call import (
     get_parameter_or_buffer,
     select_logits,
 )
-from raysim._clients.neural_network.packed_inputs import network_call_arguments
-from raysim._clients.neural_network.random_functions import KeyedRandomness, StreamDropout
+from raysim._clients.neural_network.keyed_random_functions import KeyedRandomness, StreamDropout
+from raysim._clients.neural_network.pack_multiple_inputs import network_call_arguments
 from raysim._clients.neural_network.train_eval_modes import enter_train_mode
 from raysim._core import streams
 

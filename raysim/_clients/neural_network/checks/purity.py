@@ -5,7 +5,7 @@ call to call, draw random numbers only from a client's key, and compute each exa
 
 ``NetworkTrial`` runs a network on a few examples (about fifteen passes). ``find_facts`` determines how to call it,
 ``check`` raises an error for a network that depends on anything else, and names the layer. Such a network trains in
-plain copies (``preparation/network_choice.py``). What a few examples do not show is left to ``_coordinator/audit``.
+plain copies (``preparation/network_call_mode.py``). What a few examples do not show is left to ``_coordinator/audit``.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ import torch
 from torch import Tensor, nn
 
 from raysim._clients.neural_network import torch_generator
-from raysim._clients.neural_network.checks.errors import (
+from raysim._clients.neural_network.checks.explain_layer_errors import (
     describe_first_layer,
     drop_first_examples,
     equal,
@@ -35,7 +35,7 @@ from raysim._clients.neural_network.checks.errors import (
     record_layer_calls,
 )
 from raysim._clients.neural_network.functional_call import NetworkFacts, NetworkFunction, perturbed_parameters
-from raysim._clients.neural_network.random_functions import KeyedRandomness
+from raysim._clients.neural_network.keyed_random_functions import KeyedRandomness
 from raysim._core import streams
 from raysim._core.plugin import ConfigError
 from raysim._core.warning_categories import ResultWarning

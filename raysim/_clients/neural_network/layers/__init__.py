@@ -1,11 +1,11 @@
 """Other ways to compute torch's layers: under ``vmap``, for padded batches, and on CPUs and GPUs.
 
-before_dropout.py        features without the dropout before the head
-function_overrides.py    replaces some of torch's functions during a call
-cuda_to_cpu.py           runs code on the CPU although it names a GPU
-cpu_layers.py            faster ways to compute some layers on a CPU
-masked_normalisation.py  batch normalisation that ignores padding
-stacked_functions.py     replacements for functions that ``vmap`` cannot batch
-stacked_attention.py     attention, vectorised over clients
-recurrent.py             recurrent layers on a GPU, and vectorised over clients
+values_before_dropout.py  features without the dropout before the head
+function_overrides.py     replaces some of torch's functions during a call
+cuda_to_cpu.py            runs code on the CPU although it names a GPU
+fast_cpu_layers.py        faster ways to compute some layers on a CPU
+masked_batch_norm.py      batch normalisation that ignores padding
+vmap_replacements.py      replacements for functions that ``vmap`` cannot batch
+vmap_attention.py         attention, vectorised over clients
+recurrent.py              recurrent layers on a GPU, and vectorised over clients
 """

@@ -13,9 +13,9 @@ from typing import Any
 
 import numpy as np
 
-from raysim._clients.neural_network.tracing.stages import Activation
+from raysim._clients.neural_network.tracing.layer_descriptions import Activation
 from raysim._clients.numba_kernels.compile import LazyCompiledFunction, inlined
-from raysim._clients.numba_kernels.exponential import exp32, expm1
+from raysim._clients.numba_kernels.exp_and_log import exp32, expm1
 from raysim._clients.numba_kernels.forward_backward import example_buffer_view, kernel, record
 from raysim._clients.numba_kernels.program_builder import Buffer, ProgramBuilder
 

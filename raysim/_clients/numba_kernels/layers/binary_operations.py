@@ -7,8 +7,8 @@ from __future__ import annotations
 
 import numpy as np
 
-from raysim._clients.neural_network.tracing.stages import BinaryOpStage
-from raysim._clients.numba_kernels.arrays import clear, doubles_at, numbers_at, positions_at
+from raysim._clients.neural_network.tracing.layer_descriptions import BinaryOpStage
+from raysim._clients.numba_kernels.array_views import clear, doubles_at, numbers_at, positions_at
 from raysim._clients.numba_kernels.compile import inlined
 from raysim._clients.numba_kernels.forward_backward import (
     add_gradient,

@@ -7,8 +7,8 @@ from typing import Any
 
 import numpy as np
 
-from raysim._clients.neural_network.tracing.stages import NONE, Concatenation, Gather
-from raysim._clients.numba_kernels.arrays import clear, positions_at
+from raysim._clients.neural_network.tracing.layer_descriptions import NONE, Concatenation, Gather
+from raysim._clients.numba_kernels.array_views import clear, positions_at
 from raysim._clients.numba_kernels.compile import inner
 from raysim._clients.numba_kernels.forward_backward import example_buffer_view, kernel, record
 from raysim._clients.numba_kernels.program_builder import ActivationLayout, ProgramBuilder, channels_last

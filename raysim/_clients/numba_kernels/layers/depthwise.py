@@ -10,9 +10,9 @@ from typing import Any
 import numpy as np
 from numba import int64
 
-from raysim._clients.neural_network.tracing.stages import NONE, Convolution
+from raysim._clients.neural_network.tracing.layer_descriptions import NONE, Convolution
 from raysim._clients.numba_kernels import tiled_matmul
-from raysim._clients.numba_kernels.arrays import clear, integers_at, numbers_at
+from raysim._clients.numba_kernels.array_views import clear, integers_at, numbers_at
 from raysim._clients.numba_kernels.compile import compile_without_inlining, inner
 from raysim._clients.numba_kernels.forward_backward import (
     add_gradient,

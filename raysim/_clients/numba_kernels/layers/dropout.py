@@ -6,8 +6,8 @@ import math
 
 import numpy as np
 
-from raysim._clients.neural_network.tracing.stages import Dropout
-from raysim._clients.numba_kernels.arrays import integers_at, positions_at
+from raysim._clients.neural_network.tracing.layer_descriptions import Dropout
+from raysim._clients.numba_kernels.array_views import integers_at, positions_at
 from raysim._clients.numba_kernels.compile import inner
 from raysim._clients.numba_kernels.forward_backward import example_buffer_view, kernel, record
 from raysim._clients.numba_kernels.layers.activations import activation_backward

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import numpy as np
 
-from raysim._clients.neural_network.tracing.stages import Embedding
-from raysim._clients.numba_kernels.arrays import numbers_at
+from raysim._clients.neural_network.tracing.layer_descriptions import Embedding
+from raysim._clients.numba_kernels.array_views import numbers_at
 from raysim._clients.numba_kernels.forward_backward import (
     example_buffer_view,
     kernel,

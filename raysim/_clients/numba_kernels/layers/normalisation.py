@@ -8,8 +8,8 @@ from __future__ import annotations
 
 import numpy as np
 
-from raysim._clients.neural_network.tracing.stages import NONE, Normalisation
-from raysim._clients.numba_kernels.arrays import doubles_at, numbers_at
+from raysim._clients.neural_network.tracing.layer_descriptions import NONE, Normalisation
+from raysim._clients.numba_kernels.array_views import doubles_at, numbers_at
 from raysim._clients.numba_kernels.compile import inlined, inner
 from raysim._clients.numba_kernels.forward_backward import (
     add_gradient,

@@ -6,9 +6,9 @@ from typing import Any
 
 import numpy as np
 
-from raysim._clients.neural_network.tracing.stages import NONE, Pooling
+from raysim._clients.neural_network.tracing.layer_descriptions import NONE, Pooling
 from raysim._clients.numba_kernels import tiled_matmul
-from raysim._clients.numba_kernels.arrays import integers_at, positions_at
+from raysim._clients.numba_kernels.array_views import integers_at, positions_at
 from raysim._clients.numba_kernels.compile import inner
 from raysim._clients.numba_kernels.forward_backward import (
     example_address,

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import numpy as np
 
-from raysim._clients.neural_network.tracing.stages import Softmax
-from raysim._clients.numba_kernels.exponential import exp, log
+from raysim._clients.neural_network.tracing.layer_descriptions import Softmax
+from raysim._clients.numba_kernels.exp_and_log import exp, log
 from raysim._clients.numba_kernels.forward_backward import example_buffer_view, kernel, record
 from raysim._clients.numba_kernels.program_builder import Buffer, ProgramBuilder
 

@@ -8,10 +8,15 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
-from raysim._core.files.tables.decoding import UNDECODED, UNREADABLE, decoded_lines, detect_file_encoding
+from raysim._core.files.tables.column_type_inference import TextTable
+from raysim._core.files.tables.decompress_and_decode import (
+    UNDECODED,
+    UNREADABLE,
+    decoded_lines,
+    detect_file_encoding,
+)
 from raysim._core.files.tables.dialect import CsvFormat, Record
-from raysim._core.files.tables.sources import ReadProgress
-from raysim._core.files.tables.text_tables import TextTable
+from raysim._core.files.tables.parquet_and_dataframes import ReadProgress
 from raysim._core.plugin import DataError
 
 _ATTRIBUTE = re.compile(r"""\s*@attribute\s+('.*?'|".*?"|[^\s{]+)\s*(.*?)\s*""", re.IGNORECASE)

@@ -12,7 +12,8 @@ from pathlib import Path
 
 import pyarrow as pa
 
-from raysim._core.files.tables.decoding import (
+from raysim._core.files.tables.column_type_inference import TextTable
+from raysim._core.files.tables.decompress_and_decode import (
     BLOCK,
     UNDECODED,
     UNREADABLE,
@@ -33,9 +34,8 @@ from raysim._core.files.tables.dialect import (
 )
 from raysim._core.files.tables.header_detection import is_data_row
 from raysim._core.files.tables.number_parsing import is_number
-from raysim._core.files.tables.sources import ReadProgress
+from raysim._core.files.tables.parquet_and_dataframes import ReadProgress
 from raysim._core.files.tables.table_errors import TableError
-from raysim._core.files.tables.text_tables import TextTable
 from raysim._core.plugin import DataError
 from raysim._core.warning_categories import DataWarning
 

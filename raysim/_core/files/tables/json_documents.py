@@ -7,7 +7,7 @@ import re
 from collections.abc import Iterator
 from typing import Any
 
-from raysim._core.files.tables.decoding import UNDECODED
+from raysim._core.files.tables.decompress_and_decode import UNDECODED
 from raysim._core.files.tables.header_detection import is_data_row
 from raysim._core.files.tables.json_lines import JsonLines
 from raysim._core.files.tables.name_matching import find_name_index

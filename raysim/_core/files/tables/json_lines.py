@@ -10,11 +10,16 @@ from typing import Any
 
 import pyarrow as pa
 
-from raysim._core.files.tables.decoding import UNDECODED, UNREADABLE, decoded_lines, detect_file_encoding
+from raysim._core.files.tables.column_type_inference import TextTable
+from raysim._core.files.tables.decompress_and_decode import (
+    UNDECODED,
+    UNREADABLE,
+    decoded_lines,
+    detect_file_encoding,
+)
 from raysim._core.files.tables.dialect import CsvFormat, Record
-from raysim._core.files.tables.sources import ReadProgress
+from raysim._core.files.tables.parquet_and_dataframes import ReadProgress
 from raysim._core.files.tables.table_errors import ColumnProblem
-from raysim._core.files.tables.text_tables import TextTable
 from raysim._core.plugin import DataError
 
 _DEEPEST = 10  # levels of nesting that become columns

@@ -11,9 +11,9 @@ from typing import Any
 import numpy as np
 import pyarrow as pa
 
-from raysim._core.files.tables.decoding import UNREADABLE, decoded_lines, detect_file_encoding
+from raysim._core.files.tables.decompress_and_decode import UNREADABLE, decoded_lines, detect_file_encoding
 from raysim._core.files.tables.number_parsing import EXACT
-from raysim._core.files.tables.sources import ReadProgress, TableSource
+from raysim._core.files.tables.parquet_and_dataframes import ReadProgress, TableSource
 from raysim._core.plugin import DataError
 
 MOST_FEATURES = 10_000

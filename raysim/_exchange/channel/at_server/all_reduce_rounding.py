@@ -13,8 +13,8 @@ import torch
 from torch import Tensor
 
 from raysim._core import streams
-from raysim._exchange.channel.sender import Sender
-from raysim._exchange.channel.transforms import Compressor
+from raysim._exchange.channel.sender_state import Sender
+from raysim._exchange.channel.transform_base_classes import Compressor
 
 
 class Encoded(NamedTuple):

@@ -18,8 +18,8 @@ import math
 import torch
 from torch import Tensor
 
-from raysim._core.server import Server
-from raysim._exchange.channel.exchange import Partial
+from raysim._core.server_state import Server
+from raysim._exchange.channel.requests_and_replies import Partial
 
 FEW = 1024  # columns by which a model is recognised
 

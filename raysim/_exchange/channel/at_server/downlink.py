@@ -13,21 +13,21 @@ import torch
 from torch import Tensor
 
 from raysim._clients.broadcast_table import Table
-from raysim._clients.round_plan import RoundPlan
-from raysim._clients.rows.neighbours import SentRows
+from raysim._clients.client_blocks import RoundPlan
+from raysim._clients.rows.neighbour_rows import SentRows
 from raysim._core import streams
-from raysim._core.server import ServerState
+from raysim._core.server_state import ServerState
 from raysim._core.warning_categories import UnusedFieldWarning
-from raysim._exchange.channel.at_server.by_client_kind import (
+from raysim._exchange.channel.at_server.split_exchange_by_network import (
     PerKindValues,
     has_model_width,
     slice_to_client_kind,
 )
-from raysim._exchange.channel.channel import Channel, Message
 from raysim._exchange.channel.client_uplink import is_significant_size
-from raysim._exchange.channel.encoding import FLOAT
-from raysim._exchange.channel.sender import Sender, name_with_repeat_suffix
-from raysim._exchange.channel.transforms import Compressor
+from raysim._exchange.channel.message_bit_packing import FLOAT
+from raysim._exchange.channel.sender_state import Sender, name_with_repeat_suffix
+from raysim._exchange.channel.transform_base_classes import Compressor
+from raysim._exchange.channel.transform_pipeline import Channel, Message
 
 
 class Downlink:

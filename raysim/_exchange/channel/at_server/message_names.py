@@ -11,7 +11,7 @@ from typing import Any
 import torch
 from torch import Tensor
 
-from raysim._exchange.channel.exchange import name_of
+from raysim._exchange.channel.requests_and_replies import name_of
 
 _PLAIN = (bool, int, float, str, bytes, type(None))
 

@@ -10,18 +10,18 @@ from typing import Any
 import torch
 from torch import Tensor
 
-from raysim._clients.hardware import global_generators
+from raysim._clients.hardware import global_random_generators
 from raysim._clients.hardware.out_of_memory_retry import is_out_of_memory
-from raysim._clients.neural_network.tensors import move_tensors
+from raysim._clients.neural_network.array_to_tensor import move_tensors
 from raysim._clients.public_examples import PublicExamples, public_examples
 from raysim._clients.row_layout import Layout
 from raysim._clients.user_training.client_modules import ClientModuleFactory
 from raysim._clients.worker import ClientWorker
 from raysim._core import streams
-from raysim._core.gpu_arithmetic import gpu_arithmetic
+from raysim._core.gpu_precision_settings import gpu_arithmetic
 from raysim._core.interfaces import Dataset
 from raysim._core.plugin import ConfigError
-from raysim._exchange.channel.at_server.server_model import ServerModel
+from raysim._exchange.channel.at_server.server_side_network import ServerModel
 
 NO_ROOM = "The GPU has no room for the server's training, which takes place on the CPU."
 
@@ -116,7 +116,7 @@ def run_server_work_on_gpu(
     try:
         with (
             gpu_arithmetic(worker.device, worker.arithmetic),
-            global_generators.seed_generators_inside(side.key("on the GPU")),
+            global_random_generators.seed_generators_inside(side.key("on the GPU")),
             torch.enable_grad(),
         ):
             return move_tensors(function(side, *values), torch.device("cpu")), progress, counted

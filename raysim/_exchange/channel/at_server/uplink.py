@@ -12,25 +12,25 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from raysim._clients.round_plan import RoundPlan
+from raysim._clients.client_blocks import RoundPlan
 from raysim._core import streams
-from raysim._core.common.norms import SHORT, UNIT
+from raysim._core.common.safe_norms import SHORT, UNIT
 from raysim._core.machine.portable_kernels import square_root
 from raysim._core.plugin import ConfigError
-from raysim._core.server import ServerState
+from raysim._core.server_state import ServerState
 from raysim._core.traits import get_component_trait
 from raysim._exchange.channel.at_server.downlink import Downlink
-from raysim._exchange.channel.channel import Channel
 from raysim._exchange.channel.client_uplink import warn_transforms_skipped
-from raysim._exchange.channel.encoding import FLOAT
-from raysim._exchange.channel.exchange import Partial, UplinkStage
+from raysim._exchange.channel.message_bit_packing import FLOAT
 from raysim._exchange.channel.privacy_read_tracking import EPSILON, WatchedReports, epsilons_voided_by_report
+from raysim._exchange.channel.requests_and_replies import Partial, UplinkStage
 from raysim._exchange.channel.round_ledger import RoundLedger
-from raysim._exchange.channel.sender import hostile_ids
-from raysim._exchange.channel.server_context import ServerContext
+from raysim._exchange.channel.sender_state import hostile_ids
 from raysim._exchange.channel.sign_abstention import with_default_abstention
 from raysim._exchange.channel.sparse_mean import OverSenders
-from raysim._exchange.channel.transforms import Attack, Compressor, Transform
+from raysim._exchange.channel.transform_base_classes import Attack, Compressor, Transform
+from raysim._exchange.channel.transform_pipeline import Channel
+from raysim._exchange.channel.transform_server_context import ServerContext
 
 Watch = Callable[[np.ndarray, float], tuple[Tensor, ...]]
 """(weight_C, squares) -> weighted means of the parts that clients are about to send; see ``honest_rows``."""

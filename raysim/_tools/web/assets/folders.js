@@ -51,7 +51,7 @@ export function isFolded(run, folder) {
 const UNRANKED = {rank: undefined, score: undefined};
 const places = new WeakMap(); // by the order of a sweep
 
-/** A trial's rank in its sweep, from 1, and its score, of which less is better. See _tools/web/index/sweep_order.py. */
+/** A trial's rank in its sweep, from 1, and its score, of which less is better. See _tools/web/index/configuration_order.py. */
 export function placeOf(run) {
   const order = run.kind === "trial" && server.folders[run.folder]?.order;
   if (!order) return UNRANKED;

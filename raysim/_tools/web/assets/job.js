@@ -1,4 +1,4 @@
-// The page of a job. It draws _report/job_progress.py and _report/job_report.py, and computes no results.
+// The page of a job. It draws _report/job_progress_data.py and _report/job_report_data.py, and computes no results.
 
 import {Link, view} from "./address.js";
 import {get} from "./asking.js";

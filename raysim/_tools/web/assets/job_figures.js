@@ -1,4 +1,4 @@
-// The figures of a job's report; see _report/charts.py.
+// The figures of a job's report; see _report/chart_data.py.
 
 import {show, view} from "./address.js";
 import {Card, Legend} from "./card.js";

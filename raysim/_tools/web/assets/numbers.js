@@ -1,4 +1,4 @@
-// Format numbers as `raysim/_report/units.py` does in the terminal.
+// Format numbers as `raysim/_report/column_formatting.py` does in the terminal.
 
 const DASH = "–";
 const WHOLE = new Intl.NumberFormat("en", {maximumFractionDigits: 0}); // slow to create

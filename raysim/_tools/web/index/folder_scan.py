@@ -16,7 +16,7 @@ from typing import Literal, Protocol
 from raysim._core.plugin import ConfigError
 from raysim._experiment.storage.file_io import Storage, is_url
 from raysim._experiment.storage.report_files import DATA as REPORT
-from raysim._report.job_progress import FILE as PROGRESS
+from raysim._report.job_progress_data import FILE as PROGRESS
 
 Kind = Literal["run", "sweep", "regimes", "variants", "job"]
 VARIANT, VARIANTS = "study_variant.json", "variants.json"

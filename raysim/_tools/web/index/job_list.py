@@ -9,8 +9,8 @@ from collections import Counter
 from collections.abc import Mapping
 from typing import Any
 
-from raysim._report.job_progress import JobProgress
-from raysim._report.job_report import MARK
+from raysim._report.job_progress_data import JobProgress
+from raysim._report.job_report_data import MARK
 from raysim._tools.web.index.folder_scan import (
     OUTLINE,
     PROGRESS,

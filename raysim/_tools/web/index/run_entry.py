@@ -9,15 +9,15 @@ from pathlib import Path
 from typing import Any, Literal
 
 from raysim._core.plugin import ConfigError
-from raysim._experiment.config.fields import flat, label
+from raysim._experiment.config.list_fields import flat, label
 from raysim._experiment.config.yaml_text import read_yaml
 from raysim._experiment.storage import manifest
 from raysim._experiment.storage.file_io import is_url
 from raysim._experiment.storage.folder_lock import gone
 from raysim._report.headline_metric import is_ranked_by_client_metric
+from raysim._tools.web.index.configuration_order import SweepOrder
 from raysim._tools.web.index.folder_scan import VARIANT, VARIANTS, FolderScanner, ScannedFolder
 from raysim._tools.web.index.metrics_log import MetricsLog
-from raysim._tools.web.index.sweep_order import SweepOrder
 
 Config = dict[str, Any]
 """An experiment by dotted path: ``rule`` is the name of its rule, ``rule.server.lr`` a field."""

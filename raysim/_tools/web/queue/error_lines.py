@@ -7,7 +7,7 @@ from collections.abc import Iterator
 
 import yaml
 
-from raysim._clients.execution import Execution
+from raysim._clients.backend_choice import Execution
 from raysim._experiment.config.yaml_text import LOADERS
 
 _OF_READER = re.compile(r"The experiment[^:]*: line (\d+), column \d+: ")

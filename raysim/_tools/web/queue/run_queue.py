@@ -28,12 +28,12 @@ from typing import Annotated, Any
 
 from pydantic import BaseModel, ConfigDict, Field
 
-from raysim._core.files.folder_names import command
+from raysim._core.files.check_folder_names import command
 from raysim._core.files.locks import lock_file
-from raysim._core.machine.cores import cores as available_cores
+from raysim._core.machine.usable_cores import cores as available_cores
 from raysim._core.plugin import ConfigError
 from raysim._tools.web.queue.untrusted_yaml import NAME
-from raysim._tools.web.root_paths import resolve_below_root
+from raysim._tools.web.safe_paths import resolve_below_root
 
 FOLDER = ".raysim-queue"
 TEXT = f"{NAME}.yaml"  # the file's name becomes the name of an experiment without one

@@ -15,10 +15,10 @@ from collections.abc import Iterator
 from pathlib import Path, PurePosixPath
 from typing import TYPE_CHECKING, Any
 
-from raysim._core.files.folder_names import command
+from raysim._core.files.check_folder_names import command
 from raysim._core.plugin import ConfigError, Plugin
 from raysim._tools.web.queue.error_lines import find_error_line
-from raysim._tools.web.root_paths import resolve_below_root
+from raysim._tools.web.safe_paths import resolve_below_root
 
 if TYPE_CHECKING:
     from raysim._experiment.simulation import Simulation
@@ -50,7 +50,7 @@ def confine_to_folder(root: Path | None) -> Iterator[None]:
     Args:
         root: the served folder, without symbolic links; None for a run elsewhere, which can use relative paths only.
     """
-    from raysim._core.files.file_paths import enforce_path_rule
+    from raysim._core.files.path_fields import enforce_path_rule
     from raysim._core.user_code.import_paths import forbid_user_imports
 
     with forbid_user_imports(_CODE), enforce_path_rule(functools.partial(_require_path_below_root, root)):
@@ -150,7 +150,7 @@ def _require_path_below_root(root: Path | None, path: str) -> str:
     Raises:
         ValueError: the path leaves the folder; the message describes the allowed paths.
     """
-    from raysim._core.files.file_paths import matching_paths
+    from raysim._core.files.path_fields import matching_paths
 
     plain = PurePosixPath(path)
     if plain.parts.count("**") > 1:  # the number of matches would explode

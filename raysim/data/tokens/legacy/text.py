@@ -14,14 +14,14 @@ from collections.abc import Callable
 
 import numpy as np
 
-from raysim._core.files.folder_names import expand_user_path
+from raysim._core.files.check_folder_names import expand_user_path
 from raysim._core.files.read_on_driver import runs_on_driver
-from raysim._core.files.text_files import decode_text
+from raysim._core.files.unicode_decoding import decode_text
 from raysim._core.interfaces import Data, Dataset
 from raysim._core.losses import CrossEntropy
-from raysim.data.common.spelling import unify_spelling
+from raysim.data.common.normalise_spelling import unify_spelling
 from raysim.data.text import Text
-from raysim.data.tokens.token_rows import windows
+from raysim.data.tokens.texts_to_token_rows import windows
 
 FAULTS = "a byte order mark, speakers' names, or headings that were taken for speakers"
 

@@ -10,7 +10,7 @@ from torch import nn
 from torch.nn import functional as F
 
 import raysim as rs
-from raysim._clients.neural_network.checks.trial_step import check_and_wrap_network
+from raysim._clients.neural_network.checks.trial_training_step import check_and_wrap_network
 from raysim._clients.worker import ClientError
 from raysim._coordinator.launch import resume
 from raysim._core.interfaces import Dataset, Loss

@@ -12,7 +12,7 @@ from torch.utils.checkpoint import checkpoint
 
 import raysim as rs
 from raysim._clients.neural_network import torch_generator
-from raysim._clients.neural_network.checks import trial_step
+from raysim._clients.neural_network.checks import trial_training_step
 from raysim._clients.neural_network.functional_call import NetworkFunction
 from raysim._core import streams
 from raysim._core.losses import CrossEntropy
@@ -344,14 +344,16 @@ def test_dropout_outside_training_warns_and_is_reproducible():
 def test_the_users_network_does_not_change():
     net = Net(lambda self, h: F.dropout(h, 0.5, self.training), drop=nn.Dropout(0.1))
     before = {name: t.clone() for name, t in net.state_dict().items()}
-    trial_step.check_and_wrap_network(net, data().load())
+    trial_training_step.check_and_wrap_network(net, data().load())
     assert net.training
     assert type(net.drop) is nn.Dropout
     assert all(torch.equal(t, before[name]) for name, t in net.state_dict().items())
 
 
 def test_one_example_is_enough():
-    network = trial_step.check_and_wrap_network(RIGHT["functional dropout"](), data(X[:1], Y[:1]).load())
+    network = trial_training_step.check_and_wrap_network(
+        RIGHT["functional dropout"](), data(X[:1], Y[:1]).load()
+    )
     assert network.facts.draws == (0,)
 
 
@@ -359,7 +361,7 @@ def test_a_resumed_run_is_not_proved_again(tmp_path, monkeypatch):
     sim = run(RIGHT["encoder, sequence first"]).simulation
     expected = sim.run(None)
     sim.replaced(rounds=2).run(tmp_path / "run")
-    monkeypatch.setattr(trial_step, "NetworkTrial", lambda *_: pytest.fail("proved again"))
+    monkeypatch.setattr(trial_training_step, "NetworkTrial", lambda *_: pytest.fail("proved again"))
     assert torch.equal(rs.resume(tmp_path / "run", sim).x_P, expected.x_P)
 
 
@@ -399,4 +401,4 @@ def test_the_proof_is_cheap(model, digits, seconds):
     dataset = (digits or rs.data.Arrays(x, np.arange(12) % 10, x, np.arange(12) % 10)).load()
     with torch_generator.seeded(torch.tensor(0)):
         net = model.build(dataset)
-    assert can_end_within(seconds, lambda: trial_step.check_and_wrap_network(net, dataset))
+    assert can_end_within(seconds, lambda: trial_training_step.check_and_wrap_network(net, dataset))

@@ -4,9 +4,9 @@ import pytest
 import torch
 from torch import nn
 
-from raysim._clients.neural_network.checks.trial_step import check_and_wrap_network
+from raysim._clients.neural_network.checks.trial_training_step import check_and_wrap_network
 from raysim._clients.neural_network.functional_call import NetworkFacts
-from raysim._clients.neural_network.layers.cpu_layers import CpuLayers
+from raysim._clients.neural_network.layers.fast_cpu_layers import CpuLayers
 from raysim._core.interfaces import Dataset
 from raysim._core.losses import CrossEntropy
 from tests.support.plain import Calling, assert_as_in_torch

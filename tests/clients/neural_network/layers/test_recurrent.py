@@ -6,7 +6,7 @@ from torch import nn
 from torch.func import functional_call, grad, vmap
 
 from raysim._clients.neural_network.layers.function_overrides import ReplacedFunctions
-from raysim._clients.neural_network.layers.stacked_functions import CELLS, LAYERS
+from raysim._clients.neural_network.layers.vmap_replacements import CELLS, LAYERS
 
 C, B, T, F, H = 3, 2, 5, 3, 4
 FLOAT = {"dtype": torch.float64}

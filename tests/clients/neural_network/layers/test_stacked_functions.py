@@ -9,7 +9,7 @@ from torch.func import functional_call, grad, vmap
 from torch.nn import functional as F
 
 from raysim._clients.neural_network.layers.function_overrides import ReplacedFunctions
-from raysim._clients.neural_network.layers.stacked_functions import OTHERS, stackable
+from raysim._clients.neural_network.layers.vmap_replacements import OTHERS, stackable
 
 C, B, H, L, S, E = 3, 2, 4, 5, 6, 8
 FLOAT = {"dtype": torch.float64}

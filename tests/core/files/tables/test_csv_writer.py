@@ -12,7 +12,7 @@ import pytest
 
 import raysim as rs
 from raysim._core.files.tables import csv_writer
-from raysim.data.tables import exported_script, prediction_rows
+from raysim.data.tables import append_predictions, exported_script
 
 ROOT = Path(__file__).parents[4]
 MARKED = [
@@ -71,9 +71,11 @@ def test_nothing_else_writes_tables():
     patterns = ("raysim/**/*.py", "tuning/**/*.py", "raysim/_tools/web/assets/*.js")
     texts = {file: file.read_text("utf-8") for pattern in patterns for file in ROOT.glob(pattern)}
     found = {file.relative_to(ROOT).as_posix() for file, text in texts.items() if re.search(writers, text)}
-    benchmark = "raysim/_tools/bench/start.py"  # a temporary input of numbers
-    reader = "raysim/_core/files/tables/text_tables.py"  # hands cells to pyarrow, in memory
-    found.remove("raysim/_core/user_code/saved_variables.py")  # looks for such names in the user's code
+    benchmark = "raysim/_tools/bench/startup_timing.py"  # a temporary input of numbers
+    reader = "raysim/_core/files/tables/column_type_inference.py"  # hands cells to pyarrow, in memory
+    found.remove(
+        "raysim/_core/user_code/save_and_restore_variables.py"
+    )  # looks for such names in the user's code
     assert found == {
         reader,
         "raysim/_core/files/tables/csv_writer.py",
@@ -117,5 +119,5 @@ def test_an_exported_model_takes_any_names_and_labels(tmp_path, capsys):
 
 def test_predictions_overwrite_no_column():
     rows = pd.DataFrame({"predicted y": [1], "predicted y_": [2]})
-    found = prediction_rows.with_predictions(rows, np.array([3]), {"column": "y"})
+    found = append_predictions.with_predictions(rows, np.array([3]), {"column": "y"})
     assert list(found.iloc[0].items()) == [("predicted y__", 1), ("predicted y_", 2), ("predicted y", 3)]

@@ -8,11 +8,11 @@ import pandas as pd
 import pytest
 
 import raysim as rs
-from raysim._core.files.tables.columns import read_categorical_column, read_typed_column
+from raysim._core.files.tables.column_arrays import read_categorical_column, read_typed_column
 from raysim._core.files.tables.dialect import CsvFormat
-from raysim._core.files.tables.rows import Rows
-from raysim._core.files.tables.sources import ReadProgress
-from raysim.data.tables.rows import open_sources
+from raysim._core.files.tables.joined_rows import Rows
+from raysim._core.files.tables.parquet_and_dataframes import ReadProgress
+from raysim.data.tables.resolve_files_and_columns import open_sources
 from tests.core.files.tables.written_forms import json_lines, saved, workbook
 
 IDS = [1234567890123456789, 1234567890123456790, 1987654321098765432]

@@ -1,0 +1,137 @@
+"""Gradients of a rule's loss for all clients at once, and the choice of the backend that computes such a loss."""
+
+from __future__ import annotations
+
+import warnings
+from collections.abc import Iterator
+from typing import ClassVar
+
+import torch
+from torch import Tensor
+from torch.func import vmap
+
+from raysim._clients.backends.backend import Backend
+from raysim._clients.backends.client_loop import Loop
+from raysim._clients.backends.stacked_vmap import Stacked
+from raysim._clients.hardware.out_of_memory_retry import is_out_of_memory
+from raysim._clients.neural_network.layers.vmap_replacements import stackable
+from raysim._clients.neural_network.stacked_minibatch import Batch
+from raysim._clients.rule_defined_loss import BlockLoss
+
+FEWEST = 4
+"""Clients from which a stack is faster than a loop on a CPU."""
+LARGE = 1 << 16
+"""Parameters of a perceptron from which a loop is faster on a CPU, since one client stays in the cache."""
+
+
+def backend_for_rule_loss(backend: Backend, clients: int) -> Backend:
+    """Return the backend that computes a rule's loss, since those without autograd know only their built-in loss."""
+    if isinstance(backend, Loop):
+        return backend
+    network = backend.network
+    pays = network.device.type != "cpu" or (clients >= FEWEST and network.P < LARGE)
+    if isinstance(backend, Stacked) or (network.chain and pays):
+        return StackedLoss(network, backend.objective)
+    return Loop(network, backend.objective)
+
+
+class StackedLoss(Loop):
+    """Stacks the clients whose batches have the same size, so that a rule's function never sees padding.
+
+    On a GPU, a function that is ``per_example`` gets the padded batches of all clients instead.
+    A function that ``vmap`` cannot run, such as one that branches on its batch, runs client by client.
+    """
+
+    stacks: ClassVar[bool] = True
+    fast_features = frozenset()
+
+    def rule_gradient(self, x_CP: Tensor, batch: Batch, loss: BlockLoss) -> tuple[Tensor, Tensor]:
+        """See ``Gradients``."""
+        if loss.observed.stacks:
+            try:
+                with warnings.catch_warnings():
+                    warnings.filterwarnings("ignore", ".*performance drop")
+                    return self.network.strictly(self._vectorised_loss_and_gradient, x_CP, batch, loss)
+            except Exception as error:  # the loop raises it again if the function itself is wrong
+                if is_out_of_memory(error):
+                    raise
+                loss.observed.stacks = False
+        return super().rule_gradient(x_CP, batch, loss)
+
+    def rule_value(self, x_CP: Tensor, batch: Batch, loss: BlockLoss) -> Tensor:
+        """See ``Gradients``."""
+        if not loss.observed.stacks:
+            return super().rule_value(x_CP, batch, loss)
+        # A line search compares these losses with those of the gradient, and may still need that gradient's memory.
+        return StackedLoss(self.network).rule_gradient(x_CP, batch, loss)[0]
+
+    def _vectorised_loss_and_gradient(
+        self, x_CP: Tensor, batch: Batch, loss: BlockLoss
+    ) -> tuple[Tensor, Tensor]:
+        network = self.network
+        network.prepared_for(batch, alone=False)
+        loss_C = x_CP.new_empty(len(x_CP))
+        grad_CP = self.gradient_buffer(x_CP)
+        self.unused = []
+        padded = loss.per_example and network.device.type != "cpu"
+        for clients, rows, stack in _group_clients_by_batch_size(batch, padded):
+            parts = zip(network.names, x_CP[rows].split(network.sizes, 1), network.shapes, strict=True)
+            state = {name: part.view(len(clients), *shape).detach() for name, part, shape in parts}
+            trained = [state[name].requires_grad_() for name in network.columns]
+            with torch.enable_grad():
+                loss_A, *after = self._losses_and_statistics(state, stack, loss.of(clients))
+                grads = torch.autograd.grad(loss_A.sum(), trained, allow_unused=True)
+            loss_C[rows] = loss_A.detach()
+            for (name, columns), grad in zip(network.columns.items(), grads, strict=True):
+                # In the parameter's shape, since flattening a transposed gradient would copy it once more.
+                grad_CP[:, columns].view(len(x_CP), *state[name].shape[1:])[rows] = (
+                    0 if grad is None else grad
+                )
+                if grad is None:
+                    self.unused += [(slice(c, c + 1), columns) for c in clients]
+            if after:
+                grad_CP[rows, -network.statistics :] = after[0]
+        return loss_C, grad_CP
+
+    def _losses_and_statistics(
+        self, state: dict[str, Tensor], batch: Batch, loss: BlockLoss
+    ) -> tuple[Tensor, ...]:
+        """Return the losses [A], and the running statistics after the batch [A, S] if there are any."""
+        network = self.network
+
+        def of_client(
+            state: dict[str, Tensor],
+            x_B: Tensor,
+            y_B: Tensor,
+            weight_B: Tensor | None,
+            key: Tensor | None,
+            entries: list[Tensor],
+        ) -> tuple[Tensor, ...]:
+            loss_at = loss.with_values(loss.values.arguments_under_vmap(entries), counted=not loss.place_C[0])
+            value = loss_at(state, x_B, y_B, weight_B, key)
+            return (value, network.running.after(state)) if network.statistics else (value,)
+
+        first = int(loss.place_C[0])
+        end = int(loss.place_C[-1]) + 1
+        adjacent = end - first == len(loss.place_C)  # then frozen models need no copy
+        entries = loss.values.entries(slice(first, end) if adjacent else torch.from_numpy(loss.place_C))
+        given = (state, batch.x_CB, batch.y_CB, batch.weight_CB, batch.key_C, entries)
+        stacked = vmap(of_client, in_dims=tuple(None if value is None else 0 for value in given))
+        with stackable(network.device, network.autocast, "cuda" if network.recurrent else network.target):
+            return stacked(*given)
+
+
+def _group_clients_by_batch_size(
+    batch: Batch, padded: bool
+) -> Iterator[tuple[list[int], slice | Tensor, Batch]]:
+    """Yield clients, their rows and their examples: all of them if ``padded``, otherwise for each size of batch."""
+    if padded or batch.weight_CB is None:
+        yield list(range(len(batch.y_CB))), slice(None), batch
+        return
+    by_size: dict[int, list[int]] = {}
+    for c, size in enumerate((batch.weight_CB > 0).sum(1).tolist()):  # padding comes last
+        by_size.setdefault(size, []).append(c)
+    for size, clients in by_size.items():
+        rows = slice(None) if len(by_size) == 1 else torch.tensor(clients, device=batch.y_CB.device)
+        key_A = None if batch.key_C is None else batch.key_C[rows]
+        yield clients, rows, Batch(batch.x_CB[rows, :size], batch.y_CB[rows, :size], key_C=key_A)

@@ -1,0 +1,60 @@
+"""Recomputes the per-client and fine-tuned models that a run evaluates but does not store."""
+
+from __future__ import annotations
+
+import warnings
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+from torch import Tensor
+
+from raysim._clients.cohort import Cohort
+from raysim._clients.hardware.threads import threads
+from raysim._coordinator.legacy.checkpoint_device_and_backend import read_resume_choices
+from raysim._coordinator.legacy.data_reader_bugs import load_legacy_data_for_resume
+from raysim._coordinator.prepare import prepare
+from raysim._coordinator.run_folder.resume_checks import load_and_verify_run_origin
+from raysim._coordinator.worker_group import LocalWorkerGroup
+from raysim._core.placement import Placement
+from raysim._core.plugin import ConfigError
+from raysim._core.server_state import Server
+from raysim._exchange.channel.requests_and_replies import Exchange, run_uncounted_exchange
+from raysim._exchange.evaluation.evaluate_personal_models import whole_models
+from raysim._exchange.rule import Rule
+from raysim._experiment.simulation import Simulation
+from raysim._experiment.storage.read_client_model import open_checkpoint
+
+
+def recompute_client_model(sim: Simulation, place: Path | str, round: int, client: int, model: str) -> Tensor:
+    """Return a client's "own" or "tuned" model after a round, [P], computed in this process as evaluation does.
+
+    Raises:
+        ConfigError: there is no such checkpoint or client, or the data or the network have changed.
+    """
+    with open_checkpoint(place, round) as (folder, found), threads(sim.placement.threads):
+        with warnings.catch_warnings():
+            warnings.simplefilter("ignore")  # the run has given them
+            here = replace(sim, placement=Placement(threads=sim.placement.threads))
+            prepared = prepare(
+                here, read_resume_choices(found.manifest), load_legacy_data_for_resume(place, here, found)
+            )
+            load_and_verify_run_origin(place, folder, found, prepared)
+        if not 0 <= client < prepared.shards.number:
+            raise ConfigError(
+                f"Client {client} does not exist, or never trains. "
+                f"Give a number from 0 to {prepared.shards.number - 1}."
+            )
+        worker_group = LocalWorkerGroup(prepared.setup, prepared.device)
+        worker_group.load_rows(found.rows())
+        shared = model, sim.rule, *found.server(prepared.P).parts()
+        plan = prepared.plan_round_for_clients(np.array([client]), round).after(round)
+        x_P = run_uncounted_exchange(
+            worker_group, Exchange(_models, shared, plan, "rows", measure=True)
+        ).parts[0][0]
+        return prepared.kinds.cut(x_P, int(prepared.kinds.kind_N[client])) if prepared.kinds else x_P
+
+
+def _models(cohort: Cohort, model: str, rule: Rule, *server: Any) -> Tensor:
+    return whole_models(cohort, model, rule, Server.of(*server)).expand(len(cohort), -1)

@@ -1,0 +1,106 @@
+"""A stage of ``prepare``: builds the network, and checks that it can train."""
+
+from __future__ import annotations
+
+import functools
+import warnings
+from typing import NamedTuple
+
+import torch
+from torch import nn
+
+from raysim._clients.client_blocks import (
+    Shards,
+)
+from raysim._clients.hardware import memory_estimate
+from raysim._clients.hardware.network_size import check_size_while_building, size_of
+from raysim._clients.neural_network.buffers_and_frozen_weights import ExtraStateTensors
+from raysim._clients.neural_network.copy_network import (
+    copy_network,
+    disable_hub_kernels,
+    reject_unsupported_layers,
+)
+from raysim._clients.neural_network.features_and_head import find_head
+from raysim._clients.neural_network.functional_call import NetworkFunction
+from raysim._clients.neural_network.logits_detection import Scores
+from raysim._clients.worker import share_initial_parameters
+from raysim._coordinator.preparation import minimum_memory
+from raysim._coordinator.preparation.build_client_networks import reject_added_state_tensors
+from raysim._coordinator.preparation.choose_device import device_from_placement
+from raysim._coordinator.preparation.network_call_mode import (
+    fall_back_to_plain_copies,
+    initial_shared_state,
+    network_of,
+)
+from raysim._coordinator.preparation.settings_from_checkpoint import ResumeChoices
+from raysim._core.interfaces import Dataset
+from raysim._core.warning_categories import TrainingWarning
+from raysim._experiment.simulation import Simulation
+
+
+class BuiltNetwork(NamedTuple):
+    """The network as the model builds it, raysim's copy of it, and that as a function which has passed its checks."""
+
+    given: nn.Module
+    module: nn.Module
+    function: NetworkFunction
+
+
+def build_network(
+    sim: Simulation, dataset: Dataset, shards: Shards, resumed: ResumeChoices | None, found: ExtraStateTensors
+) -> BuiltNetwork:
+    """Build and check the network. ``found`` is what earlier attempts have added to its rows."""
+    given = _build_model_within_memory(sim, dataset, shards)
+    module = copy_network(given)
+    state = initial_shared_state(sim, module, found)
+    if state is None and not resumed and not sim.local.is_own:
+        with fall_back_to_plain_copies(sim, state):
+            reject_unsupported_layers(given)
+    reject_added_state_tensors(sim, state)
+    disable_hub_kernels(module)
+    network = network_of(sim, module, dataset, resumed.network if resumed else None, state)
+    share_initial_parameters(network, module)
+    return BuiltNetwork(given, module, network)
+
+
+def warn_of_double_softmax(sim: Simulation, network: NetworkFunction) -> None:
+    """Warn if a network returns probabilities, and the loss takes them for logits."""
+    if not network.loss.outputs_per_class or type(network.loss).__module__.partition(".")[0] != "raysim":
+        return
+    if sim.local.train or sim.loss or not _may_use_softmax_or_sigmoid(network.module):
+        return
+    if find_head(network).scores in (Scores.PROBABILITIES, Scores.SIGMOIDS):
+        warnings.warn(
+            "The network ends in a softmax or a sigmoid, but the default loss takes logits and applies a softmax "
+            "itself, so training will be poor. Remove that last layer, or use nn.LogSoftmax.",
+            TrainingWarning,
+            stacklevel=2,
+        )
+
+
+def _may_use_softmax_or_sigmoid(module: nn.Module) -> bool:
+    """Return whether a network names a softmax or sigmoid. Only then is it worth a call to see how it ends."""
+    kinds = {type(layer) for layer in module.modules() if not type(layer).__module__.startswith("raysim.")}
+    codes = (getattr(kind.forward, "__code__", None) for kind in kinds)
+    names = {name for code in codes if code for name in code.co_names}
+    return not names.isdisjoint(("softmax", "sigmoid", "Softmax", "Sigmoid"))
+
+
+def _build_model_within_memory(sim: Simulation, dataset: Dataset, shards: Shards) -> nn.Module:
+    """Build the network, unless it or its checks would pass the memory."""
+    minimum_memory.require_memory_for_window(dataset)
+    require = functools.partial(minimum_memory.require_memory_for_checks, dataset.outputs)
+    with check_size_while_building(lambda: sim.model.build(dataset), require):
+        given = sim.given_model(dataset)
+    require(size_of(given.parameters()))
+    minimum_memory.require_memory_for_test_windows(sim.model, given, dataset)
+    # The checks may take hours on long windows, so a step that is sure to run here is refused before them.
+    batch = minimum_memory.largest_batch(sim.local, shards.sizes_N)
+    needed = minimum_memory.minimum_step_bytes(sim.model, given, dataset, sim.local, batch)
+    too_large = (
+        needed * min(1, minimum_memory.SHORTENED / batch) > memory_estimate.physical()
+        and not sim.placement.actors
+    )
+    if too_large and (device_from_placement(sim.placement) == "cpu" or not torch.cuda.is_available()):
+        minimum_memory.require_memory_for_step(needed, dataset, batch)
+    return given

@@ -1,0 +1,169 @@
+"""Choose the clients' held-out examples, once per experiment and stratified by label."""
+
+from __future__ import annotations
+
+import warnings
+from collections.abc import Sequence
+from dataclasses import replace
+
+import numpy as np
+import torch
+
+from raysim._clients.client_blocks import Shards
+from raysim._clients.datasets.evaluation_sets import CLIENTS_TEST, UNSEEN, VALIDATION
+from raysim._clients.datasets.file_array import LazyArray
+from raysim._clients.datasets.lazy_permutation import AnyOrder
+from raysim._core import streams
+from raysim._core.interfaces import Dataset
+from raysim._core.plugin import ConfigError
+from raysim._core.warning_categories import ResultWarning
+from raysim._exchange.evaluation.evaluation_settings import Evaluation
+
+TRAINS = 0  # held-out examples are numbered from 1, in the order of PARTS
+PARTS = (VALIDATION, CLIENTS_TEST, UNSEEN)
+
+
+def split_held_out_examples(
+    evaluation: Evaluation, shards: Shards, order_n: AnyOrder, y_n: np.ndarray, seed: int
+) -> tuple[Shards, AnyOrder]:
+    """Return the clients' examples, with those that are held out after those that are trained on.
+
+    Clients that never train are no longer clients of the experiment; the others are renumbered in their order.
+
+    Args:
+        evaluation: the evaluation settings.
+        shards: each client's examples.
+        order_n: their positions in the training set, sorted by client.
+        y_n: labels or targets in the order of the training set. Those that are read only when needed do not count.
+        seed: the experiment's seed.
+
+    Returns:
+        The shards of the clients that train, with ``held``; and the new order.
+
+    Raises:
+        ConfigError: nothing would be held out, or no client would train.
+    """
+    if not (evaluation.validation or evaluation.test or evaluation.unseen):
+        return shards, order_n
+    order_n = np.asarray(order_n)
+    N, client_n = shards.number, np.repeat(np.arange(shards.number), shards.sizes_N)
+    trains_N, draws = training_mask_for_count(evaluation, N, seed), streams.key(seed, "held out")
+    part_n = np.where(trains_N, TRAINS, 1 + PARTS.index(UNSEEN)).astype(np.int8)[client_n]
+    label_n = np.zeros(len(order_n), np.int8) if isinstance(y_n, LazyArray) else y_n[order_n]
+    sorted_n = by_label(client_n, label_n, streams.key(draws, torch.from_numpy(order_n)).numpy())
+    first_N = torch.from_numpy(order_n[shards.start_N[:-1]])
+    for part, share in ((CLIENTS_TEST, evaluation.test), (VALIDATION, evaluation.validation)):
+        if share:
+            number = 1 + PARTS.index(part)
+            offset_N = streams.uniform(streams.key(draws, part, first_N)).numpy()
+            free_n = sorted_n[part_n[sorted_n] == TRAINS]
+            part_n[stratified_holdout_positions(free_n, client_n, shards.sizes_N, offset_N, share)] = number
+            _check_enough_to_hold_out(part, np.bincount(client_n[part_n == number], minlength=N)[trains_N])
+    start, held = int((part_n == TRAINS).sum()), {}
+    for number, part in enumerate(PARTS, 1):
+        of_N = ~trains_N if part == UNSEEN else trains_N
+        if (part_n == number).any():
+            held[part] = _build_shards(client_n[part_n == number], of_N, start)
+            start = int(held[part].start_N[-1])
+    order = np.concatenate([order_n[part_n == number] for number in range(1 + len(PARTS))])
+    return replace(_build_shards(client_n[part_n == TRAINS], trains_N, 0), held=held), order
+
+
+def fit_loss_to_training_split(dataset: Dataset, shards: Shards) -> Dataset:
+    """Return the data with a loss that is fitted to the training examples only.
+
+    Args:
+        dataset: the data, sorted by client.
+        shards: each client's examples.
+    """
+    fitted = getattr(dataset.loss, "fitted", None)
+    if fitted is None:
+        return dataset
+    y, end = dataset.y_train, int(shards.start_N[-1])
+    return replace(dataset, loss=fitted(y.reordered(np.arange(end)) if isinstance(y, LazyArray) else y[:end]))
+
+
+def count_training_clients(evaluation: Evaluation, clients: int) -> int:
+    """Return how many of the clients train.
+
+    Raises:
+        ConfigError: no client would train, or none would be unseen.
+    """
+    if not evaluation.unseen:
+        return clients
+    unseen = round(evaluation.unseen * clients)
+    if not 0 < unseen < clients:
+        raise ConfigError(
+            f"Evaluation.unseen is {evaluation.unseen:g}, which of {clients} clients leaves {clients - unseen} to "
+            f"train and {unseen} unseen. Choose a share that leaves at least one of each."
+        )
+    return clients - unseen
+
+
+def training_client_mask(evaluation: Evaluation, shards: Shards, seed: int) -> np.ndarray:
+    """Return which clients of the partition train, as booleans; the others are unseen."""
+    unseen = shards.held[UNSEEN].number if UNSEEN in shards.held else 0
+    return training_mask_for_count(evaluation, shards.number + unseen, seed)
+
+
+def training_mask_for_count(evaluation: Evaluation, clients: int, seed: int) -> np.ndarray:
+    """Return the same for a partition into so many clients."""
+    trains_N = np.ones(clients, bool)
+    unseen = clients - count_training_clients(evaluation, clients)
+    trains_N[streams.choice(streams.key(seed, "unseen"), clients, unseen).numpy()] = False
+    return trains_N
+
+
+def by_label(client_n: np.ndarray, y_n: np.ndarray, draw_n: np.ndarray) -> np.ndarray:
+    """Return the positions of all examples, sorted by client and label, otherwise in random order."""
+    labels = y_n if y_n.ndim == 1 and np.issubdtype(y_n.dtype, np.integer) else np.zeros(len(y_n), np.int8)
+    return np.lexsort((draw_n, labels, client_n))
+
+
+def stratified_holdout_positions(
+    free_n: np.ndarray, client_n: np.ndarray, sizes_N: np.ndarray, offset_N: np.ndarray, share: float
+) -> np.ndarray:
+    """Return positions to hold out, spread evenly over each client's examples to keep shares of labels.
+
+    Of a client with M examples, ``share`` · M are held out, but at least one, and at most all but one; none if it has
+    only one example left.
+
+    Args:
+        free_n: the positions to choose from, sorted by client and label.
+        client_n: each example's client.
+        sizes_N: each client's number of examples.
+        offset_N: where to start for each client, in [0, 1). A fixed start would always take the same labels from
+            clients with few examples.
+        share: the share to hold out.
+    """
+    free_N = np.bincount(client_n[free_n], minlength=len(sizes_N))
+    taken_N = np.where(free_N > 1, np.clip(np.rint(share * sizes_N).astype(np.int64), 1, free_N - 1), 0)
+    first_N = np.cumsum(free_N) - free_N
+    who_k = np.repeat(np.arange(len(sizes_N)), taken_N)
+    nth_k = np.arange(len(who_k)) - np.repeat(np.cumsum(taken_N) - taken_N, taken_N)
+    place_k = ((nth_k + offset_N[who_k]) * free_N[who_k] / taken_N[who_k]).astype(np.int64)
+    return free_n[first_N[who_k] + np.minimum(place_k, free_N[who_k] - 1)]
+
+
+def _build_shards(client_n: np.ndarray, whose_N: np.ndarray, start: int) -> Shards:
+    """Return shards of these clients' examples, which begin at ``start``."""
+    sizes = np.bincount(client_n, minlength=len(whose_N))[whose_N]
+    return Shards(start + np.concatenate([[0], np.cumsum(sizes)]).astype(np.int64))
+
+
+def _check_enough_to_hold_out(part: str, held_C: Sequence[int] | np.ndarray) -> None:
+    """Warn if some clients have too few examples to hold one out; refuse it if all have."""
+    without = int((np.asarray(held_C) == 0).sum())
+    field = "validation" if part == VALIDATION else "test"
+    if without == len(held_C):
+        raise ConfigError(
+            f"Evaluation.{field} would hold nothing out, because every client has too few examples. Use fewer clients "
+            f"or more data, or remove {field}."
+        )
+    if without:
+        warnings.warn(
+            f"{without} of {len(held_C)} clients have too few examples to hold one out; Evaluation.{field} measures "
+            "the others.",
+            ResultWarning,
+            stacklevel=2,
+        )

@@ -1,0 +1,108 @@
+"""The experiments that a study compares: each variant with each seed, with schedules fitted to the run's length."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from pathlib import Path
+
+from raysim._coordinator.preparation.preparation_cache import PreparationCache
+from raysim._core.placement import Placement
+from raysim._core.plugin import ConfigError
+from raysim._experiment.simulation import Simulation
+from raysim._experiment.storage import read_run_folder
+from raysim._jobs.runner import current_runner
+from raysim._jobs.study import run_folders
+from raysim._jobs.study.fit_schedules_to_length import (
+    budgets_limiting_rounds,
+    fit_to_budgeted_rounds,
+    is_planned_for_more_rounds,
+    needs_length_in_advance,
+)
+from raysim._jobs.study.rounds_within_budget import rounds_within_budget
+from raysim._report import run_scoring
+
+
+@dataclass(frozen=True)
+class ComparedVariant:
+    """Makes the runs of one variant.
+
+    Args:
+        written: its experiment, with the budget among the stop rules and with the chosen values.
+        fits_length: False to leave noise and schedules as they are written.
+        end: ends an experiment at the round that tuning has chosen, if it has chosen one.
+    """
+
+    written: Simulation
+    fits_length: bool = True
+    end: Callable[[Simulation], Simulation] | None = None
+    _rounds: dict[int, int] = field(default_factory=dict, init=False)  # a cache of lengths, by seed
+
+    @property
+    def is_adjusted_to_budget(self) -> bool:
+        """True if a budget has changed the noise or a schedule of some of its runs."""
+        return any(is_planned_for_more_rounds(self.written, rounds) for rounds in self._rounds.values())
+
+    def needs_pilot_run(self, seed: int) -> bool:
+        """Return whether ``experiment`` will take a pilot run."""
+        return self.fits_length and seed not in self._rounds and needs_length_in_advance(self.written)
+
+    def length(self, seed: int, placement: Placement | None = None) -> int | None:
+        """Return the rounds within the budget; None if the run need not know. ``placement`` is that of a pilot run."""
+        if self.needs_pilot_run(seed):
+            self._rounds[seed] = rounds_within_budget(self.written.replaced(seed=seed), placement)
+        return self._rounds.get(seed)
+
+    def experiment(self, seed: int, placement: Placement | None = None) -> Simulation:
+        """Return the experiment of a seed; see ``length``."""
+        return self._build_experiment(seed, self.length(seed, placement))
+
+    def locate_stored_runs(self, root: Path | str, slug: str, seeds: int, may_move: bool) -> str:
+        """Return the name of the variant's folders, and take the lengths of the runs in them.
+
+        Args:
+            root: folder of the study.
+            slug: the usual name.
+            seeds: the number of runs.
+            may_move: take another name if the usual one has runs with other values, as tuning may choose.
+        """
+        first = self.written.seed
+
+        def first_run(place: Path | str) -> Simulation:
+            self._read_stored_run_length(first, place)
+            return self.experiment(first)
+
+        if may_move:
+            slug = run_folders.choose_variant_folder_name(root, slug, first, first_run)
+        for seed in range(first, first + seeds):
+            self._read_stored_run_length(seed, run_folders.run_folder_in_study(root, f"{slug}-{seed}"))
+        return slug
+
+    def measure_run_lengths(self, seeds: int) -> list[int]:
+        """Make the pilot runs that so many seeds still need, and return the distinct lengths that they found."""
+        open_ = filter(self.needs_pilot_run, range(self.written.seed, self.written.seed + seeds))
+        with PreparationCache().active():
+            return sorted({rounds or 0 for rounds in current_runner().each(self.length, open_)})
+
+    def _build_experiment(self, seed: int, rounds: int | None) -> Simulation:
+        experiment = self.written.replaced(seed=seed)
+        if rounds is not None:
+            experiment = fit_to_budgeted_rounds(experiment, rounds)
+        if self.end is not None:
+            experiment = self.end(experiment)
+        return experiment
+
+    def _read_stored_run_length(self, seed: int, place: Path | str) -> None:
+        """Take the number of rounds from a stored run of this variant, which saves a pilot run."""
+        if not self.needs_pilot_run(seed) or run_folders.state(place) != "finished":
+            return
+        with contextlib.suppress(ConfigError):  # damage is reported when the run is read
+            rows = read_run_folder.read_metrics(place)
+            rounds = rows[-1]["round"]
+            is_spent = not all(
+                run_scoring.has_unspent_budget(rows, each) for each in budgets_limiting_rounds(self.written)
+            )
+            is_shown = rounds == self.written.rounds or (is_spent and 0 < rounds < self.written.rounds)
+            if is_shown and run_folders.folder_holds_experiment(place, self._build_experiment(seed, rounds)):
+                self._rounds[seed] = rounds

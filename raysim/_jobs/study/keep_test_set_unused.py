@@ -1,0 +1,173 @@
+"""Keeps test examples out of every choice: of settings by tuning, and of a run's length by its stop rules."""
+
+from __future__ import annotations
+
+import contextlib
+import warnings
+from collections.abc import Collection, Iterator, Mapping
+from dataclasses import replace
+from typing import Any
+
+from pandas import DataFrame
+
+from raysim._core.plugin import ConfigError
+from raysim._core.traits import get_component_trait
+from raysim._core.warning_categories import NoGuaranteeWarning, SwitchedOffWarning
+from raysim._experiment.simulation import Simulation
+from raysim._experiment.stop_rules import Stop
+from raysim._report.column_definitions import find_column_info
+from raysim._report.column_formatting import Mode, direction_over_rounds
+from raysim._report.headline_metric import has_client_validation_data, personalised_column_if_needed
+from raysim._report.run_scoring import deciding_rows, table_to_metric_rows
+from raysim.privacy import GaussianMechanism
+
+HELD_OUT = 0.1  # share of each client's examples, unless the experiment holds some out
+WRAP = (
+    1_000_000  # tuning takes the seeds just below the compared ones; negative seeds wrap around this number
+)
+
+
+def has_no_test_set(experiment: Simulation) -> bool:
+    """Return whether an experiment is measured on its training objective, so that tuning needs no validation set."""
+    return bool(
+        get_component_trait(experiment.data, "tests_training_data")
+    ) and not has_client_validation_data(experiment)
+
+
+def needs_validation_split(experiment: Simulation) -> bool:
+    """Return whether examples must be held out to choose by."""
+    return not (has_client_validation_data(experiment) or has_no_test_set(experiment))
+
+
+def validation_column_for(column: str, experiment: Simulation) -> str | None:
+    """Return the column that measures the same on validation examples; None if only test examples have it.
+
+    A column that needs no test examples is returned as it is.
+    """
+    evaluation = experiment.evaluation
+    held = replace(evaluation, validation=evaluation.validation or 1e-9).on_validation(column)
+    of_sets = tuple(each.column("") for each in evaluation.test_sets)
+    if held == column and (evaluation.is_tested(column) or column.startswith((*of_sets, "unseen_"))):
+        return None
+    is_of_function = (
+        evaluation.function and find_column_info(held) is None and not held.startswith(("val_", "train_"))
+    )
+    return f"val_{held}" if is_of_function else held
+
+
+def require_validation_column(column: str, experiment: Simulation) -> str:
+    """Return ``validation_column_for``.
+
+    Raises:
+        ConfigError: the column is measured on test examples alone.
+    """
+    if held := validation_column_for(column, experiment):
+        return held
+    raise ConfigError(
+        f"{column} is measured on test examples alone, which must not affect the choice of values. Tune by a "
+        "metric such as loss or accuracy, which validation examples have too: study.tune.metric."
+    )
+
+
+def best_round_column(metric: str | None, experiments: Collection[Simulation]) -> tuple[str, Mode]:
+    """Return the column that picks the best round of untuned runs, and its direction.
+
+    Raises:
+        ConfigError: they have no validation examples, or the metric has no direction.
+    """
+    if any(map(needs_validation_split, experiments)):
+        raise ConfigError(
+            "study.at is best, but test examples must not choose a round. Hold some out: evaluation.validation=0.1."
+        )
+    first = next(iter(experiments))
+    column = metric or personalised_column_if_needed("loss", experiments)
+    held = column if has_no_test_set(first) else validation_column_for(column, first)
+    mode = first.evaluation.direction(column) or direction_over_rounds(column)
+    if not (held and mode):
+        raise ConfigError(
+            f"study.at is best, but {column} cannot choose a round. Put loss or accuracy first in plot."
+        )
+    return held, mode
+
+
+def truncate_at_best_round(table: DataFrame, column: str, mode: Mode) -> DataFrame:
+    """Return a run's metrics up to the evaluation with the best value; all of them if it diverged."""
+    best = deciding_rows(table_to_metric_rows(table, [column]), column, mode, "best")
+    return table.loc[table["round"] <= best[0]["round"]] if best else table
+
+
+def prepare_for_tuning(experiment: Simulation, seeds: int) -> Simulation:
+    """Return the experiment with so many seeds before its own, and with nothing that looks at test examples.
+
+    Raises:
+        ConfigError: a stop rule watches a column that only test examples have.
+    """
+    first = experiment.seed - seeds
+    changes: dict[str, Any] = {"seed": first + WRAP * (first < 0), "loggers": ()}
+    if needs_validation_split(experiment):
+        changes["evaluation.validation"] = HELD_OUT
+    if not has_no_test_set(experiment):
+        changes["stop"] = tuple(_move_stop_to_validation(rule, experiment) for rule in experiment.stop)
+    return experiment.replaced(changes)
+
+
+@contextlib.contextmanager
+def suppress_trial_warnings() -> Iterator[None]:
+    """Hide the warnings that a search itself causes. The compared runs give them if they apply.
+
+    Private trials may stop on the clients' examples, since they report no ε. Setting a field to 0 in a trial can
+    make other fields unused, although the experiment still needs them.
+    """
+    with warnings.catch_warnings():
+        warnings.simplefilter("ignore", NoGuaranteeWarning)
+        warnings.simplefilter("ignore", SwitchedOffWarning)
+        yield
+
+
+def stops_on_test(experiment: Simulation, target: Mapping[str, float] | None = None) -> list[Stop]:
+    """Return the stop rules that read test examples, but for one at the ``target`` whose cost is what is reported."""
+    if has_no_test_set(experiment):
+        return []
+
+    def watched_column(rule: Stop) -> str:
+        return (
+            rule.on(experiment.evaluation, personalised_column_if_needed("loss", [experiment])).column or ""
+        )
+
+    rules = [rule for rule in experiment.stop if rule.column and not (target and rule.target == target)]
+    return [
+        rule
+        for rule in rules
+        if validation_column_for(watched_column(rule), experiment) != watched_column(rule)
+    ]
+
+
+def has_client_level_privacy(experiment: Simulation) -> bool:
+    """Return whether a run's ε covers all examples of a client, so that no stop rule may read its validation ones."""
+    return any(isinstance(each, GaussianMechanism) for each in experiment.uplink)
+
+
+def with_validation_stop_rules(
+    experiment: Simulation, target: Mapping[str, float] | None = None
+) -> Simulation:
+    """Return an experiment in which ``stops_on_test`` read validation examples, which are held out if necessary."""
+    rules = stops_on_test(experiment, target)
+    if not rules or has_client_level_privacy(experiment):
+        return experiment
+    stop = tuple(
+        _move_stop_to_validation(rule, experiment) if rule in rules else rule for rule in experiment.stop
+    )
+    held_out = {"evaluation.validation": HELD_OUT} if needs_validation_split(experiment) else {}
+    return experiment.replaced(held_out | {"stop": stop})
+
+
+def _move_stop_to_validation(rule: Stop, experiment: Simulation) -> Stop:
+    if rule.budget:
+        return rule
+    if rule.target:
+        target = {
+            require_validation_column(column, experiment): value for column, value in rule.target.items()
+        }
+        return replace(rule, target=target)
+    column = rule.metric or personalised_column_if_needed("loss", [experiment])
+    return replace(rule, metric=require_validation_column(column, experiment))
