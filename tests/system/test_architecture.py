@@ -401,3 +401,16 @@ def test_strings_that_name_a_private_module_name_one_that_exists():
     for name in names - old_names.NAMES.keys():
         parent, _, last = name.rpartition(".")
         assert name in MODULES or (parent in MODULES and last in MODULES[parent].read_text()), name
+
+
+def test_strings_that_name_a_file_of_source_name_one_that_exists():
+    """Scripts are started and copied by such names, and docstrings lead readers by them."""
+    of_others = {"FILE", "_at_scale", "errors", "monitor", "module", "predict", "quantization", "local_sgd"}
+    of_others |= {"sparse_optimizer_c"}
+    known = {path.stem for path in SOURCES} | of_others
+    known |= {
+        path.stem for folder in ("tests", "examples", "cluster") for path in (ROOT / folder).rglob("*.py")
+    }
+    for path in SOURCES:
+        named = set(re.findall(r"(\w+)\.py\b", path.read_text(encoding="utf-8")))
+        assert named <= known, path

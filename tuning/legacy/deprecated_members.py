@@ -47,10 +47,10 @@ class ReleasedMembers:
 
     if not TYPE_CHECKING:
         _search = property(
-            lambda self: self.shown_search or _import_lazily("search.stages:StagedSearch")(self)
+            lambda self: self.shown_search or _import_lazily("search.staged_search:StagedSearch")(self)
         )
         _lengths = functools.cached_property(
-            lambda self: _import_lazily("sweeps.run_lengths:RunLengths")(self)
+            lambda self: _import_lazily("sweeps.rounds_within_budget:RunLengths")(self)
         )
 
         apart = old_names.Attribute("one_trial_per_seed")
@@ -76,19 +76,19 @@ class ReleasedMembers:
         period = _as_property("ray_tune.reported_metric:common_period")
         stops = _as_property("results.table:has_stop_rules")
 
-        as_special_case = _as_method("search.stages:as_special_case")
-        cautions = _as_method("sweeps.run_checks:metric_warnings")
-        experiment_of_run = _as_method("sweeps.run_lengths:experiment_of_run")
-        require_direction = _as_method("sweeps.run_checks:require_direction")
-        require_metric = _as_method("sweeps.run_checks:require_metric")
-        require_runnable = _as_method("sweeps.run_checks:require_runnable")
-        substitution = _as_method("sweeps.run_checks:describe_substitution")
-        text = _as_method("storage.sweep_yaml:text_with_digests")
-        to_yaml = _as_method("storage.sweep_yaml:to_yaml")
+        as_special_case = _as_method("search.staged_search:as_special_case")
+        cautions = _as_method("sweeps.run_warnings:metric_warnings")
+        experiment_of_run = _as_method("sweeps.rounds_within_budget:experiment_of_run")
+        require_direction = _as_method("sweeps.run_warnings:require_direction")
+        require_metric = _as_method("sweeps.run_warnings:require_metric")
+        require_runnable = _as_method("sweeps.run_warnings:require_runnable")
+        substitution = _as_method("sweeps.run_warnings:describe_substitution")
+        text = _as_method("storage.write_sweep_yaml:text_with_digests")
+        to_yaml = _as_method("storage.write_sweep_yaml:to_yaml")
         why_over = _as_method("results.table:stop_reason")
         with_point = _as_method("sweeps.definition:with_point")
-        without_effect = _as_method("sweeps.run_checks:describe_unused_placement")
-        written = _as_method("storage.sweep_yaml:recorded_text")
+        without_effect = _as_method("sweeps.run_warnings:describe_unused_placement")
+        written = _as_method("storage.write_sweep_yaml:recorded_text")
 
 
 class ReleasedRoutes:

@@ -272,7 +272,7 @@ def make_node_use_sigkill(node: Any) -> None:
 
 
 def _start_reaper(raylet: Any) -> None:
-    """Start reaper.py for a raylet's process. It ends with the raylet."""
+    """Start ``orphan_reaper.py`` for a raylet's process. It ends with the raylet."""
     import psutil
 
     agents = [str(child.pid) for child in psutil.Process(raylet.pid).children()]

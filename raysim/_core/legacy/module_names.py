@@ -28,8 +28,8 @@ raysim.files.tables               raysim._core.files.tables
     sources=parquet_and_dataframes structure=structured_or_prose text_tables=column_type_inference
     workbooks=excel_workbooks writing=csv_writer
 raysim.user_code                  raysim._core.user_code
-    as_built=component_copies errors=user_error_tracebacks header=yaml_code_header own_modules=user_modules
-    places=find_moved_code record=code_record record_text=record_comparison saved_variables=save_and_restore_variables
+    errors=user_error_tracebacks header=yaml_code_header own_modules=user_modules
+    places=find_moved_code record_text=record_comparison saved_variables=save_and_restore_variables
     sources=source_snapshot watched_variables=detect_variable_changes
 raysim.vision                     raysim._core.torchvision_import
 raysim.engine                     raysim._clients

@@ -97,4 +97,4 @@ def test_no_command_or_reader_compares_a_suffix_as_it_is_written():
     root = Path(rs.__file__).parent
     files = [file for name in ("cli", "data", "files", "proposal") for file in (root / name).rglob("*.py")]
     found = {file.name for file in (*files, *root.glob("*.py")) if exact.search(file.read_text("utf-8"))}
-    assert found == {"vision_files.py"}  # it compares the names that torchvision lists
+    assert found == {"find_mnist_and_cifar.py"}  # it compares the names that torchvision lists

@@ -24,7 +24,7 @@ MEANS = re.compile(
 def test_no_other_file_measures():
     files = [*(ROOT / "raysim/_tools/bench").rglob("*.py"), ROOT / "tuning/benchmarks/vectorised_sweep.py"]
     found = [file.name for file in files if MEANS.search(ast.unparse(ast.parse(file.read_text())))]
-    assert found == ["measuring.py"]
+    assert found == ["timing_helpers.py"]
 
 
 def test_rounds_are_compared_in_pairs_after_the_warm_up():
