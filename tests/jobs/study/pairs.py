@@ -299,7 +299,7 @@ def each_run_is_that_of_a_careful_person(pair):
         assert table[pair.metric][label] == pytest.approx(np.mean(values), nan_ok=True)
         for column in {"epsilon", "example_epsilon"} & set(runs[0]):
             assert column in table
-            assert column.replace("_", " ") in pair.usual.table("text")
+            assert column.replace("_", " ") in pair.usual.table("markdown")  # text wraps headings
 
 
 def shuffled_test_labels_change_no_weight_and_no_length(pair):
