@@ -62,7 +62,7 @@ def ensure_eos_token(tokenizer: Any) -> Any:
 
 def without_special_tokens(tokenizer: Any) -> Any:
     """Return a tokenizer in the general class of ``transformers``, which puts no special tokens around a text."""
-    if not tokenizer.can_use_fast_path:
+    if not tokenizer.is_fast:
         return tokenizer
     library = import_optional("tokenizers", "hf")
     parts = json.loads(tokenizer.backend_tokenizer.to_str())
