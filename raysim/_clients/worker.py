@@ -526,6 +526,8 @@ class ClientWorker:
             worker._load_data()
         return True
 
+    form = old_names.Attribute("backend")
+
 
 def share_initial_parameters(network: NetworkFunction, module: nn.Module) -> None:
     """Let a network use the initial parameters of the module that it was copied from, and free its own.

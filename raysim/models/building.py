@@ -19,6 +19,7 @@ from raysim._clients.neural_network.copy_network import copy_network, deep_copy
 from raysim._clients.neural_network.pack_multiple_inputs import network_call_arguments, unpack
 from raysim._core.common.placeholder_data import placeholder_reason
 from raysim._core.interfaces import Dataset, Model
+from raysim._core.legacy import helper_names
 from raysim._core.losses import Standardized
 from raysim._core.plugin import ConfigError
 from raysim._core.warning_categories import DataWarning
@@ -165,3 +166,6 @@ def _is_same_encoding(before: Mapping[str, Any], now: Mapping[str, Any]) -> bool
         return False
     moved = (abs(before.get(name, usual) - now.get(name, usual)) for name, usual in (("mean", 0), ("std", 1)))
     return max(moved) <= _SHIFT * before.get("std", 1)
+
+
+__getattr__ = helper_names.forward(__name__)

@@ -15,6 +15,7 @@ from raysim._clients.neural_network.copy_network import copy_network
 from raysim._clients.neural_network.functional_call import Output, output_items, select_logits
 from raysim._core.client_kinds import Assign, Kind, ModelWithKinds
 from raysim._core.interfaces import Dataset, Model
+from raysim._core.legacy import helper_names
 from raysim._core.plugin import ConfigError, Positive
 from raysim.models.building import has_output_rescaling, with_unstandardised_outputs
 from raysim.models.custom import AnyModel
@@ -123,3 +124,6 @@ def check_model_kinds(model: ModelWithKinds, members: Sequence[Model]) -> None:
         raise ConfigError(
             f"{name}.shares needs {len(members)} numbers that sum to 1, got {list(model.shares)}."
         )
+
+
+__getattr__ = helper_names.forward(__name__)

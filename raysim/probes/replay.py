@@ -9,6 +9,7 @@ from typing import Any
 from torch import Tensor
 
 from raysim._clients.cohort import Cohort
+from raysim._core.legacy import helper_names
 from raysim._core.server_state import Server
 from raysim._exchange.channel.clients_api import Clients
 from raysim._exchange.rule import Rule
@@ -54,3 +55,6 @@ def finite(numbers: dict[str, float]) -> dict[str, float]:
 
 looked, shipped, meaningful = cohort_mean, rule_and_server_as_shared, finite
 """Names from earlier releases, kept for custom probes."""
+
+
+__getattr__ = helper_names.forward(__name__)

@@ -6,6 +6,7 @@ import torch
 from torch import Tensor
 
 from raysim._clients.cohort import Cohort
+from raysim._core.legacy import helper_names
 from raysim._core.server_state import Deferred, Server
 from raysim._exchange.channel.clients_api import Clients
 
@@ -68,3 +69,6 @@ def adapt(cohort: Cohort) -> Tensor:
 def adopt(cohort: Cohort, mean_P: Tensor) -> None:
     """Replace the clients' own models with this one."""
     own(cohort).copy_(mean_P)
+
+
+__getattr__ = helper_names.forward(__name__)

@@ -635,6 +635,8 @@ class NetworkFunction:
         )
         return self.on_device(self.loss.per_example, out_n, clone_if_loss_may_mutate(self.loss, y_n)), hits_n
 
+    keyed = old_names.Attribute("needs_rng_keys")
+
 
 class ParameterSwapper:
     """Swaps one client's values into the network's ``nn.Parameter`` objects while that client computes.

@@ -13,7 +13,7 @@ from types import ModuleType
 from typing import Any
 
 from raysim import old_names
-from raysim._core.legacy import module_names
+from raysim._core.legacy import helper_names, module_names
 
 _SILENT = ("raysim.cli",)
 """The command ``raysim`` of an editable install imports this name until the package is installed again."""
@@ -100,9 +100,10 @@ class _Forwarder:
             if is_package and not is_hidden and _new_modules(submodule):
                 return import_module(submodule)
             for home in reversed(self._homes):
-                if hasattr(home, name):
+                new = helper_names.current_name(home.__name__, name)
+                if hasattr(home, new):
                     self.warn_once()
-                    return getattr(home, name)
+                    return getattr(home, new)
         raise AttributeError(f"module {self._old!r} has no attribute {name!r}")
 
 

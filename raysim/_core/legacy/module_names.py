@@ -536,13 +536,13 @@ _RENAMED = {
 """Further modules that moved as a whole between formats 5 and 8, with their names in format 5."""
 
 
-def _rows(table: str) -> list[list[str]]:
+def parse_rows(table: str) -> list[list[str]]:
     """Return the words of each row. Indented lines continue a row."""
     return [row.split() for row in re.split(r"\n(?! )", table.strip())]
 
 
-_NEW_PREFIXES = {old: new for old, new, *_ in _rows(_MOVED_AFTER_FORMAT_8)}
-for _old, _new, *_files in _rows(_MOVED_AFTER_FORMAT_8):
+_NEW_PREFIXES = {old: new for old, new, *_ in parse_rows(_MOVED_AFTER_FORMAT_8)}
+for _old, _new, *_files in parse_rows(_MOVED_AFTER_FORMAT_8):
     _NEW_PREFIXES |= {f"{_old}.{a}": f"{_new}.{b}" for a, b in (file.split("=") for file in _files)}
 _OLD_PREFIXES = {new: old for old, new in _NEW_PREFIXES.items()}
 
@@ -559,7 +559,7 @@ def current_name(module: str) -> str:
     return _replace_prefix(module, _NEW_PREFIXES)
 
 
-SPLIT_MODULES = {old: words for old, *words in _rows(_SPLIT_OR_MERGED)}
+SPLIT_MODULES = {old: words for old, *words in parse_rows(_SPLIT_OR_MERGED)}
 SPLIT_MODULES |= {old: [current_name(new)] for new, old in _RENAMED.items()}
 
 

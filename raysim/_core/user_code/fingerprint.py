@@ -30,7 +30,7 @@ from typing import Any, TypeVar
 import numpy as np
 import torch
 
-from raysim._core.legacy import module_names
+from raysim._core.legacy import helper_names, module_names
 from raysim._core.user_code.import_paths import is_own
 from raysim._core.user_code.names_in_bytecode import nested_code_objects
 from raysim._core.values_by_client_name import Named
@@ -110,7 +110,7 @@ def _describe_type_and_shape(value: Any) -> str:
         if isinstance(named, types.FunctionType)
         else defining_module_name(named)
     )
-    return f"{module}.{named.__qualname__}"
+    return f"{module}.{helper_names.name_in_digests(named)}"
 
 
 # ---- modules ---------------------------------------------------------------------------------------------------------
@@ -187,7 +187,8 @@ class RecursiveHasher:
             if value.size:
                 self.digest.update(np.ascontiguousarray(value).reshape(-1).view(np.uint8).data)
             return
-        self.digest.update(f"{defining_module_name(type(value))}.{type(value).__qualname__}".encode())
+        name = helper_names.name_in_digests(type(value))
+        self.digest.update(f"{defining_module_name(type(value))}.{name}".encode())
         if isinstance(value, _PLAIN):
             self.digest.update(repr(value).encode(errors="backslashreplace"))
         elif id(value) in self.seen:
@@ -256,7 +257,7 @@ def _code_children_to_hash(value: Any) -> Iterable[Any]:
 
 def _definition_to_hash(value: Any) -> Iterable[Any]:
     """Yield the name of a function or class, and its code if it is the user's own."""
-    named = [legacy_module_for_digest(value), value.__qualname__]
+    named = [legacy_module_for_digest(value), helper_names.name_in_digests(value)]
     if isinstance(value, types.BuiltinFunctionType) or not is_own(value.__module__):
         return named
     if isinstance(value, types.FunctionType):
