@@ -17,6 +17,7 @@ from raysim._clients.batches import Batches
 from raysim._clients.broadcast_table import Table
 from raysim._clients.client_blocks import PerClientOverrides
 from raysim._clients.client_state import ClientState
+from raysim._clients.hardware.memory_alignment import align_tensor
 from raysim._clients.optimizer_formulas import needs_loss
 from raysim._clients.regularisers import Pull, Term
 from raysim._clients.rule_defined_loss import BlockLoss
@@ -151,7 +152,8 @@ class Models(NamedTuple):
     def of_clients(self) -> Tensor:
         """Each client's model, [C, P]; one row [P] where it is the same for all."""
         if (self.model_C == self.model_C[0]).all():
-            return self.model_matrix_VP[self.model_C[0]]
+            # Each worker has a table of its own models, so the row's address depends on the number of workers.
+            return align_tensor(self.model_matrix_VP[self.model_C[0]])
         return self.model_matrix_VP[torch.from_numpy(self.model_C).to(self.model_matrix_VP.device)]
 
     def in_order(self) -> tuple[Tensor, list[int]]:
