@@ -14,7 +14,7 @@ RUNS = """
 import importlib, os
 import ray
 import raysim as rs
-from raysim._actors import waiting_actors
+from raysim._actors import warm_actors
 from tests.support.experiments import digits, same
 import mine
 
@@ -23,7 +23,7 @@ place = rs.Placement(actors=1, cpus_per_actor=0.5)
 def run():
     sim = digits(model=rs.models.Custom(mine.network), placement=place)
     assert same(sim.run(None), sim.replaced(placement=rs.Placement()).run(None))
-    started = waiting_actors.idle[0][0]
+    started = warm_actors.idle[0][0]
     actors = (started.coordinator, *started.reserved.actors)
     return ray.get([actor.__ray_call__.remote(lambda _: os.getpid()) for actor in actors]), started
 
@@ -38,8 +38,8 @@ os.utime(file, (1, 1))
 importlib.reload(mine)
 third, three = run()
 assert three is not two and not set(third) & set(second), (second, third)
-waiting_actors.release()
-assert not waiting_actors.idle
+warm_actors.release()
+assert not warm_actors.idle
 print("all is well")
 """
 NETWORK = """

@@ -81,8 +81,8 @@ def test_workers_watch_their_cloud_and_start_without_the_libraries_of_the_image(
 
 HEAD = """
 import subprocess, sys, ray
-from raysim._actors.cluster import local_ray, ray_internals
-local_ray.start()
+from raysim._actors.cluster import start_local_ray, ray_internals
+start_local_ray.start()
 at_work = ray.remote(num_cpus=1)(type("Busy", (), {"ask": lambda self: 1})).remote()
 ray.get(at_work.ask.remote())
 context = ray.get_runtime_context()

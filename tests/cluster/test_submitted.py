@@ -79,12 +79,12 @@ def test_a_sweep_waits_stops_resumes_and_is_fetched_and_so_is_a_probe(
 IMPATIENT = """
 import json, os, sys
 import raysim as rs
-from raysim._actors.cluster import reserving
+from raysim._actors.cluster import reservations
 from tests.tuning.parts import LR, tiny
-reserving.GROW, said = 6.0, []
+reservations.GROW, said = 6.0, []
 on = lambda **place: tiny(placement=rs.Placement(address=sys.argv[1], wait=1, **place))
 def submitted():
-    os.environ[reserving.GROUP] = "job"
+    os.environ[reservations.GROUP] = "job"
     on().run(None)
 sweep = lambda **place: rs.tuning.sweep(on(**place), {LR: [0.1]}, folder=None)
 for work in (lambda: sweep(threads=17), sweep, submitted):

@@ -111,7 +111,7 @@ def test_importing_torch_first_is_refused():
 
 
 def test_actors_get_the_variables():
-    code = "from raysim._core import portable; print(portable.variables())"
+    code = "from raysim._core.machine import portable_kernels; print(portable_kernels.variables())"
     assert python(code, RAYSIM_PORTABLE="1") == str({"RAYSIM_PORTABLE": "1", **portable_kernels.KERNELS})
     assert python(code, RAYSIM_PORTABLE="0") == "{}"
 

@@ -19,10 +19,10 @@ import dataclasses, logging, os, threading, time, warnings
 import numpy as np, pandas as pd, torch
 import raysim as rs
 from raysim.loggers.logger import LoggerRun
-from raysim._jobs import hardware, local_room
+from raysim._jobs import hardware_choice, local_time_and_memory
 
-hardware.usable_cores = lambda: 2
-local_room.WORTH = 0
+hardware_choice.usable_cores = lambda: 2
+local_time_and_memory.WORTH = 0
 PROCESS = os.getpid()
 x = np.random.default_rng(0).random((1200, 64), np.float32)
 y = x[:, :3].argmax(1)

@@ -30,8 +30,8 @@ raysim.Simulation.from_yaml(sys.argv[1]).run(on_event=lambda event: isinstance(e
 """
 BARE_RAY = f"""
 import ray, torch
-from raysim._actors.cluster import local_ray
-local_ray.start()
+from raysim._actors.cluster import start_local_ray
+start_local_ray.start()
 class Actor:
     def load(self):
         import torch

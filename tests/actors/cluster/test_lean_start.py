@@ -8,7 +8,7 @@ PROGRAM = """
 import json, sys
 import psutil, ray
 import raysim as rs
-from raysim._actors import waiting_actors
+from raysim._actors import warm_actors
 
 def large_imports(_=None):
     names = ("matplotlib", "numba", "pandas", "ray.dashboard.optional_deps", "ray.tune", "scipy.cluster", "sklearn")
@@ -22,7 +22,7 @@ def look(event):
         found["processes"] = [" ".join(child.cmdline()[:3]) for child in psutil.Process().children(True)]
 
 rs.run(sys.argv[1], overrides=["rounds=1", "data.copies=1", "partition.clients=100"], on_event=look)
-started = waiting_actors.idle[0][0]
+started = warm_actors.idle[0][0]
 actors = [started.coordinator, *started.reserved.actors]
 found["actors"] = ray.get([actor.__ray_call__.remote(large_imports) for actor in actors])
 print(json.dumps(found))

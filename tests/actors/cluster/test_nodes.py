@@ -43,12 +43,12 @@ import raysim as rs
 from raysim._actors import transport
 from raysim._actors.cluster import placement_groups
 from raysim._coordinator.run_driver import drive_run
-put, received, down, up = ray.put, transport.unpack_answers, [], []
+put, received, down, up = ray.put, transport.unpack_replies, [], []
 def counted(answers, blocks):
     up.append(sum(array.nbytes for partial, _ in answers for sums in partial.nodes.values() for array in sums))
     return received(answers, blocks)
 ray.put = lambda value: (down.append(getattr(value, "nbytes", 0)), put(value))[1]
-transport.unpack_answers = counted
+transport.unpack_replies = counted
 sim = rs.Simulation.from_yaml(open(sys.argv[1]).read())
 placement_groups.connect(sim.placement)
 x_P = drive_run(sim).server.x_P

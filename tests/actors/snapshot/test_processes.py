@@ -47,7 +47,7 @@ import logging, os, pathlib, sys
 import numpy as np, pytest
 import raysim as rs
 from raysim._actors.cluster import placement_groups
-from raysim._jobs import hardware, local_room
+from raysim._jobs import hardware_choice, local_time_and_memory
 import mine
 
 def write(rows, late):
@@ -56,7 +56,7 @@ def write(rows, late):
     np.savez("rows.npz", x_train=x, y_train=y, x_test=-x, y_test=y)
     pathlib.Path("project/late.py").write_text(f"C = {late}")
 
-def edit_at_start(*arguments, choose=hardware._with_limit):
+def edit_at_start(*arguments, choose=hardware_choice._with_limit):
     write(30, 0)
     return choose(*arguments)
 
@@ -74,7 +74,7 @@ def require_short(text):
 
 if sys.argv[1] != "local":
     placement_groups.connect(rs.Placement())
-hardware._with_limit = edit_at_start
+hardware_choice._with_limit = edit_at_start
 logging.basicConfig(level=logging.INFO)
 mine.SCALE, mine.config.OPTIONS["a"], mine.config.Defaults.b, os.environ["MY_SETTING"] = 1, 10, 100, "10000"
 write(20, 1000)
@@ -86,8 +86,8 @@ sim = rs.Simulation(
 WAYS = {
     "local": """
 rs._core.user_code.import_paths.is_command = lambda: True  # a program's open files would keep the job in its process
-hardware.usable_cores = lambda: 2
-hardware.measure_room = lambda *_: local_room.Room(seconds=100, processes=1)
+hardware_choice.usable_cores = lambda: 2
+hardware_choice.estimate_local_capacity = lambda *_: local_time_and_memory.LocalCapacity(seconds=100, processes=1)
 found = sweep([0.1, 2])
 require(found.trials())
 require_short(found.failed[0].error)

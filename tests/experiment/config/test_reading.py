@@ -99,7 +99,8 @@ def test_empty_clients_are_refused():
 
 def test_yaml_is_read_and_overridden_without_torch():
     """Jobs do this while they wait for a cluster, and there may be a hundred of them."""
-    program = "import sys; from raysim._experiment.config import dotted_paths, fields; sys.exit('torch' in sys.modules)"
+    program = "from raysim._experiment.config import dotted_paths, list_fields"
+    program += "; import sys; sys.exit('torch' in sys.modules)"
     subprocess.run([sys.executable, "-c", program], check=True)
 
 

@@ -21,7 +21,7 @@ def test_a_job_waits_without_torch():
 import sys
 import raysim._tools.submit.job_entrypoint, raysim._tools.submit.pack_folder
 from raysim._actors.cluster import capacity, placement_groups
-from raysim._experiment.storage import storage
+from raysim._experiment.storage import file_io
 from raysim._core.placement import Placement
 print(*sorted({"torch", "pandas", "sklearn", "matplotlib"} & set(sys.modules)))
 """

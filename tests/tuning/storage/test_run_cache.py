@@ -162,15 +162,15 @@ from pathlib import Path
 import raysim as rs
 from raysim._experiment.storage.manifest import file_digest as of_file
 from tests.support.experiments import digits
-from tuning.vectorised import population
-from tuning import run_cache
+from tuning.vectorised import run_together
+from tuning.storage import run_cache
 
-def run_all(simulations, *given, left=[2], run_group=population.run_group):
+def run_all(simulations, *given, left=[2], run_group=run_together.run_group):
     left[0] -= 1
     os.kill(os.getpid(), signal.SIGKILL) if left[0] < 0 else None
     return run_group(simulations, *given)
 
-population.run_group = run_all
+run_together.run_group = run_all
 local = rs.Local(optimizer=rs.optimizers.SGD(lr=0.1), steps=2, batch_size=8)
 run_cache.RunCache(Path(sys.argv[1])).run_all([digits(local=local, rounds=2, seed=seed) for seed in range(4)])
 """
