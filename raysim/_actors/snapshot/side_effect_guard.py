@@ -102,7 +102,8 @@ def find_monkey_patch() -> str:
 def _members_of_libraries() -> Iterator[tuple[str, Any]]:
     for name, module in list(sys.modules.items()):
         # What schedules the job runs only in this process.
-        if name.partition(".")[0] in ("raysim", "tuning", "torch") and ".runtime.jobs." not in name:
+        is_scheduler = name.rpartition(".")[0] == "raysim._jobs"
+        if name.partition(".")[0] in ("raysim", "tuning", "torch") and not is_scheduler:
             for key, value in list(getattr(module, "__dict__", {}).items()):
                 yield f"{name}.{key}", value
                 if issubclass(type(value), type) and value.__module__ == name:

@@ -8,7 +8,9 @@ import pytest
 
 from tests.support.processes import alive, kill, until
 
-DRIVER = "from raysim._actors.cluster import start_local_ray; start_local_ray.start(); print('started', flush=True); input()"
+DRIVER = (
+    "from raysim._actors.cluster.start_local_ray import start; start(); print('started', flush=True); input()"
+)
 
 
 @pytest.mark.slow
