@@ -18,7 +18,7 @@ from typing import Any
 from raysim._core.plugin import ConfigError
 
 LARGEST_REPLY = 64 << 20  # bytes
-_START = f"import sys; sys.path[:] = sys.argv[1:]; from {__name__} import answer_calls; answer_calls()"
+_START = f"import sys; sys.path[:] = sys.argv[1:]; from {__name__} import reply_to_calls; reply_to_calls()"
 """With ``python -m``, the helper would import from the current folder, which may be a study from someone else."""
 
 
