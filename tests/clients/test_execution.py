@@ -26,7 +26,7 @@ def in_blocks(form):
 
 
 @pytest.mark.slow
-@pytest.mark.skipif("not compiled.has_compiler()", reason="torch.compile needs a C++ compiler on a CPU")
+@pytest.mark.skipif("not torch_compiled.has_compiler()", reason="torch.compile needs a C++ compiler on a CPU")
 @pytest.mark.filterwarnings("ignore")  # torch's compiler warns about itself
 def test_compiled_agrees_on_ragged_clients():
     """Clients with one and two steps in every block, so that one function is compiled.
@@ -122,7 +122,7 @@ class Refuser(nn.Module):
 
 def test_networks_that_vmap_does_not_support_run_as_a_loop():
     model = rs.models.Custom(factory=Refuser)
-    with pytest.warns(UserWarning, match=r"stack .*branches.*Refuser\.forward"):
+    with pytest.warns(UserWarning, match=r"vectorised .*branches.*Refuser\.forward"):
         stacked = digits(model=model, execution=in_blocks("stacked")).run(None)
     assert same(stacked, digits(model=model, execution=in_blocks("loop")).run(None))
 

@@ -62,13 +62,13 @@ def test_a_resumed_run_stays_on_its_kind_of_device(gpu):
     sim, on_cpu = digits(**LARGE), {"form": "fused", "block": 3}
     began = {"origin": {"machine": {"gpu": "NVIDIA H200"}}}
     ready = prepare(sim, read_resume_choices(on_cpu))  # an earlier release recorded no GPU
-    assert (ready.device, ready.form, ready.block) == ("cpu", "fused", 3)
+    assert (ready.device, ready.backend, ready.block) == ("cpu", "fused", 3)
     ready = prepare(sim, read_resume_choices(began | on_cpu | {"device": "cpu"}))  # and went on on a laptop
-    assert (ready.device, ready.form) == ("cuda", "inplace")
+    assert (ready.device, ready.backend) == ("cuda", "inplace")
     several(gpu, 0)
     ready = prepare(sim, read_resume_choices(began | {"form": "stacked", "block": 30, "device": "cuda"}))
     assert ready.device == "cpu"
-    assert ready.form != "stacked"
+    assert ready.backend != "stacked"
     with pytest.raises(rs.ConfigError, match="nvidia-smi"):
         prepare(sim.replaced(placement=CUDA))
 

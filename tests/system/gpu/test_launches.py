@@ -59,7 +59,7 @@ def test_blocks_follow_memory_and_not_the_actors():
     two = rs.Placement(actors=2, gpus_per_actor=0.5)
     assert [prepare(simulation.replaced(placement=p)).block for p in (CUDA, two)] == [1000, 1000]
     ready = prepare(simulation.replaced(placement=CUDA))
-    assert ready.form == "inplace"
+    assert ready.backend == "inplace"
     began = {
         "form": "stacked",
         "block": 250,
@@ -67,7 +67,7 @@ def test_blocks_follow_memory_and_not_the_actors():
         "network": ready.network_checkpoint_metadata(),
     }
     resumed = prepare(simulation.replaced(placement=CUDA), read_resume_choices(began))
-    assert (resumed.form, resumed.block) == ("stacked", 250)
+    assert (resumed.backend, resumed.block) == ("stacked", 250)
 
 
 # ---- dropout ---------------------------------------------------------------------------------------------------------
