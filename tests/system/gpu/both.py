@@ -19,7 +19,9 @@ def run(simulation, placement=CUDA, folder=None):
     events = []
     result = simulation.replaced(placement=placement).run(folder, on_event=events.append)
     (ready,) = (event for event in events if isinstance(event, rs.events.Ready))
-    return result, ready, [event.text for event in events if isinstance(event, rs.events.Warned)]
+    warned = [event.text for event in events if isinstance(event, rs.events.Warned)]
+    # The simulated GPU stands for torch, but lives in the tests, so its state looks like that of a user's code.
+    return result, ready, [text for text in warned if not text.startswith("tests.support.fake_cuda.")]
 
 
 def close(there, here, tolerance=1e-4):
