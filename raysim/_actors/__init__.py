@@ -15,9 +15,3 @@ dataloader_worker_pickling.py  lets ``DataLoader`` workers in an actor use the c
 cluster/                       starts or joins a Ray cluster, and reserves its CPUs and GPUs
 snapshot/                      gives all processes of a job the code and variables that it began with
 """
-
-from raysim._core.machine.fast_imports import preload
-
-preload(
-    "raysim._exchange.channel.run_client_function", "raysim.rules"
-)  # only a new actor gets here without torch

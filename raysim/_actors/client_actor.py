@@ -1,6 +1,11 @@
 """A client actor: a Ray process that trains clients. It is a plain class, which ``actor_pool.py`` wraps for Ray."""
 
+# ruff: noqa: E402 (a new actor imports this module first, and ``preload`` must come before torch)
 from __future__ import annotations
+
+from raysim._core.machine.fast_imports import preload
+
+preload("raysim._exchange.channel.run_client_function", "raysim.rules")
 
 import functools
 import operator

@@ -1,6 +1,11 @@
 """A run's coordinator in a Ray actor. A plain class, which ``run_on_ray.py`` wraps for Ray and polls for events."""
 
+# ruff: noqa: E402 (a new actor imports this module first, and ``preload`` must come before torch)
 from __future__ import annotations
+
+from raysim._core.machine.fast_imports import preload
+
+preload("raysim._exchange.channel.run_client_function", "raysim.rules")
 
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
