@@ -75,7 +75,7 @@ def test_spaces_of_a_sweep_accept_them():
 @pytest.mark.parametrize(
     ("make", "said"),
     [
-        (lambda: MLP(hidden=np.array([64.0, 32.0])), "MLP.hidden must be integer, got (64.0, 32.0)"),
+        (lambda: MLP(hidden=np.array([64.5, 32.0])), "MLP.hidden must be integer, got (64.5, 32.0)"),
         (lambda: MLP(hidden={64, 32}), "MLP.hidden must be a list, got {"),
         (lambda: MLP(hidden=np.zeros((2, 2), int)), "MLP.hidden must be integer"),
         (lambda: MLP(hidden=np.array([True])), "MLP.hidden must be integer, got (True,)"),

@@ -65,7 +65,7 @@ def refused(kind, text, overrides=()):
         ),
         (Study, STUDY, "study.plot=[{metric: 3}]", "Panel.metric must be string, got 3"),
         (Study, STUDY, "study.plot={metric: [a]}", "Panel.metric must be string"),
-        (Study, STUDY, "study.variants=[1]", "variants must be dictionary"),
+        (Study, STUDY, "study.variants=[1]", "study.variants is a list"),
         (
             SweepDefinition,
             SWEEP,

@@ -128,7 +128,7 @@ def test_a_comparison_asks():
 
 
 def test_the_command_takes_the_direction(monkeypatch, tmp_path, capsys):
-    monkeypatch.setattr("raysim._tools.cli.compare.tables", lambda folders: RUNS)
+    monkeypatch.setitem(compare_runs.__globals__, "tables", lambda folders: RUNS)
     compare_runs(["good", "bad"], "fairness", "max", "round", tmp_path / "f.png")
     assert "≥" in capsys.readouterr().out
 

@@ -11,11 +11,12 @@ import pytest
 
 import raysim as rs
 import tuning
+from raysim._report.run_scoring import score_run
 from tests.support.commands import call
 from tests.tuning.parts import LR, TEXT, Brittle, defined, refused, shown, tiny, training
 from tuning.results import figures
 from tuning.results.table import summary_table, table_with_units
-from tuning.storage.run_records import Run, value_of_run
+from tuning.storage.run_records import Run
 from tuning.sweep import Sweep
 from tuning.sweeps.definition import SweepDefinition
 
@@ -61,8 +62,8 @@ def test_curves_and_trials_hold_every_run():
 )
 def test_last_and_best_value(mode, at, naive):
     rows = [{"round": i, "loss": v} for i, v in enumerate((5.0, 1.0, math.nan, 3.0))]
-    assert value_of_run(rows, "loss", mode, at) == naive
-    assert math.isnan(value_of_run(rows, "accuracy", mode, at))
+    assert score_run(rows, "loss", mode, at) == naive
+    assert math.isnan(score_run(rows, "accuracy", mode, at))
 
 
 def test_accuracy_is_better_when_high():

@@ -7,11 +7,11 @@ import pytest
 
 import raysim as rs
 import tuning
+from raysim._report.run_scoring import table_to_metric_rows
 from tests.tuning.parts import LR, defined, refused, shown, tiny
 from tests.tuning.ray_tune.test_trainable import trial_of
 from tests.tuning.stacks import RATES, every, held, rates
 from tuning.regimes import regimes
-from tuning.storage.run_records import rows_of
 from tuning.vectorised import run_all
 
 TARGET = (rs.Stop(target={"accuracy": 0.8}),)
@@ -82,7 +82,7 @@ def test_a_trial_of_ray_tune_is_done_when_all_its_seeds_are(seeds):
     assert result["status"] == "finished"
     assert result["round"] < 40
     for seed, got in rows.items():
-        alone = rows_of(trial.definition.simulation({LR: 0.5}, int(seed)).run(None).metrics)
+        alone = table_to_metric_rows(trial.definition.simulation({LR: 0.5}, int(seed)).run(None).metrics)
         assert [row["loss"] for row in got] == [row["loss"] for row in alone]
     trial.cleanup()
 

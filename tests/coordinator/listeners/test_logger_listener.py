@@ -10,12 +10,12 @@ from raysim._coordinator.launch import drive
 from raysim._coordinator.listeners import logger_listener
 from raysim._core.plugin import ConfigError
 from raysim._jobs.study.study import Study
+from raysim._report.run_scoring import table_to_metric_rows
 from raysim.loggers import MLflow, TensorBoard, Trackio
 from tests.coordinator.recording_logger import RecordingLogger
 from tests.jobs.study.small import TEXT
 from tests.loggers import read_back
 from tests.support.experiments import digits, diverging, same, stop_after
-from tuning.storage.run_records import rows_of
 
 
 @pytest.fixture
@@ -48,7 +48,7 @@ def test_a_run_is_the_same_with_a_logger_which_has_all_its_rows(runs):
     )
     assert same(plain, logged)
     (run,) = runs
-    assert run.rows == rows_of(logged.metrics)
+    assert run.rows == table_to_metric_rows(logged.metrics)
     assert (run.info.name, run.info.group, run.end) == ("x", "", ("finished", 3, ["learning_curve"]))
     assert run.info.configuration["local.optimizer.lr"] == 0.1
     assert not any(name.startswith("loggers") for name in run.info.configuration)
@@ -85,7 +85,7 @@ def test_a_hanging_logger_delays_no_round_and_gets_its_rows_later(runs, monkeypa
     until = time.monotonic() + 30
     while not (runs and runs[0].end) and time.monotonic() < until:
         time.sleep(0.01)
-    assert runs[0].rows == rows_of(result.metrics)
+    assert runs[0].rows == table_to_metric_rows(result.metrics)
 
 
 def test_a_resumed_run_continues_in_the_same_place_with_no_round_twice(tmp_path):
@@ -118,10 +118,10 @@ def test_a_resumed_run_sends_the_rows_that_a_logger_lacks(runs, tmp_path, monkey
     monkeypatch.setattr(RecordingLogger, "last_round", 0)  # as if it had died before it wrote the others
     result = rs.resume(tmp_path / "logged")
     assert runs[1].info.id == runs[0].id
-    assert runs[1].rows == rows_of(result.metrics)[1:]
+    assert runs[1].rows == table_to_metric_rows(result.metrics)[1:]
     monkeypatch.setattr(RecordingLogger, "last_round", -1)
     result = rs.resume(tmp_path / "unlogged", sim)
-    assert runs[2].rows == rows_of(result.metrics)
+    assert runs[2].rows == table_to_metric_rows(result.metrics)
 
 
 def test_a_study_is_a_group_of_its_runs_and_continues_as_the_same_group(runs, tmp_path):

@@ -13,7 +13,8 @@ import torch
 from ray import cloudpickle
 from torch import nn
 
-from raysim._core.user_code.fingerprint import fingerprint, same_prints
+from raysim._core.user_code.fingerprint import fingerprint
+from raysim._core.user_code.record_comparison import is_same_code_record
 
 WIDTH = 8
 
@@ -239,10 +240,10 @@ def test_digests_of_early_releases_are_not_compared():
     words, _, digest = now.partition(" code:")
     other = words + " code:" + "0" * 16
     assert len(digest) == 16
-    assert same_prints(f"{words} {'0' * 16}", now)
-    assert not same_prints(other, now)
-    assert not same_prints(f"{words}2 {'0' * 16}", now)
-    assert not same_prints(fingerprint(np.zeros(2)), fingerprint(np.ones(2)))
+    assert is_same_code_record(f"{words} {'0' * 16}", now)
+    assert not is_same_code_record(other, now)
+    assert not is_same_code_record(f"{words}2 {'0' * 16}", now)
+    assert not is_same_code_record(fingerprint(np.zeros(2)), fingerprint(np.ones(2)))
 
 
 def test_arrays_and_networks_count_by_value():

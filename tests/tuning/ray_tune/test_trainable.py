@@ -9,10 +9,10 @@ import pytest
 import raysim as rs
 from raysim._coordinator.incremental_run import IncrementalRun
 from raysim._coordinator.worker_group import HostLost
+from raysim._report import run_scoring
 from tests.tuning.parts import LR, defined, tiny
 from tuning.ray_tune.runner import Explorer
 from tuning.ray_tune.trainable import SweepTrial
-from tuning.storage import run_records
 
 
 def test_a_run_in_steps_saved_and_loaded_ends_like_one_in_one_go(tmp_path):
@@ -27,7 +27,7 @@ def test_a_run_in_steps_saved_and_loaded_ends_like_one_in_one_go(tmp_path):
         assert outcome.status == "finished"
         assert outcome.server.x_P.equal(whole.x_P)
         drop = lambda rows: [{k: v for k, v in row.items() if k != "seconds"} for row in rows]
-        assert drop(outcome.rows) == drop(run_records.rows_of(whole.metrics))
+        assert drop(outcome.rows) == drop(run_scoring.table_to_metric_rows(whole.metrics))
         run.close()
 
 
