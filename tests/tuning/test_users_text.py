@@ -23,7 +23,7 @@ def texts(figure):
 def test_a_sweep_of_that_name_is_run_and_drawn(tmp_path, name):
     found = sweep(tiny(name=name, rounds=1), {LR: [0.1, 0.2]}, folder=tmp_path / "s")
     assert (tmp_path / "s" / "sweep.png").stat().st_size
-    assert "λ" not in name or "λ" in texts(found.figure())
+    assert name not in texts(found.figure())  # a folder's name is no title
 
 
 @pytest.mark.parametrize("draw", [figures.figure, figures.parallel_coordinates])

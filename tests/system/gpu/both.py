@@ -21,7 +21,8 @@ def run(simulation, placement=CUDA, folder=None):
     (ready,) = (event for event in events if isinstance(event, rs.events.Ready))
     warned = [event.text for event in events if isinstance(event, rs.events.Warned)]
     # The simulated GPU stands for torch, but lives in the tests, so its state looks like that of a user's code.
-    return result, ready, [text for text in warned if not text.startswith("tests.support.fake_cuda.")]
+    simulated = ("tests.support.fake_cuda.", "tests.system.gpu.conftest.")
+    return result, ready, [text for text in warned if not text.startswith(simulated)]
 
 
 def close(there, here, tolerance=1e-4):
