@@ -173,11 +173,16 @@ def test_no_two_modules_had_one_name():
 @pytest.mark.filterwarnings("ignore::raysim.old_names.OldName")
 def test_every_moved_prefix_imports_by_its_old_name():
     for old, new in module_names._NEW_PREFIXES.items():
-        if old != new and not old.endswith(("jax_sweep", "optuna_study", "tune.search")):  # these need extras
-            before, now = importlib.import_module(old), importlib.import_module(new)
-            for name, value in vars(now).items():
-                if name[0] != "_" and not inspect.ismodule(value):
-                    assert getattr(before, name) is value
+        try:
+            now = importlib.import_module(new)
+        except ImportError as error:
+            if error.name is None or error.name.startswith(("raysim", "tuning")):
+                raise
+            continue  # it needs an extra that is not installed
+        before = importlib.import_module(old)
+        for name, value in list(vars(now).items()):
+            if name[0] != "_" and not inspect.ismodule(value):
+                assert getattr(before, name) is value
 
 
 def test_a_folder_that_git_leaves_behind_does_not_hide_an_old_name(tmp_path, monkeypatch):

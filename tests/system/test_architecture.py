@@ -406,7 +406,7 @@ def test_strings_that_name_a_private_module_name_one_that_exists():
 def test_strings_that_name_a_file_of_source_name_one_that_exists():
     """Scripts are started and copied by such names, and docstrings lead readers by them."""
     of_others = {"FILE", "_at_scale", "errors", "monitor", "module", "predict", "quantization", "local_sgd"}
-    of_others |= {"sparse_optimizer_c"}
+    of_others |= {"file", "sparse_optimizer_c"}
     known = {path.stem for path in SOURCES} | of_others
     known |= {
         path.stem for folder in ("tests", "examples", "cluster") for path in (ROOT / folder).rglob("*.py")
