@@ -1,6 +1,7 @@
 """The same experiment on a GPU and on the CPU."""
 
 import os
+import re
 import subprocess
 import sys
 from pathlib import Path
@@ -21,8 +22,8 @@ def run(simulation, placement=CUDA, folder=None):
     (ready,) = (event for event in events if isinstance(event, rs.events.Ready))
     warned = [event.text for event in events if isinstance(event, rs.events.Warned)]
     # The simulated GPU stands for torch, but lives in the tests, so its state looks like that of a user's code.
-    simulated = ("tests.support.fake_cuda.", "tests.system.gpu.conftest.")
-    return result, ready, [text for text in warned if not text.startswith(simulated)]
+    simulated = re.compile(r"tests\.(support\.fake_cuda|system\.gpu\.\w+\.GPU)\b")
+    return result, ready, [text for text in warned if not simulated.match(text)]
 
 
 def close(there, here, tolerance=1e-4):
