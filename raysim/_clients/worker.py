@@ -330,7 +330,7 @@ class ClientWorker:
         self.backend_name = backend
         if (
             self._setup.kinds
-        ):  # nobody trains the server's network here, and it may not suit the clients' backend
+        ):  # the server's network is not trained here, and the clients' backend may not support it
             backend = "loop"
         if backend == "own" and self.local.is_own:
             self.backend: Backend = Own(self.network, self.module, self.local, self.loaders, self.arithmetic)

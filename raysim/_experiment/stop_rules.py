@@ -448,7 +448,7 @@ def why_over(simulation: WithStops, rows: Sequence[Mapping[str, Any]]) -> str:
 
 
 def format_reason_once(why: str, round: int, told: set[str]) -> str:
-    """Return " (why)" for a progress line, and add the reason to ``told``; " (round N)" if it was there already."""
+    """Return a progress line's suffix: the reason the first time, then only the round. ``told`` records reasons."""
     text = f"round {round}" if why in told else why
     told.add(why)
     return f" ({text})" if why else ""

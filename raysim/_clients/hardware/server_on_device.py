@@ -1,4 +1,4 @@
-"""Keep the server's model and optimiser state on the GPU between rounds, if the worker is in the same process."""
+"""Cache the global model and its optimiser state in GPU memory when the server and worker share a process."""
 
 from __future__ import annotations
 

@@ -2,8 +2,8 @@
 
 Such a network may keep state, draw from any generator, mix the examples of a batch, or compute in ``train()``. Each use
 takes a new copy, as a loop by hand would: it loads the weights, sets the mode, calls the module and ``backward()``.
-Changed buffers join the rows (see ``neural_network/buffers_and_frozen_weights.py``); other attributes begin anew with
-every copy.
+Buffers that change are stored in the client's flat vector (see ``neural_network/buffers_and_frozen_weights.py``).
+Other attributes are reset in every copy.
 """
 
 from __future__ import annotations
