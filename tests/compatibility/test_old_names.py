@@ -11,6 +11,7 @@ import runpy
 import subprocess
 import sys
 import warnings
+from dataclasses import replace
 from pathlib import Path
 
 import numpy as np
@@ -183,6 +184,13 @@ def test_every_moved_prefix_imports_by_its_old_name():
         for name, value in list(vars(now).items()):
             if name[0] != "_" and not inspect.ismodule(value):
                 assert getattr(before, name) is value
+
+
+@pytest.mark.filterwarnings("ignore::raysim.old_names.OldName")
+def test_the_baseline_that_a_released_example_timed_is_there():
+    from raysim.bench import reference, workloads  # as in examples/papers/thousands.py of 2910da0
+
+    assert reference.rate(replace(workloads.WORKLOADS["many"], clients=4, cohort=2), rounds=1) > 0
 
 
 def test_a_folder_that_git_leaves_behind_does_not_hide_an_old_name(tmp_path, monkeypatch):

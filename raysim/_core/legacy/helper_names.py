@@ -1,6 +1,6 @@
-"""Old names of the functions and classes that released components import.
+"""Old names of the functions and classes that released components and examples import.
 
-Users copy a component's file to change it, so these names must import, and stay in the digests of the copy.
+Users copy such a file to change it, so these names must import, and stay in the digests of the copy.
 """
 
 from __future__ import annotations
@@ -85,6 +85,7 @@ raysim._exchange.channel.transform_base_classes poisons=can_poison_data turning_
 raysim._exchange.clock.group_server_clocks Link=GroupServerLink
 raysim._exchange.evaluation.choose_held_out_examples spread=stratified_holdout_positions
 raysim._exchange.evaluation.class_names class_numbers=resolve_class_indices has_classes=is_single_label_dataset
+raysim._tools.bench.pytorch_baseline rate=baseline_updates_per_second
 raysim.aggregators.columns        pieces=column_chunks
 raysim.aggregators.krum           squares=pairwise_squared_distances
 raysim.attacks.poisoning          changed_at=with_changed_rows hostile_examples=byzantine_example_indices

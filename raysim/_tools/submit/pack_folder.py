@@ -1,4 +1,4 @@
-"""The job that packs a run's folder for download: ``python -m raysim.service.pack_folder``.
+"""The job that packs a run's folder for download: ``python -m raysim._tools.submit.pack_folder``.
 
 It writes the archive among the cluster's logs, which the dashboard serves, so that no port but the
 dashboard's is needed. The archive is deleted after the download.
