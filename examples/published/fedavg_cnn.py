@@ -10,11 +10,20 @@ minutes of one core.
 """
 
 from raysim.tuning.papers import Claim, Paper, reached
+from torch import nn
 
 import raysim as rs
-from raysim._tools.bench.typical_networks import fedavg_cnn
 
 TARGET, LABEL = {"accuracy": 0.99}, "IID, one epoch in batches of 10"
+
+
+def fedavg_cnn():
+    """The paper's CNN for MNIST, with 1.7 million parameters."""
+    return nn.Sequential(
+        nn.Conv2d(1, 32, 5, padding=2), nn.ReLU(), nn.MaxPool2d(2),
+        nn.Conv2d(32, 64, 5, padding=2), nn.ReLU(), nn.MaxPool2d(2),
+        nn.Flatten(), nn.Linear(3136, 512), nn.ReLU(), nn.Linear(512, 10),
+    )  # fmt: skip
 
 
 def experiments(size):

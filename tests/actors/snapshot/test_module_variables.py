@@ -114,11 +114,11 @@ def test_a_process_keeps_its_own_device(module, monkeypatch):
 def test_a_name_says_nothing_of_what_a_variable_is_computed_from(module, monkeypatch):
     text = "import torch\nBATCH_PER_GPU, USE_GPU = 8, False\n"
     text += "def probe(): return torch.cuda.is_available()\nFAST = probe()"
-    monkeypatch.setattr(torch.cuda, "is_available", lambda: True)
+    monkeypatch.setattr(torch._C, "_cuda_getDeviceCount", lambda: 1, raising=False)
     old = module(text)
     old.BATCH_PER_GPU, old.USE_GPU = 64, True
     kept = sent(old)
-    monkeypatch.setattr(torch.cuda, "is_available", lambda: False)
+    monkeypatch.setattr(torch._C, "_cuda_getDeviceCount", lambda: 0)
     new = module(text)
     assert not kept.restore()
     assert (new.BATCH_PER_GPU, new.USE_GPU, new.FAST) == (64, True, False)
