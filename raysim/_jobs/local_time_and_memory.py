@@ -102,7 +102,7 @@ def estimate_local_capacity(stacks: Stacks, most: int, reused: int) -> LocalCapa
 
 
 def can_run_in_subprocess(sim: Simulation) -> bool:
-    """Return whether an experiment may train on a worker. For a program's own parts, ``Guard`` decides."""
+    """Return whether an experiment may train on a worker. For a program's own parts, ``SideEffectGuard`` decides."""
     if sim.execution.form == "fastest":  # timings would choose another backend on a busy machine
         return False
     if not (import_paths.is_command() and any(config.own_parts(sim))):

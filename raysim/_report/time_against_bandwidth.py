@@ -115,7 +115,7 @@ def draw_time_to_target(
         panel: empty axes.
         runs: metrics by variant, a table for each seed.
         target: one metric with its value.
-        looks: ``plots.line_style`` of each variant, with its label.
+        looks: ``learning_curves.line_style`` of each variant, with its label.
     """
     from matplotlib.ticker import EngFormatter
 

@@ -403,6 +403,27 @@ def test_strings_that_name_a_private_module_name_one_that_exists():
         assert name in MODULES or (parent in MODULES and last in MODULES[parent].read_text()), name
 
 
+def test_docstrings_name_classes_and_modules_that_exist():
+    """In ``Name`` and ``name.member``, each word must be in the code, or be a file's name. No tool renames them."""
+    of_others = {"DatasetDict", "StandardScaler", "ConcurrencyLimiter", "ClientApp", "NumPyClient", "True"}
+    libraries = ("torch.", "F.", "np.", "numba.", "transformers.", "local.train.")
+    known = of_others | {part for path in SOURCES for part in path.with_suffix("").parts}
+    for node in (node for path in SOURCES for node in ast.walk(tree(path))):
+        known |= {getattr(node, field, None) for field in ("id", "attr", "name", "arg")}
+        if isinstance(node, ast.Constant) and isinstance(node.value, str) and " " not in node.value:
+            known |= set(re.findall(r"\w+", node.value))
+    pattern = r"``([A-Z][a-z]+(?:[A-Z][a-z]+)*|[A-Za-z_]+(?:\.[A-Za-z_]+)+)[`(]"
+    named = {name for path in SOURCES for name in re.findall(pattern, path.read_text(encoding="utf-8"))}
+    missing = {name for name in named if not name.startswith(libraries) and set(name.split(".")) - known}
+    assert missing == {"preprocess.sh", "pkg.helpers.decay"}  # LEAF's script, and an example
+
+
+def test_lists_of_a_package_begin_with_its_files():
+    for path in (path for path in SOURCES if path.name == "__init__.py"):
+        heads = re.findall(r"^- ((?:``[a-z_]+``,?\s*)+):", ast.get_docstring(tree(path)) or "", re.MULTILINE)
+        assert set(re.findall(r"\w+", " ".join(heads))) <= {file.stem for file in path.parent.iterdir()}, path
+
+
 def test_strings_that_name_a_file_of_source_name_one_that_exists():
     """Scripts are started and copied by such names, and docstrings lead readers by them."""
     of_others = {"FILE", "_at_scale", "errors", "monitor", "module", "predict", "quantization", "local_sgd"}

@@ -149,7 +149,7 @@ class OpenSweep(ReleasedRoutes):
             self.watch.report_run_end(run, len(runs) - shown, is_reused)
 
     def ask(self) -> list[Proposal]:
-        """Return the runs that the search asks for and the folder lacks. Their results go to ``keep``."""
+        """Return the runs that the search asks for and the folder lacks. Their results go to ``store``."""
         while self.add_stage():
             pass
         return self.search.ask()

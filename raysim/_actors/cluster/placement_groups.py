@@ -41,7 +41,7 @@ START = 300.0  # seconds for actors to start: each imports torch, and small mach
 def connect(placement: Placement, imports: Sequence[str] = ()) -> None:
     """Join the cluster at ``placement.address``, keep the one already joined, or start Ray on this machine.
 
-    Within a job, the default is the job's cluster. For ``imports``, see ``local_ray.start``.
+    Within a job, the default is the job's cluster. For ``imports``, see ``start_local_ray.start``.
 
     Raises:
         ConfigError: nothing answers at the address, or this process has joined another cluster.

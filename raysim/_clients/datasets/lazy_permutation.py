@@ -42,7 +42,7 @@ def permutation_values_at(place: np.ndarray, size: np.ndarray | int, key: np.nda
 def permutation_values_few_keys(
     place_n: np.ndarray, size: int, key_E: np.ndarray, which_n: np.ndarray
 ) -> np.ndarray:
-    """Return ``shuffled_at(place_n, size, key_E[which_n])``; with many places for each key, several times as fast.
+    """Return ``permutation_values_at(place_n, size, key_E[which_n])``, faster if each key has many places.
 
     A round's hash has only as many values as the square's side, so they can be looked up.
     """

@@ -47,7 +47,7 @@ class SharedSgdStep(NamedTuple):
     """A step of SGD that is the same for all clients.
 
     Args:
-        formula: as for ``factored_loops.train_factored_clients``.
+        formula: as for ``factored_first_layer_loops.train_factored_clients``.
         decay: multiple of the parameters that is added to the gradient.
         proximal: the same of their change since the start.
     """

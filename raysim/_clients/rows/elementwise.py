@@ -54,7 +54,7 @@ def row_addresses(rows_CP: Tensor | ScatteredRows) -> np.ndarray:
 
 
 def combine_elementwise(first: Tensor | ScatteredRows, *operations: Operation) -> Tensor:
-    """Return new rows [C, P], computed from left to right: ``combine(a, ("-", b), ("*", c))`` is (a - b) c."""
+    """Return new rows [C, P], computed from left to right: the arguments ``a, ("-", b), ("*", c)`` give (a - b) c."""
     shape = np.broadcast_shapes(
         _operand_shape(first), *(_operand_shape(operand) for _, operand in operations)
     )

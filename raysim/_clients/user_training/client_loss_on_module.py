@@ -26,7 +26,7 @@ class Received:
     Args:
         modules: makes the frozen models.
         loss: the rule's loss for this client alone; None for the experiment's.
-        by_function: a training function calls it, whose passes ``Passes`` counts.
+        by_function: a training function calls it, whose passes ``PassCounter`` counts.
         device: of the client's model.
     """
 

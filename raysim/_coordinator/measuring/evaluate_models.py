@@ -156,7 +156,7 @@ class Evaluator:
     def with_statistics(self, server: Server) -> Server:
         """Return the server with batch-norm statistics of all training examples, if the evaluation asks for them.
 
-        They are for results and checkpoints. The next round begins with ``before_evaluation(server)``.
+        They are for results and checkpoints. The next round begins with ``without_reestimated_stats(server)``.
         """
         prepared = self.prepared
         if self.settings.statistics == "averaged" or not prepared.statistics:

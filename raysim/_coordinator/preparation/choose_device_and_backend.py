@@ -29,7 +29,7 @@ from raysim.models.custom import has_user_network
 
 
 class ExecutionChoices(NamedTuple):
-    """How clients train, in the fields of ``Prepared``. ``kinds`` has their networks, if they differ."""
+    """How clients train, in the fields of ``PreparedExperiment``. ``kinds`` has their networks, if they differ."""
 
     device: str
     unused: str

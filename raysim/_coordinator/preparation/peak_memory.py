@@ -45,7 +45,7 @@ def estimate_peak_memory(prepared: PreparedExperiment, near: int) -> PeakMemory:
     blocks = number_of_blocks(prepared.cohort, prepared.block)
     busy_workers = min(workers, blocks)
 
-    sums = math.ceil(blocks / max(1, actors)).bit_length() - 1  # that wait in the ``Tree``
+    sums = math.ceil(blocks / max(1, actors)).bit_length() - 1  # that wait in the ``SummationTree``
     # A row that is alone and is sent unchanged becomes its block's sum.
     if prepared.block > 1 or prepared.simulation.uplink:
         sums += 1

@@ -1,6 +1,6 @@
 """Decides whether a run's ε holds. docs/privacy.md says what is released, to whom, and what is assumed.
 
-Whatever finds an assumption broken calls ``Ledger.withdraw``: ``unprotected_settings.py`` before the run,
+Whatever finds an assumption broken calls ``RoundLedger.withdraw``: ``unprotected_settings.py`` before the run,
 ``rule_leak_detection.py`` for rules, ``uplink.py`` for transforms, ``channel/run_client_function.py`` for client
 functions, ``round_scheduler.py`` for selections, and the mechanism for sampling and weights. From that round on the
 column is NaN. The accounting continues, so that a privacy budget still ends the run in the same round.

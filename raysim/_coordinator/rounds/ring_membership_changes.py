@@ -56,7 +56,7 @@ class WorkerTimes(NamedTuple):
 
 
 class RingRounds(TimedRounds):
-    """Rounds with ``Devices.collectives`` on devices that fail or leave. Arguments as for ``Rounds``.
+    """Rounds with ``Devices.collectives`` on devices that fail or leave. Arguments as for ``RoundScheduler``.
 
     ``ServerState.ring`` has "members", the workers of the last round that was not skipped, and "until", the time at
     which each worker loses its state, or -1 if it has none.

@@ -102,7 +102,7 @@ class Network(TypedDict):
 
 
 class RunTotals(TypedDict):
-    """The run's totals (see ``outcome.Tally``)."""
+    """The run's totals (see ``run_outcome.RunningTotals``)."""
 
     bits_up: Count
     bits_down: Count

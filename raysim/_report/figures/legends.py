@@ -23,7 +23,7 @@ def add_legend(figure: Figure, handles: Sequence[Any], labels: Sequence[str], no
     Args:
         figure: with a constrained layout.
         handles: what is drawn.
-        labels: the name of each, escaped by ``plots.literal``.
+        labels: the name of each, escaped by ``learning_curves.escape_for_matplotlib``.
         note: stands above the entries.
     """
     if not labels:

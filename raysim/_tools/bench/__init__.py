@@ -1,10 +1,11 @@
 """``raysim bench``: client updates per second, compared with a hand-written PyTorch loop and the sgemm rate.
 
-- ``measuring``: how all benchmarks time, start processes and measure memory.
-- ``workloads``, ``networks``, ``random_networks``, ``random_graph_blocks``, ``layers``: what is trained.
-- ``pytorch_baseline``, ``machine``: the hand-written loop and the sgemm rate.
+- ``timing_helpers``: how all benchmarks time, start processes and measure memory.
+- ``workloads``, ``typical_networks``, ``networks_from_layer_lists``: what is trained.
+- ``random_networks``, ``random_graph_blocks``: networks that are drawn at random.
+- ``pytorch_baseline``, ``machine_flops``: the hand-written loop and the sgemm rate.
 - ``one_measurement``, ``paired_timing``, ``suite``: one measurement, two that alternate, and all with their tables.
-- ``decoder``, ``large_models``, ``losses``, ``training_function``, ``dpsgd``, ``selection``: benchmarks with options of
-  their own, which ``raysim bench NAME`` runs.
-- ``gpu``, ``server``, ``start``: ``python -m raysim.bench.NAME``.
+- ``decoder_model_timing``, ``large_models``, ``rule_loss_timing``, ``training_function``, ``dpsgd``,
+  ``client_selection_timing``: benchmarks with options of their own, which ``raysim bench NAME`` runs.
+- ``gpu``, ``server_step_timing``, ``startup_timing``: programs for ``python -m``; each one's docstring has its command.
 """

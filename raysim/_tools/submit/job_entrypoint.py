@@ -2,7 +2,7 @@
 
 It joins the cluster, queues (``_actors/cluster/reservations.py``), and reserves everything the run needs in one
 placement group, so that ten jobs cannot each hold a part and wait for the rest. Then it runs or resumes the
-experiment, which finds the group by its name (``reserving.GROUP``). Its log consists of JSON lines; each holds
+experiment, which finds the group by its name (``reservations.GROUP``). Its log consists of JSON lines; each holds
 everything known so far, so the last one is enough for ``raysim status``.
 Sweeps and probes reserve their own resources as they go (``tuning_jobs.py``).
 

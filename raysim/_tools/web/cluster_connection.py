@@ -34,7 +34,7 @@ class Dashboard:
         self._until = 0.0
 
     async def look(self) -> dict[str, Any]:
-        """Return the cluster's runs and nodes, at most two seconds old; see ``Overview.look``.
+        """Return the cluster's runs and nodes, at most two seconds old; see ``cluster_actions.look``.
 
         Raises:
             ConfigError: the cluster cannot be reached, or rejects the request.

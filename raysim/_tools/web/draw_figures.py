@@ -42,7 +42,7 @@ def draw(kind: str, place: str, metric: str) -> str:
     """Return a figure as SVG.
 
     Args:
-        kind: a kind in ``picture_routes.TITLES`` except regimes.
+        kind: a kind in ``figure_routes.TITLES`` except regimes.
         place: folder of a run or a sweep, a path or a URL.
         metric: metric for results per client.
 

@@ -126,7 +126,7 @@ def require_shared_encoding(notes: Mapping[str, Any]) -> None:
 
 
 def complete(notes: Mapping[str, Any], table: Table) -> dict[str, Any]:
-    """Return notes with all that ``prediction_rows`` needs, also if an earlier release wrote them."""
+    """Return notes with all that ``append_predictions`` needs, also if an earlier release wrote them."""
     y_note = notes["y"]
     if "format" not in notes and "classes" in y_note and table.y not in table.categories:
         y_note = y_note | _infer_label_type(y_note["classes"])

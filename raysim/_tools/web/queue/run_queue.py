@@ -201,7 +201,7 @@ class RunQueue:
 
         Args:
             text: the experiment as YAML.
-            found: the result of ``untrusted.accept``.
+            found: the result of ``untrusted_yaml.accept``.
 
         Raises:
             ConfigError: the queue is full, or the folder cannot be written.
