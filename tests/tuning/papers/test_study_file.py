@@ -68,15 +68,24 @@ def the_paper():
 
 
 def test_claims_get_what_compare_gives(here):
+    """The variants must differ by more than rounding, which a study counts as no difference."""
+    text = EXPERIMENT + STUDY.replace("rule: {name: FedProx, mu: 0.1}", "local: {steps: 1}")
+    (FOLDER / "study.yaml").write_text(text)
+    [finding] = the_paper().run(Size(data=here)).findings
+    study = rs.Study.from_yaml(text, ["data={name: Npz, path: cifar10.npz}"], "same", 2).run(None)
+    lead = study.differences().set_index("metric").loc["loss"]
+    assert abs(finding.value) > 1e-3
+    assert (finding.value, finding.low, finding.high) == pytest.approx(
+        (-lead["difference"], -lead["high"], -lead["low"]), abs=1e-7
+    )
+
+
+def test_claims_allow_for_the_tuning_and_keep_its_choice(here):
     found = the_paper().run(Size(data=here))
     study = rs.Study.from_yaml(EXPERIMENT + STUDY, ["data={name: Npz, path: cifar10.npz}"], "same", 2).run(
         None
     )
-    lead = study.differences().set_index("metric").loc["loss"]
     [finding] = found.findings
-    assert (finding.value, finding.low, finding.high) == pytest.approx(
-        (-lead["difference"], -lead["high"], -lead["low"]), abs=1e-7
-    )
     low, high = finding.with_tuning
     assert low < finding.low <= finding.high < high
     assert finding.answer == "inconclusive"  # three trials cannot tell a method from its special case
