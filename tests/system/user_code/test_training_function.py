@@ -351,9 +351,9 @@ def test_a_term_enters_each_step_once(parts, closes):
 def test_a_run_can_be_planned():
     sim = own(recipe).replaced({"local.train": "tests.system.user_code.usual:recipe"})
     facts = measure_rounds.calibrate(sim, ray=False, seconds=0.1)
-    assert facts.backend == "own"
+    assert facts.form == "own"
     assert predicting.predict_in_process_seconds(sim, facts) > 0
-    assert choose_block_size(1000, facts.row_floats, "cpu", backend=facts.backend) == 15
+    assert choose_block_size(1000, facts.row_floats, "cpu", backend=facts.form) == 15
 
 
 @pytest.mark.parametrize("when_needed", [False, True])
