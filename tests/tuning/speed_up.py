@@ -102,7 +102,7 @@ class Calls:
         self.spend(self._cost_of(simulation).compared)
         return self._metrics_of(simulation)
 
-    def is_divisible(self, simulations):
+    def can_split(self, simulations):
         self.spend(CHECK_SECONDS * len(simulations))
         return True  # ``print_costs`` checks that
 
@@ -122,7 +122,7 @@ def run_study(runner, calls, tune, tell=None):
             run_searches, choose_hardware=lambda *_: runner.hardware, PoolRunner=lambda *_: runner
         ),
         mock.patch.multiple(
-            run_stack_with_fallback, _train=calls.train_stack, is_divisible=calls.is_divisible
+            run_stack_with_fallback, _train=calls.train_stack, can_split_bit_exactly=calls.can_split
         ),
         mock.patch.object(run_in_own_folder, "_train", calls.train_compared),
     ):
@@ -185,7 +185,7 @@ def confirm_on_ray(loss_of, seconds=120):
         stack.callback(ray.shutdown)
         runner = PoolRunner(rs.Placement(), Hardware(most=RAY_WORKERS))
         calls = Calls(losses.__getitem__, functools.partial(sleep, factor))
-        wait = functools.partial(calls.is_divisible, range(round(2 / CHECK_SECONDS)))
+        wait = functools.partial(calls.can_split, range(round(2 / CHECK_SECONDS)))
         started = set()
         while len(started) < RAY_WORKERS:
             started.update(runner.each(runner.call, [lambda: wait() and os.getpid()] * RAY_WORKERS))

@@ -6,6 +6,7 @@ import functools
 import pkgutil
 import re
 from collections import defaultdict
+from importlib.util import find_spec
 
 import pytest
 import typer
@@ -42,7 +43,7 @@ def classes():
 
 @functools.cache
 def members(name):
-    """Fields, methods and arguments of the classes of this name, and of their bases."""
+    """Fields with their other names, methods and arguments of the classes of this name, and of their bases."""
     found = set()
     for kind in classes().get(name, ()):
         for node in kind.body:
@@ -52,6 +53,8 @@ def members(name):
                     found |= {argument.arg for argument in (*node.args.args, *node.args.kwonlyargs)}
             elif isinstance(node, (ast.AnnAssign, ast.Assign)):
                 found |= set(map(ast.unparse, getattr(node, "targets", None) or [node.target]))
+                if ast.unparse(node).startswith("other_names"):
+                    found |= {name.value for name in node.value.keys}
         for base in {ast.unparse(base).partition("[")[0].rpartition(".")[2] for base in kind.bases} - {name}:
             found |= members(base)
     return found
@@ -92,7 +95,9 @@ def unknown_classes(text):
 
 
 def unknown_modules(text):
-    dotted = re.findall(r"(?<![\w./-])(?:raysim|rs)\.([\w.]*\w)", text)
+    # Programs keep the names that they were released with, and ``python -m`` runs them without a warning.
+    yield from (name for name in re.findall(r"python -m (raysim[\w.]*\w)", text) if not find_spec(name))
+    dotted = re.findall(r"(?<![\w./-])(?<!python -m )(?:raysim|rs)\.([\w.]*\w)", text)
     dotted += re.findall(
         r"(?<![\w./-])((?:data|models|rules|partitions|optimizers|losses|devices)\.[A-Z]\w+)", text
     )
@@ -132,6 +137,7 @@ def test_all_that_messages_name_exists():
         ("Write {name: IID, clients: 2}.", "Write {name: IID, users: 2}."),
         ("Use Text for it.", "Use Prose for it."),
         ("Try raysim.data.Arrays.", "Try raysim.models.Arrays."),
+        ("Run python -m raysim.bench.gpu.", "Run python -m raysim.bench.cuda."),
         ("Try `raysim new`.", "Try `raysim init`."),
         ("Try raysim new --target y.", "Try raysim run --target y."),
         ("Give --clients.", "Give --owners."),
