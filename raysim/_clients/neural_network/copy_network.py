@@ -118,6 +118,8 @@ def copy_sharing_parameters(module: nn.Module, shared: Iterable[nn.Parameter]) -
     _collect_functions(hooks, functions, seen)
     cells: dict[int, types.CellType] = {}  # functions may share them
     copies = {key: _copy_with_empty_closure(function, cells) for key, function in functions.items()}
+    if copies:
+        _let_deepcopy_replace_functions()
     memo: dict[int, Any] = copies | empty
     for b in filter(is_lazy, module.buffers()):  # torch copies only lazy parameters
         memo[id(b)] = nn.UninitializedBuffer(False, b.device, b.dtype)  # type: ignore[call-arg]
@@ -254,6 +256,25 @@ def _copy_failure_advice(module: nn.Module) -> str:
 
 
 # ---- functions that refer to layers ------------------------------------------------------------------------------
+
+
+def holds_functions_with_references(module: nn.Module) -> bool:
+    """Return whether a network's attributes or hooks include functions that may refer to its layers."""
+    functions: dict[int, types.FunctionType] = {}
+    _collect_functions([vars(layer) for layer in module.modules()], functions, set())
+    return bool(functions)
+
+
+@functools.cache
+def _let_deepcopy_replace_functions() -> None:
+    """Make ``copy.deepcopy`` look for a function in its memo, as it does up to Python 3.13.
+
+    Python 3.14 returns functions before it reads the memo. Nothing changes for callers whose memo has none.
+    """
+    names = vars(copy)
+    if types.FunctionType in names.get("_atomic_types", ()):
+        names["_deepcopy_dispatch"][types.FunctionType] = lambda function, _: function
+        names["_atomic_types"] = names["_atomic_types"] - {types.FunctionType}
 
 
 def _collect_functions(value: Any, found: dict[int, types.FunctionType], seen: set[int]) -> None:

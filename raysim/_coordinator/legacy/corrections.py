@@ -6,6 +6,7 @@ import dis
 import functools
 import re
 import shutil
+import sys
 import tempfile
 import warnings
 import weakref
@@ -18,6 +19,7 @@ import numpy as np
 from safetensors.numpy import load_file, save_file
 
 from raysim._clients.neural_network import torch_generator
+from raysim._clients.neural_network.copy_network import holds_functions_with_references
 from raysim._coordinator.legacy.data_reader_bugs import format_4_augmentation_bugs
 from raysim._coordinator.legacy.format_4_privacy_bugs import format_4_privacy_bugs
 from raysim._coordinator.legacy.format_4_training_bugs import format_4_metric_bugs, format_4_training_bugs
@@ -68,6 +70,8 @@ from raysim.rules import (
 )
 
 if TYPE_CHECKING:
+    from torch import nn
+
     from raysim._coordinator.prepare import PreparedExperiment
     from raysim._exchange.clock.devices import Devices
     from raysim._experiment.simulation import Simulation
@@ -100,6 +104,7 @@ def upgrade_checkpoint(last: Checkpoint, prepared: PreparedExperiment, place: Pa
         *(format_6_bugs(prepared) if format < 7 else ()),
         *(format_7_bugs(prepared.simulation, prepared.network.statistics > 0) if format < 8 else ()),
         *(format_8_bugs(prepared.simulation.rule, prepared.statistics > 0) if format < 9 else ()),
+        *(format_8_copy_bugs(prepared.network.module) if format == 8 else ()),
     ]
     for fault in faults:
         warnings.warn(
@@ -151,6 +156,12 @@ def format_8_bugs(rule: Rule, has_statistics: bool = False) -> Iterator[str]:
         return
     if any("_IF_" in each.opname for each in dis.get_instructions(arrive)):
         yield "results that the rule left unread, if any, were not counted, and could reach it in a later round"
+
+
+def format_8_copy_bugs(module: nn.Module) -> Iterator[str]:
+    """Yield what format 8, the first for Python 3.14, got wrong there in copies of a network."""
+    if sys.version_info >= (3, 14) and holds_functions_with_references(module):
+        yield "functions in the network's attributes, on Python 3.14, used the original network instead of the client's"
 
 
 def legacy_metric_bugs(simulation: Simulation) -> Iterator[str]:
