@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import dataclasses
 import inspect
+import sys
 import typing
 import warnings
 from typing import Any, Literal
@@ -103,9 +104,18 @@ def get_component_trait(part: object, name: Trait, inherited: bool = True) -> An
 
 def prevent_traits_as_defaults(cls: type) -> None:
     """Keep ``@dataclass`` from taking an inherited trait for the default of a field with its name."""
-    for name, annotation in vars(cls).get("__annotations__", {}).items():
+    for name, annotation in _own_annotations(cls).items():
         if name in TRAITS and name not in vars(cls) and "ClassVar" not in str(annotation):
             setattr(cls, name, dataclasses.field())
+
+
+def _own_annotations(cls: type) -> dict[str, Any]:
+    """Return the annotations in a class's body, also if they name something that is defined later."""
+    if sys.version_info >= (3, 14):  # which computes them on demand
+        import annotationlib
+
+        return annotationlib.get_annotations(cls, format=annotationlib.Format.FORWARDREF)
+    return vars(cls).get("__annotations__", {})
 
 
 def _has_dataclass_field(cls: type, name: str) -> bool:

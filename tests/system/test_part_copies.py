@@ -207,7 +207,10 @@ def test_a_rule_inside_another_is_not_asked_for_conflicts():
 @pytest.mark.parametrize("name", sorted(TRAITS))
 def test_a_field_with_the_name_of_a_trait_stays_a_field(name):
     kind = next(kind for kind in config.part_types() if hasattr(kind, name))
-    required = make_dataclass("Mine", [(name, bool), ("other", int)], bases=(kind,), frozen=True)
+    # A class statement: on Python 3.14, make_dataclass shows no annotations until the class exists.
+    names = {"kind": kind, "__name__": __name__}
+    exec(f"class Mine(kind):\n    {name}: bool\n    other: int", names)
+    required = dataclass(frozen=True)(names["Mine"])
     optional = make_dataclass("Mine", [(name, bool, True)], bases=(kind,), frozen=True)
     with pytest.raises(TypeError, match=name):
         required(other=1)
