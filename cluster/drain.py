@@ -13,6 +13,7 @@ import os
 import sys
 import tempfile
 import time
+import urllib.error
 import urllib.request
 from http.client import HTTPException
 
@@ -45,6 +46,9 @@ def is_reclaimed(cloud: str, service: str) -> bool:
             "Events"
         ]
         return any(event["EventType"] == "Preempt" and name in event["Resources"] for event in events)
+    except urllib.error.HTTPError as error:
+        error.close()  # it holds the connection
+        return False
     except (OSError, HTTPException, ValueError, KeyError):
         return False
 

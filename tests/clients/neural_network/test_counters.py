@@ -2,6 +2,7 @@
 
 import copy
 import itertools
+import sys
 
 import numpy as np
 import pytest
@@ -15,8 +16,15 @@ pytestmark = pytest.mark.filterwarnings("ignore:Pickle, copy, and deepcopy:Depre
 
 X = torch.randn(40, 4, generator=torch.Generator().manual_seed(0))
 Y = X[:, :3].argmax(1)
+
+
+def count_from(start=0):
+    """Python 3.14 cannot copy itertools' objects, so there no loop of PyTorch could either."""
+    return itertools.count(start) if sys.version_info < (3, 14) else iter(range(start, 10**6))
+
+
 COUNTERS = {
-    "count": itertools.count,
+    "count": count_from,
     "iterator": lambda: iter(range(10**6)),
     "integer": int,
     "NumPy": lambda: np.int64(0),
@@ -64,16 +72,19 @@ def short_rounds(net, rounds=8, **fields):
     )
 
 
+@pytest.mark.skipif(
+    sys.version_info >= (3, 14), reason="only itertools.count is refused; other counters warn"
+)
 @pytest.mark.parametrize("before", [nn.Identity(), nn.Dropout(), nn.BatchNorm1d(4)], ids=str)
 def test_a_warm_up_that_would_never_end_is_refused(before):
-    net = nn.Sequential(before, WarmingUp(itertools.count()))
+    net = nn.Sequential(before, WarmingUp(count_from()))
     with pytest.raises(rs.ConfigError, match=r"'1\.steps', and changes only after more than 10"):
         short_rounds(net).run(None)
     assert next(net[1].steps) == 0
 
 
 def test_the_form_own_trains_it_like_a_network_with_an_integer():
-    net = WarmingUp(itertools.count())
+    net = WarmingUp(count_from())
     twin = copy.deepcopy(net)
     twin.steps = 0
     result = short_rounds(net, execution=rs.Execution(form="own")).run(None)
@@ -90,10 +101,10 @@ def test_a_training_function_can_count_across_rounds():
             optimizer.step()
 
     def train(model, loader, client):
-        model.steps = itertools.count(10 * client.round)
+        model.steps = count_from(10 * client.round)
         descend(model, 10)
 
-    net = WarmingUp(itertools.count())
+    net = WarmingUp(count_from())
     result = short_rounds(net, local=rs.Local(train=train)).run(None)
     descend(net, 80)
     torch.testing.assert_close(result.model().head.weight, net.head.weight)
@@ -101,7 +112,7 @@ def test_a_training_function_can_count_across_rounds():
 
 @pytest.mark.parametrize(("start", "rounds"), [(0, 5), (50, 8)])
 def test_a_counter_without_an_effect_on_the_run_is_not_refused(start, rounds):
-    net = nn.Sequential(nn.Dropout(), WarmingUp(itertools.count(start)))
+    net = nn.Sequential(nn.Dropout(), WarmingUp(count_from(start)))
     with pytest.warns(UserWarning, match="changes from call to call"):
         short_rounds(net, rounds).run(None)
 
@@ -117,7 +128,7 @@ class Noise(nn.Module):
 
 @pytest.mark.parametrize("build", [Noise, lambda: nn.utils.spectral_norm(nn.Linear(4, 4))])
 def test_a_counter_is_not_blamed_for_other_changes(build):
-    net = nn.Sequential(build(), WarmingUp(itertools.count(50)))
+    net = nn.Sequential(build(), WarmingUp(count_from(50)))
     with pytest.warns(UserWarning, match="plain copies"):
         result = short_rounds(net, local=rs.Local(rs.optimizers.SGD(0.1), steps=1)).run(None)
     assert result.status == "finished"
