@@ -183,6 +183,8 @@ keeping = changed(lambda net: setattr(net, "last", net.layers[0](X[:2])), called
 )
 @pytest.mark.filterwarnings("ignore:.*torch.jit:DeprecationWarning", "ignore:Lazy modules")
 def test_unsupported_networks_are_refused(build, says):
+    if "torch.jit" in says and not hasattr(torch.jit, "script"):
+        pytest.skip("this torch no longer compiles with torch.jit")
     with warnings.catch_warnings():
         warnings.simplefilter("ignore", DeprecationWarning)
         assert_refused(says, build)

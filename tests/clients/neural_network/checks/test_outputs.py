@@ -117,7 +117,7 @@ class Output:
         (through(lambda o: torch.tensor(o.tolist())), "no trainable parameter"),
         (
             lambda: nn.Sequential(nn.Linear(6, 4), nn.ReLU(), nn.Linear(5, 3)),
-            r"layer '2' \(Linear\): RuntimeError: mat1",
+            r"layer '2' \(Linear\): RuntimeError: .*mat1",
         ),
         (lambda: nn.Sequential(nn.Embedding(5, 2), nn.Flatten(), nn.Linear(12, 3)), r"np\.int64"),
         (lambda: Calling(lambda layers, x: x + undefined, nn.Linear(6, 3)), "NameError: name 'undefined'"),  # noqa: F821
