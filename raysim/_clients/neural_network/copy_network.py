@@ -271,7 +271,7 @@ def _let_deepcopy_replace_functions() -> None:
 
     Python 3.14 returns functions before it reads the memo. Nothing changes for callers whose memo has none.
     """
-    names = vars(copy)
+    names = copy.__dict__
     if types.FunctionType in names.get("_atomic_types", ()):
         names["_deepcopy_dispatch"][types.FunctionType] = lambda function, _: function
         names["_atomic_types"] = names["_atomic_types"] - {types.FunctionType}
