@@ -182,6 +182,8 @@ def test_every_moved_prefix_imports_by_its_old_name():
             continue  # it needs an extra that is not installed
         before = importlib.import_module(old)
         for name, value in list(vars(now).items()):
+            if f"{old}.{name}" == "raysim.cli.predict":
+                continue  # 2910da0 offered a module of this name, which it is once another test has imported it
             if name[0] != "_" and not inspect.ismodule(value):
                 assert getattr(before, name) is value
 
