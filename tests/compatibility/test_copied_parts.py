@@ -20,7 +20,17 @@ from tests.support.invariants import local_for
 
 HERE = Path(__file__).parent
 pytestmark = pytest.mark.filterwarnings("ignore::DeprecationWarning")
-RELEASES = ["d55aaed", "0a81547", "2910da0", "210cbca3", "81c7064e", "7c846e47", "19c3fe13", "875deda4"]
+RELEASES = [
+    "d55aaed",
+    "0a81547",
+    "2910da0",
+    "210cbca3",
+    "81c7064e",
+    "7c846e47",
+    "19c3fe13",
+    "875deda4",
+    "b065dd64",
+]
 CORRECTED = {("d55aaed", "MajorityVote")}  # votes on numbers that are exactly zero
 
 

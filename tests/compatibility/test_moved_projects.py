@@ -48,6 +48,7 @@ MISREAD = {
     "7c846e47": (),
     "19c3fe13": (),
     "875deda4": (),
+    "b065dd64": (),
 }
 NO_SHAPES = [
     ("d55aaed", "npz"),

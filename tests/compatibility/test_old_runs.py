@@ -24,7 +24,17 @@ from tests.compatibility.old_ends import resumed
 from tests.support.commands import call
 
 HERE = Path(__file__).parent
-RELEASES = ["d55aaed", "0a81547", "2910da0", "210cbca3", "81c7064e", "7c846e47", "19c3fe13", "875deda4"]
+RELEASES = [
+    "d55aaed",
+    "0a81547",
+    "2910da0",
+    "210cbca3",
+    "81c7064e",
+    "7c846e47",
+    "19c3fe13",
+    "875deda4",
+    "b065dd64",
+]
 pytestmark = pytest.mark.filterwarnings(
     "ignore:.*The run began on other hardware or libraries"
 )  # other CPUs, other builds

@@ -21,7 +21,17 @@ from tuning.sweep import Sweep
 from tuning.vectorised import run_together
 
 HERE = Path(__file__).parent / "sweeps"
-RELEASES = ["d55aaed", "0a81547", "2910da0", "210cbca3", "81c7064e", "7c846e47", "19c3fe13", "875deda4"]
+RELEASES = [
+    "d55aaed",
+    "0a81547",
+    "2910da0",
+    "210cbca3",
+    "81c7064e",
+    "7c846e47",
+    "19c3fe13",
+    "875deda4",
+    "b065dd64",
+]
 SINCE_SIXTH = RELEASES[5:]
 
 
