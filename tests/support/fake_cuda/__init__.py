@@ -4,14 +4,15 @@ Tensors on it are plain tensors whose device is ``cuda:0``, for torch's C++ too;
 So torch's own code runs as it does on a GPU: ``torch.cuda``, ``torch.backends.cudnn``, autocast, ``nn.RNNBase``,
 autograd's thread for the device, ``torch.save``. Only the lowest layer is replaced, and what is not replaced raises:
 
-    state.py       the device's memory, and counts of launches, copies and waits
+    state.py       the device's memory, and counts of launches, bytes, copies and waits
+    traffic.py     the bytes of a kernel
     memory.py      the allocator, with torch's cache
     kernels.py     the CPU's kernels, which refuse what CUDA's refuse
-    libraries.py   cuDNN and fused attention, with the warnings and errors that are in torch's CUDA build
+    libraries.py   cuDNN, cuBLAS and fused attention, with TF32 and the warnings and errors of torch's CUDA build
     driver.py      the functions that ``torch.cuda`` calls, and the hooks of torch's C++
 
 ``python -m tests.support.fake_cuda COMMAND`` runs a command with it, and ``pytest tests/system/gpu`` the tests. It
-cannot show speed, CUDA's rounding, races between streams, fragmentation, Triton, or limits of kernels that are not
+cannot show speed, CUDA's order of sums, races between streams, fragmentation, Triton, or limits of kernels that are not
 written down here. A process can count several GPUs, but has tensors on its first only.
 """
 

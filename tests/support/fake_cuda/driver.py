@@ -48,7 +48,11 @@ def initialise():
     for generator in torch.cuda.default_generators:
         generator.seed()
     torch.cuda._get_device_properties = lambda index: SimpleNamespace(
-        name=GPU.name, total_memory=GPU.memory, major=8, minor=0, multi_processor_count=108
+        name=GPU.name,
+        total_memory=GPU.memory,
+        major=GPU.capability[0],
+        minor=GPU.capability[1],
+        multi_processor_count=108,
     )
 
 

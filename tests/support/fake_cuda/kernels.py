@@ -8,7 +8,7 @@ from pathlib import Path
 import torch
 import torchgen
 
-from tests.support.fake_cuda import memory
+from tests.support.fake_cuda import memory, traffic
 from tests.support.fake_cuda.driver import Generator
 from tests.support.fake_cuda.state import GPU
 
@@ -105,10 +105,11 @@ class Call:
 
 def refuse(op, name, args, tensors, generator):
     """Raise where CUDA's kernels do."""
-    for t in (t for t in tensors if not t.is_cuda and name != "copy_"):
+    for t in (t for t in tensors if not t.is_cuda and name not in ("copy_", "_foreach_copy_")):
         index = name in INDEXED and args[0].is_cuda and any(t is i for i in args[1])
         written = t is args[0] and (name.endswith("_") or name in INDEXED)
-        number = not t.dim() and not written and (name in WITH_NUMBERS or torch.Tag.pointwise in op.tags)
+        by_element = name in WITH_NUMBERS or torch.Tag.pointwise in op.tags or name.startswith("_foreach")
+        number = not t.dim() and not written and by_element
         if not (index or number):
             raise RuntimeError(
                 f"Expected all tensors to be on the same device, but found at least two devices, cuda:0 and cpu! ({op})"
@@ -131,8 +132,20 @@ def in_deterministic_mode(op, name, args):
         GPU.counts.launched["copy_"] += 2
 
 
+def rounds_to_tf32(operation):
+    """Whether torch's settings give "conv" or "matmul" to the tensor cores."""
+    return GPU.capability >= (8, 0) and torch._C._get_fp32_precision_getter("cuda", operation) == "tf32"
+
+
 def count(name, args):
     counts = GPU.counts
+    if name == "_foreach_copy_" and not all(t.is_cuda for t in traffic.tensors_in(args)):
+        for pair in zip(*args[:2], strict=True):
+            count("copy_", pair)
+        return
+    if name in ("convolution", "convolution_backward"):
+        cudnn = torch.backends.cudnn
+        counts.convolutions[name, repr(traffic.described(args)), rounds_to_tf32("conv"), cudnn.benchmark] += 1
     if name == "copy_" and args[0].is_cuda != args[1].is_cuda:
         counts.sent += args[0].is_cuda
         counts.waited["to the host"] += args[1].is_cuda
@@ -142,7 +155,17 @@ def count(name, args):
     if name in WAITING or any(i.is_cuda and i.dtype == torch.bool for i in indices):
         counts.waited[name] += 1
     if name not in WITHOUT_LAUNCH:
-        counts.launched[name] += 1
+        counts.launched[name] += len(args[0]) if name.startswith("_foreach") and not are_alike(args) else 1
+
+
+def are_alike(args):
+    """Whether a ``torch._foreach`` function takes one launch: it needs dense tensors of one type and equal strides."""
+    lists = [a for a in args if isinstance(a, (list, tuple)) and traffic.tensors_in(a)]
+    strides = lambda t: [stride for n, stride in zip(t.shape, t.stride(), strict=True) if n > 1]
+    is_dense = lambda t: t.permute(sorted(range(t.dim()), key=t.stride, reverse=True)).is_contiguous()
+    layouts = [[(t.shape, strides(t)) for t in tensors] for tensors in lists]
+    kinds = {(t.dtype, t.device) for t in traffic.tensors_in(lists)}
+    return len(kinds) == 1 and all(map(is_dense, lists[0])) and all(each == layouts[0] for each in layouts)
 
 
 def kernel(op, compute=None):
@@ -164,13 +187,20 @@ def kernel(op, compute=None):
             )
             refuse(op, name, args, list(call.given.values()), named.get("generator"))
             in_deterministic_mode(op, name, args)
+            launches = GPU.counts.launches
             count(name, args)
             if draws and named.get("generator") is None:
                 options["generator"] = torch.cuda.default_generators[0]
             tensors = all(
                 isinstance(args[i], torch.Tensor) for i in places
             )  # torch unwraps numbers for Python
-            result = (compute or (op if tensors else op.overloadpacket))(*lowered, **options)
+            function = compute or (op if tensors else op.overloadpacket)
+            is_launched = GPU.counts.launches > launches
+            if is_launched or name.startswith("empty"):
+                function = functools.partial(traffic.call_if_computing, op, function)
+            result = function(*lowered, **options)
+            if is_launched:
+                GPU.counts.moved[name] += traffic.moved(name, lowered, result)
             call.follow_resizing()
             return mapped(call.lifted, result)
 
@@ -185,8 +215,9 @@ def listed():
         for_cuda = re.search(
             r"^    [\w, ]*\bCUDA\b[\w, ]*:|structured_delegate|ufunc_inner_loop", entry, re.M
         )
+        on_cpu = "CompositeExplicitAutograd" if full.startswith("_foreach") else "CPU"
         if full in COMPOSED or (
-            for_cuda and torch._C._dispatch_has_kernel_for_dispatch_key(f"aten::{full}", "CPU")
+            for_cuda and torch._C._dispatch_has_kernel_for_dispatch_key(f"aten::{full}", on_cpu)
         ):
             name, _, overload = full.partition(".")
             yield getattr(getattr(torch.ops.aten, name), overload or "default")

@@ -1,4 +1,4 @@
-"""cuDNN and fused attention: what they compute, and when they warn or fail.
+"""cuDNN, cuBLAS and fused attention: what they compute, and when they warn or fail.
 
 The conditions follow torch's sources (RNN.cpp, AutocastRNN.cpp, Conv_v8.cpp, DepthwiseConv2d.cu,
 attention_backward.cu), and the texts are those of its CUDA build. They show that raysim copes with this behaviour, not
@@ -12,7 +12,7 @@ import warnings
 import torch
 
 from tests.support.fake_cuda import memory
-from tests.support.fake_cuda.kernels import mapped
+from tests.support.fake_cuda.kernels import mapped, rounds_to_tf32
 from tests.support.fake_cuda.state import GPU
 
 aten = torch.ops.aten
@@ -21,6 +21,20 @@ aten = torch.ops.aten
 def composite(op, *args, **named):
     """Compute an operation as torch does without a library."""
     return op._op_dk(torch._C.DispatchKey.CompositeImplicitAutograd, *args, **named)
+
+
+def in_tf32(args, places, operation):
+    """Round factors to TF32's 10 bits after the point, if the settings allow it. Sums stay in float32."""
+    if not rounds_to_tf32(operation):
+        return args
+    round_bits = lambda t: (t.view(torch.int32) + (1 << 12) & -(1 << 13)).view(torch.float32)
+    is_factor = lambda i, t: i in places and t.dtype == torch.float32
+    return [t.where(t.isnan(), round_bits(t)) if is_factor(i, t) else t for i, t in enumerate(args)]
+
+
+def product(op, *places):
+    """A product of the matrices at these places among the arguments."""
+    return lambda *args, **named: op(*in_tf32(args, places, "matmul"), **named)
 
 
 # ---- convolutions ----------------------------------------------------------------------------------------------------
@@ -35,7 +49,7 @@ def convolution(op, at):
             GPU.counts.failures += 1
             raise RuntimeError("GET was unable to find an engine to execute this computation")
         memory.borrow(workspace)
-        result = op(*args)
+        result = op(*in_tf32(args, range(at + 2), "conv"))
         x, weight = args[at : at + 2]
         depthwise = weight.shape[1] == 1 < x.shape[1]  # as a stack makes one with a single input channel
         if depthwise and x.numel() <= GPU.most_numbers < (args[0] if at else result).numel():
@@ -144,6 +158,8 @@ def fused_attention_gradient(grad, query, key, value, bias, *rest, scale=None):
 
 
 KERNELS = {
+    **{op: product(op, 0, 1) for op in (aten.mm.default, aten.mm.out, aten.bmm.default, aten.bmm.out)},
+    **{op: product(op, 1, 2) for op in (aten.addmm.default, aten.baddbmm.default, aten.baddbmm_.default)},
     aten.convolution.default: convolution(aten.convolution.default, 0),
     aten.convolution_backward.default: convolution(aten.convolution_backward.default, 1),
     aten._scaled_dot_product_efficient_attention.default: fused_attention,

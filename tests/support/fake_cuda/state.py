@@ -13,12 +13,18 @@ class Counts:
 
     launched: Counter = field(default_factory=Counter)
     waited: Counter = field(default_factory=Counter)
+    moved: Counter = field(default_factory=Counter)  # bytes that each operation has read and written
+    convolutions: Counter = field(default_factory=Counter)  # by all that decides how cuDNN computes one
     sent: int = 0  # copies from the host
     failures: int = 0  # allocations that found no room
 
     @property
     def launches(self):
         return self.launched.total()
+
+    @property
+    def bytes_outside_convolutions(self):
+        return sum(size for name, size in self.moved.items() if "convolution" not in name)
 
     @property
     def waits(self):
@@ -31,6 +37,8 @@ class State:
 
     count: int = 0
     name: str = "Rehearsal GPU"
+    capability: tuple = (8, 0)  # TF32 and bfloat16 came with 8.0
+    computes: bool = True  # False makes large results zeros, to count a large network quickly
     memory: int = 24 << 30
     others: int = 0  # taken by other programs
     fraction: float = 1.0  # torch's limit for this process

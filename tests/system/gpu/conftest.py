@@ -33,6 +33,6 @@ def gpu():
     gc.collect()
     before = dataclasses.replace(GPU)
     yield GPU
-    for name in ("count", "name", "memory", "others", "fraction"):
+    for name in ("count", "name", "capability", "computes", "memory", "others", "fraction"):
         setattr(GPU, name, getattr(before, name))
     torch.cuda._cached_device_count = None
