@@ -22,7 +22,7 @@ from raysim._clients.client_blocks import Shards
 from raysim._clients.datasets.lazy_permutation import permutation_values_at
 from raysim._clients.datasets.shared_partition_sampler import ExampleSequences
 from raysim._clients.hardware import gpu_memory
-from raysim._clients.neural_network.dropout_keys import StepKeys
+from raysim._clients.neural_network.dropout_keys import StepKeys, derive_key
 from raysim._clients.neural_network.stacked_minibatch import Batch
 from raysim._core import streams
 from raysim._core.local_training_settings import Local
@@ -142,6 +142,7 @@ class Batches:
         self.width = width or batch
         self._fixed: Batch | None = None
         self.weight_CKB: Tensor | None = None
+        self._counted: tuple[Tensor, np.ndarray] | None = None
         padded = self._has_padding() or self.width != batch
         if sequences is None:
             self.index_KCB = self._build_batch_indices(local, start, padded)
@@ -372,7 +373,7 @@ class Batches:
             key_C = self._random_keys_at_step(step, rows)
             batch.key_C = key_C if self.keys else None
             if self.augment:  # in a new batch, since the next step may use the same examples
-                batch = replace(batch, x_CB=self.augment(batch.x_CB, streams.key(key_C, "augment")))
+                batch = replace(batch, x_CB=self.augment(batch.x_CB, derive_key(key_C, "augment")))
         return batch
 
     def _random_keys_at_step(self, step: int, rows: int) -> Tensor:
@@ -410,7 +411,16 @@ class Batches:
         x = x.view(*shape, *x.shape[1:])
         y = y.view(*shape, *y.shape[1:])
         weight = None if self.weight_CKB is None else self.weight_CKB[:rows, step]
-        return Batch(x, y, weight, at_once=self.at_once)
+        count = lambda: self.examples_CK[:rows, step].tolist()
+        return Batch(x, y, weight, at_once=self.at_once, count_examples=count)
+
+    @property
+    def examples_CK(self) -> np.ndarray:
+        """The examples in each padded batch, without the padding. A GPU is asked once for all steps."""
+        assert self.weight_CKB is not None
+        if self._counted is None or self._counted[0] is not self.weight_CKB:
+            self._counted = self.weight_CKB, (self.weight_CKB > 0).sum(-1).cpu().numpy()
+        return self._counted[1]
 
 
 def per_client_example_indices(

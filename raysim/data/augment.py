@@ -1,4 +1,4 @@
-"""Random crops and flips for the batches of several clients, in a single gather."""
+"""Random crops and flips for the batches of several clients."""
 
 from __future__ import annotations
 
@@ -6,6 +6,7 @@ import torch
 from torch import Tensor
 from torch.nn import functional as F
 
+from raysim._clients.neural_network.dropout_keys import draw_ahead
 from raysim._core import streams
 from raysim._core.legacy import helper_names
 
@@ -25,9 +26,38 @@ def crop_and_flip(x: Tensor, key_C: Tensor) -> Tensor:
     Returns:
         Images of the same shape.
     """
-    top, left = shifts(x, key_C, PADDING)
-    flip = streams.integers(streams.key(key_C, "flip"), 2, x.shape[-4]).bool()
-    return crop_and_flip_images(x, top, left, flip, PADDING)
+    return flip_images(crop_at_random(x, key_C, PADDING), draw_ahead(_draw_coins, key_C, size=x.shape[-4]))
+
+
+def _draw_coins(key: Tensor, size: int) -> Tensor:
+    return streams.integers(streams.key(key, "flip"), 2, size).bool()
+
+
+def flip_images(x: Tensor, flip_CB: Tensor) -> Tensor:
+    """Flip some of the images [C, B, channels, height, width] from left to right."""
+    return torch.where(flip_CB[..., None, None, None], x.flip(-1), x)
+
+
+def crop_at_random(x: Tensor, key_C: Tensor, padding: int) -> Tensor:
+    """Pad images [C, B, channels, height, width] with zeros, and cut out their size at random places."""
+    channels, height, width = x.shape[-3:]
+    wider = width + 2 * padding
+    corner_CB = draw_ahead(_draw_corners, key_C, padding, wider, size=x.shape[-4])
+    pixel = (
+        corner_CB[..., None, None]
+        + torch.arange(height * wider, device=x.device).view(height, wider)[:, :width]
+    )
+    index = pixel.flatten(-2).unsqueeze(-2).expand(*corner_CB.shape, channels, height * width)
+    return F.pad(x, (padding,) * 4).flatten(-2).gather(-1, index).view_as(x)
+
+
+def _draw_corners(key: Tensor, padding: int, width: int, size: int) -> Tensor:
+    """Draw the first pixel of each crop, counted row by row in a padded image of this width."""
+    draw = lambda word: streams.integers(streams.key(key, word), 2 * padding + 1, size)
+    return draw("crop row") * width + draw("crop column")
+
+
+# ---- components that users have copied from earlier releases import these --------------------------------------------
 
 
 def shifts(x: Tensor, key_C: Tensor, padding: int) -> tuple[Tensor, Tensor]:

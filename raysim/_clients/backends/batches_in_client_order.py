@@ -12,6 +12,7 @@ import torch
 from torch import Tensor
 
 from raysim._clients.batches import Batches
+from raysim._clients.neural_network.dropout_keys import derive_key
 from raysim._core import streams
 
 GATHERED = 1 << 16
@@ -28,7 +29,7 @@ def iter_batches_by_client(batches: Batches) -> Iterator[tuple[Tensor, Tensor, T
     augment = batches.augment
     for (x_B, y_B), key in zip(_iter_step_examples(batches), _step_random_keys(batches), strict=False):
         if augment and key is not None:
-            x_B = augment(x_B[None], streams.key(key[None], "augment"))[0]
+            x_B = augment(x_B[None], derive_key(key, "augment"))[0]
         yield x_B, y_B, key
 
 

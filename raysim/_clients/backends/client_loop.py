@@ -13,7 +13,7 @@ from raysim._clients.backends.backend import Backend, mean_loss_report
 from raysim._clients.backends.batches_in_client_order import iter_batches_by_client
 from raysim._clients.backends.gradient_accumulation import iter_client_microbatches
 from raysim._clients.backends.local_step import apply_post_step_updates, can_skip_unused_parameters
-from raysim._clients.backends.per_tensor_step import PerLayerSegments, RowSegments
+from raysim._clients.backends.per_tensor_step import PerLayerSegments, RowSegments, TensorListSgd
 from raysim._clients.neural_network.functional_call import ClientLoss
 from raysim._clients.neural_network.stacked_minibatch import Batch
 from raysim._clients.optimizer_formulas import by_coordinate
@@ -24,6 +24,8 @@ from raysim._core.optimizer_calls import (
     init_optimizer_state,
 )
 from raysim._core.optimizer_interface import Optimizer, Rows
+
+StepLayout = RowSegments | PerLayerSegments | TensorListSgd
 
 
 class Loop(Backend):
@@ -69,7 +71,7 @@ class Loop(Backend):
         first = step.rows(0, 1).optimizer
         # A block of a large model has a single client, which needs no second row.
         x_1P = x_CP if len(x_CP) == 1 else x_CP.new_empty(1, network.P)
-        pieces = self._step_layout_for_optimizer(first, x_CP.device)
+        pieces = self._choose_step_layout(step, first, x_CP.device)
         network.on_cpu.active = True
         network.train(batches.keys)
         steps = iter_batches_by_client(batches)
@@ -101,11 +103,11 @@ class Loop(Backend):
                     value_C[c] = state[name].flatten()[0]
         return training.build_result(mean_loss_report(total_C, batches) | reported)
 
-    def _step_layout_for_optimizer(
-        self, optimizer: Optimizer, device: torch.device
-    ) -> RowSegments | PerLayerSegments:
+    def _choose_step_layout(self, step: LocalStep, optimizer: Optimizer, device: torch.device) -> StepLayout:
         if isinstance(optimizer, ByLayer):
             return PerLayerSegments(self.network, optimizer)
+        if device.type != "cpu" and TensorListSgd.suits(step):
+            return TensorListSgd(self.network)
         whole = not by_coordinate(optimizer, device)
         if whole not in self._pieces:
             self._pieces[whole] = RowSegments(self.network, whole)
@@ -114,7 +116,7 @@ class Loop(Backend):
     def _train_one_client(
         self,
         parameters: dict[str, Tensor],
-        pieces: RowSegments | PerLayerSegments,
+        pieces: StepLayout,
         x_1P: Tensor,
         state: Rows,
         steps: Iterator[tuple[Tensor, Tensor, Tensor | None]],

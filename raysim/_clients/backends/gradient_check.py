@@ -108,6 +108,16 @@ def can_stack(
     return False
 
 
+def can_use_channels_last(network: NetworkFunction, examples: ShardedTrainingSet) -> bool:
+    """Return whether a network that is set to channels last trains; ``x.view(len(x), -1)``, for one, does not."""
+    try:
+        with gpu_arithmetic(network.device, Arithmetic(deterministic=False)):
+            Loop(network).gradient(*_make_two_client_probe(network, examples))
+    except Exception:
+        return False
+    return True
+
+
 def disagreement(
     network: NetworkFunction, examples: ShardedTrainingSet, backend: Backend
 ) -> VectorisationObstacle | None:

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
+import functools
 import warnings
-from collections.abc import Iterator
 from typing import ClassVar
 
 import torch
@@ -12,10 +12,11 @@ from torch.func import vmap
 
 from raysim._clients.backends.backend import Backend
 from raysim._clients.backends.client_loop import Loop
+from raysim._clients.backends.stacked_autograd import compute_stack_gradients, join_gradients
 from raysim._clients.backends.stacked_vmap import Stacked
 from raysim._clients.hardware.out_of_memory_retry import is_out_of_memory
 from raysim._clients.neural_network.layers.vmap_replacements import stackable
-from raysim._clients.neural_network.stacked_minibatch import Batch
+from raysim._clients.neural_network.stacked_minibatch import Batch, put_rows, take_rows
 from raysim._clients.rule_defined_loss import BlockLoss
 
 FEWEST = 4
@@ -74,23 +75,19 @@ class StackedLoss(Loop):
         grad_CP = self.gradient_buffer(x_CP)
         self.unused = []
         padded = loss.per_example and network.device.type != "cpu"
-        for clients, rows, stack in _group_clients_by_batch_size(batch, padded):
-            parts = zip(network.names, x_CP[rows].split(network.sizes, 1), network.shapes, strict=True)
-            state = {name: part.view(len(clients), *shape).detach() for name, part, shape in parts}
-            trained = [state[name].requires_grad_() for name in network.columns]
-            with torch.enable_grad():
-                loss_A, *after = self._losses_and_statistics(state, stack, loss.of(clients))
-                grads = torch.autograd.grad(loss_A.sum(), trained, allow_unused=True)
-            loss_C[rows] = loss_A.detach()
-            for (name, columns), grad in zip(network.columns.items(), grads, strict=True):
-                # In the parameter's shape, since flattening a transposed gradient would copy it once more.
-                grad_CP[:, columns].view(len(x_CP), *state[name].shape[1:])[rows] = (
-                    0 if grad is None else grad
-                )
-                if grad is None:
-                    self.unused += [(slice(c, c + 1), columns) for c in clients]
-            if after:
-                grad_CP[rows, -network.statistics :] = after[0]
+        for ranges, stack in _group_clients_by_batch_size(batch, padded):
+            clients = [c for rows in ranges for c in range(rows.start, rows.stop)]
+            x_AP = take_rows(x_CP, ranges)
+            losses = functools.partial(self._losses_and_statistics, batch=stack, loss=loss.of(clients))
+            loss_A, gradients, after_AS = compute_stack_gradients(network, x_AP, losses)
+            grad_AP = grad_CP[ranges[0]] if len(ranges) == 1 else torch.empty_like(x_AP)
+            join_gradients(gradients, after_AS, grad_AP)
+            if len(ranges) > 1:
+                put_rows(grad_CP, ranges, grad_AP)
+            put_rows(loss_C, ranges, loss_A)
+            self.unused += [
+                (slice(c, c + 1), network.columns[name]) for name in network.unused for c in clients
+            ]
         return loss_C, grad_CP
 
     def _losses_and_statistics(
@@ -117,21 +114,13 @@ class StackedLoss(Loop):
         entries = loss.values.entries(slice(first, end) if adjacent else torch.from_numpy(loss.place_C))
         given = (state, batch.x_CB, batch.y_CB, batch.weight_CB, batch.key_C, entries)
         stacked = vmap(of_client, in_dims=tuple(None if value is None else 0 for value in given))
-        with stackable(network.device, network.autocast, "cuda" if network.recurrent else network.target):
+        target = "cuda" if network.recurrent else network.target
+        with stackable(network.device, network.autocast, target, folds=True):
             return stacked(*given)
 
 
-def _group_clients_by_batch_size(
-    batch: Batch, padded: bool
-) -> Iterator[tuple[list[int], slice | Tensor, Batch]]:
-    """Yield clients, their rows and their examples: all of them if ``padded``, otherwise for each size of batch."""
+def _group_clients_by_batch_size(batch: Batch, padded: bool) -> list[tuple[list[slice], Batch]]:
+    """Return ranges of rows with their examples: all of them if ``padded``, otherwise for each size of batch."""
     if padded or batch.weight_CB is None:
-        yield list(range(len(batch.y_CB))), slice(None), batch
-        return
-    by_size: dict[int, list[int]] = {}
-    for c, size in enumerate((batch.weight_CB > 0).sum(1).tolist()):  # padding comes last
-        by_size.setdefault(size, []).append(c)
-    for size, clients in by_size.items():
-        rows = slice(None) if len(by_size) == 1 else torch.tensor(clients, device=batch.y_CB.device)
-        key_A = None if batch.key_C is None else batch.key_C[rows]
-        yield clients, rows, Batch(batch.x_CB[rows, :size], batch.y_CB[rows, :size], key_C=key_A)
+        return [([slice(0, len(batch.y_CB))], batch)]
+    return [(ranges, batch.without_padding(ranges, size)) for size, ranges in batch.group_by_size().items()]

@@ -20,7 +20,8 @@ Calling the network:
     per_example_gradients.py       each example's gradient, from one backward pass for a batch
     stacked_minibatch.py           the minibatches of clients that take a step together
     pack_multiple_inputs.py        packs several inputs into one row per example
-    keyed_random_functions.py      dropout and torch.rand, drawn from the client's key; dropout_keys.py does so on a GPU
+    keyed_random_functions.py      dropout and torch.rand, drawn from the client's key
+    dropout_keys.py                draws dropout masks and augmentations for many steps at once on a GPU
     batch_norm_buffers.py          batch normalisation
     buffers_and_frozen_weights.py  buffers and frozen parameters that the user's training code changes
 

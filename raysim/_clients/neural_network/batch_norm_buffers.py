@@ -21,7 +21,7 @@ from raysim._clients.neural_network.layers.masked_batch_norm import (
     masked_batch_norm,
     weighted_batch_sum,
 )
-from raysim._core.machine.torch_internals import BatchNorm, InstanceNorm, Norm
+from raysim._core.machine.torch_internals import BatchNorm, InstanceNorm, Norm, level_of
 from raysim._core.plugin import ConfigError
 
 VARIANCE = "running_var"
@@ -90,6 +90,11 @@ class RunningStatistics:
     def has_sync_norm(self) -> bool:
         """True if a layer is a SyncBatchNorm."""
         return any(isinstance(layer, nn.SyncBatchNorm) for layer in self._layers.values())
+
+    @property
+    def mixes_examples(self) -> bool:
+        """True if a layer now uses the statistics of its batch, in which padding must not count."""
+        return any(layer.training for layer in self._layers.values())
 
     def train(self) -> None:
         """Normalise by batch statistics, whatever the mode of the rest of the network."""
@@ -246,7 +251,9 @@ def _batch_norm(
         share = torch.where(number > 1, momentum, 0.0)
         sample_F = var_F * (number / (number - 1).clamp(min=1))
         return out, (torch.lerp(kept[0], mean_F, share), torch.lerp(kept[1], sample_F, share))
-    mean_F, var_F = (t.clone() for t in kept)
+    # Torch updates them in place. One launch copies both, where ``vmap`` does not get in the way.
+    at_once = x.is_cuda and not torch.compiler.is_compiling() and level_of(kept[0]) < 0
+    mean_F, var_F = torch._foreach_mul(kept, 1.0) if at_once else (t.clone() for t in kept)
     out = F.batch_norm(x, mean_F, var_F, layer.weight, layer.bias, True, momentum, layer.eps)
     return out, (mean_F, var_F)
 

@@ -47,6 +47,7 @@ from raysim._clients.neural_network.keyed_random_functions import (
     replace_dropout,
     use_dropout_key,
 )
+from raysim._clients.neural_network.layers.clients_as_channels import convolve_channels_last
 from raysim._clients.neural_network.layers.cuda_to_cpu import WithoutGpu
 from raysim._clients.neural_network.layers.fast_cpu_layers import CpuLayers
 from raysim._clients.neural_network.layers.function_overrides import ReplacedFunctions
@@ -72,6 +73,7 @@ from raysim._core.losses import (
     name_of,
     require_per_example_loss,
 )
+from raysim._core.machine.torch_internals import Norm
 from raysim._core.plugin import ConfigError
 
 T = TypeVar("T")
@@ -249,6 +251,10 @@ class NetworkFunction:
         self.recurrent = any(isinstance(m, (nn.RNNBase, nn.RNNCellBase)) for m in self.module.modules())
         self.tied = _tied_parameter_aliases(self.module, trained)
         self.on_cpu = CpuLayers(self.module, device)
+        self.folds = _has_filters_or_norms(self.module)
+        """Whether a stack folds clients into channels. Other networks would only pay for the attempt."""
+        self.channels_last = False
+        """Whether a GPU convolves in the memory format channels last in training."""
         self.parameters = ParameterSwapper(self.module, self.names, self.averaged, list(self.unset))
         self.module.requires_grad_(False)
         self.set_facts(facts)
@@ -495,12 +501,18 @@ class NetworkFunction:
         call = direct if not state else lambda: call_with_state(self.module, state, args, named)
         with (
             self._recurrent_layer_context(),
+            self._memory_format_context(),
             use_dropout_key(self.dropouts.values(), key if present else None),
         ):
             if not axes:
                 return call()
             with KeyedRandomness(streams.key(EVALUATION, device=x_B.device) if key is None else key, axes):
                 return call()
+
+    def _memory_format_context(self) -> AbstractContextManager[Any]:
+        if self.channels_last and self.module.training:
+            return ReplacedFunctions({F.conv2d: convolve_channels_last})
+        return contextlib.nullcontext()
 
     def _recurrent_layer_context(self) -> AbstractContextManager[Any]:
         """Return a context in which recurrent layers train on each device, in each mode and precision."""
@@ -584,7 +596,7 @@ class NetworkFunction:
 
         Arguments are as for ``loss_at``; ``state`` is what ``parameters.at`` yields for training.
         """
-        tensors = list(state.values())[: len(state) - len(self.averaged)]
+        tensors = list(state.values())[: len(self.columns)]
 
         def by() -> tuple[Tensor, Sequence[Tensor | None]]:
             loss = (loss_at or self.loss_at)(state, x_B, y_B, weight_B, key)
@@ -599,9 +611,12 @@ class NetworkFunction:
             loss, found = self.strictly(by)
         self.unused = [name for name, g in zip(self.columns, found, strict=False) if g is None]
         grads = [torch.zeros_like(p) if g is None else g for p, g in zip(tensors, found, strict=True)]
+        if not self.statistics:
+            return loss, grads, None
+        zeros = torch.zeros(self.statistics, device=self.device).split(self.sizes[len(grads) :])
+        grads += map(Tensor.view, zeros, self.shapes[len(grads) :])
         averaged = {name: self.part(name, state[name]) for name in self.averaged}
-        grads += [torch.zeros_like(part, dtype=torch.float32) for part in averaged.values()]
-        return loss, grads, self.running.after(state | averaged, self.averaged) if self.statistics else None
+        return loss, grads, self.running.after(state | averaged, self.averaged)
 
     def without_statistics(self, grad_CP: Tensor) -> Tensor | None:
         """Set the columns of running statistics in gradients to zero, and return what was there, [C, S], or None."""
@@ -755,6 +770,11 @@ def call_with_state(module: nn.Module, state: dict[str, Tensor], args: Any, name
         module = module.module
         state = {name.removeprefix("module."): tensor for name, tensor in state.items()}
     return functional_call(module, state, args, named, tie_weights=False)
+
+
+def _has_filters_or_norms(module: nn.Module) -> bool:
+    has_norms = any(isinstance(layer, (Norm, nn.GroupNorm)) for layer in module.modules())
+    return has_norms or any(p.dim() > 2 for p in module.parameters())
 
 
 def _layers_with_default_train(module: nn.Module) -> list[nn.Module]:

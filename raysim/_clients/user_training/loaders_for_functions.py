@@ -18,6 +18,7 @@ from raysim._clients.datasets.evaluation_sets import CHUNK, TEST, extra_test_set
 from raysim._clients.datasets.examples_on_disk import load_training_set
 from raysim._clients.datasets.shared_partition_sampler import ExampleSequences
 from raysim._clients.neural_network.array_to_tensor import as_tensor
+from raysim._clients.neural_network.dropout_keys import StepKeys
 from raysim._clients.user_training import generator_seeding
 from raysim._clients.user_training.client_dataloader import (
     TRAIN,
@@ -28,11 +29,13 @@ from raysim._clients.user_training.client_dataloader import (
 )
 from raysim._clients.user_training.dataset_subsets import Examples
 from raysim._clients.user_training.move_to_function_device import CPU
-from raysim._core import streams
 from raysim._core.common.placeholder_data import placeholder_reason
 from raysim._core.interfaces import Dataset
 from raysim._core.local_training_settings import Local
 from raysim._core.plugin import ConfigError
+
+STEPS_AHEAD = 256
+"""Batches of a loader whose augmentations are drawn together; how many a function will take is not known."""
 
 
 @dataclass(frozen=True)
@@ -238,12 +241,13 @@ class ClientLoaders:
         return StoredItems(take, rows, self._inputs)
 
     def _training_rows(self, examples: ShardedTrainingSet, rows: Sequence[int], key: Tensor) -> StoredItems:
+        keys = StepKeys(key[None].cpu(), [STEPS_AHEAD], examples.device, 0) if examples.augment else None
+
         def take(at: list[int], step: int) -> tuple[Tensor, Tensor]:
             index_B = torch.tensor(at, device=examples.device if examples.in_memory else "cpu")
             x_B, y_B = examples.take(index_B, keep=True)
-            if examples.augment:
-                key_C = streams.key(key, "step", step)[None]
-                x_B = examples.augment(x_B[None], streams.key(key_C, "augment").to(x_B.device))[0]
+            if examples.augment and keys:
+                x_B = examples.augment(x_B[None], keys.derive_keys(step, range(1), (("augment",),)))[0]
             return x_B, y_B
 
         return StoredItems(take, rows, self._inputs)

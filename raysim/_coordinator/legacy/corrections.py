@@ -30,6 +30,7 @@ from raysim._coordinator.legacy.format_5_client_bugs import (
 from raysim._coordinator.legacy.format_5_rule_bugs import format_5_rule_bugs
 from raysim._coordinator.legacy.format_6_client_bugs import format_6_bugs
 from raysim._coordinator.legacy.format_7_user_component_bugs import format_7_bugs
+from raysim._coordinator.legacy.format_9_stack_bugs import format_9_bugs
 from raysim._core import streams
 from raysim._core.losses import Standardized
 from raysim._core.plugin import Plugin
@@ -105,6 +106,11 @@ def upgrade_checkpoint(last: Checkpoint, prepared: PreparedExperiment, place: Pa
         *(format_7_bugs(prepared.simulation, prepared.network.statistics > 0) if format < 8 else ()),
         *(format_8_bugs(prepared.simulation.rule, prepared.statistics > 0) if format < 9 else ()),
         *(format_8_copy_bugs(prepared.network.module) if format == 8 else ()),
+        *(
+            format_9_bugs(prepared.simulation.rule, prepared.network.module, prepared.backend)
+            if 5 <= format < 10
+            else ()
+        ),
     ]
     for fault in faults:
         warnings.warn(

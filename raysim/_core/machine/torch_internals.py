@@ -19,6 +19,8 @@ _PATHS = {
     "get_precision": "torch._C:_get_fp32_precision_getter",
     "inject_class": "torch.nn.utils.parametrize:_inject_new_class",
     "inject_property": "torch.nn.utils.parametrize:_inject_property",
+    "is_batched": "torch._C._functorch:is_batchedtensor",
+    "level_of": "torch._C._functorch:maybe_get_level",
     "mode_at": "torch._C:_get_function_stack_at",
     "open_archive": "torch.serialization:_open_zipfile_writer",
     "pop_mode": "torch._C:_pop_torch_function_stack",
@@ -29,7 +31,10 @@ _PATHS = {
     "tree_flatten": "torch.utils._pytree:tree_flatten",
     "tree_map": "torch.utils._pytree:tree_map",
     "tree_unflatten": "torch.utils._pytree:tree_unflatten",
+    "unsafe_view": "torch:ops.aten._unsafe_view.default",
+    "unwrap_batched": "torch._C._functorch:_unwrap_batched",
     "weight_norm": "torch:_weight_norm",
+    "wrap_batched": "torch._C._functorch:_add_batch_dim",
 }
 NAMES = LazyPrivateImports("torch", "2.14", _PATHS)
 __getattr__ = NAMES.find

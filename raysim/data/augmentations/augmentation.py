@@ -12,6 +12,7 @@ import torch
 from torch import Tensor
 
 from raysim._clients.hardware import global_random_generators
+from raysim._clients.neural_network.dropout_keys import derive_key
 from raysim._core import streams
 from raysim._core.interfaces import Dataset
 from raysim._core.plugin import ConfigError, Plugin
@@ -80,7 +81,7 @@ class Augmented:
     def __call__(self, x: Tensor, key_C: Tensor) -> Tensor:
         """Return a stack's images, [C, B, channels, height, width], after all augmentations."""
         for i, part in enumerate(self.parts):
-            x = part.changed(x, streams.key(key_C, i), self.levels)
+            x = part.changed(x, derive_key(key_C, i), self.levels)
         return x
 
 

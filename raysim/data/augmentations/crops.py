@@ -5,13 +5,13 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Annotated
 
-import torch
 from pydantic import Field
 from torch import Tensor
 
+from raysim._clients.neural_network.dropout_keys import draw_ahead
 from raysim._core import streams
 from raysim._core.plugin import Count
-from raysim.data.augment import crop_and_flip_images, shifts
+from raysim.data.augment import crop_at_random, flip_images
 from raysim.data.augmentations.augmentation import Augmentation, Levels
 
 
@@ -32,8 +32,7 @@ class RandomCrop(Augmentation):
 
     def changed(self, x: Tensor, key_C: Tensor, levels: Levels) -> Tensor:
         """Return shifted images."""
-        top, left = shifts(x, key_C, self.padding)
-        return crop_and_flip_images(x, top, left, torch.zeros_like(top, dtype=torch.bool), self.padding)
+        return crop_at_random(x, key_C, self.padding)
 
 
 @dataclass(frozen=True)
@@ -51,5 +50,8 @@ class RandomFlip(Augmentation):
 
     def changed(self, x: Tensor, key_C: Tensor, levels: Levels) -> Tensor:
         """Return images, some of them flipped."""
-        flip = streams.uniform(streams.key(key_C, "flip"), x.shape[-4]) < self.probability
-        return torch.where(flip[..., None, None, None], x.flip(-1), x)
+        return flip_images(x, draw_ahead(_draw_flips, key_C, self.probability, size=x.shape[-4]))
+
+
+def _draw_flips(key: Tensor, probability: float, size: int) -> Tensor:
+    return streams.uniform(streams.key(key, "flip"), size) < probability

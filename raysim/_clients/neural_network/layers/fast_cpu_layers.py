@@ -97,7 +97,7 @@ class CpuLayers:
     def can_use_mean_cross_entropy(self, loss: Loss, out: Tensor, y_B: Tensor) -> bool:
         """Return whether ``F.cross_entropy`` gives the mean loss: the same gradient in a third of the operations."""
         labels = y_B.dim() == 1 and y_B.dtype == torch.int64
-        return self.active and type(loss) is CrossEntropy and out.is_cpu and out.dim() == 2 and labels
+        return self.active and type(loss) is CrossEntropy and out.dim() == 2 and labels
 
     def _convert_output_format(
         self, layout: torch.memory_format, layer: nn.Module, inputs: Any, out: Tensor

@@ -10,6 +10,8 @@ from typing import Any
 from torch.nn import functional as F
 from torch.overrides import TorchFunctionMode
 
+from raysim._core.machine.torch_internals import count_modes, mode_at
+
 Functions = Mapping[Any, Callable[..., Any]]
 """A mapping from torch's functions to their replacements."""
 
@@ -38,10 +40,20 @@ class ReplacedFunctions(TorchFunctionMode):
         replacement = self.replacement(func)
         if replacement is not None:
             return replacement(*args, **kwargs)
-        if isinstance(func, types.FunctionType) and func.__globals__ is vars(F):
+        if (
+            isinstance(func, types.FunctionType)
+            and func.__globals__ is vars(F)
+            and not _is_replaced_outside(func)
+        ):
             with self:
                 return _copy_without_override_check(func)(*args, **kwargs)
         return func(*args, **kwargs)
+
+
+def _is_replaced_outside(function: Any) -> bool:
+    """Return whether an enclosing context replaces a function, which it must then get as a whole."""
+    modes = map(mode_at, range(count_modes()))
+    return any(isinstance(mode, ReplacedFunctions) and function in mode.functions for mode in modes)
 
 
 @functools.cache

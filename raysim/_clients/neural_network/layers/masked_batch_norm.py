@@ -1,8 +1,8 @@
 """Batch normalisation that ignores the examples that pad a batch.
 
-For a stack of clients, torch's own layer needs many more passes over memory, and it does not support padding. The
-forward and backward pass here allocate one tensor of the batch's size each, because allocating takes longer than
-computing:
+Torch's own layer does not support padding. A stack uses this one only if its batches have too many different sizes to
+compute each size apart, and under ``torch.compile``. The forward and backward pass allocate one tensor of the batch's
+size each, because allocating takes longer than computing:
 
     z = w (x - m) / s + b,  m = Σ p x,  s² = Σ p (x - m)² + eps,  with p = 1/n for each of the n values that count
     dx = w/s (dz - p Σ dz - p (x - m)/s² Σ dz (x - m))

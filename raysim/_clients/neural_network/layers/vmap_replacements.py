@@ -16,6 +16,7 @@ import torch
 from torch import Tensor
 from torch.nn import functional as F
 
+from raysim._clients.neural_network.layers.clients_as_channels import with_folding
 from raysim._clients.neural_network.layers.function_overrides import Functions, ReplacedFunctions
 from raysim._clients.neural_network.layers.recurrent import recurrent, vmappable_rnn_cell
 from raysim._clients.neural_network.layers.vmap_attention import attention
@@ -23,16 +24,17 @@ from raysim._core.machine.torch_internals import tree_map, weight_norm
 
 
 @contextmanager
-def stackable(device: torch.device, autocast: bool, target: str = "") -> Iterator[None]:
+def stackable(device: torch.device, autocast: bool, target: str = "", folds: bool = False) -> Iterator[None]:
     """Compute with operations that ``vmap`` supports.
 
     Args:
         device: where tensors are.
         autocast: whether the network computes in bfloat16.
         target: the kind of device to choose functions for, "cpu" or another; that of ``device`` by default.
+        folds: fold clients into channels, which ordinary autograd needs; see ``clients_as_channels.py``.
     """
     on_cpu = (target or device.type) == "cpu"
-    functions = _vmap_replacements(on_cpu, device.type if autocast else "")
+    functions = _vmap_replacements(on_cpu, device.type if autocast else "", folds)
     # This switch works for CPUs too, whose fast kernel has no rule either:
     fast = on_cpu and torch.backends.cuda.flash_sdp_enabled()
     if fast:
@@ -49,7 +51,7 @@ def stackable(device: torch.device, autocast: bool, target: str = "") -> Iterato
 
 
 @functools.cache
-def _vmap_replacements(on_cpu: bool, autocast: str) -> Functions:
+def _vmap_replacements(on_cpu: bool, autocast: str, folds: bool) -> Functions:
     """Return the functions to replace; ``autocast`` is a kind of device, or "" for float32."""
     if on_cpu:
         replacements = {F.scaled_dot_product_attention: F.scaled_dot_product_attention} if autocast else {}
@@ -60,7 +62,10 @@ def _vmap_replacements(on_cpu: bool, autocast: str) -> Functions:
     half = {F.scaled_dot_product_attention, *LAYERS} if autocast else set()
     norms = (F.batch_norm, F.instance_norm, *((F.layer_norm, F.rms_norm) if on_cpu else ()))
     replacements |= {f: _wrap_norm_in_float32(f) for f in norms if autocast}
-    return {f: wrap_in_bfloat16(own, autocast) if f in half else own for f, own in replacements.items()}
+    replacements = {
+        f: wrap_in_bfloat16(own, autocast) if f in half else own for f, own in replacements.items()
+    }
+    return with_folding(replacements) if folds else replacements
 
 
 def _wrap_norm_in_float32(normalise: Callable[..., Tensor]) -> Callable[..., Tensor]:
