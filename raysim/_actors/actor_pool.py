@@ -235,11 +235,11 @@ class ActorPool:
         self.between.reset({node: [self.actors[i] for i in actors] for node, actors in far.items()})
 
     def _process_setup_replies(self, calls: list[Any]) -> None:
-        """Re-issue the warnings from ``set_up`` calls. If one actor fell back to the loop backend, all use it."""
+        """Re-issue the warnings from ``set_up`` calls. If one actor fell back to another backend, all use it."""
         replies = self.get(calls)
         reissue_warnings(record for _, records in replies for record in records)
-        if self.backend != "loop" and any(backend == "loop" for backend, _ in replies):
-            self.set_backend("loop")
+        if others := {backend for backend, _ in replies} - {self.backend, self.setup.backend}:
+            self.set_backend("loop" if "loop" in others else min(others))
 
     def replace_dead(self, error: BaseException) -> str:
         """Replace actors that do not answer until all do. Return a message that names them."""

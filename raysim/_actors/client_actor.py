@@ -31,6 +31,7 @@ from raysim._actors.column_slices import Sums
 from raysim._actors.gloo_links import NodeLink
 from raysim._actors.node_transfers import PostedRowsRef, Received
 from raysim._actors.snapshot import code_snapshot
+from raysim._clients.backend_timing import TimingRequest, Timings, time_choices
 from raysim._clients.datasets.file_array import AnyArray, FileArray
 from raysim._clients.hardware import gpu_memory
 from raysim._clients.hardware.hardware_fingerprint import kernels
@@ -321,6 +322,11 @@ class ClientActor:
     def map_worker_method(self, method: str, arguments: list[tuple[Any, ...]]) -> list[Any]:
         """Return the results of several calls of a worker's method."""
         return [self.call(method, *each) for each in arguments]
+
+    @with_actor_lock
+    def time_backends(self, request: TimingRequest) -> Timings:
+        """Time backends on this worker."""
+        return time_choices(self.worker, request)
 
     @with_actor_lock
     def find_fault(self, audit: AuditRequest, x: np.ndarray | Received) -> str:

@@ -23,6 +23,7 @@ from raysim._actors.actor_pool import LOST, ActorPool, Pair
 from raysim._actors.cluster import placement_groups
 from raysim._actors.node_transfers import PostedRowsRef
 from raysim._actors.transport import is_small_enough_to_inline, tensor_to_numpy
+from raysim._clients.backend_timing import TimingRequest, Timings
 from raysim._clients.client_blocks import RoundPlan, assign_blocks_to_actors, split_evenly_over_actors
 from raysim._clients.datasets.evaluation_sets import TEST, EvalResults, chunks
 from raysim._clients.rows.gossip_mixing import Mixing, count_halo_transfer_chunks
@@ -379,16 +380,19 @@ class RayWorkerGroup:
                 warnings.warn(str(lost), InfrastructureWarning, stacklevel=2)
         raise AssertionError
 
-    def choose_backend(self, backends: Sequence[str], plan: RoundPlan) -> dict[str, float]:
+    def time_backends(self, request: TimingRequest) -> Timings:
         """See ``LocalWorkerGroup``. The first actor times them."""
         try:
-            first = self.actors[self.pool.present[0]]
-            timed = lambda backend: self.pool.get(first.call.remote("time_backend", backend, plan.part(0, 1)))
-            seconds = {backend: timed(backend) for backend in backends}
-            self.pool.set_backend(min(seconds, key=seconds.__getitem__))
+            return self.pool.get(self.actors[self.pool.present[0]].time_backends.remote(request))
         except LOST as error:
             raise self._replace_dead_actors(error) from None
-        return seconds
+
+    def set_backend(self, choice: str) -> None:
+        """See ``LocalWorkerGroup``."""
+        try:
+            self.pool.set_backend(choice)
+        except LOST as error:
+            raise self._replace_dead_actors(error) from None
 
     # ---- checkpoints ---
 

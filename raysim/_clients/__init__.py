@@ -19,7 +19,7 @@ Rounds and workers:
     hardware/                        GPU and CPU memory, and global random generators
 
 Local training:
-    backend_choice.py                chooses the backend and the block size
+    backend_choice.py                chooses the backend and the block size; backend_timing.py times backends
     batches.py                       the batches of each local step; public_examples.py has the public examples
     optimizer_formulas.py            formulas of optimisers' steps
     learning_rates.py                the learning rate of each local step under a schedule

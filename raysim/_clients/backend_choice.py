@@ -8,13 +8,13 @@ from __future__ import annotations
 import math
 import warnings
 from dataclasses import dataclass
-from typing import ClassVar, Literal
+from typing import Any, ClassVar, Literal
 
 import numpy as np
 from torch import nn
 
 from raysim import old_names
-from raysim._clients.backends import BACKENDS
+from raysim._clients.backends import BACKENDS, CHANNELS_LAST
 from raysim._clients.backends.block_size import choose_block_size, count_work_shares
 from raysim._clients.backends.dpsgd import require_independent_examples
 from raysim._clients.backends.fused_choice import suits_fused
@@ -28,6 +28,7 @@ from raysim._core.common.name_hints import with_argument_hints
 from raysim._core.gpu_precision_settings import Arithmetic
 from raysim._core.interfaces import Dataset
 from raysim._core.local_training_settings import Local
+from raysim._core.machine.torch_internals import ConvNd
 from raysim._core.optimizer_calls import state_size_per_client
 from raysim._core.plugin import ConfigError, Count, Plugin, with_field_aliases
 from raysim._core.warning_categories import PerformanceWarning
@@ -41,14 +42,17 @@ __getattr__ = old_names.names(__name__)
 class Execution(Plugin):
     """Settings for computing local training. They change the speed, and results only within rounding.
 
-    ``auto`` depends on the kind of device, the network and the sizes alone, so the same experiment always runs the same
-    way. On a CPU, small networks of the usual layers run as ``fused``, also with residual connections or frozen layers,
-    unless a round takes only milliseconds. Otherwise chains of linear layers run as ``inplace``, and other networks as
-    ``loop``, or as ``stacked`` if they are small, train four clients or more in a block, and have no convolutions,
-    recurrent layers or batch normalisation. On a GPU chains run as ``inplace`` too, and other networks as ``stacked``,
-    or as ``loop`` if a block is a single client with about a million parameters or more.
-    The doctor names an experiment's backend, and the layer that rules out ``fused``.
-    ``fastest`` times the backends on the first block instead and records its choice.
+    On a CPU, ``auto`` depends on the network and the sizes alone, so the same experiment always runs the same way.
+    Small networks of the usual layers run as ``fused``, also with residual connections or frozen layers, unless a round
+    takes only milliseconds. Otherwise chains of linear layers run as ``inplace``, and other networks as ``loop``, or as
+    ``stacked`` if they are small, train four clients or more in a block, and have no convolutions, recurrent layers or
+    batch normalisation. The doctor names an experiment's backend, and the layer that rules out ``fused``.
+
+    On a GPU chains run as ``inplace`` too. For other networks, a long run times ``loop`` against ``stacked``; see
+    ``Placement.gpu_backend``. Without a timing they run as ``stacked``, or as ``loop`` if a convolution joins more than
+    64 channels, or if a block is a single client with about a million parameters or more.
+
+    ``fastest`` times all backends on the whole first block, on any device, and records its choice.
     With ``own``, each client trains a plain copy of your network. A run takes it by itself for a torch optimiser
     or a training function in ``Local``, and for a network that the other backends would not train as PyTorch does.
     ``Local.privacy`` runs with the backend ``private``.
@@ -62,20 +66,23 @@ class Execution(Plugin):
         form: the backend: "auto", "fastest", "loop", "stacked", "inplace", "fused", "compiled" or "own". You may write
             ``backend`` for this field.
         block: clients per block, the unit of training and of summation; None chooses by the size of the model.
-        precision: "float32"; "tf32", in which GPUs multiply matrices and convolve with 11 significant bits, in training
-            and evaluation, and CPUs as in float32; or "bfloat16" for torch's autocast: local training then computes the
-            network with 8 significant bits, several times faster on recent GPUs; client rows, optimisers, sums and
-            evaluation stay in float32.
+        precision: "auto" is PyTorch's default: float32, except that NVIDIA's GPUs since Ampere convolve in TF32, with
+            11 significant bits. "float32" is strict everywhere. With "tf32" GPUs multiply matrices in TF32 too.
+            "bfloat16" is torch's autocast: local training then computes the network with 8 significant bits, several
+            times faster on recent GPUs; client rows, optimisers, sums and evaluation are as with "auto".
         deterministic: whether GPUs use algorithms that give bit-identical results each time, where torch has them, and
             warn where it has none. False is faster for some networks. CPUs always give bit-identical results.
+        cudnn_benchmark: whether cuDNN times its algorithms for each shape of batch and takes the fastest, as with
+            ``torch.backends.cudnn.benchmark``. The last bits may then differ from run to run.
     """
 
     other_names: ClassVar[dict[str, str]] = {"backend": "form"}
 
     form: Literal["auto", "fastest", "loop", "stacked", "inplace", "fused", "compiled", "own"] = "auto"
     block: Count | None = None
-    precision: Literal["float32", "bfloat16", "tf32"] = "float32"
+    precision: Literal["auto", "float32", "bfloat16", "tf32"] = "auto"
     deterministic: bool = True
+    cudnn_benchmark: bool = False
 
     def check(self) -> None:
         """Refuse autocast for backends that do not use torch's layers."""
@@ -88,7 +95,8 @@ class Execution(Plugin):
     @property
     def arithmetic(self) -> Arithmetic:
         """The GPU arithmetic settings outside autocast."""
-        return Arithmetic(tf32=self.precision == "tf32", deterministic=self.deterministic)
+        is_strict = self.precision == "float32"
+        return Arithmetic(self.precision == "tf32", self.deterministic, not is_strict, self.cudnn_benchmark)
 
 
 def choose_execution(
@@ -134,7 +142,8 @@ def choose_execution(
         row = network.P + state_size_per_client(local.optimizer, network.initial())
         most = max_clients_at_once(dataset, local, shards.sizes_N, device)
         steps = int(steps_N.max(initial=0))
-        return choose_block_size(cohort, row, device, steps, initial_backend(backend), most)
+        batch = int(batch_N.max(initial=0))
+        return choose_block_size(cohort, row, device, steps, initial_backend(backend), most, batch)
 
     if local.privacy is not None:
         _check_dpsgd_support(execution, network)
@@ -193,6 +202,9 @@ CACHED = 5 << 17
 LARGE_CLIENT = 1 << 20
 """Parameters from which a client that is alone on a GPU trains in a loop: a stack of one saves no launches."""
 
+WIDE = 64
+"""Channels of a convolution beyond which one client keeps a GPU busy, while cuDNN may be slow for a grouped one."""
+
 BREAK_EVEN = 3
 SAVED = 1 << 15
 FULL_STACK = 11
@@ -209,6 +221,20 @@ def backends_to_time(network: NetworkFunction, device: str, precision: str) -> l
         return ["loop"]
     backends = [name for name in TIMED if precision != "bfloat16" or BACKENDS[name].autocasts]
     return [name for name in backends if not BACKENDS[name].refusal(network, device)]
+
+
+def with_memory_formats(backends: list[str], network: NetworkFunction) -> list[str]:
+    """Return what a GPU times: these backends, and ``loop`` and ``stacked`` in channels last for images."""
+    has_images = any(isinstance(layer, nn.Conv2d) for layer in network.module.modules())
+    return backends + [
+        name + CHANNELS_LAST for name in backends if has_images and name in ("loop", "stacked")
+    ]
+
+
+def has_wide_convolutions(network: NetworkFunction) -> bool:
+    """Return whether a stack should be taken on a GPU only where a timing has found it faster."""
+    convolutions: list[Any] = [layer for layer in network.module.modules() if isinstance(layer, ConvNd)]
+    return any(min(layer.in_channels, layer.out_channels) > WIDE * layer.groups for layer in convolutions)
 
 
 def feasible_backends(
@@ -279,7 +305,8 @@ def _choose_loop_or_stacked(network: NetworkFunction, device: str, batch: float,
     if network.loss.of_batch:  # stacks pad batches
         return "loop"
     if device != "cpu":
-        return "loop" if stack == 1 and network.P >= LARGE_CLIENT else "stacked"
+        is_alone = stack == 1 and network.P >= LARGE_CLIENT
+        return "loop" if is_alone or has_wide_convolutions(network) else "stacked"
     most = SAVED * (min(stack, FULL_STACK) - BREAK_EVEN)
     return (
         "stacked" if not network.statistics and is_worth_vectorising_on_cpu(network, batch, most) else "loop"

@@ -9,7 +9,6 @@ from __future__ import annotations
 import contextlib
 import functools
 import gc
-import time
 import warnings
 from collections.abc import Callable, Hashable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
@@ -20,8 +19,8 @@ import torch
 from torch import Tensor, nn
 
 from raysim import old_names
-from raysim._clients.backends import BACKENDS, Backend, Own, Plain
-from raysim._clients.backends.gradient_check import can_stack
+from raysim._clients.backends import BACKENDS, Backend, Own, Plain, backend_of
+from raysim._clients.backends.gradient_check import can_stack, can_use_channels_last
 from raysim._clients.batches import Batches
 from raysim._clients.client_blocks import PerClientOverrides, RoundPlan, Shards
 from raysim._clients.client_kinds import SERVER, Kinds
@@ -30,6 +29,7 @@ from raysim._clients.datasets.examples_on_disk import load_training_set
 from raysim._clients.datasets.file_array import CorpusArray, FileArray
 from raysim._clients.datasets.shared_partition_sampler import ExampleSequences
 from raysim._clients.hardware import global_random_generators, gpu_memory, memory_estimate
+from raysim._clients.hardware.hardware_fingerprint import describe_emulated_bfloat16
 from raysim._clients.hardware.memory_alignment import align_tensor
 from raysim._clients.hardware.out_of_memory_retry import AdaptiveBatcher, is_out_of_memory
 from raysim._clients.hardware.server_on_device import ServerOnDevice
@@ -46,7 +46,6 @@ from raysim._clients.rows.client_state_store import ClientRowStore
 from raysim._clients.rows.gossip_mixing import Mixing, chunk_column_slice, mix
 from raysim._clients.rows.personal_layers import make_row_layout
 from raysim._clients.rows.recorded_updates import SentUpdates
-from raysim._clients.training.training_inputs_and_result import LocalStep, LocalTraining
 from raysim._clients.user_training.client_modules import ClientModuleFactory
 from raysim._clients.user_training.loaders_for_functions import ClientLoaders
 from raysim._clients.user_training.move_to_function_device import FunctionDeviceFinder
@@ -57,7 +56,7 @@ from raysim._core.interfaces import Dataset
 from raysim._core.local_training_settings import Local
 from raysim._core.machine import mmap_tensor_pool
 from raysim._core.plugin import ConfigError
-from raysim._core.warning_categories import GpuMemoryWarning
+from raysim._core.warning_categories import GpuMemoryWarning, PerformanceWarning
 
 T = TypeVar("T")
 DRAW = 1 << 20  # examples drawn at once: few calls, and a few megabytes
@@ -83,7 +82,7 @@ class WorkerSetup:
         module: the network, as initialised.
         local: local training.
         seed: the experiment's seed.
-        backend: name of the backend (see ``backends``).
+        backend: name of the backend (see ``backends``), with its memory format (see ``backend_of``).
         facts: results of the checks of the network.
         precision: see ``Execution``.
         keep: see ``Simulation``.
@@ -182,12 +181,7 @@ class ClientWorker:
         self.costs: dict[Hashable, Any] = {}
         """The memory that each kind of work takes on a GPU, as ``clients_per_gpu_batch.py`` has measured it."""
         self._buffer = torch.empty(0)
-        self.set_backend(setup.backend)
-        tested = (
-            self.device.type == "cpu" and not self.network.autocast
-        )  # this case was checked before the run
-        if self.backend.stacks and not (tested or can_stack(self.network, self.examples, self.backend)):
-            self.set_backend("loop")
+        self.try_backend(setup.backend)
         if setup.kinds:
             self._of_kinds = [self._build_worker_for_kind(setup.kinds, g) for g in range(len(setup.kinds))]
             self.rows = KindRows([worker.rows for worker in self._of_kinds], setup.kinds.kind_N)
@@ -199,6 +193,9 @@ class ClientWorker:
         """True if local training runs code of the user's, which may draw from the global generators."""
         # Data in a file are always streamed, so they need no warning.
         self._must_warn = self.streamed and not isinstance(data.x_train, FileArray)
+        self._emulation = (
+            describe_emulated_bfloat16(self.device) if self.network.autocast and not parent else ""
+        )
 
     def _build_worker_for_kind(self, kinds: Kinds, kind: int) -> ClientWorker:
         """Build the child worker that has the network of one kind of client and shares this worker's data."""
@@ -233,11 +230,14 @@ class ClientWorker:
         return self._setup.dataset.outputs
 
     def prepare_for_clients(self, ids_C: np.ndarray) -> None:
-        """Tell the state store which clients the next exchange has, and warn once if data do not fit on the GPU."""
+        """Tell the state store which clients the next exchange has, and warn once of what slows this worker."""
         self.rows.expected = ids_C
         if self._must_warn:
             self._must_warn = False
             warnings.warn(TOO_MUCH_DATA, GpuMemoryWarning, stacklevel=3)
+        if text := self._emulation:
+            self._emulation = ""
+            warnings.warn(text, PerformanceWarning, stacklevel=3)
 
     # ---- rows that clients keep ------------------------------------------------------------------------------
 
@@ -323,11 +323,13 @@ class ClientWorker:
 
     # ---- backends -----------------------------------------------------------------------------------------------
 
-    def set_backend(self, backend: str) -> None:
-        """Switch to another backend, which may take more or less memory."""
+    def set_backend(self, choice: str) -> None:
+        """Switch to another backend, which may take more or less memory; see ``backend_of`` for choices."""
         self.stacks.most.clear()
         self.costs.clear()
-        self.backend_name = backend
+        self.backend_name = choice
+        backend = backend_of(choice)
+        self.network.channels_last = backend != choice
         if (
             self._setup.kinds
         ):  # the server's network is not trained here, and the clients' backend may not support it
@@ -341,30 +343,15 @@ class ClientWorker:
         self.width = self.largest_batch() if self.backend.fixed_width else None
         self._drawn: DrawnBatches | None = None
 
-    @with_gpu_arithmetic
-    def time_backend(self, backend: str, plan: RoundPlan) -> float:
-        """Switch to a backend; return its seconds for the first block after a warm-up, or infinity if it fails."""
-        self.set_backend(backend)
-        try:
-            x_P = self.network.initial().to(self.device)
-            self._train_block_for_timing(plan, x_P)
-            begin = time.perf_counter()
-            self._train_block_for_timing(plan, x_P)
-            return time.perf_counter() - begin
-        except (RuntimeError, NotImplementedError, AssertionError, ValueError):
-            return float("inf")
-
-    def _train_block_for_timing(self, plan: RoundPlan, x_P: Tensor) -> None:
-        """Train the plan's first block with learning rate 0 and wait for the device, to time the backend."""
-        step = LocalStep(self.local.optimizer, 0.0)
-
-        def attempt(a: int, b: int) -> None:
-            x_CP, batches = self.buffer(b - a), self.batches(plan, a, b)
-            self.backend.train(LocalTraining(x_CP=x_CP, start=x_P, batches=batches, step=step))
-
-        list(self.stacks.over("timing", 0, int(plan.bounds[1]), attempt))
-        if self.device.type == "cuda":
-            torch.cuda.synchronize()
+    def try_backend(self, choice: str) -> bool:
+        """Switch to a backend, or to the nearest one that can train the network here; return whether it is the same."""
+        self.set_backend(choice)
+        is_tested = self.device.type == "cpu" and not self.network.autocast  # before the run
+        if self.network.channels_last and not can_use_channels_last(self.network, self.examples):
+            self.set_backend(backend_of(choice))
+        if self.backend.stacks and not (is_tested or can_stack(self.network, self.examples, self.backend)):
+            self.set_backend("loop")
+        return self.backend_name == choice
 
     # ---- data ------------------------------------------------------------------------------------------------
 

@@ -10,6 +10,7 @@ import numpy as np
 from torch import Tensor
 
 from raysim._clients.backend_choice import initial_backend
+from raysim._clients.backends import CHANNELS_LAST, backend_of
 from raysim._clients.backends.block_size import count_work_shares
 from raysim._clients.client_blocks import (
     ALIKE,
@@ -81,7 +82,7 @@ class PreparedExperiment:
         cohort: clients per round.
         times: simulated time that clients take; None if the experiment simulates none.
         unused: the reason why a worthwhile GPU is not used, with advice; "" otherwise.
-        backends: the backends that "fastest" chooses from.
+        backends: what a timing may choose from, if there are several (see ``backend_timing.py``).
     """
 
     simulation: Simulation
@@ -106,9 +107,16 @@ class PreparedExperiment:
         """The kinds of client; None if all have the same network."""
         return self.setup.kinds
 
+    @property
+    def channels_last(self) -> bool:
+        """True if a GPU convolves in the memory format channels last."""
+        return self.setup.backend.endswith(CHANNELS_LAST)
+
     def network_checkpoint_metadata(self) -> dict[str, Any]:
         """Return what a checkpoint records about the networks, so that a resumed run computes them alike."""
         facts = self.network.facts.to_json()
+        facts["gpu_channels_last"] = self.channels_last
+        facts["tf32_convolutions"] = self.setup.arithmetic.tf32_convolutions
         if self.kinds:
             facts["kinds"] = [each.facts.to_json() | {"form": each.backend} for each in self.kinds.checked]
         return facts
@@ -218,9 +226,9 @@ class PreparedExperiment:
                     self.network, self.setup.dataset, self.simulation.local, self.batch
                 )
 
-    def with_backend(self, backend: str) -> PreparedExperiment:
-        """Return the same experiment in another backend."""
-        return replace(self, backend=backend, setup=replace(self.setup, backend=backend))
+    def with_backend(self, choice: str) -> PreparedExperiment:
+        """Return the same experiment in another backend and memory format."""
+        return replace(self, backend=backend_of(choice), setup=replace(self.setup, backend=choice))
 
 
 def prepare(
@@ -284,7 +292,7 @@ def _prepare_with_loaded_data(
     device, unused, backend, block, backends, built = choose_device_and_backend(
         sim, dataset, shards, networks, resumed, try_rule
     )
-    block = safe_block_size_for_optimizer(sim.local, layout, block, backend, resumed is not None)
+    block = safe_block_size_for_optimizer(sim.local, layout, block, backend_of(backend), resumed is not None)
     count_flops = lambda: max(each.flops for each in built) if built else training_flops(network, dataset)
     times = build_simulated_client_times(sim, shards, roster, count_flops)
     kinds = None
@@ -296,10 +304,12 @@ def _prepare_with_loaded_data(
         if times:  # set afterwards, because the device speeds in `times` decide the kinds
             times.kinds = kinds
     setup = _build_worker_setup(sim, dataset, shards, networks, backend, keep, kinds)
+    if resumed and not resumed.tf32_convolutions:
+        setup.arithmetic = replace(setup.arithmetic, tf32_convolutions=False)
     cohort = sim.cohort_size(shards.number)
     sim = match_graph_to_client_names(sim, roster)
     return PreparedExperiment(
-        sim, setup, network, channel, device, backend, block, cohort, times, unused, backends
+        sim, setup, network, channel, device, backend_of(backend), block, cohort, times, unused, backends
     )
 
 

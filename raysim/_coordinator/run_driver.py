@@ -35,6 +35,7 @@ from raysim._coordinator.listeners.ray_metrics import Telemetry
 from raysim._coordinator.preparation import peak_memory
 from raysim._coordinator.preparation.device_advice import describe_training_hardware, idle_hardware_advice
 from raysim._coordinator.preparation.settings_from_checkpoint import ResumeChoices
+from raysim._coordinator.preparation.time_backends import time_backends
 from raysim._coordinator.prepare import PreparedExperiment, prepare
 from raysim._coordinator.run_folder.writer import RunFolder, RunRecord
 from raysim._coordinator.run_outcome import RunOutcome
@@ -263,7 +264,7 @@ def _start_coordinator(
         prepared = prepared.with_backend(worker_group.backend)
     try:
         needed = _check_large_model_memory(prepared, worker_group)
-        if prepared.backend == "fastest":
+        if prepared.backend == "fastest" or len(prepared.backends) > 1:
             prepared = _switch_to_fastest_backend(prepared, worker_group, log)
     except BaseException:
         worker_group.close()
@@ -312,9 +313,11 @@ def _check_large_model_memory(prepared: PreparedExperiment, worker_group: Any) -
 def _switch_to_fastest_backend(
     prepared: PreparedExperiment, worker_group: Any, log: EventLog
 ) -> PreparedExperiment:
-    """Time the candidate backends on the first block of clients, and return the experiment with the fastest."""
-    seconds = worker_group.choose_backend(prepared.backends, prepared.plan(0))
-    log.on_event(Timed(seconds, worker_group.backend))
+    """Return the experiment with the fastest of its ``backends``; without times, with the one that its workers have."""
+    found = time_backends(prepared, worker_group)
+    if found.fastest:
+        worker_group.set_backend(found.fastest)
+        log.on_event(Timed(found.seconds, found.fastest, found.is_remembered))
     return prepared.with_backend(worker_group.backend)
 
 
@@ -331,6 +334,7 @@ def _make_ready_event(prepared: PreparedExperiment, worker_group: Any, memory: i
         list(idle_hardware_advice(prepared, resumed)),
         memory,
         on_local_gpu=prepared.device == "cuda" and not prepared.simulation.placement.actors,
+        channels_last=prepared.channels_last,
     )
 
 

@@ -10,7 +10,7 @@ from typing import Any, Protocol
 import numpy as np
 from torch import Tensor
 
-from raysim._clients.client_blocks import RoundPlan
+from raysim._clients.backend_timing import TimingRequest, Timings, time_choices
 from raysim._clients.datasets.evaluation_sets import TEST, EvalResults, chunks
 from raysim._clients.hardware import gpu_memory
 from raysim._clients.hardware.hardware_fingerprint import kernels
@@ -132,11 +132,13 @@ class LocalWorkerGroup:
         """Do some of the server's work on a worker's GPU; see ``_exchange/channel/at_server/server_training.py``."""
         return run_server_work_on_gpu(self.worker, *arguments)
 
-    def choose_backend(self, backends: Sequence[str], plan: RoundPlan) -> dict[str, float]:
-        """Switch to the backend that trains the plan's first block fastest; return the seconds of each."""
-        seconds = {backend: self.worker.time_backend(backend, plan) for backend in backends}
-        self.worker.set_backend(min(seconds, key=seconds.__getitem__))
-        return seconds
+    def time_backends(self, request: TimingRequest) -> Timings:
+        """Time backends on one worker; see ``_clients/backend_timing.py``."""
+        return time_choices(self.worker, request)
+
+    def set_backend(self, choice: str) -> None:
+        """Switch all workers to a backend."""
+        self.worker.set_backend(choice)
 
     def save_rows(self, folder: Path) -> int:
         """See ``RunWorkerGroup``."""

@@ -1,4 +1,4 @@
-"""GPU arithmetic settings: float32 unless TF32 is requested, and deterministic results.
+"""GPU arithmetic settings: where TF32 is used, and whether results are deterministic.
 
 By default torch computes convolutions and recurrent layers on GPUs in TF32, which keeps 10 of float32's 23 bits, and it
 chooses algorithms whose last bits may differ from call to call. These settings are process-wide, so a worker sets them
@@ -44,18 +44,22 @@ class Arithmetic:
     Args:
         tf32: compute matrix products, convolutions and recurrent layers in TF32.
         deterministic: use deterministic algorithms where torch has them, and warn where it has none.
+        tf32_convolutions: compute convolutions and recurrent layers in TF32, as PyTorch does by default.
+        benchmark: let cuDNN time its algorithms for each shape, and take the fastest.
     """
 
     tf32: bool = False
     deterministic: bool = True
+    tf32_convolutions: bool = False
+    benchmark: bool = False
 
 
 @contextmanager
 def gpu_arithmetic(device: torch.device, wanted: Arithmetic) -> Iterator[None]:
     """Apply an experiment's GPU arithmetic settings within this context.
 
-    Experiments in several threads share the settings: TF32, or algorithms that are not deterministic, are used only
-    while all of them allow it.
+    Experiments in several threads share the settings: TF32, cuDNN's search, and algorithms that are not
+    deterministic are used only while all of them allow it.
 
     Args:
         device: the device that will compute.
@@ -134,8 +138,8 @@ def _apply_strictest_settings() -> None:
     deterministic = any(wanted.deterministic for wanted in _wanted)
     # The new names of these two would leave torch in a state where reading the old ones, as torch.compile does, fails.
     backends.cuda.matmul.allow_tf32 = tf32
-    backends.cudnn.allow_tf32 = tf32
-    backends.cudnn.benchmark = False  # it chooses algorithms by how fast they happen to be
+    backends.cudnn.allow_tf32 = all(wanted.tf32 or wanted.tf32_convolutions for wanted in _wanted)
+    backends.cudnn.benchmark = all(wanted.benchmark for wanted in _wanted)
     backends.cudnn.deterministic = deterministic
     torch.set_deterministic_debug_mode(max(int(deterministic), _before[0].debug_mode))  # 1 warns, 2 raises
     memory.fill_uninitialized_memory = False

@@ -38,8 +38,8 @@ class Placement(Plugin):
       operations per second on CPUs, with 16 cores for networks that can run as ``fused`` (see ``Execution``) and one
       for others;
     - the network runs on the GPU, and at least half of the GPU's memory is free or in torch's cache;
-    - the experiment has no code of your own other than data, model, loss and evaluation, a rule that passes a short
-      trial on the GPU, and the training code of a script for a GPU, since such code may create tensors on the CPU;
+    - the experiment has no code of your own other than data, model, loss and evaluation, the training code of a script
+      for a GPU, and components that pass a short trial on the GPU, since such code may create tensors on the CPU;
     - Ray has reserved a GPU for the process, if the process is a Ray task or actor, as in sweeps.
 
     Otherwise it takes the CPU. GPUs are those of ``torch.cuda``; Apple's is not used. A resumed run stays on the
@@ -61,6 +61,10 @@ class Placement(Plugin):
         timeout: maximum time to wait for the actors in one exchange, in seconds.
         wait: maximum time to wait for CPUs and GPUs that other work on the cluster uses, in seconds. After the
             loss of a node, the run waits this long for another, and then continues on its remaining actors.
+        gpu_backend: how ``execution.backend=auto`` trains a network other than a chain of linear layers on a GPU.
+            "timed" takes what an earlier run has found fastest on this kind of GPU, or else times a few steps if that
+            costs less than a tenth of the run. "untimed" goes by sizes alone, so that the last bits never depend on a
+            timing. The other values are results of a timing, which a sweep or study writes here for all its runs.
     """
 
     actors: Annotated[int, Field(ge=0, le=MOST_ACTORS)] = 0
@@ -71,6 +75,9 @@ class Placement(Plugin):
     address: str | None = None
     timeout: Seconds = 3600.0
     wait: Seconds = 60.0
+    gpu_backend: Literal[
+        "timed", "untimed", "loop", "stacked", "loop_channels_last", "stacked_channels_last"
+    ] = "timed"
 
     @property
     def process_cpus(self) -> int:

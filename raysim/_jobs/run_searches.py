@@ -11,6 +11,7 @@ from raysim._coordinator.listeners.events import treat_batch_signals_as_ctrl_c
 from raysim._coordinator.preparation.preparation_cache import PreparationCache
 from raysim._core.placement import Placement
 from raysim._jobs.event_reporting import notify
+from raysim._jobs.gpu_backend_choice import choose_gpu_backends
 from raysim._jobs.hardware_choice import JobWorkload, choose_hardware, shut_down_temporary_ray
 from raysim._jobs.hardware_description import Hardware
 from raysim._jobs.idle_worker_advice import Width, advise_on_idle_workers
@@ -68,6 +69,7 @@ def run_searches(searches: Iterable[Search], on_start: Callable[[], None] | None
                 notify(line)
             order = Runner() if any(search.is_alone for search in group) else runner
             with runner.active(), PreparationCache(work.reused).active():
+                runner.hardware = choose_gpu_backends(work, runner)
                 order.each(lambda search, runner=runner: search.run(runner), group)
 
 

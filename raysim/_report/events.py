@@ -75,7 +75,8 @@ class Ready(Event):
 
     ``form`` is the backend, ``block`` the clients that are trained together, ``device`` the hardware, and ``advice``
     suggests faster settings. For a large model on CPUs, ``memory`` estimates the run's peak on the coordinator's
-    machine, in bytes. ``on_local_gpu`` says whether the clients train on a GPU without actors.
+    machine, in bytes. ``on_local_gpu`` says whether the clients train on a GPU without actors, and
+    ``channels_last`` whether GPUs convolve in that memory format.
     """
 
     kind: ClassVar[str] = "prepared"
@@ -90,15 +91,20 @@ class Ready(Event):
     advice: list[str] = field(default_factory=list)
     memory: int = 0
     on_local_gpu: bool = False
+    channels_last: bool = False
 
 
 @dataclass(frozen=True, eq=False)
 class Timed(Event):
-    """The candidate backends were timed: ``seconds`` has the time of each, and ``form`` names the fastest."""
+    """The candidate backends were timed: ``seconds`` has the time of each, and ``form`` names the fastest.
+
+    ``remembered`` says whether an earlier run has measured these times, on the same kind of GPU.
+    """
 
     kind: ClassVar[str] = "timed"
     seconds: dict[str, float]
     form: str
+    remembered: bool = False
 
 
 @dataclass(frozen=True, eq=False)

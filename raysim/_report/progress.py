@@ -79,10 +79,7 @@ class RunProgress(Listener):
             for text in event.advice:
                 self._print(text)
         elif self.shown and isinstance(event, Timed):
-            tried = ", ".join(
-                f"{backend} {format_with_unit('seconds', s)}" for backend, s in event.seconds.items()
-            )
-            self._print(f"Timed the first block: {tried}. Running as {event.form}.")
+            self._print(describe_timing(event))
         elif self.shown and isinstance(event, Waiting):
             self._print(event.text)
         elif isinstance(event, Resumed):
@@ -189,12 +186,23 @@ def _user_call_stacklevel() -> int:
     return sum(1 for _ in takewhile(lambda name: name.startswith(("raysim.", "contextlib")), modules))
 
 
+def describe_timing(event: Timed) -> str:
+    """Return a line with the time of each backend that works, and the choice."""
+    works = {backend: seconds for backend, seconds in event.seconds.items() if seconds < float("inf")}
+    tried = ", ".join(
+        f"{backend} {format_with_unit('seconds', seconds)}" for backend, seconds in works.items()
+    )
+    when = "Timed earlier on this kind of GPU" if event.remembered else "Timed the first block"
+    return f"{when}: {tried}. Running as {event.form}."
+
+
 def _format_ready_event(event: Ready) -> str:
     """Return the opening line of a run: its clients, data, model size, backend and hardware."""
     who = format_count(event.clients, "client")
     if event.cohort < event.clients:
         who += f" ({event.cohort:,} a round)"
     how = "by your own code" if event.form == "own" else f"with the backend {event.form!r}"
+    how += " (channels last)" if event.channels_last else ""
     blocks = f"in blocks of {event.block:,} clients" if event.block > 1 else "one client at a time"
     return (
         f"{who}, {format_count(event.examples, 'training example')}, {format_count(event.parameters, 'parameter')}; "

@@ -9,10 +9,12 @@ import torch
 from torch import nn
 
 import raysim as rs
+from raysim._clients import backend_timing
 from raysim._clients.backends import Backend, torch_compiled
 from raysim._clients.backends.block_size import choose_block_size
 from raysim._clients.client_blocks import plan_round
 from raysim._clients.worker import ClientWorker, WorkerSetup
+from raysim._coordinator.prepare import prepare
 from raysim._coordinator.run_driver import start_standalone_coordinator
 from raysim._exchange.channel.requests_and_replies import Exchange
 from raysim._exchange.channel.run_client_function import run_exchange_on_worker
@@ -87,9 +89,22 @@ def test_auto_stacks_only_several_small_clients(width, batch, clients, norm, for
     assert start_standalone_coordinator(sim.replaced(execution=rs.Execution())).prepared.backend == form
 
 
+@pytest.mark.parametrize(("batch", "actors", "block"), [(1, 0, 16), (1, 4, 16), (64, 0, 4)])
+def test_only_a_cohort_with_work_to_share_is_cut_into_blocks(batch, actors, block):
+    sim = digits(
+        model=rs.models.Linear(),
+        partition=rs.partitions.IID(16),
+        local=rs.Local(rs.optimizers.SGD(0.1), steps=4, batch_size=batch),
+        cohort=None,
+        execution=rs.Execution(),
+        placement=rs.Placement(actors=actors),
+    )
+    assert prepare(sim).block == block
+
+
 def test_fastest_is_one_of_the_forms(tmp_path, monkeypatch):
     monkeypatch.setattr(
-        ClientWorker, "time_backend", lambda self, form, plan: {"loop": 2.0, "stacked": 1.0}.get(form, 3.0)
+        backend_timing, "_time_choice", lambda _, form, plan: {"loop": 2.0, "stacked": 1.0}.get(form, 3.0)
     )
     digits(rounds=1, execution=rs.Execution(form="fastest")).run(tmp_path / "run")
     assert form_of(tmp_path / "run") == "stacked"
@@ -100,10 +115,12 @@ def test_timing_a_form_does_not_change_the_run():
     with warnings.catch_warnings():
         warnings.simplefilter("ignore")
         coordinator = start_standalone_coordinator(sim)
-    for form in ("loop", "stacked", "inplace"):
-        seconds = coordinator.worker_group.worker.time_backend(form, coordinator.prepared.plan(0))
-        assert 0 < seconds < 60
-    coordinator.worker_group.worker.set_backend("inplace")
+    request = backend_timing.TimingRequest(
+        ("loop", "stacked", "inplace"), coordinator.prepared.plan(0).part(0, 1)
+    )
+    assert all(
+        0 < seconds < 60 for seconds in coordinator.worker_group.time_backends(request).seconds.values()
+    )
     outcome = coordinator.run()
     assert torch.equal(outcome.server.x_P, sim.run(None).x_P)
 

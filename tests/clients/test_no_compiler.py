@@ -1,5 +1,10 @@
 """Whether torch.compile works is known on the machine that trains alone."""
 
+import os
+import subprocess
+import sys
+from importlib.util import find_spec
+
 import pytest
 
 import raysim as rs
@@ -27,3 +32,26 @@ def test_a_gpu_without_triton_or_a_compiler_is_known_where_it_is(missing, named,
     monkeypatch.setattr("importlib.util.find_spec", lambda name: None if missing == name else object())
     monkeypatch.setattr("shutil.which", lambda name: None)
     assert named in torch_compiled.missing_triton_message()
+
+
+TORCH_FIRST = """
+import torch
+is_triton = lambda: "torch/_native" in torch._C._dispatch_dump("aten::bmm")
+before = is_triton()
+import raysim
+print(before, is_triton())
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.skipif(not find_spec("triton"), reason="needs PyPI's torch, which brings Triton")
+@pytest.mark.parametrize("asked", [None, "0"])
+def test_products_do_not_go_to_triton_even_if_torch_is_imported_first(asked):
+    variables = {name: value for name, value in os.environ.items() if name != "TORCH_DISABLE_NATIVE_JIT"}
+    variables |= {"TORCH_DISABLE_NATIVE_JIT": asked} if asked else {}
+    before, after = subprocess.check_output(
+        [sys.executable, "-c", TORCH_FIRST], env=variables, text=True
+    ).split()
+    if before == "False":
+        pytest.skip("this version of torch sends no product to Triton")
+    assert after == str(asked == "0")

@@ -80,6 +80,34 @@ def test_a_finished_sweep(old, ran, name):
     assert kept(Sweep.read(f"sweeps/{name}")) == before
 
 
+def test_a_program_that_writes_the_former_default_precision_finds_its_runs(old, ran):
+    """Records of then do not tell it from one that wrote none."""
+    if old == "d55aaed":
+        pytest.skip("it had no precision")
+    strict = "execution.precision=float32"
+    assert call("sweep", "sweep.yaml", strict, "--resume", "--folder", "sweeps/sweep") == 0
+    assert call("sweep", "sweep.yaml", "--resume", "--folder", "sweeps/sweep") == 0
+    assert ran == []
+    runs = {path: path.read_bytes() for path in Path("studies/study").rglob("run.json")}
+    assert call("compare", "study.yaml", strict, "--folder", "studies/study") == 0
+    assert {path: path.read_bytes() for path in runs} == runs
+
+
+def test_runs_that_may_have_used_tf32_do_not_serve_for_float32(tmp_path, ran):
+    experiment = rs.Simulation(
+        data=rs.data.Digits(), partition=rs.partitions.IID(2), model=rs.models.Linear(), rounds=1,
+        local=rs.Local(rs.optimizers.SGD(0.1), steps=1),
+    )  # fmt: skip
+    over = {"local.optimizer.lr": [0.1]}
+    rs.tuning.sweep(experiment, over, folder=tmp_path / "sweep")
+    strict = experiment.replaced({"execution.precision": "float32"})
+    with pytest.raises(rs.ConfigError, match="precision was 'auto', and is 'float32' now"):
+        rs.tuning.sweep(strict, over, folder=tmp_path / "sweep", resume=True)
+    ran.clear()
+    rs.tuning.sweep(experiment, {"execution.precision": ["float32", "auto"]}, folder=None)
+    assert [each.execution.precision for each in ran] == ["float32", "auto"]
+
+
 def test_an_interrupted_sweep(old, ran):
     done, whole = values("sweeps/stopped"), values("sweeps/sweep")
     assert call("sweep", "--resume", "sweeps/stopped") == 0
@@ -169,7 +197,7 @@ def test_the_study_of_all_rules(old, monkeypatch, capsys):
 
     monkeypatch.setattr(built_in_studies, "rules", few)
     runs = {path: path.read_bytes() for path in Path("studies/rules").rglob("run.json")}
-    assert len(runs) == 2
+    assert len(runs) == (30 if old in RELEASES[8:] else 2)  # since then, a tuned study has 15 seeds
     assert call("compare", "--rules", "rounds=2", "--folder", "studies/rules") == 0
     said = capsys.readouterr().out
     assert {path: path.read_bytes() for path in runs} == runs

@@ -33,13 +33,17 @@ CHANGED = {
         for package in ("tuning", "raysim.tuning")
         for name in ("sweep", "Sweep.run", "VariantSweep.run")
     },
-    "raysim.tuning.records.Run: default of format": "the format of the release that makes the run",
+    **{
+        f"raysim.tuning.{module}.Run: default of format": "the format of the release that makes the run"
+        for module in ("records", "storage.run_records")
+    },
     "raysim.Result.plot: default of metric": HEADLINE,
     "raysim.Study.plot: default of metric": HEADLINE,
     "raysim.Study: default of seeds": SEEDS,
     "raysim.study.Study: default of seeds": SEEDS,
     "raysim.Study: default of panels": HEADLINE,
     "raysim.study.Study: default of panels": HEADLINE,
+    "raysim.Execution: default of precision": "auto differs only by rounding, on GPUs, and not in stored runs",
     "raysim.Local: places": BOTH,
     "raysim.core.interfaces.Dataset: places": BOTH,
     "raysim.Placement: default of threads": "None is 1 where there are no actors, as it was",

@@ -9,6 +9,7 @@ from torch import nn
 
 import raysim as rs
 from raysim._actors.client_actor import ClientActor
+from raysim._clients.backend_timing import TimingRequest
 from raysim._coordinator.audit.audit_schedule import Auditor
 from raysim._coordinator.incremental_run import IncrementalRun
 from raysim._coordinator.prepare import prepare
@@ -79,7 +80,7 @@ def by_actor(sim):
     data = ready.setup.dataset
     actor = ClientActor()
     actor.set_up(ready.setup, None, 0, data.x_train, data.y_train, data.x_test, data.y_test)
-    actor.call("time_backend", ready.backend, ready.plan(0))
+    actor.time_backends(TimingRequest((ready.backend,), ready.plan(0)))
     actor.call("evaluate", ready.network.initial().numpy(), [0], "test")
 
 
@@ -102,9 +103,11 @@ def test_clients_and_evaluation_compute_as_asked(runs, monkeypatch):
     backends.cudnn.benchmark = True
     before = settings()
     for execution, found in (
-        (rs.Execution(form="stacked"), ["float32"] * 3 + [True, True, False]),
+        (rs.Execution(form="stacked"), ["float32", "tf32", "tf32", True, True, False]),
+        (rs.Execution(form="stacked", precision="float32"), ["float32"] * 3 + [True, True, False]),
+        (rs.Execution(form="stacked", cudnn_benchmark=True), ["float32", "tf32", "tf32", True, True, True]),
         (rs.Execution(form="stacked", precision="tf32"), ["tf32"] * 3 + [True, True, False]),
-        (rs.Execution(form="stacked", deterministic=False), ["float32"] * 3 + [False, False, False]),
+        (rs.Execution(form="stacked", deterministic=False), ["float32", "tf32", "tf32", False, False, False]),
     ):
         monkeypatch.setattr(Reading, "seen", set())
         runs(with_batches(Reading, rounds=1, execution=execution))

@@ -15,6 +15,7 @@ from typing import Any
 
 import numpy as np
 
+from raysim._clients.backend_choice import Execution
 from raysim._core.local_training_settings import Local
 from raysim._core.plugin import Plugin
 from raysim._core.user_code.record_comparison import strip_dependency_digests
@@ -22,6 +23,7 @@ from raysim._experiment import config
 from raysim._experiment.config import to_plain
 from raysim._experiment.simulation import Simulation
 from raysim._experiment.storage import provenance
+from raysim._experiment.storage.legacy import strict_precision
 
 _FIELDS = """
 ADPSGD topology; APFL alpha adaptive server weighting; Abstaining vote; Adagrad lr eps initial; Adam lr beta1 beta2
@@ -111,6 +113,8 @@ def as_legacy_tree(value: Any, fields: Mapping[str, set[str]], named: bool = Fal
         part = getattr(value, name)
         if name not in known and part == default:
             tree.pop(name, None)
+        elif isinstance(value, Execution) and (name, part) == ("precision", strict_precision.AUTO):
+            tree[name] = strict_precision.STRICT
         elif isinstance(part, (Plugin, tuple)):
             tree[name] = as_legacy_tree(part, fields, named=True)
     return tree

@@ -265,7 +265,8 @@ def _describe_best_yaml_error(
     with contextlib.suppress(ConfigError):  # there is no best, or the user has edited the file
         best = BestConfiguration(runs, definition)
         record = ExperimentRecord.from_yaml(text, folder, digested=True)
-        for change in record.differences(best.experiment(), NO_NUMBER | Effect.DRAWS):
+        # The file may leave out the precision, whose default was another then.
+        for change in record.differences(best.experiment(), NO_NUMBER | Effect.DRAWS | Effect.ROUNDING):
             edited = (
                 ""
                 if top_level_field(change.path) in ("rounds", "stop")

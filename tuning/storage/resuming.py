@@ -22,6 +22,7 @@ from raysim._core.warning_categories import PerformanceWarning
 from raysim._experiment import config
 from raysim._experiment.simulation import Simulation
 from raysim._experiment.storage.input_digests import DigestCache
+from raysim._experiment.storage.legacy import strict_precision
 from raysim._experiment.storage.result_matching import CodeChange, DataChange, ExperimentRecord
 from raysim._jobs.study.variants import StaleRuns
 from raysim._report.column_formatting import format_count
@@ -73,7 +74,9 @@ class Records:
     def digest(self) -> str:
         """Return a digest of all known configurations. Call it before they run, which may change the user's objects."""
         records = map(self.of_point, self.definition.known_points())
-        return hashlib.sha256("".join(record.key for record in records if record).encode()).hexdigest()
+        return hashlib.sha256(
+            "".join(record.checkpoint_key for record in records if record).encode()
+        ).hexdigest()
 
 
 def match_stored_runs(
@@ -211,7 +214,13 @@ def _reject_changes_to_pbt(
 
 def run_record_key(run: Run) -> str | None:
     """Return the key of a run's record; None if it has none."""
-    return ExperimentRecord(**run.record).key if run.record else None
+    return _stored_record(run).key if run.record else None
+
+
+def _stored_record(run: Run) -> ExperimentRecord:
+    record = ExperimentRecord(**(run.record or {}))
+    is_strict = run.format <= strict_precision.LAST_STRICT
+    return record.with_fields(strict_precision.name_precision) if is_strict else record
 
 
 def _points_to_match(runs: list[Run], search: StagedSearch) -> Sequence[Point]:
@@ -291,7 +300,7 @@ def _describe_difference(run: Run, point: Point, records: Records) -> list[confi
         return []
     try:
         experiment = records.definition.simulation(point, 0)
-        return ExperimentRecord(**run.record).differences(experiment, digests=records.digests)
+        return _stored_record(run).differences(experiment, digests=records.digests)
     except (ConfigError, DataError):
         return [DataChange("data", None, None)]
 

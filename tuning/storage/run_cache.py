@@ -34,6 +34,7 @@ from raysim._experiment.storage import file_io, folder_lock, provenance
 from raysim._experiment.storage.effects_of_field_changes import NO_NUMBER, reset_fields_with_effects
 from raysim._experiment.storage.find_moved_files import with_moved_paths
 from raysim._experiment.storage.input_digests import READ_BY, DigestCache
+from raysim._experiment.storage.legacy import strict_precision
 from raysim._experiment.storage.manifest import FORMAT, file_digest
 from raysim._jobs.event_reporting import job_reporting_context, notify, report, report_start
 from raysim._jobs.hardware_choice import JobWorkload
@@ -265,7 +266,7 @@ class RunCache:
         if self._others is None and _file_name_prefix(text) not in kept:
             files = [file for files in kept.values() for file in files]
             self._others = _reindex_legacy_files(files, self.folder or "")
-            self._unread = len(files) > sum(map(len, self._others.values()))
+            self._unread = len(files) > len({file for same in self._others.values() for file in same})
         fewer = _strip_digest_comments(strip_dependency_digests(text), _SINCE_FORMAT_6)
         texts = dict.fromkeys(
             (
@@ -394,7 +395,11 @@ def _reindex_legacy_files(files: list[Path], folder: Path | str) -> dict[str, li
                     if OWNERS in again
                     else _legacy_text_with_paths(again, with_moved_paths(simulation, folder))
                 )
-                by_text.setdefault(strip_accepted_changes(key), []).append(file)
+                keys = {key}
+                if _read_format_version(file) <= strict_precision.LAST_STRICT:
+                    keys.add(key.replace("precision: float32", "precision: auto"))
+                for each in keys:
+                    by_text.setdefault(strip_accepted_changes(each), []).append(file)
     return by_text
 
 

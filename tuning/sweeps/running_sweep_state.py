@@ -104,7 +104,9 @@ class OpenSweep(ReleasedRoutes):
         experiment = experiment_of_run(self.definition, point, seed, length)
         is_as_recorded = seed == 0 and length is None
         record = self._records and self._records.of_point(point, experiment if is_as_recorded else None)
-        return PlannedRun((trial, seed), experiment, f"{trial} {record and record.key} {seed} {length}")
+        return PlannedRun(
+            (trial, seed), experiment, f"{trial} {record and record.checkpoint_key} {seed} {length}"
+        )
 
     def identity(self, trial: int, seed: int) -> str:
         """Return the identity of a run; see ``plan_run``."""

@@ -40,7 +40,7 @@ _SUPPORTED = {
     "local.": "optimizer steps epochs batch_size shuffle keep_state objective work scheduler clip_norm "
     "accumulate",
     "evaluation.": "validation models clients every test_sets better test unseen metrics",
-    "execution.": "form block precision deterministic",
+    "execution.": "form block precision deterministic cudnn_benchmark",
 }
 """The fields that a stack follows, besides those that change no number."""
 

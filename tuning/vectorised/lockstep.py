@@ -144,6 +144,7 @@ class LockstepTrials:
             return checkpoint.save_rows(self._worker.rows, folder / "rows-0.safetensors")
 
         rounding = {name: getattr(self._worker.worker.network.facts, name) for name in _ROUNDING}
+        rounding["tf32_convolutions"] = self._worker.arithmetic.tf32_convolutions
         for trial in self.trials:
             trial_folder = root / str(trial.number)
             trial_folder.mkdir()
@@ -166,6 +167,8 @@ class LockstepTrials:
                     self._worker.rows, saved.rows(), self._prepared.shards.number * len(self.trials)
                 )
                 self._worker.set_facts(**{name: bool(saved.manifest.get(name)) for name in _ROUNDING})
+                if not saved.manifest.get("tf32_convolutions"):
+                    self._worker.convolve_strictly()
             trial.restore(saved)
         self.round = round
 

@@ -18,7 +18,11 @@ from typing import Any
 import pandas as pd
 
 from raysim import old_names
-from raysim._clients.backend_choice import is_worth_vectorising_on_cpu, median_batch_size
+from raysim._clients.backend_choice import (
+    has_wide_convolutions,
+    is_worth_vectorising_on_cpu,
+    median_batch_size,
+)
 from raysim._clients.backends import BACKENDS
 from raysim._clients.backends.block_size import max_block_size
 from raysim._clients.client_blocks import RoundPlan
@@ -116,6 +120,15 @@ def make_subtask_progress(
 # ---- a stack ---------------------------------------------------------------------------------------------------
 
 
+def _may_gain_from_stack(prepared: PreparedExperiment) -> bool:
+    """Return whether trials should be stacked, although one of them alone would train in a loop."""
+    sim, network = prepared.simulation, prepared.network
+    if prepared.device == "cpu":
+        return is_worth_vectorising_on_cpu(network, median_batch_size(prepared.shards, sim.local))
+    is_open = sim.placement.gpu_backend in ("timed", "untimed")  # a job's timing has stacked its trials
+    return is_open and prepared.block == 1 and not (network.loss.of_batch or has_wide_convolutions(network))
+
+
 class Population:
     """Trials that train as one stack.
 
@@ -180,11 +193,7 @@ class Population:
         prepared.require_step()
         # The clients of a single run may be too few for a stack, but here those of all trials share it.
         chosen = prepared.backend == "loop" and sim.execution.form == "auto"
-        alone_on_gpu = prepared.device != "cpu" and prepared.block == 1 and not prepared.network.loss.of_batch
-        if chosen and (
-            alone_on_gpu
-            or is_worth_vectorising_on_cpu(prepared.network, median_batch_size(prepared.shards, sim.local))
-        ):
+        if chosen and _may_gain_from_stack(prepared):
             stacked = prepare(sim.replaced({"execution.form": "stacked"}), try_rule=why_rule_may_fail_on_gpu)
             prepared = replace(
                 stacked, block=prepared.block

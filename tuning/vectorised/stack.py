@@ -350,6 +350,10 @@ class VectorisedWorker:
         worker.network.set_facts(replace(worker.network.facts, **facts))
         worker.set_backend(worker.backend_name)
 
+    def convolve_strictly(self) -> None:
+        """Keep the default of TF32 out of convolutions from now on."""
+        self.arithmetic = self.worker.arithmetic = replace(self.arithmetic, tf32_convolutions=False)
+
     # ---- calls -----------------------------------------------------------------------------------------------
 
     @with_gpu_arithmetic

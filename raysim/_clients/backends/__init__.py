@@ -4,7 +4,8 @@ backend.py                the interface, and the common path of training; gradie
 local_step.py             one local step; gradient_accumulation.py splits it into micro-batches
 client_loop.py            one client after another, by autograd; batches_in_client_order.py has its batches,
                           per_tensor_step.py its steps
-stacked_vmap.py           all clients at once, by ``vmap``; stacked_rule_loss.py does so for a rule's loss
+stacked_vmap.py           all clients at once, by ``vmap``; stacked_rule_loss.py does so for a rule's loss, and
+                          stacked_autograd.py has the backward pass of both
 inplace_linear.py         chains of linear layers, with gradients written directly into parameters or momentum
 fused_numba.py            small networks, client by client, in the Numba loops of ``_clients/numba_kernels``;
                           fused_choice.py decides when it is fastest, fused_optimizer_arrays.py converts optimisers for
@@ -40,9 +41,17 @@ BACKENDS: dict[str, type[Backend]] = {
     "private": Private,
 }
 """The backends by name. ``Local`` decides on ``Private``. "own" is ``Own`` or ``Plain``."""
+CHANNELS_LAST = "_channels_last"
+
+
+def backend_of(choice: str) -> str:
+    """Return the backend in a *choice*: its name, followed by ``CHANNELS_LAST`` if a GPU convolves in that format."""
+    return choice.removesuffix(CHANNELS_LAST)
+
 
 __all__ = [
     "BACKENDS",
+    "CHANNELS_LAST",
     "Backend",
     "Compiled",
     "Fused",
@@ -52,4 +61,5 @@ __all__ = [
     "Plain",
     "Private",
     "Stacked",
+    "backend_of",
 ]

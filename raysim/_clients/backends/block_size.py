@@ -23,12 +23,21 @@ GPU_BLOCK = 256  # clients allowed whatever their size; a worker splits a block 
 GPU_MOST = 1 << 14  # well below the 65,535 matrices or groups that some of CUDA's kernels take
 # A cohort worth splitting has a multiple of 4 blocks, so that 1, 2 or 4 actors share the work evenly.
 BLOCKS = 4
+# Parameters times examples in a step of a whole cohort, up to which the step is little but Python's calls. Every block
+# would repeat these, in one process or on its actor.
+TINY = 1 << 18
 OWN_BLOCKS = 64  # the user's own code is no faster in large blocks, and many spread well over actors
 UNEVEN = 2  # factor of lost time, or of needless actors, from which a run gives advice
 
 
 def choose_block_size(
-    cohort: int, row: int, device: str, steps: int = 2, backend: str = "inplace", most: int = GPU_BLOCK
+    cohort: int,
+    row: int,
+    device: str,
+    steps: int = 2,
+    backend: str = "inplace",
+    most: int = GPU_BLOCK,
+    batch: int | None = None,
 ) -> int:
     """Return how many clients a block has at most.
 
@@ -39,11 +48,13 @@ def choose_block_size(
         steps: local steps of the client that takes most.
         backend: name of the backend.
         most: maximum number of clients whose batches fit into memory at once (``memory_estimate.max_clients_at_once``).
+        batch: the most examples in a client's step; None if that is not known.
     """
     if backend == "own":
         return max(1, min(cohort // OWN_BLOCKS, cpu_block(row, 2, "loop")))
     blocks = -(-cohort // max_block_size(row, device, steps, backend, most))
-    if device != "cuda" and cohort >= 4 * BLOCKS:
+    is_tiny = backend in ("inplace", "stacked") and batch is not None and cohort * row * batch <= TINY
+    if device != "cuda" and cohort >= 4 * BLOCKS and not is_tiny:
         blocks = -(-max(blocks, BLOCKS) // BLOCKS) * BLOCKS
     return -(-cohort // blocks)
 

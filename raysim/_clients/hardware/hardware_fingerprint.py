@@ -6,16 +6,13 @@ import platform
 import re
 from collections.abc import Iterable
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import numpy as np
 import torch
 
+from raysim._core.gpu_precision_settings import Arithmetic
 from raysim._core.machine import portable_kernels
 from raysim._core.plugin import ConfigError
-
-if TYPE_CHECKING:
-    from raysim._clients.backend_choice import Execution
 
 
 def kernels(device: str = "cpu") -> dict[str, str]:
@@ -57,19 +54,39 @@ ON_GPUS = (*GPU, "precision", "algorithms")
 """Names of the facts that ``gpu_run_fingerprint`` returns."""
 
 
-def gpu_run_fingerprint(found: Iterable[dict[str, str]], execution: Execution) -> dict[str, str]:
+def gpu_run_fingerprint(
+    found: Iterable[dict[str, str]], precision: str, arithmetic: Arithmetic
+) -> dict[str, str]:
     """Return the facts that determine the bits of a run on GPUs; on CPUs only "gpu", which is "none".
 
     Args:
         found: the result of ``kernels`` in each process that trains clients.
-        execution: how the experiment is computed.
+        precision: see ``Execution``.
+        arithmetic: how GPUs compute in this run.
     """
     each = [facts for facts in found if "gpu" in facts]
     if not each:
         return {"gpu": "none"}
     joined = {name: " and ".join(sorted({facts[name] for facts in each})) for name in GPU}
-    algorithms = "deterministic" if execution.deterministic else "any"
-    return joined | {"precision": execution.precision, "algorithms": algorithms}
+    algorithms = "deterministic" if arithmetic.deterministic and not arithmetic.benchmark else "any"
+    is_strict = precision == "auto" and not arithmetic.tf32_convolutions
+    return joined | {"precision": "float32" if is_strict else precision, "algorithms": algorithms}
+
+
+def describe_emulated_bfloat16(device: torch.device) -> str:
+    """Return a warning if a device has no instructions for bfloat16; "" if it has, or if that is not known."""
+    if device.type == "cuda":
+        is_emulated = not torch.version.hip and torch.cuda.get_device_capability(device) < (8, 0)
+    else:
+        flags = set(_read_processor_fact("flags", "Features").split())
+        is_emulated = bool(flags) and not flags & {"avx512_bf16", "amx_bf16", "bf16"}
+    if not is_emulated:
+        return ""
+    name = torch.cuda.get_device_name(device) if device.type == "cuda" else processor()
+    return (
+        f"This {'GPU' if device.type == 'cuda' else 'CPU'} ({name}) only emulates bfloat16, which may take many times "
+        "as long as float32. Leave out execution.precision here."
+    )
 
 
 def require_portable() -> None:
@@ -133,9 +150,15 @@ def _mismatch_advice(before: dict[str, str], now: dict[str, str]) -> str:
 
 def processor() -> str:
     """Name of this machine's processor, which determines the kernels that libraries choose."""
+    if not Path("/proc/cpuinfo").exists():
+        return platform.processor() or platform.machine()
+    return _read_processor_fact("model name") or platform.machine()
+
+
+def _read_processor_fact(*names: str) -> str:
+    """Return what Linux lists for the first core under one of these names; "" if nothing."""
     try:
         lines = Path("/proc/cpuinfo").read_text().splitlines()
     except OSError:
-        return platform.processor() or platform.machine()
-    names = [line.partition(":")[2].strip() for line in lines if line.startswith("model name")]
-    return names[0] if names else platform.machine()
+        return ""
+    return next((line.partition(":")[2].strip() for line in lines if line.startswith(names)), "")

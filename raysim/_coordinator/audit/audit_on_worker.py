@@ -79,7 +79,7 @@ def _force_float32(worker: ClientWorker) -> Iterator[None]:
     autocast = worker.network.autocast
     worker.network.autocast = False
     try:
-        with gpu_arithmetic(worker.device, replace(worker.arithmetic, tf32=False)):
+        with gpu_arithmetic(worker.device, replace(worker.arithmetic, tf32=False, tf32_convolutions=False)):
             yield
     finally:
         worker.network.autocast = autocast

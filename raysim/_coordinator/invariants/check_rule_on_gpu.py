@@ -1,4 +1,4 @@
-"""Tests a user's rule on the GPU, so that a run can choose the GPU automatically."""
+"""Tests a user's rule, optimiser and other components on the GPU, so that a run can choose the GPU automatically."""
 
 from __future__ import annotations
 
@@ -14,13 +14,16 @@ from torch import Tensor
 
 from raysim._coordinator.invariants.definitions import describe_error
 from raysim._coordinator.invariants.small_experiment import (
+    METHOD,
     SmallExperiment,
     snapshot_user_variables,
     suppress_side_effects,
 )
+from raysim._core.plugin import Schedule
 from raysim._core.user_code.names_in_bytecode import nested_code_objects
 from raysim._core.user_code.save_and_restore_variables import SavedVariables
 from raysim._exchange.rule import Rule
+from raysim._experiment.config import own_parts
 from raysim._experiment.simulation import Simulation
 
 _OF_CPU = re.compile(r"torch|np|numpy|scipy|cpu|streams|\w+_C")
@@ -28,13 +31,15 @@ _OF_CPU = re.compile(r"torch|np|numpy|scipy|cpu|streams|\w+_C")
 
 
 def why_rule_may_fail_on_gpu(sim: Simulation) -> str:
-    """Return why an experiment's rule may not work on this process's GPU, or ""."""
-    name = type(sim.rule).__name__
+    """Return why the user's components in an experiment's rounds may not work on this process's GPU, or ""."""
+    parts = [part for part in own_parts(sim) if part.where.startswith(METHOD) and part.where != "loss"]
+    parts = [part for part in parts if not isinstance(part.instance, Schedule)]
+    name = " and ".join(dict.fromkeys(getattr(part.thing, "__name__", part.where) for part in parts))
     variables = snapshot_user_variables([sim])
     if variables.lasting:
         return f"{name} cannot be tried on it without leaving traces, because of its '{variables.lasting}'"
-    of_rule = SavedVariables(sim.rule)
-    codes = [code for function in of_rule.functions for code in nested_code_objects(function.__code__)]
+    of_parts = SavedVariables([part.instance or part.thing for part in parts])
+    codes = [code for function in of_parts.functions for code in nested_code_objects(function.__code__)]
     # The methods of ``Rule`` run at the server, which is on the CPU either way.
     reached: dict[CodeType, set[int]] = {code: set() for code in codes if not hasattr(Rule, code.co_name)}
     try:
@@ -42,7 +47,7 @@ def why_rule_may_fail_on_gpu(sim: Simulation) -> str:
             SmallExperiment.of(sim, variables, device="cuda")
     except Exception as error:
         return f"in a short trial of {name} on it, {describe_error(error)}"
-    holds_tensors = any(isinstance(value, Tensor) for value in of_rule.values)
+    holds_tensors = any(isinstance(value, Tensor) for value in of_parts.values)
     for code, lines in reached.items():
         for line, word in _referenced_names_by_line(code):
             if line not in lines and (holds_tensors or _OF_CPU.fullmatch(word)):

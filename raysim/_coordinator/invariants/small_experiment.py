@@ -104,6 +104,9 @@ def shrink_experiment(sim: Simulation, level: int, device: str = "cpu") -> Simul
         partition = IID(shared.clients) if shared and shared is sim.partition else sim.partition
         changes["partition"] = FewExamples(partition, has_all_clients=level == 2)
     backend = "auto" if sim.execution.form in ("compiled", "fastest", "fused") else sim.execution.form
+    precision = (
+        "bfloat16" if sim.execution.precision == "bfloat16" else "float32"
+    )  # TF32 is too coarse to compare
     return sim.replaced(
         rounds=ROUNDS,
         stop=(),
@@ -111,7 +114,7 @@ def shrink_experiment(sim: Simulation, level: int, device: str = "cpu") -> Simul
         record=None,
         evaluate_every=1,
         evaluation=Evaluation(statistics=sim.evaluation.statistics),
-        execution=replace(sim.execution, form=backend),
+        execution=replace(sim.execution, form=backend, precision=precision, cudnn_benchmark=False),
         placement=replace(Placement(), device=device),
         **changes,
     )

@@ -6,6 +6,7 @@ from collections.abc import Mapping
 from dataclasses import replace
 from typing import Any
 
+from raysim._clients.backends import CHANNELS_LAST
 from raysim._clients.neural_network.checks.trial_training_step import CachedNetworkFacts
 from raysim._clients.neural_network.functional_call import NetworkFacts
 from raysim._coordinator.preparation.settings_from_checkpoint import ResumeChoices
@@ -26,8 +27,11 @@ def read_resume_choices(manifest: Mapping[str, Any]) -> ResumeChoices:
     if network is None:
         return ResumeChoices(began_on_gpu, device, backend, manifest.get("block"))
     kinds = tuple((_parse_network_facts(kind), kind["form"]) for kind in network.get("kinds", ()))
+    if backend and network.get("gpu_channels_last"):
+        backend += CHANNELS_LAST
+    tf32 = bool(network.get("tf32_convolutions"))
     return ResumeChoices(
-        began_on_gpu, device, backend, manifest.get("block"), _parse_network_facts(network), kinds
+        began_on_gpu, device, backend, manifest.get("block"), _parse_network_facts(network), kinds, tf32
     )
 
 

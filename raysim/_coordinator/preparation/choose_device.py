@@ -23,8 +23,9 @@ from raysim._core.interfaces import Dataset
 from raysim._core.machine import portable_kernels
 from raysim._core.match_function_arguments import DEVICE
 from raysim._core.placement import Placement
-from raysim._core.plugin import ConfigError
+from raysim._core.plugin import ConfigError, Schedule
 from raysim._core.user_training_components import FIELDS
+from raysim._experiment.storage.effects_of_field_changes import top_level_field
 from raysim._report.column_formatting import format_data_size
 
 if TYPE_CHECKING:
@@ -32,6 +33,8 @@ if TYPE_CHECKING:
 
 TRIED = ("data", "partition", "model", "loss", "evaluation", "stop", "loggers", "public")
 """Fields whose custom code is tested on the GPU before a run, finds its device, or never runs there."""
+NEVER_TRIED = ("local.train", "execution", "placement")
+"""Fields whose custom code a short trial says nothing about. A training function runs where it is written for."""
 RuleTrial = Callable[["Simulation"], str]
 """``why_rule_may_fail_on_gpu``. Callers pass it in, since it prepares an experiment itself."""
 MPS = ("CUDA_MPS_PIPE_DIRECTORY", "/tmp/nvidia-mps")
@@ -77,7 +80,7 @@ def choose_device(
         shards: each client's examples.
         resumed: the choices of a run that continues; None for a new run.
         given: the network as the model has built it.
-        try_rule: without it, a rule of the user's keeps the run on the CPU.
+        try_rule: without it, a rule or optimiser of the user's keeps the run on the CPU.
 
     Returns:
         "cpu" or "cuda", and advice if a GPU would be worth using but is not used.
@@ -117,12 +120,13 @@ def reason_to_avoid_gpu(
     """
     untried = _components_untested_on_gpu(sim, is_meant)
     for where in untried:
-        if not (try_rule and where.startswith("rule")):
+        if not try_rule or where.startswith(NEVER_TRIED):
             return f"{where} has code of your own, which may need the CPU"
     reason = _gpu_busy_reason() or device_failure_reason("cuda", module, network, dataset, shards)
     if reason or not (untried and try_rule):
         return reason
-    return network.checked_once(("rule", type(sim.rule), repr(sim.rule)), lambda: try_rule(sim))
+    tried = [getattr(sim, top_level_field(where)) for where in untried]
+    return network.checked_once(("rule", *map(type, tried), repr(tried)), lambda: try_rule(sim))
 
 
 def is_user_code_written_for_gpu(simulation: Simulation, given: nn.Module | None = None) -> bool:
@@ -160,7 +164,7 @@ def has_usable_gpu() -> bool:
 def _components_untested_on_gpu(simulation: Simulation, is_meant: bool) -> list[str]:
     """Return the paths of the custom parts that may create tensors on the CPU.
 
-    If the script ``is_meant`` for a GPU, so is its training code.
+    A schedule only returns a number. If the script ``is_meant`` for a GPU, so is its training code.
     """
     from raysim._experiment import config
 
@@ -172,7 +176,8 @@ def _components_untested_on_gpu(simulation: Simulation, is_meant: bool) -> list[
             if isinstance(getattr(simulation.local, name), kind)
         ]
     is_safe = lambda where: any(f"{where}.".startswith(f"{field}.") for field in safe)
-    return [part.where for part in config.own_parts(simulation) if not is_safe(part.where)]
+    parts = (part for part in config.own_parts(simulation) if not isinstance(part.instance, Schedule))
+    return [part.where for part in parts if not is_safe(part.where)]
 
 
 def _gpu_busy_reason() -> str:

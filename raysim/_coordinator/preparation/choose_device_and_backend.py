@@ -9,7 +9,13 @@ from typing import NamedTuple
 
 from torch import nn
 
-from raysim._clients.backend_choice import backends_to_time, choose_execution, feasible_backends
+from raysim._clients.backend_choice import (
+    backends_to_time,
+    choose_execution,
+    feasible_backends,
+    with_memory_formats,
+)
+from raysim._clients.backends import backend_of
 from raysim._clients.client_blocks import (
     Shards,
 )
@@ -60,8 +66,29 @@ def choose_device_and_backend(
         return ExecutionChoices(
             device, unused, largest.backend, kept.block or largest.block, (largest.backend,), kinds
         )
-    backend, block, backends = choose_backend(kept.backend, given, network)
+    backend, block, backends = choose_backend(kept.backend and backend_of(kept.backend), given, network)
+    if kept.backend and backend == backend_of(kept.backend):
+        backend = kept.backend
+    elif device == "cuda":
+        backend, backends = _list_gpu_choices(sim, network, backend, backends)
     return ExecutionChoices(device, unused, backend, kept.block or block, tuple(backends), [])
+
+
+def _list_gpu_choices(
+    sim: Simulation, network: NetworkFunction, backend: str, backends: list[str]
+) -> tuple[str, list[str]]:
+    """Return the backend that a new run on a GPU takes without a timing, and the choices of a timing."""
+    if backend == "fastest":
+        return backend, with_memory_formats(backends, network)
+    wanted = sim.placement.gpu_backend
+    if sim.execution.form != "auto" or backend not in ("loop", "stacked") or wanted == "untimed":
+        return backend, backends
+    may_stack = not (network.hooked or network.loss.of_batch)
+    choices = with_memory_formats(["loop", "stacked"] if may_stack else ["loop"], network)
+    if wanted == "timed":
+        return backend, choices
+    backend = next((choice for choice in (wanted, backend_of(wanted)) if choice in choices), backend)
+    return backend, [backend]
 
 
 def _choose_backend(

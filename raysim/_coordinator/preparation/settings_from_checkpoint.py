@@ -14,10 +14,11 @@ class ResumeChoices:
     Args:
         began_on_gpu: whether the run's first round was on a GPU.
         device: "cpu" or "cuda", for which backend and block were chosen; None if they suit both.
-        backend: backend; None to choose again.
+        backend: the backend with its memory format; None to choose again.
         block: clients per block; None to choose again.
         network: how to call the network; None to find out again.
         kinds: the same and the backend for each kind of client, if they have different networks.
+        tf32_convolutions: False if the run has convolved in strict float32, as all did up to format 9.
     """
 
     began_on_gpu: bool = False
@@ -26,6 +27,7 @@ class ResumeChoices:
     block: int | None = None
     network: CachedNetworkFacts | None = None
     kinds: tuple[tuple[CachedNetworkFacts, str], ...] = ()
+    tf32_convolutions: bool = False
 
     def for_device(self, device: str) -> ResumeChoices:
         """Return the choices that still hold on a kind of device."""

@@ -341,7 +341,9 @@ class RunFolder(RunRecord):
 
     def begin(self, run: RunState) -> tuple[list[Row], list[DataFrame]]:
         """Cut the folder back to the last checkpoint; return the metrics and the results by client up to it."""
-        gpus = hardware_fingerprint.gpu_run_fingerprint(run.worker_group.kernels, run.simulation.execution)
+        gpus = hardware_fingerprint.gpu_run_fingerprint(
+            run.worker_group.kernels, run.simulation.execution.precision, run.prepared.setup.arithmetic
+        )
         if self.resume:
             resume_checks.warn_of_changed_gpus(self.place, self._origin, gpus)
         else:

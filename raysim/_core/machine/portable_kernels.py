@@ -11,6 +11,7 @@ Torch reads these variables when it is loaded, so this module must not import it
 from __future__ import annotations
 
 import os
+import sys
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
@@ -27,11 +28,15 @@ def variables() -> dict[str, str]:
 
 
 def select_portable_kernels() -> None:
-    """Select the kernels; the libraries must not be loaded yet."""
+    """Select the kernels; the CPU's libraries must not be loaded yet."""
     # Without it, products on GPUs are not deterministic.
     os.environ.setdefault("CUBLAS_WORKSPACE_CONFIG", ":4096:8")
     # Torch would hand some products on GPUs to Triton, which needs a C compiler and Python's headers.
-    os.environ.setdefault("TORCH_DISABLE_NATIVE_JIT", "1")
+    if os.environ.setdefault("TORCH_DISABLE_NATIVE_JIT", "1") == "1":
+        # If torch is loaded already, it has read that variable. Versions before 2.13 have no such kernels.
+        native = getattr(sys.modules.get("torch.backends"), "python_native", None)
+        for language in native.available_dsls if native else ():
+            getattr(native, language).disable()
     if ACTIVE:
         os.environ.update(KERNELS)
 

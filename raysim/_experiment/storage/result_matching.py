@@ -8,8 +8,8 @@ from __future__ import annotations
 
 import functools
 import json
-from collections.abc import Collection, Iterator, Mapping
-from dataclasses import dataclass, field
+from collections.abc import Callable, Collection, Iterator, Mapping
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
@@ -37,6 +37,7 @@ from raysim._experiment.storage.effects_of_field_changes import (
 )
 from raysim._experiment.storage.find_moved_files import forbid_run_folder_imports, path_or_glob_exists
 from raysim._experiment.storage.input_digests import READ_BY, DigestCache
+from raysim._experiment.storage.legacy import strict_precision
 from raysim.data.loaders import Loaders
 
 DIGESTED = "(by its digest)"
@@ -121,10 +122,20 @@ class ExperimentRecord:
 
     @functools.cached_property
     def keys(self) -> tuple[str, ...]:
-        """The keys that stored records of the same experiment may have: up to format 8 they said less of code."""
-        return tuple(
-            dict.fromkeys((self.key, strip_dependency_digests(json.dumps(self.to_json(), sort_keys=True))))
-        )
+        """The keys of the stored records that serve this one: up to format 8 they said less of code."""
+        records = [self, self.with_fields(strict_precision.name_precision)]
+        earlier = [strip_dependency_digests(json.dumps(each.to_json(), sort_keys=True)) for each in records]
+        return tuple(dict.fromkeys([*(each.key for each in records), *earlier]))
+
+    @functools.cached_property
+    def checkpoint_key(self) -> str:
+        """The key in the names of checkpoints, which stays as format 9 had it. They record their own precision."""
+        return self.with_fields(strict_precision.omit_strict_precision).key
+
+    def with_fields(self, change: Callable[[dict[str, Any]], dict[str, Any]]) -> ExperimentRecord:
+        """Return a record that ``of`` made, with other fields."""
+        assert isinstance(self.fields, dict)
+        return replace(self, fields=change(self.fields))
 
     def differences(
         self, simulation: Simulation, ignore: Effect = NO_NUMBER, digests: DigestCache | None = None
@@ -141,7 +152,9 @@ class ExperimentRecord:
         """
         files = provenance.data_paths(simulation) if self.digested else []
         counts = lambda change: (
-            not has_effect(change.path, ignore) and not _is_path_only_change(change, files)
+            not has_effect(change.path, ignore)
+            and not _is_path_only_change(change, files)
+            and not strict_precision.is_strict_run_for_auto(change)
         )
         compare = lambda: list(filter(counts, self._field_and_code_changes(simulation)))
         changes = diff_ignoring_module_names(compare, (part.thing for part in config.own_parts(simulation)))

@@ -38,8 +38,9 @@ def examine(simulation: Simulation, here: bool) -> list[Diagnosis]:
         return [Diagnosis("problem", "experiment", str(error))] if here else []
     texts = dict.fromkeys(str(w.message) for w in caught if issubclass(w.category, UserWarning))
     what, execution, advice = f"clients train with the backend {prepared.backend!r}", simulation.execution, ""
-    if prepared.backend == "fastest":
-        what = f"the run will time the backends {', '.join(prepared.backends)}"
+    if prepared.backend == "fastest" or len(prepared.backends) > 1:
+        timing = f"will time the backends {', '.join(prepared.backends)}"
+        what = f"the run {timing}" if prepared.backend == "fastest" else f"{what}; a long run {timing}"
     elif prepared.backend == "own":
         what += ": one after the other, by your own code"
     elif prepared.backend == "private":

@@ -42,7 +42,7 @@ def modelled_run_seconds(
     if not facts.operations:
         return None
     each = facts.round
-    precision = simulation.execution.precision
+    precision = _precision_of_products(simulation)
     cohort = simulation.cohort_size(clients or facts.clients)
     together = facts.count_parallel_clients(simulation, cohort)
     grown = cohort / facts.cohort if simulation.rule.waits else 1.0
@@ -61,11 +61,18 @@ def modelled_run_seconds(
     return predict_in_process_seconds(simulation, there, cohort)
 
 
+def _precision_of_products(simulation: Simulation) -> str:
+    precision = simulation.execution.precision
+    return "float32" if precision == "auto" else precision
+
+
 def model_assumptions_note(simulation: Simulation) -> str:
     """Return what the figure rests on."""
-    precision = simulation.execution.precision
+    precision = _precision_of_products(simulation)
     return (
         f"The time on an H200 is a model, not a measurement: counted operations at {EFFICIENCY:.0%} of its "
         f"{PEAK[precision] / 1e12:.0f} TFLOP/s in {precision}, or {1e6 * LAUNCH_S:.0f} µs to start each one if "
         "that takes longer, and the server's work as here."
+        + " Convolutions take TF32, and should be faster."
+        * (simulation.execution.precision == "auto")
     )

@@ -138,6 +138,7 @@ class Calibration:
     shortened: str = ""  # what was measured in place of whole rounds
     step_bytes: float = 0.0  # that a client's whole step takes at least, if that is much
     counted: ByteSizes | None = None  # an earlier release did not record them
+    batch: int | None = None  # the most examples in a client's step; likewise
 
     def sizes(self, clients: int) -> ByteSizes:
         """Return the experiment's sizes with so many clients. What was measured replaces what was counted."""
@@ -576,6 +577,7 @@ def _build_calibration(
         threads=simulation.placement.threads or 1,
         most=max_clients_at_once(prepared.setup.dataset, prepared.simulation.local, sizes_N, prepared.device),
         tests=_count_test_examples(prepared),
+        batch=min(int(sizes_N.max()), simulation.local.examples_per_step or int(sizes_N.max())),
     )
 
 

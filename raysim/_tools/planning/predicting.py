@@ -168,7 +168,7 @@ def predict_run(
     simulation.selection.fit(clients, cohort)
     per_node = per_node or actors_per_node(simulation, cluster)
     device = "cuda" if cluster.worker.gpus else "cpu"
-    form = facts.row_floats, device, facts.steps, facts.form, facts.most
+    form = facts.row_floats, device, facts.steps, facts.form, facts.most, facts.batch
     block = simulation.execution.block or choose_block_size(cohort, *form)
     case = _ClusterCostModel(simulation, facts, cluster, per_node, clients, cohort, block, speed)
     found = case.predict()

@@ -15,8 +15,13 @@ ROOT = Path(__file__).parents[3]
 CPU, CUDA = rs.Placement(device="cpu"), rs.Placement(device="cuda")
 
 
-def run(simulation, placement=CUDA, folder=None):
-    """The result of a run, the event that says how it computes, and its warnings."""
+def run(simulation, placement=CUDA, folder=None, strict=True):
+    """The result of a run, the event that says how it computes, and its warnings.
+
+    ``strict`` turns off the default TF32, whose error could hide a fault. test_precision.py has that default.
+    """
+    if strict and simulation.execution.precision == "auto":
+        simulation = simulation.replaced({"execution.precision": "float32"})
     events = []
     result = simulation.replaced(placement=placement).run(folder, on_event=events.append)
     (ready,) = (event for event in events if isinstance(event, rs.events.Ready))

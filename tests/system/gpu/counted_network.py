@@ -21,8 +21,8 @@ def wait_for_both(started, gpu):
 
 
 def is_examined():
-    """Before a job starts, one process alone tries its runs."""
-    return any(frame.name == "_examine" for frame in traceback.extract_stack())
+    """Before a job starts, one process alone tries its runs, and times backends."""
+    return any(frame.name in ("_examine", "_time") for frame in traceback.extract_stack())
 
 
 def network(folder=""):
@@ -46,7 +46,7 @@ def network(folder=""):
 def network_of_four(folder=""):
     """A worker with a share of a GPU writes its limit of memory to the folder, and waits for three others."""
     fraction = torch.cuda.get_per_process_memory_fraction()
-    if fraction < 0.5:
+    if fraction < 0.5 and not is_examined():
         Path(folder, f"{os.getpid()}.share").write_text(str(fraction))
         deadline = time.monotonic() + 240
         while len(list(Path(folder).glob("*.share"))) < 4:

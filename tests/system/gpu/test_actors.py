@@ -158,15 +158,19 @@ def test_plan_measures_actors_that_share_the_gpu(tmp_path):
 SMALL = """
 import sys
 from dataclasses import replace
-from raysim._tools.bench import gpu
+from raysim._tools.bench import gpu, gpu_cifar
 whole, gpu.SECONDS = gpu.workload, 0.01
 gpu.workload = lambda name: replace(whole(name), clients=4, cohort=4, per_client=2, batch=2)
+narrow = lambda norm: gpu_cifar.ResNet(8, norm, groups=2 if norm == "group" else 32)
+gpu_cifar.make_experiment = lambda norm: gpu_cifar.cifar_experiment(narrow(norm), clients=4, batch=2, side=8).replaced(
+    {"local.epochs": None, "local.steps": 1}
+)
 gpu.measure(sys.argv[1])
 """
 
 
 @pytest.mark.sample(1, of="commands on a GPU's actors")
-@pytest.mark.parametrize("part", ["mlp", "cnn", "actors"])
+@pytest.mark.parametrize("part", ["cifar-batch", "cifar-actors", "cifar-sweep", "mlp", "cnn", "actors"])
 def test_the_benchmark_measures(part):
     """With few clients, if the GPU is rehearsed."""
     said = python(*(("-c", SMALL) if GPU.count else ("-m", "raysim._tools.bench.gpu", "--alone")), part)

@@ -112,13 +112,13 @@ def test_a_run_records_its_gpu_and_a_resume_names_the_change(gpu, tmp_path):
         "gpu": gpu.name,
         "cuda": "13.0",
         "cudnn": "91900",
-        "precision": "float32",
+        "precision": "auto",
     }.items() <= recorded.items()
     gpu.name = "NVIDIA L4"
     assert actor_mismatch_warning([first, first]) is None
     assert "Rehearsal GPU -> NVIDIA L4" in actor_mismatch_warning([first, kernels("cuda")])
     tf32 = sim.replaced(rounds=3, execution=rs.Execution(precision="tf32"))
-    with pytest.warns(UserWarning, match="Rehearsal GPU -> NVIDIA L4, precision float32 -> tf32"):
+    with pytest.warns(UserWarning, match="Rehearsal GPU -> NVIDIA L4, precision auto -> tf32"):
         rs.resume(tmp_path / "run", tf32)
     with pytest.warns(UserWarning, match=r"\(gpu Rehearsal GPU -> none\)"):
         rs.resume(tmp_path / "run", sim.replaced(rounds=4, placement=CPU))

@@ -1,4 +1,4 @@
-"""The first things to try on a GPU; ``python -m raysim._tools.bench.gpu`` runs them too."""
+"""The first things to try on a GPU; ``raysim bench gpu tests`` runs them too."""
 
 import pytest
 import torch

@@ -185,7 +185,8 @@ def test_built_in_networks(name, tmp_path):
     local = rs.Local(rs.optimizers.SGD(lr=0.01), steps=1, batch_size=4)
     fields = {"partition": rs.partitions.IID(2), "cohort": None, "rounds": 1, "execution": rs.Execution()}
     form = "inplace" if name in CHAINS else "stacked"
-    agree(digits(model=model, data=arrays, local=local, **fields), form, 1e-3)
+    stack = rs.Placement(device="cuda", gpu_backend="stacked")  # also for wide networks
+    agree(digits(model=model, data=arrays, local=local, **fields), form, 1e-3, stack)
 
 
 @pytest.mark.sample(8)
@@ -244,7 +245,7 @@ class Odd(nn.Module):
     """A function that torch cannot batch on any device."""
 
     def forward(self, x):
-        return F.interpolate(x.unsqueeze(1), size=8, mode="nearest-exact").squeeze(1)
+        return torch._C._nn._upsample_nearest_exact1d(x.unsqueeze(1), [8], None).squeeze(1)
 
 
 def odd():

@@ -1,1 +1,1 @@
-"""Infers what run folders of legacy formats did not record."""
+"""Infers what run folders and records of legacy formats left out."""
