@@ -1,8 +1,10 @@
-"""How fast raysim is on a GPU: ``python -m raysim.bench.gpu`` prints its tables within eight minutes.
+"""How fast raysim is on a GPU, beside a good PyTorch loop: ``raysim bench gpu`` prints one table in Markdown.
 
-Seven workloads train with raysim, in a plain PyTorch loop, and in one stacked by hand with ``torch.func``. Every part
-runs in a process of its own with a time limit, so a part that fails or hangs takes one line of the table. Without a GPU
-all parts run on the CPU, with small sizes, to show that they work.
+By default it trains the manual's ResNet-18 on images of CIFAR-10's shape: with group and with batch normalisation, on
+four actors that share the GPU, and as a sweep of eight learning rates. The other parts are smaller networks.
+
+Every part runs in a process of its own with a time limit, so a part that fails or hangs takes one line of the table.
+Without a GPU all parts run on the CPU, with small sizes, to show that they work.
 """
 
 from __future__ import annotations
@@ -23,29 +25,26 @@ from raysim._actors.cluster import placement_groups
 from raysim._clients.hardware.hardware_fingerprint import kernels
 from raysim._coordinator.listeners.events import EventLog
 from raysim._coordinator.run_driver import drive_run
-from raysim._core.gpu_precision_settings import Arithmetic, gpu_arithmetic
-from raysim._core.machine.usable_cores import cores
-from raysim._core.placement import Placement
 from raysim._report.events import STOP, Event, RoundDone
+from raysim._tools.bench import gpu_cifar
+from raysim._tools.bench.gpu_cifar import CUDA, DEVICE, RIVAL, share_gpu, wait
 from raysim._tools.bench.pytorch_baseline import ReferenceLoop, ReferenceStack
 from raysim._tools.bench.timing_helpers import Row, Stopwatch, run_python
 from raysim._tools.bench.typical_networks import NETWORKS
 from raysim._tools.bench.workloads import WORKLOADS, Workload, simulation
 
-PARTS = {
+DEFAULT = {"cifar-group": 240, "cifar-batch": 240, "cifar-actors": 180, "cifar-sweep": 420}
+PARTS = DEFAULT | {
     "tests": 60, "mlp": 45, "many": 45, "full": 45, "cnn": 45, "resnet18-group": 60, "lstm": 60, "gpt-lora": 60,
     "actors": 60, "compiled": 90,
 }  # fmt: skip
 """Each part's time limit in seconds."""
-TOTAL = 460
-"""Seconds for all parts; those that come later have no more than what is left."""
 SIZES = {"resnet18-group": (32, 40, 20), "lstm": (100, 20, 10), "gpt-lora": (64, 16, 8)}
 """Clients, examples of each and batch on a GPU, for networks that are smaller on CPUs."""
 WARM, PROFILED = 2, 3
 """Rounds before the measurement, and rounds in a profile."""
-CUDA = torch.cuda.is_available()
-DEVICE, SECONDS = ("cuda", 4.0) if CUDA else ("cpu", 0.2)
-"""Where to measure, and how long each time."""
+SECONDS = 4.0 if CUDA else 0.2
+"""How long each of the smaller networks is measured."""
 
 
 def workload(name: str) -> Workload:
@@ -62,16 +61,15 @@ def workload(name: str) -> Workload:
 
 
 def measure_pytorch_baseline(kind: type[ReferenceLoop], w: Workload) -> Row:
-    """Measure a loop by hand, in float32 as raysim."""
-    with gpu_arithmetic(torch.device(DEVICE), Arithmetic(deterministic=False)):
-        loop = kind(w, DEVICE)
-        cohort = list(range(w.cohort))
-        seconds = []
-        while len(seconds) <= WARM or sum(seconds[WARM:]) < SECONDS:
-            stopwatch = Stopwatch()
-            loop.round(cohort)
-            wait()
-            seconds.append(stopwatch.seconds())
+    """Measure a loop by hand, with PyTorch's defaults."""
+    loop = kind(w, DEVICE)
+    cohort = list(range(w.cohort))
+    seconds = []
+    while len(seconds) <= WARM or sum(seconds[WARM:]) < SECONDS:
+        stopwatch = Stopwatch()
+        loop.round(cohort)
+        wait()
+        seconds.append(stopwatch.seconds())
     return {"updates_per_s": w.cohort / statistics.median(seconds[WARM:])}
 
 
@@ -98,21 +96,11 @@ def rate(w: Workload, form: str = "auto", actors: int = 0) -> Row:
 
 def run(w: Workload, watch: Callable[[Event], object], form: str = "auto", actors: int = 0) -> Any:
     """Run a workload until ``watch`` stops it."""
-    if actors:
-        cpus = min(1.0, cores() / (actors + 1))
-        place = Placement(actors, cpus, gpus_per_actor=1 / actors if CUDA else 0, threads=1)
-    else:
-        place = Placement(device=DEVICE, threads=1)
+    place = share_gpu(actors)
     sim = simulation(replace(w, rounds=100_000), actors, form, None, 0).replaced(placement=place)
     if actors:
         placement_groups.connect(place)
     return drive_run(sim, log=EventLog(watch))
-
-
-def wait() -> None:
-    """Wait until the GPU has computed everything."""
-    if CUDA:
-        torch.cuda.synchronize()
 
 
 def profile_rounds(w: Workload) -> Row:
@@ -160,6 +148,8 @@ def shares(events: Iterable[Any], seconds: float) -> Row:
 
 def measurements_by_name(part: str) -> dict[str, Callable[[], Row]]:
     """Return the measurements of a part by name."""
+    if part in DEFAULT:
+        return gpu_cifar.list_measurements(part)
     if part == "tests":
         return {"marked gpu": run_gpu_tests}
     if part == "actors":
@@ -173,7 +163,7 @@ def measurements_by_name(part: str) -> dict[str, Callable[[], Row]]:
     w = workload(part)
     return {
         "raysim": lambda: rate(w),
-        "loop by hand": lambda: measure_pytorch_baseline(ReferenceLoop, w),
+        RIVAL: lambda: measure_pytorch_baseline(ReferenceLoop, w),
         "stacked by hand": lambda: measure_pytorch_baseline(ReferenceStack, w),
         "a round of raysim": lambda: profile_rounds(w),
     }
@@ -220,39 +210,38 @@ def measure_in_subprocess(part: str, limit: float) -> list[Row]:
 
 
 def markdown(rows: list[Row]) -> str:
-    """Return the measurements as Markdown tables: rates, and where a round's time goes."""
-    hand = {row["part"]: row["updates_per_s"] for row in rows if row["system"] == "loop by hand" and "form" not in row
-            and "updates_per_s" in row}  # fmt: skip
-    rates = [
-        "| part | system | client updates/s | loops by hand | backend, block |",
+    """Return the measurements as one table."""
+    rivals = {row["part"]: row.get("updates_per_s") for row in rows if row["system"] == RIVAL}
+    lines = [
+        "| part | system | client updates/s | speed over the loop by hand | notes |",
         "| --- | --- | ---: | ---: | --- |",
     ]
-    rounds = ["| a round of | ms | GPU busy, ms | launches | waits, ms | copies, ms | longest, ms |"]
-    rounds += ["| --- | ---: | ---: | ---: | ---: | ---: | --- |"]
     for row in rows:
-        if "round_ms" in row:
-            longest = ", ".join(f"`{name}` {ms:.1f}" for name, ms in row["longest"].items())
-            rounds.append(
-                f"| {row['part']} | {row['round_ms']:.1f} | {row['busy_ms']:.1f} | {row['launches']} | "
-                f"{row['waits']}, {row['waits_ms']:.1f} | {row['copies']}, {row['copies_ms']:.1f} | {longest} |"
-            )
-        elif "updates_per_s" in row:
-            share = f"{row['updates_per_s'] / hand[row['part']]:.2f}" if row["part"] in hand else ""
-            form = f"{row['form']}, {row['block']}" if "form" in row else ""
-            rates.append(
-                f"| {row['part']} | {row['system']} | {row['updates_per_s']:,.0f} | {share} | {form} |"
-            )
-        else:
-            rates.append(f"| {row['part']} | {row['system']} | {row.get('failed', row.get('result'))} | | |")
-    return "\n".join([*rates, "", *rounds])
+        rate, rival = row.get("updates_per_s"), rivals.get(row["part"])
+        numbers = f"{rate:,.1f}" if rate else "", f"{rate / rival:.2f}" if rate and rival else ""
+        notes = _describe_row(row).replace("|", "\\|")
+        lines.append(f"| {' | '.join([row['part'], row['system'], *numbers, notes])} |")
+    return "\n".join(lines)
+
+
+def _describe_row(row: Row) -> str:
+    if "round_ms" in row:
+        longest = ", ".join(f"`{name}` {ms:.1f}" for name, ms in row["longest"].items())
+        return (
+            f"{row['round_ms']:.1f} ms, GPU busy {row['busy_ms']:.1f} ms, {row['launches']} launches, {row['waits']} "
+            f"waits ({row['waits_ms']:.1f} ms), {row['copies']} copies ({row['copies_ms']:.1f} ms); longest: {longest}"
+        )
+    if "form" in row:
+        return f"{row['form']}, blocks of {row['block']}"
+    return row.get("failed", row.get("result", ""))
 
 
 def main(arguments: Sequence[str] | None = None) -> None:
-    """Measure all parts, or those that are named."""
+    """Measure the default parts, or those that are named."""
     parser = argparse.ArgumentParser(
-        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+        prog="raysim bench gpu", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
-    parser.add_argument("parts", nargs="*", help=f"of {', '.join(PARTS)}; default: all")
+    parser.add_argument("parts", nargs="*", help=f"of {', '.join(PARTS)}; default: the first four")
     parser.add_argument("--json", type=Path, help="file for the measurements")
     parser.add_argument("--alone", help=argparse.SUPPRESS)
     args = parser.parse_args(arguments)
@@ -262,15 +251,9 @@ def main(arguments: Sequence[str] | None = None) -> None:
     if unknown := [part for part in args.parts if part not in PARTS]:
         parser.error(f"there is no part {unknown[0]!r}: choose from {', '.join(PARTS)}")
     rows: list[Row] = []
-    stopwatch = Stopwatch()
     machine = kernels(DEVICE)
-    for part in args.parts or PARTS:
-        left = TOTAL - stopwatch.seconds()
-        more = (
-            measure_in_subprocess(part, min(PARTS[part], left))
-            if left > 1
-            else [{"part": part, "system": "", "failed": "no time left"}]
-        )
+    for part in args.parts or DEFAULT:
+        more = measure_in_subprocess(part, PARTS[part])
         rows += more
         for row in more:
             print(json.dumps(row), file=sys.stderr, flush=True)  # noqa: T201

@@ -99,6 +99,7 @@ def doctor(
 
 BENCHMARKS = {
     "sweep": "raysim.tuning.benchmarks.sweep_bench",
+    "gpu": "raysim._tools.bench.gpu",
     "decoder": "raysim._tools.bench.decoder_model_timing",
     "large": "raysim._tools.bench.large_models",
     "losses": "raysim._tools.bench.rule_loss_timing",
@@ -156,10 +157,10 @@ def bench(
     trains 27 networks, from LeNet to GPT-2 with LoRA, alternating with that loop. `raysim bench drawn` does so with
     perceptrons and small convolutional networks that it draws from seeds, and prints the lowest and the median ratio.
 
-    More benchmarks have their own options, which `raysim bench NAME --help` lists: `sweep` (a whole sweep, beside
-    PyTorch and JAX), `decoder` (a language model), `large` (memory of large models), `losses` (MOON and
-    FedProto), `own_code` (a training function), `private` (DP-SGD beside Opacus) and `selection` (selections
-    among many clients).
+    More benchmarks have their own options, which `raysim bench NAME --help` lists: `gpu` (ResNet-18 on this
+    machine's GPU), `sweep` (a whole sweep, beside PyTorch and JAX), `decoder` (a language model), `large` (memory of
+    large models), `losses` (MOON and FedProto), `own_code` (a training function), `private` (DP-SGD beside Opacus)
+    and `selection` (selections among many clients).
     """
     import importlib
     import json

@@ -1,0 +1,231 @@
+"""Convolutional networks on a GPU: they train as in plain PyTorch, and cost little beside a good loop by hand."""
+
+import functools
+
+import numpy as np
+import pytest
+import torch
+from torch import nn
+from torch.nn import functional as F
+
+import raysim as rs
+from raysim._clients.backends import per_tensor_step
+from raysim._clients.neural_network import dropout_keys
+from raysim._core import streams
+from raysim._tools.bench.cifar_baseline import cifar_experiment
+from raysim.data.augment import crop_and_flip, crop_and_flip_images, shifts
+from raysim.data.augmentations.augmentation import Augmented, Levels
+from tests.support.convolutional import (
+    NETWORKS,
+    SIZES,
+    assert_trains_as_pytorch,
+    chain,
+    experiment,
+    plain_fedavg,
+)
+from tests.system.gpu import convolution_counts, launches
+from tests.system.gpu.both import CUDA, agree, run
+
+STRICT = rs.Execution(precision="float32")
+CHOICES = ["loop", "stacked", "loop_channels_last", "stacked_channels_last"]
+A = rs.augmentations
+
+# ---- results ---------------------------------------------------------------------------------------------------------
+
+
+@pytest.mark.sample(14)
+@pytest.mark.parametrize("choice", CHOICES)
+@pytest.mark.parametrize("sizes", SIZES)
+@pytest.mark.parametrize("name", NETWORKS)
+def test_every_choice_trains_as_pytorch(name, sizes, choice):
+    simulation = experiment(name, sizes, execution=STRICT)
+    result, ready, warned = run(simulation, rs.Placement(device="cuda", gpu_backend=choice))
+    assert (ready.form, warned) == (choice.partition("_")[0], [])
+    # Channels last needs images, and a network that does not flatten them by ``view``.
+    assert ready.channels_last == (
+        "last" in choice
+        and name not in ("series", "volumes", "padded words", "functional", "residual", "hooked")
+    )
+    assert_trains_as_pytorch(result, plain_fedavg(simulation))
+
+
+@pytest.mark.parametrize("backend", ["loop", "stacked"])
+@pytest.mark.parametrize(
+    "fields", [{}, {"weight_decay": 0.1}, {"momentum": 0.9, "nesterov": True, "weight_decay": 0.1}]
+)
+def test_steps_by_tensor_are_those_of_torch(backend, fields, monkeypatch):
+    monkeypatch.setattr(per_tensor_step, "LARGE_ON_GPUS", 100)
+    simulation = experiment("group norm", "a few sizes", execution=rs.Execution(backend, precision="float32"))
+    simulation = simulation.replaced({"local.optimizer": rs.optimizers.SGD(0.1, **fields)})
+    assert_trains_as_pytorch(run(simulation)[0], plain_fedavg(simulation))
+
+
+@pytest.mark.parametrize(
+    "changes",
+    [
+        {"local.optimizer": rs.optimizers.Adam(0.01)},
+        {"local.clip_norm": 0.1},
+        {"rule": rs.rules.FedProx(mu=0.5)},
+        {"rule": rs.rules.Scaffold(), "local.optimizer": rs.optimizers.SGD(0.1)},
+    ],
+    ids=lambda changes: next(iter(changes)),
+)
+def test_a_stack_steps_by_tensor_with_other_updates(changes, monkeypatch):
+    monkeypatch.setattr(per_tensor_step, "LARGE_ON_GPUS", 100)
+    agree(experiment("group norm", "a few sizes").replaced(changes), "stacked")
+
+
+@pytest.mark.parametrize("sizes", ["a few sizes", "many sizes"])
+@pytest.mark.parametrize("name", ["residual", "group norm"])
+def test_a_stack_in_bfloat16_is_as_close_as_autocast(name, sizes):
+    simulation = experiment(name, sizes, execution=rs.Execution("stacked", precision="bfloat16"), rounds=1)
+    result, ready, warned = run(simulation)
+    assert (ready.form, warned) == ("stacked", [])
+    exact = plain_fedavg(simulation)
+    error = lambda state: sum((state[name] - value).square().sum() for name, value in exact.items()).sqrt()
+    assert 0 < error(result.model().state_dict()) < 3 * error(plain_fedavg(simulation, "cuda", half=True))
+
+
+@pytest.mark.parametrize("sizes", SIZES)
+def test_a_stack_for_each_size_of_batch_has_the_dropout_masks_of_the_cpu(sizes):
+    layers = lambda: chain(nn.Conv2d(3, 4, 3, bias=False), nn.BatchNorm2d(4), nn.Dropout(0.3))
+    agree(experiment(layers, sizes), "stacked")
+
+
+# ---- augmentations ---------------------------------------------------------------------------------------------------
+
+
+def as_released(x, key_C):
+    flip = streams.integers(streams.key(key_C, "flip"), 2, x.shape[1]).bool()
+    return crop_and_flip_images(x, *shifts(x, key_C, 4), flip, 4)
+
+
+LIST = Augmented((A.RandomFlip(0.3), A.RandomCrop(2), A.RandomCrop(1)), Levels())
+
+
+@pytest.mark.parametrize("room", [1, 30, 1 << 20])
+@pytest.mark.parametrize(
+    ("augment", "on_cpu"), [(crop_and_flip, as_released), (LIST, LIST)], ids=["true", "list"]
+)
+def test_augmentations_drawn_ahead_have_the_bits_of_each_step(monkeypatch, augment, on_cpu, room):
+    """In stacks that shrink, for single clients, in any order, and for batches of other sizes."""
+    monkeypatch.setattr(dropout_keys, "KEYS", room)
+    key_C = streams.key(1, torch.arange(4))
+    keys = dropout_keys.StepKeys(key_C, [5, 5, 3, 1], torch.device("cuda"), 0)
+    for step, clients, size in [(0, 4, 3), (1, 3, 3), (2, 3, 2), (3, 2, 4), (4, 2, 4), (1, 3, 3)]:
+        x = torch.randn(clients, size, 2, 5, 7)
+        expected = on_cpu(x, streams.key(streams.key(key_C[:clients], "step", step), "augment"))
+        stack = dropout_keys.derive_key(keys.keys_of_first_clients(step, clients), "augment")
+        assert torch.equal(augment(x.cuda(), stack).cpu(), expected)
+        one = dropout_keys.derive_key(keys.of_client(step, 1), "augment")
+        assert torch.equal(augment(x[1:2].cuda(), one).cpu(), expected[1:2])
+
+
+def train(model, loader, device):
+    optimizer = torch.optim.SGD(model.parameters(), 0.01)
+    for x_B, y_B in loader:
+        optimizer.zero_grad()
+        nn.functional.cross_entropy(model(x_B.to(device)), y_B.to(device)).backward()
+        optimizer.step()
+
+
+@pytest.mark.parametrize("backend", ["loop", "stacked", "own"])
+def test_crop_and_flip_take_fewer_launches_than_by_hand(gpu, backend):
+    x, y = np.random.default_rng(0).integers(0, 256, (50, 3, 8, 8), np.uint8), np.arange(50) % 3
+    local = (
+        rs.Local(train=train, batch_size=4)
+        if backend == "own"
+        else rs.Local(rs.optimizers.SGD(0.01), 5, batch_size=4)
+    )
+
+    def simulation(*augment):
+        data = rs.data.Arrays(x[:40], y[:40], x[40:], y[40:], augment=augment)
+        fields = {"partition": rs.partitions.IID(2), "local": local, "execution": rs.Execution(backend)}
+        return experiment("group norm", "equal", data=data, **fields)
+
+    augmented = simulation(A.RandomCrop(2), A.RandomFlip())
+    steps = 5 if backend == "stacked" else 10
+    assert launches.count_round(augmented).launches - launches.count_round(simulation()).launches <= 8 * steps
+    agree(augmented)
+
+
+# ---- counts ----------------------------------------------------------------------------------------------------------
+
+
+class InPlace(nn.Module):
+    """Is written as torchvision's networks are."""
+
+    def __init__(self):
+        super().__init__()
+        self.first, self.second = nn.Conv2d(3, 24, 3, padding=1), nn.Conv2d(24, 24, 3, padding=1)
+        self.norm, self.head = nn.BatchNorm2d(24), nn.Linear(48, 10)
+
+    def forward(self, x):
+        x = F.max_pool2d(F.relu(self.first(x), inplace=True), 2)
+        out = self.norm(self.second(x))
+        out += x
+        x = F.adaptive_avg_pool2d(torch.cat([x, F.relu6(out, inplace=True)], 1), 1)
+        return self.head(F.dropout(x.flatten(1), 0.1, self.training))
+
+
+SMALL = {
+    "ResNet-8, group norm": rs.models.ResNet(8, "group", groups=2),
+    "ResNet-8, batch norm": rs.models.ResNet(8, "batch"),
+    "ResNet-8, batch norm, bfloat16": rs.models.ResNet(8, "batch"),
+    "ResNet-8, group norm, bfloat16": rs.models.ResNet(8, "group", groups=2),
+    "LeNet": rs.models.CNN(),
+    "in place, with dropout": rs.models.Custom(InPlace),
+}
+COUNTED = [
+    *SMALL,
+    *(pytest.param(name, marks=pytest.mark.exhaustive) for name in convolution_counts.NETWORKS),
+]
+
+
+@functools.cache
+def counted_experiment(name):
+    if name in SMALL:
+        simulation = cifar_experiment(SMALL[name], clients=10, batch=16, side=16)
+        simulation = simulation.replaced(
+            {"execution.precision": "bfloat16" if "bfloat16" in name else "auto"}
+        )
+    else:
+        simulation = cifar_experiment(convolution_counts.NETWORKS[name])
+    return simulation, convolution_counts.count_by_hand(simulation)
+
+
+@pytest.mark.timeout(1500)
+@pytest.mark.parametrize("name", COUNTED)
+def test_loop_is_the_floor(gpu, name):
+    simulation, hand = counted_experiment(name)
+    counts, _ = convolution_counts.count_raysim(simulation, "loop")
+    assert counts.convolutions == hand.convolutions
+    assert counts.launches <= 1.2 * hand.launches
+    assert counts.bytes_outside_convolutions <= 1.1 * hand.bytes_outside_convolutions
+    assert counts.waits <= 4
+
+
+@pytest.mark.timeout(1500)
+@pytest.mark.parametrize("name", COUNTED)
+def test_a_stack_is_cheap(gpu, name):
+    gpu.memory = 80 << 30
+    simulation, hand = counted_experiment(name)
+    counts, backend = convolution_counts.count_raysim(simulation, "stacked")
+    assert backend == "stacked"
+    assert counts.launches <= 0.4 * hand.launches
+    assert counts.bytes_outside_convolutions <= 1.3 * hand.bytes_outside_convolutions
+    assert counts.waits <= 4
+
+
+def test_counts_do_not_depend_on_whether_the_device_computes(gpu):
+    simulation = cifar_experiment(SMALL["ResNet-8, batch norm"], clients=2, batch=16, side=16)
+    skipped, _ = convolution_counts.count_raysim(simulation, "stacked")
+    counts = []
+    watch = lambda event: isinstance(event, rs.events.RoundDone) and counts.append(gpu.count_again())
+    simulation.replaced({"execution.form": "stacked"}, rounds=3, placement=CUDA).run(None, on_event=watch)
+    # Each entry has the round after the one that made it.
+    for each in (counts[0], skipped):
+        # ``align_tensor`` copies by the address of a tensor, which is a matter of chance on this device.
+        del each.launched["copy_"], each.moved["copy_"]
+    assert counts[0].launched == skipped.launched
+    assert counts[0].moved == skipped.moved
