@@ -24,20 +24,29 @@ constexpr int MAX_PARAMETERS = (MAX_INPUTS + 1) * HIDDEN + (HIDDEN + 1) * LANES;
 typedef float Floats __attribute__((vector_size(4 * LANES), aligned(4)));
 typedef int Ints __attribute__((vector_size(4 * LANES), aligned(4)));
 
+// Products use vectors that fit into a register, since wider ones are many times slower.
+#ifdef __AVX512F__
+constexpr int WIDTH = 16;
+#else
+constexpr int WIDTH = 8;
+#endif
+typedef float Register __attribute__((vector_size(4 * WIDTH), aligned(4)));
+
 enum Method { FEDAVG, FEDPROX, SCAFFOLD, FEDADAM, FEDAVGM };
 struct Setup { int inputs, outputs, has_hidden, clients, cohort, rounds, steps, method, evaluated, seed; };
 struct Settings { float lr, mu, server_lr, momentum; };
 struct Metrics { double loss, error_rate; };
 
-// Computes c[m, N LANES] += a[m, k] b[k, N LANES], where m is a multiple of 8.
+// Computes c[m, N LANES] += a[m, k] b[k, N LANES], where m is a multiple of 4.
 template <int N>
 static void add_product(float *c, const float *a, int row_stride, int column_stride, const float *b, int m, int k) {
-    for (int i = 0; i < m; i += 8) {
-        Floats sum[8][N];
-        FOR(r, 8) FOR(n, N) sum[r][n] = ((Floats *)c)[(i + r) * N + n];
-        FOR(j, k) FOR(r, 8) FOR(n, N)
-            sum[r][n] += a[(i + r) * row_stride + j * column_stride] * ((Floats *)b)[j * N + n];
-        FOR(r, 8) FOR(n, N) ((Floats *)c)[(i + r) * N + n] = sum[r][n];
+    constexpr int ROW = N * LANES / WIDTH, COLUMNS = std::min(ROW, 2);
+    for (int i = 0; i < m; i += 4) for (int left = 0; left < ROW; left += COLUMNS) {
+        Register sum[4][COLUMNS];
+        FOR(r, 4) FOR(n, COLUMNS) sum[r][n] = ((Register *)c)[(i + r) * ROW + left + n];
+        FOR(j, k) FOR(r, 4) FOR(n, COLUMNS)
+            sum[r][n] += a[(i + r) * row_stride + j * column_stride] * ((Register *)b)[j * ROW + left + n];
+        FOR(r, 4) FOR(n, COLUMNS) ((Register *)c)[(i + r) * ROW + left + n] = sum[r][n];
     }
 }
 
