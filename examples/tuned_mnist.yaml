@@ -17,5 +17,5 @@ study:
     FedAdam: {rule: FedAdam}
     FedGA: {rule: FedGA}
   budget: {bits_up: 1.0e+10}
-  tune: true
+  tune: {recheck: 2}   # one search for each method, and one look; `tune: true` goes on while the answer is open
   plot: [{metric: accuracy, against: bits_up}, {metric: loss, against: bits_up}]

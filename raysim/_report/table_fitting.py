@@ -50,6 +50,9 @@ def fit_columns(
     needed = [min(each, max(least[j], width // 3)) if j < keys else each for j, each in enumerate(of_cells)]
     if not are_numbers:
         needed = [min(each, max(least[j], 2 * _NARROWEST)) for j, each in enumerate(needed)]
+    for j in range(keys, len(columns)):
+        if any("=" in text for text in columns[j][1:]):  # a list of settings, which may take a line for each
+            needed[j] = least[j]
     room_for = lambda piece: width - 1 - _BORDER * len(piece)
     pieces = [list(range(keys))]
     for j in range(keys, len(headings)):

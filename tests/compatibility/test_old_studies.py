@@ -45,7 +45,7 @@ def test_a_study_that_was_only_tuned_keeps_one_seed_until_more_are_written():
 
 def test_a_fresh_start_has_the_seeds_of_a_new_study():
     opened = study("one").read("one")
-    assert len(opened.run("one", fresh=True).runs["a"]) == study("one").read("one").seeds == 15
+    assert len(opened.run("one", fresh=True).runs["a"]) == study("one").read("one").seeds == 8
 
 
 def test_a_false_winner_of_the_release_is_withdrawn_with_a_warning():

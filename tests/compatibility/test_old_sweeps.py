@@ -183,6 +183,7 @@ def test_an_interrupted_study(old):
 
 @pytest.mark.sample(1)
 @pytest.mark.timeout(900)  # in a tuned study, the rule that joins is tuned too
+@pytest.mark.filterwarnings("ignore:.*it measures what tuning could still gain")
 def test_the_study_of_all_rules(old, monkeypatch, capsys):
     """The release d55aaed held nothing out and had no devices: its runs go on so, and later rules join them."""
     from raysim._jobs.study import built_in_studies

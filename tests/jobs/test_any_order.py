@@ -53,6 +53,12 @@ def regimes(folder, **options):
     return found.table().assign(text=found.text())
 
 
+def looks(folder, **options):
+    found = rs.Study("s", VARIANTS, tune=True, max_runs=520, **options).run(folder)
+    assert found.seeds > 8
+    return pd.concat([found.tuning.curves(), *itertools.chain(*found.runs.values())])
+
+
 JOBS = [sweep, study, tuned, regimes]
 
 
@@ -69,7 +75,7 @@ def on_late_workers(monkeypatch, delay):
     return runner
 
 
-@pytest.mark.parametrize("job", JOBS)
+@pytest.mark.parametrize("job", [*JOBS, pytest.param(looks, marks=pytest.mark.slow)])
 def test_the_order_in_which_runs_end_changes_no_bit(job, monkeypatch, tmp_path):
     in_order, draws = job(tmp_path / "a", concurrent=1), random.Random(0)
     on_late_workers(monkeypatch, lambda _: draws.random() ** 3)
@@ -147,7 +153,7 @@ def test_a_failed_run_stops_no_other_in_any_tool(has_workers, monkeypatch, tmp_p
     with pytest.raises(RuntimeError, match="broken at"):
         rs.Study("s", {"broken": broken, "sound": BASE}).run(tmp_path)
     assert rs.Result.read(tmp_path / "sound-0").status == "finished"
-    assert "Incomplete" in rs.Study("s", {"it": broken}, tune={"trials": 4}).run(None).table("text")
+    assert "failed, and might" in rs.Study("s", {"it": broken}, tune={"trials": 4}).run(None).table("text")
     for measure in ({}, {"budget": None, "target": 2.0, "max_rounds": 32}):
         probe = find_regimes(broken, **PROBE | {"values": [4, 8]} | measure)
         assert "Incomplete" in probe.text()

@@ -1,4 +1,4 @@
-"""Lets adaptive searches begun by a release up to format 7 keep their tuned fields and their choice of the winner."""
+"""Lets adaptive searches begun by a release up to format 9 keep their tuned fields and their choice of the winner."""
 
 from __future__ import annotations
 
@@ -24,6 +24,11 @@ _SERVER_RATES = {Scaffold: "rule.server_lr", MimeLite: "rule.lr", PFedMe: "rule.
 def is_legacy_search(runs: Iterable[Run]) -> bool:
     """Return whether a release up to 0.7 made one of these runs."""
     return any(run.format <= 7 and run.status != "failed" for run in runs)
+
+
+def is_from_before_looks(runs: Iterable[Run]) -> bool:
+    """Return whether a release up to 0.9 made one of these runs. Such a search ends with its stored stages."""
+    return any(run.format <= 9 and run.status != "failed" for run in runs)
 
 
 def is_newly_tunable_field(experiment: Simulation, path: str) -> bool:

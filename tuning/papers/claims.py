@@ -75,8 +75,9 @@ class Claim:
         seed's number is infinite, the interval reaches from the lowest seed to the highest. For curves that are
         averaged first, the spread is that of the jackknife, which leaves out one seed at a time.
 
-        The verdict on tuned runs needs a wider interval, which adds the tuning variance. If tuned
-        settings fail on a new seed, that speaks against them and not against the method, so it holds all numbers.
+        The verdict on tuned runs needs a wider interval, in which each end gives the methods on one side their
+        headroom. If tuned settings fail on a new seed, that speaks against them and not against the method, so it holds
+        all numbers.
 
         Args:
             seeds: runs of each seed.
@@ -103,13 +104,14 @@ class Claim:
         if not np.isfinite(each_S).all():
             everything = float(back(-math.inf)), math.inf
             return replace(found, with_tuning=everything) if self._reads_unstable_run(seeds[0]) else found
-        luck = self._tuning_standard_deviation(seeds)
-        half = math.hypot(ends[1] - mean, NormalDist().inv_cdf(0.975) * luck)
-        return (
-            replace(found, with_tuning=(float(back(mean - half)), float(back(mean + half))))
-            if luck
-            else found
-        )
+        moves = self._moves_by_tuning(seeds)
+        widened = []
+        for side in (-1, 1):
+            own = [(abs(move), doubt) for move, doubt in moves if side * move > 0]
+            expected = sum(move * (1 - doubt) for move, doubt in own if doubt < 1)
+            spreads = (NormalDist().inv_cdf(0.975) * move * doubt for move, doubt in own if doubt)
+            widened.append(float(back(mean + side * (expected + math.hypot(ends[1] - mean, *spreads)))))
+        return replace(found, with_tuning=(widened[0], widened[1])) if moves else found
 
     def _reads_unstable_run(self, runs: Runs) -> bool:
         watched = _WatchedRuns(runs)
@@ -124,16 +126,16 @@ class Claim:
         with np.errstate(invalid="ignore"):  # infinities of both signs
             return float(self._to_comparison_scale(numbers).mean())
 
-    def _tuning_standard_deviation(self, seeds: Sequence[Runs]) -> float:
-        """Return the standard deviation of the mean that comes from the luck of all tuned variants."""
+    def _moves_by_tuning(self, seeds: Sequence[Runs]) -> list[tuple[float, float]]:
+        """Return how each tuned variant's ``TuningPerturbation`` moves the mean, each with its ``doubt``."""
         mean = self._mean(seeds)
         moves = []
         for label, table in seeds[0].items():
             if gain := table.attrs.get(GAIN):
                 moved = self._mean([{**runs, label: gain.apply(runs[label])} for runs in seeds])
                 if not math.isclose(moved, mean, rel_tol=1e-5, abs_tol=1e-12):
-                    moves.append(moved - mean)
-        return math.hypot(*moves)
+                    moves.append((moved - mean, gain.doubt))
+        return moves
 
     def _to_comparison_scale(self, numbers: Sequence[float]) -> np.ndarray:
         with np.errstate(divide="ignore"):
@@ -154,7 +156,8 @@ class Finding:
         value: mean over seeds.
         low: lower end of its interval.
         high: upper end.
-        with_tuning: the interval that also covers the tuning variance; None if that would not change the number.
+        with_tuning: the interval that also covers what tuning could still gain; None if that would not change the
+            number.
     """
 
     claim: Claim

@@ -41,7 +41,7 @@ class StudyFile:
 
     - "chosen": the chosen values by field, and "chosen_text", the same in short;
     - "tuning": in a study, the totals of all runs that tuned the variant, such as "sim_seconds";
-    - "possible_gain": in a study, what a luckier tuning might gain, which verdicts allow for;
+    - "possible_gain": in a study, what further tuning might gain, which verdicts allow for;
     - "target": in a search of regimes, its target.
 
     Args:
@@ -104,7 +104,11 @@ class StudyFile:
         job = self.read(size)
         if isinstance(job, Regimes):
             return round(fmean(trials for *_, trials in job.planned_trials()) * job.block.seeds)
-        return 0 if job.tuning is None else job.tuning.total // len(job.variants)
+        return (
+            0
+            if job.tuning is None
+            else sum(each.search.expected_total for each in job.tuning.variants.values()) // len(job.variants)
+        )
 
     def run(self, size: Size, cache: RunCache, seeds: int) -> Runs:
         """Tune, and run the winners with new seeds. Finished runs are only read.

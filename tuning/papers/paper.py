@@ -172,7 +172,7 @@ class Results:
                 for f in self.findings
             ]
         if any(f.with_tuning for f in self.findings):
-            heads = (*heads, "with the tuning variance")
+            heads = (*heads, "with the headroom")
             rows = [(*row, f.tuning_text) for row, f in zip(rows, self.findings, strict=True)]
         number = len(self.runs) * len(self.runs[0])
         stacks = f" in {_pluralise(self.stacks, 'vectorised group')}" * bool(self.stacks)

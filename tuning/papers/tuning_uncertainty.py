@@ -1,4 +1,4 @@
-"""Estimates how tuning variance could shift the metrics of a claim's runs, which its verdict must allow for."""
+"""Estimates how further tuning could shift the metrics of a claim's runs, which its verdict must allow for."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from raysim._jobs.study.difference_estimates import Scale
 from raysim._report import column_formatting, run_scoring
 from raysim._report.run_tables import final_total_or_mean, has_diverged
 
-from ..variants.tuning_variance import TuningVariance
+from ..variants.variant_headroom import VariantTrials
 from ..variants.variant_sweep import VariantSweep
 
 GAIN = "possible_gain"
@@ -22,7 +22,7 @@ _LEAST = 1e-12  # share of a loss or cost that is left if the gain has no limit;
 
 
 class TuningPerturbation(NamedTuple):
-    """One standard deviation of a tuned variant's luck, as a change of its metrics: column ← factor × column + shift.
+    """A headroom's mean plus its standard deviation, as a change of the metrics: column ← factor × column + shift.
 
     Args:
         column: the metric that it was tuned by; a cost stands for all costs.
@@ -30,6 +30,7 @@ class TuningPerturbation(NamedTuple):
         shift: for an accuracy and its like.
         seeds: those on which the settings were chosen.
         is_unstable: the settings worked on those seeds, but diverge or miss the target on a new one.
+        doubt: the share of the change that is the standard deviation.
     """
 
     column: str
@@ -37,6 +38,7 @@ class TuningPerturbation(NamedTuple):
     shift: float
     seeds: int
     is_unstable: bool = False
+    doubt: float = 1.0
 
     def apply(self, table: pd.DataFrame) -> pd.DataFrame:
         """Return a run's metrics with the gain."""
@@ -54,24 +56,25 @@ class TuningPerturbation(NamedTuple):
 def estimate_tuning_perturbation(
     sweep: VariantSweep, label: str, tables: list[pd.DataFrame]
 ) -> TuningPerturbation | None:
-    """Return the luck that a study gives a variant, whose compared runs have these metrics; None if it has none."""
+    """Return the headroom that a study gives a variant, whose compared runs have these metrics; None if it has none."""
     definition = sweep.variants[label].definition
     block = definition.block
     column = block.metric.removeprefix("val_")
-    luck = TuningVariance({label: sweep.variants[label]}).luck_by_label(column)[label]
-    if not luck or column not in tables[0]:
+    headroom = VariantTrials(sweep.variants[label]).headroom()
+    if not sum(headroom) or column not in tables[0]:
         return None
     has_worked = math.isfinite(sweep.winner_runs(label)[0].value(block.metric, definition.mode, block.at))
     is_unstable = has_worked and any(
         _has_missed_or_diverged(table, run_scoring.parse_metric_target(block.at)) for table in tables
     )
     level = fmean(final_total_or_mean(table, column, None) for table in tables)
-    factor = max(math.exp(-luck), _LEAST)
+    factor = max(math.exp(-sum(headroom)), _LEAST)
+    doubt = headroom.sd / sum(headroom)
     if Scale.for_metric_column(column, definition.mode).is_share and not level > 1:
-        return TuningPerturbation(column, factor, 1 - factor, block.seeds, is_unstable)
+        return TuningPerturbation(column, factor, 1 - factor, block.seeds, is_unstable, doubt)
     is_towards_zero = (definition.mode == "min") != (level < 0)
     return TuningPerturbation(
-        column, factor if is_towards_zero else 1 / factor, 0.0, block.seeds, is_unstable
+        column, factor if is_towards_zero else 1 / factor, 0.0, block.seeds, is_unstable, doubt
     )
 
 

@@ -94,7 +94,7 @@ class BestConfiguration:
             head += f" ± {sd:.3g}"
         if missed := self._row.get("missed", 0):
             head += f", which {missed} of {runs} seeds never reached"
-        if runs < seeds:
+        if runs < seeds and not self._runs[-1].is_choice:
             head += f", with {runs} of {seeds} seeds so far"
         return head
 

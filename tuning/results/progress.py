@@ -7,7 +7,7 @@ import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from raysim._coordinator.listeners.logger_listener import flat_config_for_loggers, open_loggers
 from raysim._jobs.event_reporting import notify, report, report_warning
@@ -46,7 +46,7 @@ class SweepProgressReporter:
         self._ended = 0
         self._reported = -math.inf
         self._trials: dict[int, dict[int, Run]] = {}
-        self._ranks: dict[int, tuple[tuple[float, ...], float, str]] = {}
+        self._ranks: dict[int, tuple[tuple[Any, ...], float, str]] = {}
         self._best: int | None = None
         self._reasons: set[str] = set()
 

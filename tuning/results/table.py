@@ -90,11 +90,11 @@ def curves(runs: list[Run]) -> pd.DataFrame:
 def summary_table(runs: list[Run], outline: SweepOutline, columns: Sequence[str] = ()) -> pd.DataFrame:
     """Return a row per configuration, best first: mean and sample standard deviation of the metric over seeds.
 
-    Complete configurations come first, then those with seeds still to run, those that the scheduler stopped (later ones
-    first), those that diverged or lack the metric with any seed, which have no mean, and those that failed. If the
-    metric counts at a target, ``missed`` is the number of seeds that never reached it, and the mean is that of the
-    others. Such configurations come before those that diverged, with fewer missed seeds first; if all seeds missed it,
-    the nearest come first.
+    The latest choice of a search that has probed comes first. Complete configurations follow, then those with seeds
+    still to run, those that the scheduler stopped (later ones first), those that diverged or lack the metric with any
+    seed, which have no mean, and those that failed. If the metric counts at a target, ``missed`` is the number of seeds
+    that never reached it, and the mean is that of the others. Such configurations come before those that diverged, with
+    fewer missed seeds first; if all seeds missed it, the nearest come first.
 
     Args:
         runs: runs of the sweep.
@@ -120,7 +120,7 @@ def summary_table(runs: list[Run], outline: SweepOutline, columns: Sequence[str]
     return _to_parquet_safe_frame(rows, list(outline.spaces))
 
 
-def trial_sort_key_and_mean(runs: list[Run], outline: SweepOutline) -> tuple[tuple[float, ...], float, str]:
+def trial_sort_key_and_mean(runs: list[Run], outline: SweepOutline) -> tuple[tuple[Any, ...], float, str]:
     """Return a key that sorts a configuration as ``summary_table`` does, its mean, and that mean with its unit."""
     row = _summarise_trial(runs[0].trial, runs, outline, ())
     mean = row[outline.block.metric]
@@ -205,6 +205,7 @@ def _summarise_trial(
     mean = float(counted.mean()) if has_mean else math.nan
     sd = float(counted.std(ddof=1)) if has_mean and len(counted) > 1 else math.nan
     rounds = min(run.round for run in runs)
+    chosen_in = max(run.stage * run.is_choice for run in runs)
     if missed:
         kind = _MISSED
     elif counts["failed"]:
@@ -214,7 +215,7 @@ def _summarise_trial(
     elif counts["stopped"]:
         kind = _STOPPED
     else:
-        kind = _COMPLETE if len(runs) >= len(outline.seeds) else _PARTIAL
+        kind = _COMPLETE if chosen_in or len(runs) >= len(outline.seeds) else _PARTIAL
     order = mean if math.isfinite(mean) else float(finite.mean()) if len(finite) else math.inf
     sign = -1 if outline.mode == "max" and math.isfinite(order) else 1
     order *= sign
@@ -242,7 +243,7 @@ def _summarise_trial(
         "_rank": (
             kind,
             unstable + missed / len(runs),
-            -extent,
+            (-chosen_in, -extent),
             order,
             -overshoot,
             trial,

@@ -12,6 +12,7 @@ scores.py                                turns runs into scores, of which less i
 staged_search.py                         the search of a sweep, with its state: ask it for runs, and tell it their
                                          results
 neighbouring_configurations.py           configurations around a good one, without the model
-compass_search.py                        goes on with more seeds where results are noisy
+headroom.py                              what a search could still gain, by a model of all its runs
+probing.py                               goes on in looks: a second search, and plausible optima on new seeds
 quasi_random.py                          draws that cover a cube evenly
 """

@@ -16,6 +16,7 @@ import json
 import math
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from dataclasses import replace
 
 import numpy as np
 
@@ -24,7 +25,7 @@ from .gaussian_process import normal_draws
 from .neighbouring_configurations import LocalSteps
 from .quasi_random import even_draws
 from .space_to_axis import PER_DECADE, Axis
-from .spaces import Space
+from .spaces import Range, Space
 from .surrogate_model import ScoreModel, size_of
 
 STAGE = 3  # trials that a search proposes at once, by default
@@ -43,6 +44,7 @@ STALLED_AFTER = 10  # and from which it settles if its later trials have gained 
 NEGLIGIBLE = 0.01  # the gain that is not worth leaving a neutral value, as a share of ``size_of``
 PROMISING = 0.25  # a trial this far behind the best one may still be the best on other seeds
 CLIFF = 0.5  # decades between the best trial and one that diverged, below which a search takes its time
+RESTART = 5  # the factor between a winner's learning rate and the start of a second search
 WIDE_STAGES = 4  # the most stages of a wide search, besides one for each field
 RADII = (
     math.inf,
@@ -260,6 +262,35 @@ class AdaptiveSearch:
     def size(self) -> float:
         """The number of configurations; a range can be left, so it has no end."""
         return math.prod(axis.space.size if axis.is_listed else math.inf for axis in self._axes.values())
+
+    def restarted_beyond(self, winner: Point) -> AdaptiveSearch:
+        """Return a search with other draws, which nears a winner's learning rate from the other side."""
+        spaces = dict(self._spaces)
+        start = dict(self._start)
+        for path in self._free[:1]:
+            axis = self._axes[path]
+            if isinstance(space := spaces[path], Range) and axis.is_logarithmic and not space.complement:
+                side = 1 if winner[path] >= start[path] else -1
+                beyond = (winner[path] or start[path]) * RESTART**side
+                factor = beyond / math.sqrt(space.low * space.high)
+                spaces[path] = replace(space, low=factor * space.low, high=factor * space.high)
+                del start[path]
+        again = AdaptiveSearch(
+            spaces, start, self._seed + 1, self._admits, self.neutral, at_once=self.at_once
+        )
+        return again if again.first_stage() else self  # the field may allow no value there
+
+    def round_to_points(
+        self, coordinates: Coordinates, at_md: np.ndarray, halvings_m: np.ndarray
+    ) -> list[Point]:
+        """Return the configurations nearest to some coordinates. What is smaller than all trials is switched off."""
+        points = []
+        for at_d, halvings in zip(
+            coordinates.within(at_md, self._valid_position_ranges()), halvings_m, strict=True
+        ):
+            off = {path: 0.0 for path in coordinates.fields_near_zero(at_d) if self.neutral.get(path) == 0}
+            points.append(self._start | coordinates.decode_point(at_d, int(halvings)) | off)
+        return points
 
     # ---- where to look -----------------------------------------------------------------------------------------
 

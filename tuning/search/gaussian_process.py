@@ -1,7 +1,8 @@
-"""A Gaussian process for a few dozen trials, whose kernel may lie along a diagonal valley.
+"""A Gaussian process for up to a few hundred runs, whose kernel may lie along a diagonal valley.
 
-The kernel is Matérn's 5/2, of coordinates that are sheared and scaled. Few trials say little about the shear, the
-lengths and the noise, so these have priors.
+The kernel is Matérn's, of coordinates that are sheared and scaled. Few trials say little about the shear, the lengths
+and the noise, so these have priors. Trials on one seed get the order 5/2, which proposes well. Runs on several seeds
+get an effect for each seed and the order 3/2, since a smoother kernel is too sure of the height of a narrow optimum.
 
 Book: Rasmussen, Williams, Gaussian Processes for Machine Learning, 2006, chapters 2, 4 and 5.
 
@@ -11,7 +12,7 @@ Shapes: n trials, m candidates, d coordinates, k kernels.
 from __future__ import annotations
 
 import math
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 import numpy as np
 
@@ -21,6 +22,7 @@ LENGTH = 0.8  # the usual length of the first coordinate, in decades
 OTHER_LENGTH = 1.0  # and of the others, along the valley
 SHEAR = 0.8  # how far a second learning rate usually takes the place of the first
 NOISE = 0.003  # the usual variance of the noise, as a share of the signal's
+SEED_EFFECT = 0.015  # and that of the effect of a seed
 _SPREAD_OF_LENGTH, _SPREAD_OF_SHEAR, _SPREAD_OF_NOISE = 0.45, 0.4, 2.0  # of the priors, which are normal
 _STEPS = (1.0, 0.6, 0.35)  # of the search for likely kernels, in standard deviations of the priors
 _KERNELS = 32  # tried in each step
@@ -32,11 +34,11 @@ def normal_draws(key: tuple[int | str, ...], *shape: int) -> np.ndarray:
     return streams.normal(streams.key(*key), *shape).double().numpy()
 
 
-def _matern(a: np.ndarray, b: np.ndarray) -> np.ndarray:
-    """Return the correlations of points [..., n, d] and [..., m, d]: [..., n, m]."""
+def _matern(a: np.ndarray, b: np.ndarray, is_smooth: bool) -> np.ndarray:
+    """Return the correlations of points [..., n, d] and [..., m, d], of order 5/2 or else 3/2: [..., n, m]."""
     squares = np.square(a).sum(-1)[..., None] + np.square(b).sum(-1)[..., None, :]
-    distance = np.sqrt(5 * np.maximum(squares - 2 * a @ np.swapaxes(b, -1, -2), 0))
-    return (1 + distance + np.square(distance) / 3) * np.exp(-distance)
+    distance = np.sqrt((5 if is_smooth else 3) * np.maximum(squares - 2 * a @ np.swapaxes(b, -1, -2), 0))
+    return (1 + distance + (np.square(distance) / 3 if is_smooth else 0)) * np.exp(-distance)
 
 
 @dataclass(frozen=True)
@@ -50,6 +52,7 @@ class GaussianProcess:
         whitened_n: the values, multiplied by it.
         signal: the prior standard deviation.
         noise: the variance of the noise, as a share of the signal's.
+        is_smooth: the kernel has the order 5/2.
     """
 
     map_dd: np.ndarray
@@ -58,15 +61,25 @@ class GaussianProcess:
     whitened_n: np.ndarray
     signal: float
     noise: float
+    is_smooth: bool
 
     def _whitened_cross_covariance(self, at_md: np.ndarray) -> np.ndarray:
-        return _matern(at_md @ self.map_dd, self.known_nd) @ self.whitening_nn.T
+        return _matern(at_md @ self.map_dd, self.known_nd, self.is_smooth) @ self.whitening_nn.T
 
     def predict(self, at_md: np.ndarray) -> tuple[np.ndarray, np.ndarray]:
         """Return the function's mean and standard deviation, without the noise: [m], [m]."""
         explained_mn = self._whitened_cross_covariance(at_md)
         left_m = np.maximum(1 - np.square(explained_mn).sum(1), _JITTER)
         return explained_mn @ self.whitened_n, self.signal * np.sqrt(left_m)
+
+    def draw_deviations(self, at_md: np.ndarray, count: int, key: tuple[int | str, ...]) -> np.ndarray:
+        """Return by how much functions that agree with the trials differ from the mean: [count, m]."""
+        explained_mn = self._whitened_cross_covariance(at_md)
+        mapped_md = at_md @ self.map_dd
+        left_mm = _matern(mapped_md, mapped_md, self.is_smooth) - explained_mn @ explained_mn.T
+        factor_mm = np.linalg.cholesky(left_mm + _JITTER * np.eye(len(at_md)))
+        half = self.signal * normal_draws((*key, "functions"), count // 2, len(at_md)) @ factor_mm.T
+        return np.vstack([half, -half])
 
     def with_fantasy_observation(self, at_d: np.ndarray) -> GaussianProcess:
         """Return the process after one more trial, whose value is the expected one."""
@@ -76,7 +89,7 @@ class GaussianProcess:
         whitening_nn[-1] = np.append(-explained_n @ self.whitening_nn, 1) / rest
         known_nd = np.vstack([self.known_nd, at_d @ self.map_dd])
         whitened_n = np.append(self.whitened_n, 0)
-        return GaussianProcess(self.map_dd, known_nd, whitening_nn, whitened_n, self.signal, self.noise)
+        return replace(self, known_nd=known_nd, whitening_nn=whitening_nn, whitened_n=whitened_n)
 
     def leave_one_out_z_scores(self) -> np.ndarray:
         """Return by how many standard deviations each value lies above what the others let one expect: [n]."""
@@ -90,7 +103,12 @@ class GaussianProcess:
 
 
 def fit(
-    at_nd: np.ndarray, values_n: np.ndarray, speeds_d: np.ndarray, key: tuple[int | str, ...]
+    at_nd: np.ndarray,
+    values_n: np.ndarray,
+    speeds_d: np.ndarray,
+    key: tuple[int | str, ...],
+    seeds_n: np.ndarray | None = None,
+    extra_noise_n: np.ndarray | float = 0.0,
 ) -> GaussianProcess:
     """Return the process with the likeliest kernel.
 
@@ -99,15 +117,23 @@ def fit(
         values_n: their values.
         speeds_d: 1 for each coordinate that scales a step as the first does, such as a second learning rate; else 0.
         key: the seed of the search for kernels.
+        seeds_n: the seed of each value, if there are several.
+        extra_noise_n: further variance of each value, as a share of the signal's.
     """
     (n, d), tried = at_nd.shape, []
-    draws = normal_draws((*key, "kernels"), len(_STEPS), _KERNELS, 2 * d)
-    centre = np.zeros(2 * d)
+    is_smooth = seeds_n is None
+    centre = np.zeros(2 * d + (not is_smooth))
+    draws = normal_draws((*key, "kernels"), len(_STEPS), _KERNELS, len(centre))
     for step, draws_kp in zip(_STEPS, draws, strict=True):
         priors_kp = np.vstack([centre, centre + step * draws_kp[1:]])
-        maps_kdd, noise_k = _kernel_params_from_draws(priors_kp, speeds_d)
+        maps_kdd, noise_k = _kernel_params_from_draws(priors_kp[:, : 2 * d], speeds_d)
         mapped_knd = at_nd @ maps_kdd
-        factors_knn = np.linalg.cholesky(_matern(mapped_knd, mapped_knd) + noise_k[:, None, None] * np.eye(n))
+        correlations_knn = _matern(mapped_knd, mapped_knd, is_smooth)
+        correlations_knn[:, range(n), range(n)] += noise_k[:, None] + extra_noise_n
+        if seeds_n is not None:
+            of_seed_k = SEED_EFFECT * np.exp(_SPREAD_OF_NOISE * priors_kp[:, -1])
+            correlations_knn += of_seed_k[:, None, None] * (seeds_n[:, None] == seeds_n)
+        factors_knn = np.linalg.cholesky(correlations_knn)
         whitened_kn = np.linalg.solve(factors_knn, values_n[None, :, None])[..., 0]
         variance_k = np.square(whitened_kn).mean(1) + 1e-6
         volume_k = 2 * np.log(np.diagonal(factors_knn, axis1=1, axis2=2)).sum(1)
@@ -117,7 +143,7 @@ def fit(
         centre = priors_kp[cost_k.argmin()]
     _, map_dd, factor_nn, whitened_n, variance, noise = min(tried, key=lambda each: each[0])
     return GaussianProcess(
-        map_dd, at_nd @ map_dd, np.linalg.inv(factor_nn), whitened_n, math.sqrt(variance), noise
+        map_dd, at_nd @ map_dd, np.linalg.inv(factor_nn), whitened_n, math.sqrt(variance), noise, is_smooth
     )
 
 

@@ -41,35 +41,6 @@ class LocalSteps:
         ]
         self._diverged_nd = self._coordinates.encode_points(points)[np.isinf(scores)]
 
-    def compass_search_points(self, centre: Point) -> Iterator[Point]:
-        """Yield a step to each side in each field, and leaps to lower and higher learning rates."""
-        for number, (path, axis) in enumerate(self._axes.items()):
-            step = 1 if number == 0 or axis.is_listed else 2  # the first is the most sensitive
-            yield self._shift_field(centre, path, -step)
-            yield self._shift_field(centre, path, step)
-        for first in self._rates[:1]:  # the first seed may have borne a far higher rate than others do
-            yield self._shift_field(centre, first, -DOUBLE)
-        yield from self.higher_lr_points(centre, doublings=[1, 2, 3, 4])
-        for second in self._rates[1:2]:
-            yield self._shift_field(
-                self._shift_field(centre, self._rates[0], -1), second, 2
-            )  # along the edge of divergence
-            yield from filter(
-                self.is_unlikely_to_diverge,
-                [self._shift_field(centre, second, times * DOUBLE) for times in (2, 3)],
-            )
-        yield from self._points_enabling_zero_fields(centre)
-
-    def _points_enabling_zero_fields(self, centre: Point) -> Iterator[Point]:
-        """Yield the middle and the upper end of each logarithmic range whose field is 0, which no factor can leave.
-
-        Otherwise a method would stay its own special case because that was lucky on the first seed.
-        """
-        for path, axis in self._axes.items():
-            if axis.is_logarithmic and centre[path] == 0:
-                for position in ((axis.low + axis.high) / 2, axis.high):
-                    yield centre | {path: axis.nearest(position, 0)}
-
     def higher_lr_points(self, centre: Point, doublings: Sequence[float]) -> Iterator[Point]:
         """Yield the first learning rate doubled so many times, alone and with half the second, short of divergence.
 

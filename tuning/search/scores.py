@@ -36,6 +36,13 @@ def penalise_missed_targets(scores: Sequence[float], shares: Sequence[float]) ->
     return [score if share == 1 else behind(share) for score, share in zip(scores, shares, strict=True)]
 
 
+def has_learnt_nothing(trials: Mapping[int, Sequence[Run]], scores: list[float], block: SweepConfig) -> bool:
+    """Return whether even the best trial has hardly improved on its initial model."""
+    best = list(trials.values())[scores.index(min(scores))][0]
+    column = next(iter(run_scoring.parse_metric_target(block.at) or ()), block.metric)
+    return run_scoring.has_barely_learnt(best.rows, column)
+
+
 def score_trials(
     trials: Mapping[int, Sequence[Run]], block: SweepConfig, mode: str, by: tuple[str, str] | None = None
 ) -> list[float]:

@@ -2,7 +2,8 @@
 
 An adaptive search proposes configurations in batches, called stages, and finally reruns its best ones, the finalists,
 on extra seeds. A special case is another variant that equals this one at neutral values, as FedAvg is FedAvgM with
-momentum 0 and server learning rate 1; its best configuration is tried too.
+momentum 0 and server learning rate 1; its best configuration is tried too. A search that decides on its own number of
+trials then goes on in looks; see ``probing.py``.
 
 Every run is stored with its configuration. A sweep that is resumed takes these as they are, so it goes on in the same
 way on another machine or with another release. The surrogate model is asked only for trials without a run.
@@ -12,19 +13,18 @@ from __future__ import annotations
 
 import itertools
 import math
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, NamedTuple
 
-from raysim._report import run_scoring
-
-from ..legacy.old_adaptive_searches import is_legacy_search
+from ..legacy.old_adaptive_searches import is_from_before_looks, is_legacy_search
 from ..results.table import summary_table
 from ..storage.run_records import Run, group_by_trial
 from ..sweeps.sweep_config import FINALISTS, most_points
-from .compass_search import Refinement, Trials, needs_refinement
+from .bayesian_optimisation import FLAT_AFTER
 from .configuration_vectors import Point
-from .scores import score_trials
+from .probing import Probing, count_probes
+from .scores import has_learnt_nothing, score_trials
 
 if TYPE_CHECKING:
     from ..sweeps.definition import Key, SweepDefinition
@@ -58,7 +58,10 @@ class SearchState:
         stored: by number, the configurations that have runs in its folder.
         rechecked: the numbers of those that have runs with further seeds there.
         is_earlier: a legacy release began the search, so the winner is chosen as that release did.
-        refinement: what follows the finalists' runs if these are noisy.
+        stored_stages: the runs there that followed those of the finalists, by stage.
+        takes_looks: False if the user has written the trials or further seeds, or a release up to 0.9 began it.
+        first_winner: the best configuration before any look, which more general variants try too.
+        probing: what follows their runs.
         has_ended: there is no further stage.
         winner: the best configuration of an adaptive search that has ended; None if all runs failed.
     """
@@ -70,7 +73,10 @@ class SearchState:
     stored: dict[int, Point] = field(default_factory=dict)
     rechecked: list[int] = field(default_factory=list)
     is_earlier: bool = False
-    refinement: Refinement | None = None
+    stored_stages: dict[int, list[Run]] = field(default_factory=dict)
+    takes_looks: bool = False
+    first_winner: Point | None = None
+    probing: Probing | None = None
     has_ended: bool = False
     winner: Point | None = None
 
@@ -90,11 +96,15 @@ class StagedSearch:
     Attributes:
         state: what it has decided so far.
         special_cases: the searches of other variants that are this method with its neutral values.
+        looks: the least and the most looks. Between them, it goes on while much may be left to gain.
+        max_runs: it pauses before a stage that would exceed them.
     """
 
     def __init__(self, definition: SweepDefinition) -> None:
         self.definition = definition
         self.special_cases: list[StagedSearch] = []
+        self.looks = (0, 2)
+        self.max_runs = math.inf
         self.restart()
 
     def ask(self, limit: int | None = None) -> list[Proposal]:
@@ -104,7 +114,7 @@ class StagedSearch:
         """
         while self.advance():
             pass
-        keys = list(itertools.islice(self._queue, limit))
+        keys = list(itertools.islice(self._queue, 0 if self.is_paused else limit))
         return [self._queue.pop(key) for key in keys]
 
     def tell(self, runs: Iterable[Run]) -> None:
@@ -118,6 +128,34 @@ class StagedSearch:
     def has_ended(self) -> bool:
         """True once ``ask`` has found that no further run is needed."""
         return self.state.has_ended
+
+    @property
+    def is_paused(self) -> bool:
+        """True if the runs that it lacks are beyond ``max_runs``, or belong to a later look than is allowed."""
+        is_ahead = self.state.probing is not None and self.state.probing.look > self.looks[1]
+        is_beyond = self.max_runs < math.inf and len(self.due) > self.max_runs
+        waits = (
+            self.state.probing is None
+            and not self._pending
+            and any(each.is_paused for each in self.special_cases)
+        )
+        return waits or (bool(self._pending) and (is_ahead or is_beyond))
+
+    def allow(self, looks: tuple[int, int], max_runs: float = math.inf) -> None:
+        """Set ``looks`` and ``max_runs``, and go on if they allow more."""
+        self.looks = looks
+        self.max_runs = max_runs
+        if self.state.probing:
+            self.state.has_ended = False
+            self.state.winner = None
+            self.advance()
+
+    def rewind(self, look: int) -> None:
+        """End after a look, and forget the later ones that the folder holds."""
+        if (probing := self.state.probing) and 0 < look < probing.look:
+            probing.rewind(look)
+            self._queue_due_runs()
+            self.allow((look, look))
 
     @property
     def points(self) -> Sequence[Point]:
@@ -141,23 +179,33 @@ class StagedSearch:
     def _list_runs(self, finalists: Sequence[int]) -> list[Key]:
         seeds = self.definition.seeds
         shared = self.definition.block.seeds
-        of_all = [(trial, seed) for seed in seeds[:shared] for trial in range(len(self.points))]
+        of_all = [(trial, seed) for seed in seeds[:shared] for trial in range(self._searched)]
         of_finalists = [(trial, seed) for seed in seeds[shared:] for trial in finalists]
-        extra = self.state.refinement.extra_runs if self.state.refinement else []
-        return of_all + of_finalists + extra
+        return of_all + of_finalists + list(self.state.probing.stage_by_run if self.state.probing else ())
+
+    @property
+    def _searched(self) -> int:
+        return self.state.probing.searched if self.state.probing else len(self.points)
 
     def has_result(self, key: Key) -> bool:
         """Return whether a run's result was passed to ``tell``. Failures from before resuming do not count."""
         return key in self._results
 
     def is_refinement(self, key: Key) -> bool:
-        """Return whether a proposed run belongs to the refinement. This flag is stored with the run."""
-        return self.state.refinement is not None and key not in self.state.refinement.earlier
+        """Return whether a proposed run follows those of the finalists."""
+        return self.state.probing is not None and key in self.state.probing.stage_by_run
+
+    def mark(self, run: Run) -> None:
+        """Write into a run what its folder must know to resume the search: its stage, and whether it ends a look."""
+        probing = self.state.probing
+        run.stage = probing.stage_by_run.get(run.key, 0) if probing else 0
+        run.is_refinement = self.is_refinement(run.key)
+        run.is_choice = probing is not None and run.stage in probing.choices
 
     @property
     def total(self) -> int:
         """The number of runs in the whole sweep, as far as it is known."""
-        if self.state.refinement:
+        if self.state.probing:
             return len(self.due)
         block = self.definition.block
         is_drawn = block.search in ("random", "quasi")
@@ -168,17 +216,40 @@ class StagedSearch:
     def expected_total(self) -> int:
         """The likely number of runs. A search that runs until it converges usually ends far below its limit."""
         block = self.definition.block
-        if not block.is_open_ended or self.state.refinement:
+        if not block.is_open_ended or self.has_ended:
             return self.total
         usual = USUAL_TRIALS * (1 + len(self.definition.spaces))
+        later = self._count_later_runs(self.looks[0], min(usual, self.definition.size))
+        if probing := self.state.probing:
+            return self.total + max(0, later - len(probing.stage_by_run))
         unused = max(0, self.state.max_trials - max(usual, len(self.points)))
-        return self.total - unused * block.seeds
+        return self.total - unused * block.seeds + later
+
+    def run_limits(self, looks: tuple[int, int]) -> tuple[int, int]:
+        """Return the least and the most runs, given the least and the most looks. Runs that fail may end it sooner."""
+        definition = self.definition
+        block = definition.block
+        if definition.sampler is None:
+            return self.total, self.total
+        most = most_points(block, definition.spaces)
+        least = min(most, FLAT_AFTER * definition.free_fields) if block.is_open_ended else most
+        finalists = min(most, FINALS * block.finalists + len(self.special_cases))
+        return (
+            block.count_runs(least) + self._count_later_runs(looks[0], least),
+            most * block.seeds + finalists * block.extra_seed_count + self._count_later_runs(looks[1], most),
+        )
+
+    def _count_later_runs(self, looks: int, trials: float) -> int:
+        """Return the runs of so many looks, if the second search has so many trials."""
+        if not (looks and self.state.takes_looks):
+            return 0
+        return int(trials) * self.definition.block.seeds + count_probes(self.definition, looks)
 
     @property
     def phase(self) -> str:
-        """The purpose of the latest stage: "tuning", "rechecking" (finalists on extra seeds) or "refining"."""
-        if self.state.refinement:
-            return "refining"
+        """The purpose of the latest stage: "tuning", "rechecking" (finalists on extra seeds) or "probing"."""
+        if self.state.probing and self.state.probing.stage_by_run:
+            return "probing"
         return "rechecking" if self.state.finalists else "tuning"
 
     @property
@@ -195,7 +266,7 @@ class StagedSearch:
         points = list(definition.initial_points)
         if self.special_cases:  # their winners are tried too
             points = points[: max(2, max_trials - len(self.special_cases))]
-        self.state = SearchState(points, max_trials)
+        self.state = SearchState(points, max_trials, takes_looks=definition.block.takes_looks)
         self._before_stage: set[Key] = set()
         self.resume([])
 
@@ -218,8 +289,13 @@ class StagedSearch:
         if definition.sampler is None:
             return
         further = definition.seeds[definition.block.seeds :]
-        runs = [run for run in runs if run.trial >= 0 and not run.is_refinement]
+        runs = [run for run in runs if run.trial >= 0]
+        for run in runs:
+            if run.is_refinement and has_same_budget:
+                state.stored_stages.setdefault(run.stage or 1, []).append(run)
+        runs = [run for run in runs if not run.is_refinement]
         state.is_earlier = is_legacy_search(runs)
+        state.takes_looks &= not is_from_before_looks(runs)
         for trial, group in group_by_trial(runs).items():
             state.stored[trial] = {path: group[0].values[path] for path in definition.spaces}
             if has_same_budget and any(run.seed in further for run in group):
@@ -260,7 +336,7 @@ class StagedSearch:
         if self.definition.sampler is None or all(run.status == "failed" for run in ended):
             state.has_ended = True
             return False
-        if len(state.points) < state.max_trials:
+        if state.probing is None and len(state.points) < state.max_trials:
             points = self._next_points(ended)
             if points is None:
                 return False
@@ -269,33 +345,25 @@ class StagedSearch:
                 return True
             state.max_trials = len(state.points)
         order = summary_table(ended, self.definition.outline)["trial"].tolist()
-        trials = group_by_trial(ended)
-        if state.refinement is None:
+        if state.probing is None:
             if (
                 self._has_unfinished_special_case()
             ):  # the order in which they end must not change the grouping
                 return False
             winners = self._winners_of_special_cases()
             state.special = [trial for trial, point in enumerate(state.points) if point in winners]
-            if finalists := self._next_finalists(trials, order):
+            if finalists := self._next_finalists(group_by_trial(ended), order):
                 state.finalists += finalists
                 return True
-            state.refinement = self._begin_refinement(trials, order)
-        if state.refinement and state.refinement.add_stage(trials, order):
+            best = state.points[order[0]]
+            state.first_winner = best if state.takes_looks else None
+            state.probing = Probing(self.definition, state.points, best, state.stored_stages)
+        if state.probing.add_stage(ended, self.looks if state.takes_looks else (0, 0)):
             return True
         state.has_ended = True
         state.winner = state.points[order[0]]
+        state.first_winner = state.first_winner or state.winner
         return False
-
-    def _begin_refinement(self, trials: Trials, order: list[int]) -> Refinement | None:
-        """Return a refinement if the finalists' results are noisy, unless the user fixed the trials or extra seeds."""
-        state = self.state
-        block = self.definition.block
-        if state.is_earlier or not block.is_open_ended or block.recheck is not None:
-            return None
-        if not needs_refinement(self.definition, trials, sorted(state.finalists, key=order.index)):
-            return None
-        return Refinement(self.definition, state.points, state.finalists, earlier=self.due)
 
     def _next_points(self, ended: list[Run]) -> list[Point] | None:
         """Return the configurations of the next stage; [] if there are no more, and None if the search must wait."""
@@ -313,9 +381,7 @@ class StagedSearch:
             return stored
         trials = group_by_trial(ended)
         scores = score_trials(trials, block, self.definition.mode)
-        best = trials[scores.index(min(scores))][0]
-        column = next(iter(run_scoring.parse_metric_target(block.at) or ()), block.metric)
-        is_stuck = run_scoring.has_barely_learnt(best.rows, column)
+        is_stuck = has_learnt_nothing(trials, scores, block)
         winners = [point for point in self._winners_of_special_cases() if point not in points]
         # Their trials are kept free whether or not they have ended, since that must not change the search.
         reserved = len(self.special_cases)
@@ -338,7 +404,7 @@ class StagedSearch:
         new = sampler.next_stage(points, scores, size, is_stuck)
         return _merge_stored_points(new[: trials_left - reserved], len(points), state.stored)
 
-    def _next_finalists(self, trials: Trials, order: list[int]) -> list[int]:
+    def _next_finalists(self, trials: Mapping[int, list[Run]], order: list[int]) -> list[int]:
         """Return the next trials to rerun on extra seeds; [] if there are none.
 
         The best learning rate on one seed is often close to divergence, and may lose on others.
@@ -357,10 +423,10 @@ class StagedSearch:
         return [trial for trial in further if trial not in finalists]
 
     def _has_unfinished_special_case(self) -> bool:
-        return not all(case.has_ended for case in self.special_cases)
+        return not all(case.has_ended or case.state.first_winner for case in self.special_cases)
 
     def _winners_of_special_cases(self) -> list[Point]:
-        points = (as_special_case(self.definition, case.state.winner) for case in self.special_cases)
+        points = (as_special_case(self.definition, case.state.first_winner) for case in self.special_cases)
         return sorted({repr(point): point for point in points if point}.values(), key=repr)
 
 

@@ -272,12 +272,8 @@ def _renumber_runs(runs: list[Run], search: StagedSearch, records: Records, rank
         free = [number for number in free if due is None or (number, run.seed) in due]
         if free and (due or run.seed in definition.seeds):
             number = next((number for number in free if points[number] == run.values), free[0])
-            matched[number, run.seed] = replace(
-                run,
-                trial=number,
-                values=points[number],
-                is_refinement=search.is_refinement((number, run.seed)),
-            )
+            matched[number, run.seed] = replace(run, trial=number, values=points[number])
+            search.mark(matched[number, run.seed])
         elif key:
             unused.setdefault((key, run.seed), run)
     # A scheduler judges the mean over seeds, so a stopped trial is kept only if all its seeds stopped together.

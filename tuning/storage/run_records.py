@@ -44,7 +44,9 @@ class Run:
         record: its whole experiment but for the seed, as ``ExperimentRecord.to_json``; None up to 0.5.0.
         device: "cpu" or "cuda"; "" in sweeps that an earlier release began, whose runs each chose their own.
         length: the rounds within its budget, for which its noise and schedules were planned; None if they were not.
-        is_refinement: a noisy search made it after the runs of its finalists.
+        is_refinement: a search made it after the runs of its finalists.
+        stage: the number of its stage among those runs, from 1; else 0, as in releases up to 0.9.
+        is_choice: it ends a look, with the configuration that the search has chosen.
     """
 
     trial: int
@@ -61,6 +63,8 @@ class Run:
     device: str = ""
     length: int | None = None
     is_refinement: bool = False
+    stage: int = 0
+    is_choice: bool = False
 
     @property
     def key(self) -> tuple[int, int]:
@@ -210,7 +214,7 @@ def selection_bias_note(runs: list[Run], metric: str, at: At, mode: Mode, evalua
         if evaluation.validation:
             advice = f"For clients, client_{metric.partition('_')[2]} is measured on validation examples too."
         return f"Chosen on test examples, so the best result is optimistic. {advice}"
-    if parse_metric_target(at):
+    if parse_metric_target(at) or any(run.is_choice for run in runs):  # probes have different seeds
         return ""
     by_trial = group_by_trial(runs)
     whole = {t: group for t, group in by_trial.items() if all(run.status != "stopped" for run in group)}

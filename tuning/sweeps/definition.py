@@ -182,6 +182,16 @@ class SweepDefinition(ReleasedMembers):
         return True
 
     @property
+    def free_fields(self) -> int:
+        """The number of fields that have more than one value."""
+        return sum(space.size > 1 for space in self.spaces.values())
+
+    @property
+    def size(self) -> float:
+        """The number of configurations that an adaptive search can reach; 1 for other sweeps."""
+        return self.sampler.size if self.sampler else 1
+
+    @property
     def first_point(self) -> dict[str, Any]:
         """The first configuration; for a search, the first value of every space."""
         if self.initial_points:

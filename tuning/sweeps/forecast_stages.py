@@ -20,7 +20,7 @@ from ..regimes.probe import RIVALS, TESTS
 from ..regimes.scaling_laws import FEWEST
 from ..regimes.tune_at_each_value import initial_search_spaces
 from ..results.progress import SweepProgressReporter
-from ..search.bayesian_optimisation import AdaptiveSearch
+from ..search.bayesian_optimisation import STAGE, AdaptiveSearch
 from ..search.configuration_vectors import Coordinates
 from ..search.staged_search import Proposal, StagedSearch
 from ..storage.run_records import Run
@@ -32,7 +32,6 @@ from .running_sweep_state import OpenSweep, group_for_vectorising, remaining_wor
 
 # The formula that replaces training, in decades of the first field.
 OPTIMUM = 0.5  # above the start
-CLIFF = 0.15  # above the optimum, where the runs of a noisy search diverge
 
 
 @dataclass(eq=False)
@@ -72,7 +71,8 @@ class JobPart(NamedTuple):
         experiment: one of the runs.
         works: what the choice of hardware sees of them.
         stages: those of a search that settles as usual.
-        noisy_stages: those of a search whose best runs are noisy and close to divergence.
+        noisy_stages: those of a search that goes on for as long as it may.
+        least_runs: those of a search that ends as soon as it may; None if that is the usual number.
     """
 
     label: str
@@ -80,27 +80,39 @@ class JobPart(NamedTuple):
     works: list[JobWorkload]
     stages: list[Stage]
     noisy_stages: list[Stage]
+    least_runs: int | None = None
 
     @property
     def runs(self) -> int:
         """The expected number of runs."""
         return sum(sum(stage.stacks) for stage in self.stages)
 
+    def within(self, least: int, most: int) -> JobPart:
+        """Return the part with these limits of its runs. Those beyond the usual ones come in stages as probes do."""
+        stages = list(self.stages)
+        for done in range(self.runs, most, STAGE**2):
+            left = min(most - done, STAGE**2)
+            stacks = [min(STAGE, left - begun) for begun in range(0, left, STAGE)]
+            stages.append(Stage(stacks, stages[-1:], kind="adaptive", has_new_seeds=True))
+        return self._replace(noisy_stages=stages, least_runs=least)
+
 
 # ---- sweeps ------------------------------------------------------------------------------------------------------
 
 
-def estimate_sweep_work(definitions: Mapping[str, SweepDefinition], are_variants: bool) -> Iterator[JobPart]:
-    """Yield a part for each sweep of a job. Their real searches propose the stages, and a formula gives the results."""
-    stages = _dry_run_sweeps(definitions, are_variants, is_noisy=False)
-    noisy = stages
-    if any(definition.block.is_open_ended for definition in definitions.values()):
-        noisy = _dry_run_sweeps(definitions, are_variants, is_noisy=True)
-    for label, definition in definitions.items():
+def estimate_sweep_work(searches: Mapping[str, StagedSearch], are_variants: bool) -> Iterator[JobPart]:
+    """Yield a part for each sweep of a job. Copies of their searches propose the stages, and a formula the results."""
+    sweeps = {label: _make_dry_run_sweep(each.definition, are_variants) for label, each in searches.items()}
+    for label, each in searches.items():
+        sweeps[label].search.allow((each.looks[0], each.looks[0]), each.max_runs)
+    stages = _dry_run_sweeps(sweeps)
+    for label, each in searches.items():
+        definition = each.definition
         work = remaining_workload(_make_dry_run_sweep(definition, are_variants))
-        yield JobPart(
-            label, definition.simulation(definition.first_point), [work], stages[label], noisy[label]
+        part = JobPart(
+            label, definition.simulation(definition.first_point), [work], stages[label], stages[label]
         )
+        yield part.within(*sweeps[label].search.run_limits(each.looks))
 
 
 def _make_dry_run_sweep(definition: SweepDefinition, is_variant: bool) -> OpenSweep:
@@ -113,31 +125,26 @@ def _make_dry_run_sweep(definition: SweepDefinition, is_variant: bool) -> OpenSw
     return OpenSweep(definition, runs=[], folder=Folder(Path()), records=None, watch=watch, search=search)
 
 
-def _dry_run_sweeps(
-    definitions: Mapping[str, SweepDefinition], are_variants: bool, is_noisy: bool
-) -> dict[str, list[Stage]]:
-    sweeps = {
-        label: _make_dry_run_sweep(definition, are_variants) for label, definition in definitions.items()
-    }
+def _dry_run_sweeps(sweeps: Mapping[str, OpenSweep]) -> dict[str, list[Stage]]:
     order = link_special_cases({label: sweep.search for label, sweep in sweeps.items()})
     if any(sweep.route_on() == "tune" or sweep.definition.base.loggers for sweep in sweeps.values()):
         stages = {}
         after: list[Stage] = []
         for label in order:
-            stages[label] = list(_dry_run_stages(sweeps[label], after, is_noisy))
+            stages[label] = list(_dry_run_stages(sweeps[label], after))
             after = stages[label][-1:]
         return stages
     # The most general searches go first, which shows where they wait for their special cases.
-    stages = {label: list(_dry_run_stages(sweeps[label], [], is_noisy)) for label in reversed(order)}
+    stages = {label: list(_dry_run_stages(sweeps[label], [])) for label in reversed(order)}
     for label in order:
         cases = [other for other in order if sweeps[other].search in sweeps[label].search.special_cases]
         if cases:
             after = [stages[each][-1] for each in (label, *cases)]
-            stages[label] += _dry_run_stages(sweeps[label], after, is_noisy)
+            stages[label] += _dry_run_stages(sweeps[label], after)
     return stages
 
 
-def _dry_run_stages(sweep: OpenSweep, after: list[Stage], is_noisy: bool) -> Iterator[Stage]:
+def _dry_run_stages(sweep: OpenSweep, after: list[Stage]) -> Iterator[Stage]:
     """Yield the stages of a search until it ends, or waits for a special case."""
     definition = sweep.definition
     if not definition.one_trial_per_seed:
@@ -155,11 +162,11 @@ def _dry_run_stages(sweep: OpenSweep, after: list[Stage], is_noisy: bool) -> Ite
         )
         yield stage
         after = [stage]
-        sweep.search.tell(_synthetic_run(definition, proposal, is_noisy) for proposal in batch)
+        sweep.search.tell(_synthetic_run(definition, proposal) for proposal in batch)
         begin = time.process_time()
 
 
-def _synthetic_run(definition: SweepDefinition, proposal: Proposal, is_noisy: bool) -> Run:
+def _synthetic_run(definition: SweepDefinition, proposal: Proposal) -> Run:
     """The loss is a bowl, which is steepest along the first field."""
     loss = 1.0
     points = [definition.first_point, proposal.values]
@@ -167,12 +174,8 @@ def _synthetic_run(definition: SweepDefinition, proposal: Proposal, is_noisy: bo
         start_d, at_d = coordinates.encode_points(points)
         first, *others = (at_d - start_d - OPTIMUM).tolist()
         loss += math.log1p(first**2 + 0.1 * sum(other**2 for other in others))
-        if is_noisy and first > CLIFF:
-            loss = math.nan
-    if is_noisy:
-        loss *= 1 + proposal.seed % 2
     rows = [{"round": 0, "loss": 100.0}, {"round": 1, "loss": loss}]
-    return Run(*proposal, status="diverged" if math.isnan(loss) else "finished", rows=rows)
+    return Run(*proposal, status="finished", rows=rows)
 
 
 # ---- regimes -----------------------------------------------------------------------------------------------------

@@ -136,7 +136,7 @@ class OpenSweep(ReleasedRoutes):
 
     def _add(self, *runs: Run, is_reused: bool = False) -> None:
         for run in runs:
-            run.is_refinement = self.search.is_refinement(run.key)
+            self.search.mark(run)
         if self._records is not None:
             for run in runs:
                 record = self._records.of_run(run)
@@ -229,6 +229,7 @@ def remaining_workload(sweep: OpenSweep) -> JobWorkload:
     runs = math.ceil((sweep.search.total - (0 if block.has_tune_searcher else len(ended))) / seeds)
     if definition.sampler:
         runs = max(min(runs, block.count_runs(block.stage_size)), int(not sweep.search.has_ended))
+        runs *= not sweep.search.is_paused
     began_on = "any" if has_runs_without_device(ended) else next((run.device for run in reversed(ended)), "")
     work = JobWorkload(
         placement, _expected_run_groups(sweep), max(0, runs), route, block.gpus, began_on, seeds

@@ -88,7 +88,8 @@ class SweepConfig(Plugin):
             takes a hyper-parameter out. Each variant is swept, and has its own table and winner.
         columns: more columns of the metrics for the table, such as bits_up.
         recheck: further seeds for the three best configurations of an adaptive search. If it is not given, they
-            get 2, and with ``trials: auto`` a noisy search goes on with more trials and seeds.
+            get 2, and with ``trials: auto`` the search goes on with more trials and seeds while much may be left to
+            gain.
         at_once: trials that an adaptive search proposes at once; 3 if not given. With more, it takes more trials but
             fewer stages, and so ends sooner on a large machine. Unlike ``concurrent``, it changes the trials.
     """
@@ -121,6 +122,11 @@ class SweepConfig(Plugin):
     def is_open_ended(self) -> bool:
         """True if an adaptive search goes on until it has settled."""
         return self.samples == "auto"
+
+    @property
+    def takes_looks(self) -> bool:
+        """True if a second search and probes may follow, since the user has fixed neither trials nor further seeds."""
+        return self.is_open_ended and self.recheck is None
 
     @property
     def sample_count(self) -> int:

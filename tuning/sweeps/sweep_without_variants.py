@@ -44,6 +44,7 @@ from ..results.caveats import Verdict
 from ..results.progress import SweepProgressReporter
 from ..results.switched_off_methods import describe_switched_off
 from ..search.default_ranges import neutral_values
+from ..search.probing import count_looks
 from ..search.staged_search import StagedSearch
 from ..search.typed_spaces import reject_ineffective_fields
 from ..storage import resuming
@@ -85,6 +86,7 @@ class Sweep:
     def __init__(
         self, definition: SweepDefinition | SweepOutline, folder: str | Path | None = "auto"
     ) -> None:
+        self._search: StagedSearch | None = None
         self.definition = definition
         if folder == "auto":
             require_valid_folder_name("The sweep's name", definition.name)
@@ -119,9 +121,12 @@ class Sweep:
     @definition.setter
     def definition(self, definition: SweepDefinition | SweepOutline) -> None:
         self._definition = definition
+        before = self._search
         self._search = None
         if isinstance(definition, SweepDefinition):
             self._search = StagedSearch(definition)
+            if before:
+                self._search.allow(before.looks, before.max_runs)
             if definition.sampler:
                 definition.shown_search = self._search
 
@@ -174,6 +179,7 @@ class Sweep:
             if overrides:
                 return loaded
             keep_legacy_run_lengths(definition, runs, stored.place)
+            loaded.search.looks = (0, count_looks(runs))
             loaded.search.restore_trials(runs)
             loaded.search.tell(runs)
             while loaded.search.advance():  # to know how many runs an adaptive search has

@@ -25,14 +25,17 @@ _ROOM = 3.0  # the axis covers so many times the spread of the results at half o
 
 
 def best_so_far(found: Sweep) -> np.ndarray:
-    """Return the best mean among the first 1, 2, ... configurations, on the seeds that all have; NaN before any."""
+    """Return the best mean among the first 1, 2, ... configurations, on the seeds that all have; NaN before any.
+
+    A second search and probes are left out, since other seeds may be easier.
+    """
     definition = found.definition
     block = definition.block
     means = [
         np.mean([run.value(block.metric, definition.mode, block.at) for run in runs[: block.seeds]])
         if all(run.status != "stopped" for run in runs)
         else math.nan
-        for runs in group_by_trial(found.runs).values()
+        for runs in group_by_trial(run for run in found.runs if not run.stage).values()
     ]
     return (np.fmax if definition.mode == "max" else np.fmin).accumulate(np.array(means, np.float64))
 

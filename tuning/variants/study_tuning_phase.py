@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import contextlib
 import functools
+import math
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
+import numpy as np
 import pandas as pd
 
 from raysim._core.plugin import ConfigError, shown
@@ -27,15 +29,17 @@ from raysim._report.formatted_table import WrittenTable
 from raysim._report.headline_metric import personalised_column_if_needed
 
 from ..legacy.resume_old_studies import describe_tuned_field_changes, legacy_spaces, with_legacy_trial_count
-from ..results.best_configuration import BestConfiguration, NoBest, truncate_experiment
+from ..results.best_configuration import truncate_experiment
+from ..search.probing import count_looks, count_probes
 from ..search.spaces import Listed
+from ..search.staged_search import StagedSearch
 from ..storage.sweep_folder import Folder
 from ..sweeps.definition import SweepDefinition, base_experiment, with_point
 from ..sweeps.sweep_config import SweepConfig, parse_sweep_config
 from . import build_variant_sweeps, fixed_and_tuned_fields
 from .special_case_variants import link_special_cases
 from .tuning_report import TuningReport
-from .tuning_variance import TuningVariance
+from .variant_headroom import VariantTrials
 from .variant_sweep import VariantSweep
 
 
@@ -109,6 +113,9 @@ class StudyTuning:
         self._name = name
         self._written = block
         self._grid = grid
+        self._allowed: dict[str, tuple[tuple[int, int], float]] = {}
+        self._looks: dict[str, int] = {}
+        self._trials: dict[tuple[str, int, int], VariantTrials] = {}
         self._has_metric = "metric" in tune
         self._has_trials = bool(tune.get("trials") or tune.get("samples"))
         # A list of fields, or a search that is not adaptive, is the user's whole choice.
@@ -206,6 +213,9 @@ class StudyTuning:
                 found.definition = with_legacy_trial_count(made[label], found.folder)
             if resumes:
                 found.keep_earlier_fields()
+            if label in self._allowed:
+                found.search.allow(*self._allowed[label])
+        self._trials.clear()
         self.report = TuningReport(
             sweep=self.sweep,
             variants=self._given,
@@ -239,13 +249,76 @@ class StudyTuning:
         return any(map(may_be_probe_column, (self._block.metric, *self._block.columns, *watched)))
 
     @contextlib.contextmanager
-    def hold_open(self, folder: Path | str | None, fresh: bool) -> Iterator[dict[str, Search]]:
-        """Yield each variant's search, as ``VariantSweep.hold_open`` does."""
+    def hold_open(self, folder: Path | str | None, fresh: bool) -> Iterator[Callable[[], dict[str, Search]]]:
+        """Yield a function that returns each variant's search, with the work that is allowed at that time."""
         self._build_sweep(folder, resumes=not fresh)
         for line in self.report.describe_plan():
             notify(line)
-        with self.sweep.hold_open(self.sweep.exists and not fresh, fresh) as searches:
-            yield searches
+        with self.sweep.hold_open_for_looks(self.sweep.exists and not fresh, fresh) as list_searches:
+            yield list_searches
+
+    # ---- looks -----------------------------------------------------------------------------------------------
+
+    @property
+    def takes_looks(self) -> bool:
+        """True if some search goes on in looks."""
+        return any(found.outline.block.takes_looks for found in self.sweep.variants.values())
+
+    def run_limits(self, looks: tuple[int, int]) -> np.ndarray:
+        """Return the runs of each search with so many looks: its first stage's, the least and the most: [3, labels]."""
+        searches = {
+            label: StagedSearch(found.search.definition) for label, found in self.sweep.variants.items()
+        }
+        link_special_cases(searches)
+        firsts = [len(each.due) if each.definition.sampler else each.total for each in searches.values()]
+        return np.vstack([firsts, np.transpose([each.run_limits(looks) for each in searches.values()])])
+
+    def allow(
+        self, label: str, looks: tuple[int, int], max_runs: float = math.inf, is_last: bool = True
+    ) -> None:
+        """Set how far a variant's search goes. With ``is_last``, later looks in its folder do not count."""
+        self._allowed[label] = looks, max_runs
+        self._looks[label] = looks[1] * is_last
+        self.sweep.variants[label].search.allow(looks, max_runs)
+
+    def count_probes(self, label: str, look: int) -> int:
+        """Return the most runs that a variant's search still makes until the end of a look."""
+        definition = self.sweep.variants[label].search.definition
+        if not definition.block.takes_looks:
+            return 0
+        return count_probes(definition, look) - count_probes(definition, self._looks[label])
+
+    @property
+    def is_paused(self) -> bool:
+        """True if ``max_runs`` has kept a search from ending its first look."""
+        return any(
+            found.search.is_paused and not any(run.is_choice for run in found.runs)
+            for found in self.sweep.variants.values()
+        )
+
+    def has_ended(self, label: str) -> bool:
+        """Return whether a variant has all the runs that are allowed."""
+        found = self.sweep.variants[label]
+        found.search.tell(found.runs)
+        while found.search.advance():
+            pass
+        return found.search.is_paused or len(found.runs) >= found.total
+
+    def trials(self, label: str) -> VariantTrials:
+        """Return what a variant's trials say at the end of its present look."""
+        found = self.sweep.variants[label]
+        key = label, self._looks.get(label, 0), len(found.runs)
+        if key not in self._trials:
+            self._trials[key] = VariantTrials(found, key[1])
+        return self._trials[key]
+
+    def rewind(self, trials: Mapping[str, Any]) -> None:
+        """Keep only the runs of these ``trials``, which may be those of earlier looks."""
+        for label, each in trials.items():
+            found = self.sweep.variants[label]
+            if len(each.runs) < len(found.runs):
+                found.runs[:] = each.runs
+            found.search.rewind(count_looks(each.runs))
 
     def require_unlocked_folder(self, folder: Path) -> None:
         """Refuse a folder in which another process is tuning."""
@@ -274,7 +347,7 @@ class StudyTuning:
             found = self.sweep.variants[label]
             with prefix_errors_with_variant(label):
                 found.read_runs()
-            if len(found.runs) < found.total:
+            if not self.has_ended(label):
                 raise ConfigError(
                     f"The tuning of {label!r} in {folder} has {len(found.runs)} of its {found.total} runs, so there is "
                     "nothing to compare yet."
@@ -293,9 +366,7 @@ class StudyTuning:
         found = self.sweep.variants[label]
         if len(found.failed) == len(found.runs):
             raise ConfigError(f"Variant {label!r}: every run of its tuning failed. {found.failed[0].error}")
-        winner = with_point(
-            found.search.definition, self._given[label], self.sweep.winner_runs(label)[0].values
-        )
+        winner = with_point(found.search.definition, self._given[label], self.trials(label).winner[0].values)
         return (
             winner
             if label in self._earlier
@@ -304,21 +375,16 @@ class StudyTuning:
 
     def best_round_truncator(self, label: str) -> Callable[[Simulation], Simulation] | None:
         """Return what ends a compared run at the chosen round, if tuning has chosen one before the last."""
-        found = self.sweep.variants[label]
-        row = None
-        if self.at == "best":
-            with contextlib.suppress(NoBest):
-                row = BestConfiguration(found.runs, found.search.definition).early_stop_row()
-        return None if row is None else functools.partial(truncate_experiment, row=row)
+        trials = self.trials(label)
+        row = trials.last_row()
+        first = trials.winner[0]
+        if row is None or not row["round"] or (row is first.rows[-1] and first.status == "finished"):
+            return None
+        return functools.partial(truncate_experiment, row=row)
 
     def numbers(self) -> pd.DataFrame:
         """See ``TuningReport``."""
         return self.report.numbers()
-
-    @property
-    def luck(self) -> TuningVariance:
-        """See ``TuningReport``."""
-        return self.report.luck
 
     def chosen_values(self) -> WrittenTable:
         """See ``TuningReport``."""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import functools
+import math
 from collections.abc import Callable, Collection, Iterator
 from dataclasses import dataclass, replace
 
@@ -24,7 +25,7 @@ from raysim._report.headline_metric import has_client_validation_data
 from ..results import ranking_criterion
 from ..results.best_configuration import why_no_best
 from . import fixed_and_tuned_fields
-from .tuning_variance import LUCK_RULE, TuningVariance
+from .variant_headroom import HEADROOM_RULE, VariantTrials
 from .variant_sweep import EDGE, EDGE_NOTE, VariantSweep, unique_path_suffixes
 
 
@@ -53,9 +54,8 @@ class TuningReport:
     at: run_scoring.At
 
     @functools.cached_property
-    def luck(self) -> TuningVariance:
-        """What the trials say about the luck of the winners."""
-        return TuningVariance({label: each for label, each in self.sweep.variants.items() if each.runs})
+    def _trials(self) -> dict[str, VariantTrials]:
+        return {label: VariantTrials(each) for label, each in self.sweep.variants.items() if each.runs}
 
     def describe_plan(self) -> list[str]:
         """Return the lines to print before tuning begins."""
@@ -71,7 +71,7 @@ class TuningReport:
         winners = self.sweep.winners()
         fields = [path for found in self.sweep.variants.values() for path in found.outline.spaces]
         table = winners.reindex(index=list(self.variants), columns=[*dict.fromkeys(fields), "trials", "edge"])
-        return table.assign(settled=[self.luck.has_settled(label) for label in self.variants])
+        return table.assign(settled=[self._trials[label].has_settled for label in self.variants])
 
     def chosen_values(self) -> WrittenTable:
         """Return each variant's values and number of trials, with sentences that qualify them."""
@@ -95,7 +95,7 @@ class TuningReport:
 
     def _describe_caveats(self, name: Callable[[list[str]], str]) -> Iterator[str]:
         """Yield each doubt once, with the variants that it applies to."""
-        if unsettled := [label for label in self.sweep.variants if not self.luck.has_settled(label)]:
+        if unsettled := [label for label in self.sweep.variants if not self._trials[label].has_settled]:
             yield f"The search had not converged for {name(unsettled)}; more trials may find better values."
         yield from self._describe_similar_variants()
         labels_by_text: dict[str, list[str]] = {}
@@ -128,7 +128,6 @@ class TuningReport:
         levels = grid.levels()
         paths = (path for found in self.sweep.variants.values() for path in found.outline.spaces)
         short = unique_path_suffixes(list(dict.fromkeys(paths)))
-        luck = self.luck.luck_by_label()
         texts = {}
         for label, condition, variant in grid.cells():
             edges = self.sweep.edges(label)
@@ -137,8 +136,11 @@ class TuningReport:
                     EDGE if path in edges else ""
                 )
             texts[variant, "trials", condition] = str(len(self.sweep.variants[label].table()))
-            texts[variant, "tuning s.d.", condition] = f"{luck[label]:.3f}".replace("inf", "unknown")
-        fields = [*short.values(), "trials", "tuning s.d."]
+            mean, sd = self._trials[label].headroom()
+            texts[variant, "headroom", condition] = (
+                f"{mean:.3f} ± {sd:.3f}" if math.isfinite(mean) else "unknown"
+            )
+        fields = [*short.values(), "trials", "headroom"]
         if self.grid is None:
             cells = {((v,), (f,)): texts.get((v, f, ""), "–") for v in grid.variants for f in fields}
             names = ("variant",), ("hyper-parameter",)
@@ -157,7 +159,7 @@ class TuningReport:
         block = next(iter(sweeps)).outline.block
         numbers = self.numbers()
         paths = list(dict.fromkeys(path for found in sweeps for path in found.outline.spaces))
-        seeds = max(len({run.seed for run in found.runs}) for found in sweeps)
+        seeds = max(len({run.seed for run in found.runs if not run.is_refinement}) for found in sweeps)
         further = f", and the best ones on up to {seeds}" if seeds > block.seeds else ""
         stages = (
             f", in stages of {column_formatting.format_count(block.at_once, 'trial')}"
@@ -173,13 +175,16 @@ class TuningReport:
             else "",
             f"The search is {block.search}{stages}; each trial runs on "
             f"{column_formatting.format_count(block.seeds, 'seed')}{further}.",
+            "A second search follows on other seeds, and then probes of the plausible optima on new seeds."
+            if any(run.is_choice for run in self.sweep.runs)
+            else "",
             f"That takes {len(self.sweep.runs):,} runs, on seeds that the comparison does not use.",
             self._describe_held_out(),
             ""
             if numbers["settled"].all()
             else f"Of {len(numbers)} searches, {(~numbers['settled']).sum()} had not converged.",
             *self.sweep.describe_switched_off(),
-            LUCK_RULE,
+            HEADROOM_RULE,
             self.sweep.missing(),
         ]
         return " ".join(filter(None, sentences))

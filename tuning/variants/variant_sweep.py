@@ -67,7 +67,7 @@ from ..sweeps.running import make_search_job
 from ..sweeps.running_sweep_state import OpenSweep
 from ..sweeps.sweep_without_variants import NO_RUNS, ROOT, Sweep
 from .special_case_variants import link_special_cases
-from .tuning_variance import TuningVariance
+from .variant_headroom import VariantTrials
 
 if TYPE_CHECKING:
     from raysim._report.notebook_figure import Figure
@@ -172,6 +172,14 @@ class VariantSweep:
 
         ``tell`` applies unless the sweep is part of a running job. ``tally`` has no effect.
         """
+        with self.hold_open_for_looks(resume, fresh, tell) as list_searches:
+            yield list_searches()
+
+    @contextlib.contextmanager
+    def hold_open_for_looks(
+        self, resume: bool, fresh: bool, tell: Callable[[str], Any] | None = None
+    ) -> Iterator[Callable[[], dict[str, Search]]]:
+        """As ``hold_open``, but yield a function that returns the searches with the work that they have left."""
         self._check_folder_usable(resume, fresh)
         if resume:
             for each in self.variants.values():
@@ -196,7 +204,7 @@ class VariantSweep:
                 cases = each.search.special_cases
                 opened[label].special_cases = [s for s in opened.values() if s.search in cases]
             self._write_variants()
-            yield {label: make_search_job(each) for label, each in opened.items()}
+            yield lambda: {label: make_search_job(each) for label, each in opened.items()}
         self._write_results()
 
     def _check_folder_usable(self, resume: bool, fresh: bool) -> None:
@@ -500,16 +508,17 @@ class VariantSweep:
             for run in self.winner_runs(label):
                 if run.status != "failed" and run.rows:
                     curves.setdefault(label, []).append(_curve_up_to_scored_round(run, each.outline, metric))
-        tuning = TuningVariance(begun)
+        trials = {label: VariantTrials(each) for label, each in begun.items()}
+        headrooms = {label: each.headroom() for label, each in trials.items()}
         target = run_scoring.parse_metric_target(outline.block.at)
-        samples = read_samples(curves, metric, target, last=1, luck=tuning.luck_by_label(metric))
+        samples = read_samples(curves, metric, target, last=1, headrooms=headrooms)
         return PairwiseTests(
             metric,
             samples,
             outline.mode,
             Grid.without_conditions(samples),
-            includes=tuning.includes,
-            shortage=tuning.shortage,
+            includes=lambda general, special: trials[general].includes(trials[special]),
+            listed=[label for label, each in trials.items() if each.is_listed],
         )
 
     def missing(self) -> str:

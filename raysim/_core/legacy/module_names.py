@@ -300,10 +300,10 @@ raysim.tuning.tune                raysim.tuning.ray_tune
     stage_searcher=batch_searcher supervision=monitor_tune_loop trial_room=trial_resources trial_work=trial_base
 raysim.tuning.search              raysim.tuning.search
     adaptive=bayesian_optimisation axes=space_to_axis coordinates=configuration_vectors declared=default_ranges
-    local_steps=neighbouring_configurations model=surrogate_model refinement=compass_search stages=staged_search
+    local_steps=neighbouring_configurations model=surrogate_model refinement=probing stages=staged_search
 raysim.tuning.variants            raysim.tuning.variants
     definitions=build_variant_sweeps figure=best_by_trials_figure for_study=study_tuning_phase
-    special_cases=special_case_variants tuned_fields=fixed_and_tuned_fields tuning_luck=tuning_variance
+    special_cases=special_case_variants tuned_fields=fixed_and_tuned_fields tuning_luck=variant_headroom
 raysim.tuning.regimes             raysim.tuning.regimes
     axis=scaling_axis experiments=experiment_at_value files=write_result_files fits=critical_size_fits
     law_texts=scaling_law_texts laws=scaling_laws noise=noise_scale prediction=predict_from_scaling_laws

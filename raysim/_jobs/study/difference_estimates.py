@@ -1,4 +1,4 @@
-"""Estimates how far one variant is behind another, with a standard error that covers seed and tuning variance.
+"""Estimates how far one variant is behind another, allowing for the seeds and for what tuning could still gain.
 
 Paper: Satterthwaite, An approximate distribution of estimates of variance components, 1946,
 https://www.jstor.org/stable/3002019
@@ -18,10 +18,27 @@ from raysim._core.common.common_metric_names import SHARES, metric_of_column
 from raysim._report.column_formatting import Mode, unit
 
 LEVEL = 0.05  # the chance that any two equal methods of a table are told apart
-TOLERANCE = 0.1  # results within this share of each other count as equal
+TOLERANCE = 0.02  # results within this share of each other count as equal
 FAILURE = 3  # a run that diverges or misses the target counts as so many times the worst result of the pair
-LUCK_CORRELATION = 0.1  # between a variant's conditions, whose searches share their start and their seeds
+CORRELATION = (
+    0.1  # of a variant's headroom between conditions, whose searches share their start and their seeds
+)
 _FLOAT_ERROR = 1e-6  # two programs for the same method may differ by about this share on every seed
+
+
+class Headroom(NamedTuple):
+    """What better hyper-parameters could gain on the chosen ones, as a difference of scores.
+
+    Args:
+        mean: the expected gain; infinite if the trials are too few to say.
+        sd: its standard deviation.
+    """
+
+    mean: float = 0.0
+    sd: float = 0.0
+
+
+NO_HEADROOM = Headroom()
 
 
 @dataclass(frozen=True)
@@ -32,13 +49,13 @@ class VariantSample:
         values: by seed; NaN if a run has none.
         failed: the seeds that diverged or missed the target.
         step: the distance between possible values of a count; 0 for other results.
-        luck: the relative standard deviation that all seeds share, as from the luck of tuning.
+        headroom: what tuning could still gain.
     """
 
     values: Mapping[int, float]
     failed: Collection[int] = ()
     step: float = 0.0
-    luck: float = 0.0
+    headroom: Headroom = NO_HEADROOM
 
     @property
     def mean(self) -> float:
@@ -48,18 +65,21 @@ class VariantSample:
 
 @dataclass(frozen=True)
 class DifferenceEstimate:
-    """The mean difference of two variants' scores.
+    """The mean difference of two variants' scores, and what it says about the gap between their optima.
+
+    A variant is behind only by what its own headroom cannot make up. The other's headroom would add to the gap.
 
     Args:
-        behind: the mean; positive if the first variant is worse.
+        behind: the mean with the chosen values; positive if the first variant is worse.
         variances: those of one run, each with its number of seeds: one entry if runs are paired, else two.
-        luck_variance: the part of the squared error that more seeds do not reduce.
+        own, other: the headroom of the first and of the second variant.
         tolerance: the largest difference that counts as equal; 0 if a run has failed.
     """
 
     behind: float
     variances: tuple[tuple[float, int], ...]
-    luck_variance: float
+    own: Headroom
+    other: Headroom
     tolerance: float
 
     @property
@@ -68,34 +88,48 @@ class DifferenceEstimate:
         return min(n for _, n in self.variances)
 
     @property
-    def standard_error(self) -> float:
-        """That of ``behind``."""
-        return math.sqrt(sum(variance / n for variance, n in self.variances) + self.luck_variance)
+    def loser_headroom(self) -> Headroom:
+        """The headroom of the variant that is behind."""
+        return self.own if self.behind > 0 else self.other
 
     @property
-    def degrees_of_freedom(self) -> float:
-        """Satterthwaite's, with the luck taken as known."""
+    def is_exact(self) -> bool:
+        """True if nothing is in doubt but rounding."""
+        return self.own == self.other == NO_HEADROOM and all(
+            each < _FLOAT_ERROR**2 for each, _ in self.variances
+        )
+
+    def reversed(self) -> DifferenceEstimate:
+        """Return the estimate with the variants swapped."""
+        return replace(self, behind=-self.behind, own=self.other, other=self.own)
+
+    def _error_and_freedom(self, headroom: Headroom) -> tuple[float, float]:
+        """Return the standard error, and Satterthwaite's degrees of freedom with the headroom's variance as known."""
+        variance = sum(variance / n for variance, n in self.variances) + headroom.sd**2 + _FLOAT_ERROR**2
         uncertainty = sum((variance / n) ** 2 / (n - 1) for variance, n in self.variances)
-        return self.standard_error**4 / uncertainty if uncertainty else math.inf
+        return math.sqrt(variance), min(variance**2 / uncertainty if uncertainty else math.inf, 1e9)
 
     @property
     def p_value(self) -> float:
-        """Student's two-sided p-value for no difference."""
-        return 2 * self._tail_probability(abs(self.behind))
+        """Student's two-sided p-value for equal optima."""
+        from scipy.special import stdtr  # scipy.stats takes a second to import
 
-    @property
-    def is_within_tolerance(self) -> bool:
-        """True if two one-sided tests both reject a difference as large as the tolerance."""
-        return self._tail_probability(self.tolerance - abs(self.behind)) < LEVEL
+        error, freedom = self._error_and_freedom(self.loser_headroom)
+        return min(1.0, 2 * float(stdtr(freedom, (self.loser_headroom.mean - abs(self.behind)) / error)))
+
+    def interval(self, level: float) -> tuple[float, float]:
+        """Return by how much the first variant's optimum is behind the second's, but for a chance of ``level``."""
+        return self._least_behind(level), -self.reversed()._least_behind(level)
+
+    def _least_behind(self, level: float) -> float:
+        from scipy.special import stdtrit
+
+        error, freedom = self._error_and_freedom(self.own)
+        return self.behind - self.own.mean + float(stdtrit(freedom, level / 2)) * error
 
     def extrapolate_to_seeds(self, seeds: int) -> DifferenceEstimate:
         """Return what so many seeds would give, if mean and spread stayed as they are."""
         return replace(self, variances=tuple((variance, seeds) for variance, _ in self.variances))
-
-    def _tail_probability(self, distance: float) -> float:
-        from scipy.special import stdtr  # scipy.stats takes a second to import
-
-        return float(stdtr(self.degrees_of_freedom, -distance / self.standard_error))
 
 
 class Scale(NamedTuple):
@@ -131,6 +165,15 @@ class Scale(NamedTuple):
         sizes_n = np.maximum(values_n, least / 2)
         return sign * np.log(sizes_n), sizes_n
 
+    def change_at(self, value: float, score: float) -> float:
+        """Return by how much a result changes if its score rises by so much."""
+        if self.is_share and value <= 1:
+            return -Scale("min").change_at(1 - value, score)
+        rise = score if self.mode == "min" else -score
+        if value <= 0:
+            return rise * -value
+        return value * math.expm1(rise) if rise < 700 else math.inf
+
     def tolerance_at(self, value: float) -> float:
         """Return ``TOLERANCE`` as a score. Accuracies of 2 and 9 % are not equal, although their errors nearly are."""
         odds = value / (1 - value) if self.is_share and 0 < value < 0.5 else 1.0
@@ -142,7 +185,7 @@ class _PairedScores(NamedTuple):
 
     sides: tuple[dict[int, float], dict[int, float]]
     floors: tuple[float, float]
-    luck_variance: float
+    headrooms: tuple[Headroom, Headroom]
     tolerance: float
 
 
@@ -163,7 +206,6 @@ def estimate_difference(
     conditions = [scores for pair in pairs if (scores := _score_pair(*pair, scale))]
     if not conditions:
         return None
-    count = len(conditions)
     floors = np.mean([each.floors for each in conditions], axis=0).tolist()
     sides = [each.sides for each in conditions]
     if all(a.keys() & b.keys() for a, b in sides):
@@ -174,14 +216,19 @@ def estimate_difference(
     if min(map(len, parts)) < 2:
         return None
     variances = [max(float(part.var(ddof=1)), floor) for part, floor in zip(parts, floors, strict=True)]
-    luck_variance = fmean(each.luck_variance for each in conditions)
-    luck_variance *= LUCK_CORRELATION + (1 - LUCK_CORRELATION) / count
     return DifferenceEstimate(
         behind=sum(float(part.mean()) for part in parts),
         variances=tuple(zip(variances, map(len, parts), strict=True)),
-        luck_variance=luck_variance + _FLOAT_ERROR**2,
+        own=_mean_headroom([each.headrooms[0] for each in conditions]),
+        other=_mean_headroom([each.headrooms[1] for each in conditions]),
         tolerance=min(each.tolerance for each in conditions),
     )
+
+
+def _mean_headroom(headrooms: Sequence[Headroom]) -> Headroom:
+    share = CORRELATION + (1 - CORRELATION) / len(headrooms)
+    variance = share * fmean(each.sd**2 for each in headrooms)
+    return Headroom(fmean(each.mean for each in headrooms), math.sqrt(variance))
 
 
 def _is_measured(sample: VariantSample) -> bool:
@@ -203,9 +250,8 @@ def _score_pair(first: VariantSample, second: VariantSample, scale: Scale) -> _P
     steps_n[is_known_n] = np.minimum(steps_n[is_known_n] / sizes_k, 1)
     steps_n[~is_known_n] = math.log(FAILURE)
     rounding_n = steps_n**2 / 12
-    # Variants with the same results on every seed have had the same luck.
-    # That says little after short searches, which may both have ended where they began.
-    is_same = first.values.keys() == second.values.keys() and max(first.luck, second.luck) < TOLERANCE
+    # Variants with the same trials and the same results on every seed are one method.
+    is_same = first.values.keys() == second.values.keys() and first.headroom == second.headroom < (math.inf,)
     is_same = is_same and bool(np.abs(scores_n[:split] - scores_n[split:]).max() < _FLOAT_ERROR)
     return _PairedScores(
         sides=(
@@ -213,7 +259,7 @@ def _score_pair(first: VariantSample, second: VariantSample, scale: Scale) -> _P
             dict(zip(second.values, scores_n[split:].tolist(), strict=True)),
         ),
         floors=(float(rounding_n[:split].mean()), float(rounding_n[split:].mean())),
-        luck_variance=0.0 if is_same else first.luck**2 + second.luck**2,
+        headrooms=(NO_HEADROOM, NO_HEADROOM) if is_same else (first.headroom, second.headroom),
         tolerance=scale.tolerance_at(float(known_k.mean())) if is_known_n.all() else 0.0,
     )
 

@@ -64,6 +64,14 @@ class StudyRuns:
             raise self._errors[0]
         return {label: [tables[seed] for seed in sorted(tables)] for label, tables in self._tables.items()}
 
+    def forget(self, label: str) -> None:
+        """Drop the runs of a label, whose chosen values have changed."""
+        self._tables[label] = {}
+
+    def has_run(self, label: str, seed: int) -> bool:
+        """Return whether a run was made or read."""
+        return seed in self._tables[label]
+
     def make(self, runner: Runner, variant: str, run: PlannedRun) -> None:
         """Make a run of a variant or of its family. If it fails, the others go on.
 
@@ -71,7 +79,7 @@ class StudyRuns:
             ConfigError: the run is refused; the message names the variant.
         """
         label, name, simulation = run
-        if simulation.seed in self._tables[label]:
+        if self.has_run(label, simulation.seed):
             return
         place = self._root and run_folders.run_folder_in_study(self._root, name)
         named = simulation if place else simulation.replaced(name=name)

@@ -10,14 +10,19 @@ from statistics import fmean
 import numpy as np
 from pandas import DataFrame
 
-from raysim._jobs.study.difference_estimates import VariantSample
+from raysim._jobs.study.difference_estimates import NO_HEADROOM, Headroom, VariantSample
 from raysim._report import run_scoring
 from raysim._report.column_formatting import is_cost_column, is_cumulative_column, is_loss_column
 from raysim._report.run_tables import Runs, all_metric_tables, final_total_or_mean, has_diverged
 
 
 def read_samples(
-    runs: Runs, column: str, target: dict[str, float] | None, last: int, luck: Mapping[str, float]
+    runs: Runs,
+    column: str,
+    target: dict[str, float] | None,
+    last: int,
+    headrooms: Mapping[str, Headroom],
+    ends_by_chance: bool = True,
 ) -> dict[str, VariantSample]:
     """Return the sample of each label.
 
@@ -26,21 +31,22 @@ def read_samples(
         column: the column to compare.
         target: the target up to which costs count.
         last: the number of last evaluations whose mean is a final value.
-        luck: that of each tuned label.
+        headrooms: those of the tuned labels.
+        ends_by_chance: the results of a run may decide its length, so that its totals may agree on all seeds by chance.
     """
     target = target if is_cost_column(column) else None
     every = all_metric_tables(runs)
     gap = (
         0.0 if is_cost_column(column) or is_loss_column(column) else _metric_resolution(every, column) / last
     )
-    lengths_differ = len({table["round"].iloc[-1] for table in every}) > 1
+    lengths_differ = ends_by_chance and len({table["round"].iloc[-1] for table in every}) > 1
     periods_differ = target is not None and not _have_same_evaluations(every, next(iter(target)))
     samples = {}
     for label, tables in runs.items():
         by_seed = {table.attrs.get("seed", i): table for i, table in enumerate(tables)}
         values = {seed: final_total_or_mean(table, column, target, last) for seed, table in by_seed.items()}
         failed = [seed for seed, table in by_seed.items() if _has_failed(table, column, values[seed], target)]
-        sample = VariantSample(values, failed, gap, luck.get(label, 0.0))
+        sample = VariantSample(values, failed, gap, headrooms.get(label, NO_HEADROOM))
         if target:
             sample = _with_evaluation_granularity(sample, tables, column, target, periods_differ)
         elif is_cumulative_column(column) and lengths_differ:
@@ -83,8 +89,8 @@ def _with_evaluation_granularity(
 ) -> VariantSample:
     """Add that a target is seen only at an evaluation.
 
-    More seeds do not average that out if rivals are evaluated in other rounds, or if the least luck in tuning may save
-    a whole evaluation on every seed. So it counts as luck then.
+    More seeds do not average that out if rivals are evaluated in other rounds, or if the least gain of tuning may save
+    a whole evaluation on every seed. So it counts as doubt about the headroom then.
     """
     steps = []
     shares = [0.0]
@@ -97,6 +103,7 @@ def _with_evaluation_granularity(
             shares.append(
                 math.log(spent / (spent - run_scoring.cost_to_target_uncertainty(rows, target, cost)))
             )
-        if sample.luck:
+        if sample.headroom != NO_HEADROOM:
             shares.append(steps[-1] / spent / 2)
-    return replace(sample, step=fmean(steps or [0.0]), luck=max(sample.luck, *shares))
+    headroom = Headroom(sample.headroom.mean, max(sample.headroom.sd, *shares))
+    return replace(sample, step=fmean(steps or [0.0]), headroom=headroom)

@@ -16,7 +16,7 @@ from raysim._report.paired_statistics import MeanDifference, paired_difference
 
 _COLUMNS = (
     *("variant", "baseline", "metric", "difference", "low", "high", "seeds", "clear"),
-    *("answer", "overall", "p_value", "luck", "seeds_to_decide"),
+    *("answer", "overall", "p_value", "luck", "seeds_to_decide", "gap_low", "gap_high"),
 )
 _WITHOUT_DIRECTION = {"better": "lower", "worse": "higher"}
 
@@ -42,8 +42,9 @@ def _difference_row(tests: PairwiseTests, variant: str, baseline: str, condition
         _test_outcome_text(tests, variant, baseline, condition),
         _test_outcome_text(tests, variant, baseline, OVERALL),
         estimate.p_value if estimate else math.nan,
-        round(math.sqrt(estimate.luck_variance), 5) if estimate else math.nan,
+        round(estimate.loser_headroom.mean, 5) if estimate else math.nan,
         tests.seeds_to_decide(variant, baseline, condition),
+        *tests.gap(variant, baseline, condition),
     )
 
 
@@ -61,15 +62,14 @@ def difference_table(
             continue
         heads.append(label(tests.column))
         for row, difference, (_, condition, variant) in zip(rows, differences, rivals, strict=True):
-            words = [_format_difference(tests.column, difference)]
+            gap = tests.gap(variant, baseline, condition)
+            words = [_format_difference(tests.column, difference.difference, *gap)]
             if tests.estimate(variant, baseline, condition):
                 words.append(_test_outcome_text(tests, variant, baseline, condition))
             row.append(", ".join(filter(None, words)) or "–")
         if any(not each.seeds and math.isfinite(each.low) for each in differences):
-            notes = (
-                "Variants without a seed in common with the baseline are not paired (Welch's interval).",
-            )
-    title = f'{name}: difference to "{baseline}", paired by seed (95 % interval); equal means {WITHIN}'
+            notes = ("Variants without a seed in common with the baseline are not paired (Welch's test).",)
+    title = f'{name}: difference to "{baseline}", paired by seed (interval of the gap); equal means {WITHIN}'
     return WrittenTable(title, tuple(heads), tuple(map(tuple, rows)), notes=notes)
 
 
@@ -92,17 +92,17 @@ def _test_outcome_text(tests: PairwiseTests, variant: str, baseline: str, condit
     return answer if tests.mode else _WITHOUT_DIRECTION.get(answer, answer)
 
 
-def _format_difference(column: str, found: MeanDifference) -> str:
+def _format_difference(column: str, difference: float, low: float, high: float) -> str:
     """Format a difference and its interval in one unit, with three digits of the largest number; "" if it has none."""
-    if not math.isfinite(found.difference):
+    if not math.isfinite(difference):
         return ""
-    numbers = [number for number in (found.difference, found.low, found.high) if math.isfinite(number)]
-    largest = max(map(abs, numbers))
+    numbers = [difference, low, high] if low < high else [difference]
+    largest = max(abs(number) for number in numbers if math.isfinite(number))
     if not largest:
         return "0"
     divisor, unit = scale(column, largest)
     decimals = max(0, 2 - math.floor(math.log10(largest / divisor)))
     style = f"+,.{decimals}f" if decimals < 8 else "+.2e"
-    mean, *ends = (format(number / divisor, style) for number in numbers)
-    interval = f"({', '.join(ends)})" if found.low < found.high else ""
+    mean, *ends = (format(number / divisor, style).replace("inf", "∞") for number in numbers)
+    interval = f"({', '.join(ends)})" if ends else ""
     return " ".join(filter(None, (mean, interval, unit.replace("%", "points"))))

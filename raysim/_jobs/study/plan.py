@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -22,6 +22,8 @@ from raysim._report.run_scoring import At, averaging_window_size
 if TYPE_CHECKING:
     from raysim.tuning import study_tuning_phase
 
+SEEDS = (8, 16, 40)
+"""The compared runs of a variant in each look; see ``looks.py``."""
 PlannedRun = tuple[str, str, Simulation]
 """A label, the name of the run's folder, and the experiment."""
 
@@ -50,6 +52,7 @@ class StudySettings:
     concurrent: int | None = None
     at: At | None = None
     transpose: bool = False
+    max_runs: int | None = None
     derived: tuple[Derived, ...] = ()
     predecessors: tuple[StudySettings, ...] = ()
 
@@ -111,7 +114,8 @@ class StudyPlan:
         tuning: the searches that choose the values, which own their trials; None if nothing is tuned.
         stored: the folder whose runs are reused, if there is one.
         notices: lines that tell the user how that folder has changed the plan.
-        default_seeds: the seeds of each cell, unless the settings have a number.
+        default_seeds: the seeds of each cell, unless the settings have a number; None if the looks decide.
+        looks: by the label of a variant, the last look in which it takes part; the first if it is missing.
     """
 
     settings: StudySettings
@@ -119,12 +123,34 @@ class StudyPlan:
     tuning: study_tuning_phase.StudyTuning | None = None
     stored: Path | str | None = None
     notices: tuple[str, ...] = ()
-    default_seeds: int = 1
+    default_seeds: int | None = 1
+    looks: Mapping[str, int] = field(default_factory=dict)
 
     @property
     def seeds(self) -> int:
-        """The number of compared runs in each cell."""
-        return self.settings.seeds or self.default_seeds
+        """The most compared runs in a cell."""
+        return self.settings.seeds or self.default_seeds or SEEDS[self.look - 1]
+
+    @property
+    def takes_looks(self) -> bool:
+        """True if the study goes on while its answer is open."""
+        return not (self.settings.seeds or self.default_seeds)
+
+    @property
+    def look(self) -> int:
+        """The number of the latest look."""
+        return max(self.looks.values(), default=1)
+
+    def require_tuning(self) -> study_tuning_phase.StudyTuning:
+        """Return the tuning of a plan that is known to have one."""
+        assert self.tuning is not None
+        return self.tuning
+
+    def seeds_of(self, label: str) -> int:
+        """Return the number of compared runs in a cell."""
+        origin = self.cells[label].origin
+        look = self.looks.get(origin[0] if origin else label, 1)
+        return SEEDS[look - 1] if self.takes_looks else self.seeds
 
     @property
     def at(self) -> At:
@@ -152,7 +178,11 @@ class StudyPlan:
 
     def list_runs(self, pilots_on: Placement | None = None) -> list[PlannedRun]:
         """Return the compared runs of all cells."""
-        return [run for cell in self.cells.values() for run in cell.list_runs(self.seeds, pilots_on)]
+        return [
+            run
+            for cell in self.cells.values()
+            for run in cell.list_runs(self.seeds_of(cell.label), pilots_on)
+        ]
 
     def outline(self) -> StudyOutline:
         """Return what the study's folder records of the plan."""

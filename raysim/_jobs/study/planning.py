@@ -10,7 +10,6 @@ from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from raysim._coordinator.legacy.reused_run_warnings import is_up_to_release_7
 from raysim._core.common.equality import values_equal
 from raysim._core.plugin import ConfigError
 from raysim._core.warning_categories import ResultWarning
@@ -35,7 +34,7 @@ if TYPE_CHECKING:
     from raysim.tuning import study_tuning_phase
 
 TUNED_SEEDS = 15
-"""The default of a tuned study. After all its trials, these runs cost little and decide much."""
+"""The default of a tuned study that takes one look, as after a written number of trials."""
 
 
 def draft_plan(settings: StudySettings) -> StudyPlan:
@@ -81,20 +80,25 @@ def plan_study(settings: StudySettings, stored: Path | str | None = None) -> Stu
     if stored is None:
         return _build_plan(settings, tuning, variants, earlier={})
     plan = _plan_legacy_study(settings, tuning, variants, stored)
-    if settings.seeds is None and plan.default_seeds > 1 and _is_legacy_study(stored):
+    if tuning and _has_older_trials(stored, release=9):
+        plan = replace(plan, default_seeds=TUNED_SEEDS)
+        if len(settings.layout.variants) > 1 and not _is_legacy_study(stored):
+            resume_old_studies.warn_of_corrections(stored, [resume_old_studies.GUESSED])
+    if settings.seeds is None and tuning and _is_legacy_study(stored):
         slugs = [cell.slug for cell in plan.cells.values()]
         plan = replace(plan, default_seeds=resume_old_studies.count_legacy_seeds(stored, slugs))
     elif (
         settings.seeds is None
         and tuning
+        and not plan.takes_looks
         and not _has_unbounded_search(tuning)
         and (outline := read_outline(stored))
     ):
         plan = replace(plan, default_seeds=outline.seeds or 1)  # release 0.8 gave such a study one
-    if tuning and plan.default_seeds != TUNED_SEEDS:
+    if tuning and plan.default_seeds not in (None, TUNED_SEEDS):
         notices.append(
             f"The study in {stored} keeps its {format_count(plan.seeds, 'seed')}. "
-            f"A new one has {TUNED_SEEDS}; for those, add --seeds {TUNED_SEEDS}."
+            f"For {TUNED_SEEDS}, add --seeds {TUNED_SEEDS}."
         )
     return replace(plan, stored=stored, notices=tuple(notices))
 
@@ -211,7 +215,7 @@ def _build_plan(
     }
     plan = StudyPlan(settings, _build_cells(settings, compared, known={}), tuning)
     if tuning is not None:
-        plan = replace(plan, default_seeds=TUNED_SEEDS)
+        plan = replace(plan, default_seeds=None if tuning.takes_looks else TUNED_SEEDS)
     require_run_count_limit("This study", len(plan.cells), plan.seeds)
     return plan
 
@@ -275,7 +279,7 @@ def complete_cells(plan: StudyPlan, labels: Sequence[str]) -> dict[str, StudyCel
                 compared = _derive_variant(chosen, cell.origin[1], plan.settings)
             cells[cell.label] = _complete_cell(plan, cell, compared)
     if plan.stored is not None:
-        runs = [run for cell in cells.values() for run in cell.list_runs(plan.seeds)]
+        runs = [run for cell in cells.values() for run in cell.list_runs(plan.seeds_of(cell.label))]
         run_folders.warn_of_legacy_runs(plan.stored, runs)
     return cells
 
@@ -298,10 +302,11 @@ def _with_tuned_hyperparameters(plan: StudyPlan, labels: Sequence[str]) -> dict[
 
 def _complete_cell(plan: StudyPlan, cell: StudyCell, compared: ComparedVariant) -> StudyCell:
     """Return a cell with its lengths, and with folders that hold no runs with other values."""
-    slug = cell.slug
+    slug = run_folders.folder_names_by_label(list(plan.cells))[cell.label] if plan.look > 1 else cell.slug
+    seeds = plan.seeds_of(cell.label)
     if plan.stored is not None:
-        slug = compared.locate_stored_runs(plan.stored, slug, plan.seeds, may_move=plan.tuning is not None)
-    if lengths := compared.measure_run_lengths(plan.seeds):
+        slug = compared.locate_stored_runs(plan.stored, slug, seeds, may_move=plan.tuning is not None)
+    if lengths := compared.measure_run_lengths(seeds):
         rounds = " or ".join(f"{each:,}" for each in lengths)
         line = f'"{cell.label}" has {rounds} rounds within its budget.'
         if compared.is_adjusted_to_budget:
@@ -315,8 +320,11 @@ def _complete_cell(plan: StudyPlan, cell: StudyCell, compared: ComparedVariant) 
 
 def _is_legacy_study(stored: Path | str) -> bool:
     """Return whether a release up to 0.7 made a compared run or a trial in a study's folder."""
-    if resume_old_studies.list_legacy_runs(stored):
-        return True
+    return bool(resume_old_studies.list_legacy_runs(stored)) or _has_older_trials(stored, release=7)
+
+
+def _has_older_trials(stored: Path | str, release: int) -> bool:
+    """Return whether a release up to this format made a trial in a study's folder."""
     if run_folders.TUNING not in list_folder(stored):
         return False
     from raysim.tuning import sweep_folder
@@ -326,7 +334,7 @@ def _is_legacy_study(stored: Path | str) -> bool:
         with contextlib.suppress(ConfigError), warnings.catch_warnings():
             warnings.simplefilter("ignore")  # damage is reported when the sweep is read
             sweep = sweep_folder.Folder(run_folders.run_folder_in_study(tuning, name))
-            if sweep.exists and any(is_up_to_release_7(run.format) for run in sweep.runs()):
+            if sweep.exists and any(run.format <= release for run in sweep.runs()):
                 return True
     return False
 

@@ -52,7 +52,7 @@ def _describe_task(study: StudyTables) -> Iterator[str]:
     if rounds:
         yield f"Runs have {format_range(rounds)} round{'' if max(rounds) == 1 else 's'}."
     settings = {
-        name: settings_as_text(each, study.tuning.fields(name) if study.tuning else ())
+        name: settings_as_text(each, study.trials[name].fields if study.trials else ())
         for name, each in experiments.items()
     }
     yield from describe_settings(settings, grid, told=_IN_PROSE)
@@ -96,14 +96,13 @@ def _describe_results(study: StudyTables) -> Iterator[str]:
         return
     tests = study.tests(study.main_column())
     yield from describe_test_procedure(tests)
-    if study.tuning:
+    if study.trials:
         yield "A variant never loses to its own special case."
-    if study.target and any(sample.luck for sample in tests.samples.values()):
+    if study.target and any(sample.headroom.sd for sample in tests.samples.values()):
         yield (
-            "A target is seen only at evaluations. So the root of the tuning variance is at least half the relative "
-            "step between "
-            "two, and if variants are evaluated in different rounds, at least the log ratio of the cost to the least "
-            "one possible."
+            "A target is seen only at evaluations. So the headroom's standard deviation is at least half the relative "
+            "step between two, and if variants are evaluated in different rounds, at least the log ratio of the cost "
+            "to the least one possible."
         )
     yield "Bold marks the best mean, and results that it does not beat are underlined."
     if study.grid:

@@ -1,6 +1,6 @@
 """Builds a study's report from its stored runs alone, for a folder without a current report.
 
-Such a report has means but no tests, which need the experiments and the luck of their tuning.
+Such a report has means but no tests, which need the experiments and the headroom of their tuning.
 """
 
 from __future__ import annotations
@@ -199,7 +199,7 @@ class _StoredStudy:
         target = outline.target if column == "round" else None
         tests = PairwiseTests(
             column,
-            samples=read_samples(runs, column, target, outline.last, luck={}),
+            samples=read_samples(runs, column, target, outline.last, headrooms={}),
             mode="min" if target else direction(column),
             grid=grid,
             is_comparable=lambda a, b: (

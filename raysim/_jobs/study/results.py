@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
@@ -12,10 +13,11 @@ from raysim._jobs.study import caveats as remarks
 from raysim._jobs.study.comparable_metrics import MetricComparability
 from raysim._jobs.study.condition_conflicts import first_overwrite_per_field
 from raysim._jobs.study.conditions import Grid
+from raysim._jobs.study.difference_estimates import LEVEL
 from raysim._jobs.study.plan import StudyPlan
 from raysim._jobs.study.planning import warn_of_corrected_verdict
 from raysim._jobs.study.study_figures import draw_panels
-from raysim._jobs.study.study_tables import StudyTables
+from raysim._jobs.study.study_tables import StudyTables, Trials
 from raysim._jobs.study.variants import Panel
 from raysim._report.plot_options import Options
 
@@ -33,6 +35,11 @@ class StudyResults:
         derived_runs: those of ablations and sensitivity.
         remarks: sentences on what the runs depend on.
         meanings: tells which runs can be compared by a column. It is kept since it may have to read data.
+        trials: what the tuning of each variant knew when these runs were made.
+        level: the chance of a false winner that this look may take.
+        earlier: the results of the look before.
+        renewed: the labels that have taken part in this look.
+        outlook: a sentence on the next look, if the answer is still open.
     """
 
     plan: StudyPlan
@@ -40,6 +47,11 @@ class StudyResults:
     derived_runs: dict[str, list[pd.DataFrame]] = field(default_factory=dict)
     remarks: tuple[str, ...] = ()
     meanings: MetricComparability | None = None
+    trials: Mapping[str, Trials] = field(default_factory=dict)
+    level: float = LEVEL
+    earlier: StudyResults | None = None
+    renewed: tuple[str, ...] = ()
+    outlook: str = ""
 
     def require_runs(self) -> dict[str, list[pd.DataFrame]]:
         """Return the runs of the variants, or refuse a study that has none."""
@@ -60,6 +72,7 @@ def collect_results(plan: StudyPlan, every_run: dict[str, list[pd.DataFrame]]) -
         derived_runs={label: tables for label, tables in every_run.items() if label not in runs},
         remarks=(*overwritten, *remarks.list_study_caveats(runs, variants, plan.settings.target, is_cut)),
         meanings=MetricComparability({label: plan.cells[label].compared.written for label in every_run}),
+        trials={label: plan.tuning.trials(label) for label in plan.variants() if plan.tuning},
     )
     warn_of_corrected_verdict(plan, runs, lambda is_older: build_tables(results).corrections(is_older))
     return results
@@ -89,7 +102,7 @@ def build_tables(results: StudyResults, panels: tuple[Panel, ...] | None = None)
         target=settings.target,
         budget=settings.budget,
         baseline=settings.baseline,
-        tuning=tuning.luck if tuning else None,
+        trials=results.trials,
         further=lambda: [tuning.chosen_values()] if tuning else [],
         meanings=results.meanings or MetricComparability(variants),
         tuned_by=tuning.metric if tuning else None,
@@ -100,6 +113,9 @@ def build_tables(results: StudyResults, panels: tuple[Panel, ...] | None = None)
         order=plan.variant_order(),
         best_by=plan.best_round_metric(),
         folders=folders,
+        level=results.level,
+        earlier=results.earlier and build_tables(results.earlier, panels),
+        renewed=results.renewed,
     )
 
 

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import functools
 import itertools
+import re
 import warnings
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import replace
 from pathlib import Path
 
@@ -13,8 +14,10 @@ import pandas as pd
 
 from raysim._coordinator.listeners.events import treat_batch_signals_as_ctrl_c
 from raysim._coordinator.listeners.logger_listener import Loggers, open_loggers
+from raysim._core.common.equality import values_equal
 from raysim._core.plugin import ConfigError
 from raysim._core.warning_categories import ResultWarning
+from raysim._experiment.storage.file_io import list_folder
 from raysim._jobs.event_reporting import notify, report, report_start
 from raysim._jobs.hardware_choice import JobWorkload
 from raysim._jobs.run_searches import Search, run_searches
@@ -23,9 +26,11 @@ from raysim._jobs.study import curves_and_heat_maps, keep_test_set_unused, run_f
 from raysim._jobs.study.check_requested_columns import require_measured
 from raysim._jobs.study.code_archive import UserCodeArchive
 from raysim._jobs.study.execute_compared_runs import COMPARED, StudyRuns
-from raysim._jobs.study.plan import PlannedRun, StudyCell, StudyPlan
+from raysim._jobs.study.looks import limit_first_look, take_looks
+from raysim._jobs.study.plan import SEEDS, PlannedRun, StudyCell, StudyPlan
 from raysim._jobs.study.planning import complete_cells
-from raysim._jobs.study.results import StudyResults, collect_results, draw_figure
+from raysim._jobs.study.results import StudyResults, build_tables, collect_results, draw_figure
+from raysim._jobs.study.study_report import describe_answer
 from raysim._jobs.study.unfinished_study_metadata import write_outline
 from raysim._jobs.study.variants import StaleRuns
 from raysim._report.headline_metric import misleading_metric_warning, personalised_column_if_needed
@@ -43,38 +48,68 @@ def run_plan(plan: StudyPlan, root: Path | str | None, fresh: bool = False) -> S
         treat_batch_signals_as_ctrl_c(),
         open_loggers(name, configuration, root, fresh=fresh) as loggers,
     ):
-        job = _StudyJob(plan, root, loggers)
+        results = None
         try:
-            job.run(fresh)
+            for results in _StudyJob(plan, root, loggers).run(fresh):
+                if results.outlook:
+                    notify(f"So far, {describe_answer(build_tables(results))} {results.outlook}")
         except KeyboardInterrupt as stop:
             message = f"{stop} The study was stopped.".lstrip()
             if root:
                 message += " Its finished runs are kept; run the study again to continue."
+            if results:
+                message += f" So far, {describe_answer(build_tables(results))} {results.outlook}"
             raise KeyboardInterrupt(message) from None
         except StaleRuns as error:
             raise set_variant_aside.add_redo_hint(
                 error, plan.variant_names().get(error.label), root
             ) from None
-        results = job.results()
+        assert results is not None
+        _forget_later_looks(results)
         loggers.draw(name, functools.partial(draw_figure, results))
     return results
 
 
+def _forget_later_looks(results: StudyResults) -> None:
+    """Let the tuning show what the answer rests on. Its folder may hold more, as after an interruption."""
+    if tuning := results.plan.tuning:
+        tuning.rewind(results.trials)
+
+
 def read_results(plan: StudyPlan) -> StudyResults:
-    """Read the runs that have ended in a plan's folder; see ``Study.read``."""
-    root = plan.stored
-    assert root is not None, "runs are read from a folder"
+    """Read the runs that have ended in a plan's folder, up to its last whole look; see ``Study.read``."""
+    assert plan.stored is not None, "runs are read from a folder"
     _report_notices(plan)
+    limit_first_look(plan)
     if plan.tuning is not None:
-        plan.tuning.read(run_folders.run_folder_in_study(root, run_folders.TUNING))
-    plan = replace(plan, cells={**plan.cells, **complete_cells(plan, list(plan.variants()))})
+        plan.tuning.read(run_folders.run_folder_in_study(plan.stored, run_folders.TUNING))
+    known: dict[str, list[pd.DataFrame]] = {}
+    *_, results = take_looks(plan, functools.partial(_read_look, known))
+    _forget_later_looks(results)
+    return results
+
+
+def _read_look(
+    known: dict[str, list[pd.DataFrame]], plan: StudyPlan, labels: Sequence[str]
+) -> StudyResults | None:
+    """Add the runs of some labels to those that are known. A later look counts only if it is whole."""
+    root = plan.stored
+    assert root is not None
+    if plan.look > 1:
+        is_whole = all(len(known.get(cell.label, ())) >= SEEDS[0] for cell in plan.cells.values())
+        if not (is_whole and all(map(plan.require_tuning().has_ended, labels))):
+            return None
+    cells = complete_cells(plan, labels)
+    plan = replace(plan, cells={**plan.cells, **cells})
     _warn_of_global_model(plan)
     runs: dict[str, list[pd.DataFrame]] = {}
-    planned = plan.list_runs()
+    planned = [run for cell in cells.values() for run in cell.list_runs(plan.seeds)]
     for label, name, simulation in planned:
         place = run_folders.run_folder_in_study(root, name)
         state = run_folders.state(place)
         if state not in run_folders.ENDED:
+            if plan.look > 1:
+                return None
             notify(f"{label}, seed {simulation.seed}: left out: {state}")
             continue
         table = run_folders.read_ended_run(simulation, place)
@@ -89,7 +124,8 @@ def read_results(plan: StudyPlan) -> StudyResults:
             f"{missing} of the study's {len(planned)} runs in {root} have not ended, so there is nothing to "
             "compare yet."
         )
-    return collect_results(plan, runs)
+    known.update(runs)
+    return collect_results(plan, {label: known[label] for label in plan.cells if label in known})
 
 
 def _report_notices(plan: StudyPlan) -> None:
@@ -117,9 +153,19 @@ def _warn_of_global_model(plan: StudyPlan) -> None:
 def _prepare_folder(plan: StudyPlan, root: Path | str | None, fresh: bool) -> None:
     """Refuse what would end the study after its runs, and with ``fresh`` remove earlier ones."""
     places = [place for cell in plan.cells.values() for place in cell.places(root, plan.seeds)]
+    has_work = fresh or not places or any(run_folders.state(each) not in run_folders.ENDED for each in places)
+    if (
+        root is not None and plan.takes_looks
+    ):  # later looks have more seeds, and other values in SLUG.2 and so on
+        slugs = {cell.slug for cell in plan.cells.values()}
+        names = (re.fullmatch(r"((.*?)(?:\.\d+)?)-\d+", name) for name in list_folder(root))
+        places = [
+            run_folders.run_folder_in_study(root, name[0])
+            for name in names
+            if name and slugs & set(name.groups())
+        ]
     if root is not None:
         run_folders.require_no_foreign_files(root, places)
-    has_work = fresh or not places or any(run_folders.state(each) not in run_folders.ENDED for each in places)
     _require_columns(plan, has_work)
     if fresh:
         for place in filter(run_folders.has_run, places):
@@ -156,49 +202,69 @@ class _StudyJob:
             code=UserCodeArchive(cell.compared.written for cell in plan.cells.values() if root),
         )
 
-    def run(self, fresh: bool) -> None:
-        labels = list(self._plan.variants())
-        tuning = self._plan.tuning
-        for label in labels:
-            runs = len(self._cell_and_derived_cells(label)) * self._plan.seeds
-            report(Planned(label, runs, COMPARED, method=self._plan.cells[label].variant))
-        if tuning is None:
-            self._complete_cells(labels)
-            for label in labels:
-                self._runs.read_stored(label, self._list_runs(label))
-            run_searches(map(self._build_search, labels), on_start=self._write_outline_and_announce)
+    def run(self, fresh: bool) -> Iterator[StudyResults]:
+        """Yield the results of each look."""
+        plan = self._plan
+        for label in plan.variants():
+            runs = len(plan.family(label)) * plan.seeds
+            report(Planned(label, runs, COMPARED, method=plan.cells[label].variant))
+        least, most = map(sum, zip(*limit_first_look(plan).values(), strict=True))
+        if plan.tuning is None:
+            yield from take_looks(plan, self._compare_as_written)
             return
+        if least < most:
+            cap = "" if plan.settings.max_runs else " To cap them, write study.max_runs."
+            notify(f"The study takes between {least:,} and {most:,} runs.{cap}")
         folder = self._root and run_folders.run_folder_in_study(self._root, run_folders.TUNING)
-        with tuning.hold_open(folder, fresh) as searches:
+        with plan.tuning.hold_open(folder, fresh) as list_searches:
             self._write_outline_and_announce()
-            if tuning.varies_loss:  # the metric that the compared runs share then depends on all winners
-                with keep_test_set_unused.suppress_trial_warnings():
-                    trials = [
+            yield from take_looks(plan, functools.partial(self._tune_and_compare, list_searches))
+
+    def _compare_as_written(self, _: StudyPlan, labels: Sequence[str]) -> StudyResults:
+        self._complete_cells(labels)
+        for label in labels:
+            self._runs.read_stored(label, self._list_runs(label))
+        run_searches(map(self._build_search, labels), on_start=self._write_outline_and_announce)
+        return self._results()
+
+    def _tune_and_compare(
+        self, list_searches: Callable[[], dict[str, Search]], plan: StudyPlan, labels: Sequence[str]
+    ) -> StudyResults:
+        self._plan = plan
+        self._completed = {}
+        tuning = plan.require_tuning()
+        searches = {label: each for label, each in list_searches().items() if label in labels}
+        if tuning.varies_loss:  # the metric that the compared runs share then depends on all winners
+            with keep_test_set_unused.suppress_trial_warnings():
+                run_searches(
+                    [
                         replace(self._build_search(label, each), run=each.run)
                         for label, each in searches.items()
                     ]
-                    run_searches(trials)
-                searches = {label: replace(each, width=None) for label, each in searches.items()}
-            # The folders of variants that are tuned already show whether any hardware is needed.
-            self._complete_cells(
-                label for label in labels if tuning.varies_loss or not searches[label].work.runs
-            )
-            run_searches(itertools.starmap(self._build_search, searches.items()))
+                )
+            searches = {label: replace(each, width=None) for label, each in searches.items()}
+        # The folders of variants that are tuned already show whether any hardware is needed.
+        self._complete_cells(label for label in labels if tuning.varies_loss or not searches[label].work.runs)
+        run_searches(itertools.starmap(self._build_search, searches.items()))
+        if self._root:
+            write_outline(plan.outline(), self._root)
+        return self._results()
 
     def _write_outline_and_announce(self) -> None:
         if self._root:
             write_outline(self._plan.outline(), self._root)
         report_start(self._root)
 
-    def results(self) -> StudyResults:
-        return collect_results(self._completed_plan(), self._runs.by_label())
-
-    def _completed_plan(self) -> StudyPlan:
-        return replace(self._plan, cells={**self._plan.cells, **self._completed})
+    def _results(self) -> StudyResults:
+        plan = replace(self._plan, cells={**self._plan.cells, **self._completed})
+        return collect_results(plan, self._runs.by_label())
 
     def _complete_cells(self, labels: Iterable[str]) -> None:
         due = [label for label in labels if label not in self._completed]
-        self._completed.update(complete_cells(self._plan, due))
+        for label, cell in complete_cells(self._plan, due).items():
+            self._completed[label] = cell
+            if not values_equal(cell.experiment, self._plan.cells[label].experiment):
+                self._runs.forget(label)
 
     def _cell_and_derived_cells(self, label: str) -> list[StudyCell]:
         return [self._completed.get(cell.label, cell) for cell in self._plan.family(label)]
@@ -210,6 +276,9 @@ class _StudyJob:
         places = [place for cell in family for place in cell.places(self._root, seeds)]
         ended = sum(run_folders.state(place) in run_folders.ENDED for place in places)
         left = len(family) * seeds - ended
+        if trials and trials.work.runs and self._plan.look > 1:  # other values may be chosen
+            ended = 0
+            left = len(family) * seeds
         if left:
             for logger in first.loggers:
                 logger.require()
@@ -237,7 +306,11 @@ class _StudyJob:
                 trials.run(runner)
             self._complete_cells([label])
         report(PhaseChanged(label, "comparing"))
-        runner.each(lambda run: self._runs.make(runner, label, run), self._list_runs(label))
+        runs = self._list_runs(label)
+        if self._plan.look > 1:
+            runs = [run for run in runs if not self._runs.has_run(run[0], run[2].seed)]
+            report(Planned(label, len(runs), COMPARED))
+        runner.each(lambda run: self._runs.make(runner, label, run), runs)
 
     def _list_runs(self, label: str) -> list[PlannedRun]:
         return [

@@ -40,13 +40,14 @@ from raysim._jobs.study.conditions import (
     search_spaces_by_cell,
 )
 from raysim._jobs.study.export_for_paper import tidy_curves, write_paper
+from raysim._jobs.study.looks import limit_first_look
 from raysim._jobs.study.plan import StudyPlan, StudySettings
 from raysim._jobs.study.planning import draft_plan, edit_plan, plan_study
 from raysim._jobs.study.protocol_text import describe_protocol
 from raysim._jobs.study.results import StudyResults, build_tables, draw_figure
 from raysim._jobs.study.running import read_results, run_plan
 from raysim._jobs.study.study_figures import draw_derived_variants
-from raysim._jobs.study.study_report import build_report
+from raysim._jobs.study.study_report import answer_table, build_report
 from raysim._jobs.study.study_tables import StudyTables
 from raysim._jobs.study.variants import HEAT_MAP, Panel
 from raysim._report.column_formatting import format_count, is_cost_column
@@ -72,6 +73,7 @@ _OPTIONS = (
     "sensitivity",
     "at",
     "transpose",
+    "max_runs",
 )
 """What a study takes as its block has it."""
 _SETTINGS = (
@@ -87,6 +89,7 @@ _SETTINGS = (
     "concurrent",
     "at",
     "transpose",
+    "max_runs",
 )
 """The attributes of a study that its plan is made from. The user may write to them."""
 
@@ -113,15 +116,15 @@ class Study:
     Args:
         name: name of the study and its folder.
         variants: experiments by label, each with its first seed.
-        seeds: runs of each variant, with seeds that count up from the experiment's. None for 15 if the study is
-            tuned, and else for 1.
+        seeds: runs of each variant, with seeds that count up from the experiment's. None for 8 to 40 with
+            ``tune=True``, as the answer needs; for 15 after a written number of trials; and else for 1.
         panels: panels of the figure.
         columns: table columns in addition to loss, accuracy, uplink and time.
         grid: the variants and conditions that make up the labels, if these are cells already; see ``conditions``.
         target: a metric and its value; the table then counts costs up to that target. None for whole runs.
         baseline: the variant from which the others' differences are taken; None for the first.
-        tune: True to tune every variant first until little is left to gain, on validation examples and other seeds;
-            or the fields of the block ``sweep`` for that, such as
+        tune: True to tune every variant first, on validation examples and other seeds, and to go on while the answer
+            is open; or the fields of the block ``sweep`` for that, such as
             ``{"trials": 32, "variants": {LABEL: {"over": {"rule.mu": [0, 1]}}}}``.
         budget: a cost and its limit, such as ``{"bits_up": 1e9}``, at which every run ends. Planned noise and
             schedules end with it. None for whole runs.
@@ -134,6 +137,8 @@ class Study:
         at: a run's result: "last", the mean of its last evaluations such as ``{"last": 5}``, or "best" by validation.
             None for that of ``tune``, or "last".
         transpose: swap the rows and columns of the tables of results.
+        max_runs: the most runs of the whole study, with its tuning. A look that might exceed them does not begin, and
+            the searches of the first look pause at their share. A higher number goes on from there.
 
     Attributes:
         runs: after ``run`` or ``read``, the metrics by label, with a table for each seed.
@@ -162,9 +167,11 @@ class Study:
         sensitivity: Mapping[str, Any] | None = None,
         at: At | None = None,
         transpose: bool = False,
+        max_runs: int | None = None,
     ) -> None:
         written.require_experiments(variants, seeds)
         validate_field_value(written.StudyConfig, "concurrent", concurrent, "Study.concurrent")
+        validate_field_value(written.StudyConfig, "max_runs", max_runs, "Study.max_runs")
         if cost := next(filter(is_cost_column, target or ()), None):
             raise ConfigError(
                 f"study.target is {cost}, a cost, which every run is below before it starts. To compare at equal "
@@ -206,6 +213,7 @@ class Study:
         self.sensitivity = sensitivity
         self.at = at
         self.transpose = transpose
+        self.max_runs = max_runs
         self.runs: dict[str, list[pd.DataFrame]] = {}
         settings = StudySettings(
             **{name: getattr(self, name) for name in _SETTINGS}, seeds=seeds, derived=tuple(derived)
@@ -240,7 +248,7 @@ class Study:
 
     @property
     def seeds(self) -> int:
-        """The number of compared runs of each variant. A number that is assigned to it stays exact."""
+        """The most compared runs of a variant, in the looks so far. A number that is assigned to it stays exact."""
         return self._results.plan.seeds
 
     @seeds.setter
@@ -421,12 +429,16 @@ class Study:
         warn_of_overwrites(plan.settings.overwrites)
         return plan.list_runs(pilots_on)
 
+    def limit_runs(self) -> dict[str, tuple[int, int]]:
+        """Return the least and the most runs of each label, for ``raysim plan``."""
+        return limit_first_look(self._results.plan)
+
     def count_runs(self, label: str) -> int:
         """Return the compared runs of a label, with those of its ablations and sensitivity."""
         plan = self._results.plan
         if label not in plan.cells:  # the user has added it since
             return self.seeds
-        return len(plan.family(label)) * self.seeds
+        return len(plan.family(label)) * plan.seeds_of(label)
 
     @property
     def headline(self) -> str:
@@ -443,8 +455,9 @@ class Study:
         """Return final values as mean and sample standard deviation over seeds.
 
         With stop rules, a target or ``at: best``, ``round`` is a column; so are the metric that the study tunes by, and
-        the ε of private runs. In all formats but LaTeX, more tables follow: the time to the target at each of
-        ``Devices.bandwidths``, and with several seeds the ``differences``.
+        the ε of private runs. As text it is the answer: one table and the verdict, to which ``report`` adds the rest.
+        In Markdown and HTML, more tables follow: the time to the target at each of ``Devices.bandwidths``, and with
+        several seeds the ``differences``.
 
         Args:
             format: "text", "markdown", "latex" (with booktabs) or "html", with units and spread; with conditions, a
@@ -459,6 +472,8 @@ class Study:
             return render_tables(
                 [*self._build_tables().final_values(), *self._build_tables().derived_tables()], format
             )
+        if format == "text":
+            return render_tables([answer_table(self._results_with_user_edits())], format)
         if format is not None:
             return render_tables(self._build_tables().all_tables(), format)
         numbers = self._build_tables().numbers()
@@ -477,7 +492,8 @@ class Study:
     def differences(self, format: Format | None = None) -> pd.DataFrame | str:
         """Return each variant's difference to the baseline: the mean over common seeds, with Student's 95 % interval.
 
-        With conditions, the baseline is that under the same condition. The intervals cover the seeds alone.
+        With conditions, the baseline is that under the same condition. ``low`` and ``high`` cover the seeds
+        alone. The text shows the interval for the gap between the two optima, which decides the answer.
 
         Args:
             format: as for ``table``.
@@ -487,10 +503,11 @@ class Study:
             ``difference``, ``low``, ``high`` and ``seeds``. These numbers are NaN if one of the runs diverged or missed
             the target, or if the two variants mean different things by the metric, as with different losses.
 
-            The ``answer`` is "better", "worse", "equal" (within 10 %) or "undecided"; "lower" or "higher" for a metric
+            The ``answer`` is "better", "worse", "equal" (within 2 %) or "undecided"; "lower" or "higher" for a metric
             without a direction. ``clear`` says that one of the two beats the other, and ``overall`` is the answer
-            across all conditions. The test is on logarithms, and allows for the pair's tuning variance (its root is
-            ``luck``); its ``p_value`` is not yet corrected for all pairs. ``seeds_to_decide`` is about the number that
+            across all conditions. The test is on logarithms, and gives the variant that is behind its headroom, which
+            is ``luck``. ``gap_low`` and ``gap_high`` bound the gap between the optima, corrected for all pairs and
+            looks, which ``p_value`` is not. ``seeds_to_decide`` is about the number that
             an answer needs, and infinite beyond 200.
         """
         if format is None:

@@ -11,6 +11,7 @@ from raysim._jobs.study.study_tables import StudyTables
 from raysim._jobs.study.variants import Panel
 from raysim._jobs.study.verdict import format_cell_labels, summarise_verdict
 from raysim._report.chart_data import ChartGroup
+from raysim._report.formatted_table import WrittenTable
 from raysim._report.job_report_data import JobReport
 from raysim._report.run_tables import has_diverged, require_column
 from raysim._report.time_against_bandwidth import BANDWIDTH
@@ -21,40 +22,72 @@ MAX_COLUMNS = 8
 
 def build_report(results: StudyResults, panels: tuple[Panel, ...] | None = None) -> JobReport:
     """Return the report of a study that has runs; ``panels`` replace the study's."""
-    study = replace(build_tables(results, panels), further=list, remarks=())
+    study = _tables_of_report(results, panels)
     layout = study.layout
-    if layout.axes and len(layout.conditions) > max(MAX_COLUMNS, len(layout.variants)):
-        study = replace(study, transpose=True)
-    main, *tables = study.final_values(main_first=True)
+    _, *tables = study.final_values(main_first=True)
     tables += study.times_to_target()
-    details = study.derived_tables()
     if study.seeds > 1 and len(layout.variants) > 1:
-        details.insert(0, study.differences())
-    cautions = list(_describe_lost_runs(results, study))
+        tables.append(study.differences())
     figures = list(_chart_study(study))
     if tuning := results.plan.tuning:
         tables.append(tuning.report.tuned_values_table())
-        cautions += tuning.report.cautions()
         figures += tuning.sweep.chart_searches()
-    column = study.verdict_column()
     return JobReport(
         kind="study",
         name=study.name,
-        verdict=summarise_verdict(study.tests(column)),
-        table=main,
-        cautions=(*cautions, *results.remarks, *study.describe_other_winners()),
-        tables=tuple(tables),
-        details=tuple(details),
+        verdict=describe_answer(study),
+        table=_main_table(results, study),
+        cautions=tuple(_list_cautions(results, study)),
+        details=(*tables, *study.derived_tables()),
         figures=tuple(figures),
     )
 
 
+def describe_answer(study: StudyTables) -> str:
+    """Return the verdict, in one sentence."""
+    return summarise_verdict(study.tests(study.verdict_column()))
+
+
+def answer_table(results: StudyResults) -> WrittenTable:
+    """Return the main table of the report, with its cautions and the verdict as notes."""
+    study = _tables_of_report(results, None)
+    table = _main_table(results, study)
+    return replace(table, notes=(*table.notes, *_list_cautions(results, study), describe_answer(study)))
+
+
+def _tables_of_report(results: StudyResults, panels: tuple[Panel, ...] | None) -> StudyTables:
+    study = replace(build_tables(results, panels), further=list, remarks=())
+    layout = study.layout
+    is_wide = layout.axes and len(layout.conditions) > max(MAX_COLUMNS, len(layout.variants))
+    return replace(study, transpose=True) if is_wide else study
+
+
+def _main_table(results: StudyResults, study: StudyTables) -> WrittenTable:
+    """Return the final values. If each row is a tuned variant, its chosen values take the place of the wall time."""
+    table = study.final_values(main_first=True)[0]
+    tuning = results.plan.tuning
+    if tuning is None or study.grid or study.transpose:
+        return table
+    kept = len(table.columns) - (study.shown_columns()[-1] == "seconds" and "seconds" not in study.columns)
+    rows = tuple((*row[:kept], tuning.sweep.values_text(row[0]) or "–") for row in table.rows)
+    runs = tuple(cell for cell in table.runs if cell[1] < kept)
+    return replace(table, columns=(*table.columns[:kept], "chosen values"), rows=rows, runs=runs)
+
+
+def _list_cautions(results: StudyResults, study: StudyTables) -> Iterator[str]:
+    yield from filter(None, [results.outlook])
+    yield from _describe_lost_runs(results, study)
+    yield from results.plan.tuning.report.cautions() if results.plan.tuning else ()
+    yield from results.remarks
+    yield from study.describe_other_winners()
+
+
 def _describe_lost_runs(results: StudyResults, study: StudyTables) -> Iterator[str]:
     runs = study.every_run
-    cells = results.plan.cells
-    if lacking := [name for name in cells if len(runs.get(name, ())) < study.seeds]:
+    seeds = {name: results.plan.seeds_of(name) for name in results.plan.cells}
+    if lacking := [name for name, count in seeds.items() if len(runs.get(name, ())) < count]:
         yield (
-            f"Incomplete: {sum(map(len, runs.values())):,} of {len(cells) * study.seeds:,} runs have ended. "
+            f"Incomplete: {sum(map(len, runs.values())):,} of {sum(seeds.values()):,} runs have ended. "
             f"Seeds are missing for {format_cell_labels(lacking, study.layout)}."
         )
     if diverged := [name for name, tables in study.curves.items() if any(map(has_diverged, tables))]:

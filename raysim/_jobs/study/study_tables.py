@@ -5,7 +5,7 @@ from __future__ import annotations
 import functools
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
-from typing import Protocol
+from typing import Any, Protocol
 
 import pandas as pd
 
@@ -15,6 +15,7 @@ from raysim._jobs.study import budgets, keep_test_set_unused
 from raysim._jobs.study.ablations import Derived
 from raysim._jobs.study.comparable_metrics import MetricComparability
 from raysim._jobs.study.conditions import Grid
+from raysim._jobs.study.difference_estimates import LEVEL, Headroom
 from raysim._jobs.study.outcomes_for_tests import read_samples
 from raysim._jobs.study.paired_differences import difference_table, differences_dataframe
 from raysim._jobs.study.pairwise_tests import OVERALL, PairwiseTests
@@ -43,23 +44,24 @@ from raysim._report.run_tables import (
 from raysim._report.time_against_bandwidth import time_to_target_tables
 
 
-class TuningSummary(Protocol):
-    """What a study's tests and its protocol need to know of its tuning."""
+class Trials(Protocol):
+    """What a study needs to know of one variant's tuning; see ``VariantTrials``."""
 
-    def luck_by_label(self, column: str) -> dict[str, float]:
-        """Return by label the relative standard deviation that the luck of tuning gives a column."""
+    runs: list[Any]
+    winner: list[Any]
+    is_listed: bool
+
+    @property
+    def fields(self) -> list[str]:
+        """The paths that were tuned."""
         ...
 
-    def includes(self, general: str, special: str) -> bool:
-        """Return whether one label is the other's special case."""
+    def headroom(self, column: str, mode: Mode | None) -> Headroom:
+        """Return what tuning could still gain in a column."""
         ...
 
-    def shortage(self, label: str) -> tuple[int, int] | None:
-        """Return the trials of a search that has not converged, and about how many it needs; else None."""
-        ...
-
-    def fields(self, label: str) -> list[str]:
-        """Return the paths that were tuned."""
+    def includes(self, other: Any) -> bool:
+        """Return whether another variant is this one's special case."""
         ...
 
 
@@ -71,7 +73,7 @@ class StudyTables:
         variants: the experiments as they are written, within the budget.
         layout: the variants and conditions that are shown.
         every_run: the metrics by label, also those of ablations and sensitivity.
-        tuning: what the tests must know of the tuning; None if there was none.
+        trials: those of each label, if the study is tuned.
         further: returns tables that follow the final values, such as the chosen values.
         meanings: tells which variants can be compared by a column.
         tuned_by: the column that the user has named to tune by, and its direction.
@@ -81,6 +83,7 @@ class StudyTables:
         order: all variants; a variant's place decides its colour.
         best_by: the column and direction by which each run's best round is chosen, if tuning has not chosen one.
         folders: the names of the runs' folders, by label.
+        level, earlier, renewed: see ``StudyResults``.
     """
 
     name: str
@@ -93,7 +96,7 @@ class StudyTables:
     target: dict[str, float] | None
     budget: dict[str, float] | None
     baseline: str
-    tuning: TuningSummary | None
+    trials: Mapping[str, Trials]
     further: Callable[[], list[WrittenTable]]
     meanings: MetricComparability
     tuned_by: tuple[str, Mode] | None
@@ -104,6 +107,9 @@ class StudyTables:
     order: Sequence[str]
     best_by: tuple[str, Mode] | None
     folders: Mapping[str, tuple[str, ...]]
+    level: float
+    earlier: StudyTables | None
+    renewed: tuple[str, ...]
 
     @property
     def grid(self) -> Grid | None:
@@ -137,14 +143,18 @@ class StudyTables:
         return self._tables_for_derived("sensitivity", [each for each in self.derived if each.field])
 
     def _tables_for_derived(self, title: str, derived: list[Derived]) -> StudyTables | None:
-        """Return the tables of ablations or sensitivity. These are not tuned, so they share their luck."""
+        """Return the tables of ablations or sensitivity. These are not tuned, so they have no headroom."""
         if not derived:
             return None
         layout = replace(self.layout, variants=(derived[0].of, *(each.name for each in derived)))
         tables = replace(
             self, name=f"{self.name}, {title}", layout=layout, baseline=derived[0].of, derived=derived
         )
-        return replace(tables, tuning=None, further=list, remarks=()) if tables.curves else None
+        return (
+            replace(tables, trials={}, level=LEVEL, earlier=None, further=list, remarks=())
+            if tables.curves
+            else None
+        )
 
     @property
     def last(self) -> int:
@@ -175,20 +185,32 @@ class StudyTables:
     def tests(self, column: str) -> PairwiseTests:
         """Return the tests of all pairs of variants in a column."""
         if column not in self._pairwise_test_cache:
-            luck = self.tuning.luck_by_label(column) if self.tuning else {}
+            mode = None if self._is_run_length_column(column) else self._metric_direction(column)
+            headrooms = {name: each.headroom(column, mode) for name, each in self.trials.items()}
+            ends_by_chance = self.best_by is not None or any(
+                not rule.budget or rule.budget[0] == "seconds"
+                for each in self.variants.values()
+                for rule in each.stop
+            )
             self._pairwise_test_cache[column] = PairwiseTests(
                 column,
-                samples=read_samples(self.runs, column, self.target, self.last, luck),
-                mode=None if self._is_run_length_column(column) else self._metric_direction(column),
+                samples=read_samples(self.runs, column, self.target, self.last, headrooms, ends_by_chance),
+                mode=mode,
                 grid=self.layout,
                 is_comparable=lambda *pair: not self.meanings.differing_fields(column, pair),
                 # A special case may well cost less for the same results.
-                includes=lambda *pair: bool(
-                    self.tuning and self._follows_training(column) and self.tuning.includes(*pair)
-                ),
-                shortage=lambda label: self.tuning.shortage(label) if self.tuning else None,
+                includes=lambda *pair: self._follows_training(column) and self._includes(*pair),
+                listed=[name for name, each in self.trials.items() if each.is_listed],
+                level=self.level,
+                earlier=self.earlier and self.earlier.tests(column),
+                renewed=self.renewed,
             )
         return self._pairwise_test_cache[column]
+
+    def _includes(self, general: str, special: str) -> bool:
+        return {general, special} <= self.trials.keys() and self.trials[general].includes(
+            self.trials[special]
+        )
 
     def _is_run_length_column(self, column: str) -> bool:
         """Return whether a column only says where the runs ended, so that less of it is no better."""
@@ -407,7 +429,7 @@ class StudyTables:
         reasons += ["the target counts under conditions too"] if self.grid and self.target else []
         found = self.difference_numbers()
         if (((found["low"] > 0) | (found["high"] < 0)) & ~found["clear"].astype(bool)).any():
-            reasons.append("it allows for the number of comparisons, and for the tuning variance")
+            reasons.append("it allows for the number of comparisons, and for what tuning could still gain")
         return reasons + ([f"values are means of the last {self.last} evaluations"] if self.last > 1 else [])
 
     def all_tables(self) -> list[WrittenTable]:
@@ -466,7 +488,8 @@ class StudyTables:
             texts = {row[0]: row[j] for row in summary.rows}
             columns.append(CellsWithUnits(**vars(self.cells(name)), values_with_units=texts))
         [table] = tabulate(self.name, columns, self.transpose)
-        return replace(table, title=summary.title, columns=("variant", *table.columns[1:]))
+        title = summary.title.replace(f"of {self.seeds} seeds", f"of {columns[0].seed_counts} seeds")
+        return replace(table, title=title, columns=("variant", *table.columns[1:]))
 
     def _is_ranked(self, column: str) -> bool:
         return len(self.runs) > 1 and (column in self.ranked_metrics() or column in self._cost_columns())

@@ -78,9 +78,15 @@ class ColumnCells:
         return max(map(len, self.runs.values()))
 
     @property
+    def seed_counts(self) -> str:
+        """The runs in a cell, such as "8", or "8 to 40" if some variants have taken more looks."""
+        least = min(map(len, self.runs.values())) if self.tests.earlier else self.seeds
+        return " to ".join(map(str, sorted({least, self.seeds})))
+
+    @property
     def spread(self) -> str:
         """What the numbers in a cell are."""
-        text = f"mean ± standard deviation of {self.seeds} seeds" if self.seeds > 1 else "one seed"
+        text = f"mean ± standard deviation of {self.seed_counts} seeds" if self.seeds > 1 else "one seed"
         return (
             f"{text}; spent until {in_words(self.target)}, with the speed-up over {self.baseline}"
             if self.target

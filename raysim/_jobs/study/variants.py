@@ -96,8 +96,8 @@ class StudyConfig(Plugin):
         conditions: changes of the same form, or named axes of them, such as ``{cohort size: {few: {cohort: 5}, many:
             {cohort: 20}}}``. Every variant runs under every condition, or combination of axes. What a condition sets
             is not tuned. It must not make variants equal: add to their lists with ``uplink: [NEW, ...]``.
-        seeds: runs of each variant, with seeds that count up from the experiment's. None for 15 if the study is
-            tuned, and else for 1.
+        seeds: runs of each variant, with seeds that count up from the experiment's. None for 8 to 40 with
+            ``tune: true``, as the answer needs; for 15 after a written number of trials; and else for 1.
         plot: the figure's ``Panel``, such as ``{metric: accuracy, against: [round, bits_up]}``, or a list of them.
         columns: more columns of the metrics for the table, such as those of probes.
         target: a metric and its value, such as ``{accuracy: 0.9}``; the table then counts costs until a run first
@@ -113,6 +113,8 @@ class StudyConfig(Plugin):
         at: a run's result: "last", the mean of its last evaluations such as ``{last: 5}``, or "best" by validation.
             None for that of ``tune``, or "last".
         transpose: swap the rows and columns of the tables of results.
+        max_runs: the most runs of the whole study, with its tuning. A look that might exceed them does not begin, and
+            the searches of the first look pause at their share. A higher number goes on from there.
     """
 
     variants: dict[str, Any]
@@ -129,6 +131,7 @@ class StudyConfig(Plugin):
     sensitivity: dict[str, Any] | None = None
     at: str | dict[str, Any] | None = None
     transpose: bool = False
+    max_runs: Count | None = None
 
     def check(self) -> None:
         """Refuse a study without variants, and variants or conditions that are not mappings."""

@@ -4,22 +4,17 @@ from __future__ import annotations
 
 import math
 from collections import Counter
-from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
-from statistics import fmean
+from collections.abc import Collection, Iterable, Iterator, Sequence
 
 from raysim._jobs.study.conditions import Grid
-from raysim._jobs.study.difference_estimates import FAILURE, LEVEL, LUCK_CORRELATION, TOLERANCE
+from raysim._jobs.study.difference_estimates import CORRELATION, FAILURE, NO_HEADROOM, TOLERANCE
 from raysim._jobs.study.pairwise_tests import OVERALL, PairwiseTests
-from raysim._report.column_formatting import is_cost_column, label, unit
+from raysim._report.column_formatting import label, unit
 
 WITHIN = f"within {100 * TOLERANCE:g} %"
 MAX_NAMES = 5  # in a short sentence
-MAX_REASONS = 2
+MAX_OPEN = 2  # pairs whose intervals it gives
 ONE_SEED = "One seed cannot tell a difference from chance."
-SECOND_LOOK = (
-    f"If you add seeds and look again, the chance of a false winner rises from {100 * LEVEL:g} % to at most "
-    f"{200 * LEVEL:g} %."
-)
 
 
 def quote_names(variants: Iterable[str]) -> str:
@@ -42,7 +37,7 @@ def format_cell_labels(labels: Collection[str], grid: Grid) -> str:
 
 
 def summarise_verdict(tests: PairwiseTests) -> str:
-    """Return the verdict on a column across all conditions, with its size and its reason."""
+    """Return the verdict on a column across all conditions, as one sentence."""
     grid = tests.grid
     if len(grid.variants) < 2:
         return f"Only {quote_names(grid.variants)} has run, so there is nothing to compare."
@@ -52,7 +47,7 @@ def summarise_verdict(tests: PairwiseTests) -> str:
     best = tests.best(condition)
     if not best or not any(map(tests.best, grid.conditions)):
         return describe_best_means(tests)
-    return " ".join(_describe_winner(tests, best, condition, quote_first_names))
+    return _describe_winner(tests, best[0], condition)
 
 
 def describe_best_means(tests: PairwiseTests) -> str:
@@ -72,119 +67,84 @@ def describe_best_means(tests: PairwiseTests) -> str:
 
 
 def describe_verdicts(asked: Iterable[tuple[PairwiseTests, str | None]]) -> list[str]:
-    """Return a line for each column and condition that has a best variant, and what a second look would cost."""
-    lines = []
-    advises_seeds = False
-    for tests, condition in asked:
-        if best := tests.best(condition):
-            undecided = _rivals_by_test_outcome(tests, best, condition)["undecided"]
-            advises_seeds |= any(
-                math.isfinite(tests.seeds_to_decide(v, best[0], condition)) for v in undecided
-            )
-            lines.append(" ".join(_describe_winner(tests, best, condition, quote_names)))
-    return [*lines, SECOND_LOOK] if advises_seeds else lines
+    """Return a sentence for each column and condition that has a best variant."""
+    return [_describe_winner(tests, best[0], each) for tests, each in asked if (best := tests.best(each))]
 
 
-def _rivals_by_test_outcome(
-    tests: PairwiseTests, best: Sequence[str], condition: str | None
-) -> dict[str, list[str]]:
-    others: dict[str, list[str]] = {"better": [], "equal": [], "undecided": [], "worse": []}
-    for variant in tests.grid.variants:
-        if variant not in best and tests.estimate(variant, best[0], condition):
-            others[tests.answer(variant, best[0], condition)].append(variant)
-    return others
-
-
-def _describe_winner(
-    tests: PairwiseTests, best: Sequence[str], condition: str | None, quote: Callable[[Sequence[str]], str]
-) -> Iterator[str]:
-    """Yield the winner, the size of its lead, and what is and is not decided."""
-    where = {None: " across all conditions", "": ""}.get(condition, f' under "{condition}"')
-    yield f"Best by {label(tests.column)}{where}: {quote(best)}."
-    subject = "It" if len(best) == 1 else f'"{best[0]}"'
-    others = _rivals_by_test_outcome(tests, best, condition)
-    if len(best) > 1:
-        yield "They have the same mean."
-    yield from _describe_lead(
-        tests, best[0], [each for group in others.values() for each in group], condition
-    )
-    if others["better"]:
-        yield f"{subject} has the best mean, but on a typical seed it loses to {quote(others['better'])}."
-    if others["worse"]:
-        yield f"{subject} beats {quote(others['worse'])}."
-    if others["equal"]:
-        yield f"{subject} equals {quote(others['equal'])} {WITHIN}."
-    by_reason: dict[str, list[str]] = {}
-    for variant in others["undecided"]:
-        by_reason.setdefault(_explain_undecided_pair(tests, variant, best[0], condition), []).append(variant)
-    for reason, variants in list(by_reason.items())[:MAX_REASONS]:
-        yield f"Undecided against {quote(variants)}: {reason}."
-    if more := [variant for variants in list(by_reason.values())[MAX_REASONS:] for variant in variants]:
-        yield f"Also undecided against {quote(more)}."
-    failed = [v for name, c, v in tests.grid.cells() if condition in (c, None) and _has_failed(tests, name)]
-    if failed:
-        yield f"Some runs of {quote(list(dict.fromkeys(failed)))} have no value, and count as poor results."
-
-
-def _has_failed(tests: PairwiseTests, name: str) -> bool:
-    return name in tests.samples and bool(tests.samples[name].failed)
-
-
-def _describe_lead(
-    tests: PairwiseTests, best: str, others: Sequence[str], condition: str | None
-) -> Iterator[str]:
-    """Yield how far the winner's mean is ahead of the next one, on average over the conditions that count."""
-    conditions = tests.grid.conditions if condition is None else [condition]
-
-    def mean_of(variant: str) -> float:
-        return fmean(tests.samples[tests.grid.label(variant, c)].mean for c in conditions)
-
-    rivals = [variant for variant in others if math.isfinite(mean_of(variant) - mean_of(best))]
-    if not rivals:
-        return
-    sign = 1 if tests.mode == "max" else -1
-    rival = max(rivals, key=lambda variant: sign * mean_of(variant))
-    top = mean_of(best)
-    second = mean_of(rival)
-    gap = sign * (top - second)
-    if gap <= 0:
-        return
-    if unit(tests.column) == "fraction":
-        size = f"{_format_two_digits(100 * gap)} points"
-    elif min(top, second) > 0:
-        size = f"{_format_two_digits(100 * gap / second)} %"
+def _describe_winner(tests: PairwiseTests, best: str, condition: str | None) -> str:
+    """Return a sentence with the winner's least certain lead, those that it equals, and the pairs that are open."""
+    estimates = {
+        v: found for v in tests.grid.variants if v != best and (found := tests.estimate(v, best, condition))
+    }
+    rivals: dict[str, list[str]] = {"better": [], "equal": [], "undecided": [], "worse": []}
+    for variant in sorted(estimates, key=lambda variant: estimates[variant].behind):
+        rivals[tests.answer(variant, best, condition)].append(variant)
+    clauses = []
+    if beaten := rivals["worse"]:
+        clauses.append(_describe_lead(tests, best, beaten[0], condition))
+        if beaten[1:]:
+            clauses[-1] += f", and also beats {quote_first_names(beaten[1:])}"
     else:
-        size = _format_two_digits(gap)
-    side = "higher" if sign > 0 else "lower"
-    tuned = " with the settings found" if any(sample.luck for sample in tests.samples.values()) else ""
-    yield f'Its mean is {size} {side} than that of "{rival}"{tuned}.'
-
-
-def _format_two_digits(number: float) -> str:
-    return f"{number:,.0f}" if number >= 10 else f"{number:.2g}"
-
-
-def _explain_undecided_pair(tests: PairwiseTests, variant: str, best: str, condition: str | None) -> str:
-    """Return why a pair is undecided, as a clause."""
-    seeds = tests.seeds_to_decide(variant, best, condition)
-    if math.isfinite(seeds):
-        return f"about {seeds} seeds would decide"
-    if tests.is_behind_special_case(variant, best, condition):
-        return f'other settings would make it the same method as "{best}", so the gap is one of tuning'
-    conditions = tests.grid.conditions if condition is None else [condition]
-    labels = [tests.grid.label(each, c) for each in (variant, best) for c in conditions]
-    if short := next(filter(None, map(tests.shortage, labels)), None):
-        trials, needed = short
-        return f"{trials} trials are too few to rule out better settings, and `tune: true` would take about {needed}"
-    lucks = [tests.samples[name].luck for name in labels]
-    if math.inf in lucks:
-        return "too few trials learned anything to rule out better settings"
-    if any(lucks):
-        evaluations = " or with more frequent evaluations" * is_cost_column(tests.column)
-        return (
-            f"a gap of this size could close in a second search{evaluations}, so more seeds will hardly help"
+        clauses.append(f"has the best mean by {label(tests.column)}")
+    if rivals["better"]:
+        clauses.append(f"on a typical seed it loses to {quote_first_names(rivals['better'])}")
+    if rivals["equal"]:
+        start = tests.typical(best, condition)
+        margin = max(estimates[variant].tolerance for variant in rivals["equal"])
+        size, unit_text = _format_change(tests, start, tests.scale.change_at(start, margin))
+        clauses.append(f"it equals {quote_first_names(rivals['equal'])} within {size} {unit_text}")
+    for variant in rivals["undecided"][:MAX_OPEN]:
+        clauses.append(
+            f'against "{variant}" it is undecided, {_describe_open_pair(tests, best, variant, condition)}'
         )
-    return "the seeds differ too much for a gap of this size"
+    if more := rivals["undecided"][MAX_OPEN:]:
+        clauses.append(f"so it is against {quote_first_names(more)}")
+    where = {None: "Across all conditions, ", "": ""}.get(condition, f'Under "{condition}", ')
+    return f'{where}"{best}" {"; ".join(clauses)}.'
+
+
+def _describe_lead(tests: PairwiseTests, best: str, rival: str, condition: str | None) -> str:
+    """Return how far the winner is ahead of a variant that it beats, as a predicate."""
+    estimate = tests.estimate(rival, best, condition)
+    gap = tests.gap(best, rival, condition)
+    name = label(tests.column)
+    if estimate is None or math.isnan(gap[0]):
+        return f'beats "{rival}" by {name}, if runs without a value count as poor results'
+    start = tests.typical(rival, condition)
+    (least, unit_text), (most, _) = (_format_change(tests, start, end) for end in sorted(gap, key=abs))
+    size = (
+        least
+        if least == most
+        else f"at least {least}"
+        if estimate.other.mean == math.inf
+        else f"{least} to {most}"
+    )
+    is_listed = all(name in tests.listed for name, _, variant in tests.grid.cells() if variant == rival)
+    settings = "any of its listed settings" if is_listed else "any setting near those tried"
+    reach = f" can reach with {settings}" if estimate.own.mean else ""
+    return (
+        f'has {size} {unit_text} {"higher" if tests.mode == "max" else "lower"} {name} than "{rival}"{reach}'
+    )
+
+
+def _describe_open_pair(tests: PairwiseTests, best: str, rival: str, condition: str | None) -> str:
+    estimate = tests.estimate(rival, best, condition)
+    if estimate and math.inf in (estimate.own.mean, estimate.other.mean):
+        unknown = rival if estimate.own.mean == math.inf else best
+        return f'since the trials of "{unknown}" are too few to rule out better settings'
+    gap = tests.gap(best, rival, condition)
+    if math.isnan(gap[0]):
+        return "since some runs have no value"
+    start = tests.typical(rival, condition)
+    lower, higher = (" ".join(_format_change(tests, start, end)) for end in gap)
+    return f"between {lower} lower and {higher} higher"
+
+
+def _format_change(tests: PairwiseTests, start: float, change: float) -> tuple[str, str]:
+    """Return the size of a change from some result, and its unit."""
+    is_fraction = unit(tests.column) == "fraction"
+    size = 100 * abs(change if is_fraction else change / (start or math.nan))
+    return f"{size:,.0f}" if size >= 3 else f"{size:.2g}", "points" if is_fraction else "%"
 
 
 def describe_test_procedure(tests: PairwiseTests) -> Iterator[str]:
@@ -209,19 +169,30 @@ def describe_test_procedure(tests: PairwiseTests) -> Iterator[str]:
         )
     if any(sample.step for sample in samples):
         yield "The variance of a count is at least that of its rounding, (step / result)² / 12."
-    has_luck = any(sample.luck for sample in samples)
-    if has_luck:
+    has_headroom = any(sample.headroom != NO_HEADROOM for sample in samples)
+    if has_headroom:
         yield (
-            "The tuning variance of each variant is added to the squared standard error, with Satterthwaite's degrees "
-            f"of freedom, unless all their results agree and neither variance reaches {TOLERANCE**2:g}."
+            "The mean headroom of the variant that is behind is taken from the lead, and its variance is added to the "
+            "squared standard error, with Satterthwaite's degrees of freedom, unless two variants agree in all trials "
+            "and results."
         )
     if len(tests.grid.conditions) > 1:
-        correlation = f", between which tuning errors have a correlation of {LUCK_CORRELATION:g}" * has_luck
+        correlation = f", between which headrooms have a correlation of {CORRELATION:g}" * has_headroom
         yield f"The overall verdict tests each seed's mean over the conditions{correlation}."
-    yield (
-        f"A variant is better if its test passes Holm's correction over all pairs of the table, at the "
-        f"{100 * LEVEL:g} % level. Otherwise two variants are equal if the {100 - 200 * LEVEL:g} % interval of their "
-        f"ratio lies {WITHIN}, and else undecided."
-    )
+    yield from _describe_levels(tests)
     if what != "results" and max(values, default=0) > 0.5:
         yield "For errors above a half, that tolerance shrinks by the factor (1 - error) / error."
+
+
+def _describe_levels(tests: PairwiseTests) -> Iterator[str]:
+    looks = [tests]
+    while earlier := looks[0].earlier:
+        looks.insert(0, earlier)
+    if tests.earlier:
+        yield f"The study took {len(looks)} looks; variants in open pairs were tuned further and got more seeds."
+    levels = ", then ".join(f"{100 * each.level:g} %" for each in looks)
+    yield (
+        f"A variant is better if its test passes Holm's correction over all pairs of the table, at the level {levels}. "
+        f"Otherwise two variants are equal if the interval of their ratio at the corrected level lies {WITHIN}, and "
+        "else undecided."
+    )

@@ -95,10 +95,10 @@ PLUMBING = {
     "Shards": "of",
     "Simulation": "check cohort_size given_model",
     "JobReport": "from_json html to_json",
-    "Study": "anchored count_runs printed",
+    "Study": "anchored count_runs limit_runs printed",
     "Sweep": "definition describe_switched_off hold_open outline printed read_runs search",
     "VariantSweep": "bare_winners_table cautions chart_searches describe_switched_off printed values_text "
-    "winner_runs winners_table",
+    "hold_open_for_looks winner_runs winners_table",
     "Term": "picked rows without_last",
     "Vocabulary": "notes",
     "streams": "mix square_root",

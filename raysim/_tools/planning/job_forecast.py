@@ -50,7 +50,7 @@ class JobForecast:
         run_s: the seconds of a single run of each part.
         at_once: the most processes that train side by side.
         usual: the job if its searches settle as usual.
-        noisy: the job if all searches that decide on their own trials need a refinement.
+        noisy: the job if all searches and looks go on for as long as they may.
         gpu_share: the share of a GPU that each process has; 0 on CPUs, and for runs with actors.
     """
 
@@ -70,6 +70,7 @@ class JobForecast:
             "hours": (COMMAND_S + self.usual.seconds) / 3600,
             "mean_at_once": self.usual.work_s / self.usual.seconds,
             "gpu_share": self.gpu_share,
+            "least_runs": sum(part.least_runs or part.runs for part in self.parts),
             "noisy_runs": self.noisy.runs,
             "noisy_hours": (COMMAND_S + self.noisy.seconds) / 3600,
         }
@@ -96,8 +97,8 @@ class JobForecast:
             notes.append(f"Each process has {self.gpu_share:.2g} GPU.")
         if self.noisy.runs > self.usual.runs:
             notes.append(
-                f"Searches go on if their results are noisy. If all do, expect {self.noisy.runs:,} runs and "
-                f"{duration(3600 * total['noisy_hours'])}."
+                f"The job goes on while its answer is open. It takes at least {total['least_runs']:,} runs, and "
+                f"at most {self.noisy.runs:,} runs and {duration(3600 * total['noisy_hours'])}."
             )
         return WrittenTable(title, ("", "runs", "stages", "a run", "all runs"), rows, notes=(*notes, *NOTES))
 
@@ -116,28 +117,25 @@ def read_job_parts(text: str, overrides: list[str], file: Path) -> tuple[list[Jo
             return list(_parts_of_study(study)), min(filter(None, limits), default=None)
         whole = sweep_from_yaml(text, overrides, None, file)
         sweeps = {whole.definition.name: whole} if isinstance(whole, Sweep) else whole.variants
-        definitions = {label: sweep.search.definition for label, sweep in sweeps.items()}
-        parts = list(
-            forecast_stages.estimate_sweep_work(definitions, are_variants=not isinstance(whole, Sweep))
-        )
-    return parts, min(filter(None, (each.block.concurrent for each in definitions.values())), default=None)
+        searches = {label: sweep.search for label, sweep in sweeps.items()}
+        parts = list(forecast_stages.estimate_sweep_work(searches, are_variants=not isinstance(whole, Sweep)))
+    return parts, min(
+        filter(None, (each.definition.block.concurrent for each in searches.values())), default=None
+    )
 
 
 def _parts_of_study(study: Study) -> Iterator[JobPart]:
-    sweeps = study.tuning.variants if study.tuning else {}
-    definitions = {label: sweep.search.definition for label, sweep in sweeps.items()}
-    tuned = {part.label: part for part in forecast_stages.estimate_sweep_work(definitions, are_variants=True)}
+    limits = study.limit_runs()
+    searches = {
+        label: sweep.search for label, sweep in (study.tuning.variants if study.tuning else {}).items()
+    }
+    tuned = {part.label: part for part in forecast_stages.estimate_sweep_work(searches, are_variants=True)}
     for label, experiment in study.variants.items():
         trials = tuned.get(label) or JobPart(label, experiment, [], [], [])
         runs = study.count_runs(label)
-        compared = forecast_stages.Stage([1] * runs, kind="compared", has_new_seeds=True)
-        yield JobPart(
-            label,
-            experiment,
-            works=[*trials.works, JobWorkload(experiment.placement, [[experiment]] * runs, runs)],
-            stages=[*trials.stages, replace(compared, after=trials.stages[-1:])],
-            noisy_stages=[*trials.noisy_stages, replace(compared, after=trials.noisy_stages[-1:])],
-        )
+        compared = forecast_stages.Stage([1] * runs, trials.stages[-1:], kind="compared", has_new_seeds=True)
+        works = [*trials.works, JobWorkload(experiment.placement, [[experiment]] * runs, runs)]
+        yield JobPart(label, experiment, works, [*trials.stages, compared], []).within(*limits[label])
 
 
 def predict_job(

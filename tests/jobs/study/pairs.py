@@ -138,6 +138,7 @@ OPTIONS = {
     "epsilon": Option("epsilon", needs={"uplink": mechanism(noise_multiplier=0.5)}),
     "example_epsilon": Option("example_epsilon"),
     "tuned in a budget": Option("bits_up", tune=FEW),
+    "probed": Option("bits_up", tune={"trials": "auto"}),
     "target": Option(target=TARGET),
     "tuned to a target": Option(target=TARGET, tune=FEW),
     "at best": Option("client_updates", tune=FEW | {"at": "best"}),

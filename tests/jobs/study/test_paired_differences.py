@@ -1,6 +1,7 @@
 """Spreads and paired differences of a study, against pandas and SciPy."""
 
 import math
+import re
 import shutil
 
 import numpy as np
@@ -54,11 +55,11 @@ def test_pairing_finds_a_small_gain_and_doubts_a_lucky_one():
     study = of_losses(a=[1, 2, 3], steady=[0.9, 1.81, 2.69], lucky=[1.2, 2.1, 1], lost=[1, 1, math.nan])
     assert list(study.differences().query("metric == 'loss'")["clear"]) == [True, False, False]
     text = study.table("markdown")
-    assert "| steady | -0.200 (-0.462, +0.062), better |" in text
-    assert 'Best by test loss: "lucky". Its mean is ' in text
-    assert 'Undecided against "a"' in text
-    assert 'Some runs of "lost" have no value' in text
-    assert text.count("Best by") == 1
+    assert re.search(r"\| steady \| -0.200 \(-0.\d+, -0.\d+\), better \|", text)
+    assert (
+        text.count('"lucky" has the best mean by test loss; against "steady" it is undecided, between') == 1
+    )
+    assert 'Runs of "lost" diverged' in study.table("text")
     assert study.table("latex").count(r"\begin") == study.differences("latex").count(r"\begin") == 1
 
 
@@ -97,6 +98,14 @@ def test_the_best_is_bold_and_those_that_it_does_not_beat_are_underlined(format,
 def test_fewer_rounds_within_a_budget_are_not_better():
     study = study_of({"a": [run(1)] * 5, "b": [run(1)[:4]] * 5}, budget={"bits_up": 1e9})
     assert study.differences().query("metric == 'round'")["answer"].item() == "lower"
+
+
+def test_an_exact_count_is_decided_although_lengths_differ():
+    shorter = run(1)[:4].assign(bits_up=1.005 * run(1)["bits_up"].iloc[-1])
+    study = study_of({"a": [run(1)] * 3, "b": [shorter] * 3})
+    found = study.differences().set_index("metric").loc["bits_up"]
+    assert found["answer"] == "worse"
+    assert found["gap_low"] == found["gap_high"] == pytest.approx(found["difference"])
 
 
 def test_one_seed_tells_nothing_apart():

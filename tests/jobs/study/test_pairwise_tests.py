@@ -8,9 +8,11 @@ import pytest
 from scipy import stats
 
 from raysim._jobs.study.conditions import Grid
-from raysim._jobs.study.difference_estimates import VariantSample
+from raysim._jobs.study.difference_estimates import Headroom, VariantSample
+from raysim._jobs.study.looks import LEVELS
 from raysim._jobs.study.pairwise_tests import OVERALL, PairwiseTests
-from raysim._jobs.study.verdict import SECOND_LOOK, describe_verdicts
+from raysim._jobs.study.plan import SEEDS
+from raysim._jobs.study.verdict import describe_verdicts
 
 WOBBLE = np.array([-1, -1, 0, 1, 1])
 
@@ -49,34 +51,32 @@ def test_p_values_are_scipys(n, column, mode, shift, score):
         assert np.sign(found.behind) == np.sign(judge.statistic)
 
 
-def recompute(losses, luck):
+def recompute(losses, headrooms):
     """The answers by pair and condition, from the words of the protocol; losses are [method, condition, seed]."""
     methods, conditions, seeds = losses.shape
-    tests = {}
+    rows = {}
     for a, b in itertools.combinations(range(methods), 2):
         logs = np.log(losses[a] / losses[b])
-        shared = luck[a] ** 2 + luck[b] ** 2
-        correlations = np.where(np.eye(conditions), 1, 0.1)
-        rows = {str(c): (logs[c], shared) for c in range(conditions)}
-        for condition, (row, variance) in (
-            rows | {OVERALL: (logs.mean(0), shared * correlations.mean())}
-        ).items():
-            whole = stats.sem(row) ** 2 + variance
-            tests[str(a), str(b), condition] = (
-                row.mean(),
-                whole**0.5,
-                (seeds - 1) * whole**2 / stats.sem(row) ** 4,
-            )
-    p_values = {key: 2 * stats.t.sf(abs(mean) / error, df) for key, (mean, error, df) in tests.items()}
+        rows |= {(a, b, str(c)): (logs[c], 1) for c in range(conditions)}
+        rows[a, b, OVERALL] = logs.mean(0), np.where(np.eye(conditions), 1, 0.1).mean()
+
+    def lead_over(loser, logs, share):
+        variance = stats.sem(logs) ** 2 + share * headrooms[loser].sd ** 2
+        freedom = (seeds - 1) * variance**2 / stats.sem(logs) ** 4
+        return stats.t(freedom, logs.mean() - headrooms[loser].mean, variance**0.5)
+
+    leads = {
+        (a, b, c): (lead_over(a, x, share), lead_over(b, -x, share)) for (a, b, c), (x, share) in rows.items()
+    }
+    p_values = sorted(2 * min(each.cdf(0) for each in pair) for pair in leads.values())
+    level = next(
+        (0.05 / (len(rows) - i) for i, p in enumerate(p_values) if p >= 0.05 / (len(rows) - i)), 0.05
+    )
     answers = {}
-    rejects = True
-    for rank, key in enumerate(sorted(tests, key=p_values.get)):
-        mean, error, df = tests[key]
-        rejects &= p_values[key] < 0.05 / (len(tests) - rank)
-        low, high = np.exp(stats.t.interval(0.9, df, mean, error))
-        answers[key] = "equal" if 1 / 1.1 < low < high < 1.1 else "undecided"
-        if rejects:
-            answers[key] = "worse" if mean > 0 else "better"
+    for (a, b, condition), pair in leads.items():
+        behind, ahead = (each.ppf(level / 2) for each in pair)
+        answer = "equal" if min(behind, ahead) > -math.log(1.02) else "undecided"
+        answers[str(a), str(b), condition] = "worse" if behind > 0 else "better" if ahead > 0 else answer
     return answers
 
 
@@ -85,11 +85,13 @@ def test_a_reader_can_recompute_every_answer():
     grid = Grid(tuple("012"), tuple("0123"))
     seen = set()
     for _ in range(8):
-        losses = np.exp(rng.normal(0, 0.1, (4, 1, 1)) + rng.normal(0, 0.04, (4, 3, 5)))
-        luck = rng.uniform(0, 0.04, 4)
-        samples = {name: sample(losses[int(v), int(c)], luck=luck[int(v)]) for name, c, v in grid.cells()}
+        losses = np.exp(rng.normal(0, 0.02, (4, 1, 1)) + rng.normal(0, 0.004, (4, 3, 5)))
+        headrooms = [Headroom(*rng.uniform(0, 0.004, 2)) for _ in range(4)]
+        samples = {
+            name: sample(losses[int(v), int(c)], headroom=headrooms[int(v)]) for name, c, v in grid.cells()
+        }
         tests = PairwiseTests("loss", samples, "min", grid)
-        expected = recompute(losses, luck)
+        expected = recompute(losses, headrooms)
         assert {key: tests.answer(*key) for key in expected} == expected
         seen |= set(expected.values())
     assert len(seen) == 4
@@ -149,26 +151,56 @@ def test_a_small_lead_under_every_condition_wins_overall():
     tests = PairwiseTests("loss", samples, "min", grid)
     assert {tests.answer("a", "b", condition) for condition in grid.conditions} == {"undecided"}
     assert describe_verdicts([(tests, OVERALL)]) == [
-        'Best by test loss across all conditions: "a". Its mean is 11 % lower than that of "b". It beats "b".'
+        'Across all conditions, "a" has 2.7 to 16 % lower test loss than "b".'
     ]
 
 
 @pytest.mark.parametrize(
-    ("spread", "luck", "includes", "said"),
+    ("factor", "own", "rivals", "includes", "said"),
     [
-        (0.01, 0.1, False, 'It beats "b".'),
+        (2, 0, 0, False, 'has 50 % lower test loss than "b".'),
         (
-            1.0,
+            2,
             0,
+            math.log(1.6),
             False,
-            f'Undecided against "b": about 20 seeds would decide. {SECOND_LOOK}',
-        ),  # t = 0.5 √20 > 2.09
-        (0.01, 0.5, False, "could close in a second search, so more seeds will hardly help."),
-        (0.01, math.inf, False, "too few trials learned anything to rule out better settings."),
-        (0.01, 0.1, True, 'the same method as "a", so the gap is one of tuning.'),
+            'has 20 to 50 % lower test loss than "b" can reach with any setting near those tried.',
+        ),
+        (2, math.log(2), 0, False, 'has 50 to 75 % lower test loss than "b".'),
+        (2, math.inf, 0, False, 'has at least 50 % lower test loss than "b".'),
+        (2, 0, math.log(2.2), False, 'against "b" it is undecided, between 50 % lower and 10 % higher.'),
+        (2, 0, math.inf, False, 'since the trials of "b" are too few to rule out better settings.'),
+        (2, 0, 0, True, "between 50 % lower and 0 % higher."),
+        (1.01, 0, 0, False, 'has 0.99 % lower test loss than "b".'),
+        (1.01, 0.005, 0.015, False, 'it equals "b" within 2 %.'),
     ],
 )
-def test_the_verdict_says_what_would_help(spread, luck, includes, said):
-    rival = sample(np.exp(0.5 + spread * WOBBLE), luck=luck)
-    tests = compare(sample([1] * 5), rival, includes=lambda general, _: includes and general == "b")
-    assert " ".join(describe_verdicts([(tests, "")])).endswith(said)
+def test_the_verdict_gives_the_loser_its_headroom(factor, own, rivals, includes, said):
+    samples = sample([1] * 5, headroom=Headroom(own)), sample([factor] * 5, headroom=Headroom(rivals))
+    tests = compare(*samples, includes=lambda general, _: includes and general == "b")
+    assert describe_verdicts([(tests, "")])[0].endswith(said)
+
+
+def test_a_pair_keeps_the_answer_of_the_last_look_that_decided_it():
+    first = compare(sample([1] * 5), sample(2 + 0.1 * WOBBLE), sample(1.1 + 0.5 * WOBBLE), level=0.01)
+    assert first.open_labels("a") == ["a", "c"]
+    assert first.open_labels("b") == ["a", "b", "c"]
+    # The new seeds are hard for all, so "b" has the lowest mean now, only because it has left.
+    later = sample([1] * 5 + [9] * 5), first.samples["b"], sample([1.1] * 5 + [9.9] * 5)
+    second = compare(*later, level=0.015, earlier=first, renewed="ac")
+    assert second.best() == ["a"]
+    assert second.interval("b", "a") == first.interval("b", "a")
+    assert [second.answer(*pair) for pair in ("ba", "ca", "bc")] == ["worse", "worse", "undecided"]
+    assert second.open_labels("a") == []
+
+
+def test_three_looks_keep_the_error_rate_that_one_level_for_each_would_exceed():
+    def has_winner(losses, levels):
+        tests = None
+        for seeds, level in zip(SEEDS, levels, strict=True):
+            tests = compare(*map(sample, losses[:, :seeds]), level=level, earlier=tests, renewed="ab")
+        return tests.answer("a", "b") in ("better", "worse")
+
+    studies = np.random.default_rng(0).lognormal(0, 0.3, (1000, 2, max(SEEDS)))
+    assert sum(has_winner(each, LEVELS) for each in studies) <= 60  # at a true 5 %, one standard error above
+    assert sum(has_winner(each, [0.05] * 3) for each in studies) > 80

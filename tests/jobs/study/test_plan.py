@@ -86,20 +86,20 @@ def test_the_report_needs_only_a_plan_and_metrics():
 @pytest.mark.parametrize(
     ("tune", "seeds"),
     [
-        ("true", 15),
-        ("{trials: auto}", 15),
-        ("{metric: accuracy, seeds: 2}", 15),
-        ("{over: [local.optimizer.lr]}", 15),
-        ("{over: {local.steps: [1, 2]}}", 15),  # the learning rate is searched too
+        ("true", 8),
+        ("{trials: auto}", 8),
+        ("{metric: accuracy, seeds: 2}", 8),
+        ("{over: [local.optimizer.lr]}", 8),
+        ("{over: {local.steps: [1, 2]}}", 8),  # the learning rate is searched too
         ("null", 1),
         ("{trials: 8}", 15),
         ("{samples: 8}", 15),
         ("{search: quasi}", 15),
-        ("{over: {local.optimizer.lr: [0.1, 0.3]}}", 15),
+        ("{over: {local.optimizer.lr: [0.1, 0.3]}}", 8),
         ("{search: random, over: {local.optimizer.lr: [0.1, 0.3]}}", 15),
     ],
 )
-def test_a_tuned_study_has_the_same_seeds_however_tune_is_written(tune, seeds):
+def test_a_tuned_study_begins_with_fewer_seeds_if_it_takes_looks(tune, seeds):
     text = f"{EXPERIMENT}study: {{variants: {{a: }}, tune: {tune}}}"
     built = rs.Study("s", {"a": BASE}, **read_yaml(f"tune: {tune}"))
     for study in (built, rs.Study.from_yaml(text).anchored(Path())):
@@ -112,4 +112,4 @@ def test_written_seeds_stay_exact_and_the_forecast_counts_the_others():
     assert rs.Study.from_yaml(text, ["study.seeds=4"], seeds=1).anchored(Path()).seeds == 1
     [usual], _ = read_job_parts(text, [], Path("s.yaml"))
     [single], _ = read_job_parts(text, ["study.seeds=1"], Path("s.yaml"))
-    assert usual.runs - single.runs == 14
+    assert usual.runs - single.runs == 7

@@ -94,13 +94,13 @@ def test_copies_that_start_far_off_tie_and_no_method_loses_to_its_special_case()
     assert not clear(study)["low"]
     assert not clear(study)["high"]
     assert not clear(study)["FedProx"]
-    assert {LR: chosen(study)["FedAvg"], "rule.mu": 0} in study.tuning.variants["FedProx"].definition.points
+    plain = study.tuning.variants["FedAvg"].search.state.first_winner
+    assert plain | {"rule.mu": 0} in study.tuning.variants["FedProx"].definition.points
     untuned = rs.Study("copies", variants, seeds=10).run(None)
     assert all(clear(untuned).values())
 
 
-def test_a_difference_within_the_precision_of_tuning_is_not_clear():
-    """Paired seeds see the smallest difference between two learning rates, which is none between methods."""
+def test_a_verdict_on_grids_holds_for_their_values_and_hides_no_certain_gap():
     over = lambda *rates: {"over": {LR: list(rates)}}
     tune = {
         "search": "random",
@@ -108,8 +108,8 @@ def test_a_difference_within_the_precision_of_tuning_is_not_clear():
     }
     study = rs.Study("grids", dict.fromkeys("abc", small()), seeds=8, tune=tune).run(None)
     assert (study.differences().query("metric == 'loss'")["low"] > 0).all()
-    assert clear(study) == {"b": False, "c": True}
-    assert 'It equals "b" within 10 %' in study.table("text")
+    assert clear(study) == {"b": True, "c": True}
+    assert "near those tried" not in study.report().verdict
 
 
 def test_variants_without_a_common_seed_get_welchs_interval():
@@ -152,7 +152,7 @@ def test_the_table_is_that_of_single_runs_on_new_seeds_and_all_examples():
     assert set(study.tuning.trials()["seed"]) == {999_998, 999_999, 1_000_000, 1_000_001}
     singles = [small(chosen(study)["a"], seed=seed).run(None).metrics["loss"].iloc[-1] for seed in (2, 3)]
     assert study.table()["loss"]["a"] == np.mean(singles)
-    assert "holds out 10 %" in study.table("text")
+    assert "holds out 10 %" in study.report().text()
 
 
 # ---- measures --------------------------------------------------------------------------------------------------------
@@ -227,7 +227,7 @@ def test_a_search_that_is_still_on_its_way_loses_to_nobody(start, trials):
     assert not study.table()["settled"]["far"]
     assert study.differences().query("metric == 'loss'")["low"].item() > 0
     assert not clear(study)["far"]
-    assert "trials are too few to rule out better settings" in study.table("text")
+    assert 'the trials of "far" are too few to rule out better settings' in study.table("text")
 
 
 def test_a_start_at_which_nothing_changes_is_left():
@@ -321,7 +321,7 @@ def test_conditions_are_tuned_one_by_one_and_fields_can_stay():
     assert study.table()["trials"].tolist() == [2, 1, 2] * 2
     assert "rule.mu" not in study.table()
     assert study.variants["fixed, long"].local.optimizer.lr == 0.05
-    assert "FedProx, long" in study.table("text")
+    assert "FedProx, long" in study.report().text()
 
 
 def test_variants_that_the_user_replaces_are_the_ones_that_are_tuned():
@@ -368,11 +368,10 @@ def test_tuning_runs_probes_only_if_it_reads_them(tune, stop, is_needed):
     assert "drift" in study.runs["a"][0]
 
 
-def test_a_short_search_says_how_many_trials_would_do_and_keeps_the_seeds(tmp_path):
+def test_a_short_search_says_that_its_trials_are_too_few_and_keeps_the_seeds(tmp_path):
     variants = {"slow": small(1e-4), "fast": small(0.1, rule=rs.rules.Scaffold())}
     tune = {"trials": 3, "recheck": 0, "over": ["local.optimizer.lr"]}
-    assert rs.Study("s", variants, tune=tune).seeds == rs.Study("s", variants, tune=True).seeds == 15
+    assert rs.Study("s", variants, tune=tune).seeds == 15
     verdict = rs.Study("s", variants, 2, tune=tune).run(tmp_path).report().verdict
-    assert "with the settings found" in verdict
-    assert "3 trials are too few to rule out better settings, and `tune: true` would take about 12" in verdict
+    assert verdict.endswith('undecided, since the trials of "slow" are too few to rule out better settings.')
     assert rs.Study("s", variants, tune=tune).read(tmp_path).seeds == 2

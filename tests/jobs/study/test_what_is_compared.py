@@ -1,5 +1,6 @@
 """The fields that a study tunes are those that matter, and its verdict is about what was asked for."""
 
+import re
 import warnings
 from dataclasses import dataclass
 
@@ -42,11 +43,12 @@ def tuned(study):
 
 
 def verdicts(study):
-    return [
-        line.split(". ")[0].rstrip(".")
-        for line in study.table("text").splitlines()
-        if line.startswith("Best by")
-    ]
+    """The winner and the metric that the verdict names."""
+    found = re.match(
+        r'Best by (.*?): (".*?")|(".*?") has (?:the best mean by|.*? (?:lower|higher)) (.*?)(?:;| than)',
+        study.report().verdict,
+    )
+    return [f"Best by {found[1] or found[4]}: {found[2] or found[3]}"] if found else []
 
 
 # ---- fields ----------------------------------------------------------------------------------------------------------
@@ -122,7 +124,7 @@ def test_variants_that_differ_only_in_a_tuned_field_keep_it_or_are_named():
     prox = lambda mu, lr=0.2: small(lr, rule=rs.rules.FedProx(mu=mu))
     study = rs.Study("s", {"weak": prox(0.1), "strong": prox(3.0), "off": prox(0.0)}, tune=FEW).run(None)
     assert [each.rule.mu for each in study.variants.values()] == [0.1, 3.0, 0.0]
-    assert "mu=3" in study.table("text")
+    assert "mu=3" in study.report().text()
     assert "rule.mu" in tuned(rs.Study("s", {"on": prox(0.1), "off": prox(0.0)}, tune=FEW))["on"]
     starts = rs.Study("s", {"low": small(0.01), "high": small(0.3)}, tune=FEW).run(None)
     assert f"write over: {{{LR}: null}}" in starts.table("text")

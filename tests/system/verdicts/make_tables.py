@@ -10,15 +10,11 @@ The keys are "TABLE/NAME", and each array begins with the axes [tuning, conditio
     results         [..., 64]: the winner's test metric on new seeds; infinite where it diverged
     optimum         the least geometric mean of that metric that is known for any settings
     runs, trials    how many the tuning took
-    stages          in how many batches, one after the other; only in some tables
+    stages          in how many batches, one after the other
     fields          how many it tuned
-    settled         whether the search says that little is left to gain
-    examples        the number of validation examples
-    includes_first  whether one trial is the same experiment as the first method's winner
-    finalists       [..., 3, seeds]: the validation metric of the three best configurations, the winner first
-    scores          [..., trials]: that of every trial on the first seed
+    scores          [..., trials]: the validation metric of every trial on its first seed, padded with NaN
 
-The last two are padded with NaN. Tuning always minimises the loss.
+Tuning always minimises the loss.
 """
 
 import argparse
@@ -62,11 +58,6 @@ JOBS = [
     Job("teacher", 20),
     Job("exact", 8),
     Job("fresh", 4),
-    Job("digits", 20, trials=6),
-    Job("teacher", 20, trials=6),
-    Job("mnist", 4, trials=6),
-    Job("exact", 8, trials=6),
-    Job("digits", 20, trials=12),
     Job("exact", 8, trials=12),
     Job("exact", 8, at_once=12),
     Job("mnist", 4, at_once=12),

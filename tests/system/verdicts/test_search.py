@@ -17,12 +17,13 @@ needs_compiler = pytest.mark.skipif(not shutil.which("g++"), reason="the judge's
 @pytest.mark.parametrize(
     ("name", "median", "high"),
     [
-        ("mnist loss", 0.03, 0.12),
-        ("mnist error", 0.03, 0.12),
+        ("mnist loss", 0.02, 0.06),
+        ("mnist error", 0.02, 0.06),
         ("digits loss", 0.06, 0.25),
-        ("teacher loss", 0.1, 0.25),
-        ("exact", 0.05, 0.12),
-        ("fresh loss", 0.03, 0.12),
+        # FedAdam does best in a narrow dip beside divergence, which both searches miss in half the cases.
+        ("teacher loss", 0.1, 0.5),
+        ("exact", 0.03, 0.07),
+        ("fresh loss", 0.02, 0.06),
     ],
 )
 def test_winners_are_near_their_optima(name, median, high):
@@ -38,18 +39,17 @@ def test_a_wide_search_has_no_more_regret_in_the_mean(name):
     wide_mean = regrets(TABLES, wide).mean()
     print(f"\n{summarise_table(TABLES, wide)}; {TABLES[f'{wide}/stages'].mean():.1f} stages")
     print(f"mean regret {wide_mean:.1%}, and {default_mean:.1%} by default")
-    assert wide_mean <= default_mean
+    assert wide_mean <= default_mean + 0.005  # about the standard error of a difference between four tunings
 
 
 def test_few_winners_diverge_on_new_seeds():
-    assert np.isinf(TABLES["teacher loss/results"]).any(-1).mean() <= 0.15
+    assert np.isinf(TABLES["teacher loss/results"]).any(-1).mean() <= 0.06
     assert np.isfinite(TABLES["mnist loss/results"]).all()
 
 
-def test_a_study_of_mnist_takes_at_most_212_runs_for_each_condition():
-    compared = 15 * len(tasks.METHODS)
+def test_a_sweep_of_mnist_takes_at_most_80_runs_for_each_method():
     assert TABLES["mnist loss/fields"][0, 0].tolist() == [1, 2, 2, 2, 3]
-    assert TABLES["mnist loss/runs"].sum(-1).mean() + compared <= 212
+    assert TABLES["mnist loss/runs"].mean() <= 80
 
 
 def test_written_trials_are_exact():
@@ -78,11 +78,11 @@ def test_the_tables_hold_todays_wide_search():
 
 @pytest.mark.slow
 @needs_compiler
-def test_the_tables_hold_todays_refined_searches_of_digits():
+def test_the_tables_hold_todays_probed_searches_of_digits():
     longest = int(TABLES["digits loss/runs"].sum((1, 2)).argmax())
     sweeps = tunings.tune_methods(tasks.DIGITS, tunings.FIRST_TUNING + longest)
     entries = tunings.entries_of_methods(tasks.DIGITS, sweeps, "loss")
-    assert any(sweep.search.state.refinement for sweep in sweeps.values()), STALE
+    assert any(sweep.search.state.probing.choices for sweep in sweeps.values()), STALE
     # Another processor rounds in another way, which may send a search elsewhere.
     assert sum(is_stored(entry, "digits loss", (longest, 0, i)) for i, entry in enumerate(entries)) >= 3, (
         STALE

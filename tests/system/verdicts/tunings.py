@@ -1,14 +1,11 @@
 """Tunes methods with raysim's own search, and turns each tuning into an entry of the judge's tables."""
 
-import math
-
 import numpy as np
 
 import raysim as rs
 from tests.system.verdicts import trainer
 from tests.system.verdicts.tasks import METHODS
 from tests.tuning.search import exact
-from tuning.search.scores import score_trials
 from tuning.storage.run_records import group_by_trial
 
 FIRST_TUNING = 200  # the search was developed on lower numbers
@@ -25,7 +22,9 @@ def tune_methods(condition, number, trials="auto", at_once=None):
     seed = 1000 + 100 * number
     variants = {method: condition.experiment(method, starting_rate(number), seed) for method in METHODS}
     tune = {"trials": trials, "seed": number, "at_once": at_once}
-    sweeps = rs.Study("judge", variants, seeds=15, tune=tune).tuning.variants
+    sweeps = rs.Study(
+        "judge", variants, tune=tune
+    ).tuning.variants  # without their study, they end as plain sweeps do
 
     def rows_of_run(method, point, seed):
         first = trainer.initial_metrics(condition, seed)
@@ -41,14 +40,10 @@ def tune_methods(condition, number, trials="auto", at_once=None):
 
 def entries_of_methods(condition, sweeps, metric):
     """Return an entry for each sweep of ``tune_methods``."""
-    plain = _winning_settings(sweeps["FedAvg"])
     entries = []
     for method, sweep in sweeps.items():
-        tried = {trainer.Settings.of_point(run.values) for run in sweep.runs}
         entry = _describe_search(sweep, f"val_{metric}")
         entry["results"] = trainer.results_on_seeds(condition, method, _winning_settings(sweep), metric)
-        entry["examples"] = round(trainer.load_examples(condition.data).training / 10)
-        entry["includes_first"] = method in ("FedProx", "FedAvgM") and plain in tried
         entries.append(entry)
     return entries
 
@@ -61,22 +56,7 @@ def entry_of_exact_problem(name, number, trials="auto", at_once=None):
     luck = np.random.default_rng([number, *name.encode()]).normal(0, NOISE, trainer.SEEDS)
     entry = _describe_search(sweep, "loss")
     entry["results"] = problem.exact(sweep.search.state.winner) * np.exp(luck)
-    entry["examples"] = math.inf
-    entry["includes_first"] = False
     return entry
-
-
-def has_settled(sweep):
-    """Return whether a search had settled when it chose its finalists."""
-    definition = sweep.definition
-    runs = [run for run in sweep.runs if run.seed == definition.seeds[0] and not run.is_refinement]
-    scores = score_trials(group_by_trial(runs), definition.block, "min")
-    return definition.sampler.has_settled([run.values for run in runs], scores)
-
-
-def _ranked_trials(sweep):
-    trials = group_by_trial(sweep.runs)
-    return [trials[trial] for trial in sweep.table()["trial"]]
 
 
 def _winning_settings(sweep):
@@ -86,16 +66,10 @@ def _winning_settings(sweep):
 def _describe_search(sweep, column):
     definition = sweep.definition
     first_runs = {trial: runs[:1] for trial, runs in group_by_trial(sweep.runs).items()}
-    best = _ranked_trials(sweep)[:3]
-    finalists = np.full((3, max(map(len, best))), np.nan)
-    for row, runs in zip(finalists, best, strict=True):
-        row[: len(runs)] = [run.rows[-1][column] for run in runs]
     return {
         "runs": len(sweep.runs),
         "stages": sweep.stages,
         "trials": len(first_runs),
         "fields": len(definition.spaces),
-        "settled": has_settled(sweep),
-        "finalists": finalists,
         "scores": [run.rows[-1][column] for [run] in first_runs.values()],
     }

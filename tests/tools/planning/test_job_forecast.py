@@ -15,7 +15,6 @@ from raysim._tools.planning.schedule_replay import Timeline, replay_stages
 from tests.support.commands import call
 from tests.tuning.parts import TEXT
 from tests.tuning.regimes.speed_up import read_example, time_search
-from tuning.search.compass_search import EXTRA_SEEDS
 from tuning.sweeps.forecast_stages import Stage, estimate_regimes_work
 
 AWS = str(Path(__file__).parents[3] / "cluster" / "aws.yaml")
@@ -113,10 +112,22 @@ def test_a_method_waits_for_its_special_case_only_near_its_end():
     assert not waits[0]
 
 
-def test_a_noisy_search_is_refined():
-    [part] = parts_of(BASE + "study: {variants: {a: {}}, seeds: 2, tune: true}")
-    assert EXTRA_SEEDS in [len(stage.stacks) for stage in part.noisy_stages]
-    assert EXTRA_SEEDS not in [len(stage.stacks) for stage in part.stages]
+@pytest.mark.parametrize("cap", [None, 40, 200])
+def test_the_least_and_the_most_runs_are_those_that_the_study_announces(plan, cap):
+    text = (
+        BASE
+        + f"study: {{variants: {{a: {{}}, b: {{rule: Scaffold}}}}, tune: true, max_runs: {cap or 'null'}}}"
+    )
+    found = plan(text)
+
+    def stop_at_the_first_line(line):
+        raise InterruptedError(line)
+
+    with pytest.raises(
+        InterruptedError, match=f"between {found['least_runs']} and {found['noisy_runs']} runs"
+    ):
+        rs.Study.from_yaml(text).run(None, tell=stop_at_the_first_line)
+    assert found["least_runs"] <= found["runs"] <= found["noisy_runs"] == (cap or found["noisy_runs"])
 
 
 @pytest.mark.slow

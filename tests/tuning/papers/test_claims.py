@@ -108,17 +108,18 @@ def test_what_would_have_refuted_it_is_said():
     ("gains", "answer", "ends"),
     [
         ({}, "supported", None),
-        ({"ours": 0.9}, "supported", (0.8 * 0.9**1.96, 0.8 / 0.9**1.96)),
-        ({"theirs": 0.9}, "supported", (0.8 * 0.9**1.96, 0.8 / 0.9**1.96)),
-        ({"ours": 0.9, "theirs": 0.9}, "inconclusive", (0.8 * 0.9**2.772, 0.8 / 0.9**2.772)),  # 1.96 √2
+        # Half of each gain is the mean headroom, and half its standard deviation: (1 + 1.96) / 2.
+        ({"ours": 0.5}, "supported", (0.8 * 0.5**1.48, 0.8)),
+        ({"theirs": 0.9}, "supported", (0.8, 0.8 / 0.9**1.48)),
+        ({"ours": 0.9, "theirs": 0.8}, "inconclusive", (0.8 * 0.9**1.48, 0.8 / 0.8**1.48)),
         ({"unused": 0.1}, "supported", None),
     ],
 )
-def test_a_verdict_allows_for_the_luck_of_tuning(gains, answer, ends):
+def test_a_verdict_gives_each_side_its_headroom(gains, answer, ends):
     losses = {"ours": 0.8, "theirs": 1.0, "unused": 3.0}
     runs = {label: pd.DataFrame({"round": [0, 1], "loss": [4, loss]}) for label, loss in losses.items()}
     for label, factor in gains.items():
-        runs[label].attrs[GAIN] = TuningPerturbation("loss", factor, 0.0, 1)
+        runs[label].attrs[GAIN] = TuningPerturbation("loss", factor, 0.0, 1, doubt=0.5)
     ratio = lambda runs: final(runs["ours"]) / final(runs["theirs"])
     found = Claim("", "", ratio, below=1, is_ratio=True).tested([runs] * 3)
     assert (found.low, found.high) == pytest.approx((0.8, 0.8))

@@ -172,8 +172,8 @@ def finish_searches(sweeps, rows_of_run):
             for proposal in batch:
                 rows = rows_of_run(label, proposal.values, proposal.seed)
                 status = "finished" if rows[-1]["loss"] < math.inf else "diverged"
-                is_refinement = found.search.is_refinement(proposal.key)
-                found.runs.append(Run(*proposal, status, rows, is_refinement=is_refinement))
+                found.runs.append(Run(*proposal, status, rows))
+                found.search.mark(found.runs[-1])
             found.search.tell(found.runs)
 
 

@@ -1,4 +1,4 @@
-"""How a search ends: early if it is flat, with neutral values for idle fields, and with more seeds if it is noisy."""
+"""How a search ends: early if it is flat, with neutral values for idle fields, and with probes if they may gain."""
 
 import math
 import signal
@@ -8,7 +8,7 @@ import pytest
 import raysim as rs
 from tests.tuning.parts import LR, defined, is_about_trial, tiny
 from tests.tuning.search.exact import finish_searches
-from tuning import Sweep
+from tuning import Sweep, VariantSweep
 from tuning.search import gaussian_process
 from tuning.search.bayesian_optimisation import trial_limit
 
@@ -75,8 +75,7 @@ def test_a_useful_field_is_followed_far_beyond_its_range(best):
 def test_a_noisy_search_backs_away_from_divergence():
     sweep = searched(moving_cliff)
     assert 0.45 < sweep.best().local.optimizer.lr < 0.7
-    assert sweep.table()["runs"].iloc[0] == 9
-    assert "deviation of 9 seeds" in " ".join(sweep.table("text").split())
+    assert sweep.best().local.optimizer.lr == sweep.runs[-1].values[LR]
     assert not sweep.missing()
 
 
@@ -97,13 +96,13 @@ def test_a_noisy_search_switches_on_a_field_that_only_harms_the_first_seed(rule,
 
 
 @pytest.mark.parametrize("written", [{"trials": 14}, {"recheck": 2}])
-def test_written_numbers_leave_no_room_for_refinement(written):
+def test_written_numbers_leave_no_room_for_probes(written):
     sweep = searched(moving_cliff, **written)
     assert len(sweep.runs) == len(sweep.search.points) + 6
     assert sweep.search.state.winner[LR] >= 0.7
 
 
-def test_a_refinement_ends_if_everything_diverges_on_its_seeds():
+def test_probing_ends_if_everything_diverges_on_its_seeds():
     sweep = searched(lambda point, seed: moving_cliff(point, seed) if seed < 3 else math.inf)
     assert sweep.search.has_ended
     assert len(sweep.runs) < 120
@@ -118,7 +117,7 @@ def test_a_search_that_is_resumed_at_any_run_makes_the_same_runs():
 
 @pytest.mark.slow
 @pytest.mark.usefixtures("blank_figures")
-def test_a_study_resumes_its_refinement_on_another_machine(tmp_path, monkeypatch):
+def test_a_study_resumes_its_probes_on_another_machine(tmp_path, monkeypatch):
     base = rs.Simulation(
         data=rs.data.Teacher(examples=200, test=50),
         partition=rs.partitions.IID(2),
@@ -141,9 +140,13 @@ def test_a_study_resumes_its_refinement_on_another_machine(tmp_path, monkeypatch
 
     with pytest.raises(KeyboardInterrupt):
         study().run(tmp_path, tell=stop_near_the_end)
+    before = VariantSweep.read(tmp_path / "tuning").runs
     monkeypatch.setattr(gaussian_process, "LENGTH", 0.3)
-    for resumed in (study().run(tmp_path), study().read(tmp_path)):
-        assert resumed.variants == whole.variants
-        assert len(resumed.tuning.runs) == len(whole.tuning.runs)
+    resumed = study().run(tmp_path)
+    assert all(run in resumed.tuning.runs for run in before)
+    monkeypatch.setattr(gaussian_process, "LENGTH", 1.5)
+    for again in (study().run(tmp_path), study().read(tmp_path)):
+        assert again.variants == resumed.variants
+        assert len(again.tuning.runs) == len(resumed.tuning.runs)
     alone = Sweep.read(tmp_path / "tuning" / "FedProx")
     assert alone.total == len(alone.runs)

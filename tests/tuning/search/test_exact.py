@@ -9,7 +9,7 @@ import numpy as np
 import pytest
 
 from tests.tuning.search import exact
-from tuning.variants.tuning_variance import TuningVariance
+from tuning.variants.variant_headroom import VariantTrials
 
 WHOLE = [pytest.mark.exhaustive, pytest.mark.timeout(3600)]
 QUICK = ("SGD 256", "heavy 16", "FedAvgM")
@@ -46,7 +46,10 @@ def test_regret(names, repeats, trials, off, most):
 def test_the_winner_of_a_special_case_is_a_finalist(name, trials):
     special, general = exact.SPECIAL[name]
     sweep = exact.tuned({"general": exact.PROBLEMS[general], "special": special}, 0.02, 0, trials)
-    definition, winner = sweep.variants["general"].definition, sweep.winner_runs("special")[0].values
+    definition, winner = (
+        sweep.variants["general"].definition,
+        sweep.variants["special"].search.state.first_winner,
+    )
     neutral = {path: 1 if path == exact.SERVER else 0 for path in definition.spaces}
     finalists = [definition.points[trial] for trial in definition.finalists]
     assert any(point == pytest.approx(neutral | winner, abs=1e-5) for point in finalists)
@@ -56,7 +59,7 @@ def test_the_winner_of_a_special_case_is_a_finalist(name, trials):
 def test_a_search_without_noise_settles_early_and_one_that_is_cut_short_does_not():
     problem = {"": exact.PROBLEMS["SGD 256"]}
     whole, short = (exact.tuned(problem, 0.1, 0, trials, noise=0) for trials in ("auto", 8))
-    assert len(whole.variants[""].definition.points) < 24
+    assert whole.variants[""].search.state.probing.searched < 24
     assert not whole.missing()
-    assert [TuningVariance(each.variants).has_settled("") for each in (whole, short)] == [True, False]
+    assert [VariantTrials(each.variants[""]).has_settled for each in (whole, short)] == [True, False]
     assert math.isclose(whole.winner_runs("")[0].values[exact.LR], exact.optimum("SGD 256")[0], rel_tol=0.04)

@@ -18,6 +18,7 @@ from raysim._jobs.study.fit_schedules_to_length import is_cut_short_by_budget, n
 
 CUT = "noise or a schedule was planned for another length than the budget allows"
 RARE = "variants were evaluated in different rounds, which favours some"
+GUESSED = "it measures what tuning could still gain. Only a fresh start goes on while the answer is open"
 TESTED = "stop rules read test examples"
 
 
@@ -128,9 +129,14 @@ def warn_of_legacy_verdict(
     if (is_older or any(map(run_folders.is_from_release_0_7_or_older, places))) and (
         reasons := corrections(is_older)
     ):
-        warnings.warn(
-            f"An earlier release of raysim ran the study in {root}. Its runs are kept, but its verdict is corrected: "
-            f"{'; '.join(reasons)}.",
-            ReproducibilityWarning,
-            stacklevel=1,
-        )
+        warn_of_corrections(root, reasons)
+
+
+def warn_of_corrections(root: Path | str, reasons: Iterable[str]) -> None:
+    """Warn that a study's verdict may differ from the one that an earlier release printed."""
+    warnings.warn(
+        f"An earlier release of raysim ran the study in {root}. Its runs are kept, but its verdict is corrected: "
+        f"{'; '.join(reasons)}.",
+        ReproducibilityWarning,
+        stacklevel=1,
+    )
