@@ -7,13 +7,13 @@ https://arxiv.org/abs/2106.13897
 of their data, for 2,000 rounds. A round of FedGA has two exchanges, as has their form of SCAFFOLD.
 
 **Ours** is the same with an MLP and 600 rounds. The classes are the numbers 00 to 46, made from pairs of MNIST's
-digits, with 64 images each. Each method gets ten trials, and FedAvg and FedProx are also tuned for twice the rounds. V
+digits, with 64 images each. Each method is searched twice and probed; FedAvg and FedProx also for twice the rounds. V
 is the variance of the clients' gradients in the second half of a run, at the authors' learning rate of 0.05. Outside
-their setting, GradAlign trains an MLP on 2,000 images of MNIST in one batch.
+their setting, GradAlign trains an MLP on 2,000 images of MNIST in one batch, with ten trials.
 
-Result: FedGA leads FedAvg by 5 points at equal exchanges, and V falls as β grows. Tuning sets FedProx's μ to 0, which
-makes it FedAvg. FedGA trails SCAFFOLD by 1.3 points with the settings found, so we do not see the paper's lead there.
-On MNIST, small batches beat large ones by 1.4 points, and GradAlign recovers half of that.
+Result: FedGA leads FedAvg by 5.5 points at equal exchanges; V falls as β grows. Tuning sets FedProx's μ to 0, which
+makes it FedAvg. FedGA trails SCAFFOLD by 0.9 points with the settings found, so we do not see the paper's lead there.
+On MNIST, small batches beat large ones by 1.5 points, and GradAlign recovers half of that.
 """
 
 from itertools import pairwise
@@ -42,8 +42,14 @@ FULL = ("data={name: paper_tasks:EMNIST, data: MNIST}", "model={name: CNN, chann
 
 federated = StudyFile(
     STUDIES / "alignment_federated.yaml",
-    short=(*SHORT, *rounds(5, 1), "study.tune.trials=2"),
-    full=(*FULL, *rounds(2000, 20), "evaluation.validation=0.1", "study.tune.trials=32"),
+    short=(*SHORT, *rounds(5, 1), "study.tune.trials=2", "study.tune.recheck=0"),
+    full=(
+        *FULL,
+        *rounds(2000, 20),
+        "evaluation.validation=0.1",
+        "study.tune.trials=32",
+        "study.tune.recheck=0",
+    ),
 )
 variance = StudyFile(
     STUDIES / "alignment_variance.yaml", (*SHORT, "rounds=6", "evaluate_every=1"), (*FULL, "rounds=2000")

@@ -7,14 +7,13 @@ Learning Models, 2019, https://arxiv.org/abs/1905.10395
 for a fixed time. They use Nesterov's momentum and pulls of 0.1; EASGD meets at the same moments, with β = 0.43. On the
 authors' poster the two end level with four workers, and LSGD leads early with 16.
 
-**Ours** is the same with an MLP, 16,000 images of 8 × 8 pixels, batches of 32 and 25 to 50 epochs. Each method gets ten
-trials with four workers, and six with 16. Bits count both directions. Two more experiments put 16 workers in four
-machines with slow links (8 trials), and let eight workers recover a matrix whose optima are symmetric (18 trials).
+**Ours** is the same with an MLP, 16,000 images of 8 × 8 pixels, batches of 32 and 25 to 50 epochs. Each method is
+searched twice and probed. Bits count both directions. Two more experiments put 16 workers in four machines with slow
+links, and let eight workers recover a matrix whose optima are symmetric (18 trials, without probes).
 
-Result: With the settings found, we see the pattern of the poster. With four workers LSGD ends level with EASGD, and
-with 16 it leads by 1.5 points early and 0.7 at the end. Four leaders are 1.3 points ahead of one. The seeds agree on
-these leads, but even after ten trials the tuning variance spans 3 points. So only the lead over DOWNPOUR at equal bits
-is decided.
+Result: We see the pattern of the poster. With four workers LSGD ends within a point of EASGD, and at equal bits it
+beats both rivals. With 16 it leads early, unless EASGD has β = 0.9. Four leaders are 1.1 points ahead of one, which
+further tuning could just make up. The single leader does best with so few rounds that its curve is one line.
 """
 
 from pathlib import Path
@@ -30,6 +29,7 @@ SHORT = (
     "study.budget.sim_seconds=2",
     "evaluate_every=2",
     "study.tune.trials=2",
+    "study.tune.recheck=0",
 )
 FULL = (
     "data.shrink=1",
@@ -40,6 +40,7 @@ FULL = (
     "study.budget.sim_seconds=720",
     "rounds=20000",
     "study.tune.trials=16",
+    "study.tune.recheck=0",
 )
 
 four = StudyFile(

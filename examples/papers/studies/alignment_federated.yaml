@@ -18,5 +18,5 @@ study:
     FedAvg: {}
     FedAvg, twice the rounds: {rounds: 1200, evaluate_every: 40}
     FedProx, twice the rounds: {rule: {name: FedProx, mu: 0.1}, rounds: 1200, evaluate_every: 40}
-  tune: {trials: 10, recheck: 0, metric: accuracy, at: {last: 5}}
+  tune: {metric: accuracy, at: {last: 5}}
   plot: {metric: accuracy}

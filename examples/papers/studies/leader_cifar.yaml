@@ -37,5 +37,5 @@ study:
       rule: *leader
       over: *fixed
   budget: {sim_seconds: 32}
-  tune: {trials: 10, recheck: 0, metric: accuracy, at: {last: 3}}
+  tune: {metric: accuracy, at: {last: 3}}
   plot: {metric: accuracy, against: [sim_seconds, bits_up]}

@@ -27,5 +27,5 @@ study:
       rule: {groups: 4, global_pull: 0.1, global_every: 4}
       over: {local.steps: auto, local.optimizer.momentum: null, rule.pull: null, rule.global_pull: null}
   budget: {sim_seconds: 12}
-  tune: {trials: 8, recheck: 0, metric: accuracy}
+  tune: {metric: accuracy}
   plot: {metric: accuracy, against: sim_seconds}

@@ -32,5 +32,5 @@ study:
       rule: {name: EASGD, beta: 0.9}
       over: *fixed
   budget: {sim_seconds: 16}
-  tune: {trials: 6, recheck: 0, metric: accuracy, at: {last: 3}}
+  tune: {metric: accuracy, at: {last: 3}}
   plot: {metric: accuracy, against: sim_seconds}
