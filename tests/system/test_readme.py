@@ -69,11 +69,17 @@ def test_the_sweep_goes_through_ray_tune(tmp_path, monkeypatch, ray_session):
 
 def test_the_four_families(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
-    page = run_after_the_first(
-        blocks("python")[2].replace('seeds=4, tune={"trials": 12}', "tune={'trials': 2}")
-    )
+    page = run_after_the_first(blocks("python")[2].replace("tune=True", "seeds=1, tune={'trials': 2}"))
     bits = page["study"].table()["bits_up"]
-    assert list(bits / bits["averaging"]) == pytest.approx([1, 2, 1 / 32, 2], rel=0.01)
+    assert list(bits / bits["averaging"]) == pytest.approx([1, 2, 1 / 10, 2], rel=0.02)
+
+
+@pytest.mark.slow
+def test_the_four_families_have_the_winner_that_is_shown(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    verdict = run_after_the_first(blocks("python")[2])["study"].report().verdict
+    # Another processor rounds in another way, which may change the figures.
+    assert re.sub(r"\d+", "", verdict) in re.sub(r"\d+", "", README)
 
 
 def test_the_papers_and_their_components_exist():

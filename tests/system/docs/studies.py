@@ -35,19 +35,19 @@ def check(namespace, folder):
     study = namespace["study"]
     table = study.table().drop(columns="seconds")
     for label, row in table.iterrows():
-        chosen, loss, accuracy, _ = rows("variant")[label]
+        loss, accuracy, _, chosen = rows("variant")[label]
         assert study.variants[label].local.optimizer.lr == pytest.approx(
             float(chosen.split(",")[0][3:]), rel=0.35
         )
         assert row["loss"] == pytest.approx(float(loss.split()[0]), abs=ROUNDING)
         assert row["accuracy"] == pytest.approx(float(accuracy.split()[0]) / 100, abs=0.01)
     assert study.variants["FedProx"].rule.mu < 1e-2
-    assert "Undecided against" in study.table("text")
+    assert re.match(r'"SCAFFOLD" has .* % lower test loss than', study.report().verdict)
     for row in study.differences().query("metric == 'loss'").itertuples():
         *shown, mark = rows("minus FedAvg")[row.variant][0].split()
         shown = [float(word.strip("(,)")) for word in shown]
-        assert [row.difference, row.low, row.high] == pytest.approx(shown, abs=ROUNDING)
-        assert (mark, row.clear) == ("undecided", False)
+        assert [row.difference, row.gap_low, row.gap_high] == pytest.approx(shown, abs=ROUNDING)
+        assert mark == row.answer
 
     # Saves tuning twice: a sweep reuses runs only if their experiments are the same.
     shutil.copytree(folder / "runs/comparison/tuning", folder / "runs/three_rules/tuning")
@@ -62,7 +62,7 @@ def check(namespace, folder):
     from_yaml = rs.Study.from_yaml(text).read("runs/three_rules")
     pd.testing.assert_frame_equal(from_yaml.table().drop(columns="seconds"), table)
 
-    untuned = rs.Study.from_yaml(text, ["study.tune=null"]).read("runs/untuned")
+    untuned = rs.Study.from_yaml(text, ["study.tune=null"], seeds=5).read("runs/untuned")
     shown = re.search(r"SCAFFOLD reaches a loss of ([\d.]+) and FedAvg ([\d.]+),", PAGE).groups()
     losses = untuned.table().loc[["SCAFFOLD", "FedAvg"], "loss"]
     assert list(losses) == pytest.approx([float(loss) for loss in shown], abs=0.002)

@@ -1,5 +1,7 @@
 """The tutorial's numbers and conclusions. Its figures are the files that its code writes, copied to docs/figures."""
 
+import re
+
 import numpy as np
 import pytest
 
@@ -48,11 +50,12 @@ def check_conclusions(study):
         assert row["loss"] == pytest.approx(float(cells[0].split()[0]), abs=0.015)
         assert row["accuracy"] == pytest.approx(float(cells[1].split()[0]) / 100, abs=0.01)
         assert cells[2].startswith(f"{row['bits_up'] / 8e6:.2f} MB")
-        assert row["local.optimizer.lr"] == pytest.approx(
-            float(cells[3].split()[0][3:].rstrip(",")), rel=0.35
-        )
+        # One rate can take the place of the other, so only their product is found alike everywhere.
+        shown = np.prod([float(rate) for rate in re.findall(r"=([\d.]+)", cells[3].splitlines()[0])])
+        assert row.filter(like="lr").dropna().prod() == pytest.approx(shown, rel=0.35)
+    assert study.report().verdict.startswith('"SCAFFOLD" has')
     fedavg, scaffold = (np.array([run["loss"] for run in runs]) for runs in study.runs.values())
     assert scaffold[:, 30].max() < fedavg[:, 30].min()
-    assert scaffold[:, 13].mean() == pytest.approx(fedavg[:, 30].mean(), abs=0.02)
-    assert scaffold[:, 15].mean() == pytest.approx(0.16, abs=0.02)
+    assert scaffold[:, 10].mean() == pytest.approx(fedavg[:, 30].mean(), abs=0.02)
+    assert scaffold[:, 15].mean() == pytest.approx(0.14, abs=0.02)
     assert fedavg[:, 5].mean() > 0.8
