@@ -157,8 +157,10 @@ class VariantTrials:
 
     def _gain_of_another_round(self) -> float:
         row = self.last_row()
-        gain = row and self._scores_by_round.get(row["round"], math.nan) - min(self._scores_by_round.values())
-        return gain if gain and math.isfinite(gain) else 0.0
+        if row is None:
+            return 0.0
+        gain = self._scores_by_round.get(row["round"], math.nan) - min(self._scores_by_round.values())
+        return gain if math.isfinite(gain) else 0.0
 
     def _is_on_its_way(self) -> bool:
         """Return whether the optimum may be far from all trials, where no model of them holds."""

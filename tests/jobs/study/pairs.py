@@ -152,7 +152,7 @@ PAIRS = [
     {"option": option, "feature": feature}
     for option in OPTIONS
     for feature in FEATURES
-    if NEEDS.get(option, feature) == feature
+    if NEEDS.get(option, feature) == feature and option != "probed"  # which is slow, and has its own test
 ]
 VARIANTS = {"cheap": {"cohort": 2}, "dear": {"cohort": 4}}
 CONDITIONS = {"mu=0.1": 0.1, "mu=2": 2.0}

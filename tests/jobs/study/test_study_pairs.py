@@ -29,6 +29,15 @@ def test_the_laws_hold(choice):
         law(pair)
 
 
+@pytest.mark.slow
+@pytest.mark.sample(1)
+@pytest.mark.parametrize("feature", FEATURES)
+def test_the_laws_hold_with_a_second_search_and_probes(feature):
+    pair = Pair("probed", feature)
+    for law in INVARIANTS:
+        law(pair)
+
+
 @pytest.mark.sample(5)
 @pytest.mark.parametrize(
     ("feature", "name"), list(itertools.product(FEATURES, ("target", "rounds", "bits_up")))
