@@ -82,7 +82,7 @@ def test_sweeps_and_studies_without_a_loss():
         rs.tuning.sweep(sim, over, folder=None)
     assert rs.tuning.sweep(sim, over, metric="train_loss", folder=None).best().local.train.lr == 1
     study = rs.Study("s", {"a": sim, "b": sim}, 2).run(None, tell=print)
-    assert "Best by train loss" in study.table("text")
+    assert "train loss" in study.report().verdict
     assert study.figure().axes[0].get_ylabel() == "train loss"
 
 
