@@ -81,7 +81,10 @@ def with_warnings_returned(method: Callable[..., Any]) -> Callable[..., Any]:
     def wrapper(actor: ClientActor, *given: Any) -> tuple[Any, list[WarningRecord]]:
         with actor.busy:
             result = method(actor, *given)
+            actor.calls += 1
             records = actor.warned
+            if actor.calls.bit_count() == 1:  # ever more seldom
+                records += code_snapshot.variable_mismatch_warnings()
             actor.warned = []
         return result, records
 
@@ -127,6 +130,7 @@ class ClientActor:
             DataError: the experiment's data cannot be read on this node.
         """
         self.warned += code_snapshot.variable_mismatch_warnings()
+        self.calls = 0
         self.worker: Any = None  # frees its memory first
         if self.threads:
             restore_thread_counts(self.threads)

@@ -14,16 +14,44 @@ from torch import Tensor
 
 from raysim._actors.cluster import start_local_ray
 from raysim._actors.snapshot import code_snapshot, run_exit_handlers
+from raysim._actors.snapshot.change_detection import VariableChecksums
 from raysim._actors.transport import wrap_for_ray
+from raysim._coordinator.invariants.compare_runs import Observed
 from raysim._coordinator.listeners.events import EventLog
 from raysim._coordinator.listeners.ray_metrics import Telemetry, name_of
+from raysim._coordinator.replay.short_work import ShortWork
 from raysim._coordinator.run_driver import drive_run
 from raysim._coordinator.run_outcome import RunOutcome
-from raysim._core.warning_categories import reissue_warnings
-from raysim._report.events import Event
+from raysim._core.warning_categories import ReproducibilityWarning, reissue_warnings
+from raysim._experiment import config
+from raysim._report.events import Ended, Event, Ready, RoundDone, Warned
 
 if TYPE_CHECKING:
     from raysim._experiment.simulation import Simulation
+
+
+class _WatchingLog(EventLog):
+    """Warns if the server's code changes a variable, which client actors then lack."""
+
+    def __init__(self, simulation: Simulation) -> None:
+        super().__init__()
+        parts = (
+            part
+            for part in config.own_parts(simulation)
+            if part.where.startswith(("rule", "selection", "probes"))
+        )
+        self._code = {part.where: part.thing for part in parts}
+        self._checksums: VariableChecksums | None = None
+
+    def on_event(self, event: Event, run: Any = None) -> None:
+        """Compare after rounds 1, 2, 4, ... and the last, beginning once the data have filled their caches."""
+        is_due = isinstance(event, Ended) or (isinstance(event, RoundDone) and event.round.bit_count() == 1)
+        if isinstance(event, Ready) and self._code:
+            self._checksums = VariableChecksums(self._code, code_snapshot.current_sources())
+        elif is_due and self._checksums and (name := self._checksums.find_changed_variable()):
+            self._checksums = None
+            super().on_event(Warned.of(code_snapshot.CHANGED.format(name), ReproducibilityWarning))
+        super().on_event(event, run)
 
 
 class CoordinatorActor:
@@ -37,7 +65,12 @@ class CoordinatorActor:
         return True
 
     def prepare(
-        self, simulation: Simulation, place: Path | str | None, resume: bool, reserved: Any = None
+        self,
+        simulation: Simulation,
+        place: Path | str | None,
+        resume: bool,
+        reserved: Any = None,
+        expected: Observed | None = None,
     ) -> None:
         """Store the arguments of the next call of ``run``.
 
@@ -46,9 +79,15 @@ class CoordinatorActor:
             place: the run's folder, a path or a URL; None to write nothing.
             resume: resume the run in that folder.
             reserved: resources for client actors, if already reserved.
+            expected: what a small copy of the experiment gives in the user's program, if that was tried.
         """
         self.simulation, self.place, self.resume, self.reserved = simulation, place, resume, reserved
-        self.log = EventLog()
+        self.expected = expected
+        self.log = (
+            _WatchingLog(simulation)
+            if simulation.placement.actors and code_snapshot.job_has_user_code()
+            else EventLog()
+        )
         self.telemetry = Telemetry(name_of(place, simulation.name))
 
     def run(self) -> RunOutcome:
@@ -58,6 +97,8 @@ class CoordinatorActor:
             reissue_warnings(code_snapshot.variable_mismatch_warnings())
         try:
             with code_snapshot.job_call_context():
+                if self.expected:
+                    ShortWork(self.simulation, self.expected).require_same_result()
                 outcome = drive_run(
                     self.simulation, self.place, self.resume, self.log, self.telemetry, self.reserved
                 )

@@ -9,6 +9,7 @@ If the coordinator dies, another one continues from the last checkpoint.
 
 from __future__ import annotations
 
+import functools
 import time
 from collections.abc import Iterator
 from dataclasses import replace
@@ -29,7 +30,9 @@ from raysim._actors.snapshot import code_snapshot
 from raysim._actors.transport import wrap_for_ray
 from raysim._actors.warm_actors import StartedActors
 from raysim._coordinator.coordinator import RETRIES
+from raysim._coordinator.invariants.compare_runs import Observed
 from raysim._coordinator.listeners.events import STOP, Watch, stop_gracefully_on_signal
+from raysim._coordinator.replay.short_work import do_short_work
 from raysim._coordinator.run_folder import mark_crashed_runs
 from raysim._coordinator.run_outcome import RunOutcome
 from raysim._coordinator.worker_group import HostLost
@@ -105,6 +108,11 @@ class _RunSupervisor:
         self.stopping = False
         self.losses = 0  # since the last checkpoint
 
+    @functools.cached_property
+    def _short_work(self) -> Observed | None:
+        """Computed while the actors start."""
+        return next((each.expected for each in do_short_work([self.simulation])), None)
+
     def tell(self, text: str) -> None:
         """Emit a ``Waiting`` event with a text that says what the run waits for."""
         self.watch(Waiting(text))
@@ -117,9 +125,10 @@ class _RunSupervisor:
         if started.placement.actors:
             actor_reservation = replace(started.reserved, own=False, again=started.can_stay_warm)
         sent = code_snapshot.attach_job_snapshot(wrap_for_ray(self.simulation))
+        expected = self._short_work
         try:
             self._await_coordinator_start(started)
-            ray.get(started.coordinator.prepare.remote(sent, folder, self.again, actor_reservation))
+            ray.get(started.coordinator.prepare.remote(sent, folder, self.again, actor_reservation, expected))
             return self._forward_events(started.coordinator)
         except RayError as error:
             if why := placement_groups.actor_start_failure_reason(error):

@@ -37,6 +37,7 @@ from raysim._coordinator.measuring.per_client_round_records import build_cohort_
 from raysim._coordinator.preparation.server_step_device import make_server_step_runner
 from raysim._coordinator.prepare import PreparedExperiment
 from raysim._coordinator.privacy.epsilon_validity import PrivacyGuarantee
+from raysim._coordinator.replay.digests import FIRST_ROUNDS, KEY, Digests, RunDigests
 from raysim._coordinator.rounds.asynchronous import AsynchronousRounds
 from raysim._coordinator.rounds.ring_membership_changes import RingRounds
 from raysim._coordinator.rounds.round_scheduler import RoundScheduler
@@ -115,6 +116,8 @@ class Coordinator:
         self.tables: list[DataFrame] = []  # metrics of each client, in the order of the rounds
         self.cohorts: list[DataFrame] = []  # clients of the last rounds, until they are written
         self.measured: dict[str, float] = {}  # what clients reported in the last round
+        self.digests: RunDigests | None = None  # None if an earlier release began the run
+        self._initial_digests: RunDigests | None = None
         self.ending = Ending(prepared.simulation)
         self.keeps_rows = False  # whether clients keep rows, which are lost with their workers
         self.undoes_rows = (
@@ -158,9 +161,24 @@ class Coordinator:
             if self.prepared.network.facts.keeps_form:
                 self._auditor.check(self.server, self.worker_group.find_fault, anyway=True)
         else:
+            self.begin_digests()
             self._reload_metric_history()
             self._auditor.check(self.server, self.worker_group.find_fault)
             self._fill_layers_and_evaluate(None)
+
+    def begin_digests(self, initial: RunDigests | None = None) -> RunDigests:
+        """Return to the digests of round 0. ``initial`` are those of another trial in the run's stack."""
+        self._initial_digests = (
+            initial
+            or self._initial_digests
+            or RunDigests(self.prepared, self.server.x_P, self.worker_group.kernels)
+        )
+        self.digests = self._initial_digests.copy()
+        return self.digests
+
+    def final_digests(self) -> Digests | None:
+        """Return the digests as they are stored, with that of the latest global model."""
+        return self.digests and self.digests.to_json(self.server.x_P)
 
     def run(self, rounds: int | None = None) -> RunOutcome:
         """Run to the end, until the log requests a stop, or for at most this many rounds."""
@@ -244,7 +262,7 @@ class Coordinator:
             server = without_reestimated_stats(self.server)
             with self._seed_generators(server.round, "cohort"):
                 clients = self.clients(server)
-            if not self.is_evaluation_round(server.round + 1):
+            if server.round >= FIRST_ROUNDS and not self.is_evaluation_round(server.round + 1):
                 self.rounds.leave_model_on_actors(clients)
             # 2. Measure what needs the global model from before the round.
             loss_C = (
@@ -354,6 +372,8 @@ class Coordinator:
             for entries in (after.state.rule, *after.state.uplink.values()):
                 require_storable(entries)
         self.server = after
+        if self.digests and after.round <= FIRST_ROUNDS:
+            self.digests.add_model(after.round, after.x_P)
         self.measured = measured
         if stops_of(self.simulation):
             self.ending.see(measured | self._cumulative_metrics(), evaluated=False)
@@ -479,6 +499,7 @@ class Coordinator:
             self.measured = {}
             self.begin()
             return
+        self.digests = self.begin_digests().continued_from(last.manifest.get(KEY))
         self.server = last.server(self.prepared.P)
         self.tally = RunningTotals(**last.manifest.get("tally", {}))
         require_budget_counters(self.simulation, self.tally.row())

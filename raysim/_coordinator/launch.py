@@ -45,6 +45,7 @@ from raysim._experiment.storage import (
     read_run_folder,
     refuse_changed_experiment,
 )
+from raysim._experiment.storage.effects_of_field_changes import Effect
 from raysim._experiment.storage.find_moved_files import path_or_glob_exists
 from raysim._report.progress import RunProgress
 
@@ -185,11 +186,11 @@ def resume(
             raise ConfigError(
                 "Give either overrides or a Simulation, not both. Change the Simulation directly."
             )
-        recorded = refuse_changed_experiment.experiment(path, None)
+        recorded = refuse_changed_experiment.experiment(path, None, Effect.CODE)
         simulation = recorded.from_yaml(provenance.experiment_text(recorded), list(overrides))
     _require_unfinished(path, status, simulation)
     wanted = refuse_changed_experiment.experiment(
-        path, None if simulation is None else with_absolute_paths(simulation)
+        path, None if simulation is None else with_absolute_paths(simulation), Effect.CODE
     )
     if file_io.is_url(path):
         file_io.Storage(str(path)).check()

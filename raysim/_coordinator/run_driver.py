@@ -37,6 +37,7 @@ from raysim._coordinator.preparation.device_advice import describe_training_hard
 from raysim._coordinator.preparation.settings_from_checkpoint import ResumeChoices
 from raysim._coordinator.preparation.time_backends import time_backends
 from raysim._coordinator.prepare import PreparedExperiment, prepare
+from raysim._coordinator.replay.resuming import require_fitting_checkpoint
 from raysim._coordinator.run_folder.writer import RunFolder, RunRecord
 from raysim._coordinator.run_outcome import RunOutcome
 from raysim._coordinator.worker_group import HostLost, LocalWorkerGroup, NoHosts
@@ -159,9 +160,14 @@ class RunDriver:
         )  # the tensors that abandoned attempts saw training change
         self._has_workers = self._gave_up = False
 
-    def start(self, resumed: ResumeChoices | None = None, read: Dataset | None = None) -> None:
+    def start(
+        self,
+        resumed: ResumeChoices | None = None,
+        read: Dataset | None = None,
+        found: ExtraStateTensors = restart_on_changed_buffers.NOTHING,
+    ) -> None:
         """Start the workers, and evaluate the initial model or restore the folder's checkpoint; see ``prepare``."""
-        self._found = restart_on_changed_buffers.NOTHING
+        self._found = found
         self._run_with_restarts(lambda: self._prepare_and_start(resumed, read), again=lambda: None)
 
     @use_torch_defaults()
@@ -213,6 +219,8 @@ class RunDriver:
             self._has_workers = True
         self._workers.enter_context(self._while_running())
         with self._log.forward_warnings():
+            if self._folder:
+                require_fitting_checkpoint(self.coordinator, self._folder)
             self.coordinator.begin()
 
     def _give_up(self, changed: StateChanged) -> None:

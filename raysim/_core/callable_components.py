@@ -84,7 +84,9 @@ def component_class_for(thing: Callable[..., Any], kind: type[P], given: Iterabl
     for name in more:
         if _is_reserved_name(name, kind):
             raise _reserved_name_error(thing, name)
-    return _create_component_class(thing, kind, tuple(sorted(more)))
+    names = tuple(sorted(more))
+    parameters = [p for p in _parameters(thing, kind, names)[0] if not _has_non_plain_default(p, kind)]
+    return _create_component_class(thing, kind, names, repr(parameters))
 
 
 def wrap_callable_no_arguments(thing: Callable[..., Any], kind: type[P]) -> P:
@@ -109,8 +111,13 @@ def wrap_callable_no_arguments(thing: Callable[..., Any], kind: type[P]) -> P:
 
 
 @functools.cache
-def _create_component_class(thing: Callable[..., Any], kind: type[P], more: tuple[str, ...]) -> type[P]:
-    """Create the class once for each function, so that equal parts compare equal."""
+def _create_component_class(
+    thing: Callable[..., Any], kind: type[P], more: tuple[str, ...], signature: str
+) -> type[P]:
+    """Create the class once for each function, so that equal parts compare equal.
+
+    ``signature`` only tells its versions apart: IPython's autoreload gives the same function other defaults.
+    """
     hints = getattr(kind, "_hints", {})
     fields = [
         _parameter_to_field(p)

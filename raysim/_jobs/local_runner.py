@@ -33,7 +33,7 @@ class LocalRunner(PoolRunner):
     """Without workers it acts as ``Runner``. It has them from the start if the hardware says so."""
 
     def __init__(self, job: JobWorkload, hardware: Hardware) -> None:
-        super().__init__(job.placement, hardware, job.reused)
+        super().__init__(job.placement, hardware, job.reused, job.experiments)
         self.has_workers = False
         self._job = job
         self._may_move = True
@@ -93,13 +93,13 @@ class LocalRunner(PoolRunner):
             self._wait_for_earlier_items()
             return job_task_context.call_then_collect_garbage(function)
         if not self._guard:
-            return super().call(function, affinity, name)
+            return self._call_on_worker(function, affinity, name)
         failure = ""
         try:
-            return super().call(self._guard.wrap(function), affinity, name)
+            return self._call_on_worker(self._guard.wrap(self._after_short_work(function)), affinity, name)
         except (MustStay, Changed) as why:
             if self.has_workers:
-                self._fall_back_to_this_process(str(why).partition(". ")[0])
+                self._fall_back_to_this_process(str(why).partition(". ")[0].replace("Another", "another"))
         except FailedOnWorker as error:
             failure = str(error)
         except job_task_context.JobStopped:  # another call may have brought the job back

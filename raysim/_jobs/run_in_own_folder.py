@@ -16,8 +16,7 @@ from raysim._coordinator.run_driver import drive_run
 from raysim._coordinator.run_folder import mark_crashed_runs, writer
 from raysim._core.common.equality import values_equal
 from raysim._core.files import path_fields
-from raysim._core.user_code.code_digests import compute_code_record
-from raysim._core.user_code.fingerprint import use_precomputed_fingerprints
+from raysim._core.user_code.code_digests import compute_code_record, keep_first_records
 from raysim._core.user_code.yaml_code_header import python_only_components
 from raysim._experiment import config
 from raysim._experiment.result import run_name
@@ -137,7 +136,7 @@ def _train(
     given = [
         (code, prints[where]) for where, code in _user_code_by_path(simulation).items() if where in prints
     ]
-    with use_precomputed_fingerprints(() if is_back else given), Listeners() as listeners:
+    with keep_first_records(given), Listeners() as listeners:
         listeners.add(RunProgress(simulation.rounds, False))  # for its warnings
         telemetry = job_task_context.driver and Telemetry(name_of(place, simulation.name))
         outcome = drive_run(simulation, place, has_begun, EventLog(watch), telemetry)

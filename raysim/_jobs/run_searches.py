@@ -75,5 +75,5 @@ def run_searches(searches: Iterable[Search], on_start: Callable[[], None] | None
 
 def _create_runner(work: JobWorkload, hardware: Hardware) -> Runner:
     if hardware.most and not hardware.is_local:
-        return PoolRunner(work.placement, hardware, work.reused)
+        return PoolRunner(work.placement, hardware, work.reused, work.experiments)
     return LocalRunner(work, hardware) if work.can_use_local_pool(hardware) else Runner(hardware)

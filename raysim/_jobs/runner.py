@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import contextlib
 import contextvars
+import functools
 import sys
 import threading
 import time
@@ -22,7 +23,9 @@ import greenlet
 
 from raysim._coordinator.job_task_context import JobStopped, call_then_collect_garbage
 from raysim._coordinator.listeners.events import stop_gracefully_on_signal
+from raysim._coordinator.replay.short_work import ShortWork, call_after_short_work, do_short_work
 from raysim._core.placement import Placement
+from raysim._experiment.simulation import Simulation
 from raysim._jobs.hardware_description import AS_PLACED, Hardware
 from raysim._jobs.worker_pool import Pool, QueuedCall
 
@@ -124,13 +127,20 @@ _POSITION: contextvars.ContextVar[tuple[tuple[_MapState, int], ...]] = contextva
 class PoolRunner(Runner):
     """Executes calls on a pool of Ray actors or local subprocesses, which is started by the first call.
 
-    The arguments are those of ``RayPool``.
+    The arguments are those of ``RayPool``, and experiments of the job, on which each worker is checked first.
     """
 
     has_workers = True
 
-    def __init__(self, placement: Placement, hardware: Hardware, reused: int = 1) -> None:
+    def __init__(
+        self,
+        placement: Placement,
+        hardware: Hardware,
+        reused: int = 1,
+        experiments: Iterable[Simulation] = (),
+    ) -> None:
         super().__init__(hardware)
+        self._experiments = experiments
         self._placement = placement
         self._reused = reused
         self._held = contextlib.ExitStack()
@@ -209,6 +219,21 @@ class PoolRunner(Runner):
 
     def call(self, function: Callable[[], T], affinity: Hashable = None, name: str = "a pilot run") -> T:
         """See ``Runner``."""
+        return self._call_on_worker(self._after_short_work(function), affinity, name)
+
+    @functools.cached_property
+    def _short_work(self) -> list[ShortWork]:
+        with Runner(self.hardware).active():
+            return do_short_work(self._experiments)
+
+    def _after_short_work(self, function: Callable[[], T]) -> Callable[[], T]:
+        return (
+            functools.partial(call_after_short_work, self._short_work, function)
+            if self._short_work
+            else function
+        )
+
+    def _call_on_worker(self, function: Callable[[], T], affinity: Hashable, name: str) -> T:
         future = self._get_or_create_pool().submit(QueuedCall(function, affinity, name))
         return self._await(future).unpack()
 

@@ -16,6 +16,7 @@ from raysim._coordinator import job_task_context
 from raysim._coordinator.incremental_run import IncrementalRun
 from raysim._coordinator.listeners import heartbeat
 from raysim._coordinator.listeners.events import EventLog, Watch
+from raysim._coordinator.replay.digests import Digests
 from raysim._coordinator.run_driver import reuse_memory
 from raysim._coordinator.run_folder.checkpoint_timer import CheckpointTimer
 from raysim._core.files.fsspec_storage import reason
@@ -177,6 +178,11 @@ class ResumableSingleRun:
     def curves(self) -> list[list[dict[str, Any]]]:
         """The rows of metrics so far, as a list of one run."""
         return [self._incremental_run.rows]
+
+    @property
+    def digests(self) -> list[Digests | None]:
+        """What a repetition is compared with, as a list of one run."""
+        return [self._incremental_run.coordinator.final_digests()]
 
     def advance(self, pauses: Callable[[], bool]) -> bool:
         """See ``Resumable``."""

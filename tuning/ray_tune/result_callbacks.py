@@ -13,6 +13,7 @@ from typing import Any
 from ray import cloudpickle, tune
 
 from raysim._coordinator.job_task_context import format_error
+from raysim._coordinator.replay.digests import KEY
 from raysim._core.files.job_input_cache import Changed
 from raysim._core.plugin import ConfigError
 from raysim._core.user_code.user_error_tracebacks import Exited, remote_error_to_raise
@@ -193,9 +194,20 @@ class Sink:
         number = self._config_index(trial)
         seconds = self._seconds_per_run(trial)
         curves = self.curves.get(trial.trial_id, {}).items()
+        digests = json.loads(result.get(KEY, "{}")) if len(history) == 1 else {}
         self._store_new_runs(
             *(
-                Run(number, s, values, _final_run_status(rows, result), rows, seconds, "", history)
+                Run(
+                    number,
+                    s,
+                    values,
+                    _final_run_status(rows, result),
+                    rows,
+                    seconds,
+                    "",
+                    history,
+                    replay=digests.get(str(s)),
+                )
                 for s, rows in curves
             )
         )
@@ -207,9 +219,12 @@ class Sink:
         seconds = self._seconds_per_run(trial)
         points = vectorised_config_values(self._initial_config(trial), self.definition)
         each = seconds / max(1, len(curves))
+        digests = json.loads(trial.last_result.get(KEY, "{}"))
         self._store_new_runs(
             *(
-                Run(int(i), seed, points[int(i)], status_from_metrics(rows), rows, each)
+                Run(
+                    int(i), seed, points[int(i)], status_from_metrics(rows), rows, each, replay=digests.get(i)
+                )
                 for i, rows in curves.items()
             )
         )

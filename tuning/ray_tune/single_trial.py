@@ -11,6 +11,7 @@ from typing import Any
 from raysim._actors.cluster import placement_groups
 from raysim._actors.cluster.bundles import actor_bundles
 from raysim._coordinator.incremental_run import IncrementalRun
+from raysim._coordinator.replay.digests import KEY
 from raysim._experiment.storage.manifest import CheckpointError
 from raysim._jobs.trial_checkpoints import FACTS, read_trial_metadata
 from raysim._report.events import Warned
@@ -146,6 +147,9 @@ class SingleTrial:
             )
         since = {seed: rows[self.told.get(seed, 0) :] for seed, rows in curves.items()}
         result |= {"rows": json.dumps(since), "whole": self.whole, "history": json.dumps(self.history)}
+        if len(self.history) == 1:
+            digests = (run.coordinator.final_digests() for run in self.runs)
+            result[KEY] = json.dumps(dict(zip(self.seeds, digests, strict=True)))
         events = [event for run in self.runs for event in run.coordinator.log.events]
         result["warnings"] = json.dumps([event.record for event in events if isinstance(event, Warned)])
         result["notes"] = json.dumps([line for event in events for line in advice_from_event(event)])

@@ -10,6 +10,7 @@ from typing import Any
 from ray.exceptions import RayError
 
 from raysim._coordinator.listeners.events import EventLog
+from raysim._coordinator.replay.digests import KEY
 from raysim._report.events import Warned
 from raysim._report.headline_metric import metrics_table
 from raysim._report.run_scoring import table_to_metric_rows
@@ -71,7 +72,8 @@ class StackedTrial:
         runs = json.dumps(dict(zip(self._members, curves, strict=True)))
         # An adaptive search vectorises runs in every stage, so that is not reported.
         notes = [] if self._definition.sampler else [describe_vectorised_group(simulations)]
-        return self._build_tune_result(notes) | {"done": True, "runs": runs}
+        digests = json.dumps(dict(zip(self._members, self._run.digests, strict=True)))
+        return self._build_tune_result(notes) | {"done": True, "runs": runs, KEY: digests}
 
     def _build_tune_result(self, notes: list[str]) -> dict[str, Any]:
         definition = self._definition

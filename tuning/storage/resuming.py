@@ -1,7 +1,7 @@
 """Resumes a sweep, possibly after its definition has changed, by matching stored runs to the new configurations.
 
 A record (``ExperimentRecord``) identifies an experiment by its fields and by digests of its code and data. A stored run
-is reused if and only if its record equals that of a configuration.
+is reused if its record equals that of a configuration, or differs only in code that ``replaying.py`` excuses.
 """
 
 from __future__ import annotations
@@ -14,23 +14,25 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
+from raysim._coordinator.replay.judging import StaleRuns
 from raysim._core.interfaces import DataError
 from raysim._core.plugin import ConfigError
 from raysim._core.user_code.fingerprint import diff_ignoring_module_names
-from raysim._core.user_code.record_comparison import describe_code_changes
+from raysim._core.user_code.record_comparison import has_dependency_digests
 from raysim._core.warning_categories import PerformanceWarning
 from raysim._experiment import config
 from raysim._experiment.simulation import Simulation
 from raysim._experiment.storage.input_digests import DigestCache
 from raysim._experiment.storage.legacy import strict_precision
 from raysim._experiment.storage.result_matching import CodeChange, DataChange, ExperimentRecord
-from raysim._jobs.study.variants import StaleRuns
+from raysim._jobs import stored_runs
 from raysim._report.column_formatting import format_count
 
 from ..legacy import resume_old_studies as legacy_studies, resume_old_sweeps as legacy_sweeps
 from ..search import spaces
 from ..search.staged_search import StagedSearch
 from ..sweeps.definition import SweepDefinition
+from . import replaying
 from .read_sweep_yaml import StoredSweep
 from .run_records import Run, group_by_trial, has_all_or_none_stopped
 from .sweep_folder import SHORTER
@@ -86,6 +88,7 @@ def match_stored_runs(
     runs: list[Run],
     folder: Path | str,
     records: Records | None = None,
+    may_run_code: bool = False,
 ) -> list[Run] | None:
     """Return a recorded sweep's runs, matched to the new configurations; None if the folder can stay as is.
 
@@ -99,6 +102,7 @@ def match_stored_runs(
         runs: runs that have ended.
         folder: the sweep's folder.
         records: the records of the new sweep's configurations.
+        may_run_code: repeat some runs to see whether they fit. Otherwise changed code is only a warning.
 
     Raises:
         ConfigError: a difference affects every run; the message has its path and both values.
@@ -116,11 +120,21 @@ def match_stored_runs(
         legacy_sweeps.warn_of_wrong_table(stored.old, [run for run in runs if run.trial >= 0], folder)
     if definition.uses_pbt or (stored.old and stored.old.uses_pbt):
         _reject_changes_to_pbt([*changes, *stored.sweep_config_changes()], ended, records, folder)
+        if may_run_code:
+            replaying.require_fitting_runs(definition, [(run, []) for run in ended], folder)
         return None
     is_reranked = legacy_sweeps.warn_if_metric_changed(stored)
-    ended = legacy_sweeps.add_missing_records(ended, stored, changes, records.digests)
+    edits = [c for c in changes if isinstance(c, CodeChange) and not c.is_within(stored.varied_fields)]
+    ended = legacy_sweeps.add_missing_records(
+        ended, stored, [c for c in changes if c not in edits], records.digests
+    )
+    fitting = _adopt_present_records(ended, edits, records)
+    if may_run_code:
+        replaying.require_fitting_runs(definition, fitting, folder)
+    else:
+        stored_runs.warn_of_unchecked_code([change for _, of_run in fitting for change in of_run])
     ranks_alike = stored.has_same_ranking() and not is_reranked
-    if not (changes or is_reranked) and stored.has_same_search():
+    if not (len(changes) > len(edits) or is_reranked) and stored.has_same_search():
         search.restore_trials(runs, stored.has_same_budget())
     while True:
         renumbered = _renumber_runs(ended, search, records, ranks_alike)
@@ -177,16 +191,9 @@ def _reject_invalidating_changes(changes: list[config.Difference], stored: Store
                 f"The data files of the sweep in {folder} have changed since it started. Restore them, or choose "
                 "another --folder."
             )
-        elif isinstance(change, CodeChange):
+        elif not isinstance(change, CodeChange):
             raise StaleRuns(
-                f"The code of {change.path}, or something that it uses, has changed since the sweep in {folder} "
-                f"started{describe_code_changes(str(change.was), change.now)}.",
-                "Restore it, or choose another --folder.",
-            )
-        else:
-            raise StaleRuns(
-                f"{folder} holds another sweep: {change}, so none of its runs fits.",
-                "Undo the change; start again with --fresh; or choose another --folder.",
+                f"{folder} holds another sweep: {change}, so none of its runs fits.", replaying.CURE
             )
     return longer
 
@@ -221,6 +228,38 @@ def _stored_record(run: Run) -> ExperimentRecord:
     record = ExperimentRecord(**(run.record or {}))
     is_strict = run.format <= strict_precision.LAST_STRICT
     return record.with_fields(strict_precision.name_precision) if is_strict else record
+
+
+def _adopt_present_records(
+    runs: list[Run], edits: list[CodeChange], records: Records
+) -> list[tuple[Run, list[CodeChange]]]:
+    """Give today's record to the runs that differ from it at most in the code of fields that are not varied.
+
+    Args:
+        runs: the stored runs.
+        edits: how that code differs from its record in sweep.yaml.
+        records: today's.
+
+    Returns:
+        These runs, each with the changes that are still to be excused.
+    """
+    found = []
+    known: dict[tuple[str | None, str], list[config.Difference]] = {}
+    spaces_ = records.definition.spaces
+    for run in runs:
+        record = records.of_run(run) if run.record and run.values.keys() == spaces_.keys() else None
+        if record is None:
+            continue
+        key = run_record_key(run)
+        name = key, record.key
+        if name not in known:
+            known[name] = [] if key in record.keys else _describe_difference(run, run.values, records)
+        changes = [c for c in known[name] if isinstance(c, CodeChange) and not c.is_within(spaces_)]
+        is_comparable = key in record.keys or has_dependency_digests(record.key)
+        if is_comparable and len(changes) == len(known[name]):
+            run.record = run.record if key in record.keys else record.to_json()
+            found.append((run, changes or ([] if key == record.key and run.replay else edits)))
+    return found
 
 
 def _points_to_match(runs: list[Run], search: StagedSearch) -> Sequence[Point]:

@@ -5,6 +5,8 @@ from __future__ import annotations
 import contextlib
 import functools
 import hashlib
+import itertools
+import json
 import re
 from collections import Counter
 from collections.abc import Callable, Collection, Iterator, Sequence
@@ -22,11 +24,13 @@ from raysim._coordinator.legacy.reused_run_warnings import (
     warn_of_buggy_reused_runs,
     warn_of_changed_clients,
 )
+from raysim._coordinator.replay.digests import KEY
+from raysim._coordinator.replay.judging import StaleRuns, StoredRun
 from raysim._coordinator.run_folder.writer import make_parquet_compatible
 from raysim._core.files.path_fields import paths_in_experiment, with_mapped_paths
 from raysim._core.placement import Placement
 from raysim._core.plugin import ConfigError
-from raysim._core.user_code.record_comparison import strip_accepted_changes, strip_dependency_digests
+from raysim._core.user_code.record_comparison import strip_dependency_digests, strip_inner_entries
 from raysim._core.user_code.yaml_code_header import strip_code_folders
 from raysim._experiment import config
 from raysim._experiment.simulation import Simulation
@@ -36,12 +40,15 @@ from raysim._experiment.storage.find_moved_files import with_moved_paths
 from raysim._experiment.storage.input_digests import READ_BY, DigestCache
 from raysim._experiment.storage.legacy import strict_precision
 from raysim._experiment.storage.manifest import FORMAT, file_digest
+from raysim._experiment.storage.result_matching import ExperimentRecord
+from raysim._jobs import stored_runs
 from raysim._jobs.event_reporting import job_reporting_context, notify, report, report_start
 from raysim._jobs.hardware_choice import JobWorkload
 from raysim._jobs.run_searches import Search, run_searches
 from raysim._jobs.runner import Runner
 from raysim._jobs.trial_checkpoints import remove_checkpoints
 from raysim._report.job_events import PhaseChanged, Planned, RunsEnded
+from raysim._report.run_scoring import table_to_metric_rows
 from raysim._report.run_tables import has_diverged
 
 from ..legacy.old_experiment_formats import OF_FORMAT_1, OF_FORMAT_2, as_legacy_tree
@@ -54,6 +61,7 @@ from ..vectorised.run_stack_with_fallback import (
     metrics_or_raise,
     run_vectorised_group,
 )
+from ..vectorised.run_together import repeat_as_stored
 from .sweep_folder import IN_DATA_LINE, OWNERS
 
 DIGITS = 16  # length of a digest in a file's name
@@ -62,9 +70,13 @@ _TEXT = b"raysim.experiment"
 _FORMAT = b"raysim.format"
 """Metadata key for ``manifest.FORMAT``. Files without it are of format 3 or earlier."""
 _DEVICE = b"raysim.device"
+_REPLAY = b"raysim.replay"
+_CURE = "Undo the change; start again with --fresh; or choose another --folder."
 _SINCE_FORMAT_6 = ("own data", "model files")
 """Digests that releases up to format 5 did not store."""
 _NAME = re.compile(r"[0-9a-f]{24}(-[0-9a-f]{16})?\.(parquet|part)")
+_Stored = tuple[Path, pd.DataFrame]
+"""A run's file and its metrics."""
 
 
 class RunCache:
@@ -103,6 +115,7 @@ class RunCache:
         self.shown = shown or folder
         self._earlier = LegacyRuns(f"The folder {self.shown}")
         self._has_warned = False
+        self._unfit: list[config.Difference] = []  # changes of code that replay has not excused
         if self.folder is None:
             return
         if self.folder.exists():
@@ -171,12 +184,14 @@ class RunCache:
         texts = [self._text(each) if self.folder else "" for each in simulations]
         kept = self._cached_files() if self.folder else {}
         read = {i: self._read(texts[i], each, kept) for i, each in enumerate(simulations) if self.folder}
-        found: dict[int, Outcome] = {i: table for i, table in read.items() if table is not None}
+        if isinstance(labels, str):
+            labels = [labels] * len(simulations)
+        stored = {i: self._describe_run(*each, simulations[i], labels[i]) for i, each in read.items() if each}
+        fitting = self._select_fitting_runs(stored)
+        found: dict[int, Outcome] = {i: each[1] for i, each in read.items() if each and i in fitting}
         if found and not self.found:
             notify(f"Some runs are taken from {self.shown}; --fresh repeats them.")
         self.found += len(found)
-        if isinstance(labels, str):
-            labels = [labels] * len(simulations)
         for i in found:
             report(RunsEnded(labels[i], "reused"))
 
@@ -198,6 +213,39 @@ class RunCache:
         store = RunResultSink(keep, self.folder)
         runner.each(lambda stack: run_vectorised_group(runner, stack, store, may_divide=may_divide), stacks)
         return [found[i] for i in range(len(simulations))]
+
+    def _describe_run(self, file: Path, table: pd.DataFrame, simulation: Simulation, label: str) -> StoredRun:
+        """Searches propose other learning rates and seeds in every stage, so only the other fields are covered."""
+        metadata = pq.read_schema(file).metadata or {}
+        record = ExperimentRecord(None).with_header_fingerprints(metadata.get(_TEXT, b"").decode())
+        rows = table_to_metric_rows(table)
+        fields = re.sub(
+            r"\d+(\.\d+(e[-+]\d+)?|e[-+]\d+)|0x\w+", "", repr(simulation.replaced(seed=0, rounds=1))
+        )
+        return StoredRun(
+            name=f"the run in {self.shown}/tried/{file.name}",
+            build=lambda: simulation,
+            rows=rows,
+            digests=json.loads(metadata.get(_REPLAY, b"null")),
+            seconds=(rows[-1].get("seconds", 0.0) if rows else 0.0) * max(1, simulation.placement.actors),
+            device=metadata.get(_DEVICE, b"").decode() or "cpu",
+            format=int(metadata.get(_FORMAT, 0)),
+            changes=record.code_changes(simulation),
+            covers=frozenset([(label, fields)]),
+        )
+
+    def _select_fitting_runs(self, stored: dict[int, StoredRun]) -> set[int]:
+        """Return the runs to reuse. Those of other code stay in the folder, so they are left out and not refused."""
+        same = {i: run for i, run in stored.items() if not run.changes}
+        stored_runs.require_fit(same.values(), _CURE, repeat_as_stored)
+        edited = {i: run for i, run in stored.items() if run.changes and run.changes[0] not in self._unfit}
+        try:
+            stored_runs.require_fit(edited.values(), _CURE, repeat_as_stored)
+        except StaleRuns as error:
+            notify(f"{error.finding} Such runs are made again.")
+            self._unfit += [run.changes[0] for run in edited.values()]
+            return set(same)
+        return {*same, *edited}
 
     def device(self) -> str:
         """Return the kind of device that a stored run has trained on; "" if none says so."""
@@ -261,35 +309,24 @@ class RunCache:
             kept.setdefault(file.stem.partition("-")[0], []).append(file)
         return kept
 
-    def _read(self, text: str, simulation: Simulation, kept: dict[str, list[Path]]) -> pd.DataFrame | None:
-        """The metrics of an experiment, if this or an earlier release has run it."""
+    def _read(self, text: str, simulation: Simulation, kept: dict[str, list[Path]]) -> _Stored | None:
+        """The run of an experiment, if this or an earlier release has made it, perhaps with other code."""
         if self._others is None and _file_name_prefix(text) not in kept:
             files = [file for files in kept.values() for file in files]
             self._others = _reindex_legacy_files(files, self.folder or "")
             self._unread = len(files) > len({file for same in self._others.values() for file in same})
-        fewer = _strip_digest_comments(strip_dependency_digests(text), _SINCE_FORMAT_6)
+        fewer = _strip_digest_comments(text, _SINCE_FORMAT_6)
         texts = dict.fromkeys(
-            (
-                strip_accepted_changes(text),
-                strip_dependency_digests(text),
-                fewer,
-                _legacy_text_with_paths(fewer, simulation),
-            )
+            map(_strip_code_records, (text, fewer, _legacy_text_with_paths(fewer, simulation)))
         )
-        others = [file for each in texts for file in (self._others or {}).get(each, [])]
-        for file in [
-            *kept.get(_file_name_prefix(text), []),
-            *kept.get(_file_name_prefix(strip_dependency_digests(text)), []),
-            *others,
-        ]:
+        forms = (str, strip_inner_entries, strip_dependency_digests)
+        files = [file for form in forms for file in kept.get(_file_name_prefix(form(text)), [])]
+        files += [file for each in texts for file in (self._others or {}).get(each, [])]
+        names = self._legacy_file_names(simulation) if self._unread else ()
+        for file in itertools.chain(files, (file for name in names for file in kept.get(name, []))):
             if (table := self._read_cached(file, simulation)) is not None:
-                return table
-        if not self._unread:
-            return None
-        earlier = (file for name in self._legacy_file_names(simulation) for file in kept.get(name, []))
-        return next(
-            (table for file in earlier if (table := self._read_cached(file, simulation)) is not None), None
-        )
+                return file, table
+        return None
 
     def _read_cached(self, file: Path, simulation: Simulation) -> pd.DataFrame | None:
         """The metrics in a file, with a warning if an earlier release computed them wrongly; None if it is damaged."""
@@ -326,6 +363,7 @@ class RunCache:
             for part, (text, table) in zip(parts, tables.items(), strict=True):
                 written = pa.Table.from_pandas(make_parquet_compatible(table), preserve_index=False)
                 metadata = {_TEXT: text.encode(), _FORMAT: b"%d" % FORMAT, _DEVICE: device.encode()}
+                metadata[_REPLAY] = table.attrs.get(KEY, "null").encode()
                 pq.write_table(
                     written.replace_schema_metadata((written.schema.metadata or {}) | metadata), part
                 )
@@ -370,6 +408,16 @@ def _strip_digest_comments(text: str, digests: Collection[str]) -> str:
     return "".join(line for line in text.splitlines(keepends=True) if not line.startswith(prefixes))
 
 
+def _strip_code_records(text: str) -> str:
+    """The text with only the names of the user's code."""
+    return re.sub(r" code:[0-9a-f]{16}", "", strip_dependency_digests(text))
+
+
+def _strip_code_lines(text: str) -> str:
+    """The text without the comments that would warn of changed code when it is read."""
+    return _strip_digest_comments(text, ["Own code:"])
+
+
 def _legacy_text_with_paths(text: str, simulation: Simulation) -> str:
     """The text for files of earlier releases, which have no digest of the owners, so that the paths must agree."""
     return text.partition(OWNERS)[0] + "".join(paths_in_experiment(simulation.data))
@@ -378,13 +426,15 @@ def _legacy_text_with_paths(text: str, simulation: Simulation) -> str:
 def _reindex_legacy_files(files: list[Path], folder: Path | str) -> dict[str, list[Path]]:
     """Index the files by this release's text of their experiments, which other releases may write differently."""
     by_text: dict[str, list[Path]] = {}
-    for file in files:
+    for file in sorted(files, key=lambda file: -file.stat().st_mtime_ns):  # the newest have the nearest code
         with contextlib.suppress(OSError, ArrowException, ConfigError, UnicodeDecodeError):
             text = (pq.read_schema(file).metadata or {}).get(_TEXT, b"").decode()
             comments = [line for line in text.splitlines(keepends=True) if line.startswith("#")]
             code = _strip_digest_comments("".join(comments), READ_BY).splitlines(keepends=True)
             if text:
-                simulation = reset_fields_with_effects(Simulation.from_yaml(text), NO_NUMBER)
+                simulation = reset_fields_with_effects(
+                    Simulation.from_yaml(_strip_code_lines(text)), NO_NUMBER
+                )
                 again = (
                     "".join(code)
                     + config.dump(_strip_data_directories(simulation))
@@ -399,7 +449,7 @@ def _reindex_legacy_files(files: list[Path], folder: Path | str) -> dict[str, li
                 if _read_format_version(file) <= strict_precision.LAST_STRICT:
                     keys.add(key.replace("precision: float32", "precision: auto"))
                 for each in keys:
-                    by_text.setdefault(strip_accepted_changes(each), []).append(file)
+                    by_text.setdefault(_strip_code_records(each), []).append(file)
     return by_text
 
 

@@ -47,6 +47,7 @@ class Run:
         is_refinement: a search made it after the runs of its finalists.
         stage: the number of its stage among those runs, from 1; else 0, as in releases up to 0.9.
         is_choice: it ends a look, with the configuration that the search has chosen.
+        replay: digests of its data and its first and last models; None up to 0.9, and if its values changed.
     """
 
     trial: int
@@ -65,6 +66,7 @@ class Run:
     is_refinement: bool = False
     stage: int = 0
     is_choice: bool = False
+    replay: dict[str, Any] | None = None
 
     @property
     def key(self) -> tuple[int, int]:

@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import functools
 import itertools
+import json
 from collections.abc import Sequence
 
 from raysim._coordinator.job_task_context import format_error
 from raysim._coordinator.listeners.warning_once import deduplicate_warnings
+from raysim._coordinator.replay.digests import KEY
 from raysim._core.files.job_input_cache import Changed
 from raysim._core.warning_categories import ResultWarning, UnusedFieldWarning, WarningRecord, is_fatal_warning
 from raysim._jobs import trial_checkpoints
@@ -153,7 +155,14 @@ def _outcome_to_run(sweep: OpenSweep, key: Key, outcome: Outcome, seconds: float
     rows = table_to_metric_rows(outcome)
     if status_from_metrics(rows) == "finished":
         require_metric(sweep.definition, outcome.columns)
-    return Run(*key, values, status_from_metrics(rows), rows, seconds)
+    return Run(
+        *key,
+        values,
+        status_from_metrics(rows),
+        rows,
+        seconds,
+        replay=json.loads(outcome.attrs.get(KEY, "null")),
+    )
 
 
 def try_metric(definition: SweepDefinition) -> None:

@@ -30,6 +30,7 @@ from raysim._experiment.storage.input_digests import DigestCache
 from raysim._experiment.storage.report_files import replace_report_after_job
 from raysim._jobs.event_reporting import job_reporting_context, join_or_start_job_reporting, report_start
 from raysim._jobs.run_searches import run_searches
+from raysim._jobs.stored_runs import record_code_now
 from raysim._jobs.trial_checkpoints import remove_checkpoints
 from raysim._report import formatted_table
 from raysim._report.formatted_table import Format
@@ -261,12 +262,13 @@ class Sweep:
         with job, there.hold_lock():
             search.restart()
             definition.fits_lengths = True  # unless the runs in the folder say otherwise
+            record_code_now([definition.base])
             records = resuming.Records(definition, digests)
             text = text_with_digests(definition, records.digests)
 
             def match(stored_text: str, runs: list[Run]) -> list[Run] | None:
                 return resuming.match_stored_runs(
-                    stored_text, text, search, runs, folder=there.place, records=records
+                    stored_text, text, search, runs, folder=there.place, records=records, may_run_code=True
                 )
 
             self.runs[:] = there.begin(text, resume, fresh, match)

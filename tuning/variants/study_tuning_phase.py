@@ -203,6 +203,10 @@ class StudyTuning:
             return column
         return keep_test_set_unused.require_validation_column(column, experiments[0])
 
+    def tuned_paths(self) -> set[str]:
+        """Return the fields that the search of any variant varies."""
+        return {path for found in self.sweep.variants.values() for path in found.outline.spaces}
+
     def _build_sweep(self, folder: Path | str | None, resumes: bool = True) -> None:
         made = build_variant_sweeps.define_variant_sweeps(
             self._name, self._experiments, self._block, self._spaces, adds_declared=self._adds_declared

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import functools
+import json
 import time
+import zlib
 from collections.abc import Callable, Sequence
 from concurrent.futures import Executor, ThreadPoolExecutor
 from dataclasses import replace
@@ -14,12 +16,14 @@ import torch
 
 from raysim._clients.client_blocks import RoundPlan
 from raysim._clients.hardware import global_random_generators
+from raysim._clients.hardware.hardware_fingerprint import kernels
 from raysim._clients.hardware.torch_defaults import use_torch_defaults
 from raysim._clients.neural_network.buffers_and_frozen_weights import NeedsPlainCopies
 from raysim._clients.rows.personal_layers import server_model_with_personal_mean
 from raysim._coordinator.audit.audit_on_worker import find_fault
 from raysim._coordinator.audit.audit_schedule import Auditor
 from raysim._coordinator.prepare import PreparedExperiment
+from raysim._coordinator.replay.digests import Digests, RunDigests
 from raysim._coordinator.worker_group import pool_loss_and_accuracy
 from raysim._core.common.equality import values_equal
 from raysim._core.server_state import Server
@@ -67,6 +71,7 @@ class LockstepTrials:
         self._worker = VectorisedWorker(prepared.setup, prepared.device, optimizers, block, is_divisible)
         if not self._worker.worker.backend.stacks:
             raise NotStackable("its network trains one client after the other on this device")
+        self._way = "divisible" if is_divisible else len(simulations)
         self._guard = None
         if needs_runtime_guard(simulations[0].rule):
             self._worker.guarded_block = prepared.block
@@ -78,6 +83,14 @@ class LockstepTrials:
             )
             for i, s in enumerate(simulations)
         ]
+        digests = RunDigests(
+            replace(prepared, block=0) if is_divisible else self._prepared,
+            self.trials[0].server.x_P,
+            [kernels(prepared.device)],
+            self._way,
+        )
+        for trial in self.trials:
+            trial.coordinator.begin_digests(digests)
         self.round = 0
         self._has_own_code = global_random_generators.contains_user_code(list(simulations))
         groups = [[trial] for trial in self.trials] if is_divisible else [self.trials]
@@ -128,6 +141,14 @@ class LockstepTrials:
                     trial.worker_group.close()
                 raise
         self._check_user_rule(is_thorough=True)
+
+    def final_digests(self) -> list[Digests | None]:
+        """Return the digests of each trial, with ``stack``: a name, its place and their number, to repeat them by."""
+        found = [trial.coordinator.final_digests() for trial in self.trials]
+        if self._way == "divisible":
+            return [each and each | {"stack": [self._way, 0, 1]} for each in found]
+        name = f"{zlib.crc32(json.dumps(found).encode()):08x}"
+        return [each and each | {"stack": [name, place, len(found)]} for place, each in enumerate(found)]
 
     def _check_user_rule(self, is_thorough: bool = False) -> None:
         if self._guard:

@@ -34,9 +34,12 @@ from raysim._clients.hardware.torch_defaults import use_torch_defaults
 from raysim._coordinator.invariants.check_rule_on_gpu import why_rule_may_fail_on_gpu
 from raysim._coordinator.launch import needs_coordinator_actor
 from raysim._coordinator.prepare import PreparedExperiment, prepare
+from raysim._coordinator.replay.digests import KEY, Digests
+from raysim._coordinator.replay.repeating import Request, Trace
 from raysim._core.optimizer_calls import state_size_per_client
 from raysim._experiment.result import Result
 from raysim._experiment.simulation import Simulation
+from raysim._jobs.stored_runs import place_in_this_process, repeat_alone
 from raysim._jobs.trial_checkpoints import FACTS, ResumableSingleRun, read_trial_metadata, train_to_end
 from raysim._report.events import Event, Ready
 from raysim._report.headline_metric import is_personalised_run, metrics_table
@@ -88,7 +91,26 @@ def run_group(
             tell(work.population.prepared.unused)
         if len(simulations) == 1 and watch:
             watch(1.0)
-        return [metrics_table(rows, is_personalised_run(first)) for rows in work.curves]
+        tables = [metrics_table(rows, is_personalised_run(first)) for rows in work.curves]
+        for table, digests in zip(tables, work.digests, strict=True):
+            table.attrs[KEY] = json.dumps(digests)  # pandas copies a text faster
+        return tables
+
+
+def repeat_as_stored(request: Request) -> list[Trace]:
+    """Repeat stored runs in the stack that they trained in, if they did and still can; else one by one."""
+    name, _, size = (request.digests or {}).get("stack", ("", 0, 0))
+    simulations = place_in_this_process(request)
+    with contextlib.suppress(NotStackable), threads(simulations[0].placement.threads):
+        if size == len(simulations):
+            stack = Population(simulations, divisible=name == "divisible").begin(0)
+            for trial in stack.trials:
+                request.perturb(trial.coordinator)
+            stack.advance(request.rounds, pauses=request.is_late)
+            stack.release()
+            if len(stack.trials) == size:
+                return [request.trace(trial.coordinator) for trial in stack.trials]
+    return repeat_alone(request)
 
 
 def advice_from_event(event: Event) -> list[str]:
@@ -266,6 +288,7 @@ class ResumableGroupRun:
         self._watch = watch
         self._ended: list[list[dict[str, Any]]] = []  # the rows of the trials in earlier parts
         self._part: LockstepTrials | None = None
+        self.digests: list[Digests | None] = []  # of the trials in earlier parts
 
     @property
     def curves(self) -> list[list[dict[str, Any]]]:
@@ -291,13 +314,18 @@ class ResumableGroupRun:
             for trial in part.trials:
                 trial.result()  # a stop rule may ask for a last evaluation
             self._ended = self.curves
+            self.digests += part.final_digests()
             self._part = None
             part.release()
         return True
 
     def save(self, root: Path) -> None:
         """Write the metrics of the parts that have ended, and the state of the one in progress."""
-        facts = {"ended": json.dumps(self._ended), "round": self._part.round if self._part else 0}
+        facts = {
+            "ended": json.dumps(self._ended),
+            "round": self._part.round if self._part else 0,
+            KEY: self.digests,
+        }
         (root / FACTS).write_text(json.dumps(facts))
         if self._part:
             self._part.save(root)
@@ -306,6 +334,7 @@ class ResumableGroupRun:
         """Continue from what ``save`` wrote."""
         facts = read_trial_metadata(root, ended=str, round=int)
         self._ended = json.loads(facts["ended"])
+        self.digests = facts.get(KEY, [None] * len(self._ended))
         if facts["round"]:
             self._part = self.population.begin(len(self._ended))
             self._part.load(root, facts["round"])
@@ -313,3 +342,4 @@ class ResumableGroupRun:
     def close(self) -> None:
         """Free the stack's memory, and forget its progress."""
         self._ended, self._part = [], None
+        self.digests = []

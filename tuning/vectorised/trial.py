@@ -26,6 +26,7 @@ from raysim._coordinator.coordinator import Coordinator
 from raysim._coordinator.listeners.events import EventLog
 from raysim._coordinator.prepare import PreparedExperiment
 from raysim._coordinator.privacy.epsilon_validity import PrivacyGuarantee
+from raysim._coordinator.replay.digests import KEY
 from raysim._coordinator.rounds.unused_setting_warnings import check_for_unused_settings
 from raysim._core.server_state import Server
 from raysim._exchange.channel.async_arrivals import Arrivals
@@ -264,7 +265,7 @@ class VectorisedTrial:
         """Return what a checkpoint records besides the server."""
         run = self.coordinator
         facts = {"rows": list(run.rows), "tally": asdict(run.tally), "measured": run.measured}
-        return facts | {"diverged": self.diverged, "ending": run.ending.reason}
+        return facts | {"diverged": self.diverged, "ending": run.ending.reason, KEY: run.final_digests()}
 
     def restore(self, saved: Checkpoint) -> None:
         """Continue from a checkpoint with ``facts``."""

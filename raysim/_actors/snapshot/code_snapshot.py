@@ -30,8 +30,9 @@ from raysim._core.files.job_input_cache import Changed, JobInputCache
 from raysim._core.machine import flush_open_files
 from raysim._core.plugin import Plugin
 from raysim._core.user_code import environment_variable_reads
+from raysim._core.user_code.code_digests import keep_first_records
 from raysim._core.user_code.fingerprint import cache_array_fingerprints
-from raysim._core.user_code.record_comparison import ACCEPT
+from raysim._core.user_code.record_comparison import ACCEPT, REPLAY
 from raysim._core.user_code.source_snapshot import FrozenModuleSources
 from raysim._core.user_code.user_error_tracebacks import keep_tracebacks_picklable
 from raysim._core.warning_categories import ReproducibilityWarning, WarningRecord
@@ -40,6 +41,10 @@ if TYPE_CHECKING:
     from raysim._actors.snapshot.send_module_variables import ModuleVariables
 
 Method = TypeVar("Method", bound=Callable[..., Any])
+CHANGED = (
+    "{} changed during the job, and only the process that changed it sees the new value. If results depend on it, "
+    "keep it in client.state or pass it as an argument."
+)
 
 
 class JobSnapshot:
@@ -120,11 +125,7 @@ def variable_mismatch_warnings() -> list[WarningRecord]:
         f"{name} cannot be sent to other processes, which use the value that an import gives it. If results depend "
         "on it, set it in its module."
         for name in job.unlike
-    ] + [
-        f"{name} changed during the job, and only the process that changed it sees the new value. If results depend "
-        "on it, keep it in client.state or pass it as an argument."
-        for name in sorted(map(variable_paths.name_of, changed))
-    ]
+    ] + [CHANGED.format(name) for name in sorted(map(variable_paths.name_of, changed))]
     return [WarningRecord.of(text, ReproducibilityWarning) for text in texts]
 
 
@@ -146,7 +147,7 @@ def taken(root: object, is_single: bool = False) -> Iterator[JobSnapshot]:
         yield outer.snapshot
         return
     snapshot.environment = environment_variable_reads.referenced_env_variables(snapshot.sources.words)
-    snapshot.environment |= {name: os.environ[name] for name in (ACCEPT,) if name in os.environ}
+    snapshot.environment |= {name: os.environ[name] for name in (ACCEPT, REPLAY) if name in os.environ}
     job = _ProcessJobState(snapshot)
     with job.held as held:
         job.install_source_import_hook()
@@ -156,6 +157,7 @@ def taken(root: object, is_single: bool = False) -> Iterator[JobSnapshot]:
                 job_input_cache.cache_job_inputs(_input_files_of_plugins(objects))
             )
             held.enter_context(cache_array_fingerprints())
+            held.enter_context(keep_first_records())
             job.settings = snapshot.settings()
         del objects
         yield snapshot
@@ -267,7 +269,7 @@ def _apply_job_snapshot(snapshot: JobSnapshot, on_ray: bool) -> None:
         job.unlike = snapshot.variables.restore() if snapshot.variables else []
     except Changed as error:
         job.refusal = str(error)
-    job.settings = snapshot.settings() if snapshot.inputs else {}
+    job.settings = snapshot.settings()
 
 
 def _apply_job_environment(job: _ProcessJobState) -> None:

@@ -173,6 +173,8 @@ def _call_guarded(common: bytes, pickled: bytes, settings: dict[str, Any], level
     ):
         try:
             return function()
+        except job_input_cache.Changed:
+            raise
         except Exception as error:
             raise FailedOnWorker(repr(error)) from None
 

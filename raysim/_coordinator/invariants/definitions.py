@@ -214,7 +214,7 @@ def check_probes_have_no_effect(specimen: SmallExperiment) -> Violation | str | 
     )
 
 
-def check_updates_are_stored(specimen: SmallExperiment) -> Violation | None:
+def check_updates_are_stored(specimen: SmallExperiment) -> Violation | str | None:
     """Weights and state change where the code means to change them."""
     trace = StateWriteTracer(specimen.variables.functions)
     if specimen.variables.functions:
@@ -222,8 +222,11 @@ def check_updates_are_stored(specimen: SmallExperiment) -> Violation | None:
             specimen.run(specimen.prepared, watch=lambda _, before, after: trace.record_server_state(after))
     first, last = specimen.first_rows, specimen.last_rows
     moved = [name for name, rows in first.items() if not torch.equal(rows, last[name])]
+    doubt = None
     if dropped := trace.find_unsaved_state(moved):
-        return Violation(*dropped)
+        if not (line := trace.unreached_line()):
+            return Violation(*dropped)
+        doubt = f"{dropped[0]}, but {ROUNDS} rounds do not reach {line}, which may change that"
     moved += [name for name, value in specimen.expected.items() if _is_state_entry_name(name) and value.any()]
     has_moved = specimen.expected[MODEL].any() or any("'optimizer" not in name for name in moved)
     if (
@@ -231,7 +234,7 @@ def check_updates_are_stored(specimen: SmallExperiment) -> Violation | None:
         or not specimen.variables.functions
         or not any(clients.stepped for clients in specimen.cohorts)
     ):
-        return None
+        return doubt
     return Violation(
         f"no weight changes in {ROUNDS} rounds",
         "In an optimiser, write x_CP -= step, and not x_CP = x_CP - step. In a rule, return server.at(new_P).",

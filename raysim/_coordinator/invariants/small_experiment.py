@@ -126,7 +126,7 @@ def snapshot_user_variables(simulations: Sequence[Simulation]) -> SavedVariables
 
 
 @contextlib.contextmanager
-def suppress_side_effects(variables: SavedVariables) -> Iterator[None]:
+def hide_side_effects(variables: SavedVariables) -> Iterator[None]:
     """Run the user's code without prints, logs or warnings, and undo its draws and its changes of variables."""
     with contextlib.ExitStack() as stack:
         stack.callback(variables.restore)
@@ -136,9 +136,14 @@ def suppress_side_effects(variables: SavedVariables) -> Iterator[None]:
         stack.enter_context(warnings.catch_warnings())
         warnings.simplefilter("ignore")
         stack.enter_context(global_random_generators.restore_generators_on_exit(locked=False))
-        stack.enter_context(PreparationCache().active())
         stack.enter_context(use_torch_defaults())
-        stack.enter_context(threads(1))
+        yield
+
+
+@contextlib.contextmanager
+def suppress_side_effects(variables: SavedVariables) -> Iterator[None]:
+    """Do as ``hide_side_effects`` for small copies, which share what they prepare and take one thread."""
+    with hide_side_effects(variables), PreparationCache().active(), threads(1):
         yield
 
 

@@ -90,16 +90,21 @@ class StateWriteTracer:
             self._idle[name] = self._idle.get(name, True) and is_idle and not value._version
         self._stored |= {"optimizer"} if server.state.optimizer else set()
 
+    def unreached_line(self) -> str:
+        """Return the place of a line that may store something, and that the run has not reached; else ""."""
+        for code, lines in self._lines.items():
+            if missed := _lines_with_side_effects(code) - lines:
+                return f"line {min(missed)} of {code.co_name}"
+        return ""
+
     def find_unsaved_state(self, moved: Collection[str]) -> tuple[str, str] | None:
         """Return a clause about state that is never stored, and the cure.
 
-        A method may store it only in later rounds, so nothing counts unless the run has reached every line.
+        A method may store it only in later rounds, so this proves nothing while there is an ``unreached_line``.
 
         Args:
             moved: state that has changed during the run, perhaps by raysim's own code.
         """
-        if any(_lines_with_side_effects(code) - lines for code, lines in self._lines.items()):
-            return None
         for name, why in self._suspects.items():
             if name not in self._written and name not in moved:
                 return f"nothing is ever written to {name}, {why}", INTO_ROWS

@@ -100,7 +100,9 @@ def warn_of_changed_gpus(place: Path | str, then: Origin, now: dict[str, str]) -
         warnings.warn(f"The run in {place}: {changed}", ReproducibilityWarning, stacklevel=2)
 
 
-def require_unchanged_data_files(place: Path | str, simulation: Simulation) -> None:
+def require_unchanged_data_files(
+    place: Path | str, simulation: Simulation, may_run_code: bool = False
+) -> None:
     """Refuse an experiment whose data files have changed since a run was made with it.
 
     Files that cannot be read, as on another machine than the run's, are a warning. So is a corrected reader.
@@ -108,15 +110,13 @@ def require_unchanged_data_files(place: Path | str, simulation: Simulation) -> N
     Args:
         place: the run's folder.
         simulation: the experiment.
+        may_run_code: compare the examples even if no field names a file, as those of a data function.
 
     Raises:
         ConfigError: which data changed.
     """
-    began = (
-        refuse_changed_experiment.read_run_start_record(place)
-        if path_fields.paths_in_experiment(simulation)
-        else None
-    )
+    is_read = may_run_code or path_fields.paths_in_experiment(simulation)
+    began = refuse_changed_experiment.read_run_start_record(place) if is_read else None
     if began is None:
         return
     parts = fields_without_effects(simulation, ~(Effect.DATA | Effect.DRAWS))
@@ -235,7 +235,7 @@ def _require_matching_checkpoint(
 ) -> None:
     """Refuse a checkpoint of another run, or one whose metrics were changed or lost."""
     began = facts.get("origin")
-    ignore = NO_NUMBER | Effect.END | Effect.ROUNDING
+    ignore = NO_NUMBER | Effect.END | Effect.ROUNDING | Effect.CODE
     if began and (changes := ManifestRecord(began["experiment"]).differences(simulation, ignore)):
         raise CheckpointError(f"it is of another experiment: {changes[0]}")
     if "metrics" in facts:

@@ -39,12 +39,15 @@ from raysim._clients.neural_network.buffers_and_frozen_weights import special_dt
 from raysim._coordinator.legacy import corrections
 from raysim._coordinator.listeners import heartbeat
 from raysim._coordinator.preparation import preparation_cache
+from raysim._coordinator.replay.digests import KEY, Digests
 from raysim._coordinator.run_folder import resume_checks
 from raysim._core.files.check_folder_names import command
 from raysim._core.files.fsspec_storage import StorageError, reason, storage_error_advice
 from raysim._core.plugin import ConfigError
 from raysim._core.server_state import Server
+from raysim._core.user_code.record_comparison import replace_records
 from raysim._core.warning_categories import InfrastructureWarning
+from raysim._experiment.config.diff_experiments import CodeChange
 from raysim._experiment.stop_rules import Ending, written
 from raysim._experiment.storage import checkpoint, file_io, folder_lock, manifest, provenance, read_run_folder
 from raysim._experiment.storage.checkpoint import Checkpoint
@@ -63,6 +66,7 @@ from raysim._experiment.storage.manifest import (
     Origin,
     Row,
 )
+from raysim._experiment.storage.result_matching import ManifestRecord
 from raysim._report.events import Ended, Evaluated, Event, Listener, RoundDone, Saved
 from raysim._report.headline_metric import is_personalised_run
 
@@ -163,6 +167,10 @@ class RunState(Protocol):
     tables: list[DataFrame]
     cohorts: list[DataFrame]
 
+    def final_digests(self) -> Digests | None:
+        """Return what a repetition of the run is compared with."""
+        ...
+
 
 @runtime_checkable
 class RemoteClientStateIO(Protocol):
@@ -190,6 +198,7 @@ def checkpoint_metadata(run: RunState) -> dict[str, Any]:
         "network": run.prepared.network_checkpoint_metadata(),
         "tally": dataclasses.asdict(run.tally),
         "measured": dict(run.measured),  # for a run that turns out to end with this round
+        KEY: run.final_digests(),
     }
 
 
@@ -248,6 +257,7 @@ class RunFolder(RunRecord):
         )
         self.path = self.upload.path if self.upload else Path(place)
         self.running = False  # whether run.json says that the run is running
+        self.code_changes: list[CodeChange] = []  # since a resumed run began
         self._origin: Origin  # set by record_origin
         self._status: dict[str, Any] = {}
         self._files: dict[str, list[str]] = {}  # digests in run.json
@@ -319,8 +329,20 @@ class RunFolder(RunRecord):
             self._origin = provenance.origin_of(prepared.simulation, prepared.setup, data=data)
             return
         self._origin = resume_checks.load_and_verify_run_origin(self.place, self.path, self.last, prepared)
+        self.code_changes = ManifestRecord(self._origin["experiment"]).code_changes(prepared.simulation)
         if self.last:
             self.last = corrections.upgrade_checkpoint(self.last, prepared, self.place)
+
+    def adopt_code_changes(self) -> None:
+        """Record today's code as the run's own, once it is known to give the same rounds."""
+        records = {change.was: change.now for change in self.code_changes}
+        if records:
+            self._origin["experiment"] = json.loads(
+                replace_records(json.dumps(self._origin["experiment"]), records)
+            )
+            if text := file_io.text(self.path, EXPERIMENT):
+                self._write_and_upload_file(EXPERIMENT, replace_records(text, records))
+        self.code_changes = []
 
     def load_rows(self, run: RunState) -> None:
         """See ``RunRecord``. Actors fetch rows from behind a URL themselves. If these are damaged, go further back."""
@@ -561,6 +583,7 @@ class RunFolder(RunRecord):
             **details,
             "origin": self._origin,
             **({} if status == "running" else {"metrics": self._metrics.lines()}),
+            **({KEY: run.final_digests()} if status in ("finished", "diverged") else {}),
             "raysim": provenance.version("raysim"),
             "torch": provenance.version("torch"),
             "pid": os.getpid(),

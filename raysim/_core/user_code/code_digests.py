@@ -6,6 +6,7 @@ that they name. Comments, and functions that nothing reaches, are not in it.
 
 from __future__ import annotations
 
+import argparse
 import ast
 import collections
 import contextlib
@@ -16,7 +17,8 @@ import re
 import sys
 import types
 import zlib
-from collections.abc import Iterable
+from collections.abc import Hashable, Iterable, Iterator, Mapping
+from contextvars import ContextVar
 from pathlib import Path, PurePath
 from typing import Any
 
@@ -29,24 +31,51 @@ from raysim._core.user_code.fingerprint import (
     fingerprint,
     legacy_module_for_digest,
     module_name_for_digest,
+    naming_in_digests,
 )
 from raysim._core.user_code.names_in_bytecode import names_referenced_by
 from raysim._core.user_code.record_comparison import ENVIRONMENT, format_code_record, has_dependency_digests
 from raysim._core.user_code.user_modules import absolute_module_name, find_user_module_spec, neighbours
 
-MOST_NAMES = 24  # of one module; more are recorded together, under the module's name
+MOST_NAMES = 24  # of one module; more are parts of one entry, which has the module's name
+MOST_PARTS = 300  # of a configuration or a module; more are recorded only together
+DEEPEST = 4  # levels of a configuration
+_FIRST: ContextVar[dict[Hashable, tuple[Any, str]] | None] = ContextVar("first records", default=None)
 _DEFINITIONS = (type, types.FunctionType, types.BuiltinFunctionType, types.ModuleType)
 _READ_FLAGS = frozenset(("argv", "parse_args", "parse_known_args"))
 
 
+@contextlib.contextmanager
+def keep_first_records(given: Iterable[tuple[Any, str]] = ()) -> Iterator[None]:
+    """Within the context a value keeps its first record, whatever the runs of a job leave in its variables.
+
+    Args:
+        given: values with the records that the job's own process has taken.
+    """
+    token = _FIRST.set({_identify(value): (value, text) for value, text in given})
+    try:
+        yield
+    finally:
+        _FIRST.reset(token)
+
+
 def compute_code_record(value: Any) -> str:
     """Return a value's fingerprint, followed by digests of all the user's code and variables that it can reach."""
+    first = _FIRST.get()
+    key = _identify(value)
+    if first and key in first:
+        return first[key][1]
     text = fingerprint(value)
-    if " code:" not in text or has_dependency_digests(
-        text
-    ):  # mere numbers, or a record from the job's process
-        return text
-    return format_code_record(text, _DependencyDigests(value).by_name())
+    if " code:" in text:  # more than numbers
+        text = format_code_record(text, _DependencyDigests(value).by_name())
+    if first is not None and has_dependency_digests(text):
+        first[key] = value, text  # holding the value keeps its id unique
+    return text
+
+
+def _identify(value: Any) -> Hashable:
+    """The classes of a network's layers come in a new tuple each time."""
+    return tuple(map(id, value)) if type(value) is tuple else id(value), naming_in_digests()
 
 
 class _DependencyDigests:
@@ -54,6 +83,7 @@ class _DependencyDigests:
 
     def __init__(self, root: Any) -> None:
         self._digests: dict[tuple[str, str], set[str]] = collections.defaultdict(set)
+        self._inner: dict[tuple[str, str], list[dict[str, str]]] = collections.defaultdict(list)
         self._covered: dict[int, Any] = {}  # the objects within the digests so far
         self._variables: set[tuple[int, str]] = set()
         self._words: set[str] = set()
@@ -75,21 +105,41 @@ class _DependencyDigests:
                 self._add_value_digest("", ENVIRONMENT + name, text)
         if not _READ_FLAGS.isdisjoint(self._words) and not import_paths.is_command():
             self._add_value_digest("", "sys.argv", sys.argv[1:])
+        return {
+            name: hashlib.sha256(ascii(parts).encode()).hexdigest()[:8]
+            for name, parts in self._join().items()
+        }
+
+    def _join(self) -> dict[str, list[str]]:
+        """Return what goes into the digest of each entry. Those without a slash are as format 9 has stored them."""
         counts = collections.Counter(module for module, _ in self._digests)
         joined = collections.defaultdict(list)
         for (module, name), digests in sorted(self._digests.items()):
-            words = [module] if module and counts[module] > MOST_NAMES else [module, name]
-            joined[re.sub(r"[^\w.]", "", ".".join(filter(None, words)))] += [name, *sorted(digests)]
-        return {name: hashlib.sha256(ascii(parts).encode()).hexdigest()[:8] for name, parts in joined.items()}
+            is_joined = bool(module) and counts[module] > MOST_NAMES
+            entry = _plain_name(module if is_joined else ".".join(filter(None, (module, name))))
+            joined[entry] += [name, *sorted(digests)]
+            if is_joined and counts[module] > MOST_PARTS:
+                continue
+            if is_joined:
+                entry += f"/{_plain_name(name) or '__module__'}"
+                joined[entry] += sorted(digests)
+            inner = self._inner[module, name]
+            if all(inner):  # else the entry covers more than its parts
+                for path, digest in sorted({item for each in inner for item in each.items()}):
+                    joined[entry + path].append(digest)
+        return joined
 
     def _add_value_digest(
         self, module: str | None, name: str, value: Any, space: dict[str, Any] | None = None
     ) -> None:
-        hasher = _ShallowHasher(_machine_specific_strings(space) if space else [])
+        ignored = _machine_specific_strings(space) if space else []
+        hasher = _ShallowHasher(ignored)
         hasher.add(value)
         self._covered |= hasher.seen
         first = name if not module else name.partition(".")[0]  # a method counts for its class
-        self._digests[module_name_for_digest(module or ""), first].add(hasher.digest.hexdigest())
+        key = module_name_for_digest(module or ""), first
+        self._digests[key].add(hasher.digest.hexdigest())
+        self._inner[key].append(_digest_parts(value, ignored))
 
     def _parts(self, value: Any) -> traversal.Parts:
         """Record an object if it is code, and return the parts that its results may depend on."""
@@ -146,6 +196,49 @@ class _DependencyDigests:
         for name, file in files.items():
             with contextlib.suppress(OSError):
                 self._add_value_digest(name, "", _digest_source(file.read_bytes()))
+
+
+def _plain_name(name: str) -> str:
+    return re.sub(r"[^\w.]", "", name)
+
+
+def _digest_parts(root: Any, ignored: list[str]) -> dict[str, str]:
+    """Return digests of the entries of a configuration, by paths such as "/optimizer/lr"; none for other values."""
+    found: dict[str, str] = {}
+    left = [("", root)]
+    for path, value in left:
+        entries = _entries_of(value) if path.count("/") < DEEPEST else {}
+        if entries and len(left) + len(entries) <= MOST_PARTS:
+            left += [(f"{path}/{name}", part) for name, part in entries.items()]
+            value = list(entries)
+        if path:
+            hasher = _ShallowHasher(ignored)
+            hasher.add(value)
+            found[path] = hasher.digest.hexdigest()
+    return found
+
+
+def _entries_of(value: Any) -> dict[str, Any]:
+    """Return all that a value consists of, by name; nothing if it is no configuration, or a key is no name."""
+    kind = type(value)
+    if issubclass(kind, traversal.OF_PROGRAM) and not issubclass(kind, (np.generic, types.CodeType)):
+        return {"__class__": kind}  # all else in a logger or a file changes with its use
+    if kind is functools.partial:
+        return {"__func__": value.func, "__args__": value.args, **value.keywords}
+    if kind is types.MethodType:
+        return {"__func__": value.__func__, "self": value.__self__}
+    is_own = traversal.is_user_class(kind) and kind.__new__ is object.__new__
+    entries = {}
+    if (is_own and not issubclass(kind, torch.nn.Module)) or kind in (
+        argparse.Namespace,
+        types.SimpleNamespace,
+    ):
+        entries = traversal.instance_attributes(value)
+    elif issubclass(kind, Mapping) and not traversal.is_user_class(kind):
+        with contextlib.suppress(Exception):  # from the object's own code, as for a missing value in Hydra
+            entries = dict(value) if len(value) <= MOST_PARTS else {}
+    is_named = all(type(key) is str and re.fullmatch(r"\w+", key) for key in entries)
+    return {"__class__": kind, **entries} if entries and is_named else {}
 
 
 @functools.lru_cache(maxsize=1024)

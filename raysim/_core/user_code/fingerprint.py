@@ -21,7 +21,7 @@ import itertools
 import sys
 import types
 import weakref
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping
 from contextvars import ContextVar
 from pathlib import Path
 from types import MappingProxyType
@@ -59,7 +59,6 @@ _FIRST_HOMES = {
 
 _NAMES: ContextVar[Mapping[str, str]] = ContextVar("names", default=MappingProxyType({}))
 _OF_ARRAYS: ContextVar[dict[int, tuple[Any, str]] | None] = ContextVar("of arrays", default=None)
-_GIVEN: ContextVar[tuple[tuple[Any, str], ...]] = ContextVar("given", default=())
 _WITH_ANNOTATIONS: ContextVar[bool] = ContextVar("with annotations", default=False)
 """Up to format 8, a digest on Python 3.14 covered ``__annotate_func__``, and through it the line of its class."""
 
@@ -69,9 +68,9 @@ def cache_array_fingerprints() -> contextlib.AbstractContextManager[None]:
     return _set_context_variable(_OF_ARRAYS, {})
 
 
-def use_precomputed_fingerprints(given: Iterable[tuple[Any, str]]) -> contextlib.AbstractContextManager[None]:
-    """Within the context each of these objects has the record beside it, which another process has computed."""
-    return _set_context_variable(_GIVEN, tuple(given))
+def naming_in_digests() -> Hashable:
+    """Return what digests depend on besides their value; see ``diff_ignoring_module_names``."""
+    return *_NAMES.get().items(), _WITH_ANNOTATIONS.get()
 
 
 def fingerprint(value: Any) -> str:
@@ -80,9 +79,6 @@ def fingerprint(value: Any) -> str:
     Equal values have equal fingerprints in every process. Files and random generators that code may depend on are not
     covered.
     """
-    for thing, text in _GIVEN.get():
-        if thing is value and not _NAMES.get():
-            return text
     if isinstance(value, Named):
         names = fingerprint(value.client_names).rpartition(" ")[2]
         return f"{fingerprint(value.without_names())} names:{names}"

@@ -36,7 +36,7 @@ from raysim._core.user_code.user_modules import (
 
 PLAIN = frozenset({int, float, complex, bool, str, bytes, type(None)})
 CONTAINERS = (list, tuple, dict, collections.deque)
-_OF_PROGRAM = (logging.Logger, types.FrameType, types.CodeType, io.IOBase, threading.Thread, np.generic)
+OF_PROGRAM = (logging.Logger, types.FrameType, types.CodeType, io.IOBase, threading.Thread, np.generic)
 """These hold nothing of the user's, or lead to the whole program."""
 _OF_HOOKS = (dict, collections.OrderedDict, set)  # every layer has a dozen empty ones
 _OF_LOADERS = ("_iterator", "_IterableDataset_len_called")  # its workers, and its notes on passes
@@ -120,7 +120,7 @@ def direct_references(value: Any, may_import: bool = True) -> Parts:
         may_import: as in ``reachable_globals``.
     """
     kind = type(value)  # isinstance would run the code of proxies
-    if issubclass(kind, _OF_PROGRAM):
+    if issubclass(kind, OF_PROGRAM):
         return
     if issubclass(kind, (Tensor, np.ndarray)):
         yield from _references_of_array(value)

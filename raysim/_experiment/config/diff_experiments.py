@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import dataclasses
 import math
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from typing import Any, NamedTuple
 
 from raysim._core.callable_components import Called
@@ -13,9 +13,10 @@ from raysim._core.plugin import Plugin, fields_of, rebuilt_by_name, shown
 from raysim._core.user_code.code_digests import compute_code_record
 from raysim._core.user_code.fingerprint import diff_ignoring_module_names, fingerprint
 from raysim._core.user_code.record_comparison import (
-    changed_dependency_names,
-    describe_code_changes,
+    advise_on_accepting,
+    has_dependency_digests,
     is_same_code_record,
+    name_changed_entries,
     strip_dependency_digests,
 )
 from raysim._experiment.config.writing import name_of, own_parts
@@ -44,8 +45,23 @@ class CodeChange(Difference):
     """The user's code of a part differs; ``was`` and ``now`` are its records."""
 
     def __str__(self) -> str:
-        names = describe_code_changes(self.was, self.now)
-        return f"the code of {self.path}, or something that it uses, has changed{names}"
+        return CodeChange.describe([self]) + CodeChange.advise([self])
+
+    def is_within(self, paths: Iterable[str]) -> bool:
+        """Return whether the part is one of these fields, or lies within one."""
+        path = self.path.replace("[", ".").replace("]", "")
+        return any(f"{path}.".startswith(f"{other}.") for other in paths)
+
+    @staticmethod
+    def describe(changes: Sequence[CodeChange]) -> str:
+        """Return a clause that names the first part, and the entries of all records that differ."""
+        names = name_changed_entries((each.was, each.now) for each in changes)
+        return f"the code of {changes[0].path}, or something that it uses, has changed{names and ': '}{names}"
+
+    @staticmethod
+    def advise(changes: Sequence[CodeChange]) -> str:
+        """Return how to accept these changes, in brackets; "" if the records name nothing."""
+        return advise_on_accepting((each.was, each.now) for each in changes)
 
 
 def changes_since(record: Plugin | dict[str, Any] | None, simulation: Plugin) -> list[Difference]:
@@ -80,6 +96,8 @@ def differences(was: Any, now: Any, path: str = "") -> Iterator[Difference]:
         and (recorded := _recorded_fields(was, now)) is not None
     ):
         below = f"{path}." if path else ""
+        if isinstance(now, Called) and (change := _find_code_change(was, now, path)):
+            yield change
         for name, default in defaults(now).items():
             yield from differences(recorded.pop(name, default), getattr(now, name), f"{below}{name}")
         yield from (Difference(f"{below}{name}", value, None) for name, value in recorded.items())
@@ -97,11 +115,8 @@ def _find_code_change(was: Any, now: Any, path: str) -> CodeChange | None:
         return None
     current = compute_code_record(type(now).thing if isinstance(now, Called) else now)
     is_edited = recorded.partition(" code:")[0] == current.partition(" code:")[0]
-    return (
-        CodeChange(path, recorded, current)
-        if is_edited and changed_dependency_names(recorded, current)
-        else None
-    )
+    is_changed = is_edited and has_dependency_digests(current) and not is_same_code_record(recorded, current)
+    return CodeChange(path, recorded, current) if is_changed else None
 
 
 def is_count_vs_fraction_change(path: str, was: Any, now: Any) -> bool:
@@ -122,10 +137,11 @@ def _recorded_fields(was: Any, now: Plugin) -> dict[str, Any] | None:
         return {name: getattr(was, name) for name in fields} if type(was) is type(now) else None
     if not isinstance(was, dict) or "name" in fields:
         return dict(was) if isinstance(was, dict) else None
+    is_edited = isinstance(now, Called) and _find_code_change(was, now, "")
     was = dict(was)
     name = str(was.pop("name", type(now).__name__))
     if isinstance(now, Called):
-        return was if is_same_code_record(name, compute_code_record(type(now).thing)) else None
+        return was if is_edited or is_same_code_record(name, compute_code_record(type(now).thing)) else None
     return was if name in (type(now).__name__, name_of(type(now))) else None
 
 

@@ -38,6 +38,8 @@ class Effect(enum.Flag):
     """Where the run computes."""
     OUTPUT = enum.auto()
     """What is written beside the metrics."""
+    CODE = enum.auto()
+    """No field, but the record of the user's code in one. ``_coordinator/replay`` finds out what that changes."""
 
 
 NO_NUMBER = Effect.SPEED | Effect.OUTPUT

@@ -18,6 +18,7 @@ from raysim._core.plugin import ConfigError, DataError, shown
 from raysim._core.user_code.record_comparison import compare_fingerprints_only
 from raysim._core.user_code.yaml_code_header import python_only_components
 from raysim._core.warning_categories import MissingExperimentWarning, ResultWarning
+from raysim._experiment.config.diff_experiments import CodeChange
 from raysim._experiment.simulation import Simulation
 from raysim._experiment.stop_rules import Stop, written as plain_rules
 from raysim._experiment.storage import checkpoint, provenance, read_run_folder
@@ -27,12 +28,13 @@ from raysim._experiment.storage.manifest import Origin
 from raysim._experiment.storage.result_matching import ExperimentRecord, ManifestRecord
 
 
-def experiment(place: Path | str, simulation: Simulation | None) -> Simulation:
+def experiment(place: Path | str, simulation: Simulation | None, ignore: Effect = NO_NUMBER) -> Simulation:
     """Return the experiment that a run continues with.
 
     Args:
         place: the run's folder.
         simulation: the experiment that the user gave; None for that in the folder.
+        ignore: further effects of what may differ.
 
     Returns:
         The experiment. If none was given, it has the rounds and stop rules that the run was last started with.
@@ -52,10 +54,15 @@ def experiment(place: Path | str, simulation: Simulation | None) -> Simulation:
     if began is None:
         if stored is not None:
             _require_unchanged_experiment(
-                place, provenance.experiment_to_plain_data(stored), wanted, backend=True, digested=False
+                place,
+                provenance.experiment_to_plain_data(stored),
+                wanted,
+                ignore,
+                backend=True,
+                digested=False,
             )
         return wanted
-    _require_unchanged_experiment(place, began.origin["experiment"], wanted, backend=began.backend)
+    _require_unchanged_experiment(place, began.origin["experiment"], wanted, ignore, backend=began.backend)
     if simulation is None:
         return _with_latest_stop_settings(place, began, wanted)
     reached = checkpoint.last_round(place) or 0
@@ -129,20 +136,34 @@ def require_same_experiment(
         )
 
 
-def require_unchanged(place: Path | str, simulation: Simulation, *, end: bool = True) -> None:
+def find_code_changes(place: Path | str, simulation: Simulation) -> list[CodeChange]:
+    """Return how the user's code differs from its record in a run's experiment.yaml and manifests."""
+    changes = ExperimentRecord.from_yaml(read_run_folder.read_experiment(place), place).code_changes(
+        simulation
+    )
+    began = read_run_start_record(place)
+    return changes + (ManifestRecord(began.origin["experiment"]).code_changes(simulation) if began else [])
+
+
+def require_unchanged(
+    place: Path | str, simulation: Simulation, *, end: bool = True, ignore: Effect = NO_NUMBER
+) -> None:
     """Refuse an experiment that differs from the one in a run's manifests.
 
     Args:
         place: the run's folder.
         simulation: the experiment in the folder, or one that the user gave.
         end: whether its rounds and stop rules count too.
+        ignore: further effects of what may differ.
 
     Raises:
         ConfigError: the field that differs, and both values.
     """
     began = read_run_start_record(place)
     if began is not None:
-        _require_unchanged_experiment(place, began.origin["experiment"], simulation, backend=began.backend)
+        _require_unchanged_experiment(
+            place, began.origin["experiment"], simulation, ignore, backend=began.backend
+        )
         if end:
             _with_latest_stop_settings(place, began, simulation)
 
@@ -199,10 +220,16 @@ def _with_latest_stop_settings(place: Path | str, began: RunStartRecord, stored:
 
 
 def _require_unchanged_experiment(
-    place: Path | str, then: dict[str, Any], simulation: Simulation, *, backend: bool, digested: bool = True
+    place: Path | str,
+    then: dict[str, Any],
+    simulation: Simulation,
+    ignore: Effect,
+    *,
+    backend: bool,
+    digested: bool = True,
 ) -> None:
     """Raise ConfigError with the first field that differs, and both values; ``backend`` as in ``RunStartRecord``."""
-    ignore = Effect.END if backend else Effect.END | Effect.ROUNDING
+    ignore |= Effect.END if backend else Effect.END | Effect.ROUNDING
     if changes := ManifestRecord(then, digested=digested).differences(simulation, NO_NUMBER | ignore):
         part = top_level_field(changes[0].path)
         other = "other" if part.endswith("s") and part != "loss" else "another"

@@ -23,6 +23,7 @@ from raysim._core.user_code.record_comparison import (
     is_same_code_record,
     strip_accepted_changes,
     strip_dependency_digests,
+    strip_inner_entries,
 )
 from raysim._core.user_code.yaml_code_header import parse_code_fingerprints, python_only_components
 from raysim._experiment import config
@@ -118,19 +119,19 @@ class ExperimentRecord:
     @functools.cached_property
     def key(self) -> str:
         """A text that is equal for two records from ``of`` if and only if they are of the same experiment."""
-        return strip_accepted_changes(json.dumps(self.to_json(), sort_keys=True))
+        return json.dumps(self.to_json(), sort_keys=True)
 
     @functools.cached_property
     def keys(self) -> tuple[str, ...]:
-        """The keys of the stored records that serve this one: up to format 8 they said less of code."""
+        """The keys of the stored records that serve this one: earlier formats said less of code."""
         records = [self, self.with_fields(strict_precision.name_precision)]
-        earlier = [strip_dependency_digests(json.dumps(each.to_json(), sort_keys=True)) for each in records]
-        return tuple(dict.fromkeys([*(each.key for each in records), *earlier]))
+        forms = (str, strip_inner_entries, strip_dependency_digests)
+        return tuple(dict.fromkeys(form(each.key) for form in forms for each in records))
 
     @functools.cached_property
     def checkpoint_key(self) -> str:
         """The key in the names of checkpoints, which stays as format 9 had it. They record their own precision."""
-        return self.with_fields(strict_precision.omit_strict_precision).key
+        return strip_accepted_changes(self.with_fields(strict_precision.omit_strict_precision).key)
 
     def with_fields(self, change: Callable[[dict[str, Any]], dict[str, Any]]) -> ExperimentRecord:
         """Return a record that ``of`` made, with other fields."""
@@ -153,12 +154,19 @@ class ExperimentRecord:
         files = provenance.data_paths(simulation) if self.digested else []
         counts = lambda change: (
             not has_effect(change.path, ignore)
+            and not (Effect.CODE in ignore and isinstance(change, CodeChange))
             and not _is_path_only_change(change, files)
             and not strict_precision.is_strict_run_for_auto(change)
         )
         compare = lambda: list(filter(counts, self._field_and_code_changes(simulation)))
         changes = diff_ignoring_module_names(compare, (part.thing for part in config.own_parts(simulation)))
         return [*changes, *self._data_changes(simulation, digests)]
+
+    def code_changes(self, simulation: Simulation) -> list[CodeChange]:
+        """Return those of the ``differences`` that are in the record of the user's code."""
+        if not any(config.own_parts(simulation)):
+            return []
+        return [change for change in self.differences(simulation) if isinstance(change, CodeChange)]
 
     def _field_and_code_changes(self, simulation: Simulation) -> Iterator[Difference]:
         yield from config.changes_since(self.fields, simulation)
@@ -184,10 +192,10 @@ class ManifestRecord(ExperimentRecord):
 
 
 def changed_fields(
-    text: str, simulation: Simulation, place: Any = "", digested: bool = False
+    text: str, simulation: Simulation, place: Any = "", digested: bool = False, ignore: Effect = NO_NUMBER
 ) -> list[Difference]:
     """Return the fields that change numbers and differ from experiment.yaml; see ``ExperimentRecord.from_yaml``."""
-    return ExperimentRecord.from_yaml(text, place, digested).differences(simulation)
+    return ExperimentRecord.from_yaml(text, place, digested).differences(simulation, NO_NUMBER | ignore)
 
 
 def is_same_component(recorded: Any, part: Any, name: str) -> bool:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from dataclasses import dataclass, field
 from pathlib import Path
 
@@ -58,14 +58,17 @@ class ComparedVariant:
         """Return the experiment of a seed; see ``length``."""
         return self._build_experiment(seed, self.length(seed, placement))
 
-    def locate_stored_runs(self, root: Path | str, slug: str, seeds: int, may_move: bool) -> str:
+    def locate_stored_runs(
+        self, root: Path | str, slug: str, seeds: int, tuned: Collection[str] | None
+    ) -> str:
         """Return the name of the variant's folders, and take the lengths of the runs in them.
 
         Args:
             root: folder of the study.
             slug: the usual name.
             seeds: the number of runs.
-            may_move: take another name if the usual one has runs with other values, as tuning may choose.
+            tuned: the paths of the tuned fields; None without tuning. If the usual name has runs with other values,
+                another is taken.
         """
         first = self.written.seed
 
@@ -73,8 +76,8 @@ class ComparedVariant:
             self._read_stored_run_length(first, place)
             return self.experiment(first)
 
-        if may_move:
-            slug = run_folders.choose_variant_folder_name(root, slug, first, first_run)
+        if tuned is not None:
+            slug = run_folders.choose_variant_folder_name(root, slug, first, first_run, tuned)
         for seed in range(first, first + seeds):
             self._read_stored_run_length(seed, run_folders.run_folder_in_study(root, f"{slug}-{seed}"))
         return slug

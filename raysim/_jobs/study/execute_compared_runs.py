@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 import math
 from pathlib import Path
 
@@ -118,8 +119,21 @@ class StudyRuns:
             )
         )
 
+    def require_fit(self, experiments: list[PlannedRun]) -> None:
+        """Refuse the ended runs among these, unless today's code gives them. Call it before ``make``."""
+        for label, planned in itertools.groupby(experiments if self._root else (), lambda run: run[0]):
+            runs = [
+                (sim, run_folders.run_folder_in_study(self._root or "", name)) for _, name, sim in planned
+            ]
+            new = [(sim, place) for sim, place in runs if not self.has_run(label, sim.seed)]
+            with prefix_errors_with_variant(label):
+                run_folders.require_fitting_runs(
+                    label, (run for run in new if run_folders.state(run[1]) in run_folders.ENDED)
+                )
+
     def read_stored(self, variant: str, experiments: list[PlannedRun]) -> None:
         """Read the runs that have ended, and refuse folders that do not fit, before any run starts."""
+        self.require_fit(experiments)
         for label, name, simulation in experiments if self._root else ():
             place = run_folders.run_folder_in_study(self._root or "", name)
             with prefix_errors_with_variant(label):

@@ -305,7 +305,8 @@ def _complete_cell(plan: StudyPlan, cell: StudyCell, compared: ComparedVariant) 
     slug = run_folders.folder_names_by_label(list(plan.cells))[cell.label] if plan.look > 1 else cell.slug
     seeds = plan.seeds_of(cell.label)
     if plan.stored is not None:
-        slug = compared.locate_stored_runs(plan.stored, slug, seeds, may_move=plan.tuning is not None)
+        tuned = plan.tuning.tuned_paths() if plan.tuning else None
+        slug = compared.locate_stored_runs(plan.stored, slug, seeds, tuned)
     if lengths := compared.measure_run_lengths(seeds):
         rounds = " or ".join(f"{each:,}" for each in lengths)
         line = f'"{cell.label}" has {rounds} rounds within its budget.'

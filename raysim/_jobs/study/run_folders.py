@@ -5,7 +5,7 @@ from __future__ import annotations
 import itertools
 import re
 import warnings
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Collection, Iterable
 from pathlib import Path
 from typing import Any
 
@@ -19,24 +19,29 @@ from raysim._coordinator.legacy.reused_run_warnings import (
     warn_of_user_component_bugs,
 )
 from raysim._coordinator.listeners.logger_listener import Loggers
+from raysim._coordinator.replay.digests import KEY
+from raysim._coordinator.replay.judging import StaleRuns, StoredRun
 from raysim._coordinator.run_folder import resume_checks
 from raysim._core.files.check_folder_names import command
 from raysim._core.plugin import ConfigError
 from raysim._core.warning_categories import ReproducibilityWarning
+from raysim._experiment import config
 from raysim._experiment.simulation import Simulation
 from raysim._experiment.stop_rules import written
 from raysim._experiment.storage import (
     checkpoint,
     file_io,
     folder_lock,
+    provenance,
     read_run_folder,
     refuse_changed_experiment,
     result_matching,
 )
+from raysim._experiment.storage.effects_of_field_changes import Effect
 from raysim._experiment.storage.folder_lock import gone
+from raysim._jobs import stored_runs
 from raysim._jobs.run_in_own_folder import run_in_folder
 from raysim._jobs.runner import Runner
-from raysim._jobs.study.variants import StaleRuns
 from raysim._report.headline_metric import is_personalised_run, metrics_table
 
 ENDED = ("finished", "diverged")
@@ -125,14 +130,14 @@ def study_folder_matches(root: Path | str, experiments: list[tuple[str, str, Sim
 
 
 def folder_holds_experiment(place: Path | str, simulation: Simulation) -> bool:
-    """Return whether a folder holds a run of this experiment, whose data may be copies of the run's files."""
+    """Return whether a folder holds a run of this experiment, perhaps with edited code or with copies of its files."""
     if not has_run(place):
         return False
     text = read_run_folder.read_experiment(place)
-    if not result_matching.changed_fields(text, simulation, place):
+    if not result_matching.changed_fields(text, simulation, place, ignore=Effect.CODE):
         return True
     try:
-        refuse_changed_experiment.require_same_experiment(text, simulation, place)
+        refuse_changed_experiment.require_same_experiment(text, simulation, place, Effect.CODE)
         resume_checks.require_unchanged_data_files(place, simulation)
     except ConfigError:
         return False
@@ -140,7 +145,7 @@ def folder_holds_experiment(place: Path | str, simulation: Simulation) -> bool:
 
 
 def choose_variant_folder_name(
-    root: Path | str, slug: str, seed: int, first: Callable[[Path | str], Simulation]
+    root: Path | str, slug: str, seed: int, first: Callable[[Path | str], Simulation], tuned: Collection[str]
 ) -> str:
     """Return the first of slug, slug.2, slug.3, ... whose runs are those of a tuned variant, or have not begun.
 
@@ -151,18 +156,26 @@ def choose_variant_folder_name(
         slug: the variant's usual one.
         seed: its first seed.
         first: returns the experiment with that seed, given a folder that may hold it.
+        tuned: the paths of the tuned fields. Other code there is another listed value, and no edit.
     """
     names = itertools.chain([slug], (f"{slug}.{number}" for number in itertools.count(2)))
 
     def is_free(place: Path | str) -> bool:
-        return not has_run(place) or folder_holds_experiment(place, first(place))
+        if not has_run(place):
+            return True
+        simulation = first(place)
+        if not folder_holds_experiment(place, simulation):
+            return False
+        changes = refuse_changed_experiment.find_code_changes(place, simulation)
+        return not any(change.is_within(tuned) for change in changes)
 
     return next(name for name in names if is_free(run_folder_in_study(root, f"{name}-{seed}")))
 
 
 def read_ended_run(simulation: Simulation, place: Path | str) -> pd.DataFrame:
-    """Return the metrics of a finished run, with a warning if its data have changed."""
+    """Return the metrics of a finished run, with a warning if its data or its code have changed."""
     require_same_experiment(simulation, place)
+    stored_runs.warn_of_unchecked_code(refuse_changed_experiment.find_code_changes(place, simulation))
     try:
         resume_checks.require_unchanged_data_files(place, simulation)
     except ConfigError:
@@ -174,16 +187,36 @@ def read_ended_run(simulation: Simulation, place: Path | str) -> pd.DataFrame:
     return metrics_table(read_run_folder.read_metrics(place), is_personalised_run(simulation))
 
 
-def _reuse_run(simulation: Simulation, place: Path | str) -> pd.DataFrame:
-    """Return the metrics of a finished run in place of running it, which needs the same data."""
-    require_same_experiment(simulation, place)
-    try:
-        resume_checks.require_unchanged_data_files(place, simulation)
-    except ConfigError as error:
-        raise ConfigError(
-            f"{error} To read the finished runs, use --ended (in Python Study.read). {_CURE}"
-        ) from None
-    return metrics_table(read_run_folder.read_metrics(place), is_personalised_run(simulation))
+def require_fitting_runs(label: str, runs: Iterable[tuple[Simulation, Path | str]]) -> None:
+    """Refuse the finished runs of a label, unless today's experiments, data and code would give them."""
+    stored = []
+    for simulation, place in runs:
+        require_same_experiment(simulation, place)
+        has_own_data = any(part.where.startswith(provenance.READERS) for part in config.own_parts(simulation))
+        try:
+            resume_checks.require_unchanged_data_files(place, simulation, has_own_data and not stored)
+        except ConfigError as error:
+            raise ConfigError(
+                f"{error} To read the finished runs, use --ended (in Python Study.read). {_CURE}"
+            ) from None
+        stored.append(_describe_stored_run(label, simulation, place))
+    stored_runs.require_fit(stored, _CURE)
+
+
+def _describe_stored_run(label: str, simulation: Simulation, place: Path | str) -> StoredRun:
+    status = read_run_folder.read_status(place)
+    origin = status.get("origin", {})
+    return StoredRun(
+        name=f"the run in {place}",
+        build=lambda: simulation,
+        rows=read_run_folder.read_metrics(place),
+        digests=status.get(KEY),
+        seconds=status.get("seconds", 0.0) * max(1, simulation.placement.actors),
+        device="cpu" if origin.get("machine", {}).get("gpu", "none") == "none" else "cuda",
+        format=origin.get("format", 1),
+        changes=refuse_changed_experiment.find_code_changes(place, simulation),
+        covers=frozenset([("compared", label)]),
+    )
 
 
 def warn_of_legacy_runs(root: Path | str, experiments: list[tuple[str, str, Simulation]]) -> None:
@@ -231,10 +264,10 @@ def metrics(
     loggers: Loggers,
     runner: Runner,
 ) -> pd.DataFrame:
-    """Return the metrics of a run: read them if it has finished, else resume or start it."""
+    """Return the metrics of a run: read them after ``require_fitting_runs``, or else resume or start it."""
     if place is not None and has_run(place):
         if state(place) in ENDED:
-            return _reuse_run(simulation, place)
+            return metrics_table(read_run_folder.read_metrics(place), is_personalised_run(simulation))
         require_same_experiment(simulation, place)
     return run_in_folder(runner, simulation, place, loggers)
 
@@ -260,12 +293,14 @@ def delete_run_files(place: Path | str) -> None:
 
 
 def require_same_experiment(simulation: Simulation, place: Path | str) -> None:
-    """Refuse a folder with a run of another experiment; its placement does not matter."""
+    """Refuse a folder with a run of another experiment; its placement does not matter, and replay judges its code."""
     try:
         refuse_changed_experiment.require_same_experiment(
-            read_run_folder.read_experiment(place), simulation, place
+            read_run_folder.read_experiment(place), simulation, place, Effect.CODE
         )
-        refuse_changed_experiment.require_unchanged(place, simulation)  # nor corrected since
+        refuse_changed_experiment.require_unchanged(
+            place, simulation, ignore=Effect.CODE
+        )  # nor corrected since
     except ConfigError as error:
         raise StaleRuns(str(error), _CURE) from None
     rules = written(simulation.stop)

@@ -14,6 +14,7 @@ import pandas as pd
 
 from raysim._coordinator.listeners.events import treat_batch_signals_as_ctrl_c
 from raysim._coordinator.listeners.logger_listener import Loggers, open_loggers
+from raysim._coordinator.replay.judging import StaleRuns
 from raysim._core.common.equality import values_equal
 from raysim._core.plugin import ConfigError
 from raysim._core.warning_categories import ResultWarning
@@ -22,6 +23,7 @@ from raysim._jobs.event_reporting import notify, report, report_start
 from raysim._jobs.hardware_choice import JobWorkload
 from raysim._jobs.run_searches import Search, run_searches
 from raysim._jobs.runner import Runner
+from raysim._jobs.stored_runs import record_code_now
 from raysim._jobs.study import curves_and_heat_maps, keep_test_set_unused, run_folders, set_variant_aside
 from raysim._jobs.study.check_requested_columns import require_measured
 from raysim._jobs.study.code_archive import UserCodeArchive
@@ -32,7 +34,6 @@ from raysim._jobs.study.planning import complete_cells
 from raysim._jobs.study.results import StudyResults, build_tables, collect_results, draw_figure
 from raysim._jobs.study.study_report import describe_answer
 from raysim._jobs.study.unfinished_study_metadata import write_outline
-from raysim._jobs.study.variants import StaleRuns
 from raysim._report.headline_metric import misleading_metric_warning, personalised_column_if_needed
 from raysim._report.job_events import PhaseChanged, Planned
 
@@ -42,6 +43,7 @@ def run_plan(plan: StudyPlan, root: Path | str | None, fresh: bool = False) -> S
     name = plan.settings.name
     _report_notices(plan)
     _warn_of_global_model(plan)
+    record_code_now(cell.experiment for cell in plan.cells.values() if root)
     _prepare_folder(plan, root, fresh)
     configuration = {"study.variants": ", ".join(plan.variants()), "study.seeds": plan.seeds}
     with (
@@ -310,6 +312,7 @@ class _StudyJob:
         if self._plan.look > 1:
             runs = [run for run in runs if not self._runs.has_run(run[0], run[2].seed)]
             report(Planned(label, len(runs), COMPARED))
+        self._runs.require_fit(runs)
         runner.each(lambda run: self._runs.make(runner, label, run), runs)
 
     def _list_runs(self, label: str) -> list[PlannedRun]:

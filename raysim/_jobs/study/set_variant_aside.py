@@ -8,12 +8,12 @@ import shlex
 from collections.abc import Collection, Mapping
 from pathlib import Path
 
+from raysim._coordinator.replay.judging import StaleRuns
 from raysim._core.plugin import ConfigError
 from raysim._experiment.storage import file_io
 from raysim._jobs.event_reporting import notify
 from raysim._jobs.study import colours, run_folders
 from raysim._jobs.study.plan import StudyPlan
-from raysim._jobs.study.variants import StaleRuns
 
 FOLDER = "set_aside"
 

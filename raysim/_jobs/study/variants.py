@@ -25,6 +25,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
+from raysim._coordinator.replay.judging import StaleRuns
 from raysim._core.plugin import ConfigError, Count, Plugin, field_types, shown
 from raysim._experiment import config
 from raysim._experiment.config.dotted_paths import find_ellipses, merge_changes, split_off_list_additions
@@ -285,22 +286,6 @@ def fields_set_by(condition: dict[str, Any]) -> list[str]:
     # A part that has a name is set as a whole too, which matters if tuning lists parts.
     paths = [each for path in flat(changes) for each in (path, path.removesuffix(".name"))]
     return [path for path in dict.fromkeys(paths) if path not in spaces]
-
-
-class StaleRuns(ConfigError):
-    """Stored runs are of other code or settings.
-
-    Args:
-        finding: what has changed.
-        cure: what to do, outside a study.
-        label: the variant, if it is known.
-    """
-
-    def __init__(self, finding: str, cure: str = "", label: str = "") -> None:
-        super().__init__(f"{finding} {cure}".rstrip())
-        self.finding = finding
-        self.cure = cure
-        self.label = label
 
 
 @contextlib.contextmanager

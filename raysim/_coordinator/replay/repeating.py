@@ -1,0 +1,112 @@
+"""Repeats the rounds of experiments without a folder, and without leaving traces in the user's variables."""
+
+from __future__ import annotations
+
+import contextlib
+import re
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+from raysim._coordinator.coordinator import Coordinator
+from raysim._coordinator.invariants.compare_runs import perturb_initial_model
+from raysim._coordinator.invariants.small_experiment import hide_side_effects
+from raysim._coordinator.legacy.corrections import may_be_corrected
+from raysim._coordinator.listeners.events import EventLog
+from raysim._coordinator.replay.digests import Digests
+from raysim._core.server_state import Server
+from raysim._core.user_code.names_in_bytecode import names_referenced_by
+from raysim._core.user_code.save_and_restore_variables import SavedVariables
+from raysim._experiment import config
+from raysim._experiment.storage.manifest import FORMAT
+from raysim._report.events import STOP, Event, RoundDone
+
+if TYPE_CHECKING:
+    from raysim._experiment.simulation import Simulation
+
+_REPLACING = frozenset(
+    """save savez savez_compressed savetxt save_file save_pretrained savefig dump to_csv to_parquet write_text
+    write_bytes unlink rmtree subprocess system kill raise_signal _exit""".split()  # noqa: SIM905
+)
+"""Names by which code usually replaces a file, or acts on processes. Repeated lines in a log do no harm."""
+
+
+class Trace(NamedTuple):
+    """What is compared of a run.
+
+    Args:
+        rows: its metrics.
+        digests: None if an earlier release began it.
+        is_corrected: this release may compute it otherwise than that of the stored run did.
+    """
+
+    rows: Sequence[dict[str, Any]]
+    digests: Digests | None
+    is_corrected: bool = False
+
+
+@dataclass(frozen=True)
+class Request:
+    """How experiments are to be repeated.
+
+    Args:
+        simulations: one, or those of a stack.
+        digests: of the first stored run.
+        format: that of the release which made it.
+        device: the kind that it trained on.
+        rounds: after which they stop.
+        start: see ``perturb_initial_model``.
+        is_late: they also stop once this returns True after a round.
+    """
+
+    simulations: Sequence[Simulation]
+    digests: Digests | None = None
+    format: int = FORMAT
+    device: str = "cpu"
+    rounds: int = 0
+    start: int = 0
+    is_late: Callable[[], bool] = lambda: False
+
+    def make_log(self) -> EventLog:
+        """Return a log that drops all events, and stops a run that is late."""
+
+        def watch(event: Event) -> object:
+            return STOP if isinstance(event, RoundDone) and self.is_late() else None
+
+        return EventLog(watch)
+
+    def perturb(self, coordinator: Coordinator) -> None:
+        """Give a run that has just begun the initial model of ``start``."""
+        if self.start:
+            coordinator.server = Server(perturb_initial_model(coordinator.server.x_P, self.start))
+
+    def trace(self, coordinator: Coordinator) -> Trace:
+        """Return what a run has done so far."""
+        is_corrected = may_be_corrected(self.format, coordinator.prepared)
+        return Trace(coordinator.rows, coordinator.final_digests(), is_corrected)
+
+
+Repeat = Callable[[Request], list[Trace]]
+"""Repeats the experiments of a request in the way in which they were first run."""
+
+
+def _user_parts(simulations: Sequence[Simulation], but: tuple[str, ...]) -> list[Any]:
+    parts = (part for sim in simulations for part in config.own_parts(sim) if not part.where.startswith(but))
+    return [each for part in parts for each in (part.thing, part.instance)]
+
+
+def find_destructive_call(simulations: Sequence[Simulation]) -> str:
+    """Return a name by which the rounds may replace a file, such as a client's saved model; "" if none is found."""
+    for function in SavedVariables(_user_parts(simulations, but=("loggers", "data"))).functions:
+        use = names_referenced_by(function.__code__)
+        is_writing = "open" in use.names and any(re.fullmatch(r"w[bt+]*", text) for text in use.strings)
+        if found := use.names & _REPLACING or (is_writing and {"open"}):
+            return min(found)
+    return ""
+
+
+@contextlib.contextmanager
+def leave_no_traces(simulations: Sequence[Simulation]) -> Iterator[None]:
+    """Run experiments without prints, logs or warnings, and undo their changes of the user's variables."""
+    with hide_side_effects(SavedVariables(_user_parts(simulations, but=("loggers",)))):
+        yield
