@@ -74,7 +74,6 @@ if TYPE_CHECKING:
     from raysim._experiment.result import Result
     from raysim._experiment.simulation import Simulation
     from raysim._experiment.stop_rules import Stop
-    from raysim._jobs.study.study import Study
     from raysim._report import events
     from raysim._tools.check import check as check
     from raysim._tools.open_job_folder import read_report as read_report
@@ -82,6 +81,7 @@ if TYPE_CHECKING:
     from raysim.data import augmentations, partitions
     from raysim.data.public import Public
     from raysim.optimizers import schedules
+    from tuning.studies.study import Study
 
 if sys.platform == "win32":  # runs need its file locks, signals and sockets
     raise ImportError(
@@ -156,7 +156,7 @@ _HOMES = {
     "Result": "raysim._experiment.result",
     "Simulation": "raysim._experiment.simulation",
     "Stop": "raysim._experiment.stop_rules",
-    "Study": "raysim._jobs.study.study",
+    "Study": "raysim.tuning.studies.study",
     "Public": "raysim.data.public",
     "TestSet": "raysim._exchange.evaluation.extra_test_sets",
     "check": "raysim._tools.check",

@@ -22,6 +22,7 @@ if TYPE_CHECKING:  # type checkers know the files by their folder only
     from tuning.results import caveats, figures, report_from_folder, table  # noqa: F401
     from tuning.search import spaces  # noqa: F401
     from tuning.storage import run_cache, run_records, sweep_folder, sweep_metadata  # noqa: F401
+    from tuning.studies.study import Study as Study
     from tuning.sweep import Sweep, sweep, sweep_from_yaml
     from tuning.sweeps import definition, forecast_stages, sweep_config  # noqa: F401
     from tuning.variants import study_tuning_phase, variant_sweep  # noqa: F401
@@ -48,6 +49,8 @@ else:
         """Import the modules above that are in sub-folders; type checkers cannot follow those under this name."""
         if name == "AdaptiveSearcher":  # imports Ray, so it is left out of __all__
             return import_module(".ray_tune.adaptive_searcher", __name__).AdaptiveSearcher
+        if name == "Study":  # for raysim's tools; users have raysim.Study
+            return import_module(".studies.study", __name__).Study
         for folder, modules in _MODULES.items():
             if name in modules:
                 return import_module(f".{folder}.{name}", __name__)

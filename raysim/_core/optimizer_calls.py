@@ -20,6 +20,7 @@ from torch import Tensor
 from torch.nn import functional as F
 
 from raysim._core.common.map_nested_tensors import map_leaves, map_tensors
+from raysim._core.common.ownership import is_built_in
 from raysim._core.optimizer_interface import SHAPES, Coefficient, Optimizer, Rows, StepLoss
 from raysim._core.plugin import ConfigError
 
@@ -47,7 +48,7 @@ class FreshState(dict[str, Tensor]):
 
 def is_user_optimizer(optimizer: Optimizer) -> bool:
     """Return whether an optimiser's class comes from outside raysim."""
-    return not type(optimizer).__module__.startswith("raysim.")
+    return not is_built_in(type(optimizer))
 
 
 def optimizer_substate(state: Rows, rows: Rows, prefix: str = "") -> Rows:

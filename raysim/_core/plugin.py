@@ -21,6 +21,7 @@ from typing import Annotated, Any, ClassVar
 from pydantic import ConfigDict, Field, InstanceOf, TypeAdapter, ValidationError
 
 from raysim._core.common import name_hints, yaml_mistake_hints
+from raysim._core.common.ownership import is_built_in
 from raysim._core.traits import prevent_traits_as_defaults
 from raysim._core.value_conversion import LEVELS, NotPlain, plain
 
@@ -248,7 +249,7 @@ def checked(where: str, adapter: TypeAdapter, value: Any) -> Any:
 
 def _is_concrete_component(cls: type[Plugin]) -> bool:
     """Return whether a component class can be instantiated, unlike abstract bases such as ``Optimizer``."""
-    return dataclasses.is_dataclass(cls) or not cls.__module__.startswith("raysim.")
+    return dataclasses.is_dataclass(cls) or not is_built_in(cls)
 
 
 def _validate_value(where: str, adapter: TypeAdapter, value: Any) -> Any:

@@ -9,6 +9,7 @@ import typing
 import warnings
 from typing import Any, Literal
 
+from raysim._core.common.ownership import is_built_in
 from raysim._core.warning_categories import UnusedFieldWarning
 
 Trait = Literal[
@@ -77,7 +78,7 @@ def get_component_trait(part: object, name: Trait, inherited: bool = True) -> An
         inherited: False for a claim about all of a class's code, which its subclasses must make again.
     """
     classes = [cls for cls in type(part).__mro__ if name in vars(cls) and not _has_dataclass_field(cls, name)]
-    while classes and not classes[-1].__module__.startswith("raysim."):
+    while classes and not is_built_in(classes[-1]):
         classes.pop()  # a user's class that overrides nothing
     if not classes:
         return None

@@ -25,6 +25,7 @@ from raysim._clients.neural_network.copy_network import copy_network
 from raysim._clients.public_examples import NO_PUBLIC
 from raysim._core import streams
 from raysim._core.common.name_hints import instance_getattr_with_hint, with_argument_hints
+from raysim._core.common.ownership import is_built_in
 from raysim._core.common.placeholder_data import require_real_arrays
 from raysim._core.files.check_folder_names import require_valid_folder_name
 from raysim._core.files.job_input_cache import Changed
@@ -461,7 +462,7 @@ def _read_data_or_placeholder(simulation: Simulation, read: Callable[[Data], Dat
 
 @runs_on_driver
 def _read(data: Data) -> Dataset:
-    if type(data).__module__.startswith("raysim.") and not isinstance(data, OwnData):
+    if is_built_in(type(data)) and not isinstance(data, OwnData):
         return loading.read(data)
     return global_random_generators.call_and_check_repeatable(
         lambda: loading.read(data),

@@ -12,6 +12,7 @@ from pydantic import BeforeValidator
 from torch import nn
 
 from raysim._core.callable_components import Called, wrap_callable_no_arguments
+from raysim._core.common.ownership import is_built_in
 from raysim._core.interfaces import Dataset, Model
 from raysim._core.plugin import ConfigError, Opaque, Plugin, shown
 
@@ -68,7 +69,7 @@ def as_model(value: Any) -> Any:
 
 def has_user_network(part: Plugin) -> bool:
     """Return whether a model has a network that raysim did not write. The tests hold raysim's own to PyTorch."""
-    if isinstance(part, (Custom, Called)) or not type(part).__module__.startswith("raysim."):
+    if isinstance(part, (Custom, Called)) or not is_built_in(type(part)):
         return True
     fields = (value if isinstance(value, tuple) else (value,) for value in vars(part).values())
     return any(has_user_network(inner) for field in fields for inner in field if isinstance(inner, Plugin))

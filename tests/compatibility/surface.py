@@ -149,7 +149,7 @@ def columns() -> dict[str, list[str]]:
     """Columns of metrics under parts that add some, and of the tables of studies, sweeps and probes of scaling."""
     import raysim as rs
     import tuning
-    from raysim._jobs.study import Study
+    from raysim import Study
     from tuning.regimes import Regimes
 
     local = lambda optimizer, *more: rs.Local(optimizer, 1, None, 16, *more)

@@ -7,11 +7,11 @@ from dataclasses import dataclass
 import numpy as np
 import pytest
 import torch
+from raysim.tuning.studies.study import Study
 from torch import nn
 
 import raysim as rs
 from raysim._core.interfaces import Model
-from raysim._jobs.study.study import Study
 from tests.support.experiments import same
 from tests.support.plain import X, with_batches
 

@@ -24,10 +24,10 @@ import warnings
 from pathlib import Path
 
 import yaml
+from raysim.tuning.studies.study import Study
 
 import raysim as rs
 from raysim._core.interfaces import DataError
-from raysim._jobs.study.study import Study
 from raysim._tools.planning import machine_specs
 from tests.support.mutations import override_of, text_mutated, tree_mutated
 from tuning.regimes import Regimes

@@ -3,9 +3,9 @@
 import time
 
 import pytest
+from raysim.tuning.studies.study import Study
 
 import raysim as rs
-from raysim._jobs.study.study import Study
 from raysim._tools.planning import machine_specs
 from tuning.regimes import Regimes
 from tuning.sweeps.definition import SweepDefinition

@@ -2,9 +2,9 @@
 
 import numpy as np
 import pytest
+from raysim.tuning.studies.study import Study
 
 import raysim as rs
-from raysim._jobs.study.study import Study
 from tests.support.experiments import arrays
 from tuning.storage.run_cache import RunCache
 from tuning.sweep import Sweep, sweep

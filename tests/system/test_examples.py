@@ -7,12 +7,12 @@ from pathlib import Path
 
 import numpy as np
 import pytest
+from raysim.tuning.studies.study import Study
 
 import raysim as rs
 from raysim._core.plugin import ConfigError
 from raysim._experiment import config
 from raysim._experiment.config.reading import SEVERAL
-from raysim._jobs.study.study import Study
 from raysim._tools.cli.read_experiments import read
 from tuning import Regimes
 from tuning.sweeps.definition import SweepDefinition

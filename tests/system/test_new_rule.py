@@ -45,7 +45,7 @@ def local_update(cohort, x_P):
 
 
 STUDY = """
-from raysim._jobs.study import Study
+from raysim import Study
 
 def test_Damped_is_in_the_study_of_all_rules():
     assert repr(Study.of_rules().variants["Damped"].rule) == "Damped(share=0.7)"

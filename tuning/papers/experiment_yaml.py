@@ -16,7 +16,6 @@ from raysim._core.user_code.yaml_code_header import format_code_header
 from raysim._experiment import config
 from raysim._experiment.config.override_search_spaces import read_yaml_with_overrides
 from raysim._experiment.simulation import Simulation
-from raysim._jobs.study.study import Study
 from raysim._report.broken_pipe import console
 from raysim._report.column_formatting import is_cumulative_column
 from raysim._report.job_progress_display import print_line
@@ -25,6 +24,7 @@ from raysim._report.run_tables import Runs
 from ..regimes.probe import Regimes
 from ..regimes.scaling_axis import experiment_at_axis_value
 from ..storage.run_cache import RunCache
+from ..studies.study import Study
 from .experiment_scale import Size
 from .tuning_uncertainty import GAIN, estimate_tuning_perturbation
 

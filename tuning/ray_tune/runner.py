@@ -21,6 +21,7 @@ from ray.tune.schedulers import (
 from raysim._actors.cluster import capacity, driver_file_transfer, ray_internals, reservations
 from raysim._actors.snapshot import code_snapshot
 from raysim._actors.transport import wrap_for_ray
+from raysim._coordinator.replay.short_work import do_short_work
 from raysim._core.files.fsspec_storage import reason
 from raysim._core.plugin import ConfigError
 from raysim._core.warning_categories import InfrastructureWarning, WarningRecord
@@ -326,6 +327,7 @@ def trainable(
         "begun": _rows_of_finished_seeds(definition, kept or []),
         "working_folder": os.getcwd(),
         "hardware": hardware,
+        "expected": next((each.expected for each in do_short_work([definition.base])), None),
     }
     return tune.with_resources(
         tune.with_parameters(SweepTrial, **parameters), resources(definition, hardware)

@@ -19,7 +19,9 @@ from raysim._actors.cluster.driver_file_transfer import DriverNodeHandle
 from raysim._actors.snapshot import code_snapshot, run_exit_handlers
 from raysim._clients.hardware import gpu_memory
 from raysim._clients.hardware.threads import set_thread_count
+from raysim._coordinator.invariants.compare_runs import Observed
 from raysim._coordinator.preparation.preparation_cache import PreparationCache
+from raysim._coordinator.replay.short_work import ShortWork, call_after_short_work
 from raysim._coordinator.run_folder.checkpoint_timer import CheckpointTimer
 from raysim._experiment.storage.manifest import CheckpointError
 from raysim._jobs.hardware_description import AS_PLACED, Hardware
@@ -56,6 +58,7 @@ class SweepTrial(tune.Trainable):
         working_folder: str = "",
         hardware: Hardware = AS_PLACED,
         lengths: KnownLengths | None = None,
+        expected: Observed | None = None,
     ) -> None:
         """Store the sweep; experiments are prepared in the first step.
 
@@ -68,6 +71,7 @@ class SweepTrial(tune.Trainable):
             working_folder: the driver's, against which the user's code resolves relative paths.
             hardware: what the runs train on.
             lengths: those that pilot runs have found already.
+            expected: what a small copy of the sweep's experiment gives in the user's program, if that was tried.
         """
         assert definition is not None
         if os.path.isdir(working_folder):  # another node may lack it
@@ -79,6 +83,7 @@ class SweepTrial(tune.Trainable):
         if share and torch.cuda.is_available():
             gpu_memory.limit_gpu_share(share)
         self.definition = definition
+        self._checks = [ShortWork(definition.base, expected)] if expected else []
         self.ended = ended or {}
         self.begun = begun or {}
         reuse = PreparationCache(1 if definition.one_trial_per_seed else len(definition.seeds))
@@ -118,7 +123,7 @@ class SweepTrial(tune.Trainable):
         if self.known is not None:  # it ended after Tune's last snapshot
             return dict(self.known)
         with code_snapshot.job_call_context():
-            result = self.work.step()
+            result = call_after_short_work(self._checks, self.work.step)
         records = [*json.loads(result["warnings"]), *code_snapshot.variable_mismatch_warnings()]
         return result | {"should_checkpoint": self.timer.due, "warnings": json.dumps(records)}
 

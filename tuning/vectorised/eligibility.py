@@ -11,6 +11,7 @@ import torch
 from raysim._clients.backends import BACKENDS
 from raysim._core.client_kinds import ModelWithKinds
 from raysim._core.common.equality import values_equal
+from raysim._core.common.ownership import is_built_in
 from raysim._core.optimizer_calls import (
     init_optimizer_state,
 )
@@ -192,7 +193,7 @@ def _is_rule_vectorisable(rule: Rule) -> bool:
     if needs_runtime_guard(rule):
         return True
     says = next(c for c in type(rule).__mro__ if "stacks" in vars(c))
-    return rule.stacks and (says is type(rule) or says.__module__.partition(".")[0] != "raysim")
+    return rule.stacks and (says is type(rule) or not is_built_in(says))
 
 
 def _differing_paths(a: Simulation, b: Simulation) -> Iterator[str]:

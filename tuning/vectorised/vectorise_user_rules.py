@@ -24,6 +24,7 @@ from torch import Tensor
 
 from raysim._clients.regularisers import correction, proximal
 from raysim._clients.rows.client_state_store import ClientRowStore
+from raysim._core.common.ownership import is_built_in
 from raysim._core.user_code.detect_variable_changes import WatchedVariables
 from raysim._core.user_code.names_in_bytecode import nested_code_objects
 from raysim._core.user_code.save_and_restore_variables import SavedVariables
@@ -43,21 +44,17 @@ _NOT_BY_NUMBER = re.compile(
 )
 
 
-def _is_built_in(cls: type) -> bool:
-    return cls.__module__.startswith("raysim.")
-
-
 def _has_user_defined_attribute(rule: Rule, name: str) -> bool:
-    return any(name in vars(cls) for cls in type(rule).__mro__ if not _is_built_in(cls))
+    return any(name in vars(cls) for cls in type(rule).__mro__ if not is_built_in(cls))
 
 
 def _built_in_base(rule: Rule) -> type:
-    return next(filter(_is_built_in, type(rule).__mro__))
+    return next(filter(is_built_in, type(rule).__mro__))
 
 
 def needs_runtime_guard(rule: Rule) -> bool:
     """Return whether a rule is the user's, does not declare ``stacks``, and extends no rule that cannot stack."""
-    if _is_built_in(type(rule)) or _has_user_defined_attribute(rule, "stacks"):
+    if is_built_in(type(rule)) or _has_user_defined_attribute(rule, "stacks"):
         return False
     return rule.waits and (rule.stacks or _built_in_base(rule) in (Rule, Weighted))
 

@@ -27,6 +27,7 @@ import torch
 
 from raysim._actors.snapshot.variable_paths import CODE, entries
 from raysim._core.callable_components import Called
+from raysim._core.common.ownership import is_built_in
 from raysim._core.files.memory_mapped_pickling import SMALLEST
 from raysim._core.user_code import traversal
 from raysim._core.user_code.names_in_bytecode import names_referenced_by
@@ -109,9 +110,7 @@ class VariableChecksums:
             return self._children_of_code(value)
         if issubclass(kind, type):
             return _children_of_class(value)
-        is_ours = (
-            str(kind.__module__).startswith("raysim.") and kind is not Arrays and not issubclass(kind, Logger)
-        )
+        is_ours = is_built_in(kind) and kind is not Arrays and not issubclass(kind, Logger)
         is_of_user = traversal.is_user_class(kind) and not issubclass(kind, Logger)
         if kind.__new__ is object.__new__ and (is_ours or is_of_user or issubclass(kind, torch.nn.Module)):
             attributes = traversal.instance_attributes(value).items()

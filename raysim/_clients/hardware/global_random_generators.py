@@ -21,6 +21,7 @@ from torch import Tensor
 
 from raysim._clients.neural_network import torch_generator
 from raysim._core import streams
+from raysim._core.common.ownership import is_built_in
 from raysim._core.interfaces import Data, Model
 from raysim._core.plugin import Plugin
 from raysim._core.warning_categories import ReproducibilityWarning
@@ -46,7 +47,7 @@ def contains_user_code(value: Any) -> bool:
         return contains_user_code((value.__func__, value.__self__))
     if isinstance(value, (Data, Model)) or not (callable(value) or isinstance(value, Plugin)):
         return False
-    if not str(getattr(value, "__module__", "")).startswith("raysim."):
+    if not is_built_in(value):
         return True
     fields = dataclasses.fields(value) if dataclasses.is_dataclass(value) else ()
     return any(contains_user_code(getattr(value, field.name, None)) for field in fields)

@@ -32,6 +32,7 @@ from raysim._coordinator.legacy.format_6_client_bugs import format_6_bugs
 from raysim._coordinator.legacy.format_7_user_component_bugs import format_7_bugs
 from raysim._coordinator.legacy.format_9_stack_bugs import format_9_bugs
 from raysim._core import streams
+from raysim._core.common.ownership import is_built_in
 from raysim._core.losses import Standardized
 from raysim._core.plugin import Plugin
 from raysim._core.traits import get_component_trait
@@ -165,7 +166,7 @@ def format_8_bugs(rule: Rule, has_statistics: bool = False) -> Iterator[str]:
     ):
         yield "the clients' models reached the rule without their running statistics, if it asked for them"
     arrive = getattr(rule, "arrive", None)
-    if not isinstance(arrive, MethodType) or arrive.__module__.startswith("raysim."):
+    if not isinstance(arrive, MethodType) or is_built_in(arrive):
         return
     if any("_IF_" in each.opname for each in dis.get_instructions(arrive)):
         yield "results that the rule left unread, if any, were not counted, and could reach it in a later round"
@@ -405,7 +406,7 @@ def _can_send_zero_signs(simulation: Simulation) -> bool:
 
 
 def _is_user_component(part: object) -> bool:
-    return not type(part).__module__.startswith("raysim.")
+    return not is_built_in(type(part))
 
 
 def _is_affected_by_running_stats(rule: Rule) -> bool:

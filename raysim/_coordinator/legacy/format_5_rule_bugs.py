@@ -11,6 +11,7 @@ from raysim._clients.neural_network.array_to_tensor import as_tensor
 from raysim._clients.neural_network.features_and_head import Net, find_head
 from raysim._clients.neural_network.logits_detection import Scores
 from raysim._core import streams
+from raysim._core.common.ownership import is_built_in
 from raysim._core.traits import get_component_trait
 from raysim.rules import (
     CFL,
@@ -59,7 +60,7 @@ def _may_read_reestimated_stats(prepared: PreparedExperiment) -> bool:
         return False
     rule = simulation.rule
     parts = rule, simulation.selection
-    is_users = any(not type(part).__module__.startswith("raysim.") for part in parts)
+    is_users = any(not is_built_in(type(part)) for part in parts)
     reads = any(isinstance(part, (MOON, FedDF, AgnosticFL, QFedAvg, IFCA, PowerOfChoice)) for part in parts)
     return is_users or reads or rule.personal or rule.own_models
 

@@ -33,6 +33,7 @@ from raysim._coordinator.preparation.network_call_mode import (
     network_of,
 )
 from raysim._coordinator.preparation.settings_from_checkpoint import ResumeChoices
+from raysim._core.common.ownership import is_built_in
 from raysim._core.interfaces import Dataset
 from raysim._core.warning_categories import TrainingWarning
 from raysim._experiment.simulation import Simulation
@@ -65,7 +66,7 @@ def build_network(
 
 def warn_of_double_softmax(sim: Simulation, network: NetworkFunction) -> None:
     """Warn if a network returns probabilities, and the loss takes them for logits."""
-    if not network.loss.outputs_per_class or type(network.loss).__module__.partition(".")[0] != "raysim":
+    if not network.loss.outputs_per_class or not is_built_in(type(network.loss)):
         return
     if sim.local.train or sim.loss or not _may_use_softmax_or_sigmoid(network.module):
         return
@@ -80,7 +81,7 @@ def warn_of_double_softmax(sim: Simulation, network: NetworkFunction) -> None:
 
 def _may_use_softmax_or_sigmoid(module: nn.Module) -> bool:
     """Return whether a network names a softmax or sigmoid. Only then is it worth a call to see how it ends."""
-    kinds = {type(layer) for layer in module.modules() if not type(layer).__module__.startswith("raysim.")}
+    kinds = {type(layer) for layer in module.modules() if not is_built_in(type(layer))}
     codes = (getattr(kind.forward, "__code__", None) for kind in kinds)
     names = {name for code in codes if code for name in code.co_names}
     return not names.isdisjoint(("softmax", "sigmoid", "Softmax", "Sigmoid"))

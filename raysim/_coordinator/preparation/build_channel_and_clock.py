@@ -12,6 +12,7 @@ from raysim._clients.client_blocks import (
 from raysim._clients.match_client_names import ClientRoster
 from raysim._clients.row_layout import Layout
 from raysim._coordinator.preparation.assign_hierarchy_groups import assign_client_groups
+from raysim._core.common.ownership import is_built_in
 from raysim._core.interfaces import Dataset
 from raysim._core.plugin import find_schedules, shown
 from raysim._core.traits import get_component_trait
@@ -49,7 +50,7 @@ def build_channel(
         layout.statistics,
         tuple(layout.names),
         assign_client_groups(sim, dataset, shards, layout.P),
-        own_rule=not type(sim.rule).__module__.startswith("raysim."),
+        own_rule=not is_built_in(type(sim.rule)),
         by_id=rule_uses_gossip(sim.rule),
     )
     for caution in (*channel.cautions(), *_zero_schedule_warnings(sim, shards, is_resumed)):

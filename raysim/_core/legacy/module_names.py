@@ -169,11 +169,18 @@ raysim.study                      raysim._jobs.study
     condition_hints=condition_error_hints derived=ablations differences=paired_differences
     estimates=difference_estimates grid=conditions kept_code=code_archive measured_columns=check_requested_columns
     overwritten=condition_conflicts panels=condition_panels paper_files=export_for_paper
-    pilot_runs=rounds_within_budget protocol=protocol_text redoing=set_variant_aside remarks=caveats
+    pilot_runs=rounds_within_budget protocol=protocol_text remarks=caveats
     run_length=fit_schedules_to_length samples=outcomes_for_tests shipped=built_in_studies
     stated_settings=settings_in_prose stored_study=report_from_stored_runs study_outline=unfinished_study_metadata
     study_runs=execute_compared_runs summary=curves_and_heat_maps validation=keep_test_set_unused
     verifying=rerun_table_cell
+raysim.study.study                raysim.tuning.studies.study
+raysim.study.plan                 raysim.tuning.studies.plan
+raysim.study.planning             raysim.tuning.studies.planning
+raysim.study.running              raysim.tuning.studies.running
+raysim.study.results              raysim.tuning.studies.results
+raysim.study.study_report         raysim.tuning.studies.study_report
+raysim.study.redoing              raysim.tuning.studies.set_variant_aside
 raysim.study.earlier_studies      raysim._jobs.study.legacy.resume_old_studies
 raysim.simulation                 raysim._experiment.simulation
 raysim.experiment_file            raysim._experiment.experiment_file
@@ -322,6 +329,13 @@ _SPLIT_OR_MERGED = """
 raysim.cli.pictures               raysim._tools.cli.plot raysim._tools.cli.compare
 raysim.cli.predict                raysim._tools.cli.plan
 raysim.config                     raysim._experiment.config load=raysim._experiment.config.load
+raysim._jobs.study.study          raysim.tuning.studies.study
+raysim._jobs.study.plan           raysim.tuning.studies.plan
+raysim._jobs.study.planning       raysim.tuning.studies.planning
+raysim._jobs.study.running        raysim.tuning.studies.running
+raysim._jobs.study.results        raysim.tuning.studies.results
+raysim._jobs.study.set_variant_aside raysim.tuning.studies.set_variant_aside
+raysim._jobs.study.study_report   raysim.tuning.studies.study_report
 raysim.core.flower_names          raysim._core.common.other_libraries_names raysim._core.common.name_hints
 raysim.config.callable_parts      raysim._core.callable_components _again=_again
 raysim.user_code.callable_parts   raysim._core.callable_components _again=_again

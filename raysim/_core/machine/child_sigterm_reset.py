@@ -7,6 +7,8 @@ import os
 import signal
 import threading
 
+from raysim._core.common.ownership import is_built_in
+
 _forking = threading.local()
 
 
@@ -33,6 +35,6 @@ def _restore_signal_mask() -> None:
 
 def _reset_sigterm_in_child() -> None:
     handler = signal.getsignal(signal.SIGTERM)
-    if str(getattr(handler, "__module__", "")).startswith(("raysim.", "ray.")):
+    if is_built_in(handler) or str(getattr(handler, "__module__", "")).startswith("ray."):
         signal.signal(signal.SIGTERM, signal.SIG_DFL)
     _restore_signal_mask()

@@ -15,6 +15,7 @@ import numpy as np
 import torch
 from torch import Tensor
 
+from raysim._core.common.ownership import is_built_in
 from raysim._core.user_code.import_paths import is_own
 from raysim._core.user_code.save_and_restore_variables import SavedVariables
 from raysim._core.user_code.traversal import instance_attributes, is_user_class, slot_descriptors
@@ -27,7 +28,7 @@ class WatchedVariables(SavedVariables):
 
     def __init__(self, parts: Any, with_code: bool = True) -> None:
         super().__init__(parts, with_code)
-        of_raysim = (value for value in self.values if str(type(value).__module__).startswith("raysim."))
+        of_raysim = (value for value in self.values if is_built_in(type(value)))
         caches = {id(getattr(value, "__dict__", None)) for value in of_raysim}
         self._holders = [
             value for value in self.values if id(value) not in caches and _value_and_children(value)

@@ -25,6 +25,7 @@ from torch import Tensor
 from torch.utils.data import DataLoader
 
 from raysim._core.callable_components import Called
+from raysim._core.common.ownership import is_built_in
 from raysim._core.user_code.import_paths import is_own
 from raysim._core.user_code.names_in_bytecode import DottedNameAccess, names_referenced_by
 from raysim._core.user_code.user_modules import (
@@ -243,8 +244,7 @@ def _namespace_globals(space: dict[str, Any], prefix: str) -> list[ReachableGlob
 
 def _is_experiment_or_result(value: Any) -> bool:
     kind = type(value)
-    is_of_raysim = str(kind.__module__).partition(".")[0] in ("raysim", "tuning")
-    return is_of_raysim and any(hasattr(kind, name) for name in ("run", "table", "plot"))
+    return is_built_in(kind) and any(hasattr(kind, name) for name in ("run", "table", "plot"))
 
 
 def _guess_imports(function: types.FunctionType) -> list[str]:
@@ -327,7 +327,7 @@ def _references_of_object(value: Any) -> Parts:
     )
     if issubclass(kind, Called):
         yield Indirect("class"), kind
-    elif not str(kind.__module__).startswith(("torch.", "raysim.")):
+    elif not (is_built_in(kind) or str(kind.__module__).startswith("torch.")):
         yield "class", kind
 
 

@@ -6,6 +6,7 @@ import contextlib
 import traceback
 from collections.abc import Iterator
 
+from raysim._core.common.ownership import is_built_in
 from raysim._core.user_code.import_paths import is_user_file
 
 _TRACE = "_raysim_traceback"
@@ -46,6 +47,6 @@ def remote_error_to_raise(error: BaseException) -> BaseException:
     """Return what to raise for an error of another process. Its cause shows the traceback, unless its message does."""
     if isinstance(error, Exited):
         return SystemExit(*error.args)
-    trace = None if type(error).__module__.startswith("raysim.") else vars(error).get(_TRACE)
+    trace = None if is_built_in(type(error)) else vars(error).get(_TRACE)
     error.__cause__ = RuntimeError(f"in another process:\n{trace}") if trace else None
     return error

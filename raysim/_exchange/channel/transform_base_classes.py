@@ -13,6 +13,7 @@ import torch
 from torch import Tensor
 
 from raysim._clients.client_blocks import Shards
+from raysim._core.common.ownership import is_built_in
 from raysim._core.interfaces import Dataset, RuleTraits
 from raysim._core.plugin import ConfigError, Plugin
 from raysim._core.traits import get_component_trait
@@ -49,7 +50,7 @@ class Transform(Plugin):
     def lengths_vary(self) -> bool:
         """True if clients' messages may differ in length. Classes outside raysim may override it to return False."""
         inner = getattr(self, "compressor", None)
-        own = not type(self).__module__.startswith("raysim.")
+        own = not is_built_in(type(self))
         return own or (isinstance(inner, Transform) and inner.lengths_vary)
 
     on_data: ClassVar[bool] = False

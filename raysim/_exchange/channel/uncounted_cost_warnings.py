@@ -16,6 +16,7 @@ from torch import Tensor, nn
 from raysim._clients.broadcast_table import Table
 from raysim._clients.skipped_work import SKIPPED
 from raysim._clients.work_counts import PASSES, Work
+from raysim._core.common.ownership import is_built_in
 from raysim._core.plugin import Plugin
 from raysim._core.server_state import Server
 from raysim._core.warning_categories import ResultWarning
@@ -108,9 +109,7 @@ def _iter_child_values(value: Any) -> Iterator[Any]:
         yield value.x_P
     elif isinstance(value, functools.partial):
         yield from (value.func, *value.args, *value.keywords.values())
-    elif (getattr(value, "__module__", None) or "").startswith("raysim.") or isinstance(
-        value, (type, Plugin)
-    ):
+    elif is_built_in(value) or isinstance(value, (type, Plugin)):
         return
     elif inspect.isfunction(value):
         yield from value.__defaults__ or ()

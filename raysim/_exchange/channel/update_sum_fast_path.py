@@ -17,6 +17,7 @@ from torch import Tensor
 
 from raysim._clients.cohort import Cohort
 from raysim._clients.worker import ClientWorker
+from raysim._core.common.ownership import is_built_in
 from raysim._exchange.channel.requests_and_replies import Exchange, accepts_client_weights
 
 _SETTINGS = ("lr", "round", "P", "total", "device")
@@ -27,7 +28,7 @@ _PROLOGUE = ("RESUME", "COPY_FREE_VARS", "NOP")
 def only_returns_cohort_update(function: Callable[..., Any]) -> bool:
     """Return whether a user's function has the single statement ``return cohort.update(...)``, and takes no weights."""
     plain = function.__func__ if isinstance(function, MethodType) else function
-    if not isinstance(plain, FunctionType) or str(plain.__module__).startswith("raysim."):
+    if not isinstance(plain, FunctionType) or is_built_in(plain):
         return False
     return not accepts_client_weights(plain) and _bytecode_returns_update(
         plain.__code__, int(plain is not function)

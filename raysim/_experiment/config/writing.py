@@ -8,6 +8,7 @@ from collections.abc import Iterator
 from typing import Any
 
 from raysim._core.callable_components import user_code_of_class
+from raysim._core.common.ownership import is_built_in
 from raysim._core.losses import OwnLoss
 from raysim._core.plugin import ConfigError, Opaque, Plugin, field_types, rebuilt_by_name
 from raysim._core.user_code.import_paths import import_path_of, is_own
@@ -142,8 +143,9 @@ def user_objects_in_rounds(plugin: Plugin) -> list[object]:
 
 def _is_settings_subclass(cls: type[Plugin]) -> bool:
     """Return whether a user's class derives from one of raysim's that has no kind, such as ``Stop`` or ``Local``."""
-    ours = lambda c: c.__module__.partition(".")[0] in ("raysim", "tuning")
-    return not ours(cls) and any(ours(base) and dataclasses.is_dataclass(base) for base in cls.__mro__)
+    return not is_built_in(cls) and any(
+        is_built_in(base) and dataclasses.is_dataclass(base) for base in cls.__mro__
+    )
 
 
 def _is_yaml_representable(value: Any) -> bool:

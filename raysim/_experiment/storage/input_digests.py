@@ -11,6 +11,7 @@ from torch.utils import data as torch_data
 
 from raysim._clients.hardware import global_random_generators
 from raysim._core.common.equality import values_equal
+from raysim._core.common.ownership import is_built_in
 from raysim._core.files.check_folder_names import expand_user_path
 from raysim._core.interfaces import Data
 from raysim._core.plugin import field_types
@@ -82,7 +83,7 @@ def _data_digests(data: Data) -> dict[str, str]:
     if isinstance(data, (Loaders, TorchDataset)):
         given = [getattr(data, name) for name in field_types(type(data))]
         return {"own data": _join_digests(map(fingerprint, _wrapped_datasets(given)))}
-    if type(data).__module__.partition(".")[0] == "raysim":
+    if is_built_in(type(data)):
         return {}
     # The user's code may read files that no field names.
     try:

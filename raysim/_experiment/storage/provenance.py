@@ -39,6 +39,7 @@ from raysim._clients.neural_network.pack_multiple_inputs import network_call_arg
 from raysim._clients.worker import WorkerSetup
 from raysim._core import streams
 from raysim._core.callable_components import Called, user_code_of_class
+from raysim._core.common.ownership import is_built_in
 from raysim._core.files import path_fields
 from raysim._core.files.read_on_driver import fetch_driver_file
 from raysim._core.interfaces import Data, Dataset, Model, Partition
@@ -284,7 +285,7 @@ def _path(value: Any) -> str | None:
 
 def _user_code_fingerprint(thing: Any) -> dict[str, str]:
     """Return a fingerprint of a user's own class or function."""
-    if getattr(thing, "__module__", "").partition(".")[0] == "raysim":
+    if is_built_in(thing):
         return {}
     python = f"Python {sys.version_info.major}.{sys.version_info.minor}"  # each compiles to other bytecode
     return {f"{CODE} ({python})": compute_code_record(thing)}

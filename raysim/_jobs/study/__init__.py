@@ -1,12 +1,8 @@
-"""Studies: variants of one experiment, each run with several seeds and compared.
+"""The parts of studies: variants of one experiment, each run with several seeds and compared.
 
-study.py                       the public class; variants.py reads the YAML block ``study``
+variants.py                    reads the YAML block ``study``
 built_in_studies.py            the studies that ship with raysim, from rules.yaml and attacks.yaml
-plan.py                        the frozen plan, with a cell for each label; planning.py makes it from settings and
-                               folder
-running.py                     runs a plan, or reads its runs; execute_compared_runs.py and run_folders.py execute and
-                               store them
-results.py                     a plan with its runs, from which the report is built
+execute_compared_runs.py       executes the compared runs, and run_folders.py stores them
 build_compared_experiments.py  each variant's runs, with schedules fitted to their length; budgets.py adds the budget
 fit_schedules_to_length.py     what depends on a run's length; rounds_within_budget.py finds the length that a budget
                                allows
@@ -20,18 +16,15 @@ verdict.py                     their outcome in sentences
 study_tables.py                the tables, with table_cells.py, paired_differences.py and caveats.py
 study_figures.py               the figures, with curves_and_heat_maps.py, condition_panels.py and colours.py
 export_for_paper.py            tables and figures as files for a paper, with protocol_text.py and settings_in_prose.py
-study_report.py                the report that all views show, with study_charts.py
+study_charts.py                the charts of the report
 report_from_stored_runs.py     a report from the stored runs alone, with unfinished_study_metadata.py
-set_variant_aside.py           repeats one variant; rerun_table_cell.py repeats a cell, with the modules of
-                               code_archive.py
+rerun_table_cell.py            repeats a cell, with the modules of code_archive.py
 legacy/                        studies that earlier releases began
 
-Sweeps and regimes use the same modules for lengths, validation and comparable metrics.
+``tuning/studies`` plans and runs a study, and imports these modules. Sweeps and regimes use some of them too, for
+lengths, validation and comparable metrics.
 """
 
 from raysim import old_names
-from raysim._jobs.study.study import Study
 
-__all__ = ["Study"]
-
-__getattr__ = old_names.names(__name__)
+__getattr__ = old_names.names(__name__, Study="raysim")

@@ -17,7 +17,7 @@ from raysim._jobs.event_reporting import report
 from raysim._jobs.runner import Runner
 from raysim._jobs.study import colours, curves_and_heat_maps, run_folders
 from raysim._jobs.study.code_archive import UserCodeArchive
-from raysim._jobs.study.plan import PlannedRun
+from raysim._jobs.study.run_folders import PlannedRun
 from raysim._jobs.study.variants import prefix_errors_with_variant
 from raysim._report import column_formatting
 from raysim._report.headline_metric import default_headline_column

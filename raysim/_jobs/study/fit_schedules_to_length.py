@@ -13,6 +13,7 @@ from collections.abc import Collection, Iterator, Sequence
 from typing import Any, NamedTuple
 
 from raysim._coordinator.preparation import preparation_cache
+from raysim._core.common.ownership import is_built_in
 from raysim._core.interfaces import DataError
 from raysim._core.plugin import ConfigError, Plugin, Schedule, fields_of, find_schedules
 from raysim._experiment import config
@@ -125,7 +126,7 @@ def _find_finite_schedules(experiment: Simulation, steps: float | None = None) -
 
 
 def _is_user_component(part: Plugin) -> bool:
-    return hasattr(type(part), "thing") or not type(part).__module__.startswith("raysim.")
+    return hasattr(type(part), "thing") or not is_built_in(type(part))
 
 
 def _unwrap_warm_ups(path: str, rate: Any) -> tuple[str, Any, dict[str, int]]:

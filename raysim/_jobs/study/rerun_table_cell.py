@@ -14,7 +14,7 @@ from raysim._core.user_code.import_paths import snapshot_user_imports
 from raysim._experiment.experiment_file import read_file
 from raysim._experiment.storage import file_io, read_run_folder
 from raysim._experiment.storage.find_moved_files import with_moved_paths
-from raysim._jobs.study import code_archive, colours, run_folders, set_variant_aside
+from raysim._jobs.study import code_archive, colours, run_folders
 from raysim._report.column_formatting import format_with_unit, label as column_name
 from raysim._report.headline_metric import headline_columns
 from raysim._report.run_tables import final_total_or_mean
@@ -29,9 +29,7 @@ def verify_cell(root: Path, label: str, overrides: Sequence[str], tell: Callable
     Raises:
         ConfigError: the folder has no finished runs of that label, or parts of them exist in Python only.
     """
-    folders = set_variant_aside.run_folders_of_labels(
-        root, [label], run_folders.folder_names_by_label([label])
-    )
+    folders = run_folders.run_folders_of_labels(root, [label], run_folders.folder_names_by_label([label]))
     places = [place for place in folders if run_folders.state(place) in run_folders.ENDED]
     if not places:
         labels = dict.fromkeys(

@@ -5,7 +5,7 @@ from __future__ import annotations
 import itertools
 import re
 import warnings
-from collections.abc import Callable, Collection, Iterable
+from collections.abc import Callable, Collection, Iterable, Mapping
 from pathlib import Path
 from typing import Any
 
@@ -42,11 +42,14 @@ from raysim._experiment.storage.folder_lock import gone
 from raysim._jobs import stored_runs
 from raysim._jobs.run_in_own_folder import run_in_folder
 from raysim._jobs.runner import Runner
+from raysim._jobs.study import colours
 from raysim._report.headline_metric import is_personalised_run, metrics_table
 
 ENDED = ("finished", "diverged")
 TUNING = "tuning"
 """The sub-folder with the sweep of a tuned study."""
+PlannedRun = tuple[str, str, Simulation]
+"""A label, the name of the run's folder, and the experiment."""
 _CURE = (
     "Remove that folder to run this variant again, use --fresh (in Python fresh=True) to run all of them again, or "
     "another folder to keep both."
@@ -83,6 +86,19 @@ def folder_names_by_label(labels: list[str]) -> dict[str, str]:
                 "letters or digits."
             )
     return slugs
+
+
+def run_folders_of_labels(root: Path, labels: Collection[str], slugs: Mapping[str, str]) -> list[Path]:
+    """Return the run folders of some labels, with any seed and any chosen values; ``slugs`` has all of the study's."""
+    by_slug = {slug: label for label, slug in slugs.items()}
+    found = []
+    for name in file_io.list_folder(root):
+        slug, _, seed = name.rpartition("-")
+        if seed.isdigit() and has_run(root / name):
+            recorded = colours.read_variant_record(root / name).get("label")
+            label = by_slug.get(slug) or recorded or by_slug.get(re.sub(r"\.\d+$", "", slug))
+            found += [root / name] if label in labels else []
+    return found
 
 
 def has_run(place: Path | str) -> bool:

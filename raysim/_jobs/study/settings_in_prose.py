@@ -11,6 +11,7 @@ from typing import Any
 
 from raysim._core.callable_components import user_code_of_class
 from raysim._core.common.equality import values_equal
+from raysim._core.common.ownership import is_built_in
 from raysim._core.files.path_fields import is_path_annotation
 from raysim._core.plugin import Plugin, field_types
 from raysim._core.user_training_components import NoOptimizer
@@ -58,9 +59,7 @@ def _field_texts(
 ) -> dict[str, str]:
     """Return the fields that were set, and the defaults that are parts or numbers in use, such as a momentum."""
     defaults = config.defaults(part)
-    is_own = (
-        user_code_of_class(type(part)).__module__.partition(".")[0] != "raysim"
-    )  # its defaults are in no manual
+    is_own = not is_built_in(user_code_of_class(type(part)))  # its defaults are in no manual
     texts = {}
     for name, hint in field_types(type(part)).items():
         value = getattr(part, name)

@@ -31,11 +31,11 @@ from raysim._tools.cli.read_experiments import FAILED, STOPPED, config_error, ex
 from raysim._tools.cli.read_runs import tables
 
 if TYPE_CHECKING:
-    from raysim._jobs.study.study import Study
     from raysim._jobs.study.variants import Panel
     from raysim._report.column_formatting import Mode
     from raysim._report.job_report_data import JobReport
     from raysim._report.plot_options import Options
+    from raysim.tuning import Study
 
 
 @ignore_broken_pipes()
@@ -105,11 +105,11 @@ def compare(
     With `tune`, every variant is tuned first, and a second figure shows its result against the number of trials.
     Given the folder of a study, it prints the stored answer, and runs nothing.
     """
-    preload("raysim._jobs.study.study")
+    preload("raysim.tuning.studies.study")
     from raysim._jobs.study.run_folders import study_root
-    from raysim._jobs.study.study import Study
     from raysim._report.print_job_report import print_job_summary
     from raysim._tools.open_job_folder import find_report
+    from raysim.tuning import Study
 
     given, options = list(runs or []), view_options(xscale, yscale, xlim, ylim, xlabel, ylabel, title, labels)
     study = Study.of_rules(given, seeds) if rules else Study.of_attacks(given, seeds) if attacks else None

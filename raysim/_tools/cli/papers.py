@@ -70,7 +70,7 @@ def papers(
     it ran with --data, and examples/papers/README.md if all papers ran. Without that page, they go to the folder
     examples.
     """
-    if TYPE_CHECKING:  # raysim.tuning cannot name it: studies import that, and papers import studies
+    if TYPE_CHECKING:  # type checkers know these files by their folder only
         from tuning import papers as claims
     else:
         from raysim.tuning import papers as claims

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
     from raysim._experiment.simulation import Simulation
-    from raysim._jobs.study.study import Study
+    from raysim.tuning import Study
 
 REFUSED, FAILED, DIVERGED, STOPPED = 2, 1, 3, 130
 """Exit codes: invalid experiment, error in client code, non-finite loss, Ctrl-C."""
@@ -27,7 +27,7 @@ def read_study(
 ) -> Study:
     """Return the study in a file; arguments as for ``read`` and ``Study.from_yaml``."""
     from raysim._core.user_code.import_paths import search_modules_in
-    from raysim._jobs.study.study import Study
+    from raysim.tuning import Study
 
     with search_modules_in(*([code] if code else []), expand_home(path).parent):
         return Study.from_yaml(text(path), overrides, path.stem, seeds)

@@ -12,6 +12,7 @@ from typing import Any
 
 import raysim
 from raysim import parts, tuning
+from raysim._core.common.ownership import is_built_in
 from raysim._core.plugin import ConfigError, Plugin, field_types
 from raysim._experiment.config.registry import KINDS
 from raysim._jobs.study.variants import Panel, StudyConfig
@@ -284,7 +285,7 @@ def _document_object(name: str, thing: Any) -> list[str]:
         ]
     if not isinstance(thing, type):
         return [f"### {name}", *api_as_markdown.function(name, thing)]
-    ours = [base for base in thing.__mro__[1:] if base.__module__.startswith("raysim.")]
+    ours = [base for base in thing.__mro__[1:] if is_built_in(base)]
     public = [base for base in ours if base.__name__ in parts.__all__]
     head = (
         api_as_markdown.doc_without_args(thing)
@@ -368,9 +369,7 @@ def _studies_page() -> Iterator[str]:
 
 def _user_components_page() -> Iterator[str]:
     exported = {name: getattr(parts, name) for name in parts.__all__ if name not in raysim.__all__}
-    is_defined = lambda thing: (
-        inspect.ismodule(thing) or getattr(thing, "__module__", "").startswith("raysim.")
-    )
+    is_defined = lambda thing: inspect.ismodule(thing) or is_built_in(thing)
     defined = {name: thing for name, thing in exported.items() if is_defined(thing)}
     bases = [name for name, thing in defined.items() if isinstance(thing, type) and issubclass(thing, Plugin)]
     yield from api_as_markdown.docstring_sections(parse_docstrings.read(parts.__doc__))

@@ -16,7 +16,6 @@ from raysim._jobs.hardware_choice import JobWorkload, choose_processes_per_gpu
 from raysim._jobs.hardware_description import Hardware
 from raysim._jobs.local_runner import PROVEN_SLOW, WARM_UP
 from raysim._jobs.local_time_and_memory import WORTH, group_runs_by_shape
-from raysim._jobs.study import Study
 from raysim._jobs.study.condition_conflicts import warn_of_overwrites
 from raysim._jobs.study.rounds_within_budget import estimate_rounds, with_tiny_learning_rates
 from raysim._jobs.study.variants import prefix_errors_with_variant
@@ -27,7 +26,7 @@ from raysim._tools.planning.machine_specs import ClusterSpec
 from raysim._tools.planning.measure_run_costs import BRIEF_S, RunCosts, measure_costs
 from raysim._tools.planning.remove_budgets import without_budgets
 from raysim._tools.planning.schedule_replay import Timeline, replay_stages
-from raysim.tuning import Regimes, Sweep, forecast_stages, sweep_from_yaml
+from raysim.tuning import Regimes, Study, Sweep, forecast_stages, sweep_from_yaml
 
 JobPart: TypeAlias = forecast_stages.JobPart
 

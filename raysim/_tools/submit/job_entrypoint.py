@@ -26,6 +26,7 @@ from pathlib import Path
 from typing import Any
 
 from raysim._coordinator.listeners import log_lines
+from raysim._core.common.ownership import is_built_in
 from raysim._core.files.check_folder_names import command
 from raysim._core.placement import Placement
 from raysim._core.plugin import ConfigError
@@ -221,7 +222,7 @@ def exit_code(error: Exception) -> int | None:
 
     Errors of other packages may have the same names, such as pandas' DataError.
     """
-    names = (cls.__name__ for cls in type(error).__mro__ if cls.__module__.startswith("raysim."))
+    names = (cls.__name__ for cls in type(error).__mro__ if is_built_in(cls))
     return next((EXPLAINED[name] for name in names if name in EXPLAINED), None)
 
 

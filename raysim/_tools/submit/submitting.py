@@ -29,7 +29,7 @@ from raysim._tools.submit.dashboard_client import Cluster, Job
 
 if TYPE_CHECKING:
     from raysim._experiment.simulation import Simulation
-    from raysim._jobs.study.study import Study
+    from raysim.tuning import Study
 
 STORAGE = "~/raysim-runs"  # on the head node
 LARGEST_KEPT = 100_000

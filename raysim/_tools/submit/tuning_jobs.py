@@ -12,7 +12,7 @@ from raysim._experiment import config
 from raysim._experiment.simulation import Simulation
 from raysim._experiment.storage import file_io
 from raysim._jobs.event_reporting import listen_to_jobs
-from raysim._jobs.study import Study, run_folders
+from raysim._jobs.study import run_folders
 from raysim._jobs.study.condition_conflicts import warn_of_overwrites
 from raysim._report.events import Event, Waiting
 from raysim._report.job_progress_data import JobProgress
@@ -20,6 +20,7 @@ from raysim._report.job_progress_display import format_event_for_log
 from raysim._tools.submit import detect_job_type
 from raysim.tuning import (
     Regimes,
+    Study,
     Sweep,
     definition,
     sweep_folder,

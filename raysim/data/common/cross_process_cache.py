@@ -19,6 +19,7 @@ import torch
 from raysim._clients.datasets.file_array import in_pieces
 from raysim._clients.hardware import memory_estimate
 from raysim._core.callable_components import Called
+from raysim._core.common.ownership import is_built_in
 from raysim._core.files import job_input_cache, path_fields
 from raysim._core.files.locks import lock_file
 from raysim._core.files.memory_mapped_pickling import SharedArrayFile, mapped_array_location
@@ -68,7 +69,7 @@ def _describe_for_cache_key(value: Any, is_field: bool = False) -> Any:
     if kind is np.ndarray and value.ndim and value.size and value.dtype.kind in "biuf":
         pieces = map(np.ascontiguousarray, in_pieces(value, 1 << 18))
         return value.dtype, value.shape, [zlib.crc32(piece.data) for piece in pieces]
-    if isinstance(value, Plugin) and kind.__module__.startswith("raysim.") and not isinstance(value, Called):
+    if isinstance(value, Plugin) and is_built_in(kind) and not isinstance(value, Called):
         return kind, _describe_for_cache_key(
             sorted(vars(path_fields.make_field_paths_absolute(value)).items()), is_field=True
         )

@@ -18,6 +18,7 @@ from raysim._clients.datasets.file_array import (
 from raysim._clients.datasets.lazy_permutation import AnyOrder
 from raysim._clients.hardware import memory_estimate
 from raysim._clients.hardware.torch_defaults import use_torch_defaults
+from raysim._core.common.ownership import is_built_in
 from raysim._core.common.placeholder_data import require_real_arrays
 from raysim._core.files import job_input_cache
 from raysim._core.interfaces import Data, Dataset, Loss
@@ -121,7 +122,7 @@ def _replace_loss(dataset: Dataset, loss: Loss, name: str) -> Dataset:
 
 def _is_user_defined(data: Data) -> bool:
     """Return whether the class is a user's. Raysim's own classes return new arrays from every ``load``."""
-    return type(data).__module__.partition(".")[0] != "raysim"
+    return not is_built_in(type(data))
 
 
 def check_dataset(dataset: Any, name: str) -> Dataset:

@@ -3,13 +3,13 @@
 import time
 
 import pytest
+from raysim.tuning.studies.study import Study
 
 import raysim as rs
 from raysim._coordinator.coordinator import Coordinator
 from raysim._coordinator.launch import drive
 from raysim._coordinator.listeners import logger_listener
 from raysim._core.plugin import ConfigError
-from raysim._jobs.study.study import Study
 from raysim._report.run_scoring import table_to_metric_rows
 from raysim.loggers import MLflow, TensorBoard, Trackio
 from tests.coordinator.recording_logger import RecordingLogger

@@ -6,13 +6,13 @@ import shutil
 from pathlib import Path
 
 import pytest
+from raysim.tuning.studies.study import Study
 
 import raysim as rs
 from raysim._coordinator.run_folder.writer import write_new_run_files
 from raysim._coordinator.worker_group import LocalWorkerGroup
 from raysim._core.interfaces import DataError
 from raysim._experiment.storage import folder_lock
-from raysim._jobs.study.study import Study
 from tests.coordinator.run_folder.runs import refused
 from tests.support.experiments import digits, same
 

@@ -7,13 +7,13 @@ import shutil
 import numpy as np
 import pytest
 import torch
+from raysim.tuning.studies.study import Study
 from rich.console import Console
 from torch import nn
 
 import raysim as rs
 from raysim._coordinator import launch
 from raysim._coordinator.run_driver import drive_run
-from raysim._jobs.study.study import Study
 from raysim._report.run_tables import run_summary_table
 from tests.coordinator.run_folder.own_parts import X, arrays, experiment, net
 from tests.coordinator.run_folder.runs import refused

@@ -20,8 +20,8 @@ from raysim._clients.hardware import threads
 from raysim._core.user_code.code_digests import compute_code_record
 from raysim._core.user_code.import_paths import snapshot_user_imports
 from raysim._core.user_code.record_comparison import (
-    describe_code_changes,
     is_same_code_record,
+    name_changed_entries,
     strip_dependency_digests,
 )
 from raysim._jobs import hardware_choice, local_time_and_memory
@@ -67,7 +67,7 @@ def test_the_record_names_every_change():
         module = change(name, means)
         after = compute_code_record(module.train)
         assert module.value() == 2, name
-        assert WAYS[name].named in describe_code_changes(before, after), (name, means)
+        assert WAYS[name].named in name_changed_entries([(before, after)]), (name, means)
         assert not is_same_code_record(before, after), (name, means)
         os.environ.pop(f"{package_of(name).upper()}_RATE", None)
 
@@ -197,7 +197,7 @@ def test_flags_count_if_the_code_parses_them(monkeypatch):
 
     before = compute_code_record(parsing), compute_code_record(experiment)
     monkeypatch.setattr(sys, "argv", [*sys.argv, "--decay=1"])
-    assert "sys.argv" in describe_code_changes(before[0], compute_code_record(parsing))
+    assert "sys.argv" in name_changed_entries([(before[0], compute_code_record(parsing))])
     assert compute_code_record(experiment) == before[1]
 
 

@@ -3,8 +3,8 @@
 import shutil
 
 import pytest
+from raysim.tuning.studies.study import Study
 
-from raysim._jobs.study.study import Study
 from tests.jobs.study.small import TEXT
 
 

@@ -5,13 +5,13 @@ import math
 
 import numpy as np
 import pytest
+from raysim.tuning.studies.looks import LEVELS
+from raysim.tuning.studies.plan import SEEDS
 from scipy import stats
 
 from raysim._jobs.study.conditions import Grid
 from raysim._jobs.study.difference_estimates import Headroom, VariantSample
-from raysim._jobs.study.looks import LEVELS
 from raysim._jobs.study.pairwise_tests import OVERALL, PairwiseTests
-from raysim._jobs.study.plan import SEEDS
 from raysim._jobs.study.verdict import describe_verdicts
 
 WOBBLE = np.array([-1, -1, 0, 1, 1])

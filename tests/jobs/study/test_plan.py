@@ -5,14 +5,14 @@ from pathlib import Path
 
 import pandas as pd
 import pytest
+from raysim.tuning.studies.plan import StudySettings
+from raysim.tuning.studies.planning import complete_cells, edit_plan, plan_study
+from raysim.tuning.studies.results import build_tables, collect_results
 
 import raysim as rs
 from raysim._experiment.config import read_yaml
 from raysim._jobs.study.ablations import Derived
 from raysim._jobs.study.conditions import apply_conditions
-from raysim._jobs.study.plan import StudySettings
-from raysim._jobs.study.planning import complete_cells, edit_plan, plan_study
-from raysim._jobs.study.results import build_tables, collect_results
 from raysim._tools.planning.job_forecast import read_job_parts
 from tests.jobs.study.small import EXPERIMENT
 

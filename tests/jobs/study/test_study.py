@@ -5,13 +5,13 @@ from pathlib import Path
 
 import pandas as pd
 import pytest
+from raysim.tuning.studies.study import Panel, Study
 from rich.console import Console
 
 import raysim as rs
 from raysim._core.interfaces import Aggregator
 from raysim._exchange.channel.transform_base_classes import Attack
 from raysim._experiment import config
-from raysim._jobs.study.study import Panel, Study
 from tests.coordinator.run_folder.runs import refused
 from tests.jobs.study.small import EXPERIMENT, TEXT
 from tests.support.commands import call

@@ -5,9 +5,9 @@ from pathlib import Path
 
 import pandas as pd
 import pytest
+from raysim.tuning.studies.study import Study
 
 import raysim as rs
-from raysim._jobs.study.study import Study
 from tests.jobs.study.small import TEXT
 
 

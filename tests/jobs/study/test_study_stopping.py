@@ -3,11 +3,11 @@
 import numpy as np
 import pandas as pd
 import pytest
+from raysim.tuning.studies.study import Study
 
 import raysim as rs
 from raysim._core.plugin import ConfigError
 from raysim._jobs.study.curves_and_heat_maps import draw_variant_curves
-from raysim._jobs.study.study import Study
 from tests.jobs.study.small import TEXT
 from tests.tuning.parts import shown
 

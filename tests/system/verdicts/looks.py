@@ -12,13 +12,13 @@ import math
 from typing import NamedTuple
 
 import numpy as np
+from raysim.tuning.studies.looks import LEVELS
+from raysim.tuning.studies.plan import SEEDS
 
 import raysim as rs
 from raysim._jobs.study.conditions import Grid
 from raysim._jobs.study.difference_estimates import LEVEL, Headroom, VariantSample
-from raysim._jobs.study.looks import LEVELS
 from raysim._jobs.study.pairwise_tests import PairwiseTests
-from raysim._jobs.study.plan import SEEDS
 from tests.system.verdicts import landscapes, tunings
 from tests.system.verdicts.tasks import DIGITS
 from tests.tuning.search.exact import finish_searches

@@ -5,10 +5,10 @@ from pathlib import Path
 
 import numpy as np
 import pytest
+from raysim.tuning.studies.study import Study
 
 import raysim as rs
 from raysim._core.files import path_fields
-from raysim._jobs.study.study import Study
 from tests.support.commands import call
 from tests.support.experiments import stop_after
 from tests.tools.cli.small import THREE_CLIENTS, work_in

@@ -6,10 +6,10 @@ from pathlib import Path
 import pandas as pd
 import pytest
 import typer
+from raysim.tuning.studies.study import Study
 from typer.testing import CliRunner
 
 from raysim._experiment.storage import folder_lock
-from raysim._jobs.study.study import Study
 from raysim._tools.cli.sweep_and_regimes import regimes as command
 from tests.support.experiments import digits
 from tests.tuning.fakes import EXPERIMENT, laws, parabola

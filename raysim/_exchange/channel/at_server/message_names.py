@@ -11,6 +11,7 @@ from typing import Any
 import torch
 from torch import Tensor
 
+from raysim._core.common.ownership import is_built_in
 from raysim._exchange.channel.requests_and_replies import name_of
 
 _PLAIN = (bool, int, float, str, bytes, type(None))
@@ -80,7 +81,7 @@ def _are_same_bound_values(a: Any, b: Any) -> bool:
 
 def _register_code_index(entry: str, inner: Any, kept: MutableMapping[str, Tensor]) -> int:
     """Return the index of a function's code among those seen under one name, and add it to ``kept`` if it is new."""
-    if str(inner.__module__).startswith("raysim."):  # built-in functions never share a name
+    if is_built_in(inner):  # built-in functions never share a name
         return 0
     text, code = inner.__qualname__, getattr(inner, "__code__", None)
     if code is not None and inner.__name__ == "<lambda>":

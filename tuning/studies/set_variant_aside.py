@@ -3,17 +3,16 @@
 from __future__ import annotations
 
 import itertools
-import re
 import shlex
 from collections.abc import Collection, Mapping
 from pathlib import Path
 
 from raysim._coordinator.replay.judging import StaleRuns
 from raysim._core.plugin import ConfigError
-from raysim._experiment.storage import file_io
 from raysim._jobs.event_reporting import notify
-from raysim._jobs.study import colours, run_folders
-from raysim._jobs.study.plan import StudyPlan
+from raysim._jobs.study import run_folders
+
+from .plan import StudyPlan
 
 FOLDER = "set_aside"
 
@@ -56,26 +55,13 @@ def labels_to_redo(redo: Collection[str], names: Mapping[str, str]) -> list[str]
     return [label for label, name in names.items() if label in redo or name in redo]
 
 
-def run_folders_of_labels(root: Path, labels: Collection[str], slugs: Mapping[str, str]) -> list[Path]:
-    """Return the run folders of some labels, with any seed and any chosen values; ``slugs`` has all of the study's."""
-    by_slug = {slug: label for label, slug in slugs.items()}
-    found = []
-    for name in file_io.list_folder(root):
-        slug, _, seed = name.rpartition("-")
-        if seed.isdigit() and run_folders.has_run(root / name):
-            recorded = colours.read_variant_record(root / name).get("label")
-            label = by_slug.get(slug) or recorded or by_slug.get(re.sub(r"\.\d+$", "", slug))
-            found += [root / name] if label in labels else []
-    return found
-
-
 def set_aside(root: Path, labels: Collection[str], slugs: Mapping[str, str]) -> Path | None:
     """Move the runs and the tuning of some labels to a new folder, and return that; None if there are none.
 
     Raises:
         ConfigError: one of them is running, or cannot be moved.
     """
-    runs = run_folders_of_labels(root, labels, slugs)
+    runs = run_folders.run_folders_of_labels(root, labels, slugs)
     if running := next((place for place in runs if run_folders.state(place) == "running"), None):
         raise ConfigError(
             f"{running} is running. Stop its study first; if that has ended, move this folder away."

@@ -24,18 +24,20 @@ from raysim._jobs.hardware_choice import JobWorkload
 from raysim._jobs.run_searches import Search, run_searches
 from raysim._jobs.runner import Runner
 from raysim._jobs.stored_runs import record_code_now
-from raysim._jobs.study import curves_and_heat_maps, keep_test_set_unused, run_folders, set_variant_aside
+from raysim._jobs.study import curves_and_heat_maps, keep_test_set_unused, run_folders
 from raysim._jobs.study.check_requested_columns import require_measured
 from raysim._jobs.study.code_archive import UserCodeArchive
 from raysim._jobs.study.execute_compared_runs import COMPARED, StudyRuns
-from raysim._jobs.study.looks import limit_first_look, take_looks
-from raysim._jobs.study.plan import SEEDS, PlannedRun, StudyCell, StudyPlan
-from raysim._jobs.study.planning import complete_cells
-from raysim._jobs.study.results import StudyResults, build_tables, collect_results, draw_figure
-from raysim._jobs.study.study_report import describe_answer
 from raysim._jobs.study.unfinished_study_metadata import write_outline
 from raysim._report.headline_metric import misleading_metric_warning, personalised_column_if_needed
 from raysim._report.job_events import PhaseChanged, Planned
+
+from . import set_variant_aside
+from .looks import limit_first_look, take_looks
+from .plan import SEEDS, PlannedRun, StudyCell, StudyPlan
+from .planning import complete_cells
+from .results import StudyResults, build_tables, collect_results, draw_figure
+from .study_report import describe_answer
 
 
 def run_plan(plan: StudyPlan, root: Path | str | None, fresh: bool = False) -> StudyResults:

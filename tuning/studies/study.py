@@ -27,7 +27,7 @@ from raysim._experiment.config.override_search_spaces import read_yaml_with_over
 from raysim._experiment.simulation import Simulation
 from raysim._experiment.storage.report_files import replace_report_after_job
 from raysim._jobs.event_reporting import job_reporting_context
-from raysim._jobs.study import built_in_studies, run_folders, set_variant_aside, variants as written
+from raysim._jobs.study import built_in_studies, run_folders, variants as written
 from raysim._jobs.study.ablations import parse_derived_variants
 from raysim._jobs.study.condition_conflicts import warn_of_overwrites
 from raysim._jobs.study.condition_error_hints import explain_condition_errors
@@ -40,14 +40,8 @@ from raysim._jobs.study.conditions import (
     search_spaces_by_cell,
 )
 from raysim._jobs.study.export_for_paper import tidy_curves, write_paper
-from raysim._jobs.study.looks import limit_first_look
-from raysim._jobs.study.plan import StudyPlan, StudySettings
-from raysim._jobs.study.planning import draft_plan, edit_plan, plan_study
 from raysim._jobs.study.protocol_text import describe_protocol
-from raysim._jobs.study.results import StudyResults, build_tables, draw_figure
-from raysim._jobs.study.running import read_results, run_plan
 from raysim._jobs.study.study_figures import draw_derived_variants
-from raysim._jobs.study.study_report import answer_table, build_report
 from raysim._jobs.study.study_tables import StudyTables
 from raysim._jobs.study.variants import HEAT_MAP, Panel
 from raysim._report.column_formatting import format_count, is_cost_column
@@ -58,9 +52,18 @@ from raysim._report.plot_options import Options
 from raysim._report.run_scoring import At
 from raysim._report.run_tables import all_metric_tables
 
+from ..variants import study_tuning_phase
+from ..variants.variant_sweep import VariantSweep
+from . import set_variant_aside
+from .looks import limit_first_look
+from .plan import StudyPlan, StudySettings
+from .planning import draft_plan, edit_plan, plan_study
+from .results import StudyResults, build_tables, draw_figure
+from .running import read_results, run_plan
+from .study_report import answer_table, build_report
+
 if TYPE_CHECKING:
     from raysim._report.notebook_figure import Figure
-    from raysim.tuning import VariantSweep
 
 _USUAL_PANELS = (Panel(),)
 _OPTIONS = (
@@ -627,8 +630,6 @@ def _build_variants(
         steps, over = written.split_off_search_spaces(label, (block.variants[variant], *changes))
         if tune is None:
             return written.variant(tree, label, *steps)
-        from raysim.tuning import study_tuning_phase
-
         return study_tuning_phase.build_variant_with_defaults(tree, label, steps, tune, over)
 
     grid = Grid.without_conditions(block.variants)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from raysim._core.placement import Placement
 from raysim._experiment.simulation import Simulation
@@ -14,18 +14,16 @@ from raysim._jobs.study.ablations import Derived
 from raysim._jobs.study.build_compared_experiments import ComparedVariant
 from raysim._jobs.study.condition_conflicts import ConditionOverwrite
 from raysim._jobs.study.conditions import Grid
+from raysim._jobs.study.run_folders import PlannedRun
 from raysim._jobs.study.unfinished_study_metadata import StudyOutline
 from raysim._jobs.study.variants import Panel
 from raysim._report.column_formatting import Mode
 from raysim._report.run_scoring import At, averaging_window_size
 
-if TYPE_CHECKING:
-    from raysim.tuning import study_tuning_phase
+from ..variants import study_tuning_phase
 
 SEEDS = (8, 16, 40)
 """The compared runs of a variant in each look; see ``looks.py``."""
-PlannedRun = tuple[str, str, Simulation]
-"""A label, the name of the run's folder, and the experiment."""
 
 
 @dataclass(frozen=True)

@@ -14,8 +14,9 @@ import numpy as np
 
 from raysim._core.plugin import ConfigError
 from raysim._jobs.study.difference_estimates import LEVEL
-from raysim._jobs.study.plan import SEEDS, StudyPlan
-from raysim._jobs.study.results import StudyResults, build_tables
+
+from .plan import SEEDS, StudyPlan
+from .results import StudyResults, build_tables
 
 LEVELS = (0.01, 0.015, 0.025)  # each look's chance of a false winner; together ``LEVEL``
 _ONE_LOOK = (1, 2)  # the looks of the searches if the study has one: they go on while much is left to gain

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Iterator
 from dataclasses import replace
 
-from raysim._jobs.study.results import StudyResults, build_tables
 from raysim._jobs.study.study_charts import chart_curves
 from raysim._jobs.study.study_tables import StudyTables
 from raysim._jobs.study.variants import Panel
@@ -15,6 +14,8 @@ from raysim._report.formatted_table import WrittenTable
 from raysim._report.job_report_data import JobReport
 from raysim._report.run_tables import has_diverged, require_column
 from raysim._report.time_against_bandwidth import BANDWIDTH
+
+from .results import StudyResults, build_tables
 
 MAX_COLUMNS = 8
 """More conditions than these become the rows of the tables, of which a view can leave some out."""

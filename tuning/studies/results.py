@@ -14,12 +14,13 @@ from raysim._jobs.study.comparable_metrics import MetricComparability
 from raysim._jobs.study.condition_conflicts import first_overwrite_per_field
 from raysim._jobs.study.conditions import Grid
 from raysim._jobs.study.difference_estimates import LEVEL
-from raysim._jobs.study.plan import StudyPlan
-from raysim._jobs.study.planning import warn_of_corrected_verdict
 from raysim._jobs.study.study_figures import draw_panels
 from raysim._jobs.study.study_tables import StudyTables, Trials
 from raysim._jobs.study.variants import Panel
 from raysim._report.plot_options import Options
+
+from .plan import StudyPlan
+from .planning import warn_of_corrected_verdict
 
 if TYPE_CHECKING:
     from raysim._report.notebook_figure import Figure

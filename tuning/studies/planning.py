@@ -8,7 +8,7 @@ import warnings
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from raysim._core.common.equality import values_equal
 from raysim._core.plugin import ConfigError
@@ -23,15 +23,16 @@ from raysim._jobs.study.ablations import Derived
 from raysim._jobs.study.build_compared_experiments import ComparedVariant
 from raysim._jobs.study.condition_conflicts import ConditionOverwrite, warn_of_overwrites
 from raysim._jobs.study.legacy import resume_old_studies
-from raysim._jobs.study.plan import StudyCell, StudyPlan, StudySettings
 from raysim._jobs.study.unfinished_study_metadata import read_outline
 from raysim._jobs.study.variants import require_run_count_limit
 from raysim._report.column_formatting import format_count
 from raysim._report.run_tables import Runs
 from raysim.rules.aliases import ALIASES
 
-if TYPE_CHECKING:
-    from raysim.tuning import study_tuning_phase
+from ..search import spaces
+from ..storage import sweep_folder
+from ..variants import study_tuning_phase
+from .plan import StudyCell, StudyPlan, StudySettings
 
 TUNED_SEEDS = 15
 """The default of a tuned study that takes one look, as after a written number of trials."""
@@ -176,8 +177,6 @@ def _has_runs(settings: StudySettings, labels: Sequence[str], stored: Path | str
 def _new_tuning(settings: StudySettings) -> study_tuning_phase.StudyTuning | None:
     if settings.tune is None:
         return None
-    from raysim.tuning import study_tuning_phase
-
     return study_tuning_phase.StudyTuning(
         settings.name, settings.tune, target=settings.target, budget=settings.budget, grid=settings.grid
     )
@@ -222,8 +221,6 @@ def _build_plan(
 
 def _has_unbounded_search(tuning: study_tuning_phase.StudyTuning) -> bool:
     """Return whether some search is limited neither by a number of trials nor by a grid."""
-    from raysim.tuning import spaces
-
     definitions = [sweep.definition for sweep in tuning.sweep.variants.values()]
     return any(
         each.block.is_open_ended and isinstance(space, spaces.Range)
@@ -328,8 +325,6 @@ def _has_older_trials(stored: Path | str, release: int) -> bool:
     """Return whether a release up to this format made a trial in a study's folder."""
     if run_folders.TUNING not in list_folder(stored):
         return False
-    from raysim.tuning import sweep_folder
-
     tuning = run_folders.run_folder_in_study(stored, run_folders.TUNING)
     for name in list_folder(tuning):
         with contextlib.suppress(ConfigError), warnings.catch_warnings():
