@@ -17,6 +17,7 @@ measuring/                     evaluation, and other measurements between rounds
 privacy/                       privacy accounting, and detection of leaks that invalidate ε
 listeners/                     receivers of a run's events
 run_folder/                    writing and resuming a run's folder
+replay/                        repeats a little of stored runs before they are reused or resumed
 audit/                         comparisons of a run's training and evaluation with plain PyTorch
 invariants/                    checks of properties that every component must have
 legacy/                        checkpoints and known bugs of earlier releases

@@ -118,7 +118,7 @@ def summed(monkeypatch):
 )
 def test_a_mean_travels_only_in_rounds_that_measure_it(on_two, summed, rule):
     assert same(gossiping(rule).run(None), on_two(gossiping(rule)))
-    assert summed == [4, 5]
+    assert summed == [1, 2, 4, 5]  # the first two have digests
 
 
 @pytest.mark.parametrize(
@@ -137,11 +137,11 @@ def test_a_mean_is_there_for_whoever_needs_it(on_two, sim):
 
 def test_a_mean_is_fetched_for_a_checkpoint_of_any_round(tmp_path, monkeypatch, on_two, summed):
     with monkeypatch.context() as patch:
-        stop_after(patch, 2)
+        stop_after(patch, 3)
         stopped = on_two(gossiping(), tmp_path / "run")
-    assert torch.equal(stopped.x_P, gossiping(rounds=2).run(None).x_P)
+    assert torch.equal(stopped.x_P, gossiping(rounds=3).run(None).x_P)
     assert same(gossiping().run(None), on_two(gossiping(), tmp_path / "run", resume=True))
-    assert summed == [2, 4, 5]
+    assert summed == [1, 2, 3, 1, 2, 4, 5]  # resuming repeats two rounds
 
 
 def test_a_mean_that_is_lost_with_its_actor_is_computed_again(tmp_path, monkeypatch, on_two):

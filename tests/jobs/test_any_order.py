@@ -117,6 +117,7 @@ class Rounds:
 @pytest.mark.parametrize("job", JOBS)
 def test_a_job_that_is_stopped_again_and_again_repeats_no_round(job, monkeypatch, tmp_path):
     monkeypatch.setattr("tuning.sweeps.running.try_metric", lambda _: None)  # its one round belongs to no run
+    monkeypatch.setenv("RAYSIM_REPLAY", "0")  # nor do those that check stored runs
     rounds = Rounds(monkeypatch)
     whole = job(tmp_path / "a")
     needed, rounds.number = rounds.number, 0

@@ -8,6 +8,7 @@ from pathlib import Path
 
 from raysim import old_names
 from raysim._core import warning_categories
+from raysim._core.legacy import module_names
 from raysim._core.traits import TRAITS
 from raysim._experiment import config
 
@@ -86,7 +87,7 @@ ENTRIES = {
         __init__.py __main__.py old_names.py parts.py tuning.py
     """,
     "tuning": """
-        benchmarks legacy papers ray_tune regimes results search storage sweeps variants vectorised
+        benchmarks legacy papers ray_tune regimes results search storage studies sweeps variants vectorised
         __init__.py part_of_raysim.py sweep.py
     """,
 }
@@ -398,7 +399,7 @@ def test_strings_that_name_a_private_module_name_one_that_exists():
     """Such strings go to ``python -m`` or ``import_module``, where no type checker follows them."""
     texts = (text.value for path in SOURCES for text in strings_in(tree(path)))
     names = {name for text in texts for name in re.findall(r"raysim\._[a-z]+(?:\.[a-z_0-9]+)*", text)}
-    for name in names - old_names.NAMES.keys():
+    for name in names - old_names.NAMES.keys() - module_names.SPLIT_MODULES.keys():
         parent, _, last = name.rpartition(".")
         assert name in MODULES or (parent in MODULES and last in MODULES[parent].read_text()), name
 
@@ -435,3 +436,10 @@ def test_strings_that_name_a_file_of_source_name_one_that_exists():
     for path in SOURCES:
         named = set(re.findall(r"(\w+)\.py\b", path.read_text(encoding="utf-8")))
         assert named <= known, path
+
+
+def test_one_function_tells_built_in_code_from_the_users():
+    asking = re.compile(r"""__module__.*["']raysim\.?["']""")
+    assert [module(path) for path in SOURCES if asking.search(path.read_text())] == [
+        "raysim._core.common.ownership"
+    ]

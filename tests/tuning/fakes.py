@@ -42,4 +42,5 @@ def laws(monkeypatch, needed):
         return [curve(needed(s), s.rounds) for s in simulations]
 
     monkeypatch.setattr(run_together, "run_group", run_all)
+    monkeypatch.setenv("RAYSIM_REPLAY", "0")  # real rounds would not give these curves
     return asked

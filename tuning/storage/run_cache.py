@@ -40,7 +40,7 @@ from raysim._experiment.storage.find_moved_files import with_moved_paths
 from raysim._experiment.storage.input_digests import READ_BY, DigestCache
 from raysim._experiment.storage.legacy import strict_precision
 from raysim._experiment.storage.manifest import FORMAT, file_digest
-from raysim._experiment.storage.result_matching import ExperimentRecord
+from raysim._experiment.storage.result_matching import CodeChange, ExperimentRecord
 from raysim._jobs import stored_runs
 from raysim._jobs.event_reporting import job_reporting_context, notify, report, report_start
 from raysim._jobs.hardware_choice import JobWorkload
@@ -115,7 +115,8 @@ class RunCache:
         self.shown = shown or folder
         self._earlier = LegacyRuns(f"The folder {self.shown}")
         self._has_warned = False
-        self._unfit: list[config.Difference] = []  # changes of code that replay has not excused
+        self._judged: set[Path] = set()  # files that the present job has made, or has found to fit
+        self._unfit: list[CodeChange] = []  # changes of code that replay has not excused
         if self.folder is None:
             return
         if self.folder.exists():
@@ -186,9 +187,15 @@ class RunCache:
         read = {i: self._read(texts[i], each, kept) for i, each in enumerate(simulations) if self.folder}
         if isinstance(labels, str):
             labels = [labels] * len(simulations)
-        stored = {i: self._describe_run(*each, simulations[i], labels[i]) for i, each in read.items() if each}
-        fitting = self._select_fitting_runs(stored)
-        found: dict[int, Outcome] = {i: each[1] for i, each in read.items() if each and i in fitting}
+        stored = {
+            i: self._describe_run(*each, simulations[i], labels[i])
+            for i, each in read.items()
+            if each and each[0] not in self._judged
+        }
+        unfit = stored.keys() - self._select_fitting_runs(stored)
+        fitting = {i: each for i, each in read.items() if each and i not in unfit}
+        self._judged.update(file for file, _ in fitting.values())
+        found: dict[int, Outcome] = {i: table for i, (_, table) in fitting.items()}
         if found and not self.found:
             notify(f"Some runs are taken from {self.shown}; --fresh repeats them.")
         self.found += len(found)
@@ -217,7 +224,6 @@ class RunCache:
     def _describe_run(self, file: Path, table: pd.DataFrame, simulation: Simulation, label: str) -> StoredRun:
         """Searches propose other learning rates and seeds in every stage, so only the other fields are covered."""
         metadata = pq.read_schema(file).metadata or {}
-        record = ExperimentRecord(None).with_header_fingerprints(metadata.get(_TEXT, b"").decode())
         rows = table_to_metric_rows(table)
         fields = re.sub(
             r"\d+(\.\d+(e[-+]\d+)?|e[-+]\d+)|0x\w+", "", repr(simulation.replaced(seed=0, rounds=1))
@@ -230,7 +236,7 @@ class RunCache:
             seconds=(rows[-1].get("seconds", 0.0) if rows else 0.0) * max(1, simulation.placement.actors),
             device=metadata.get(_DEVICE, b"").decode() or "cpu",
             format=int(metadata.get(_FORMAT, 0)),
-            changes=record.code_changes(simulation),
+            changes=_code_changes(file, simulation),
             covers=frozenset([(label, fields)]),
         )
 
@@ -255,7 +261,9 @@ class RunCache:
         return ""
 
     def tidy(self) -> None:
-        """Delete the checkpoints that a job has not needed."""
+        """Delete the checkpoints that a job has not needed, and forget what it has judged."""
+        self._judged.clear()
+        self._unfit.clear()
         if self.folder:
             remove_checkpoints(self.folder)
 
@@ -322,6 +330,8 @@ class RunCache:
         forms = (str, strip_inner_entries, strip_dependency_digests)
         files = [file for form in forms for file in kept.get(_file_name_prefix(form(text)), [])]
         files += [file for each in texts for file in (self._others or {}).get(each, [])]
+        if len(set(files)) > 1:
+            files.sort(key=lambda file: bool(_code_changes(file, simulation)))
         names = self._legacy_file_names(simulation) if self._unread else ()
         for file in itertools.chain(files, (file for name in names for file in kept.get(name, []))):
             if (table := self._read_cached(file, simulation)) is not None:
@@ -368,7 +378,7 @@ class RunCache:
                     written.replace_schema_metadata((written.schema.metadata or {}) | metadata), part
                 )
             for part, digest in [(part, file_digest(part)[:DIGITS]) for part in parts]:
-                part.replace(part.with_name(f"{part.stem}-{digest}.parquet"))
+                self._judged.add(part.replace(part.with_name(f"{part.stem}-{digest}.parquet")))
         except OSError as error:
             for part in parts:
                 part.unlink(missing_ok=True)
@@ -385,6 +395,14 @@ class RunCache:
 
 def _read_format_version(file: Path) -> int:
     return int((pq.read_schema(file).metadata or {}).get(_FORMAT, 0))
+
+
+def _code_changes(file: Path, simulation: Simulation) -> list[CodeChange]:
+    """How the user's code differs from its record in a file; nothing if that is damaged, and so is not used."""
+    with contextlib.suppress(OSError, ArrowException, ValueError):
+        text = (pq.read_schema(file).metadata or {}).get(_TEXT, b"").decode()
+        return ExperimentRecord(None).with_header_fingerprints(text).code_changes(simulation)
+    return []
 
 
 def _is_cache_file(name: str) -> bool:

@@ -17,11 +17,11 @@ from typing import TYPE_CHECKING, Any
 from raysim._coordinator.job_task_context import format_error
 from raysim._coordinator.replay.comparing import Mismatch, NotRepeatable, find_mismatch
 from raysim._coordinator.replay.digests import FIRST_ROUNDS, Digests
+from raysim._coordinator.replay.file_protection import WouldReplaceFile
 from raysim._coordinator.replay.repeating import (
     Repeat,
     Request,
     Trace,
-    find_destructive_call,
     leave_no_traces,
 )
 from raysim._core.plugin import ConfigError
@@ -112,10 +112,12 @@ class Replay:
 
     Args:
         tell: gets sentences on what was checked, and on what could not be.
+        is_here: rounds are repeated in this process, and not on actors.
     """
 
-    def __init__(self, tell: Callable[[str], object]) -> None:
+    def __init__(self, tell: Callable[[str], object], is_here: bool = True) -> None:
         self._tell = tell
+        self._is_here = is_here
         self._begun: set[Hashable] = set()
         self._excused: set[Hashable] = set()
         self._stored = 0.0
@@ -221,8 +223,6 @@ class Replay:
         deadline = begin + OVERRUN * self._allowed() - self._spent if is_whole else math.inf
         first = stack[0]
         simulations = [run.simulation for run in stack]
-        if name := find_destructive_call(simulations):
-            raise NotTried(f"your code may replace files or end processes ('{name}')")
         request = Request(
             simulations,
             first.digests,
@@ -240,10 +240,12 @@ class Replay:
 
         stored = [Trace(run.rows, run.digests) for run in stack]
         try:
-            with leave_no_traces(simulations):
+            with leave_no_traces(simulations, self._is_here):
                 return find_mismatch(stored, repeat_in_time, request, tolerance, is_whole)
         except (NotRepeatable, NotTried):
             raise
+        except WouldReplaceFile as name:
+            raise NotTried(f"your code may replace files or end processes ('{name}')") from None
         except Exception as error:  # the code may need a GPU, or data that are only on the cluster
             raise NotTried(
                 f"it fails here: {format_error(error).strip().splitlines()[-1].rstrip('.')}"

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import re
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, NamedTuple
@@ -14,8 +13,8 @@ from raysim._coordinator.invariants.small_experiment import hide_side_effects
 from raysim._coordinator.legacy.corrections import may_be_corrected
 from raysim._coordinator.listeners.events import EventLog
 from raysim._coordinator.replay.digests import Digests
+from raysim._coordinator.replay.file_protection import WouldReplaceFile, find_replacing_lines, stop_before
 from raysim._core.server_state import Server
-from raysim._core.user_code.names_in_bytecode import names_referenced_by
 from raysim._core.user_code.save_and_restore_variables import SavedVariables
 from raysim._experiment import config
 from raysim._experiment.storage.manifest import FORMAT
@@ -23,12 +22,6 @@ from raysim._report.events import STOP, Event, RoundDone
 
 if TYPE_CHECKING:
     from raysim._experiment.simulation import Simulation
-
-_REPLACING = frozenset(
-    """save savez savez_compressed savetxt save_file save_pretrained savefig dump to_csv to_parquet write_text
-    write_bytes unlink rmtree subprocess system kill raise_signal _exit""".split()  # noqa: SIM905
-)
-"""Names by which code usually replaces a file, or acts on processes. Repeated lines in a log do no harm."""
 
 
 class Trace(NamedTuple):
@@ -95,18 +88,19 @@ def _user_parts(simulations: Sequence[Simulation], but: tuple[str, ...]) -> list
     return [each for part in parts for each in (part.thing, part.instance)]
 
 
-def find_destructive_call(simulations: Sequence[Simulation]) -> str:
-    """Return a name by which the rounds may replace a file, such as a client's saved model; "" if none is found."""
-    for function in SavedVariables(_user_parts(simulations, but=("loggers", "data"))).functions:
-        use = names_referenced_by(function.__code__)
-        is_writing = "open" in use.names and any(re.fullmatch(r"w[bt+]*", text) for text in use.strings)
-        if found := use.names & _REPLACING or (is_writing and {"open"}):
-            return min(found)
-    return ""
-
-
 @contextlib.contextmanager
-def leave_no_traces(simulations: Sequence[Simulation]) -> Iterator[None]:
-    """Run experiments without prints, logs or warnings, and undo their changes of the user's variables."""
-    with hide_side_effects(SavedVariables(_user_parts(simulations, but=("loggers",)))):
+def leave_no_traces(simulations: Sequence[Simulation], is_here: bool) -> Iterator[None]:
+    """Run experiments without prints, logs or warnings, and undo their changes of the user's variables.
+
+    Args:
+        simulations: the experiments.
+        is_here: they run in this thread, where the lines that they reach can be followed.
+
+    Raises:
+        WouldReplaceFile: they were about to, or may do so elsewhere.
+    """
+    lines = find_replacing_lines(SavedVariables(_user_parts(simulations, but=("loggers", "data"))).functions)
+    if lines and not is_here:
+        raise WouldReplaceFile(min(name for names in lines.values() for name in names.values()))
+    with hide_side_effects(SavedVariables(_user_parts(simulations, but=("loggers",)))), stop_before(lines):
         yield

@@ -43,5 +43,6 @@ def require_fitting_checkpoint(coordinator: Coordinator, folder: RunFolder) -> N
             covers=frozenset([folder.place]),
             last=facts["round"],
         )
-        Replay(lambda text: coordinator.log.on_event(Waiting(text))).require_fit([run], repeat, CURE)
+        is_here = not prepared.simulation.placement.actors
+        Replay(lambda text: coordinator.log.on_event(Waiting(text)), is_here).require_fit([run], repeat, CURE)
     folder.adopt_code_changes()

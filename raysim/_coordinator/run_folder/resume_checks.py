@@ -25,7 +25,7 @@ from raysim._experiment.storage import (
 from raysim._experiment.storage.checkpoint import Checkpoint
 from raysim._experiment.storage.effects_of_field_changes import NO_NUMBER, Effect, fields_without_effects
 from raysim._experiment.storage.manifest import EXPERIMENT, ArrayFingerprint, CheckpointError, Origin, Row
-from raysim._experiment.storage.result_matching import ManifestRecord
+from raysim._experiment.storage.result_matching import CodeChange, ManifestRecord
 
 if TYPE_CHECKING:
     from raysim._coordinator.prepare import PreparedExperiment
@@ -79,9 +79,11 @@ def load_and_verify_run_origin(
     other = same_torch and not provenance.is_same_network(then, prepared.setup.module)
     recorded = then["outputs"]["kind"]  # "" if that version of raysim could not call the network
     if other or (recorded and not provenance.fingerprints_nearly_equal(then["outputs"], now["outputs"])):
+        changes = ManifestRecord(then["experiment"]).code_changes(prepared.simulation)
+        since = f" Since then, {CodeChange.describe(changes)}." if changes else ""
         raise ConfigError(
             f"The run in {place} began with another network: its layers, their settings or what it computes differ, "
-            "though its weights have the same shapes. Continue it with the original, or start a new run."
+            f"though its weights have the same shapes.{since} Continue it with the original, or start a new run."
         )
     # The number of threads matters for libraries only, and a run sets its own.
     ignored = hardware_fingerprint.ON_GPUS if rounded else (*hardware_fingerprint.ON_GPUS, "threads")

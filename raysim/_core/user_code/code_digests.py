@@ -224,7 +224,8 @@ def _entries_of(value: Any) -> dict[str, Any]:
     if issubclass(kind, traversal.OF_PROGRAM) and not issubclass(kind, (np.generic, types.CodeType)):
         return {"__class__": kind}  # all else in a logger or a file changes with its use
     if kind is functools.partial:
-        return {"__func__": value.func, "__args__": value.args, **value.keywords}
+        called = _entries_of(value.func) if type(value.func) is types.MethodType else {"__func__": value.func}
+        return {**called, "__args__": value.args, **value.keywords}
     if kind is types.MethodType:
         return {"__func__": value.__func__, "self": value.__self__}
     is_own = traversal.is_user_class(kind) and kind.__new__ is object.__new__

@@ -114,7 +114,8 @@ def _describe_type_and_shape(value: Any) -> str:
 
 def defining_module_name(thing: Any) -> str:
     """Return the name of the module that defines a function or class; for raysim's, as in stored digests."""
-    return module_name_for_digest(thing.__module__)
+    module = thing.__module__  # a descriptor in the metaclass of Cython's types
+    return module_name_for_digest(module if module is None or isinstance(module, str) else "")
 
 
 def module_name_for_digest(module: str) -> str:

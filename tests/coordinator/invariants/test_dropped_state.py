@@ -118,6 +118,13 @@ RIGHT = {
 }
 
 
+@pytest.mark.parametrize("name", ["a later round", "after a warm-up"])
+def test_what_an_unreached_line_may_store_is_not_judged(name):
+    [writing] = [each for each in rs.check(experiment(**RIGHT[name])).findings if each.law == "writing"]
+    assert writing.status == "not tried"
+    assert "do not reach line" in writing.evidence
+
+
 @pytest.mark.sample(8)
 @pytest.mark.parametrize("mistake", MISTAKES)
 def test_a_planted_mistake_is_named(mistake):

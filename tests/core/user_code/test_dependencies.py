@@ -17,12 +17,14 @@ from torch import nn
 
 import raysim as rs
 from raysim._clients.hardware import threads
+from raysim._core.user_code import code_digests
 from raysim._core.user_code.code_digests import compute_code_record
 from raysim._core.user_code.import_paths import snapshot_user_imports
 from raysim._core.user_code.record_comparison import (
     is_same_code_record,
     name_changed_entries,
     strip_dependency_digests,
+    strip_inner_entries,
 )
 from raysim._jobs import hardware_choice, local_time_and_memory
 from tests.core.user_code.dependencies import WAYS, change, changes, load, package_of, set_value, write
@@ -91,8 +93,18 @@ def test_changed_code_is_neither_resumed_nor_reused(name, means):
     is_again = True
     changed = experiment(change(name, means).train)
     for job in (run, sweep, study):
-        with pytest.raises(rs.ConfigError, match=f"{WAYS[name].named}.*RAYSIM_ACCEPT="):
+        with pytest.raises(rs.ConfigError, match=f"its training differs.*{WAYS[name].named}"):
             job(changed)
+
+
+@pytest.mark.sample(6)
+@pytest.mark.parametrize(("name", "means"), CHANGES)
+def test_replay_alone_notices_every_change(name, means, monkeypatch):
+    monkeypatch.setattr(code_digests, "fingerprint", lambda _: "the same for all code")
+    experiment(first_version(name).train).run("run")
+    changed = experiment(change(name, means).train, rounds=2)
+    with pytest.raises(rs.ConfigError, match=r"its training differs.*record of its code shows no change"):
+        rs.resume("run", changed)
 
 
 HARMLESS = {
@@ -152,6 +164,7 @@ def test_a_requeued_and_moved_job_resumes(monkeypatch, tmp_path):
 
 @pytest.mark.parametrize("name", SOME)
 def test_the_advice_of_a_refusal_accepts_that_change_alone(name, monkeypatch):
+    monkeypatch.setenv("RAYSIM_REPLAY", "0")
     sweep = functools.partial(rs.tuning.sweep, over={"local.train.lr": [0.1]}, folder="sweep", concurrent=1)
     first = experiment(first_version(name).train)
     first.run("run")
@@ -165,6 +178,39 @@ def test_the_advice_of_a_refusal_accepts_that_change_alone(name, monkeypatch):
     write(name, edit=lambda file, text: text.replace("lr * float", "2 * lr * float"))
     with pytest.raises(rs.ConfigError, match=r"way\.train in way_\w+/way\.py"):
         rs.resume("run", experiment(load(name).train, rounds=3))
+
+
+CONFIGURATIONS = {
+    "namespace": ("argparse.Namespace(rate=1, log=argparse.Namespace(folder=FOLDER))", "ARGS.log.folder"),
+    "dictionary": ("{'rate': 1, 'log': {'folder': FOLDER}}", "ARGS.log.folder"),
+    "dataclass": ("Config(1, FOLDER)", "ARGS.folder"),
+    "partial": ("functools.partial(Config, rate=1, folder=FOLDER)", "ARGS.folder"),
+    "method": ("Config(1, FOLDER).__repr__", "ARGS.self.folder"),
+}
+
+
+@pytest.mark.parametrize("neighbours", [0, 30])
+@pytest.mark.parametrize("kind", CONFIGURATIONS)
+def test_a_configuration_is_compared_entry_by_entry(kind, neighbours):
+    """With many neighbours, format 9 had one digest for the whole module. Its records are compared as they were."""
+    expression, entry = CONFIGURATIONS[kind]
+    others = [f"N{i}" for i in range(neighbours)]
+    text = (
+        "import argparse, dataclasses, functools\n"
+        "@dataclasses.dataclass\nclass Config:\n    rate: int\n    folder: str\n"
+        f"{' = '.join(['_', *others])} = 0\nARGS = {expression}\ndef get():\n    return [ARGS, {', '.join(others)}]"
+    )
+
+    def record(folder):
+        Path("configured.py").write_text(text.replace("FOLDER", repr(folder)))
+        sys.modules.pop("configured", None)
+        importlib.invalidate_caches()
+        return compute_code_record(importlib.import_module("configured").get)
+
+    before, after = record("a"), record("bb")
+    assert name_changed_entries([(before, after)]) == f"configured.{entry} in configured.py"
+    assert is_same_code_record(strip_inner_entries(before), before)
+    assert not is_same_code_record(strip_inner_entries(before), after)
 
 
 def test_values_of_the_environment_are_not_stored_and_not_needed_for_reading(monkeypatch):

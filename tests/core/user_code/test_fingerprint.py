@@ -295,3 +295,9 @@ def test_attributes_of_objects_count():
     assert fingerprint(keeper.kept) != before
     assert fingerprint(nn.LazyLinear(3)) == fingerprint(nn.LazyLinear(3))
     assert fingerprint(torch.zeros(2, device="meta")).startswith("float32[2]")
+
+
+def test_a_class_whose_module_is_no_text_has_a_fingerprint():
+    """As the metaclass of Cython's types, which loguru and OmegaConf lead to."""
+    odd = type("Odd", (), {"__module__": property(lambda _: "odd")})
+    assert fingerprint([odd()]) == fingerprint([odd()])

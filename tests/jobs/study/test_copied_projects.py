@@ -60,6 +60,7 @@ def test_nothing_trains_again(job, transfer, tmp_path, monkeypatch, blank_figure
     monkeypatch.chdir(transfer(project, tmp_path / "elsewhere"))
     # Regimes cannot know that no run is due, so they try an own rule for a few rounds.
     monkeypatch.setattr(run_searches, "warn_of_broken_invariants", lambda _: None)
+    monkeypatch.setenv("RAYSIM_REPLAY", "0")  # so the record alone must show that nothing has changed
     monkeypatch.setattr(Clients, "exchange", lambda *_, **__: pytest.fail("clients train again"))
     assert command(*words, "job.yaml")[0] == 0
     assert set(Path("runs/job").glob("*/")) == folders

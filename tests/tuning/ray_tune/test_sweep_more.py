@@ -49,7 +49,8 @@ def test_one_more_value_and_then_notes_of_ray_that_cannot_be_read(go, tmp_path):
     assert (len(found.runs), started) == (3, [0.3])
 
 
-def test_more_samples_of_a_search(go):
+def test_more_samples_of_a_search(go, monkeypatch):
+    monkeypatch.setenv("RAYSIM_REPLAY", "0")  # repeated rounds would count as starts
     pytest.importorskip("optuna")
     space = {"log_uniform": [0.01, 1]}
     first, _ = go(space, resume=False, search="optuna", samples=3)

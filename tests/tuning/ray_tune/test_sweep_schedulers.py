@@ -114,7 +114,7 @@ ROOM = [
         "6 CPUs (3 actors with cpus_per_actor=1 for each of 2 seeds, which run together), but the",
     ),
     (
-        {"actors": 2, "gpus_per_actor": 0.5},
+        {"actors": 2, "gpus_per_actor": 0.5, "gpu_backend": "untimed"},  # else the timing says it first
         {},
         "1 GPUs (2 actors with cpus_per_actor=1 and gpus_per_actor=0.5)",
     ),

@@ -76,7 +76,8 @@ def test_rays_own_tools_open_the_folder(swept):
     assert set(frame[f"config/point/{LR}"]) == {*SOUND, 1e38}  # what failed has no result to show
 
 
-def test_resuming_runs_again_what_failed_and_nothing_else(swept):
+def test_resuming_runs_again_what_failed_and_nothing_else(swept, monkeypatch):
+    monkeypatch.setenv("RAYSIM_REPLAY", "0")  # repeated rounds would count as starts
     found, root, _ = swept
     before = (root / "starts").read_text().splitlines()
     again = Sweep(found.definition, root / "s").run(resume=True)

@@ -215,6 +215,8 @@ def test_advice_agrees_with_the_measured_steps(costs, use):
 
 
 def test_the_laws_of_several_fields_are_found(monkeypatch, tmp_path):
+    monkeypatch.setenv("RAYSIM_REPLAY", "0")  # real rounds would not give these curves
+
     def needed(s):
         m, server = s.cohort, s.rule.server
         rounds = parabola(s.local.optimizer.lr, 0.3 * m / (m + 8), 20 * (1 + 12 / m))
@@ -427,6 +429,7 @@ def test_any_axis_and_measure_gives_the_numbers_of_single_runs(name):
 
 
 def test_the_command_writes_experiments_for_each_variant(monkeypatch, tmp_path, capsys):
+    monkeypatch.setenv("RAYSIM_REPLAY", "0")  # real rounds would not give these curves
     monkeypatch.chdir(tmp_path)
     Path("p.yaml").write_text(EXPERIMENT)
     with monkeypatch.context() as patch:

@@ -57,7 +57,8 @@ def test_a_wide_search_keeps_many_workers_busy(tmp_path):
 
 @pytest.mark.slow
 @pytest.mark.usefixtures("blank_figures")
-def test_the_trials_depend_on_neither_workers_nor_interruptions(tmp_path):
+def test_the_trials_depend_on_neither_workers_nor_interruptions(tmp_path, monkeypatch):
+    monkeypatch.setenv("RAYSIM_REPLAY", "0")  # real rounds would not give these curves
     serial = read_example(tmp_path, *SHORT)
     time_search(serial, 1, lambda *_: 1.0)
     parallel = read_example(tmp_path, *SHORT)
