@@ -116,7 +116,7 @@ class Coordinator:
         self.tables: list[DataFrame] = []  # metrics of each client, in the order of the rounds
         self.cohorts: list[DataFrame] = []  # clients of the last rounds, until they are written
         self.measured: dict[str, float] = {}  # what clients reported in the last round
-        self.digests: RunDigests | None = None  # None if an earlier release began the run
+        self.digests: RunDigests | None = None  # None if the run keeps none
         self._initial_digests: RunDigests | None = None
         self.ending = Ending(prepared.simulation)
         self.keeps_rows = False  # whether clients keep rows, which are lost with their workers
@@ -262,7 +262,8 @@ class Coordinator:
             server = without_reestimated_stats(self.server)
             with self._seed_generators(server.round, "cohort"):
                 clients = self.clients(server)
-            if server.round >= FIRST_ROUNDS and not self.is_evaluation_round(server.round + 1):
+            is_digested = self.digests is not None and server.round < FIRST_ROUNDS
+            if not is_digested and not self.is_evaluation_round(server.round + 1):
                 self.rounds.leave_model_on_actors(clients)
             # 2. Measure what needs the global model from before the round.
             loss_C = (

@@ -477,6 +477,7 @@ def time_rounds(
         warm: called after the first round, which prepares what later ones use and is not counted.
         clock: returns the time in seconds.
     """
+    run.digests = None  # they would make the first rounds unlike the others
     rule = run.simulation.rule
     turn = 1 if rule.waits else math.ceil(run.prepared.cohort / getattr(rule, "arrivals", 1))
     _run_rounds_or_raise(run, 1)

@@ -127,9 +127,9 @@ def test_networks_are_known_by_name():
 
 @pytest.mark.slow
 def test_the_gpu_script_survives_a_part_that_fails(monkeypatch, capsys, tmp_path):
-    """Without a GPU all parts run on the CPU; one that is unknown or hangs takes a line."""
+    """Without a GPU the parts run on the CPU; one that is unknown or hangs takes a line."""
     monkeypatch.setattr(gpu, "PARTS", {"mlp": 60, "no such network": 60, "cnn": 0.1})
-    gpu.main(["--json", str(tmp_path / "gpu.json")])
+    gpu.main([*gpu.PARTS, "--json", str(tmp_path / "gpu.json")])
     rows = json.loads((tmp_path / "gpu.json").read_text())["rows"]
     assert [row["part"] for row in rows if "failed" in row] == ["no such network", "cnn"]
     rates = {row["system"]: row["updates_per_s"] for row in rows if "updates_per_s" in row}
