@@ -166,12 +166,6 @@ _HOMES = {
     "serve": "raysim._tools.web.page_server",
     **{name: "raysim._core.warning_categories" for name in __all__ if name.endswith("Warning")},
 }
-_MOVED = {
-    "augmentations": "raysim.data.augmentations",
-    "events": "raysim._report.events",
-    "partitions": "raysim.data.partitions",
-    "schedules": "raysim.optimizers.schedules",
-}
 
 
 def __getattr__(name: str) -> Any:
@@ -183,7 +177,7 @@ def __getattr__(name: str) -> Any:
     if name in _HOMES:
         value = getattr(importlib.import_module(_HOMES[name]), name)
     else:
-        value = importlib.import_module(_MOVED.get(name, f"raysim.{name}"))
+        value = importlib.import_module(module_finder.SHORT_NAMES.get(name, f"raysim.{name}"))
     globals()[name] = value
     return value
 

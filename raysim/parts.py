@@ -18,6 +18,7 @@ from raysim._clients.neural_network.features_and_head import Net
 from raysim._clients.neural_network.stacked_minibatch import Batch
 from raysim._clients.public_examples import PublicExamples
 from raysim._clients.regularisers import Pull, Term, correction, proximal
+from raysim._clients.rows.elementwise import combine_elementwise
 from raysim._clients.rows.neighbour_rows import Neighbours
 from raysim._clients.rule_defined_loss import Each, Frozen, RuleLoss, loss
 from raysim._clients.user_training.client_context import Client
@@ -63,6 +64,8 @@ from raysim._core.plugin import (
 )
 from raysim._core.server_state import Deferred, Server, ServerState
 from raysim._core.values_by_client_name import ClientNames
+from raysim._core.warning_categories import TrainingWarning
+from raysim._exchange.asynchronous_rule import Asynchronous
 from raysim._exchange.channel.async_arrivals import Arrivals
 from raysim._exchange.channel.at_server.all_reduce_rounding import Encoded
 from raysim._exchange.channel.at_server.server_side_network import ServerModel
@@ -77,12 +80,11 @@ from raysim._exchange.channel.transform_server_context import ServerContext
 from raysim._exchange.clock.base_classes import NEVER, SECOND, Availability, Distribution, Seconds, Waiting
 from raysim._exchange.evaluation.metric_interface import Metric
 from raysim._exchange.evaluation.probe_interface import Probe
-from raysim._exchange.rule import Kept, Rule
+from raysim._exchange.experiment_protocol import Experiment
+from raysim._exchange.rule import Kept, Rule, local_update
 from raysim.data.augmentations.augmentation import Augmentation, Levels
 from raysim.data.tokenizers.tokenizer import Tokenizer, Vocabulary, plain
 from raysim.loggers.logger import Logger, LoggerRun, RunInfo
-from raysim.rules.asynchronous import Asynchronous
-from raysim.rules.averaging import local_update
 from raysim.selection.pool import Pool
 from raysim.selection.selection import Selection
 
@@ -125,6 +127,7 @@ __all__ = [  # noqa: RUF022 (grouped by purpose)
     "Cohort",
     "Encoded",
     "Each",
+    "Experiment",
     "Frozen",
     "Kind",
     "Kinds",
@@ -187,11 +190,13 @@ __all__ = [  # noqa: RUF022 (grouped by purpose)
     "Probability",
     "Rate",
     "Seconds",
-    # errors
+    # errors and warnings
     "ConfigError",
     "DataError",
+    "TrainingWarning",
     # random numbers and arithmetic
     "at_round",
+    "combine_elementwise",
     "directions",
     "norms",
     "streams",

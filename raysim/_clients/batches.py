@@ -25,7 +25,7 @@ from raysim._clients.hardware import gpu_memory
 from raysim._clients.neural_network.dropout_keys import StepKeys, derive_key
 from raysim._clients.neural_network.stacked_minibatch import Batch
 from raysim._core import streams
-from raysim._core.local_training_settings import Local
+from raysim._core.local_training_settings import Local, cut_to_multiple
 
 MASKS_AHEAD = 1 << 24
 """Most dropout mask elements that a GPU draws ahead for later steps. For larger masks, launch overhead is minor."""
@@ -133,8 +133,9 @@ class Batches:
         self.steps_C = local.steps_of(sizes) if steps_C is None else steps_C
         self.steps = int(self.steps_C.max(initial=0))
         self.full = local.batch_size is None
-        self.filled = local.shuffles_across_rounds
+        self.filled = local.fills_batches(sequences is not None)
         """True if an epoch's last batch is filled from the next epoch. Only ``from_batch`` then shuffles."""
+        self._multiple = local.epoch_multiple
         self.at_once = local.batch_size if local.accumulate > 1 else None
         """Examples that pass through the network together, if a step has several batches; ``at`` returns them all."""
         batch = min(int(sizes.max()), local.examples_per_step or int(sizes.max()))
@@ -160,7 +161,12 @@ class Batches:
         """Return whether some batch is smaller than the width."""
         if self.filled:
             return bool((self.size_C < self.width).any())
-        return bool((self.size_C != self.width).any() if self.full else (self.size_C % self.width).any())
+        return bool((self.size_C != self.width).any() if self.full else (self.in_epoch_C % self.width).any())
+
+    @property
+    def in_epoch_C(self) -> np.ndarray:
+        """The examples that each client takes from an epoch, [C]."""
+        return cut_to_multiple(self.size_C, self._multiple)
 
     @property
     def sampling_pool_size_C(self) -> np.ndarray:
@@ -257,10 +263,11 @@ class Batches:
         """Return each step's indices into the training set, [K, C, B]; set ``weight_CKB`` if batches are padded."""
         device = self.examples.device
         batch = local.examples_per_step
-        each = np.array([self.size_C, start_C, -(-self.size_C // (batch or 1))])[:, None, :, None]
+        used_C = self.in_epoch_C
+        each = np.array([self.size_C, start_C, -(-used_C // (batch or 1)), used_C])[:, None, :, None]
         # For few numbers NumPy is several times as fast as torch. A GPU gets a single copy, and computes the rest.
         on_cpu = device.type == "cpu"
-        size_1C1, start_1C1, per_epoch_1C1 = each if on_cpu else torch.from_numpy(each).to(device)
+        size_1C1, start_1C1, per_epoch_1C1, used_1C1 = each if on_cpu else torch.from_numpy(each).to(device)
         arange: Any = np.arange if on_cpu else functools.partial(torch.arange, device=device)
         step_K11 = arange(1 if self.full else self.steps).reshape(-1, 1, 1)
         # Positions in the epoch's order, and then in the client's data.
@@ -289,7 +296,7 @@ class Batches:
             )  # after a client's last step
             chosen_KCB = order_CEM[client_1C1, epoch_KC1, position_KCB.clip(max=order_CEM.shape[2] - 1)]
         if padded:
-            valid_KCB = position_KCB < size_1C1
+            valid_KCB = position_KCB < used_1C1
             valid_CKB = torch.as_tensor(valid_KCB).transpose(0, 1).contiguous()
             self.weight_CKB = (valid_CKB / valid_CKB.sum(-1, keepdim=True)).to(torch.float32)
             chosen_KCB = chosen_KCB * valid_KCB
@@ -298,7 +305,7 @@ class Batches:
     def _build_shared_set_indices(self, sequences: ExampleSequences, padded: bool) -> Tensor:
         """As ``_build_batch_indices``, for clients that share the training set.
 
-        Batches have the sizes that a fixed shard gives.
+        Batches have the sizes that a fixed shard gives, unless they are ``filled``.
         """
         share = sequences.sharing.share
         batch = self._largest
@@ -308,9 +315,10 @@ class Batches:
             before_K1 = step_K1 * batch
             size_K1 = np.full_like(step_K1, batch)
         else:
-            epoch_K1, number_K1 = np.divmod(step_K1, -(-share // batch))
+            used = int(self.in_epoch_C[0])
+            epoch_K1, number_K1 = np.divmod(step_K1, -(-used // batch))
             before_K1 = epoch_K1 * share + number_K1 * batch
-            size_K1 = np.minimum(batch, share - number_K1 * batch)
+            size_K1 = np.minimum(batch, used - number_K1 * batch)
         valid_KB = column_B < size_K1
         device = self.examples.device
         if padded:
@@ -337,7 +345,7 @@ class Batches:
         device = size_C1.device
         longest = int(self.size_C.max())
         shortest = int(self.size_C.min())
-        epochs = int(((self.steps_C - 1) // -(-self.size_C // batch)).max()) + 1
+        epochs = int(((self.steps_C - 1) // -(-self.in_epoch_C // batch)).max()) + 1
         key_CE = streams.key(self.key_C[:, None], "order", torch.arange(epochs))
         draw = streams.bits(key_CE.to(device), longest)  # a client's draws do not depend on the other clients
         if shortest != longest:

@@ -80,6 +80,11 @@ class Shards:
         """Number of clients."""
         return len(self.start_N) - 1
 
+    @property
+    def is_shared(self) -> bool:
+        """Whether all clients draw from all training examples."""
+        return self.sharing is not None
+
     @functools.cached_property
     def sizes_N(self) -> np.ndarray:
         """Number of examples of each client; in one epoch, if clients share them."""

@@ -51,19 +51,17 @@ class ClientState:
                 self._before[name] = self._out[name][0].clone()
         return self._out[name][0]
 
-    def _rows_without_copy(self, name: str, fill_P: Tensor) -> Tensor | ScatteredRows:
-        """Return rows ``name``, as references into the store where Numba kernels can use them without a copy."""
+    def operand(self, name: str, fill_P: Tensor) -> Tensor | ScatteredRows:
+        """As ``rows``, but only for ``combine_elementwise`` to read, which then needs no copy of them."""
         needs_copy = self._borrow or self._before is not None or self._store.device.type != "cpu"
         if needs_copy or name in self._out or not is_worth_numba_kernel(fill_P):
             return self.rows(name, fill_P)
         return self._store.locate(self._ids_C, name, fill_P)
 
-    def _add_to_rows(self, name: str, change_CP: Tensor) -> None:
-        """Add ``change_CP`` to rows ``name``, which start as zeros."""
+    def add(self, name: str, change_CP: Tensor) -> None:
+        """Add ``change_CP`` to rows ``name``, which start as zeros; without a copy of them if possible."""
         rows_CP = (
-            self.rows(name)
-            if name in self._out
-            else self._rows_without_copy(name, mmap_tensor_pool.zeros(change_CP[0]))
+            self.rows(name) if name in self._out else self.operand(name, mmap_tensor_pool.zeros(change_CP[0]))
         )
         self._committing |= isinstance(rows_CP, ScatteredRows)
         combine_elementwise_into(rows_CP, rows_CP, ("+", change_CP))
@@ -114,12 +112,12 @@ class ClientState:
 
 def read_state_rows(state: ClientState, name: str, fill_P: Tensor) -> Tensor | ScatteredRows:
     """Return the rows of ``ClientState.rows`` as an operand of ``elementwise.combine``, without a copy if possible."""
-    return state._rows_without_copy(name, fill_P)
+    return state.operand(name, fill_P)
 
 
 def add_to_state_rows(state: ClientState, name: str, change_CP: Tensor) -> None:
     """Add ``change_CP`` to the clients' persistent rows ``name``, which start as zeros; without a copy if possible."""
-    state._add_to_rows(name, change_CP)
+    state.add(name, change_CP)
 
 
 def roll_back_skipped_clients(state: ClientState, skips_C: Tensor) -> contextlib.AbstractContextManager[None]:

@@ -30,6 +30,7 @@ from raysim._clients.client_blocks import RoundPlan, Shards
 from raysim._clients.client_kinds import Kinds
 from raysim._clients.client_state import ClientState
 from raysim._clients.datasets.epoch_position import advance_step_counters, epoch_shuffle_keys
+from raysim._clients.datasets.evaluation_sets import VALIDATION
 from raysim._clients.datasets.shared_partition_sampler import ExampleSequences
 from raysim._clients.dpsgd.poisson_batch import GRADIENTS, Lots, PoissonBatchSampler
 from raysim._clients.hardware.global_random_generators import contains_user_code
@@ -93,6 +94,11 @@ ONE_STEP_SIZE = (
 UNCOUNTED = (
     "This rule computes with Cohort.data or Cohort.module, which takes no simulated time and adds nothing to "
     "examples_seen. Say what clients compute, as in cohort.count(trainings=1) or cohort.count(passes=1 / 3)."
+)
+READS_VALIDATION = "reads_validation"
+NO_VALIDATION = (
+    "This rule reads each client's validation examples, but not all clients have some. Set Evaluation.validation, and "
+    "use a partition that gives every client two or more examples of its own, which Shared does not."
 )
 UNPROTECTED = (
     "This rule or selection uses {}, which Local.privacy does not protect: only the gradients of local steps are "
@@ -261,6 +267,11 @@ class Cohort:
     def total(self) -> int:
         """Number of clients in the experiment."""
         return self.worker.examples.shards.number
+
+    @property
+    def sizes_N(self) -> np.ndarray:
+        """Number of training examples of every client in the experiment, by id. Do not change it."""
+        return self.worker.examples.shards.sizes_N
 
     @property
     def seed(self) -> int:
@@ -522,7 +533,7 @@ class Cohort:
             optimizer.gradients * (step.loss.passes if step.loss else 1) + self._extra_objective_gradients
         )
         if phase:
-            self.work.extra += (phase.work(gradients),)
+            self.work.extra += (phase.work(self.worker, gradients),)
         elif steps is None:
             self.work.rounds += gradients
         else:
@@ -864,12 +875,37 @@ class Cohort:
             self.own.loss_steps_C = number_C
 
     @torch.no_grad()
-    def loss(self, at: Tensor) -> Tensor:
-        """Loss on all of each client's examples, [C], without the objective, at one row [P] or rows [C, P]."""
+    def loss(self, at: Tensor, validation: bool = False) -> Tensor:
+        """Loss on all of each client's examples, [C], without the objective, at one row [P] or rows [C, P].
+
+        With ``validation`` it is the loss on those of ``Evaluation.validation``, which every client must have. Sweeps
+        and studies then warn that these examples no longer judge the run fairly.
+        """
         self._reject_under_dpsgd("a client's loss")
-        self._count_full_data_passes(FORWARD, None)
+        batch = self._validation_examples() if validation else self._all_examples()
+        self._count_forward_passes(1, validation)
+        return self.worker.backend.value(self._full_model_rows(at), batch)
+
+    def _validation_shards(self) -> Shards:
+        """Return the clients' validation examples, and report that the rule has read them."""
+        shards = self.worker.examples.shards
+        held = shards.held.get(VALIDATION)
+        if held is None or shards.is_shared or not held.sizes_N.all():
+            raise ConfigError(NO_VALIDATION)
+        self.report(READS_VALIDATION, torch.ones(len(self)))
+        return held
+
+    def _validation_examples(self) -> Batch:
+        return whole(self.worker.examples, self.ids_C, self._validation_shards())
+
+    def _count_forward_passes(self, passes: float, validation: bool) -> None:
+        """Count forward passes over all of each client's training or validation examples."""
         self.work.evaluates = True
-        return self.worker.backend.value(self._full_model_rows(at), self._all_examples())
+        if not validation:
+            self._count_full_data_passes(FORWARD * passes, None)
+            return
+        require_synchronous_rule(self.tasks)
+        self.work.validated += FORWARD * passes
 
     @torch.no_grad()
     def outputs(self, at: Tensor, x_N: Tensor) -> Tensor:
@@ -881,7 +917,7 @@ class Cohort:
         return model_outputs_on_inputs(self.worker, self._full_model_rows(at), x_N)
 
     @torch.no_grad()
-    def sum(self, function: Callable[..., Any], at: Tensor, *values: Any) -> Any:
+    def sum(self, function: Callable[..., Any], at: Tensor, *values: Any, validation: bool = False) -> Any:
         """Sum of a function over each client's training examples, [C, ...], in evaluation mode and unaugmented.
 
         Args:
@@ -890,6 +926,7 @@ class Cohort:
                 time.
             at: the network's parameters, one row [P] for all or rows [C, P].
             values: as for ``parts.loss``.
+            validation: sum over the validation examples instead; see ``loss``.
         """
         self._reject_under_dpsgd("a sum over a client's examples")
         worker = self.worker
@@ -898,12 +935,12 @@ class Cohort:
             values, worker.network, worker.module, (len(self), self.P), self._full_model_rows
         )
         key_C = self._random_keys_on_cpu("sum")
-        positions = per_client_example_indices(worker.examples.shards, self.ids_C, self.sequences())
+        shards = self._validation_shards() if validation else worker.examples.shards
+        positions = per_client_example_indices(shards, self.ids_C, self.sequences())
         sums, passes = sums_over_examples(
             worker, positions, key_C, self._full_model_rows(at), function, given
         )
-        self._count_full_data_passes(FORWARD * passes, None)
-        self.work.evaluates = True
+        self._count_forward_passes(passes, validation)
         return sums
 
     def label_counts(self) -> Tensor:

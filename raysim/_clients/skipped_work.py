@@ -45,9 +45,11 @@ class SkippedWorkCounter:
         local: local training.
         sizes_C: the clients' numbers of examples.
         steps_C: their local steps in the round.
+        is_shared: whether they share the training set.
     """
 
-    def __init__(self, local: Local, sizes_C: np.ndarray, steps_C: np.ndarray) -> None:
+    def __init__(self, local: Local, sizes_C: np.ndarray, steps_C: np.ndarray, is_shared: bool) -> None:
+        self._is_shared = is_shared
         self._local = local
         self._sizes_C = sizes_C
         self._steps_C = steps_C
@@ -59,7 +61,7 @@ class SkippedWorkCounter:
     def _examples_per_step(self, steps_C: np.ndarray, sizes_C: np.ndarray) -> np.ndarray:
         """Return the number of examples in each step of each client, [C, K]."""
         done_CK = np.minimum(np.arange(steps_C.max() + 1), steps_C[:, None])
-        return np.diff(count_examples_in_steps(done_CK, sizes_C[:, None], self._local))
+        return np.diff(count_examples_in_steps(done_CK, sizes_C[:, None], self._local, self._is_shared))
 
     def in_steps(
         self,

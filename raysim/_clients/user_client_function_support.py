@@ -34,16 +34,17 @@ class UserFunctionCall:
         sizes_C: the clients' numbers of examples.
         steps_C: their local steps in the round.
         common: ids of the tensors that all of them have received.
+        is_shared: whether they share the training set.
     """
 
     def __init__(
-        self, local: Local, sizes_C: np.ndarray, steps_C: np.ndarray, common: Collection[int]
+        self, local: Local, sizes_C: np.ndarray, steps_C: np.ndarray, common: Collection[int], is_shared: bool
     ) -> None:
         self._local = local
         self._sizes_C = sizes_C
         self._steps_C = steps_C
         self._common = common
-        self.skipped = SkippedWorkCounter(local, sizes_C, steps_C)
+        self.skipped = SkippedWorkCounter(local, sizes_C, steps_C, is_shared)
         self.loss_steps_C: Tensor | None = None
 
     def adopt_optimizer(self, optimizer: Optimizer, usual: LocalStep | None, P: int) -> Optimizer:

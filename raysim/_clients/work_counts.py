@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 import numpy as np
 
-from raysim._core.local_training_settings import Local
+from raysim._core.local_training_settings import Local, cut_to_multiple
 
 # As a fraction of a full pass: the backward pass takes about twice as long as the forward pass.
 FORWARD = 1 / 3
@@ -27,6 +27,7 @@ class ExtraWork(NamedTuple):
         steps: number of steps; 0 if the length is given in epochs.
         size: number of examples that the rule gave; None for each client's own.
         filled: whether an epoch's last batch is filled from the next epoch.
+        multiple: see ``Local.epoch_multiple``.
     """
 
     gradients: float
@@ -34,6 +35,7 @@ class ExtraWork(NamedTuple):
     steps: int
     size: int | None
     filled: bool = False
+    multiple: int = 1
 
     @property
     def trains(self) -> bool:
@@ -46,6 +48,8 @@ class ExtraWork(NamedTuple):
         """Return how many batches and how many examples clients with ``sizes_C`` examples process, [C] each."""
         if self.size is not None:
             sizes_C = np.full_like(sizes_C, self.size)
+        if not self.filled:
+            sizes_C = cut_to_multiple(sizes_C, self.multiple)
         batch_C = np.maximum(np.minimum(sizes_C, batch or sizes_C), 1)
         per_epoch_C = np.maximum(-(-sizes_C // batch_C), 1)
         steps_C = self.steps + self.epochs * per_epoch_C
@@ -73,6 +77,7 @@ class Work:
         evaluates: whether a network may have run in evaluation mode, and so read its running statistics.
         reads_optimizer: whether the user's client function names the local optimiser itself.
         returns_model: whether the part of its result that carries running statistics is the trained model.
+        validated: passes over its validation examples, in the unit of ``passes``.
     """
 
     rounds: float = 0
@@ -87,6 +92,7 @@ class Work:
     evaluates: bool = False
     reads_optimizer: bool = False
     returns_model: bool = False
+    validated: float = 0.0
 
     @property
     def trains(self) -> bool:
@@ -116,13 +122,17 @@ class Work:
         self.trained += len(steps)
 
 
-def count_examples_in_steps(steps_C: np.ndarray, sizes_C: np.ndarray, local: Local) -> np.ndarray:
+def count_examples_in_steps(
+    steps_C: np.ndarray, sizes_C: np.ndarray, local: Local, is_shared: bool = False
+) -> np.ndarray:
     """Return how many examples each client processes in ``steps_C`` steps; an epoch's last batch may be smaller."""
     batch = local.examples_per_step
     if batch is None:
         return steps_C * sizes_C
-    # Poisson batches count with their expected size, and epochs across rounds have no short batch.
-    if local.privacy is not None or local.shuffles_across_rounds:
+    if local.privacy is not None or local.fills_batches(
+        is_shared
+    ):  # Poisson batches have their expected size
         return steps_C * np.minimum(sizes_C, batch)
+    sizes_C = cut_to_multiple(sizes_C, local.epoch_multiple)
     epochs_C, rest_C = np.divmod(steps_C, np.maximum(-(-sizes_C // batch), 1))
     return epochs_C * sizes_C + batch * rest_C

@@ -362,7 +362,7 @@ class Coordinator:
         tally = dataclasses.replace(self.tally)
         measured = clients.measured()
         tally.add(clients, seconds)
-        examples = examples_seen(clients, self.simulation.local, self.prepared.shards.sizes_N)
+        examples = examples_seen(clients, self.simulation.local, self.prepared.shards)
         tally.see(examples, self._tokens_per_example)
         if not self.ending.allows(measured | self._cumulative_metrics(after, tally)):
             return "over budget"

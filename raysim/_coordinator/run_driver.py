@@ -53,8 +53,9 @@ from raysim._report.events import Ready, Timed, Waiting, Warned
 
 T = TypeVar("T")
 LATE = (
-    "Local training first changes the model's '{}' in round {}, so the run begins again and shares it from the start. "
-    "To save that time, make it a trainable parameter where you create the model, and freeze it in Local.train."
+    "The model's '{}' first changes in round {}, so the run begins again and shares it from the start. To save that "
+    "time, let the rule write it in the first round; or if Local.train changes it, make it a trainable parameter "
+    "where you create the model, and freeze it there."
 )
 AUDITED = "An audit by plain PyTorch has failed after round {}, so the run begins again."
 

@@ -227,9 +227,9 @@ class Partition(Plugin):
     """Splits the training examples among clients."""
 
     def split(self, data: Dataset, seed: int) -> Sequence[np.ndarray]:
-        """Return for each client the positions of its examples in the training set, int64 and disjoint.
+        """Return for each client the positions of its examples in the training set, int64.
 
-        The same seed gives the same split.
+        The same seed gives the same split. Clients may overlap, at the cost of a copy of the example for each.
         """
         raise NotImplementedError
 

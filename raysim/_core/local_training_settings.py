@@ -23,6 +23,11 @@ from raysim._core.user_training_components import (
 )
 
 
+def cut_to_multiple(sizes_C: np.ndarray, multiple: int) -> np.ndarray:
+    """Return the examples in an epoch of clients that drop a remainder, [C]; see ``Local.epoch_multiple``."""
+    return sizes_C if multiple == 1 else np.where(sizes_C < multiple, sizes_C, sizes_C - sizes_C % multiple)
+
+
 @with_argument_hints
 @dataclass(frozen=True)
 class Local(Plugin):
@@ -65,6 +70,8 @@ class Local(Plugin):
         layers: other learning rates, weight decays or optimisers for some layers, as a list of ``Layers``.
         privacy: ``DPSGD`` protects each example: every step draws a new batch, of ``batch_size`` examples on
             average, clips the gradient of each, and adds noise. None for ordinary training.
+        drop_last: leave out an epoch's last batch if it is short, as a ``DataLoader`` does. A client with fewer
+            examples than one batch still trains on them, with a warning.
     """
 
     optimizer: Optimizer = field(default_factory=NoOptimizer)
@@ -82,6 +89,7 @@ class Local(Plugin):
     accumulate: Count = 1
     layers: tuple[Layers, ...] = ()
     privacy: DPSGD | None = None
+    drop_last: bool = False
 
     def __post_init__(self) -> None:
         """Wrap PyTorch code as components. Accept ``objective`` in its legacy position, now ``head_steps``."""
@@ -118,6 +126,11 @@ class Local(Plugin):
                 f"Local.accumulate is {self.accumulate}, but without batch_size a step has a single batch of all of a "
                 "client's examples. Set batch_size to as many as fit into memory."
             )
+        if self.drop_last and (self.batch_size is None or self.privacy is not None):
+            reason = (
+                "Local.privacy draws batches of random size" if self.privacy else "there is no batch_size"
+            )
+            raise ConfigError(f"Local.drop_last is True, but {reason}. Leave drop_last out.")
         if self.clip_norm is not None and not self.optimizer.clippable:
             raise ConfigError(
                 f"Local.clip_norm is {self.clip_norm}, but {type(self.optimizer).__name__} finds its step size from "
@@ -192,6 +205,19 @@ class Local(Plugin):
         return self.shuffle == "across rounds"
 
     @property
+    def epoch_multiple(self) -> int:
+        """An epoch has a multiple of this many examples: the batch size if short batches are dropped, else 1."""
+        return (self.batch_size or 1) if self.drop_last and not self.shuffles_across_rounds else 1
+
+    def fills_batches(self, is_shared: bool) -> bool:
+        """Return whether steps are cut from one endless series of epochs, so that no batch is short.
+
+        Args:
+            is_shared: whether clients share the training set, and so go on where their last round stopped.
+        """
+        return (is_shared and bool(self.steps and self.batch_size)) or self.shuffles_across_rounds
+
+    @property
     def undeclared(self) -> bool:
         """True if ``train`` is given without ``steps`` or ``epochs``, so that steps are only known afterwards."""
         return self.train is not None and self.steps is None and self.epochs is None
@@ -203,7 +229,9 @@ class Local(Plugin):
         epochs, each = self.epochs or 1, self.examples_per_step
         if each is None:
             return np.full(sizes_C.shape, epochs, np.int64)
-        return (epochs * -(-sizes_C // each)).astype(np.int64, copy=False)
+        return (epochs * -(-cut_to_multiple(sizes_C, self.epoch_multiple) // each)).astype(
+            np.int64, copy=False
+        )
 
     def work_of(self, sizes_C: np.ndarray, steps_C: np.ndarray | None = None) -> np.ndarray:
         """Return the examples that clients process in a round, plus one for the overhead of taking part.

@@ -90,6 +90,9 @@ class FlightState:
         rows: by slot, the row that a client will send when it finishes, if it was trained ahead of time.
         reports: these clients' training reports, by name, float64 [K].
         queues: returns the messages on the server's link (see ``clock/server_link.py``); None if it has no limit.
+        steps: the steps of each client's next task, then of each slot's task, int64 [N + K]; None if the rule has
+            assigned none.
+        wake: the time at which a round ends even without arrivals, in nanoseconds; None for none.
     """
 
     message: Tensor
@@ -99,6 +102,8 @@ class FlightState:
     rows: Mapping[int, Tensor] = field(default_factory=dict)
     reports: Mapping[str, Tensor] = field(default_factory=dict)
     queues: Callable[[], Tensor] | None = None
+    steps: Tensor | None = None
+    wake: int | None = None
 
 
 @dataclass(frozen=True, eq=False)
@@ -174,6 +179,10 @@ class ServerState(MutableMapping[str, Any]):
                 stored |= {"flight.tasks": self.flight.tasks, "flight.count": torch.tensor(self.flight.count)}
             if self.flight.queues is not None:
                 stored["flight.queues"] = self.flight.queues()
+            if self.flight.steps is not None:
+                stored["flight.steps"] = self.flight.steps
+            if self.flight.wake is not None:
+                stored["flight.wake"] = torch.tensor(self.flight.wake)
             stored |= {f"start.{round}": x_P for round, x_P in self.flight.starts.items()}
             stored |= {f"ahead.{slot}": row_P for slot, row_P in self.flight.rows.items()}
             stored |= {f"told.{name}": value_K for name, value_K in self.flight.reports.items()}
@@ -207,6 +216,8 @@ class ServerState(MutableMapping[str, Any]):
                 rows={int(slot): row_P for slot, row_P in take(r"ahead\.(\d+)").items()},
                 reports=take(r"told\.(.+)"),
                 queues=None if queues is None else functools.partial(torch.clone, queues),
+                steps=rule.pop("flight.steps", None),
+                wake=int(rule.pop("flight.wake")) if "flight.wake" in rule else None,
             )
         if "personal layers.mean" in rule:
             personal = PersonalState(rule.pop("personal layers.mean"), rule.pop("personal layers.columns"))

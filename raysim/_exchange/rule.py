@@ -10,6 +10,7 @@ from typing import ClassVar
 
 from torch import Tensor
 
+from raysim._clients.broadcast_table import Table
 from raysim._clients.cohort import Cohort
 from raysim._core.client_kinds import Kind
 from raysim._core.interfaces import RuleTraits
@@ -88,3 +89,11 @@ class Rule(RuleTraits):
 def has_custom_predict(rule: Rule | None) -> bool:
     """Return whether a rule has its own way to predict."""
     return rule is not None and get_component_trait(rule, "predict").__func__ is not Rule.predict
+
+
+def local_update(cohort: Cohort, start: Tensor | Table, *, weight_C: Tensor | None = None) -> Tensor:
+    """Train the cohort's C clients from ``start``, and return each trained model minus its start, [C, P].
+
+    With ``weight_C``, return the weighted sum of these updates instead, [P].
+    """
+    return cohort.update(start, weight_C=weight_C)

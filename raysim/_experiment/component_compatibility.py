@@ -20,6 +20,7 @@ from raysim._core.plugin import ConfigError, Plugin, fields_of, shown
 from raysim._core.traits import Trait, get_component_trait
 from raysim._core.user_training_components import OwnOptimizer
 from raysim._core.warning_categories import SwitchedOffWarning, TrainingWarning, UnusedFieldWarning
+from raysim._exchange.channel.at_server.shared_factors import has_shared_factors
 from raysim._exchange.channel.at_server.uplink import check_order
 from raysim._exchange.channel.transform_base_classes import Compressor
 from raysim._exchange.clock.base_classes import Distribution
@@ -171,7 +172,7 @@ def _check_asynchronous_rule(simulation: Experiment) -> None:
         "waiting": simulation.waiting,
         "downlink": simulation.downlink,
         "probes": tuple(probe for probe in simulation.probes if not (probe.after and probe.any_clients)),
-        "uplink": next((t for t in simulation.uplink if t.covers), None),
+        "uplink": next((t for t in simulation.uplink if t.covers or has_shared_factors(t)), None),
     }
     for name, part in parts.items():
         if part:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import dataclasses
+import warnings
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
@@ -36,6 +37,7 @@ from raysim._core.losses import GivenLoss
 from raysim._core.placement import Placement
 from raysim._core.plugin import ConfigError, Count, CountOrZero, NonNegative, Plugin
 from raysim._core.traits import get_component_trait
+from raysim._core.warning_categories import TrainingWarning
 from raysim._exchange.channel.transform_base_classes import Attack, Compressor, Privacy
 from raysim._exchange.clock.base_classes import Waiting
 from raysim._exchange.clock.devices import Devices
@@ -63,7 +65,12 @@ from raysim.data.leaks import warn_of_leaks
 from raysim.data.partitions import ByGroup
 from raysim.data.partitions.names import with_client_names
 from raysim.data.partitions.partitioner import as_partition
-from raysim.data.partitions.shared import find_shared_partition, pool_examples, shards_sharing_pool
+from raysim.data.partitions.shared import (
+    find_shared_partition,
+    pool_examples,
+    require_single_owners,
+    shards_sharing_pool,
+)
 from raysim.data.partitions.shifted import apply_shift, nested_shift_partitions
 from raysim.data.public import Public, as_public, partition_non_public, with_public_examples
 from raysim.data.pytorch import original_items
@@ -421,6 +428,7 @@ def _partition_examples(sim: Simulation, dataset: Dataset) -> tuple[Shards, AnyO
             sim.evaluation, *pool_examples(order), dataset.y_train, sim.seed
         )
         return shards_sharing_pool(pool, shards.number, shared.independent), order
+    require_single_owners(sim, order)
     shards, order = split_held_out_examples(sim.evaluation, shards, order, dataset.y_train, sim.seed)
     return with_client_names(shards, order, sim.partition), order
 
@@ -435,7 +443,21 @@ def check_client_shards(simulation: Simulation, shards: Shards) -> None:
     """Check that an experiment can train these clients."""
     simulation._check_for_client_count(shards.number)
     warn_of_global_rng_use(simulation.devices, shards.number)
+    _warn_of_clients_without_a_batch(simulation.local, shards)
     memory_estimate.require_example_order_fits(simulation.local, shards.sizes_N)
+
+
+def _warn_of_clients_without_a_batch(local: Local, shards: Shards) -> None:
+    """Say where ``drop_last`` differs from PyTorch's, under which a client would take no step."""
+    small = int(np.count_nonzero(shards.sizes_N < local.epoch_multiple))
+    if small:
+        warnings.warn(
+            f"{small} of {shards.number} clients have fewer examples than a batch of {local.batch_size}. Despite "
+            "Local.drop_last they train on these, where a DataLoader would give them nothing. Use a smaller "
+            "batch_size, or larger clients, as with Dirichlet.min_examples.",
+            TrainingWarning,
+            stacklevel=3,
+        )
 
 
 def load_unpartitioned_data(simulation: Simulation) -> Dataset:

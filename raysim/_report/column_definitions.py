@@ -498,6 +498,11 @@ _TIME = ColumnGroup(
             when="after a skipped round in which some client answered",
         ),
         ColumnInfo(
+            "reads_validation",
+            "1, since the rule has used the validation examples, whose metrics are then optimistic.",
+            when="in a round in which a client function reads them",
+        ),
+        ColumnInfo(
             "staleness",
             "updates of the global model between a client's start and its arrival, as the plain mean "
             "over the round's arrivals.",

@@ -25,7 +25,8 @@ OF_SERVER = ("loss", "accuracy")
 OF_CLIENTS = ("client_loss", "client_accuracy")
 UNMEASURED = (
     "Clients use models of their own, but this judges the global model, which may be much worse. To judge theirs "
-    "(client_loss, client_accuracy), hold out examples in every run: evaluation.test=0.2."
+    "(client_loss, client_accuracy), hold out examples in every run: evaluation.test=0.2, with another partition "
+    "than Shared."
 )
 ALSO_OWN = "This judges the global model. The clients' own models are measured too, as client_loss."
 

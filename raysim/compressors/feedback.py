@@ -61,6 +61,10 @@ class Feedback(Compressor):
         """That of C. No client remembers the error of a sum."""
         return for_sums(self.compressor)
 
+    def bits_if_shared(self, shapes: list[torch.Size]) -> float | None:
+        """Those of C. The mean of the clients' memories is the memory of their mean."""
+        return self.compressor.bits_if_shared(shapes)
+
     def encode(self, rows_CP: Tensor, sender: Sender) -> Code:
         """Compress the sum of memory and row."""
         inner = sender.within("inner")

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from dataclasses import dataclass
-from typing import Annotated, ClassVar
+from typing import Annotated, Any, ClassVar
 
 import torch
 from pydantic import Field as Limits
@@ -14,8 +14,9 @@ from raysim._clients.hardware.memory_alignment import aligned_row_stride
 from raysim._core import streams
 from raysim._core.common.safe_norms import rescale_for_safe_norm
 from raysim._core.machine.portable_kernels import square_root
-from raysim._core.plugin import Count
-from raysim._exchange.channel.message_bit_packing import Code, Field
+from raysim._core.plugin import ConfigError, Count
+from raysim._exchange.channel.at_server.shared_factors import OF_MEAN
+from raysim._exchange.channel.message_bit_packing import FLOAT, Code, Field
 from raysim._exchange.channel.sender_state import Sender
 from raysim._exchange.channel.transform_base_classes import Compressor
 from raysim.compressors.layers import layer_widths
@@ -33,10 +34,14 @@ class PowerSGD(Compressor):
     first dimension by all others. C(x) has at most x's norm, and is no further from it than zero is. It is biased, so
     wrap it in ``Feedback``.
 
-    In the paper all workers share one P and one Q, averaged before orthonormalisation. Here every client compresses
-    its own row, which any rule can reduce: for one client the result is the same, for several the mean of matrices of
-    rank r has a higher rank. If M has a rank below r, the remaining columns of P are sent as zeros, and those of Q
-    restart with the next message.
+    With ``shared`` this is the paper's method: workers average M Q before it is orthonormalised, and then Mᵀ P. So
+    the result is C of their mean row, and with ``Devices.collectives`` it takes two all-reduces. ``Feedback`` then
+    keeps the mean of their errors, whoever takes part. It must be the last in ``Simulation.uplink``, under a rule that
+    waits for a mean or sum.
+
+    Otherwise every client compresses its own row, which any rule can reduce: for one client the result is the same,
+    for several the mean of matrices of rank r has a higher rank, and a ring needs an all-gather. If M has a rank below
+    r, the remaining columns of P are sent as zeros, and those of Q restart with the next message.
 
     A matrix takes 32 r (n + m) bits. It is sent in full, like vectors, if that is not a compression by more than
     ``min_compression``.
@@ -48,6 +53,7 @@ class PowerSGD(Compressor):
         rank: r, at least 1; the paper uses 1 to 4.
         min_compression: matrices are compressed if n m > min_compression r (n + m); at least 1. The authors' library
             uses 2.
+        shared: all clients have the same two factors.
     """
 
     sends_every_number: ClassVar[bool] = True
@@ -56,9 +62,34 @@ class PowerSGD(Compressor):
 
     rank: Count = 1
     min_compression: Annotated[float, Limits(ge=1, allow_inf_nan=False)] = 2.0
+    shared: bool = False
+
+    def warnings_in(self, experiment: Any) -> Iterator[str]:
+        """Warn in a data centre, where users expect the published method."""
+        has_ring = experiment.devices is not None and experiment.devices.collectives
+        has_workers = (
+            hasattr(experiment.partition, "independent") and experiment.partition.clients > 1
+        )  # Shared
+        is_alone = any(self in (part, getattr(part, "compressor", None)) for part in experiment.uplink)
+        if (has_ring or has_workers) and is_alone and not self.shared:
+            yield (
+                "With this PowerSGD every worker has factors of its own, which is not the published method and needs "
+                "an all-gather. For shared factors and all-reduce, set PowerSGD.shared=True."
+            )
+
+    def bits_if_shared(self, shapes: list[torch.Size]) -> float | None:
+        """Return the bits of both factors, and of the parameters that are sent in full."""
+        sent = (
+            self.rank * sum(_matrix_shape(s)) if self._is_worth_compressing(s) else s.numel() for s in shapes
+        )
+        return float(FLOAT * sum(sent)) if self.shared else None
 
     def encode(self, rows_CP: Tensor, sender: Sender) -> Code:
         """Return P and Q of every matrix, and the parameters that are sent in full."""
+        if self.shared and OF_MEAN not in sender.known:
+            raise ConfigError(
+                "PowerSGD.shared needs a place in Simulation.uplink, alone or inside Feedback. Leave shared out here."
+            )
         fields: dict[str, list[Tensor]] = {"P": [], "Q": [], "vectors": []}
         kept, fresh = self._q_factors(rows_CP, sender)
         for part, shape in zip(rows_CP.split(layer_widths(sender.shapes), 1), sender.shapes, strict=True):

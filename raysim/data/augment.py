@@ -38,8 +38,11 @@ def flip_images(x: Tensor, flip_CB: Tensor) -> Tensor:
     return torch.where(flip_CB[..., None, None, None], x.flip(-1), x)
 
 
-def crop_at_random(x: Tensor, key_C: Tensor, padding: int) -> Tensor:
-    """Pad images [C, B, channels, height, width] with zeros, and cut out their size at random places."""
+def crop_at_random(x: Tensor, key_C: Tensor, padding: int, fill: Tensor | None = None) -> Tensor:
+    """Pad images [C, B, channels, height, width], and cut out their size at random places.
+
+    The padding is ``fill``, [channels or 1, 1, 1], or else zero.
+    """
     channels, height, width = x.shape[-3:]
     wider = width + 2 * padding
     corner_CB = draw_ahead(_draw_corners, key_C, padding, wider, size=x.shape[-4])
@@ -48,7 +51,12 @@ def crop_at_random(x: Tensor, key_C: Tensor, padding: int) -> Tensor:
         + torch.arange(height * wider, device=x.device).view(height, wider)[:, :width]
     )
     index = pixel.flatten(-2).unsqueeze(-2).expand(*corner_CB.shape, channels, height * width)
-    return F.pad(x, (padding,) * 4).flatten(-2).gather(-1, index).view_as(x)
+    if fill is None:
+        padded = F.pad(x, (padding,) * 4)
+    else:
+        padded = fill.expand(*x.shape[:-2], height + 2 * padding, wider).contiguous()
+        padded[..., padding:-padding, padding:-padding] = x
+    return padded.flatten(-2).gather(-1, index).view_as(x)
 
 
 def _draw_corners(key: Tensor, padding: int, width: int, size: int) -> Tensor:

@@ -15,6 +15,7 @@ from raysim._core.files.path_fields import PathText, require_existing_file
 from raysim._core.interfaces import Data, DataError, Dataset
 from raysim._core.plugin import ConfigError, Count
 from raysim.data.arrays import Arrays
+from raysim.data.augmentations.augmentation import Augmentation, with_augmentation
 from raysim.data.common.npy_cache import Name, PlainCopy
 from raysim.data.common.unused_input_warning import record_input_usage
 
@@ -40,6 +41,7 @@ class OnDisk(Data):
         owner: name of the owners in such files.
         normalize: standardise bytes by the training set's mean and standard deviation; floats are never changed.
         classes: number of classes, if larger than the largest label plus 1.
+        augment: random image augmentations for training, such as [RandomResizedCrop, RandomFlip].
 
     Paper: none. Your own data.
     """
@@ -54,6 +56,7 @@ class OnDisk(Data):
     owner: str = ""
     normalize: bool = True
     classes: Count | None = None
+    augment: tuple[Augmentation, ...] = ()
 
     def load(self) -> Dataset:
         """Open the inputs, and read the targets."""
@@ -66,7 +69,8 @@ class OnDisk(Data):
             )
         except ConfigError as error:
             raise DataError(str(error).replace("Arrays.", "OnDisk.")) from None
-        return record_input_usage(arrays.load(), self.x_train, "rows", len(x_train) + len(x_test))
+        dataset = with_augmentation(arrays.load(), self.augment)
+        return record_input_usage(dataset, self.x_train, "rows", len(x_train) + len(x_test))
 
 
 def _local_path_getter(path: str, name: Name) -> FixedPathResolver | PlainCopy:

@@ -23,7 +23,7 @@ from raysim.rules.aliases import (
     ProxSkip,
     SignSGD,
 )
-from raysim.rules.alignment import FedGA, GradAlign, SequentialGradAlign
+from raysim.rules.alignment import FedGA
 from raysim.rules.apfl import APFL
 from raysim.rules.async_diloco import AsyncDiLoCo
 from raysim.rules.async_elastic import AsyncEASGD
@@ -34,6 +34,7 @@ from raysim.rules.choco import ChocoSGD
 from raysim.rules.desloc import DESLOC
 from raysim.rules.diffusion import ExactDiffusion
 from raysim.rules.diloco import DiLoCo
+from raysim.rules.displaced_gradients import GradAlign, SequentialGradAlign
 from raysim.rules.ditto import Ditto
 from raysim.rules.elastic import EAMSGD, EASGD, Downpour
 from raysim.rules.fedamp import FedAMP

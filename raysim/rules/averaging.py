@@ -1,6 +1,6 @@
 """Averaging: Local SGD, FedAvg and, with a server optimiser, FedAvgM, FedOpt and DiLoCo.
 
-Other rules that average over clients reuse the base class ``Weighted`` and the client function ``local_update``.
+Other rules that average over clients reuse the base class ``Weighted``.
 """
 
 from __future__ import annotations
@@ -9,15 +9,15 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any, ClassVar, Literal
 
-from torch import Tensor
-
-from raysim._clients.broadcast_table import Table
-from raysim._clients.cohort import Cohort
-from raysim._core.interfaces import Optimizer
-from raysim._core.machine import mmap_tensor_pool
-from raysim._core.server_state import Server
-from raysim._exchange.channel.clients_api import Clients
-from raysim._exchange.rule import Rule
+from raysim.parts import (
+    Clients,
+    Optimizer,
+    Positive,
+    Rule,
+    Server,
+    local_update,
+    norms,
+)
 
 Weighting = Literal["examples", "uniform"]
 
@@ -53,6 +53,8 @@ class Averaging(Weighted):
     Args:
         server: server optimiser on the pseudo-gradient -Δ; None adds Δ.
         weighting: w_i proportional to the number of "examples", or "uniform".
+        clip_norm: largest norm of Δ, above 0, as ``clip_grad_norm_`` limits it before the server's step; None for no
+            limit. With one local step of ``SGD(lr=1)``, -Δ is the mean gradient of data-parallel training.
     """
 
     stacks: ClassVar[bool] = True
@@ -63,16 +65,11 @@ class Averaging(Weighted):
 
     server: Optimizer | None = None
     weighting: Weighting = "examples"
+    clip_norm: Positive | None = None
 
     def round(self, clients: Clients, server: Server) -> Server:
         """Send the global model x to the clients, average their updates, and take the server's step."""
-        gradient_P = mmap_tensor_pool.negative(self.cohort_mean(clients, local_update, server.x_P))
+        gradient_P = self.cohort_mean(clients, local_update, server.x_P).neg_()
+        if self.clip_norm is not None:
+            gradient_P *= (self.clip_norm / (norms(gradient_P) + 1e-6)).clamp(max=1)
         return server.step(self.server, gradient_P)
-
-
-def local_update(cohort: Cohort, start: Tensor | Table, *, weight_C: Tensor | None = None) -> Tensor:
-    """Train the cohort's C clients from ``start``, and return each trained model minus its start, [C, P].
-
-    With ``weight_C``, return the weighted sum of these updates instead, [P].
-    """
-    return cohort.update(start, weight_C=weight_C)

@@ -5,10 +5,8 @@ from __future__ import annotations
 import torch
 from torch import Tensor
 
-from raysim._clients.cohort import Cohort
 from raysim._core.legacy import helper_names
-from raysim._core.server_state import Deferred, Server
-from raysim._exchange.channel.clients_api import Clients
+from raysim.parts import Clients, Cohort, Deferred, Server
 
 
 def personal(cohort: Cohort, x_P: Tensor) -> Tensor:

@@ -8,7 +8,6 @@ from typing import Any, ClassVar, Literal
 import torch
 from torch import Tensor
 
-from raysim._clients.client_state import add_to_state_rows, read_state_rows
 from raysim._clients.cohort import Cohort
 from raysim._clients.regularisers import Term
 from raysim._clients.rows.elementwise import ScatteredRows, combine_elementwise
@@ -79,7 +78,7 @@ def cloud(server: Server) -> Tensor:
 
 def duals(cohort: Cohort, z_P: Tensor) -> Tensor | ScatteredRows:
     """Each client's h_i, [C, P]."""
-    return read_state_rows(cohort.state, "dual", torch.zeros_like(z_P))
+    return cohort.state.operand("dual", torch.zeros_like(z_P))
 
 
 def dynamic_update(cohort: Cohort, z_P: Tensor, rule: FedDyn) -> Tensor:
@@ -87,5 +86,5 @@ def dynamic_update(cohort: Cohort, z_P: Tensor, rule: FedDyn) -> Tensor:
     change_CP = cohort.update(z_P, term=rule.term(cohort, z_P))
     state = cohort.state  # a callback that held the cohort would form a cycle
     # add the update as the server receives it, so that both sides agree
-    cohort.on_delivery(lambda parts: add_to_state_rows(state, "dual", parts[0]))
+    cohort.on_delivery(lambda parts: state.add("dual", parts[0]))
     return change_CP

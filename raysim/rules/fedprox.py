@@ -7,12 +7,7 @@ from typing import Any, ClassVar
 
 from torch import Tensor
 
-from raysim._clients.cohort import Cohort
-from raysim._clients.regularisers import proximal
-from raysim._core.interfaces import Optimizer
-from raysim._core.plugin import NonNegative
-from raysim._core.server_state import Server
-from raysim._exchange.channel.clients_api import Clients
+from raysim.parts import Clients, Cohort, NonNegative, Optimizer, Server, proximal
 from raysim.rules.averaging import Weighted, Weighting
 
 

@@ -9,13 +9,7 @@ from typing import ClassVar, Literal
 import torch
 from torch import Tensor
 
-from raysim._clients.cohort import Cohort
-from raysim._core.interfaces import Topology
-from raysim._core.local_training_settings import Local
-from raysim._core.plugin import ConfigError, Count, CountOrZero
-from raysim._core.server_state import Server
-from raysim._exchange.channel.clients_api import Clients
-from raysim._exchange.rule import Rule
+from raysim.parts import Clients, Cohort, ConfigError, Count, CountOrZero, Local, Rule, Server, Topology
 from raysim.rules.client_models import adapt, average_all_models, begin, kept, lazy_mean_model, own
 from raysim.rules.local_checks import require_training_losses
 
@@ -33,7 +27,8 @@ class Gossip(Rule):
 
     All clients start from one model, which each receives once. The mean of all x_i is evaluated; no messages are sent
     for this. On the complete graph, or with period 1, gossip is ``Averaging`` with uniform weights. Without links it is
-    local training, or Local SGD if it has a period.
+    local training, or Local SGD if it has a period. With a ``warmup`` too it is post-local SGD (Lin, Stich, Patel,
+    Jaggi, Don't Use Large Mini-Batches, Use Local SGD, 2020, https://arxiv.org/abs/1808.07217).
 
     Paper: Lian, Zhang, Zhang, Hsieh, Zhang, Liu, Can Decentralized Algorithms Outperform Centralized Algorithms?
     (D-PSGD: combine-then-adapt), 2017, https://arxiv.org/abs/1705.09056; Chen, Yuan, Zhang, Pan, Xu, Yin,
@@ -41,9 +36,10 @@ class Gossip(Rule):
     https://arxiv.org/abs/2105.09080.
 
     Args:
-        topology: graph and weights w_ij.
+        topology: graph and weights w_ij; None for no links, which needs a period.
         order: "adapt-then-combine" or "combine-then-adapt".
         period: H, rounds between global averagings; None for none. For adapt-then-combine only.
+        warmup: first rounds, all of which end with a global averaging. The first period begins after them.
     """
 
     stacks: ClassVar[bool] = True
@@ -57,12 +53,18 @@ class Gossip(Rule):
         {"topology": "OnePeerExponential"},
     )
 
-    topology: Topology
+    topology: Topology | None
     order: Literal["adapt-then-combine", "combine-then-adapt"] = "adapt-then-combine"
     period: Count | None = None
+    warmup: CountOrZero = 0
 
     def check(self) -> None:
         """Refuse a period with combine-then-adapt, for which global averaging is not defined."""
+        if self.period is None and (self.warmup or self.topology is None):
+            raise ConfigError(
+                f"Gossip {'with a warmup' if self.warmup else 'without a topology'} needs a period of global "
+                "averagings. Add one, such as period=8."
+            )
         if self.period is not None and self.order != "adapt-then-combine":
             raise ConfigError(
                 f"Gossip.period needs order='adapt-then-combine', got period={self.period} with {self.order!r}. Leave "
@@ -71,7 +73,8 @@ class Gossip(Rule):
 
     def fit(self, clients: int, cohort: int, local: Local) -> None:
         """Check that the topology supports this many clients."""
-        self.topology.fit(clients)
+        if self.topology is not None:
+            self.topology.fit(clients)
 
     @property
     def only_gossips(self) -> bool:  # type: ignore[override]  # it depends on a field
@@ -81,17 +84,21 @@ class Gossip(Rule):
     def round(self, clients: Clients, server: Server) -> Server:
         """Train, and send one row to each neighbour; with global averaging, one row to the server and back."""
         begin(clients, server)
-        matrix = self.topology.mixing(clients.number, server.round)
         if self.order == "combine-then-adapt":
             clients.run(keep_change)
-            clients.mix("model", matrix)
+            self._mix(clients)
             clients.run(add_change)
             return server.at(lazy_mean_model(clients))
         mean_P = clients.observed_model(adapt)
-        if self.period and (server.round + 1) % self.period == 0:
+        since_warmup = server.round + 1 - self.warmup
+        if self.period and (since_warmup <= 0 or since_warmup % self.period == 0):
             return server.at(average_all_models(clients))
-        clients.mix("model", matrix)
+        self._mix(clients)
         return server.at(mean_P)  # mixing does not change the mean
+
+    def _mix(self, clients: Clients) -> None:
+        if self.topology is not None:
+            clients.mix("model", self.topology.mixing(clients.number, clients.round))
 
     def models(self, cohort: Cohort, server: Server) -> Tensor:
         """The models that are combined: y_i, or with combine-then-adapt x_i."""

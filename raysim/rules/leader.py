@@ -12,16 +12,23 @@ import torch
 from pydantic import Field
 from torch import Tensor
 
-from raysim._clients.cohort import Cohort, Table
-from raysim._clients.regularisers import Pull, Term, proximal
-from raysim._core.local_training_settings import Local
-from raysim._core.plugin import ConfigError, Count, NonNegative, Positive
-from raysim._core.server_state import Server
-from raysim._core.warning_categories import TrainingWarning
-from raysim._exchange.channel.clients_api import Clients
-from raysim._exchange.channel.message_bit_packing import FLOAT
-from raysim._exchange.experiment_protocol import Experiment
-from raysim._exchange.rule import Rule
+from raysim.parts import (
+    Clients,
+    Cohort,
+    ConfigError,
+    Count,
+    Experiment,
+    Local,
+    NonNegative,
+    Positive,
+    Pull,
+    Rule,
+    Server,
+    Table,
+    Term,
+    TrainingWarning,
+    proximal,
+)
 from raysim.rules.client_models import begin, lazy_mean_model, own
 from raysim.rules.local_checks import require_training_losses
 
@@ -156,7 +163,7 @@ class Leader(Rule):
         meets = self.global_pull > 0 and (server.round + 1) % self.global_every == 0
         top_P = rows_GP[first].clone()
         if self.global_link and clients.clock and (meets or self.groups == 1):
-            clients.clock.relay(FLOAT * len(top_P) / self.global_link)
+            clients.clock.relay(32 * len(top_P) / self.global_link)
         if self.pull_at != "communication":
             state = {"leaders": rows_GP, "groups": torch.from_numpy(group_N)}
             if self.global_pull > 0:
@@ -215,7 +222,7 @@ def train(cohort: Cohort, rule: Leader, leader: Tensor | Table | None, top_P: Te
     if rule.pull_at == "both":
         has_met = cohort.round % rule.global_every == 0
         pull_to_leaders(cohort, rule, leader, top_P if has_met else None)
-        steps = max(1.0, float(cohort.local.steps_of(cohort.worker.examples.shards.sizes_N).mean()))
+        steps = max(1.0, float(cohort.local.steps_of(cohort.sizes_N).mean()))
         pull, global_pull = pull / steps, global_pull / (steps * rule.global_every)
     return cohort.train(x_CP, pull=combine_pulls([(global_pull, top_P), (pull, near)]), inplace=True)
 

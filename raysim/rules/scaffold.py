@@ -8,16 +8,19 @@ from typing import Any, ClassVar, Literal
 import torch
 from torch import Tensor
 
-from raysim._clients.client_state import add_to_state_rows, read_state_rows
-from raysim._clients.cohort import Cohort
-from raysim._clients.optimizer_formulas import is_stateful_optimizer, needs_loss
-from raysim._clients.regularisers import correction
-from raysim._clients.rows.elementwise import combine_elementwise
-from raysim._core.local_training_settings import Local
-from raysim._core.plugin import ConfigError, Rate, at_round
-from raysim._core.server_state import Server
-from raysim._exchange.channel.clients_api import Clients
-from raysim._exchange.rule import Rule
+from raysim.parts import (
+    Clients,
+    Cohort,
+    ConfigError,
+    Local,
+    Optimizer,
+    Rate,
+    Rule,
+    Server,
+    at_round,
+    combine_elementwise,
+    correction,
+)
 from raysim.rules.alignment import full_gradient
 
 
@@ -71,7 +74,8 @@ class Scaffold(Rule):
         if self.option != "II":
             return
         optimizer = local.optimizer
-        if needs_loss(optimizer) or is_stateful_optimizer(optimizer):
+        has_own_step = type(optimizer).step is not Optimizer.step
+        if has_own_step or optimizer.init(torch.zeros(1, 1)):  # the second is its state, such as momentum
             raise ConfigError(
                 "Scaffold.option 'II' treats (x - y) / (K lr) as the mean gradient of K plain SGD steps, which "
                 f"is wrong for {optimizer}. Use SGD without momentum as Local.optimizer, or option 'I'."
@@ -134,7 +138,7 @@ def freshly_corrected_update(cohort: Cohort, x_P: Tensor, c_P: Tensor) -> Tensor
 def corrected_update(cohort: Cohort, x_P: Tensor, c_P: Tensor, option: str) -> tuple[Tensor, Tensor]:
     """Return each client's local update and the change of its c_i, both [C, P]."""
     state = cohort.state
-    own_CP = read_state_rows(state, "control", torch.zeros_like(c_P))
+    own_CP = state.operand("control", torch.zeros_like(c_P))
     delta_CP = cohort.update(x_P, term=correction(combine_elementwise(c_P, ("-", own_CP))))
     if option == "I":
         renewed_CP = combine_elementwise(cohort.gradient(x_P), ("-", own_CP))
@@ -145,5 +149,5 @@ def corrected_update(cohort: Cohort, x_P: Tensor, c_P: Tensor, option: str) -> t
         if not (delta_CP.is_cpu and divisor_C1.all()):  # a learning rate of 0 shows no gradient
             renewed_CP.masked_fill_(divisor_C1 == 0, 0)
     # add the change as the server receives it, so that c stays the mean of the c_i
-    cohort.on_delivery(lambda parts: add_to_state_rows(state, "control", parts[1]))
+    cohort.on_delivery(lambda parts: state.add("control", parts[1]))
     return delta_CP, renewed_CP

@@ -206,6 +206,7 @@ def _adjacency_matrix_to_edges(rows: Rows, path: str) -> list[tuple[object, ...]
     if (
         3 < n <= len(rows)
         and rows[-n][1 - n :] == names
+        and len(set(names)) == len(names)
         and (len(rows[-n]) < n or not is_number(rows[-n][0]))
     ):
         rows = [row[1:] for row in rows[1 - n :]]
@@ -213,6 +214,7 @@ def _adjacency_matrix_to_edges(rows: Rows, path: str) -> list[tuple[object, ...]
         names, *rows = rows
     else:
         names = range(n)
+    _refuse_bad_matrix_cell(rows[-len(names) :], len(names), path)
     try:
         weight_NN = np.array(rows[-len(names) :], float)
     except ValueError:
@@ -224,7 +226,27 @@ def _adjacency_matrix_to_edges(rows: Rows, path: str) -> list[tuple[object, ...]
         if weight_NN.max() > 1:
             return []
         raise ConfigError(f"Graph.edges: {path} is a matrix that is not symmetric. {DIRECTED}")
-    return [(names[a], names[b], weight_NN[a, b]) for a, b in np.argwhere(np.triu(weight_NN, 1)).tolist()]
+    edges = np.argwhere(np.triu(weight_NN, 1))
+    if len(alone := np.setdiff1d(np.arange(len(names)), edges)):
+        raise ConfigError(
+            f"Graph.edges: {path} is a matrix in which the node {names[alone[0]]} has no neighbour. Give it one."
+        )
+    return [(names[a], names[b], weight_NN[a, b]) for a, b in edges.tolist()]
+
+
+def _refuse_bad_matrix_cell(rows: Rows, n: int, path: str) -> None:
+    """Raise ConfigError if these rows are a square matrix of weights, but for a few cells. Edges have three columns."""
+    if n < 4 or [len(row) for row in rows] != [n] * n:
+        return
+    cells = [(i, j, cell) for i, row in enumerate(rows) for j, cell in enumerate(row)]
+    bad = [(i, j, cell) for i, j, cell in cells if not is_number(cell)]
+    is_weight = [re.fullmatch(r"[01]([.,]\d*)?", cell) for _, _, cell in cells if is_number(cell)]
+    if 0 < len(bad) <= n and all(is_weight):
+        i, j, cell = bad[0]
+        raise ConfigError(
+            f"Graph.edges: {path} is a matrix with {shown(cell)} in row {i + 1}, column {j + 1} of its numbers. Write "
+            "0 where two nodes have no link."
+        )
 
 
 def _read_edge_file(path: str) -> str:

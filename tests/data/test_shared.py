@@ -1,5 +1,6 @@
 """Clients that share the training set: what they read, judged by plain PyTorch and by ``DistributedSampler``."""
 
+import itertools
 import warnings
 from dataclasses import dataclass
 
@@ -300,3 +301,89 @@ def test_a_leader_that_keeps_the_lead_on_its_shard_is_reported():
     assert locked["leader"][30:].nunique() == 1
     assert shared["leader"][30:].nunique() == 4
     assert shared["accuracy"].iloc[-1] > locked["accuracy"].iloc[-1] + 0.05
+
+
+# ---- what holds for IID ----------------------------------------------------------------------------------------------
+
+
+def note_loader(model, loader, client):
+    batches = itertools.islice(itertools.chain.from_iterable(itertools.repeat(loader)), client.steps)
+    READ[client.round, client.id] = {"batches": [numbers(x) for x, _ in batches]}
+
+
+def read_by_function(sim):
+    READ.clear()
+    with warnings.catch_warnings():
+        warnings.simplefilter("ignore")  # of a function that does not train
+        sim.run(None)
+    return dict(READ)
+
+
+@pytest.mark.parametrize("drop_last", [False, True])
+@pytest.mark.parametrize("as_function", [False, True])
+def test_batches_do_not_depend_on_the_length_of_a_round(as_function, drop_last):
+    """Shares of 13 would leave a batch of one."""
+    streams = []
+    for steps in (1, 3, 12):
+        local = {"steps": steps, "batch_size": 4, "drop_last": drop_last} | (
+            {"train": note_loader} if as_function else {}
+        )
+        seen = (read_by_function if as_function else read)(experiment(Shared(4), 12 // steps, **local))
+        streams.append(joined(seen[round, 1]["batches"] for round in range(12 // steps)))
+    assert streams[0] == streams[1] == streams[2]
+    assert set(map(len, streams[0])) == {4}
+
+
+def note_pairs(model, loader, client):
+    READ[client.round, client.id] = [
+        (numbers(a), numbers(b)) for (a, _), (b, _) in zip(loader, loader, strict=True)
+    ]
+
+
+def note_passes(model, loader, client):
+    READ[client.round, client.id] = list(
+        zip(*([numbers(x) for x, _ in loader] for _ in range(2)), strict=True)
+    )
+
+
+@pytest.mark.parametrize(
+    "data", [DATA, rs.data.TorchDataset(TensorDataset(X[:SIZE], Y[:SIZE]), TensorDataset(X[SIZE:], Y[SIZE:]))]
+)
+def test_passes_side_by_side_are_those_one_after_the_other(data):
+    pairs, passes = (
+        read_by_function(experiment(Shared(2), 2, data, train=train, batch_size=4))
+        for train in (note_pairs, note_passes)
+    )
+    assert pairs == passes
+    assert all(a != b for a, b in pairs[0, 0] if len(a) > 1)
+
+
+def test_functions_get_the_whole_validation_set():
+    def count(model, loader):
+        return {"loss": 1.0, "examples": float(len(loader.dataset))}
+
+    def train(model, loader, valloader):
+        return {"held": len(valloader.dataset)}
+
+    sim = experiment(Shared(4), 1, train=train, batch_size=4)
+    with warnings.catch_warnings():
+        warnings.simplefilter("ignore")  # of a function that does not train
+        row = (
+            sim.replaced(evaluation=rs.Evaluation(validation=0.2, function=count)).run(None).metrics.iloc[-1]
+        )
+    assert row["train_held"] == row.filter(regex="val_.*examples").item() == 10
+
+
+def test_no_warning_of_a_batch_that_does_not_occur():
+    def model():
+        return nn.Sequential(nn.Linear(6, 4), nn.BatchNorm1d(4), nn.Linear(4, 3))
+
+    quiet = [
+        (Shared(4), {"steps": 9}),
+        (Shared(4), {"epochs": 1, "drop_last": True}),
+        (rs.partitions.IID(2), {"steps": 6}),
+    ]
+    for partition, local in quiet:
+        experiment(partition, 1, batch_size=4, **local).replaced(model=model).run(None)
+    with pytest.warns(rs.TrainingWarning, match="batch of one example"):
+        experiment(rs.partitions.IID(2), 1, batch_size=4, steps=7).replaced(model=model).run(None)

@@ -186,7 +186,9 @@ def test_a_million_devices_take_little_memory():
     )
     local, N = rs.Local(optimizer=rs.optimizers.SGD(lr=0.1), steps=1, batch_size=1), 1_000_000
     times = ClientTimes(devices, local, 0, np.ones(N, np.int64))
-    flight = InFlightQueue(times, 1000, *np.full((2, N), SECOND))
+    flight = InFlightQueue(
+        times, 1000, np.full(N, SECOND), np.ones(N, int), lambda ids, steps: steps * SECOND
+    )
     flight.begin(np.arange(1000), ServerState())
     flight.take(100, 0)
     in_rounds = bytes_each(times, N)

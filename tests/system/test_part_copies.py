@@ -21,6 +21,7 @@ from raysim._experiment import config
 from raysim._experiment.component_compatibility import warn_of_unused_fields
 from raysim.parts import Rule
 from raysim.selection.selection import OwnSelection
+from tests.rules.test_invariants import EXAMPLES
 from tests.support.experiments import arrays, needs_of, same
 from tests.support.invariants import local_for
 
@@ -243,3 +244,26 @@ def test_other_members_with_such_names_neither_fail_nor_hide_the_checks_of_a_bas
     result, messages = with_warnings(simulation.run, None)
     assert [text.split()[0] for text in messages if "no effect" in text] == ["Mine.global_every"]
     assert torch.equal(result.x_P, experiment(rule=rules.Leader(groups=2)).run(None).x_P)
+
+
+SIX = [rules.Averaging, rules.Gossip, rules.Leader, rules.FedGA, rules.FedProx, rules.Scaffold]
+
+
+@pytest.mark.parametrize("cls", SIX)
+def test_the_rules_that_users_copy_import_nothing_private(cls):
+    source = inspect.getsource(sys.modules[cls.__module__])
+    assert "from raysim.parts import" in source
+    assert "raysim._" not in source
+    assert "cohort.worker" not in source
+
+
+@pytest.mark.parametrize("backend", ["loop", "stacked", "fused"])
+@pytest.mark.parametrize("rule", [rule for cls in SIX for rule in EXAMPLES[cls.__name__]], ids=repr)
+def test_and_their_copies_have_the_same_bits(rule, backend):
+    changes = {
+        "model": models.MLP(hidden=(8,)),
+        "rounds": 4,
+        "execution": rs.Execution(backend),
+        "local": local(steps=3),
+    }
+    assert same(*(experiment(rule=each, **changes).run(None) for each in (rule, copied(rule))))

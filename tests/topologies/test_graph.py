@@ -101,6 +101,21 @@ def test_files_as_people_write_them(write, tmp_path):
     require_weights(Graph(tmp_path / "edges"), KITE)
 
 
+@pytest.mark.parametrize("place", range(25))
+def test_a_matrix_names_its_bad_cell(place, tmp_path):
+    cells = nx.to_numpy_array(nx.cycle_graph(5), dtype=int).astype(str).astype(object)
+    cells.flat[place] = "n/a"
+    (tmp_path / "links.csv").write_text("\n".join(map(",".join, cells)))
+    with pytest.raises(rs.ConfigError, match=f"'n/a' in row {place // 5 + 1}, column {place % 5 + 1}"):
+        Graph(str(tmp_path / "links.csv")).mixing(5, 0)
+
+
+def test_a_matrix_names_a_node_without_links(tmp_path):
+    (tmp_path / "links.csv").write_text("0,1,0,1\n1,0,0,1\n0,0,0,0\n1,1,0,0\n")
+    with pytest.raises(rs.ConfigError, match="the node 2 has no neighbour"):
+        Graph(str(tmp_path / "links.csv")).mixing(4, 0)
+
+
 @pytest.mark.filterwarnings("ignore:Graph.edges has weights", "ignore:.*is read as an edge")
 def test_edges_and_neighbours_are_not_confused(tmp_path):
     file, rng = tmp_path / "edges", np.random.default_rng(0)

@@ -11,6 +11,7 @@ from typing import Any
 import numpy as np
 from pydantic import TypeAdapter, ValidationError
 
+from raysim._clients.cohort import READS_VALIDATION
 from raysim._core.plugin import ConfigError
 from raysim._exchange.evaluation.evaluation_settings import Evaluation
 from raysim._experiment.storage.manifest import FORMAT, Damaged, parse_json, trial_digest
@@ -202,6 +203,16 @@ def run_report_paths(runs: list[Run], folder: str = "") -> tuple[str, ...]:
     return tuple(f"{folder}#{run.trial}-{run.seed}" for run in runs)
 
 
+def reused_validation_note(runs: list[Run]) -> str:
+    """Return a warning if the rule of some run has trained with its validation examples; else ""."""
+    if not any(row.get(READS_VALIDATION) == 1 for run in runs for row in run.rows):
+        return ""
+    return (
+        "The rule uses the validation examples, so tuning by them favours values that fit these examples. Judge by "
+        "the test metrics only."
+    )
+
+
 def selection_bias_note(runs: list[Run], metric: str, at: At, mode: Mode, evaluation: Evaluation) -> str:
     """Compare the best configuration's test metric with the result of selecting on the test set.
 
@@ -216,6 +227,8 @@ def selection_bias_note(runs: list[Run], metric: str, at: At, mode: Mode, evalua
         if evaluation.validation:
             advice = f"For clients, client_{metric.partition('_')[2]} is measured on validation examples too."
         return f"Chosen on test examples, so the best result is optimistic. {advice}"
+    if caution := reused_validation_note(runs):
+        return caution
     if parse_metric_target(at) or any(run.is_choice for run in runs):  # probes have different seeds
         return ""
     by_trial = group_by_trial(runs)

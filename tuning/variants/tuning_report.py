@@ -24,6 +24,7 @@ from raysim._report.headline_metric import has_client_validation_data
 
 from ..results import ranking_criterion
 from ..results.best_configuration import why_no_best
+from ..storage.run_records import reused_validation_note
 from . import fixed_and_tuned_fields
 from .variant_headroom import HEADROOM_RULE, VariantTrials
 from .variant_sweep import EDGE, EDGE_NOTE, VariantSweep, unique_path_suffixes
@@ -203,6 +204,7 @@ class TuningReport:
             yield why_no_best(found.runs, found.outline, "study.target")
         elif self.at == "best" and not found.table()["value_round"].iloc[0]:
             yield "no round improved on the initial model, so its runs go on to their end."
+        yield reused_validation_note(found.runs)
         idle = dict(fixed_and_tuned_fields.without_effect(found.runs))
         for path, values in idle.items():
             is_numeric = all(type(value) in (int, float) for value in values)

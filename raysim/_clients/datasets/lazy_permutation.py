@@ -101,3 +101,8 @@ class LazyPermutation:
 
 AnyOrder = np.ndarray | LazyPermutation
 """Positions of examples, stored or computed."""
+
+
+def has_repeats(order_n: AnyOrder) -> bool:
+    """Return whether some position occurs more than once."""
+    return not isinstance(order_n, LazyPermutation) and bool(np.bincount(order_n, minlength=1).max() > 1)

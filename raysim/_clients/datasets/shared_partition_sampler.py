@@ -11,9 +11,8 @@ from dataclasses import dataclass, replace
 import numpy as np
 
 from raysim._clients.datasets.lazy_permutation import permutation_values_few_keys
-from raysim._clients.work_counts import count_examples_in_steps
 from raysim._core import streams
-from raysim._core.local_training_settings import Local
+from raysim._core.local_training_settings import Local, cut_to_multiple
 
 UNDECLARED_EPOCHS = 1000
 """Epochs that a round skips for a training function that does not declare its length, so that it reads new ones."""
@@ -41,11 +40,16 @@ class TrainingSetSharing:
     def examples_per_round(self, local: Local, steps_C: np.ndarray) -> np.ndarray:
         """Return how far workers with these numbers of local steps advance in their sequences in a round, [C]."""
         share_C = np.full(len(steps_C), self.share)
-        if local.batch_size is None:
+        batch = local.examples_per_step
+        if batch is None:
             return share_C
         if local.undeclared:
             return UNDECLARED_EPOCHS * share_C
-        return count_examples_in_steps(steps_C, share_C, local)
+        if local.fills_batches(is_shared=True):
+            return steps_C * min(self.share, batch)
+        # The examples of a batch that was dropped are passed over.
+        epochs_C, rest_C = np.divmod(steps_C, -(-cut_to_multiple(share_C, local.epoch_multiple) // batch))
+        return epochs_C * share_C + rest_C * batch
 
     def sequences(self, local: Local, key: int, ids_C: np.ndarray, first_C: np.ndarray) -> ExampleSequences:
         """Return the sequences of some workers; see ``ExampleSequences`` for the arguments."""
@@ -105,10 +109,9 @@ class ExampleSequences:
         whole_epochs = replace(self, epoch=share * self.sharing.workers, first_C=epoch_C * share)
         return whole_epochs.at(np.arange(share))
 
-    def first_worker_pass_indices(self, number: int) -> list[int]:
-        """Return the positions of the examples in one of the first worker's next passes, counted from 0."""
-        share = self.sharing.share
-        return self.at(number * share + np.arange(share))[0].tolist()
+    def first_worker_indices(self, ahead: int, number: int) -> list[int]:
+        """Return the positions of so many examples of the first worker, after its next ``ahead``."""
+        return self.at(ahead + np.arange(number))[0].tolist()
 
     def of(self, chosen: slice | np.ndarray) -> ExampleSequences:
         """Return the sequences of some of these workers."""

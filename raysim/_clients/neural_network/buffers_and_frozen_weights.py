@@ -52,6 +52,7 @@ class ExtraStateTensors:
         drops_unset: changes of buffers that would begin as ``UNSET`` are dropped with a warning.
         plain: why every call of the network takes a plain copy of it (see ``user_training/stateful_networks.py``); ""
             if raysim's own copy computes the same.
+        written: those of ``averaged`` that a rule sets, and that clients therefore need not send.
     """
 
     unfrozen: tuple[str, ...] = ()
@@ -61,6 +62,7 @@ class ExtraStateTensors:
     irregular: tuple[str, ...] = ()
     drops_unset: bool = False
     plain: str = ""
+    written: tuple[str, ...] = ()
 
     @classmethod
     def from_json(cls, tree: Mapping[str, Any] | None) -> ExtraStateTensors | None:
@@ -75,6 +77,7 @@ class ExtraStateTensors:
             tuple(tree.get("irregular", ())),
             tree.get("drops_unset", True),
             tree.get("plain", ""),
+            tuple(tree.get("written", ())),
         )
 
     def merged_with(self, other: ExtraStateTensors) -> ExtraStateTensors:
@@ -91,6 +94,7 @@ class ExtraStateTensors:
             tuple(sorted(irregular)),
             self.drops_unset,
             self.plain or other.plain,
+            tuple(sorted({*self.written, *other.written} & averaged)),
         )
 
     def with_per_client_tensors(self, module: nn.Module, patterns: Sequence[str]) -> ExtraStateTensors:

@@ -53,8 +53,21 @@ def row_addresses(rows_CP: Tensor | ScatteredRows) -> np.ndarray:
     return all_NP.data_ptr() + 4 * all_NP.stride(0) * slot_C
 
 
-def combine_elementwise(first: Tensor | ScatteredRows, *operations: Operation) -> Tensor:
-    """Return new rows [C, P], computed from left to right: the arguments ``a, ("-", b), ("*", c)`` give (a - b) c."""
+def combine_elementwise(
+    first: Tensor | ScatteredRows, *operations: Operation, out: Tensor | None = None
+) -> Tensor:
+    """Return rows [C, P], computed from left to right: the arguments ``a, ("-", b), ("*", c)`` give (a - b) c.
+
+    The bits are those of torch, but long rows take one pass over memory.
+
+    Args:
+        first: rows [C, P], or one row [P].
+        operations: "+", "-", "*" or "/", each with rows, a row, a column [C, 1] or a number.
+        out: rows for the result, which may be ``first`` but no other operand; None for new ones.
+    """
+    if out is not None:
+        combine_elementwise_into(out, first, *operations)
+        return out
     shape = np.broadcast_shapes(
         _operand_shape(first), *(_operand_shape(operand) for _, operand in operations)
     )

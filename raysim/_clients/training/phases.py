@@ -123,12 +123,12 @@ class Phase:
             return worker.examples, ids_C
         return self.given, np.zeros_like(ids_C)
 
-    def work(self, gradients: float) -> ExtraWork:
+    def work(self, worker: ClientWorker, gradients: float) -> ExtraWork:
         """Return the phase's work for simulated time, if each step takes ``gradients`` gradients."""
         size = None if self.given is None else len(self.given.y)
-        return ExtraWork(
-            gradients, self.local.epochs or 0, self.local.steps or 0, size, self.local.shuffles_across_rounds
-        )
+        local = self.local
+        filled = local.fills_batches(self.given is None and worker.examples.shards.is_shared)
+        return ExtraWork(gradients, local.epochs or 0, local.steps or 0, size, filled, local.epoch_multiple)
 
 
 def _reject_fixed_length_settings(local: Local, tasks: PerClientOverrides) -> None:

@@ -10,7 +10,7 @@ from torch import Tensor
 from torch.utils.data import DataLoader, Dataset, IterableDataset, Sampler, default_collate
 
 from raysim._clients.datasets.shared_partition_sampler import ExampleSequences
-from raysim._clients.user_training.dataset_subsets import subset_of
+from raysim._clients.user_training.dataset_subsets import DealtIndex, subset_of
 from raysim._core import streams
 
 TRAIN = "train"
@@ -66,13 +66,15 @@ class StoredItems(Dataset):
         if isinstance(index, slice) or getattr(index, "ndim", 0) or isinstance(index, list):
             batch = self._gather_items(torch.arange(self._size)[index].tolist())  # as a TensorDataset does
             return batch.x, batch.y
-        return self._gather_items([int(index)])[0]
+        return self._gather_items([index if isinstance(index, int) else int(index)])[0]
 
     def _gather_items(self, indices: list[int]) -> Gathered:
         size = self._size
         if indices and not -size <= min(indices) <= max(indices) < size:
             raise IndexError(f"This client has {size} examples, but {max(indices, key=abs)} was asked for.")
-        x_B, y_B = self._take([self._rows[i] for i in indices or [0]], self._batches + self._singles)
+        x_B, y_B = self._take(
+            [DealtIndex.row_in(self._rows, i) for i in indices or [0]], self._batches + self._singles
+        )
         named = self._inputs(x_B)
         return Gathered(named[""] if list(named) == [""] else named, y_B, len(indices))
 
@@ -134,22 +136,29 @@ class Dealing(Sampler):
         sequences: what this one client reads in the round.
         deal: fills the loader's data set with the examples at some positions of the training set.
         repeats: all passes use the first share, as steps without a batch size do.
+        length: examples in a pass. It differs from a share if the last batch is filled or left for the next pass.
     """
 
-    def __init__(self, sequences: ExampleSequences, deal: Callable[[list[int]], None], repeats: bool) -> None:
+    def __init__(
+        self, sequences: ExampleSequences, deal: Callable[[list[int]], None], repeats: bool, length: int
+    ) -> None:
         self._sequences = sequences
         self._deal = deal
         self._repeats = repeats
+        self._length = length
         self._passes = 0
 
     def __len__(self) -> int:
-        return self._sequences.sharing.share
+        return self._length
 
     def __iter__(self) -> Iterator[int]:
-        if self._passes and not self._repeats:
-            self._deal(self._sequences.first_worker_pass_indices(self._passes))
+        share = self._sequences.sharing.share
+        first = 0 if self._repeats else self._passes * self._length
+        rows = self._sequences.first_worker_indices(first, max(share, self._length))
+        if first:
+            self._deal(rows[:share])
         self._passes += 1
-        yield from range(len(self))
+        yield from (DealtIndex(i % share, rows[i]) for i in range(self._length))
 
 
 def make_dataloader(

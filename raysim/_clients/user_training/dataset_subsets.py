@@ -25,6 +25,27 @@ _ALL = (
 )
 
 
+class DealtIndex(int):
+    """An index that knows its row, so that a pass keeps its examples while a later pass deals others to the data set.
+
+    Args:
+        index: place in the pass.
+        row: position in the training set.
+    """
+
+    row: int
+
+    def __new__(cls, index: int, row: int = 0) -> DealtIndex:
+        dealt = super().__new__(cls, index)
+        dealt.row = row
+        return dealt
+
+    @staticmethod
+    def row_in(rows: Sequence[int], index: int) -> int:
+        """Return the row of any index of a data set that now has these rows."""
+        return index.row if isinstance(index, DealtIndex) else rows[index]
+
+
 def subset_of(data: Any, indices: list[int]) -> Examples:
     """Return some examples of a data set. Of a ``Subset``, ``dataset`` and ``indices`` keep their meaning."""
     if type(data) is torch_data.Subset:
@@ -72,11 +93,13 @@ class Examples(torch_data.Subset):
         """Return an item, or a column by its name, as data sets of Hugging Face do."""
         if isinstance(idx, str):
             return _select_rows(self.dataset[idx], list(self.indices))
-        return super().__getitem__(idx)
+        return self.dataset[idx.row] if isinstance(idx, DealtIndex) else super().__getitem__(idx)
 
     def __getitems__(self, indices: list[int]) -> list[Any]:
-        """Return several items. torch requires this method beside the other."""
-        return super().__getitems__(indices)
+        """Return several items, in one call if the data set can."""
+        rows = [DealtIndex.row_in(self.indices, index) for index in indices]
+        together = getattr(self.dataset, "__getitems__", None)
+        return together(rows) if together else [self.dataset[row] for row in rows]
 
     def _wrap_dataset_method(self, name: str, method: Callable[..., Any]) -> Callable[..., Any]:
         if not _OF_INDICES.isdisjoint(inspect.signature(method).parameters):

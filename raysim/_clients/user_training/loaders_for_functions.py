@@ -117,7 +117,7 @@ class ClientLoaders:
 
         Args:
             part: ``TRAIN``, or a set of ``evaluation_sets.py``.
-            client: whose examples; None for a test set.
+            client: whose examples; None for a test set, or for those of all clients.
             key: decides the order, and seeds the loader's own generators.
             device: where items of arrays go.
             examples: the training arrays on the worker's device, for ``TRAIN``.
@@ -149,10 +149,13 @@ class ClientLoaders:
             trains = part == TRAIN
             whole = trains or isinstance(loader, torch_data.IterableDataset)
             batch_size = self._local.batch_size or (None if whole else CHUNK)
-            loader = make_dataloader(
-                loader, batch_size, trains and bool(self._local.shuffle), key, trains and drops
-            )
+            drops = trains and (drops or self._drops_last(client))
+            loader = make_dataloader(loader, batch_size, trains and bool(self._local.shuffle), key, drops)
         return loader
+
+    def _drops_last(self, client: int | None) -> bool:
+        """Return whether ``Local.drop_last`` holds for a client, which needs a whole batch."""
+        return self._local.drop_last and self.size(TRAIN, client or 0) >= self._local.epoch_multiple
 
     def _loader_over_shared_set(
         self,
@@ -162,7 +165,7 @@ class ClientLoaders:
         examples: ShardedTrainingSet | None,
     ) -> torch_data.DataLoader:
         """Return a loader whose data set is the client's share, so that functions see what they do on a shard."""
-        rows = sequences.first_worker_pass_indices(0)
+        rows = sequences.first_worker_indices(0, sequences.sharing.share)
         drops = False
         if self._dataset.items is None:
             data = self._stored_items(rows, key, device, examples)
@@ -170,9 +173,17 @@ class ClientLoaders:
             items, drops = self._shared_training_items
             data = Examples(items, rows)
         size = self._local.batch_size
-        sampler = Dealing(sequences, data.deal, repeats=size is None)
+        drops = drops or self._drops_last(0)
+        length = len(rows)
+        if size and size < length and self._local.fills_batches(is_shared=True):
+            length += -(length % size) if drops else -length % size
+        sampler = Dealing(sequences, data.deal, size is None, length)
         return torch_data.DataLoader(
-            data, size or len(rows), sampler=sampler, collate_fn=collate, drop_last=drops
+            data,
+            size or len(rows),
+            sampler=sampler,
+            collate_fn=collate,
+            drop_last=drops,
         )
 
     @functools.cached_property
@@ -214,8 +225,11 @@ class ClientLoaders:
         if part not in self._shards:
             named = extra_test_sets(dataset)[part]
             return self._rows(named.x, named.y, range(len(named.y)), device)
-        assert client is not None
-        rows = range(*self._shards[part].start_N[client : client + 2].tolist())
+        start_N = self._shards[part].start_N
+        if client is None or self._shards[TRAIN].is_shared:  # workers share what is held out too
+            rows = range(int(start_N[0]), int(start_N[-1]))
+        else:
+            rows = range(*start_N[client : client + 2].tolist())
         if not rows:
             return None
         if dataset.items is not None and (part == TRAIN or dataset.augment is None):

@@ -123,6 +123,7 @@ class PlainNetwork(NetworkFunction):
         """See ``NetworkFunction``."""
         self.train(batch.key_C is not None)
         self._normalises = batch.normalises
+        self.on_cpu.active = alone  # it decides how the loss is rounded, and an evaluation switches it off
         return batch.key_C
 
     def _set_copy_mode(self) -> None:

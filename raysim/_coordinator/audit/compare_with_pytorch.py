@@ -251,7 +251,7 @@ def _sample_round_batches(worker: ClientWorker, ids_C: np.ndarray, round: int) -
         1000  # so that a first layer is factored if it can be, though that pays only for more clients
     )
     steps = int(batches.steps_C[-1])
-    size = int(batches.size_C[-1])
+    size = int(batches.in_epoch_C[-1])
     in_epoch = -(-size // (worker.local.examples_per_step or size))
     first = max(0, min(in_epoch, steps) - STEPS)
     return batches.during(range(first, min(first + STEPS, steps)))

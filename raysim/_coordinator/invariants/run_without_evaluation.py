@@ -92,7 +92,7 @@ def _continue_rounds(
             run.probe(clients, after=False)
             run.server = run.step(before, clients)
             run.probe(clients, after=True)
-        examples = examples_seen(clients, sim.local, prepared.shards.sizes_N)
+        examples = examples_seen(clients, sim.local, prepared.shards)
         counts = {"bits_up": clients.bits_up, "bits_down": clients.bits_down, "examples_seen": examples}
         rounds.append(clients.measured() | counts)
         if watch:

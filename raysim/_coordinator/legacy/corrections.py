@@ -30,6 +30,7 @@ from raysim._coordinator.legacy.format_5_client_bugs import (
 from raysim._coordinator.legacy.format_5_rule_bugs import format_5_rule_bugs
 from raysim._coordinator.legacy.format_6_client_bugs import format_6_bugs
 from raysim._coordinator.legacy.format_7_user_component_bugs import format_7_bugs
+from raysim._coordinator.legacy.format_9_shared_bugs import format_9_shared_bugs
 from raysim._coordinator.legacy.format_9_stack_bugs import format_9_bugs
 from raysim._core import streams
 from raysim._core.common.ownership import is_built_in
@@ -112,6 +113,7 @@ def upgrade_checkpoint(last: Checkpoint, prepared: PreparedExperiment, place: Pa
             if 5 <= format < 10
             else ()
         ),
+        *(format_9_shared_bugs(prepared.simulation, prepared.shards) if format < 10 else ()),
     ]
     for fault in faults:
         warnings.warn(
@@ -132,6 +134,8 @@ def may_be_corrected(format: int, prepared: PreparedExperiment) -> bool:
     """Return whether a run of this format may have other results today. Before format 9, that is not traced."""
     if format != 9:
         return format < 9
+    if any(format_9_shared_bugs(prepared.simulation, prepared.shards)):
+        return True
     return any(format_9_bugs(prepared.simulation.rule, prepared.network.module, prepared.backend))
 
 

@@ -68,10 +68,9 @@ class FunctionEvaluator(Evaluator):
             else self._test_set_metrics(server)
         )
         if VALIDATION in self.held:
-            row |= {
-                f"val_{name}": value
-                for name, value in self._mean_metrics_over_clients(server, VALIDATION).items()
-            }
+            is_one_set = self.prepared.shards.is_shared
+            measure = self._evaluate_on_test_set if is_one_set else self._mean_metrics_over_clients
+            row |= {f"val_{name}": value for name, value in measure(server, VALIDATION).items()}
         data = self.prepared.setup.dataset
         for name, (part, named) in zip(data.test_sets, extra_test_sets(data).items(), strict=True):
             found = self._evaluate_on_test_set(server, part)

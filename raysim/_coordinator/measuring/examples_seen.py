@@ -11,23 +11,24 @@ from collections import defaultdict
 
 import numpy as np
 
+from raysim._clients.client_blocks import Shards
 from raysim._clients.work_counts import EXAMPLES, Work, count_examples_in_steps
 from raysim._core.local_training_settings import Local
 from raysim._exchange.channel.async_arrivals import Arrivals
 from raysim._exchange.channel.clients_api import Clients
 
 
-def examples_seen(clients: Clients | Arrivals, local: Local, sizes_N: np.ndarray) -> int:
+def examples_seen(clients: Clients | Arrivals, local: Local, shards: Shards) -> int:
     """Return the number of examples that the counted clients of a finished round have trained on."""
     if not clients.number:
         return 0
     if not isinstance(clients, Clients) or clients.kinds is None:
-        return _count_examples_of_clients(clients, slice(None), clients.works, local, sizes_N)
+        return _count_examples_of_clients(clients, slice(None), clients.works, local, shards)
     kind_C = clients.kinds.kind_N[clients.ids]
     seen = 0
     for kind in set(kind_C.tolist()):
         works = [work.of_kind(kind) for work in clients.works]
-        seen += _count_examples_of_clients(clients, kind_C == kind, works, local, sizes_N)
+        seen += _count_examples_of_clients(clients, kind_C == kind, works, local, shards)
     return seen
 
 
@@ -36,10 +37,10 @@ def _count_examples_of_clients(
     some: np.ndarray | slice,
     works: list[Work],
     local: Local,
-    sizes_N: np.ndarray,
+    shards: Shards,
 ) -> int:
     """Return the number of examples used by the clients that ``some`` selects, who have all done the same work."""
-    sizes_C = sizes_N[clients.ids[some]]
+    sizes_C = shards.sizes_N[clients.ids[some]]
     passes = sum(work.passes > 0 for work in works)
     seen = passes and passes * int(sizes_C.sum())
     for extra in (extra for work in works for extra in work.extra if extra.trains):
@@ -53,21 +54,25 @@ def _count_examples_of_clients(
     if any(work.rounds for work in works):
         return (
             seen
-            + _count_examples_in_steps(steps, steps_C, sizes_C, local)
+            + _count_examples_in_steps(steps, steps_C, sizes_C, local, shards.is_shared)
             - _count_skipped_examples([w for w in works if w.rounds], some)
         )
     by_steps = defaultdict(list)
     for work in works:
         by_steps[frozenset(k for k, gradients in enumerate(work.steps) if gradients)].append(work)
     for k in frozenset().union(*by_steps):
-        seen += _count_examples_in_steps(range(k, k + 1), steps_C, sizes_C, local)
+        seen += _count_examples_in_steps(range(k, k + 1), steps_C, sizes_C, local, shards.is_shared)
     return seen - sum(_count_skipped_examples(alike, some) for alike in by_steps.values())
 
 
-def _count_examples_in_steps(steps: range, steps_C: np.ndarray, sizes_C: np.ndarray, local: Local) -> int:
+def _count_examples_in_steps(
+    steps: range, steps_C: np.ndarray, sizes_C: np.ndarray, local: Local, is_shared: bool
+) -> int:
     """Return the number of examples in a range of local steps, summed over clients with ``steps_C`` steps each."""
     until = lambda step: (
-        int(count_examples_in_steps(np.minimum(steps_C, step), sizes_C, local).sum()) if step else 0
+        int(count_examples_in_steps(np.minimum(steps_C, step), sizes_C, local, is_shared).sum())
+        if step
+        else 0
     )
     return until(steps.stop) - until(steps.start)
 

@@ -14,6 +14,7 @@ from raysim._clients.neural_network.array_to_tensor import as_tensor
 from raysim._clients.neural_network.functional_call import NetworkFunction
 from raysim._core import streams
 from raysim._core.interfaces import Dataset
+from raysim._core.local_training_settings import Local, cut_to_multiple
 from raysim._core.plugin import ConfigError
 from raysim._core.warning_categories import PrivacyWarning, TrainingWarning
 
@@ -68,16 +69,30 @@ def check_running_stats_support(
             PrivacyWarning,
             stacklevel=3,
         )
-    size = sim.local.batch_size
-    alone_N = shards.sizes_N == 1 if size is None else (shards.sizes_N % size == 1) | (size == 1)
+    alone_N = _has_batch_of_one(sim.local, shards)
     if alone_N.any() and not sim.local.is_own and (alone := _single_value_norm_layers(network, dataset)):
         warnings.warn(
             f"{int(np.count_nonzero(alone_N))} of {shards.number} clients have a batch of one example, in which "
             f"the layer '{alone[0]}' sees one value per channel and normalises it to zero. Such steps learn "
-            "little. Try another Local.batch_size.",
+            "little. Set Local.drop_last, or try another Local.batch_size.",
             TrainingWarning,
             stacklevel=3,
         )
+
+
+def _has_batch_of_one(local: Local, shards: Shards) -> np.ndarray:
+    """Return which clients meet a batch with a single example, bool [N]."""
+    sizes_N = shards.sizes_N
+    size = local.batch_size
+    if size is None:
+        return sizes_N == 1
+    each = size * local.accumulate
+    if local.fills_batches(shards.is_shared):
+        sizes_N = np.minimum(sizes_N, each)
+    elif local.drop_last:
+        sizes_N = cut_to_multiple(sizes_N, size)
+    ends_epoch_N = local.keeps_place | (local.steps_of(sizes_N) * each >= sizes_N)
+    return (sizes_N % size == 1) & ends_epoch_N | (size == 1)
 
 
 @torch.no_grad()

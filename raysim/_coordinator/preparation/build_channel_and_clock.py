@@ -75,7 +75,7 @@ def build_simulated_client_times(
         devices = devices.computing(count_flops())
     if devices.dropout_steps and sim.local.steps:
         devices = devices.failing(sim.local.steps)
-    return ClientTimes(devices, sim.local, sim.seed, shards.sizes_N, roster)
+    return ClientTimes(devices, sim.local, sim.seed, shards.sizes_N, roster, shards)
 
 
 def _zero_schedule_warnings(simulation: Simulation, shards: Shards, resumed: bool) -> Iterator[str]:

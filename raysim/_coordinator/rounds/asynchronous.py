@@ -55,7 +55,7 @@ class AsynchronousRounds(RoundScheduler):
         first = server.round == 0
         ids = self.reach(server).uniform() if first else np.empty(0, np.int64)
         self._flight.begin(ids, state, server.x_P)
-        done = self._flight.take(self.rule.arrivals, server.round, self.rule.grace_time)
+        done = self._flight.take(self.rule.arrivals, server.round, self.rule.grace_time, state.flight.wake)
         # Training ahead of time would expose client state too early: the clients' models, and the optimiser state
         # that evaluations continue from.
         sim = self.prepared.simulation
@@ -75,17 +75,22 @@ class AsynchronousRounds(RoundScheduler):
             self.recording,
         )
         arrivals.works.append(self._work)
-        arrivals.given_steps_C = None if self.steps_N is None else self.steps_N[arrivals.ids]
+        arrivals.given_steps_C = self._steps_of(done)
         if self.times.devices.loses:
             arrivals.note("lost", done.lost)
         return arrivals
+
+    def _steps_of(self, tasks: ClientTasks) -> np.ndarray | None:
+        """Return the local steps of some tasks if the rule sets them, [C]; None for those of ``Local``."""
+        if tasks.steps_C is not None or self.steps_N is None:
+            return tasks.steps_C
+        return self.steps_N[tasks.ids_C]
 
     def _clients_for_tasks(self, tasks: ClientTasks, server: Server, recording: bool = False) -> Clients:
         """Return a handle on the clients of these tasks. They receive a ``Table`` with one row per model version."""
         prepared, local, ids_C = self.prepared, self.prepared.simulation.local, tasks.ids_C
         start_C = np.array(tasks.versions).searchsorted(tasks.version_C)
-        steps_C = None if self.steps_N is None else self.steps_N[ids_C]
-        each = PerClientOverrides(steps_C, tasks.round_C, start_C, tasks.version_C)
+        each = PerClientOverrides(self._steps_of(tasks), tasks.round_C, start_C, tasks.version_C)
         pace = fraction_finishing_per_round(self.rule, prepared.cohort)
         plan = plan_async_round(
             local, prepared.shards, ids_C, server.round, prepared.block, each, prepared.shares, pace
@@ -114,7 +119,10 @@ class AsynchronousRounds(RoundScheduler):
 
     def _message(self, client: int, round: int, x_P: Tensor) -> tuple[int, FirstMessageCost]:
         """Return the bits that a client receives, and its message, if it starts from this model in this round."""
-        tasks = ClientTasks(np.array([client]), np.array([round % (1 << AGAIN)]), np.array([round]))
+        ids_1 = np.array([client])
+        assigned_N = self._flight and self._flight.steps_N
+        steps_1 = None if assigned_N is None else assigned_N[ids_1]
+        tasks = ClientTasks(ids_1, np.array([round % (1 << AGAIN)]), np.array([round]), steps_C=steps_1)
         clients = self._clients_for_tasks(tasks, self._server)
         message = FirstMessageCost.of(
             clients, Exchange(self.rule.work, (Table(x_P.unsqueeze(0)),), clients.plan, "rows")
@@ -134,6 +142,6 @@ class AsynchronousRounds(RoundScheduler):
         self._work, took_N = work, times.download(ids, received)
         if sent != VARIES:
             took_N = took_N + times.upload(ids, sent)
-        compute_N = times.compute_nanoseconds(ids, work, steps_N, None)
+        compute = lambda ids_C, steps_C: times.compute_nanoseconds(ids_C, work, steps_C, None)
         upload = self._upload_bits if sent == VARIES else None
-        return InFlightQueue(times, self.prepared.cohort, took_N, compute_N, upload, (received, sent))
+        return InFlightQueue(times, self.prepared.cohort, took_N, steps_N, compute, upload, (received, sent))

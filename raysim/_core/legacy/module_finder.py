@@ -15,6 +15,13 @@ from typing import Any
 from raysim import old_names
 from raysim._core.legacy import helper_names, module_names
 
+SHORT_NAMES = {
+    "augmentations": "raysim.data.augmentations",
+    "events": "raysim._report.events",
+    "partitions": "raysim.data.partitions",
+    "schedules": "raysim.optimizers.schedules",
+}
+"""Modules that are attributes of ``raysim``, and may be imported as such, although they lie deeper."""
 _SILENT = ("raysim.cli",)
 """The command ``raysim`` of an editable install imports this name until the package is installed again."""
 
@@ -34,12 +41,14 @@ class OldModules(MetaPathFinder, InspectLoader):
         if not fullname.startswith(("raysim.", "tuning.") if is_ours else "raysim."):
             return None
         on_disk = PathFinder.find_spec(fullname, path)
-        if (on_disk and on_disk.origin) or not _new_modules(fullname):
+        if (on_disk and on_disk.origin) or not (_short_name_home(fullname) or _new_modules(fullname)):
             return None
         return spec_from_loader(fullname, self, origin=__file__)
 
     def is_package(self, fullname: str) -> bool:
         """Return whether the module had submodules."""
+        if _short_name_home(fullname):
+            return False
         if any(name.startswith(f"{_full_name(fullname)}.") for name in module_names.SPLIT_MODULES):
             return True
         spec = find_spec(_new_modules(fullname)[-1])
@@ -58,6 +67,9 @@ class OldModules(MetaPathFinder, InspectLoader):
 
         A package warns only when a name is read from it, since ``python -m`` imports the packages above its program.
         """
+        if home := _short_name_home(module.__name__):
+            sys.modules[module.__name__] = import_module(home)
+            return
         forwarder = _Forwarder(module.__name__)
         vars(module).update(__getattr__=forwarder.attribute, __dir__=forwarder.public_names)
         if not hasattr(module, "__path__"):
@@ -105,6 +117,12 @@ class _Forwarder:
                     self.warn_once()
                     return getattr(home, new)
         raise AttributeError(f"module {self._old!r} has no attribute {name!r}")
+
+
+def _short_name_home(module: str) -> str | None:
+    """Return the module that a short name stands for, unless an earlier release had a module of that name."""
+    home = SHORT_NAMES.get(module.removeprefix("raysim."))
+    return None if home is None or _new_modules(module) else home
 
 
 def _full_name(module: str) -> str:

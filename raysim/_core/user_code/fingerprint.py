@@ -54,6 +54,19 @@ _FIRST_HOMES = {
     "raysim.stored.manifest.CheckpointError": "raysim.runtime.folder.manifest",
     "raysim.stored.manifest.Damaged": "raysim.runtime.folder.manifest",
     "raysim.stored.owner.Superseded": "raysim.runtime.folder.owner",
+    "raysim.rule.local_update": "raysim.rules.averaging",
+    "raysim._exchange.asynchronous_rule.Asynchronous": "raysim.rules.asynchronous",
+    **{
+        f"raysim.rules.displaced_gradients.{name}": "raysim.rules.alignment"
+        for name in (
+            "Aligned",
+            "Displaced",
+            "GradAlign",
+            "SequentialGradAlign",
+            "aligned_gradient",
+            "aligned_update",
+        )
+    },
 }
 """What has moved since a release. Stored digests of code that uses it have the module of that time."""
 
@@ -115,7 +128,7 @@ def _describe_type_and_shape(value: Any) -> str:
 def defining_module_name(thing: Any) -> str:
     """Return the name of the module that defines a function or class; for raysim's, as in stored digests."""
     module = thing.__module__  # a descriptor in the metaclass of Cython's types
-    return module_name_for_digest(module if module is None or isinstance(module, str) else "")
+    return module and module_name_for_digest(module if isinstance(module, str) else "")
 
 
 def module_name_for_digest(module: str) -> str:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import warnings
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
 from functools import cached_property
 from typing import Any
@@ -15,11 +15,13 @@ from torch import Tensor
 from raysim._clients.broadcast_table import LazyTable, Table
 from raysim._clients.rows.recorded_updates import cosine
 from raysim._core import streams
+from raysim._core.plugin import ConfigError, shown
 from raysim._core.server_state import ClockState, Server
 from raysim._core.warning_categories import TrainingWarning
 from raysim._exchange.channel.clients_api import Clients
 from raysim._exchange.channel.message_recorder import COMPARED
 from raysim._exchange.channel.round_ledger import RoundLedger
+from raysim._exchange.clock.base_classes import LONGEST, SECOND
 from raysim._exchange.clock.in_flight_clients import (
     CLIENT,
     ROUND,
@@ -47,7 +49,7 @@ class Arrivals(RoundLedger):
 
     Attributes:
         ids: the clients that arrived, in that order.
-        number: how many they are.
+        number: how many they are; 0 only after ``wake_at``.
         round: this round, from 0.
         given_steps_C: their local steps, if the rule sets them; None for those of ``Local``.
     """
@@ -76,6 +78,8 @@ class Arrivals(RoundLedger):
         self._before = server.state.flight
         self._rows, self._reports = dict(self._before.rows), dict(self._before.reports)
         self._reply: Tensor | None = None
+        self._assigned: list[tuple[np.ndarray, np.ndarray]] = []
+        self._wake: int | None = None
         # Each entry includes the positions of its clients in this round:
         self._exchanges: list[tuple[Clients, np.ndarray]] = []
         self._row_P: Tensor | None = None  # of the client that arrived, if it was trained ahead of time
@@ -88,7 +92,8 @@ class Arrivals(RoundLedger):
     @cached_property
     def starts_CP(self) -> Tensor:
         """The model that each client began from, [C, P]."""
-        return torch.stack(self._models_at_versions(self.done.version_C.tolist()))
+        starts = self._models_at_versions(self.done.version_C.tolist())
+        return torch.stack(starts) if starts else self._server.x_P.new_empty(0, len(self._server.x_P))
 
     def _models_at_versions(self, versions: list[int]) -> list[Tensor]:
         """Return the global model at each of these versions."""
@@ -115,8 +120,46 @@ class Arrivals(RoundLedger):
         """Let the client that arrived continue from this model instead of the server's."""
         self._reply = x_P
 
+    @property
+    def now(self) -> float:
+        """The simulated time, in seconds."""
+        return self.flight.now / SECOND
+
+    def assign(self, ids: Sequence[int] | np.ndarray, steps: int | Sequence[int] | np.ndarray) -> None:
+        """Set the local steps of the tasks that these clients begin after this round; a task under way keeps its own.
+
+        A client with 0 steps waits in its place among those that work. It begins from the model after the round in
+        which it is given some.
+        """
+        ids_C, steps_C = np.atleast_1d(ids), np.atleast_1d(steps)
+        if not ids_C.size:
+            return
+        N = len(self.flight.took_N)
+        are_counts = all(
+            a.dtype.kind in "iu" and a.ndim == 1 and a.min(initial=0) >= 0 for a in (ids_C, steps_C)
+        )
+        if not are_counts or ids_C.max() >= N or len(steps_C) not in (1, len(ids_C)):
+            raise ConfigError(
+                f"Arrivals.assign needs clients from 0 to {N - 1}, and whole numbers of steps from 0, one for all or "
+                f"for each. It got {shown(ids)} and {shown(steps)}."
+            )
+        if self.flight.times.local.privacy is not None or any(self.works[0].steps):
+            raise ConfigError(
+                "Arrivals.assign needs clients that train by Cohort.update or Cohort.train, and no Local.privacy, "
+                "whose noise is planned for a known number of steps."
+            )
+        self._assigned.append((ids_C, np.resize(steps_C, len(ids_C)).astype(np.int64)))
+
+    def wake_at(self, seconds: float) -> None:
+        """End the next round at this simulated time at the latest, even if no client has arrived."""
+        if not 0 <= seconds <= LONGEST:
+            raise ConfigError(f"Arrivals.wake_at needs a time from 0 to {LONGEST:g} seconds, got {seconds}.")
+        self._wake = max(self.flight.now, round(seconds * SECOND))
+
     def sum(self, weight_C: np.ndarray | float = 1.0) -> Tensor:
         """Σ_c w_c of the rows that clients sent, [P]. Call it once."""
+        if not self.number:
+            return torch.zeros_like(self._server.x_P)
         self._warn_if_run_twice()
         weight_C = np.full(self.number, weight_C, float)
         if self._ahead:
@@ -207,8 +250,9 @@ class Arrivals(RoundLedger):
         )
         place_C = place_C[np.argsort(tasks[place_C, CLIENT])]
         ids_C = tasks[place_C, CLIENT]
+        steps_C = None if self.flight.steps_K is None else self.flight.steps_K[place_C]
         clients, starts = self._clients_and_start_models(
-            ClientTasks(ids_C, tasks[place_C, VERSION], tasks[place_C, ROUND])
+            ClientTasks(ids_C, tasks[place_C, VERSION], tasks[place_C, ROUND], steps_C=steps_C)
         )
         rows_CP = clients.rows(self._work, starts)
         order_C = place_C[np.searchsorted(ids_C, clients.ids)]
@@ -249,6 +293,8 @@ class Arrivals(RoundLedger):
             self.sum(0.0)
         version = self.round + 1
         next_P = server.x_P if self._reply is None else self._reply
+        for ids_C, steps_C in self._assigned:
+            self.flight.assign(ids_C, steps_C)
         tasks = self.flight.end(version, next_P)
         versions = self.flight.versions
         starts = {self.round: self._server.x_P, version: next_P, **self._before.starts}
@@ -260,10 +306,12 @@ class Arrivals(RoundLedger):
             rows=self._rows,
             reports=self._reports,
             queues=self.flight.link.state if self.flight.link else None,
+            steps=self.flight.stored_steps,
+            wake=self._wake,
         )
-        staleness = self.staleness_C.tolist()  # for a buffer's few numbers, quicker than NumPy
-        self.note("staleness", sum(staleness) / self.number)
-        self.note("staleness_max", max(staleness))
+        if staleness := self.staleness_C.tolist():  # for a buffer's few numbers, quicker than NumPy
+            self.note("staleness", sum(staleness) / self.number)
+            self.note("staleness_max", max(staleness))
         before, after = self._server.state, server.state
         state = replace(
             before,  # entries that a rule does not return stay

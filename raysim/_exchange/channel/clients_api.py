@@ -65,6 +65,7 @@ from raysim._exchange.channel.at_server.server_training import (
 )
 from raysim._exchange.channel.at_server.split_exchange_by_network import has_model_width
 from raysim._exchange.channel.at_server.uplink import Uplink
+from raysim._exchange.channel.at_server.written_tensors import WrittenTensors, leave_out_unchanged
 from raysim._exchange.channel.client_uplink import honest_rows
 from raysim._exchange.channel.hierarchical import Groups
 from raysim._exchange.channel.message_bit_packing import FLOAT
@@ -162,6 +163,7 @@ class Clients(RoundLedger):
             None  # the copies of model and state that the rule has
         )
         self.sent_models = False  # noted only for clients of several kinds
+        self._written = WrittenTensors()
         self._bits_mixed = 0
         self._exchanges = 0
         self._repeats: Counter[str] = Counter()
@@ -193,6 +195,8 @@ class Clients(RoundLedger):
         )  # workers run their blocks, and their sums are added
         if self._channel.kinds:
             self.sent_models |= any(has_model_width(part, self._P) for part in reply.parts)
+        if sends and self.model and (extra := self.model[1].facts.state) and extra.written:
+            leave_out_unchanged(reply, [self.columns[name] for name in extra.written])
         if self.statistics:
             self.statistics.extract_statistics_changes(reply)
         if exchange.measure or (exchange.reduce != "none" and not sends):
@@ -237,6 +241,9 @@ class Clients(RoundLedger):
         """Return the cost of sending a reply without a server: an all-reduce for dense sums, else an all-gather."""
         bits_C = np.broadcast_to(bits_sent_per_client(reply), self.number)
         encoded = self._message_encoding(exchange)
+        if self._uplink.shares_factors:  # the first factor is summed, and then the second
+            half = ring_all_reduce_cost(float(bits_C.max()) / 2, self.number)
+            return CollectiveCost(2 * half.hops, half.bits, 2 * half.sent_C)
         plain = (bits_C == FLOAT * reply.width).all()
         quantised = encoded is not None and encoded.compressor.dense
         if exchange.reduce != "rows" and (plain or quantised):
@@ -293,8 +300,9 @@ class Clients(RoundLedger):
         named = (counted and self._channel.downlink) or (sends and (self._channel.uplink or compressor))
         name = self._names.of(exchange.function, self._downlink.copies) if named else ""
         shared = self._downlink.send(name, exchange.shared, free=not counted)
+        summed = name if exchange.reduce != "rows" and exchange.group_N is None else None
         watch = functools.partial(self._probe_honest_means, exchange, shared)
-        uplink = self._uplink.announce(compressor, self._downlink, watch) if sends else ()
+        uplink = self._uplink.announce(compressor, self._downlink, watch, summed) if sends else ()
         unchanged = not uplink or (compressor is None and self._uplink.idle)
         record = None
         if self.recording and sends:
@@ -399,6 +407,19 @@ class Clients(RoundLedger):
             personal_K = self.mean(personal_parameters, uniform=True, measure=True)
             x_P = layout.join_shared_and_personal(x_P, personal_K[None])[0]
         return isolated_eval_module(ClientModuleFactory(module, network), x_P)
+
+    def write(self, name: str, value: Tensor) -> None:
+        """Set a buffer or a frozen weight of the global model at the end of the round. ``module`` reads them.
+
+        The first call may begin the run again, with this tensor as a part of the model's row.
+
+        Args:
+            name: as in the network's ``state_dict``.
+            value: of the tensor's shape.
+        """
+        if self.model is None or self.kinds:
+            raise ConfigError("Clients.write needs the clients of a run, all with the same network.")
+        self._written.add(name, value, *self.model[:2], self.columns)
 
     @property
     def public(self) -> PublicExamples:
@@ -667,12 +688,16 @@ class Clients(RoundLedger):
         for name in names:  # a mixture is no longer compressed
             self._bits_of.pop(name, None)
 
-    def neighbours(self, name: str, matrix_CC: csr_array) -> Table:
-        """Send rows that clients keep to their neighbours, who may read them one by one. Bits count as for ``mix``.
+    def neighbours(self, name: str | Callable[..., Tensor], matrix_CC: csr_array, *shared: Any) -> Table:
+        """Send rows to the clients' neighbours, who may read them one by one. Each edge counts as one message.
 
         Args:
-            name: name of the rows.
-            matrix_CC: W, as for ``mix``. Client i receives the row of j if w_ij is not 0.
+            name: name of rows that clients keep, which all neighbours get. Or a client function that returns another
+                message for each edge, [C, D, width]: the first for the client itself, which is free, then for its
+                receivers by increasing id, with any padding up to the same D for all. On a graph whose edges go both
+                ways, that is the order of ``Cohort.read_neighbours``.
+            matrix_CC: W, as for ``mix``. Client i receives a row of j if w_ij is not 0.
+            shared: values for the function.
 
         Returns:
             A value that costs no further bits. Client functions read it with ``Cohort.read_neighbours``.
@@ -681,10 +706,21 @@ class Clients(RoundLedger):
             ConfigError: the rows of all clients take more than 4.3 GB, since each process gets them all.
         """
         mixing = self._build_gossip_mixing("neighbours", matrix_CC)
-        require_rows_fit_memory(self.number, self.worker_group.fetch(name, mixing.ids_C[:1]).shape[1])
-        rows_CP = self.worker_group.fetch(name, mixing.ids_C)
-        self._count_gossip_traffic(mixing, self._length(name, rows_CP.shape[1]))
-        return SentRows(rows_CP, mixing=mixing)
+        if isinstance(name, str):
+            require_rows_fit_memory(self.number, self.worker_group.fetch(name, mixing.ids_C[:1]).shape[1])
+            rows_CP = self.worker_group.fetch(name, mixing.ids_C)
+            self._count_gossip_traffic(mixing, self._length(name, rows_CP.shape[1]))
+            return SentRows(rows_CP, mixing=mixing)
+        rows_CDP = self.exchange(Exchange(name, shared, self.plan, "rows"), sends=False)[0].parts[0]
+        D = 1 + int(mixing.messages().max())
+        if rows_CDP.dim() != 3 or rows_CDP.shape[1] != D:
+            raise ConfigError(
+                f"Clients.neighbours needs a message for each edge and one for the client itself, [C, {D}, width], "
+                f"but its function returns {['C', *rows_CDP.shape[1:]]}."
+            )
+        require_rows_fit_memory(self.number, rows_CDP[0].numel())
+        self._count_gossip_traffic(mixing, np.full(self.number, FLOAT * rows_CDP.shape[2]))
+        return SentRows(rows_CDP[torch.from_numpy(np.argsort(self.ids))], mixing=mixing)
 
     def _build_gossip_mixing(self, how: str, matrix_CC: csr_array) -> Mixing:
         self._check_can_send_client_state(how)
@@ -798,7 +834,7 @@ class Clients(RoundLedger):
             self.ignore_diverged_clients()  # such a transform sends zeros for rows that are not finite
         if self.statistics:
             server = self.statistics.update_server(server)
-        return self.skipped(server)
+        return self.skipped(self._written.apply(server))
 
     def skipped(self, server: Server) -> Server:
         """Return the server with the new state of channel and clock, which alone change if no client is counted."""

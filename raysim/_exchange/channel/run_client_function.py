@@ -162,9 +162,10 @@ def _follow_own_function(cohort: Cohort, exchange: Exchange) -> None:
     ):
         return
     is_merged = getattr(cohort, "merges_trials", False)  # then the server's vectors are rows too
+    shards = worker.examples.shards
     common = () if is_merged else set(map(id, iter_nested_values(exchange.shared)))
     cohort.own = UserFunctionCall(
-        worker.local, worker.examples.shards.sizes_N[cohort.ids_C], cohort.steps_C, common
+        worker.local, shards.sizes_N[cohort.ids_C], cohort.steps_C, common, shards.is_shared
     )
     if is_user_code:
         cohort.running.in_phases = True

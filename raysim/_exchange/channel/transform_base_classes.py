@@ -127,6 +127,10 @@ class Compressor(Transform):
         """The compressor, without memory, that rounds the sum of its messages on a ring; None if the sum is exact."""
         return None
 
+    def bits_if_shared(self, shapes: list[torch.Size]) -> float | None:
+        """Each client's bits if all share factors, so that it compresses only their mean; None if each has its own."""
+        return None
+
     def cautions(self, shapes: list[torch.Size]) -> list[str]:
         """Warnings for the user about this compressor with this model."""
         return []

@@ -11,9 +11,11 @@ import numpy as np
 import torch
 from torch import Tensor
 
+from raysim._clients.client_blocks import Shards
 from raysim._clients.client_kinds import Kinds
+from raysim._clients.datasets.evaluation_sets import VALIDATION
 from raysim._clients.match_client_names import ClientRoster
-from raysim._clients.work_counts import Work
+from raysim._clients.work_counts import Work, count_examples_in_steps
 from raysim._core import streams
 from raysim._core.local_training_settings import Local
 from raysim._core.plugin import ConfigError
@@ -33,6 +35,7 @@ class ClientTimes:
         seed: the experiment's seed.
         sizes_N: examples of each client.
         roster: the clients of the partition; None if all train, and have no names.
+        shards: where their examples are; None if they own them, and hold none out.
     """
 
     def __init__(
@@ -42,7 +45,10 @@ class ClientTimes:
         seed: int,
         sizes_N: np.ndarray,
         roster: ClientRoster | None = None,
+        shards: Shards | None = None,
     ) -> None:
+        self._is_shared = shards is not None and shards.is_shared
+        self._validation = shards and shards.held.get(VALIDATION)
         roster = roster or ClientRoster(np.ones(len(sizes_N), bool))
         devices = roster.replace_names_with_ids(devices)
         self.devices, self.local, self.seed, self.sizes_N = devices, local, seed, sizes_N
@@ -172,10 +178,7 @@ class ClientTimes:
             done_C = np.minimum(number, steps_C)
             if by_steps:
                 return done_C
-            if self.local.shuffles_across_rounds:
-                return done_C * batch_C
-            epochs_C, rest_C = np.divmod(done_C, per_epoch_C)
-            return epochs_C * sizes_C + rest_C * batch_C
+            return count_examples_in_steps(done_C, sizes_C, self.local, self._is_shared)
 
         amount_C = work.rounds * (first(steps_C) if drawn is None else drawn[not by_steps].astype(float))
         for k, gradients in enumerate(work.steps):
@@ -191,6 +194,10 @@ class ClientTimes:
                 amount_C = amount_C + more_C
             else:
                 forward_C = forward_C + more_C
+        if work.validated and self._validation:
+            held_C = self._validation.sizes_N[ids_C]
+            batches_C = -(-held_C // (self.local.examples_per_step or held_C))
+            forward_C = forward_C + work.validated * (batches_C if by_steps else held_C)
         if work.factor_C is not None:
             amount_C = amount_C * work.factor_C
         amount_C = amount_C + forward_C + work.passes * (per_epoch_C if by_steps else sizes_C)

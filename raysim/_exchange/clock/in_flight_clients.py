@@ -11,7 +11,7 @@ import math
 import struct
 from collections import deque
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import cached_property
 
 import numpy as np
@@ -26,8 +26,8 @@ from raysim._exchange.clock.client_times import ClientTimes, duration_too_long_m
 from raysim._exchange.clock.server_link import AsyncServerLinks
 
 CLIENT, VERSION, ROUND, BEGIN, END, STATUS = range(6)  # columns of the tasks, one row per concurrent slot
-# status: begins at BEGIN; will succeed; will fail; no client is available for this slot
-PENDING, WORKING, FAILING, GONE = range(4)
+# status: begins at BEGIN; will succeed; will fail; no client is available for this slot; waits to be given steps
+PENDING, WORKING, FAILING, GONE, WAITING = range(5)
 AGAIN = 40
 """A client uses the random numbers of the round in which it began. If it begins twice in a round, it uses those of
 round ``round + (1 << AGAIN)`` the second time, and so on."""
@@ -49,11 +49,13 @@ class ClientTasks:
         ids_C: the clients.
         version_C: number of server updates before each task began.
         round_C: the round whose random numbers each client uses.
+        steps_C: the local steps of each task; None unless the rule has assigned some.
     """
 
     ids_C: np.ndarray
     version_C: np.ndarray
     round_C: np.ndarray
+    steps_C: np.ndarray | None = field(default=None, kw_only=True)
 
     @cached_property
     def versions(self) -> list[int]:
@@ -62,7 +64,8 @@ class ClientTasks:
 
     def only(self, chosen: np.ndarray) -> ClientTasks:
         """Return the tasks at these positions."""
-        return ClientTasks(self.ids_C[chosen], self.version_C[chosen], self.round_C[chosen])
+        steps_C = None if self.steps_C is None else self.steps_C[chosen]
+        return ClientTasks(self.ids_C[chosen], self.version_C[chosen], self.round_C[chosen], steps_C=steps_C)
 
 
 @dataclass(frozen=True)
@@ -95,7 +98,8 @@ class InFlightQueue:
         times: the timings of all devices.
         working: number of clients that work concurrently.
         took_N: nanoseconds that a task takes each client besides computing, [N] int64.
-        compute_N: computing time without jitter in nanoseconds, [N] int64.
+        steps_N: the local steps of each client's tasks, until the rule assigns others.
+        compute: (ids_C, steps_C) -> computing time without jitter in nanoseconds, [C] int64.
         upload: (client, round, x_P) -> bits that the client sends, if this depends on its training. The round is that
             of its random numbers, x_P the model that it begins from. None if ``took_N`` includes it.
         bits: bits that each client receives, and bits that it sends unless ``upload`` gives them.
@@ -106,12 +110,15 @@ class InFlightQueue:
         times: ClientTimes,
         working: int,
         took_N: np.ndarray,
-        compute_N: np.ndarray,
+        steps_N: np.ndarray,
+        compute: Callable[[np.ndarray, np.ndarray], np.ndarray],
         upload: Callable[[int, int, Tensor], float] | None = None,
         bits: tuple[float, float] = (0, 0),
     ) -> None:
-        self.times, self.working, self.took_N, self.compute_N = times, int(working), took_N, compute_N
-        self._took, self._compute = took_N.data, compute_N.data  # quicker to index than arrays
+        self.times, self.working, self.took_N = times, int(working), took_N
+        self._took = took_N.data  # quicker to index than an array
+        self._usual_steps_N = steps_N
+        self._time_of_steps = compute
         self._moment = times.rounded_time if times.time_tolerance_ns > 1 else int
         self._leave = times.devices.availability is not None
         self._upload, self._bits, self._x_P = upload, bits, torch.empty(0)
@@ -127,6 +134,7 @@ class InFlightQueue:
             self._given = None
             return
         self._given, self.now, self.count = None, at, flight.count if flight else 0
+        self._load_steps(flight and flight.steps)
         # A new one, since it only knows sessions after this time.
         self.draws = TaskRandomNumbers(self.times, len(self.took_N))
         self.busy_N = bytearray(len(self.took_N))
@@ -140,7 +148,9 @@ class InFlightQueue:
             self.tasks = flight.tasks.numpy().copy()
             self._rows = self.tasks.data
             for place, row in enumerate(self.tasks.tolist()):
-                if row[STATUS] != GONE:
+                if row[STATUS] == WAITING:
+                    self.busy_N[row[CLIENT]] = True
+                elif row[STATUS] != GONE:
                     self._enqueue_task(place, tuple(row))
             return
         self.tasks = np.full((self.working, 6), GONE, np.int64)
@@ -150,10 +160,43 @@ class InFlightQueue:
         ):
             self._start_client_task(place, client, begin, 0)
 
+    def _load_steps(self, stored: Tensor | None) -> None:
+        """Take the steps of clients and slots from ``FlightState.steps``."""
+        N = len(self.took_N)
+        self.steps_N, self.steps_K = (None, None) if stored is None else np.split(stored.numpy().copy(), [N])
+        steps_N = self._usual_steps_N if self.steps_N is None else self.steps_N
+        self._compute = self._time_of_steps(np.arange(N), steps_N).data
+
+    @property
+    def stored_steps(self) -> Tensor | None:
+        """See ``FlightState.steps``."""
+        if self.steps_N is None or self.steps_K is None:
+            return None
+        return torch.from_numpy(np.concatenate([self.steps_N, self.steps_K]))
+
+    def assign(self, ids_C: np.ndarray, steps_C: np.ndarray) -> None:
+        """Set the steps of the tasks that these clients begin from now on; with 0 they wait."""
+        if self.steps_N is None:
+            self.steps_N = self._usual_steps_N.astype(np.int64)
+            self.steps_K = self.steps_N[self.tasks[:, CLIENT].clip(max=len(self.steps_N) - 1)]
+        self.steps_N[ids_C] = steps_C
+        np.asarray(self._compute)[ids_C] = self._time_of_steps(ids_C, steps_C)
+
+    def _start_waiting_clients(self, version: int) -> None:
+        """Begin the tasks of clients that have waited, and have steps now."""
+        assert self.steps_N is not None
+        place_K = np.flatnonzero(self.tasks[:, STATUS] == WAITING)
+        place_K = place_K[self.steps_N[self.tasks[place_K, CLIENT]] > 0]
+        ids_K = self.tasks[place_K, CLIENT]
+        for place, client, at in np.stack([place_K, ids_K, self.times.next(ids_K, self.now)], 1).tolist():
+            self._start_client_task(place, client, at, version)
+
     def end(self, version: int, x_P: Tensor) -> Tensor:
         """Let new clients begin from the model after the round, and return all tasks for the server's state."""
         self._x_P = x_P
         self._again.clear()
+        if self.steps_N is not None:
+            self._start_waiting_clients(version)
         self._fill_free_slots(version)
         self._given = torch.from_numpy(self.tasks.copy())
         return self._given
@@ -178,22 +221,25 @@ class InFlightQueue:
 
     # ---- events ----------------------------------------------------------------------------------------------
 
-    def take(self, number: int, version: int, grace: int = 0) -> FinishedTasks:
+    def take(self, number: int, version: int, grace: int = 0, wake: int | None = None) -> FinishedTasks:
         """The next ``number`` tasks that succeed, and those that do within ``grace`` nanoseconds after them.
+
+        Fewer or none are returned if the time ``wake`` comes first.
 
         Raises:
             NoMoreRounds: no client is available any more, or all tasks fail.
         """
         done, last, queue = bytearray(), NEVER, self.queue
         lost, in_a_row, waited, count = 0, 0, [], 0
+        steps: list[int] = []
         while count < number or (grace and self._has_event_by(last)):
             if self.free and last == NEVER and not self._has_event_by(self.now):
                 self._fill_free_slots(version)
+            if wake is not None and not self._has_event_by(wake):
+                last = min(last, wake)
+                break
             if not (self._has_event_by(NEVER) if self.link else queue):
-                raise NoMoreRounds(
-                    f"After {self.now / SECOND:g} s of simulated time no client is working, and none will be "
-                    f"available again: the run ends after round {version}. See Devices.availability."
-                )
+                raise self._no_client_works(version)
             place = heapq.heappop(queue) % self.working
             client, began, round, begin, end, status = _ROW.unpack_from(self._rows, _ROW.size * place)
             self.now = end if end > self.now else self.now
@@ -204,15 +250,11 @@ class InFlightQueue:
             self.free.append(place)
             if status == FAILING:
                 lost, in_a_row = lost + 1, in_a_row + 1
-                if in_a_row == HOPELESS + 20 * self.working:
-                    raise NoMoreRounds(
-                        f"The last {in_a_row:,} client tasks all failed, up to {self.now / SECOND:g} s of simulated "
-                        f"time: the run ends after round {version}. Clients leave before they are done "
-                        "(Devices.availability) or fail (Devices.dropout). Give them less work or longer sessions."
-                    )
+                self._require_hope(in_a_row, version)
                 continue
             in_a_row, count = 0, count + 1
             done += _ROW.pack(client, began, round, place, begin, self.now)
+            steps += () if self.steps_K is None else (self.steps_K.item(place),)
             if self.link:
                 waited.append(self.link.waited_K2[place].tolist())
             if began == version:
@@ -220,8 +262,31 @@ class InFlightQueue:
             if count == number:
                 last = self.now + grace
         self.now = max(self.now, last)
-        columns = np.frombuffer(done, np.int64).reshape(count, -1).T
-        return FinishedTasks(*columns, lost=lost, waited_C2=np.array(waited) if waited else None)
+        columns = np.frombuffer(done, np.int64).reshape(count, 6).T
+        steps_C = np.array(steps) if steps else None
+        return FinishedTasks(
+            *columns, lost=lost, waited_C2=np.array(waited) if waited else None, steps_C=steps_C
+        )
+
+    def _require_hope(self, failures: int, version: int) -> None:
+        """Raise NoMoreRounds if so many tasks in a row have failed that none is likely to succeed."""
+        if failures == HOPELESS + 20 * self.working:
+            raise NoMoreRounds(
+                f"The last {failures:,} client tasks all failed, up to {self.now / SECOND:g} s of simulated time: the "
+                f"run ends after round {version}. Clients leave before they are done (Devices.availability) or fail "
+                "(Devices.dropout). Give them less work or longer sessions."
+            )
+
+    def _no_client_works(self, version: int) -> Exception:
+        if (self.tasks[:, STATUS] == WAITING).all():
+            return ConfigError(
+                f"After round {version} all clients wait, since Arrivals.assign gave them 0 steps. Give some of them "
+                "steps, or call Arrivals.wake_at."
+            )
+        return NoMoreRounds(
+            f"After {self.now / SECOND:g} s of simulated time no client is working, and none will be available "
+            f"again: the run ends after round {version}. See Devices.availability."
+        )
 
     def _has_event_by(self, at: int) -> bool:
         """Return whether a task ends, or a client arrives for one, by this time.
@@ -261,6 +326,12 @@ class InFlightQueue:
         if at != self.now:
             self._enqueue_task(place, (client, version, version, at, at, PENDING))
             return
+        if self.steps_N is not None and self.steps_K is not None:
+            self.steps_K[place] = self.steps_N[client]
+            if not self.steps_N[client]:
+                self.busy_N[client] = True
+                self.tasks[place] = client, version, version, at, at, WAITING
+                return
         jitter, fails = self.draws.of(count)
         computing = self._compute[client] * jitter
         if computing > _LONGEST:

@@ -12,7 +12,7 @@ import torch
 from raysim._clients.client_blocks import Shards
 from raysim._clients.datasets.evaluation_sets import CLIENTS_TEST, UNSEEN, VALIDATION
 from raysim._clients.datasets.file_array import LazyArray
-from raysim._clients.datasets.lazy_permutation import AnyOrder
+from raysim._clients.datasets.lazy_permutation import AnyOrder, has_repeats
 from raysim._core import streams
 from raysim._core.interfaces import Dataset
 from raysim._core.plugin import ConfigError
@@ -47,18 +47,19 @@ def split_held_out_examples(
         return shards, order_n
     order_n = np.asarray(order_n)
     N, client_n = shards.number, np.repeat(np.arange(shards.number), shards.sizes_N)
-    trains_N, draws = training_mask_for_count(evaluation, N, seed), streams.key(seed, "held out")
-    part_n = np.where(trains_N, TRAINS, 1 + PARTS.index(UNSEEN)).astype(np.int8)[client_n]
-    label_n = np.zeros(len(order_n), np.int8) if isinstance(y_n, LazyArray) else y_n[order_n]
-    sorted_n = by_label(client_n, label_n, streams.key(draws, torch.from_numpy(order_n)).numpy())
-    first_N = torch.from_numpy(order_n[shards.start_N[:-1]])
+    trains_N = training_mask_for_count(evaluation, N, seed)
+    if has_repeats(order_n):  # what one client holds out, no other may train on
+        distinct_m, copy_of_n = np.unique(order_n, return_inverse=True)
+        pool = Shards(np.array([0, len(distinct_m)]))
+        part_n = _choose_parts(evaluation, pool, np.ones(1, bool), distinct_m, y_n, seed)[copy_of_n]
+        if not np.bincount(client_n[part_n == TRAINS], minlength=N).all():
+            raise ConfigError("Evaluation would hold out all examples of a client. Use larger clients.")
+    else:
+        part_n = _choose_parts(evaluation, shards, trains_N, order_n, y_n, seed)
     for part, share in ((CLIENTS_TEST, evaluation.test), (VALIDATION, evaluation.validation)):
         if share:
-            number = 1 + PARTS.index(part)
-            offset_N = streams.uniform(streams.key(draws, part, first_N)).numpy()
-            free_n = sorted_n[part_n[sorted_n] == TRAINS]
-            part_n[stratified_holdout_positions(free_n, client_n, shards.sizes_N, offset_N, share)] = number
-            _check_enough_to_hold_out(part, np.bincount(client_n[part_n == number], minlength=N)[trains_N])
+            held_N = np.bincount(client_n[part_n == 1 + PARTS.index(part)], minlength=N)
+            _check_enough_to_hold_out(part, held_N[trains_N])
     start, held = int((part_n == TRAINS).sum()), {}
     for number, part in enumerate(PARTS, 1):
         of_N = ~trains_N if part == UNSEEN else trains_N
@@ -67,6 +68,30 @@ def split_held_out_examples(
             start = int(held[part].start_N[-1])
     order = np.concatenate([order_n[part_n == number] for number in range(1 + len(PARTS))])
     return replace(_build_shards(client_n[part_n == TRAINS], trains_N, 0), held=held), order
+
+
+def _choose_parts(
+    evaluation: Evaluation,
+    shards: Shards,
+    trains_N: np.ndarray,
+    order_n: np.ndarray,
+    y_n: np.ndarray,
+    seed: int,
+) -> np.ndarray:
+    """Return ``TRAINS`` or the number of a held-out part for each of the clients' examples, [n]."""
+    client_n = np.repeat(np.arange(shards.number), shards.sizes_N)
+    draws = streams.key(seed, "held out")
+    part_n = np.where(trains_N, TRAINS, 1 + PARTS.index(UNSEEN)).astype(np.int8)[client_n]
+    label_n = np.zeros(len(order_n), np.int8) if isinstance(y_n, LazyArray) else y_n[order_n]
+    sorted_n = by_label(client_n, label_n, streams.key(draws, torch.from_numpy(order_n)).numpy())
+    first_N = torch.from_numpy(order_n[shards.start_N[:-1]])
+    for part, share in ((CLIENTS_TEST, evaluation.test), (VALIDATION, evaluation.validation)):
+        if share:
+            offset_N = streams.uniform(streams.key(draws, part, first_N)).numpy()
+            free_n = sorted_n[part_n[sorted_n] == TRAINS]
+            chosen_k = stratified_holdout_positions(free_n, client_n, shards.sizes_N, offset_N, share)
+            part_n[chosen_k] = 1 + PARTS.index(part)
+    return part_n
 
 
 def fit_loss_to_training_split(dataset: Dataset, shards: Shards) -> Dataset:

@@ -140,7 +140,7 @@ class Evaluation(Plugin):
             first = next(name for name, value in requested.items() if value)
             raise ConfigError(
                 f"Evaluation.{first} needs held-out examples of each client, and there are none. Add test=0.2, or "
-                f"remove {first}."
+                f"remove {first}. Under the partition Shared no client has examples of its own, so use IID."
             )
         if not self.models and tested:
             raise ConfigError(

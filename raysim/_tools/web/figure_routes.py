@@ -83,7 +83,7 @@ def figure_types(scan: FolderScanner, path: str, files: Stamps) -> dict[str, Sta
     if EXPERIMENT in files:
         tree = _parse_yaml_mapping(scan.read(path, EXPERIMENT))
         rule, timed = tree.get("rule"), tree.get("devices") is not None
-        graph = isinstance(rule, dict) and "topology" in rule
+        graph = isinstance(rule, dict) and bool(rule.get("topology"))
         present = {"partition": "partition" in tree, "topology": graph, "devices": timed, "clock": timed}
         available = {kind: part(EXPERIMENT) for kind, has in present.items() if has}
     if CLIENTS in files:

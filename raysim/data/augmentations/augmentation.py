@@ -11,6 +11,7 @@ import numpy as np
 import torch
 from torch import Tensor
 
+from raysim._clients.datasets.file_array import AnyArray, compute_on_full_array, in_pieces
 from raysim._clients.hardware import global_random_generators
 from raysim._clients.neural_network.dropout_keys import derive_key
 from raysim._core import streams
@@ -61,7 +62,7 @@ class Augmentation(Plugin):
         """Warn, or raise ConfigError, if it does not suit images with this normalisation."""
 
     def changed(self, x: Tensor, key_C: Tensor, levels: Levels) -> Tensor:
-        """Return images of the same shape.
+        """Return images of the same shape, or of another height and width if the network takes these too.
 
         Args:
             x: normalised images, [C, B, channels, height, width].
@@ -122,9 +123,15 @@ def with_augmentation(dataset: Dataset, parts: Sequence[Augmentation]) -> Datase
     return dataclasses.replace(dataset, augment=change)
 
 
-def _infer_normalisation(x: np.ndarray) -> Levels | None:
+def _channel_ranges(x: AnyArray) -> tuple[np.ndarray, np.ndarray]:
+    """Return the lowest and the highest value of each channel."""
+    ranges = np.array([(piece.min((0, 2, 3)), piece.max((0, 2, 3))) for piece in in_pieces(x)])
+    return ranges[:, 0].min(0), ranges[:, 1].max(0)
+
+
+def _infer_normalisation(x: AnyArray) -> Levels | None:
     """Return the normalisation under which each channel spans 0 to 1; None if the images hardly leave that range."""
-    low, high = x.min((0, 2, 3)), x.max((0, 2, 3))
+    low, high = compute_on_full_array(x, "ranges of channels", _channel_ranges)
     if low.min() >= -OVERSHOOT and high.max() <= 1 + OVERSHOOT:
         return None
     span = np.where(high > low, high - low, 1.0)

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import functools
 from dataclasses import dataclass
-from typing import Annotated
+from typing import Annotated, Literal
 
+import torch
 from pydantic import Field
 from torch import Tensor
 
@@ -19,20 +21,28 @@ from raysim.data.augmentations.augmentation import Augmentation, Levels
 class RandomCrop(Augmentation):
     """Pad images on all sides and crop them at a random position: a shift by up to ``padding`` pixels.
 
-    The padding is the mean colour of the training set.
-
     Paper: He, Zhang, Ren, Sun, Deep Residual Learning for Image Recognition, 2016, section 4.2,
     https://arxiv.org/abs/1512.03385
 
     Args:
         padding: pixels on each side.
+        fill: the padding's colour: the "mean" of the training set, or "black" as with torchvision's ``RandomCrop``
+            before ``Normalize``. For images that came normalised, black is each channel's lowest value.
     """
 
     padding: Count = 4
+    fill: Literal["mean", "black"] = "mean"
 
     def changed(self, x: Tensor, key_C: Tensor, levels: Levels) -> Tensor:
         """Return shifted images."""
-        return crop_at_random(x, key_C, self.padding)
+        black = _black(levels.spanning or levels, x.device, x.dtype) if self.fill == "black" else None
+        return crop_at_random(x, key_C, self.padding, black)
+
+
+@functools.lru_cache(maxsize=8)
+def _black(levels: Levels, device: torch.device, dtype: torch.dtype) -> Tensor:
+    """Return the normalised level 0, [channels or 1, 1, 1]. It is cached, since a copy to a GPU waits for it."""
+    return levels.done(torch.zeros(1, 1, 1, dtype=torch.float64)).to(device, dtype)
 
 
 @dataclass(frozen=True)

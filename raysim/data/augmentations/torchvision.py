@@ -119,7 +119,7 @@ class Torchvision(Augmentation):
             got = list(image.shape) if isinstance(image, Tensor) else type(image).__name__
             raise ConfigError(
                 f"Torchvision.transform {self.transform} turns images of shape {list(before.shape)} into {got}. Choose "
-                "options that keep the size."
+                "options that keep the size, or raysim's own RandomResizedCrop."
             )
         return image
 

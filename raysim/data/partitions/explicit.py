@@ -16,17 +16,19 @@ from raysim._core.values_by_client_name import NamedEntries, client_names_of, se
 
 @dataclass(frozen=True, eq=False)
 class Explicit(Partition):
-    """Your own index vectors, one per client. Examples may be left out but not repeated; no client may be empty.
+    """Your own index vectors, one per client. Examples may be left out; no client may be empty.
 
     Args:
         indices: positions in the training set, a list of integer arrays (numpy, torch, lists or sets), or a mapping
             from clients to these. Clients 0, 1, ... are sorted. Other keys keep the mapping's order, and are the
             clients' names.
+        overlap: allow an example to occur more than once. Otherwise that is taken for a mistake.
 
     Paper: none. Your own partition.
     """
 
     indices: Annotated[Any, Opaque]
+    overlap: bool = False
 
     def check(self) -> None:
         """Convert and check the index vectors."""
@@ -42,11 +44,11 @@ class Explicit(Partition):
         seen, count = np.unique(everything, return_counts=True)
         if seen[0] < 0:
             raise ConfigError(f"Explicit.indices must not be negative, got {seen[0]}.")
-        if count.max() > 1:
+        if count.max() > 1 and not self.overlap:
             twice = seen[count > 1]
             raise ConfigError(
                 f"Explicit.indices must not repeat examples, but {len(twice)} occur more than once, the first is "
-                f"{twice[0]}."
+                f"{twice[0]}. If clients should overlap, set overlap=True."
             )
 
     def conflicts_in(self, experiment: Any) -> Iterator[str]:

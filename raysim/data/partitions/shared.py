@@ -9,7 +9,7 @@ from typing import Any
 import numpy as np
 
 from raysim._clients.client_blocks import Shards
-from raysim._clients.datasets.lazy_permutation import AnyOrder, LazyPermutation
+from raysim._clients.datasets.lazy_permutation import AnyOrder, LazyPermutation, has_repeats
 from raysim._clients.datasets.shared_partition_sampler import TrainingSetSharing
 from raysim._core.interfaces import Dataset, Partition
 from raysim._core.plugin import ConfigError, Count
@@ -25,15 +25,18 @@ class Shared(Partition):
     Each epoch is shuffled and dealt to the clients in turn, as by torch's ``DistributedSampler``. With n examples and
     N clients, an *epoch* gives each client ⌈n / N⌉ of them, its *share*. The data are stored once.
 
-    - ``Local.steps`` go on where the last round stopped. One step of all clients together is then one step of a single
-      client with N times the batch. A client that is not in a round's cohort skips its batches.
+    - ``Local.steps`` go on where the last round stopped, and every batch is full. One step of all clients together is
+      then one step of a single client with N times the batch. As with ``DistributedDataParallel``, that fails for batch
+      normalisation, which sees each client's batch alone, and for a loss that ignores some targets, such as labels of
+      -100. A client that is not in a round's cohort, or that fails, skips its batches.
     - ``Local.epochs`` are passes over a new share each. Up to N - 1 examples are repeated to make the shares equal.
     - Without ``Local.batch_size``, all steps of a round use one share. A batch is never larger than a share.
-    - A client's *full gradient* and loss are those on its share of the current epoch, so their mean over the clients
-      is that on all examples. A training function's loader holds a share, and a new one in each pass.
+    - A client's *full gradient* and loss are those on its share of the current epoch. Their mean over the clients is
+      that on all examples only if N divides n, and not with ``independent``.
+    - A training function's loader holds a share, and a new one in each pass.
 
-    ``Evaluation.validation`` holds its examples out from all clients. Privacy, attacks on data and tests of single
-    clients need examples that belong to one client, and are refused.
+    ``Evaluation.validation`` holds one set out from all clients, and your functions get all of it. Privacy, attacks on
+    data and tests of single clients need examples that belong to one client, and are refused.
 
     Args:
         clients: number of clients.
@@ -67,18 +70,35 @@ def _settings_needing_ownership(experiment: Any) -> Iterator[str]:
         yield "Evaluation.test measures each client on examples like its own"
     if experiment.evaluation.unseen:
         yield "Evaluation.unseen measures clients whose examples were never trained on"
-    if experiment.local.privacy is not None:
-        yield "Local.privacy accounts for each example at the one client that has it"
+    yield from _guarantees_needing_ownership(experiment)
     if not experiment.local.shuffle:
         yield "Local.shuffle=False gives a client the same examples in every epoch"
     for transform in experiment.uplink:
-        name = type(getattr(transform, "attack", transform)).__name__
-        if getattr(transform, "delta", None):  # of an (ε, δ) guarantee; clipping alone claims none
-            yield f"{name} protects the data of one client"
         if transform.on_data:
-            yield f"{name} changes the examples of some clients"
+            yield f"{type(getattr(transform, 'attack', transform)).__name__} changes the examples of some clients"
     for shift in nested_shift_partitions(experiment.partition):
         yield f"{type(shift).__name__} changes the examples of each group of clients"
+
+
+def _guarantees_needing_ownership(experiment: Any) -> Iterator[str]:
+    """Yield each guarantee of privacy, which fails for an example that occurs several times."""
+    if experiment.local.privacy is not None:
+        yield "Local.privacy accounts for each example at the one client that has it"
+    for transform in experiment.uplink:
+        if getattr(transform, "delta", None):  # of an (ε, δ) guarantee; clipping alone claims none
+            yield f"{type(transform).__name__} protects the data of one client"
+
+
+def require_single_owners(experiment: Any, order_n: AnyOrder) -> None:
+    """Raise ConfigError if a partition repeats examples, and a setting would give a false result with them."""
+    needs = list(_guarantees_needing_ownership(experiment))
+    if experiment.evaluation.unseen:
+        needs.append("Evaluation.unseen measures clients whose examples were never trained on")
+    if needs and has_repeats(order_n):
+        raise ConfigError(
+            f"{needs[0]}, but the partition {type(experiment.partition).__name__} gives out some examples more than "
+            "once. Leave it out, or use clients that do not overlap."
+        )
 
 
 def find_shared_partition(partition: object) -> Shared | None:

@@ -136,6 +136,7 @@ def test_a_share_of_a_list_of_batches_is_held_out():
 
 def test_a_run_with_the_earlier_weights_resumes_with_a_warning(tmp_path, monkeypatch):
     monkeypatch.setattr(rs.Result, "save_figures", lambda _: [])
+    monkeypatch.setenv("RAYSIM_REPLAY", "0")  # the run has today's digests, unlike one of that release
     sim = experiment(Loaders(CERTAIN["list of batches of indices"], clients=3))
     with monkeypatch.context() as earlier:
         earlier.setattr(manifest, "FORMAT", 5)

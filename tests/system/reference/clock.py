@@ -129,7 +129,9 @@ class Clock:
         ring, overlap = sorted(work, key=lambda c: c.number), exact(self.devices.overlap)
         piece = Fraction(max(sent.values())) / (1 if gathers else len(ring))
         at = max(self.ready[c] - overlap * min(work[c], self.step(c)) for c in ring)
-        for _ in range((len(ring) - 1) * (1 if gathers else 2)):
+        sums = 2 if self.shares_factors and not gathers else 1  # one for each factor
+        piece /= sums
+        for _ in range(sums * (len(ring) - 1) * (1 if gathers else 2)):
             links = zip(ring, ring[1:] + ring[:1], strict=True)
             at += max(
                 self.of("latency", a) + piece / min(self.of("up", a), self.of("down", b)) for a, b in links

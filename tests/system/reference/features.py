@@ -71,6 +71,7 @@ FEATURES = {
         "averaging, Adam": lambda w: R.Averaging(
             O.Adam(lr=0.1, beta2=0.99, eps=1e-3, initial=1e-6, bias_correction=False), w
         ),
+        "averaging, clipped": lambda w: R.Averaging(O.SGD(lr=0.7, momentum=0.5), w, clip_norm=0.1),
         "FedProx": lambda w: R.FedProx(mu=0.5, weighting=w),
         "MOON": lambda w: R.MOON(mu=2.0, weighting=w),
         # With a wider margin, the change for a missing class rounds to zero and loses its sign.
@@ -124,6 +125,7 @@ FEATURES = {
         "EASGD": lambda w: R.EASGD(),
         "gossip": lambda w: R.Gossip(T.Ring(), period=2),
         "gossip, mixing first": lambda w: R.Gossip(T.Ring(), "combine-then-adapt"),
+        "post-local SGD": lambda w: R.Gossip(None, period=2, warmup=1),
         "leader": lambda w: R.Leader(global_link=700.0 if w == "uniform" else None),
         "gradient tracking": lambda w: R.GradientTracking(T.Ring()),
         "exact diffusion": lambda w: R.ExactDiffusion(T.Ring()),
@@ -174,6 +176,7 @@ FEATURES = {
         "private": {"privacy": P.DPSGD(clip=0.8, noise_multiplier=0.7)},
     },
     "batches": {"one batch": 1, "two batches": 2},
+    "short batches": {"kept": False, "dropped": True},
     "schedule": {
         "constant": lambda lr: lr,
         "cosine": lambda lr: S.Cosine(lr, steps=12, final=lr / 10),
@@ -203,6 +206,7 @@ FEATURES = {
         "bins, fading feedback": (C.Feedback(C.Bins(), decay=0.8),),
         "four bits by layer": (C.ByLayer("0.*", C.BlockFloat("e2m1", 4)),),
         "cosines in tiles": (C.DCT(C.TileTopK(k=2, tile=5), tile=5),),
+        "shared factors": (C.Feedback(C.PowerSGD(1, 1.0, shared=True)),),
         "signs": (C.Sign(),),
         "signs, feedback": (C.Feedback(C.Sign()),),
         "flipped": (A.SignFlip(HOSTILE, 2.0), P.Clip(1.0)),
@@ -273,6 +277,7 @@ FEATURES = {
     "record": {"unrecorded": None, "recorded": "clients"},
     "examples": {  # eight clients, for the reason of SIZES
         "their own": None,
+        "overlapping": rs.partitions.Explicit([range(10 * i, 10 * i + 24) for i in range(9)], overlap=True),
         "dealt anew": rs.partitions.Shared(8),
         "drawn from all": rs.partitions.Shared(8, independent=True),
     },
@@ -285,7 +290,7 @@ ELSEWHERE = ("SAM", "schedule-free")
 OWN_STEPS = ("SCAFFOLD", "Scaffnew", "MIME", "GradAlign")
 TRACKING = ("gradient tracking", "exact diffusion")
 STREAMING = ("streaming", "streaming, delayed")
-GOSSIP = ("gossip", "gossip, mixing first", "CHOCO-SGD", "NoLoCo", *TRACKING)
+GOSSIP = ("gossip", "post-local SGD", "gossip, mixing first", "CHOCO-SGD", "NoLoCo", *TRACKING)
 EVERYONE = ("leader", "asynchronous EASGD", "DES-LOC", *GOSSIP, *STREAMING)
 OWN_MODELS = ("FedMD", "alone", "EASGD", *EVERYONE)
 PERSONAL = ("Ditto", "APFL", "pFedMe")
@@ -326,7 +331,19 @@ LET_JOIN = ("averaging", "DiLoCo", "streaming", "NoLoCo", "DES-LOC", "SparseLoCo
 FIXED_RING = tuple(name for name in FEATURES["rule"] if not name.startswith((*LET_JOIN, "FedRep")))
 SHARED = ("dealt anew", "drawn from all")
 
+SUMMED = (
+    *(name for name in FEATURES["rule"] if name.startswith(("averaging", "SCAFFOLD"))),
+    "FedProx",
+    "DiLoCo",
+    "FedGA",
+)
+NOT_SUMMED = ("median", "Bulyan", "two levels", *DO_NOT_WAIT)
 REFUSED = (
+    ("no batch is the last of an epoch", "short batches", ("dropped",), "work", ("whole data",)),
+    ("no batch is the last of an epoch", "short batches", ("dropped",), "clipping", ("private",)),
+    ("others have trained on their examples", "examples", ("overlapping",), "held out", ("unseen",)),
+    ("an example is spent at several clients", "examples", ("overlapping",), "clipping", ("private",)),
+    ("there is only the mean of all", "uplink", ("shared factors",), "rule", NOT_SUMMED),
     ("clients own no examples", "examples", SHARED, "held out", ("test", "test, validation", "unseen")),
     ("clients own no examples", "examples", SHARED, "clipping", ("private",)),
     ("clients own no examples", "examples", SHARED, "uplink", ("wrong labels", "a backdoor", "for a while")),
@@ -502,6 +519,24 @@ LEFT_OUT = (
         ("nothing",),
     ),
     ("test_phases.py freezes its layers", "rule", ("FedRep",), "optimizer", ("schedule-free",)),
+    (
+        "the reference compresses only plain means",
+        "uplink",
+        ("shared factors",),
+        "rule",
+        tuple(
+            name
+            for name in FEATURES["rule"]
+            if name not in (*SUMMED, *NOT_SUMMED, *OWN_MODELS, "FedAMP", "FedProto")
+        ),
+    ),
+    (
+        "torch refuses a batch of one, which SIZES avoid",
+        "examples",
+        ("overlapping",),
+        "model",
+        ("normalised",),
+    ),
     ("torch's Muon takes matrices alone", "form", OWN_CODE, "optimizer", ("Muon, kept",)),
     ("torch has neither", "form", OWN_CODE, "optimizer", ELSEWHERE),
     ("a function has its own schedule", "form", ("function",), "schedule", ("cosine", "warm, stable, decay")),
@@ -554,6 +589,7 @@ def experiment(choice):
         "optimizer": replace(optimizer, lr=at["schedule"](optimizer.lr)),
         **at["clipping"],
         "accumulate": at["batches"],
+        "drop_last": at["short batches"],
         "layers": at["layers"](head),
     }
     if choice["rule"] in STREAMING:

@@ -41,11 +41,15 @@ def FedRep(w, rule):
         size = (local.batch_size or c.size) * local.accumulate
         phase = f"batches in phase 0 of exchange {w.private.exchange}"
         orders = [w.draws.order(w.round, c.number, epoch, phase) for epoch in range(rule.head_epochs)]
-        first = [(c.share.x[some], c.share.y[some]) for order in orders for some in order.split(size)]
+        first = [
+            (c.share.x[some], c.share.y[some])
+            for order in orders
+            for some in order[: w.in_epoch(c.size)].split(size)
+        ]
         if w.reader:
             of_head = replace(local, steps=None, epochs=rule.head_epochs, shuffle=True)
             first = w.reader.batches(
-                c, of_head, rule.head_epochs * w.passes(c), phase.removeprefix("batches")
+                c, of_head, rule.head_epochs * w.epoch_steps(c), phase.removeprefix("batches")
             )
         y = _phase(w, c, x, w.own, first, "of head")
         second = [w.batch(c, k) for k in range(w.steps(c))]

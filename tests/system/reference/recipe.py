@@ -37,7 +37,9 @@ def step_size(w, lr, k=0, steps=1):
     if not getattr(lr, "steps", None):
         return value(lr, w.round)
     local = w.sim.local
-    K = Fraction(local.steps or Fraction(sum(local.epochs * w.passes(c) for c in w.clients), len(w.clients)))
+    K = Fraction(
+        local.steps or Fraction(sum(local.epochs * w.epoch_steps(c) for c in w.clients), len(w.clients))
+    )
     buffers = isinstance(w.rule, rs.rules.FedBuff) or getattr(w.rule, "round_is", None) == "buffer"
     finish = 1 if w.rule.waits else Fraction(w.rule.buffer if buffers else 1, w.size)
     begin, end = (w.round * K * finish + K * j / steps for j in (k, k + 1))

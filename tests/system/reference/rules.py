@@ -47,7 +47,10 @@ def _near(strength, centre):
 
 
 def Averaging(w, rule):
-    w.server_step(rule.server, w.mean(w.exchange(_update(w, w.down(w.x))), rule.weighting))
+    change = w.mean(w.exchange(_update(w, w.down(w.x))), rule.weighting)
+    if limit := getattr(rule, "clip_norm", None):
+        change = torch.where(w.moved, change * min(1, limit / (change[w.moved].norm() + 1e-6)), change)
+    w.server_step(rule.server, change)
 
 
 def FedProx(w, rule):
@@ -450,9 +453,11 @@ def _mixed(w, *names, bits=None, share=1):
 def Gossip(w, rule):
     _begin(w)
     changes = w.alone(lambda c: _train_own(c, w))
-    if rule.period and (w.round + 1) % rule.period == 0:
+    if rule.period and (w.round < rule.warmup or (w.round + 1 - rule.warmup) % rule.period == 0):
         mean = w.down(w.mean(w.exchange(lambda c: [c.kept["model"]]), "uniform"))
         w.alone(lambda c: c.kept.update(model=mean))
+    elif rule.topology is None:
+        pass
     elif rule.order == "adapt-then-combine":
         _mixed(w)
     else:

@@ -32,8 +32,8 @@ class SharedReader:
         if local.batch_size is None:
             return [self.size]
         size = min(self.size, local.batch_size * local.accumulate)
-        epoch = [len(batch) for batch in torch.arange(self.size).split(size)]
-        sizes = [size] if local.shuffle == "across rounds" else epoch
+        epoch = [len(batch) for batch in torch.arange(self.w.in_epoch(self.size)).split(size)]
+        sizes = [size] if local.steps else epoch
         return list(itertools.islice(itertools.cycle(sizes), steps))
 
     def _read_before(self, client, sizes, purpose):
@@ -49,15 +49,33 @@ class SharedReader:
     def batches(self, client, local, steps, purpose=""):
         """The inputs and targets of each of a client's steps in this round."""
         sizes = self._batch_sizes(local, steps)
+        if local.epochs and local.batch_size:
+            return self._in_epochs(client, local, sizes, purpose)
         sequence = self._sequence(client, purpose, padded=not (local.steps and local.batch_size))
         ahead = itertools.islice(sequence, self._read_before(client, sizes, purpose), None)
         chosen = [list(itertools.islice(ahead, size)) for size in sizes]
         return [(self.x[some], self.y[some]) for some in (chosen if local.batch_size else chosen * steps)]
 
+    def _in_epochs(self, client, local, sizes, purpose):
+        """Each epoch has a new share, of which the last examples may be dropped."""
+        used = self.w.in_epoch(self.size)
+        first = self._read_before(client, sizes, purpose) // used
+        shares = (
+            self._epoch(first + e, purpose, padded=True)[client.number :: self.clients]
+            for e in itertools.count()
+        )
+        ahead = itertools.chain.from_iterable(share[:used] for share in shares)
+        chosen = [list(itertools.islice(ahead, size)) for size in sizes]
+        return [(self.x[some], self.y[some]) for some in chosen]
+
     def share(self, client):
         """A client's share of the epoch in which it begins this round."""
         local = self.w.sim.local
         read = self._read_before(client, self._batch_sizes(local, self.w.steps(client)), "")
-        epoch = read * self.clients // len(self.y) if local.steps and local.batch_size else read // self.size
+        epoch = (
+            read * self.clients // len(self.y)
+            if local.steps and local.batch_size
+            else read // self.w.in_epoch(self.size)
+        )
         chosen = self._epoch(epoch, "", padded=True)[client.number :: self.clients]
         return Share(self.x[chosen], self.y[chosen], self.w.draws.clients[client.number].held)

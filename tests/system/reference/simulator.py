@@ -26,7 +26,14 @@ from tests.system.reference.private import Private
 from tests.system.reference.recipe import LayerSteps, clipped, step_size, value
 from tests.system.reference.shared import SharedReader
 from tests.system.reference.steps import ScheduleFree, Steps
-from tests.system.reference.transforms import Shapes, compressed, quantises, sent as transformed
+from tests.system.reference.transforms import (
+    Shapes,
+    compressed,
+    of_rank_one,
+    quantises,
+    sent as transformed,
+    shares_factors,
+)
 
 
 class Skipped(Exception):
@@ -94,6 +101,9 @@ class Simulator:
         self.dealt, self.again, self.cohort_received = {}, 0, 0
         kind = hierarchy.GroupClock if isinstance(sim.rule, rs.rules.Hierarchical) else Clock
         self.clock = kind(sim, self.draws) if sim.devices else None
+        self.shares_factors = any(map(shares_factors, sim.uplink))
+        if self.clock:
+            self.clock.shares_factors = self.shares_factors
         self.measuring = False
         self.private = Private(self)
         self.on_ring = bool(sim.devices and sim.devices.collectives)
@@ -116,7 +126,20 @@ class Simulator:
             return self.dealt[client]
         if local.steps is not None:
             return local.steps
-        return local.epochs * self.passes(client)
+        return local.epochs * self.epoch_steps(client)
+
+    def in_epoch(self, examples):
+        """How many of a client's examples an epoch uses."""
+        local = self.sim.local
+        drops = local.drop_last and examples >= local.batch_size
+        return examples // local.batch_size * local.batch_size if drops else examples
+
+    def epoch_steps(self, client):
+        """Steps in an epoch."""
+        size = self.sim.local.batch_size
+        return (
+            1 if size is None else math.ceil(self.in_epoch(client.size) / (size * self.sim.local.accumulate))
+        )
 
     def passes(self, client):
         """Steps that are as much work as all of a client's data."""
@@ -138,10 +161,9 @@ class Simulator:
         size *= self.sim.local.accumulate
         if self.sim.local.shuffle == "across rounds":
             return self._next_in_line(client, step, min(size, client.size))
-        epoch, number = divmod(step, self.passes(client))
-        chosen = self.draws.order(self.round + (self.again << 40), client.number, epoch)[
-            number * size : (number + 1) * size
-        ]
+        epoch, number = divmod(step, self.epoch_steps(client))
+        order = self.draws.order(self.round + (self.again << 40), client.number, epoch)
+        chosen = order[: self.in_epoch(client.size)][number * size : (number + 1) * size]
         return client.share.x[chosen], client.share.y[chosen]
 
     def _next_in_line(self, client, step, size):
@@ -328,7 +350,7 @@ class Simulator:
         self.exchanges += 1
         self.private.exchange += 1
         plain = all(bits[c] == 32 * sum(map(len, sent)) for c, sent in answers.items())
-        gathers = rows or not (plain or any(map(quantises, transforms[-1:])))
+        gathers = rows or not (plain or self.shares_factors or any(map(quantises, transforms[-1:])))
         rounds = (
             self.on_ring and not gathers and transforms and isinstance(transforms[-1], rs.compressors.ByLayer)
         )
@@ -407,7 +429,12 @@ class Simulator:
     def mean(self, answers, weighting="examples", part=0):
         """The weighted mean of one of the vectors that clients sent."""
         weights = self.weights(answers, weighting)
-        return self.returned(sum(weights[c] * sent[part] for c, sent in answers.items()))
+        mean = sum(weights[c] * sent[part] for c, sent in answers.items())
+        if self.shares_factors and len(mean) == len(self.x):
+            memory = self.state.setdefault(f"factors {self.exchanges}.{part}", {})
+            sent = of_rank_one(mean[self.moved], self.trained_shapes, memory, self.sim.seed)
+            return torch.cat([sent, mean[~self.moved]])
+        return self.returned(mean)
 
     def returned(self, total):
         """A sum of the last exchange as clients get it."""

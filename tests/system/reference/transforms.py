@@ -6,6 +6,7 @@ from fnmatch import fnmatchcase
 import torch
 
 import raysim as rs
+from raysim._core import streams
 from tests.system.reference.floats import in_blocks
 from tests.system.reference.tiles import binned, cosines, largest_in_tiles
 
@@ -60,6 +61,31 @@ def compressed(of, vector, shapes, memory):
     if isinstance(of, C.Sign):
         return _signs(of, vector, shapes)
     raise NotImplementedError(of)
+
+
+def shares_factors(of):
+    """Whether a transform is the published PowerSGD, with error feedback."""
+    return isinstance(of, C.Feedback) and isinstance(of.compressor, C.PowerSGD) and of.compressor.shared
+
+
+def _is_factored(shape):
+    return len(shape) == 2 and shape.numel() > sum(shape)
+
+
+def of_rank_one(mean, shapes, memory, seed):
+    """PowerSGD's result for the clients' mean. test_published_forms.py has the loop over single workers."""
+    whole, sent = mean + memory.get("left", 0), []
+    widths = [shape[1] for shape in shapes if _is_factored(shape)]
+    first = iter(streams.normal(streams.key(seed, "powersgd"), sum(widths)).double().split(widths))
+    for i, (layer, shape) in enumerate(zip(_layers(whole, shapes), shapes, strict=True)):
+        if _is_factored(shape):
+            p = torch.nn.functional.normalize(
+                layer.view(shape) @ memory.get(i, next(first)), dim=0, eps=1e-300
+            )
+            memory[i] = layer.view(shape).T @ p
+        sent.append(torch.outer(p, memory[i]).flatten() if _is_factored(shape) else layer)
+    memory["left"] = whole - torch.cat(sent)
+    return torch.cat(sent)
 
 
 def _signs(of, vector, shapes):
@@ -119,6 +145,8 @@ def sent(transform, rows, shapes, memories):
     if isinstance(transform, rs.parts.Attack):
         honest = {c: row for c, row in rows.items() if c.number not in transform.hostile}
         return {c: row if c in honest else _lie(transform, row, honest) for c, row in rows.items()}, None
+    if shares_factors(transform):  # see ``of_rank_one``
+        return rows, dict.fromkeys(rows, 32 * sum(sum(s) if _is_factored(s) else s.numel() for s in shapes))
     send = (
         transform if callable(transform) else lambda row, memory: compressed(transform, row, shapes, memory)
     )

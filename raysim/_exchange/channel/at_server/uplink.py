@@ -20,8 +20,10 @@ from raysim._core.plugin import ConfigError
 from raysim._core.server_state import ServerState
 from raysim._core.traits import get_component_trait
 from raysim._exchange.channel.at_server.downlink import Downlink
+from raysim._exchange.channel.at_server.shared_factors import PriceOfFactors, compress_sum, has_shared_factors
 from raysim._exchange.channel.client_uplink import warn_transforms_skipped
 from raysim._exchange.channel.message_bit_packing import FLOAT
+from raysim._exchange.channel.parameter_shapes import NamedShapes
 from raysim._exchange.channel.privacy_read_tracking import EPSILON, WatchedReports, epsilons_voided_by_report
 from raysim._exchange.channel.requests_and_replies import Partial, UplinkStage
 from raysim._exchange.channel.round_ledger import RoundLedger
@@ -63,6 +65,7 @@ class Uplink:
         """True once clients have been asked to send something."""
         self._rows, self._numbers, self._equal, self._keeps = 0, 0, True, False
         self._over_senders: OverSenders | None = None  # of the exchange that was announced last
+        self._summed: str | None = None  # likewise
         self._contexts = [
             ServerContext(
                 round=plan.round,
@@ -86,8 +89,19 @@ class Uplink:
         """What the transforms keep at the server, by their position."""
         return {i: context.state for i, context in enumerate(self._contexts) if context.state}
 
+    @property
+    def shares_factors(self) -> bool:
+        """True if clients compress their rows together; see ``shared_factors.py``."""
+        return any(map(has_shared_factors, self.channel.uplink))
+
+    @property
+    def _shapes(self) -> NamedShapes:
+        """The shapes of the parameters that transforms change."""
+        channel = self.channel
+        return NamedShapes(channel.shapes if channel.protects else channel.trained_shapes, channel.names)
+
     def announce(
-        self, last: Compressor | None, downlink: Downlink, watched: Watch
+        self, last: Compressor | None, downlink: Downlink, watched: Watch, summed: str | None = None
     ) -> tuple[UplinkStage, ...]:
         """Return the transforms of an exchange's rows, with the values that clients need for them.
 
@@ -95,14 +109,22 @@ class Uplink:
             last: the rule's own compressor, after the experiment's transforms.
             downlink: counts the values.
             watched: for attacks that observe the honest clients, which costs no bits.
+            summed: the message's name, if the server adds the rows of the whole cohort.
         """
         stages, self.used = [], True
+        self._summed = summed
         self._over_senders = last if isinstance(last, OverSenders) else None
         if last is not None:
             check_order((*self.channel.uplink, last))
         for transform, context in zip(self.channel.uplink, self._contexts, strict=True):
             if self._is_inactive_attack(transform):
                 stages.append(UplinkStage(transform, {}))
+                continue
+            if isinstance(transform, Compressor) and has_shared_factors(transform):
+                bits = transform.bits_if_shared(self._shapes) or 0.0
+                stages.append(
+                    UplinkStage(PriceOfFactors(bits, summed is not None and not self.channel.kinds), {})
+                )
                 continue
             told = transform.told(context)
             downlink.count_bits_to_cohort(FLOAT * sum(value.numel() for value in told.values()))
@@ -179,7 +201,21 @@ class Uplink:
         for transform, context in zip(self.channel.uplink, self._contexts, strict=True):
             covered, share = lambda p: p.shape == (self.channel.P,), float(np.abs(weight_C).max())
             parts = tuple(transform.received(p, share, context) if covered(p) else p for p in parts)
+            if has_shared_factors(transform):
+                parts = tuple(self._compress_sum(transform, part, p, context) for p, part in enumerate(parts))
         return parts
+
+    def _compress_sum(self, transform: Transform, part: Tensor, p: int, context: ServerContext) -> Tensor:
+        """Compress each row [P] in output ``p`` of a client function with shared factors."""
+        if part.shape[-1] != self.channel.P:
+            return part
+        rows = [
+            compress_sum(
+                transform, row_P, self._shapes, f"{self._summed}.{p}:{e}", context, self.channel.seed
+            )
+            for e, row_P in enumerate(part.reshape(-1, self.channel.P))
+        ]
+        return torch.stack(rows).view(part.shape)
 
     def settle(self, cohort_shows: bool) -> None:
         """Let the transforms update their state at the end of the round, and warn of messages that bypassed them."""
@@ -225,6 +261,11 @@ def check_order(transforms: tuple[Transform, ...]) -> None:
             raise ConfigError(
                 f"In Simulation.uplink {type(after).__name__} comes after {type(transform).__name__}, and would "
                 "change a compressed message. Put attacks first, then privacy, then compressors."
+            )
+        if has_shared_factors(transform):
+            raise ConfigError(
+                f"{type(after).__name__} comes after a compressor with shared factors, whose messages must stay as "
+                "they are to be added. Put it before, or leave it out."
             )
         if transform.last:
             raise ConfigError(
