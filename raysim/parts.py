@@ -18,7 +18,7 @@ from raysim._clients.neural_network.features_and_head import Net
 from raysim._clients.neural_network.stacked_minibatch import Batch
 from raysim._clients.public_examples import PublicExamples
 from raysim._clients.regularisers import Pull, Term, correction, proximal
-from raysim._clients.rows.elementwise import combine_elementwise
+from raysim._clients.rows.elementwise import ScatteredRows, combine_elementwise
 from raysim._clients.rows.neighbour_rows import Neighbours
 from raysim._clients.rule_defined_loss import Each, Frozen, RuleLoss, loss
 from raysim._clients.user_training.client_context import Client
@@ -140,6 +140,7 @@ __all__ = [  # noqa: RUF022 (grouped by purpose)
     "RuleLoss",
     "RuleTraits",
     "PublicExamples",
+    "ScatteredRows",
     "Server",
     "ServerModel",
     "ServerState",

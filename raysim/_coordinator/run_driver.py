@@ -53,9 +53,12 @@ from raysim._report.events import Ready, Timed, Waiting, Warned
 
 T = TypeVar("T")
 LATE = (
-    "The model's '{}' first changes in round {}, so the run begins again and shares it from the start. To save that "
-    "time, let the rule write it in the first round; or if Local.train changes it, make it a trainable parameter "
-    "where you create the model, and freeze it there."
+    "Local training first changes the model's '{}' in round {}, so the run begins again and shares it from the start. "
+    "To save that time, make it a trainable parameter where you create the model, and freeze it in Local.train."
+)
+WRITTEN_LATE = (
+    "The rule first writes the model's '{}' in round {}, so the run begins again and shares it from the start. To save "
+    "that time, write it in the first round too."
 )
 AUDITED = "An audit by plain PyTorch has failed after round {}, so the run begins again."
 
@@ -230,7 +233,8 @@ class RunDriver:
             raise changed
         if round := self.coordinator.server.round:
             is_audit = isinstance(changed, NeedsPlainCopies)
-            text = AUDITED.format(round) if is_audit else LATE.format(changed.name, round + 1)
+            late = WRITTEN_LATE if changed.name in changed.state.written else LATE
+            text = AUDITED.format(round) if is_audit else late.format(changed.name, round + 1)
             self._log.on_event(Warned.of(text, PerformanceWarning))
         self.close()
         self._gave_up = True

@@ -220,7 +220,7 @@ def warn_of_unused_step_settings(simulation: Experiment, draws: bool) -> None:
     several = [name for name in ("steps", "epochs") if (getattr(local, name) or 0) > 1]
     batches = [] if simulation.devices else ["batch_size", "accumulate"]  # a gradient takes their time
     _warn_of_non_default_fields(
-        local, [*several, *batches, "shuffle", "objective", "clip_norm", "layers"], reason
+        local, [*several, *batches, "shuffle", "drop_last", "objective", "clip_norm", "layers"], reason
     )
     if draws:
         warnings.warn(

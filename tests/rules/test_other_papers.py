@@ -191,7 +191,7 @@ def test_what_cannot_be_written(rule, keep, text):
 
 
 def test_a_late_first_write_begins_the_run_again():
-    with pytest.warns(rs.PerformanceWarning, match="'1.var' first changes in round 3"):
+    with pytest.warns(rs.PerformanceWarning, match="first writes the model's '1.var' in round 3"):
         result = experiment(hybrid, Writing("1.var", first=2)).run(None)
     assert result.model()[1].var.tolist() == [2.0] * 5
 

@@ -22,7 +22,7 @@ _BY_TORCH = {"+": torch.add, "-": torch.sub, "*": torch.mul, "/": torch.div}
 
 
 class ScatteredRows(NamedTuple):
-    """Some rows of a tensor, without a copy.
+    """Some rows of a tensor, without a copy, as ``ClientState.operand`` may return them.
 
     Args:
         all_NP: the tensor.

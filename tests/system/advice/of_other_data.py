@@ -68,6 +68,13 @@ def _():
     assert experiment(replace(PLAIN, groups=Y), partition=rs.partitions.ByGroup()).load()[1].number == 2
 
 
+@follows("set overlap=True")
+def _():
+    said(lambda: rs.partitions.Explicit([[0, 1], [1, 2]]))
+    partition = rs.partitions.Explicit([[0, 1], [1, 2]], overlap=True)
+    assert experiment(PLAIN, partition=partition).load()[1].sizes_N.tolist() == [2, 2]
+
+
 @follows("Set targets=")
 def _():
     data = advised(rs.data.UnitSphere(Arrays(X, X, X, X)))

@@ -69,7 +69,7 @@ def _numbers(kind, now):
     known = isinstance(now, kind) and now
     if kind is int:
         return [now + 1, now - 1, 3 * now, 1, 5] if known else [2, 1, 4, 5]
-    return [0.5 * now, 1.6 * now, 0.01 * now, 100.0 * now, 1e6 * now] if known else [0.3, 0.4, 3.0]
+    return [0.5 * now, 1.6 * now, 0.01 * now, 100.0 * now, 1e6 * now] if known else [0.3, 0.4, 3.0, 0.003]
 
 
 def _allowed(hint, value):

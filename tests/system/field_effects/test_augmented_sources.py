@@ -36,6 +36,10 @@ def sources(name, folder, monkeypatch):
         return [*map(hugging_face, changes), hugging_face(x=(X[..., 0] / 255).tolist())]
     if name == "Arrays":
         return [kind(X, Y, X, Y)]
+    if name == "OnDisk":
+        np.save(folder / "x.npy", X)
+        np.save(folder / "y.npy", Y)
+        return [kind(*[folder / "x.npy", folder / "y.npy"] * 2)]
     if name == "Npz":
         np.savez(folder / "a.npz", x_train=X, y_train=Y, x_test=X, y_test=Y)
         return [kind(folder / "a.npz")]
@@ -63,7 +67,7 @@ def trained(data, local):
 
 def assert_as_on_flipped_images(data, local):
     plain = data.load()
-    x = plain.x_train[..., ::-1].copy()
+    x = plain.x_train[:][..., ::-1].copy()
     flipped = rs.data.Arrays(x, plain.y_train, plain.x_test, plain.y_test, classes=plain.outputs)
     torch.testing.assert_close(trained(replace(data, augment=FLIP), local), trained(flipped, local))
 
