@@ -113,6 +113,10 @@ class ExampleSequences:
         """Return the positions of so many examples of the first worker, after its next ``ahead``."""
         return self.at(ahead + np.arange(number))[0].tolist()
 
+    def first_worker_pass_indices(self, number: int) -> list[int]:
+        """Return the positions of the examples in one of the first worker's next shares, counted from 0."""
+        return self.first_worker_indices(number * self.sharing.share, self.sharing.share)
+
     def of(self, chosen: slice | np.ndarray) -> ExampleSequences:
         """Return the sequences of some of these workers."""
         return replace(self, ids_C=self.ids_C[chosen], first_C=self.first_C[chosen])

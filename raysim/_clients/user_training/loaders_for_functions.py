@@ -165,7 +165,7 @@ class ClientLoaders:
         examples: ShardedTrainingSet | None,
     ) -> torch_data.DataLoader:
         """Return a loader whose data set is the client's share, so that functions see what they do on a shard."""
-        rows = sequences.first_worker_indices(0, sequences.sharing.share)
+        rows = sequences.first_worker_pass_indices(0)
         drops = False
         if self._dataset.items is None:
             data = self._stored_items(rows, key, device, examples)
