@@ -71,7 +71,7 @@ def test_changed_code_is_refused(mine, tmp_path, old, new, part):
     simulation = read_file(mine)
     with refused(f"{part}: .*code"):
         rs.Result.read(tmp_path / "run", simulation)
-    with refused(f"{part}: .*code"):
+    with refused(f"repeated rounds .* the code of {part}"):
         rs.resume(tmp_path / "run", overrides=["rounds=3"])
 
 
