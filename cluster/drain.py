@@ -1,7 +1,7 @@
 """Drain this node of Ray when its cloud announces that it will reclaim the machine; runs on workers of `ray up`.
 
-Runs of a sweep or study then write a checkpoint and move to another node, instead of losing their last minutes. AWS
-gives two minutes' notice, and Google and Azure 30 seconds. On-demand machines never get one.
+Runs then write a checkpoint, instead of losing their last minutes. AWS gives two minutes' notice, Google as much as
+gcp.yaml asks for, and Azure 30 seconds. On-demand machines never get one.
 
     python drain.py aws|gcp|azure HOST:PORT of the head's GCS
 """

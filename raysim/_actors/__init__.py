@@ -9,6 +9,7 @@ warm_actors.py                 keeps actors alive for the next run
 transport.py                   sends calls and arrays through Ray, or through a socket and shared memory
 node_transfers.py              sends large arrays to nodes and adds their sums, bypassing the head node
 gloo_links.py                  direct gloo connections between nodes
+try_node_links.py              tries these connections for ``raysim doctor``
 column_slices.py               splits sums and rows into slices of columns, one for each node
 pickler.py                     pickles the user's networks, data sets and code
 dataloader_worker_pickling.py  lets ``DataLoader`` workers in an actor use the classes of the user's script

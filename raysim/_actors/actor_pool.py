@@ -26,14 +26,14 @@ from raysim._actors.client_actor import ClientActor
 from raysim._actors.cluster import placement_groups, reservations
 from raysim._actors.cluster.bundles import actor_bundles
 from raysim._actors.gloo_links import LinkError
-from raysim._actors.node_transfers import THROUGH_HEAD, BetweenNodes, PostedRowsRef
+from raysim._actors.node_transfers import BetweenNodes, PostedRowsRef
 from raysim._actors.snapshot import code_snapshot, run_exit_handlers
 from raysim._actors.transport import ActorSocketClient
 from raysim._clients.client_blocks import RoundPlan
 from raysim._clients.datasets.file_array import FileArray
 from raysim._clients.hardware.hardware_fingerprint import actor_mismatch_warning
 from raysim._clients.worker import WorkerSetup
-from raysim._coordinator.worker_group import HostLost, NoHosts
+from raysim._coordinator.worker_group import HostLost, LinksBroke, NoHosts
 from raysim._core.placement import Placement
 from raysim._core.plugin import ConfigError
 from raysim._core.warning_categories import (
@@ -141,7 +141,7 @@ class ActorPool:
     @functools.cached_property
     def between(self) -> BetweenNodes:
         """Sends large arrays to other nodes, and adds their sums."""
-        return BetweenNodes(self.get)
+        return BetweenNodes(self.get, self.placement, lambda text: self.tell(text))
 
     def _arguments(self) -> tuple[Any, ...]:
         return self._light, self.placement.threads, self.placement.gpus_per_actor, *self._arrays
@@ -152,7 +152,7 @@ class ActorPool:
         try:
             self._await(self.present)
         except LOST as error:
-            warnings.warn(self.replace_dead(error), InfrastructureWarning, stacklevel=2)
+            warnings.warn(str(self.replace_dead(error)), InfrastructureWarning, stacklevel=2)
 
     @property
     def present(self) -> list[int]:
@@ -241,8 +241,9 @@ class ActorPool:
         if others := {backend for backend, _ in replies} - {self.backend, self.setup.backend}:
             self.set_backend("loop" if "loop" in others else min(others))
 
-    def replace_dead(self, error: BaseException) -> str:
-        """Replace actors that do not answer until all do. Return a message that names them."""
+    def replace_dead(self, error: BaseException) -> HostLost:
+        """Replace actors that do not answer until all do. Return an error that names them."""
+        self._reset_node_links()  # so that no actor goes on waiting for the head
         replaced: set[int] = set()
         until = time.monotonic() + placement_groups.patience(self.placement)
         while True:
@@ -266,24 +267,25 @@ class ActorPool:
         kind, names = type(error).__name__, ", ".join(map(str, sorted(replaced)))
         self._reset_node_links()
         if not names and isinstance(error, LinkError):
-            self.between.may_connect = False
-            return f"The direct connections between the nodes broke ({error}). {THROUGH_HEAD}"
+            return LinksBroke(self.between.count_break(error))
         if not names:
-            return f"Client actors were unreachable for a moment ({kind})."
+            return HostLost(f"Client actors were unreachable for a moment ({kind}).")
         several = len(replaced) > 1
         if self.absent:
-            return (
+            return HostLost(
                 f"Client actor{'s' * several} {names} died ({kind}). The run continues on {len(self.present)} of "
                 f"{len(self.actors)} actors until the cluster has room for all again."
             )
-        return (
+        return HostLost(
             f"Client actor{'s' * several} {names} died ({kind}) and {'were' if several else 'was'} replaced."
         )
 
     def dead_actors(self) -> list[int]:
         """Return the indices of actors that have died or do not reply within a time limit that all of them share."""
         calls = {i: self.actors[i].pid.remote() for i in self.present}
-        answered, _ = ray.wait(list(calls.values()), num_returns=len(calls), timeout=placement_groups.START)
+        # An actor that waits for a slow transfer is healthy, and Ray reports one whose node is lost.
+        seconds = max(placement_groups.START, self.placement.timeout * self.between.has_connected)
+        answered, _ = ray.wait(list(calls.values()), num_returns=len(calls), timeout=seconds)
         return [i for i, call in calls.items() if call not in answered or not is_alive(call)]
 
     def set_backend(self, backend: str) -> None:
@@ -370,6 +372,7 @@ class ActorPool:
         Raises:
             One of ``LOST``: actors have died.
         """
+        self.between.note_round(exchange.plan.round)
         memories = {i: line.memory if (line := self.lines[i]) else None for i, _ in parts}
         unpacked = transport.ActorRequestPacker(exchange, dict(parts), memories)
         self.between.evict_stale_arrays(unpacked.large_arrays)

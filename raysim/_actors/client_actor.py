@@ -13,7 +13,7 @@ import os
 import pickle
 import threading
 import warnings
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from concurrent.futures import Future
 from dataclasses import replace
 from pathlib import Path
@@ -29,7 +29,7 @@ from raysim._actors import column_slices, transport
 from raysim._actors.cluster import start_local_ray
 from raysim._actors.column_slices import Sums
 from raysim._actors.gloo_links import NodeLink
-from raysim._actors.node_transfers import PostedRowsRef, Received
+from raysim._actors.node_transfers import PostedRowsRef, Received, has_lost_node
 from raysim._actors.snapshot import code_snapshot
 from raysim._clients.backend_timing import TimingRequest, Timings, time_choices
 from raysim._clients.datasets.file_array import AnyArray, FileArray
@@ -255,12 +255,15 @@ class ClientActor:
 
     # ---- direct connections between nodes ---
 
-    def open_node_link(self, rank: int, size: int, model_bytes: int) -> None:
-        """Begin to connect this node directly to the others; see ``NodeLink``."""
+    def open_node_link(
+        self, rank: int, size: int, seconds: float, interface: str = "", nodes: Sequence[str] = ()
+    ) -> None:
+        """Begin to connect this node directly to the others, whose ids are ``nodes``; see ``NodeLink``."""
         if self.link:
-            self.link.close()
+            self.link.abort()
         self.posted = {}
-        self.link = NodeLink(rank, size, ray.util.get_node_ip_address(), model_bytes)
+        is_lost = functools.partial(has_lost_node, nodes)
+        self.link = NodeLink(rank, size, ray.util.get_node_ip_address(), seconds, interface, is_lost)
 
     def meet(self, entries: dict[str, bytes]) -> tuple[dict[str, bytes], bool]:
         """See ``NodeLink``."""

@@ -8,13 +8,23 @@ rows of clients here.
 For n nodes these are n² messages. Ray's object store takes too long for each (see
 docs/reference/details/speed.md). Only numbers travel
 here. Addresses, shapes and everything that is pickled go through Ray, which has the access token.
+
+gloo would take anyone for a peer. So a secret goes through Ray too, and each end proves it to every other before it
+counts as connected. The connections are not encrypted.
 """
 
 from __future__ import annotations
 
+import contextlib
+import hmac
+import os
+import queue
+import re
+import secrets
 import threading
+import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from concurrent.futures import Future, ThreadPoolExecutor, wait
+from concurrent.futures import Future, wait
 from datetime import timedelta
 from typing import Any, TypeVar
 
@@ -37,10 +47,15 @@ from raysim._experiment.storage import client_state_files
 
 HEAD = 0
 """The coordinator's rank."""
-PATIENCE = 60.0
-"""Seconds to wait for a connection or a slice. A transfer only begins when all nodes are ready for it."""
-PATIENCE_PER_BYTE = 5e-7
-"""Further seconds for each byte of the model, since a slice may wait behind several clients' rows."""
+PATIENCE = 20.0
+"""Seconds to wait for the connections."""
+WATCH = 2.0
+"""Seconds of a transfer after which, again and again, an end asks whether the others are still alive."""
+SECRET = "raysim secret"
+"""Its entry among the addresses."""
+JOINED = "raysim joined"
+"""Begins the entry of each end whose sockets are connected, which rules out a firewall."""
+LOST_NODE = "a node was lost"
 PIECE = 1 << 24  # bytes of a message of rows
 LOOK = 0.02  # seconds for which a step of connecting waits
 
@@ -54,34 +69,79 @@ class LinkError(RuntimeError):
     """Raised if a node cannot be reached directly, or no longer."""
 
 
+class Unproven(LinkError):
+    """Raised if the connections were made, but some end has not proved the secret."""
+
+
 class NodeLink:
     """One end of the connections. Transfers run in a thread, in the order in which all ends are given them.
 
     Args:
         rank: number of this end.
         size: number of ends.
-        address: of this node, on which it listens.
-        model_bytes: size of the model.
+        address: of this node, on which it listens unless an interface is named.
+        seconds: the longest wait for a message. It may be long, since a slice may queue behind many clients' rows.
+        interface: the network interface; "" for that in GLOO_SOCKET_IFNAME, if it is set.
+        is_lost: returns whether another end's node is known to be gone, which gloo would not notice.
     """
 
-    def __init__(self, rank: int, size: int, address: str, model_bytes: int) -> None:
+    def __init__(
+        self,
+        rank: int,
+        size: int,
+        address: str,
+        seconds: float,
+        interface: str = "",
+        is_lost: Callable[[], bool] = lambda: False,
+    ) -> None:
         self.rank = rank
-        self._patience = timedelta(seconds=PATIENCE + PATIENCE_PER_BYTE * model_bytes)
+        self._others = [other for other in range(size) if other != rank]
+        self._patience = timedelta(seconds=seconds)
         self._group: Any = None
-        self._entries: dict[str, bytes] = {}
+        self._entries: dict[str, bytes] = {SECRET: secrets.token_bytes(32)} if rank == HEAD else {}
         self._changed = threading.Condition()
-        self._thread = ThreadPoolExecutor(1, "raysim-link")
-        self._connected = self._submit_transfer(lambda: self._connect(size, address))
+        self._jobs: queue.SimpleQueue[Callable[[], None]] = queue.SimpleQueue()
+        self._busy_since: float | None = None
+        self._is_closed = threading.Event()
+        self._reason = "they were closed"
+        interface = interface or os.environ.get("GLOO_SOCKET_IFNAME", "").split(",")[0].strip()
+        self._connected = self._submit_transfer(lambda: self._connect(size, address, interface))
+        # Daemons, since a wait for a node that has vanished must not keep the process from ending.
+        threading.Thread(target=self._run_jobs, name="raysim-link", daemon=True).start()
+        threading.Thread(target=self._watch, args=(is_lost,), name="raysim-link-watch", daemon=True).start()
 
-    def _connect(self, size: int, address: str) -> None:
+    def _connect(self, size: int, address: str, interface: str) -> None:
         options = torch_internals.GlooOptions()
-        options._devices = [distributed.ProcessGroupGloo.create_device(hostname=address)]
+        place = {"interface": interface} if interface else {"hostname": address}
+        try:
+            options._devices = [distributed.ProcessGroupGloo.create_device(**place)]
+        except RuntimeError:
+            raise LinkError(f"the node {address} cannot listen on {interface or 'its address'}") from None
         options._timeout = timedelta(seconds=PATIENCE)
         self._store = _dict_backed_gloo_store(self._entries, self._changed)
         self._group = distributed.ProcessGroupGloo(self._store, self.rank, size, options)
+        self._store.set(f"{JOINED} {self.rank}", b"")
+        try:
+            self._exchange_proofs(self._store.get(SECRET))
+        except RuntimeError as error:
+            raise Unproven(f"a peer has not proved that it belongs to the run: {error}") from None
+
+    def _exchange_proofs(self, secret: bytes) -> None:
+        """Prove the secret to every other end, and check theirs. What one end receives is no proof towards another."""
+        proof = lambda sender, receiver: hmac.digest(secret, f"{sender} to {receiver}".encode(), "sha256")
+        got = {other: torch.zeros(32, dtype=torch.uint8) for other in self._others}
+        works = [self._group.recv([into], other, 0) for other, into in got.items()]
+        for other in self._others:
+            own = torch.frombuffer(bytearray(proof(self.rank, other)), dtype=torch.uint8)
+            works.append(self._group.send([own], other, 0))
+        for work in works:
+            work.wait(timedelta(seconds=PATIENCE))
+        for other, found in got.items():
+            if not hmac.compare_digest(found.numpy().tobytes(), proof(other, self.rank)):
+                raise RuntimeError(f"rank {other} has another secret")
 
     def meet(self, entries: Mapping[str, bytes]) -> tuple[dict[str, bytes], bool]:
-        """Learn the addresses of other ends. Return all that this one knows, and whether it is connected.
+        """Learn the secret and other ends' addresses. Return all that this end knows, and whether it is connected.
 
         Raises:
             LinkError: it cannot connect.
@@ -96,18 +156,56 @@ class NodeLink:
 
     def close(self) -> None:
         """Close the connections after the transfers so far."""
-        self._thread.submit(setattr, self, "_group", None)
+        self._submit_transfer(self._is_closed.set)
+
+    def abort(self, reason: str = "they were closed") -> None:
+        """Close the connections now. Transfers that are under way fail, here and at the other ends."""
+        self._reason = reason
+        group = self._group
+        for other in self._others if group else ():
+            # gloo cannot cancel a wait, but one that runs out of time ends all others.
+            with contextlib.suppress(RuntimeError):
+                group.recv([torch.empty(1)], other, 1).wait(timedelta(milliseconds=1))
+        self.close()
 
     def _submit_transfer(self, transfer: Callable[[], T]) -> Future[T]:
-        def guarded() -> T:
-            try:
-                return transfer()
-            except Exception as error:  # gloo raises several kinds
-                reason = " ".join(str(error).split())
-            self._group = None  # which closes the connections, so that the other ends do not wait
-            raise LinkError(reason)
+        """Queue a transfer. After one has failed, all later ones fail."""
+        future: Future[T] = Future()
 
-        return self._thread.submit(guarded)
+        def job() -> None:
+            try:
+                if self._is_closed.is_set():
+                    raise LinkError(self._reason)
+                future.set_result(transfer())
+            except Exception as error:  # gloo raises several kinds
+                self._reason = self._reason if self._reason == LOST_NODE else _first_sentence(error)
+                self._is_closed.set()
+                future.set_exception((Unproven if isinstance(error, Unproven) else LinkError)(self._reason))
+
+        with self._changed:
+            if self._is_closed.is_set():
+                job()
+            else:
+                self._jobs.put(job)
+        return future
+
+    def _run_jobs(self) -> None:
+        while not self._is_closed.is_set():
+            job = self._jobs.get()
+            self._busy_since = time.monotonic()
+            job()
+            self._busy_since = None
+            del job  # it holds the transfer's arrays
+        self._group = None  # which closes the connections, so that the other ends do not wait
+        with self._changed:
+            while not self._jobs.empty():
+                self._jobs.get()()
+
+    def _watch(self, is_lost: Callable[[], bool]) -> None:
+        while not self._is_closed.wait(WATCH):
+            since = self._busy_since
+            if since is not None and time.monotonic() - since > WATCH and is_lost():
+                self.abort(LOST_NODE)
 
     def _send(self, tensors: Iterable[Tensor], rank: int) -> list[Any]:
         return [self._group.send([each.contiguous()], rank, 0) for each in tensors if each.numel()]
@@ -235,6 +333,12 @@ class NodeLink:
             return {rank: _rows_from_safetensors(content) for rank, content in contents.items()}
 
         return self._submit_transfer(transfer)
+
+
+def _first_sentence(error: Exception) -> str:
+    """Return the gist of an error, without the place in gloo's source and the guesses that follow."""
+    text = re.sub(r"\[[^]]*\.(cc|cpp|h):\d+\]", "", str(error))
+    return " ".join(text.split()).partition(". ")[0].rstrip(".")
 
 
 def _rows_to_safetensors(parcel: Parcel) -> Tensor:

@@ -5,8 +5,11 @@
 
 from __future__ import annotations
 
+import functools
 import itertools
+import os
 import pickle
+import time
 import warnings
 from collections.abc import Callable, Hashable, Mapping, Sequence
 from dataclasses import dataclass, field
@@ -15,9 +18,11 @@ from typing import Any, NamedTuple
 import numpy as np
 import ray
 
+from raysim._actors import gloo_links
 from raysim._actors.column_slices import Sums, array_sample_key
-from raysim._actors.gloo_links import HEAD, LinkError, NodeLink
+from raysim._actors.gloo_links import HEAD, JOINED, LinkError, NodeLink, Unproven
 from raysim._clients.neural_network.array_to_tensor import as_tensor
+from raysim._core.placement import Placement
 from raysim._core.warning_categories import InfrastructureWarning
 from raysim._exchange.channel.requests_and_replies import HEAVY
 
@@ -26,6 +31,24 @@ IDLE_CALLS = 4
 IDLE_BYTES = 1 << 29
 """Other nodes keep an array that so many calls have not used, unless all such arrays have more bytes than this."""
 THROUGH_HEAD = "Models and sums now pass through the head, so the run gains less from many machines."
+BREAKS = 3
+"""After so many breaks or failures to connect in a row, without a round gained, the run does without connections."""
+QUIET = 3.0
+"""Seconds after which a run says that it waits for the connections."""
+UNDER_TLS = (
+    f"Ray uses TLS, but direct connections between the nodes are not encrypted, so they stay off. {THROUGH_HEAD} To "
+    "allow them, set placement.links to a network interface; to hide this warning, to 'off'."
+)
+
+
+def has_lost_node(nodes: Sequence[str]) -> bool:
+    """Return whether Ray knows that one of these nodes is dead."""
+    return any(node["NodeID"] in nodes and not node["Alive"] for node in ray.nodes())
+
+
+def uses_tls() -> bool:
+    """Return whether Ray encrypts its traffic."""
+    return os.environ.get("RAY_USE_TLS", "0").lower() in ("1", "true")
 
 
 class Received(NamedTuple):
@@ -63,23 +86,30 @@ class BetweenNodes:
 
     Args:
         get: returns the results of Ray calls.
+        placement: has the choice of network, and the time limit.
+        tell: called with progress messages.
     """
 
-    def __init__(self, get: Callable[[Any], Any]) -> None:
+    def __init__(self, get: Callable[[Any], Any], placement: Placement, tell: Callable[[str], Any]) -> None:
         self._get = get
+        self._placement = placement
+        self._tell = tell
         self._nodes: Mapping[str, Sequence[Any]] = {}
         self._link: NodeLink | None = None
         self._sent: dict[Hashable, _SentArray] = {}
         self._of_call: list[_SentArray] = []  # two arrays of a call may have the same key
         self._tickets = itertools.count()
-        self.may_connect = True
+        self.may_connect = placement.links != "off"
+        self.has_connected = False
+        self._breaks = 0
+        self._round = self._broken_round = -1
         self.model_bytes = 0
 
     def reset(self, nodes: Mapping[str, Sequence[Any]]) -> None:
         """Forget all arrays and connections, and learn the actors on each node but the head."""
         self.forget()
         if self._link:
-            self._link.close()
+            self._link.abort()
         self._nodes, self._link = nodes, None
 
     def forget(self) -> None:
@@ -94,38 +124,98 @@ class BetweenNodes:
     def _rank_by_node(self) -> dict[str, int]:
         return {node: rank for rank, node in enumerate(self._nodes, HEAD + 1)}
 
+    def note_round(self, round: int) -> None:
+        """Learn which round the run is in. Getting beyond that of the last break ends a series of breaks."""
+        self._round = round
+        if round > self._broken_round:
+            self._breaks = 0
+
+    def count_break(self, error: LinkError) -> str:
+        """Note that the connections broke although all nodes are alive, and return what happens now."""
+        self._breaks += 1
+        self._broken_round = max(self._broken_round, self._round)
+        self.may_connect = self._breaks < BREAKS
+        if self.may_connect:
+            return f"The direct connections between the nodes broke ({error}), and are made again."
+        return f"The direct connections between the nodes broke {BREAKS} times in a row ({error}). {THROUGH_HEAD}"
+
     def ensure_connected(self) -> bool:
         """Connect the nodes if that is still to do, and return whether they are."""
-        if self._link is None and self.may_connect:
+        if self.may_connect and self._placement.links == "auto" and uses_tls():
+            self.may_connect = False
+            warnings.warn(UNDER_TLS, InfrastructureWarning, stacklevel=2)
+        while self._link is None and self.may_connect:
+            begin = time.monotonic()
             try:
-                self._link = self._connect()
+                self._link = self.connect()
             except LinkError as error:
+                is_silence = time.monotonic() - begin >= gloo_links.PATIENCE
                 self._get([self.relay(node).pid.remote() for node in self._nodes])  # raises if one has died
-                self.may_connect = False
-                warnings.warn(
-                    f"The nodes cannot connect to each other directly ({error}). {THROUGH_HEAD} To avoid that, allow "
-                    "all TCP ports between the nodes.",
-                    InfrastructureWarning,
-                    stacklevel=2,
-                )
+                self._handle_failure_to_connect(error, is_silence)
         return self._link is not None
 
-    def _connect(self) -> NodeLink:
+    def _handle_failure_to_connect(self, error: LinkError, is_silence: bool) -> None:
+        text = self.count_break(error)
+        if not isinstance(error, Unproven):
+            if is_silence and not self.has_connected:  # a firewall; a second try would wait as long
+                self.may_connect = False
+            if self.may_connect:
+                return
+            text = (
+                f"The nodes cannot connect to each other directly ({error}). {THROUGH_HEAD} To avoid that, allow all "
+                "TCP ports between the nodes, or name another network interface in placement.links. To skip the try, "
+                "set it to 'off'."
+            )
+        warnings.warn(text, InfrastructureWarning, stacklevel=3)
+
+    def connect(self) -> NodeLink:
+        """Return the head's end of new connections, once all ends have proved the secret to each other.
+
+        Raises:
+            LinkError: they cannot connect in time.
+        """
         size = 1 + len(self._nodes)
+        interface = "" if self._placement.links == "auto" else self._placement.links
+        seconds = self._placement.timeout
+        nodes = list(self._nodes)
         self._get(
             [
-                self.relay(node).open_node_link.remote(rank, size, self.model_bytes)
+                self.relay(node).open_node_link.remote(rank, size, seconds, interface, nodes)
                 for node, rank in self._rank_by_node().items()
             ]
         )
-        link = NodeLink(HEAD, size, ray.util.get_node_ip_address(), self.model_bytes)
+        is_lost = functools.partial(has_lost_node, nodes)
+        link = NodeLink(HEAD, size, ray.util.get_node_ip_address(), seconds, interface, is_lost)
+        try:
+            self._meet(link)
+        except BaseException:
+            link.abort()
+            raise
+        self.has_connected = True
+        return link
+
+    def _meet(self, link: NodeLink) -> None:
+        """Pass the ends' entries around until all are connected, or one gives up."""
         entries: dict[str, bytes] = {}
-        while True:  # until all are connected, or one gives up
+        begin = time.monotonic()
+        has_told = False
+        while True:
             calls = [self.relay(node).meet.remote(entries) for node in self._nodes]
             replies = [link.meet(entries), *self._get(calls)]
             if all(is_done for _, is_done in replies):
-                return link
+                return
             entries = {key: value for known, _ in replies for key, value in known.items()}
+            waited = time.monotonic() - begin
+            if waited > gloo_links.PATIENCE:
+                have_joined = all(f"{JOINED} {rank}" in entries for rank in range(len(replies)))
+                raise (Unproven if have_joined else LinkError)(
+                    f"no answer within {gloo_links.PATIENCE:.0f} s"
+                )
+            if waited > QUIET and not has_told:
+                has_told = True
+                self._tell(
+                    f"waiting for direct connections between the nodes; at most {gloo_links.PATIENCE:.0f} s"
+                )
 
     # ---- to the nodes ---
 

@@ -95,6 +95,11 @@ class RayWorkerGroup:
         return self.pool.kernels
 
     @property
+    def nodes(self) -> list[str]:
+        """The ids of the actors' nodes."""
+        return self.pool.nodes
+
+    @property
     def backend(self) -> str:
         """The backend in use; see ``LocalWorkerGroup.backend``."""
         return self.pool.backend
@@ -105,9 +110,9 @@ class RayWorkerGroup:
 
     def _replace_dead_actors(self, error: BaseException) -> HostLost:
         """Replace dead actors, and return the error to raise, since the per-client state on the actors is lost."""
-        text = self.pool.replace_dead(error)
+        lost = self.pool.replace_dead(error)
         self.owner_N[:] = -1
-        return HostLost(text)
+        return lost
 
     # ---- exchanges ---
 

@@ -152,7 +152,7 @@ class ActorRequestPacker:
         self._parts = dict(parts)
         self._tables = {k: value for k, value in enumerate(values) if _is_table_of_floats(value)}
         self._arrays: dict[int, Any] = {
-            k: tensor_to_numpy(v) for k, v in enumerate(values) if isinstance(v, Tensor)
+            k: tensor_to_numpy(v) for k, v in enumerate(values) if _has_numpy_type(v)
         }
         self._versions: dict[int, list[int]] = {}
         """The rows of tables by task that each actor needs; empty if all get whole tables."""
@@ -254,6 +254,17 @@ def resolve_array_refs(value: Any, memory: SharedMemory | None, beside: Sequence
     if isinstance(value, CallArgumentRef):
         return as_tensor(beside[value.number])
     return value
+
+
+def _has_numpy_type(value: Any) -> bool:
+    """Return whether a value is a tensor that can travel as an array. Others, as of bfloat16, are pickled."""
+    if not isinstance(value, Tensor):
+        return False
+    try:
+        torch.empty(0, dtype=value.dtype).numpy()
+    except TypeError:
+        return False
+    return value.layout == torch.strided
 
 
 def _is_table_of_floats(value: Any) -> bool:

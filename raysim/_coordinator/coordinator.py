@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING, Any, Literal, cast
 
 from torch import Tensor
 
+from raysim._actors.cluster.draining import DrainWatch
 from raysim._clients.client_blocks import RoundPlan
 from raysim._clients.hardware import global_random_generators
 from raysim._clients.row_layout import Layout
@@ -46,7 +47,7 @@ from raysim._coordinator.rounds.unused_setting_warnings import check_for_unused_
 from raysim._coordinator.run_folder.checkpoint_timer import CheckpointTimer
 from raysim._coordinator.run_folder.writer import RunRecord
 from raysim._coordinator.run_outcome import RunningTotals, RunOutcome
-from raysim._coordinator.worker_group import HostLost, NoHosts, RunWorkerGroup
+from raysim._coordinator.worker_group import HostLost, LinksBroke, NoHosts, RunWorkerGroup
 from raysim._core.common.tensor_serialisation import require_storable
 from raysim._core.common.token_counts import tokens_per_example
 from raysim._core.machine import mmap_tensor_pool
@@ -126,7 +127,10 @@ class Coordinator:
         self._has_trained = False  # in the current round
         self._repeats = 0  # retries of the current round after lost workers
         self._rollbacks = 0  # returns to the last checkpoint since it was written
-        self._timer = CheckpointTimer(self.simulation.checkpoint_seconds if record else 0)
+        drains = DrainWatch(lambda: getattr(self.worker_group, "nodes", ())).has_news
+        self._timer = (
+            CheckpointTimer(self.simulation.checkpoint_seconds, drains) if record else CheckpointTimer(0)
+        )
         self._own_code = global_random_generators.contains_user_code(prepared.simulation)
         self._rule = bind_layer_shapes(prepared.simulation.rule, prepared.layout.shared_parameters)
         if prepared.channel.own_rule:
@@ -522,21 +526,32 @@ class Coordinator:
 
     def _prepare_round_retry(self, error: HostLost) -> None:
         """Prepare to repeat a round that lost a worker; restore the last checkpoint if client state was lost too."""
-        self._repeats += 1
+        self._repeats += not isinstance(error, LinksBroke)
         if self._repeats > RETRIES or isinstance(error, NoHosts):
             if self.server.round and not self.keeps_rows and not self.worker_group.keeps_rows:
                 self._checkpoint()  # the server has all of the run's state
             raise error
-        self.tell(Warned.of(f"{error} Round {self.server.round} is repeated.", InfrastructureWarning))
         if self.keeps_rows:
-            self.restore()
+            self._warn_and_restore(error)
+        else:
+            self.tell(Warned.of(f"{error} Round {self.server.round} is repeated.", InfrastructureWarning))
 
     def _roll_back_to_checkpoint(self, error: HostLost) -> None:
         """Return to the last checkpoint after losing a worker between rounds."""
-        self._rollbacks += 1
+        self._rollbacks += not isinstance(error, LinksBroke)
         if self._rollbacks > RETRIES or isinstance(error, NoHosts):
             raise error
-        self.tell(Warned.of(f"{error} Returning to the last checkpoint.", InfrastructureWarning))
+        self._warn_and_restore(error)
+
+    def _warn_and_restore(self, error: HostLost) -> None:
+        last = self.record.last
+        place = (
+            f"its checkpoint of round {last.manifest['round']}"
+            if last
+            else "round 0, for lack of a checkpoint"
+        )
+        text = f"{error} The run returns from round {self.server.round} to {place}."
+        self.tell(Warned.of(text, InfrastructureWarning))
         self.restore()
 
     def _restore_client_state(self, backup: Path | None) -> None:

@@ -28,6 +28,10 @@ class HostLost(RuntimeError):
     """Workers died during an exchange. They have been replaced by new ones, which have no per-client state."""
 
 
+class LinksBroke(HostLost):
+    """Healthy workers lost their direct connections amid an exchange. After a few times they do without them."""
+
+
 class NoHosts(HostLost):
     """Workers died, and the run cannot wait any longer for others."""
 

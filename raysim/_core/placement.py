@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Annotated, Literal
 
-from pydantic import Field
+from pydantic import BeforeValidator, Field
 
 from raysim._core.common.name_hints import with_argument_hints
 from raysim._core.plugin import ConfigError, Plugin
@@ -20,6 +20,11 @@ MOST_ACTORS = 100_000
 
 Seconds = Annotated[float, Field(gt=0, le=1e9)]
 """A finite time to wait."""
+
+
+def _read_off(value: object) -> object:
+    """YAML 1.1 reads the word off as False."""
+    return "off" if value is False else value
 
 
 @with_argument_hints
@@ -65,6 +70,9 @@ class Placement(Plugin):
             "timed" takes what an earlier run has found fastest on this kind of GPU, or else times a few steps if that
             costs less than a tenth of the run. "untimed" goes by sizes alone, so that the last bits never depend on a
             timing. The other values are results of a timing, which a sweep or study writes here for all its runs.
+        links: the direct connections by which nodes share the traffic of a large model. "auto" uses Ray's network, or
+            the interface in each node's GLOO_SOCKET_IFNAME; under Ray's TLS it makes none, since they are not
+            encrypted. "off" sends everything through the head. Any other word names a network interface, such as "ib0".
     """
 
     actors: Annotated[int, Field(ge=0, le=MOST_ACTORS)] = 0
@@ -78,6 +86,7 @@ class Placement(Plugin):
     gpu_backend: Literal[
         "timed", "untimed", "loop", "stacked", "loop_channels_last", "stacked_channels_last"
     ] = "timed"
+    links: Annotated[str, BeforeValidator(_read_off), Field(pattern=r"^[\w.:@-]{1,15}$")] = "auto"
 
     @property
     def process_cpus(self) -> int:

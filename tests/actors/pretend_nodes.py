@@ -17,7 +17,7 @@ from ray.exceptions import RayActorError
 
 from raysim._actors import actor_pool
 from raysim._actors.client_actor import ClientActor
-from raysim._actors.cluster import placement_groups
+from raysim._actors.cluster import placement_groups, ray_internals
 from raysim._actors.gloo_links import NodeLink
 from raysim._actors.ray_worker_group import RayWorkerGroup
 from raysim._core.placement import Placement
@@ -76,7 +76,8 @@ class Cluster:
     def __init__(self, patch, nodes, each=1):
         self.places = [f"node {number}" for number in range(nodes) for _ in range(each)]
         self.links, self.here, self.before_call = Counter(), HEAD, lambda *_: None
-        self.counting = threading.Lock()
+        self.draining = {}
+        self.counting, self.links_setting = threading.Lock(), "auto"
         replaced = {
             "put": self.put,
             "get": self.get,
@@ -85,12 +86,16 @@ class Cluster:
             "nodes": list,
             "ObjectRef": Object,
             "is_initialized": lambda: True,
-            "get_runtime_context": lambda: SimpleNamespace(get_node_id=lambda: self.here),
+            "get_runtime_context": lambda: SimpleNamespace(
+                get_node_id=lambda: self.here, get_actor_id=lambda: None
+            ),
         }
         for name, value in replaced.items():
             patch.setattr(ray, name, value)
         patch.setattr(ray.util, "get_node_ip_address", lambda: "127.0.0.1")
+        patch.setattr(ray_internals, "draining_nodes", lambda: self.draining, raising=False)
         patch.setattr(NodeLink, "_send", lambda *given: self.send(*given))
+        patch.setattr(ray.util, "get_current_placement_group", lambda: None)
         patch.setattr(placement_groups, "patience", lambda _: 1.0)
         patch.setattr(placement_groups, "inline_bytes", lambda: INLINE)
         patch.setattr(actor_pool, "start", lambda _, __, i: Handle(self, self.places[i]))
@@ -98,7 +103,7 @@ class Cluster:
 
     @property
     def placement(self):
-        return Placement(actors=len(self.places))
+        return Placement(actors=len(self.places), links=self.links_setting)
 
     def fleet(self, setup):
         reserved = SimpleNamespace(actors=(), again=False, release=lambda: None)

@@ -3,6 +3,7 @@
 ``tests/actors/cluster/test_nodes.py`` has the same on a real Ray.
 """
 
+import contextlib
 import os
 from pathlib import Path
 
@@ -11,6 +12,7 @@ import pytest
 
 import raysim as rs
 from raysim._actors import actor_pool, gloo_links, ray_worker_group
+from raysim._actors.cluster import draining
 from raysim._clients.client_blocks import plan_round
 from raysim._clients.rows import gossip_mixing
 from raysim._coordinator.listeners.events import EventLog
@@ -189,14 +191,120 @@ def test_nodes_that_cannot_connect_use_the_object_store(monkeypatch):
     assert warned(log).count("cannot connect to each other directly") == 1
 
 
-def test_connections_that_break_are_given_up(monkeypatch):
+def breaking(cluster, is_due):
+    """Break the connections of a node in the middle of a sum. Returns the calls so far."""
+    calls = []
+
+    def before_call(handle, method):
+        calls.append(method)
+        if method == "add_held" and handle.place == "node 1" and is_due(calls.count(method) // 3):
+            handle.actor.link.abort()
+
+    cluster.before_call = before_call
+    return calls
+
+
+def test_connections_that_break_three_times_in_a_row_are_given_up(monkeypatch):
     sim = large("averaging")
     expected, cluster, log = conducted(sim), Cluster(monkeypatch, 3), EventLog()
+    calls = breaking(cluster, lambda _: True)
+    assert same(expected, conducted(sim.replaced(placement=cluster.placement), log=log))
+    assert calls.count("open_node_link") == 3 * 3
+    assert warned(log).count("broke 3 times in a row") == 1
+
+
+@pytest.mark.parametrize(
+    ("name", "said"),
+    [("averaging", "Round 3 is repeated"), ("scaffold", "round 3 to its checkpoint of round 2")],
+)
+def test_connections_that_break_now_and_then_are_made_again(name, said, monkeypatch, tmp_path):
+    sim = large(name, rounds=12, checkpoint_every=2)
+    expected, cluster, log = conducted(sim), Cluster(monkeypatch, 3), EventLog()
+    calls = breaking(cluster, lambda sums: sums in (3, 7, 11, 14))
+    assert same(expected, conducted(sim.replaced(placement=cluster.placement), tmp_path, log=log))
+    assert warned(log).count("are made again") == 4
+    assert said in warned(log)
+    assert "add_held" in calls[-20:]
+
+
+@pytest.mark.parametrize(
+    ("links", "tls", "connects"), [("off", "0", False), ("auto", "1", False), ("lo", "1", True)]
+)
+def test_links_are_off_if_asked_and_under_tls_unless_asked(links, tls, connects, monkeypatch):
+    sim = large("averaging")
+    expected, cluster, log = conducted(sim), Cluster(monkeypatch, 3), EventLog()
+    monkeypatch.setenv("RAY_USE_TLS", tls)
+    cluster.links_setting = links
+    calls = breaking(cluster, lambda _: False)
+    assert same(expected, conducted(sim.replaced(placement=cluster.placement), log=log))
+    assert ("open_node_link" in calls) == connects
+    assert ("not encrypted" in warned(log)) == (links == "auto")
+
+
+def test_the_word_off_in_yaml():
+    assert rs.Simulation.from_yaml(digits().to_yaml(), ["placement.links=off"]).placement.links == "off"
+
+
+@pytest.mark.parametrize("source", ["setting", "variable"])
+def test_an_unknown_interface_is_named(source, monkeypatch):
+    cluster, log = Cluster(monkeypatch, 3), EventLog()
+    cluster.links_setting = "ib7" if source == "setting" else "auto"
+    monkeypatch.setenv("GLOO_SOCKET_IFNAME", "ib7,lo" if source == "variable" else "lo")
+    conducted(large("averaging", placement=cluster.placement), log=log)
+    assert warned(log).count("cannot connect") == 1
+    assert "ib7" in warned(log)
+
+
+def test_a_peer_without_the_secret_gets_no_model_and_changes_nothing(monkeypatch):
+    sim = large("averaging")
+    expected, cluster, log = conducted(sim), Cluster(monkeypatch, 3), EventLog()
+    prove, strangers, sent = gloo_links.NodeLink._exchange_proofs, [], []
+
+    def without_secret(link, secret):
+        """At the first try, one end accepts everybody and has a secret of its own."""
+        if link.rank != 2 or strangers:
+            return prove(link, secret)
+        strangers.append(link)
+        with contextlib.suppress(RuntimeError):
+            prove(link, b"guessed")
+        return None
+
+    monkeypatch.setattr(gloo_links.NodeLink, "_exchange_proofs", without_secret)
     cluster.before_call = lambda handle, method: (
-        method == "add_held" and handle.actor.link.__setattr__("_group", None)
+        method == "open_node_link"
+        and sent.append(cluster.links[HEAD, "node 1"] + cluster.links["node 0", "node 1"])
     )
     assert same(expected, conducted(sim.replaced(placement=cluster.placement), log=log))
-    assert warned(log).count("connections between the nodes broke") == 1
+    assert warned(log).count("has not proved that it belongs to the run") == 1
+    assert len(sent) == 2 * 3
+    assert sent[-1] == sent[0]  # until the stranger's connections were closed
+    assert cluster.links["node 0", "node 1"] > MODEL / 4  # and afterwards directly
+
+
+@pytest.mark.parametrize(("node", "saved"), [("node 1", [3, 6]), ("another run's", [6])])
+def test_a_run_writes_a_checkpoint_when_its_node_drains(node, saved, monkeypatch, tmp_path):
+    monkeypatch.setattr(draining, "SECONDS", 0)
+    cluster, rounds = Cluster(monkeypatch, 2), []
+
+    def see(event):
+        if isinstance(event, rs.events.RoundDone) and event.round == 3:
+            cluster.draining = {node: 0}
+        if isinstance(event, rs.events.Saved):
+            rounds.append(event.round)
+
+    conducted(large("scaffold", rounds=6, placement=cluster.placement), tmp_path, log=EventLog(see))
+    assert rounds == saved
+
+
+def test_a_bfloat16_argument_reaches_actors(monkeypatch):
+    class Half(rs.parts.Rule):
+        def round(self, clients, server):
+            return server.at(
+                clients.mean(lambda cohort, x_P: cohort.train(x_P.float()), server.x_P.bfloat16())
+            )
+
+    sim = large("own", rule=Half())
+    assert same(conducted(sim), conducted(sim.replaced(placement=Cluster(monkeypatch, 2).placement)))
 
 
 # ---- rows that clients keep ---

@@ -87,9 +87,20 @@ at_work = ray.remote(num_cpus=1)(type("Busy", (), {"ask": lambda self: 1})).remo
 ray.get(at_work.ask.remote())
 context = ray.get_runtime_context()
 assert not ray_internals.draining_nodes()
+
+class Trial:
+    def ask(self):
+        from raysim._actors.cluster import draining
+        draining.SECONDS = 0
+        self.watch = getattr(self, "watch", None) or draining.DrainWatch()
+        return self.watch.has_news()
+
+trial = ray.remote(num_cpus=0)(Trial).remote()
+assert not ray.get(trial.ask.remote())
 watch = f"import drain; drain.watch('aws', {context.gcs_address!r}, {sys.argv[1]!r})"
 subprocess.run([sys.executable, "-c", watch], check=True)
 assert list(ray_internals.draining_nodes()) == [context.get_node_id()]
+assert ray.get([trial.ask.remote() for _ in range(2)]) == [True, False]
 """
 
 

@@ -80,7 +80,7 @@ def test_busy_actors_are_waited_for_together(monkeypatch):
         return calls[:2], calls[2:]
 
     there = ActorPool.__new__(ActorPool)
-    there.absent = {}
+    there.absent, there.placement = {}, rs.Placement()
     there.actors = [Mock(**{"pid.remote.return_value": name}) for name in ("dead", "alive", "busy", "hung")]
     monkeypatch.setattr(actor_pool.ray, "wait", wait)
     monkeypatch.setattr(actor_pool, "is_alive", lambda call: call == "alive")

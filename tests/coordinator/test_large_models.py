@@ -168,7 +168,7 @@ def test_large_parameters_travel_as_arrays_and_keep_ties_hooks_and_types(read_on
 @pytest.mark.ray
 @pytest.mark.usefixtures("ray_session")
 def test_a_stored_model_is_sent_again_only_if_a_bit_has_changed():
-    x_P, between = np.zeros(500_000, np.float32), BetweenNodes(None)
+    x_P, between = np.zeros(500_000, np.float32), BetweenNodes(None, rs.Placement(), print)
     stored = between.send(x_P, ["head"])
     assert between.send(x_P.copy(), ["head"]) == stored
     x_P[-2] = -0.0

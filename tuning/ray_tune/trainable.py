@@ -15,6 +15,7 @@ from ray import tune
 
 from raysim._actors.actor_pool import run_actor_exit_handlers
 from raysim._actors.cluster import ray_internals, start_local_ray
+from raysim._actors.cluster.draining import DrainWatch
 from raysim._actors.cluster.driver_file_transfer import DriverNodeHandle
 from raysim._actors.snapshot import code_snapshot, run_exit_handlers
 from raysim._clients.hardware import gpu_memory
@@ -108,7 +109,7 @@ class SweepTrial(tune.Trainable):
 
     def _set_up_from_config(self, config: dict[str, Any]) -> None:
         point = config["point"]
-        self.timer = CheckpointTimer(self.definition.base.checkpoint_seconds)
+        self.timer = CheckpointTimer(self.definition.base.checkpoint_seconds, DrainWatch().has_news)
         if members := vectorised_config_indices(point):
             known = [self.ended.get(identity(point | {"trial": number})) for number in members]
             self.known = known[0] if all(known) else None

@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from raysim._actors.cluster.bundles import bundles_per_node
-from raysim._tools.doctor import experiment_fits_cluster
+from raysim._tools.doctor import experiment_fits_cluster, node_links
 from raysim._tools.doctor.diagnosis import GB, Diagnosis, NoAnswer, answer, run_check
 
 if TYPE_CHECKING:
@@ -51,6 +51,9 @@ def examine(
         run_check(lambda: autoscaler(survey), "autoscaler"),
         run_check(lambda: fractions(survey), "client actors"),
     ]
+    if len(survey["nodes"]) > 1:
+        links = simulation.placement.links if simulation else "auto"
+        findings.append(run_check(lambda: node_links.check_links(address, links), node_links.NAME))
     if survey["storage"]:
         findings.append(run_check(lambda: check_storage(survey), "storage"))
     return findings + (experiment_fits_cluster.examine(simulation, survey) if simulation else [])

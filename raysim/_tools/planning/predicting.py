@@ -267,7 +267,12 @@ class _ClusterCostModel:
             (_network_bytes_per_second(head), _network_bytes_per_second(self.cluster.worker)) if head else ()
         )
         return traffic.Layout(
-            math.ceil(busy / self.per_node), busy, self.blocks, 4 * self.facts.parameters, *rates
+            math.ceil(busy / self.per_node),
+            busy,
+            self.blocks,
+            4 * self.facts.parameters,
+            *rates,
+            has_links=self.simulation.placement.links != "off",
         )
 
     def on(self, nodes: int) -> _ClusterCostModel:

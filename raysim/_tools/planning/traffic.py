@@ -27,6 +27,7 @@ class Layout:
     model_bytes: float
     head_rate: float = math.inf
     node_rate: float = math.inf
+    has_links: bool = True
 
     @property
     def has_remote_actors(self) -> bool:
@@ -36,7 +37,7 @@ class Layout:
     @property
     def has_sliced_transfers(self) -> bool:
         """Whether the nodes pass on and add slices of the vectors."""
-        return self.nodes > 1 and self.model_bytes > HEAVY
+        return self.has_links and self.nodes > 1 and self.model_bytes > HEAVY
 
     @property
     def non_overlapped_fraction(self) -> float:
