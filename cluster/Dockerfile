@@ -8,7 +8,6 @@ ARG PYTHON=3.11
 FROM python:${PYTHON}-slim-bookworm
 
 ARG BUILD=cpu
-ARG RAY_VERSION=2.60.0
 ARG TORCH_VERSION=2.13.0
 ARG TORCHVISION_VERSION=0.28.0
 ARG CUDA=cu126
@@ -20,6 +19,8 @@ RUN apt-get update \
  && rm -rf /var/lib/apt/lists/* \
  && useradd --create-home --uid 1000 ray
 ENV PIP_NO_CACHE_DIR=1 PYTHONUNBUFFERED=1 RAY_AUTH_MODE=token RAY_USAGE_STATS_ENABLED=0
+# GKE mounts the GPU's driver and nvidia-smi there, and leaves it to the image to look.
+ENV LD_LIBRARY_PATH=/usr/local/nvidia/lib64 PATH=$PATH:/usr/local/nvidia/bin
 
 # Slow layers come first: they change only with the versions, which are those of setup.sh. The wheels include CUDA's
 # libraries; the host provides the driver: cu126 works from 525, cu130 and PyPI's own wheels need 580.
@@ -28,8 +29,9 @@ RUN case "$BUILD" in \
       cuda) index=https://download.pytorch.org/whl/$CUDA ;; \
       *) echo "BUILD is cpu or cuda, not $BUILD" >&2; exit 2 ;; \
     esac \
- && pip install "torch==$TORCH_VERSION" "torchvision==$TORCHVISION_VERSION" --index-url "$index" \
- && pip install "ray[default,tune]==$RAY_VERSION" $EXTRAS
+ && pip install "torch==$TORCH_VERSION" "torchvision==$TORCHVISION_VERSION" --index-url "$index"
+COPY cluster/ray.txt /tmp/ray.txt
+RUN pip install -r /tmp/ray.txt optuna $EXTRAS
 
 COPY --chown=ray:ray . /home/ray/raysim
 RUN pip install /home/ray/raysim && rm -rf /home/ray/raysim/build

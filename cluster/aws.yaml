@@ -12,7 +12,7 @@
 #   --filters Name=tag:ray-cluster-name,Values=raysim Name=instance-state-name,Values=running)
 #
 # Spot and on demand: each type of worker exists twice, and Ray prefers the spot type (`priority`). If the cloud refuses
-# spot nodes, Ray 2.60 would request them forever; cluster/fallback.py, which runs on the head, then requests the same
+# spot nodes, Ray would request them forever; cluster/fallback.py, which runs on the head, then requests the same
 # resources on demand. A reclaimed spot node is replaced in the same way, and the run's results do not change.
 # Ports: Ray's security group opens port 22 only, for the key that Ray creates in ~/.ssh. To allow only your address,
 # change that rule once in the group ray-autoscaler-raysim: Ray adds rules only to an empty group.

@@ -12,7 +12,7 @@
 #   a day each; Ray removes only those of machines it still knows. Runs and the identity are in the other group and stay.
 #
 # Spot and on demand: each type of worker exists twice, and Ray prefers the spot type (`priority`). If the cloud refuses
-# spot nodes, Ray 2.60 would request them forever; cluster/fallback.py, which runs on the head, then requests the same
+# spot nodes, Ray would request them forever; cluster/fallback.py, which runs on the head, then requests the same
 # resources on demand. A reclaimed spot node is replaced in the same way, and the run's results do not change.
 # Once per subscription, create a container and an identity (`ray down` deletes identities made by Ray, with their rights):
 #   az login;   az group create -n raysim-storage -l westus2;   az identity create -g raysim-storage -n raysim

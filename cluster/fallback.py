@@ -1,6 +1,6 @@
 """Request on-demand nodes when the cloud refuses spot nodes; runs on the head of a `ray up` cluster.
 
-Ray 2.60's autoscaler requests the node type with the highest priority forever, even if the cloud refuses it. This
+Ray's autoscaler requests the node type with the highest priority forever, even if the cloud refuses it. This
 process reads the autoscaler's status. If a launch of a type named `*-spot` has just failed and something still waits
 for resources, it requests those from nodes labelled on-demand, in addition to what is in use on them. It withdraws the
 request when nothing waits any more, and idle nodes stop as usual.

@@ -11,7 +11,7 @@
 #   gcloud compute instances list --filter=labels.ray-cluster-name=raysim)
 #
 # Spot and on demand: each type of worker exists twice, and Ray prefers the spot type (`priority`). If the cloud refuses
-# spot nodes, Ray 2.60 would request them forever; cluster/fallback.py, which runs on the head, then requests the same
+# spot nodes, Ray would request them forever; cluster/fallback.py, which runs on the head, then requests the same
 # resources on demand. A reclaimed spot node is replaced in the same way, and the run's results do not change.
 # Once per project, create a bucket and the workers' account (the head can use all buckets of the project):
 #   gcloud auth application-default login
@@ -64,6 +64,7 @@ available_node_types:
             sourceImage: projects/deeplearning-platform-release/global/images/family/common-cu129-ubuntu-2204-nvidia-580
       scheduling: &spot
         provisioningModel: SPOT
+        preemptionNoticeDuration: {seconds: 120}           # time to write checkpoints; by default there is none
         instanceTerminationAction: DELETE                  # Ray forgets stopped machines, whose disks would cost money
         onHostMaintenance: TERMINATE
         automaticRestart: false

@@ -38,7 +38,7 @@ head_setup_commands:             # CUDA where there is a GPU
   - bash ~/raysim/cluster/setup.sh $(command -v nvidia-smi >/dev/null && echo cuda || echo cpu) "" local
 worker_setup_commands:
   - bash ~/raysim/cluster/setup.sh $(command -v nvidia-smi >/dev/null && echo cuda || echo cpu)
-head_start_ray_commands:         # with Ray's older autoscaler: the newer one of Ray 2.60 starts no machine from such a list
+head_start_ray_commands:         # with Ray's older autoscaler: the newer one starts no machine from such a list
   - ~/raysim-env/bin/ray stop
   - >-
     export PATH=$HOME/raysim-env/bin:$PATH RAY_AUTH_MODE=token RAY_USAGE_STATS_ENABLED=0 RAY_enable_autoscaler_v2=0;
@@ -49,4 +49,4 @@ worker_start_ray_commands:
   - ~/raysim-env/bin/ray stop
   - >-
     export PATH=$HOME/raysim-env/bin:$PATH RAY_AUTH_MODE=token RAY_USAGE_STATS_ENABLED=0; ulimit -n 65536;
-    ray start --address=$RAY_HEAD_IP:6379 --metrics-export-port=8080
+    unset LD_LIBRARY_PATH; ray start --address=$RAY_HEAD_IP:6379 --metrics-export-port=8080

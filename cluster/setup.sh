@@ -1,12 +1,12 @@
 #!/usr/bin/env bash
-# Installs raysim on a node, from the checkout in ~/raysim into ~/raysim-env (Python 3.11):
+# Installs raysim on a node, from the checkout in ~/raysim into ~/raysim-env:
 #   bash ~/raysim/cluster/setup.sh cpu|cuda [s3fs|gcsfs|adlfs] [aws|gcp|azure|local]
 # The second word is the package for shared storage (two quotes: none). The third is for the head only: the cloud of its
 # autoscaler. All nodes get the same versions of all packages: the head writes its versions to
 # ~/raysim/cluster/versions.txt, which is copied to workers with the checkout, however late they start.
 # To install from git instead, set RAYSIM_FROM=git+https://HOST/OWNER/raysim.git.
 set -euo pipefail
-RAY_VERSION=2.60.0
+PYTHON_VERSION=3.11.13 # Ray refuses a worker with another patch version than the head's
 TORCH_VERSION=2.13.0
 TORCHVISION_VERSION=0.28.0
 CUDA=cu126 # works with drivers from 525; PyPI's own wheels need CUDA 13 and a driver from 580
@@ -34,7 +34,7 @@ case ${3:-} in
   "" | local) ;;
   aws) packages+=(boto3) ;;
   gcp) packages+=(google-api-python-client google-auth-httplib2 cryptography) ;;
-  azure) # later versions of azure-mgmt-resource do not work with Ray 2.60
+  azure) # later versions of azure-mgmt-resource do not work with Ray's provider
     packages+=(azure-cli-core azure-common azure-identity azure-mgmt-{compute,network} "azure-mgmt-resource<25"
       msrest msrestazure cryptography) ;;
   *) echo "setup.sh: $3 is no cloud" >&2; exit 2 ;;
@@ -42,14 +42,16 @@ esac
 export PATH="$HOME/.local/bin:$PATH" VIRTUAL_ENV="$HOME/raysim-env" UV_LINK_MODE=copy
 [ -f "$HOME/.ray/auth_token" ] && chmod 700 "$HOME/.ray" && chmod 600 "$HOME/.ray/auth_token"
 command -v uv >/dev/null || curl -LsSf --retry 5 "https://astral.sh/uv/$UV_VERSION/install.sh" | sh
-[ -x "$VIRTUAL_ENV/bin/python" ] || uv venv --python 3.11 "$VIRTUAL_ENV"
+if [ "$("$VIRTUAL_ENV/bin/python" -V 2>/dev/null)" != "Python $PYTHON_VERSION" ]; then
+  UV_VENV_CLEAR=1 uv venv --python "$PYTHON_VERSION" "$VIRTUAL_ENV"
+fi
 versions=$HOME/raysim/cluster/versions.txt
 [ -z "${3:-}" ] || rm -f "$versions"
 same=()
 [ ! -s "$versions" ] || same=(--constraint "$versions")
 rm -rf "$HOME/raysim/build" # from an earlier installation, which may have modules that no longer exist
 uv pip install --quiet "torch==$TORCH_VERSION" "torchvision==$TORCHVISION_VERSION" --index-url "$index"
-uv pip install --quiet ${same[@]+"${same[@]}"} "ray[default,tune]==$RAY_VERSION" optuna ${packages[@]+"${packages[@]}"} \
+uv pip install --quiet ${same[@]+"${same[@]}"} -r "$HOME/raysim/cluster/ray.txt" optuna ${packages[@]+"${packages[@]}"} \
   "${RAYSIM_FROM:-$HOME/raysim}"
 mkdir -p "$HOME/.local/bin" # on the PATH of login shells, where `ray down` and `ray exec` run "ray"
 ln -sf "$VIRTUAL_ENV/bin/ray" "$VIRTUAL_ENV/bin/raysim" "$HOME/.local/bin/"

@@ -18,7 +18,7 @@ metadata:
   name: raysim
   labels: {app: raysim}
 spec:
-  rayVersion: "2.60.0"
+  rayVersion: "2.61.0"
   authOptions: {mode: token}
   enableInTreeAutoscaling: true
   autoscalerOptions:

@@ -40,7 +40,7 @@ spec:
             capabilities: {drop: [ALL]}
             seccompProfile: {type: RuntimeDefault}
   rayClusterSpec:
-    rayVersion: "2.60.0"
+    rayVersion: "2.61.0"
     authOptions: {mode: token}
     enableInTreeAutoscaling: true
     autoscalerOptions:

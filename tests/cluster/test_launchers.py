@@ -183,8 +183,7 @@ def test_the_manual_installs_on_the_laptop_what_setup_installs_on_the_head():
     )
     for name in shlex.split(" ".join(wanted)):
         assert f"{name} " in said.replace("\n", " ").replace('"', ""), name
-    (ray,) = re.findall(r"^RAY_VERSION=(\S+)", text("setup.sh"), re.MULTILINE)
-    assert said.count(f'"ray[default,tune]=={ray}"') == 3
+    assert said.count("-r cluster/ray.txt") == 3
 
 
 def test_the_manuals_commands_exist():

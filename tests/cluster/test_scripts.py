@@ -27,21 +27,24 @@ def test_scripts_are_sound_and_name_one_ray_and_one_torch():
         subprocess.run(["bash", "-n", str(FOLDER / name)], check=True, timeout=20)
         assert text(name).splitlines()[0] == "#!/usr/bin/env bash"
         assert "set -euo pipefail" in text(name)
-    versions = dict(re.findall(r"^((?:RAY|TORCH|TORCHVISION)_VERSION|CUDA)=(\S+)", text("setup.sh"), re.M))
-    assert set(versions) == {"RAY_VERSION", "TORCH_VERSION", "TORCHVISION_VERSION", "CUDA"}
+    versions = dict(re.findall(r"^((?:TORCH|TORCHVISION)_VERSION|CUDA)=(\S+)", text("setup.sh"), re.M))
+    assert set(versions) == {"TORCH_VERSION", "TORCHVISION_VERSION", "CUDA"}
     for name, value in versions.items():
         assert f"ARG {name}={value}\n" in text("Dockerfile")
-    for name in ("raycluster", "rayjob"):
-        assert f'rayVersion: "{versions["RAY_VERSION"]}"' in text(f"kuberay/{name}.yaml")
+    (ray,) = re.findall(r"^ray\S+==(\S+)", text("ray.txt"), re.M)
+    assert f"ray=={ray} " in text("../tests/constraints.txt")  # which README's command installs
+    assert "-r /tmp/ray.txt optuna" in text("Dockerfile")
+    for name in ("raycluster", "rayjob"):  # KubeRay cannot read a file
+        assert f'rayVersion: "{ray}"' in text(f"kuberay/{name}.yaml")
 
 
 @pytest.mark.parametrize(
     ("words", "installed"),
     [
-        (["cpu", "s3fs", "aws"], ["whl/cpu", "ray[default,tune]==", "s3fs boto3 "]),
+        (["cpu", "s3fs", "aws"], ["whl/cpu", "cluster/ray.txt optuna", "s3fs boto3 "]),
         (["cuda", "gcsfs"], ["whl/cu126", "gcsfs "]),  # PyPI's are for CUDA 13: too new for many drivers
         (["cpu", "adlfs", "azure"], ["azure-mgmt-resource<25 ", "msrestazure "]),
-        (["cpu", "", "local"], ["whl/cpu", "ray[default,tune]=="]),
+        (["cpu", "", "local"], ["whl/cpu", "cluster/ray.txt", "--python 3.11."]),
         (["cpu"], ["whl/cpu"]),
     ],
     ids=str,

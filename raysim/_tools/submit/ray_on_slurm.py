@@ -10,6 +10,8 @@ token and folders are the job's own, and Ray outlasts Slurm's signals until the 
 from __future__ import annotations
 
 import contextlib
+import ipaddress
+import itertools
 import logging
 import os
 import secrets
@@ -85,7 +87,7 @@ def _start_ray_node(head: str | None) -> Iterator[str]:
 
     options = ray_internals.RayParams(
         gcs_address=head,
-        node_ip_address=ray_internals.node_address(head) if head else ray_internals.node_address(),
+        node_ip_address=ray_internals.node_address(head) if head else _find_head_address(),
         num_cpus=cores(),
         num_gpus=int(os.environ.get("SLURM_GPUS_ON_NODE", 0)),
         object_store_memory=start_local_ray.object_store_bytes(),
@@ -101,6 +103,37 @@ def _start_ray_node(head: str | None) -> Iterator[str]:
         yield node.gcs_address
     finally:
         node.kill_all_processes(check_alive=False, allow_graceful=True)
+
+
+def _find_head_address() -> str:
+    """Return an address of this node that the job's other nodes can reach.
+
+    Ray finds it by the default route, which closed compute nodes lack, or by the host's name, which may be loopback.
+    """
+    from raysim._actors.cluster import ray_internals
+
+    address = ray_internals.node_address()
+    if os.environ["SLURM_STEP_NUM_NODES"] == "1":
+        return address
+    towards = (ray_internals.node_address(f"{peer}:1") for peer in _other_addresses_of_job())
+    for candidate in itertools.chain([address], towards):
+        if not ipaddress.ip_address(candidate).is_loopback:
+            return candidate
+    sys.exit(
+        f"raysim: {socket.gethostname()} finds only the loopback address {address} for itself, which the other nodes "
+        "cannot reach. Let its name resolve to its address in the cluster's network, as in /etc/hosts."
+    )
+
+
+def _other_addresses_of_job() -> Iterator[str]:
+    """Yield the IPv4 addresses of the job's first few nodes, and of the node that has launched it."""
+    names: list[str] = []
+    with contextlib.suppress(OSError, subprocess.SubprocessError):
+        command = ["scontrol", "show", "hostnames", os.environ.get("SLURM_STEP_NODELIST", "")]
+        names = subprocess.run(command, capture_output=True, text=True, timeout=30, check=True).stdout.split()
+    for name in filter(None, [*names[1:4], os.environ.get("SLURM_LAUNCH_NODE_IPADDR")]):
+        with contextlib.suppress(OSError):
+            yield socket.gethostbyname(name)
 
 
 def _install_noop_signal_handlers() -> None:
