@@ -1,4 +1,4 @@
-"""Keep names of earlier releases working, with one warning that has the new name.
+"""Keep names of earlier releases working, with one warning that has the public name.
 
 ``_core/legacy/`` imports moved modules. For single names a module defines ``__getattr__ = names(__name__)``, a class
 ``old = Attribute("new")``, and a function is decorated with ``@arguments(old="new")``.
@@ -77,6 +77,32 @@ def warn(old: str, new: str, stacklevel: int = 3) -> None:
     warnings.warn(f"{old} is now {new}. The old name still works.", OldName, stacklevel=stacklevel)
 
 
+def warn_of_move(old: str, new: str, thing: object, stacklevel: int = 3) -> None:
+    """Warn the caller's caller that a name has moved to ``new``, by a public name if the thing has one."""
+    new = NAMES.get(new, new)  # it may have moved again
+    if "._" not in new:
+        warn(old, new, stacklevel + 1)
+    elif public := find_public_name(thing, {old.rpartition(".")[2], new.rpartition(".")[2]}):
+        warn(old, public, stacklevel + 1)
+    else:
+        text = f"{old} is internal, and has no public name. It still works."
+        warnings.warn(text, OldName, stacklevel=stacklevel)
+
+
+def find_public_name(thing: object, words: set[str]) -> str | None:
+    """Return the name by which a public module exports a thing, if that is one of some words or its own name."""
+    if inspect.ismethod(thing):
+        owner = find_public_name(thing.__self__, set())
+        return owner and f"{owner}.{thing.__name__}"
+    packages = import_module("raysim._experiment.config.registry").KINDS.values()
+    for module in (*map(import_module, ("raysim", "raysim.parts", "raysim.tuning")), *packages):
+        exported = dir(module) if module.__name__ == "raysim" else module.__all__
+        for word in sorted({*words, getattr(thing, "__name__", "")}.intersection(exported)):
+            if getattr(module, word) is thing:
+                return f"{module.__name__}.{word}"
+    return None
+
+
 def names(module: str, **silent: str) -> Callable[[str], Any]:
     """Return a module's ``__getattr__`` that finds names which have moved.
 
@@ -91,8 +117,9 @@ def names(module: str, **silent: str) -> Callable[[str], Any]:
         old = f"{module}.{name}"
         if old not in NAMES:
             raise AttributeError(f"module {module!r} has no attribute {name!r}")
-        warn(old, NAMES[old])
-        return resolve_name(NAMES[old])
+        thing = resolve_name(NAMES[old])
+        warn_of_move(old, NAMES[old], thing)
+        return thing
 
     return find
 

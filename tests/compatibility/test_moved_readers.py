@@ -21,7 +21,7 @@ def test_load_reads_a_text(module):
 
 def test_read_file_reads_a_file(tmp_path):
     (tmp_path / "named.yaml").write_text(digits().to_yaml())
-    with pytest.warns(OldName, match="raysim._experiment.experiment_file.read_file"):
+    with pytest.warns(OldName, match="read_file is internal"):
         from raysim.spec.reading import read_file
     assert read_file(tmp_path / "named.yaml") == digits(name="named")
 

@@ -39,15 +39,17 @@ def in_python(*arguments, **options):
 def test_modules_are_imported_in_every_way_by_their_old_names():
     for module in ("raysim.core.terms", "raysim.core.cohort"):
         sys.modules.pop(module, None)
-        with pytest.warns(DeprecationWarning, match=rf"{module} is now raysim\._clients"):
-            importlib.import_module(module)
+    with pytest.warns(DeprecationWarning, match=r"raysim\.core\.terms\.(Pull|proximal) is"):
+        from raysim.core.terms import Pull, proximal
     with warnings.catch_warnings():
         warnings.simplefilter("error")  # once is enough
-        import raysim.core.cohort as cohort
+        cohort = importlib.import_module("raysim.core.cohort")
         from raysim.core import terms
-        from raysim.core.terms import Pull, proximal
+
+        assert terms.Pull is Pull
     assert (Pull, proximal) == (engine_terms.Pull, engine_terms.proximal)
-    assert cohort.Cohort.__module__ == "raysim._clients.cohort"
+    with pytest.warns(DeprecationWarning, match=r"is now raysim\.parts\.Cohort"):
+        assert cohort.Cohort is rs.parts.Cohort
     assert pickle.loads(b"craysim.core.terms\nPull\n.") is terms.Pull  # as a pickle of that release names it
 
 
@@ -57,11 +59,11 @@ def test_modules_are_imported_in_every_way_by_their_old_names():
 )
 def test_a_program_hears_of_it_unless_it_says_otherwise(tmp_path, options, told):
     (tmp_path / "mine.py").write_text(
-        "from raysim.core.code import Field\nfrom raysim.core.code import Code\n"
+        "from raysim.core.code import Field\nfrom raysim.core.code import Field\n"
     )
     code, _, errors = in_python(*options, "-c", "import mine", cwd=tmp_path)
     assert (code != 0) == (told is None)
-    assert errors.count("raysim._exchange.channel.message_bit_packing") == (0 if told is False else 1)
+    assert errors.count("raysim.core.code.Field is") == (0 if told is False else 1)
 
 
 @pytest.mark.filterwarnings("ignore::raysim.old_names.OldName")
@@ -97,10 +99,22 @@ def test_attributes_and_arguments_have_their_old_names():
         _ = interfaces.as_tensors
 
 
-@pytest.mark.filterwarnings("ignore::raysim.old_names.OldName")
-def test_what_any_package_of_a_release_exported_is_there():
+def test_what_any_package_of_a_release_exported_is_there_and_warnings_name_no_private_module():
     for name in json.loads(Path(__file__).with_name("exports.json").read_text()):
-        assert pkgutil.resolve_name(name) is not ...
+        with warnings.catch_warnings(record=True) as caught:
+            warnings.simplefilter("always")
+            thing = pkgutil.resolve_name(name)
+        for warning in caught:
+            if advised := re.search(r"is now (raysim[\w.]*\w)", str(warning.message)):
+                assert "._" not in advised[1], name
+                assert pkgutil.resolve_name(advised[1]) == thing, name
+
+
+def test_a_warning_names_the_public_name():
+    sys.modules.pop("raysim.study", None)
+    with pytest.warns(old_names.OldName, match=r"raysim\.study\.Study is now raysim\.Study\b"):
+        from raysim.study import Study
+    assert Study is rs.Study
 
 
 @pytest.mark.filterwarnings("ignore::raysim.old_names.OldName")
@@ -199,7 +213,7 @@ def test_a_folder_that_git_leaves_behind_does_not_hide_an_old_name(tmp_path, mon
     (tmp_path / "spec" / "__pycache__").mkdir(parents=True)
     monkeypatch.setattr(rs, "__path__", [*rs.__path__, str(tmp_path)])
     monkeypatch.delitem(sys.modules, "raysim.spec", raising=False)
-    with pytest.warns(old_names.OldName, match="raysim.spec is now raysim._experiment.config"):
+    with pytest.warns(old_names.OldName, match="raysim.spec.read is internal"):
         from raysim.spec import read
     assert read("rounds: 3", []) == {"rounds": 3}
 

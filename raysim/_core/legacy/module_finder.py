@@ -63,17 +63,12 @@ class OldModules(MetaPathFinder, InspectLoader):
         return f"import runpy\nrunpy.run_module({home!r}, run_name='__main__', alter_sys=True)"
 
     def exec_module(self, module: ModuleType) -> None:
-        """Let the module forward its attributes, and warn.
-
-        A package warns only when a name is read from it, since ``python -m`` imports the packages above its program.
-        """
+        """Let the module forward its attributes. It warns when one is read, since only names have public homes."""
         if home := _short_name_home(module.__name__):
             sys.modules[module.__name__] = import_module(home)
             return
         forwarder = _Forwarder(module.__name__)
         vars(module).update(__getattr__=forwarder.attribute, __dir__=forwarder.public_names)
-        if not hasattr(module, "__path__"):
-            forwarder.warn_once()
 
 
 class _Forwarder:
@@ -82,17 +77,18 @@ class _Forwarder:
     def __init__(self, old: str) -> None:
         self._old = old
         self._homes = [import_module(name) for name in _new_modules(old)]
-        self._is_silent = old in _SILENT
+        self._told: set[str] = set()
         self._renamed: dict[str, str] = {}
         for word in module_names.SPLIT_MODULES.get(_full_name(old), ()):
             before, is_rename, now = word.partition("=")
             if is_rename:
                 self._renamed[before] = now if "." in now else f"{self._homes[-1].__name__}:{now}"
 
-    def warn_once(self) -> None:
-        if not self._is_silent:
-            old_names.warn(self._old, self._homes[-1].__name__, stacklevel=4)
-        self._is_silent = True
+    def _warn_once(self, name: str, new: str, thing: Any) -> Any:
+        if self._old not in _SILENT and name not in self._told:
+            old_names.warn_of_move(f"{self._old}.{name}", new, thing, stacklevel=4)
+        self._told.add(name)
+        return thing
 
     def public_names(self) -> list[str]:
         listed = (getattr(home, "__all__", vars(home)) for home in self._homes)
@@ -102,8 +98,9 @@ class _Forwarder:
         if name == "__all__":
             return self.public_names()
         if name in self._renamed:
-            self.warn_once()
-            return resolve_name(self._renamed[name])
+            return self._warn_once(
+                name, self._renamed[name].replace(":", "."), resolve_name(self._renamed[name])
+            )
         if not name.startswith("__"):
             submodule = f"{self._old}.{name}"
             is_package = "__path__" in vars(sys.modules.get(self._old, self))
@@ -114,8 +111,7 @@ class _Forwarder:
             for home in reversed(self._homes):
                 new = helper_names.current_name(home.__name__, name)
                 if hasattr(home, new):
-                    self.warn_once()
-                    return getattr(home, new)
+                    return self._warn_once(name, f"{home.__name__}.{new}", getattr(home, new))
         raise AttributeError(f"module {self._old!r} has no attribute {name!r}")
 
 
