@@ -24,7 +24,7 @@ case ${1:-} in
 esac
 
 if [ "$SLURM_JOB_NUM_NODES" -gt 1 ]; then
-  srun --cpus-per-task="$SLURM_CPUS_PER_TASK" python -m raysim.service.slurm "${command[@]}" placement.address=auto &
+  srun --cpus-per-task="$SLURM_CPUS_PER_TASK" raysim slurm "${command[@]}" placement.address=auto &
 else
   "${command[@]}" &
 fi

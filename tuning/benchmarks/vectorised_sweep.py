@@ -1,4 +1,4 @@
-"""Time sweeps: ``python -m raysim.tuning.bench`` compares stacks with separate runs, and times Ray Tune's trials.
+"""Time sweeps: ``raysim bench vectorised`` compares stacks with separate runs, and times Ray Tune's trials.
 
 Stacks and separate runs take turns in one process, and the fastest turn of each counts. Only rounds are timed, without
 loading data and building networks.
@@ -78,9 +78,9 @@ def time_sweep(name: str, run: Callable[[str], Sweep]) -> str:
     return f"{name}: {len(finished.runs)} trials in {seconds:.1f} s"
 
 
-def main() -> None:
+def main(arguments: list[str] | None = None) -> None:
     """Measure and print."""
-    parser = argparse.ArgumentParser(description=__doc__)
+    parser = argparse.ArgumentParser("raysim bench vectorised", description=__doc__)
     parser.add_argument("what", nargs="*", default=["digits", "mlp", "trials", "tune"])
     say = lambda line: print(line, flush=True)  # noqa: T201
     warnings.simplefilter("ignore")
@@ -92,7 +92,7 @@ def main() -> None:
         "trials": lambda: time_sweep("trials, vectorised", make_tiny_sweep_runner(how="population")),
         "tune": lambda: time_sweep("trials, through Ray Tune", make_tiny_sweep_runner(how="tune")),
     }
-    for what in parser.parse_args().what:
+    for what in parser.parse_args(arguments).what:
         say(measures[what]())
 
 

@@ -21,7 +21,7 @@ from __future__ import annotations
 
 import math
 from dataclasses import dataclass, field, replace
-from typing import Any, Literal
+from typing import Any, ClassVar, Literal
 
 from raysim._core.common import yaml_mistake_hints
 from raysim._core.plugin import (
@@ -112,6 +112,8 @@ class SweepConfig(Plugin):
     columns: tuple[str, ...] = ()
     recheck: CountOrZero | None = None
     at_once: Count | None = None
+
+    other_names: ClassVar[dict[str, str]] = {"trials": "samples"}
 
     @property
     def has_tune_searcher(self) -> bool:
@@ -218,7 +220,7 @@ def parse_sweep_config(tree: Any, name: str = "sweep") -> SweepConfig:
     tree = convert_tune_objects(tree)
     if "trials" in tree and "samples" in tree:
         raise ConfigError(f"{name}.trials is another name of {name}.samples. Give one of them.")
-    tree = {"samples" if key == "trials" else key: value for key, value in tree.items()}
+    tree = {SweepConfig.other_names.get(key, key): value for key, value in tree.items()}
     tree["over"] = normalise_search_spaces(tree.get("over") or {})
     if isinstance(tree.get("variants"), dict):
         tree["variants"] = {str(label): {} if c is None else c for label, c in tree["variants"].items()}
@@ -233,7 +235,7 @@ def _check_config_field(name: str, key: Any, value: Any) -> None:
     known = field_types(SweepConfig)
     if key not in known:
         advice = yaml_mistake_hints.hint_for_unknown_key(str(key), "", known) or unknown_name_hint(
-            key, [*known, "trials"]
+            key, [*known, *SweepConfig.other_names]
         )
         raise ConfigError(f"{name} has no field {shown(key)}. {advice}".strip())
     if key == "search" and isinstance(value, dict):  # a searcher of Ray Tune, as a folder records it

@@ -138,6 +138,23 @@ def draw_variant_curves(
     return out
 
 
+def draw_best_curves(runs: Runs, pairs: Sequence[tuple[str, str]], **options: Unpack[Options]) -> Figure:
+    """Draw the first five variants as ``draw_variant_curves`` does, and the others' means in grey."""
+    best = dict(list(runs.items())[:5])
+    figure = draw_variant_curves(best, pairs, **options)
+    means = {variant: aggregate_over_seeds(tables, "mean") for variant, tables in best.items()}
+    look = {"color": "0.8", "linewidth": 0.7, "marker": "", "zorder": 1}
+    for panel, (metric, against) in zip(figure.axes, pairs, strict=True):
+        panel.autoscale(False)  # the best curves decide the range
+        for tables in list(runs.values())[len(best) :]:
+            mean = aggregate_over_seeds(tables, "mean")
+            learning_curves.draw_learning_curve(panel, mean, against, metric, means, look)
+    figure.legends.clear()
+    note = filter(None, [f"the best {len(best)} of {len(runs)}; grey: the others", band_caption(best)])
+    learning_curves.add_legend(figure, *figure.axes[0].get_legend_handles_labels(), "\n".join(note))
+    return figure
+
+
 def draw_curves(
     panel: Any, runs: Runs, pair: tuple[str, str], looks: Sequence[dict[str, Any]], view: View
 ) -> None:

@@ -8,5 +8,5 @@
 - ``decoder_model_timing``, ``large_models``, ``rule_loss_timing``, ``training_function``, ``dpsgd``,
   ``client_selection_timing``: benchmarks with options of their own, which ``raysim bench NAME`` runs.
 - ``gpu``: likewise, on a GPU; ``gpu_cifar`` has its default parts, and ``cifar_baseline`` their experiment and rival.
-- ``server_step_timing``, ``startup_timing``: programs for ``python -m``; each one's docstring has its command.
+- ``server_step_timing``, ``startup_timing``: ``raysim bench server`` and ``raysim bench start``.
 """

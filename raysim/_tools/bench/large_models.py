@@ -192,7 +192,7 @@ def main(arguments: Sequence[str] | None = None) -> None:
     parser.add_argument("--rule", choices=RULES, default="diloco", help=str(RULES))
     parser.add_argument("--ways", nargs="+", default=["hand", "0", "2"], help="hand, or a number of actors")
     parser.add_argument("--rounds", type=int, default=4, help="at least 2")
-    parser.add_argument("--form", default="auto")
+    parser.add_argument("--backend", "--form", dest="form", default="auto")
     parser.add_argument("--no-folder", action="store_true", help="write no run folder, and so no checkpoint")
     args = parser.parse_args(arguments)
     if set(args.models) - set(CASES) or args.rounds < 2:

@@ -1,4 +1,4 @@
-"""One measurement in a process of its own: ``python -m raysim.bench.one mlp --actors 2`` prints a JSON line."""
+"""One measurement in a process of its own: ``raysim bench one mlp --actors 2`` prints a JSON line."""
 
 from __future__ import annotations
 
@@ -57,20 +57,20 @@ def measure(
     }  # fmt: skip
 
 
-def main() -> None:
+def main(arguments: list[str] | None = None) -> None:
     """Print one measurement as JSON."""
-    parser = argparse.ArgumentParser(description=__doc__)
+    parser = argparse.ArgumentParser("raysim bench one", description=__doc__)
     parser.add_argument("workload", choices=[*WORKLOADS, *NETWORKS, "reference", "pair", "sgemm"])
     parser.add_argument("--of", default="mlp", help="workload or network of the reference loop")
     parser.add_argument(
         "--beside", choices=WORKLOADS, help="run in turn with this workload, and compare the rates"
     )
     parser.add_argument("--actors", type=int, default=0)
-    parser.add_argument("--form", default="auto")
+    parser.add_argument("--backend", "--form", dest="form", default="auto")
     parser.add_argument("--block", type=int)
     parser.add_argument("--rounds", type=int)
     parser.add_argument("--threads", type=int, default=1)
-    args = parser.parse_args()
+    args = parser.parse_args(arguments)
     torch.set_num_threads(1)
     if args.beside:
         others = (args.actors, args.form, args.block, args.threads)

@@ -1,4 +1,4 @@
-"""``python -m raysim.bench.server``: the server's step for a language model of 29 million parameters.
+"""``raysim bench server``: the server's step for a language model of 29 million parameters.
 
 It times Adam and Muon on one core and on all. With ``--copies`` it counts instead how many vectors of the model's size
 pass between worker and GPU in a round; this needs a GPU, and uses a smaller model.
@@ -130,11 +130,11 @@ def print_step_times() -> None:
             sys.stdout.write(f"| {name} | {' | '.join(f'{taken:.2f} s' for taken in seconds)} |\n")
 
 
-def main() -> None:
+def main(arguments: list[str] | None = None) -> None:
     """Run the command."""
-    parser = argparse.ArgumentParser(description=__doc__)
+    parser = argparse.ArgumentParser("raysim bench server", description=__doc__)
     parser.add_argument("--copies", action="store_true", help="count copies between host and GPU")
-    if not parser.parse_args().copies:
+    if not parser.parse_args(arguments).copies:
         print_step_times()
     elif torch.cuda.is_available():
         print_device_copies()

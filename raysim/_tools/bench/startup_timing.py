@@ -1,7 +1,8 @@
-"""Time and memory up to the end of the first round: ``python -m raysim.bench.start``, for tiny and for large data."""
+"""Time and memory up to the end of the first round: ``raysim bench start``, for tiny and for large data."""
 
 from __future__ import annotations
 
+import argparse
 import json
 import tempfile
 from collections.abc import Iterator
@@ -85,8 +86,9 @@ def cases(folder: Path) -> Iterator[tuple[str, str, dict[str, Any]]]:
         yield f"{rows:,} rows of Parquet, {classes:,} classes", RUN, on_disk(folder, rows, classes)
 
 
-def main() -> None:
+def main(arguments: list[str] | None = None) -> None:
     """Print a table."""
+    argparse.ArgumentParser("raysim bench start", description=__doc__).parse_args(arguments)
     print("| experiment | seconds | peak MB of all processes |\n| --- | ---: | ---: |")  # noqa: T201
     with tempfile.TemporaryDirectory(prefix="raysim-") as folder:
         for name, program, experiment in cases(Path(folder)):

@@ -15,10 +15,11 @@ from typing import Annotated, Any
 
 import typer
 
-from raysim._tools.cli.cluster_jobs import fetch, logs, runs, status, stop, submit
+from raysim._tools.cli.cluster_jobs import fetch, logs, runs, slurm, status, stop, submit
 from raysim._tools.cli.compare import compare, verify
 from raysim._tools.cli.describe_doctor_bench import BenchCommand, bench, describe, doctor
-from raysim._tools.cli.help_texts import Command, Program
+from raysim._tools.cli.export_and_check import check, export
+from raysim._tools.cli.help_texts import Command, Program, WrapperCommand, suggest_sweep
 from raysim._tools.cli.new import new
 from raysim._tools.cli.papers import papers
 from raysim._tools.cli.plan import plan
@@ -41,8 +42,8 @@ app = typer.Typer(
 )
 COMMANDS = (
     *(new, run, resume, tokenize, compare, verify, sweep, regimes, papers),
-    *(plot, serve, report, predict, describe, doctor, bench, plan),
-    *(submit, runs, status, logs, stop, fetch),
+    *(plot, serve, report, predict, export, describe, doctor, check, bench, plan),
+    *(submit, runs, status, logs, stop, fetch, slurm),
 )
 
 
@@ -70,7 +71,7 @@ def _options(
 
 
 for command in COMMANDS:
-    app.command(cls=BenchCommand if command is bench else Command)(command)
+    app.command(cls={bench: BenchCommand, slurm: WrapperCommand}.get(command, Command))(command)
 
 
 def _format_warning(message: Any, *_: Any, **__: Any) -> str:
@@ -112,5 +113,6 @@ def main(arguments: list[str] | None = None) -> None:
         if code is None:
             sys.excepthook = _print_short_traceback
             raise
-        typer.echo(f"raysim: {error}", err=True)
+        hint = suggest_sweep(sys.argv[1:] if arguments is None else arguments, str(error))
+        typer.echo(f"raysim: {error}{hint}", err=True)
         sys.exit(code)

@@ -359,3 +359,18 @@ def _format_metric(name: str, value: Any) -> str:
     from raysim._report.column_formatting import format_with_unit
 
     return format_with_unit(name, value) if isinstance(value, (int, float)) else ""
+
+
+def slurm(
+    command: Annotated[
+        list[str], typer.Argument(help="The command to run on the first node, with its arguments.")
+    ],
+) -> None:
+    """Run a command with Ray on all nodes of a Slurm job.
+
+    Start it with `srun`, one task on each node, as cluster/slurm.sbatch does. The command finds that Ray by
+    placement.address=auto.
+    """
+    from raysim._tools.submit import ray_on_slurm
+
+    raise typer.Exit(ray_on_slurm.main(command))

@@ -106,6 +106,12 @@ BENCHMARKS = {
     "own_code": "raysim._tools.bench.training_function",
     "private": "raysim._tools.bench.dpsgd",
     "selection": "raysim._tools.bench.client_selection_timing",
+    "one": "raysim._tools.bench.one_measurement",
+    "server": "raysim._tools.bench.server_step_timing",
+    "start": "raysim._tools.bench.startup_timing",
+    "vectorised": "raysim.tuning.benchmarks.vectorised_sweep",
+    "predictions": "raysim._tools.planning.check_predictions",
+    "scaling": "raysim._tools.planning.gpu_scaling_table",
 }
 """The modules of the benchmarks that have their own options."""
 
@@ -136,7 +142,10 @@ def bench(
     blocks: Annotated[bool, typer.Option("--blocks", help="Compare block sizes, in one process.")] = False,
     json_file: Annotated[Path | None, typer.Option("--json", help="File for the measurements.")] = None,
     form: Annotated[
-        str, typer.Option(help="The backend that trains drawn networks, as execution.backend.")
+        str,
+        typer.Option(
+            "--backend", "--form", help="The backend that trains drawn networks, as execution.backend."
+        ),
     ] = "auto",
     unusual: Annotated[
         bool,
@@ -159,8 +168,10 @@ def bench(
 
     More benchmarks have their own options, which `raysim bench NAME --help` lists: `gpu` (ResNet-18 on this
     machine's GPU), `sweep` (a whole sweep, beside PyTorch and JAX), `decoder` (a language model), `large` (memory of
-    large models), `losses` (MOON and FedProto), `own_code` (a training function), `private` (DP-SGD beside Opacus)
-    and `selection` (selections among many clients).
+    large models), `losses` (MOON and FedProto), `own_code` (a training function), `private` (DP-SGD beside Opacus),
+    `selection` (selections among many clients), `one` (a single measurement as JSON), `server` (the server's step),
+    `start` (start-up), `vectorised` (runs trained together), `predictions` (`raysim plan` beside measured rounds) and
+    `scaling` (predictions for many GPUs).
     """
     import importlib
     import json
@@ -170,7 +181,8 @@ def bench(
     if first in BENCHMARKS:
         if actors != 2 or blocks or json_file or form != "auto" or unusual or graphs:
             raise ConfigError(f"The benchmark {first} has its own options. Write them after its name.")
-        importlib.import_module(BENCHMARKS[first]).main(names[1:])
+        if code := importlib.import_module(BENCHMARKS[first]).main(names[1:]):
+            raise typer.Exit(code)
         return
 
     from raysim._clients.backend_choice import Execution
@@ -178,7 +190,7 @@ def bench(
 
     if first != "drawn" and (form != "auto" or unusual or graphs):
         raise ConfigError(
-            "--form, --unusual and --graphs are for drawn networks. Write `raysim bench drawn` before them."
+            "--backend, --unusual and --graphs are for drawn networks. Write `raysim bench drawn` before them."
         )
     Execution(form=form)  # type: ignore[arg-type]  # refuses a wrong form before any process starts
     tell = lambda line: typer.echo(line, err=True)

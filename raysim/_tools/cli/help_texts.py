@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from typing import Any, cast
 
 from typer.core import TyperCommand, TyperGroup
@@ -28,10 +29,12 @@ GROUPS = {
         "serve": "raysim serve runs",
         "report": "raysim report runs",
         "predict": "raysim predict runs/sales-1 new.csv --out predicted.csv",
+        "export": "raysim export runs/quickstart-1 model.safetensors",
     },
     "Look up and measure": {
         "describe": "raysim describe FedProx",
         "doctor": "raysim doctor --experiment quickstart.yaml",
+        "check": "raysim check quickstart.yaml rule=my_rules:Mine",
         "bench": "raysim bench mlp --actors 0",
         "plan": "raysim plan quickstart.yaml --cluster cluster/aws.yaml --nodes 8",
     },
@@ -42,6 +45,7 @@ GROUPS = {
         "logs": "raysim logs ID --follow",
         "stop": "raysim stop ID",
         "fetch": "raysim fetch ID --checkpoints",
+        "slurm": "raysim slurm raysim run quickstart.yaml placement.address=auto",
     },
 }
 """The commands by purpose, each with an example."""
@@ -116,3 +120,24 @@ class Command(TyperCommand):
                 override = FIELDS[name].override if name in FIELDS else f"{name}=VALUE"
                 return f"Fields of the experiment are set without dashes, as in {override}."
         return f"Fields of the experiment are set without dashes, as in {word}=VALUE." if "." in word else ""
+
+
+class WrapperCommand(Command):
+    """A command whose words are another command, with that one's options."""
+
+    def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
+        """Parse the words after the command."""
+        return super().parse_args(ctx, args if args[:1] in ([], ["--help"], ["--"]) else ["--", *args])
+
+
+def suggest_sweep(arguments: list[str], message: str) -> str:
+    """Return a hint if an error is about an override with several values, as Hydra takes them; else ""."""
+    for word in arguments:
+        found = re.fullmatch(r"([\w.]+)=([\w.+-]+(?:,[\w.+-]+)+)", word)
+        if found and found[2] in message:
+            path, values = found.groups()
+            return (
+                f"\nAn override has one value, and a list is written [{values}]. To try each of them, run "
+                f"raysim sweep with 'sweep.over={{{path}: [{values}]}}'."
+            )
+    return ""

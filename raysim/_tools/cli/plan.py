@@ -28,14 +28,14 @@ def plan(
         Path | None,
         typer.Option(help="The cluster's file for `ray up`, or a KubeRay RayCluster; default: this machine."),
     ] = None,
-    nodes: Annotated[int, typer.Option(min=1, help="Number of worker machines.")] = 1,
+    nodes: Annotated[int, typer.Option(min=1, help="Number of nodes besides the head.")] = 1,
     worker_type: Annotated[
         str | None,
-        typer.Option(help="Worker type from the cluster's file; default: the one with the most GPUs."),
+        typer.Option(help="Type of node from the cluster's file; default: the one with the most GPUs."),
     ] = None,
     actors_per_gpu: Annotated[int, typer.Option(min=1, help="Number of actors that share a GPU.")] = 1,
     actors: Annotated[
-        int | None, typer.Option(min=1, help="Number of actors on each worker; default: one per core or GPU.")
+        int | None, typer.Option(min=1, help="Number of actors on each node; default: one per core or GPU.")
     ] = None,
     clients: Annotated[
         float | None,
@@ -47,9 +47,9 @@ def plan(
     gbits: Annotated[
         float | None, typer.Option(min=1e-6, help="Network speed in Gbit/s, in each direction.")
     ] = None,
-    gpus: Annotated[int | None, typer.Option(min=0, help="Number of GPUs of a worker.")] = None,
-    cpus: Annotated[float | None, typer.Option(min=0, help="Number of CPUs of a worker.")] = None,
-    memory_gb: Annotated[float | None, typer.Option(min=1e-6, help="Memory of a worker, in GB.")] = None,
+    gpus: Annotated[int | None, typer.Option(min=0, help="Number of GPUs of a node.")] = None,
+    cpus: Annotated[float | None, typer.Option(min=0, help="Number of CPUs of a node.")] = None,
+    memory_gb: Annotated[float | None, typer.Option(min=1e-6, help="Memory of a node, in GB.")] = None,
     gpu_memory_gb: Annotated[float | None, typer.Option(min=1e-6, help="Memory of a GPU, in GB.")] = None,
     calibration: Annotated[
         Path | None,
@@ -111,6 +111,8 @@ def plan(
             facts.save(file)
     number = None if clients is None else round(clients)
     found = predicting.predict_run(simulation, facts, where, per_node=per_node, clients=number, speed=speed)
+    if found.actors != simulation.placement.actors:
+        found.notes.insert(0, predicting.describe_other_placement(simulation, facts, found, cluster is None))
     _print_forecast(simulation, facts, found, where, number, json)
 
 

@@ -101,7 +101,8 @@ def plot(
 ) -> None:
     """Draw learning curves, or figures of an experiment.
 
-    For a sweep, each configuration gets one line: the mean over its seeds, with a band from minimum to maximum.
+    For a sweep, each configuration gets one line: the mean over its seeds, with a band from minimum to maximum. Of
+    more than ten, the best five are in colour. The metric is by default the one that the sweep ranks by.
     """
     instead = {"partition": partition, "topology": topology, "clock": clock, "devices": devices}
     experiments = [(kind, path) for kind, path in instead.items() if path is not None]
@@ -199,19 +200,28 @@ def _plot_learning_curves(
 ) -> tuple[Figure, Path, DataFrame]:
     """Learning curves of runs, or of a sweep's configurations, with their numbers."""
     from raysim._jobs.study import curves_and_heat_maps
+    from raysim._report.column_formatting import is_cost_column
     from raysim._report.headline_metric import default_headline_column
+    from raysim._report.learning_curves import COLOURS
     from raysim._report.run_tables import all_metric_tables
 
-    lines = _read_sweep_metrics(runs[0]) if len(runs) == 1 else {}
+    lines, ranked, ranked_by = _read_sweep_metrics(runs[0]) if len(runs) == 1 else ({}, [], "")
+    also = []
     if lines:
-        metric = metric or default_headline_column(all_metric_tables(lines))
-        figure = curves_and_heat_maps.draw_variant_curves(lines, [(metric, x) for x in against], **options)
+        if not metric:
+            also = [default_headline_column(all_metric_tables(lines))]
+            metric = ranked_by if ranked_by != "loss" and not is_cost_column(ranked_by) else also[0]
+        pairs = [(metric, x) for x in against]
+        if len(lines) > len(COLOURS) and "labels" not in options:
+            figure = curves_and_heat_maps.draw_best_curves({n: lines[n] for n in ranked}, pairs, **options)
+        else:
+            figure = curves_and_heat_maps.draw_variant_curves(lines, pairs, **options)
     else:
         metrics_by_run = tables(runs)
         metric = metric or default_headline_column(metrics_by_run.values())
         figure = draw_runs(metrics_by_run, metric, against, options)
         lines = {name: [table] for name, table in metrics_by_run.items()}
-    return figure, figure_file(out, metric), curves_and_heat_maps.curve_data(lines, [*against, metric])
+    return figure, figure_file(out, metric), curves_and_heat_maps.curve_data(lines, [*against, *also, metric])
 
 
 def draw_runs(runs: dict[str, DataFrame], metric: str, against: list[str], options: Options) -> Figure:
@@ -228,14 +238,17 @@ def draw_runs(runs: dict[str, DataFrame], metric: str, against: list[str], optio
     )
 
 
-def _read_sweep_metrics(folder: str) -> dict[str, list[DataFrame]]:
-    """Metrics of a sweep's runs by configuration, one table for each seed; {} for the folder of a run."""
+def _read_sweep_metrics(folder: str) -> tuple[dict[str, list[DataFrame]], list[str], str]:
+    """Return a table for each seed by configuration, the configurations from best to worst, and the sweep's metric.
+
+    All are empty for the folder of a run.
+    """
     from raysim._report.headline_metric import is_ranked_by_client_metric, metrics_table
-    from raysim.tuning import sweep_folder
+    from raysim.tuning import sweep_folder, sweep_metadata, table
 
     sweep = sweep_folder.Folder(expand_home(Path(folder)))
     if not sweep.exists and not (sweep.path / sweep_folder.VARIANTS).exists():
-        return {}
+        return {}, [], ""
     sweep.text()  # for a sweep with variants, this says which folders to give
     runs = [
         run for run in sorted(sweep.runs(), key=lambda run: run.key) if run.rows and run.status != "failed"
@@ -247,7 +260,9 @@ def _read_sweep_metrics(folder: str) -> dict[str, list[DataFrame]]:
         by_configuration.setdefault(names[run.trial], []).append(metrics_table(run.rows, personal))
     if not by_configuration:
         raise config_error(f"No run of the sweep in {folder} has ended yet.")
-    return by_configuration
+    outline = sweep_metadata.SweepOutline.read(sweep.text())
+    ranked = dict.fromkeys(names[trial] for trial in table.summary_table(runs, outline)["trial"])
+    return by_configuration, list(ranked), outline.block.metric
 
 
 def _configuration_labels(trials: dict[int, dict[str, Any]]) -> dict[int, str]:

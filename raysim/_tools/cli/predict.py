@@ -8,6 +8,7 @@ from typing import Annotated
 import typer
 
 from raysim._core.files.tables.extensions import EXCEL, JSON_LINES, PARQUET
+from raysim._tools.cli.export_and_check import Client, parse_client
 from raysim._tools.cli.read_experiments import config_error, expand_home
 
 
@@ -20,13 +21,7 @@ def predict(
     out: Annotated[
         Path | None, typer.Option(help="CSV file to write; default: print the predictions.")
     ] = None,
-    client: Annotated[
-        str | None,
-        typer.Option(
-            help="Whose model, after a run with personal layers or models: a client's name, else its number from 0, or "
-            "server."
-        ),
-    ] = None,
+    client: Client = None,
 ) -> None:
     """Predict new rows with a model that was trained on a table."""
     from raysim._experiment.result import Result
@@ -38,9 +33,7 @@ def predict(
     if out is not None and out.name.lower().endswith((*EXCEL, *JSON_LINES, *PARQUET)):
         raise config_error(f"--out writes CSV, but {out} is named like another format. Let it end in .csv.")
     result = Result.read(folder)
-    names = (result.data_notes.get("clients") or {}) if "features" in result.data_notes else {}
-    by_number = client is not None and client.isdecimal() and client not in names.get("names", ())
-    predictions = result.predict(rows, int(client) if client and by_number else client)
+    predictions = result.predict(rows, parse_client(client, result))
     table = load_stored_component(result.folder or folder, "data")  # a Table, or predict() would have raised
     append_predictions.write(
         predictions, predict_new_rows.complete(result.data_notes, table), out and expand_home(out)

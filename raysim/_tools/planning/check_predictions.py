@@ -1,4 +1,4 @@
-"""Compare predictions with measured rounds on this machine: ``python -m raysim.planning.check``.
+"""Compare predictions with measured rounds on this machine: ``raysim bench predictions``.
 
 The machine must be idle, and it takes some minutes: rounds on 1, 2 and 3 actors are predicted from a calibration with
 two, and run.
@@ -6,6 +6,7 @@ two, and run.
 
 from __future__ import annotations
 
+import argparse
 import sys
 import time
 from dataclasses import dataclass, replace
@@ -105,11 +106,12 @@ def cpu_utilisation(seconds: float = 2.0) -> float:
     return float(1 - spent[3:5].sum() / spent.sum())  # idle, or waiting for a disk
 
 
-def main() -> int:
+def main(arguments: list[str] | None = None) -> int:
     """Print the comparison; the exit code is 0 if predictions hold, 1 if not, and 2 if the machine is busy.
 
     Other processes only ever slow down a measurement, so the fastest of several attempts counts.
     """
+    argparse.ArgumentParser("raysim bench predictions", description=__doc__).parse_args(arguments)
     say = lambda line: print(line, flush=True)  # noqa: T201
     busy = cpu_utilisation()
     best = {}

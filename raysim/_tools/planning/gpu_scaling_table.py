@@ -1,4 +1,4 @@
-"""Predict an experiment on 1 to 1,000 GPUs with a thousand to ten million clients: ``python -m raysim.planning.table``.
+"""Predict an experiment on 1 to 1,000 GPUs with a thousand to ten million clients: ``raysim bench scaling``.
 
 Earlier releases offered this command. Its times say something about GPUs only if it runs on one, or with a known
 ``--speed``. For your own experiment, use ``raysim plan``.
@@ -63,7 +63,7 @@ def table_caption(facts: Calibration, speed: float) -> str:
     calls = "measured there" if facts.calls.measured else "assumed"
     measured = "" if facts.device == "cuda" else " **No GPU was measured.**"
     return (
-        f"**Predicted, not measured** (`python -m raysim.planning.table`). Averaging of an MLP with "
+        f"**Predicted, not measured** (`raysim bench scaling`). Averaging of an MLP with "
         f"{facts.parameters:,} parameters; each client has four images of 8 × 8, takes ten steps of batch size 4 and "
         f"is in every round. Calibrated on {facts.processor} ({facts.device}): "
         f"{1e6 * facts.round.work_s / facts.cohort:.0f} µs a client update; calls to actors ({calls}) "
@@ -76,7 +76,7 @@ def table_caption(facts: Calibration, speed: float) -> str:
 
 def main(arguments: list[str] | None = None) -> None:
     """Calibrate, or read a calibration, and print the table."""
-    parser = argparse.ArgumentParser(description=__doc__)
+    parser = argparse.ArgumentParser("raysim bench scaling", description=__doc__)
     parser.add_argument("--calibration", type=Path, help="read it from here if it exists, else write it here")
     parser.add_argument("--no-ray", action="store_true", help="assume the cost of calls to actors")
     parser.add_argument("--speed", type=float, default=1.0, help="speed of a GPU, relative to this machine")

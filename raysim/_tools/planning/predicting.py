@@ -132,7 +132,7 @@ def actors_per_node(simulation: Simulation, cluster: ClusterSpec, per_gpu: int =
     number = worker.gpus * per_gpu or int(worker.cpus / each + 1e-9)
     if number < 1:
         raise ConfigError(
-            f"A client actor takes placement.cpus_per_actor={each:g}, but the worker {worker.name} has {worker.cpus:g} "
+            f"A client actor takes placement.cpus_per_actor={each:g}, but the node {worker.name} has {worker.cpus:g} "
             "CPUs. Choose another --worker-type or a smaller cpus_per_actor."
         )
     return number
@@ -201,6 +201,18 @@ def predict_in_process_seconds(
     grown = cohort / facts.cohort if simulation.rule.waits else 1.0
     round_s = facts.round.work_s * grown + facts.round.coordinator_s
     return simulation.rounds * round_s + count_evaluations(simulation) * facts.evaluation_s
+
+
+def describe_other_placement(
+    simulation: Simulation, facts: Calibration, found: Forecast, is_here: bool
+) -> str:
+    """Return a note for an experiment that asks for another number of actors than the forecast has."""
+    actors = simulation.placement.actors
+    note = f"This is for a run with placement.actors={found.actors}, but the experiment has {actors}."
+    if actors or not is_here or found.clients != facts.clients:
+        return f"{note} Add that override when you start it."
+    seconds = predict_in_process_seconds(simulation, facts)
+    return f"{note} As it is, it runs in one process, where its rounds take about {duration(seconds)}."
 
 
 def count_evaluations(simulation: Simulation) -> int:
@@ -499,18 +511,16 @@ class _ClusterCostModel:
                 f"{facts.processor}. Calibrate on a machine with such a GPU, or set --speed."
             )
         elif self.speed == 1.0 and head:
-            notes.append(
-                f"Workers are taken to be as fast as {facts.processor}; set --speed if they are not."
-            )
+            notes.append(f"Nodes are taken to be as fast as {facts.processor}; set --speed if they are not.")
         if not facts.calls.measured:
             notes.append("Calls to actors were not measured (no Ray): their cost is assumed.")
         if cluster.most is not None and cluster.nodes > cluster.most:
             notes.append(
-                f"The file allows {cluster.most} workers of this type: raise max_workers for {cluster.nodes}."
+                f"The file allows {cluster.most} nodes of this type: raise max_workers for {cluster.nodes}."
             )
         if head:
             notes.append(
-                f"Network {worker.gbits:g} Gbit/s of the workers ({worker.source}), {head.gbits:g} Gbit/s of the head "
+                f"Network {worker.gbits:g} Gbit/s of the nodes ({worker.source}), {head.gbits:g} Gbit/s of the head "
                 f"({head.source})."
             )
         given = self.simulation.execution.block

@@ -1,4 +1,4 @@
-"""A Ray cluster on the nodes of a Slurm job: ``srun python -m raysim.service.slurm COMMAND``, one task on each node.
+"""A Ray cluster on the nodes of a Slurm job: ``srun raysim slurm COMMAND``, one task on each node.
 
 The first node starts the head and runs the command, which finds the cluster by ``placement.address=auto``. The others
 join, and end with it. They learn address and token from a folder in the current one, which all nodes must share.
@@ -33,7 +33,7 @@ PATIENCE = 600.0  # seconds for all nodes to join
 def main(command: list[str]) -> int:
     """Do this node's part; return the command's exit code on the first node, and 0 on the others."""
     if not command or "SLURM_STEP_NUM_NODES" not in os.environ:
-        sys.exit("Use this in a Slurm job: srun --ntasks-per-node=1 python -m raysim.service.slurm COMMAND")
+        sys.exit("Use this in a Slurm job: srun --ntasks-per-node=1 raysim slurm COMMAND")
     attempt = "-".join(
         os.environ.get(f"SLURM_{name}", "0") for name in ("JOB_ID", "RESTART_COUNT", "STEP_ID")
     )

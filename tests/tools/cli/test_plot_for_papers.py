@@ -47,3 +47,15 @@ def test_other_widths_are_refused(tmp_path):
         code, said = plot(tmp_path, "--width", width)
         assert code != 0
         assert "--width" in said
+
+
+def test_a_large_sweep_names_its_best_five_by_its_own_metric(tmp_path):
+    over = {"local.optimizer.lr": [0.01 * 2**power for power in range(11)]}
+    simulation = rs.Simulation.from_yaml(f"{THREE_CLIENTS}rounds: 2")
+    found = tuning.sweep(simulation, over, folder=tmp_path / "s", metric="accuracy")
+    code, said = plot(tmp_path / "s", "--out", tmp_path / "a.svg", "--csv", tmp_path / "a.csv")
+    assert code == 0, said
+    named = re.findall(r"lr=([\d.]+)", (tmp_path / "a.svg").read_text())
+    assert list(map(float, named)) == pytest.approx(list(found.table()["local.optimizer.lr"][:5]))
+    numbers = pd.read_csv(tmp_path / "a.csv")
+    assert (numbers["run"].nunique(), "accuracy" in numbers, "loss" in numbers) == (11, True, True)

@@ -10,6 +10,7 @@ import pytest
 from raysim._experiment import config
 from raysim._tools.cli import main
 from raysim._tools.describe.json_schema import FILE, schema_text
+from tests.system import docs
 
 ROOT = Path(__file__).parents[3]
 FILES = sorted([*(ROOT / "examples").rglob("*.yaml"), *(ROOT / "raysim/_jobs/study").glob("*.yaml")])
@@ -30,6 +31,17 @@ def test_all_examples_are_valid():
     trees = {file.name: config.read(file.read_text(encoding="utf-8")) for file in FILES}
     assert len(trees) > 30
     assert {name: found for name, tree in trees.items() if (found := problems(tree))} == {}
+
+
+def test_the_manuals_blocks_are_valid():
+    found = {
+        f"{page.name}:{block.line}": problems(tree)
+        for page in docs.DOCS.rglob("*.md")
+        for block in docs.blocks(page.read_text(encoding="utf-8"), "yaml")
+        if block.runs and {"sweep", "study", "regimes"} & set(tree := config.read(block.code))
+    }
+    assert len(found) > 5
+    assert {place: each for place, each in found.items() if each} == {}
 
 
 def test_every_part_is_valid_as_raysim_writes_it():

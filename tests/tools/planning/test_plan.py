@@ -97,3 +97,12 @@ def test_this_machine_is_meant_if_no_cluster_is_named(calibrated, capsys):
 def test_bad_input_is_refused(calibrated, arguments, named):
     with pytest.raises(ConfigError, match=named):
         call(calibrated, *arguments)
+
+
+@pytest.mark.parametrize(("actors", "is_told"), [(0, True), (3, False)])
+def test_a_plan_for_other_actors_than_the_experiments_says_so(calibrated, capsys, actors, is_told):
+    call(
+        calibrated, "tiny.yaml", f"placement.actors={actors}", "--calibration", "facts.json", "--actors", "3"
+    )
+    out = " ".join(capsys.readouterr().out.split())
+    assert ("placement.actors=3, but the experiment has" in out) == is_told

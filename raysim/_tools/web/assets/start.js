@@ -69,7 +69,7 @@ export function Start({cluster}) {
         <button class="main" disabled=${!found?.ok || Boolean(sent)} onClick=${start}>start</button> ${sent}
       </p>
       <${Editor} ...${{text, setText, keys}} line=${found?.ok === false ? found.line : null} />
-      <p class="quiet">List all parts and their fields with <code>raysim describe</code>.</p>
+      <p class="quiet">List all components and their fields with <code>raysim describe</code>.</p>
       <p class="quiet">Experiments with your own code or files run in a terminal: <code>raysim run FILE</code>.</p>
     </section>
   `;
