@@ -16,7 +16,7 @@ from torch import Tensor, nn
 from raysim import old_names
 from raysim._core.local_training_settings import Local
 from raysim._core.optimizer_interface import Accumulation, Coefficient, Objective, Optimizer, Rows
-from raysim._core.plugin import ConfigError, DataError, Plugin
+from raysim._core.plugin import ConfigError, DataError, MissingMethod, Plugin
 from raysim._core.values_by_client_name import ClientNames
 
 __all__ = [
@@ -64,11 +64,11 @@ class Loss(Plugin):
 
     def whole_batch(self, out: Tensor, y: Tensor) -> Tensor:
         """Return the loss of a batch, a single number that may depend on all of its examples together."""
-        raise NotImplementedError
+        raise MissingMethod.of(self, "whole_batch")
 
     def per_example(self, out: Tensor, y: Tensor) -> Tensor:
         """Return the loss of each example [B], for ``out`` [B, ...] and ``y`` [B, ...]."""
-        raise NotImplementedError
+        raise MissingMethod.of(self, "per_example")
 
     def with_gradient(self, out_COB: Tensor, y_CB: Tensor) -> tuple[Tensor, Tensor]:
         """Return the loss [C, B] and d loss / d out [C, outputs, B] in closed form, for C clients at once.
@@ -76,7 +76,7 @@ class Loss(Plugin):
         The outputs are the middle axis, since reductions over a short last axis are several times slower on a CPU.
         The gradient must be a new tensor; the caller writes to it. Without this method networks train by autograd.
         """
-        raise NotImplementedError
+        raise MissingMethod.of(self, "with_gradient")
 
     def hits(self, out: Tensor, y: Tensor) -> Tensor | None:
         """Return the share of correct answers in each example [B], or None if accuracy has no meaning."""
@@ -206,7 +206,7 @@ class Data(Plugin):
         Raises:
             DataError: files are missing or damaged.
         """
-        raise NotImplementedError
+        raise MissingMethod.of(self, "load")
 
     def numbers(self) -> float:
         """Return a lower bound on how many numbers ``load()`` generates; 0 for data that it reads."""
@@ -231,7 +231,7 @@ class Partition(Plugin):
 
         The same seed gives the same split. Clients may overlap, at the cost of a copy of the example for each.
         """
-        raise NotImplementedError
+        raise MissingMethod.of(self, "split")
 
 
 class Model(Plugin):
@@ -251,7 +251,7 @@ class Model(Plugin):
 
     def build(self, data: Dataset) -> nn.Module:
         """Return a new network for the data's inputs and outputs, initialised from torch's global generator."""
-        raise NotImplementedError
+        raise MissingMethod.of(self, "build")
 
 
 class RuleTraits(Plugin):
@@ -370,7 +370,7 @@ class Aggregator(Plugin):
             key: a random key of this round.
             before_P: the result of the previous round; zero at first.
         """
-        raise NotImplementedError
+        raise MissingMethod.of(self, "combine")
 
 
 class Topology(Plugin):
@@ -394,4 +394,4 @@ class Topology(Plugin):
 
     def mixing(self, clients: int, round: int) -> csr_array:
         """Return W [clients, clients], float64. Row i has the weights of i's neighbours; rows and columns sum to 1."""
-        raise NotImplementedError
+        raise MissingMethod.of(self, "mixing")

@@ -10,7 +10,7 @@ from typing import ClassVar, Literal, NamedTuple, Protocol
 
 from torch import Size, Tensor
 
-from raysim._core.plugin import Plugin, Rate
+from raysim._core.plugin import MissingMethod, Plugin, Rate
 
 Coefficient = float | Tensor
 """A number, or a column [C, 1] with one number per row."""
@@ -174,7 +174,7 @@ class Optimizer(Plugin):
             state: the state returned by ``init``.
             lr: learning rate, a number or a column [C, 1].
         """
-        raise NotImplementedError
+        raise MissingMethod.of(self, "update")
 
     def step(self, objective: StepLoss, x_CP: Tensor, state: Rows, lr: Coefficient) -> Tensor:
         """Take one step on an objective, and return loss_C before the step.
@@ -232,4 +232,4 @@ class Objective(Plugin):
             x_CB: the batch's inputs; your objective gets a copy.
             key_C: random keys, one per client and step.
         """
-        raise NotImplementedError
+        raise MissingMethod.of(self, "inputs")

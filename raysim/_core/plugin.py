@@ -42,6 +42,20 @@ class ConfigError(ValueError):
     is_about_input = True
 
 
+class MissingMethod(ConfigError, NotImplementedError):
+    """Raised by a base class for a method that a component must define."""
+
+    @classmethod
+    def of(cls, component: object, method: str) -> MissingMethod:
+        """Return the error, with the signature that the base class gives the method."""
+        owner = next(base for base in reversed(type(component).__mro__) if method in vars(base))
+        arguments = ", ".join(inspect.signature(vars(owner)[method]).parameters)
+        return cls(
+            f"{type(component).__name__} has no method {method}, which every {owner.__name__} needs. Write "
+            f"def {method}({arguments}); help({owner.__name__}.{method}) says what it returns."
+        )
+
+
 class DataError(RuntimeError):
     """Raised for data that cannot be read. The message lists the missing files and how to get them."""
 
@@ -402,7 +416,7 @@ class Schedule(Plugin):
 
     def value(self, round: int) -> float:
         """Return the number for a round or step, counted from 0."""
-        raise NotImplementedError
+        raise MissingMethod.of(self, "value")
 
 
 Rate = typing.Union[Positive, Schedule]  # noqa: UP007 (an alias, evaluated on 3.10)

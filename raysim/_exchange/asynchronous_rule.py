@@ -10,6 +10,7 @@ from torch import Tensor
 from raysim._clients.broadcast_table import Table
 from raysim._clients.cohort import Cohort
 from raysim._core.local_training_settings import Local
+from raysim._core.plugin import MissingMethod
 from raysim._core.server_state import Server
 from raysim._exchange.channel.async_arrivals import Arrivals
 from raysim._exchange.rule import Rule, local_update
@@ -55,7 +56,7 @@ class Asynchronous(Rule):
 
     def arrive(self, arrivals: Arrivals, server: Server) -> Server:
         """Return the server's state after one update from the results that arrived. Unread results are discarded."""
-        raise NotImplementedError
+        raise MissingMethod.of(self, "arrive")
 
     def round(self, clients: Arrivals, server: Server) -> Server:  # type: ignore[override]  # see ``waits``
         """Update the global model once."""

@@ -14,6 +14,7 @@ from raysim._clients.broadcast_table import Table
 from raysim._clients.cohort import Cohort
 from raysim._core.client_kinds import Kind
 from raysim._core.interfaces import RuleTraits
+from raysim._core.plugin import MissingMethod
 from raysim._core.server_state import Server
 from raysim._core.traits import get_component_trait
 from raysim._exchange.channel.clients_api import Clients
@@ -48,7 +49,7 @@ class Rule(RuleTraits):
             clients: the cohort of this round.
             server: the server before the round.
         """
-        raise NotImplementedError
+        raise MissingMethod.of(self, "round")
 
     def informed(self, clients: Clients, server: Server) -> Server:
         """Return the server with the extra values that ``models`` needs, such as a mean gradient.

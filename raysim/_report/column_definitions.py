@@ -480,13 +480,13 @@ _TIME = ColumnGroup(
         ),
         ColumnInfo(
             "ring_size",
-            "workers that took all steps of the round, and whose updates count.",
+            "clients that took all steps of the round, and whose updates count.",
             unit="clients",
             when="with ``devices.collectives`` and devices that fail or leave",
         ),
         ColumnInfo(
             "joined",
-            "workers that fetched the state of a peer when the round began.",
+            "clients that fetched the state of a peer when the round began.",
             unit="clients",
             when="with ``devices.collectives`` and devices that fail or leave",
         ),

@@ -34,7 +34,7 @@ class PowerSGD(Compressor):
     first dimension by all others. C(x) has at most x's norm, and is no further from it than zero is. It is biased, so
     wrap it in ``Feedback``.
 
-    With ``shared`` this is the paper's method: workers average M Q before it is orthonormalised, and then Mᵀ P. So
+    With ``shared`` this is the paper's method: clients average M Q before it is orthonormalised, and then Mᵀ P. So
     the result is C of their mean row, and with ``Devices.collectives`` it takes two all-reduces. ``Feedback`` then
     keeps the mean of their errors, whoever takes part. It must be the last in ``Simulation.uplink``, under a rule that
     waits for a mean or sum.
@@ -73,7 +73,7 @@ class PowerSGD(Compressor):
         is_alone = any(self in (part, getattr(part, "compressor", None)) for part in experiment.uplink)
         if (has_ring or has_workers) and is_alone and not self.shared:
             yield (
-                "With this PowerSGD every worker has factors of its own, which is not the published method and needs "
+                "With this PowerSGD every client has factors of its own, which is not the published method and needs "
                 "an all-gather. For shared factors and all-reduce, set PowerSGD.shared=True."
             )
 

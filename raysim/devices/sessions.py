@@ -9,7 +9,7 @@ import torch
 from torch import Tensor
 
 from raysim._core import streams
-from raysim._core.plugin import ConfigError
+from raysim._core.plugin import ConfigError, MissingMethod
 from raysim._exchange.clock.base_classes import NEVER, SECOND, Availability, Seconds, SecondsOrZero
 
 
@@ -21,7 +21,7 @@ class Recurring(Availability):
 
     def shape(self) -> tuple[int, int, int, bool]:
         """Period, length and slack in nanoseconds, and whether clients' periods begin at random moments."""
-        raise NotImplementedError
+        raise MissingMethod.of(self, "shape")
 
     def next(self, at_C: np.ndarray, key_C: Tensor, ids_C: np.ndarray) -> np.ndarray:
         """``at_C``, or the start of the next session."""

@@ -9,7 +9,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, ClassVar
 
-from raysim._core.plugin import ConfigError, Plugin
+from raysim._core.plugin import ConfigError, MissingMethod, Plugin
 
 Row = Mapping[str, Any]
 """A row of metrics.jsonl: numbers by name, and ``round``. Users' probes may add text, Booleans and None."""
@@ -90,7 +90,7 @@ class Logger(Plugin):
 
     def open(self, run: RunInfo) -> LoggerRun:
         """Begin or resume a run in the tool."""
-        raise NotImplementedError
+        raise MissingMethod.of(self, "open")
 
 
 def numbers(row: Row) -> dict[str, float]:

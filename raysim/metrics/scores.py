@@ -11,7 +11,7 @@ from torch.nn import functional as F
 from raysim._core.interfaces import Loss
 from raysim._core.legacy import helper_names
 from raysim._core.losses import HIDDEN, SquaredError, is_binary_cross_entropy, name_of
-from raysim._core.plugin import ConfigError
+from raysim._core.plugin import ConfigError, MissingMethod
 from raysim._exchange.evaluation.metric_interface import Metric
 
 
@@ -58,7 +58,7 @@ class OfClasses(Metric):
 
     def of_scores(self, scores_nK: Tensor, y_n: Tensor) -> Tensor | float:
         """Compute the metric for at least one example."""
-        raise NotImplementedError
+        raise MissingMethod.of(self, "of_scores")
 
 
 def to_class_scores_and_labels(out: Tensor, y: Tensor) -> tuple[Tensor, Tensor]:

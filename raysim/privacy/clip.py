@@ -13,7 +13,7 @@ from torch import Tensor
 
 from raysim._core import streams
 from raysim._core.common.safe_norms import rescale_for_safe_norm
-from raysim._core.plugin import NonNegative, Positive
+from raysim._core.plugin import MissingMethod, NonNegative, Positive
 from raysim._exchange.channel.sender_state import Sender
 from raysim._exchange.channel.transform_base_classes import Privacy
 from raysim._exchange.channel.transform_server_context import ServerContext
@@ -26,7 +26,7 @@ class Clipping(Privacy):
 
     def limit(self, known: Mapping[str, Tensor]) -> float:
         """Return S from the server's state, or from what the server sent to clients."""
-        raise NotImplementedError
+        raise MissingMethod.of(self, "limit")
 
     def shorten(self, rows_CP: Tensor, sender: Sender) -> Tensor:
         """Scale longer rows to length S in place, and return the original lengths, [C]."""

@@ -17,18 +17,18 @@ from raysim._core.server_state import Server
 from raysim._exchange.channel.async_arrivals import Arrivals
 from raysim.rules.asynchronous import Asynchronous
 
-MODEL = "model."  # prefix of each worker's own model in the server's state
+MODEL = "model."  # prefix of each client's own model in the server's state
 
 
 @dataclass(frozen=True)
 class ADPSGD(Asynchronous):
-    """AD-PSGD, asynchronous decentralised SGD: a worker that finishes averages with a neighbour, then adds its update.
+    """AD-PSGD, asynchronous decentralised SGD: a client that finishes averages with a neighbour, then adds its update.
 
-    When worker i finishes its local training from x' to y_i, it draws a neighbour j:
+    When client i finishes its local training from x' to y_i, it draws a neighbour j:
     x_i, x_j ← (x_i + x_j) / 2;  x_i ← x_i + (y_i - x').
-    With one local step, y_i - x' = -η g_i(x'). Worker j continues its own computation, whose result then belongs to an
-    older model. There is no server: the evaluated model is the mean of all x_i. A round ends when one worker finishes.
-    In simulated time, an exchange takes a row in each direction on the link of worker i; that of j is not counted.
+    With one local step, y_i - x' = -η g_i(x'). Client j continues its own computation, whose result then belongs to an
+    older model. There is no server: the evaluated model is the mean of all x_i. A round ends when one client finishes.
+    In simulated time, an exchange takes a row in each direction on the link of client i; that of j is not counted.
 
     Paper: Lian, Zhang, Zhang, Liu, Asynchronous Decentralized Parallel Stochastic Gradient Descent, 2018,
     https://arxiv.org/abs/1710.06952
@@ -57,7 +57,7 @@ class ADPSGD(Asynchronous):
         """Average with a neighbour and add the update."""
         i = int(arrivals.ids[0])
         change_P = arrivals.sum()
-        first_P = server.state.get(f"{MODEL}first", server.x_P)  # the initial model of all workers
+        first_P = server.state.get(f"{MODEL}first", server.x_P)  # the initial model of all clients
         of = lambda worker: server.state.get(f"{MODEL}{worker}", first_P)
         j = self.neighbour(i, arrivals.working, arrivals.key("neighbour"))
         both_P = torch.lerp(of(i), of(j), 0.5)
@@ -68,7 +68,7 @@ class ADPSGD(Asynchronous):
         return server.at(mean_P, **{f"{MODEL}first": first_P, f"{MODEL}{j}": both_P, f"{MODEL}{i}": own_P})
 
     def neighbour(self, worker: int, workers: int, key: Tensor) -> int:
-        """A neighbour of the worker, drawn uniformly; the worker itself if it has none."""
+        """A neighbour of the client, drawn uniformly; the client itself if it has none."""
         matrix = self.topology.mixing(workers, 0)
         neighbours = matrix.indices[matrix.indptr[worker] : matrix.indptr[worker + 1]]
         neighbours = np.sort(neighbours[neighbours != worker])

@@ -1,4 +1,4 @@
-"""Asynchronous DiLoCo: an outer optimiser that steps whenever workers finish."""
+"""Asynchronous DiLoCo: an outer optimiser that steps whenever clients finish."""
 
 from __future__ import annotations
 
@@ -21,19 +21,19 @@ from raysim.rules.diloco import nesterov_outer_step
 
 @dataclass(frozen=True)
 class AsyncDiLoCo(Asynchronous):
-    """Asynchronous Local SGD, or DiLoCo without a barrier: an outer step for each worker that finishes.
+    """Asynchronous Local SGD, or DiLoCo without a barrier: an outer step for each client that finishes.
 
-    g = s(d) (x' - y), with s(d) = (1 + d)^-power, where the worker trained from x' to y and d rounds have ended since
+    g = s(d) (x' - y), with s(d) = (1 + d)^-power, where the client trained from x' to y and d rounds have ended since
     it started. With N = ``buffer``, the outer optimiser is the paper's delayed Nesterov, with its c = 0:
     x ← x - lr g / N at every arrival;
     at every N-th also v ← momentum v + (the mean of the last N g), and x ← x - lr momentum v.
-    N = 1 is Nesterov's step for every worker. A larger N is more stable with momentum.
+    N = 1 is Nesterov's step for every client. A larger N is more stable with momentum.
 
     A round is one arrival, as in the paper. With ``round_is="buffer"`` it is N arrivals, as for ``FedBuff``: the same
     ``rounds`` train N times as much. The model then moves once a round, by Nesterov's step for the mean of its g.
 
-    With ``dynamic`` (DyLU), a worker that is half as fast takes half as many local steps, rounded down but at least
-    ``least``, so that all workers finish about equally often. With ``grace``, a round also has the steps of workers
+    With ``dynamic`` (DyLU), a client that is half as fast takes half as many local steps, rounded down but at least
+    ``least``, so that all clients finish about equally often. With ``grace``, a round also has the steps of clients
     that finish shortly after the first, and all of them start again together.
 
     Paper: Liu, Chhaparia, Douillard, Kale, Rusu, Shen, Szlam, Ranzato, Asynchronous Local-SGD Training for Language
@@ -45,7 +45,7 @@ class AsyncDiLoCo(Asynchronous):
         power: exponent of the discount for stale updates; 0 for no discount.
         buffer: N, number of arrivals for one update of the velocity.
         grace: seconds of simulated time that the server waits for more arrivals.
-        dynamic: choose each worker's number of local steps in proportion to its speed.
+        dynamic: choose each client's number of local steps in proportion to its speed.
         least: smallest number of local steps with ``dynamic``.
         round_is: what a round is, one "arrival" or a full "buffer". None is "arrival", with a warning if N is above 1.
     """
@@ -80,8 +80,8 @@ class AsyncDiLoCo(Asynchronous):
         """Refuse epochs with ``dynamic``, which needs a number of steps."""
         if self.dynamic and local.steps is None:
             raise ConfigError(
-                "AsyncDiLoCo.dynamic sets each worker's local steps from its speed, but Local has "
-                f"epochs={local.epochs}. Set steps instead, to the number for the fastest worker."
+                "AsyncDiLoCo.dynamic sets each client's local steps from its speed, but Local has "
+                f"epochs={local.epochs}. Set steps instead, to the number for the fastest client."
             )
 
     def unused_fields(self, experiment: Experiment) -> Iterator[tuple[str, str]]:
@@ -111,7 +111,7 @@ class AsyncDiLoCo(Asynchronous):
         return round(self.grace * SECOND)
 
     def local_steps(self, local: Local, speed_N: np.ndarray) -> np.ndarray | None:
-        """``Local.steps`` times each worker's speed relative to the fastest, rounded down."""
+        """``Local.steps`` times each client's speed relative to the fastest, rounded down."""
         if not self.dynamic or local.steps is None:
             return None
         steps_N = local.steps * speed_N.astype(float) / float(speed_N.max())

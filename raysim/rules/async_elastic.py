@@ -21,12 +21,12 @@ from raysim.rules.asynchronous import Asynchronous
 
 @dataclass(frozen=True)
 class AsyncEASGD(Asynchronous):
-    """Asynchronous EASGD: when worker i finishes its local steps, it and the centre z move towards each other.
+    """Asynchronous EASGD: when client i finishes its local steps, it and the centre z move towards each other.
 
-    At a meeting, e = α (x_i - z), with the current z, and z ← z + e. The worker takes its next local step from where it
+    At a meeting, e = α (x_i - z), with the current z, and z ← z + e. The client takes its next local step from where it
     is, then moves x_i ← x_i - e, and takes its other steps. So the first gradient is that before the elastic move.
 
-    α = β / p for p workers, and the communication period is ``Local.steps``. All workers train all the time. With
+    α = β / p for p clients, and the communication period is ``Local.steps``. All clients train all the time. With
     ``SGD(momentum, nesterov=True)`` and ``Local.keep_state`` this is ``EAMSGD``, where x_i is the point that torch's
     form of Nesterov's method stores.
 
@@ -34,7 +34,7 @@ class AsyncEASGD(Asynchronous):
     the order of moves as in the authors' code, https://github.com/sixin-zh/mpiT.
 
     Args:
-        beta: β, sum of the workers' α, in (0, 1].
+        beta: β, sum of the clients' α, in (0, 1].
         alpha: α, fraction of their distance that both move, in [0, 1); None for β / p.
     """
 
@@ -47,9 +47,9 @@ class AsyncEASGD(Asynchronous):
     alpha: BelowOne | None = None
 
     def work(self, cohort: Cohort, starts: Table, *, weight_C: Tensor | None = None) -> Tensor:
-        """Return where each worker ends, less the x_i - e that it received, [C, P]; with weights, their sum, [P].
+        """Return where each client ends, less the x_i - e that it received, [C, P]; with weights, their sum, [P].
 
-        Workers keep their x_i.
+        Clients keep their x_i.
         """
         moved = cohort.of(starts)
         own_CP = cohort.state.rows("model", moved)
@@ -58,7 +58,7 @@ class AsyncEASGD(Asynchronous):
         return change_CP if weight_C is None else weighted_sum(change_CP, weight_C)
 
     def arrive(self, arrivals: Arrivals, server: Server) -> Server:
-        """Move one worker and the centre."""
+        """Move one client and the centre."""
         alpha = self.beta / arrivals.working if self.alpha is None else self.alpha
         y_P = arrivals.starts_CP[0] + arrivals.sum()
         e_P = alpha * (y_P - server.x_P)

@@ -47,9 +47,9 @@ class AsyncSGD(Asynchronous):
 
 @dataclass(frozen=True)
 class AsyncDownpour(Asynchronous):
-    """Asynchronous DOWNPOUR SGD: z ← z + (y_i - z') whenever worker i finishes its local training from z' to y_i.
+    """Asynchronous DOWNPOUR SGD: z ← z + (y_i - z') whenever client i finishes its local training from z' to y_i.
 
-    The worker continues from the new z. Updates are added without averaging, so with p workers the local learning rate
+    The client continues from the new z. Updates are added without averaging, so with p clients the local learning rate
     must be about p times smaller than with one. ``Downpour`` is the synchronous version.
 
     Paper: Dean, Corrado, Monga, Chen, Devin, Mao, Ranzato, Senior, Tucker, Yang, Le, Ng, Large Scale Distributed
@@ -59,5 +59,5 @@ class AsyncDownpour(Asynchronous):
     kept_rows: ClassVar[int] = 0
 
     def arrive(self, arrivals: Arrivals, server: Server) -> Server:
-        """Add one worker's update."""
+        """Add one client's update."""
         return server.at(server.x_P + arrivals.sum())

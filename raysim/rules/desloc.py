@@ -32,9 +32,9 @@ SAFE_EPS = 1e-4
 
 @dataclass(frozen=True)
 class DESLOC(Rule):
-    """DES-LOC: workers average their models in every round, and their optimiser's moments less often.
+    """DES-LOC: clients average their models in every round, and their optimiser's moments less often.
 
-    y_i = local training from x;  x ← mean of the y_i. After every ``first`` rounds each worker's first moment becomes
+    y_i = local training from x;  x ← mean of the y_i. After every ``first`` rounds each client's first moment becomes
     the mean of all, and after every ``second`` rounds its second moment does.
 
     The paper's periods in steps are K_x = ``Local.steps``, K_u = first K_x and K_v = second K_x; the defaults are the
@@ -42,7 +42,7 @@ class DESLOC(Rule):
     paper, with all averages taken after a step. The paper clips gradients; use ``Local.clip_norm`` for that.
 
     The first moment is the state that an optimiser calls ``mean`` or ``velocity``, and the second is ``square``.
-    Where a worker has had no gradient, as for a token that it has not seen, it then divides the others' first moment
+    Where a client has had no gradient, as for a token that it has not seen, it then divides the others' first moment
     by its own second moment of zero, and takes a huge step. So a run warns if the first moment is ever averaged
     without the second, unless the optimiser's ``eps`` is at least 1e-4.
 
@@ -53,7 +53,7 @@ class DESLOC(Rule):
     Args:
         first: rounds between averages of the first moment; None for never.
         second: rounds between averages of the second moment; None for never, as an optimiser without one needs.
-        compressor: of each worker's y_i - x. Moments then follow in a message of their own, in bfloat16, since a
+        compressor: of each client's y_i - x. Moments then follow in a message of their own, in bfloat16, since a
             coarser format would round small second moments to zero. None sends everything in 32 bits.
     """
 
@@ -73,14 +73,14 @@ class DESLOC(Rule):
     compressor: Compressor | None = None
 
     def fit(self, clients: int, cohort: int, local: Local) -> None:
-        """Require that workers keep the moments that are to be averaged."""
+        """Require that clients keep the moments that are to be averaged."""
         if local.is_own:
             raise ConfigError(
                 "DESLOC averages the moments of raysim's optimisers, and cannot find those of your own training code. "
                 "Use an optimiser such as rs.optimizers.AdamW."
             )
         if not local.keep_state:
-            raise ConfigError("DESLOC averages the moments that workers keep. Set Local.keep_state=True.")
+            raise ConfigError("DESLOC averages the moments that clients keep. Set Local.keep_state=True.")
         state = local.optimizer.init(torch.zeros(1, 4))
         for field, names in (("first", FIRST), ("second", SECOND)):
             if getattr(self, field) and not _moment_tensors(state, names):
@@ -98,7 +98,7 @@ class DESLOC(Rule):
             )
 
     def warnings_in(self, experiment: Experiment) -> Iterator[str]:
-        """Warn if workers may divide the mean first moment by a second moment of their own that is zero."""
+        """Warn if clients may divide the mean first moment by a second moment of their own that is zero."""
         if self.first is None or (self.second is not None and self.first % self.second == 0):
             return
         local = experiment.local
@@ -107,14 +107,14 @@ class DESLOC(Rule):
             if eps < SAFE_EPS:
                 yield (
                     f"DESLOC with first={self.first} and second={self.second} averages the first moment without the "
-                    f"second. Where a worker has had no gradient, as for a rare token, {type(optimizer).__name__} then "
+                    f"second. Where a client has had no gradient, as for a rare token, {type(optimizer).__name__} then "
                     f"divides by its eps of {eps:g} alone, and weights can grow by thousands. Set "
                     f"DESLOC.second={self.first}, or raise eps to {SAFE_EPS:g}."
                 )
                 return
 
     def round(self, clients: Clients, server: Server) -> Server:
-        """One exchange: workers receive x, and send their update with the moments that are due."""
+        """One exchange: clients receive x, and send their update with the moments that are due."""
         due = lambda period: period is not None and (server.round + 1) % period == 0
         names = FIRST * due(self.first) + SECOND * due(self.second)
         if self.compressor is not None:
@@ -130,8 +130,8 @@ class DESLOC(Rule):
 
 
 def _average_in_bfloat16(clients: Clients, names: tuple[str, ...]) -> None:
-    """Replace the workers' moments with their means, in 16 bits both ways."""
-    # With settings by layer only workers know the shapes, so the sums are rounded here and not by the ring.
+    """Replace the clients' moments with their means, in 16 bits both ways."""
+    # With settings by layer only clients know the shapes, so the sums are rounded here and not by the ring.
     means = result_as_tuple(clients.mean(rounded_moments, names, uniform=True, encoded=Encoded(Cast(), [])))
     clients.run(
         adopt_moments, names, *(Message(mean.bfloat16().float(), bits=16 * len(mean)) for mean in means)
@@ -139,7 +139,7 @@ def _average_in_bfloat16(clients: Clients, names: tuple[str, ...]) -> None:
 
 
 def rounded_moments(cohort: Cohort, names: tuple[str, ...]) -> tuple[Tensor, ...]:
-    """Return each worker's moments, rounded to bfloat16."""
+    """Return each client's moments, rounded to bfloat16."""
     moments = _moment_tensors(cohort.optimizer_state(), names)
     bits = 16 * sum(rows.shape[1] for rows in moments)
     cohort.bits_C = torch.full((len(cohort),), bits, dtype=torch.float64)
@@ -152,11 +152,11 @@ def _moment_tensors(state: Mapping[str, Tensor], names: tuple[str, ...]) -> list
 
 
 def update_and_moments(cohort: Cohort, x_P: Tensor, names: tuple[str, ...]) -> tuple[Tensor, ...]:
-    """Return each worker's update, [C, P], and its moments after the training."""
+    """Return each client's update, [C, P], and its moments after the training."""
     return cohort.update(x_P), *_moment_tensors(cohort.optimizer_state(), names)
 
 
 def adopt_moments(cohort: Cohort, names: tuple[str, ...], *means: Tensor) -> None:
-    """Replace the workers' moments with their means."""
+    """Replace the clients' moments with their means."""
     for rows, mean in zip(_moment_tensors(cohort.optimizer_state(), names), means, strict=True):
         rows.copy_(mean)

@@ -1,4 +1,4 @@
-"""DiLoCo: an outer Nesterov step on the mean update of workers that train with AdamW."""
+"""DiLoCo: an outer Nesterov step on the mean update of clients that train with AdamW."""
 
 from __future__ import annotations
 
@@ -24,13 +24,13 @@ from raysim.rules.averaging import local_update
 
 @dataclass(frozen=True)
 class DiLoCo(Rule):
-    """DiLoCo: Nesterov SGD on the workers' mean update.
+    """DiLoCo: Nesterov SGD on the clients' mean update.
 
-    y_i = local training from x;  Δ = mean over the workers of x - y_i;  v ← momentum v + Δ, zero at first;
+    y_i = local training from x;  Δ = mean over the clients of x - y_i;  v ← momentum v + Δ, zero at first;
     x ← x - lr (Δ + momentum v).
     This is ``Averaging`` with uniform weights and the server optimiser ``SGD(lr=0.7, momentum=0.9, nesterov=True)``.
 
-    In the paper, workers train with AdamW, keep its state from round to round, and take about 500 steps in a round. In
+    In the paper, clients train with AdamW, keep its state from round to round, and take about 500 steps in a round. In
     YAML, with the numbers of OpenDiLoCo's code::
 
         rule: {name: DiLoCo, lr: 0.7, momentum: 0.9}
@@ -59,7 +59,7 @@ class DiLoCo(Rule):
     momentum: BelowOne = 0.9
 
     def warnings_in(self, experiment: Experiment) -> Iterator[str]:
-        """Warn if workers forget their optimiser's state."""
+        """Warn if clients forget their optimiser's state."""
         local = experiment.local
         # A training function may build a new optimiser each time, and a schedule-free one must start afresh here.
         if local.keep_state or local.train or local.optimizer.needs_plain_mean:
@@ -67,14 +67,14 @@ class DiLoCo(Rule):
         optimizers = (local.optimizer, *(entry.optimizer for entry in local.layers))
         if any(optimizer is not None and _has_state(optimizer) for optimizer in optimizers):
             yield (
-                "DiLoCo's workers keep their optimiser's state, but here it starts afresh in every round. Set "
+                "DiLoCo's clients keep their optimiser's state, but here it starts afresh in every round. Set "
                 "Local.keep_state=True. If you mean to reset it, use the same rule under another name: "
                 f"Averaging(server=SGD(lr={shown(self.lr)}, momentum={self.momentum}, nesterov={self.momentum > 0}), "
                 "weighting='uniform')."
             )
 
     def round(self, clients: Clients, server: Server) -> Server:
-        """One exchange: workers receive x and send their update."""
+        """One exchange: clients receive x and send their update."""
         gradient_P = mmap_tensor_pool.negative(clients.mean(local_update, server.x_P, uniform=True))
         return nesterov_outer_step(server, gradient_P, self.lr, self.momentum)
 

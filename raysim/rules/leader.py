@@ -59,7 +59,7 @@ class Leader(Rule):
     The authors' code scores a model by the mean of its last τ mini-batch losses, which is ``score="running"`` with
     ``window=1``. With equal losses the lowest id leads.
 
-    The authors' workers all draw from the whole training set, which is ``partitions.Shared``. On fixed shards a leader
+    The authors' clients all draw from the whole training set, which is ``partitions.Shared``. On fixed shards a leader
     can fit its own examples and keep the lead for good, so that no other client's data reach it. The run then warns.
 
     The evaluated model is the mean of all models after the round; no messages are sent for it. Metrics: ``leader`` and
@@ -197,7 +197,7 @@ def _track_leader_tenure(server: Server, ids_G: np.ndarray) -> Server:
         warnings.warn(
             "The lead has stopped changing hands, for at least half of the run so far. On a fixed shard, a leader that "
             "fits its own examples keeps the lowest loss, and the other clients' data never reach it. Leader SGD "
-            "assumes that all workers draw from the same data: use the partition Shared.",
+            "assumes that all clients draw from the same data: use the partition Shared.",
             TrainingWarning,
             stacklevel=2,
         )

@@ -27,16 +27,16 @@ from raysim.topologies.random_pairs import RandomPairs
 
 @dataclass(frozen=True)
 class NoLoCo(Rule):
-    """NoLoCo: an outer step with momentum, for which each worker hears from one random partner and not from all.
+    """NoLoCo: an outer step with momentum, for which each client hears from one random partner and not from all.
 
     y_i = local training from x_i;  v_i ← momentum v_i + lr Σ_j w_ij (y_j - x_j) + pull (Σ_j w_ij x_j - x_i), zero at
     first;  x_i ← x_i + v_i.
 
-    Each worker sends two rows, y_i - x_i and x_i. The mean of all x_i is evaluated; no messages are sent for this.
+    Each client sends two rows, y_i - x_i and x_i. The mean of all x_i is evaluated; no messages are sent for this.
     A compressor C changes both rows, and the pull becomes Σ_j w_ij C(x_j) - C(x_i), which still leaves the mean alone.
 
-    The update and the defaults follow the authors' code (gensyn-ai/noloco, sparse_optimizer_c.py), whose workers take
-    50 steps of Adam in a round. The paper also routes batches at random between the stages of pipelines; here a worker
+    The update and the defaults follow the authors' code (gensyn-ai/noloco, sparse_optimizer_c.py), whose clients take
+    50 steps of Adam in a round. The paper also routes batches at random between the stages of pipelines; here a client
     holds the whole network.
 
     Paper: Kolehmainen, Blagoev, Donaghy, Ersoy, Nies, NoLoCo: No-all-reduce Low Communication Training Method for Large
@@ -76,7 +76,7 @@ class NoLoCo(Rule):
             )
 
     def fit(self, clients: int, cohort: int, local: Local) -> None:
-        """Check that the topology supports the workers of a round."""
+        """Check that the topology supports the clients of a round."""
         self.topology.fit(cohort)
 
     def round(self, clients: Clients, server: Server) -> Server:
@@ -107,7 +107,7 @@ def outer_step(
 ) -> None:
     """Move each model by its velocity, once the rows are mixed."""
     x_CP = sent_CP = own(cohort)
-    if compressor is not None:  # the same key gives the same message, which saves a row for each worker
+    if compressor is not None:  # the same key gives the same message, which saves a row for each client
         sent_CP, _ = compressor.apply(x_CP.clone(), Sender.of(cohort, "mixed"))
     velocity_CP = kept(cohort, "velocity").mul_(momentum)
     add(velocity_CP, own(cohort, "change"), lr)

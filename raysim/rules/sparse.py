@@ -1,4 +1,4 @@
-"""SparseLoCo and DeMo: workers send the top entries of a decaying error buffer, each averaged over its senders."""
+"""SparseLoCo and DeMo: clients send the top entries of a decaying error buffer, each averaged over its senders."""
 
 from __future__ import annotations
 
@@ -28,10 +28,10 @@ class SparseLoCo(Rule):
     """SparseLoCo: DiLoCo with sparse messages, whose error feedback takes the place of the outer momentum.
 
     y_i = local training from x;  e_i ← decay e_i + (y_i - x), zero at first;  q_i = C(e_i);  e_i ← e_i - q_i;
-    x ← x + lr q, where each number of q is the mean over the workers whose q_i is not zero there.
+    x ← x + lr q, where each number of q is the mean over the clients whose q_i is not zero there.
 
     C sends 128 of the 4,096 numbers of each tile, with 12 bits for the position and 2 for the number: a 73rd of a
-    dense message. The authors' workers take 15 steps of AdamW with clipped gradients, and keep its state::
+    dense message. The authors' clients take 15 steps of AdamW with clipped gradients, and keep its state::
 
         rule: SparseLoCo
         local:
@@ -41,7 +41,7 @@ class SparseLoCo(Rule):
           clip_norm: 1.0
 
     The defaults and the mean over senders follow the authors' code. With ``mean="all"``, steps are up to M times
-    shorter for M workers. That code multiplies by its learning rate η twice, before and after C: use lr = η² to follow
+    shorter for M clients. That code multiplies by its learning rate η twice, before and after C: use lr = η² to follow
     it. It also counts a zero that is among a tile's largest numbers as sent.
 
     Updates pass the experiment's uplink before they are added to e_i. A server sends x in full.
@@ -53,7 +53,7 @@ class SparseLoCo(Rule):
         lr: outer learning rate, above 0, or a schedule over rounds.
         decay: the share of e_i that is left in the next round, in [0, 1].
         compressor: C, without ``Feedback``.
-        mean: divide each number by its "senders", or by "all" workers of the round.
+        mean: divide each number by its "senders", or by "all" clients of the round.
     """
 
     tuned_fields: ClassVar[dict[str, Any]] = {"lr": "log"}
@@ -70,7 +70,7 @@ class SparseLoCo(Rule):
         _reject_stateful_compressor("SparseLoCo", self.compressor)
 
     def round(self, clients: Clients, server: Server) -> Server:
-        """One exchange: workers receive x and send q_i."""
+        """One exchange: clients receive x and send q_i."""
         _require_plain_statistics("SparseLoCo", clients, server)
         compressor = with_error_feedback(self.compressor, self.decay)
         if self.mean == "senders":
@@ -82,10 +82,10 @@ class SparseLoCo(Rule):
 
 @dataclass(frozen=True)
 class DeMo(Rule):
-    """DeMo, decoupled momentum: at every step workers send the largest cosine coefficients of their own momentum.
+    """DeMo, decoupled momentum: at every step clients send the largest cosine coefficients of their own momentum.
 
     m_i ← decay m_i - η g_i(x), zero at first;  q_i = C(m_i);  m_i ← m_i - q_i;
-    x ← (1 - η weight_decay) x + η sign(q), where each coefficient of q is the mean over the workers that sent it.
+    x ← (1 - η weight_decay) x + η sign(q), where each coefficient of q is the mean over the clients that sent it.
 
     C sends the 32 largest coefficients of each tile of 64 by 64, with 12 bits for the position and 32 for the number:
     a 93rd of a dense message. g_i is the gradient on the batch of a single local step, and η the learning rate of
@@ -130,7 +130,7 @@ class DeMo(Rule):
             )
 
     def round(self, clients: Clients, server: Server) -> Server:
-        """One exchange: workers receive x and send q_i."""
+        """One exchange: clients receive x and send q_i."""
         _require_plain_statistics("DeMo", clients, server)
         compressor = OverSenders(with_error_feedback(self.compressor, self.decay))
         q_P, lr = clients.sum(gradient_step, server.x_P, compressor=compressor), clients.lr
@@ -140,12 +140,12 @@ class DeMo(Rule):
         return server.at(x_P)
 
     def models(self, cohort: Cohort, server: Server) -> Tensor:
-        """Each worker's own step, x - η g_i, since workers have no models."""
+        """Each client's own step, x - η g_i, since clients have no models."""
         return server.x_P + gradient_step(cohort, server.x_P)
 
 
 def gradient_step(cohort: Cohort, x_P: Tensor) -> Tensor:
-    """-η g_i on the batch of each worker's single local step, [C, P]."""
+    """-η g_i on the batch of each client's single local step, [C, P]."""
     return cohort.gradient(x_P, step=0).mul_(-cohort.lr)
 
 

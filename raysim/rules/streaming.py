@@ -1,4 +1,4 @@
-"""Streaming DiLoCo: fragments of the model are synchronised in turn, while the workers go on training."""
+"""Streaming DiLoCo: fragments of the model are synchronised in turn, while the clients go on training."""
 
 from __future__ import annotations
 
@@ -35,9 +35,9 @@ Fragment = Sequence[slice]
 class StreamingDiLoCo(Rule):
     """Streaming DiLoCo: DiLoCo on one fragment of the model at a time, which is averaged while training goes on.
 
-    Each worker keeps training its own model y_i. A round has H = ``Local.steps`` steps and F turns; turn f ends after
+    Each client keeps training its own model y_i. A round has H = ``Local.steps`` steps and F turns; turn f ends after
     ⌊f H / F⌋ steps. On the fragment whose turn it is:
-    ``delay`` steps before the end, Δ = mean over the workers of x - y_i;
+    ``delay`` steps before the end, Δ = mean over the clients of x - y_i;
     at the end, v ← momentum v + Δ;  x ← x - lr (Δ + momentum v);  y_i ← (1 - mix) x + mix y_i.
 
     The global model x is evaluated. With one fragment, no delay and mix 0 this is ``DiLoCo``.
@@ -56,10 +56,10 @@ class StreamingDiLoCo(Rule):
     Args:
         fragments: F, at most H.
         delay: local steps during which a fragment travels, fewer than a turn has.
-        mix: share of its own fragment that a worker keeps, in [0, 1].
+        mix: share of its own fragment that a client keeps, in [0, 1].
         lr: outer learning rate, above 0, or a schedule over rounds.
         momentum: decay of the outer velocity v, in [0, 1).
-        compressor: of each worker's x - y_i; None sends 32 bits a number.
+        compressor: of each client's x - y_i; None sends 32 bits a number.
     """
 
     tuned_fields: ClassVar[dict[str, Any]] = {"lr": "log", "momentum": "complement"}
@@ -80,7 +80,7 @@ class StreamingDiLoCo(Rule):
     compressor: Compressor | None = None
 
     def fit(self, clients: int, cohort: int, local: Local) -> None:
-        """Require turns of the same steps for all workers, through which the optimiser runs on."""
+        """Require turns of the same steps for all clients, through which the optimiser runs on."""
         if local.train:
             raise ConfigError(
                 "StreamingDiLoCo exchanges between local steps, but the function in Local.train takes them all at "
@@ -88,7 +88,7 @@ class StreamingDiLoCo(Rule):
             )
         if local.steps is None or local.work != "equal steps":
             raise ConfigError(
-                "StreamingDiLoCo needs the same number of steps for all workers. Use Local.steps instead of epochs, "
+                "StreamingDiLoCo needs the same number of steps for all clients. Use Local.steps instead of epochs, "
                 "and work: equal steps."
             )
         if local.steps // self.fragments <= self.delay:
@@ -100,11 +100,11 @@ class StreamingDiLoCo(Rule):
         interrupted = self.fragments > 1 or self.delay
         if interrupted and not local.keep_state and (local.is_own or is_stateful_optimizer(local.optimizer)):
             raise ConfigError(
-                "In StreamingDiLoCo a worker's optimiser runs on through all exchanges. Set Local.keep_state=True."
+                "In StreamingDiLoCo a client's optimiser runs on through all exchanges. Set Local.keep_state=True."
             )
 
     def round(self, clients: Clients, server: Server) -> Server:
-        """For each fragment: workers send its change, and receive its new value."""
+        """For each fragment: clients send its change, and receive its new value."""
         begin(clients, server)
         x_P, lr = mmap_tensor_pool.copy(server.x_P), at_round(self.lr, server.round)
         velocity_P = (
@@ -114,7 +114,7 @@ class StreamingDiLoCo(Rule):
         )
         for turn, fragment in enumerate(assign_layers_to_fragments(clients.columns, self.fragments)):
             x_K = _take_fragment(x_P, fragment)
-            known = Message(x_K, bits=0)  # workers have had it since its last turn
+            known = Message(x_K, bits=0)  # clients have had it since its last turn
             encoded = self._fragment_encoding(clients, fragment)
             change_K = clients.mean(
                 send, self, turn, fragment, known, uniform=True, wait=not self.delay, encoded=encoded
@@ -156,7 +156,7 @@ def assign_layers_to_fragments(columns: Mapping[str, slice], fragments: int) -> 
         return [list(itertools.chain(*units[f::fragments])) for f in range(fragments)]
     if fragments > P:
         raise ConfigError(
-            f"StreamingDiLoCo.fragments is {fragments}, but workers share only {P} numbers. Use at most {P}."
+            f"StreamingDiLoCo.fragments is {fragments}, but clients share only {P} numbers. Use at most {P}."
         )
     return [[slice(f * P // fragments, (f + 1) * P // fragments)] for f in range(fragments)]
 

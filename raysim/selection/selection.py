@@ -7,7 +7,7 @@ from collections.abc import Iterable
 from typing import Any, ClassVar
 
 from raysim._core.callable_components import Called, wrap_callable_no_arguments
-from raysim._core.plugin import Plugin
+from raysim._core.plugin import MissingMethod, Plugin
 from raysim.selection.pool import Pool
 
 
@@ -35,7 +35,7 @@ class Selection(Plugin):
         Args:
             pool: the clients, and what the server knows of them.
         """
-        raise NotImplementedError
+        raise MissingMethod.of(self, "choose")
 
     def fit(self, clients: int, cohort: int) -> None:
         """Raise ConfigError if it cannot choose a cohort of this size from so many clients."""

@@ -1,6 +1,8 @@
 """Every part is documented, and `raysim describe` shows the types of its fields."""
 
 import dataclasses
+import inspect
+import re
 from typing import Annotated, Literal
 
 import pytest
@@ -13,8 +15,10 @@ from raysim._experiment import config
 from raysim._experiment.config.yaml_text import read_yaml
 from raysim._experiment.stop_rules import Stop
 from raysim._tools import describe
+from raysim._tools.describe import refused_pairs
 from raysim._tools.describe.component_catalogue import components_with_same_name
 from raysim.data.tokenizers import Pretrained
+from tests.support.experiments import digits
 
 EVERY = [cls for group in describe.catalogue().values() for cls in group.values()]
 
@@ -122,3 +126,23 @@ def test_parts_list_their_examples():
     assert "raysim compare examples/decentralised/gossip.yaml" in describe.examples(rs.rules.Gossip)
     assert "raysim papers mass" in describe.examples(rs.optimizers.MaSS)
     assert "raysim papers mass" in "\n".join(map(str, describe.card(rs.optimizers.MaSS).renderables))
+
+
+def test_the_table_of_refusals_tries_features_that_a_rule_can_take():
+    """A mistake in a feature's fields would look like a refusal by all rules."""
+    for feature, fields in refused_pairs.FEATURES.items():
+        assert refused_pairs.experiment_with("Averaging", fields), feature
+
+
+def test_a_base_class_names_the_method_that_a_component_lacks():
+    @dataclasses.dataclass(frozen=True)
+    class Mine(rs.parts.Rule):
+        def aggregate(self, updates):
+            return updates.mean(0)
+
+    with pytest.raises(
+        NotImplementedError, match=r"Mine has no method round.*def round\(self, clients, server\)"
+    ):
+        digits(rule=Mine()).run(None)
+    for kind in config.part_types():
+        assert not re.search(r"raise NotImplementedError$", inspect.getsource(kind), re.M), kind

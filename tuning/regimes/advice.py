@@ -461,7 +461,7 @@ def _describe_theory_prediction(found: Finding) -> str:
     values = " and ".join(format_size(v) for v in found.theory.critical(found.simulation.local.optimizer))
     if found.theory.exact:
         return f"Theory, from the training data's constants: {values}."
-    return f"Least squares on the network's linearisation at the start would have {values}."
+    return f"Theory gives {values} for a linear approximation of the untrained network, with a squared loss."
 
 
 def _describe_noise_scale(found: Finding) -> str:

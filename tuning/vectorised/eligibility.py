@@ -165,7 +165,7 @@ def _unsupported_values(simulation: Simulation) -> Iterator[str]:
 def _reasons_for_copying_rows(simulation: Simulation) -> Iterator[str]:
     """Yield the reasons why the rows of one trial's clients would have to be copied."""
     if simulation.devices and simulation.devices.ring_changes:
-        yield "its workers fail and join"
+        yield "its clients fail and join"
     if _needs_client_state_for_eval(simulation) and Ending(simulation).budgets:
         yield "runs with both a budget and personal models cannot be vectorised"
 

@@ -150,7 +150,7 @@ class TrialWorkerGroup:
 
     def copy_rows(self, owners: Sequence[str], from_K: np.ndarray, to_K: np.ndarray) -> list[int]:
         """Refuse: the stack holds the rows of all trials."""
-        raise NotStackable("its workers fail and join")
+        raise NotStackable("its clients fail and join")
 
     def save_rows(self, folder: Path) -> int:
         """Refuse: the stack holds the rows of all trials."""

@@ -1,6 +1,6 @@
 """The peak memory of a run with a large model on CPUs, estimated before its first round.
 
-Most of it is vectors of the model's size, which ``memory_sizes.py`` counts. ``python -m raysim.bench.large`` prints the
+Most of it is vectors of the model's size, which ``memory_sizes.py`` counts. ``raysim bench large`` prints the
 estimate beside what it measures.
 """
 

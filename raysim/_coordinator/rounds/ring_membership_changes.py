@@ -1,6 +1,6 @@
-"""Rounds on a ring whose workers fail, leave and join.
+"""Rounds on a ring whose clients fail, leave and join.
 
-Each round forms a ring of the workers that are online. One that has missed a round, or was offline in between, first
+Each round forms a ring of the clients that are online. One that has missed a round, or was offline in between, first
 fetches the state of a peer. One that fails or leaves before it has taken its steps is lost, and the ring closes without
 it. So under ``Devices.dropout`` alone, the members do not depend on the links.
 """
@@ -32,14 +32,14 @@ from raysim.rules.client_models import begin
 from raysim.selection.reachable_clients import no_clients_left_error
 
 ALL_LOST = (
-    "A round is skipped, and the model does not change, if too few workers of the ring take all their steps. The "
+    "A round is skipped, and the model does not change, if too few clients of the ring take all their steps. The "
     "metric late counts those that failed or left. Let them stay longer (Devices.availability, Devices.dropout), or "
     "give them less work."
 )
 
 
 class JoiningWorkers(NamedTuple):
-    """The workers that join in a round, the peer that each fetches from, and the bits of one fetch."""
+    """The clients that join in a round, the peer that each fetches from, and the bits of one fetch."""
 
     ids_J: np.ndarray
     peer_J: np.ndarray
@@ -47,7 +47,7 @@ class JoiningWorkers(NamedTuple):
 
 
 class WorkerTimes(NamedTuple):
-    """When each worker begins, has its state, and ends its steps or leaves, in nanoseconds; and whether it is lost."""
+    """When each client begins, has its state, and ends its steps or leaves, in nanoseconds; and whether it is lost."""
 
     begin_N: np.ndarray
     ready_N: np.ndarray
@@ -58,8 +58,8 @@ class WorkerTimes(NamedTuple):
 class RingRounds(TimedRounds):
     """Rounds with ``Devices.collectives`` on devices that fail or leave. Arguments as for ``RoundScheduler``.
 
-    ``ServerState.ring`` has "members", the workers of the last round that was not skipped, and "until", the time at
-    which each worker loses its state, or -1 if it has none.
+    ``ServerState.ring`` has "members", the clients of the last round that was not skipped, and "until", the time at
+    which each client loses its state, or -1 if it has none.
     """
 
     def __init__(self, prepared: PreparedExperiment, worker_group: RunWorkerGroup) -> None:
@@ -68,7 +68,7 @@ class RingRounds(TimedRounds):
         self._ids_N = np.arange(prepared.shards.number)
 
     def next(self, server: Server) -> Clients:
-        """Let workers join, and return those that take all their steps; none if they are too few."""
+        """Let clients join, and return those that take all their steps; none if they are too few."""
         require_time(server.state.now)
         begin_N, online_N = self._start_times_and_online_mask(server.state.clock)
         if not online_N.any():
@@ -101,7 +101,7 @@ class RingRounds(TimedRounds):
         return clients
 
     def update_server_state(self, clients: Clients | Arrivals, before: Server, after: Server) -> Server:
-        """Return the server after a round, with the workers whose state is up to date."""
+        """Return the server after a round, with the clients whose state is up to date."""
         after = super().update_server_state(clients, before, after)
         members_N = np.isin(self._ids_N, clients.ids) if clients.number else self._ring_member_mask(before)
         until_N = np.full(len(self._ids_N), -1)
@@ -120,7 +120,7 @@ class RingRounds(TimedRounds):
         return plan.steps_C(self.times.local, self.times.sizes_N[plan.ids_C])
 
     def _start_times_and_online_mask(self, clock: ClockState | None) -> tuple[np.ndarray, np.ndarray]:
-        """Return when the round begins for each worker, and who is online then. It waits for the first one."""
+        """Return when the round begins for each client, and who is online then. It waits for the first one."""
         clock = clock or ClockState(0)
         begin_N = np.full(len(self._ids_N), clock.now) if clock.ready_N is None else clock.ready_N.numpy()
         next_N = self.times.next(self._ids_N, begin_N)
@@ -130,7 +130,7 @@ class RingRounds(TimedRounds):
     def _sync_joining_workers(
         self, server: Server, begin_N: np.ndarray, online_N: np.ndarray
     ) -> JoiningWorkers:
-        """Give a peer's rows to each worker that is online but not up to date. Peers take turns, by their numbers."""
+        """Give a peer's rows to each client that is online but not up to date. Peers take turns, by their numbers."""
         rule = self.prepared.simulation.rule
         state = server.state
         current_N = online_N  # all build the initial model from the seed
@@ -153,7 +153,7 @@ class RingRounds(TimedRounds):
     def _compute_worker_times(
         self, times: ClientTimes, clock: ClockState | None, online: RoundPlan, joins: JoiningWorkers
     ) -> WorkerTimes:
-        """Return the workers' times on some links. Those that fetch from the same peer share its link."""
+        """Return the clients' times on some links. Those that fetch from the same peer share its link."""
         ids_C = online.ids_C
         ids_J, peer_J, bits = joins
         begin_N, _ = self._start_times_and_online_mask(clock)
@@ -173,7 +173,7 @@ class RingRounds(TimedRounds):
     def _build_round_clock(
         self, server: Server, plan: RoundPlan, online: RoundPlan, joins: JoiningWorkers
     ) -> RoundClock:
-        """Return the clock of the workers that are counted. A skipped round lasts until the last one is lost."""
+        """Return the clock of the clients that are counted. A skipped round lasts until the last one is lost."""
         ids_C = plan.ids_C
         stay = self.prepared.simulation.rule.everyone and len(ids_C) > 0
         clock = RoundClock(self.times, plan, server.state, stay=stay)

@@ -15,7 +15,7 @@ from torch import Tensor
 from raysim._clients.client_blocks import Shards
 from raysim._core.common.ownership import is_built_in
 from raysim._core.interfaces import Dataset, RuleTraits
-from raysim._core.plugin import ConfigError, Plugin
+from raysim._core.plugin import ConfigError, MissingMethod, Plugin
 from raysim._core.traits import get_component_trait
 from raysim._core.warning_categories import TrainingWarning
 from raysim._exchange.channel.message_bit_packing import Code, bits_of
@@ -86,7 +86,7 @@ class Transform(Plugin):
         Returns:
             The rows, and the bits: [C] float64, one number for all clients, or None if they do not change.
         """
-        raise NotImplementedError
+        raise MissingMethod.of(self, "apply")
 
     def received(self, row_P: Tensor, share: float, context: ServerContext) -> Tensor:
         """Change the mean or sum of rows at the server. No client's weight in it is above ``share``."""
@@ -137,11 +137,11 @@ class Compressor(Transform):
 
     def encode(self, rows_CP: Tensor, sender: Sender) -> Code:
         """The clients' messages. It may update the memory in ``sender``, but not the rows."""
-        raise NotImplementedError
+        raise MissingMethod.of(self, "encode")
 
     def decode(self, code: Code, sender: Sender) -> Tensor:
         """The rows that the receiver decodes, [C, P], from the code, shapes and keys, without the senders' memory."""
-        raise NotImplementedError
+        raise MissingMethod.of(self, "decode")
 
     def apply(self, rows_CP: Tensor, sender: Sender) -> tuple[Tensor, Tensor | float | None]:
         """Encode and decode the rows. The bits are those of the code."""
@@ -168,7 +168,7 @@ class InBasis(Compressor):
 
     def turn(self, rows_CP: Tensor, shapes: list[torch.Size], back: bool = False) -> Tensor:
         """Replace rows by their coefficients, or with ``back`` coefficients by their rows, and return them."""
-        raise NotImplementedError
+        raise MissingMethod.of(self, "turn")
 
 
 class SideBySide(Compressor):

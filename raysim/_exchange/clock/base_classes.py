@@ -14,7 +14,7 @@ import numpy as np
 from pydantic import Field
 from torch import Tensor
 
-from raysim._core.plugin import Plugin, Positive
+from raysim._core.plugin import MissingMethod, Plugin, Positive
 
 SECOND = 1_000_000_000
 NEVER = 1 << 62
@@ -66,7 +66,7 @@ class Distribution(Plugin):
             key_C: a random key for each.
             ids_C: the clients, for values that are looked up instead of drawn.
         """
-        raise NotImplementedError
+        raise MissingMethod.of(self, "draw")
 
     def fit(self, clients: int) -> None:
         """Raise ConfigError unless there is a number for each of these clients."""
@@ -102,11 +102,11 @@ class Availability(Plugin):
             key_C: a random key for each client, the same at any time.
             ids_C: the clients.
         """
-        raise NotImplementedError
+        raise MissingMethod.of(self, "next")
 
     def until(self, at_C: np.ndarray, key_C: Tensor, ids_C: np.ndarray) -> np.ndarray:
         """Return the times at which clients that are available at ``at_C`` leave, in nanoseconds, [C] int64."""
-        raise NotImplementedError
+        raise MissingMethod.of(self, "until")
 
     def fit(self, clients: int) -> None:
         """Raise ConfigError if it does not cover this many clients."""
@@ -140,4 +140,4 @@ class Waiting(Plugin):
             ids_C: the clients.
             begin: when the round began.
         """
-        raise NotImplementedError
+        raise MissingMethod.of(self, "counted")

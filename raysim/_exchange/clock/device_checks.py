@@ -103,12 +103,12 @@ def _supports_joining_workers(rule: RuleTraits) -> bool:
 
 
 def _check_elastic_ring_support(rule: RuleTraits, local: Local, clients: int) -> None:
-    """Refuse rules that cannot go on with other workers."""
+    """Refuse rules that cannot go on with other clients."""
     name = type(rule).__name__
     if not _supports_joining_workers(rule):
         raise ConfigError(
             f"With Devices.collectives, {name} needs all clients in every exchange, but some devices fail or leave. "
-            "Leave out one of the two, or use a rule that lets workers join, such as Averaging or DiLoCo."
+            "Leave out one of the two, or use a rule that lets clients join, such as Averaging or DiLoCo."
         )
     try:
         rule.fit(clients, max(1, clients - 1), local)

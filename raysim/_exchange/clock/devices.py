@@ -220,7 +220,7 @@ class Devices(Plugin):
         for what, is_set in private.items():
             if is_set and self.ring_changes:
                 yield (
-                    f"On a ring whose workers fail or leave, one that joins copies a peer's state, which does not "
+                    f"On a ring whose clients fail or leave, one that joins copies a peer's state, which does not "
                     f"respect {what}. Leave out Devices.collectives."
                 )
 

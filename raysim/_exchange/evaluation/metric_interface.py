@@ -15,7 +15,7 @@ from raysim._clients.neural_network.functional_call import NetworkFunction
 from raysim._clients.neural_network.logits_detection import Scores
 from raysim._core.interfaces import Dataset, Loss
 from raysim._core.losses import CrossEntropy
-from raysim._core.plugin import ConfigError, Plugin
+from raysim._core.plugin import ConfigError, MissingMethod, Plugin
 from raysim._core.traits import get_component_trait
 
 COLUMNS: frozenset[str] = frozenset(
@@ -61,7 +61,7 @@ class Metric(Plugin):
             out: the model's outputs, [n, ...], on the CPU.
             y: labels or targets, [n, ...].
         """
-        raise NotImplementedError
+        raise MissingMethod.of(self, "measure")
 
 
 def convert_outputs_for_metric(metric: Metric, network: NetworkFunction, out_n: Tensor) -> Tensor:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import ClassVar
 
-from raysim._core.plugin import Plugin
+from raysim._core.plugin import MissingMethod, Plugin
 from raysim._core.server_state import Server
 from raysim._exchange.channel.clients_api import Clients
 from raysim._exchange.rule import Rule
@@ -25,4 +25,4 @@ class Probe(Plugin):
 
     def measure(self, clients: Clients, rule: Rule, server: Server) -> dict[str, float]:
         """Return numbers by name for the metrics. Every exchange must have ``measure=True``."""
-        raise NotImplementedError
+        raise MissingMethod.of(self, "measure")

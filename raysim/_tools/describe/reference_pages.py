@@ -20,6 +20,7 @@ from raysim._report import column_definitions
 from raysim._report.job_report_data import JobReport
 from raysim._tools.describe import api_as_markdown, commands_as_markdown, markdown, parse_docstrings
 from raysim._tools.describe.component_catalogue import PARTS, catalogue, fields, known_as
+from raysim._tools.describe.refused_pairs import refused_pairs_page
 from raysim.rules.aliases import ALIASES
 from raysim.tuning import definition
 
@@ -44,6 +45,7 @@ TITLES = {
     "attacks.md": ("Attacks", "what Byzantine clients do"),
     "devices.md": ("Devices", "speeds and availability of clients, and how long the server waits"),
     "measuring.md": ("Measuring", "metrics of models, probes and loggers"),
+    "refused.md": ("What does not go together", "the rules that refuse each feature"),
     "result.md": ("The result of a run", "`Result`: metrics, the trained model, figures"),
     "metrics.md": (
         "Columns",
@@ -129,6 +131,7 @@ def render_reference_pages(functions: Sequence[Callable[..., Any]]) -> dict[str,
         bodies[page] += _category_section(kind, heading, place, titled=heading != TITLES[page][0])
     bodies |= {
         "simulation.md": list(_experiments_page()),
+        "refused.md": list(refused_pairs_page()),
         "result.md": list(_result_page()),
         "metrics.md": list(_metric_columns_page()),
         "studies.md": list(_studies_page()),

@@ -126,7 +126,7 @@ def examples(cls: type[Plugin]) -> list[str]:
     for file in sorted(folder.rglob("*.yaml")):
         text = file.read_text(encoding="utf-8")
         command = re.search(rf"^# +(raysim \w+ examples/{file.relative_to(folder)})", text, re.M)
-        if command and re.search(rf": {cls.__name__}\b", text):
+        if command and re.search(rf"^[^#\n]*: {cls.__name__}\b", text, re.M):
             commands.append(command[1])
     return commands
 

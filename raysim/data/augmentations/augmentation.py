@@ -16,7 +16,7 @@ from raysim._clients.hardware import global_random_generators
 from raysim._clients.neural_network.dropout_keys import derive_key
 from raysim._core import streams
 from raysim._core.interfaces import Dataset
-from raysim._core.plugin import ConfigError, Plugin
+from raysim._core.plugin import ConfigError, MissingMethod, Plugin
 from raysim._core.warning_categories import DataWarning
 
 TRIED = 8  # images that are changed before a run; a random transform may fail for some draws only
@@ -69,7 +69,7 @@ class Augmentation(Plugin):
             key_C: a random key for each client, [C] int64, which alone determines the changes of its images.
             levels: the images' normalisation.
         """
-        raise NotImplementedError
+        raise MissingMethod.of(self, "changed")
 
 
 @dataclass(frozen=True)

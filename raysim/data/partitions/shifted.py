@@ -15,7 +15,7 @@ from raysim._clients.datasets.file_array import FileArray
 from raysim._core import streams
 from raysim._core.common.placeholder_data import require_real_arrays
 from raysim._core.interfaces import Dataset, Partition
-from raysim._core.plugin import ConfigError, Count
+from raysim._core.plugin import ConfigError, Count, MissingMethod
 from raysim.data.partitions.partitioner import as_partition
 
 
@@ -46,7 +46,7 @@ class Shifted(Partition):
         self, x_n: np.ndarray, y_n: np.ndarray, group_n: np.ndarray, data: Dataset, seed: int
     ) -> tuple[np.ndarray, np.ndarray]:
         """Return inputs and targets as each example's group sees them. The given arrays must not be changed."""
-        raise NotImplementedError
+        raise MissingMethod.of(self, "shift")
 
 
 def nested_shift_partitions(partition: object) -> list[Shifted]:

@@ -7,7 +7,7 @@ from typing import Any, ClassVar, NamedTuple
 
 import numpy as np
 
-from raysim._core.plugin import Plugin
+from raysim._core.plugin import MissingMethod, Plugin
 
 
 class Vocabulary(NamedTuple):
@@ -50,7 +50,7 @@ class Tokenizer(Plugin):
         Raises:
             DataError: files of the tokenizer are missing.
         """
-        raise NotImplementedError
+        raise MissingMethod.of(self, "fit")
 
     def restored(self, words: Sequence[str]) -> Vocabulary:
         """Return the vocabulary of an earlier ``fit`` from its ``words``, to encode new texts."""

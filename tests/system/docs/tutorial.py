@@ -4,8 +4,8 @@ import re
 
 import numpy as np
 import pytest
+from safetensors.torch import load_file
 
-from tests.data.test_vision import write_idx
 from tests.system.docs import DOCS, blocks
 
 MARKS = [pytest.mark.slow]
@@ -26,21 +26,15 @@ def check(namespace, folder):
 
 
 def run_whole_script(folder):
-    """As printed, but on a few images, with fewer clients, rounds and trials."""
-    write_idx(folder / "data" / "MNIST" / "raw", train=600, test=20)
+    """As printed, but with fewer rounds, seeds and trials."""
     code, script = blocks(PAGE, "python")[-1].code, {}
-    smaller = {
-        "clients=100, alpha=0.1": "clients=10, alpha=1.0",
-        "rounds=40": "rounds=2",
-        "12}": "2}",
-        "seeds=5": "seeds=2",
-    }
-    for printed, small in smaller.items():
+    for printed, small in {"rounds=20": "rounds=2", "tune=True": "seeds=2, tune={'trials': 2}"}.items():
         assert printed in code
         code = code.replace(printed, small)
     exec(code, script)
-    assert (folder / "mnist.png").exists()
-    assert script["study"].table()["accuracy"].notna().tolist() == [True] * 3
+    assert (folder / "sites.png").exists()
+    assert script["study"].table()["accuracy"].notna().tolist() == [True] * 2
+    script["Net"]().load_state_dict(load_file(folder / "sites.safetensors"))
 
 
 def check_conclusions(study):
