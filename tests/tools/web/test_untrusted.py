@@ -51,6 +51,7 @@ REFUSED_BY_NAME = {
     "HuggingFace.hub",
     "Pretrained.hub",
     "Placement.address",
+    "Placement.links",
     "ImageFolder.train",
     "ImageFolder.test",
 }
@@ -247,6 +248,7 @@ def test_every_text_field_has_been_reviewed():
         ("Digits", "{name: HuggingFace, hub: ylecun/mnist, x: image}"),
         ("Digits", "{name: Text, path: data/a.txt, tokenizer: {name: Pretrained, hub: gpt2}}"),
         ("rounds", "placement: {actors: 1, address: auto}\nrounds"),
+        ("rounds", "placement: {actors: 1, links: eth0}\nrounds"),
         ("rounds", "loggers: [TensorBoard]\nrounds"),
         ("rounds", "loggers: [{name: MLflow, uri: http://example.org}]\nrounds"),
         ("rounds", "study: {variants: {}}\nrounds"),

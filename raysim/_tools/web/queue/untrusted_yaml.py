@@ -39,6 +39,7 @@ _ELSEWHERE = {
     "Pretrained.hub": "would be downloaded from the Hugging Face hub. Save it to the served folder with "
     "save_pretrained, and give that as folder",
     "Placement.address": "is another machine, which experiments from a browser cannot use. Omit it",
+    "Placement.links": "chooses where nodes listen, which experiments from a browser cannot do. Omit it",
 }
 """Fields that access other machines, and what to do instead."""
 
@@ -197,7 +198,7 @@ def _reject_outside_resources(simulation: Simulation, root: Path | None) -> None
     for where, part in _walk_plugins(simulation, ""):
         for field in dataclasses.fields(part):  # type: ignore[arg-type]  # every plug-in is a dataclass
             name, value = f"{type(part).__name__}.{field.name}", getattr(part, field.name)
-            if name in _ELSEWHERE and value is not None:
+            if name in _ELSEWHERE and value not in (None, field.default):
                 raise ConfigError(f"{where}: {name} {value!r} {_ELSEWHERE[name]}; or {_TERMINAL}")
             if name in ("ImageFolder.train", "ImageFolder.test") and isinstance(value, str):
                 _require_folder(root, where, name, str(PurePosixPath(vars(part)["folder"], value)))
