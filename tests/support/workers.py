@@ -4,6 +4,7 @@ from dataclasses import replace
 
 import numpy as np
 
+from raysim import Placement
 from raysim._actors.actor_pool import ActorPool
 from raysim._actors.client_actor import ClientActor
 from raysim._actors.ray_worker_group import RayWorkerGroup
@@ -35,7 +36,7 @@ class DirectPool(ActorPool):
         self.lines, self.near = [None] * number, [True] * number
         self.nodes, self.heavy = [""] * number, False
         self.kernels, self.backend = [], setup.backend
-        self.absent = {}
+        self.absent, self.placement = {}, Placement()
         self.actors = [Direct(setup) for _ in range(number)]
 
     def get(self, refs, timeout=None):
