@@ -11,6 +11,7 @@ import dataclasses, os, pathlib
 import raysim as rs
 
 CALLS = 0
+FACTOR = 0.9
 
 def count():
     global CALLS
@@ -22,13 +23,13 @@ def count():
 
 def train(model, loader):
     count()
-    next(model.parameters()).data.mul_(0.9)
+    next(model.parameters()).data.mul_(FACTOR)
 
 @dataclasses.dataclass(frozen=True)
 class Counted(rs.optimizers.SGD):
     def update(self, x_CP, grad_CP, state, lr):
         count()
-        super().update(x_CP, grad_CP, state, lr)
+        super().update(x_CP, FACTOR * grad_CP, state, lr)
 
     def accumulates(self, x_CP, state, lr):
         pass
@@ -54,9 +55,12 @@ study = rs.Study("s", dict(a=here.replaced(placement=rs.Placement(address="auto"
 first = study.run("out")
 assert study.run("out").table().equals(first.table())
 assert study.read("out").table().equals(first.table())
-counting.CALLS += 100
+counting.CALLS += 100  # the first rounds are replayed, and give the stored bits
+assert study.run("out").table().equals(first.table())
+counting.FACTOR = 0.5
 with pytest.raises(rs.ConfigError, match="changed"):
     study.run("out")
+counting.FACTOR = 0.9
 for seed in range(2):
     assert torch.equal(rs.Result.read(f"out/a-{{seed}}").x_P, here.replaced(seed=seed).run(None).x_P)
 """
