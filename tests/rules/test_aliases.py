@@ -62,8 +62,14 @@ def test_aliases_equal_their_rules(text, rule):
         ("{name: FedAdam, lr: 0.1, server: Yogi}", "rule: FedAdam .*field server.*Averaging"),
         ("{name: GossipPGA, topology: Ring}", "rule: GossipPGA needs period"),
         ("{name: RFA, aggregator: Median}", "rule: RFA .*field aggregator"),
-        ("{name: FedAvg, momentum: 0.9}", r"FedAvg has no field 'momentum'.* Known: server, weighting, clip_norm\."),
-        ("{name: FedAdam, momentum: 0.9}", "FedAdam has no field 'momentum'.* Known: weighting, clip_norm, lr, beta1"),
+        (
+            "{name: FedAvg, momentum: 0.9}",
+            r"FedAvg has no field 'momentum'.* Known: server, weighting, clip_norm\.",
+        ),
+        (
+            "{name: FedAdam, momentum: 0.9}",
+            "FedAdam has no field 'momentum'.* Known: weighting, clip_norm, lr, beta1",
+        ),
         ("{name: FedAdam, lr: 0.1, server: {lr: 0.2}}", "lr is given for FedAdam and again in its server"),
         ("FedAvgg", "there is no rule 'FedAvgg'. Did you mean 'FedAvg'?"),
     ],

@@ -60,7 +60,7 @@ def test_it_is_up_to_date(written):
 
 
 def test_every_part_is_shown_word_for_word(written):
-    found = {name: sections(text) for name, text in written.items() if name != "parts.md"}
+    found = {name: sections(text) for name, text in written.items() if name not in ("parts.md", "refused.md")}
     for cls in (cls for group in describe.catalogue().values() for cls in group.values()):
         texts = [page[cls.__name__] for page in found.values() if page.get(cls.__name__, "").strip()]
         assert len(texts) == len(components_with_same_name(cls)), cls
@@ -119,7 +119,8 @@ def test_docstrings_are_read_alike_with_and_without_their_indentation():
 
 
 def test_every_public_name_is_there(written):
-    found = {heading: text for page in written.values() for heading, text in sections(page).items()}
+    pages = [page for name, page in written.items() if name != "refused.md"]
+    found = {heading: text for page in pages for heading, text in sections(page).items()}
     listed = lambda name: name in found or f"{name} (" in found["Types and constants"]
     names = [name for name in rs.__all__ if not inspect.ismodule(getattr(rs, name))]
     assert [name for name in (*names, *parts.__all__) if not listed(name)] == []
