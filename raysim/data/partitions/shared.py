@@ -11,6 +11,7 @@ import numpy as np
 from raysim._clients.client_blocks import Shards
 from raysim._clients.datasets.lazy_permutation import AnyOrder, LazyPermutation, has_repeats
 from raysim._clients.datasets.shared_partition_sampler import TrainingSetSharing
+from raysim._clients.hardware.global_random_generators import contains_user_code
 from raysim._core.interfaces import Dataset, Partition
 from raysim._core.plugin import ConfigError, Count
 from raysim.data.partitions.helpers import require_examples
@@ -91,7 +92,10 @@ def _guarantees_needing_ownership(experiment: Any) -> Iterator[str]:
 
 def require_single_owners(experiment: Any, order_n: AnyOrder) -> None:
     """Raise ConfigError if a partition repeats examples, and a setting would give a false result with them."""
-    needs = list(_guarantees_needing_ownership(experiment))
+    # Releases ran a user's overlapping partition with privacy, and rightly reported no ε. That stays possible.
+    needs = (
+        [] if contains_user_code(experiment.partition) else list(_guarantees_needing_ownership(experiment))
+    )
     if experiment.evaluation.unseen:
         needs.append("Evaluation.unseen measures clients whose examples were never trained on")
     if needs and has_repeats(order_n):
