@@ -146,8 +146,8 @@ class Changed(R.NoLoCo):
 @pytest.mark.parametrize(
     ("changes", "words"),
     [
-        ({"rule": R.Gossip(rs.topologies.Ring())}, "lets workers join"),
-        ({"rule": Changed()}, "lets workers join"),
+        ({"rule": R.Gossip(rs.topologies.Ring())}, "lets clients join"),
+        ({"rule": Changed()}, "lets clients join"),
         (
             {"rule": R.NoLoCo(topology=rs.topologies.ExplicitMixing([[0.25] * 4] * 4))},
             "cannot go on with fewer",

@@ -163,6 +163,9 @@ def test_an_earlier_run_names_its_fault_and_keeps_only_a_true_epsilon(
     with monkeypatch.context() as patch:  # those releases stored no verdict
         patch.setattr(PrivacyGuarantee, "update_server_state", lambda self, clients, before, after: after)
         sim.replaced(rounds=1).run(tmp_path / "run")
+    monkeypatch.setenv(
+        "RAYSIM_REPLAY", "0"
+    )  # this folder has today's format, so its missing ε would be refused
     last = rs.resume(tmp_path / "run", sim.replaced(rounds=3)).metrics.iloc[-1]
     assert np.isfinite(last["example_epsilon" if sim.local.privacy else "epsilon"]) == holds
 

@@ -52,6 +52,16 @@ class Overflow(Objective):
         return torch.cat([x_CB[:1] * torch.nan, x_CB[1:]])
 
 
+def validation_loss(cohort, x_P):
+    return cohort.loss(x_P, validation=True)[:, None]
+
+
+class Validating(Rule):
+    def round(self, clients, server):
+        clients.rows(validation_loss, server.x_P, width=1)
+        return server
+
+
 def every(kind):
     return [part for cls in config.classes(kind).values() for part in config.examples(cls)]
 
@@ -77,6 +87,7 @@ def experiments():
     yield timed | {"devices": FAILING, "rule": rs.rules.FedBuff(buffer=2)}
     yield timed | {"devices": rs.Devices(bandwidths=[1e6]), "rule": rs.rules.Gossip(rs.topologies.Ring())}
 
+    yield {"rule": Validating(), "evaluation": rs.Evaluation(validation=0.2)}
     yield {"evaluation": rs.Evaluation(test_sets=[rs.TestSet("low", labels=(0, 1))])}
     yield {"local": rs.Local(train=lambda model, loader: None)}
     metrics = [cls() for cls in config.classes(Metric).values() if cls is not rs.metrics.OwnMetric]

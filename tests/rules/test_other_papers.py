@@ -579,6 +579,7 @@ def test_a_resumed_run_has_the_same_bits(name, tmp_path):
 
 
 @pytest.mark.ray
+@pytest.mark.usefixtures("ray_session")
 @pytest.mark.parametrize("name", ALL)
 def test_actors_give_the_same_bits(name):
     sim = ALL[name]().replaced({"execution.block": 2})
