@@ -89,7 +89,7 @@ def measure(network: Callable[[], nn.Module], examples: int) -> dict[str, float]
     model = network()
     code: Any = train, network
     sim = Simulation(
-        data=Arrays(x.numpy(), y.numpy(), x[:BATCH].numpy(), y[:BATCH].numpy()),
+        data=Arrays(x.numpy(), y.numpy(), -x[:BATCH].numpy(), y[:BATCH].numpy()),
         partition=IID(CLIENTS),
         model=code[1],
         local=Local(train=code[0], batch_size=BATCH),
