@@ -5,9 +5,8 @@ other way: each node adds some slices of all nodes' sums, and sends these totals
 carries about one vector each way, however many nodes there are. Nodes with a single actor also send each other the
 rows of clients here.
 
-For n nodes these are n² messages. Ray's object store takes too long for each (see
-docs/reference/details/speed.md). Only numbers travel
-here. Addresses, shapes and everything that is pickled go through Ray, which has the access token.
+For n nodes these are n² messages. Ray's object store takes too long for each. Only numbers travel here.
+Addresses, shapes and everything that is pickled go through Ray, which has the access token.
 
 gloo would take anyone for a peer. So a secret goes through Ray too, and each end proves it to every other before it
 counts as connected. The connections are not encrypted.
@@ -24,7 +23,7 @@ import secrets
 import threading
 import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from concurrent.futures import Future, wait
+from concurrent.futures import Future, InvalidStateError, wait
 from datetime import timedelta
 from typing import Any, TypeVar
 
@@ -40,6 +39,7 @@ from raysim._actors.column_slices import (
     cut,
     placeholder_array_bytes,
 )
+from raysim._actors.link_sockets import LinkSockets
 from raysim._clients.rows.client_state_store import Kept
 from raysim._core.machine import torch_internals
 from raysim._exchange.channel.requests_and_replies import Node, SummationTree
@@ -50,12 +50,13 @@ HEAD = 0
 PATIENCE = 20.0
 """Seconds to wait for the connections."""
 WATCH = 2.0
-"""Seconds of a transfer after which, again and again, an end asks whether the others are still alive."""
+"""Seconds of a transfer after which, again and again, an end looks whether its connections and the others are alive."""
 SECRET = "raysim secret"
 """Its entry among the addresses."""
 JOINED = "raysim joined"
 """Begins the entry of each end whose sockets are connected, which rules out a firewall."""
 LOST_NODE = "a node was lost"
+BROKEN = "a connection has ended"
 PIECE = 1 << 24  # bytes of a message of rows
 LOOK = 0.02  # seconds for which a step of connecting waits
 
@@ -101,13 +102,16 @@ class NodeLink:
         self._entries: dict[str, bytes] = {SECRET: secrets.token_bytes(32)} if rank == HEAD else {}
         self._changed = threading.Condition()
         self._jobs: queue.SimpleQueue[Callable[[], None]] = queue.SimpleQueue()
+        self._open: set[Future[Any]] = set()
         self._busy_since: float | None = None
+        self._sockets = LinkSockets()
         self._is_closed = threading.Event()
         self._reason = "they were closed"
         interface = interface or os.environ.get("GLOO_SOCKET_IFNAME", "").split(",")[0].strip()
         self._connected = self._submit_transfer(lambda: self._connect(size, address, interface))
         # Daemons, since a wait for a node that has vanished must not keep the process from ending.
-        threading.Thread(target=self._run_jobs, name="raysim-link", daemon=True).start()
+        self._thread = threading.Thread(target=self._run_jobs, name="raysim-link", daemon=True)
+        self._thread.start()
         threading.Thread(target=self._watch, args=(is_lost,), name="raysim-link-watch", daemon=True).start()
 
     def _connect(self, size: int, address: str, interface: str) -> None:
@@ -121,6 +125,8 @@ class NodeLink:
         self._store = _dict_backed_gloo_store(self._entries, self._changed)
         self._group = distributed.ProcessGroupGloo(self._store, self.rank, size, options)
         self._store.set(f"{JOINED} {self.rank}", b"")
+        with self._changed:
+            self._sockets = LinkSockets(self._entries.values())
         try:
             self._exchange_proofs(self._store.get(SECRET))
         except RuntimeError as error:
@@ -160,13 +166,20 @@ class NodeLink:
 
     def abort(self, reason: str = "they were closed") -> None:
         """Close the connections now. Transfers that are under way fail, here and at the other ends."""
-        self._reason = reason
-        group = self._group
-        for other in self._others if group else ():
-            # gloo cannot cancel a wait, but one that runs out of time ends all others.
-            with contextlib.suppress(RuntimeError):
-                group.recv([torch.empty(1)], other, 1).wait(timedelta(milliseconds=1))
-        self.close()
+        self._fail(reason)
+        self._jobs.put(lambda: None)  # wakes the thread
+        self._sockets.shut_down()
+        self._thread.join(0.5)  # a thread that returns from gloo while Python ends would crash the process
+
+    def _fail(self, reason: str, kind: type[LinkError] = LinkError) -> None:
+        """Fail all transfers that have not ended, without waiting for their thread. The first reason counts."""
+        with self._changed:
+            if not self._is_closed.is_set():
+                self._reason = reason
+            self._is_closed.set()
+            while self._open:
+                with contextlib.suppress(InvalidStateError):  # it has just ended
+                    self._open.pop().set_exception(kind(self._reason))
 
     def _submit_transfer(self, transfer: Callable[[], T]) -> Future[T]:
         """Queue a transfer. After one has failed, all later ones fail."""
@@ -174,18 +187,17 @@ class NodeLink:
 
         def job() -> None:
             try:
-                if self._is_closed.is_set():
-                    raise LinkError(self._reason)
                 future.set_result(transfer())
             except Exception as error:  # gloo raises several kinds
-                self._reason = self._reason if self._reason == LOST_NODE else _first_sentence(error)
-                self._is_closed.set()
-                future.set_exception((Unproven if isinstance(error, Unproven) else LinkError)(self._reason))
+                self._fail(_first_sentence(error), Unproven if isinstance(error, Unproven) else LinkError)
+            with self._changed:
+                self._open.discard(future)
 
         with self._changed:
             if self._is_closed.is_set():
-                job()
+                future.set_exception(LinkError(self._reason))
             else:
+                self._open.add(future)
                 self._jobs.put(job)
         return future
 
@@ -197,15 +209,19 @@ class NodeLink:
             self._busy_since = None
             del job  # it holds the transfer's arrays
         self._group = None  # which closes the connections, so that the other ends do not wait
-        with self._changed:
-            while not self._jobs.empty():
-                self._jobs.get()()
+        self._fail(self._reason)
+        while not self._jobs.empty():
+            self._jobs.get()  # frees its arrays
 
     def _watch(self, is_lost: Callable[[], bool]) -> None:
         while not self._is_closed.wait(WATCH):
             since = self._busy_since
-            if since is not None and time.monotonic() - since > WATCH and is_lost():
+            if since is None or time.monotonic() - since <= WATCH:
+                continue
+            if is_lost():
                 self.abort(LOST_NODE)
+            elif self._connected.done() and not self._sockets.are_open():
+                self.abort(BROKEN)
 
     def _send(self, tensors: Iterable[Tensor], rank: int) -> list[Any]:
         return [self._group.send([each.contiguous()], rank, 0) for each in tensors if each.numel()]

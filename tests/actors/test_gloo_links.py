@@ -1,6 +1,7 @@
 """The ends of direct connections, on the loopback interface, with strangers and silent peers."""
 
 import contextlib
+import os
 import socket
 import struct
 import threading
@@ -93,3 +94,62 @@ def test_a_wait_lasts_until_a_node_is_known_to_be_lost(ends, monkeypatch):
     for transfer in (waiting, queued):
         with pytest.raises(LinkError, match="a node was lost"):
             transfer.result(10)
+
+
+def one_connection(link):
+    return socket.socket(fileno=os.dup(next(iter(link._sockets._ends))))
+
+
+class Deadlocked:
+    """gloo after a write has failed while its own thread wanted the same lock: no call returns."""
+
+    def __init__(self, group):
+        self.group, self.released = group, threading.Event()
+
+    def recv(self, *_):
+        self.released.wait()
+        raise RuntimeError("released")
+
+    send = recv
+
+
+@pytest.mark.parametrize("stuck", [0, 2], ids=["head", "node"])
+def test_a_deadlock_of_gloo_after_a_break_fails_the_transfers_of_all_ends(ends, monkeypatch, stuck):
+    monkeypatch.setattr(gloo_links, "WATCH", 0.05)
+    links = ends(4)
+    connect(links)
+    gloo = links[stuck]._group = Deadlocked(links[stuck]._group)
+    transfers = [link.spread(torch.ones(100_000), [1, 2, 3]) for link in links]
+    queued = links[stuck].post({}, [1])
+    with one_connection(links[stuck]) as connection:
+        connection.shutdown(socket.SHUT_RDWR)
+    assert all(isinstance(each.exception(20), LinkError) for each in [*transfers, queued])
+    gloo.released.set()
+
+
+def test_a_break_in_the_middle_of_a_message_fails_its_transfer(ends, monkeypatch):
+    monkeypatch.setattr(gloo_links, "WATCH", 0.05)
+    monkeypatch.setattr(gloo_links, "count_slices_per_node", lambda *_: 1)
+    head, node = links = ends(2)
+    connect(links)
+    sent, got = torch.ones(50_000_000), torch.zeros(50_000_000)
+    with one_connection(node) as connection:
+        coming = node.spread(got, [1])
+        head.spread(sent, [1])
+        while not got[0]:
+            time.sleep(0.0001)
+        connection.shutdown(socket.SHUT_RDWR)
+    assert isinstance(coming.exception(20), LinkError) or got.equal(
+        sent
+    )  # on a busy machine it may be too late
+
+
+def test_an_abort_leaves_other_connections_open(ends):
+    aborted, kept = ends(2), ends(2)
+    connect(aborted)
+    connect(kept)
+    waiting = aborted[1].spread(torch.zeros(9), [1])
+    aborted[0].abort()
+    assert isinstance(waiting.exception(20), LinkError)
+    kept[0].spread(torch.ones(9), [1])
+    assert kept[1].spread(torch.zeros(9), [1]).result(20).equal(torch.ones(9))
