@@ -40,6 +40,7 @@ class Hierarchical(Rule):
     W_g is the group's share of the examples, or of the clients, that took part in these rounds. A group without any
     sends nothing. With ``period=1`` this is ``Averaging``. Between the top's updates the evaluated model is x + Δ; no
     messages are sent for it. If the last round of a period is skipped, the top updates after the next that is not.
+    Periods that end before any client has reported have no update.
 
     ``Simulation.uplink``, ``downlink`` and ``devices`` are for the clients' links, and ``bits_up`` and ``bits_down``
     count these. The fields below are for the links to the top, which ``top_bits_up`` and ``top_bits_down`` count. With

@@ -52,13 +52,14 @@ def Hierarchical(w, rule):
     group, state = lambda c: group_of(c, w.sim, len(w.clients)), w.state
     if "edge" not in state:
         state |= {"top": w.x, "edge": [w.x] * rule.groups, "weight": {}}
-    state.setdefault("due", rule.period)
+    period_end = (w.round // rule.period + 1) * rule.period
     edge, weight, by_size = state["edge"], state["weight"], rule.weighting == "examples"
     start = [w.down(edge[0], "group 0")]
     counted = w.received, w.cohort_received, w.bits_down  # a client downloads one of these
     start += [w.down(edge[g], f"group {g}") for g in range(1, rule.groups)]
     w.received, w.cohort_received, w.bits_down = counted
     answers = w.exchange(lambda c: [w.train(c, start[group(c)]) - start[group(c)]])
+    state.setdefault("due", period_end)  # after the exchange, which ends a round that is skipped
     for g in set(map(group, answers)):
         own = {c: sent for c, sent in answers.items() if group(c) == g}
         edge[g] = edge[g] + w.mean(own, rule.weighting)
