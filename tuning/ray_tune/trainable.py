@@ -138,6 +138,9 @@ class SweepTrial(tune.Trainable):
             with self.timer.time_checkpoint(), tempfile.TemporaryDirectory(prefix="raysim-") as folder:
                 saved = super().save(folder)
                 ray_internals.next_checkpoint(place, saved.metrics)
+                # Tune forgets a save that PBT asks of a trial as it pauses, though another trial will continue from it.
+                while self.definition.uses_pbt and self.driver.call(os.path.exists, place.checkpoint_fs_path):
+                    ray_internals.next_checkpoint(place, saved.metrics)
                 self.driver.send(Path(folder), Path(place.checkpoint_fs_path))
         finally:
             self._storage = place

@@ -1,10 +1,12 @@
 """Sweeps through Ray Tune: trials stopped early, populations, and room for actors."""
 
+import json
 import re
 
 import numpy as np
 import pytest
 from ray.tune.execution.tune_controller import TuneController
+from ray.tune.experiment import Trial
 
 import raysim as rs
 import tuning
@@ -93,6 +95,23 @@ def test_a_trial_that_is_replaced_while_it_writes_a_checkpoint_runs_to_its_end(
     )
     assert lost
     assert [(run.status, run.round) for run in found.runs] == [("finished", 6)] * 2
+
+
+@pytest.mark.slow
+def test_a_checkpoint_that_tune_has_forgotten_is_not_overwritten(ray_session, tmp_path, monkeypatch):
+    """Tune loses count like this if PBT asks for a checkpoint while the trial writes the one for its pause."""
+    counted = Trial.on_checkpoint
+
+    def without_counting(trial, result):
+        counted(trial, result)
+        trial.storage.current_checkpoint_index -= 1
+
+    monkeypatch.setattr(Trial, "on_checkpoint", without_counting)
+    scheduler = {"name": "pbt", "every": 2}
+    tuning.sweep(tiny(rounds=4), {LR: [0.3, 1e-4]}, scheduler=scheduler, folder=tmp_path / "s")
+    files = sorted((tmp_path / "s" / "tune").glob("0-*/checkpoint_*/trial.json"))
+    rounds = [json.loads(file.read_text())["rounds"] for file in files]
+    assert (rounds[0], rounds[-1]) == ([2], [4])
 
 
 @pytest.mark.slow
