@@ -82,5 +82,5 @@ paper = Paper(
     (row,),
     (("client_accuracy_mean", "round"),),
     seeds=1,
-    summary="FedProto on MNIST reaches 98.21 % in 20 rounds with one seed, against the published 97.13 % in 100.",
+    summary="FedProto on MNIST reaches 98.19 % in 20 rounds with one seed, against the published 97.13 % in 100.",
 )
