@@ -165,7 +165,7 @@ def test_dockerfile():
     assert kinds.index("USER") > max(i for i, kind in enumerate(kinds) if kind == "RUN")
     assert dict(lines)["USER"] == "1000"
     assert "useradd --create-home --uid 1000" in str(lines)
-    assert "RAY_AUTH_MODE=token" in dict(lines)["ENV"]
+    assert any(kind == "ENV" and "RAY_AUTH_MODE=token" in rest for kind, rest in lines)
     for kind in ("ENTRYPOINT", "CMD"):
         assert isinstance(json.loads(dict(lines)[kind]), list)  # no shell between a signal and raysim
     assert "wget" in str(lines)  # the probes'
