@@ -11,9 +11,9 @@ from __future__ import annotations
 
 import contextlib
 import ipaddress
-import itertools
 import logging
 import os
+import re
 import secrets
 import shutil
 import signal
@@ -113,11 +113,15 @@ def _find_head_address() -> str:
     from raysim._actors.cluster import ray_internals
 
     address = ray_internals.node_address()
-    if os.environ["SLURM_STEP_NUM_NODES"] == "1":
+    if os.environ["SLURM_STEP_NUM_NODES"] == "1" or not _is_loopback(address):
         return address
-    towards = (ray_internals.node_address(f"{peer}:1") for peer in _other_addresses_of_job())
-    for candidate in itertools.chain([address], towards):
-        if not ipaddress.ip_address(candidate).is_loopback:
+    hosts = _hosts_of_job()
+    if hosts and all(_is_loopback(_resolve(host)) for host in hosts):  # several nodes on one machine
+        return address
+    peers = map(_resolve, filter(None, [*hosts[1:4], os.environ.get("SLURM_LAUNCH_NODE_IPADDR")]))
+    for peer in filter(None, peers):
+        candidate = ray_internals.node_address(f"{peer}:1")
+        if not _is_loopback(candidate):
             return candidate
     sys.exit(
         f"raysim: {socket.gethostname()} finds only the loopback address {address} for itself, which the other nodes "
@@ -125,15 +129,26 @@ def _find_head_address() -> str:
     )
 
 
-def _other_addresses_of_job() -> Iterator[str]:
-    """Yield the IPv4 addresses of the job's first few nodes, and of the node that has launched it."""
-    names: list[str] = []
-    with contextlib.suppress(OSError, subprocess.SubprocessError):
-        command = ["scontrol", "show", "hostnames", os.environ.get("SLURM_STEP_NODELIST", "")]
-        names = subprocess.run(command, capture_output=True, text=True, timeout=30, check=True).stdout.split()
-    for name in filter(None, [*names[1:4], os.environ.get("SLURM_LAUNCH_NODE_IPADDR")]):
-        with contextlib.suppress(OSError):
-            yield socket.gethostbyname(name)
+def _hosts_of_job() -> list[str]:
+    """Return the names or addresses by which Slurm reaches the job's nodes, if it tells them."""
+    command = ["scontrol", "show", "node", os.environ.get("SLURM_STEP_NODELIST", "")]
+    try:
+        said = subprocess.run(command, capture_output=True, text=True, timeout=30, check=True).stdout
+    except (OSError, subprocess.SubprocessError):
+        return []
+    return re.findall(r"\bNodeAddr=(\S+)", said)
+
+
+def _resolve(host: str) -> str | None:
+    """Return a host's IPv4 address, if it has one."""
+    try:
+        return socket.gethostbyname(host)
+    except OSError:
+        return None
+
+
+def _is_loopback(address: str | None) -> bool:
+    return address is not None and ipaddress.ip_address(address).is_loopback
 
 
 def _install_noop_signal_handlers() -> None:

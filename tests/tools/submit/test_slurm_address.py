@@ -21,3 +21,16 @@ def test_other_nodes_never_get_a_loopback_address(monkeypatch, nodes, launcher, 
     else:
         with pytest.raises(SystemExit, match="only the loopback address"):
             ray_on_slurm._find_head_address()
+
+
+@pytest.mark.parametrize(("second", "announced"), [("127.0.0.1", "127.0.1.1"), ("10.1.0.9", "10.1.0.2")])
+def test_loopback_serves_only_if_slurm_has_all_nodes_on_this_machine(
+    monkeypatch, tmp_path, second, announced
+):
+    routes = {"10.1.0.9:1": "10.1.0.2"}
+    monkeypatch.setattr(ray_internals, "node_address", lambda peer=None: routes.get(peer, "127.0.1.1"))
+    (tmp_path / "scontrol").write_text(f"#!/bin/sh\necho NodeAddr=127.0.0.1\necho NodeAddr={second}\n")
+    (tmp_path / "scontrol").chmod(0o755)
+    monkeypatch.setenv("PATH", str(tmp_path))
+    monkeypatch.setenv("SLURM_STEP_NUM_NODES", "2")
+    assert ray_on_slurm._find_head_address() == announced
