@@ -139,9 +139,8 @@ def test_a_break_in_the_middle_of_a_message_fails_its_transfer(ends, monkeypatch
         while not got[0]:
             time.sleep(0.0001)
         connection.shutdown(socket.SHUT_RDWR)
-    assert isinstance(coming.exception(20), LinkError) or got.equal(
-        sent
-    )  # on a busy machine it may be too late
+    # On a busy machine the message may have arrived before the break.
+    assert isinstance(coming.exception(20), LinkError) or got.equal(sent)
 
 
 def test_an_abort_leaves_other_connections_open(ends):
