@@ -16,18 +16,11 @@ __all__ = ["Regimes", "Sweep", "VariantSweep", "sweep"]
 __path__ = [str(tuning_folder())]
 
 if TYPE_CHECKING:  # type checkers know the files by their folder only
-    from tuning.legacy import old_experiment_formats  # noqa: F401
     from tuning.ray_tune.adaptive_searcher import AdaptiveSearcher as AdaptiveSearcher
-    from tuning.regimes import Regimes, regimes_config  # noqa: F401
-    from tuning.results import caveats, figures, report_from_folder, table  # noqa: F401
-    from tuning.search import spaces  # noqa: F401
-    from tuning.storage import run_cache, run_records, sweep_folder, sweep_metadata  # noqa: F401
+    from tuning.regimes import Regimes
     from tuning.studies.study import Study as Study
     from tuning.sweep import Sweep, sweep, sweep_from_yaml
-    from tuning.sweeps import definition, forecast_stages, sweep_config  # noqa: F401
-    from tuning.variants import study_tuning_phase, variant_sweep  # noqa: F401
     from tuning.variants.variant_sweep import VariantSweep
-    from tuning.vectorised import compare_with_single_runs, run_stack_with_fallback, splittable_stacks  # noqa: F401
 else:
     Regimes = import_module(".regimes", __name__).Regimes
     Sweep = import_module(".sweep", __name__).Sweep
@@ -46,7 +39,7 @@ else:
     }
 
     def __getattr__(name: str) -> object:
-        """Import the modules above that are in sub-folders; type checkers cannot follow those under this name."""
+        """Import the modules above, which are in sub-folders. The tools take them from ``_tools/tuning_modules.py``."""
         if name == "AdaptiveSearcher":  # imports Ray, so it is left out of __all__
             return import_module(".ray_tune.adaptive_searcher", __name__).AdaptiveSearcher
         if name == "Study":  # for raysim's tools; users have raysim.Study

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Collection
 from dataclasses import dataclass
 
-from raysim import tuning
 from raysim._coordinator.invariants.check_invariants import Finding, check_invariants, own_parts
 from raysim._coordinator.invariants.definitions import INVARIANTS, describe_error
 from raysim._coordinator.invariants.small_experiment import (
@@ -16,6 +15,7 @@ from raysim._coordinator.invariants.small_experiment import (
 from raysim._core.plugin import ConfigError, shown
 from raysim._experiment.simulation import Simulation
 from raysim._tools.doctor.diagnosis import Diagnosis
+from raysim._tools.tuning_modules import compare_with_single_runs
 
 
 @dataclass(frozen=True, repr=False)
@@ -71,7 +71,7 @@ def check(simulation: Simulation, *, skip: Collection[str] = (), raises: bool = 
         raise ConfigError(
             f"raysim.check needs a Simulation that has your component in it, got {shown(simulation)}."
         )
-    invariants = INVARIANTS | {"vectorising": tuning.compare_with_single_runs.check_vectorised_invariant}
+    invariants = INVARIANTS | {"vectorising": compare_with_single_runs.check_vectorised_invariant}
     skipped = {skip} if isinstance(skip, str) else set(skip)
     if unknown := skipped - invariants.keys():
         raise ConfigError(

@@ -35,7 +35,7 @@ def find_report(folder: str | Path) -> JobReport | None:
         return None
     if report := report_files.read_report_if_current(place):
         return report
-    from raysim.tuning import report_from_folder  # imported late, because it takes seconds
+    from raysim._tools.tuning_modules import report_from_folder  # imported late, because it takes seconds
 
     with forbid_user_imports("is code, which a report does not run."):
         report = report_from_folder.build_report_from_folder(place)

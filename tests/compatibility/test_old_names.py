@@ -1,6 +1,8 @@
 """What programs of earlier releases import and pass goes on working; new names are told once."""
 
+import ast
 import importlib
+import importlib.util
 import inspect
 import itertools
 import json
@@ -22,7 +24,7 @@ from raysim import old_names
 from raysim._clients import regularisers as engine_terms
 from raysim._core import interfaces
 from raysim._core.interfaces import Dataset
-from raysim._core.legacy import module_names
+from raysim._core.legacy import module_finder, module_names
 from raysim._core.user_code.fingerprint import fingerprint
 from raysim.losses import CrossEntropy
 
@@ -224,3 +226,37 @@ def test_commands_that_name_old_modules_run_without_a_warning():
         assert (code, "compare" in output) == (0, True)
     _, _, errors = in_python("-W", "error::DeprecationWarning", "-m", "raysim.service.slurm")
     assert errors.startswith("Use this in a Slurm job")
+
+
+def test_raysim_imports_nothing_that_an_old_module_would_replace():
+    """Python makes an imported module an attribute of its package, in the place of what had that name."""
+    root = Path(rs.__file__).parents[1]
+    imported = set()
+    for file in (*root.glob("raysim/**/*.py"), *root.glob("tuning/**/*.py")):
+        package = ".".join(file.relative_to(root).parts[:-1])
+        for node in ast.walk(ast.parse(file.read_text())):
+            if isinstance(node, ast.ImportFrom):
+                home = importlib.util.resolve_name("." * node.level + (node.module or ""), package)
+                imported |= {(re.sub("^tuning", "raysim.tuning", home), alias.name) for alias in node.names}
+    finder = module_finder.OldModules()
+    replaced = [
+        f"{home}.{name}"
+        for home, name in sorted(imported)
+        if home.startswith("raysim") and module_finder._new_modules(f"{home}.{name}")
+        if (folders := getattr(importlib.import_module(home), "__path__", None))
+        if finder.find_spec(f"{home}.{name}", folders)
+    ]
+    assert not replaced
+
+
+def test_commands_work_in_a_program_that_imported_old_modules(tmp_path):
+    program = (
+        "import tuning.sweep_config, tuning.sweep_folder, tuning.table, raysim.tuning.sweep_config;"
+        "from raysim._tools.cli import main; main()"
+    )
+    strict = ("-W", "error::DeprecationWarning", "-c", program)
+    code, _, errors = in_python(*strict, "plot", str(tmp_path))
+    assert (code, "Traceback" in errors) == (2, False)
+    code, output, errors = in_python(*strict, "describe", "--schema")
+    assert (code, errors) == (0, "")
+    assert "sweep" in json.loads(output)["properties"]

@@ -2,12 +2,14 @@
 
 from raysim._report.plot_options import View
 
-from . import read_paper_files as paper_files, results_page as results_page  # noqa: F401
+from . import read_paper_files as read_paper_files, results_page as results_page
 from .claims import Claim, Finding, Runs, best, final, reached, slope
 from .experiment_scale import Size
 from .experiment_yaml import StudyFile
 from .figures import panels
 from .paper import Paper, Results, curves
+
+paper_files = read_paper_files  # its old name
 
 __all__ = [
     "Claim",

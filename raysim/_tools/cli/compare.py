@@ -217,7 +217,7 @@ def _require_columns(study: Study, panels: tuple[Panel, ...]) -> None:
 
     experiments = list(study.variants.values())
     if panels and study.tuning is not None:
-        from raysim.tuning import study_tuning_phase
+        from raysim._tools.tuning_modules import study_tuning_phase
 
         experiments += study_tuning_phase.categorical_alternatives(study.tuning)
     may_run = all(map(runs_locally, experiments))  # a study that has ended must need no cluster

@@ -79,7 +79,7 @@ def papers(
     if len(asked_for) > 1:
         raise config_error("--full means --scale paper, and --short means --scale short. Use one of them.")
     chosen = next(iter(asked_for), None) or "usual"
-    paper_files = claims.paper_files
+    paper_files = claims.read_paper_files
     results_page = claims.results_page
     size = claims.Size("full" if chosen == "paper" else chosen, data)
     source = paper_files.PUBLISHED if published else paper_files.FOLDER
@@ -128,7 +128,7 @@ def _test(name: str, paper: Paper, size: Size, seeds: int | None, folder: Path, 
     from rich.console import Console
 
     from raysim._report.column_formatting import duration
-    from raysim.tuning import run_cache
+    from raysim._tools.tuning_modules import run_cache
 
     typer.echo(f"\n{name}: {paper.about.strip().splitlines()[0]}")
     try:

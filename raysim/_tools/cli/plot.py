@@ -244,7 +244,7 @@ def _read_sweep_metrics(folder: str) -> tuple[dict[str, list[DataFrame]], list[s
     All are empty for the folder of a run.
     """
     from raysim._report.headline_metric import is_ranked_by_client_metric, metrics_table
-    from raysim.tuning import sweep_folder, sweep_metadata, table
+    from raysim._tools.tuning_modules import sweep_folder, sweep_metadata, table
 
     sweep = sweep_folder.Folder(expand_home(Path(folder)))
     if not sweep.exists and not (sweep.path / sweep_folder.VARIANTS).exists():

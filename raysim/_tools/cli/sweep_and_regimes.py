@@ -136,7 +136,8 @@ def _write_table(content: str, file: Path) -> Path:
 
 def _open_sweep(given: str, overrides: list[str], folder: str | None, resume: bool) -> Sweep | VariantSweep:
     from raysim._experiment.storage.file_io import list_folder, normalise_path_or_url
-    from raysim.tuning import Sweep, VariantSweep, sweep_folder, sweep_from_yaml
+    from raysim._tools.tuning_modules import sweep_folder
+    from raysim.tuning import Sweep, VariantSweep, sweep_from_yaml
 
     source = normalise_path_or_url(given)
     if isinstance(source, Path) and not source.is_dir():

@@ -19,8 +19,8 @@ from raysim._experiment.config.list_fields import plugins_in
 from raysim._experiment.config.registry import KINDS, classes
 from raysim._experiment.simulation import Simulation
 from raysim._jobs.study.variants import StudyConfig
+from raysim._tools.tuning_modules import regimes_config, sweep_config
 from raysim.rules.aliases import ALIASES, Alias
-from raysim.tuning import regimes_config, sweep_config
 
 Schema = dict[str, Any]
 FILE = "raysim.schema.json"

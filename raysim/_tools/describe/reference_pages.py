@@ -21,8 +21,8 @@ from raysim._report.job_report_data import JobReport
 from raysim._tools.describe import api_as_markdown, commands_as_markdown, markdown, parse_docstrings
 from raysim._tools.describe.component_catalogue import PARTS, catalogue, fields, known_as
 from raysim._tools.describe.refused_pairs import refused_pairs_page
+from raysim._tools.tuning_modules import definition
 from raysim.rules.aliases import ALIASES
-from raysim.tuning import definition
 
 COMMAND = "raysim describe --write docs/reference"
 _NOTE = f"<!-- Written by `{COMMAND}`. To change it, change the docstrings. -->"

@@ -26,7 +26,8 @@ from raysim._tools.planning.machine_specs import ClusterSpec
 from raysim._tools.planning.measure_run_costs import BRIEF_S, RunCosts, measure_costs
 from raysim._tools.planning.remove_budgets import without_budgets
 from raysim._tools.planning.schedule_replay import Timeline, replay_stages
-from raysim.tuning import Regimes, Study, Sweep, forecast_stages, sweep_from_yaml
+from raysim._tools.tuning_modules import forecast_stages
+from raysim.tuning import Regimes, Study, Sweep, sweep_from_yaml
 
 JobPart: TypeAlias = forecast_stages.JobPart
 

@@ -50,8 +50,8 @@ from raysim._experiment.storage.result_matching import ExperimentRecord
 from raysim._tools.planning.machine_specs import cores
 from raysim._tools.planning.remove_budgets import without_budgets
 from raysim._tools.planning.shortened_runs import BATCH, FewerTests, with_reduced_local_work
+from raysim._tools.tuning_modules import old_experiment_formats
 from raysim.selection.compatibility_checks import is_work_proportional_to_cohort
-from raysim.tuning import old_experiment_formats
 
 if TYPE_CHECKING:
     from raysim._experiment.simulation import Simulation

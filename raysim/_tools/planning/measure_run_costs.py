@@ -18,7 +18,7 @@ from raysim._jobs.run_in_own_folder import run_in_folder
 from raysim._jobs.runner import Runner
 from raysim._tools.planning.measure_rounds import Calibration, Clock
 from raysim._tools.planning.predicting import count_evaluations, predict_in_process_seconds
-from raysim.tuning import forecast_stages, run_stack_with_fallback, splittable_stacks
+from raysim._tools.tuning_modules import forecast_stages, run_stack_with_fallback, splittable_stacks
 
 BRIEF_S = 0.3  # of rounds, for each measurement
 LONG_ROUND_S = 0.5  # from here on a stack gains little, and the start of a run does not matter

@@ -11,7 +11,7 @@ from typing import NamedTuple
 from raysim._jobs.hardware_description import Hardware
 from raysim._tools.planning.measure_run_costs import RunCosts
 from raysim._tools.planning.virtual_clock import VirtualRunner
-from raysim.tuning import forecast_stages
+from raysim._tools.tuning_modules import forecast_stages
 
 
 class Timeline(NamedTuple):

@@ -18,16 +18,8 @@ from raysim._report.events import Event, Waiting
 from raysim._report.job_progress_data import JobProgress
 from raysim._report.job_progress_display import format_event_for_log
 from raysim._tools.submit import detect_job_type
-from raysim.tuning import (
-    Regimes,
-    Study,
-    Sweep,
-    definition,
-    sweep_folder,
-    sweep_from_yaml,
-    sweep_metadata,
-    variant_sweep,
-)
+from raysim._tools.tuning_modules import definition, sweep_folder, sweep_metadata, variant_sweep
+from raysim.tuning import Regimes, Study, Sweep, sweep_from_yaml
 
 ROWS = 40  # configurations in the log's table
 STUDY_TABLE = "study.txt"  # written last, so it tells that a study has finished

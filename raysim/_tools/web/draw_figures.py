@@ -79,7 +79,7 @@ def sweep_table(place: str, most: int) -> dict[str, Any]:
         place: the sweep's folder.
         most: maximum number of rows.
     """
-    from raysim.tuning import caveats, sweep_metadata, table
+    from raysim._tools.tuning_modules import caveats, sweep_metadata, table
 
     runs, outline = sweep_metadata.read_sweep(Path(place))
     printed = table.table_with_units(table.summary_table(runs, outline).head(most), outline)
@@ -104,7 +104,7 @@ def job_report(served: str, path: str) -> str:
 
 
 def _draw_sweep_figure(kind: str, folder: Path) -> Figure:
-    from raysim.tuning import figures, sweep_metadata
+    from raysim._tools.tuning_modules import figures, sweep_metadata
 
     draw = figures.figure if kind == "sweep" else figures.parallel_coordinates
     return draw(*sweep_metadata.read_sweep(folder))

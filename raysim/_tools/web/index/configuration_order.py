@@ -22,7 +22,7 @@ class SweepOrder:
     """
 
     def __init__(self, text: str) -> None:
-        from raysim.tuning import sweep_metadata  # imported late, because it needs pandas
+        from raysim._tools.tuning_modules import sweep_metadata  # imported late, because it needs pandas
 
         self._outline: SweepOutline | None = None
         self._runs: dict[tuple[int, int], Run] = {}
@@ -35,7 +35,7 @@ class SweepOrder:
         Raises:
             Damaged: the line is not a run.
         """
-        from raysim.tuning import run_records
+        from raysim._tools.tuning_modules import run_records
 
         if self._outline is None:
             return
@@ -57,7 +57,7 @@ class SweepOrder:
 
         Smaller scores are better, and None is no value.
         """
-        from raysim.tuning import table
+        from raysim._tools.tuning_modules import table
 
         if self._outline is None or not self._runs:
             return {}
