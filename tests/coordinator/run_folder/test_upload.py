@@ -203,6 +203,7 @@ def test_passing_errors_are_retried():
 @pytest.mark.filterwarnings("default")
 def test_refused_metrics_are_one_warning_until_the_next_checkpoint(tmp_path, monkeypatch):
     monkeypatch.setattr(file_io, "PAUSE", 0.0)
+    monkeypatch.setattr(file_io, "UPLOAD_SHARE", 1e9)  # or a slow upload would hold back the next ones
     refuse(OSError("slow down"), path="metrics.", after=2)
     with (
         pytest.warns(UserWarning, match="metrics.jsonl: slow down") as caught,
@@ -216,6 +217,7 @@ def test_refused_metrics_are_one_warning_until_the_next_checkpoint(tmp_path, mon
 
 def test_metrics_that_were_refused_for_a_while_arrive(tmp_path, monkeypatch):
     monkeypatch.setattr(file_io, "PAUSE", 0.0)
+    monkeypatch.setattr(file_io, "UPLOAD_SHARE", 1e9)  # or a slow upload would hold back the next ones
     times = []
 
     def some(what, path):
