@@ -25,10 +25,14 @@ def is_examined():
     return any(frame.name in ("_examine", "_time") for frame in traceback.extract_stack())
 
 
+def launches():
+    # By a search, since the record of this code follows imports and names of modules, and would include the counts.
+    [state] = [module for name, module in list(sys.modules.items()) if name.endswith("fake_cuda.state")]
+    return state.GPU.counts.launches
+
+
 def network(folder=""):
     """In a worker, a file named after its GPU appears in the folder once work has been launched there."""
-    # By name, since the digest of this code would include the counts.
-    launches = lambda: sys.modules["tests.support.fake_cuda.state"].GPU.counts.launches
 
     def watch(before):
         while launches() == before:
