@@ -83,7 +83,10 @@ def measure_peak_memory(device: torch.device, work: Callable[[], T]) -> tuple[T,
     """Run some work; return its result and the peak of the additional GPU memory that it used, in bytes."""
     before = allocated_bytes(device)
     torch.cuda.reset_peak_memory_stats(device)
-    return work(), torch.cuda.max_memory_allocated(device) - before
+    # Autograd's thread for the GPU can free a backward pass's tensors late, so that the peak would vary.
+    with torch.autograd.set_multithreading_enabled(False):
+        result = work()
+    return result, torch.cuda.max_memory_allocated(device) - before
 
 
 def describe_gpu_memory(device: torch.device) -> str:

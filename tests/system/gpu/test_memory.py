@@ -156,6 +156,19 @@ def test_stacks_fit_into_memory_that_is_known():
     assert FEW <= sizes[0][0] < 40
 
 
+def test_measured_memory_does_not_depend_on_the_timing_of_threads():
+    x_P = torch.ones(1000, device="cuda", requires_grad=True)
+
+    def two_steps():
+        for _ in range(2):
+            torch.autograd.grad(x_P.square().sum(), x_P)
+
+    gc.collect()
+    peaks = {gpu_memory.measure_peak_memory(x_P.device, two_steps)[1] for _ in range(300)}
+    assert len(peaks) == 1
+    assert min(peaks) >= x_P.nbytes
+
+
 def test_kept_rows_may_fill_nearly_half_of_the_gpu():
     """Their width is no multiple of 16, so each row is padded; a stack's rows are written without copying all."""
     fields = {"data": arrays(n=800, features=20), "partition": rs.partitions.IID(clients=200), "cohort": 100}
