@@ -43,6 +43,7 @@ def retry_lost_trials(tell: Callable[[Any, str], object]) -> Iterator[None]:
     """
     ray_internals.require_tune_fields()
     handle_error, pause_trial = ray_internals.handle_error, ray_internals.pause_trial
+    task_failure = ray_internals.trial_task_failure
     losses: Counter[tuple[str, str | None, str | None]] = Counter()
 
     def decide(trial: Any, exc: Any = None) -> None:
@@ -54,6 +55,13 @@ def retry_lost_trials(tell: Callable[[Any, str], object]) -> Iterator[None]:
         else:
             handle_error(trial, exc)
 
+    def fail(self: Any, trial: Any, exception: Exception) -> None:
+        if trial in self._resetting_trials and trial not in self._trial_to_actor:
+            # Tune reports the death of a reused actor twice, and would end the trial that it has just queued again.
+            self._resetting_trials.remove(trial)
+        else:
+            task_failure(self, trial, exception)
+
     def pause(self: Any, trial: Any, should_checkpoint: bool = True) -> None:
         pause_trial(self, trial, should_checkpoint)
         if not should_checkpoint:
@@ -62,6 +70,7 @@ def retry_lost_trials(tell: Callable[[Any, str], object]) -> Iterator[None]:
 
     with (
         ray_internals.NAMES.replace("handle_error", decide),
+        ray_internals.NAMES.replace("trial_task_failure", fail),
         ray_internals.NAMES.replace("pause_trial", pause),
     ):
         yield

@@ -34,6 +34,7 @@ _PATHS = {
     "job_request": "ray.job_submission:JobSubmissionClient._do_request",
     "handle_error": "ray.tune.experiment:Trial.handle_error",
     "pause_trial": "ray.tune.execution.tune_controller:TuneController.pause_trial",
+    "trial_task_failure": "ray.tune.execution.tune_controller:TuneController._trial_task_failure",
     "catch_signals": "ray.tune.tune:_setup_signal_catching",
     "tag_callbacks": "ray.air._internal.usage:tag_callbacks",
     "next_checkpoint": "ray.train._internal.storage:StorageContext._update_checkpoint_index",
@@ -43,7 +44,11 @@ __getattr__ = NAMES.find
 
 FIELDS = {
     "ray.tune:Trainable": ["_storage"],
-    "ray.tune.execution.tune_controller:TuneController": ["_cached_trial_decisions"],
+    "ray.tune.execution.tune_controller:TuneController": [
+        "_cached_trial_decisions",
+        "_resetting_trials",
+        "_trial_to_actor",
+    ],
     "ray.tune.schedulers:PopulationBasedTraining": [
         "_trial_state",
         "_next_perturbation_sync",
