@@ -1,8 +1,9 @@
-"""Makes Ray Tune continue trials whose machines are lost, and no others."""
+"""Makes Ray Tune continue trials whose machines are lost, and no others, and keep the processes that are starting."""
 
 from __future__ import annotations
 
 import contextlib
+import time
 from collections import Counter
 from collections.abc import Callable, Iterator
 from typing import Any
@@ -20,6 +21,8 @@ from .reported_metric import has_fresh_objective
 NODE, PROCESS = "lost its node", "lost its process"
 RETRIES = {NODE: 10, PROCESS: 1}
 """How often a trial continues from the same checkpoint. A process that dies twice there has itself to blame."""
+PATIENCE = 60.0
+"""Seconds that a trial waits for its own process to start, if another is idle. Its node may have been lost."""
 
 
 def loss(error: Exception | None) -> str | None:
@@ -73,6 +76,29 @@ def retry_lost_trials(tell: Callable[[Any, str], object]) -> Iterator[None]:
         ray_internals.NAMES.replace("trial_task_failure", fail),
         ray_internals.NAMES.replace("pause_trial", pause),
     ):
+        yield
+
+
+@contextlib.contextmanager
+def keep_starting_processes() -> Iterator[None]:
+    """Within this context a trial whose process is starting waits for it, and leaves an idle one to the next trial.
+
+    Tune would abandon the starting process, which holds its resources until it has started. The next trial would then
+    reserve more than the sweep's limit, and the autoscaler would add a machine.
+    """
+    ray_internals.require_tune_fields()
+    reuse_actor = ray_internals.reuse_actor
+    deadlines: dict[Any, float] = {}
+
+    def reuse(self: Any, trial: Any) -> bool:
+        own = self._trial_to_actor.get(trial)
+        if own and trial not in self._resetting_trials and self._actor_manager.is_actor_started(own):
+            deadline = deadlines.setdefault(own, time.monotonic() + PATIENCE)
+            if time.monotonic() < deadline:
+                return False
+        return reuse_actor(self, trial)
+
+    with ray_internals.NAMES.replace("reuse_actor", reuse):
         yield
 
 

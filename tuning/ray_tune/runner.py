@@ -38,7 +38,7 @@ from ..sweeps.rounds_within_budget import KnownLengths
 from ..sweeps.running_sweep_state import OpenSweep, group_for_vectorising
 from ..sweeps.sweep_config import most_points
 from .inspect_user_tune_objects import OfRayTune
-from .lost_node_recovery import LastingPBT, retry_lost_trials
+from .lost_node_recovery import LastingPBT, keep_starting_processes, retry_lost_trials
 from .monitor_tune_loop import Supervisor
 from .reported_metric import (
     JUDGED,
@@ -280,6 +280,7 @@ def _fit_or_restore_tuner(
             _set_tune_env_vars(definition),
             send_results_to(sink),
             retry_lost_trials(sink.report_trial_restart),
+            keep_starting_processes(),
             supervisor.handle_signals(),
         ):
             if restored:

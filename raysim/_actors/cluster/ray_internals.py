@@ -35,6 +35,7 @@ _PATHS = {
     "handle_error": "ray.tune.experiment:Trial.handle_error",
     "pause_trial": "ray.tune.execution.tune_controller:TuneController.pause_trial",
     "trial_task_failure": "ray.tune.execution.tune_controller:TuneController._trial_task_failure",
+    "reuse_actor": "ray.tune.execution.tune_controller:TuneController._maybe_reuse_cached_actor",
     "catch_signals": "ray.tune.tune:_setup_signal_catching",
     "tag_callbacks": "ray.air._internal.usage:tag_callbacks",
     "next_checkpoint": "ray.train._internal.storage:StorageContext._update_checkpoint_index",
@@ -45,6 +46,7 @@ __getattr__ = NAMES.find
 FIELDS = {
     "ray.tune:Trainable": ["_storage"],
     "ray.tune.execution.tune_controller:TuneController": [
+        "_actor_manager",
         "_cached_trial_decisions",
         "_resetting_trials",
         "_trial_to_actor",

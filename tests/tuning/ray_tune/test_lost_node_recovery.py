@@ -1,13 +1,34 @@
-"""Trials continue when Ray Tune hands them a process that is lost."""
+"""Ray Tune hands the process of a finished trial to another: no trial is lost by that, and no machine added."""
 
 import os
+import time
 
 import pytest
+import ray
 from ray import tune
 
-from tuning.ray_tune.lost_node_recovery import PROCESS, retry_lost_trials
+from tuning.ray_tune import lost_node_recovery
+from tuning.ray_tune.lost_node_recovery import PROCESS, keep_starting_processes, retry_lost_trials
 
 pytestmark = pytest.mark.ray
+
+
+def run_trials(trainable, folder, trials, cpus, at_once=None):
+    """Return the numbers that the trials report, with -1 for a failure, and what they have lost."""
+    tuner = tune.Tuner(
+        tune.with_resources(trainable, {"cpu": cpus}),
+        param_space={"number": tune.grid_search(list(range(trials)))},
+        tune_config=tune.TuneConfig(reuse_actors=True, max_concurrent_trials=at_once),
+        run_config=tune.RunConfig(
+            storage_path=str(folder),
+            verbose=0,
+            checkpoint_config=tune.CheckpointConfig(checkpoint_at_end=False),
+        ),
+    )
+    losses = []
+    with retry_lost_trials(lambda trial, lost: losses.append(lost)), keep_starting_processes():
+        results = tuner.fit()
+    return sorted(result.metrics.get("number", -1) for result in results), losses
 
 
 @pytest.mark.parametrize("number", [1, 2])
@@ -25,18 +46,41 @@ def test_a_trial_continues_when_its_reused_process_dies(ray_session, tmp_path, n
         def step(self):
             return {"done": True, "number": self.config["number"]}
 
-    tuner = tune.Tuner(
-        tune.with_resources(Trial, {"cpu": 4}),  # all CPUs, so that trials take turns in one process
-        param_space={"number": tune.grid_search([0, 1, 2])},
-        tune_config=tune.TuneConfig(reuse_actors=True),
-        run_config=tune.RunConfig(
-            storage_path=str(tmp_path),
-            verbose=0,
-            checkpoint_config=tune.CheckpointConfig(checkpoint_at_end=False),
-        ),
-    )
-    losses = []
-    with retry_lost_trials(lambda trial, lost: losses.append(lost)):
-        results = tuner.fit()
-    assert sorted(result.metrics.get("number", -1) for result in results) == [0, 1, 2]
-    assert losses == [PROCESS]
+    # Each needs all CPUs, so that the trials take turns in one process.
+    assert run_trials(Trial, tmp_path, trials=3, cpus=4) == ([0, 1, 2], [PROCESS])
+
+
+def slow_to_start(folder, awaited):
+    """A trainable whose process for trial 1 starts only when the awaited trial has run."""
+    starting, done = folder / "starting", folder / "done"
+
+    class Trial(tune.Trainable):
+        def setup(self, config):
+            if config["number"] == 1:
+                starting.touch()
+                while not done.exists():
+                    time.sleep(0.05)
+
+        def reset_config(self, new_config):
+            return True
+
+        def step(self):
+            while not starting.exists():
+                time.sleep(0.05)
+            if self.config["number"] == awaited:
+                done.touch()
+            return {"done": True, "number": self.config["number"]}
+
+    return Trial
+
+
+def test_no_more_is_reserved_than_the_limit_while_a_process_starts_slowly(ray_session, tmp_path):
+    """The autoscaler would start a machine for each further reservation."""
+    before = len(ray.util.placement_group_table())
+    assert run_trials(slow_to_start(tmp_path, 3), tmp_path, trials=4, cpus=1, at_once=2) == ([0, 1, 2, 3], [])
+    assert len(ray.util.placement_group_table()) - before == 2
+
+
+def test_a_trial_takes_an_idle_process_if_its_own_never_starts(ray_session, tmp_path, monkeypatch):
+    monkeypatch.setattr(lost_node_recovery, "PATIENCE", 1.0)
+    assert run_trials(slow_to_start(tmp_path, 1), tmp_path, trials=2, cpus=1) == ([0, 1], [])
