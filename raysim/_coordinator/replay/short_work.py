@@ -7,9 +7,10 @@ from __future__ import annotations
 
 import contextlib
 import functools
+import multiprocessing
 import os
 import secrets
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, field, replace
 from typing import TypeVar
 
@@ -78,7 +79,7 @@ def do_short_work(simulations: Iterable[Simulation]) -> list[ShortWork]:
     for simulation in list(by_parts.values())[:MOST]:
         variables = _save_variables(simulation)
         # The program may lack the data or a GPU.
-        with contextlib.suppress(Exception, SystemExit), suppress_side_effects(variables):
+        with contextlib.suppress(Exception, SystemExit), suppress_side_effects(variables), _refuse_children():
             if not (_acts_outside(simulation) or _count_data_bytes(simulation) > LARGEST):
                 done.append(ShortWork(simulation, _prepare_small_copy(simulation, variables)(0)))
     return done
@@ -89,6 +90,21 @@ def call_after_short_work(checks: Iterable[ShortWork], function: Callable[[], T]
     for check in checks:
         check.require_same_result()
     return function()
+
+
+@contextlib.contextmanager
+def _refuse_children() -> Iterator[None]:
+    """Make the start of a loader's workers fail, as it does in a daemon.
+
+    Here they could hang on objects that only an actor can pickle, or run the user's script again.
+    """
+    process = multiprocessing.current_process()
+    before = process.daemon
+    process.daemon = True
+    try:
+        yield
+    finally:
+        process.daemon = before
 
 
 def _save_variables(simulation: Simulation) -> SavedVariables:

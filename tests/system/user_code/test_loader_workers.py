@@ -1,6 +1,7 @@
 """On an actor, the workers of a loader use classes and functions that no process can import, as a script's."""
 
 import collections
+import multiprocessing
 
 import pytest
 import torch
@@ -8,6 +9,7 @@ from torch import nn
 from torch.utils import data as td
 
 import raysim as rs
+from raysim._coordinator.replay.short_work import do_short_work
 from tests.system.user_code.usual import sgd
 
 
@@ -53,6 +55,15 @@ def experiment(context):
         evaluation=rs.Evaluation(function=lambda model: 0.0),
         rounds=1,
     )
+
+
+@pytest.mark.timeout(60)
+@pytest.mark.parametrize("context", ["fork", "spawn"])
+def test_the_program_starts_no_workers_for_its_small_copy(context, capfd):
+    assert do_short_work([experiment(None)])
+    assert not do_short_work([experiment(context)])
+    assert not multiprocessing.current_process().daemon
+    assert capfd.readouterr() == ("", "")
 
 
 @pytest.mark.slow
