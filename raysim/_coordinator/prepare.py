@@ -37,6 +37,7 @@ from raysim._coordinator.preparation.batch_norm_checks import check_running_stat
 from raysim._coordinator.preparation.build_and_check_network import (
     BuiltNetwork,
     build_network,
+    require_network_takes_crops,
     warn_of_double_softmax,
 )
 from raysim._coordinator.preparation.build_channel_and_clock import (
@@ -283,6 +284,7 @@ def _prepare_with_loaded_data(
         require_warm_up_ends(sim, networks.module, network, dataset, shards)
     report_plain_copy_fallback(sim, network, resumed is not None)
     warn_of_double_softmax(sim, network)
+    require_network_takes_crops(sim, network, dataset)
     keep = sim.keep or default_personal_parameters(sim.rule, network)
     layout = make_row_layout(network, keep)
     layout.local(sim.local)  # rejects settings for layers that the network does not have

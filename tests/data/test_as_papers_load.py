@@ -153,3 +153,14 @@ def test_images_on_disk_are_augmented_as_in_memory(backend, as_floats, tmp_path)
     plain = sim.replaced({"execution.backend": "loop"}).run(None)
     torch.testing.assert_close(result.model().state_dict(), plain.model().state_dict(), rtol=1e-4, atol=1e-6)
     assert not same(sim.replaced({"data.augment": augment[::2]}).run(None), result)
+
+
+def test_a_size_of_crops_that_the_network_cannot_take_is_refused():
+    def with_size(size):
+        x = PIXELS[..., :14]
+        data = rs.data.Arrays(x[:30], LABELS[:30], x[30:], LABELS[30:], augment=[A.RandomResizedCrop(size)])
+        return experiment(P.IID(4), 1, data, steps=1, batch_size=3).replaced(model=rs.models.Linear())
+
+    assert same(with_size(14).run(None), with_size(None).run(None))
+    with pytest.raises(rs.ConfigError, match=r"size is 8, but .* 14 x 14\. Leave size out"):
+        with_size(8).run(None)

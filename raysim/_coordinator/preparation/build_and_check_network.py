@@ -14,6 +14,7 @@ from raysim._clients.client_blocks import (
 )
 from raysim._clients.hardware import memory_estimate
 from raysim._clients.hardware.network_size import check_size_while_building, size_of
+from raysim._clients.neural_network.array_to_tensor import as_tensor
 from raysim._clients.neural_network.buffers_and_frozen_weights import ExtraStateTensors
 from raysim._clients.neural_network.copy_network import (
     copy_network,
@@ -35,8 +36,11 @@ from raysim._coordinator.preparation.network_call_mode import (
 from raysim._coordinator.preparation.settings_from_checkpoint import ResumeChoices
 from raysim._core.common.ownership import is_built_in
 from raysim._core.interfaces import Dataset
+from raysim._core.plugin import ConfigError
 from raysim._core.warning_categories import TrainingWarning
 from raysim._experiment.simulation import Simulation
+from raysim.data.augmentations import RandomResizedCrop
+from raysim.data.augmentations.augmentation import Augmented
 
 
 class BuiltNetwork(NamedTuple):
@@ -77,6 +81,23 @@ def warn_of_double_softmax(sim: Simulation, network: NetworkFunction) -> None:
             TrainingWarning,
             stacklevel=2,
         )
+
+
+def require_network_takes_crops(sim: Simulation, network: NetworkFunction, dataset: Dataset) -> None:
+    """Raise ConfigError if ``RandomResizedCrop`` gives training images a size on which the network fails."""
+    parts = dataset.augment.parts if isinstance(dataset.augment, Augmented) else ()
+    sizes = [part.size for part in parts if isinstance(part, RandomResizedCrop) and part.size]
+    if not sizes or sim.local.train:  # a training function may resize them again
+        return
+    x_n = as_tensor(dataset.x_train[:2])
+    resized_n = nn.functional.interpolate(x_n, sizes[-1])
+    try:
+        network.eval_outputs(network.initial(), resized_n)
+    except (RuntimeError, ValueError, AssertionError) as error:
+        raise ConfigError(
+            f"RandomResizedCrop.size is {sizes[-1]}, but the network takes only images of the stored size, "
+            f"{x_n.shape[-2]} x {x_n.shape[-1]}. Leave size out, or use a network with adaptive pooling."
+        ) from error
 
 
 def _may_use_softmax_or_sigmoid(module: nn.Module) -> bool:
