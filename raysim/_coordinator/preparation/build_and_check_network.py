@@ -39,8 +39,8 @@ from raysim._core.interfaces import Dataset
 from raysim._core.plugin import ConfigError
 from raysim._core.warning_categories import TrainingWarning
 from raysim._experiment.simulation import Simulation
-from raysim.data.augmentations import RandomResizedCrop
 from raysim.data.augmentations.augmentation import Augmented
+from raysim.data.augmentations.resized_crop import crop_sizes
 
 
 class BuiltNetwork(NamedTuple):
@@ -86,7 +86,7 @@ def warn_of_double_softmax(sim: Simulation, network: NetworkFunction) -> None:
 def require_network_takes_crops(sim: Simulation, network: NetworkFunction, dataset: Dataset) -> None:
     """Raise ConfigError if ``RandomResizedCrop`` gives training images a size on which the network fails."""
     parts = dataset.augment.parts if isinstance(dataset.augment, Augmented) else ()
-    sizes = [part.size for part in parts if isinstance(part, RandomResizedCrop) and part.size]
+    sizes = crop_sizes(parts)
     if not sizes or sim.local.train:  # a training function may resize them again
         return
     x_n = as_tensor(dataset.x_train[:2])

@@ -56,6 +56,11 @@ class RandomResizedCrop(Augmentation):
         return _resize_rows(x.mT, left_CB, columns_CB, self.size or width).mT.contiguous()
 
 
+def crop_sizes(parts: tuple[Augmentation, ...]) -> list[int]:
+    """Return the sides, in pixels, to which these augmentations resize images in turn."""
+    return [part.size for part in parts if isinstance(part, RandomResizedCrop) and part.size]
+
+
 def _draw_boxes(key: Tensor, crop: RandomResizedCrop, height: int, width: int, size: int) -> Tensor:
     """Draw the first row, height, first column and width of boxes, as digits to the base ``SIDE``: [..., size]."""
 
