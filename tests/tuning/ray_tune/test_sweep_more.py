@@ -1,5 +1,6 @@
 """Sweeps through Ray Tune that go on with more values or samples, or where Ray's own notes cannot be read."""
 
+import os
 import signal
 from unittest import mock
 
@@ -26,7 +27,9 @@ def go(ray_session, tmp_path):
         found = tuning.sweep(
             experiment, {LR: over}, folder=tmp_path / "s", resume=resume, concurrent=1, **options
         )
-        return found, sorted({float(line.split()[1]) for line in starts.read_text().splitlines()})
+        lines = [line.split() for line in starts.read_text().splitlines()]
+        # This process trains only to check stored runs, by repeating their first rounds.
+        return found, sorted({float(lr) for process, lr in lines if int(process) != os.getpid()})
 
     return run
 
@@ -49,8 +52,7 @@ def test_one_more_value_and_then_notes_of_ray_that_cannot_be_read(go, tmp_path):
     assert (len(found.runs), started) == (3, [0.3])
 
 
-def test_more_samples_of_a_search(go, monkeypatch):
-    monkeypatch.setenv("RAYSIM_REPLAY", "0")  # repeated rounds would count as starts
+def test_more_samples_of_a_search(go):
     pytest.importorskip("optuna")
     space = {"log_uniform": [0.01, 1]}
     first, _ = go(space, resume=False, search="optuna", samples=3)
