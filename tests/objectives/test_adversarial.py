@@ -14,8 +14,17 @@ from raysim._core.losses import CrossEntropy, SquaredError
 from raysim.objectives import Adversarial
 from tests.objectives.attacked import attacked
 
-GEN = torch.Generator().manual_seed(0)
+GEN = torch.Generator()
 KEYS = streams.key(0, torch.arange(3))
+
+
+@pytest.fixture(autouse=True)
+def seeded():
+    """A test has the same inputs whichever tests ran before it."""
+    GEN.manual_seed(1)
+    with torch.random.fork_rng():
+        torch.manual_seed(1)
+        yield
 
 
 def randn(*shape):
@@ -67,21 +76,25 @@ def test_logistic_regression_is_attacked_in_closed_form(norm, random_start):
     x, y = on_sphere(3, 7, 6), torch.randint(0, 2, (3, 7), generator=GEN)
     w = x_CP[:, :12].view(3, 2, 6)
     d = torch.stack([w[c, 1 - y[c]] - w[c, y[c]] for c in range(3)])
-    rho = 0.3
+    rho, step = 0.3, 0.05
+    tolerance = 1e-5 if norm == "linf" else 2e-3
     if norm == "linf":
         expected = x + rho * d.sign()
     elif norm == "l2":
         expected = x + rho * d / d.norm(dim=-1, keepdim=True)
     else:
+        peak = d / d.norm(dim=-1, keepdim=True)  # the best point of all, where the cap holds it
+        x[0, 0] = nn.functional.normalize(peak[0, 0] + 0.2 * x[0, 0], dim=0)
         t = d - (d * x).sum(-1, keepdim=True) * x
         theta = 2 * np.arcsin(rho / 2)
         expected = np.cos(theta) * x + np.sin(theta) * t / t.norm(dim=-1, keepdim=True)
-        peak = d / d.norm(dim=-1, keepdim=True)  # the best point of all, where the cap holds it
-        inside = (peak - x).norm(dim=-1, keepdim=True) <= rho
-        expected = torch.where(inside, peak, expected)
-    attack = Adversarial(radius=rho, norm=norm, random_start=random_start, steps=60, step_size=0.05)
+        distance = (peak - x).norm(dim=-1, keepdim=True)
+        expected = torch.where(distance <= rho, peak, expected)
+        # Steps have a fixed length, so they circle a peak that they can reach, and end within one step of it.
+        tolerance = torch.where(distance <= rho + step, step, tolerance)
+    attack = Adversarial(radius=rho, norm=norm, random_start=random_start, steps=60, step_size=step)
     got = attacked(attack, task, x_CP, Batch(x, y), KEYS).x_CB
-    torch.testing.assert_close(got, expected, rtol=0, atol=1e-5 if norm == "linf" else 2e-3)
+    assert ((got - expected).abs() <= tolerance).all()
 
 
 def test_least_squares_is_attacked_by_the_sign_of_the_residual():
