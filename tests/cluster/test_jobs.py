@@ -14,6 +14,7 @@ from pathlib import Path
 import pandas as pd
 import pytest
 
+from raysim._coordinator.replay.digests import FIRST_ROUNDS
 from raysim._tools.submit import run_states
 from tests.cluster import tripwire
 from tests.cluster.fake_cloud import FakeCloud, aws_types, lose, raylet_of
@@ -123,8 +124,9 @@ class Job:
         for key, table in self.healthy.items():
             a, b = (each.drop(columns="seconds") for each in (after[key], table))
             pd.testing.assert_frame_equal(a, b, check_exact=True)
-        # The two runs in progress may lose rounds, and each new process checks its network with a few steps.
-        assert (self.home / "steps").stat().st_size <= self.needed + 2 * RUN
+        # The two runs in progress may lose their rounds, and a resumed job repeats the first rounds of stored runs.
+        repeated = len(self.before) * FIRST_ROUNDS * RUN // ROUNDS
+        assert (self.home / "steps").stat().st_size <= self.needed + 2 * RUN + repeated
 
 
 def worker_lost(job):
