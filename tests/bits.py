@@ -21,11 +21,11 @@ from torch import nn
 
 import raysim as rs
 from tests.compressors.examples import ALL as COMPRESSORS
-from tests.rules.test_invariants import EXAMPLES as RULES
+from tests.rules.every_rule import EXAMPLES as RULES
 from tests.support.experiments import digits
 from tests.support.invariants import local_for, ragged
+from tests.system.reference.comparison import CHOICES
 from tests.system.reference.features import FEATURES, IMPOSSIBLE, KNOWN, experiment
-from tests.system.reference.test_pairs import CHOICES
 
 NEWER = ["examples_seen", "tokens_seen", "computing"]
 """Columns that the version before may lack."""

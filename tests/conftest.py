@@ -13,6 +13,7 @@ import socket
 import struct
 import sys
 import tempfile
+import time
 from pathlib import Path
 from unittest import mock
 
@@ -80,8 +81,60 @@ def _give_private_tests_a_seed():
 
 _BUILD_SIMULATION = _give_private_tests_a_seed()
 
-pytest_plugins = ["tests.support.schedule.plugin", "tests.support.schedule.recording"]
 collect_ignore = ["system/gpu"]  # unless it is named: see its conftest.py
+
+
+EXTRAS = {
+    "accelerate", "aiobotocore", "botocore", "bs4", "datasets", "h5py", "huggingface_hub", "IPython", "ipykernel",
+    "jupyter_client", "lightning", "mlflow", "nbclient", "nbformat", "onnx", "onnxruntime", "onnxscript", "optuna",
+    "peft", "playwright", "s3fs", "schedulefree", "sphinx", "tensorboard", "tokenizers", "tqdm", "trackio",
+    "transformers", "wandb", "zarr",
+}  # fmt: skip
+"""Packages that tests use, and that the extra ``test`` lacks."""
+
+
+@pytest.hookimpl(wrapper=True)  # before xdist reads its options
+def pytest_cmdline_main(config):
+    """Without paths, the tests run in two processes."""
+    option = config.option
+    if option.numprocesses is None and not (
+        option.file_or_dir or option.usepdb or hasattr(config, "workerinput")
+    ):
+        option.numprocesses = 2
+    return (yield)
+
+
+def _skip_if_an_extra_is_missing(error):
+    """In CI all extras are installed, so there the error stands."""
+    while error is not None and not os.environ.get("CI"):
+        if isinstance(error, ModuleNotFoundError) and (error.name or "").partition(".")[0] in EXTRAS:
+            pytest.skip(f"needs {error.name}: install the extra dev", allow_module_level=True)
+        error = error.__cause__ or error.__context__
+
+
+class _Module(pytest.Module):
+    def collect(self):
+        try:
+            return super().collect()
+        except Exception as error:
+            _skip_if_an_extra_is_missing(error)
+            raise
+
+
+def pytest_pycollect_makemodule(module_path, parent):
+    return _Module.from_parent(parent, path=module_path)
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_call():
+    try:
+        return (yield)
+    except Exception as error:
+        _skip_if_an_extra_is_missing(error)
+        raise
+
+
+pytest_runtest_setup = pytest_runtest_call
 
 
 def pytest_configure(config):
@@ -118,6 +171,17 @@ def no_figures():
 def no_workers_by_the_clock():
     """On a slow machine, a job would otherwise move to processes that lack the test's patches."""
     with mock.patch("raysim._jobs.local_runner.monotonic", return_value=0.0):
+        yield
+
+
+@pytest.fixture(scope="module")
+def unchanged_product(no_figures, no_workers_by_the_clock, allowed_leak):
+    """Undoes all that this file changes in raysim, for the mission's tests and the manual's examples."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr("raysim.Result.save_figures", no_figures)
+        patch.setattr("raysim.Simulation.__post_init__", _BUILD_SIMULATION)
+        patch.setattr("raysim._jobs.local_runner.monotonic", time.monotonic)
+        patch.setattr("raysim.data.common.duplicate_rows._LITTLE", allowed_leak)
         yield
 
 

@@ -22,10 +22,10 @@ from raysim.rules.client_models import adapt, begin
 from tests.coordinator.client_actors import KEPT, conducted, on
 from tests.coordinator.config_errors import refused
 from tests.coordinator.failing import Faulty
-from tests.probes.test_trace import ALL
+from tests.probes.every_probe import ALL
 from tests.support.experiments import arrays, digits, diverging, same, stop_after
 
-pytestmark = [pytest.mark.slow, pytest.mark.ray, pytest.mark.usefixtures("ray_session")]
+pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("ray_session")]
 
 
 @pytest.fixture(scope="module")

@@ -145,7 +145,7 @@ def no_line(*_):
 
 
 @pytest.mark.sample(1)
-@pytest.mark.ray
+@pytest.mark.slow
 @pytest.mark.parametrize("rule", [rs.rules.Averaging(), rs.rules.FedBuff(buffer=3)], ids=["tensor", "table"])
 def test_results_are_the_same_without_lines_and_without_room_in_memory(rule, ray_session, monkeypatch):
     sim = digits(rule=rule)
@@ -165,7 +165,6 @@ def test_results_are_the_same_without_lines_and_without_room_in_memory(rule, ray
 
 
 @pytest.mark.slow
-@pytest.mark.ray
 @pytest.mark.usefixtures("ray_session")
 def test_a_frozen_actor_is_given_up_after_the_timeout(monkeypatch):
     """It neither answers nor dies."""
@@ -191,7 +190,6 @@ def test_a_frozen_actor_is_given_up_after_the_timeout(monkeypatch):
 
 
 @pytest.mark.slow
-@pytest.mark.ray
 def test_actors_find_modules_beside_an_experiment(ray_session, tmp_path):
     with as_new_process(tmp_path):
         file = project(tmp_path / "elsewhere", "brought")

@@ -196,7 +196,6 @@ def test_refusals(attack, fields, words):
 
 
 @pytest.mark.sample(2, of="same bits on actors")
-@pytest.mark.ray
 @pytest.mark.slow
 @pytest.mark.parametrize("on_disk", [False, True])
 def test_actors_give_the_same_bits_with_further_test_sets(on_disk, ray_session, tmp_path):

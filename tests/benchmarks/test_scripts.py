@@ -18,7 +18,7 @@ from tests.benchmarks import (
     study_speed,
     training_function,
 )
-from tests.data.test_vision import write_idx
+from tests.data.image_files import write_idx
 from tests.support.random_networks import draw_workload
 from tests.system.docs import ROOT
 
@@ -72,7 +72,6 @@ def test_drawn_networks_end_with_the_lowest_and_the_median(monkeypatch, capsys):
 
 
 @pytest.mark.slow
-@pytest.mark.ray
 @pytest.mark.usefixtures("ray_session")
 def test_the_training_function_is_timed_in_process_and_on_actors(monkeypatch, capsys):
     for name, value in {
@@ -100,7 +99,6 @@ def test_dpsgd_agrees_with_opacus(monkeypatch, capsys):
 
 
 @pytest.mark.slow
-@pytest.mark.ray
 def test_start_up_is_timed_for_each_kind_of_program(monkeypatch, capsys):
     all_cases = startup.cases
     wanted = (
@@ -116,7 +114,6 @@ def test_start_up_is_timed_for_each_kind_of_program(monkeypatch, capsys):
 
 
 @pytest.mark.slow
-@pytest.mark.ray
 @pytest.mark.usefixtures("ray_session")
 def test_predictions_are_compared_with_rounds(monkeypatch, capsys):
     for name, value in {"ACTORS": (1,), "ATTEMPTS": 1, "BUSY": 1.0}.items():
@@ -134,7 +131,6 @@ def test_the_costs_of_rules_are_timed(monkeypatch, capsys):
 
 
 @pytest.mark.slow
-@pytest.mark.ray
 def test_the_quick_start_is_timed(tmp_path, monkeypatch, capsys):
     short = tmp_path / "short.yaml"
     short.write_text(rs.Simulation.from_yaml(quick_start.FILE.read_text(), ["rounds=2"]).to_yaml())

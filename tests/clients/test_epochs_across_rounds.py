@@ -15,7 +15,7 @@ from raysim._clients.datasets.epoch_position import epoch_shuffle_keys
 from raysim._coordinator.audit.audit_schedule import Auditor
 from raysim._coordinator.rounds.measure_first_message import FirstMessageCost
 from raysim._experiment import config
-from tests.rules.test_invariants import RULES
+from tests.rules.every_rule import RULES
 from tests.support.experiments import as_swept, digits
 
 SGD = rs.optimizers.SGD(lr=0.1)
@@ -219,7 +219,6 @@ def test_loaders_keep_their_own_order_and_are_refused():
 
 
 @pytest.mark.slow
-@pytest.mark.ray
 def test_the_same_bits_on_actors(ray_session):
     simulation = numbered(cohort=4)
     assert torch.equal(simulation.replaced({"placement.actors": 2}).run(None).x_P, simulation.run(None).x_P)

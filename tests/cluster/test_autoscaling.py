@@ -7,7 +7,7 @@ import pytest
 
 from tests.cluster.fake_cloud import FakeCloud, node_type
 
-pytestmark = [pytest.mark.ray, pytest.mark.slow, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(900)]
 
 MARKETS = {"cpu-spot": ("spot", 10), "cpu-on-demand": ("on-demand", 0)}
 TYPES = {

@@ -105,7 +105,6 @@ assert ray.get([trial.ask.remote() for _ in range(2)]) == [True, False]
 
 
 @pytest.mark.slow
-@pytest.mark.ray
 @pytest.mark.timeout(300)
 def test_a_real_node_drains_after_the_notice(service):
     service.state = "notice"

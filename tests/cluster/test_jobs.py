@@ -23,7 +23,7 @@ from tests.support.commands import call
 from tests.support.processes import alive, kill, until
 
 pytestmark = [
-    pytest.mark.ray,
+    pytest.mark.slow,
     pytest.mark.slow,
     pytest.mark.timeout(1200),
     pytest.mark.usefixtures("own_network", "blank_figures"),

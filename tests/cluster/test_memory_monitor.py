@@ -31,7 +31,6 @@ def run_job(address, folder):
         print(SAID, runner.each(lambda _: runner.call(train), range(3)))
 
 
-@pytest.mark.ray
 @pytest.mark.slow
 @pytest.mark.exhaustive  # the monitor sees the whole machine, so other work must not take gigabytes meanwhile
 def test_a_job_goes_on_with_fewer_processes(own_network, home, monkeypatch):

@@ -15,7 +15,7 @@ from tests.cluster.work import LR, RAYSIM
 from tests.support import fake_cuda
 
 pytestmark = [
-    pytest.mark.ray,
+    pytest.mark.slow,
     pytest.mark.slow,
     pytest.mark.exhaustive,
     pytest.mark.timeout(1200),

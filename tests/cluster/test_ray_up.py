@@ -16,7 +16,7 @@ import yaml
 from tests.cluster.fake_cloud import IP, end
 from tests.cluster.launchers import FOLDER, launcher
 
-pytestmark = [pytest.mark.ray, pytest.mark.slow, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(900)]
 
 PORT = 24200
 WORKER = "127.0.0.3"

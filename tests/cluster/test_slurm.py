@@ -9,7 +9,7 @@ from tests.cluster import slurm as daemons
 from tests.cluster.work import Work
 from tests.support.processes import until
 
-pytestmark = [pytest.mark.ray, pytest.mark.slow, pytest.mark.timeout(1200)]
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(1200)]
 
 
 @pytest.fixture

@@ -12,7 +12,7 @@ from tests.cluster.work import HALF, Work
 from tests.support.processes import until
 
 pytestmark = [
-    pytest.mark.ray,
+    pytest.mark.slow,
     pytest.mark.slow,
     pytest.mark.timeout(1200),
     pytest.mark.usefixtures("own_network"),

@@ -20,7 +20,7 @@ from tests.cluster.work import HALF, WORK, Work, held
 from tests.support.processes import alive, family, kill, until
 
 pytestmark = [
-    pytest.mark.ray,
+    pytest.mark.slow,
     pytest.mark.slow,
     pytest.mark.timeout(1200),
     pytest.mark.usefixtures("own_network"),

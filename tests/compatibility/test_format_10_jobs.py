@@ -55,7 +55,6 @@ def test_an_adaptive_sweep_goes_on():
     )
 
 
-@pytest.mark.ray
 @pytest.mark.slow
 @pytest.mark.filterwarnings("ignore::ResourceWarning", "ignore:Ray Tune cannot resume")
 def test_a_sweep_that_was_interrupted_under_ray_tune_ends_as_it_would_have(ray_session):

@@ -20,7 +20,7 @@ from raysim._core.user_code import import_paths
 from raysim.data.common import loading, npy_cache
 from tests.compatibility import projects
 from tests.compatibility.projects import CASES, LABELS, PIXELS, ROWS, WITH_SEVERAL, scores
-from tests.data.test_vision import write_cifar
+from tests.data.image_files import write_cifar
 from tests.support.commands import call
 
 HERE = Path(__file__).parent

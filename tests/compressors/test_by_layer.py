@@ -6,7 +6,7 @@ from torch import nn
 
 import raysim as rs
 from tests.compressors.senders import rows, sender
-from tests.devices.test_collectives import experiment
+from tests.devices.collective_experiments import experiment
 
 C, R = rs.compressors, rs.rules
 SGD = rs.Local(rs.optimizers.SGD(0.1), steps=2, batch_size=5)

@@ -9,7 +9,7 @@ from torch import nn
 import raysim as rs
 from raysim.compressors.block_float import FORMATS
 from tests.compressors.senders import SHAPES, rows, sender
-from tests.devices.test_collectives import experiment
+from tests.devices.collective_experiments import experiment
 from tests.system.reference.floats import in_blocks
 
 C, R = rs.compressors, rs.rules

@@ -149,7 +149,6 @@ ray.shutdown()
 """
 
 
-@pytest.mark.ray
 @pytest.mark.slow
 def test_a_run_on_ray_is_scraped_with_all_that_the_dashboard_draws():
     with socket.socket() as s:

@@ -73,7 +73,6 @@ def test_a_run_does_not_go_on_with_other_numbers_in_the_file(tmp_path, files):
 
 
 @pytest.mark.slow
-@pytest.mark.ray
 def test_actors_open_the_files_themselves(ray_session, tmp_path, files):
     sim = experiment(files, placement=on(1))
     assert same(experiment(rs.data.Arrays(X, Y, X, Y)).run(None), conducted(sim))
@@ -91,7 +90,6 @@ class SeenBy(FixedPathResolver):
 
 
 @pytest.mark.slow
-@pytest.mark.ray
 def test_an_actor_that_does_not_see_the_file_says_where(ray_session, tmp_path):
     np.save(tmp_path / "x.npy", X)
     place = SeenBy(str(tmp_path / "x.npy"), os.getpid())

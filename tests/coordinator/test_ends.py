@@ -21,7 +21,6 @@ from tests.support.experiments import digits, same
 
 
 @pytest.mark.slow
-@pytest.mark.ray
 def test_a_killed_coordinator_is_replaced_and_leaves_no_reservation(ray_session, tmp_path):
     from ray._private.state import actors
 
@@ -40,7 +39,6 @@ def test_a_killed_coordinator_is_replaced_and_leaves_no_reservation(ray_session,
 
 @pytest.mark.sample(1)
 @pytest.mark.slow
-@pytest.mark.ray
 @pytest.mark.parametrize(("journeys", "who"), [(0, "The coordinator"), (1, "Client actors")])
 def test_an_actor_that_cannot_start_is_reported_as_such(ray_session, journeys, who):
     local = rs.Local(optimizer=Travelling(lr=0.1, journeys=journeys), epochs=1, batch_size=8)
@@ -95,7 +93,7 @@ def test_new_actors_may_take_as_long_as_new_machines(monkeypatch):
     assert placement_groups.patience(rs.Placement(wait=7.0)) == placement_groups.START + reserving.GROW
 
 
-@pytest.mark.ray
+@pytest.mark.slow
 def test_a_process_has_one_cluster(ray_session):
     joined = ray.get_runtime_context().gcs_address
     placement_groups.connect(rs.Placement(actors=1, address=joined))

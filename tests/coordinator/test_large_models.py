@@ -112,7 +112,6 @@ def test_a_run_that_does_not_fit_is_refused_and_one_that_may_not_is_warned(monke
 
 @pytest.mark.sample(2, of="same bits on actors")
 @pytest.mark.slow
-@pytest.mark.ray
 @pytest.mark.usefixtures("ray_session")
 def test_actors_give_the_same_bits_also_after_resuming(tmp_path):
     sim = experiment(rounds=3).replaced(evaluate_every=1)
@@ -165,7 +164,7 @@ def test_large_parameters_travel_as_arrays_and_keep_ties_hooks_and_types(read_on
     assert (got[1].bias.grad == 2).all()
 
 
-@pytest.mark.ray
+@pytest.mark.slow
 @pytest.mark.usefixtures("ray_session")
 def test_a_stored_model_is_sent_again_only_if_a_bit_has_changed():
     x_P, between = np.zeros(500_000, np.float32), BetweenNodes(None, rs.Placement(), print)

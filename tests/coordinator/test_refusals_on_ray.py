@@ -15,7 +15,7 @@ from tests.coordinator import refusing
 from tests.coordinator.client_actors import KEPT, on
 from tests.support.experiments import digits, same
 
-pytestmark = [pytest.mark.slow, pytest.mark.ray, pytest.mark.usefixtures("ray_session")]
+pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("ray_session")]
 
 
 def experiment(**rule):

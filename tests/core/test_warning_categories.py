@@ -21,7 +21,7 @@ from raysim._jobs.study.keep_test_set_unused import suppress_trial_warnings
 from raysim._report.events import Warned
 from tests.tuning.parts import LR, Leaky, tiny, training
 
-ON_RAY = [pytest.mark.ray, pytest.mark.slow]
+ON_RAY = pytest.mark.slow
 LEAKY = training(Leaky(lr=0.1), rounds=1)
 
 
@@ -67,7 +67,6 @@ def test_local_workers_keep_the_category(monkeypatch, earlier_patches_ignored):
     assert "2 processes" in "\n".join(lines)
 
 
-@pytest.mark.ray
 @pytest.mark.slow
 @pytest.mark.filterwarnings("ignore::ResourceWarning")  # Ray Tune leaves its own files open after an error
 def test_ray_tune_keeps_the_category(ray_session):

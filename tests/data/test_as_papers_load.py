@@ -11,7 +11,7 @@ import raysim as rs
 from raysim._core import streams, torchvision_import
 from raysim.data.augmentations import resized_crop
 from raysim.data.augmentations.augmentation import Levels
-from tests.data.test_shared import SIZE, experiment, note_loader, read, read_by_function
+from tests.data.shared_data_experiments import SIZE, experiment, note_loader, read, read_by_function
 from tests.support.experiments import same
 
 A, P = rs.augmentations, rs.partitions

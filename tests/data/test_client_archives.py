@@ -4,7 +4,7 @@ import numpy as np
 import pytest
 
 import raysim as rs
-from tests.tools.new_experiment.test_proposing import proposed
+from tests.tools.new_experiment.proposals import proposed
 
 X = np.random.default_rng(0).normal(size=(120, 3)).astype(np.float32)
 Y = X.argmax(1)

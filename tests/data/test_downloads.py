@@ -14,31 +14,15 @@ import raysim as rs
 from raysim._core import torchvision_import
 from raysim._experiment.experiment_file import read_file
 from raysim._tools.new_experiment.proposing import propose
-from tests.data.test_corpus import L, corpus, cut, has, raw, tokens, windows
-from tests.data.test_untidy_files import content
-from tests.data.test_vision import write_cifar, write_idx
+from tests.data.corpora import L, corpus, cut, has, raw, tokens, windows
+from tests.data.data_content import content
+from tests.data.downloaded_files import BACKENDS, downloaded
+from tests.data.image_files import write_cifar
 
 
 def proposed(path, folder):
     (folder / "new.yaml").write_text(propose(path, folder).text("new.yaml"))
     return read_file(folder / "new.yaml").data
-
-
-BACKENDS = {
-    "packed": lambda name, data: (f"{name}.gz", gzip.compress(data)),
-    "unpacked by a browser": lambda name, data: (f"{name}.gz", data),
-    "with a dot": lambda name, data: (name.replace("-idx", ".idx"), data),
-}
-
-
-def downloaded(tmp_path, place="", form="packed"):
-    write_idx(tmp_path / "clean/MNIST/raw", 12, 4)
-    folder = tmp_path / "data" / place
-    folder.mkdir(parents=True)
-    for file in (tmp_path / "clean/MNIST/raw").iterdir():
-        name, data = BACKENDS[form](file.name, file.read_bytes())
-        (folder / name).write_bytes(data)
-    return folder
 
 
 @pytest.mark.parametrize("place", ["", "MNIST", "MNIST/raw"])

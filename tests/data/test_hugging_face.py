@@ -12,8 +12,8 @@ from raysim._core.interfaces import DataError
 from raysim._core.plugin import ConfigError
 from raysim.data import HuggingFace
 from raysim.data.tokenizers import Bytes, Words
-from tests.data.pytorch.test_client_datasets import experiment
-from tests.data.test_tokenizers import small
+from tests.data.pytorch.dataset_experiments import experiment
+from tests.data.small_tokenizers import small
 
 PIXELS = streams.integers(streams.key(1), 256, 6, 5, 4, 3).numpy().astype(np.uint8)
 FEATURES = Features(

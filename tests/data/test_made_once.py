@@ -11,7 +11,7 @@ from numpy.lib.npyio import NpzFile
 import raysim as rs
 from raysim._core.files import job_input_cache
 from raysim.data.common import cross_process_cache
-from tests.actors.snapshot.test_inputs import experiment
+from tests.actors.snapshot.input_experiments import experiment
 
 pytestmark = pytest.mark.skipif(not os.path.isdir("/proc/self/fd"), reason="needs /proc")
 X = np.random.default_rng(0).random((1100, 1024), "f")

@@ -6,7 +6,7 @@ import torch
 
 import raysim as rs
 from raysim._core.plugin import ConfigError
-from tests.data.pytorch.test_client_datasets import experiment, weights
+from tests.data.pytorch.dataset_experiments import experiment, weights
 
 datasets = pytest.importorskip("datasets")
 DRAWS = np.random.default_rng(0)

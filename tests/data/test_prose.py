@@ -10,7 +10,7 @@ import pytest
 
 import raysim as rs
 from raysim.data import Corpus, Table, Text
-from tests.data.common.test_unused_input_warning import rows
+from tests.data.common.rows_with_unused_inputs import rows
 
 PAGE = "The river ran past old mills, and under low bridges.\nAt last it met a grey sea.\n" * 3 + "\n"
 BOOKS = {

@@ -8,14 +8,7 @@ from raysim._core import streams
 from raysim._core.interfaces import DataError
 from raysim._core.plugin import ConfigError
 from raysim.data import TFF
-
-
-def write(file, clients):
-    """Write client -> column -> values into the group "examples"."""
-    with h5py.File(file, "w") as opened:
-        for client, columns in clients.items():
-            for column, values in columns.items():
-                opened.create_dataset(f"examples/{client}/{column}", data=values)
+from tests.data.tff_files import write
 
 
 def images(*purpose, number=3):

@@ -2,7 +2,7 @@
 
 import pytest
 import tokenizers
-from tokenizers import Tokenizer, models, pre_tokenizers, processors
+from tokenizers import Tokenizer, models
 from transformers import PreTrainedTokenizerFast
 
 import raysim as rs
@@ -10,19 +10,9 @@ from raysim._core.interfaces import DataError
 from raysim._core.plugin import ConfigError
 from raysim.data import HuggingFace
 from raysim.data.tokenizers import Bytes, Characters, Pretrained, Words
+from tests.data.small_tokenizers import small
 
 TEXTS = ["the cat the dog", "the café"]
-
-
-def small():
-    """A pretrained tokenizer that adds special tokens around a text."""
-    words = ["[PAD]", "[CLS]", "[SEP]", "[UNK]", "the", "cat", "dog"]
-    made = Tokenizer(models.WordLevel({word: i for i, word in enumerate(words)}, unk_token="[UNK]"))
-    made.pre_tokenizer = pre_tokenizers.Whitespace()
-    made.post_processor = processors.TemplateProcessing(
-        single="[CLS] $A [SEP]", special_tokens=[("[CLS]", 1), ("[SEP]", 2)]
-    )
-    return made
 
 
 def test_words_by_frequency():

@@ -12,6 +12,7 @@ from raysim._experiment.experiment_file import read_file
 from raysim.data.tokenizers import Bytes
 from raysim.data.tokens.read_documents import DocumentFile, DocumentReader
 from raysim.topologies.edge_files import edges_in_file
+from tests.data.data_content import content
 
 SAVED = {
     "byte order mark": lambda text: text.encode("utf-8-sig"),
@@ -24,16 +25,6 @@ SAVED = {
     "spaces in empty lines": lambda text: text.replace("\n\n", "\n  \n").encode(),
     "spaces after colons": lambda text: text.replace(":\n", ": \n").encode(),
 }
-
-
-def content(data):
-    """All of a data set, as plain values."""
-    arrays = (data.x_train, data.y_train, data.x_test, data.y_test, data.groups)
-    return (
-        [None if array is None else np.asarray(array).tolist() for array in arrays],
-        data.outputs,
-        {**data.notes, "usage": None},  # it counts the bytes and white space of each form
-    )
 
 
 def text(folder, saved):

@@ -8,15 +8,14 @@ import torch
 from torch import nn
 
 import raysim as rs
-from tests.devices.test_collectives import S, experiment
+from tests.devices.collective_experiments import S, experiment
+from tests.devices.ring_experiments import RULES, D, R
 from tests.rules.flat import ByHand, average
 from tests.support.experiments import same
+from tests.system.reference.comparison import differences
 from tests.system.reference.features import FIELDS
 from tests.system.reference.simulator import Simulator
-from tests.system.reference.test_pairs import differences
 
-R, C, D = rs.rules, rs.compressors, rs.devices
-RULES = [R.DiLoCo(), R.StreamingDiLoCo(2, 1, 0.5), R.NoLoCo(), R.DESLOC(2, 3)]
 each_rule = pytest.mark.parametrize("rule", RULES, ids=lambda rule: type(rule).__name__)
 may_skip = pytest.mark.filterwarnings("ignore:A round is skipped")
 

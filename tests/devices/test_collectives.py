@@ -7,26 +7,10 @@ from torch import nn
 
 import raysim as rs
 from raysim._exchange.clock.devices import bandwidth_column_name, parse_bandwidth_column
-from tests.support.experiments import arrays, same
+from tests.devices.collective_experiments import ADAM, C, D, R, S, experiment
+from tests.support.experiments import same
 
-R, C, D = rs.rules, rs.compressors, rs.devices
-S = 32 * 40  # bits of the model: 9 x 4 weights and 4 biases
-RING = {"collectives": True, "step_seconds": 0.5, "up": 1000.0, "down": 1000.0, "latency": 0.01}
 ALL_REDUCE = 2 * 3 * (0.01 + S / 4 / 1000)
-ADAM = rs.Local(rs.optimizers.Adam(0.01, eps=1e-3), steps=6, batch_size=5, keep_state=True)
-
-
-def experiment(rule=None, workers=4, devices=None, **changes):
-    fields = {
-        "data": arrays(n=80, features=9, classes=4),
-        "partition": rs.partitions.IID(workers),
-        "model": rs.models.Linear(),
-        "local": ADAM,
-        "rule": rule or R.DiLoCo(),
-        "devices": rs.Devices(**RING | (devices or {})),
-        "rounds": 2,
-    }
-    return rs.Simulation(**fields | changes)
 
 
 def last(*given, **changes):

@@ -1,78 +1,37 @@
 """Every kind of job ends with the same numbers, in whatever order its runs end, and wherever it was stopped."""
 
 import itertools
-import os
 import random
-import signal
 
 import pandas as pd
 import pytest
 
 import raysim as rs
-from raysim._coordinator.coordinator import Coordinator
 from raysim._coordinator.worker_group import LocalWorkerGroup
-from raysim._jobs import run_searches
-from raysim._tools.planning.virtual_clock import VirtualRunner
+from tests.jobs.late_workers import (
+    BASE,
+    JOBS,
+    PROBE,
+    VARIANTS,
+    Rounds,
+    on_late_workers,
+    require_same,
+    study,
+    sweep,
+    tuned,
+)
 from tests.tuning.parts import LR, Brittle, refused, tiny, training
 from tuning.regimes import regimes as find_regimes
 from tuning.storage.sweep_folder import Folder
 from tuning.vectorised import run_all
 
 pytestmark = pytest.mark.usefixtures("blank_figures")
-BASE = tiny(rounds=4)
-VARIANTS = {
-    "FedProx": BASE.replaced(rule=rs.rules.FedProx(mu=0.1)),
-    "FedAvg": BASE,
-    "SCAFFOLD": BASE.replaced(rule=rs.rules.Scaffold()),
-}
-PROBE = {"values": [2, 4, 8, 16], "over": [LR], "trials": 3, "seeds": 1, "budget": {"rounds": 4}}
-
-
-def sweep(folder, **options):
-    resume = bool(folder) and folder.exists()
-    over = {LR: [0.03, 0.1, 0.3]}
-    found = rs.tuning.sweep(
-        VARIANTS["SCAFFOLD"], over, seeds=2, chunk=2, folder=folder, resume=resume, **options
-    )
-    return found.curves()
-
-
-def study(folder, tune=None, **options):
-    found = rs.Study("s", VARIANTS, seeds=2, tune=tune, **options).run(folder)
-    trials = [found.tuning.curves()] if tune else []
-    return pd.concat([*trials, *itertools.chain(*found.runs.values())])
-
-
-def tuned(folder, **options):
-    return study(folder, {"trials": 8, "recheck": 1}, **options)
-
-
-def regimes(folder, **options):
-    variants = {"a": {}, "b": {"local.steps": 1}}
-    found = find_regimes(BASE, folder=folder, variants=variants, **PROBE, **options)
-    return found.table().assign(text=found.text())
 
 
 def looks(folder, **options):
     found = rs.Study("s", VARIANTS, tune=True, max_runs=520, **options).run(folder)
     assert found.seeds > 8
     return pd.concat([found.tuning.curves(), *itertools.chain(*found.runs.values())])
-
-
-JOBS = [sweep, study, tuned, regimes]
-
-
-def require_same(a, b):
-    a, b = (table.drop(columns="seconds", errors="ignore") for table in (a, b))
-    pd.testing.assert_frame_equal(a, b, check_exact=True, check_like=True)
-
-
-def on_late_workers(monkeypatch, delay):
-    """Put jobs on four virtual workers, where a call takes ``delay(function)`` seconds."""
-    runner = VirtualRunner(4, lambda function, _: delay(function))
-    monkeypatch.setattr(run_searches, "choose_hardware", lambda *_: runner.hardware)
-    monkeypatch.setattr(run_searches, "PoolRunner", lambda *_: runner)
-    return runner
 
 
 @pytest.mark.parametrize("job", [*JOBS, pytest.param(looks, marks=pytest.mark.slow)])
@@ -96,22 +55,6 @@ def test_every_run_has_a_name_for_messages(monkeypatch):
     sweep(None)
     study(None)
     assert {"the trial lr=0.03, seed 1, and 1 more in its group", "the run FedProx-1"} <= set(names)
-
-
-class Rounds:
-    """Counts the rounds of all runs, and presses Ctrl-C in some."""
-
-    def __init__(self, monkeypatch):
-        self.number, self.stops = 0, ()
-        accept = Coordinator.accept
-
-        def counted(*given):
-            self.number += 1
-            if self.number in self.stops:
-                os.kill(os.getpid(), signal.SIGINT)
-            return accept(*given)
-
-        monkeypatch.setattr(Coordinator, "accept", counted)
 
 
 @pytest.mark.parametrize("job", JOBS)

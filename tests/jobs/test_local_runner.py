@@ -11,7 +11,7 @@ import pytest
 
 from raysim._jobs import hardware_choice, local_runner
 from raysim._tools.planning.virtual_clock import VirtualPool
-from tests.jobs.test_any_order import JOBS, require_same, study
+from tests.jobs.late_workers import JOBS, require_same, study
 from tests.support.notebooks import Kernel
 
 PROGRAM = """

@@ -21,7 +21,7 @@ from raysim._jobs.event_reporting import job_reporting_context
 from raysim._jobs.hardware_choice import JobWorkload, choose_hardware
 from raysim._jobs.hardware_description import Hardware
 from raysim._jobs.runner import PoolRunner
-from tests.jobs.test_any_order import JOBS, require_same, tuned
+from tests.jobs.late_workers import JOBS, require_same, tuned
 from tests.support.processes import alive, family, until
 from tests.tuning.parts import refused, tiny
 

@@ -19,7 +19,7 @@ from raysim._jobs.runner import PoolRunner
 from tests.support.processes import until
 from tests.tuning.parts import refused, tiny
 
-pytestmark = [pytest.mark.ray, pytest.mark.slow, pytest.mark.usefixtures("ray_session", "blank_figures")]
+pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("ray_session", "blank_figures")]
 
 
 def groups():

@@ -6,7 +6,7 @@ import torch
 
 import raysim as rs
 from raysim._clients.neural_network.checks.trial_training_step import check_and_wrap_network
-from tests.models.test_transformer import TOKENS, text
+from tests.models.token_data import TOKENS, text
 
 THEIR_NAMES = {
     "embedding": "model.embed_tokens",

@@ -1,20 +1,11 @@
 """Transformer: equal to GPT-2 of transformers, and rotary positions equal to complex products."""
 
-import numpy as np
 import pytest
 import torch
 
 import raysim as rs
 from raysim.models.transformer import apply_rotary
-
-TOKENS, LENGTH, WIDTH, LAYERS, HEADS = 11, 7, 12, 2, 3
-
-
-def text(examples=40):
-    """Sequences that count upwards modulo the number of tokens."""
-    start = np.arange(examples)[:, None] * 3
-    window = (start + np.arange(LENGTH + 1)) % TOKENS
-    return rs.data.Arrays(window[:, :-1], window[:, 1:], window[:8, :-1], window[:8, 1:], classes=TOKENS)
+from tests.models.token_data import HEADS, LAYERS, LENGTH, TOKENS, WIDTH, text
 
 
 def built(**fields):

@@ -11,14 +11,10 @@ from torch import nn
 import raysim as rs
 from raysim._core.plugin import ConfigError
 from raysim.optimizers import Constants, estimate_constants, tangent_features
+from tests.optimizers.decoupled_problem import decoupled
 
 NODES, WEIGHTS = np.array([0.0, 3**0.5, -(3**0.5)]), np.array([4, 1, 1])
 """Values and multiplicities, out of six, that have the moments of N(0, 1) up to the fifth."""
-
-
-def decoupled(kappa):
-    """The constants of component-decoupled data with σ_1 = 1 and σ_2² = 1/κ."""
-    return Constants(L=1.0, L1=6.0, mu=1 / kappa, kappa_tilde=6.0)
 
 
 def normal_grid(d):

@@ -17,7 +17,7 @@ from raysim._clients.neural_network.functional_call import NetworkFunction
 from raysim._clients.neural_network.stacked_minibatch import Batch
 from raysim._core import streams
 from raysim.optimizers import SGD, MaSS
-from tests.optimizers.test_constants import decoupled
+from tests.optimizers.decoupled_problem import decoupled
 
 BATCHES = [1, 2, 6, 12, 48, math.inf]
 

@@ -13,7 +13,7 @@ import raysim as rs
 from raysim._clients.regularisers import Term, correction, proximal
 from raysim._core.interfaces import Optimizer
 from raysim.optimizers import Armijo, PolyakStep
-from tests.rules.test_late import COHORT, SIZES, STEPS, World, few
+from tests.rules.late_clients import COHORT, SIZES, STEPS, World, few
 from tests.support.experiments import digits
 
 CAP, C = 2.0, 0.7

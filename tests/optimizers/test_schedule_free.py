@@ -6,10 +6,10 @@ from torch import nn
 
 import raysim as rs
 from tests.support.experiments import arrays
+from tests.system.reference.comparison import differences
 from tests.system.reference.features import FEATURES, experiment
 from tests.system.reference.simulator import Simulator
 from tests.system.reference.steps import ScheduleFree
-from tests.system.reference.test_pairs import differences
 from tests.tuning import stacks
 
 O, R = rs.optimizers, rs.rules

@@ -8,31 +8,15 @@ from torch.utils.data import TensorDataset
 
 import raysim as rs
 from raysim._report.events import RoundDone
+from tests.privacy.budget_experiments import BUDGET, PATIENCE, P, R, experiment
 from tests.privacy.own_parts import Adding
-from tests.privacy.test_unrelated_data import FIRST, HELD_OUT, OWNER, Overlapping, data
+from tests.privacy.unrelated_data import FIRST, HELD_OUT, OWNER, Overlapping
 
 pytest.importorskip("dp_accounting")
-P, R = rs.privacy, rs.rules
-BUDGET = 20.0
 X = np.random.default_rng(0).normal(size=(len(OWNER), 3)).astype("float32")
 Y = np.arange(len(OWNER)) % 2
 ROWS = pd.DataFrame(X, columns=["a", "b", "c"]).assign(y=Y, owner=OWNER)
 PUBLIC = rs.Evaluation(test_sets=[rs.TestSet("public", x=X[:8] + 1, y=Y[:8])])
-PATIENCE = [rs.Stop(patience=9)]
-
-
-def experiment(column="epsilon", before=(), mechanism=None, **fields):
-    clients = column == "epsilon"
-    privacy = None if clients else P.DPSGD(1.0, epsilon=BUDGET)
-    usual = {
-        "data": data(0),
-        "model": rs.models.Linear(),
-        "local": rs.Local(rs.optimizers.SGD(0.1), steps=1, privacy=privacy),
-        "rule": R.Averaging(weighting="uniform"),
-        "uplink": [*before, P.GaussianMechanism(epsilon=BUDGET, **mechanism or {})] if clients else [],
-        "rounds": 3,
-    }
-    return rs.Simulation(**usual | fields)
 
 
 def assert_refused_before_a_round(simulation, words):

@@ -11,7 +11,7 @@ from raysim import parts
 from raysim._coordinator.privacy.epsilon_validity import PrivacyGuarantee
 from raysim._experiment.stop_rules import Ending
 from tests.privacy.own_parts import Adding, update
-from tests.privacy.test_unrelated_data import FIRST, OPTIONS, Overlapping, experiment
+from tests.privacy.unrelated_data import FIRST, OPTIONS, Overlapping, experiment
 from tests.selection.small import clients
 from tests.support.experiments import digits
 

@@ -10,7 +10,8 @@ import raysim as rs
 from raysim._jobs.study.variants import Panel
 from raysim._report.tuned_epsilon import NOT_COVERED
 from raysim._tools.web.index.run_index import RunIndex
-from tests.privacy.test_budgets import BUDGET, HELD_OUT, PATIENCE, experiment
+from tests.privacy.budget_experiments import BUDGET, PATIENCE, experiment
+from tests.privacy.unrelated_data import HELD_OUT
 
 pytestmark = pytest.mark.usefixtures("blank_figures")
 both = pytest.mark.parametrize("column", ["epsilon", "example_epsilon"])

@@ -7,13 +7,13 @@ import torch
 
 import raysim as rs
 from raysim.parts import Probe
-from raysim.probes import Consensus, Drift, GradientDeviation, GradientVariance
+from raysim.probes import Drift, GradientDeviation
+from tests.probes.every_probe import ALL
 from tests.probes.own import Halfway
-from tests.rules.test_invariants import FEW, RULES as EVERY, local_for
+from tests.rules.every_rule import FEW, RULES as EVERY
 from tests.support.experiments import digits, ran, same
-from tests.support.invariants import ragged
+from tests.support.invariants import local_for, ragged
 
-ALL = (GradientDeviation(), GradientVariance(), Consensus(), Drift())
 KEPT = rs.Local(optimizer=rs.optimizers.SGD(lr=0.05, momentum=0.9), epochs=1, batch_size=8, keep_state=True)
 RULES = {
     "adaptive": rs.rules.Averaging(server=rs.optimizers.Adam(lr=0.01)),  # tensors in the server's state

@@ -7,22 +7,14 @@ import torch
 
 import raysim as rs
 from raysim._core.interfaces import Optimizer
-from raysim._exchange.rule import Rule
 from raysim._experiment import config
+from tests.rules.every_rule import EXAMPLES, FEW, KINDS, RULES
 from tests.rules.votes import PLAIN
 from tests.support import invariants
 from tests.support.experiments import arrays, same
 from tests.support.invariants import local_for
 from tests.support.personal_models import Stepwise
 
-DIGITS = rs.data.Digits().load()
-FEW = rs.data.Arrays(DIGITS.x_train[:300], DIGITS.y_train[:300], DIGITS.x_test[:60], DIGITS.y_test[:60])
-"""Enough for clients of one step to eleven."""
-
-EXAMPLES = {name: config.examples(rule) for name, rule in config.classes(Rule).items()}
-RULES = [
-    pytest.param(rule, id=f"{name}-{i}") for name, many in EXAMPLES.items() for i, rule in enumerate(many)
-]
 ADAM, r, c = rs.optimizers.Adam(lr=0.01), rs.rules, rs.compressors
 SERVERS = [
     r.FedProx(mu=0.1, server=ADAM),
@@ -60,9 +52,6 @@ PLACED = {
     "StochasticGradientPush",
 }
 """Rules for which a client's number is its place in a graph or a group."""
-
-KINDS = ("Scaffold", "Robust", "SharedStep", "Gossip", "Leader", "ADPSGD", "Hierarchical")
-"""One for each kind of exchange: several messages, rows, choices, mixing, fetched models, arrivals, groups."""
 
 SGD = rs.Local(optimizer=rs.optimizers.SGD(lr=0.05), epochs=1, batch_size=8)
 REMEMBERING = [o for cls in config.classes(Optimizer).values() for o in config.examples(cls)]

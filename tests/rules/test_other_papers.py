@@ -578,7 +578,7 @@ def test_a_resumed_run_has_the_same_bits(name, tmp_path):
     assert same(rs.resume(tmp_path / "run", sim), sim.run(None))
 
 
-@pytest.mark.ray
+@pytest.mark.slow
 @pytest.mark.usefixtures("ray_session")
 @pytest.mark.parametrize("name", ALL)
 def test_actors_give_the_same_bits(name):

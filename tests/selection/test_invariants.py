@@ -70,7 +70,6 @@ def test_the_same_bits_on_any_number_of_hosts(selection, tmp_path):
 
 @pytest.mark.sample(2, of="same bits on actors")
 @pytest.mark.slow
-@pytest.mark.ray
 def test_the_same_bits_on_actors(ray_session):
     fleets = invariants.Fleets()
     try:

@@ -3,13 +3,14 @@
 import pytest
 
 import raysim as rs
-from tests.clients.neural_network.checks import test_purity as networks
-from tests.devices import test_changing_ring as changing_ring
-from tests.exchange.channel import test_transforms as transforms
-from tests.rules.test_invariants import EXAMPLES, FEW, KINDS
+from tests.clients.neural_network.checks import impure_networks as networks
+from tests.devices import collective_experiments, ring_experiments as changing_ring
+from tests.exchange.channel import every_transform as transforms
+from tests.rules.every_rule import EXAMPLES, FEW, KINDS
 from tests.support import invariants
+from tests.support.plain import with_batches
 
-pytestmark = pytest.mark.ray
+pytestmark = pytest.mark.slow
 
 
 @pytest.fixture(scope="module")
@@ -26,12 +27,12 @@ def test_rules(name, fleets):
 
 
 @pytest.mark.parametrize("name", ["AdaptiveClip", "PowerSGD"])
-def test_transforms(name, fleets):
+def every_transform(name, fleets):
     invariants.assert_same_on_actors(transforms.experiment(transforms.EXAMPLES[name][0]), fleets)
 
 
 def test_a_network_with_dropout(fleets):
-    sim = networks.with_batches(networks.RIGHT["encoder, sequence first"], block=2)
+    sim = with_batches(networks.RIGHT["encoder, sequence first"], block=2)
     invariants.assert_same_on_actors(sim, fleets)
 
 
@@ -50,5 +51,7 @@ def test_kinds_of_client(fleets):
 
 @pytest.mark.parametrize("rule", changing_ring.RULES, ids=lambda rule: type(rule).__name__)
 def test_workers_that_join_a_ring(rule, fleets):
-    sim = changing_ring.experiment(rule, 7, {"dropout": 0.3}, rounds=5, execution=rs.Execution(block=2))
+    sim = collective_experiments.experiment(
+        rule, 7, {"dropout": 0.3}, rounds=5, execution=rs.Execution(block=2)
+    )
     invariants.assert_same_on_actors(sim.replaced({"local.shuffle": "across rounds"}), fleets)

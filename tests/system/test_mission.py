@@ -6,9 +6,9 @@ from ray import tune
 
 import raysim as rs
 from tests.support.experiments import as_swept, digits, same, stop_after
+from tests.system.reference.comparison import COVERING, differences
 from tests.system.reference.features import experiment
 from tests.system.reference.simulator import Simulator
-from tests.system.reference.test_pairs import COVERING, differences
 
 
 @pytest.mark.filterwarnings("ignore")  # as in the pair tests, whose features may have no effect together
@@ -27,12 +27,12 @@ def test_a_resumed_run_equals_an_uninterrupted_one(tmp_path):
     assert same(rs.resume(tmp_path), sim.run(None))
 
 
-@pytest.mark.ray
+@pytest.mark.slow
 def test_two_actors_give_the_bits_of_one_process(ray_session):
     assert same(digits(placement=rs.Placement(actors=2)).run(None), digits().run(None))
 
 
-@pytest.mark.ray
+@pytest.mark.slow
 def test_ray_tune_sweeps_step_and_batch_size_as_single_runs_do(ray_session, tmp_path, blank_figures):
     over = {"local.optimizer.lr": [0.03, 0.3], "local.batch_size": [8, 32]}
     found = rs.tuning.sweep(digits(), over, metric="loss", how="tune", concurrent=1, folder=tmp_path)

@@ -111,7 +111,7 @@ def load_fragment(fragment, folder):
 @pytest.mark.parametrize(("page", "module"), list(with_examples()))
 def test_examples_run_as_printed(page, module, folder, request, monkeypatch):
     """Python runs in order, as one script. A block that names a file is written to it; Python is added to its end."""
-    if request.node.get_closest_marker("ray"):
+    if request.node.get_closest_marker("slow"):
         request.getfixturevalue("ray_session")
     if hasattr(module, "prepare"):
         module.prepare(folder)

@@ -22,7 +22,7 @@ NOISY = ("gossip_pga", "stochastic_sign")
 
 
 @pytest.mark.sample(4)
-@pytest.mark.ray
+@pytest.mark.slow
 @pytest.mark.parametrize("file", sorted({*PAPERS} - {*TUNED}), ids=lambda file: file.stem)
 def test_supported_claims_hold_in_short_runs(file, ray_session):
     paper, written = read_paper_files.read(file), answers(file.stem)

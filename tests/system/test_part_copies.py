@@ -2,10 +2,8 @@
 
 import inspect
 import sys
-import types
 import warnings
-from dataclasses import dataclass, fields, make_dataclass
-from functools import cache
+from dataclasses import dataclass, make_dataclass
 
 import numpy as np
 import pandas as pd
@@ -21,35 +19,14 @@ from raysim._experiment import config
 from raysim._experiment.component_compatibility import warn_of_unused_fields
 from raysim.parts import Rule
 from raysim.selection.selection import OwnSelection
-from tests.rules.test_invariants import EXAMPLES
+from tests.rules.every_rule import EXAMPLES
 from tests.support.experiments import arrays, needs_of, same
 from tests.support.invariants import local_for
+from tests.system.copied_parts import copied
 
-PARTS = [cls for kind in config.part_types() for cls in config.classes(kind).values()]
 RING = rs.topologies.Ring()
 SCHEDULE = optimizers.Constant(0.1)
 DEVICES = rs.Devices(collectives=True, overlap=0.5)
-
-
-@cache
-def copied_module(name):
-    module = types.ModuleType("copy_of_" + name.replace(".", "_"))
-    module.__file__ = f"{module.__name__}.py"
-    sys.modules[module.__name__] = module  # where dataclasses look for their annotations
-    exec(inspect.getsource(sys.modules[name]), vars(module))
-    return module
-
-
-def copied(value):
-    """The same value, with each built-in part in it made from a copy of its file."""
-    if isinstance(value, tuple):
-        return tuple(map(copied, value))
-    cls = type(value)
-    if cls in PARTS:
-        cls = getattr(copied_module(cls.__module__), cls.__name__)
-    elif cls is not rs.Local:
-        return value
-    return cls(**{field.name: copied(getattr(value, field.name)) for field in fields(cls)})
 
 
 def local(optimizer=None, **changes):

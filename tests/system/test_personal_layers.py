@@ -8,8 +8,8 @@ import torch
 from torch import nn
 
 import raysim as rs
+from tests.rules.every_rule import FEW
 from tests.rules.flat import ByHand, sampled
-from tests.rules.test_invariants import FEW
 from tests.support import invariants
 from tests.support.experiments import digits, ran, same, stop_after
 

@@ -60,7 +60,7 @@ def run_after_the_first(code):
     return page
 
 
-@pytest.mark.ray
+@pytest.mark.slow
 def test_the_sweep_goes_through_ray_tune(tmp_path, monkeypatch, ray_session):
     monkeypatch.chdir(tmp_path)
     assert len(run_after_the_first(blocks("python")[1])["sweep"].table()) == 6

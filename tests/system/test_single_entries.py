@@ -4,7 +4,7 @@ import pytest
 
 import raysim as rs
 from raysim._core.plugin import ConfigError
-from tests.data.pytorch.test_client_datasets import SETS, experiment
+from tests.data.pytorch.dataset_experiments import SETS, experiment
 
 
 @pytest.mark.parametrize(

@@ -14,7 +14,6 @@ import pandas as pd
 import pytest
 import torch
 import transformers
-from tokenizers import Tokenizer, models, normalizers, pre_tokenizers, processors
 from torch import nn
 from typer.testing import CliRunner
 
@@ -25,45 +24,17 @@ from raysim._tools.cli import app
 from raysim._tools.new_experiment import propose_for_text_columns
 from raysim.data.tokenizers import Bytes, Characters, Pretrained, Words
 from raysim.models import LoRA, TextEncoder
-from tests.system.test_part_copies import copied
+from tests.system.copied_parts import copied
+from tests.system.text_classifiers import (
+    MOOD,
+    TEXTS,
+    N,
+    reviews,
+    rng,
+    write_encoder,
+)
 
-N = 120
-MOODS = ["awful", "fine", "great"]
-FILLERS = ["the", "film", "was", "and", "so", "none", ",", '"']
-rng = np.random.default_rng(0)
-MOOD = rng.integers(0, 3, N)
-TEXTS = [f"{MOODS[m]} film\n" + " ".join(rng.choice(FILLERS, 3 + int(rng.exponential(6)))) for m in MOOD]
-LABELS = np.array(["bad", "so-so", "good"])[MOOD]
-USERS = [f"user{i % 4}" for i in range(N)]
 NEW = ["great film", 'awful, "so"\nawful', "None", "fine " + "so " * 80, "unheard of"]
-
-
-def reviews(**columns):
-    columns = {"text": TEXTS, "label": LABELS, "user": USERS} | columns
-    return pd.DataFrame({name: values for name, values in columns.items() if values is not None})
-
-
-def write_encoder(folder, family="Bert"):
-    words = ["[PAD]", "[CLS]", "[SEP]", "[UNK]", *MOODS, *FILLERS]
-    made = Tokenizer(models.WordLevel({word: i for i, word in enumerate(words)}, unk_token="[UNK]"))
-    made.normalizer, made.pre_tokenizer = normalizers.Lowercase(), pre_tokenizers.Whitespace()
-    made.post_processor = processors.TemplateProcessing(
-        single="[CLS] $A [SEP]", special_tokens=[("[CLS]", 1), ("[SEP]", 2)]
-    )
-    transformers.PreTrainedTokenizerFast(
-        tokenizer_object=made,
-        pad_token="[PAD]",
-        unk_token="[UNK]",
-        model_input_names=["input_ids", "attention_mask"],
-    ).save_pretrained(folder)
-    sizes = {"hidden_size": 16, "num_hidden_layers": 1, "num_attention_heads": 2, "intermediate_size": 16}
-    config = getattr(transformers, f"{family}Config")(
-        vocab_size=len(words), max_position_embeddings=64, pad_token_id=0, initializer_range=0.2, **sizes
-    )
-    with torch.random.fork_rng():
-        torch.manual_seed(0)
-        transformers.AutoModel.from_config(config).save_pretrained(folder)
-    return str(folder)
 
 
 @pytest.fixture(scope="module")
@@ -247,7 +218,6 @@ def test_dropout_is_off_unless_it_is_asked_for(encoder):
 
 @pytest.mark.sample(2, of="same bits on actors")
 @pytest.mark.slow
-@pytest.mark.ray
 def test_the_same_bits_on_actors(encoder, ray_session):
     reviews().to_csv("reviews.csv", index=False)
     sim = experiment(

@@ -81,7 +81,6 @@ def test_sweeps_with_variants(histories):
     assert all(judge.SEEN[what] for what in ("rows", "adaptive rows", "best experiments"))
 
 
-@pytest.mark.ray
 @pytest.mark.slow
 @pytest.mark.parametrize("histories", [2, many(10)])
 def test_sweeps_in_ray_tune(ray_session, histories):
@@ -91,7 +90,6 @@ def test_sweeps_in_ray_tune(ray_session, histories):
     assert judge.SEEN["rows"]
 
 
-@pytest.mark.ray
 @pytest.mark.slow
 @pytest.mark.parametrize("histories", [1, many(6)])
 def test_stacks_in_ray_tune(ray_session, histories):

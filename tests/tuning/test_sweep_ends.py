@@ -14,7 +14,7 @@ import tuning
 from tests.tuning.parts import LR, Counting, refused, tiny, training
 from tuning.storage.sweep_folder import Folder
 
-pytestmark = [pytest.mark.slow, pytest.mark.ray]
+pytestmark = pytest.mark.slow
 
 
 @pytest.mark.sample(2, of="early ends of sweeps")

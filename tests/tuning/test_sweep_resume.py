@@ -91,7 +91,6 @@ def test_ctrl_c_keeps_what_has_ended(tmp_path, monkeypatch, capsys):
 
 
 @pytest.mark.exhaustive  # tests/cluster/test_troubles.py always stops a sweep and continues it
-@pytest.mark.ray
 @pytest.mark.slow
 def test_through_ray_tune(tmp_path, ray_session):
     from ray import tune

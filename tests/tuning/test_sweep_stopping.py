@@ -10,7 +10,7 @@ import tuning
 from raysim._report.run_scoring import table_to_metric_rows
 from tests.support.experiments import as_swept
 from tests.tuning.parts import LR, defined, refused, shown, tiny
-from tests.tuning.ray_tune.test_trainable import trial_of
+from tests.tuning.ray_tune.trials import trial_of
 from tests.tuning.stacks import RATES, every, held, rates
 from tuning.regimes import regimes
 from tuning.vectorised import run_all

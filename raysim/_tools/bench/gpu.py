@@ -171,12 +171,11 @@ def measurements_by_name(part: str) -> dict[str, Callable[[], Row]]:
 
 def run_gpu_tests() -> Row:
     """Run the tests that need a GPU, where the source is at hand."""
-    folder = Path(__file__).parents[3] / "tests"
-    files = [str(p) for p in sorted(folder.rglob("test_*.py")) if "mark.gpu" in p.read_text()]
-    if not files:
+    root = Path(__file__).parents[3]
+    tests = root / "tests/system/gpu/test_first.py"
+    if not tests.exists():
         return {"result": "no tests here"}
-    command = ["-m", "pytest", "-q", "-m", "gpu", "-p", "no:cacheprovider", *files]
-    done = run_python(command, folder=folder.parent)
+    done = run_python(["-m", "pytest", "-q", "-m", "", "-p", "no:cacheprovider", str(tests)], folder=root)
     lines = [line for line in done.lines if line]
     failed = [line for line in lines if line.startswith(("FAILED", "ERROR"))]
     return {"result": " ".join([lines[-1] if lines else done.errors.strip()[-200:], *failed])}

@@ -20,7 +20,7 @@ from tests.actors.cluster import nodes
 from tests.support.experiments import digits, same
 from tests.support.processes import until
 
-pytestmark = [pytest.mark.ray, pytest.mark.slow, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(900)]
 
 KEPT = rs.Local(optimizer=rs.optimizers.SGD(lr=0.05, momentum=0.9), epochs=1, batch_size=8, keep_state=True)
 DRIVER = """

@@ -21,7 +21,7 @@ from tests.coordinator.client_actors import KEPT, conducted, on, reservations
 from tests.coordinator.config_errors import refused
 from tests.support.experiments import digits, same
 
-pytestmark = [pytest.mark.slow, pytest.mark.ray, pytest.mark.usefixtures("ray_session")]  # four CPUs, no GPU
+pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("ray_session")]  # four CPUs, no GPU
 
 
 @pytest.fixture

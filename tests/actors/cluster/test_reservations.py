@@ -8,7 +8,7 @@ import ray
 
 from raysim._actors.cluster import capacity, reservations
 
-pytestmark = [pytest.mark.ray, pytest.mark.usefixtures("ray_session")]
+pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("ray_session")]
 
 
 @pytest.fixture(autouse=True)

@@ -111,7 +111,7 @@ def test_a_gpu_that_ray_reports_and_torch_cannot_use():
 
 
 @slow
-@pytest.mark.ray
+@pytest.mark.slow
 @pytest.mark.usefixtures("ray_session")
 @pytest.mark.filterwarnings("ignore::ResourceWarning")
 class TestInAUsersOwnTrial:

@@ -8,6 +8,7 @@ import pytest
 
 import raysim as rs
 from raysim._core.files import job_input_cache
+from tests.actors.snapshot.input_experiments import experiment
 
 X = np.random.default_rng(0).normal(size=(40, 2)).astype("f")
 READER = "import numpy as np\ndef load():\n    return dict(np.load('rows.npz'))\n"
@@ -19,17 +20,6 @@ def write(column):
     np.savez("test.npz", x=X / 3, y=y)
     np.save("x.npy", X + column)
     Path("devices.csv").write_text(f"client,step\n0,{1 + column}\n1,1\n")
-
-
-def experiment(data, **fields):
-    local = rs.Local(rs.optimizers.SGD(lr=0.5), steps=2)
-    usual = {
-        "partition": rs.partitions.IID(clients=2),
-        "model": rs.models.Linear(),
-        "local": local,
-        "rounds": 2,
-    }
-    return rs.Simulation(data=data, **usual | fields)
 
 
 def twins(sim, change, folder=None, column="loss"):

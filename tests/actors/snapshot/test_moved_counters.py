@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.actors.snapshot.test_processes import python
+from tests.actors.snapshot.scripts import python
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 

@@ -11,6 +11,7 @@ from raysim._clients.backends.fused_numba import unsupported_reason
 from raysim._coordinator.prepare import prepare
 from raysim._tools.bench.pytorch_baseline import ReferenceLoop
 from raysim._tools.bench.workloads import simulation
+from tests.clients.backends.nearness import assert_near
 from tests.support.experiments import same
 from tests.support.random_networks import draw_workload
 
@@ -21,11 +22,6 @@ def steady(w):
     if isinstance(optimizer, rs.optimizers.Adam):
         return replace(w, optimizer=functools.partial(replace, optimizer, eps=1e-3))
     return w
-
-
-def assert_near(got_P, expected_P, initial_P):
-    """Within a thousandth of the way, and the rounding of the parameters themselves."""
-    assert (got_P - expected_P).norm() <= 1e-3 * (expected_P - initial_P).norm() + 2e-7 * initial_P.norm()
 
 
 @pytest.mark.sample(20)

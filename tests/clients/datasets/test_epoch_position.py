@@ -15,7 +15,7 @@ import raysim as rs
 from raysim._clients.batches import ShardedTrainingSet
 from raysim._coordinator.prepare import prepare
 from raysim._experiment import config
-from tests.rules.test_invariants import RULES
+from tests.rules.every_rule import RULES
 from tests.support.experiments import as_swept, digits
 
 SGD = rs.optimizers.SGD(lr=0.1)

@@ -136,7 +136,6 @@ def reporting_settings(model, loader):
     return {"settings": zlib.crc32(repr(read_settings()).encode()) % 10_000}
 
 
-@pytest.mark.ray
 @pytest.mark.slow
 @pytest.mark.usefixtures("ray_session")
 def test_actors_have_the_settings_that_choose_kernels_and_lose_them_again():

@@ -16,7 +16,7 @@ from raysim._coordinator.worker_group import LocalWorkerGroup
 from raysim._core import torchvision_import
 from raysim._core.interfaces import Optimizer
 from raysim._experiment import config
-from tests.rules.test_invariants import FEW
+from tests.rules.every_rule import FEW
 from tests.support import invariants
 from tests.support.experiments import same
 from tests.support.plain import Calling, X, Y, data, made

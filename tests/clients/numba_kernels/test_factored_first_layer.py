@@ -21,47 +21,30 @@ from raysim._coordinator.prepare import prepare
 from raysim._experiment.storage.manifest import add_format_and_digest
 from raysim._tools.bench.pytorch_baseline import ReferenceLoop
 from raysim._tools.bench.workloads import simulation
-from tests.clients.backends.test_drawn_networks import assert_near
+from tests.clients.backends.nearness import assert_near
 from tests.clients.numba_kernels.factoring import always_factor, watch_factoring
+from tests.clients.numba_kernels.wide_perceptrons import (
+    NETWORKS,
+    SGD,
+    SIZES,
+    examples,
+    perceptron,
+    ragged,
+    wide,
+)
 from tests.support import invariants
 from tests.support.experiments import same, stop_after
-from tests.support.plain import Calling
 from tests.support.random_networks import draw_workload
 from tests.tuning.stacks import together
 from tuning.vectorised import Population, run_all
 
-SGD = rs.optimizers.SGD
 INPUTS = ("dense", "sparse")
-SIZES = (1, 2, 7, 8, 19, 33, 50)
 
 
 @pytest.fixture(autouse=True)
 def small_blocks_pay(monkeypatch):
     """These blocks have a few clients, for which the further calls would take longer than the copies."""
     monkeypatch.setattr("raysim._clients.numba_kernels.factored_first_layer.CALLS", 0)
-
-
-def examples(number, features, background=None, seed=0):
-    """Inputs and labels that can be learnt. With a background, four of five numbers have that value."""
-    rng = np.random.Generator(np.random.PCG64(seed))
-    x = rng.standard_normal((number, features)).astype(np.float32)
-    if background is not None:
-        x[rng.random(x.shape) < 0.8] = background
-    return x, (x @ rng.standard_normal((features, 3)) - x.mean(0) @ np.ones((features, 3))).argmax(1)
-
-
-def ragged(network, local, features, background=None, **changes):
-    x, y = examples(sum(SIZES), features, background)
-    shares = np.split(np.arange(len(y)), np.cumsum(SIZES)[:-1])
-    fields = {
-        "data": rs.data.Arrays(x, y, x, y),
-        "partition": rs.partitions.Explicit(shares),
-        "model": rs.models.Custom(network),
-        "local": local,
-        "rounds": 2,
-        "execution": rs.Execution("fused", block=4),
-    }
-    return rs.Simulation(**(fields | changes))
 
 
 def by_torch(sim, dtype=torch.float64):
@@ -85,27 +68,6 @@ def by_torch(sim, dtype=torch.float64):
             mean_P = mean_P + len(share) / len(y) * vector(mine).detach()
         nn.utils.vector_to_parameters(mean_P, net.parameters())
     return start_P.float(), vector(net).detach().float()
-
-
-def perceptron(features, hidden, bias=True):
-    return nn.Sequential(nn.Linear(features, hidden, bias=bias), nn.Tanh(), nn.Linear(hidden, 3))
-
-
-NETWORKS = {
-    "tanh": perceptron,
-    "no bias": functools.partial(perceptron, bias=False),
-    "one layer": lambda features, hidden: nn.Linear(features, 3),
-    "ReLU": lambda features, hidden: nn.Sequential(
-        nn.Linear(features, hidden), nn.ReLU(), nn.Linear(hidden, 3)
-    ),
-    "last in the row": lambda features, hidden: Calling(
-        lambda l, x: l[0](l[1](x).tanh()), nn.Linear(hidden, 3), nn.Linear(features, hidden)
-    ),
-    "amid the row, used twice": lambda features, hidden: Calling(
-        lambda l, x: l[2]((h := l[1](x)) + l[0](h).sigmoid()),
-        *(nn.Linear(hidden, hidden), nn.Linear(features, hidden), nn.Linear(hidden, 3)),
-    ),
-}
 
 
 @pytest.mark.parametrize("seed", range(60))
@@ -194,17 +156,6 @@ def test_drawn_perceptrons_train_as_in_torch(seed, monkeypatch):
         assert (factored_P - expected_P).norm() <= 10 * (copied_P - expected_P).norm()
     else:
         assert_near(factored_P, expected_P, start_P)
-
-
-# ---- at sizes where raysim chooses it ----------------------------------------------------------------------------
-
-
-def wide(inputs="dense", **changes):
-    local = rs.Local(SGD(0.05, momentum=0.5), epochs=2, batch_size=6)
-    background = {"dense": None, "sparse": -0.4}[inputs]
-    return ragged(
-        functools.partial(NETWORKS["ReLU"], 400, 56), local, 400, background, **({"rounds": 3} | changes)
-    )
 
 
 @pytest.mark.parametrize("inputs", INPUTS)

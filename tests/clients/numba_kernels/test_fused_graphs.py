@@ -13,8 +13,8 @@ from raysim._clients.backends import Backend, fused_choice
 from raysim._clients.backends.fused_numba import unsupported_reason
 from raysim._coordinator.incremental_run import IncrementalRun
 from raysim._coordinator.prepare import prepare
-from tests.clients.numba_kernels.test_fused_stages import assert_equals_torch, seeded  # noqa: F401
-from tests.rules.test_phases import calling, experiment
+from tests.clients.numba_kernels.against_torch import assert_equals_torch, seeded  # noqa: F401
+from tests.rules.phase_experiments import calling, experiment
 from tests.support import random_graph_blocks
 from tests.support.experiments import digits
 from tests.support.plain import Calling

@@ -16,7 +16,7 @@ from raysim._clients.hardware.threads import threads
 from raysim._clients.worker import ClientWorker
 from raysim._coordinator.prepare import prepare
 from raysim._experiment.storage.manifest import add_format_and_digest
-from tests.clients.numba_kernels.test_factored_first_layer import NETWORKS, SGD, SIZES, ragged, wide
+from tests.clients.numba_kernels.wide_perceptrons import NETWORKS, SGD, SIZES, ragged, wide
 from tests.support import invariants
 from tests.support.experiments import same, stop_after
 from tests.tuning.stacks import together

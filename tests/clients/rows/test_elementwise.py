@@ -13,7 +13,7 @@ from raysim._clients.rows import elementwise
 from raysim._clients.rows.client_state_store import ClientRowStore
 from raysim._clients.rows.elementwise import ScatteredRows, combine_elementwise, combine_elementwise_into
 from raysim.compressors.exact_topk import magnitude_sort_keys, topk_positions
-from tests.clients.numba_kernels.test_factored_first_layer import wide
+from tests.clients.numba_kernels.wide_perceptrons import wide
 
 P = elementwise.LONG + 37
 SLOTS = np.array([5, 0, 3])

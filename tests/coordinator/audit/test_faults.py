@@ -15,8 +15,8 @@ from raysim._clients.neural_network import batch_norm_buffers, functional_call, 
 from raysim._coordinator.incremental_run import IncrementalRun
 from raysim._coordinator.worker_group import LocalWorkerGroup
 from raysim._report.events import Warned
-from tests.coordinator.audit.test_plain_copies import PLAIN, Net, assert_as_by_hand, by_hand
-from tests.coordinator.audit.test_unusual_networks import SGD, experiment, perceptron
+from tests.coordinator.audit.audited_experiments import SGD, experiment, perceptron
+from tests.coordinator.audit.trained_by_hand import PLAIN, Net, assert_as_by_hand, by_hand
 from tests.support.experiments import digits
 from tuning.vectorised import run_all
 

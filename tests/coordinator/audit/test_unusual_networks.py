@@ -16,24 +16,11 @@ from raysim._clients.neural_network import linear_chain_training
 from raysim._coordinator.preparation import build_and_check_network
 from raysim._coordinator.prepare import prepare
 from raysim.losses import ModelLoss
-from tests.support.plain import Calling, X, Y, data, made
+from tests.coordinator.audit.audited_experiments import SGD, SHARES, assert_weights, experiment, perceptron
+from tests.support.plain import Calling, X, Y, made
 
-SHARES = [range(22), range(22, 41), range(41, 60)]  # the last batches have 6, 3 and 3 examples
-SGD = {"lr": 0.1, "momentum": 0.9, "weight_decay": 0.05}
 IMAGES = torch.randn(60, 2, 8, 8, generator=torch.Generator().manual_seed(2))
 MASK = (torch.arange(30).view(5, 6) % 2).float()
-
-
-def experiment(build, form="auto", x=X, optimizer=None, **fields):
-    fields = {
-        "data": data(x),
-        "partition": rs.partitions.Explicit([list(share) for share in SHARES]),
-        "model": rs.models.Custom(made(build)),
-        "local": rs.Local(optimizer or rs.optimizers.SGD(**SGD), epochs=1, batch_size=8, shuffle=False),
-        "rounds": 2,
-        "execution": rs.Execution(form=form),
-    } | fields
-    return rs.Simulation(**fields)
 
 
 def by_torch(build, x=X, optimizer=None, loss=lambda net, x, y: F.cross_entropy(net(x), y)):
@@ -52,20 +39,6 @@ def by_torch(build, x=X, optimizer=None, loss=lambda net, x, y: F.cross_entropy(
             ends.append({name: t * len(share) / 60 for name, t in net.state_dict().items()})
         weights = {name: sum(end[name] for end in ends) for name in weights}
     return weights
-
-
-def assert_weights(result, expected, atol=2e-6):
-    for name, t in result.weights().items():
-        if t.is_floating_point() and name in expected:
-            torch.testing.assert_close(
-                t, expected[name], rtol=1e-4, atol=atol, msg=lambda m, n=name: f"{n}: {m}"
-            )
-
-
-def perceptron(change=lambda net: None):
-    net = nn.Sequential(nn.Linear(6, 5), nn.Tanh(), nn.Linear(5, 3))
-    change(net)
-    return net
 
 
 def around(forward, *more):

@@ -162,7 +162,6 @@ def test_loggers_in_yaml():
 
 
 @pytest.mark.slow
-@pytest.mark.ray
 def test_a_run_in_actors_is_logged_by_the_process_that_started_it(ray_session, tmp_path):
     place = rs.Placement(actors=1)
     result = digits(rounds=2, placement=place, loggers=(TensorBoard(str(tmp_path)),), name="far").run(None)

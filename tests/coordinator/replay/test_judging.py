@@ -18,25 +18,10 @@ from raysim._coordinator.incremental_run import IncrementalRun
 from raysim._coordinator.replay import digests, judging
 from raysim._coordinator.replay.resuming import StaleCheckpoint
 from raysim.tuning import run_cache
+from tests.coordinator.replay.replayed_experiments import ROUNDS, at_end, experiment
 from tests.support.experiments import arrays, same
 
-ROUNDS = 6
 PRINT = 'log.debug("trained")', 'print("trained")'
-
-
-def experiment(project, **changes):
-    module = project.module
-    fields = {
-        "data": module.load,
-        "partition": rs.partitions.IID(2),
-        "model": module.network,
-        "local": rs.Local(train=module.train, batch_size=64),
-        "evaluation": rs.Evaluation(
-            metrics=[rs.metrics.OwnMetric(module.margin, better="max", name="margin")]
-        ),
-        "rounds": ROUNDS,
-    }
-    return rs.Simulation(**fields | changes)
 
 
 def resume(sim, tell):
@@ -60,10 +45,6 @@ def sweep(sim, tell):
 def cache(sim, tell):
     """The store of regimes and papers."""
     return run_cache.RunCache(Path("cache"), tell=tell).run_all([sim])[0]
-
-
-def at_end(table):
-    return table.query(f"round == {ROUNDS}")["loss"].tolist()
 
 
 JOBS = pytest.mark.parametrize("job", [resume, study, sweep, cache])
@@ -458,7 +439,6 @@ def test_an_unfinished_trial_of_other_inputs_begins_again(project, tmp_path):
         run.load(tmp_path / "trial")
 
 
-@pytest.mark.ray
 @pytest.mark.slow
 def test_what_actors_read_is_in_the_record(project, ray_session):
     read_late(project)

@@ -9,7 +9,7 @@ import torch
 import raysim as rs
 from raysim._clients.hardware import threads
 from raysim._jobs import hardware_choice, local_time_and_memory
-from tests.coordinator.replay.test_judging import at_end, experiment
+from tests.coordinator.replay.replayed_experiments import at_end, experiment
 
 pytestmark = pytest.mark.slow
 OVER = {"local.train.lr": [0.1, 0.3]}
@@ -51,7 +51,7 @@ def test_a_job_stays_in_the_program(project, stage, monkeypatch, earlier_patches
     )
 
 
-@pytest.mark.ray
+@pytest.mark.slow
 @pytest.mark.usefixtures("ray_session")
 @pytest.mark.parametrize("job", ["run", "pool", "tune"])
 def test_ray_refuses(project, job):
@@ -73,7 +73,7 @@ def ramped_on_actors(project, text):
     return experiment(project, local=local, rule=project.module.Ramped(), placement=rs.Placement(actors=1))
 
 
-@pytest.mark.ray
+@pytest.mark.slow
 @pytest.mark.usefixtures("ray_session")
 @pytest.mark.parametrize(
     "texts", [("0.0", "", AT_SERVER), ("torch.zeros(())", "", "STRENGTH.add_(0.5)")], ids=["number", "tensor"]
@@ -83,7 +83,7 @@ def test_actors_do_not_train_with_a_variable_that_the_server_has_changed(project
         ramped_on_actors(project, RULE.format(*texts)).run(None)
 
 
-@pytest.mark.ray
+@pytest.mark.slow
 @pytest.mark.usefixtures("ray_session")
 @pytest.mark.filterwarnings("ignore:.*STRENGTH changed during")  # the program does not see the server's value
 def test_actors_follow_a_variable_that_is_passed_as_a_value(project):
@@ -92,7 +92,7 @@ def test_actors_follow_a_variable_that_is_passed_as_a_value(project):
     torch.testing.assert_close(sim.run(None).x_P, sim.replaced(placement=rs.Placement()).run(None).x_P)
 
 
-@pytest.mark.ray
+@pytest.mark.slow
 @pytest.mark.usefixtures("ray_session")
 def test_a_variable_that_a_client_changes_on_an_actor_is_named(project):
     sim = ramped_on_actors(project, RULE.format("0.0", "global STRENGTH; STRENGTH += 0.5", ""))

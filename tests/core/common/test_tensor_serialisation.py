@@ -58,9 +58,7 @@ class Learning(Rule):
         return server.at(x_P, scale=scale, net=net.state_dict(), adam=adam.state_dict())
 
 
-@pytest.mark.parametrize(
-    "actors", [0, pytest.param(1, marks=[pytest.mark.exhaustive, pytest.mark.slow, pytest.mark.ray])]
-)
+@pytest.mark.parametrize("actors", [0, pytest.param(1, marks=[pytest.mark.exhaustive, pytest.mark.slow])])
 def test_a_run_resumes_exactly(tmp_path, request, actors):
     sim = digits(
         rule=Learning(), probes=(rs.probes.Drift(),), evaluation=rs.Evaluation(test=0.2), record="clients"

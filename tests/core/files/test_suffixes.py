@@ -9,8 +9,8 @@ import pytest
 
 import raysim as rs
 from raysim._experiment.migrations.data_readers import may_have_read_otherwise
-from tests.data.tables.test_lost_rows import patients
-from tests.tools.new_experiment.test_proposing import proposed
+from tests.data.tables.patient_tables import patients
+from tests.tools.new_experiment.proposals import proposed
 
 
 def tables(suffix, method, names=("north", "south", "west")):

@@ -310,7 +310,6 @@ def test_local_workers_see_what_the_program_saw_when_the_job_began(monkeypatch, 
         assert row[list(expected)].to_dict() == expected
 
 
-@pytest.mark.ray
 @pytest.mark.slow
 @pytest.mark.usefixtures("ray_session")
 def test_actors_see_what_the_program_saw_when_the_run_began():
@@ -325,7 +324,6 @@ def test_actors_see_what_the_program_saw_when_the_run_began():
     assert found.metrics.iloc[-1][list(expected)].to_dict() == expected
 
 
-@pytest.mark.ray
 @pytest.mark.slow
 @pytest.mark.usefixtures("ray_session")
 def test_an_actor_has_the_variables_that_a_script_reads_by_name():

@@ -23,7 +23,8 @@ from raysim._core.files.path_fields import is_path_annotation
 from raysim._core.plugin import field_types
 from raysim._tools import describe
 from raysim.data.tokenizers import Bytes
-from tests.data.test_vision import pixels, write_cifar, write_idx
+from tests.data.common.rows_with_unused_inputs import rows
+from tests.data.image_files import pixels, write_cifar, write_idx
 
 
 def examples(data):
@@ -52,10 +53,6 @@ def case(*readers):
         CASES.update({f"{reader}-{write.__name__}": (reader, write) for reader in readers})
 
     return register
-
-
-def rows(n):
-    return pd.DataFrame({"a": np.sin(np.arange(n)), "b": np.cos(np.arange(n)), "y": np.arange(n) % 2})
 
 
 def renamed(files, name):

@@ -10,7 +10,7 @@ import torch
 from PIL import Image
 from torch import nn
 from torch.nn import functional
-from torch.utils.data import DataLoader, Dataset, Subset, SubsetRandomSampler, TensorDataset
+from torch.utils.data import DataLoader, Subset, SubsetRandomSampler, TensorDataset
 
 import raysim as rs
 from raysim._clients.neural_network.pack_multiple_inputs import unpack
@@ -18,37 +18,7 @@ from raysim._core.interfaces import DataError
 from raysim._core.plugin import ConfigError
 from raysim.data import TorchDataset
 from raysim.data.pytorch import client_datasets, lazy_rows
-
-LOCAL = rs.Local(optimizer=rs.optimizers.SGD(lr=0.1), steps=3, batch_size=4)
-
-
-def of_client(client):
-    x = torch.randn(10 + client % 4, 5, generator=torch.Generator().manual_seed(client))
-    return TensorDataset(x, x[:, :3].argmax(1))
-
-
-SETS, TEST = [of_client(c) for c in range(6)], of_client(99)
-
-
-class Mapped(Dataset):
-    def __init__(self, data, change):
-        self.data, self.change = data, change
-
-    def __len__(self):
-        return len(self.data)
-
-    def __getitem__(self, i):
-        return self.change(*self.data[i])
-
-
-def experiment(data, **fields):
-    return rs.Simulation(
-        **{"data": data, "model": rs.models.MLP(hidden=(8,)), "local": LOCAL, "rounds": 3} | fields
-    )
-
-
-def weights(result):
-    return torch.cat([p.detach().flatten() for p in result.model().parameters()])
+from tests.data.pytorch.dataset_experiments import LOCAL, SETS, TEST, Mapped, experiment, of_client, weights
 
 
 def assert_same_data(one, other):
@@ -324,7 +294,6 @@ def test_other_data_do_not_resume(tmp_path):
 
 @pytest.mark.sample(2, of="same bits on actors")
 @pytest.mark.slow
-@pytest.mark.ray
 @pytest.mark.usefixtures("ray_session")
 def test_actors_give_the_same_bits():
     make = lambda client: TensorDataset(torch.randn(12, 5), torch.arange(12) % 3)

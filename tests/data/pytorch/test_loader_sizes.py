@@ -15,7 +15,7 @@ from raysim._clients.datasets.evaluation_sets import CLIENTS_TEST
 from raysim._experiment.storage import manifest
 from raysim.data import Loaders
 from raysim.data.pytorch import loader_index_ranges, loader_sizes
-from tests.data.test_loaders import ROWS, SETS, SIZES, WHOLE, X, experiment, of_client, opened, train
+from tests.data.loader_experiments import ROWS, SETS, SIZES, WHOLE, X, experiment, of_client, opened, train
 
 pytestmark = pytest.mark.filterwarnings("ignore:The run has no test loss")
 

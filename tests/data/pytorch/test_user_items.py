@@ -17,7 +17,7 @@ from raysim._core.plugin import ConfigError
 from raysim._experiment.storage.provenance import fingerprint_data
 from raysim.data import TorchDataset
 from raysim.data.augment import crop_and_flip
-from tests.data.pytorch.test_client_datasets import LOCAL, SETS, TEST, Mapped, experiment, of_client
+from tests.data.pytorch.dataset_experiments import LOCAL, SETS, TEST, Mapped, experiment, of_client
 
 
 def loaded(data, **fields):

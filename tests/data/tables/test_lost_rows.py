@@ -2,23 +2,12 @@
 
 import re
 
-import numpy as np
-import pandas as pd
 import pytest
 
 import raysim as rs
+from tests.data.tables.patient_tables import patients
 from tests.system.advice.cases import experiment
-from tests.tools.new_experiment.test_proposing import proposed
-
-
-def patients(seed=0, **gaps):
-    rng = np.random.default_rng(seed)
-    frame = pd.DataFrame({"dose": rng.random(100), "ward": rng.choice(list("abc"), 100)})
-    frame["site"] = rng.choice(["north", "south"], 100)
-    frame["label"] = rng.choice(["ill", "well"], 100)
-    for column, rows in gaps.items():
-        frame.loc[rows, column] = None
-    return frame
+from tests.tools.new_experiment.proposals import proposed
 
 
 @pytest.mark.parametrize("needed", ["label", "site"])

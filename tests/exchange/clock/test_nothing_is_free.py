@@ -24,7 +24,7 @@ from raysim._clients.cohort import Cohort
 from raysim._exchange.channel import run_client_function
 from raysim._experiment import config
 from raysim.parts import Compressor, Optimizer, Rule, Table
-from tests.rules.test_invariants import RULES
+from tests.rules.every_rule import RULES
 from tests.support import invariants
 from tests.support.experiments import arrays
 

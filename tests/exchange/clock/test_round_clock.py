@@ -5,10 +5,10 @@ import pytest
 import torch
 
 import raysim as rs
-from tests.support.experiments import arrays, digits
+from tests.exchange.clock.timed_experiments import N, P, experiment, seconds
+from tests.support.experiments import digits
 
 d = rs.devices
-N = 6
 
 
 def table(folder, **columns):
@@ -19,22 +19,6 @@ def table(folder, **columns):
     return {name: d.Column(str(file), name) for name in columns}
 
 
-def experiment(**changes):
-    fields = {
-        "data": arrays(),
-        "partition": rs.partitions.IID(clients=N),
-        "model": rs.models.MLP(hidden=(8,)),
-        "local": rs.Local(optimizer=rs.optimizers.SGD(lr=0.1), steps=3, batch_size=5),
-        "rounds": 4,
-    }
-    return rs.Simulation(**(fields | changes))
-
-
-def seconds(sim):
-    return sim.run(None).metrics["sim_seconds"].to_numpy()
-
-
-P = 8 * 5 + 8 + 3 * 8 + 3
 SPEED, UP = [1.0, 0.5, 2.0, 1.0, 0.25, 1.0], [1e4, 2e4, 1e4, 1e3, 1e5, 1e4]
 
 

@@ -5,10 +5,10 @@ import pytest
 
 import raysim as rs
 from raysim._coordinator.client_timelines import timeline
-from tests.exchange.clock.test_round_clock import N, P, experiment, seconds
+from tests.exchange.clock.timed_experiments import N, P, experiment, seconds
 from tests.support.experiments import same, stop_after
+from tests.system.reference.comparison import differences
 from tests.system.reference.simulator import Simulator
-from tests.system.reference.test_pairs import differences
 
 ROW = 32.0 * P  # bits per second of a link that carries one model a second
 UNEQUAL = {"step_seconds": 0.1, "speed": rs.devices.LogNormal(), "up": 3 * ROW, "latency": 0.01}

@@ -5,8 +5,8 @@ import pytest
 import raysim as rs
 from raysim._coordinator.client_timelines import timeline
 from raysim._experiment.stop_rules import why_over
-from tests.exchange.clock import test_message_times
-from tests.exchange.clock.test_round_clock import N, P, experiment
+from tests.exchange.clock import message_experiments
+from tests.exchange.clock.timed_experiments import N, P, experiment
 from tests.support.experiments import same
 
 d, ROW = rs.devices, 32 * P
@@ -52,7 +52,7 @@ def test_the_timeline_shows_who_was_late():
 
 
 def test_each_message_counts_with_its_own_length():
-    metrics = test_message_times.experiment(waiting=d.Deadline(1.6, at_least=4)).run(None).metrics
+    metrics = message_experiments.experiment(waiting=d.Deadline(1.6, at_least=4)).run(None).metrics
     assert metrics["bits_up"].tolist() == [0, 37, 74, 111]
 
 

@@ -10,7 +10,7 @@ import raysim as rs
 from raysim._exchange.channel.clients_api import Clients
 from raysim._jobs import run_searches
 from raysim._jobs.study import run_folders
-from tests.jobs.study.test_daily_loop import command, edit
+from tests.jobs.study.commands import command, edit
 
 EXPERIMENT = """
 data: {name: Table, path: rows.csv, y: label}

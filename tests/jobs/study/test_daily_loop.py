@@ -1,7 +1,5 @@
 """An author edits a rule, and a co-author gets a copy. Each command reimports the user's modules."""
 
-import contextlib
-import io
 import os
 import shutil
 import sys
@@ -10,43 +8,18 @@ from pathlib import Path
 import pytest
 
 import raysim as rs
-from raysim._core.user_code.import_paths import snapshot_user_imports
 from raysim._experiment.storage.read_run_folder import read_metrics
 from raysim._experiment.storage.result_matching import ExperimentRecord
-from raysim._tools.cli import app
 from raysim._tools.web.index.folder_scan import open_folder_scanner
+from tests.jobs.study.commands import command, edit
 from tests.jobs.study.small import EXPERIMENT
 
-RULE = """
-from raysim.parts import Rule, local_update
-from loop_helpers.numbers import SHARE
-
-class Mine(Rule):
-    def round(self, clients, server):
-        return server.at(server.x_P + SHARE * clients.mean(local_update, server.x_P))
-"""
 STUDY = f"""{EXPERIMENT}record: clients
 study:
   variants: {{ours.2: , ours: {{rule: "loop_rules:Mine"}}}}
   conditions: {{size: {{few: {{cohort: 2}}}}}}
   ablations: {{of: ours, variants: {{short: {{local.steps: 1}}}}}}
 """
-
-
-def command(*words):
-    forget = snapshot_user_imports()
-    try:
-        with contextlib.redirect_stdout(io.StringIO()) as out:
-            code = app(list(map(str, words)), standalone_mode=False)
-    finally:
-        forget()
-    return code or 0, out.getvalue()
-
-
-def edit(folder, share):
-    (folder / "loop_helpers").mkdir(parents=True, exist_ok=True)
-    (folder / "loop_helpers" / "numbers.py").write_text(f"SHARE = {share}\n")
-    (folder / "loop_rules.py").write_text(RULE)
 
 
 def loss(folder):

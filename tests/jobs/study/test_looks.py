@@ -189,7 +189,7 @@ def test_test_labels_choose_no_values():
     assert longer[: len(shorter)] == shorter
 
 
-@pytest.mark.ray
+@pytest.mark.slow
 @pytest.mark.exhaustive
 @pytest.mark.timeout(1200)
 @pytest.mark.usefixtures("ray_session")

@@ -15,7 +15,7 @@ from raysim._jobs.study import rounds_within_budget
 from raysim._jobs.study.fit_schedules_to_length import rescale_to_rounds, with_rounds_and_schedules
 from raysim.optimizers import SGD, Cosine, StableDecay, Step, WarmUp
 from tests.jobs.study.pairs import arrays
-from tests.rules.test_invariants import EXAMPLES, FEW
+from tests.rules.every_rule import EXAMPLES, FEW
 from tests.support.experiments import as_swept, digits
 from tests.support.invariants import local_for
 from tests.tuning.parts import LR

@@ -13,6 +13,7 @@ from scipy import stats
 
 import raysim as rs
 from raysim._report.paired_statistics import paired_difference
+from tests.jobs.study.tuned_study_file import TEXT
 from tests.support.commands import call
 from tests.tuning.parts import LR, is_about_trial, refused
 from tuning.results.best_configuration import why_no_best
@@ -20,19 +21,6 @@ from tuning.search.space_to_axis import DECADE
 
 pytestmark = pytest.mark.usefixtures("blank_figures")
 FEW = {"trials": 3, "recheck": 0}
-TEXT = """
-data: {name: Digits, test: 100}
-partition: {name: IID, clients: 3}
-model: Linear
-local: {optimizer: SGD, steps: 2, batch_size: 8}
-rounds: 3
-study:
-  seeds: 2
-  variants:
-    FedAvg: {}
-    FedAdam: {rule: FedAdam, over: {rule.server.lr: {log_uniform: [1e-3, 1]}}}
-  tune: {trials: 5, recheck: 1}
-"""
 
 
 def arrays(shuffled=False):

@@ -13,7 +13,7 @@ import raysim as rs
 from raysim._experiment.config.list_fields import field_type_and_value
 from raysim.optimizers import SGD, Layers
 from tests.jobs.study.pairs import FEW, arrays, local
-from tests.rules.test_invariants import EXAMPLES, FEW as FEW_DIGITS
+from tests.rules.every_rule import EXAMPLES, FEW as FEW_DIGITS
 from tests.support.experiments import digits
 from tests.support.invariants import local_for
 from tests.tuning.parts import LR

@@ -9,9 +9,10 @@ from raysim._tools.new_experiment.proposing import propose
 from raysim.data import Corpus
 from raysim.data.tokens.tokenizing import tokenize
 from tests.data.tiny_tokenizer import TEXTS, lines, tiny_tokenizer, tokens_in, tokens_of, written
+from tests.support.commands import call
 from tests.system.advice.cases import HEARD, advised, follows, said
 from tests.system.advice.of_tables import new_says
-from tests.tools.new_experiment.test_by_content import call, new
+from tests.tools.new_experiment.data_folders import new
 
 
 @follows("not a text. Correct it", "Name the one with the documents")

@@ -18,10 +18,10 @@ from raysim._clients.hardware import memory_estimate
 from raysim._core import torchvision_import
 from raysim.data import TFF, Arrays, Corpus, HuggingFace, Leaf, Loaders, Text, TorchDataset
 from raysim.data.tokenizers import Bytes
-from tests.data.test_downloads import downloaded
+from tests.data.downloaded_files import downloaded
 from tests.system.advice.cases import advised, experiment, follows, said, same, settings, with_test_set
 from tests.system.advice.of_tables import more, new_says
-from tests.tools.new_experiment.test_by_content import BACKENDS, PROSE, ROWS, new, write_leaf
+from tests.tools.new_experiment.data_folders import BACKENDS, PROSE, ROWS, new, write_leaf
 
 X = np.random.default_rng(0).normal(size=(20, 3)).astype(np.float32)
 Y = np.arange(20) % 2
@@ -396,7 +396,7 @@ def _():
 
 @follows("set TFF.folder to one of them", "Set TFF.x")
 def _():
-    from tests.data.test_tff import write
+    from tests.data.tff_files import write
 
     for name in ("a_train", "a_test", "b_train"):
         write(f"{name}.h5", {"ann": {"p": X, "q": Y}})

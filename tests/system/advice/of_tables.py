@@ -16,7 +16,7 @@ from raysim.data.tokenizers import Bytes
 from raysim.devices.table_files import read_device_table, require_clients
 from tests.core.files.tables.written_forms import workbook, zstandard
 from tests.system.advice.cases import HEARD, advised, experiment, follows, said, same, settings, with_test_set
-from tests.tools.new_experiment.test_by_content import PROSE, new
+from tests.tools.new_experiment.data_folders import PROSE, new
 
 N = 200
 ROWS = pd.DataFrame({"a": np.arange(N) % 7 + 0.5, "y": ["no", "yes"] * (N // 2)})
@@ -342,7 +342,7 @@ def _():
 
 @follows("give it as --encoder")
 def _():
-    from tests.system.test_text_classification import reviews, write_encoder
+    from tests.system.text_classifiers import reviews, write_encoder
 
     new_says(saved(reviews()), encoder="./absent")
     assert new("a.csv", "--encoder", write_encoder(Path("copied"))).data.load().outputs == 3

@@ -12,7 +12,7 @@ from raysim._core.plugin import fields_of
 from raysim._tools import describe
 from raysim._tools.cli import app, main
 from raysim._tools.cli.help_texts import EXAMPLES
-from tests.system.advice.test_names import members
+from tests.system.advice.public_members import members
 
 BASE = """
 data: Digits

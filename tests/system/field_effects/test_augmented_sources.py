@@ -11,7 +11,7 @@ import raysim as rs
 from raysim._core import torchvision_import
 from raysim._core.plugin import field_types
 from raysim._tools import describe
-from tests.data.test_vision import pixels, write_cifar, write_idx
+from tests.data.image_files import pixels, write_cifar, write_idx
 
 FLIP = (rs.augmentations.RandomFlip(1.0),)
 X = pixels("images", 12, 6, 6, 3)

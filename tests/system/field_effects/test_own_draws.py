@@ -129,7 +129,6 @@ def test_a_run_resumes_with_the_same_numbers(tmp_path):
 
 @pytest.mark.sample(2, of="same bits on actors")
 @pytest.mark.slow
-@pytest.mark.ray
 @pytest.mark.usefixtures("ray_session")
 def test_actors_draw_the_same_numbers():
     simulation = of("rule", local=NOISY, uplink=(Blurred(),))

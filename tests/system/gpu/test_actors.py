@@ -21,7 +21,8 @@ from tests.support.experiments import digits, same
 from tests.support.fake_cuda.state import GPU
 from tests.support.plain import X, Y
 from tests.system.gpu.both import CPU, CUDA, ROOT, close, python, run
-from tests.system.gpu.test_networks import NETWORKS, experiment, odd
+from tests.system.gpu.modules_for_actors import shared_modules
+from tests.system.gpu.networks import NETWORKS, experiment, odd
 
 pytestmark = pytest.mark.timeout(900)
 QUARTERS = rs.Placement(actors=2, gpus_per_actor=0.25)
@@ -97,10 +98,6 @@ class TestOnTwoCoresAndAGpu:
         found = {f.name: f for f in doctor.cluster.examine(address, digits(placement=QUARTERS), None)}
         assert (found["placement"].level, found["memory per actor"].level) == ("ok", "ok"), found
         assert any(torch.cuda.get_device_name() in f.what and f.level == "ok" for f in found.values()), found
-
-
-def shared_modules():
-    return {"PYTHONPATH": os.pathsep.join([os.environ["PYTHONPATH"], str(ROOT)])}
 
 
 def trained(cohort, x_P):

@@ -1,7 +1,7 @@
 """Examples that are read when they are needed reach a GPU."""
 
 import raysim as rs
-from tests.data.pytorch.test_client_datasets import experiment, of_client
+from tests.data.pytorch.dataset_experiments import experiment, of_client
 from tests.system.gpu.both import agree
 
 

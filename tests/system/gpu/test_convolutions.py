@@ -25,6 +25,7 @@ from tests.support.convolutional import (
 )
 from tests.system.gpu import convolution_counts, launches
 from tests.system.gpu.both import CUDA, agree, run
+from tests.system.gpu.convolution_training import train
 
 STRICT = rs.Execution(precision="float32")
 CHOICES = ["loop", "stacked", "loop_channels_last", "stacked_channels_last"]
@@ -137,14 +138,6 @@ def test_augmentations_drawn_ahead_have_the_bits_of_each_step(monkeypatch, augme
         assert torch.equal(augment(x.cuda(), stack).cpu(), expected)
         one = dropout_keys.derive_key(keys.of_client(step, 1), "augment")
         assert torch.equal(augment(x[1:2].cuda(), one).cpu(), expected[1:2])
-
-
-def train(model, loader, device):
-    optimizer = torch.optim.SGD(model.parameters(), 0.01)
-    for x_B, y_B in loader:
-        optimizer.zero_grad()
-        nn.functional.cross_entropy(model(x_B.to(device)), y_B.to(device)).backward()
-        optimizer.step()
 
 
 @pytest.mark.parametrize("backend", ["loop", "stacked", "own"])

@@ -3,7 +3,7 @@
 import pytest
 
 import raysim as rs
-from tests.data.test_corpus import corpus, experiment, tokens, with_header
+from tests.data.corpora import corpus, experiment, tokens, with_header
 from tests.system.gpu.both import agree, run
 
 

@@ -21,10 +21,8 @@ from tests.support.commands import call
 from tests.support.experiments import digits, same
 from tests.support.plain import Calling, X, Y, with_batches
 from tests.system.gpu.both import CPU, CUDA, close, python, run
-from tests.system.gpu.test_networks import Anywhere
-
-LOCAL = rs.Local(rs.optimizers.SGD(lr=0.1), steps=10, batch_size=32)
-LARGE = {"model": rs.models.MLP(hidden=(512, 512)), "local": LOCAL, "cohort": 30, "execution": rs.Execution()}
+from tests.system.gpu.large_experiment import LARGE
+from tests.system.gpu.networks import Anywhere
 
 
 class OwnOptimizer(rs.optimizers.SGD):

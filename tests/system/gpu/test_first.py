@@ -8,8 +8,6 @@ from raysim._core import streams
 from tests.support.experiments import digits
 from tests.system.gpu.both import agree
 
-pytestmark = pytest.mark.gpu
-
 
 @pytest.mark.parametrize("form", ["loop", "stacked", "inplace"])
 def test_cuda_agrees_with_the_cpu(form):

@@ -22,7 +22,7 @@ from tests.support.experiments import as_swept
 from tests.support.fake_cuda.state import GPU
 from tests.system.gpu.both import CPU, CUDA, run
 from tests.system.gpu.counted_network import network
-from tests.system.gpu.test_actors import shared_modules
+from tests.system.gpu.modules_for_actors import shared_modules
 
 pytestmark = [pytest.mark.timeout(900), pytest.mark.usefixtures("gpu", "blank_figures", "set_cores")]
 LR = "local.optimizer.lr"

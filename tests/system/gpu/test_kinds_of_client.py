@@ -1,7 +1,7 @@
 """Clients with different networks give the CPU's numbers on a GPU."""
 
 import raysim as rs
-from tests.clients.test_client_kinds import Nested, experiment
+from tests.clients.kind_experiments import Nested, experiment
 from tests.system.gpu.both import agree
 
 

@@ -15,7 +15,7 @@ from raysim._clients.training import inference_passes
 from raysim._coordinator.preparation.settings_from_checkpoint import read_resume_choices
 from raysim._coordinator.prepare import prepare
 from raysim._core import streams
-from tests.rules.test_invariants import RULES
+from tests.rules.every_rule import RULES
 from tests.support import invariants
 from tests.support.experiments import digits
 from tests.system.gpu import launches

@@ -3,7 +3,7 @@
 import pytest
 
 import raysim as rs
-from tests.rules.test_sparse import ONE, adaptive, wide
+from tests.rules.sparse_experiments import ONE, adaptive, wide
 from tests.system.gpu.both import agree
 
 R, O, C = rs.rules, rs.optimizers, rs.compressors

@@ -5,7 +5,7 @@ import pytest
 import raysim as rs
 from tests.support.experiments import digits
 from tests.system.gpu.both import CPU, CUDA, close, run
-from tests.system.gpu.test_device import LARGE
+from tests.system.gpu.large_experiment import LARGE
 from tests.system.user_code import brought_rules
 from tests.tuning.stacks import held, rules
 

@@ -7,14 +7,14 @@ import raysim as rs
 from raysim._experiment import config
 from raysim.parts import Optimizer, Probe
 from tests.clients import recipe_by_hand
-from tests.clients.training.test_recipe import CASES
+from tests.clients.training.recipes import CASES
 from tests.coordinator.invariants.mistakes import RIGHT
-from tests.exchange.channel.test_transforms import TRANSFORMS, experiment
-from tests.rules.test_invariants import FEW, RULES
+from tests.exchange.channel.every_transform import TRANSFORMS, experiment
+from tests.rules.every_rule import FEW, RULES
 from tests.support import invariants
 from tests.support.experiments import digits
 from tests.system.gpu.both import agree, run
-from tests.system.user_code import test_natural_optimizers as natural, test_natural_rules as own
+from tests.system.user_code import natural_optimizers as natural, natural_rules as own
 
 SGD, A, L = rs.optimizers.SGD, rs.aggregators, rs.losses
 FEWER = rs.data.Arrays(FEW.x_train[:180], FEW.y_train[:180], FEW.x_test, FEW.y_test)

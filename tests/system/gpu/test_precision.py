@@ -12,8 +12,8 @@ from raysim._coordinator.prepare import PreparedExperiment
 from tests.support.convolutional import NETWORKS, assert_trains_as_pytorch, experiment, plain_fedavg
 from tests.support.experiments import digits
 from tests.system.gpu.both import CPU, CUDA, close, run
-from tests.system.gpu.test_convolutions import train
-from tests.system.gpu.test_device import LARGE
+from tests.system.gpu.convolution_training import train
+from tests.system.gpu.large_experiment import LARGE
 
 pytestmark = pytest.mark.usefixtures("gpu")
 

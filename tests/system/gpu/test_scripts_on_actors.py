@@ -6,7 +6,7 @@ import pytest
 import ray
 
 import raysim as rs
-from tests.system.gpu import test_scripts as usual, test_server_training as servers
+from tests.system.gpu import scripts as usual, server_experiments as servers
 from tests.system.gpu.both import CPU, ROOT, close, run
 
 pytestmark = pytest.mark.timeout(900)

@@ -2,9 +2,9 @@
 
 import pytest
 
+from tests.system.reference.comparison import COVERING, differences
 from tests.system.reference.features import experiment
 from tests.system.reference.simulator import Simulator
-from tests.system.reference.test_pairs import COVERING, differences
 
 
 @pytest.mark.parametrize("form", ["looped", "stacked", "in place"])

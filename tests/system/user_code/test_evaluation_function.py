@@ -11,7 +11,6 @@ import pandas as pd
 import pytest
 import torch
 from torch import nn
-from torch.nn import functional as F
 from torch.utils.data import DataLoader, TensorDataset
 
 import raysim as rs
@@ -22,21 +21,10 @@ from raysim._report import run_tables
 from raysim._report.column_definitions import OF_MODELS
 from raysim._report.headline_metric import leading_columns
 from tests.support.experiments import same
+from tests.system.user_code.judged_experiments import BUILT, judged, measure
 from tests.system.user_code.usual import experiment, net, remembering, sgd
 
-BUILT = rs.Local(rs.optimizers.SGD(0.1), steps=2, batch_size=64)
 OWN = rs.Local(train=sgd, batch_size=128)
-
-
-def measure(net, testloader, device):
-    loss = 0.0
-    right = 0
-    with torch.no_grad():
-        for x, y in testloader:
-            out = net(x.to(device))
-            loss += F.cross_entropy(out, y, reduction="sum").item()
-            right += (out.argmax(1) == y).sum().item()
-    return loss / len(testloader.dataset), right / len(testloader.dataset)
 
 
 def named(model, loader, column="dice"):
@@ -50,10 +38,6 @@ def drawing(model, loader, client):
         "noise": noise,
         "visits": len(client.state.pop("rounds", ())),
     }
-
-
-def judged(function, local=BUILT, **fields):
-    return experiment(local, rounds=2, evaluation=rs.Evaluation(function=function, **fields))
 
 
 def loaders(*sizes):

@@ -11,7 +11,7 @@ import raysim as rs
 from raysim._core.common import other_libraries_names
 from raysim._core.plugin import fields_of
 from tests.support.experiments import digits, same
-from tests.system.user_code.test_evaluation_function import judged, measure
+from tests.system.user_code.judged_experiments import judged, measure
 from tests.system.user_code.usual import experiment, net, sgd
 
 

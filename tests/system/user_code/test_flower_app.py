@@ -317,7 +317,6 @@ def test_an_error_in_a_reply_ends_the_run():
 
 
 @pytest.mark.slow
-@pytest.mark.ray
 def test_on_actors(ray_session):
     simulation = experiment(APPS["with state"]())
     assert same(simulation.replaced(placement=rs.Placement(actors=2)).run(None), simulation.run(None))

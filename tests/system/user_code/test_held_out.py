@@ -9,7 +9,7 @@ from torch.utils import data as td
 import raysim as rs
 from raysim._clients.user_training.dataset_subsets import subset_of
 from raysim.data import Loaders, TorchDataset
-from tests.data.test_loaders import opened
+from tests.data.loader_experiments import opened
 from tests.system.user_code.usual import sgd
 
 

@@ -14,7 +14,7 @@ from raysim.tuning.vectorised.run_together import Population
 import raysim as rs
 from raysim import parts
 from tests.coordinator.invariants.mistakes import normalised
-from tests.system.user_code.test_natural_optimizers import PLAIN, SHARES, SIZES, TRAINED, experiment
+from tests.system.user_code.natural_optimizers import PLAIN, SHARES, SIZES, TRAINED, experiment
 
 SEEN = defaultdict(list)
 SEED = 5

@@ -10,8 +10,8 @@ import raysim as rs
 from raysim._core.layer_settings import Layers
 from tests.coordinator.invariants.mistakes import normalised
 from tests.support import invariants
-from tests.system.user_code.test_natural_optimizers import HEAVY, MLP, Assigning, experiment
-from tests.system.user_code.test_natural_rules import TIMED, Gossiping, Momentum, adding, rule_of
+from tests.system.user_code.natural_optimizers import HEAVY, MLP, Assigning, experiment
+from tests.system.user_code.natural_rules import TIMED, Gossiping, Momentum, adding, rule_of
 
 
 def train(model, loader):
@@ -108,7 +108,6 @@ def test_vectorised_runs_skip_and_exchange_as_single_ones():
         )
 
 
-@pytest.mark.ray
 @pytest.mark.slow
 def test_actors_give_the_same_bits(ray_session):
     fleets = invariants.Fleets()

@@ -1,7 +1,6 @@
 """Rules that write to their arguments, exchange several times, skip work or read their neighbours' rows."""
 
 import copy
-from dataclasses import dataclass
 
 import numpy as np
 import pytest
@@ -13,7 +12,7 @@ from raysim import parts
 from tests.coordinator.invariants.mistakes import normalised
 from tests.support import invariants
 from tests.support.experiments import same
-from tests.system.user_code.test_natural_optimizers import (
+from tests.system.user_code.natural_optimizers import (
     HEAVY,
     PLAIN,
     SIZES,
@@ -21,17 +20,16 @@ from tests.system.user_code.test_natural_optimizers import (
     assert_same_model,
     experiment,
 )
+from tests.system.user_code.natural_rules import (
+    SKIPPING,
+    TIMED,
+    Gossiping,
+    Momentum,
+    adding,
+    rule_of,
+)
 
 BLOCKS = pytest.mark.parametrize("block", [1, 3])
-TIMED = rs.Devices(example_seconds=1.0)
-
-
-def rule_of(function, **traits):
-    return type("Mine", (parts.Rule,), {"round": staticmethod(function), **traits})()
-
-
-def adding(function):
-    return rule_of(lambda clients, server: server.at(server.x_P + clients.mean(function, server.x_P)))
 
 
 def plain_averaging(periods):
@@ -106,30 +104,6 @@ def test_the_training_loss_covers_the_steps_of_all_exchanges():
     assert found["examples_seen"] == expected["examples_seen"]
 
 
-@dataclass(frozen=True)
-class Momentum(parts.Rule):
-    """It changes the model, its state and the clients' values in place, or else copies of them."""
-
-    in_place: bool
-    turns: int = 1
-
-    def round(self, clients, server):
-        take = (lambda tensor: tensor) if self.in_place else torch.clone
-        velocity_P = take(server.state.get("velocity", torch.zeros_like(server.x_P)))
-        velocity_P *= 0.5
-        x_P = server.x_P
-        for _ in range(self.turns):
-            velocity_P += clients.mean(self.shrunk_update, x_P)
-            x_P = take(x_P)
-            x_P.numpy()[:] += velocity_P.numpy()
-        return server.at(x_P, velocity=velocity_P)
-
-    def shrunk_update(self, cohort, x_P):
-        take = (lambda tensor: tensor) if self.in_place else torch.clone
-        first_CP = take(cohort.update(x_P))
-        return first_CP + cohort.update(take(x_P).mul_(0.9))
-
-
 @pytest.mark.parametrize(
     ("turns", "changes"),
     [
@@ -189,33 +163,6 @@ def test_reading_arrivals_twice_is_refused():
     torch.testing.assert_close(linear(Each()).run(None).x_P, linear(Once()).run(None).x_P)
 
 
-@dataclass(frozen=True)
-class Stopping(parts.Optimizer):
-    lr: parts.Rate
-    steps_C: torch.Tensor
-
-    def step(self, objective, x_CP, state, lr):
-        state["step"] = state.get("step", 0) + 1
-        index_A = (self.steps_C >= state["step"]).nonzero()[:, 0]
-        if len(index_A):
-            x_CP[index_A] -= lr * objective.picked(index_A).value_and_grad(x_CP[index_A])[1]
-
-
-SKIPPING = {  # the largest client, number 1, skips
-    "update": (lambda c, x_P: c.update(x_P, where=c.ids_C != 1), range(4), 33, 20),
-    "train": (lambda c, x_P: c.train(x_P, where=c.ids_C != 1) - x_P, range(4), 33, 20),
-    "phase": (lambda c, x_P: c.update(x_P, epochs=2, where=c.ids_C != 1), [*range(4)] * 2, 66, 40),
-    "step": (lambda c, x_P: -0.1 * c.gradient(x_P, 2, where=c.ids_C != 1), [2], 4, 4),
-    "all examples": (lambda c, x_P: -0.1 * c.gradient(x_P, where=c.ids_C != 1), [None], 33, 20),
-    "optimiser": (
-        lambda c, x_P: c.update(x_P, optimizer=Stopping(0.1, torch.tensor(4 * (c.ids_C != 1)))),
-        range(4),
-        33,
-        20,
-    ),
-}
-
-
 @BLOCKS
 @pytest.mark.filterwarnings("ignore:Local.shuffle")
 @pytest.mark.parametrize("way", SKIPPING)
@@ -238,31 +185,6 @@ def test_a_skipping_client_keeps_its_optimisers_state(optimizer):
     assert_same_model(kept.replaced(rule=rule, rounds=3), kept)
     with pytest.raises(rs.ConfigError, match="a boolean for each"):
         kept.replaced(rule=adding(lambda cohort, x_P: cohort.update(x_P, where=cohort.ids_C))).run(None)
-
-
-@dataclass(frozen=True)
-class Gossiping(parts.Rule):
-    one_by_one: bool
-    own_models = everyone = True
-
-    def round(self, clients, server):
-        if not server.round:
-            clients.run(lambda cohort, x_P: cohort.state.rows("model", x_P), server.x_P)
-        clients.run(self.send)
-        matrix = np.array([[0.5, 0.5, 0], [0.25, 0, 0.75], [0.25, 0.5, 0.25]])
-        sent = clients.neighbours("message", matrix) if self.one_by_one else clients.mix("message", matrix)
-        return server.at(clients.observed_model(self.receive, sent))
-
-    def send(self, cohort):
-        parts.compress(cohort, rs.compressors.Cast(), cohort.train(cohort.state.rows("model")), "message")
-
-    def receive(self, cohort, sent):
-        mixed_CP = cohort.state.rows("message")
-        if sent is not None:
-            rows_CDP, weight_CD, ids_CD = cohort.read_neighbours(sent)
-            assert ids_CD.tolist() == np.array([[0, 1, 0], [1, 0, 2], [2, 0, 1]])[cohort.ids_C].tolist()
-            mixed_CP = (weight_CD[..., None] * rows_CDP).sum(1)
-        return cohort.state.rows("model").copy_(mixed_CP)
 
 
 def test_neighbours_rows_add_up_to_their_mixture_and_cost_as_much(tmp_path):

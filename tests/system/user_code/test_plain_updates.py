@@ -12,7 +12,7 @@ from raysim._coordinator.worker_group import LocalWorkerGroup
 from raysim._exchange.channel.update_sum_fast_path import only_returns_cohort_update
 from raysim._experiment.migrations.checkpoint_manifests import migrate_manifest
 from tests.system.user_code.brought_rules import Proximal, update
-from tests.system.user_code.test_natural_rules import adding
+from tests.system.user_code.natural_rules import adding
 from tests.tuning.stacks import experiment
 
 

@@ -9,7 +9,7 @@ import pytest
 import torch
 
 import raysim as rs
-from tests.rules.test_invariants import EXAMPLES as RULES
+from tests.rules.every_rule import EXAMPLES as RULES
 from tests.support import invariants
 from tests.support.experiments import arrays, same
 from tests.support.invariants import assert_same_everywhere, ragged

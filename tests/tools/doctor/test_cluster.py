@@ -183,7 +183,6 @@ def three_nodes(env, errors):
 
 
 @pytest.mark.sample(1, of="the doctor on Ray")
-@pytest.mark.ray
 @pytest.mark.slow
 @pytest.mark.timeout(600)
 @pytest.mark.usefixtures("own_network")

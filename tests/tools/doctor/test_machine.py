@@ -98,7 +98,7 @@ def test_a_ray_that_does_not_start(monkeypatch, probe, said):
 
 
 @pytest.mark.sample(1, of="the doctor on Ray")
-@pytest.mark.ray
+@pytest.mark.slow
 def test_ray_starts_here():
     finding = machine.ray_runs()
     assert finding.level == "ok", finding

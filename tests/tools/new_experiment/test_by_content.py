@@ -1,24 +1,25 @@
 """A table is recognised by its content: ``raysim new``, ``Table`` and predictions agree with the plain CSV file."""
 
-import json
 from pathlib import Path
 
 import numpy as np
 import pandas as pd
 import pytest
 from PIL import Image
-from sklearn.datasets import dump_svmlight_file
 
 import raysim as rs
 from raysim._core.files.tables.header_detection import is_data_row
 from raysim._core.files.tables.structured_or_prose import detect_file_structure
-from raysim._experiment.experiment_file import read_file
 from tests.support.commands import call
-
-RANDOM = np.random.default_rng(0)
-ROWS = pd.DataFrame(RANDOM.normal(size=(40, 3)).round(2), columns=[*"abc"]).assign(label=[1, 0] * 20)
-PROSE = "".join(
-    f"In {1900 + i}, {'long, ' * (i % 3)}long ago{' and far' * (i % 4)} it rained.\n" for i in range(99)
+from tests.tools.new_experiment.data_folders import (
+    BACKENDS,
+    PROSE,
+    ROWS,
+    bare,
+    libsvm,
+    new,
+    sparse_arff,
+    write_leaf,
 )
 
 
@@ -27,57 +28,9 @@ def _here(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
 
 
-def new(*arguments):
-    Path("new.yaml").unlink(missing_ok=True)
-    assert call("new", *arguments, "--out", "new.yaml") == 0
-    return read_file(Path("new.yaml")).replaced(rounds=1)
-
-
-def bare(frame, name=None, **options):
-    return frame.to_csv(name, index=False, header=False, **options)
-
-
-def nested(frame, name):
-    rows = ({"x": {"a": a, "rest": [b, c]}, "label": y} for a, b, c, y in frame.itertuples(index=False))
-    Path(name).write_text("\n".join(map(json.dumps, rows)))
-
-
-def sparse_arff(frame, name):
-    header = "".join(f"@attribute {column} real\n" for column in "abc") + "@attribute label {0,1}\n"
-    rows = (",".join(f"{i} {v}" for i, v in enumerate(row) if v) for row in frame.itertuples(index=False))
-    Path(name).write_text(f"@relation r\n{header}@data\n" + "".join(f"{{{row}}}\n" for row in rows))
-
-
-def libsvm(frame, name):
-    dump_svmlight_file(
-        frame[[*"abc"]].to_numpy(copy=True), frame.label.to_numpy(copy=True), name, zero_based=False
-    )
-
-
 def assert_same(data, other):
     for part in ("x_train", "y_train", "x_test", "y_test"):
         np.testing.assert_array_equal(getattr(data, part), getattr(other, part))
-
-
-BACKENDS = {
-    "a.csv": (bare, "commas, without a header"),
-    "mark.csv": (lambda f, n: bare(f, n, encoding="utf-8-sig"), "without a header"),
-    "ends.csv": (lambda f, n: bare(f.assign(end=""), n), "without a header"),
-    "title.csv": (lambda f, n: Path(n).write_text("Measured in May\n" + bare(f)), "from line 2 on"),
-    "wide title.csv": (lambda f, n: Path(n).write_text("In May,,,\n" + bare(f)), "from line 2 on"),
-    "german.csv": (lambda f, n: bare(f, n, sep=";", decimal=","), "semicolons"),
-    "german.txt": (lambda f, n: bare(f, n, sep=" ", decimal=","), "spaces"),
-    "first.data.gz": (lambda f, n: bare(f[["label", *"abc"]], n), "without a header"),
-    "a.xlsx": (lambda f, n: f.to_excel(n, index=False, header=False), "workbook, without a header"),
-    "numpy.txt": (lambda f, n: np.savetxt(n, f), "spaces, without a header"),
-    "named.txt": (lambda f, n: np.savetxt(n, f, "%8.2f", header="a b c label"), "label (by its name)"),
-    "records.txt": (lambda f, n: f.to_json(n, orient="records"), "JSON"),
-    "schema.json": (lambda f, n: f.to_json(n, orient="table"), "under 'data'"),
-    "values.json": (lambda f, n: f.to_json(n, orient="values"), "JSON, without a header"),
-    "nested.jsonl": (nested, "x.a, x.rest.0, x.rest.1"),
-    "weka.txt": (sparse_arff, "ARFF"),
-    "a1a": (libsvm, "libsvm"),
-}
 
 
 @pytest.mark.parametrize("name", BACKENDS)
@@ -151,7 +104,7 @@ def test_features_that_a_libsvm_file_lacks_are_zero():
 
 
 def test_tweets_of_leaf_get_an_encoder():
-    from tests.system.test_text_classification import write_encoder
+    from tests.system.text_classifiers import write_encoder
 
     write_leaf("leaf", ["1", "a date", "NO_QUERY", "ann", "great film"], [0, 1])
     simulation = new("leaf", "--encoder", write_encoder(Path("encoder")))
@@ -227,13 +180,6 @@ LEAF = {
     "shakespeare": ("to be or", [" ", "e"]),
     "reddit": ([["<BOS>", *"abcdefghijklmnopqrs"]], [{}, {}]),
 }
-
-
-def write_leaf(folder, x, y):
-    users = {name: {"x": [x] * len(y), "y": y} for name in ("ann", "bob")}
-    for part in ("train", "test"):
-        Path(folder, part).mkdir(parents=True)
-        Path(folder, part, "a.json").write_text(json.dumps({"users": [*users], "user_data": users}))
 
 
 @pytest.mark.parametrize(("dataset", "classes"), [("femnist", 62), ("synthetic", 5)])

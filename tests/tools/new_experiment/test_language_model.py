@@ -10,7 +10,8 @@ import raysim as rs
 from raysim._tools.new_experiment.proposing import propose
 from raysim.data.tokens import tokenizing
 from tests.data.tiny_tokenizer import TEXTS, lines, tiny_tokenizer, tokens_in, tokens_of, written
-from tests.tools.new_experiment.test_by_content import call, new
+from tests.support.commands import call
+from tests.tools.new_experiment.data_folders import new
 
 pytestmark = pytest.mark.filterwarnings("ignore:.*after the last whole window")
 

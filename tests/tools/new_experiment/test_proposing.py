@@ -12,15 +12,7 @@ from raysim._experiment.experiment_file import read_file
 from raysim._tools.cli import app
 from raysim._tools.new_experiment.proposing import propose
 from tests.data.tables.sales_data import sales
-
-
-def proposed(path):
-    """The experiment proposed for data, with its data loaded."""
-    file = path.parent / "experiment.yaml"
-    file.write_text(propose(path, path.parent).text(file.name), encoding="utf-8")
-    simulation = read_file(file)
-    dataset, shards = simulation.load()
-    return simulation, dataset, shards
+from tests.tools.new_experiment.proposals import proposed
 
 
 def german(frame):

@@ -184,7 +184,6 @@ def test_a_calibration_belongs_to_an_experiment(tmp_path):
 
 
 @pytest.mark.slow
-@pytest.mark.ray
 @pytest.mark.usefixtures("ray_session")
 def test_the_memory_of_real_actors_is_predicted():
     sim = digits(cohort=None)

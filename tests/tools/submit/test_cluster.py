@@ -11,12 +11,12 @@ import pytest
 import raysim as rs
 from raysim._tools.submit import dashboard_connection, run_states
 from raysim._tools.submit.dashboard_client import Cluster
-from tests.jobs.study.test_tuned import TEXT as TUNED
+from tests.jobs.study.tuned_study_file import TEXT as TUNED
 from tests.support.experiments import digits, same
 from tests.tools.submit.heads import head
-from tests.tools.web.test_cluster_runs import talk, told
+from tests.tools.web.fake_cluster import talk, told
 
-pytestmark = [pytest.mark.ray, pytest.mark.slow, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(900)]
 
 
 @pytest.fixture(scope="module")

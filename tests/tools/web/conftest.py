@@ -6,6 +6,7 @@ import pytest
 
 from raysim._tools.web.page_server import Server
 from tests.tools.web.browser import Watched, opened_browser
+from tests.tools.web.fake_cluster import replace_cluster
 
 
 @pytest.fixture(scope="module")
@@ -29,3 +30,9 @@ def served(tmp_path, browser):
             return watched
 
         yield opened
+
+
+@pytest.fixture
+def fake(monkeypatch):
+    """The cluster that the page talks to."""
+    return replace_cluster(monkeypatch)

@@ -12,6 +12,7 @@ from aiohttp import ClientSession, CookieJar
 
 from raysim._tools.web.index.run_index import RunIndex
 from raysim._tools.web.page_server import Server
+from tests.tools.web.http_requests import asked, bearer
 from tests.tools.web.made_runs import MadeRun, falling
 
 ALL = [
@@ -50,25 +51,6 @@ def server(folder):
     server = Server(folder, port=0, names=("Runs.Example.org",))
     yield server
     server.close()
-
-
-def bearer(site):
-    """The header that carries a server's token."""
-    return {"Authorization": f"Bearer {site.token}"}
-
-
-def asked(server, method, path, has_token=True, **options):
-    """Status and text of an answer; the path is sent unchanged."""
-
-    async def ask():
-        async with ClientSession(headers=bearer(server.site) if has_token else {}) as session:
-            url = f"http://127.0.0.1:{server.port}{path}"
-            async with session.request(method, url, allow_redirects=False, **options) as answer:
-                if answer.content_type == "text/event-stream":
-                    return answer.status, (await answer.content.readline()).decode()
-                return answer.status, (await answer.read()).decode(errors="replace")
-
-    return asyncio.run(ask())
 
 
 def with_token(server, request):

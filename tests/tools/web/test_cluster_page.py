@@ -5,12 +5,12 @@ import pytest
 from raysim._tools.web.page_server import Server
 from tests.tools.submit.fakes import line
 from tests.tools.web.browser import Watched, until
-from tests.tools.web.test_cluster_runs import ADDRESS, fake  # noqa: F401 (a fixture)
+from tests.tools.web.fake_cluster import ADDRESS
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
 
 
-def test_jobs_and_nodes_are_shown_and_a_run_is_stopped(fake, tmp_path, browser):  # noqa: F811
+def test_jobs_and_nodes_are_shown_and_a_run_is_stopped(fake, tmp_path, browser):
     fake.put("digits-1", log=line("round", round=4, rounds=9, loss=0.5, accuracy=0.75))
     fake.put("digits-2", "FAILED", log=line("failed", text="the data are gone"), code=1)
     server = Server(tmp_path, port=0, address=ADDRESS)

@@ -16,10 +16,10 @@ from raysim._tools.web.index.run_index import RunIndex
 from raysim._tools.web.page_server import Server
 from raysim._tools.web.run_routes import ClientUpdateStream
 from raysim._tools.web.server_state import ServerState
+from tests.tools.web.http_requests import asked
 from tests.tools.web.made_jobs import write_progress, write_study
 from tests.tools.web.made_runs import MadeRun, falling
-from tests.tools.web.test_access import asked
-from tests.tools.web.test_sweeps_and_studies import write_sweep, write_tuned_study
+from tests.tools.web.stored_jobs import write_sweep, write_tuned_study
 
 
 def list_jobs(root):

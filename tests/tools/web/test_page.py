@@ -1,10 +1,8 @@
 """The page in a real browser. Any error or warning in its console fails the test."""
 
-import contextlib
 import csv
 import json
 import re
-from pathlib import Path
 
 import pytest
 import yaml
@@ -15,33 +13,9 @@ from tests.jobs.study.families import held_out
 from tests.tools.web.browser import until
 from tests.tools.web.load import bytes_of_ten_rounds
 from tests.tools.web.made_runs import MadeRun, falling, many, row, with_fields
+from tests.tools.web.page_content import cells, heads, saved
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
-
-
-def cells(page, name):
-    """The texts of a run's line."""
-    return (
-        page.locator(".runs tbody tr", has=page.get_by_role("link", name=name, exact=True))
-        .locator("td")
-        .all_inner_texts()
-    )
-
-
-def heads(page):
-    return [text.strip(" ↑↓") for text in page.locator(".runs thead th").all_inner_texts()]
-
-
-def saved(page, kind):
-    """What the first chart's button saves."""
-    from playwright.sync_api import TimeoutError as NoDownload
-
-    for _ in range(3):  # on a busy machine, a click just after a change of the axis has been lost
-        with contextlib.suppress(NoDownload):
-            with page.expect_download(timeout=30_000) as download:
-                page.get_by_role("button", name=kind, exact=True).first.click()
-            return Path(download.value.path()).read_text(encoding="utf-8")
-    raise AssertionError(f"The button {kind} saves nothing.")
 
 
 def drawn(page):

@@ -11,7 +11,7 @@ from raysim._tools.web import standalone_html
 from tests.support.commands import call
 from tests.tools.web.browser import Watched, until
 from tests.tools.web.made_runs import MadeRun, falling, many
-from tests.tools.web.test_page import cells, saved
+from tests.tools.web.page_content import cells, saved
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
 

@@ -3,7 +3,7 @@
 import pytest
 
 from tests.tools.web.browser import until
-from tests.tools.web.test_page import cells
+from tests.tools.web.page_content import cells
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
 

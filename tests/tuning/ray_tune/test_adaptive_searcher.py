@@ -202,7 +202,6 @@ def own_tuner(ray_session):
         signal.signal(number, handler)
 
 
-@pytest.mark.ray
 @pytest.mark.slow
 @pytest.mark.filterwarnings("ignore::ResourceWarning")  # Ray Tune leaves its own files open on Ctrl-C
 def test_a_restored_tuner_makes_the_same_trials(own_tuner, tmp_path):
@@ -227,7 +226,6 @@ def test_a_restored_tuner_makes_the_same_trials(own_tuner, tmp_path):
     assert sorted(result.metrics["eval"]["loss"] for result in results) == sorted(map(bowl, expected))
 
 
-@pytest.mark.ray
 @pytest.mark.slow
 def test_the_example(own_tuner, tmp_path, monkeypatch, capsys):
     monkeypatch.chdir(tmp_path)

@@ -10,7 +10,7 @@ from ray import tune
 from tuning.ray_tune import lost_node_recovery
 from tuning.ray_tune.lost_node_recovery import PROCESS, keep_starting_processes, retry_lost_trials
 
-pytestmark = pytest.mark.ray
+pytestmark = pytest.mark.slow
 
 
 def run_trials(trainable, folder, trials, cpus, at_once=None):

@@ -12,7 +12,7 @@ import tuning
 from raysim._experiment.storage.manifest import CheckpointError
 from tests.support.experiments import as_swept
 from tests.tuning.parts import LR, Brittle, Wary, defined, tiny, training
-from tests.tuning.ray_tune.test_trainable import trial_of
+from tests.tuning.ray_tune.trials import trial_of
 from tuning.ray_tune.result_callbacks import Sink
 from tuning.vectorised import Population
 from tuning.vectorised.eligibility import split_groups_for_processes
@@ -81,8 +81,8 @@ def test_stacks_are_divided_until_no_process_is_idle(processes, sizes):
 WAYS = {
     "stack": {},
     "alone": {"chunk": 1},
-    "tune": pytest.param({"how": "tune", "concurrent": 1}, marks=[pytest.mark.ray, pytest.mark.slow]),
-    "asha": pytest.param({"scheduler": "asha", "concurrent": 1}, marks=[pytest.mark.ray, pytest.mark.slow]),
+    "tune": pytest.param({"how": "tune", "concurrent": 1}, marks=pytest.mark.slow),
+    "asha": pytest.param({"scheduler": "asha", "concurrent": 1}, marks=pytest.mark.slow),
 }
 
 
@@ -103,7 +103,6 @@ def test_a_warning_of_all_trials_is_shown_once(options, request):
         assert [line for line in lines if "warning" in line] == [f"warning: {w.message}" for w in alone]
 
 
-@pytest.mark.ray
 @pytest.mark.slow
 @pytest.mark.filterwarnings("ignore::ResourceWarning")  # Ray Tune leaves its own files open on Ctrl-C
 def test_an_interrupted_stack_goes_on_from_its_checkpoint(ray_session, tmp_path):
@@ -127,7 +126,6 @@ def test_an_interrupted_stack_goes_on_from_its_checkpoint(ray_session, tmp_path)
     )
 
 
-@pytest.mark.ray
 @pytest.mark.slow
 def test_the_runs_of_a_stack_that_fails_are_repeated_alone(ray_session):
     lines, over = [], {LR: [0.1, 0.2, 2.0]}

@@ -14,7 +14,7 @@ from tests.support.experiments import as_swept
 from tests.tuning.parts import LR, Counting, refused, tiny, training
 from tuning.ray_tune.result_callbacks import Sink
 
-pytestmark = [pytest.mark.slow, pytest.mark.ray]
+pytestmark = pytest.mark.slow
 
 
 @pytest.fixture

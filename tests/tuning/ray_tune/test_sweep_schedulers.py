@@ -13,7 +13,7 @@ import tuning
 from tests.tuning.parts import LR, refused, tiny, training
 from tuning.ray_tune import runner
 
-pytestmark = pytest.mark.ray
+pytestmark = pytest.mark.slow
 
 
 @pytest.mark.sample(1)

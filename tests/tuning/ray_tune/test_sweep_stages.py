@@ -13,7 +13,7 @@ from tests.tuning.parts import LR, Brittle, tiny, training
 from tuning.ray_tune.result_callbacks import Sink
 from tuning.results.progress import SweepProgressReporter
 
-pytestmark = [pytest.mark.ray, pytest.mark.slow, pytest.mark.usefixtures("ray_session")]
+pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("ray_session")]
 
 SEARCH = {"search": "adaptive", "trials": 8, "recheck": 1, "concurrent": 1}
 

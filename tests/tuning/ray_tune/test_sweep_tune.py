@@ -12,7 +12,7 @@ from tuning.ray_tune import runner
 from tuning.storage.sweep_folder import Folder
 from tuning.sweep import Sweep
 
-pytestmark = [pytest.mark.slow, pytest.mark.ray]
+pytestmark = pytest.mark.slow
 SOUND = [0.03, 0.1, 0.3]
 """Step sizes that end well; 1e38 diverges, 2 breaks."""
 

@@ -11,8 +11,8 @@ from raysim._coordinator.incremental_run import IncrementalRun
 from raysim._coordinator.worker_group import HostLost
 from raysim._report import run_scoring
 from tests.tuning.parts import LR, defined, tiny
+from tests.tuning.ray_tune.trials import trial_of
 from tuning.ray_tune.runner import Explorer
-from tuning.ray_tune.trainable import SweepTrial
 
 
 def test_a_run_in_steps_saved_and_loaded_ends_like_one_in_one_go(tmp_path):
@@ -61,13 +61,6 @@ def test_a_lost_host_after_loading_goes_back_to_what_was_loaded(tmp_path, monkey
     kept = run.coordinator.record.last.folder
     run.close()
     assert not kept.exists()
-
-
-def trial_of(p, point):
-    """A trial without Ray Tune around it."""
-    trial = SweepTrial.__new__(SweepTrial)
-    trial.setup({"point": point}, definition=p)
-    return trial
 
 
 def test_a_trial_may_report_between_measurements_of_its_clients():

@@ -64,7 +64,6 @@ def test_objects_bring_their_metric_and_pbt_its_settings():
 
 
 @pytest.mark.slow
-@pytest.mark.ray
 @pytest.mark.parametrize(
     "scheduler",
     [
@@ -115,7 +114,6 @@ class Doubling(Searcher):
 
 
 @pytest.mark.slow
-@pytest.mark.ray
 def test_searchers_propose_and_hear_the_results(ray_session, tmp_path):
     over = {LR: tune.loguniform(1e-5, 1)}
     own = sweep(tiny(), over, search=ConcurrencyLimiter(Doubling(), 1), samples=4, folder=None)
@@ -132,7 +130,6 @@ def test_searchers_propose_and_hear_the_results(ray_session, tmp_path):
 
 
 @pytest.mark.slow
-@pytest.mark.ray
 def test_an_adaptive_search_is_the_same_through_ray_tune(ray_session, tmp_path):
     options = {"search": "adaptive", "trials": 7, "recheck": 1}
     here = sweep(tiny(), **options, folder=None).table()

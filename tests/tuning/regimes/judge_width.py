@@ -12,7 +12,7 @@ import pandas as pd
 
 import raysim as rs
 from tests.tuning.parts import tiny
-from tests.tuning.regimes.test_exact_predictions import (
+from tests.tuning.regimes.exact_methods import (
     FAR,
     METHODS,
     TARGET,

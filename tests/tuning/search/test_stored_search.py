@@ -1,16 +1,12 @@
 """A search goes on from the trials in its folder, whatever the model would propose today."""
 
-import signal
-
 import pytest
 
-import raysim as rs
-from tests.tuning.parts import is_about_trial, tiny
+from tests.tuning.search.small_study import RULES, study, trials
 from tuning import Sweep
 from tuning.search import bayesian_optimisation, gaussian_process
 
 pytestmark = pytest.mark.usefixtures("blank_figures")
-RULES = {"FedAvgM": rs.rules.FedAvgM(), "FedAvg": rs.rules.FedAvg()}
 
 
 def on_another_machine(monkeypatch):
@@ -19,23 +15,6 @@ def on_another_machine(monkeypatch):
     monkeypatch.setattr(bayesian_optimisation, "TOLERANCE", 0.0)
     draws = bayesian_optimisation.even_draws
     monkeypatch.setattr(bayesian_optimisation, "even_draws", lambda *given: draws(*given) ** 2)
-
-
-def study(folder, tune, stop_after=None, rules=RULES):
-    """The study, and the number of trials that it ran."""
-    lines = []
-
-    def tell(line):
-        lines.extend([line] if is_about_trial(line) else [])
-        if len(lines) == stop_after:
-            signal.raise_signal(signal.SIGINT)
-
-    variants = {label: tiny(rule=rule) for label, rule in rules.items()}
-    return rs.Study("s", variants, seeds=2, tune=tune).run(folder, tell=tell), len(lines)
-
-
-def trials(found):
-    return found.tuning.trials().drop(columns=["seconds", "wall_seconds"])
 
 
 @pytest.mark.parametrize("tune", [True, {"trials": 9}, {"trials": 7, "recheck": 0}])

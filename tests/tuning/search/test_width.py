@@ -9,7 +9,7 @@ from raysim._jobs.hardware_choice import JobWorkload
 from raysim._jobs.hardware_description import Hardware
 from raysim._jobs.idle_worker_advice import Width, advise_on_idle_workers
 from tests.tuning.parts import LR, defined, refused
-from tests.tuning.search.test_stored_search import study, trials
+from tests.tuning.search.small_study import study, trials
 from tuning import Sweep
 from tuning.search.staged_search import StagedSearch
 from tuning.storage.run_records import Run

@@ -11,6 +11,7 @@ from raysim.optimizers import SGD, Adam, Cosine
 from raysim.rules import Averaging, FedNova, FedProx
 from tests.support.experiments import arrays
 from tests.tuning.stacks import every, experiment, rates, rules, together
+from tests.tuning.vectorised.unstackable_parts import Guarded, Unknown
 from tuning.vectorised import Population, differences, run_all, stackable
 from tuning.vectorised.merge_hyperparameters import NotStackable
 
@@ -35,21 +36,6 @@ def change(cohort, x_P):
 
 def test_rounds_of_several_exchanges_may_write_into_answers():
     together(rules(Twice(0.5), Twice(0.25)))
-
-
-@dataclass(frozen=True)
-class Guarded(Rule):
-    """Its client side branches on a number, which a column cannot."""
-
-    share: float = 0.5
-    stacks = True
-
-    def round(self, clients, server):
-        return server.at(server.x_P + clients.mean(guarded, server.x_P, self.share))
-
-
-def guarded(cohort, x_P, share):
-    return cohort.update(x_P) * (share if share > 0.1 else 0.1)
 
 
 def test_a_client_function_that_cannot_take_columns_is_named():
@@ -77,13 +63,6 @@ def test_a_rule_may_look_at_the_step_size_and_at_what_all_have_in_common():
     together(every(rates(momentum=0.5), rule=Looking("momentum")))
     with pytest.raises(NotStackable, match=r"local optimiser.*momentum"):
         Population(every([SGD(lr=0.1, momentum=m) for m in (0.5, 0.6)], rule=Looking("momentum"))).run()
-
-
-@dataclass(frozen=True)
-class Unknown(Averaging):
-    """A rule of one's own."""
-
-    stacks = False
 
 
 @pytest.mark.parametrize(

@@ -7,7 +7,7 @@ import torch
 from torch import nn
 
 import raysim as rs
-from tests.rules.test_invariants import EXAMPLES
+from tests.rules.every_rule import EXAMPLES
 from tests.support.experiments import digits
 from tests.support.invariants import local_for
 from tuning.vectorised.run_together import Population

@@ -7,7 +7,7 @@ from torch import nn
 import raysim as rs
 from raysim._jobs.runner import Runner
 from raysim._tools.planning.virtual_clock import VirtualRunner
-from tests.jobs.test_any_order import Rounds, on_late_workers, require_same
+from tests.jobs.late_workers import Rounds, on_late_workers, require_same
 from tests.tuning.parts import LR, Brittle, tiny, training
 from tuning.vectorised import run_together
 from tuning.vectorised.run_stack_with_fallback import PlannedRun, RunResultSink, run_vectorised_group

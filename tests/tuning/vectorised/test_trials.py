@@ -7,7 +7,7 @@ from raysim._clients.worker import ClientError
 from raysim.optimizers import SGD
 from raysim.rules import FedProx, Leader
 from tests.tuning.stacks import every, experiment, rates, rules
-from tests.tuning.vectorised.test_population_limits import Guarded, Unknown
+from tests.tuning.vectorised.unstackable_parts import Guarded, Unknown
 from tuning.vectorised import run_all, stackable_groups
 
 
