@@ -1,6 +1,5 @@
 """A real autoscaling Ray cluster on this machine: Ray's own autoscaler over a provider that starts local raylets."""
 
-import json
 import os
 import secrets
 import subprocess
@@ -15,8 +14,7 @@ from tests.support.processes import family, kill
 
 IP = "127.0.0.2"  # loopback that Ray does not replace by the machine's own address
 HEAD = "f" * 51 + "00000"  # what the fake provider calls the head
-PROVIDER = "tests.cluster.provider.Loopback"
-SAID = "said: "  # marks what a driver says among what Ray prints
+PORT = 24150  # the head's; the few that follow it are used as well
 STORE = 80_000_000  # bytes of object store per node
 PORTS = [
     "port",
@@ -27,39 +25,33 @@ PORTS = [
 ]
 
 
-def node_type(cpus, most, **changes):
-    """A worker type of the fake cloud."""
-    fields = {"min_workers": 0, "max_workers": most, "node_config": {}}
-    return fields | {"resources": {"CPU": cpus, "object_store_memory": STORE}} | changes
-
-
-def aws_types(started=0):
+def worker_types(started=0):
     """The spot workers of cluster/aws.yaml, of which so many with CPUs alone are there from the start."""
-    types = {}
-    for name, kind in workers(launcher("aws")).items():
-        if name.endswith("-spot"):
-            resources = kind["resources"] | {"object_store_memory": STORE}
-            types[name] = node_type(0, kind["max_workers"], resources=resources, labels=kind["labels"])
-    types["cpu-spot"]["min_workers"] = started
-    return types
+    return {
+        name: {
+            "min_workers": started if name == "cpu-spot" else 0,
+            "max_workers": kind["max_workers"],
+            "node_config": {},
+            "resources": kind["resources"] | {"object_store_memory": STORE},
+            "labels": kind["labels"],
+        }
+        for name, kind in workers(launcher("aws")).items()
+        if name.endswith("-spot")
+    }
 
 
 class FakeCloud:
-    """A head without CPUs and an autoscaler that adds nodes where they are asked for, and takes them away.
+    """A head without CPUs and an autoscaler that adds nodes where they are asked for. It needs ``own_network``.
 
     Args:
         home: folder for everything; short, for sockets live in it.
-        port: the head's; the few that follow it are used as well.
-        types: worker node types by name.
-        provider: class of the node provider.
-        idle: minutes until an idle node goes.
+        started: workers that are there from the start.
         dashboard: whether it takes jobs, at RAYSIM_ADDRESS.
     """
 
-    def __init__(self, home, port, types, provider=PROVIDER, idle=10.0, dashboard=False):
-        self.dashboard = dashboard
-        self.home, self.address, self.idle = Path(home), f"{IP}:{port}", idle
-        self.port, self.types, self.provider = port, types, provider
+    def __init__(self, home, started=0, dashboard=False):
+        self.home, self.address = Path(home), f"{IP}:{PORT}"
+        self.types, self.dashboard = worker_types(started), dashboard
 
     def __enter__(self):
         token, config = self.home / "token", self.home / "cloud.yaml"
@@ -73,9 +65,7 @@ class FakeCloud:
             "RAY_TMPDIR": str(self.home),
             "RAY_USAGE_STATS_ENABLED": "0",
             "RAY_ADDRESS": self.address,
-            "RAYSIM_ADDRESS": f"http://127.0.0.1:{self.port + 1}",
-            "RAYSIM_TEST_NO_LINES": "1",
-            "RAYSIM_TEST_MARK": str(self.home / "mark"),
+            "RAYSIM_ADDRESS": f"http://127.0.0.1:{PORT + 1}",
             "OMP_NUM_THREADS": "1",
             "PYTHONPATH": os.pathsep.join([root, os.environ.get("PYTHONPATH", "")]),
         }
@@ -98,7 +88,7 @@ class FakeCloud:
             "object-store-memory": STORE,
             "include-dashboard": self.dashboard,
         }
-        options |= {name: self.port + i for i, name in enumerate(PORTS)}
+        options |= {name: PORT + i for i, name in enumerate(PORTS)}
         command = [str(Path(sys.executable).with_name("ray")), "start", "--head", "--disable-usage-stats"]
         command += [f"--{name}={value}" for name, value in options.items()]
         env = {k: v for k, v in self.env.items() if k != "RAY_ADDRESS"} | head
@@ -112,7 +102,7 @@ class FakeCloud:
         head = {"resources": {"CPU": 0}, "node_config": {}, "max_workers": 0}
         provider = {
             "type": "external",
-            "module": self.provider,
+            "module": "tests.cluster.provider.Steered",
             "use_node_id_as_ip": True,
             "disable_node_updaters": True,
             "disable_launch_config_check": True,
@@ -125,7 +115,7 @@ class FakeCloud:
         return {
             "cluster_name": "fake",
             "max_workers": sum(t["max_workers"] for t in self.types.values()),
-            "idle_timeout_minutes": self.idle,
+            "idle_timeout_minutes": 10,
             "provider": provider,
             "available_node_types": {"ray.head.default": head} | self.types,
             "head_node_type": "ray.head.default",
@@ -136,15 +126,9 @@ class FakeCloud:
         end(self.home)
         (self.home / "ray_current_cluster").unlink(missing_ok=True)  # or Ray would refuse another head here
 
-    def run(self, code, *arguments, timeout=700):
-        """What Python code on this cluster prints after ``SAID``, as JSON."""
-        command = [sys.executable, "-c", code, *map(str, arguments)]
-        done = subprocess.run(
-            command, env=self.env, capture_output=True, text=True, timeout=timeout, check=False
-        )
-        assert done.returncode == 0, done.stdout[-4000:] + done.stderr[-4000:]
-        said = [line[len(SAID) :] for line in done.stdout.splitlines() if line.startswith(SAID)]
-        return json.loads(said[-1])
+    def run(self, code):
+        """Run Python code on this cluster."""
+        subprocess.run([sys.executable, "-c", code], env=self.env, timeout=500, check=True)
 
 
 def pids_of(home):

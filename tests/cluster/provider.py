@@ -21,15 +21,6 @@ class Loopback(FakeMultiNodeProvider):
             super()._create_node_with_resources_and_labels(*args)
 
 
-class NoSpot(Loopback):
-    """A cloud that has no spot nodes today."""
-
-    def create_node_with_resources_and_labels(self, node_config, tags, count, resources, labels):
-        if labels.get("ray.io/market-type") == "spot":
-            raise RuntimeError("InsufficientInstanceCapacity")
-        super().create_node_with_resources_and_labels(node_config, tags, count, resources, labels)
-
-
 class Steered(Loopback):
     """A cloud that obeys files in its folder: ``sold_out`` refuses nodes, and ``disk`` names what workers lack."""
 

@@ -5,12 +5,12 @@ import os
 import signal
 import subprocess
 import sys
-import time
 
 import pytest
 from ray.autoscaler.v2 import schema
 
 from tests.cluster.launchers import CLOUDS, FOLDER, prepared
+from tests.support.processes import until
 
 NOW = 1000.0
 
@@ -108,11 +108,11 @@ def test_ray_brings_nothing_of_what_is_too_much_and_all_of_what_fallback_asks_fo
     assert not fallback.packed([{"CPU": 16.0}] * 9, kinds, most)
 
 
-def test_the_one_that_is_started_last_watches(tmp_path):
+def test_the_one_that_is_started_last_watches(tmp_path, closed_port):
     """After another `ray up` the earlier one has an old token, or old code."""
-    command = [sys.executable, str(FOLDER / "fallback.py"), "127.0.0.2:44999", "3600"]
+    command = [sys.executable, str(FOLDER / "fallback.py"), f"127.0.0.1:{closed_port}", "3600"]
     env = os.environ | {"TMPDIR": str(tmp_path)}
-    lock = tmp_path / f"raysim-fallback-{os.getuid()}-44999.lock"
+    lock = tmp_path / f"raysim-fallback-{os.getuid()}-{closed_port}.lock"
     with subprocess.Popen(command, env=env, stdout=subprocess.DEVNULL) as first:
         try:
             until(lambda: lock.exists() and lock.read_text() == str(first.pid))
@@ -125,14 +125,6 @@ def test_the_one_that_is_started_last_watches(tmp_path):
                     second.kill()
         finally:
             first.kill()
-
-
-def until(done):
-    """Wait for what another process does."""
-    deadline = time.monotonic() + 120
-    while not done():
-        assert time.monotonic() < deadline
-        time.sleep(0.05)
 
 
 @pytest.mark.parametrize("cloud", CLOUDS)

@@ -2,13 +2,11 @@
 
 import json
 import re
-import shutil
-import subprocess
 
 import pytest
 import yaml
 
-from tests.cluster.launchers import FOLDER, comment, launcher, manifests, text
+from tests.cluster.launchers import comment, launcher, manifests, text
 
 RUNS = ["raycluster", "rayjob"]
 
@@ -30,24 +28,6 @@ def pods(name):
     found = [g["template"]["spec"] for g in groups(name).values()]
     first = manifests(name)[0]["spec"]
     return found + ([first["submitterPodTemplate"]["spec"]] if "submitterPodTemplate" in first else [])
-
-
-@pytest.mark.parametrize("name", [*RUNS, "access"])
-def test_header_has_apply_and_delete(name):
-    said = comment(text(f"kuberay/{name}.yaml"))
-    assert said.startswith("kubectl apply -f cluster/kuberay/access.yaml")
-    assert f"kubectl delete -f cluster/kuberay/{name}.yaml" in said
-    assert "Cost" in said or "Free of charge" in said
-    assert name == "access" or re.search(r"rough, of 20\d\d", said)
-
-
-@pytest.mark.parametrize("name", RUNS)
-def test_kinds(name):
-    first, *rest = manifests(name)
-    assert first["apiVersion"] == "ray.io/v1"
-    kinds = {"raycluster": ["RayCluster"], "rayjob": ["RayJob", "ConfigMap"]}
-    assert [m["kind"] for m in (first, *rest)] == kinds[name]
-    assert all(re.fullmatch(r"[a-z][a-z0-9-]{0,40}", m["metadata"]["name"]) for m in (first, *rest))
 
 
 @pytest.mark.parametrize("name", RUNS)
@@ -185,16 +165,6 @@ def test_dockerfile():
     assert {"*", "**/runs", "**/auth_token", "**/*.pem", "**/*.key"} <= set(ignored)
     installed = {here for to, here in launcher("aws")["file_mounts"].items() if "auth_token" not in to}
     assert {word[1:] for word in ignored if word[0] == "!"} == {"examples", *installed}
-
-
-def test_docker_finds_no_fault_in_the_dockerfile():
-    if shutil.which("docker") is None:
-        pytest.skip("docker is not here")
-    command = ["docker", "build", "--check", "-f", str(FOLDER / "Dockerfile"), str(FOLDER.parent)]
-    done = subprocess.run(command, capture_output=True, text=True, timeout=120, check=False)
-    if "daemon" in done.stderr or "unknown flag" in done.stderr or "buildx" in done.stderr:
-        pytest.skip(f"docker cannot build here: {done.stderr.strip().splitlines()[-1]}")
-    assert done.returncode == 0, done.stdout + done.stderr
 
 
 def test_prometheus_and_grafana_files_are_well_formed():

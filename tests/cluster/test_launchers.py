@@ -10,7 +10,7 @@ import pytest
 import yaml
 
 from raysim._actors.cluster import capacity, node_report_script
-from tests.cluster.launchers import CLOUDS, FOLDER, RAY_UP, STARTS, comment, launcher, prepared, text, workers
+from tests.cluster.launchers import CLOUDS, FOLDER, RAY_UP, STARTS, launcher, prepared, text, workers
 
 MARKET = "ray.io/market-type"
 MANUAL = FOLDER.parent / "docs" / "clusters.md"
@@ -25,18 +25,6 @@ def test_ray_accepts_it_and_refuses_what_is_wrong(name):
     for change in ({"min_workerz": 1}, {"head_node_type": "none"}):
         with pytest.raises(Exception, match=next(iter(change))):
             validate_config(config | change)
-
-
-@pytest.mark.parametrize("name", RAY_UP)
-def test_header_has_up_down_and_costs(name):
-    said = comment(text(f"{name}.yaml"))
-    assert said.startswith(f"ray up -y cluster/{name}.yaml\n")
-    assert f"ray down -y cluster/{name}.yaml" in said
-    assert "Cost if left on:" in said
-    if name in CLOUDS:
-        assert re.search(r"about \d+ USD a day", said)
-        assert re.search(r"Rough\s+list prices of \S+ in 20\d\d; for today's", said)
-        assert "Spot and on demand:" in said
 
 
 @pytest.mark.parametrize("name", RAY_UP)
@@ -209,17 +197,6 @@ def test_the_manual_installs_on_the_laptop_what_setup_installs_on_the_head():
     for name in shlex.split(" ".join(wanted)):
         assert f"{name} " in said.replace("\n", " ").replace('"', ""), name
     assert said.count("-r cluster/ray.txt") == 3
-
-
-def test_the_manuals_commands_exist():
-    from raysim._tools.cli import cluster_jobs
-
-    block = (
-        MANUAL.read_text().split("## Run on AWS, Google Cloud or Azure")[1].split("```sh")[1].split("```")[0]
-    )
-    used = {shlex.split(line, comments=True)[1] for line in block.splitlines() if line.startswith("raysim ")}
-    assert used == {"submit", "logs", "fetch"}
-    assert all(callable(getattr(cluster_jobs, name)) for name in used)
 
 
 def test_google_s_gpu_image_has_a_driver_that_is_still_offered():

@@ -16,7 +16,7 @@ import yaml
 from tests.cluster.fake_cloud import IP, end
 from tests.cluster.launchers import FOLDER, launcher
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.slow, pytest.mark.external, pytest.mark.timeout(900)]
 
 PORT = 24200
 WORKER = "127.0.0.3"
@@ -81,7 +81,7 @@ def laptop(own_network):
             "NODES": str(home),
             "PATH": f"{home}/bin:{BIN}:/usr/bin:/bin",
             "RAY_TMPDIR": str(home / "laptop"),
-            "PYTHONPATH": f"{FOLDER.parent}{os.pathsep}{FOLDER.parent}/tests/site",
+            "PYTHONPATH": f"{FOLDER.parent}{os.pathsep}{FOLDER.parent}/tests/support/site",
             "AUTOSCALER_UPDATE_INTERVAL_S": "1",
         }
         try:

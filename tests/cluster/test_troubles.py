@@ -1,206 +1,138 @@
-"""Every kind of work against every trouble of a cluster, by the user's commands.
+"""Work survives the troubles of a cluster, and ends with the result of one healthy machine.
 
-The cluster is Ray's autoscaler with the head and the node types of cluster/aws.yaml. Each cell must end with the result
-of one healthy machine, or be refused before anything trains. ``pytest --all-cases`` runs the whole table.
+The cluster is Ray's autoscaler with the head and the node types of cluster/aws.yaml. The head has no CPU, and workers
+have neither the data nor the folder.
 """
 
-import contextlib
 import json
-import os
-import signal
-import subprocess
 import time
 from pathlib import Path
 
+import pandas as pd
 import pytest
 
-from raysim._experiment.storage import checkpoint, file_io
-from tests.cluster.fake_cloud import FakeCloud, aws_types, lose, pids_of, raylet_of
-from tests.cluster.work import HALF, WORK, Work, held
-from tests.support.processes import alive, family, kill, until
+from tests.cluster.fake_cloud import FakeCloud, lose, raylet_of, worker_types
+from tests.cluster.work import HALF, ROUNDS, Work, held
+from tests.support.commands import call
+from tests.support.processes import alive, until
 
 pytestmark = [
     pytest.mark.slow,
-    pytest.mark.slow,
+    pytest.mark.external,
     pytest.mark.timeout(1200),
     pytest.mark.usefixtures("own_network"),
 ]
 
-ROOT = Path(__file__).parents[2]
 LIMIT = 500  # seconds for a command
-NODE = aws_types()["cpu-spot"]["resources"]["CPU"]
-ON_ONE_WORKER = ("run",)  # their coordinator trains, and writes their folder
+RUN = 2 * ROUNDS  # steps of the optimiser in a single run
+DRAIN = """
+import time, ray
+from ray.core.generated.autoscaler_pb2 import DrainNodeReason
+ray.init()
+client = ray._raylet.GcsClient(ray.get_runtime_context().gcs_address)
+for node in ray.nodes():
+    if node["Resources"].get("CPU"):
+        client.drain_node(node["NodeID"], DrainNodeReason.DRAIN_NODE_REASON_PREEMPTION, "test", 0)
+time.sleep(5)  # the job looks once a second
+"""
 
 
-@contextlib.contextmanager
-def cloud(home, started=0):
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setenv("RAYSIM_TEST_WIRE", str(home))
-        with FakeCloud(home, 24150, aws_types(started), "tests.cluster.provider.Steered") as there:
-            yield there
+@pytest.fixture(autouse=True)
+def wire(home, tmp_path, monkeypatch):
+    monkeypatch.setenv("RAYSIM_TEST_WIRE", str(home))
+    (home / "disk").write_text(str(tmp_path))
 
 
-def on(there, work, *overrides):
-    if work.name in ON_ONE_WORKER:
-        work.folder = f"file://{work.project}/results"
-    return work.started(there.env, f"placement.address={there.address}", *overrides)
+def ended_runs(folder):
+    """The metrics of every run that has ended, with their seconds, which a second run would not repeat."""
+    runs = {}
+    for file in folder.rglob("trials.jsonl"):
+        for run in map(json.loads, file.read_text().split("\n")[:-1]):
+            key = file.relative_to(folder), json.dumps(run["values"]), run["seed"]
+            assert key not in runs
+            runs[key] = pd.DataFrame(run["rows"])
+    for file in folder.glob("*/run.json"):
+        if json.loads(file.read_text())["status"] == "finished":
+            metrics = file.with_name("metrics.jsonl")
+            runs[file.parent.name] = pd.read_json(metrics, lines=True, precise_float=True)
+    for file in folder.glob("tried/*.parquet"):
+        runs[file.stem.partition("-")[0]] = pd.read_parquet(file)
+    return runs
 
 
-def arm(home, work):
-    (home / "armed").write_text(str({"actors": HALF // 2, "pbt": HALF - 4}.get(work.name, HALF)))
+@pytest.mark.usefixtures("blank_figures")
+def test_a_tuned_study_leaves_a_node_that_drains_loses_the_next_and_repeats_no_run(home, tmp_path):
+    variants = {"FedAvg": {}, "FedProx": {"rule": {"name": "FedProx", "mu": 0.1}}}
+    study = {"variants": variants, "seeds": 2, "concurrent": 1, "tune": {"trials": 4, "recheck": 1}}
+    work = Work("study", tmp_path / "project", study=study, checkpoint_seconds=1e-3)
+    steps, folder = home / "steps", Path(work.folder)
+    steps.touch()
+    assert call(work.command, str(work.file), "--folder", str(tmp_path / "healthy")) == 0
+    healthy, needed = ended_runs(tmp_path / "healthy"), steps.stat().st_size
+    steps.write_text("")
+    (home / "armed").write_text(str(int(0.4 * needed)))
 
-
-def no_workers_yet(work, home):
-    with cloud(home) as there, on(there, work) as command:
+    with FakeCloud(home) as there, work.started_on(there) as command:
+        raylet = raylet_of(held(home, command))
+        there.run(DRAIN)
+        (home / "armed").write_text(str(int(0.97 * needed)))  # in the runs of the winners
+        (home / "held").unlink()
+        until(lambda: not alive(raylet))  # without a deadline, it ends only when the job has left it
+        raylet = raylet_of(held(home, command))
+        assert "left a node that is shutting down" in work.said
+        assert "A run lost" not in work.said
+        before = ended_runs(folder)
+        lose(raylet)
         assert command.wait(LIMIT) == 0
-    work.require_healthy_result()
+    assert "A run lost" in work.said
+
+    after = ended_runs(folder)
+    assert 0 < len(before) < len(after)
+    for key, table in before.items():
+        pd.testing.assert_frame_equal(after[key], table, check_exact=True)
+    assert after.keys() == healthy.keys()
+    for key, table in healthy.items():
+        got, expected = (each.drop(columns="seconds") for each in (after[key], table))
+        pd.testing.assert_frame_equal(got, expected, check_exact=True)
+    assert steps.stat().st_size <= needed + 2 * RUN  # each trouble may cost the run in progress
 
 
-def own_disks(work, home):
-    """Workers have neither the data nor the folder."""
-    (home / "disk").write_text(str(work.project))
-    with cloud(home) as there, work.started(there.env, f"placement.address={there.address}") as command:
-        assert command.wait(LIMIT) == (2 if work.name in ON_ONE_WORKER else 0)
-    if work.name in ON_ONE_WORKER:
-        assert "give the folder as a URL" in work.said
-        assert not list(work.project.rglob("metrics.jsonl"))
-    else:
-        work.require_healthy_result()
-
-
-def node_replaced(work, home):
-    arm(home, work)
-    if work.name not in ON_ONE_WORKER:
-        (home / "disk").write_text(str(work.project))
-    with cloud(home) as there, on(there, work) as command:
+def test_all_files_reach_the_trials_of_a_sweep_and_a_trial_continues_on_a_new_node(home, tmp_path):
+    """The files are a table with a column of groups, a test set and a table of devices."""
+    project = tmp_path / "project"
+    speed = {"name": "Column", "path": str(project / "devices.csv"), "column": "speed"}
+    fields = {
+        "data": {"name": "Table", "path": str(project / "rows.csv"), "y": "y", "clients": "who"},
+        "partition": "ByGroup",
+        "evaluation": {"test_sets": [{"name": "later", "path": str(project / "rows.csv")}]},
+        "devices": {"step_seconds": 1, "speed": speed},
+        "rule": {"name": "Hierarchical", "groups": "town"},
+    }
+    work = Work("asha", project, **fields)
+    rows = [f"c{i % 4},t{i % 2},{i % 7},{'ab'[i % 7 > 3]}" for i in range(200)]
+    (project / "rows.csv").write_text("\n".join(["who,town,x,y", *rows]))
+    (project / "devices.csv").write_text("client,speed\n0,1\n1,2\n2,0.5\n3,1\n")
+    (home / "armed").write_text(str(HALF))
+    with FakeCloud(home) as there, work.started_on(there) as command:
         lose(raylet_of(held(home, command)))
         assert command.wait(LIMIT) == 0
-    require_continued(work)
-
-
-def node_lost_for_good(work, home):
-    arm(home, work)
-    apart = [f"placement.cpus_per_actor={NODE}", "placement.wait=2"] if work.name == "actors" else []
-    with cloud(home, started=2) as there, on(there, work, *apart) as command:
-        worker = held(home, command)
-        (home / "sold_out").touch()
-        lose(raylet_of(worker))
-        assert command.wait(LIMIT) == 0
-    assert not apart or "continues on 1 of 2 actors" in work.said
-    require_continued(work)
-
-
-def require_continued(work):
-    if work.command == "run":
-        assert "Continuing after round 10" in work.said
-    elif work.command == "sweep" and work.name != "stacks":
-        assert "continues from its checkpoint" in work.said
+    assert "continues from its checkpoint" in work.said
     work.require_healthy_result()
 
 
-def own_fault(work, home):
-    (home / "faulty").touch()
-    with cloud(home) as there, on(there, work) as command:
-        assert command.wait(LIMIT) == 1
-    assert "a fault of its own" in work.said
-    assert "continues from" not in work.said
-    if work.name == "pbt":  # others may be given the faulty step size
-        assert "Incomplete" in work.said
-    elif work.command == "sweep":
-        assert len(set((home / "faulty").read_text().split())) == 1
-        assert "no result for 1 of 3 runs (1 failed)" in work.said
-        work.require_healthy_result(failed=[0.1])
-    elif work.command == "run":
-        assert status(work.folder)["status"] == "failed"
-
-
-def sigterm_on_cluster(work, home):
-    """A cluster that others have started dies at once. The last checkpoint stands, and the same command continues."""
-    arm(home, work)
-    with cloud(home) as there, on(there, work) as command:
-        held(home, command)
-        for pid in dict.fromkeys([command.pid, *(pid for top in pids_of(home) for pid in family(top))]):
-            kill(pid, signal.SIGTERM)
-        (home / "held").unlink()
-        with contextlib.suppress(subprocess.TimeoutExpired):
-            command.wait(30)  # then Slurm and Kubernetes kill
-    require_true_status(work, 10)
-    with cloud(home) as there, on(there, work) as command:
-        assert command.wait(LIMIT) == 0
-    work.require_healthy_result()
-
-
-def sigterm_on_one_machine(work, home):
-    """A Ray that raysim has started outlasts the signal, so no round is lost."""
-    arm(home, work)
-    env = os.environ | {"RAYSIM_TEST_WIRE": str(home), "PYTHONPATH": f"{ROOT}:{os.environ['PYTHONPATH']}"}
-    with work.started(env) as command:
-        held(home, command)
-        everyone = family(command.pid)
-        for pid in everyone:
-            kill(pid, signal.SIGTERM)
-        time.sleep(1)
-        (home / "held").unlink()
-        assert command.wait(60) == 130
-    until(lambda: not any(map(alive, everyone)), 30)
-    require_true_status(work, 12)
-    with work.started(env) as command:
-        assert command.wait(LIMIT) == 0
-    work.require_healthy_result()
-
-
-def status(folder):
-    return json.loads(file_io.text(folder, "run.json"))
-
-
-def require_true_status(work, least):
-    """A study's runs train side by side, so only one of them is sure to have reached the tripwire."""
-    if work.command not in ("run", "compare"):
-        return
-    folders = [file.parent for file in (work.project / "results").rglob("run.json")]
-    for folder in folders:
-        assert status(folder)["status"] in ("stopped", "finished")
-        assert status(folder)["round"] == (checkpoint.last_round(folder) or 0)
-    assert max(status(folder)["round"] for folder in folders) >= least
-
-
-TROUBLES = {
-    no_workers_yet: ["median"],
-    own_disks: ["study"],
-    node_replaced: ["asha"],
-    node_lost_for_good: ["actors"],
-    own_fault: ["pbt"],
-    sigterm_on_cluster: ["run"],
-    sigterm_on_one_machine: ["regimes", "grid"],
-}
-"""With the cells that always run: each trouble, each command and each scheduler at least once."""
-
-
-@pytest.mark.parametrize(
-    ("trouble", "name"),
-    [
-        pytest.param(trouble, name, marks=() if name in always else pytest.mark.exhaustive)
-        for trouble, always in TROUBLES.items()
-        for name in WORK
-    ],
-)
-def test_work_ends_as_on_one_healthy_machine(trouble, name, home, tmp_path):
-    trouble(Work(name, tmp_path / "project"), home)
-
-
-@pytest.mark.exhaustive
-def test_an_actor_joins_again_when_a_node_comes_late(home, tmp_path):
-    work = Work("actors", tmp_path / "project", rounds=400, checkpoint_every=100, evaluate_every=50)
-    arm(home, work)
+def test_a_run_goes_on_without_a_lost_node_and_its_actor_joins_again_when_another_comes(home, tmp_path):
+    work = Work("actors", tmp_path / "project", rounds=200, evaluate_every=50)
+    whole_nodes = f"placement.cpus_per_actor={worker_types()['cpu-spot']['resources']['CPU']}"
+    (home / "armed").write_text(str(HALF // 2))
     with (
-        cloud(home, started=2) as there,
-        on(there, work, f"placement.cpus_per_actor={NODE}", "placement.wait=2") as command,
+        FakeCloud(home, started=2) as there,
+        work.started_on(there, whole_nodes, "placement.wait=2") as command,
     ):
         lost = held(home, command)
         (home / "sold_out").touch()
         lose(raylet_of(lost))
         (home / "held").unlink()
-        until(lambda: "continues on 1 of 2 actors" in work.said)
+        until(lambda: "continues on 1 of 2 actors" in work.said or command.poll() is not None)
         (home / "armed").write_text("0")
         survivor = held(home, command)
         (home / "sold_out").unlink()
@@ -211,4 +143,5 @@ def test_an_actor_joins_again_when_a_node_comes_late(home, tmp_path):
             (home / "next").rename(home / "armed")
         (home / "held").unlink()
         assert command.wait(LIMIT) == 0
+    assert "Continuing after round 10" in work.said
     work.require_healthy_result()

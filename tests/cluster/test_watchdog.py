@@ -6,6 +6,7 @@ import socket
 import subprocess
 import sys
 import threading
+from contextlib import nullcontext
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from types import SimpleNamespace
 from urllib.error import HTTPError
@@ -82,9 +83,8 @@ def test_each_cloud_is_ended_in_the_way_that_ends_its_charges(
         server.allows, server.deleted, url = allows, [], f"http://127.0.0.1:{server.server_port}"
         threading.Thread(target=server.serve_forever, args=(0.01,), daemon=True).start()
         try:
-            watchdog.end_machine(cloud, url, url)
-        except HTTPError:
-            assert (cloud, allows) == ("azure", False)
+            with nullcontext() if deleted or is_off else pytest.raises(HTTPError):
+                watchdog.end_machine(cloud, url, url)
         finally:
             server.shutdown()
     assert (server.deleted, (tmp_path / "off").exists()) == (deleted, is_off)

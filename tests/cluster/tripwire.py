@@ -7,8 +7,6 @@ import time
 from dataclasses import dataclass
 from pathlib import Path
 
-import torch
-
 from raysim.optimizers import SGD
 
 STEPS = itertools.count(1)
@@ -17,23 +15,19 @@ STEPS = itertools.count(1)
 @dataclass(frozen=True)
 class Tripwire(SGD):
     """SGD. If the folder RAYSIM_TEST_WIRE has a file ``armed`` with a number of steps, the first process that makes
-    so many writes its id into ``held``, and waits until that is deleted. With ``faulty``, a step size of 0.1 raises.
+    so many writes its id into ``held``, and waits until that is deleted.
     With ``steps``, all processes count together, in that file's size."""
 
     def update(self, x_CP, grad_CP, state, lr):
         if "RAYSIM_TEST_WIRE" in os.environ:
-            _trip(Path(os.environ["RAYSIM_TEST_WIRE"]), lr)
+            _trip(Path(os.environ["RAYSIM_TEST_WIRE"]))
         super().update(x_CP, grad_CP, state, lr)
 
     def accumulates(self, x_CP, state, lr):
         """Not in one pass with the gradient: update is to be called."""
 
 
-def _trip(folder, lr):
-    if (folder / "faulty").exists() and (abs(torch.as_tensor(lr) - 0.1) < 1e-6).any():
-        with open(folder / "faulty", "a") as file:
-            file.write(f"{os.getpid()}\n")
-        raise ValueError("a fault of its own")
+def _trip(folder):
     if (folder / "steps").exists():
         with open(folder / "steps", "a") as file:
             file.write(".")

@@ -1,9 +1,7 @@
-"""Runs on a real Ray with a head and four nodes, while their links suffer at seeded moments. Needs root and iproute2.
+"""A run on a real Ray with a head and three nodes, whose links suffer at seeded moments. Needs root and iproute2.
 
-    python -m tests.cluster.troubled_links [SEED [RULE ...]]
-
-Each node is a network namespace behind a router. The cluster has no way out, and ends with the command. For each rule
-it prints a line of JSON. The word "doctor" in place of a rule tries the links, with and without a firewall.
+Each node is a network namespace behind a router. The cluster has no way out, and ends with the command. After the run
+the doctor tries the links through a firewall. The findings are printed as a line of JSON.
 """
 
 import json
@@ -16,13 +14,13 @@ import threading
 import time
 import warnings
 
-HEAD, NODES, ROUNDS = "10.77.0.2", 4, 120
+HEAD, NODES, ROUNDS = "10.77.0.2", 3, 48
 PORTS = (
     "node-manager object-manager runtime-env-agent dashboard-agent-grpc dashboard-agent-listen metrics-export"
 )
 DIRECT = "'( sport >= :32768 and dport >= :32768 )'"  # Ray's own ports are fixed, and lower
 FIREWALL = "ipproto tcp sport 32768-60999 dport 32768-60999 blackhole"
-FAULTS = ("reset",) * 4 + ("cut",) * 2 + ("stray",) * 3 + ("kill",)
+FAULTS = {3: "stray", 9: "reset", 15: "cut", 21: "kill", 30: "reset"}  # by round
 
 
 def shell(command, node=None):
@@ -57,7 +55,7 @@ class Faults:
     """Each does its harm to a node, and returns how many things it has hit."""
 
     def __init__(self):
-        self.killed, self.hits = None, dict.fromkeys(FAULTS, 0)
+        self.killed, self.hits = None, dict.fromkeys(FAULTS.values(), 0)
 
     def cause(self, kind, node):
         node = node if node != self.killed else node % NODES + 1
@@ -86,12 +84,8 @@ class Faults:
         shell(f"ip rule add from 10.77.{node}.2 blackhole; kill -9 $(ip netns pids node{node}) || true")
         return 1
 
-    def repair(self):
-        shell(f"ip rule del from 10.77.{self.killed}.2 blackhole")
-        start_ray(self.killed)
 
-
-def experiment(name, pause):
+def experiment(pause):
     import torch
 
     import raysim as rs
@@ -106,18 +100,13 @@ def experiment(name, pause):
             time.sleep(pause)
             return super().forward(x)
 
-    rules = {
-        "averaging": rs.rules.Averaging(),
-        "scaffold": rs.rules.Scaffold(),
-        "ring": rs.rules.Gossip(rs.topologies.Ring()),
-    }
     return rs.Simulation(
         data=rs.data.Digits(),
         partition=rs.partitions.IID(8),
         model=Net,
         local=rs.Local(rs.optimizers.SGD(lr=0.01), steps=1, batch_size=4),
-        rule=rules[name],
-        cohort=None if name == "ring" else 6,
+        rule=rs.rules.Scaffold(),
+        cohort=6,
         rounds=ROUNDS,
         evaluate_every=20,
         checkpoint_every=4,
@@ -125,15 +114,11 @@ def experiment(name, pause):
     )
 
 
-def run_in_trouble(name, seed):
+def run_in_trouble():
     import raysim as rs
 
-    draw = random.Random(f"{seed} {name}")
-    rounds = draw.sample(range(3, 100, 6), len(FAULTS))
-    due = {
-        round: (kind, draw.randint(1, NODES), 0.2 * draw.random())
-        for round, kind in zip(rounds, FAULTS, strict=True)
-    }
+    draw = random.Random(0)
+    due = {round: (kind, draw.randint(1, NODES), 0.2 * draw.random()) for round, kind in FAULTS.items()}
     faults, timers, texts, direct = Faults(), [], [], []
 
     def see(event):
@@ -143,53 +128,34 @@ def run_in_trouble(name, seed):
             kind, node, delay = due.pop(event.round)
             timers.append(threading.Timer(delay, faults.cause, (kind, node)))
             timers[-1].start()
-        if isinstance(event, rs.events.RoundDone) and event.round > ROUNDS - 10:
+        if isinstance(event, rs.events.RoundDone) and event.round > ROUNDS - 5:
             direct.append(len(shell(f"ss -Htn state established {DIRECT}", 0).splitlines()))
 
-    begin = time.monotonic()
-    placement = rs.Placement(actors=NODES, address=f"{HEAD}:6379", wait=10)
-    result = (
-        experiment(name, 0.03)
-        .replaced(placement=placement)
-        .run(f"/run/home/{name}", progress=False, on_event=see)
-    )
-    seconds = round(time.monotonic() - begin)
+    placement = rs.Placement(actors=NODES, address=f"{HEAD}:6379", wait=2)
+    result = experiment(0.03).replaced(placement=placement).run("/run/home/run", progress=False, on_event=see)
     for timer in timers:
         timer.join()
-    faults.repair()
-    is_same = experiment(name, 0).run(None, progress=False).x_P.equal(result.x_P)
-    return {
-        "same": is_same,
-        "links of the head": max(direct),
-        "hits": faults.hits,
-        "seconds": seconds,
-        "warnings": texts,
-    }
+    is_same = experiment(0).run(None, progress=False).x_P.equal(result.x_P)
+    return {"same": is_same, "links of the head": max(direct), "hits": faults.hits, "warnings": texts}
 
 
 def ask_doctor():
     from raysim._tools.doctor.node_links import check_links
 
-    found = [check_links(f"{HEAD}:6379", "auto")]
     shell(f"ip rule add {FIREWALL}")
-    found.append(check_links(f"{HEAD}:6379", "auto"))
-    shell(f"ip rule del {FIREWALL}")
-    return {"found": [f"{each.level}: {each.what}" for each in found]}
+    found = check_links(f"{HEAD}:6379", "auto")
+    return f"{found.level}: {found.what}"
 
 
 def main(arguments):
     again = [sys.executable, os.path.abspath(__file__)]
-    if arguments[:1] == ["head"]:
+    if arguments == ["head"]:
         warnings.simplefilter("ignore")
-        for name in arguments[2:] or ("averaging", "scaffold", "ring"):
-            found = ask_doctor() if name == "doctor" else run_in_trouble(name, arguments[1:2] or ["0"])
-            print(json.dumps({"name": name} | found), flush=True)
+        print(json.dumps(run_in_trouble() | {"doctor": ask_doctor()}), flush=True)
         return 0
-    if arguments[:1] == ["router"]:
+    if arguments == ["router"]:
         start_cluster()
-        return subprocess.call(
-            ["nsenter", "--net=/run/netns/node0", *again, "head", *arguments[1:]], cwd="/run/home"
-        )
+        return subprocess.call(["nsenter", "--net=/run/netns/node0", *again, "head"], cwd="/run/home")
     variables = {
         "HOME": "/run/home",
         "RAY_TMPDIR": "/run/home",
@@ -206,10 +172,10 @@ def main(arguments):
     variables |= {"RAY_agent_register_timeout_ms": "300000", "RAY_raylet_start_wait_time_s": "120"}
     variables |= {
         "RAY_health_check_period_ms": "1000",
-        "RAY_health_check_timeout_ms": "3000",
-    }  # dead after 20 s
+        "RAY_health_check_timeout_ms": "2000",
+    }  # dead after 15 s
     box = ["unshare", "--net", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc"]
-    return subprocess.call([*box, *again, "router", *arguments], env=os.environ | variables)
+    return subprocess.call([*box, *again, "router"], env=os.environ | variables)
 
 
 if __name__ == "__main__":

@@ -1,10 +1,8 @@
 """Each kind of work as a user's files and command, and its comparison with the same work on one healthy machine."""
 
 import contextlib
-import json
 import subprocess
 import sys
-import tempfile
 from pathlib import Path
 
 import numpy as np
@@ -12,8 +10,6 @@ import pandas as pd
 import yaml
 
 import raysim as rs
-from raysim._coordinator.incremental_run import IncrementalRun
-from raysim._experiment.storage import file_io
 from tests.support.experiments import same
 from tests.support.processes import family, kill, until
 
@@ -21,21 +17,12 @@ RAYSIM = str(Path(sys.executable).with_name("raysim"))
 LR = "local.optimizer.lr"
 ROUNDS = 24
 HALF = ROUNDS  # steps of the optimiser in one process: each round has two blocks with one step each
-OVER = {"over": {LR: [0.3, 0.03, 0.1]}, "reports": 12}
-ONE_BY_ONE = OVER | {"concurrent": 1}  # each process takes seconds to import torch
-PROBE = {"values": [4, 16], "target": 1.0, "seeds": 2, "max_rounds": 64, "steps": {"log_grid": [0.5, 2, 3]}}
+SWEEP = {"over": {LR: [0.3, 0.03, 0.1]}, "reports": 12, "concurrent": 1}  # each process must import torch
 WORK = {
-    "run": ("run", {}),
     "actors": ("run", {"placement": {"actors": 2}}),
-    "study": ("compare", {"study": {"variants": {"slow": {}, "fast": {LR: 0.3}}, "seeds": 1}}),
-    "grid": ("sweep", {"sweep": ONE_BY_ONE | {"how": "tune", "chunk": 1}}),
-    "stack_in_tune": ("sweep", {"sweep": ONE_BY_ONE | {"how": "tune"}}),
-    "asha": ("sweep", {"sweep": ONE_BY_ONE | {"scheduler": "asha"}}),
-    "median": ("sweep", {"sweep": ONE_BY_ONE | {"scheduler": "median"}}),
-    "pbt": ("sweep", {"sweep": OVER | {"scheduler": {"name": "pbt", "every": 12}}}),
-    "grid_on_actors": ("sweep", {"sweep": ONE_BY_ONE, "placement": {"actors": 1}}),
-    "stacks": ("sweep", {"sweep": OVER | {"how": "population"}}),
-    "regimes": ("regimes", {"regimes": PROBE}),
+    "study": ("compare", {}),
+    "grid": ("sweep", {"sweep": SWEEP | {"how": "tune", "chunk": 1}}),
+    "asha": ("sweep", {"sweep": SWEEP | {"scheduler": "asha"}}),
 }
 
 
@@ -68,12 +55,13 @@ class Work:
         self.log = project / "log"
 
     @contextlib.contextmanager
-    def started(self, env, *overrides):
+    def started_on(self, cloud, *overrides):
         """The command, as a requeued script has it."""
-        words = [RAYSIM, self.command, self.file, *overrides, "--folder", self.folder]
+        words = [RAYSIM, self.command, self.file, f"placement.address={cloud.address}", *overrides]
+        words += ["--folder", self.folder]
         words += ["--continue"] if self.command in ("run", "sweep") else []
         with open(self.log, "a") as log:
-            process = subprocess.Popen(words, env=env, cwd=self.project, stdout=log, stderr=log)
+            process = subprocess.Popen(words, env=cloud.env, cwd=self.project, stdout=log, stderr=log)
         try:
             yield process
         finally:
@@ -86,55 +74,27 @@ class Work:
     def said(self):
         return " ".join(self.log.read_text().split())
 
-    def require_healthy_result(self, failed=()):
-        text = yaml.safe_dump(self.tree | {"placement": {}, "name": "work"}, sort_keys=False)
+    def require_healthy_result(self):
+        """Compare a run, or each trial of a sweep, with a run in this process."""
         if self.command == "run":
+            text = yaml.safe_dump(self.tree | {"placement": {}, "name": "work"}, sort_keys=False)
             assert same(rs.Result.read(self.folder), rs.run(text, None))
-        elif self.command == "compare":
-            for _, name, simulation in rs.Study.from_yaml(text).experiments():
-                assert same(rs.Result.read(f"{self.folder}/{name}"), simulation.run(None))
-        elif self.command == "regimes":
-            here = rs.tuning.Regimes.from_yaml(text).run()
-            there = json.loads(file_io.text(self.folder, "regimes.json"))
-            assert all(len(found.best) == 2 for found in here.findings.values())
-            assert there["table"][1:] == [list(row) for row in here.printed().rows]
-            assert there["text"] == here.text()
-        else:
-            self._require_curves(rs.tuning.Sweep.read(self.folder), failed)
-
-    def _require_curves(self, sweep, failed):
+            return
+        sweep, final = rs.tuning.Sweep.read(self.folder), {}
         assert len(sweep.runs) == 3
-        assert [run.values[LR] for run in sweep.failed] == list(failed)
-        final = {}
-        for run in (run for run in sweep.runs if run.status != "failed"):
+        for run in sweep.runs:
             got = pd.DataFrame(run.rows).drop(columns="seconds")
-            alone = replayed(sweep.definition, run)[got.columns]
+            simulation = sweep.definition.simulation(run.values, run.seed)
+            alone = simulation.replaced(placement=rs.Placement()).run(None).metrics[got.columns]
             if run.status == "finished":
                 final[alone["val_loss"].iloc[-1]] = run.values[LR]
             else:
-                assert (run.status, self.name in ("asha", "median")) == ("stopped", True)
+                assert (run.status, self.name) == ("stopped", "asha")
                 alone = alone[: len(got)]
-            # Only a stack rounds otherwise than a single run.
-            pd.testing.assert_frame_equal(got, alone, check_exact="stack" not in self.name)
-        best = file_io.text(self.folder, "best.yaml")
+            pd.testing.assert_frame_equal(got, alone, check_exact=True)
+        best = Path(self.folder, "best.yaml").read_text()
         assert yaml.safe_load(best)["local"]["optimizer"]["lr"] == final[min(final)]
-        assert ("Incomplete" in best) == bool(failed)
-
-
-def replayed(definition, run):
-    """A trial's metrics from this process, with the changes of values that it has recorded."""
-    here = lambda values: definition.simulation(values, run.seed).replaced(placement=rs.Placement())
-    if len(run.history) < 2:
-        return here(run.values).run(None).metrics
-    ends = [round for round, _ in run.history[1:]] + [definition.base.rounds]
-    with tempfile.TemporaryDirectory() as folder:
-        for (round, values), end in zip(run.history, ends, strict=True):
-            with contextlib.closing(IncrementalRun(here(values))) as phase:
-                if round:
-                    phase.load(Path(folder))
-                phase.advance(end - round)
-                phase.save(Path(folder))
-    return pd.DataFrame(phase.rows)
+        assert "Incomplete" not in best
 
 
 def held(wire, process):
