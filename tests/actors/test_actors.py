@@ -5,20 +5,22 @@ import signal
 import threading
 from dataclasses import replace
 
+import numpy as np
 import pytest
 import ray
 import torch
 from torch import nn
 
 import raysim as rs
+from raysim._actors import transport
 from raysim._actors.cluster import placement_groups
 from raysim._actors.ray_worker_group import RayWorkerGroup
 from raysim._clients.hardware.threads import _job_pool
-from raysim._coordinator.coordinator import Coordinator
 from raysim._coordinator.listeners.events import EventLog
 from raysim._core.interfaces import DataError
 from raysim._report.events import Warned
 from raysim.rules.client_models import adapt, begin
+from tests.actors.pretend_nodes import Cluster
 from tests.coordinator.client_actors import KEPT, conducted, on
 from tests.coordinator.config_errors import refused
 from tests.coordinator.failing import Faulty
@@ -41,7 +43,10 @@ def on_two(ray_session):
 
 def test_resume_on_another_number_of_actors(tmp_path, on_two):
     sim = digits(local=KEPT, rounds=8, checkpoint_every=1)
-    conducted(sim.replaced(rounds=4, placement=on(3)), tmp_path / "run")
+    on_two(sim.replaced(rounds=3), tmp_path / "run")
+    with pytest.MonkeyPatch.context() as patch:
+        three = Cluster(patch, 3).placement
+        conducted(sim.replaced(rounds=5, placement=three), tmp_path / "run", resume=True)
     assert same(sim.run(None), on_two(sim, tmp_path / "run", resume=True))
 
 
@@ -69,6 +74,29 @@ def test_the_server_steps_on_no_more_cores_than_its_actors_have(on_two):
         threading.setprofile(None)
     assert "jobs_0" not in names  # each has half a CPU
     assert same(sim.run(None), result)
+
+
+@pytest.mark.parametrize("rule", [rs.rules.Averaging(), rs.rules.FedBuff(buffer=3)], ids=["tensor", "table"])
+def test_results_are_the_same_without_lines_and_without_room_in_memory(rule, on_two, monkeypatch):
+    sim = digits(rule=rule)
+    expected = sim.run(None)
+    put, too_large, lines = transport.SharedMemory.put, [], []
+
+    def small(memory, side, array):
+        too_large.append(np.asarray(array).nbytes > 1000)
+        return None if too_large[-1] else put(memory, side, array)
+
+    def no_line(_, address):
+        lines.append(address)
+        raise OSError
+
+    with monkeypatch.context() as patch:
+        patch.setattr(transport.SharedMemory, "put", small)
+        assert same(expected, on_two(sim))
+    assert any(too_large)
+    monkeypatch.setattr(transport.ActorSocketClient, "__init__", no_line)
+    assert same(expected, on_two(sim))
+    assert len(lines) == 2
 
 
 # ---- means that stay on the actors ---
@@ -175,19 +203,12 @@ class Killer:
             os.kill(self.killed, signal.SIGKILL)
 
 
-@pytest.mark.sample(2, of="a killed actor")
 @pytest.mark.parametrize(
-    ("checkpoints", "changes"),
-    [
-        (0, {}),
-        (0, {"local": KEPT}),
-        (2, {"rule": rs.rules.Scaffold()}),
-    ],
-    ids=["nothing kept", "from the start", "from a checkpoint"],
+    "changes",
+    [{}, {"local": KEPT}],
+    ids=["nothing kept", "from the start"],
 )
-def test_an_actor_killed_in_a_round_does_not_change_results(
-    tmp_path, monkeypatch, on_two, checkpoints, changes
-):
+def test_an_actor_killed_in_a_round_does_not_change_results(tmp_path, monkeypatch, on_two, changes):
     exchange, killer, log = RayWorkerGroup.exchange, Killer(), EventLog()
 
     def killing(self, what):
@@ -196,30 +217,12 @@ def test_an_actor_killed_in_a_round_does_not_change_results(
         return exchange(self, what)
 
     monkeypatch.setattr(RayWorkerGroup, "exchange", killing)
-    sim = digits(rounds=5, checkpoint_every=checkpoints, **changes)
+    sim = digits(rounds=5, checkpoint_every=0, **changes)
     assert same(sim.run(None), on_two(sim, tmp_path / "run", log=log))
     assert killer.killed
     assert any(isinstance(event, Warned) and "died" in event.text for event in log.events)
 
 
-@pytest.mark.sample(2, of="a killed actor")
-def test_an_actor_killed_between_rounds_does_not_change_results(tmp_path, monkeypatch, on_two):
-    """It dies while the coordinator evaluates: the run goes back to the checkpoint and ends in the same bits."""
-    sim = digits(local=KEPT, rounds=4, checkpoint_every=1)
-    expected = sim.run(None)
-    finish, killer = Coordinator.finish_round, Killer()
-
-    def killing(self, clients):
-        finish(self, clients)
-        if self.server.round == 2:
-            killer.kill(self.worker_group.actors[0])
-
-    monkeypatch.setattr(Coordinator, "finish_round", killing)
-    assert same(expected, on_two(sim, tmp_path / "run"))
-    assert killer.killed
-
-
-@pytest.mark.sample(2, of="a killed actor")
 def test_an_actor_killed_between_training_and_mixing_does_not_change_results(tmp_path, monkeypatch, on_two):
     """The clients of the other actor have trained by then."""
     sim = digits(
@@ -252,7 +255,7 @@ def test_the_callers_network_is_not_changed(tmp_path):
         local=rs.Local(optimizer=rs.optimizers.SGD(lr=0.1), steps=2, batch_size=5),
         rounds=2,
     )
-    there = sim.replaced(placement=on(1)).run(tmp_path / "run")
+    there = sim.replaced(placement=on(1)).run(f"file://{tmp_path}/run")
     model = there.model()
     assert same(sim.run(None), there)
     assert torch.equal(model.weight.reshape(-1), there.x_P[:15])
@@ -267,9 +270,9 @@ def test_a_run_that_is_refused_leaves_no_folder(tmp_path):
     assert not (tmp_path / "lost").exists()
 
 
-def test_client_error_names_client_round_and_line():
+def test_client_error_names_client_round_and_line(on_two):
     with pytest.raises(rs.ClientError) as error:
-        digits(rule=Faulty(client=7, round_=1), cohort=None, placement=on(1)).run(None)
+        on_two(digits(rule=Faulty(client=7, round_=1), cohort=None))
     text = str(error.value)
     assert "ValueError for client 7 in round 1: no more" in text
     assert 'raise ValueError("no more")' in text

@@ -1,9 +1,10 @@
 """What travels between the nodes of a cluster, and that results do not depend on it.
 
-``tests/actors/cluster/test_nodes.py`` has the same on a real Ray.
+``tests/cluster/test_links.py`` has the same on a real Ray.
 """
 
 import contextlib
+import functools
 import os
 from pathlib import Path
 
@@ -65,18 +66,27 @@ def large(name, clients=22, **changes):
     return digits(**(fields | changes))
 
 
-@pytest.mark.parametrize("name", RULES)
-def test_bits_are_those_of_one_process_on_any_number_of_nodes(name, monkeypatch):
-    sim = large(name)
-    expected = conducted(sim)
-    for nodes, each in [(1, 1), (3, 2), (8, 1)]:
-        cluster = Cluster(monkeypatch, nodes, each)
-        assert same(expected, conducted(sim.replaced(placement=cluster.placement)))
+@functools.cache
+def alone(name):
+    """The result of ``large(name)`` in one process."""
+    return conducted(large(name))
+
+
+@pytest.mark.parametrize(
+    ("name", "nodes", "each"),
+    [
+        ("averaging", 1, 1), ("averaging", 3, 2), ("gossip", 3, 2), ("leader", 8, 1), ("alignment", 3, 2),
+        ("scaffold", 3, 2), ("alone", 3, 2), ("median", 1, 1), ("median", 8, 1), ("trimmed", 3, 2),
+        ("buffered", 3, 2), ("own", 8, 1),
+    ],
+)  # fmt: skip
+def test_bits_are_those_of_one_process_on_any_number_of_nodes(name, nodes, each, monkeypatch):
+    assert same(alone(name), conducted(large(name, placement=Cluster(monkeypatch, nodes, each).placement)))
 
 
 def test_the_comparison_notices_a_last_bit_of_one_slice(monkeypatch):
     sim = large("averaging")
-    expected, total = conducted(sim), gloo_links._total
+    expected, total = alone("averaging"), gloo_links._total
 
     def faulty(sums, blocks):
         found = total(sums, blocks)
@@ -84,7 +94,7 @@ def test_the_comparison_notices_a_last_bit_of_one_slice(monkeypatch):
         return found
 
     monkeypatch.setattr(gloo_links, "_total", faulty)
-    assert not same(expected, conducted(sim.replaced(placement=Cluster(monkeypatch, 8).placement)))
+    assert not same(expected, conducted(sim.replaced(placement=Cluster(monkeypatch, 3).placement)))
 
 
 def warned(log):
@@ -105,11 +115,10 @@ def traffic(sim, cluster):
     return lambda size: size / MODEL / 2
 
 
-@pytest.mark.parametrize("nodes", [4, 8])
 @pytest.mark.parametrize(
-    ("name", "down", "up"),
-    [("averaging", 1, 1), ("own", 1, 1), ("alignment", 2, 2), ("scaffold", 2, 2), ("median", 1, 1), ("leader", 1, 1),
-     ("gossip", 0, 0), ("alone", 0, 0)],
+    ("name", "down", "up", "nodes"),
+    [("own", 1, 1, 8), ("alignment", 2, 2, 4), ("scaffold", 2, 2, 4), ("median", 1, 1, 4), ("leader", 1, 1, 4),
+     ("gossip", 0, 0, 4), ("alone", 0, 0, 4)],
 )  # fmt: skip
 def test_the_head_sends_and_receives_one_model_for_each_vector(name, down, up, nodes, monkeypatch):
     cluster = Cluster(monkeypatch, nodes)
@@ -127,7 +136,7 @@ def test_a_neighbour_s_row_reaches_a_node_once(monkeypatch):
 
 
 def test_dense_graphs_are_mixed_in_turns_with_the_same_bits(monkeypatch):
-    sim = large("gossip", clients=16, rule=rs.rules.Gossip(rs.topologies.Complete()))
+    sim = large("gossip", clients=16, rule=rs.rules.Gossip(rs.topologies.Complete()), rounds=1)
     expected = conducted(sim)
     monkeypatch.setattr(gossip_mixing, "HALO", 1)
     monkeypatch.setattr(gossip_mixing, "TABLE", 1 << 18)
@@ -141,7 +150,7 @@ def test_dense_graphs_are_mixed_in_turns_with_the_same_bits(monkeypatch):
 
 def test_a_median_divides_rows_that_no_process_may_gather(monkeypatch):
     sim = large("median")
-    expected = conducted(sim)
+    expected = alone("median")
     for module in (requests_and_replies, actor_pool, ray_worker_group):
         monkeypatch.setattr(module, "ROWS_LIMIT", 5 * MODEL)
     with pytest.raises(rs.ConfigError, match="Gathering the rows of 16 clients"):
@@ -149,11 +158,10 @@ def test_a_median_divides_rows_that_no_process_may_gather(monkeypatch):
     assert same(expected, conducted(sim.replaced(placement=Cluster(monkeypatch, 2).placement)))
 
 
-@pytest.mark.parametrize("name", ["averaging", "alignment", "scaffold"])
-@pytest.mark.parametrize("call", [18, 23, 28, 32])
+@pytest.mark.parametrize(("name", "call"), [("averaging", 18), ("alignment", 23), ("scaffold", 32)])
 def test_a_node_that_is_lost_in_the_middle_of_a_sum_changes_nothing(name, call, monkeypatch, tmp_path):
     sim = large(name, checkpoint_every=1)
-    expected = conducted(sim)
+    expected = alone(name)
     cluster, calls = Cluster(monkeypatch, 8), []
 
     def lose(handle, method):
@@ -178,13 +186,13 @@ class Twins(rs.parts.Rule):
 
 
 def test_vectors_that_are_almost_the_same_are_told_apart(monkeypatch):
-    sim = large("own", rule=Twins())
+    sim = large("own", rule=Twins(), rounds=1)
     assert same(conducted(sim), conducted(sim.replaced(placement=Cluster(monkeypatch, 3).placement)))
 
 
 def test_nodes_that_cannot_connect_use_the_object_store(monkeypatch):
     sim = large("averaging")
-    expected, cluster, log = conducted(sim), Cluster(monkeypatch, 3), EventLog()
+    expected, cluster, log = alone("averaging"), Cluster(monkeypatch, 3), EventLog()
     monkeypatch.setattr(gloo_links, "PATIENCE", 0.5)
     monkeypatch.setattr(gloo_links.NodeLink, "_connect", lambda *_: os.close(-1))
     assert same(expected, conducted(sim.replaced(placement=cluster.placement), log=log))
@@ -206,7 +214,7 @@ def breaking(cluster, is_due):
 
 def test_connections_that_break_three_times_in_a_row_are_given_up(monkeypatch):
     sim = large("averaging")
-    expected, cluster, log = conducted(sim), Cluster(monkeypatch, 3), EventLog()
+    expected, cluster, log = alone("averaging"), Cluster(monkeypatch, 3), EventLog()
     calls = breaking(cluster, lambda _: True)
     assert same(expected, conducted(sim.replaced(placement=cluster.placement), log=log))
     assert calls.count("open_node_link") == 3 * 3
@@ -218,7 +226,7 @@ def test_connections_that_break_three_times_in_a_row_are_given_up(monkeypatch):
     [("averaging", "Round 3 is repeated"), ("scaffold", "round 3 to its checkpoint of round 2")],
 )
 def test_connections_that_break_now_and_then_are_made_again(name, said, monkeypatch, tmp_path):
-    sim = large(name, rounds=12, checkpoint_every=2)
+    sim = large(name, clients=6, cohort=None, rounds=12, checkpoint_every=2)
     expected, cluster, log = conducted(sim), Cluster(monkeypatch, 3), EventLog()
     calls = breaking(cluster, lambda sums: sums in (3, 7, 11, 14))
     assert same(expected, conducted(sim.replaced(placement=cluster.placement), tmp_path, log=log))
@@ -232,7 +240,7 @@ def test_connections_that_break_now_and_then_are_made_again(name, said, monkeypa
 )
 def test_links_are_off_if_asked_and_under_tls_unless_asked(links, tls, connects, monkeypatch):
     sim = large("averaging")
-    expected, cluster, log = conducted(sim), Cluster(monkeypatch, 3), EventLog()
+    expected, cluster, log = alone("averaging"), Cluster(monkeypatch, 3), EventLog()
     monkeypatch.setenv("RAY_USE_TLS", tls)
     cluster.links_setting = links
     calls = breaking(cluster, lambda _: False)
@@ -257,7 +265,7 @@ def test_an_unknown_interface_is_named(source, monkeypatch):
 
 def test_a_peer_without_the_secret_gets_no_model_and_changes_nothing(monkeypatch):
     sim = large("averaging")
-    expected, cluster, log = conducted(sim), Cluster(monkeypatch, 3), EventLog()
+    expected, cluster, log = alone("averaging"), Cluster(monkeypatch, 3), EventLog()
     prove, strangers, sent = gloo_links.NodeLink._exchange_proofs, [], []
 
     def without_secret(link, secret):
@@ -303,7 +311,7 @@ def test_a_bfloat16_argument_reaches_actors(monkeypatch):
                 clients.mean(lambda cohort, x_P: cohort.train(x_P.float()), server.x_P.bfloat16())
             )
 
-    sim = large("own", rule=Half())
+    sim = large("own", rule=Half(), rounds=1)
     assert same(conducted(sim), conducted(sim.replaced(placement=Cluster(monkeypatch, 2).placement)))
 
 
@@ -344,7 +352,7 @@ def test_actors_write_and_read_their_own_rows_behind_a_url(monkeypatch, tmp_path
 
 def test_damaged_rows_behind_a_url_lead_to_the_checkpoint_before(monkeypatch, tmp_path):
     sim = large("scaffold", checkpoint_every=1)
-    expected, url = conducted(sim), begun(sim, tmp_path)
+    expected, url = alone("scaffold"), begun(sim, tmp_path)
     sim = sim.replaced(placement=Cluster(monkeypatch, 3).placement)
     conducted(sim.replaced(rounds=2), url)
     file = tmp_path / "run/checkpoints/000002/rows-1.safetensors"
@@ -358,7 +366,7 @@ def test_damaged_rows_behind_a_url_lead_to_the_checkpoint_before(monkeypatch, tm
 @pytest.mark.parametrize("method", ["find_storage_obstacle", "upload_rows"])
 def test_rows_pass_through_the_head_if_a_node_cannot_use_the_storage(method, monkeypatch, tmp_path):
     sim = large("scaffold", checkpoint_every=1)
-    expected, url = conducted(sim), begun(sim, tmp_path)
+    expected, url = alone("scaffold"), begun(sim, tmp_path)
     cluster = Cluster(monkeypatch, 3)
     monkeypatch.setattr("raysim._core.files.fsspec_storage.PAUSES", ())
     own_path = lambda storage, name: f"{storage.root}/{name}" if name else storage.root

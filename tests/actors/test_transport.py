@@ -21,7 +21,7 @@ from raysim._clients.broadcast_table import LazyTable, Table
 from raysim._coordinator.prepare import prepare
 from raysim._coordinator.run_driver import drive_run
 from raysim._exchange.channel.requests_and_replies import Exchange
-from tests.coordinator.client_actors import conducted, on
+from tests.coordinator.client_actors import on
 from tests.experiment.config.own import as_new_process, project
 from tests.support.experiments import digits, same
 from tests.support.processes import kill
@@ -140,30 +140,6 @@ def test_tables_of_other_types_are_sent_whole():
     assert ray.cloudpickle.loads(call).values[0].rows_GP.dtype == torch.bfloat16
 
 
-def no_line(*_):
-    raise OSError
-
-
-@pytest.mark.sample(1)
-@pytest.mark.slow
-@pytest.mark.parametrize("rule", [rs.rules.Averaging(), rs.rules.FedBuff(buffer=3)], ids=["tensor", "table"])
-def test_results_are_the_same_without_lines_and_without_room_in_memory(rule, ray_session, monkeypatch):
-    sim = digits(rule=rule)
-    expected = sim.run(None)
-    put, refused = transport.SharedMemory.put, []
-
-    def small(memory, side, array):
-        refused.append(np.asarray(array).nbytes > 1000)
-        return None if refused[-1] else put(memory, side, array)
-
-    with monkeypatch.context() as patch:
-        patch.setattr(transport.SharedMemory, "put", small)
-        assert same(expected, conducted(sim.replaced(placement=on(1))))
-    assert any(refused)
-    monkeypatch.setattr(ActorSocketClient, "__init__", no_line)
-    assert same(expected, conducted(sim.replaced(placement=on(2))))
-
-
 @pytest.mark.slow
 @pytest.mark.usefixtures("ray_session")
 def test_a_frozen_actor_is_given_up_after_the_timeout(monkeypatch):
@@ -198,7 +174,6 @@ def test_actors_find_modules_beside_an_experiment(ray_session, tmp_path):
         assert same(here, there)
 
 
-@pytest.mark.sample(2, of="same bits on actors")
 @pytest.mark.slow
 def test_networks_of_transformers_arrive_in_a_process_without_its_modules(tmp_path):
     from transformers import GPT2Config, GPT2LMHeadModel

@@ -11,8 +11,8 @@ pytestmark = pytest.mark.slow
 
 ROOT = Path(__file__).parents[2]
 RUNS = """
-import importlib, os
-import ray
+import importlib, os, sys
+import psutil, ray
 import raysim as rs
 from raysim._actors import warm_actors
 from tests.support.experiments import digits, same
@@ -28,6 +28,11 @@ def run():
     return ray.get([actor.__ray_call__.remote(lambda _: os.getpid()) for actor in actors]), started
 
 first, one = run()
+LARGE = {"matplotlib", "numba", "pandas", "ray.dashboard.optional_deps", "ray.tune", "scipy.cluster", "sklearn"}
+imported = ray.get(one.reserved.actors[0].__ray_call__.remote(lambda _: LARGE & set(sys.modules)))
+assert not imported, imported
+processes = " ".join(" ".join(child.cmdline()[:3]) for child in psutil.Process().children(True))
+assert "ray::ClientActor" in processes and "ray::IDLE" not in processes and "monitor.py" not in processes, processes
 second, two = run()
 assert one is two and first == second and len(set(first)) == 2, (first, second)
 assert two.fits(place) and not two.fits(rs.Placement(actors=2, cpus_per_actor=0.5))
@@ -52,7 +57,7 @@ def network():
 
 @pytest.mark.timeout(900)
 def test_actors_wait_for_the_next_run(tmp_path):
-    """In a process of its own, which starts Ray by itself: only there actors wait."""
+    """In a process of its own, which starts Ray by itself: only there actors wait. That Ray has nothing needless."""
     (tmp_path / "mine.py").write_text(NETWORK)
     path = os.pathsep.join([str(ROOT), str(tmp_path), os.environ["PYTHONPATH"]])
     environment = os.environ | {"PYTHONPATH": path, "PYTHONDONTWRITEBYTECODE": "1"}

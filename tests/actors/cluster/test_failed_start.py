@@ -72,24 +72,9 @@ def test_the_second_attempt_succeeds_and_nothing_is_left_of_the_first(tmp_path, 
     first = set(map(int, (tmp_path / "pids").read_text().split())) - others
     assert len(first) >= 5
     assert not list(filter(alive, first))
+    assert start_local_ray.PATIENT.items() <= os.environ.items()
     assert start_local_ray.is_ray_started_by_raysim()
     assert ray.get(ray.remote(lambda: os.getpid()).remote()) != os.getpid()
-
-
-SLOW_AGENTS = """import sys, time
-if any(word.endswith("agent.py") or word.endswith("agent/main.py") for word in sys.orig_argv[:3]):
-    time.sleep(20)
-"""
-
-
-@pytest.mark.exhaustive  # it waits for a minute
-def test_agents_that_always_start_too_slowly_for_ray_get_more_time(tmp_path, monkeypatch):
-    (tmp_path / "sitecustomize.py").write_text(SLOW_AGENTS)
-    monkeypatch.setenv("PYTHONPATH", str(tmp_path), prepend=os.pathsep)
-    with pytest.warns(UserWarning, match="tries again"):
-        start_local_ray.start()
-    read = ray.remote(runtime_env={"env_vars": {"WORD": "late"}})(lambda: os.environ["WORD"])
-    assert ray.get(read.remote()) == "late"
 
 
 def test_the_last_failure_is_explained(monkeypatch):

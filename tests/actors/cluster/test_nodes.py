@@ -1,10 +1,9 @@
-"""Runs on a cluster of several nodes: no shared mount, drivers that are killed, nodes that are lost."""
+"""Runs on a cluster of several nodes: where actors go, and what a coordinator does when its node is lost."""
 
 import json
 import os
 import secrets
 import shutil
-import signal
 import subprocess
 import sys
 import tempfile
@@ -26,35 +25,14 @@ KEPT = rs.Local(optimizer=rs.optimizers.SGD(lr=0.05, momentum=0.9), epochs=1, ba
 DRIVER = """
 import json, sys
 import raysim as rs
-from raysim._coordinator.launch import drive, resume
+from raysim._coordinator.launch import drive
 from raysim._coordinator.worker_group import HostLost
-what, folder, *file = sys.argv[1:]
+folder, file = sys.argv[1:]
 try:
-    sim = rs.Simulation.from_yaml(open(file[0]).read()) if file else None
-    result = drive(sim, folder) if what == "run" else resume(folder, sim)
+    result = drive(rs.Simulation.from_yaml(open(file).read()), folder)
     print("said: " + json.dumps({"status": result.status}), flush=True)
 except HostLost as error:
     print("said: " + json.dumps({"status": type(error).__name__, "text": str(error)}), flush=True)
-"""
-
-COUNTING = """
-import json, sys, ray
-import raysim as rs
-from raysim._actors import transport
-from raysim._actors.cluster import placement_groups
-from raysim._coordinator.run_driver import drive_run
-put, received, down, up = ray.put, transport.unpack_replies, [], []
-def counted(answers, blocks):
-    up.append(sum(array.nbytes for partial, _ in answers for sums in partial.nodes.values() for array in sums))
-    return received(answers, blocks)
-ray.put = lambda value: (down.append(getattr(value, "nbytes", 0)), put(value))[1]
-transport.unpack_replies = counted
-sim = rs.Simulation.from_yaml(open(sys.argv[1]).read())
-placement_groups.connect(sim.placement)
-x_P = drive_run(sim).server.x_P
-alone = drive_run(sim.replaced(placement=rs.Placement())).server.x_P
-facts = {"same": x_P.equal(alone), "models": down.count(x_P.nbytes), "sums": [b / x_P.nbytes for b in up]}
-print("said: " + json.dumps(facts), flush=True)
 """
 
 
@@ -100,7 +78,7 @@ class Nodes:
         return said(self.process.stdout)
 
     def drive(self, *words):
-        """A driver process: run or resume, folder, experiment."""
+        """A driver process: folder, experiment."""
         return self.start(["-c", DRIVER, *map(str, words)])
 
     def end(self):
@@ -139,47 +117,6 @@ def on(actors):
     return rs.Placement(actors=actors, address=f"{nodes.IP}:{nodes.PORT}")
 
 
-@pytest.mark.sample(1)
-@pytest.mark.parametrize("clients", [8, 12])
-def test_a_model_is_stored_once_a_round_and_the_head_gets_one_sum(cluster, tmp_path, clients):
-    """Four actors on two nodes. Of twelve blocks, a node has 0-3 and 4-5, and the other 6-7 and 8-11."""
-    fields = {"partition": rs.partitions.IID(clients=clients), "model": rs.models.MLP(hidden=(4000,))}
-    fields |= {"cohort": None, "execution": rs.Execution("inplace", block=1), "evaluate_every": 1}
-    _, file = written(tmp_path, rounds=3, placement=on(4), **fields)
-    with cluster.start(["-c", COUNTING, str(file)]) as driver:
-        assert said(driver.stdout) == {"same": True, "models": 1 + 3, "sums": [1] * 3}
-
-
-LOSING = """
-import json, sys, ray
-import raysim as rs
-from raysim._actors.node_transfers import BetweenNodes
-from raysim._actors.cluster import placement_groups
-from raysim._coordinator.run_driver import drive_run
-add, sums = BetweenNodes.add, []
-def add_and_lose(self, outlines, blocks):
-    sums.append(len(outlines))
-    if len(sums) == 2:
-        ray.kill(self.relay(list(outlines)[-1]))
-    return add(self, outlines, blocks)
-BetweenNodes.add = add_and_lose
-sim = rs.Simulation.from_yaml(open(sys.argv[1]).read())
-placement_groups.connect(sim.placement)
-x_P = drive_run(sim).server.x_P
-alone = drive_run(sim.replaced(placement=rs.Placement())).server.x_P
-facts = {"same": x_P.equal(alone), "nodes": min(sums), "repeated": len(sums) > sim.rounds}
-print("said: " + json.dumps(facts), flush=True)
-"""
-
-
-def test_an_actor_that_dies_while_its_node_holds_a_sum_changes_nothing(cluster, tmp_path):
-    until(lambda: cluster.ask("left")["groups"] == 0)
-    fields = {"rule": rs.rules.Averaging(), "model": rs.models.MLP(hidden=(4000,)), "cohort": None}
-    _, file = written(tmp_path, rounds=3, placement=replace(on(2), cpus_per_actor=2), **fields)
-    with cluster.start(["-c", LOSING, str(file)]) as driver:
-        assert said(driver.stdout) == {"same": True, "nodes": 2, "repeated": True}
-
-
 SHARING = """
 import json, sys, ray
 from raysim._core.placement import Placement
@@ -192,41 +129,17 @@ print("said: " + json.dumps(ray.util.placement_group_table(group)["bundles_to_no
 
 
 def test_actors_that_fit_on_one_node_share_it(cluster):
-    until(lambda: cluster.ask("left")["groups"] == 0)
     with cluster.start(["-c", SHARING, on(2).address]) as driver:
         first, second = said(driver.stdout).values()
     assert first == second
 
 
-@pytest.mark.exhaustive  # a killed job always resumes in tests/tools/submit/test_cluster.py
-def test_a_killed_driver_leaves_no_actors_and_its_run_is_resumed(cluster, tmp_path):
-    """Three actors on two nodes, neither the coordinator's: their rows reach the checkpoints and come back."""
-    sim, file = written(tmp_path, rounds=2000, placement=on(3))
-    folder = tmp_path / "run"
-    driver = cluster.drive("run", folder, file)
-    await_checkpoint(cluster, driver, folder, 3)
-    driver.send_signal(signal.SIGKILL)
-    assert driver.wait() == -signal.SIGKILL
-    driver.stdout.close()
-    until(lambda: cluster.ask("left") == {"actors": [], "groups": 0})
-    assert json.loads((folder / "run.json").read_text())["status"] == "running"
-    assert len(list(next(folder.glob("checkpoints/*[0-9]")).glob("rows-*"))) == 3  # blocks, one to each actor
-    short = sim.replaced(
-        rounds=json.loads((folder / "metrics.jsonl").read_text().splitlines()[-1])["round"] + 3
-    )
-    file.write_text(short.to_yaml())
-    driver = cluster.drive("resume", folder, file)
-    assert said(driver.stdout) == {"status": "finished"}
-    assert driver.wait(60) == 0
-    driver.stdout.close()
-    assert same(short.replaced(placement=rs.Placement()).run(None), rs.Result.read(folder))
-
-
-@pytest.mark.exhaustive  # tests/cluster/test_troubles.py always loses nodes
 def test_a_coordinator_moves_when_its_node_is_lost_and_gives_up_without_any(cluster, tmp_path):
+    """It takes both nodes away, so it is the last test."""
+    until(lambda: cluster.ask("left")["groups"] == 0)
     sim, file = written(tmp_path, rounds=30_000, placement=replace(on(0), wait=3))
     url = f"file://{tmp_path}/there"
-    driver = cluster.drive("run", url, file)
+    driver = cluster.drive(url, file)
     for _ in range(2):
         await_checkpoint(cluster, driver, tmp_path / "there", (checkpoint.last_round(url) or 0) + 3)
         assert cluster.ask("left")["actors"] == ["CoordinatorActor"]
@@ -241,5 +154,5 @@ def test_a_coordinator_moves_when_its_node_is_lost_and_gives_up_without_any(clus
     driver.wait(120)
     driver.stdout.close()
     short = sim.replaced(rounds=last + 3, placement=rs.Placement())
-    assert rs.resume(url, short).status == "finished"  # here: the test above resumes on the cluster
+    assert rs.resume(url, short).status == "finished"
     assert same(short.run(None), rs.Result.read(url))

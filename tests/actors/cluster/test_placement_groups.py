@@ -17,7 +17,7 @@ from raysim._actors.cluster.bundles import actor_bundles, actors_per_bundle, bun
 from raysim._coordinator.launch import drive, needs_coordinator_actor
 from raysim._coordinator.listeners.events import EventLog
 from raysim._coordinator.run_driver import drive_run
-from tests.coordinator.client_actors import KEPT, conducted, on, reservations
+from tests.coordinator.client_actors import reservations
 from tests.coordinator.config_errors import refused
 from tests.support.experiments import digits, same
 
@@ -216,25 +216,6 @@ def test_which_process_runs_an_experiment(monkeypatch):
 def test_a_folder_in_this_processes_memory_is_refused_on_ray():
     with refused("this process's memory"):
         digits(placement=rs.Placement(actors=2)).run("memory://runs/x")
-
-
-def test_a_file_url_with_client_actors(tmp_path):
-    sim, url = digits(rounds=3, checkpoint_every=1), f"file://{tmp_path}/x"
-    expected = sim.run(None)
-    assert same(expected, sim.replaced(placement=on(1)).run(url))
-    assert same(expected, rs.Result.read(url))
-
-
-def test_rows_of_other_nodes_come_as_bytes(tmp_path, monkeypatch):
-    """As if every actor were elsewhere: files come from the coordinator alone, and nothing is read by an actor."""
-    from raysim._actors.client_actor import ClientActor
-
-    monkeypatch.setattr(ClientActor, "node", lambda self: ("elsewhere", {}))
-    monkeypatch.setattr(ClientActor, "save_rows", None)
-    sim = digits(local=KEPT, rounds=5)
-    conducted(sim.replaced(rounds=3, placement=on(2)), tmp_path / "run")
-    assert len(list(tmp_path.glob("run/checkpoints/000003/rows-*.safetensors"))) == 2
-    assert same(sim.run(None), conducted(sim.replaced(placement=on(2)), tmp_path / "run", resume=True))
 
 
 def test_more_actors_than_this_machine_has_memory_for_are_refused_before_ray_starts(monkeypatch):

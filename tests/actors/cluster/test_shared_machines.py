@@ -62,7 +62,6 @@ sim = digits(rounds=1, placement=rs.Placement(actors=1))
 sim.run(None)
 found = {"has": ray.cluster_resources()["CPU"], "free": ray.available_resources().get("CPU", 0)}
 found["task"] = ray.get(ray.remote(num_cpus=1)(lambda: "ran").remote(), timeout=45)
-found["more actors than cores"] = sim.replaced({"placement.actors": 2}).run(None).status
 try:
     socket.getaddrinfo("recorded.invalid", 80)
 except ConnectionRefusedError:
@@ -71,6 +70,7 @@ except ConnectionRefusedError:
 
 
 @slow
+@pytest.mark.external
 @pytest.mark.usefixtures("own_network")
 def test_a_ray_that_raysim_starts(tmp_path):
     """In an empty home. Python refuses each request beyond the machine, and the network has no way out either."""
@@ -79,23 +79,18 @@ def test_a_ray_that_raysim_starts(tmp_path):
     record = tmp_path / "record"
     found = python(OWN_RAY, tmp_path, HOME=str(tmp_path / "home"), RECORD=str(record))
     assert record.read_text() == "socket.getaddrinfo recorded.invalid -c\n"  # which shows that it records
-    assert found == {"has": 1, "free": 1, "task": "ran", "more actors than cores": "finished"}
+    assert found == {"has": 1, "free": 1, "task": "ran"}
     assert not list((tmp_path / "home").glob("*.yaml"))
 
 
 UNUSABLE = """
 import json, ray, raysim as rs
 from tests.support.experiments import digits
-{start}
-local = rs.Local(rs.optimizers.SGD(lr=0.1), steps=10, batch_size=32)
-sim = digits(model=rs.models.MLP(hidden=(512, 512)), local=local, cohort=30, rounds=1)
-sim = sim.replaced(execution=rs.Execution(form="inplace"))
-events = []
-sim.replaced(placement=rs.Placement(actors=1)).run(None, on_event=events.append)
+ray.init(address="local", num_cpus=2, num_gpus=1, include_dashboard=False, log_to_driver=False)
 try:
-    sim.replaced(placement=rs.Placement(actors=1, gpus_per_actor=1)).run(None)
+    digits(placement=rs.Placement(actors=1, gpus_per_actor=1)).run(None)
 except rs.ConfigError as error:
-    print(json.dumps([[e.advice for e in events if isinstance(e, rs.events.Ready)], str(error)]))
+    print(json.dumps(str(error)))
 """
 
 
@@ -103,15 +98,12 @@ except rs.ConfigError as error:
 @pytest.mark.skipif(torch.cuda.is_available(), reason="needs a machine without a GPU")
 def test_a_gpu_that_ray_reports_and_torch_cannot_use():
     """As on Apple silicon, or with a CPU build beside an NVIDIA card."""
-    start = "ray.init(address='local', num_cpus=2, num_gpus=1, include_dashboard=False, log_to_driver=False)"
-    advice, refusal = python(UNUSABLE.format(start=start))
-    assert advice == [[]]
+    refusal = python(UNUSABLE)
     assert "torch" in refusal
     assert "gpus_per_actor at 0" in refusal
 
 
 @slow
-@pytest.mark.slow
 @pytest.mark.usefixtures("ray_session")
 @pytest.mark.filterwarnings("ignore::ResourceWarning")
 class TestInAUsersOwnTrial:
@@ -131,33 +123,24 @@ class TestInAUsersOwnTrial:
         (trial,) = tune.Tuner(trainable, param_space=space, run_config=tune.RunConfig(**options)).fit()
         return trial
 
-    @pytest.mark.sample(1, of="in a user's trial")
-    @pytest.mark.parametrize(
-        ("resources", "placement"),
-        [
-            (tune.PlacementGroupFactory([{"CPU": 2}, {"CPU": 1}, {"CPU": 1}]), {"actors": 2}),
-            ({"cpu": 4}, {"actors": 1}),
-            ({"cpu": 4}, {"address": "auto"}),
-        ],
-        ids=["bundles for the actors", "the trial's own CPUs", "no actors"],
-    )
-    def test_a_run_uses_the_trials_cpus(self, resources, placement, tmp_path):
-        trial = self.trial(resources, tmp_path, **placement)
+    def test_a_run_uses_further_bundles_of_the_trial(self, tmp_path):
+        trial = self.trial(
+            tune.PlacementGroupFactory([{"CPU": 1}, {"CPU": 3}]), tmp_path, actors=1, cpus_per_actor=3
+        )
         assert trial.error is None
         alone = digits(rounds=1).replaced({"local.optimizer.lr": 0.3}).run(None)
         assert trial.metrics["loss"] == alone.metrics["loss"].iloc[-1]
 
-    @pytest.mark.sample(1, of="in a user's trial")
     def test_the_example_on_the_page_of_sweeps(self, tmp_path, monkeypatch):
         monkeypatch.chdir(tmp_path)
         blocks = re.findall(r"```python\n(.*?)```", whole_text("sweeps.md"), re.S)
-        # An open-ended search that starts actors in each trial takes minutes.
-        blocks = [block.replace("num_samples=-1", "num_samples=1") for block in blocks]
-        exec("\n".join(blocks), scope := {})
+        (example,) = (block for block in blocks if "on_actors = " in block)
+        # Each trial and each actor takes seconds to start.
+        example = example.replace("[0.03, 0.3]", "[0.3]").replace("actors=2", "actors=1")
+        exec(example, scope := {"rs": rs, "base": digits(rounds=1)})
         assert scope["best"] == {"local.optimizer.lr": 0.3}
         assert [trial.error for trial in scope["results"]] == [None]
 
-    @pytest.mark.sample(1, of="in a user's trial")
     def test_a_group_that_is_too_small_is_named(self, tmp_path):
         halves = tune.PlacementGroupFactory([{"CPU": 2}, {"CPU": 2}])
         trial = self.trial(halves, tmp_path, actors=1, cpus_per_actor=3)

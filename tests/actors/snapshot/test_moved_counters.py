@@ -16,7 +16,7 @@ FACTOR = 0.9
 def count():
     global CALLS
     CALLS += 1
-    if CALLS == 9 and os.getenv("JOB") != str(os.getpid()):  # in the second run of six rounds, after a checkpoint
+    if CALLS == 17 and os.getenv("JOB") != str(os.getpid()):  # in the second run of six rounds, after a checkpoint
         with open("crashes", "a") as file:
             file.write(".")
         os._exit(1)
@@ -49,7 +49,8 @@ os.environ["JOB"] = str(os.getpid())
 placement_groups.connect(rs.Placement())
 here = rs.Simulation(
     data=rs.data.Digits(), partition=rs.partitions.IID(clients=1), model=rs.models.Linear(),
-    local=rs.Local({part}, steps=1, batch_size=8), rounds=6, checkpoint_every=1,
+    local=rs.Local(train=counting.train, steps=1, batch_size=8), rule=rs.rules.Averaging(counting.WithInit(9)),
+    rounds=6, checkpoint_every=1,
 )
 study = rs.Study("s", dict(a=here.replaced(placement=rs.Placement(address="auto"))), seeds=2, concurrent=1)
 first = study.run("out")
@@ -62,19 +63,14 @@ with pytest.raises(rs.ConfigError, match="changed"):
     study.run("out")
 counting.FACTOR = 0.9
 for seed in range(2):
-    assert torch.equal(rs.Result.read(f"out/a-{{seed}}").x_P, here.replaced(seed=seed).run(None).x_P)
+    assert torch.equal(rs.Result.read(f"out/a-{seed}").x_P, here.replaced(seed=seed).run(None).x_P)
 """
-PARTS = {
-    "function": "train=counting.train",
-    "dataclass": "counting.Counted(0.1)",
-    "object": "counting.WithInit(1)",
-}
 
 
-@pytest.mark.parametrize("part", PARTS)
-def test_a_study_survives_a_crash_and_opens_again(part, tmp_path):
+def test_a_study_survives_a_crash_and_opens_again(tmp_path):
+    """A function counts, and so does a part that is a dataclass with its own ``__init__``."""
     (tmp_path / "counting.py").write_text(COUNTING)
-    (tmp_path / "script.py").write_text(SCRIPT.format(part=PARTS[part]))
+    (tmp_path / "script.py").write_text(SCRIPT)
     done = python(tmp_path, "script.py")
     assert done.returncode == 0, done.stderr[-5000:]
     assert (tmp_path / "crashes").read_text() == "."

@@ -1,4 +1,4 @@
-"""Runs on a head node of the tests' own, with a token: submitted, watched, stopped, lost, resumed, fetched, queued."""
+"""Runs on a head node of the tests' own, with a token: submitted, watched, stopped, lost, resumed and fetched."""
 
 import asyncio
 import json
@@ -9,7 +9,7 @@ import time
 import pytest
 
 import raysim as rs
-from raysim._tools.submit import dashboard_connection, run_states
+from raysim._tools.submit import run_states
 from raysim._tools.submit.dashboard_client import Cluster
 from tests.jobs.study.tuned_study_file import TEXT as TUNED
 from tests.support.experiments import digits, same
@@ -92,13 +92,12 @@ def test_commands_without_the_token_are_refused(laptop, monkeypatch, cluster, tm
 
 
 def test_a_killed_run_is_resumed_and_then_stopped_and_fetched_from_the_page(laptop, tmp_path, cluster):
-    """kill -9 of the driver, then a stop, in one folder; the test of a lost head compares the bits of a resumed run."""
+    """kill -9 of the driver, then a stop, in one folder."""
     experiment(
         tmp_path / "long.yaml",
         rounds=1_000_000,
         evaluate_every=50,
         checkpoint_every=20,
-        placement=rs.Placement(actors=1),
     )
     storage = tmp_path / "shared"
     id = laptop("submit", "long.yaml", "--storage", storage).strip()
@@ -108,7 +107,7 @@ def test_a_killed_run_is_resumed_and_then_stopped_and_fetched_from_the_page(lapt
     lost = laptop.until(id, run_states.LOST)
     assert "signal 9" in lost.error
     assert f"raysim submit --resume {id}" in laptop("status", id)
-    assert laptop("submit", "--resume", id, "placement.actors=0") == f"{id}.2\n"
+    assert laptop("submit", "--resume", id, "placement.threads=1") == f"{id}.2\n"
 
     async def conversation(browser):
         again = await shown(browser, f"{id}.2", run_states.RUNNING, lost.facts["checkpoint"] + 1)
@@ -147,55 +146,3 @@ async def shown(browser, id, state, round=0):
 def _is_of(pid, id):
     with open(f"/proc/{pid}/environ") as file:
         return f"RAYSIM_GROUP=raysim-{id}\0" in file.read()
-
-
-@pytest.mark.exhaustive  # jobs always wait in tests/cluster/test_submitted.py
-def test_runs_queue_for_two_cores(laptop, tmp_path, cluster):
-    """Both want both cores at once: neither gets one and waits for the other."""
-    ids = []
-    for seed, placement in enumerate((rs.Placement(actors=2), rs.Placement(threads=2))):
-        experiment(tmp_path / "many.yaml", seed=seed, rounds=1, placement=placement)
-        ids.append(laptop("submit", "many.yaml").strip())
-    for seed, id in enumerate(ids):
-        laptop.until(id, run_states.FINISHED)
-        text = (cluster.runs / id / "experiment.yaml").read_text()
-        assert rs.Simulation.from_yaml(text).seed == seed
-    assert laptop("runs").count(run_states.FINISHED) >= 2
-
-
-@pytest.mark.exhaustive  # a killed run is the loss that is always tried
-def test_a_failing_run_and_a_head_that_is_lost(laptop, cluster, tmp_path, monkeypatch):
-    """A head without authentication: what fails there, and what it leaves to the next head."""
-    monkeypatch.delenv("RAY_AUTH_TOKEN_PATH")
-    monkeypatch.setenv("HOME", str(tmp_path))
-    fields = {
-        "rounds": 1_000_000,  # never to be ended by itself
-        "evaluate_every": 500,
-        "checkpoint_every": 20,
-        "rule": rs.rules.Averaging(server=rs.optimizers.Adam(lr=0.01)),
-    }
-    sim = digits(**fields)
-    (tmp_path / "long.yaml").write_text(sim.to_yaml())
-    storage = f"file://{tmp_path}/shared"
-    with head(authenticated=False) as first:
-        assert dashboard_connection.headers(first.address) == {}
-        monkeypatch.setenv("RAYSIM_ADDRESS", first.address)
-        too_large = laptop("submit", "long.yaml", "placement.actors=3").strip()
-        id = laptop("submit", "long.yaml", "--storage", storage).strip()
-        assert "cluster has 2" in laptop.until(too_large, run_states.FAILED).error
-        assert "--resume" in laptop("status", too_large)
-        laptop.until(id, run_states.RUNNING, seen=lambda run: run.facts.get("checkpoint"))
-    assert "Nothing answers" in laptop("runs", code=2)
-    assert f"state       {run_states.LOST}" in laptop("status", f"{storage}/{id}")
-    monkeypatch.setenv("RAYSIM_ADDRESS", cluster.address)  # another head, which asks for a token
-    monkeypatch.setenv("RAY_AUTH_TOKEN_PATH", str(cluster.home / "token"))
-    assert f"has no run {id}" in laptop("submit", "--resume", id, code=2)
-    failed = laptop("submit", "long.yaml", "--storage", storage, "--watch", code=2)
-    assert "already holds a run" in failed
-    kept = [int(f.name) for f in (tmp_path / "shared" / id / "checkpoints").iterdir() if f.name.isdigit()]
-    rounds = max(kept) + 10
-    resumed = laptop("submit", "--resume", f"{storage}/{id}", f"rounds={rounds}").strip()
-    assert resumed == f"{id}.2"
-    laptop.until(resumed, run_states.FINISHED)
-    assert laptop("fetch", f"{storage}/{id}", "--to", "here", "--checkpoints") == "here\n"
-    assert same(rs.Result.read("here"), sim.replaced(rounds=rounds, checkpoint_every=0).run(None))

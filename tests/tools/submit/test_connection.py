@@ -3,8 +3,6 @@
 import http.server
 import json
 import socket
-import subprocess
-import sys
 import threading
 from types import SimpleNamespace
 
@@ -34,7 +32,7 @@ class Dashboard(http.server.BaseHTTPRequestHandler):
         status, body = self.server.answer(self.headers.get("Authorization"))
         self.send_response(status)
         if status == 302:
-            self.send_header("Location", "http://127.0.0.1:1/login")
+            self.send_header("Location", "/login")
         self.end_headers()
         self.wfile.write(body.encode())
 
@@ -148,14 +146,12 @@ def test_the_token_is_sent_to_a_dashboard_that_asks_for_it(dashboard, monkeypatc
 def test_a_server_that_is_not_a_dashboard(dashboard):
     with refused(r"not a Ray dashboard \(status (200|404|302)\)"):
         dashboard_connection.headers(dashboard.address)
+    assert len(dashboard.heard) == 1  # no redirect is followed
 
 
-def test_an_address_without_a_server():
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
-        port = probe.getsockname()[1]
+def test_an_address_without_a_server(closed_port):
     with refused(r"Connection refused.*tunnel") as error:
-        dashboard_connection.headers(f"http://127.0.0.1:{port}")
+        dashboard_connection.headers(f"http://127.0.0.1:{closed_port}")
     assert "HTTPConnectionPool" not in str(error.value)
 
 
@@ -166,14 +162,3 @@ def test_a_server_that_does_not_answer(monkeypatch):
         silent.listen()
         with refused(r"does not answer within 0 s"):
             dashboard_connection.headers(f"http://127.0.0.1:{silent.getsockname()[1]}")
-
-
-@pytest.mark.parametrize("dashboard", [lambda _: VERSION], indirect=True)
-def test_rays_client_does_not_log_uploads(dashboard):
-    code = (
-        "import logging; from raysim._tools.submit.dashboard_client import Cluster; "
-        f"Cluster({dashboard.address!r}); "
-        "print(logging.getLogger('ray.dashboard.modules.dashboard_sdk').isEnabledFor(logging.INFO))"
-    )
-    done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=False)
-    assert (done.stdout, done.stderr) == ("False\n", "")

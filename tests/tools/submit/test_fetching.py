@@ -176,7 +176,7 @@ def test_existing_files_are_not_overwritten(run, tmp_path):
 def test_an_archive_writes_plain_files_below_its_folder_only(tmp_path):
     file, root = tmp_path / "bad.tar.gz", tmp_path / "root"
     with tarfile.open(file, "w:gz") as tar:
-        for name in ("../escaped", "/tmp/rj-escaped", "fine/x"):
+        for name in ("../escaped", str(tmp_path / "absolute"), "fine/x"):
             member = tarfile.TarInfo(name)
             member.size = 1
             tar.addfile(member, io.BytesIO(b"x"))
