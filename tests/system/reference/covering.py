@@ -14,9 +14,11 @@ class Covering:
         features: the values of each feature.
         impossible: pairs ((feature, value), (feature, value)) that may not appear.
         seed: of the order in which values are tried.
+        costly: values that take long, and are only chosen where they add more pairs than any other.
     """
 
-    def __init__(self, features, impossible, seed=0):
+    def __init__(self, features, impossible, seed=0, costly=()):
+        self.costly = costly
         self.values = [(name, value) for name, values in features.items() for value in values]
         self.bit = {value: 1 << i for i, value in enumerate(self.values)}
         self.of = {name: sum(self.bit[name, value] for value in values) for name, values in features.items()}
@@ -80,7 +82,7 @@ class Covering:
             able = [v for v in able if not self._stuck(fitting & self.fits[v] | together)]
             if wanted:
                 self.draw.shuffle(able)
-                able.sort(key=lambda v: -(wanted[v] & together).bit_count())
+                able.sort(key=lambda v: (-(wanted[v] & together).bit_count(), v in self.costly))
             best = able[0]
             choice, fitting, together = (
                 [*choice, best],

@@ -3,6 +3,7 @@
 Draws are not what is tested. Everything else here is the experiment's own data, as it was given.
 """
 
+import functools
 import itertools
 from dataclasses import dataclass
 from fractions import Fraction
@@ -141,24 +142,38 @@ class Draws:
 
     def order(self, round, client, epoch, *phase):
         """The order in which a client sees its examples in one epoch of a round."""
-        key = streams.key(streams.key(self.seed, round, "client", client, *phase), "order", epoch)
-        return streams.permutation(key, len(self.clients[client].y))
+        return _order(len(self.clients[client].y), epoch, self.seed, round, "client", client, *phase)
 
     def endless(self, client, draw):
         """Yield a client's examples, epoch after epoch, in orders that do not depend on rounds."""
         for epoch in itertools.count():
-            key = streams.key(streams.key(self.seed, "across rounds", client, draw), "order", epoch)
-            yield from LazyPermutation(len(self.clients[client].y), int(key))[:].tolist()
+            yield from _endless_order(len(self.clients[client].y), self.seed, client, draw, epoch)
 
     def shared_order(self, purpose, epoch):
         """The order of all examples in an epoch, for clients that share them."""
-        key = streams.bits(streams.key(self.seed, "shared examples", purpose), epoch + 1)[-1]
-        return LazyPermutation(len(self.labels), int(key))[:].tolist()
+        return list(_shared_order(len(self.labels), self.seed, purpose, epoch))
 
     def with_replacement(self, purpose, first, number):
         """Some of the endless independent draws from all examples."""
         bits = streams.bits(streams.key(self.seed, "shared examples", purpose), first + number)
         return (bits[first:] % len(self.labels)).tolist()
+
+
+@functools.cache
+def _order(size, epoch, *parts):
+    return streams.permutation(streams.key(streams.key(*parts), "order", epoch), size)
+
+
+@functools.cache
+def _endless_order(size, seed, client, draw, epoch):
+    key = streams.key(streams.key(seed, "across rounds", client, draw), "order", epoch)
+    return LazyPermutation(size, int(key))[:].tolist()
+
+
+@functools.cache
+def _shared_order(size, seed, purpose, epoch):
+    key = streams.bits(streams.key(seed, "shared examples", purpose), epoch + 1)[-1]
+    return LazyPermutation(size, int(key))[:].tolist()
 
 
 def loss_draws(seed, round, client, step, *shape, batch=0):

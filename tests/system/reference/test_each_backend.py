@@ -1,4 +1,4 @@
-"""For the first tier: one comparison with the plain simulator for each form that compiles nothing."""
+"""One quick comparison with the plain simulator for each form that compiles nothing."""
 
 import pytest
 
