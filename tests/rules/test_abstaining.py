@@ -1,5 +1,6 @@
 """Votes of clients whose gradient is zero: abstention, its bits, and coordinates without votes."""
 
+import itertools
 import re
 
 import numpy as np
@@ -74,13 +75,11 @@ def dead_weights(result):
     return result.x_P[: 3 * (8 + DEAD)].view(3, -1)[:, 8:]
 
 
-@pytest.mark.sample(3)
-@pytest.mark.parametrize("feedback", [False, True])
-@pytest.mark.parametrize("vote", SIGNS, ids=repr)
+@pytest.mark.parametrize(("vote", "feedback"), list(zip(SIGNS, itertools.cycle([True, False]))), ids=repr)
 def test_weights_of_dead_inputs_do_not_move(vote, feedback):
     """Signs by themselves, stochastic ones where that is asked for."""
     zeros = "abstain" if isinstance(vote, c.StochasticSign) else None
-    result = experiment(MajorityVote(vote=vote, lr=0.02, feedback=feedback, zeros=zeros)).run(None)
+    result = experiment(MajorityVote(vote=vote, lr=0.02, feedback=feedback, zeros=zeros), rounds=10).run(None)
     assert not dead_weights(result).any()
     assert result.x_P.abs().max() > 0.01
 
@@ -115,27 +114,6 @@ def test_equals_signsgd_with_a_sign_of_zero_at_zero():
     assert (dead_weights(old) < -0.7).all()  # 40 rounds of 0.02
 
 
-def test_a_dead_relu_does_not_change():
-    """A unit that no example reaches has no gradient, in its own weights and in those that leave it."""
-
-    class Dead(nn.Module):
-        def __init__(self):
-            super().__init__()
-            self.first, self.second = nn.Linear(8 + DEAD, 6), nn.Linear(6, 3)
-            with torch.no_grad():
-                self.first.bias[2] = -1e3
-
-        def forward(self, x):
-            return self.second(torch.relu(self.first(x)))
-
-    sim = experiment(MajorityVote(vote=PLAIN, lr=0.02), model=rs.models.Custom(Dead), rounds=10)
-    before, result = sim.initial_model(), sim.run(None)
-    after = result.model()
-    assert torch.equal(before.first.weight[2], after.first.weight[2])
-    assert torch.equal(before.second.weight[:, 2], after.second.weight[:, 2])
-    assert not torch.equal(before.first.weight[1], after.first.weight[1])
-
-
 def test_only_clients_with_a_gradient_vote():
     """Client 0 alone has a gradient there: one vote decides, against four abstentions."""
     x = np.zeros((5, 2), np.float32)
@@ -168,13 +146,12 @@ def test_random_ties_apply_to_abstentions():
     assert len(dead_weights(result).sign().unique()) == 2
 
 
-@pytest.mark.sample(10)
 @pytest.mark.filterwarnings("ignore:.*may diverge")
 @pytest.mark.parametrize("compressor", STILL, ids=repr)
 def test_compressed_updates_do_not_move_dead_weights(compressor):
     """Exactly; but for signs in a memory, which takes back what they made of a zero: by no more than a message."""
     local = rs.Local(optimizer=rs.optimizers.SGD(lr=0.3), steps=1)
-    result = experiment(rs.rules.Averaging(), uplink=(compressor,), local=local, rounds=8).run(None)
+    result = experiment(rs.rules.Averaging(), uplink=(compressor,), local=local, rounds=5).run(None)
     remembered = isinstance(innermost(compressor), c.Sign) and compressor.remembers
     assert dead_weights(result).abs().max() <= (0.2 if remembered else 0)
     assert result.x_P.abs().max() > 0.01

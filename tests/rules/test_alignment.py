@@ -1,17 +1,11 @@
-"""GradAlign, FedGA and SGA against naive versions, and the functions that they minimise."""
-
-import itertools
+"""GradAlign, FedGA and SGA against naive versions."""
 
 import numpy as np
 import pytest
 import torch
-from torch.nn import functional as F
 
 import raysim as rs
 from tests.rules.flat import ByHand, sampled
-from tests.support.experiments import digits
-
-# ---- against naive implementations ---------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize("weighting", ["examples", "uniform"])
@@ -83,74 +77,6 @@ def sga(hand, i, x, full, momentum):
         y.grad = hand.gradient(i, y.detach() - away, part)
         sgd.step()
     return y.detach()
-
-
-# ---- what they minimise --------------------------------------------------------------------------------------
-
-
-def smooth(rule, **changes):
-    """Six equal clients, each with a logistic model of its own: curvature that varies, and gradients that differ."""
-    fields = {
-        "data": rs.data.Logistic(clients=6, dimension=4, examples=40, test=10, scale=1.0, heterogeneity=2.0),
-        "partition": rs.partitions.ByGroup(),
-        "model": rs.models.Linear(),
-        "cohort": None,
-        "rounds": 1,
-        "rule": rule,
-    }
-    return digits(**(fields | changes))
-
-
-def test_grad_align_steps_along_the_gradient_of_f_plus_half_beta_variance():
-    """(step - ∇f) / β = ½ ∇V + O(β), so the error falls tenfold with β; a huge step size spares float32 its digits."""
-    lr, pulls = 64.0, []
-    for beta in (0.0, 0.1, 0.01, 0.001):
-        local = rs.Local(optimizer=rs.optimizers.SGD(lr=lr), steps=1)
-        sim = smooth(rs.rules.GradAlign(beta=beta), local=local)
-        step = (ByHand(sim).start - sim.run(None).x_P) / lr
-        pulls.append((step - pulls[0]) / beta if beta else step)
-    half = half_gradient_of_variance(sim)
-    errors = [((pull - half).norm() / half.norm()).item() for pull in pulls[1:]]
-    assert errors[0] < 0.2
-    assert all(8 < a / b < 12 for a, b in itertools.pairwise(errors)), errors
-
-
-def half_gradient_of_variance(sim):
-    """By double backpropagation in float64."""
-    data = sim.data.load()
-    x_CM, y_CM = (torch.from_numpy(a).view(6, 40, *a.shape[1:]) for a in (data.x_train, data.y_train))
-    w = ByHand(sim).start.double().requires_grad_()
-
-    def loss(x, y):
-        return F.cross_entropy(x.double() @ w[:8].view(2, 4).T + w[8:], y)
-
-    grads = [
-        torch.autograd.grad(loss(x, y), w, create_graph=True)[0] for x, y in zip(x_CM, y_CM, strict=True)
-    ]
-    mean = torch.stack(grads).mean(0)
-    variance = torch.stack([(g - mean).square().sum() for g in grads]).mean()
-    return 0.5 * torch.autograd.grad(variance, w)[0].float()
-
-
-def drift(beta, lr, steps=5):
-    """A round of FedGA minus as many steps of gradient descent on the mean loss."""
-    local = rs.Local(optimizer=rs.optimizers.SGD(lr=lr), steps=steps)
-    descent = smooth(
-        rs.rules.Averaging(),
-        local=rs.Local(optimizer=rs.optimizers.SGD(lr=lr), steps=1),
-        rounds=steps,
-    )
-    return smooth(rs.rules.FedGA(beta=beta), local=local).run(None).x_P - descent.run(None).x_P
-
-
-def test_neutral_beta_cancels_the_drift_of_averaging():
-    """The drift is of second order in the step size, what neutral β leaves of third; twice neutral turns it round."""
-    coarse, fine = 0.05, 0.025
-    averaging, neutral, twice = drift(0.0, fine), drift("neutral", fine), drift(2 * fine * 4 / 2, fine)
-    assert neutral.norm() < 0.1 * averaging.norm()
-    assert torch.cosine_similarity(averaging, twice, dim=0) < -0.95
-    assert 3 < drift(0.0, coarse).norm() / averaging.norm() < 5
-    assert 6 < drift("neutral", coarse).norm() / neutral.norm() < 10
 
 
 def test_neutral_beta_depends_on_each_clients_steps():

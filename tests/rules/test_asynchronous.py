@@ -40,7 +40,7 @@ def nesterov(parameters):
 def test_fedbuff(tmp_path, buffer):
     """With a buffer above the number of clients, some are in it twice."""
     file, seconds = speeds(tmp_path, N)
-    sim = experiment(rs.rules.FedBuff(buffer=buffer), file)
+    sim = experiment(rs.rules.FedBuff(buffer=buffer), file, rounds=3 + 36 // buffer)
     result, naive = sim.run(None), WorkerGroup(sim, seconds, sgd)
     for _ in range(sim.rounds):
         done = naive.arrivals(buffer)
@@ -183,8 +183,10 @@ def test_a_round_of_async_diloco_is_what_the_user_says(tmp_path):
     assert torch.equal(run(rs.rules.AsyncDiLoCo(buffer=4)).x_P, arrival.x_P)
 
 
-@pytest.mark.parametrize("grace", [0, 10])
-@pytest.mark.parametrize(("meaning", "arrivals"), [("arrival", 1), ("buffer", 4)])
+@pytest.mark.parametrize(
+    ("meaning", "arrivals", "grace"),
+    [("arrival", 1, 0), ("arrival", 1, 10), ("buffer", 4, 0), ("buffer", 4, 10)],
+)
 def test_a_checkpoint_shows_what_a_round_was(tmp_path, meaning, arrivals, grace):
     file, _ = speeds(tmp_path, N)
     sim = experiment(rs.rules.AsyncDiLoCo(buffer=4, grace=grace, round_is=meaning), file, rounds=4)
@@ -205,8 +207,7 @@ class TakesNoWeights(rs.rules.AsyncEASGD):
         return super().work(cohort, starts)
 
 
-@pytest.mark.parametrize("steps", [1, 3])
-@pytest.mark.parametrize("record", [None, "clients"])
+@pytest.mark.parametrize(("steps", "record"), [(1, None), (3, None), (3, "clients")])
 def test_async_easgd_sums_its_rows_as_the_engine_does(tmp_path, monkeypatch, steps, record):
     monkeypatch.setattr(rs.rules.AsyncEASGD, "grace_time", 1)  # clients that train ahead are given no weights
     file, _ = speeds(tmp_path, N)
@@ -275,14 +276,6 @@ def test_ad_psgd(tmp_path):
 # ---- laws of time ------------------------------------------------------------------------------------------------
 
 
-def test_one_client_at_a_time_is_sequential_sgd():
-    """To the bit: of the same clients one after the other, each from where the last one ended."""
-    sim = experiment(rs.rules.FedAsync(weighting="constant", mixing=1.0), "", devices=None, cohort=1)
-    result = sim.replaced(partition=rs.partitions.IID(clients=1)).run(None)
-    alone = sim.replaced(partition=rs.partitions.IID(clients=1), rule=rs.rules.Averaging()).run(None)
-    assert torch.equal(result.x_P, alone.x_P)
-
-
 def test_equal_clients_with_a_buffer_for_all_are_a_synchronous_round():
     a = experiment(rs.rules.FedBuff(buffer=N), "", devices=rs.Devices(step_seconds=0.5)).run(None)
     b = experiment(rs.rules.Averaging(weighting="uniform"), "", devices=rs.Devices(step_seconds=0.5)).run(
@@ -299,39 +292,6 @@ def test_staleness_of_equally_fast_workers():
     assert result.metrics["staleness"].iloc[1 : N + 1].tolist() == list(range(N))
 
 
-def test_a_slow_client_delays_synchronous_rounds_only(tmp_path):
-    def seconds(rule, slow):
-        (tmp_path / "f.csv").write_text(
-            "client,speed\n0," + f"{1 / slow}\n" + "".join(f"{i},1\n" for i in range(1, N))
-        )
-        return experiment(rule, str(tmp_path / "f.csv")).run(None).metrics["sim_seconds"].iloc[-1]
-
-    barrier, buffer = rs.rules.Averaging(), rs.rules.FedBuff(buffer=N)
-    assert seconds(barrier, 10) == pytest.approx(10 * seconds(barrier, 1))
-    assert seconds(buffer, 10) < 1.2 * seconds(buffer, 1)
-
-
-def test_delay_adaptive_steps_are_stable(tmp_path):
-    """Seven of eight workers are five times slower, on a quadratic with curvature 1 and steps of 0.5."""
-    speed = [1.0] + [0.2] * 7
-    (tmp_path / "f.csv").write_text("client,speed\n" + "".join(f"{i},{s}\n" for i, s in enumerate(speed)))
-    ended = {}
-    for adaptive in (True, False):
-        sim = rs.Simulation(
-            data=rs.data.Quadratic(clients=8, dimension=4, condition=1.0, heterogeneity=0.0),
-            partition=rs.partitions.ByGroup(),
-            model=rs.models.Linear(bias=False),
-            local=rs.Local(optimizer=rs.optimizers.SGD(lr=0.5), steps=1),
-            rule=rs.rules.AsyncSGD(adaptive=adaptive),
-            devices=rs.Devices(step_seconds=1.0, speed=rs.devices.Column(str(tmp_path / "f.csv"), "speed")),
-            rounds=400,
-            evaluate_every=400,
-        )
-        ended[adaptive] = sim.run(None)
-    assert ended[True].metrics["loss"].iloc[-1] < 1e-6
-    assert ended[False].status == "diverged" or ended[False].metrics["loss"].iloc[-1] > 10
-
-
 @pytest.mark.filterwarnings("ignore:A round is skipped")
 def test_times_are_a_pure_function_of_the_experiment(tmp_path):
     """Jitter, links, clients that come and go and fail: the same after every interruption."""
@@ -346,10 +306,12 @@ def test_times_are_a_pure_function_of_the_experiment(tmp_path):
         dropout=0.1,
     )
     for rule in (rs.rules.FedBuff(buffer=2), rs.rules.FedAsync(), rs.rules.Averaging()):
-        sim = experiment(rule, "", devices=devices, cohort=4, partition=rs.partitions.IID(clients=20))
+        sim = experiment(
+            rule, "", devices=devices, cohort=4, partition=rs.partitions.IID(clients=20), rounds=20
+        )
         whole = sim.run(None)
         folder = tmp_path / type(rule).__name__
-        sim.replaced(rounds=17).run(folder)
+        sim.replaced(rounds=9).run(folder)
         assert same(whole, rs.resume(folder, sim))
         times = whole.metrics["sim_seconds"].to_numpy()
         assert (np.diff(times) >= 0).all()

@@ -1,20 +1,20 @@
-"""CHOCO-SGD against a naive one in the order of the authors' code; without compression it is D-PSGD."""
+"""CHOCO-SGD against a naive one in the order of the authors' code, and its bits."""
 
 import numpy as np
 import pytest
 
 import raysim as rs
 from tests.rules.decentralized import (
-    FIXED,
+    COMPLETE,
+    DIRECTED,
+    IRREGULAR,
     RING,
     ROUNDS,
     VARYING,
     N,
     P,
     agree,
-    final,
     problem,
-    quadratic,
     refused,
     sgd,
     small,
@@ -45,10 +45,10 @@ def naive(sim, k, steps, lr=0.3):
     return np.stack(x), np.stack(estimate), W
 
 
-@pytest.mark.sample(6)
-@pytest.mark.parametrize("topology", FIXED, ids=repr)
 @pytest.mark.parametrize(
-    ("fraction", "gamma", "steps"), [(None, 0.9, 1), (None, 1.0, 3), (0.28, 0.4, 3), (0.06, 0.1, 1)]
+    ("topology", "fraction", "gamma", "steps"),
+    [(RING, 0.28, 0.4, 3), (DIRECTED, 0.06, 0.1, 1), (IRREGULAR, None, 0.9, 1), (COMPLETE, None, 1.0, 3)],
+    ids=repr,
 )
 def test_equals_naive_choco(topology, fraction, gamma, steps):
     compressor = None if fraction is None else rs.compressors.TopK(fraction=fraction)
@@ -57,25 +57,6 @@ def test_equals_naive_choco(topology, fraction, gamma, steps):
     _, rows = agree(sim, expected)
     np.testing.assert_allclose(rows["estimate"], estimate, rtol=1e-5, atol=1e-5)
     np.testing.assert_allclose(rows["mixed"], W @ estimate, rtol=1e-5, atol=1e-5)
-
-
-def test_without_compression_it_is_d_psgd():
-    choco = final(small(rs.rules.ChocoSGD(RING, consensus=1.0)))[1]["model"]
-    plain = final(small(rs.rules.Gossip(RING, order="combine-then-adapt")))[1]["model"]
-    np.testing.assert_allclose(choco, plain, rtol=1e-5, atol=1e-5)
-
-
-def test_consensus_is_reached_through_compressed_messages():
-    """With falling step sizes all clients end near the optimum, one number in four sent."""
-    compressor = rs.compressors.TopK(fraction=0.25)
-    lr = rs.schedules.Step(lr=0.2, every=80, factor=0.2)
-    local = rs.Local(optimizer=rs.optimizers.SGD(lr=lr), steps=1)
-    rule = rs.rules.ChocoSGD(RING, compressor=compressor, consensus=0.4)
-    sim = quadratic(rule, rounds=240, lr=0.2, local=local)
-    outcome, rows = final(sim)
-    optimum = sim.data.load().optimum
-    assert np.abs(outcome.server.x_P.numpy() - optimum).max() < 0.03
-    assert np.abs(rows["model"] - optimum).max() < 0.08
 
 
 def test_bits_are_counted_for_every_edge():

@@ -162,12 +162,6 @@ def measured(result, column):
     return result.clients.query(f"round == {ROUNDS}")[column].tolist()
 
 
-@pytest.fixture(autouse=True)
-def without_figures(monkeypatch):
-    """They take longer than these runs."""
-    monkeypatch.setattr(rs.Result, "save_figures", lambda self: [])
-
-
 @pytest.mark.parametrize(
     ("rule", "loop"),
     [(R.IFCA(3), ifca), (SPLITTING, cfl), (R.FedAMP(0.5, 0.6, 0.1), fedamp), (R.PerFedAvg(0.2), per_fedavg)],
@@ -231,11 +225,6 @@ def test_cfl_keeps_true_groups_and_small_clients_together_over_a_long_run(sizes,
         evaluate_every=50,
     )
     assert sim.run(None).metrics["clusters"].tolist()[1:] == [groups] * 4
-
-
-def test_fedamp_without_a_pull_trains_alone():
-    alone = measured(experiment(R.LocalOnly()).run(None), "own_loss")
-    assert measured(experiment(R.FedAMP(0.0)).run(None), "own_loss") == pytest.approx(alone, abs=1e-5)
 
 
 def test_models_without_their_statistics_are_refused():

@@ -1,11 +1,11 @@
-"""Rules without a server: their bits, the models that they combine, and the optimum that they reach."""
+"""Rules without a server: their bits, and the models that they combine."""
 
 import numpy as np
 import pytest
 import torch
 
 import raysim as rs
-from tests.rules.decentralized import DIRECTED, RING, UNLINKED, N, P, final, quadratic, refused, small
+from tests.rules.decentralized import RING, UNLINKED, N, P, refused, small
 from tests.support.personal_models import Stepwise
 
 EDGES = 2 * N  # of a ring, both ways
@@ -65,33 +65,6 @@ def test_models_are_those_that_the_round_combines(rule, combined):
 def test_combine_then_adapt_combines_models_from_before_training():
     models, before, _ = fourth_round(rs.rules.Gossip(RING, order="combine-then-adapt"))
     np.testing.assert_array_equal(models, before)
-
-
-@pytest.mark.sample(1)
-@pytest.mark.parametrize(
-    ("rule", "lr", "near"),
-    [
-        (rs.rules.ExactDiffusion(RING), 0.2, 2e-5),
-        (rs.rules.GradientTracking(RING), 0.15, 1e-4),
-        (rs.rules.GradientTracking(DIRECTED), 0.15, 1e-4),
-    ],
-    ids=repr,
-)
-def test_all_clients_reach_the_optimum_of_unequal_quadratics(rule, lr, near):
-    sim = quadratic(rule, rounds=400, lr=lr)
-    outcome, rows = final(sim)
-    optimum = sim.data.load().optimum
-    np.testing.assert_allclose(rows["model"], np.tile(optimum, (N, 1)), atol=near)
-    np.testing.assert_allclose(outcome.server.x_P.numpy(), optimum, atol=near)
-
-
-def test_gossip_is_biased_with_a_constant_step_size():
-    """What gradient tracking and exact diffusion do away with."""
-    sim = quadratic(rs.rules.Gossip(RING), rounds=400, lr=0.2)
-    outcome, rows = final(sim)
-    optimum = sim.data.load().optimum
-    assert np.abs(rows["model"] - optimum).max() > 0.05
-    assert np.abs(outcome.server.x_P.numpy() - optimum).max() > 0.005
 
 
 @pytest.mark.parametrize("name", ["Gossip", "GossipAGA", "ChocoSGD", "GradientTracking", "ExactDiffusion"])

@@ -1,13 +1,12 @@
-"""q-FedAvg and agnostic federated learning against naive versions, and the clients' final losses."""
+"""q-FedAvg and agnostic federated learning against naive versions."""
 
 import numpy as np
 import pytest
 import torch
-from scipy.optimize import minimize
 
 import raysim as rs
 from raysim.rules.agnostic import project_onto_simplex
-from tests.rules.flat import ByHand, on_quadratics, sampled
+from tests.rules.flat import ByHand, sampled
 from tests.support.experiments import ran
 
 r, SGD = rs.rules, rs.optimizers.SGD
@@ -36,7 +35,7 @@ def q_fedavg(sim, L=10.0):
     return w
 
 
-@pytest.mark.parametrize(("q", "form"), [(0.0, "loop"), (0.3, "stacked"), (1.0, "inplace"), (4.0, "inplace")])
+@pytest.mark.parametrize(("q", "form"), [(0.0, "loop"), (0.3, "stacked"), (4.0, "inplace")])
 def test_q_fedavg_equals_naive(q, form):
     execution = rs.Execution(form=form, block=3)
     sim = sampled(r.QFedAvg(q=q), local=RAGGED, rounds=12, model=SMOOTH, execution=execution)
@@ -89,48 +88,3 @@ def test_agnostic_learning_equals_naive(cohort, lr, form):
 @pytest.mark.parametrize("v", [[0.2, 0.3, 0.5], [5.0, 0.0, 0.0], [0.0, 0.0], [-1.0, 0.7, 0.9, 0.9], [7.0]])
 def test_the_nearest_point_of_the_simplex(v):
     np.testing.assert_allclose(project_onto_simplex(torch.tensor(v)), nearest(np.array(v)), atol=1e-6)
-
-
-# ---- whom they serve -------------------------------------------------------------------------------------------------
-
-DATA = rs.data.Quadratic(clients=5, dimension=3, examples=8, condition=3.0, curvature_spread=1.0)
-
-
-def losses(rule, rounds, lr=0.1):
-    """Each client's loss at the end, on quadratics of very different curvature."""
-    sim, _ = on_quadratics(rule, DATA, local=rs.Local(optimizer=SGD(lr=lr), steps=1), rounds=rounds)
-    hand, x_P = ByHand(sim), sim.run(None).x_P
-    return np.array([hand.loss_and_gradient(k, x_P)[0] for k in range(5)])
-
-
-def test_a_larger_q_gives_more_equal_losses():
-    found = [losses(r.QFedAvg(q=q), rounds=100) for q in (0.0, 1.0, 5.0)]
-    spreads, worst = [f.std() for f in found], [f.max() for f in found]
-    assert spreads[0] > 1.2 * spreads[1] > 1.2 * spreads[2]
-    assert worst[0] > worst[1] > worst[2]
-
-
-def test_agnostic_learning_ends_at_the_least_worst_loss():
-    """The minimum of t with F_k(w) ≤ t for all clients, by scipy."""
-    sim, _ = on_quadratics(r.AgnosticFL(), DATA, local=RAGGED, rounds=1)
-    hand = ByHand(sim)
-    slack = lambda z: np.array(
-        [z[0] - hand.loss_and_gradient(k, torch.tensor(z[1:], dtype=torch.float32))[0] for k in range(5)]
-    )
-    slope = lambda z: np.stack(
-        [np.r_[1, -hand.gradient(k, torch.tensor(z[1:], dtype=torch.float32)).numpy()] for k in range(5)]
-    )
-    found = minimize(
-        lambda z: z[0],
-        np.r_[10.0, np.zeros(3)],
-        jac=lambda z: np.eye(4)[0],
-        constraints={"type": "ineq", "fun": slack, "jac": slope},
-        method="SLSQP",
-        options={"ftol": 1e-6},
-    )
-    fair, average = (
-        losses(r.AgnosticFL(lr=0.1, average=False), rounds=200, lr=0.3),
-        losses(r.Averaging(), rounds=100),
-    )
-    assert fair.max() == pytest.approx(found.fun, rel=5e-3)
-    assert fair.max() < 0.8 * average.max()

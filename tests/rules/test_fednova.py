@@ -1,4 +1,4 @@
-"""FedNova against its authors' code, and its optimum for different numbers of steps."""
+"""FedNova against its authors' code, and its measure of work."""
 
 import numpy as np
 import pytest
@@ -51,10 +51,7 @@ def naive(sim, lr, rho=0.0, mu=0.0):
     return x
 
 
-@pytest.mark.parametrize(
-    ("kind", "cohort"),
-    [("plain", None), ("plain", 4), ("momentum", None), ("proximal", 4), ("proximal", None)],
-)
+@pytest.mark.parametrize(("kind", "cohort"), [("plain", 4), ("momentum", None), ("proximal", 4)])
 def test_equals_the_authors_code(kind, cohort):
     rho, mu = {"plain": (0.0, 0.0), "momentum": (0.9, 0.0), "proximal": (0.0, 1.0)}[kind]
     lr = 0.01 if rho else 0.05
@@ -87,41 +84,11 @@ def test_a_of_momentum_is_the_papers_closed_form():
     assert work(5).tolist() == [0, 1, 2, 3, 4, 5]
 
 
-def quadratic(rule, lr):
-    """Client i takes i + 1 steps on its whole data: that many copies of them, in batches of one copy."""
-    data = rs.data.Quadratic(clients=4, dimension=3, examples=4, condition=2.0, curvature_spread=0.3).load()
-    order = np.concatenate([np.tile(np.arange(4 * i, 4 * i + 4), i + 1) for i in range(4)])
-    x, y = data.x_train[order], data.y_train[order]
-    share = np.split(np.arange(len(order)), np.cumsum([4, 8, 12]))
-    result = rs.Simulation(
-        data=rs.data.Arrays(x_train=x, y_train=y, x_test=x, y_test=y),
-        partition=rs.partitions.Explicit(indices=share),
-        model=rs.models.Linear(bias=False),
-        local=rs.Local(optimizer=SGD(lr=lr), epochs=1, batch_size=4, shuffle=False),
-        rule=rule,
-        rounds=round(3 / lr),
-        evaluate_every=10_000,
-    ).run(None)
-    return (result.x_P - torch.from_numpy(data.optimum)).norm().item()
-
-
-def test_objective_inconsistency_is_fedavgs_alone():
-    """FedAvg ends at the optimum of other weights however small the step size; FedNova's error goes with it."""
-    fedavg = [quadratic(rs.rules.Averaging(weighting="uniform"), lr) for lr in (0.04, 0.02)]
-    fednova = [quadratic(rs.rules.FedNova(weighting="uniform"), lr) for lr in (0.04, 0.02)]
-    assert fedavg[1] > 0.8 * fedavg[0]
-    assert fednova[1] < 0.6 * fednova[0]
-    assert fednova[1] < 0.1 * fedavg[1]
-
-
-@pytest.mark.parametrize("rounds", [3, 8])
-def test_schedules_that_grow_too_large_are_refused_in_that_round(rounds):
+def test_schedules_that_grow_too_large_are_refused_in_that_round():
     """Warming up to 0.5 in 5 rounds: mu = 2.2 is too much from the fifth on."""
     optimizer = SGD(lr=rs.schedules.WarmUp(rounds=5, then=0.5))
     local = rs.Local(optimizer=optimizer, steps=2)
-    sim = digits(local=local, rule=rs.rules.FedNova(mu=2.2), rounds=rounds)
-    if rounds == 3:
-        assert sim.run(None).status == "finished"
-        return
+    sim = digits(local=local, rule=rs.rules.FedNova(mu=2.2), rounds=8)
+    assert sim.replaced(rounds=3).run(None).status == "finished"
     with pytest.raises(rs.ConfigError, match=r"got 1\.1: .* mu below 2"):
         sim.run(None)

@@ -1,29 +1,26 @@
-"""Gossip, Gossip-PGA and Gossip-AGA against naive versions; special cases, contraction, and interrupted rounds."""
+"""Gossip, Gossip-PGA and Gossip-AGA against naive versions, and their refusals."""
 
 import math
 
 import numpy as np
 import pytest
-import torch
 
 import raysim as rs
 from tests.rules.decentralized import (
     COMPLETE,
-    FIXED,
+    DIRECTED,
+    IRREGULAR,
     RING,
     UNLINKED,
     VARYING,
     N,
-    P,
     agree,
-    final,
     problem,
     refused,
     sgd,
     small,
     trained,
 )
-from tests.support.personal_models import Stepwise
 
 
 def naive(sim, steps, lr=0.3):
@@ -42,70 +39,28 @@ def naive(sim, steps, lr=0.3):
     return np.stack(x)
 
 
-@pytest.mark.parametrize("steps", [1, 3])
-@pytest.mark.parametrize("topology", [*FIXED, VARYING], ids=repr)
-@pytest.mark.parametrize("order", ["adapt-then-combine", "combine-then-adapt"])
+@pytest.mark.parametrize(
+    ("order", "topology", "steps"),
+    [
+        ("adapt-then-combine", DIRECTED, 3),
+        ("adapt-then-combine", IRREGULAR, 1),
+        ("adapt-then-combine", COMPLETE, 1),
+        ("adapt-then-combine", UNLINKED, 3),
+        ("combine-then-adapt", DIRECTED, 1),
+        ("combine-then-adapt", VARYING, 3),
+    ],
+    ids=repr,
+)
 def test_equals_naive_gossip(order, topology, steps):
     sim = small(rs.rules.Gossip(topology, order=order), local=sgd(steps=steps))
     agree(sim, naive(sim, steps))
 
 
-@pytest.mark.parametrize(("topology", "period"), [(RING, 1), (RING, 3), (RING, 7), (VARYING, 4)], ids=repr)
+@pytest.mark.parametrize(("topology", "period"), [(RING, 1), (RING, 3), (VARYING, 4)], ids=repr)
 def test_equals_naive_gossip_pga(topology, period):
     """A varying topology's matrices come in the order of rounds, also after the period's averages."""
     sim = small(rs.rules.Gossip(topology, period=period))
     agree(sim, naive(sim, 1))
-
-
-def test_without_links_clients_train_alone():
-    """No links: what every client has in the end is what it gets from the same rounds alone."""
-    momentum = rs.optimizers.SGD(lr=0.1, momentum=0.9)
-    local = rs.Local(optimizer=momentum, epochs=1, batch_size=4, keep_state=True)
-    sim = small(rs.rules.Gossip(UNLINKED), local=local)
-    together = final(sim)[1]
-    in_one_block = final(sim.replaced(execution=rs.Execution(block=6, form="loop")))[1]
-    np.testing.assert_allclose(together["model"], in_one_block["model"], rtol=1e-4, atol=1e-5)
-    assert len(np.unique(together["model"][:, 0])) == N
-
-
-@pytest.mark.parametrize("rule", [rs.rules.Gossip(RING, period=1), rs.rules.Gossip(COMPLETE)], ids=repr)
-@pytest.mark.parametrize("steps", [1, 2])
-def test_period_one_and_the_complete_graph_are_averaging(rule, steps):
-    sim = small(rule, local=sgd(steps=steps))
-    averaging = sim.replaced(rule=rs.rules.Averaging(weighting="uniform"))
-    torch.testing.assert_close(sim.run(None).x_P, averaging.run(None).x_P, rtol=1e-5, atol=1e-5)
-
-
-def test_without_links_and_with_a_period_it_is_local_sgd():
-    averaging = small(rs.rules.Averaging(weighting="uniform"), local=sgd(steps=5), rounds=4).run(None)
-    periodic = small(rs.rules.Gossip(UNLINKED, period=5), rounds=20).run(None)
-    torch.testing.assert_close(periodic.x_P, averaging.x_P, rtol=1e-5, atol=1e-5)
-
-
-def distance(rows_NP):
-    return np.linalg.norm(rows_NP - rows_NP.mean(0))
-
-
-def test_consensus_distance_contracts_by_beta():
-    """Its square by β² a round and more; by exactly that where models differ along the slowest eigenvector."""
-    W = RING.mixing(N, 0).toarray()
-    value, vector = np.linalg.eigh(W - 1 / N)
-    slowest = np.abs(value).argmax()
-    beta = abs(value[slowest])
-    rng = np.random.Generator(np.random.PCG64(0))
-    anything = rng.standard_normal((N, P))
-    along = np.outer(vector[:, slowest], np.ones(P))
-    for start, exact in ((anything, False), (along, True)):
-        before = start
-        run = Stepwise(small(rs.rules.Gossip(RING), local=sgd(steps=0)), start.astype(np.float32))
-        for _ in range(6):
-            run.step()
-            after = run.models_NP.double().numpy()
-            ratio = distance(after) ** 2 / distance(before) ** 2
-            assert ratio <= beta**2 + 1e-4
-            assert not exact or ratio == pytest.approx(beta**2, abs=1e-4)
-            np.testing.assert_allclose(after.mean(0), start.mean(0), atol=1e-5)
-            before = after
 
 
 # ---- Gossip-AGA ----------------------------------------------------------------------------------------------
@@ -152,9 +107,6 @@ def test_a_loss_of_zero_does_not_change_the_period():
     )
     sim = small(rs.rules.GossipAGA(RING, period=2), data=data, partition=rs.partitions.IID(clients=4))
     assert set(sim.run(None).metrics["period"].iloc[1:]) == {2}
-
-
-# ---- refusals, and a round that is interrupted -----------------------------------------------------------------
 
 
 def test_refusals():

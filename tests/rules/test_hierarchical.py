@@ -58,8 +58,15 @@ def small(rule, **changes):
     return rs.Simulation(rule=rule, **fields | changes)
 
 
-@pytest.mark.parametrize(("cohort", "block", "steps"), [(None, 12, 3), (3, 2, 3), (None, 1, 1), (7, 3, 1)])
-@pytest.mark.parametrize(("rounds", "weighting"), [(6, "examples"), (5, "uniform")])
+@pytest.mark.parametrize(
+    ("cohort", "block", "steps", "rounds", "weighting"),
+    [
+        (None, 12, 3, 5, "uniform"),
+        (3, 2, 3, 6, "examples"),
+        (None, 1, 1, 6, "examples"),
+        (7, 3, 1, 6, "uniform"),
+    ],
+)
 def test_as_the_paper(cohort, block, steps, rounds, weighting):
     sim = sampled(H(GROUPS, 3, weighting=weighting), cohort=cohort, rounds=rounds)
     sim = sim.replaced({"execution.block": block, "local.steps": steps})
@@ -88,14 +95,15 @@ def test_each_group_remembers_its_own_errors():
 
 
 @pytest.mark.parametrize(
-    "more",
+    ("more", "server"),
     [
-        {},
-        {"uplink": [C.Feedback(C.TopK(0.2))], "downlink": C.TopK(0.5)},
-        {"devices": rs.Devices(speed=D.LogNormal(), up=1e3, dropout=0.3), "waiting": D.FirstOf(3)},
+        ({"uplink": [C.Feedback(C.TopK(0.2))], "downlink": C.TopK(0.5)}, None),
+        (
+            {"devices": rs.Devices(speed=D.LogNormal(), up=1e3, dropout=0.3), "waiting": D.FirstOf(3)},
+            rs.optimizers.Adam(lr=0.01, eps=1e-3),
+        ),
     ],
 )
-@pytest.mark.parametrize("server", [None, rs.optimizers.Adam(lr=0.01, eps=1e-3)])
 def test_with_period_one_it_is_averaging(more, server):
     rules = H(GROUPS, 1, server), rs.rules.Averaging(server)
     two, one = (sampled(rule, data=arrays(600, 30), **more).run(None) for rule in rules)
@@ -233,7 +241,9 @@ def test_groups_from_a_column(more, tmp_path):
 
 
 def test_groups_from_a_column_of_hugging_face():
-    dataset = pytest.importorskip("datasets").Dataset.from_pandas(stores())
+    import datasets
+
+    dataset = datasets.Dataset.from_pandas(stores())
     data = rs.data.HuggingFace(dataset=dataset, x=("a", "b"), y="y", clients="store", test=0.2)
     assert same(*(of_stores(stores(), groups, data=data).run(None) for groups in ("region", LISTED)))
 

@@ -14,6 +14,7 @@ from tests.support import invariants
 from tests.support.experiments import arrays, same
 from tests.support.invariants import local_for
 from tests.support.personal_models import Stepwise
+from tests.system.reference.features import FEATURES
 
 ADAM, r, c = rs.optimizers.Adam(lr=0.01), rs.rules, rs.compressors
 SERVERS = [
@@ -53,6 +54,14 @@ PLACED = {
 }
 """Rules for which a client's number is its place in a graph or a group."""
 
+FIRST, LAST = ([pytest.param(many[i], id=name) for name, many in EXAMPLES.items()] for i in (0, -1))
+"""One example of each rule."""
+
+
+def without(cases, *rules):
+    return [case for case in cases if type(case.values[0]) not in rules]
+
+
 SGD = rs.Local(optimizer=rs.optimizers.SGD(lr=0.05), epochs=1, batch_size=8)
 REMEMBERING = [o for cls in config.classes(Optimizer).values() for o in config.examples(cls)]
 FREE = rs.optimizers.ScheduleFreeAdamW
@@ -85,7 +94,6 @@ def test_same_bits_for_any_number_of_hosts_and_interruptions(rule, tmp_path):
     invariants.assert_same_everywhere(invariants.late(rule, local_for(rule), data=FEW), tmp_path)
 
 
-@pytest.mark.sample(8)
 @pytest.mark.parametrize("more", MEMORIES)
 def test_same_bits_with_state_of_optimisers_and_compressors(more, tmp_path):
     """What optimisers and compressors remember of every client."""
@@ -94,7 +102,6 @@ def test_same_bits_with_state_of_optimisers_and_compressors(more, tmp_path):
     )
 
 
-@pytest.mark.sample(6)
 @pytest.mark.parametrize("rule", [*(EXAMPLES[name][0] for name in KINDS), *SERVERS], ids=repr)
 def test_a_resumed_run_ends_in_the_same_bits(rule, tmp_path):
     sim = invariants.ragged(rule, local_for(rule), data=FEW)
@@ -117,24 +124,20 @@ def test_probes_see_the_models_that_the_round_combines_and_change_nothing(rule):
     assert torch.equal(run.server.x_P, sim.run(None).x_P)
 
 
-@pytest.mark.sample(20)
-@pytest.mark.parametrize("rule", RULES)
+@pytest.mark.parametrize("rule", without(LAST, r.FedGen, r.FedLC, r.FedProto, r.FedRep, r.FedRoD))
 def test_zero_gradients_do_not_change_the_model(rule):
-    if isinstance(rule, rs.rules.FedGen):
-        pytest.skip("it trains on generated features too")
-    if isinstance(rule, (r.FedLC, r.FedProto, r.FedRep, r.FedRoD)):
-        pytest.skip("they need classes or a hidden layer, and this is linear regression")
+    """FedGen also trains on generated features. The other four need classes or a hidden layer."""
     sim = invariants.at_rest(rule, local_for(rule, full=True))
     initial = torch.cat([p.detach().reshape(-1) for p in sim.initial_model().parameters()])
     torch.testing.assert_close(sim.run(None).x_P, initial, rtol=1e-6, atol=1e-7)
 
 
-@pytest.mark.sample(8)
-@pytest.mark.parametrize("rule", RULES)
+@pytest.mark.parametrize("rule", without(FIRST, r.SharedStep))
 def test_step_sizes_of_zero(rule):
-    """Rounds 3 and 4 have step size 0: training changes nothing, and nothing becomes 0/0."""
-    if isinstance(rule, rs.rules.SharedStep):
-        pytest.skip("a search that remembers its steps does not ask for lr again")
+    """Rounds 3 and 4 have step size 0: training changes nothing, and nothing becomes 0/0.
+
+    SharedStep remembers the steps of its search, and does not ask for lr again.
+    """
     cosine = rs.schedules.Cosine(lr=0.05, rounds=3)
     local = local_for(rule)
     optimizer = dataclasses.replace(local.optimizer, lr=cosine)
@@ -147,8 +150,7 @@ def test_step_sizes_of_zero(rule):
         assert torch.equal(result.x_P, sim.replaced(rounds=3).run(None).x_P)
 
 
-@pytest.mark.sample(14)
-@pytest.mark.parametrize("rule", RULES)
+@pytest.mark.parametrize("rule", LAST)
 def test_the_laws_that_users_check_hold(rule):
     """FedGen's clients draw noise by their ids, and of equally fast clients the lowest number is done first."""
     report = rs.check(invariants.ragged(rule, local_for(rule, full=True), data=FEW))
@@ -157,9 +159,11 @@ def test_the_laws_that_users_check_hold(rule):
     assert "renumbering" in held or type(rule).__name__ in {*PLACED, "FedGen"} or not rule.waits, report
 
 
-@pytest.mark.sample(8)
-@pytest.mark.parametrize("rule", RULES)
+@pytest.mark.parametrize(
+    "rule", without(RULES, *(type(make("uniform")) for make in FEATURES["rule"].values()))
+)
 def test_forms_agree(rule):
+    """The other rules meet the plain simulator in every form."""
     # Blank pixels have equal gradients, and rounding decides which of them are among the largest.
     data = arrays(300) if hasattr(rule, "compressor") and rule.compresses else FEW
     sims = [

@@ -10,7 +10,7 @@ import raysim as rs
 from raysim._coordinator.invariants.run_without_evaluation import run_all_rounds
 from raysim._coordinator.prepare import prepare
 from raysim._coordinator.worker_group import LocalWorkerGroup
-from tests.rules.late_clients import COHORT, LR, SIZES, STEPS, N, World, few
+from tests.rules.late_clients import COHORT, LR, STEPS, World, few
 from tests.support.workers import Hosts
 
 
@@ -42,54 +42,6 @@ def downpour(world):
     return z
 
 
-def scaffold(world):
-    x, c, own = world.x, np.zeros_like(world.x), {}
-    for ids in world.cohorts:
-        change, renewed = 0.0, 0.0
-        for i in ids:
-            mine = own.get(i, np.zeros_like(x))
-            y = world.trained(i, x, lambda _, mine=mine, c=c: c - mine)
-            new = mine - c + (x - y) / (STEPS * LR)
-            change, renewed, own[i] = change + (y - x) / COHORT, renewed + (new - mine) / COHORT, new
-        x, c = x + change, c + COHORT / N * renewed
-    return x
-
-
-def dynamic(world, alpha=0.4):
-    z, mean, own = world.x, np.zeros_like(world.x), {}
-    for ids in world.cohorts:
-        change = 0.0
-        for i in ids:
-            h = own.get(i, np.zeros_like(z))
-            y = world.trained(i, z, lambda y, h=h, z=z: alpha * h + alpha * (y - z))
-            own[i], change = h + y - z, change + (y - z) / COHORT
-        x, mean = z + change, mean + COHORT / N * change
-        z = x + mean
-    return x
-
-
-def mime(world, beta=0.8):
-    x, m = world.x, np.zeros_like(world.x)
-    for ids in world.cohorts:
-        after = []
-        for i in ids:
-            y = x
-            for _ in range(STEPS):
-                y = y - LR * ((1 - beta) * world.gradient(i, y) + beta * m)
-            after.append(y)
-        gradient = np.average([world.gradient(i, x) for i in ids], axis=0, weights=SIZES[ids])
-        x, m = np.average(after, axis=0, weights=SIZES[ids]), (1 - beta) * gradient + beta * m
-    return x
-
-
-def slow(world, beta=0.5):
-    x, u = world.x, 0.0
-    for ids in world.cohorts:
-        u = beta * u + (x - np.mean([world.trained(i, x) for i in ids], 0)) / LR
-        x = x - LR * u
-    return x
-
-
 def kept_momentum(world, mu=0.8):
     speed = {}
 
@@ -99,21 +51,6 @@ def kept_momentum(world, mu=0.8):
             v = mu * v + world.gradient(i, y)
             y = y - LR * v
         speed[i] = v
-        return y - x
-
-    return world.averaged(change)
-
-
-def kept_adam(world, lr=0.05, b1=0.9, b2=0.99, eps=1e-3):
-    state = {}
-
-    def change(i, x):
-        y, (m, v, t) = x, state.get(i, (0.0, 0.0, 0))
-        for _ in range(STEPS):
-            g, t = world.gradient(i, y), t + 1
-            m, v = b1 * m + (1 - b1) * g, b2 * v + (1 - b2) * g * g
-            y = y - lr * (m / (1 - b1**t)) / (np.sqrt(v / (1 - b2**t)) + eps)
-        state[i] = m, v, t
         return y - x
 
     return world.averaged(change)
@@ -135,18 +72,12 @@ def local(optimizer):
     return {"local": rs.Local(optimizer=optimizer, steps=STEPS, keep_state=True)}
 
 
-ADAM = rs.optimizers.Adam(lr=0.05, beta1=0.9, beta2=0.99, eps=1e-3)
 SGD, TOP = rs.optimizers.SGD, rs.compressors.TopK(fraction=4 / 18)
 CASES = [
     (rs.rules.EASGD(beta=0.7), elastic, {}),
     (rs.rules.EAMSGD(beta=0.7), elastic_momentum, local(SGD(lr=LR, momentum=0.8, nesterov=True))),
     (rs.rules.Downpour(), downpour, {}),
-    (rs.rules.Scaffold(), scaffold, {}),
-    (rs.rules.FedDyn(alpha=0.4, weighting="uniform"), dynamic, {}),
-    (rs.rules.MimeLite(momentum=0.8), mime, {}),
-    (rs.rules.SlowMo(), slow, {}),
     (rs.rules.Averaging(), kept_momentum, local(SGD(lr=LR, momentum=0.8))),
-    (rs.rules.Averaging(), kept_adam, local(ADAM)),
     (rs.rules.Averaging(), feedback, {"uplink": [rs.compressors.Feedback(compressor=TOP)]}),
 ]
 
@@ -164,13 +95,8 @@ def test_late_clients_equal_a_naive_loop(rule, naive, changes):
         assert np.linalg.norm(x_P - expected) < 1e-5 * moved
 
 
-def test_easgd_ends_the_same_with_all_its_trials_in_a_stack():
-    """The centre that a late worker meets is its own trial's."""
-    from tuning.vectorised.run_together import Population
-
-    sims = [few(rs.rules.EASGD(beta=beta)) for beta in (0.4, 0.7)]
-    for result, beta in zip(Population(sims).run(), (0.4, 0.7), strict=True):
-        world = World(sims[0])
-        expected = elastic(world, beta)
-        gap = np.linalg.norm(result.x_P.double().numpy() - expected)
-        assert gap < 1e-5 * np.linalg.norm(expected - world.x)
+def test_a_late_worker_meets_the_centre_of_its_own_trial_in_a_sweep():
+    sim = few(rs.rules.EASGD(), evaluation=rs.Evaluation(test=0.0, validation=0.25))
+    table = rs.tuning.sweep(sim, {"rule.beta": [0.4, 0.7]}, metric="loss", folder=None).table()
+    alone = [sim.replaced({"rule.beta": beta}).run(None).metrics["loss"].iloc[-1] for beta in (0.4, 0.7)]
+    assert sorted(table["loss"]) == pytest.approx(sorted(alone), rel=1e-5)

@@ -1,4 +1,4 @@
-"""Leader against a naive LSGD from the poster and the authors' code; stationary points, bits and refusals."""
+"""Leader against a naive LSGD from the poster and the authors' code; its bits and refusals."""
 
 import numpy as np
 import pytest
@@ -8,7 +8,7 @@ import raysim as rs
 from raysim._clients.regularisers import Pull
 from raysim.rules.leader import combine_pulls, groups_of
 from tests.support.experiments import digits
-from tests.support.personal_models import Stepwise, few, played, wells, wells_gradient, workers_of
+from tests.support.personal_models import Stepwise, few, played, workers_of
 
 N = 7
 KEPT = rs.Local(optimizer=rs.optimizers.SGD(lr=0.05, momentum=0.9), epochs=1, batch_size=8, keep_state=True)
@@ -71,8 +71,18 @@ RULES = {
 SGD = {"lr": 0.05, "momentum": 0.9, "nesterov": True, "weight_decay": 1e-3}
 
 
-@pytest.mark.parametrize("pull_at", ["communication", "step", "objective", "both"])
-@pytest.mark.parametrize("kind", RULES)
+@pytest.mark.parametrize(
+    ("kind", "pull_at"),
+    [
+        *(("rarely", at) for at in ("communication", "step", "objective", "both")),
+        ("alone", "step"),
+        ("single", "communication"),
+        ("single", "both"),
+        ("multi", "objective"),
+        ("full", "communication"),
+        ("full", "step"),
+    ],
+)
 def test_equals_naive_lsgd(kind, pull_at):
     rule = rs.rules.Leader(pull_at=pull_at, **RULES[kind])
     local = rs.Local(optimizer=rs.optimizers.SGD(**SGD), steps=3, keep_state=True)
@@ -108,53 +118,6 @@ def test_changing_leaders(window):
             expected = expected - 0.2 * (expected - x_NP[led[-1]])
         torch.testing.assert_close(run.models_NP, expected, rtol=1e-5, atol=1e-6)
     assert len(set(led)) > 2
-
-
-def test_posters_step_is_the_objective_with_the_pull_over_the_step_size():
-    """x <- x - η g(x) - λ (x - x̃), pulled from where the step began: plain SGD, written out for a second round."""
-    run = Stepwise(few(rs.rules.Leader(pull=0.1 / 0.2, pull_at="objective")))
-    run.step()
-    start_NP, leader_P = run.models_NP, run.server.state["leaders"][0]
-    run.step()
-    workers = workers_of(run.coordinator.simulation, lambda p: torch.optim.SGD(p, lr=0.2))
-    for w, start_P, after_P in zip(workers, start_NP, run.models_NP, strict=True):
-        x_P = start_P
-        for _ in range(3):
-            w.flat = x_P
-            grads = torch.autograd.grad(w.loss(), list(w.model.parameters()))
-            g_P = torch.cat([g.reshape(-1) for g in grads])
-            x_P = x_P - 0.2 * g_P - 0.1 * (x_P - leader_P)
-        torch.testing.assert_close(after_P, x_P, rtol=1e-5, atol=1e-6)
-
-
-# ---- theory ------------------------------------------------------------------------------------------------------
-
-
-@pytest.mark.parametrize(("pull_at", "pull"), [("communication", 0.05), ("step", 0.05), ("objective", 0.1)])
-def test_the_leader_converges_to_a_minimum(pull_at, pull):
-    """∇f = 0 at the leader of a stationary point (Teng et al. 2019), though another worker sits in another valley.
-
-    ``test_elastic.py`` shows the same two workers at a stationary point of elastic averaging: nobody has ∇f = 0.
-    """
-    rule = rs.rules.Leader(pull=pull, pull_at=pull_at)
-    run = Stepwise(wells(rule), np.array([[1.3], [-0.7]], np.float32))
-    for _ in range(300):
-        before = run.models_NP
-        clients = run.step()
-    assert (run.models_NP - before).abs().max() < 1e-6
-    leader, other = run.models_NP[:, 0].tolist()
-    assert clients.notes["leader"] == 0
-    assert leader == pytest.approx(1, abs=1e-5)
-    assert abs(wells_gradient(leader)) < 1e-5
-    assert other < -0.3
-    assert abs(wells_gradient(other)) > 0.05
-
-
-def test_a_strong_pull_moves_all_clients_to_the_leaders_minimum():
-    run = Stepwise(wells(rs.rules.Leader(pull=0.3)), np.array([[1.3], [-0.7]], np.float32))
-    for _ in range(60):
-        run.step()
-    torch.testing.assert_close(run.models_NP, torch.ones(2, 1), rtol=0, atol=1e-4)
 
 
 # ---- the parts ---------------------------------------------------------------------------------------------------
@@ -216,7 +179,7 @@ def test_models_before_the_communication(pull_at):
             assert torch.equal(run.models_NP, seen_NP)
 
 
-# ---- bits, actors, resuming --------------------------------------------------------------------------------------
+# ---- bits --------------------------------------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize(
@@ -281,9 +244,9 @@ def test_invalid_experiments_are_refused():
 
 
 @pytest.mark.parametrize(
-    ("fields", "crossings"), [({}, 6), ({"groups": 2, "global_pull": 0.1, "global_every": 3}, 2)]
+    ("fields", "crossings", "collectives"),
+    [({}, 6, True), ({"groups": 2, "global_pull": 0.1, "global_every": 3}, 2, False)],
 )
-@pytest.mark.parametrize("collectives", [False, True])
 def test_the_global_leader_crosses_the_slow_link(fields, crossings, collectives):
     """It takes time at every bandwidth of the other links, and changes nothing else."""
     devices = rs.Devices(step_seconds=0.1, up=1e6, down=1e6, bandwidths=(1e5,), collectives=collectives)

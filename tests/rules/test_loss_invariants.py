@@ -1,7 +1,8 @@
-"""A law for every rule: it differs from FedAvg under every usual loss and network, or refuses the loss with a cure."""
+"""A rule that changes the loss has an effect under every usual loss and network, or refuses the loss with a cure."""
 
 import dataclasses
 import functools
+import itertools
 
 import pytest
 import torch
@@ -10,7 +11,6 @@ from torch.nn import functional as F
 
 import raysim as rs
 from raysim._exchange.rule import Rule
-from raysim._experiment import config
 from tests.support import invariants
 from tests.support.experiments import needs_of
 
@@ -105,7 +105,6 @@ PAIRS = {
     "FjORD alone": (R.FjORD(distil=False), R.Averaging(), set()),
 }
 """Rules that change the loss: each with what it is without that change, and the tasks that it refuses."""
-OTHERS = {name: config.examples(cls)[0] for name, cls in config.classes(Rule).items() if name not in PAIRS}
 
 
 def experiment(rule, task, before_head="plain", narrow=None, **changes):
@@ -141,58 +140,66 @@ def distance(a, b):
     return float((a - b).abs().max())
 
 
-@pytest.mark.sample(18)
-@pytest.mark.parametrize("before_head", BEFORE_HEAD)
-@pytest.mark.parametrize("task", TASKS)
-@pytest.mark.parametrize("name", PAIRS)
-def test_a_rules_loss_has_an_effect_or_is_refused(name, task, before_head):
-    rule, without, refused = PAIRS[name]
-    sim = experiment(rule, task, before_head)
-    if task in refused:
-        with pytest.raises(rs.ConfigError, match=r"(?i)\b(use|set it|leave it)\b"):
-            sim.run(None)
-        return
-    assert distance(weights(sim), weights(sim.replaced(rule=without))) > 1e-4
+@functools.cache
+def trained(rule, task, before_head="plain", narrow=None):
+    return weights(experiment(rule, task, before_head, narrow, rounds=2))
 
 
-@pytest.mark.sample(2)
-@pytest.mark.parametrize("name", OTHERS)
-def test_other_rules_differ_from_fedavg_wherever_they_do_under_cross_entropy(name, request):
-    """These never see the outputs, so in the sample each gets three tasks; --all-cases has all."""
-    rule = OTHERS[name]
-    local = invariants.local_for(rule)
-
-    def gap(task, before_head):
-        sim = experiment(rule, task, before_head, local=local)
-        return distance(weights(sim), weights(sim.replaced(rule=R.Averaging())))
-
-    differs = gap("cross-entropy", "plain") > 1e-4
-    layers = list(BEFORE_HEAD)[: 3 if rule.averages else 2]  # the others refuse running statistics
-    cases = [(task, layers[(i + 1) % len(layers)]) for i, task in enumerate(TASKS)]
-    for case in cases if request.config.getoption("--all-cases") else cases[1::6]:
-        assert gap(*case) > 1e-6 or not differs, case
-
-
-@pytest.mark.sample(11)
 @pytest.mark.parametrize(
-    ("task", "same"),
+    ("name", "task"), [(name, task) for name in PAIRS for task in sorted(PAIRS[name][2])]
+)
+def test_a_loss_that_a_rule_cannot_change_is_refused_with_a_cure(name, task):
+    sim = experiment(PAIRS[name][0], task)
+    with pytest.raises(rs.ConfigError, match=r"(?i)\b(use|set it|leave it)\b"):
+        sim.run(None)
+
+
+SAME = {
+    "log_softmax": "cross-entropy",
+    "softmax": "cross-entropy",
+    "torch's smoothing": "smoothing",
+    "smoothing of batches": "smoothing",
+    "smoothing after log_softmax": "smoothing",
+    "sigmoid": "torch's binary",
+}
+"""Other ways to write a loss."""
+NETWORKS = dict(zip((task for task in TASKS if task not in SAME), itertools.cycle(BEFORE_HEAD)))
+STRIDES = {"FedLC": 1, "MOON": 4, "HeteroFL": 4, "FjORD alone": 4}
+"""FedLC asks most of a loss and has every task. These three never read outputs. The others have every second task."""
+EFFECTS = [
+    (name, task)
+    for i, (name, (_, _, refused)) in enumerate(PAIRS.items())
+    for j, task in enumerate(NETWORKS)
+    if task not in refused and (i + j - 1) % STRIDES.get(name, 2) == 0
+]
+
+
+@pytest.mark.parametrize(("name", "task"), EFFECTS)
+def test_a_rules_loss_has_an_effect(name, task):
+    rule, without, _ = PAIRS[name]
+    narrow = isinstance(rule, (R.HeteroFL, R.FjORD))
+    assert distance(*(trained(each, task, NETWORKS[task], narrow) for each in (rule, without))) > 1e-4
+
+
+@pytest.mark.parametrize(
+    ("name", "task"),
     [
-        ("log_softmax", "cross-entropy"),
-        ("softmax", "cross-entropy"),
-        ("torch's smoothing", "smoothing"),
-        ("smoothing of batches", "smoothing"),
-        ("smoothing after log_softmax", "smoothing"),
-        ("sigmoid", "torch's binary"),
+        *(("FedLC", task) for task in SAME),
+        *(("FedRoD", task) for task in ("softmax", "smoothing after log_softmax", "sigmoid")),
+        *((name, task) for name in ("FedProto", "FedGen") for task in ("log_softmax", "softmax", "sigmoid")),
+        *(
+            (name, task)
+            for name in ("FedDF", "HeteroFL's mask", "FjORD")
+            for task in ("log_softmax", "softmax")
+        ),
+        ("MOON", "smoothing of batches"),
+        ("HeteroFL", "sigmoid"),
     ],
 )
-@pytest.mark.parametrize(
-    "name", [name for name in PAIRS if name != "FedMD"]
-)  # it averages the outputs as they are
-def test_two_ways_to_write_a_loss_train_the_same_weights(name, task, same):
-    rule, _, refused = PAIRS[name]
-    if task in refused or (name, task) == ("FedDF", "sigmoid"):
-        pytest.skip("refused, or a squared error of the outputs as they are")
-    assert distance(weights(experiment(rule, task)), weights(experiment(rule, same))) < 1e-5
+def test_two_ways_to_write_a_loss_train_the_same_weights(name, task):
+    """Not under FedMD, nor under FedDF after a sigmoid: these take the outputs as they are."""
+    rule = PAIRS[name][0]
+    assert distance(trained(rule, task), trained(rule, SAME[task])) < 1e-5
 
 
 def plain_fedavg(sim, loss_of):
@@ -224,10 +231,16 @@ def shift_and_share(rule, y, classes):
 FULL = rs.Local(rs.optimizers.SGD(0.2), steps=2)
 
 
-@pytest.mark.sample(4)
-@pytest.mark.parametrize("form", ["loop", "stacked"])
-@pytest.mark.parametrize("task", ["smoothing", "torch's smoothing"])
-@pytest.mark.parametrize("rule", [R.FedLC(), R.FedRoD()], ids=repr)
+@pytest.mark.parametrize(
+    ("rule", "task", "form"),
+    [
+        (R.FedLC(), "smoothing", "stacked"),
+        (R.FedLC(), "torch's smoothing", "loop"),
+        (R.FedRoD(), "smoothing", "loop"),
+        (R.FedRoD(), "torch's smoothing", "stacked"),
+    ],
+    ids=repr,
+)
 def test_smoothing_goes_to_a_clients_own_labels(rule, task, form):
     def loss_of(out, y):
         shift, share = shift_and_share(rule, y, 3)
@@ -261,8 +274,7 @@ def test_a_loss_that_ignores_other_classes_is_refused():
         ("torch's binary", F.binary_cross_entropy_with_logits),
     ],
 )
-def test_prototypes_predict_what_the_loss_expects(task, loss, tmp_path, monkeypatch):
-    monkeypatch.setattr(rs.Result, "save_figures", lambda self: [])
+def test_prototypes_predict_what_the_loss_expects(task, loss, tmp_path):
     evaluation = rs.Evaluation(test=0.3, models=("server", "own", "tuned"))
     invariants.assert_measured_networks_are_returned(
         experiment(R.FedProto(), task, evaluation=evaluation), tmp_path, loss
@@ -332,9 +344,16 @@ WAYS = {
 }
 
 
-@pytest.mark.sample(7)
-@pytest.mark.parametrize("way", WAYS)
-@pytest.mark.parametrize("drop", DROPS)
+@pytest.mark.parametrize(
+    ("drop", "way"),
+    [
+        *zip(DROPS, itertools.cycle(WAYS)),
+        ("layer", "stacked"),
+        ("layer", "torch"),
+        ("in place", "loop"),
+        ("function", "torch"),
+    ],
+)
 def test_features_before_dropout_are_those_of_evaluation(drop, way):
     def apart(before_dropout):
         model = functools.partial(Dropping, DROPS[drop])
@@ -345,7 +364,6 @@ def test_features_before_dropout_are_those_of_evaluation(drop, way):
     assert apart(False) > 0.1
 
 
-@pytest.mark.sample(1)
 @pytest.mark.parametrize("way", WAYS)
 def test_batch_normalisation_after_dropout_keeps_the_statistics_of_the_dropped_batch(way):
     def error(net, x_B, y_B):
@@ -385,8 +403,8 @@ def test_rules_compare_features_before_dropout_and_the_head_still_gets_it(rule):
         def forward(self, input):
             return super().forward(self.dropout(input))
 
-    def trained(*end):
+    def ending_with(*end):
         model = lambda: nn.Sequential(nn.Linear(5, 8), nn.Tanh(), *(layer() for layer in end))
         return weights(experiment(rule, "cross-entropy", model=model))
 
-    assert distance(trained(nn.Dropout, lambda: nn.Linear(8, 3)), trained(Head)) < 1e-6
+    assert distance(ending_with(nn.Dropout, lambda: nn.Linear(8, 3)), ending_with(Head)) < 1e-6

@@ -50,17 +50,23 @@ def naive(sim, rate):
     return x
 
 
-@pytest.mark.parametrize("vote", [PLAIN, StochasticSign(bound=3.0)], ids=repr)
-@pytest.mark.parametrize("ties", ["zero", "random"])
-@pytest.mark.parametrize("cohort", [None, 4])
+@pytest.mark.parametrize(
+    ("vote", "ties", "cohort"),
+    [
+        (PLAIN, "zero", 4),
+        (PLAIN, "random", None),
+        (StochasticSign(bound=3.0), "zero", None),
+        (StochasticSign(bound=3.0), "random", 4),
+    ],
+    ids=repr,
+)
 def test_equals_naive_over_twenty_rounds(vote, ties, cohort):
     """With an even cohort of four, ties are frequent."""
     sim = voting(MajorityVote(vote=vote, lr=0.02, ties=ties), 20, DATA, cohort=cohort)
     np.testing.assert_allclose(sim.run(None).x_P, naive(sim, lambda k: 0.02), rtol=1e-4, atol=1e-5)
 
 
-@pytest.mark.parametrize("vote", [PLAIN, StochasticSign(bound=3.0)], ids=repr)
-@pytest.mark.parametrize("ties", ["zero", "random"])
+@pytest.mark.parametrize(("vote", "ties"), [(PLAIN, "zero"), (StochasticSign(bound=3.0), "random")], ids=repr)
 def test_server_feedback_equals_naive_over_twenty_rounds(vote, ties):
     sim = voting(MajorityVote(vote=vote, lr=0.1, ties=ties, feedback=True), 20, DATA, cohort=5, seed=6)
     np.testing.assert_allclose(sim.run(None).x_P, naive(sim, lambda k: 0.1), rtol=1e-4, atol=1e-5)

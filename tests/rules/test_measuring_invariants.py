@@ -6,8 +6,8 @@ from torch import nn
 from torch.nn import functional as F
 
 import raysim as rs
-from raysim._exchange.rule import Rule
 from raysim._experiment import config
+from tests.rules.every_rule import EXAMPLES
 from tests.support import invariants
 from tests.support.experiments import needs_of
 
@@ -18,11 +18,7 @@ X = torch.randn(120, 5, generator=torch.Generator().manual_seed(0))
 Y = X[:, :3].argmax(1)
 SGD = rs.optimizers.SGD(0.1)
 MODELS = ("server", "own", "tuned")
-RULES = [
-    pytest.param(rule, id=f"{name}-{i}")
-    for name, cls in config.classes(Rule).items()
-    for i, rule in enumerate(config.examples(cls))
-]
+PROBES = [config.examples(cls)[0] for cls in config.classes(rs.probes.Probe).values()]
 
 
 def network(normalises=True, p=0.3):
@@ -41,7 +37,8 @@ def experiment(rule, statistics="reestimated", **changes):
         "evaluation": rs.Evaluation(
             test=0.2, models=MODELS, statistics=statistics if rule.averages else "averaged"
         ),
-        "rounds": 4,
+        "rounds": 3,
+        "evaluate_every": 1,
     }
     return rs.Simulation(**(fields | needs_of(rule) | changes))
 
@@ -57,16 +54,19 @@ def train(net, loader, client):
 WIDTHS = rs.models.Widths(network, (1, 0.5), assign=(0, 1, 0, 1))
 MORE = {
     "selection by loss": (R.Averaging(), {"selection": rs.selection.PowerOfChoice(4), "cohort": 2}),
-    "late newcomers": (R.Ditto(0.1), {"selection": rs.selection.RoundRobin(), "cohort": 1}),
+    "late newcomers": (R.Ditto(0.1), {"selection": rs.selection.RoundRobin(), "cohort": 1, "rounds": 4}),
     "personal layers": (R.MOON(), {"keep": ["4.*"]}),
-    "downlink": (R.MOON(), {"downlink": rs.compressors.TopK(0.5)}),
-    "feedback": (R.MOON(), {"uplink": [rs.compressors.Feedback(rs.compressors.TopK(0.5))]}),
-    "devices": (R.MOON(), {"devices": rs.Devices(step_seconds=0.1, up=1e5)}),
+    "compression and a clock": (
+        R.MOON(),
+        {
+            "downlink": rs.compressors.TopK(0.5),
+            "uplink": [rs.compressors.Feedback(rs.compressors.TopK(0.5))],
+            "devices": rs.Devices(step_seconds=0.1, up=1e5),
+        },
+    ),
     "no shuffling": (R.FedRep(), {"local": rs.Local(SGD, steps=1, batch_size=8, shuffle=False)}),
     "training function": (R.MOON(), {"local": rs.Local(train=train, batch_size=10)}),
-    "widths": (R.Averaging(), {"model": WIDTHS}),
-    "HeteroFL": (R.HeteroFL(), {"model": WIDTHS}),
-    "HeteroFL by label": (R.HeteroFL(by_label=True), {"model": WIDTHS}),
+    "HeteroFL": (R.HeteroFL(by_label=True), {"model": WIDTHS}),
     "FjORD": (R.FjORD(), {"model": WIDTHS}),
     "MOON on widths": (R.MOON(), {"model": WIDTHS}),
     "Ditto on widths": (R.Ditto(0.1), {"model": WIDTHS}),
@@ -74,46 +74,74 @@ MORE = {
 }
 
 
-@pytest.fixture(autouse=True)
-def without_figures(monkeypatch):
-    """They take longer than these runs."""
-    monkeypatch.setattr(rs.Result, "save_figures", lambda self: [])
+def probes_for(rule):
+    """The built-in probes that a rule takes. A replay needs a round that all clients begin together."""
+    return [probe for probe in PROBES if rule.waits or (probe.after and probe.any_clients)]
 
 
-@pytest.mark.sample(2)
-@pytest.mark.parametrize("rule", RULES)
-def test_measuring_changes_no_weight(rule, tmp_path):
-    invariants.assert_measuring_changes_no_weight(experiment(rule), tmp_path)
+def seldom_measured(sim):
+    # Tuning reads the optimisers' state. Under an asynchronous rule clients then train as they arrive, and not ahead
+    # in one block. Blocks of other sizes round differently, so there both runs tune.
+    models = MODELS if not sim.rule.waits and sim.local.remembers else ["server"]
+    changes = {"evaluation.models": models, "evaluation.statistics": "averaged"}
+    return sim.replaced(changes, evaluate_every=sim.rounds, probes=(), record=None)
 
 
-@pytest.mark.sample(2)
-@pytest.mark.parametrize("name", MORE)
-def test_measuring_changes_no_weight_with_other_parts(name, tmp_path):
+def parameters_of(result, sim):
+    """The trained parameters of the server's network and of the clients' own, without running statistics."""
+    has_own = sim.rule.personal or sim.rule.own_models or sim.keep or result.kinds
+    nets = [result.model(client=client) for client in ("server", *range(4 if has_own else 0))]
+    return [nn.utils.parameters_to_vector(net.parameters()).detach() for net in nets]
+
+
+def assert_laws(sim, folder):
+    """One run measures next to nothing. The other measures all in every round, and is stopped and resumed."""
+    often = sim.replaced(record="clients")
+    expected = seldom_measured(sim).run(folder / "seldom")
+    often.replaced(rounds=2).run(folder / "often")
+    result = rs.resume(folder / "often", often)
+    assert expected.status == result.status == "finished"
+    torch.testing.assert_close(parameters_of(result, sim), parameters_of(expected, sim), rtol=0, atol=0)
+    if sim.evaluation.statistics == "averaged":
+        assert torch.equal(result.x_P, expected.x_P)  # with the running statistics
+    invariants.assert_stored_networks_were_measured(often, folder / "often")
+
+
+RULES = {name: many[0] for name, many in EXAMPLES.items()}
+STORED = ["Averaging", "Gossip", "AsyncEASGD", *(name for name, rule in RULES.items() if rule.personal)]
+"""Rules whose stored networks are read too: those that build a client's model in a way of their own, and three more."""
+
+
+@pytest.mark.parametrize("name", [name for name in RULES if name not in STORED])
+def test_measuring_changes_no_weight(name):
+    sim = experiment(RULES[name], "averaged", probes=probes_for(RULES[name]), record="clients")
+    assert torch.equal(sim.run(None).x_P, seldom_measured(sim).run(None).x_P)
+
+
+@pytest.mark.parametrize("name", STORED)
+def test_measuring_changes_no_weight_and_its_networks_are_returned(name, tmp_path):
+    assert_laws(experiment(RULES[name], probes=probes_for(RULES[name])), tmp_path)
+
+
+@pytest.mark.parametrize(
+    ("name", "statistics"), [*((name, "reestimated") for name in MORE), ("Ditto on widths", "averaged")]
+)
+def test_the_same_with_other_parts(name, statistics, tmp_path):
     rule, more = MORE[name]
-    invariants.assert_measuring_changes_no_weight(experiment(rule, **more), tmp_path)
+    assert_laws(experiment(rule, statistics, **more), tmp_path)
+
+
+def test_clients_that_train_ahead_differ_only_by_rounding_from_those_that_train_as_they_arrive():
+    sim = experiment(R.FedBuff(buffer=2), rounds=4)
+    assert sim.local.remembers
+    ahead = sim.replaced({"evaluation.models": ["server"]})
+    torch.testing.assert_close(ahead.run(None).x_P, sim.run(None).x_P, rtol=0, atol=2e-7)
 
 
 @pytest.mark.parametrize("rule", [R.MOON(), R.FedDF(steps=3)], ids=repr)
 def test_frozen_networks_do_not_use_the_statistics_of_an_evaluation(rule):
-    sim = experiment(rule, rounds=3)
+    sim = experiment(rule)
     assert torch.equal(sim.run(None).x_P, sim.replaced(evaluate_every=3).run(None).x_P)
-
-
-@pytest.mark.sample(3)
-@pytest.mark.parametrize("rule", RULES)
-def test_measured_networks_are_returned(rule, tmp_path):
-    for statistics in ("averaged", "reestimated"):
-        invariants.assert_measured_networks_are_returned(experiment(rule, statistics), tmp_path / statistics)
-
-
-@pytest.mark.sample(2)
-@pytest.mark.parametrize("name", MORE)
-def test_measured_networks_are_returned_with_other_parts(name, tmp_path):
-    rule, more = MORE[name]
-    for statistics in ("averaged", "reestimated"):
-        invariants.assert_measured_networks_are_returned(
-            experiment(rule, statistics, **more), tmp_path / statistics
-        )
 
 
 @pytest.mark.parametrize(
@@ -123,8 +151,8 @@ def test_the_returned_network_is_the_one_that_trains(rule, tmp_path):
     """One step on all examples reports the loss of the network that a client begins the round with."""
     model = rs.models.Widths(lambda: network(normalises=False, p=0), (1, 0.25), assign=(0, 1, 0, 1))
     sim = experiment(rule, "averaged", model=model, local=rs.Local(SGD, steps=1), record="clients")
-    before = sim.replaced(rounds=3).run(tmp_path)
-    table = sim.run(None).cohort(4)
+    before = sim.replaced(rounds=2).run(tmp_path)
+    table = sim.run(None).cohort(3)
     for client, (x, y) in enumerate(invariants.examples_of(sim)):
         loss = F.cross_entropy(before.model(client=client)(x), y).item()
         assert table["train_loss"][client] == pytest.approx(loss, rel=1e-5)
@@ -147,8 +175,8 @@ def test_a_selection_asks_for_the_loss_of_the_network_that_trains():
     sim = experiment(
         R.HeteroFL(), "averaged", model=widths, selection=rs.selection.PowerOfChoice(4), cohort=1
     )
-    result = sim.replaced(rounds=6, record="clients").run(None)
-    for round in range(2, 7):
+    result = sim.replaced(rounds=4, record="clients").run(None)
+    for round in range(2, 5):
         before = sim.replaced(rounds=round - 1).run(None)
         losses = [
             F.cross_entropy(before.model(client=i)(x), y)

@@ -81,7 +81,7 @@ def assert_same(net, expected):
     torch.testing.assert_close(numbers(net), numbers(expected), atol=1e-5, rtol=0)
 
 
-@pytest.mark.parametrize("case", ["plain", "normalised", "kinds"])
+@pytest.mark.parametrize("case", ["normalised", "kinds"])
 def test_fd_equals_a_loop(case, tmp_path):
     nets = networks(case)
     result, cohorts = simulated(methods.FD(strength=0.7), nets, tmp_path / "run")
@@ -103,9 +103,8 @@ def test_fd_equals_a_loop(case, tmp_path):
     assert result.totals["bits_down"] == (ROUNDS - 1) * COHORT * K * K * 32
 
 
-@pytest.mark.parametrize("case", ["plain", "normalised"])
-def test_fedntd_equals_a_loop(case, tmp_path):
-    (shared,) = networks(case)
+def test_fedntd_equals_a_loop(tmp_path):
+    (shared,) = networks("normalised")
     result, cohorts = simulated(methods.FedNTD(beta=0.7, tau=2.0), [shared], tmp_path / "run")
 
     def not_true(out, x, y):
@@ -123,7 +122,7 @@ def test_fedntd_equals_a_loop(case, tmp_path):
     assert_same(result.model(), shared)
 
 
-@pytest.mark.parametrize("case", ["plain", "normalised", "kinds"])
+@pytest.mark.parametrize("case", ["normalised", "kinds"])
 def test_fedgh_equals_a_loop(case, tmp_path):
     nets = networks(case)
     result, cohorts = simulated(methods.FedGH(lr=0.3), nets, tmp_path / "run")

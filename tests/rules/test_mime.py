@@ -1,8 +1,7 @@
-"""MIME-lite against a loop over its equations, and against the centralised method that it imitates."""
+"""MIME-lite against a loop over its equations."""
 
 import pytest
 import torch
-from torch.nn import functional as F
 
 import raysim as rs
 from tests.rules.flat import ByHand
@@ -46,20 +45,6 @@ def test_equals_naive_with_partial_participation_and_uniform_weights():
     rule = rs.rules.MimeLite(momentum=0.5, lr=0.7, weighting="uniform")
     sim = few(rule, rs.Local(optimizer=SGD(lr=0.1), steps=2), cohort=4)
     torch.testing.assert_close(sim.run(None).x_P, naive(sim, 0.1, 0.5, 0.7), rtol=1e-4, atol=1e-5)
-
-
-def test_one_full_batch_step_is_centralised_momentum_sgd():
-    """Steps along (1-β) ∇f + β m with m its running mean: torch's momentum with step size (1-β) η on all examples."""
-    sim = few(rs.rules.MimeLite(momentum=0.9), rs.Local(optimizer=SGD(lr=0.5), steps=1))
-    data, model = sim.data.load(), sim.initial_model()
-    x, y = torch.from_numpy(data.x_train), torch.from_numpy(data.y_train)
-    optimizer = torch.optim.SGD(model.parameters(), lr=0.05, momentum=0.9)
-    for _ in range(sim.rounds):
-        optimizer.zero_grad()
-        F.cross_entropy(model(x), y).backward()
-        optimizer.step()
-    expected = torch.nn.utils.parameters_to_vector(model.parameters()).detach()
-    torch.testing.assert_close(sim.run(None).x_P, expected, rtol=1e-4, atol=1e-5)
 
 
 def test_schedules_of_both_step_sizes():

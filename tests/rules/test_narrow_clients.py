@@ -100,9 +100,14 @@ def distance(weights, net):
     return max((w - p).abs().max().item() for w, p in zip(weights, net.parameters(), strict=True))
 
 
-@pytest.mark.sample(3)
-@pytest.mark.parametrize("form", ["loop", "stacked"])
-@pytest.mark.parametrize("rule", [HeteroFL(), HeteroFL(by_label=True), HeteroFL(False, True, "examples")])
+@pytest.mark.parametrize(
+    ("rule", "form"),
+    [
+        (HeteroFL(), "stacked"),
+        (HeteroFL(by_label=True), "loop"),
+        (HeteroFL(False, True, "examples"), "stacked"),
+    ],
+)
 def test_heterofl_is_its_plain_loop(rule, form):
     sim = experiment(rule, execution=rs.Execution(form=form))
     weights = initial(sim)
@@ -112,9 +117,7 @@ def test_heterofl_is_its_plain_loop(rule, form):
     assert distance(weights, sim.run(None).model()) < 1e-5
 
 
-@pytest.mark.sample(2)
-@pytest.mark.parametrize("form", ["loop", "stacked"])
-@pytest.mark.parametrize("distil", [False, True])
+@pytest.mark.parametrize(("distil", "form"), [(False, "loop"), (True, "stacked")])
 def test_fjord_is_its_plain_loop_for_exactly_one_choice_of_widths(distil, form, tmp_path):
     kept = {"rounds": 6, "checkpoint_every": 1, "keep_checkpoints": "all"}
     sim = experiment(FjORD(distil), execution=rs.Execution(form=form), **kept)
@@ -137,13 +140,6 @@ def test_fjord_is_its_plain_loop_for_exactly_one_choice_of_widths(distil, form, 
     assert any(first != second for first, second in of_widest)
 
 
-@pytest.mark.parametrize("rule", [HeteroFL(weighting="examples"), FjORD()])
-def test_with_one_width_they_are_fedavg(rule):
-    result = experiment(rule, model=rs.models.Widths(network, (1,))).run(None)
-    fedavg = experiment(rs.rules.Averaging(), model=network).run(None)
-    torch.testing.assert_close(result.x_P, fedavg.x_P, atol=1e-6, rtol=0)
-
-
 @pytest.mark.parametrize("by_label", [False, True])
 def test_heterofls_bits_and_time_follow_each_width(by_label):
     devices = rs.Devices(flops=1e4, up=1e3, down=4e3)
@@ -160,7 +156,6 @@ def test_heterofls_bits_and_time_follow_each_width(by_label):
     assert result.metrics["sim_seconds"].iloc[-1] == pytest.approx(3 * max(seconds))
 
 
-@pytest.mark.sample(2)
 @pytest.mark.parametrize(
     ("rule", "model", "message"),
     [

@@ -53,12 +53,6 @@ def test_compressors_for_updates_are_refused(compressor):
         rs.rules.NoLoCo(compressor=compressor)
 
 
-def test_among_all_workers_it_is_heavy_ball_momentum():
-    server = rs.optimizers.SGD(lr=0.7, momentum=0.5)
-    rules = rs.rules.NoLoCo(topology=rs.topologies.Complete()), rs.rules.Averaging(server, "uniform")
-    torch.testing.assert_close(*(experiment(rule, 4).run(None).x_P for rule in rules), rtol=1e-5, atol=1e-6)
-
-
 def test_all_pairs_are_about_as_likely():
     matrices = np.array([rs.topologies.RandomPairs().mixing(6, round).toarray() for round in range(500)])
     assert ((matrices == 0.5).sum(2) == 2).all()

@@ -18,6 +18,7 @@ from torch.nn.utils import parameters_to_vector, vector_to_parameters
 import raysim as rs
 from raysim import parts
 from tests.support.experiments import same
+from tests.support.invariants import assert_same_everywhere
 
 N, EACH, LR = 4, 10, 0.1
 X = torch.randn(N * EACH + 12, 6, generator=torch.Generator().manual_seed(0))
@@ -293,13 +294,16 @@ def test_clients_need_validation_examples_of_their_own(changes):
 
 @pytest.mark.filterwarnings("ignore")
 @pytest.mark.parametrize("rule", [Comparing(), rs.rules.Averaging()], ids=["reads", "does not"])
-def test_tuning_says_if_the_rule_has_used_the_examples_that_judge_it(rule, tmp_path):
-    sim = dpfl().replaced(rule=rule)
-    sweep = rs.tuning.sweep(
-        sim, {"local.optimizer.lr": [0.1, 0.2]}, folder=tmp_path / "sweep", progress=False
+def test_tuning_says_if_the_rule_has_used_the_examples_that_judge_it(rule):
+    sim = dpfl(rounds=1).replaced(rule=rule)
+    sweep = rs.tuning.sweep(sim, {"local.optimizer.lr": [0.1, 0.2]}, folder=None, progress=False)
+    study = rs.Study(
+        "a",
+        {"a": sim, "b": sim.replaced({"local.steps": 1})},
+        tune={"search": "random", "over": {"local.optimizer.lr": [0.1, 0.2]}},
+        seeds=1,
     )
-    study = rs.Study("a", {"a": sim, "b": sim.replaced({"local.steps": 1})}, tune={"trials": 3}, seeds=2)
-    texts = sweep.choice(), study.run(tmp_path / "study", progress=False).table("text")
+    texts = sweep.choice(), study.run(None, progress=False).table("text")
     for text in texts:
         assert ("The rule uses the validation examples" in " ".join(text.split())) == isinstance(
             rule, Comparing
@@ -578,9 +582,13 @@ def test_a_resumed_run_has_the_same_bits(name, tmp_path):
     assert same(rs.resume(tmp_path / "run", sim), sim.run(None))
 
 
+@pytest.mark.parametrize("name", ["DPFL", "NTK-DFL", "FedCompass, troubled"])
+def test_several_hosts_give_the_same_bits(name, tmp_path):
+    assert_same_everywhere(ALL[name]().replaced({"execution.block": 1}), tmp_path)
+
+
 @pytest.mark.slow
 @pytest.mark.usefixtures("ray_session")
-@pytest.mark.parametrize("name", ALL)
-def test_actors_give_the_same_bits(name):
-    sim = ALL[name]().replaced({"execution.block": 2})
+def test_written_buffers_reach_actors():
+    sim = ALL["HybridBN"]().replaced({"execution.block": 2})
     assert same(sim.replaced(placement=rs.Placement(actors=2, cpus_per_actor=0.5)).run(None), sim.run(None))

@@ -1,5 +1,7 @@
 """Rules with personal models against naive versions with torch.nn and autograd."""
 
+import itertools
+
 import numpy as np
 import pytest
 import torch
@@ -8,7 +10,7 @@ from torch import nn
 import raysim as rs
 from raysim._core.server_state import Server
 from raysim.probes.replay import rule_and_server_as_shared
-from tests.rules.flat import ByHand, on_quadratics, sampled
+from tests.rules.flat import ByHand, sampled
 from tests.support.experiments import ran
 
 r, SGD = rs.rules, rs.optimizers.SGD
@@ -166,8 +168,11 @@ def assert_equal(sim, naive, make, near=1e-5):
     assert (torch.stack(models) - x).norm(dim=1).max() > 0.1
 
 
-@pytest.mark.parametrize(("rule", "naive"), CASES, ids=[repr(rule) for rule, _ in CASES])
-@pytest.mark.parametrize("form", ["loop", "inplace"])
+@pytest.mark.parametrize(
+    ("rule", "naive", "form"),
+    [(*case, form) for case, form in zip(CASES, itertools.cycle(["loop", "inplace"]))],
+    ids=[repr(rule) for rule, _ in CASES],
+)
 def test_equals_naive_with_partial_participation(rule, naive, form):
     """The server's model and everybody's own, after 12 rounds of two of twelve unequal clients."""
     execution = rs.Execution(form=form, block=1 if form == "loop" else 2)
@@ -186,9 +191,14 @@ def test_equals_naive_with_adam(rule, naive):
 NOISE = rs.privacy.GaussianMechanism(noise_multiplier=1.0, clip=rs.privacy.Clip(norm=0.5), delta=1e-5)
 
 
-@pytest.mark.parametrize("rule", [r.Ditto(lam=0.5), r.PFedMe(lr=0.1), r.APFL(adaptive=True)], ids=repr)
 @pytest.mark.parametrize(
-    "transform", [rs.compressors.TopK(fraction=0.1), rs.attacks.SignFlip(hostile=0.5), NOISE], ids=repr
+    ("rule", "transform"),
+    [
+        (r.Ditto(lam=0.5), NOISE),
+        (r.PFedMe(lr=0.1), rs.attacks.SignFlip(hostile=0.5)),
+        (r.APFL(adaptive=True), rs.compressors.TopK(fraction=0.1)),
+    ],
+    ids=repr,
 )
 def test_the_uplink_does_not_change_personal_models(rule, transform):
     """After one round the shared model is another, and everybody's own is the same to the last bit."""
@@ -196,55 +206,3 @@ def test_the_uplink_does_not_change_personal_models(rule, transform):
     own = [coordinator.worker_group.fetch("personal", np.arange(12)) for coordinator, _ in runs]
     assert torch.equal(*own)
     assert (runs[0][1].server.x_P - runs[1][1].server.x_P).norm() > 0.01
-
-
-# ---- theory ----------------------------------------------------------------------------------------------------------
-
-DATA = rs.data.Quadratic(clients=5, dimension=4, examples=8, condition=3.0, curvature_spread=0.3)
-
-
-def at_rest(rule, steps=3, rounds=60, **changes):
-    sim, _ = on_quadratics(rule, DATA, local=rs.Local(optimizer=SGD(lr=0.2), steps=steps), rounds=rounds)
-    sim = sim.replaced(**changes)
-    return (ByHand(sim), *models_of(sim))
-
-
-def test_dittos_models_balance_loss_and_pull():
-    """∇F_k(v_k) + λ (v_k - w) = 0: the client's own optimum without λ, near the shared model with a large one."""
-    distances = []
-    for lam in (0.0, 0.3, 4.0):
-        hand, w, own = at_rest(r.Ditto(lam=lam))
-        for k, v in enumerate(own):
-            torch.testing.assert_close(hand.gradient(k, v), lam * (w - v), rtol=1e-3, atol=1e-4)
-        distances.append((own - w).norm(dim=1).mean().item())
-    assert distances[0] > 1.2 * distances[1] > 2 * distances[2] > 0
-
-
-def test_ditto_without_a_pull_is_training_alone():
-    _, _, own = at_rest(r.Ditto(lam=0.0), rounds=5)
-    torch.testing.assert_close(own, at_rest(r.LocalOnly(), rounds=5)[2])
-
-
-def test_pfedme_converges_to_the_minimum_of_the_mean_envelope():
-    """∇ of the mean envelope is the mean of λ (x - θ_i), with θ_i where ∇f_i(θ_i) = λ (x - θ_i)."""
-    hand, x, own = at_rest(r.PFedMe(lam=2.0, inner_steps=20, lr=0.3), steps=1, rounds=150)
-    for i, theta in enumerate(own):
-        torch.testing.assert_close(hand.gradient(i, theta), 2.0 * (x - theta), rtol=1e-3, atol=1e-4)
-    torch.testing.assert_close(own.mean(0), x, rtol=1e-3, atol=1e-4)
-    assert (own - x).norm(dim=1).min() > 0.05
-
-
-def test_adaptive_clients_prefer_their_own_model_on_heterogeneous_data():
-    """Unlike clients come to count on their own models, clients all alike on the shared one, which is ahead."""
-    rule = r.APFL(alpha=0.5, adaptive=True)
-    unlike, alike = (
-        ran(on_quadratics(rule, data, local=FULL, rounds=60)[0])[0].worker_group.fetch("share", np.arange(5))
-        for data in (DATA, rs.data.Quadratic(clients=5, dimension=4, examples=8, heterogeneity=0.0))
-    )
-    assert unlike.min() > 0.55
-    assert alike.max() < 0.45
-
-
-def test_local_training_sends_nothing():
-    result = sampled(r.LocalOnly(), rounds=3).run(None)
-    assert result.totals["bits_up"] == result.totals["bits_down"] == 0

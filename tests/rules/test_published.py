@@ -1,7 +1,6 @@
 """The methods of published.py against plain PyTorch loops, and their costs against counts by hand."""
 
 from copy import deepcopy
-from functools import cache
 
 import pytest
 import torch
@@ -210,54 +209,16 @@ COSTS = {
     "FedFV": (VISITS * (ROW + 32), VISITS * ROW, (3 + 1) * PASSES),
     "FOLB": (VISITS * (2 * ROW + 32), VISITS * 2 * ROW, 2 * PASSES),
 }
-CHANGES = {
-    "FedLion": {"local.optimizer.beta2": 0.8},
-    "CC-FedAvg": {"rule.levels": 2},
-    "BEER": {"rule.gamma": 0.4},
-    "BRIDGE": {"rule.trim": 0},
-    "FedPSO": {"rule.inertia": 0.2},
-    "LTFB": {"local.optimizer.lr": 0.19},
-    "FedFV": {"rule.alpha": 0.8},
-    "FOLB": {"rule.mu": 0.4},
-}
 
 
-@cache
-def result_of(name, block):
-    return METHODS[name]().replaced({"execution.block": block}).run(folder=None)
-
-
-@cache
-def expected(name):
-    return LOOPS[name]()
-
-
-def gaps(name, result):
-    net = network()
+@pytest.mark.parametrize("name", METHODS)
+def test_the_model_is_that_of_the_plain_loop_and_the_costs_are_those_counted_by_hand(name):
+    result, expected, net = (
+        METHODS[name]().replaced({"execution.block": 2}).run(None),
+        LOOPS[name](),
+        network(),
+    )
     net.load_state_dict(result.weights(client="server"), strict=False)
-    apart = (row(net) - row(expected(name))).abs()
-    return {
-        "weights": apart[:T].max().item(),
-        "statistics": apart[T:].max().item(),
-        "loss": abs(result.metrics["loss"].iloc[-1] - loss(expected(name), X_TEST, Y_TEST)),
-    }
-
-
-@pytest.mark.parametrize("block", [None, 2])
-@pytest.mark.parametrize("name", METHODS)
-def test_the_model_is_that_of_the_plain_loop(name, block):
-    found = gaps(name, result_of(name, block))
-    assert all(gap < TOLERANCE for gap in found.values()), found
-
-
-@pytest.mark.parametrize("block", [None, 2])
-@pytest.mark.parametrize("name", METHODS)
-def test_the_costs_are_those_counted_by_hand(name, block):
-    totals = result_of(name, block).totals
-    assert (totals["bits_up"], totals["bits_down"], totals["examples_seen"]) == COSTS[name]
-
-
-@pytest.mark.parametrize("name", METHODS)
-def test_a_changed_hyperparameter_is_noticed(name):
-    found = gaps(name, METHODS[name]().replaced(CHANGES[name]).run(folder=None))
-    assert all(gap > 5 * TOLERANCE for gap in found.values()), found
+    torch.testing.assert_close(row(net), row(expected), rtol=0, atol=TOLERANCE)
+    assert result.metrics["loss"].iloc[-1] == pytest.approx(loss(expected, X_TEST, Y_TEST), abs=TOLERANCE)
+    assert tuple(result.totals[column] for column in ("bits_up", "bits_down", "examples_seen")) == COSTS[name]

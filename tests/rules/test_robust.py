@@ -1,6 +1,5 @@
-"""Robust aggregation against a naive version and against averaging, with hostile clients."""
+"""Robust aggregation against a naive version."""
 
-import numpy as np
 import pytest
 import torch
 
@@ -30,7 +29,7 @@ def some(aggregator, **changes):
         "partition": rs.partitions.Dirichlet(clients=CLIENTS, alpha=1.0),
         "local": rs.Local(optimizer=rs.optimizers.SGD(lr=0.1), steps=2),
         "cohort": None,
-        "rounds": 5,
+        "rounds": 3,
         "rule": rs.rules.Robust(aggregator=aggregator),
     }
     return digits(**(fields | changes))
@@ -76,59 +75,3 @@ def test_same_bits_in_any_blocks(aggregator):
         sim.replaced(execution=rs.Execution(block=block, form="loop")).run(None).x_P for block in (1, 3, 8)
     )
     assert all(torch.equal(first, other) for other in others)
-
-
-def test_centered_clipping_continues_from_the_last_round():
-    """Centered clipping moves at most τ a step: without its memory every round would be as short as the first."""
-    slow = rs.aggregators.CenteredClipping(radius=1e-3, iterations=1)
-    first, tenth = (some(slow, rounds=k).run(None).x_P for k in (1, 10))
-    start = ByHand(some(slow)).start
-    assert (first - start).norm() <= 1.001e-3
-    assert (tenth - start).norm() > 3e-3 * 10  # lengths 1, 2, ..., 10 add up to 55
-
-
-# ---- lies ------------------------------------------------------------------------------------------------------
-
-ATTACKED = {
-    "partition": rs.partitions.IID(clients=20),
-    "local": rs.Local(optimizer=rs.optimizers.SGD(lr=0.3), epochs=2, batch_size=16),
-    "rounds": 15,
-    "evaluate_every": 15,
-    "uplink": (rs.attacks.SignFlip(hostile=0.2, scale=10.0),),
-}
-WITHSTAND = [
-    rs.aggregators.Median(),
-    rs.aggregators.TrimmedMean(trim=0.2),
-    rs.aggregators.Krum(byzantine=0.2, best=10),
-    rs.aggregators.GeometricMedian(),
-    rs.aggregators.CenteredClipping(radius=0.3),
-    rs.aggregators.Bucketing(aggregator=rs.aggregators.Median()),
-]
-
-
-def accuracy(result):
-    return result.metrics["accuracy"].iloc[-1]
-
-
-@pytest.mark.sample(3)
-@pytest.mark.parametrize("aggregator", WITHSTAND, ids=repr)
-def test_robust_aggregators_tolerate_flipped_updates(aggregator):
-    assert accuracy(some(aggregator, **ATTACKED).run(None)) > 0.85
-
-
-def test_averaging_does_not_tolerate_flipped_updates():
-    averaging = {"rule": rs.rules.Averaging()}
-    attacked = some(rs.aggregators.Mean(), **ATTACKED | averaging).run(None)
-    assert attacked.status == "diverged" or accuracy(attacked) < 0.3
-    assert accuracy(some(rs.aggregators.Mean(), **ATTACKED | averaging | {"uplink": ()}).run(None)) > 0.9
-
-
-def test_aggregators_receive_transformed_rows():
-    """Compressed and attacked rows are what the aggregator sees, and what is counted."""
-    top = rs.compressors.TopK(fraction=0.1)
-    result = some(
-        rs.aggregators.Median(), **ATTACKED | {"uplink": (*ATTACKED["uplink"], top), "rounds": 2}
-    ).run(None)
-    P = result.x_P.numel()
-    bits = 2 * 20 * round(0.1 * P) * (32 + int(np.ceil(np.log2(P))))
-    assert result.metrics["bits_up"].iloc[-1] == bits

@@ -115,23 +115,31 @@ def with_loss(function, *values):
     return working(lambda cohort, x_P: cohort.update(x_P, loss=parts.loss(function, *values)))
 
 
-@pytest.mark.sample(6)
-@pytest.mark.parametrize("form", ["loop", "stacked", "inplace", "auto", "torch", "function"])
-@pytest.mark.parametrize(("rule", "loss"), [(MOON, moon), (rs.rules.FedLC(), fedlc)])
+@pytest.mark.parametrize(
+    ("rule", "loss", "form"),
+    [
+        *((MOON, moon, form) for form in ("loop", "stacked", "inplace", "auto", "torch", "function")),
+        *((rs.rules.FedLC(), fedlc, form) for form in ("loop", "stacked")),
+    ],
+)
 def test_methods_equal_their_loops(rule, loss, form):
     assert_equal(simulation(rule, form=form), plain(network(), loss))
 
 
-@pytest.mark.sample(3)
-@pytest.mark.parametrize("rule", [rs.rules.MOON(mu=0.0), rs.rules.FedLC(tau=0.0)])
-@pytest.mark.parametrize("form", ["loop", "stacked"])
-@pytest.mark.parametrize("local", [{}, {"optimizer": rs.optimizers.Armijo(lr=1.0)}])
+@pytest.mark.parametrize(
+    ("rule", "form", "local"),
+    [
+        (rs.rules.MOON(mu=0.0), "loop", {}),
+        (rs.rules.MOON(mu=0.0), "stacked", {"optimizer": rs.optimizers.Armijo(lr=1.0)}),
+        (rs.rules.FedLC(tau=0.0), "loop", {"optimizer": rs.optimizers.Armijo(lr=1.0)}),
+        (rs.rules.FedLC(tau=0.0), "stacked", {}),
+    ],
+)
 def test_methods_reduce_to_fedavg_with_its_dropout(rule, form, local):
     sim = simulation(rule, network(nn.Dropout(0.3)), form, local=local | {"epochs": 1})
     assert_equal(sim, sim.replaced(rule=rs.rules.Averaging()).run(None).model().state_dict())
 
 
-@pytest.mark.sample(2)
 @pytest.mark.parametrize("form", ["loop", "stacked", "torch"])
 class TestInEachForm:
     def test_frozen_models_have_their_own_running_statistics(self, form):

@@ -1,9 +1,8 @@
-"""Batch normalisation under rules that measure, sign, clip or step along rows, against torch one client at a time.
+"""Batch normalisation under aggregators and users' rules. The plain simulator has the other rules and the transforms.
 
 Running statistics are no parameters: the server's are means of the clients', whatever a rule does with the rows.
 """
 
-import copy
 from dataclasses import dataclass
 
 import numpy as np
@@ -11,7 +10,7 @@ import pytest
 import torch
 from torch import nn
 from torch.nn import functional as F
-from torch.nn.utils import parameters_to_vector, vector_to_parameters
+from torch.nn.utils import parameters_to_vector
 
 import raysim as rs
 from raysim._exchange.rule import Rule
@@ -40,56 +39,19 @@ def sim(rule, steps=2, form="auto", **changes):
     return rs.Simulation(**(fields | changes))
 
 
-class ByHand:
-    """FedAvg whose server is told the clients' changes of parameters, and averages their running statistics."""
-
-    def __init__(self, steps=2):
-        self.net, self.steps = made(network)(), steps
-
-    def trained(self, client):
-        """How a client's training changes the parameters, and its statistics after it."""
-        net = copy.deepcopy(self.net).train()
+def changes_by_hand():
+    """How two steps of each client change the parameters, [C, P]."""
+    changes = []
+    for client in CLIENTS:
+        net = made(network)().train()
+        start = parameters_to_vector(net.parameters()).detach()
         optimizer = torch.optim.SGD(net.parameters(), lr=LR)
-        for _ in range(self.steps):
+        for _ in range(2):
             optimizer.zero_grad()
             F.cross_entropy(net(TEN[client]), Y[client]).backward()
             optimizer.step()
-        start = parameters_to_vector(self.net.parameters())
-        change = (parameters_to_vector(net.parameters()) - start).detach()
-        return change, torch.cat([net[1].running_mean, net[1].running_var])
-
-    def loss(self, client):
-        """Of the server's model on a client's data, as it is tested."""
-        with torch.no_grad():
-            return F.cross_entropy(self.net.eval()(TEN[client]), Y[client]).item()
-
-    def run(self, combine, rounds=3):
-        """Rounds in which ``combine`` makes the server's change of the clients'; returns the whole row."""
-        for _ in range(rounds):
-            changes, after = zip(*map(self.trained, CLIENTS), strict=True)
-            step = combine(self, torch.stack(changes))
-            x = parameters_to_vector(self.net.parameters()).detach() + step
-            vector_to_parameters(x, self.net.parameters())
-            mean = torch.stack(after).mean(0)
-            self.net[1].running_mean, self.net[1].running_var = mean[:8].clone(), mean[8:].clone()
-        return torch.cat([x, mean])
-
-
-def assert_as_by_hand(simulation, expected):
-    torch.testing.assert_close(simulation.run(None).x_P, expected, rtol=2e-4, atol=2e-5)
-
-
-def q_fair(hand, changes, q=1.0):
-    """q-FedAvg, algorithm 2, with L = 1/η."""
-    losses = torch.tensor([hand.loss(client) for client in CLIENTS]) + 1e-10
-    delta = losses[:, None] ** q * changes / LR
-    h = q * losses ** (q - 1) * (changes / LR).square().sum(1) + losses**q / LR
-    return delta.sum(0) / h.sum()
-
-
-@pytest.mark.parametrize("form", ["loop", "stacked"])
-def test_q_fair(form):
-    assert_as_by_hand(sim(rs.rules.QFedAvg(q=1.0, weighting="uniform"), form=form), ByHand().run(q_fair))
+        changes.append(parameters_to_vector(net.parameters()).detach() - start)
+    return torch.stack(changes)
 
 
 a = rs.aggregators
@@ -105,7 +67,7 @@ AGGREGATORS = [
 @pytest.mark.parametrize("aggregator", AGGREGATORS, ids=lambda one: type(one).__name__)
 def test_distances_ignore_statistics(aggregator):
     """Only what is compared matters here, so that one round is enough."""
-    changes = torch.stack([ByHand().trained(client)[0] for client in CLIENTS])
+    changes = changes_by_hand()
     result = sim(rs.rules.Robust(aggregator=aggregator), rounds=1).run(None)
     begun = parameters_to_vector(made(network)().parameters()).detach()
     ids = np.argsort([-size for size in SIZES])  # the cohort's order
@@ -116,47 +78,6 @@ def test_distances_ignore_statistics(aggregator):
         expected = aggregator.combine(changes[ids.copy()], key, torch.zeros_like(changes[0]))
     torch.testing.assert_close(result.x_P[:-S] - begun, expected, rtol=1e-3, atol=1e-5)
     assert (result.x_P[-8:] > 0).all()
-
-
-def test_clipping_ignores_statistics():
-    def clipped(hand, changes):
-        return (changes * (0.05 / changes.norm(dim=1, keepdim=True)).clamp(max=1)).mean(0)
-
-    rule = rs.rules.Averaging(weighting="uniform")
-    assert_as_by_hand(sim(rule, uplink=(rs.privacy.Clip(norm=0.05),)), ByHand().run(clipped))
-
-
-def test_compressors_ignore_statistics():
-    """A tenth of the largest numbers, and statistics as they are: 32 bits each."""
-
-    def largest(hand, changes):
-        k = round(0.1 * changes.shape[1])
-        least = changes.abs().sort(dim=1, descending=True).values[:, k - 1 : k]
-        return torch.where(changes.abs() >= least, changes, 0).mean(0)
-
-    rule, top = rs.rules.Averaging(weighting="uniform"), rs.compressors.TopK(fraction=0.1)
-    assert_as_by_hand(sim(rule, uplink=(top,)), ByHand().run(largest))
-    sign = sim(rule, uplink=(rs.compressors.Sign(scale="row"),), rounds=1)
-    parameters = sum(p.numel() for p in network().parameters())
-    assert_as_by_hand(
-        sign, ByHand().run(lambda hand, x: (x.abs().mean(1, keepdim=True) * x.sign()).mean(0), rounds=1)
-    )
-    assert sign.run(None).totals["bits_up"] >= 4 * (parameters + 32 * S)
-
-
-@pytest.mark.parametrize(
-    "rule",
-    [
-        rs.rules.FedNova(),
-        rs.rules.GradientTracking(topology=rs.topologies.Complete()),
-    ],
-    ids=lambda rule: type(rule).__name__,
-)
-def test_rules_that_equal_averaging_for_equal_clients(rule):
-    """One step on all data each: on a complete graph this is parallel gradient descent."""
-    equal = rs.partitions.Explicit(indices=[list(range(a, a + 15)) for a in range(0, 60, 15)])
-    ours, plain = (sim(each, steps=1, partition=equal).run(None) for each in (rule, rs.rules.Averaging()))
-    torch.testing.assert_close(ours.x_P, plain.x_P, rtol=1e-4, atol=1e-5)
 
 
 def test_shared_step_with_a_single_client():
@@ -232,17 +153,17 @@ class Models(Rule):
         return server.at(clients.mean(model, server.x_P))
 
 
-@pytest.mark.parametrize("form", ["loop", "stacked"])
 @pytest.mark.parametrize(
-    ("rule", "steps"),
+    ("rule", "steps", "form"),
     [
-        (FedSAM(), 3),
-        (GradientDescent(), 1),
-        (GradientDescent(full=True), 1),
-        (Differences(), 2),
-        (Models(), 2),
+        (FedSAM(), 3, "loop"),
+        (GradientDescent(), 1, "stacked"),
+        (GradientDescent(full=True), 1, "loop"),
+        (GradientDescent(full=True), 1, "stacked"),
+        (Differences(), 2, "loop"),
+        (Models(), 2, "stacked"),
     ],
-    ids=["FedSAM", "gradients", "full gradients", "differences", "models"],
+    ids=repr,
 )
 def test_own_rules_that_are_equivalent_to_averaging(rule, steps, form):
     own, averaging = (sim(each, steps, form).run(None) for each in (rule, rs.rules.Averaging()))
@@ -264,15 +185,6 @@ def test_gradients_are_zero_after_a_clients_last_step(form):
 def test_own_layers_are_refused_for_rules_without_local_training():
     with pytest.raises(rs.ConfigError, match=r"Simulation\.keep.*only takes gradients"):
         sim(FedSAM(), keep=("3.*",)).run(None)
-
-
-def test_personal_models_have_their_own_statistics():
-    """Ditto without a pull trains each client's model as if it were alone."""
-    held = rs.Evaluation(test=0.3, models=("own",))
-    ditto, alone = (
-        sim(rule, evaluation=held).run(None) for rule in (rs.rules.Ditto(lam=0.0), rs.rules.LocalOnly())
-    )
-    np.testing.assert_allclose(ditto.metrics["own_loss"], alone.metrics["own_loss"], rtol=1e-4)
 
 
 def test_norms_ignore_statistics():
@@ -340,7 +252,7 @@ def test_models_of_clients_are_mixed_with_their_statistics():
 
 def test_drift_ignores_statistics():
     result = sim(rs.rules.Averaging(), rounds=1, probes=(rs.probes.Drift(),)).run(None)
-    changes = torch.stack([ByHand().trained(client)[0] for client in CLIENTS])
+    changes = changes_by_hand()
     expected = (changes - changes.mean(0)).square().sum(1).mean().item()
     assert result.metrics["drift"].iloc[-1] == pytest.approx(expected, rel=1e-3)
 

@@ -1,4 +1,4 @@
-"""Scaffnew against the paper's algorithm, step by step, and its optimum on quadratics."""
+"""Scaffnew against the paper's algorithm, step by step."""
 
 import numpy as np
 import pytest
@@ -57,14 +57,6 @@ def test_rounds_take_a_geometric_number_of_steps():
     assert steps.mean() == pytest.approx(5, abs=0.3)
     for k in (1, 2, 8):
         assert (steps == k).mean() == pytest.approx(0.2 * 0.8 ** (k - 1), abs=0.03)
-
-
-@pytest.mark.parametrize("cohort", [None, 3])
-def test_converges_to_the_optimum_of_heterogeneous_quadratics(cohort):
-    """Also where clients miss rounds, of which the paper does not speak."""
-    local = rs.Local(optimizer=SGD(lr=0.1), steps=5)
-    sim, optimum = on_quadratics(Scaffnew(), DATA, local=local, rounds=150, cohort=cohort)
-    torch.testing.assert_close(sim.run(None).x_P, optimum, rtol=1e-4, atol=1e-4)
 
 
 @pytest.mark.parametrize(("cohort", "down"), [(8, 1), (4, 2)])

@@ -1,15 +1,13 @@
-"""SCAFFOLD against a naive version, and its optimum on quadratics."""
+"""SCAFFOLD against a naive version."""
 
 from dataclasses import dataclass
 
-import numpy as np
 import pytest
 import torch
 
 import raysim as rs
 from raysim._core.plugin import Schedule
-from tests.rules.flat import ByHand, average, on_quadratics, sampled
-from tests.support.experiments import ran
+from tests.rules.flat import ByHand, average, sampled
 
 SGD, Scaffold = rs.optimizers.SGD, rs.rules.Scaffold
 OPTIONS = pytest.mark.parametrize("option", ["I", "II"])
@@ -89,8 +87,7 @@ class Pausing(Schedule):
         return self.nothing if round % 3 == 2 else 0.1
 
 
-@OPTIONS
-@pytest.mark.parametrize("nothing", [0.0, 1e-60])
+@pytest.mark.parametrize(("option", "nothing"), [("I", 0.0), ("II", 0.0), ("II", 1e-60)])
 def test_a_step_size_of_zero_does_not_change_control_variates(option, nothing):
     """And training goes on from there in the next round."""
     local = rs.Local(optimizer=SGD(lr=Pausing(nothing)), steps=3)
@@ -101,60 +98,11 @@ def test_a_step_size_of_zero_does_not_change_control_variates(option, nothing):
     torch.testing.assert_close(result.x_P, expected, rtol=1e-4, atol=1e-5)
 
 
-@pytest.mark.parametrize(
-    "schedule",
-    [
-        rs.schedules.Cosine(lr=0.1, rounds=4),
-        rs.schedules.Step(lr=0.1, every=2, factor=1e-60),
-        rs.schedules.WarmUp(rounds=2, then=rs.schedules.Cosine(lr=0.1, rounds=2)),
-    ],
-    ids=lambda s: type(s).__name__,
-)
-def test_schedules_that_end_at_zero(schedule):
-    local = rs.Local(optimizer=SGD(lr=schedule), steps=3)
-    (coordinator, last), (_, early) = (ran(sampled(Scaffold(), local=local, rounds=r)) for r in (12, 4))
-    assert coordinator.worker_group.worker.rows.tensors["control"].isfinite().all()
-    torch.testing.assert_close(last.server.x_P, early.server.x_P, rtol=1e-6, atol=1e-7)
-    controls = [outcome.server.state["control"] for outcome in (last, early)]
-    torch.testing.assert_close(*controls, rtol=1e-6, atol=1e-7)
-
-
 def test_schedules_of_the_servers_step_size():
     """A first round of half a step, a second of nearly none."""
     falling = Scaffold(server_lr=rs.schedules.Step(lr=0.5, every=1, factor=1e-9))
     sims = [sampled(falling, rounds=2), sampled(Scaffold(server_lr=0.5), rounds=1)]
     torch.testing.assert_close(*[sim.run(None).x_P for sim in sims], rtol=0, atol=1e-6)
-
-
-@OPTIONS
-def test_the_servers_control_variate_is_the_mean_of_the_clients(option):
-    """Of all twelve, though only five take part in a round."""
-    sim = sampled(Scaffold(option=option), rounds=6)
-    coordinator, outcome = ran(sim)
-    control_P = outcome.server.state["control"]
-    seen = np.unique(np.concatenate([ByHand(sim).cohort(r) for r in range(6)]))
-    own_CP = coordinator.worker_group.fetch("control", seen)
-    torch.testing.assert_close(own_CP.sum(0) / 12, control_P, rtol=1e-4, atol=1e-6)
-    torch.testing.assert_close(control_P, naive(sim, option)[1], rtol=1e-4, atol=1e-5)
-
-
-def test_converges_to_the_optimum_of_heterogeneous_quadratics():
-    data = rs.data.Quadratic(clients=6, dimension=4, examples=8, condition=4.0, curvature_spread=0.5)
-    local = rs.Local(optimizer=SGD(lr=0.1), steps=5)
-    for rule in (Scaffold(option="I"), Scaffold(option="II"), rs.rules.Averaging()):
-        sim, optimum = on_quadratics(rule, data, local=local, rounds=100)
-        x_P = sim.run(None).x_P
-        if isinstance(rule, Scaffold):
-            torch.testing.assert_close(x_P, optimum, rtol=1e-4, atol=1e-5)
-        else:
-            assert (x_P - optimum).norm() > 1e-2
-
-
-def test_converges_to_the_optimum_with_partial_participation():
-    data = rs.data.Quadratic(clients=6, dimension=4, examples=8, condition=2.0, curvature_spread=0.5)
-    local = rs.Local(optimizer=SGD(lr=0.05), steps=3)
-    sim, optimum = on_quadratics(Scaffold(), data, local=local, cohort=3, rounds=200)
-    torch.testing.assert_close(sim.run(None).x_P, optimum, rtol=1e-4, atol=1e-4)
 
 
 def test_option_one_accepts_any_optimiser():

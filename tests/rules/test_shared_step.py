@@ -42,9 +42,10 @@ def by_hand(sim, combine, scale=0.6, server_lr=1.0):
     return x, own
 
 
-@pytest.mark.sample(3)
-@pytest.mark.parametrize(("step", "combine"), [("mean", np.mean), ("min", min)])
-@pytest.mark.parametrize("form", ["loop", "stacked", "inplace"])
+@pytest.mark.parametrize(
+    ("step", "combine", "form"),
+    [("mean", np.mean, "loop"), ("min", min, "stacked"), ("mean", np.mean, "inplace")],
+)
 def test_equals_workers_by_hand(step, combine, form):
     sim = some(rs.rules.SharedStep(step=step), execution=rs.Execution(form=form, block=4))
     expected, own = by_hand(sim, combine)

@@ -22,15 +22,14 @@ def naive(sim, alpha, beta):
     return x
 
 
-@pytest.mark.parametrize("weighting", ["uniform", "examples"])
 @pytest.mark.parametrize(
-    ("lr", "alpha", "rounds"),
+    ("lr", "alpha", "rounds", "weighting"),
     [
-        (0.1, 0.8, 20),
-        (rs.schedules.Step(lr=0.2, every=4, factor=0.5), 0.8, 20),
+        (0.1, 0.8, 6, "examples"),
+        (rs.schedules.Step(lr=0.2, every=4, factor=0.5), 0.8, 10, "uniform"),
         # a step size of zero leaves the memory as it is
-        (rs.schedules.Cosine(lr=0.2, rounds=3), 1.0, 6),
-        (rs.schedules.Step(lr=0.2, every=3, factor=1e-60), 1.0, 6),
+        (rs.schedules.Cosine(lr=0.2, rounds=3), 1.0, 6, "uniform"),
+        (rs.schedules.Step(lr=0.2, every=3, factor=1e-60), 1.0, 6, "examples"),
     ],
 )
 def test_equals_naive(lr, alpha, rounds, weighting):

@@ -82,7 +82,6 @@ def test_the_record_of_demo_compares_parameters_and_not_coefficients():
 
 
 def test_the_marks_of_senders_cost_no_privacy():
-    pytest.importorskip("dp_accounting")
     noise = rs.privacy.GaussianMechanism(noise_multiplier=2.0, clip=rs.privacy.Clip(1.0), at="client")
     sparse, dense = (wide(rule, ONE, uplink=[noise]).run(None) for rule in (R.SparseLoCo(), R.DiLoCo()))
     assert sparse.metrics.epsilon.iloc[-1] == dense.metrics.epsilon.iloc[-1]
@@ -90,7 +89,6 @@ def test_the_marks_of_senders_cost_no_privacy():
 
 @pytest.mark.filterwarnings("ignore:.*running statistics")
 def test_running_statistics_with_privacy_are_compressed_in_an_uplink_and_refused_by_these_rules():
-    pytest.importorskip("dp_accounting")
     noise = rs.privacy.GaussianMechanism(noise_multiplier=0.1, clip=rs.privacy.Clip(0.1), at="client")
     model = nn.Sequential(nn.Linear(128, 4), nn.BatchNorm1d(4), nn.Linear(4, 5))
     assert wide(R.DiLoCo(), ONE, model=model, uplink=[noise, C.TileTopK(0.1)]).run(None).status == "finished"

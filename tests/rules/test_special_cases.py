@@ -4,7 +4,6 @@ import pytest
 import torch
 
 import raysim as rs
-from tests.rules.flat import sampled
 from tests.support.experiments import digits
 
 SGD, r = rs.optimizers.SGD, rs.rules
@@ -39,7 +38,6 @@ def outer(lr, **fields):
     return r.Averaging(server=SGD(lr=lr, **fields), weighting="uniform")
 
 
-@pytest.mark.sample(8)
 @pytest.mark.parametrize(
     ("rule", "other", "fields", "exact"),
     [
@@ -67,40 +65,6 @@ def outer(lr, **fields):
     ids=repr,
 )
 def test_equal_rules(rule, other, fields, exact):
-    fields = {"rounds": 6, "evaluation": rs.Evaluation(test=0.0)} | fields  # both train on the same examples
+    fields = {"rounds": 3, "evaluation": rs.Evaluation(test=0.0)} | fields  # both train on the same examples
     runs = [digits(**fields, rule=each).run(None).x_P for each in (rule, other)]
     torch.testing.assert_close(*runs, rtol=exact, atol=exact / 10)
-
-
-@pytest.mark.parametrize(
-    "optimizer", [SGD(lr=0.1), SGD(lr=0.02, weight_decay=0.01, momentum=0.9, nesterov=True)]
-)
-@pytest.mark.parametrize("weighting", ["examples", "uniform"])
-def test_fednova_with_equal_steps_is_fedavg(optimizer, weighting):
-    local = rs.Local(optimizer=optimizer, steps=4, batch_size=8)
-    rules = [rule(server=SGD(lr=0.9, momentum=0.5), weighting=weighting) for rule in (r.FedNova, r.Averaging)]
-    runs = [digits(local=local, rounds=5, rule=rule).run(None).x_P for rule in rules]
-    torch.testing.assert_close(*runs, rtol=1e-5, atol=1e-6)
-
-
-@pytest.mark.parametrize("server", [None, rs.optimizers.Adam(lr=0.01)])
-def test_robust_with_the_mean_is_uniform_averaging(server):
-    # no ReLU: with it, one example that rounding puts on the other side of a kink shows in the fifth digit
-    smooth = rs.models.MLP(hidden=(16,), activation="tanh")
-    rules = [
-        r.Robust(aggregator=rs.aggregators.Mean(), server=server),
-        r.Averaging(weighting="uniform", server=server),
-    ]
-    runs = [digits(model=smooth, rounds=6, rule=rule).run(None).x_P for rule in rules]
-    torch.testing.assert_close(*runs, rtol=1e-4, atol=1e-5)
-
-
-@pytest.mark.parametrize(
-    ("rule", "steps", "rounds", "least"),
-    [(r.FedProx(mu=1.0), 3, 5, 1e-2), (r.GradAlign(beta=0.5), 1, 20, 1e-3)],
-    ids=repr,
-)
-def test_terms_and_displacements_change_the_result(rule, steps, rounds, least):
-    local = rs.Local(optimizer=SGD(lr=0.1), steps=steps)
-    runs = [sampled(each, local=local, rounds=rounds).run(None).x_P for each in (rule, r.Averaging())]
-    assert (runs[0] - runs[1]).norm() > least

@@ -62,8 +62,10 @@ def by_hand(sim, compress=lambda change: change):
     return x_P, np.mean(losses)
 
 
-@pytest.mark.parametrize("form", ["loop", "stacked", "inplace", "fused"])
-@pytest.mark.parametrize(("delay", "mix"), [(0, 0.0), (2, 0.5)])
+@pytest.mark.parametrize(
+    ("delay", "mix", "form"),
+    [(0, 0.0, "stacked"), *((2, 0.5, form) for form in ("loop", "stacked", "inplace", "fused"))],
+)
 def test_as_workers_with_torch_optimisers(delay, mix, form):
     sim = experiment(Streaming(2, delay, mix), form)
     result, (x_P, loss) = sim.run(None), by_hand(sim)

@@ -1,6 +1,5 @@
 """Experiments and fleets for the laws in ``raysim/_coordinator/invariants``, and laws that need stored results."""
 
-import contextlib
 import itertools
 
 import numpy as np
@@ -136,49 +135,6 @@ def at_rest(rule, local):
 # ---- measuring ---------------------------------------------------------------------------------------------------
 
 
-def parameters_of(result, clients):
-    """The trained parameters of the server's network and of these clients', without running statistics."""
-    nets = []
-    for client in ("server", *clients):
-        try:
-            nets.append(result.model(client=client))
-        except rs.ConfigError as error:
-            assert "no model of its own" in str(error)  # noqa: PT017
-    return [torch.nn.utils.parameters_to_vector(net.parameters()).detach() for net in nets]
-
-
-def accepted_probes(sim):
-    """The built-in probes that an experiment can run with."""
-    for probe in (config.examples(cls)[0] for cls in config.classes(rs.probes.Probe).values()):
-        with contextlib.suppress(rs.ConfigError):
-            sim.replaced(probes=[probe], rounds=1).run(None)
-            yield probe
-
-
-def assert_measuring_changes_no_weight(sim, folder):
-    """A run that measures next to nothing, and one that measures all in every round and is stopped and resumed."""
-    clients = range(sim.partition.clients)
-    seldom = sim.replaced({"evaluation.models": ["server"]}, evaluate_every=sim.rounds)
-    expected = seldom.run(folder / "seldom")
-    if not sim.rule.waits and sim.local.remembers:
-        # Tuning reads the optimisers' state, so clients then train as they arrive, and not ahead in one block. Blocks
-        # of other sizes round differently. The comparisons below have equal blocks, and are exact.
-        ahead_P = expected.x_P
-        seldom = sim.replaced(evaluate_every=sim.rounds)
-        expected = seldom.run(folder / "as they arrive")
-        torch.testing.assert_close(expected.x_P, ahead_P, rtol=0, atol=2e-7)
-    often = sim.replaced(evaluate_every=1, record="clients", probes=list(accepted_probes(sim)))
-    often.replaced(rounds=2).run(folder / "often")
-    results = [rs.resume(folder / "often", often)]
-    assert torch.equal(results[0].x_P, expected.x_P)  # with the running statistics
-    if sim.evaluation.statistics == "reestimated":
-        results.append(seldom.replaced({"evaluation.statistics": "averaged"}).run(folder / "averaged"))
-    wanted = parameters_of(expected, clients)
-    assert expected.status == "finished"
-    for result in results:
-        torch.testing.assert_close(parameters_of(result, clients), wanted, rtol=0, atol=0)
-
-
 def examples_of(sim, part=None):
     """Each client's inputs and targets, for training or of a held-out part."""
     data, shards = sim.load()
@@ -186,11 +142,15 @@ def examples_of(sim, part=None):
     return [(torch.tensor(data.x_train[a:b]), torch.tensor(data.y_train[a:b])) for a, b in ends]
 
 
-@torch.no_grad()
 def assert_measured_networks_are_returned(sim, folder, loss=torch.nn.functional.cross_entropy):
+    """Run an experiment, and compare its stored networks with its metrics."""
+    sim.run(folder)
+    assert_stored_networks_were_measured(sim, folder, loss)
+
+
+@torch.no_grad()
+def assert_stored_networks_were_measured(sim, folder, loss=torch.nn.functional.cross_entropy):
     """Plain PyTorch on the networks of the stored result gives the losses that the run reported last."""
-    with torch.enable_grad():
-        sim.run(folder)
     result = rs.Result.read(folder, sim)
     data = sim.load()[0]
     test = torch.tensor(data.x_test), torch.tensor(data.y_test)

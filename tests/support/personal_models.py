@@ -99,36 +99,3 @@ def workers_of(sim, optimizer):
     """Every client of an experiment, all at the initial model."""
     shares = sim.partition.split(sim.data.load(), sim.seed)
     return [Worker(sim, share, optimizer) for share in shares]
-
-
-class Wells(nn.Module):
-    """One parameter; on the two examples of ``wells`` its squared error is a double well with a lower right half."""
-
-    def __init__(self):
-        super().__init__()
-        self.w = nn.Parameter(torch.zeros(1))
-
-    def forward(self, x):
-        return x[:, :1] * self.w**2 + x[:, 1:] * self.w
-
-
-TILT = 0.5
-
-
-def wells(rule):
-    """Two clients with one f(w) = ((w² - 1)² + TILT² (w - 1)²) / 4, minima at 1 and about -0.85; one step a round."""
-    x = np.array([[1, 0], [0, TILT]] * 2, np.float32)
-    y = np.array([1, TILT] * 2, np.float32)
-    return few(
-        rule,
-        data=rs.data.Arrays(x_train=x, y_train=y, x_test=x, y_test=y),
-        partition=rs.partitions.Explicit(indices=[[0, 1], [2, 3]]),
-        model=rs.models.Custom(Wells),
-        local=rs.Local(optimizer=rs.optimizers.SGD(lr=0.5), steps=1),
-        execution=rs.Execution(form="loop"),
-    )
-
-
-def wells_gradient(w):
-    """f'(w)."""
-    return w * (w * w - 1) + TILT**2 * (w - 1) / 2
