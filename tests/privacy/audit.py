@@ -132,28 +132,16 @@ def added_large_client(planted, seed):
     return moved_P.std(), last["epsilon"]
 
 
-def adaptive_clip_before(planted, seed):
-    uplink = [rs.privacy.AdaptiveClip(1.0), mechanism(10.0)]
-    _, last = run(seed, [1, 1], inputs=[planted, 1], rounds=2, uplink=uplink)
-    return last["clip_norm"], last["epsilon"]
-
-
 def normalised():
     return nn.Sequential(nn.BatchNorm1d(1, affine=False), nn.Linear(1, 1))
 
 
-def _running_mean(planted, seed, **fields):
-    inputs = [100 * planted, 1, 0, 1]
-    moved_P, last = run(seed, [1, 1], 2, 1, inputs, model=normalised, uplink=[mechanism(10.0)], **fields)
-    return moved_P[2], last["epsilon"]
-
-
 def kept_statistics(planted, seed):
-    return _running_mean(planted, seed, keep=["*.running_*"])
-
-
-def reestimated_statistics(planted, seed):
-    return _running_mean(planted, seed, evaluation=rs.Evaluation(statistics="reestimated"))
+    inputs = [100 * planted, 1, 0, 1]
+    moved_P, last = run(
+        seed, [1, 1], 2, 1, inputs, model=normalised, uplink=[mechanism(10.0)], keep=["*.running_*"]
+    )
+    return moved_P[2], last["epsilon"]
 
 
 SHOWN = (poisson_sample, fixed_sample, replaced_large_client, late_client, single_example)

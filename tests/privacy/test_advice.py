@@ -9,6 +9,7 @@ from raysim._exchange.rule import Rule
 from raysim._experiment.config.reading import build
 from raysim._experiment.config.registry import classes
 from raysim.privacy import AdaptiveClip, Clip, GaussianMechanism
+from tests.privacy.unrelated_data import REFUSED_RULES
 from tests.support.experiments import arrays, needs_of
 
 RULES = {name: build(cls, cls.example_fields[0], "rule") for name, cls in classes(Rule).items()}
@@ -37,16 +38,16 @@ def refusal(rule, mechanism, runs=True):
     return ""
 
 
-@pytest.mark.parametrize("name", RULES)
+@pytest.mark.parametrize(
+    "name", [name for at, names in REFUSED_RULES.items() if "server" in at for name in names.split()]
+)
 def test_advice_to_let_clients_add_the_noise_works(name):
     rule = RULES[name]
     said = refusal(rule, GaussianMechanism(1.0))
-    if not said:
-        return
+    assert said
     assert ("at='client'" in said) == (not refusal(rule, GaussianMechanism(1.0, Clip(1.0), at="client")))
     if "at='client'" in said:  # AdaptiveClip cannot stay
-        assert " Clip" in refusal(rule, GaussianMechanism(1.0, AdaptiveClip(1.0, noise=1.0)), False).replace(
-            "=", " "
-        )
+        adaptive = GaussianMechanism(1.0, AdaptiveClip(1.0, noise=1.0))
+        assert " Clip" in refusal(rule, adaptive, False).replace("=", " ")
     if "DPSign as vote" in said:
         assert hasattr(rule, "vote")

@@ -12,7 +12,6 @@ from tests.privacy.budget_experiments import BUDGET, PATIENCE, P, R, experiment
 from tests.privacy.own_parts import Adding
 from tests.privacy.unrelated_data import FIRST, HELD_OUT, OWNER, Overlapping
 
-pytest.importorskip("dp_accounting")
 X = np.random.default_rng(0).normal(size=(len(OWNER), 3)).astype("float32")
 Y = np.arange(len(OWNER)) % 2
 ROWS = pd.DataFrame(X, columns=["a", "b", "c"]).assign(y=Y, owner=OWNER)
@@ -97,9 +96,16 @@ SOURCES = {
 }
 
 
-@pytest.mark.parametrize("column", ["epsilon", "example_epsilon"])
-@pytest.mark.parametrize("fields", SOURCES.values(), ids=SOURCES)
-def test_no_stop_rule_reads_examples_that_are_held_out_of_the_clients(fields, column):
+@pytest.mark.parametrize(
+    ("source", "column"),
+    [
+        *((source, "epsilon") for source in SOURCES),
+        ("validation", "example_epsilon"),
+        ("table", "example_epsilon"),
+    ],
+)
+def test_no_stop_rule_reads_examples_that_are_held_out_of_the_clients(source, column):
+    fields = SOURCES[source]
     assert_refused_before_a_round(experiment(column, **{"stop": PATIENCE} | fields), "evaluation.test_sets")
     public = PUBLIC
     if isinstance(fields.get("data"), rs.data.Table):

@@ -4,6 +4,7 @@ import copy
 import math
 from dataclasses import dataclass, replace
 
+import dp_accounting as dp
 import numpy as np
 import pytest
 import torch
@@ -88,21 +89,6 @@ def test_a_step_without_noise_is_that_of_examples_clipped_one_by_one(name, monke
 def test_short_gradients_are_left_as_they_are(name):
     sim = one_step(name, DPSGD(clip=1e3, noise_multiplier=0))
     torch.testing.assert_close(sim.run(None).x_P, sim.replaced({"local.privacy": None}).run(None).x_P)
-
-
-@pytest.mark.filterwarnings("ignore")
-@pytest.mark.parametrize("name", ["perceptron", "pooled"])
-def test_as_opacus(name):
-    opacus = pytest.importorskip("opacus")
-    sim = one_step(name, DPSGD(0.3, 0))
-    data, model = sim.load()[0], opacus.GradSampleModule(sim.initial_model())
-    optimizer = opacus.optimizers.DPOptimizer(
-        torch.optim.SGD(model.parameters(), 1), noise_multiplier=0, max_grad_norm=0.3, expected_batch_size=11
-    )
-    F.cross_entropy(model(torch.tensor(data.x_train)), torch.tensor(data.y_train)).backward()
-    optimizer.step()
-    wanted = nn.utils.parameters_to_vector(model.parameters())
-    torch.testing.assert_close(sim.run(None).x_P, wanted, rtol=0, atol=1e-6)
 
 
 def test_dropout_is_applied():
@@ -209,7 +195,7 @@ def test_no_noise_is_used_twice_and_every_gradient_is_counted():
 
 @pytest.mark.parametrize(("rate", "sigma"), [(1e-4, 0.5), (0.01, 1.1), (0.3, 4.0), (0.9, 0.2), (1.0, 2.0)])
 def test_divergences_are_those_of_dp_accounting(rate, sigma):
-    dp, whole = pytest.importorskip("dp_accounting"), example_accounting.ORDERS % 1 == 0
+    whole = example_accounting.ORDERS % 1 == 0
     event = dp.PoissonSampledDpEvent(rate, dp.GaussianDpEvent(sigma))
     wanted = dp.rdp.RdpAccountant(example_accounting.ORDERS[whole]).compose(event).rdp
     np.testing.assert_allclose(

@@ -183,7 +183,9 @@ def test_a_sweep_has_the_epsilon_of_its_single_runs(neighbours):
     simulation = digits(uplink=[mechanism], rule=rs.rules.Averaging(weighting="examples"), rounds=2)
     alone = simulation.run(None).metrics["epsilon"]
     assert alone.isna().iloc[-1] == (neighbours == "add_or_remove")
-    for run in rs.tuning.sweep(simulation, {"local.optimizer.lr": [0.1, 0.2]}, folder=None).runs:
+    runs = rs.tuning.sweep(simulation, {"local.optimizer.lr": [0.1, 0.2]}, folder=None).runs
+    assert len(runs) == 2
+    for run in runs:
         assert run.status == "finished"
         assert run.rows[-1].get("epsilon", float("nan")) == pytest.approx(alone.iloc[-1], nan_ok=True)
 

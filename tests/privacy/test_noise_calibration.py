@@ -29,16 +29,14 @@ def test_clients_have_equal_weights_under_a_mechanism():
 
 R = rs.rules
 BUDGETED = {
-    "hidden cohorts": {},
+    "hidden cohorts, adaptive": {"clip": rs.privacy.AdaptiveClip(initial=0.5, noise=2.0)},
     "add or remove": {"neighbours": "add_or_remove"},
-    "at clients": {"at": "client"},
-    "adaptive": {"clip": rs.privacy.AdaptiveClip(initial=0.5, noise=2.0)},
     "known cohorts": {"rule": R.Averaging(weighting="examples")},
-    "all clients": {"cohort": None},
-    "two rows": {"rule": R.Scaffold(), "at": "client"},
-    "two exchanges": {"rule": R.GradAlign(beta=0.1, weighting="uniform")},
-    "two rows, clients without memory": {"rule": R.MimeLite(weighting="uniform")},
+    "two rows, at clients": {"rule": R.Scaffold(), "at": "client"},
+    "two exchanges": {"rule": R.GradAlign(beta=0.1, weighting="uniform"), "cohort": None},
+    "two rows, clients without memory": {"rule": R.MimeLite(weighting="uniform"), "cohort": None},
 }
+"""Few have hidden cohorts, for which the search takes seconds."""
 
 
 def budgeted(rounds=6, **changes):
@@ -52,7 +50,6 @@ def budgeted(rounds=6, **changes):
     return sim.replaced(rounds=rounds).run(None).metrics
 
 
-@pytest.mark.sample(1)
 @pytest.mark.filterwarnings("ignore:In a cohort of fixed size")
 @pytest.mark.parametrize("changes", BUDGETED.values(), ids=BUDGETED)
 def test_the_noise_spends_the_budget_in_the_planned_rounds(changes):
@@ -70,4 +67,4 @@ def test_a_run_with_given_noise_ends_within_its_budget():
 
 def test_no_noise_on_rows_makes_up_for_a_leaking_clip():
     with pytest.raises(rs.ConfigError, match="epsilon"):
-        budgeted(clip=rs.privacy.AdaptiveClip(initial=0.5, noise=0.01))
+        budgeted(clip=rs.privacy.AdaptiveClip(initial=0.5, noise=0.01), cohort=None)

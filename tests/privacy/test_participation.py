@@ -53,11 +53,14 @@ def expected(accountant, event, times):
     return pytest.approx(composed.get_epsilon(DELTA), rel=1e-3)
 
 
-@pytest.mark.sample(9)
-@pytest.mark.parametrize("who", WHO)
-@pytest.mark.parametrize("at", ["server", "client"])
-@pytest.mark.parametrize("rows", [1, 2])
-@pytest.mark.parametrize("accountant", ["rdp", "pld"])
+@pytest.mark.parametrize(
+    ("who", "at", "rows", "accountant"),
+    [
+        (who, at, 1 + (i + j) % 2, ("rdp", "pld")[(i // 2 + j) % 2])
+        for i, who in enumerate(WHO)
+        for j, at in enumerate(["server", "client"])
+    ],
+)
 def test_known_cohorts(who, at, rows, accountant):
     mechanism = rs.privacy.GaussianMechanism(Z, at=at, accountant=accountant)
     result = run(
@@ -78,10 +81,10 @@ def test_clients_pay_for_rounds_that_are_all_skipped():
     assert result.metrics["epsilon"].iloc[-1] == expected("rdp", dp.GaussianDpEvent(Z / 2), 2 * ROUNDS)
 
 
-@pytest.mark.sample(4)
 @pytest.mark.filterwarnings("ignore:In a cohort of fixed size")
-@pytest.mark.parametrize("who", ["all", "uniform", "poisson", "dropout"])
-@pytest.mark.parametrize("accountant", ["rdp", "pld"])
+@pytest.mark.parametrize(
+    ("who", "accountant"), [("all", "pld"), ("uniform", "pld"), ("poisson", "rdp"), ("dropout", "rdp")]
+)
 def test_an_added_client(who, accountant):
     mechanism = rs.privacy.GaussianMechanism(Z, neighbours="add_or_remove", accountant=accountant)
     result = run(uplink=[mechanism], rule=EQUAL, **WHO[who])
@@ -123,8 +126,7 @@ def of_examples(rounds_by_client, sigma):
     return max(found, key=lambda approximate: approximate.expected)
 
 
-@pytest.mark.sample(2)
-@pytest.mark.parametrize("who", WHO)
+@pytest.mark.parametrize("who", ["poisson", "first", "skipped rounds", "dropout", "sessions"])
 def test_single_examples(who):
     result = run(**private_steps(noise_multiplier=Z), **WHO[who])
     rounds = result.cohort()["client"].value_counts()
@@ -137,7 +139,6 @@ def test_pld_lets_each_client_spend_its_budget():
     assert of_examples({0: rounds}, Z).expected <= 1.5 < of_examples({0: rounds + 1}, Z).expected
 
 
-@pytest.mark.sample(1)
 @pytest.mark.parametrize("column", ["epsilon", "example_epsilon"])
 def test_pld_finds_the_noise_for_a_budget(column):
     mechanism = rs.privacy.GaussianMechanism(epsilon=2, neighbours="add_or_remove", accountant="pld")

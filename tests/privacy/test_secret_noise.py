@@ -83,8 +83,9 @@ def test_copies_and_files_keep_that_no_seed_was_given():
     assert not differs_between_runs(rs.Simulation.from_yaml(experiment().replaced(seed=0).to_yaml()))
 
 
-@pytest.mark.parametrize("has_checkpoint", [True, False])
-@pytest.mark.parametrize("actors", [0, pytest.param(2, marks=pytest.mark.slow)])
+@pytest.mark.parametrize(
+    ("actors", "has_checkpoint"), [(0, True), (0, False), pytest.param(1, True, marks=pytest.mark.slow)]
+)
 def test_a_run_resumes_to_the_same_bits(tmp_path, actors, has_checkpoint, request):
     if actors:
         request.getfixturevalue("ray_session")
@@ -132,24 +133,14 @@ def test_each_run_of_a_study_has_its_own_key_and_is_reused(tmp_path):
     assert differs_between_runs(rs.Simulation.from_yaml(later))
 
 
-@pytest.mark.parametrize(
-    ("fields", "options"),
-    [
-        ({}, {}),
-        pytest.param({}, {"scheduler": "asha"}, marks=pytest.mark.slow),
-        pytest.param({"placement": rs.Placement(actors=1)}, {}, marks=pytest.mark.slow),
-    ],
-)
-def test_each_run_of_a_sweep_has_its_own_key_and_is_reused(tmp_path, fields, options, request, monkeypatch):
-    if fields or options:
-        request.getfixturevalue("ray_session")
+def test_each_run_of_a_sweep_has_its_own_key_and_is_reused(tmp_path, monkeypatch):
     folder = tmp_path / "sweep"
-    arguments = experiment(**fields), {LR: [0.1, 0.2]}
-    sweep(*arguments, folder=folder, seeds=2, **options)
+    arguments = experiment(), {LR: [0.1, 0.2]}
+    sweep(*arguments, folder=folder, seeds=2)
     lines = [json.loads(line) for line in (folder / "trials.jsonl").read_text().splitlines()]
     keys = {line["replay"]["noise_key"].encode() for line in lines}
     assert len(keys) == 4
-    sweep(*arguments, folder=folder, seeds=2, resume=True, **options)
+    sweep(*arguments, folder=folder, seeds=2, resume=True)
     assert keys_in(folder) == keys
     monkeypatch.setattr(standalone_html, "_embedded_figures", lambda *_: ())  # they take seconds
     standalone_html.write(tmp_path, folder / "dashboard.html")

@@ -7,7 +7,6 @@ from pathlib import Path
 import pytest
 
 import raysim as rs
-from raysim._jobs.study.variants import Panel
 from raysim._report.tuned_epsilon import NOT_COVERED
 from raysim._tools.web.index.run_index import RunIndex
 from tests.privacy.budget_experiments import BUDGET, PATIENCE, experiment
@@ -40,19 +39,20 @@ def assert_folder_names_it(folder, column):
 
 @both
 def test_a_tuned_study(column, tmp_path):
-    panels = [Panel("loss", ("round", column))]
-    study = rs.Study("s", {"a": experiment(column)}, tune=TUNE, seeds=1, columns=[column], panels=panels)
+    study = rs.Study("s", {"a": experiment(column)}, tune=TUNE, seeds=1, columns=[column])
     study.run(tmp_path / "study")
     for table in (study.table(), study.curves(), study.tuning.table(), study.tuning.trials()):
         assert_of_one_run(table, column)
     assert study.table()[f"run_{column}"]["a"] == study.runs["a"][0][column].iloc[-1]
     assert NOT_COVERED in study.table("markdown")
     assert not BARE.search(study.table("markdown") + study.table("latex"))
+    assert "of one run" in study.plot("loss", column).axes[0].get_xlabel()
     assert_folder_names_it(tmp_path / "study", column)
 
 
-@both
-@pytest.mark.parametrize("by_epsilon", [False, True])
+@pytest.mark.parametrize(
+    ("column", "by_epsilon"), [("epsilon", False), ("epsilon", True), ("example_epsilon", False)]
+)
 def test_a_sweep(column, by_epsilon, tmp_path):
     metric = column if by_epsilon else "loss"
     sweep = rs.tuning.sweep(experiment(column), RATES, metric=metric, folder=tmp_path / "sweep")

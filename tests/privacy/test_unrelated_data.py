@@ -21,6 +21,7 @@ from tests.privacy.unrelated_data import (
     FIRST,
     LEVELS,
     OPTIONS,
+    REFUSED_RULES,
     R,
     experiment,
     normalised,
@@ -67,33 +68,33 @@ def verdict(level, **fields):
 
 
 def every(*kinds):
-    found = [(name, config.examples(part)) for kind in kinds for name, part in config.classes(kind).items()]
-    return [pytest.param(part, id=f"{name}-{i}") for name, many in found for i, part in enumerate(many)]
+    """The first example of each part."""
+    return [
+        pytest.param(config.examples(part)[0], id=name)
+        for kind in kinds
+        for name, part in config.classes(kind).items()
+    ]
 
 
-def check(withdrawn, refused, **fields):
+def check(withdrawn, refused, levels=ALL, **fields):
     """Require that the run is refused and ε is withdrawn at exactly these levels, and that it is true at all others."""
-    expected = dict.fromkeys(LEVELS, "private") | dict.fromkeys(withdrawn, "withdrawn")
-    assert {level: verdict(level, **fields) for level in LEVELS} == expected | dict.fromkeys(
-        refused, "refused"
+    expected = (
+        dict.fromkeys(ALL, "private")
+        | dict.fromkeys(withdrawn, "withdrawn")
+        | dict.fromkeys(refused, "refused")
     )
+    assert {level: verdict(level, **fields) for level in levels} == {
+        level: expected[level] for level in levels
+    }
 
 
 def listed(refusals, request):
-    """Return the levels at which a test's part is refused. The lists have names of classes, or of single cases."""
-    case = request.node.callspec.id
-    names = {case, case.rpartition("-")[0]}
-    return next((levels for levels, words in refusals.items() if names & set(words.split())), ())
+    """Return the levels at which a test's part is refused."""
+    return next(
+        (levels for levels, names in refusals.items() if request.node.callspec.id in names.split()), ()
+    )
 
 
-REFUSED_RULES = {
-    CLIENTS: "ADPSGD AsyncDiLoCo AsyncDownpour AsyncEASGD AsyncSGD ChocoSGD DESLOC EAMSGD EASGD "
-    "ExactDiffusion FedAMP FedAsync FedBuff FedMD FedNova Gossip GossipAGA "
-    "GradientTracking LocalOnly NoLoCo StochasticGradientPush StreamingDiLoCo",
-    ("server",): "CFL DeMo FedDF FedExP Hierarchical MajorityVote Robust SparseLoCo",
-    ALL: "AgnosticFL FedGen FedProto IFCA Leader QFedAvg SharedStep",
-    ("examples",): "FedGA FedLC FedRep FedRoD GradAlign MimeLite Scaffold-1 Scaffold-2 SequentialGradAlign",
-}
 REFUSED_WITH_STATISTICS_AND_SAMPLES = {
     ALL: "ADPSGD APFL AgnosticFL AsyncDiLoCo AsyncDownpour AsyncEASGD AsyncSGD CFL ChocoSGD "
     "DESLOC DeMo EAMSGD EASGD ExactDiffusion FedAMP FedAsync FedBuff FedGen FedMD FedNova "
@@ -106,47 +107,51 @@ REFUSED_WITH_STATISTICS_AND_SAMPLES = {
 }
 
 
-@pytest.mark.sample(5)
-@pytest.mark.parametrize("rule", every(parts.Rule))
+@pytest.mark.parametrize(
+    "rule",
+    [
+        *every(parts.Rule),
+        *(pytest.param(R.Scaffold(option), id=f"Scaffold-{option}") for option in ("I", "fresh")),
+    ],
+)
 def test_rules(rule, request):
-    check(
-        LEVELS if isinstance(rule, R.GossipAGA) else (), listed(REFUSED_RULES, request), rule=rule, rounds=5
-    )
+    check(LEVELS if isinstance(rule, R.GossipAGA) else (), listed(REFUSED_RULES, request), rule=rule)
 
 
-@pytest.mark.sample(2)
 @pytest.mark.parametrize("rule", every(parts.Rule))
 def test_rules_with_running_statistics_and_samples(rule, request):
     refused = listed(REFUSED_WITH_STATISTICS_AND_SAMPLES, request)
     check((), refused, rule=rule, model=normalised, cohort=5, selection=rs.selection.Poisson())
 
 
-@pytest.mark.sample(2)
 @pytest.mark.parametrize("part", every(parts.Attack, parts.Compressor))
 def test_transforms(part, request):
+    """Under DP-SGD a transform gets rows that are private already, so only those that watch others are tried."""
     compresses = isinstance(part, parts.Compressor)
     needs_images = listed({ALL: "Backdoor"}, request)
     withdrawn = CLIENTS if part.watches else ()
-    check(withdrawn, needs_images or (["client"] if compresses else ()), before=[part])
-    check(withdrawn, needs_images or ["server"], after=[part])
+    check(
+        withdrawn,
+        needs_images or (["client"] if compresses else ()),
+        ALL if part.watches else CLIENTS,
+        before=[part],
+    )
+    check(withdrawn, needs_images or ["server"], CLIENTS, after=[part])
     if compresses:
-        check((), listed({ALL: "Feedback MomentumCorrection"}, request), downlink=part)
+        check((), listed({ALL: "Feedback MomentumCorrection"}, request), ["server"], downlink=part)
 
 
-@pytest.mark.sample(1)
 @pytest.mark.parametrize("optimizer", every(parts.Optimizer))
 def test_optimizers_against_the_clock(optimizer, request):
     refused = listed({("examples",): "Armijo PolyakStep"}, request)
     check((), refused, local=rs.Local(optimizer, steps=2), **FIRST)
 
 
-@pytest.mark.sample(1)
 @pytest.mark.parametrize("probe", every(parts.Probe))
 def test_probes(probe):
     check((), (), probes=[probe])
 
 
-@pytest.mark.sample(1)
 @pytest.mark.parametrize("selection", every(parts.Selection))
 def test_selections(selection):
     reads_losses = isinstance(selection, (rs.selection.PowerOfChoice, rs.selection.Oort))
@@ -169,7 +174,6 @@ REFUSED_OPTIONS = {
 }
 
 
-@pytest.mark.sample(12)
 @pytest.mark.parametrize("option", OPTIONS)
 def test_options(option):
     withdrawn, fields = OPTIONS[option]

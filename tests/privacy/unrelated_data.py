@@ -56,7 +56,17 @@ def experiment(level, seed=0, before=(), after=(), clip=None, **fields):
 
 
 ALL, CLIENTS = tuple(LEVELS), ("server", "client")
-
+REFUSED_RULES = {
+    CLIENTS: "ADPSGD AsyncDiLoCo AsyncDownpour AsyncEASGD AsyncSGD ChocoSGD DESLOC EAMSGD EASGD "
+    "ExactDiffusion FedAMP FedAsync FedBuff FedMD FedNova Gossip GossipAGA "
+    "GradientTracking LocalOnly NoLoCo StochasticGradientPush StreamingDiLoCo",
+    ("server",): "CFL DeMo FedDF FedExP Hierarchical MajorityVote Robust SparseLoCo",
+    ALL: "AgnosticFL FedGen FedProto IFCA Leader QFedAvg SharedStep",
+    (
+        "examples",
+    ): "FedGA FedLC FedRep FedRoD GradAlign MimeLite Scaffold-I Scaffold-fresh SequentialGradAlign",
+}
+"""The levels at which rules are refused."""
 
 FIRST = {
     "devices": rs.Devices(step_seconds=0.1, up=100.0),
