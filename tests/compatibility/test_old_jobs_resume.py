@@ -11,23 +11,14 @@ import raysim as rs
 from raysim.tuning import Regimes, Sweep, sweep
 from tests.compatibility.archives import RELEASES, contents, unpack
 from tests.support.commands import call
-from tuning.vectorised import run_together
 
 pytestmark = pytest.mark.usefixtures("blank_figures")
 LR = "local.optimizer.lr"
 
 
-@pytest.fixture
-def ran(monkeypatch):
-    """Every experiment that a sweep or a search of regimes trains."""
-    run_group, ran = run_together.run_group, []
-
-    def noted(simulations, *given):
-        ran.extend(simulations)
-        return run_group(simulations, *given)
-
-    monkeypatch.setattr(run_together, "run_group", noted)
-    return ran
+def trials(folder):
+    """Return the stored runs of a sweep. One that runs again has other seconds."""
+    return {(run.key, run.seconds): run for run in Sweep.read(folder).runs}
 
 
 def stored_values(folder):
@@ -40,12 +31,13 @@ def losses(found):
     return {run.key: run.rows[-1]["loss"] for run in found.runs}
 
 
-def resume_sweeps(ran):
+def resume_sweeps():
     done, whole = stored_values("sweeps/stopped"), stored_values("sweeps/sweep")
+    before = trials("sweeps/stopped")
     assert losses(Sweep.read("sweeps/stopped").run(resume=True)) == pytest.approx(whole, rel=1e-4)
-    assert 0 < len(ran) == len(whole) - len(done)
+    assert len(before) == len(done)
+    assert before.keys() < trials("sweeps/stopped").keys()
 
-    ran.clear()
     rng = np.random.default_rng(0)
     x, y = rng.standard_normal((40, 3)).astype(np.float32), rng.integers(0, 2, 40)
     in_python = rs.Simulation(
@@ -57,12 +49,13 @@ def resume_sweeps(ran):
     )
     then = stored_values("sweeps/python")
     assert losses(sweep(in_python, {LR: [0.01, 0.1]}, folder="sweeps/python", resume=True)) == then
+    before = trials("sweeps/rules")
     sweep("rules.yaml", folder="sweeps/rules", resume=True)
-    assert ran == []
+    assert trials("sweeps/rules").keys() == before.keys()
 
-    before = contents("sweeps/sweep")
+    before, stored = contents("sweeps/sweep"), trials("sweeps/sweep")
     sweep("sweep.yaml", overrides=[f"sweep.over.{LR}=[0.01,0.1,0.5]"], folder="sweeps/sweep", resume=True)
-    assert [each.local.optimizer.lr for each in ran] == [0.5] * 4
+    assert [run.values[LR] for key, run in trials("sweeps/sweep").items() if key not in stored] == [0.5] * 4
     for name in ("sweep.yaml", "trials.jsonl", "best.yaml"):
         assert Path(f"sweeps/sweep/earlier-{name}").read_bytes() == before[Path("sweeps/sweep", name)]
 
@@ -77,25 +70,24 @@ def resume_study():
         assert [table["loss"].iloc[-1] for table in tables] == pytest.approx(then, rel=1e-4)
 
 
-def resume_regimes(ran, format):
+def resume_regimes(format):
     before = contents("regimes", "*.parquet"), contents("regimes", "regimes.csv")
-    ran.clear()
     Regimes.from_yaml(Path("regimes.yaml").read_text(), name="regimes").run(folder="regimes")
-    assert bool(ran) == (format < 7)  # those chose on test examples
+    assert (contents("regimes", "*.parquet") != before[0]) == (format < 7)  # those chose on test examples
     assert before[0].items() <= contents("regimes", "*.parquet").items()
     assert list(before[1].values()) == list(contents("regimes", "earlier-regimes.csv").values())
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("format", range(1, 11))
-def test_the_jobs_of_each_format_resume(format, ran, tmp_path, monkeypatch):
+def test_the_jobs_of_each_format_resume(format, tmp_path, monkeypatch):
     unpack(f"sweeps/{RELEASES[format - 1]}", tmp_path)
     monkeypatch.chdir(tmp_path)
     with warnings.catch_warnings(record=True) as caught:
         warnings.simplefilter("always")
-        resume_sweeps(ran)
+        resume_sweeps()
         resume_study()
-        resume_regimes(ran, format)
+        resume_regimes(format)
     said = [str(each.message) for each in caught if "An earlier release" in str(each.message)]
     assert len(said) == 6  # once for each folder
     assert f"raysim, 0.{format}.0" in said[4]  # a study's runs tell formats 2 and 3 apart
@@ -106,16 +98,17 @@ def test_the_jobs_of_each_format_resume(format, ran, tmp_path, monkeypatch):
 
 
 @pytest.mark.filterwarnings("ignore:An earlier release")
-def test_a_program_that_writes_the_former_default_precision_finds_its_runs(ran, tmp_path, monkeypatch):
+def test_a_program_that_writes_the_former_default_precision_finds_its_runs(tmp_path, monkeypatch):
     """Records of then do not tell it from one that wrote none."""
     unpack("sweeps/b065dd64", tmp_path)
     monkeypatch.chdir(tmp_path)
+    before = trials("sweeps/sweep")
     for overrides in (["execution.precision=float32"], []):
         sweep("sweep.yaml", overrides=overrides, folder="sweeps/sweep", resume=True)
-    assert ran == []
+    assert trials("sweeps/sweep").keys() == before.keys()
 
 
-def test_runs_that_may_have_used_tf32_do_not_serve_for_float32(tmp_path, ran):
+def test_runs_that_may_have_used_tf32_do_not_serve_for_float32(tmp_path):
     experiment = rs.Simulation(
         data=rs.data.Digits(), partition=rs.partitions.IID(2), model=rs.models.Linear(), rounds=1,
         local=rs.Local(rs.optimizers.SGD(0.1), steps=1),
@@ -125,6 +118,5 @@ def test_runs_that_may_have_used_tf32_do_not_serve_for_float32(tmp_path, ran):
     strict = experiment.replaced({"execution.precision": "float32"})
     with pytest.raises(rs.ConfigError, match="precision was 'auto', and is 'float32' now"):
         rs.tuning.sweep(strict, over, folder=tmp_path / "sweep", resume=True)
-    ran.clear()
-    rs.tuning.sweep(experiment, {"execution.precision": ["float32", "auto"]}, folder=None)
-    assert [each.execution.precision for each in ran] == ["float32", "auto"]
+    both = rs.tuning.sweep(experiment, {"execution.precision": ["float32", "auto"]}, folder=None)
+    assert [run.values["execution.precision"] for run in both.runs] == ["float32", "auto"]

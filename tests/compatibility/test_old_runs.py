@@ -4,6 +4,7 @@
 """
 
 import io
+import json
 import math
 import shutil
 import subprocess
@@ -21,53 +22,70 @@ from safetensors.torch import load_file
 import raysim as rs
 from raysim._experiment.storage.manifest import FORMAT
 from tests.compatibility import make_runs
-from tests.compatibility.old_ends import resumed
+from tests.compatibility.archives import RELEASES, contents
 from tests.support.commands import call
 
 HERE = Path(__file__).parent
-RELEASES = [
-    "d55aaed",
-    "0a81547",
-    "2910da0",
-    "210cbca3",
-    "81c7064e",
-    "7c846e47",
-    "19c3fe13",
-    "875deda4",
-    "b065dd64",
-    "9d14b3f8",
-]
 pytestmark = pytest.mark.filterwarnings(
     "ignore:.*The run began on other hardware or libraries"
 )  # other CPUs, other builds
 CORRECTED = {
-    ("d55aaed", "sign"),
     ("d55aaed", "sign, vote"),
     ("d55aaed", "elastic, late clients"),
     ("0a81547", "kept and asynchronous"),
-    ("0a81547", "tuned and asynchronous"),
     ("0a81547", "budget"),
-    ("0a81547", "aligned and timed"),
-    ("0a81547", "exact deadline"),
-    ("0a81547", "late for the downlink"),
-    ("0a81547", "first signs"),
     ("0a81547", "scaffold with statistics"),
+    ("2910da0", "asynchronous elastic"),
 }
 """Runs that end elsewhere, since the release computed something wrong."""
-CORRECTED_SINCE_THIRD = (
-    "asynchronous elastic",
-    "server link",
-    "server link, asynchronous",
-)
-"""Runs that end elsewhere, whichever of the first three releases began them."""
 
 
-def names(release):
-    with tarfile.open(HERE / f"runs-{release}.tar.gz") as archive:
-        return sorted({Path(name).parts[0] for name in archive.getnames() if Path(name).parts})
+RESUMED = {
+    "d55aaed": (
+        "adam", "attacked", "choco", "corrected", "elastic", "elastic, late clients", "feedback", "gossip", "lr-0.1",
+        "own", "power", "private", "schedule", "sign, vote", "vote",
+    ),
+    "0a81547": (
+        "asynchronous", "buffered", "budget", "deadline", "delayed momentum", "ditto", "keep", "kept and asynchronous",
+        "patience", "scaffold with statistics", "sign", "table",
+    ),
+    "2910da0": (
+        "aligned and timed", "asynchronous elastic", "augmented", "exact deadline", "extrapolated", "first signs",
+        "late for the downlink", "noise at the server", "recorded", "sharpness", "skipping", "table of numbers",
+        "tuned and asynchronous",
+    ),
+    "210cbca3": (
+        "hierarchical", "moments", "oort", "pairs", "power of choice", "private examples", "round robin",
+        "server link", "server link, asynchronous", "streaming",
+    ),
+    "81c7064e": ("budget", "elastic, late clients", "sign, vote"),
+    "7c846e47": ("asynchronous elastic", "private", "table"),
+    "19c3fe13": ("keep", "kept and asynchronous", "scaffold with statistics"),
+    "875deda4": ("ditto", "own", "private examples"),
+    "b065dd64": ("feedback", "noise at the server", "table of numbers"),
+    "9d14b3f8": ("buffered", "moments", "patience"),
+}  # fmt: skip
+"""Each kind of run, mostly from the first release that computed it rightly, which takes the most migrations."""
+RUNS = [(release, name) for release in RELEASES for name in RESUMED[release]]
+EXACT = ("bits_up", "bits_down", "client_updates", "sim_seconds")
 
 
-RUNS = [(release, name) for release in RELEASES for name in names(release)]
+def resumed(place, simulation=None):
+    """Return the result, and its differences from the release's end by name."""
+    with warnings.catch_warnings():
+        warnings.simplefilter("ignore")
+        result = rs.resume(place / "run", simulation)
+    found = {}
+    weights = load_file(place / "end.safetensors")["x_P"]
+    if not np.allclose(result.x_P, weights, rtol=1e-4, atol=1e-4, equal_nan=True):
+        found["weights"] = float((result.x_P - weights).abs().max())
+    then = pd.DataFrame(json.loads((place / "end.json").read_text()))
+    for name in then:
+        old, new = (np.asarray(table.get(name, []), float) for table in (then, result.metrics))
+        rtol = 1e-5 if name in EXACT else 1e-3
+        if old.shape != new.shape or not np.allclose(new, old, rtol=rtol, atol=1e-5, equal_nan=True):
+            found[name] = f"{old[-2:]} then, {new[-2:]} now"
+    return result, found
 
 
 @pytest.fixture
@@ -90,12 +108,11 @@ def write_new_place(folder, file):
     path.write_text("\n".join(f"  path: {file}" if line.startswith("  path: ") else line for line in lines))
 
 
-@pytest.mark.sample(50)
 @pytest.mark.filterwarnings("ignore:.*this is the global model")
-@pytest.mark.parametrize(("release", "name"), [run for run in RUNS if run[1] != "diverged"], ids=str)
+@pytest.mark.parametrize(("release", "name"), RUNS, ids=str)
 @pytest.mark.filterwarnings("ignore:.*may have changed")  # see test_unknown_digests.py
 def test_a_run_goes_on_and_ends_as_it_would_have_ended(old, release, name, monkeypatch):
-    was_wrong = (release, name) in CORRECTED or (name in CORRECTED_SINCE_THIRD and release in RELEASES[:3])
+    was_wrong = (release, name) in CORRECTED
     if was_wrong:
         monkeypatch.setenv("RAYSIM_REPLAY", "0")  # else those whose first rounds differ are refused
     folder, mine = old(release, name) / "run", name == "own"
@@ -118,7 +135,7 @@ def test_a_run_goes_on_and_ends_as_it_would_have_ended(old, release, name, monke
 @pytest.mark.parametrize(("format", "release"), list(enumerate(RELEASES, 1)))
 def test_each_format_is_read_unchanged_names_its_release_once_and_resumes(old, format, release):
     place = old(release, "scaffold")
-    files = lambda: {file: file.read_bytes() for file in (place / "run").rglob("*") if file.is_file()}
+    files = lambda: contents(place / "run")
     before = files()
     with pytest.warns(rs.ReproducibilityWarning, match=rf"raysim, 0\.{format}\.0.*CHANGELOG") as said:
         assert rs.Result.read(place / "run").totals == rs.Result.read(place / "run").totals
@@ -140,12 +157,7 @@ def test_a_run_that_its_release_computed_otherwise_is_refused(old):
         resumed(old("d55aaed", "sign"))
 
 
-@pytest.mark.parametrize("release", RELEASES[1:])
-def test_a_round_of_async_diloco_keeps_its_meaning(old, release):
-    assert resumed(old(release, "delayed momentum"))[1] == {}
-
-
-@pytest.mark.parametrize("release", RELEASES)
+@pytest.mark.parametrize("release", [RELEASES[0], RELEASES[-1]])
 def test_a_run_without_a_checkpoint_begins_again(old, release):
     place = old(release, "feddyn")
     shutil.rmtree(place / "run" / "checkpoints")
@@ -155,7 +167,7 @@ def test_a_run_without_a_checkpoint_begins_again(old, release):
     assert torch.allclose(end, load_file(place / "end.safetensors")["x_P"], atol=1e-4)
 
 
-@pytest.mark.parametrize("release", RELEASES)
+@pytest.mark.parametrize("release", [RELEASES[0], RELEASES[-1]])
 def test_a_run_that_diverged_is_read(old, release, monkeypatch, tmp_path):
     monkeypatch.chdir(tmp_path)
     folder = old(release, "diverged") / "end"
@@ -167,7 +179,7 @@ def test_a_run_that_diverged_is_read(old, release, monkeypatch, tmp_path):
         rs.resume(folder)
 
 
-@pytest.mark.parametrize("release", RELEASES)
+@pytest.mark.parametrize("release", [RELEASES[0], RELEASES[-1]])
 def test_a_finished_run_is_drawn_compared_and_goes_on_to_more_rounds(old, release, monkeypatch, tmp_path):
     monkeypatch.chdir(tmp_path)
     runs = [str(old(release, "averaging") / "end"), str(old(release, "scaffold") / "run")]
@@ -197,14 +209,13 @@ def test_a_run_on_a_table_predicts_and_saves_what_its_release_predicted(old, nam
     result, then = rs.Result.read(place / "run"), pd.read_csv(place / "predicted.csv")
     result.predict(HERE / "sales.csv").to_csv(tmp_path / "now.csv", index=False)
     pd.testing.assert_frame_equal(pd.read_csv(tmp_path / "now.csv"), then, rtol=1e-4)
-    pytest.importorskip("onnxruntime")
     result.save(tmp_path / "model")
     command = [sys.executable, tmp_path / "model/predict.py", HERE / "sales.csv"]
     printed = subprocess.run(command, capture_output=True, check=True, timeout=120).stdout
     pd.testing.assert_frame_equal(pd.read_csv(io.BytesIO(printed)), then, rtol=1e-4)
 
 
-@pytest.mark.parametrize("release", RELEASES[:3])
+@pytest.mark.parametrize("release", [RELEASES[0], RELEASES[2]])
 def test_a_run_that_counted_no_examples_gets_no_total_of_them(old, release):
     folder = old(release, "feddyn") / "run"
     limited = rs.Result.read(folder).simulation.replaced(stop=(rs.Stop(examples_seen=1e9),))

@@ -13,7 +13,6 @@ from tests.compatibility.plain_parts import EXPERIMENTS, LOSSES, experiment
 from tests.support.experiments import same
 
 
-@pytest.mark.sample(8)
 @pytest.mark.parametrize("kind", EXPERIMENTS)
 def test_a_part_without_dataclass_runs_is_written_and_read_and_goes_on(kind, tmp_path):
     simulation = experiment(**EXPERIMENTS[kind])
