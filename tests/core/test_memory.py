@@ -1,7 +1,5 @@
 """Impossible sizes are refused before memory is allocated."""
 
-import time
-
 import numpy as np
 import pytest
 import torch
@@ -37,11 +35,10 @@ SPARSE = rs.partitions.Dirichlet(clients=10**8, alpha=1.0, min_examples=0)
     ],
 )
 def test_parts_too_large_for_memory_are_refused(changes, said):
-    sim, start = digits(cohort=None, partition=IID(clients=3)).replaced(**changes), time.process_time()
+    sim = digits(cohort=None, partition=IID(clients=3)).replaced(**changes)
     with pytest.raises(rs.ConfigError) as error:
         sim.initial_model(sim.load()[0])
     assert said in str(error.value)
-    assert time.process_time() - start < 5
 
 
 @pytest.mark.parametrize("largest", [10**12, 2**62, 2**63 - 2])

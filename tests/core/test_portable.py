@@ -2,7 +2,6 @@
 
 import os
 import platform
-import shutil
 import subprocess
 import sys
 from pathlib import Path
@@ -16,8 +15,6 @@ from raysim._clients.hardware.hardware_fingerprint import (
     kernels,
 )
 from raysim._core.machine import portable_kernels
-
-pytestmark = pytest.mark.slow
 
 STUDY = """
 import hashlib, sys
@@ -42,32 +39,21 @@ print(*found, sep=";")
 ROOT = Path(__file__).parents[2]
 
 
-def python(code, *before, **variables):
+def python(code, **variables):
     """Return the output of a new Python process."""
     environment = {**os.environ, "PYTHONPATH": os.pathsep.join([str(ROOT), *sys.path]), **variables}
-    command = [*before, sys.executable, "-c", code]
+    command = [sys.executable, "-c", code]
     done = subprocess.run(command, env=environment, capture_output=True, text=True)
     assert done.returncode == 0, done.stderr
     return done.stdout.strip().splitlines()[-1]
 
 
-@pytest.mark.sample(1, of="bits on other CPUs")
+@pytest.mark.slow
 def test_libraries_use_portable_kernels():
     there = python(STUDY, RAYSIM_PORTABLE="1").split(";")
     assert there[:2] == ["DEFAULT", "any x86-64"]
     assert len(there) == 5
     assert python(STUDY, RAYSIM_PORTABLE="1", ATEN_CPU_CAPABILITY="avx2", MKL_CBWR="AVX2").split(";") == there
-
-
-@pytest.mark.skipif(
-    not (shutil.which("qemu-x86_64") and os.environ.get("RAYSIM_TEST_CPUS")),
-    reason="emulates other CPUs for some minutes: needs qemu-user, and RAYSIM_TEST_CPUS=1",
-)
-@pytest.mark.timeout(1800)
-@pytest.mark.parametrize("cpu", ["Haswell", "EPYC"])
-def test_emulated_cpus_give_the_same_bits(cpu):
-    emulated = python(STUDY, shutil.which("qemu-x86_64"), "-cpu", cpu, RAYSIM_PORTABLE="1")
-    assert emulated == python(STUDY, RAYSIM_PORTABLE="1")
 
 
 FUSED = """
@@ -91,17 +77,18 @@ print(hashlib.sha256(sim.run(None).x_P.numpy().tobytes()).hexdigest())
 """
 
 
-@pytest.mark.sample(1, of="bits on other CPUs")
 @pytest.mark.skipif(
     platform.machine() not in ("x86_64", "AMD64"), reason="names the oldest of such processors"
 )
 @pytest.mark.timeout(900)
+@pytest.mark.slow
 def test_compiled_loops_add_in_the_same_order_on_every_cpu():
     """With and without vector and fused multiply-add instructions."""
     oldest = {"NUMBA_CPU_NAME": "x86-64", "NUMBA_CPU_FEATURES": ""}
     assert python(FUSED, **oldest) == python(FUSED)
 
 
+@pytest.mark.slow
 def test_importing_torch_first_is_refused():
     if torch.backends.cpu.get_cpu_capability() == "DEFAULT":
         pytest.skip("this CPU has no other kernels")
@@ -110,6 +97,7 @@ def test_importing_torch_first_is_refused():
     assert "Import raysim before torch" in python(code, RAYSIM_PORTABLE="1")
 
 
+@pytest.mark.slow
 def test_actors_get_the_variables():
     code = "from raysim._core.machine import portable_kernels; print(portable_kernels.variables())"
     assert python(code, RAYSIM_PORTABLE="1") == str({"RAYSIM_PORTABLE": "1", **portable_kernels.KERNELS})

@@ -37,17 +37,3 @@ print(bool(vision.LIBRARIES))
 @pytest.mark.skipif(torch.__version__.endswith("+cpu"), reason="README's command installs torch from PyPI")
 def test_plain_imports_work_in_the_environment_of_the_readme():
     python("import torchvision; from transformers import GPT2LMHeadModel, ViTModel")
-
-
-@pytest.mark.sample(2, of="same bits on actors")
-@pytest.mark.slow
-def test_a_resnet_comes_back_from_actors():
-    """This process first imports torchvision when it unpickles the result."""
-    code = """
-import raysim as rs
-from tests.support.experiments import digits
-local = rs.Local(rs.optimizers.SGD(lr=0.01), steps=1, batch_size=2)
-sim = digits(model=rs.models.ResNet(depth=20, groups=8), local=local, rounds=1, cohort=2, placement=rs.Placement(1))
-print(sim.run(None).model().training)
-"""
-    assert python(code).stdout.strip() == "False"

@@ -60,20 +60,14 @@ def test_numbers_in_several_fields_and_files():
 
 
 def test_spaces_of_a_sweep_accept_them():
-    from tuning.sweeps.definition import SweepDefinition, read_block
-
-    sizes = {"grid": [np.int64(4), torch.tensor(8)]}
-    over = {"local.optimizer.lr": np.array([0.25, 0.5]), "local.batch_size": sizes}
-    plan = SweepDefinition(digits(), read_block({"over": over, "seeds": np.int64(2)}))
-    assert [p["local.batch_size"] for p in plan.initial_points] == [4, 8, 4, 8]
-    assert plan.seeds == (0, 1)
-    ends = {"local.steps": {"log_grid": np.array([1, 4, 3])}}
-    steps = digits(local=rs.Local(optimizer=SGD(lr=0.1), steps=1, batch_size=8))
-    assert [p["local.steps"] for p in SweepDefinition(steps, read_block({"over": ends})).initial_points] == [
-        1,
-        2,
-        4,
-    ]
+    sim = digits(local=rs.Local(optimizer=SGD(lr=0.1), steps=1, batch_size=8), rounds=1)
+    for path, space, values in [
+        ("local.optimizer.lr", np.array([0.25, 0.5]), [0.25, 0.5]),
+        ("local.batch_size", {"grid": [np.int64(4), torch.tensor(8)]}, [4, 8]),
+        ("local.steps", {"log_grid": np.array([1, 4, 3])}, [1, 2, 4]),
+    ]:
+        found = rs.tuning.sweep(sim, {path: space}, seeds=np.int64(2), folder=None)
+        assert sorted(run.values[path] for run in found.runs) == sorted(values * 2)
 
 
 @pytest.mark.parametrize(

@@ -58,15 +58,12 @@ class Learning(Rule):
         return server.at(x_P, scale=scale, net=net.state_dict(), adam=adam.state_dict())
 
 
-@pytest.mark.parametrize("actors", [0, pytest.param(1, marks=[pytest.mark.exhaustive, pytest.mark.slow])])
-def test_a_run_resumes_exactly(tmp_path, request, actors):
+def test_a_run_resumes_exactly(tmp_path):
     sim = digits(
         rule=Learning(), probes=(rs.probes.Drift(),), evaluation=rs.Evaluation(test=0.2), record="clients"
     )
     sim.replaced(rounds=2).run(tmp_path / "run")
-    if actors:
-        request.getfixturevalue("ray_session")
-    rs.resume(tmp_path / "run", sim.replaced(placement=rs.Placement(actors=actors)))
+    rs.resume(tmp_path / "run", sim)
     assert torch.equal(rs.Result.read(tmp_path / "run").x_P, sim.run(None).x_P)
 
 

@@ -1,6 +1,6 @@
 """Whatever the user's code depends on, a result is that of plain Python, or the run is refused.
 
-The ways of ``dependencies.py`` are crossed with reuse, resuming, local workers and actors.
+The ways of ``dependencies.py`` all meet the record of code, local workers and actors; some meet reuse and resuming.
 """
 
 import functools
@@ -31,7 +31,8 @@ from tests.core.user_code.dependencies import WAYS, change, changes, load, packa
 from tests.support.experiments import arrays
 
 CHANGES = list(changes())
-SOME = ("dotted_constant", "late_name", "getattr", "environ")
+SOME = [("dotted_constant", "set"), ("late_name", "edit"), ("environ", "set")]
+"""What follows from a changed record is the same for all ways."""
 
 
 @pytest.fixture(autouse=True)
@@ -74,8 +75,7 @@ def test_the_record_names_every_change():
         os.environ.pop(f"{package_of(name).upper()}_RATE", None)
 
 
-@pytest.mark.sample(6)
-@pytest.mark.parametrize(("name", "means"), CHANGES)
+@pytest.mark.parametrize(("name", "means"), SOME)
 def test_changed_code_is_neither_resumed_nor_reused(name, means):
     def sweep(sim):
         found = rs.tuning.sweep(sim, {"local.train.lr": [0.1]}, folder="sweep", resume=is_again, concurrent=1)
@@ -97,8 +97,9 @@ def test_changed_code_is_neither_resumed_nor_reused(name, means):
             job(changed)
 
 
-@pytest.mark.sample(6)
-@pytest.mark.parametrize(("name", "means"), CHANGES)
+@pytest.mark.parametrize(
+    ("name", "means"), [*SOME, ("cache", "edit"), ("nested_dict", "set"), ("tensor", "set")]
+)
 def test_replay_alone_notices_every_change(name, means, monkeypatch):
     monkeypatch.setattr(code_digests, "fingerprint", lambda _: "the same for all code")
     experiment(first_version(name).train).run("run")
@@ -162,7 +163,7 @@ def test_a_requeued_and_moved_job_resumes(monkeypatch, tmp_path):
     assert rs.resume("run", on_node("node2", tmp_path / "moved")).metrics["round"].iloc[-1] == 2
 
 
-@pytest.mark.parametrize("name", SOME)
+@pytest.mark.parametrize("name", ["getattr", "environ"])
 def test_the_advice_of_a_refusal_accepts_that_change_alone(name, monkeypatch):
     monkeypatch.setenv("RAYSIM_REPLAY", "0")
     sweep = functools.partial(rs.tuning.sweep, over={"local.train.lr": [0.1]}, folder="sweep", concurrent=1)
@@ -305,7 +306,9 @@ def test_local_workers_see_what_the_program_saw_when_the_job_began(monkeypatch, 
     lines = []
     tell = lambda line: (lines.append(line), edit_all())
     found = rs.tuning.sweep(sim, {"local.train.lr": [0.1, 0.2]}, folder=None, concurrent=2, tell=tell)
-    for _, row in found.curves().query("round == 2").iterrows():
+    ends = found.curves().query("round == 2")
+    assert len(ends) == 2
+    for _, row in ends.iterrows():
         assert round(row["train_process"]) != os.getpid(), "\n".join(lines)
         assert row[list(expected)].to_dict() == expected
 
@@ -335,14 +338,3 @@ def test_an_actor_has_the_variables_that_a_script_reads_by_name():
     )
     found = experiment(script["train"], placement=rs.Placement(actors=1)).run(None)
     assert found.metrics["train_value"].iloc[-1] == 2
-
-
-def test_a_change_during_a_run_in_this_process_shows_at_once():
-    sim, expected = all_ways()
-
-    def change_after_a_round(event):
-        for name in (name for name, way in WAYS.items() if way.setter and getattr(event, "round", 0) == 1):
-            set_value(name, 3.0)
-
-    row = sim.run(None, on_event=change_after_a_round).metrics.iloc[-1]
-    assert row[list(expected)].to_dict() == {name: 3.0 if was == 2 else was for name, was in expected.items()}

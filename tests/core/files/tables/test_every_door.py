@@ -111,11 +111,11 @@ def plain(folder):
     return {door: door(written(folder, saved(), frame), folder) for door, frame in DOORS.items()}
 
 
-@pytest.mark.sample(60)
-@every_door
 @pytest.mark.parametrize("name", SAME)
-def test_forms_that_give_the_plain_result(name, door, folder, plain, tmp_path):
-    np.testing.assert_array_equal(door(written(tmp_path, SAME[name], DOORS[door]), folder), plain[door])
+def test_forms_that_give_the_plain_result(name, folder, plain, tmp_path):
+    for door, frame in DOORS.items():
+        found = door(written(tmp_path, SAME[name], frame), folder)
+        np.testing.assert_array_equal(found, plain[door], err_msg=door.__name__)
 
 
 @every_door
