@@ -11,7 +11,6 @@ from raysim._coordinator.coordinator import Coordinator
 from raysim._jobs import run_searches
 from raysim._tools.planning.virtual_clock import VirtualRunner
 from tests.tuning.parts import LR, tiny
-from tuning.regimes import regimes as find_regimes
 
 BASE = tiny(rounds=4)
 VARIANTS = {
@@ -43,7 +42,7 @@ def tuned(folder, **options):
 
 def regimes(folder, **options):
     variants = {"a": {}, "b": {"local.steps": 1}}
-    found = find_regimes(BASE, folder=folder, variants=variants, **PROBE, **options)
+    found = rs.tuning.regimes(BASE, folder=folder, variants=variants, **PROBE, **options)
     return found.table().assign(text=found.text())
 
 

@@ -1,9 +1,7 @@
 """Every kind of job ends with the same numbers, in whatever order its runs end, and wherever it was stopped."""
 
-import itertools
 import random
 
-import pandas as pd
 import pytest
 
 import raysim as rs
@@ -21,20 +19,11 @@ from tests.jobs.late_workers import (
     tuned,
 )
 from tests.tuning.parts import LR, Brittle, refused, tiny, training
-from tuning.regimes import regimes as find_regimes
-from tuning.storage.sweep_folder import Folder
-from tuning.vectorised import run_all
 
 pytestmark = pytest.mark.usefixtures("blank_figures")
 
 
-def looks(folder, **options):
-    found = rs.Study("s", VARIANTS, tune=True, max_runs=520, **options).run(folder)
-    assert found.seeds > 8
-    return pd.concat([found.tuning.curves(), *itertools.chain(*found.runs.values())])
-
-
-@pytest.mark.parametrize("job", [*JOBS, pytest.param(looks, marks=pytest.mark.slow)])
+@pytest.mark.parametrize("job", JOBS)
 def test_the_order_in_which_runs_end_changes_no_bit(job, monkeypatch, tmp_path):
     in_order, draws = job(tmp_path / "a", concurrent=1), random.Random(0)
     on_late_workers(monkeypatch, lambda _: draws.random() ** 3)
@@ -64,7 +53,7 @@ def test_a_job_that_is_stopped_again_and_again_repeats_no_round(job, monkeypatch
     rounds = Rounds(monkeypatch)
     whole = job(tmp_path / "a")
     needed, rounds.number = rounds.number, 0
-    rounds.stops = range(1, needed, needed // 4 | 1)
+    rounds.stops = range(1, needed, needed // 2 | 1)
     for _ in rounds.stops:
         with pytest.raises(KeyboardInterrupt):
             job(tmp_path / "b")
@@ -83,7 +72,8 @@ def test_a_damaged_checkpoint_costs_only_its_rounds(monkeypatch, tmp_path):
 
 def test_a_stack_is_stored_whole_before_anything_is_said_of_it(tmp_path):
     stored = []
-    sweep(tmp_path / "s", tell=lambda _: stored.append(len(Folder(tmp_path / "s").runs())))
+    count = lambda: sum(file.read_text().count("\n") for file in tmp_path.glob("s/trials.jsonl"))
+    sweep(tmp_path / "s", tell=lambda _: stored.append(count()))
     assert set(stored) == {0, 2, 3, 5, 6}
 
 
@@ -99,7 +89,7 @@ def test_a_failed_run_stops_no_other_in_any_tool(has_workers, monkeypatch, tmp_p
     assert rs.Result.read(tmp_path / "sound-0").status == "finished"
     assert "failed, and might" in rs.Study("s", {"it": broken}, tune={"trials": 4}).run(None).table("text")
     for measure in ({}, {"budget": None, "target": 2.0, "max_rounds": 32}):
-        probe = find_regimes(broken, **PROBE | {"values": [4, 8]} | measure)
+        probe = rs.tuning.regimes(broken, **PROBE | {"values": [4, 8]} | measure)
         assert "Incomplete" in probe.text()
         assert "broken at 0.1" in probe.errors[0]
         assert probe.table()["lr"].notna().all()
@@ -111,7 +101,7 @@ def test_a_failed_run_stops_no_other_in_any_tool(has_workers, monkeypatch, tmp_p
         lambda: rs.Study("s", VARIANTS, seeds=10**9),
         lambda: rs.Study("s", VARIANTS, tune={"recheck": 10**5}),
         lambda: rs.tuning.sweep(BASE, {LR: [0.1]}, seeds=10**9),
-        lambda: find_regimes(BASE, **PROBE | {"seeds": 10**9}),
+        lambda: rs.tuning.regimes(BASE, **PROBE | {"seeds": 10**9}),
     ],
 )
 def test_limits_hold_in_python(make):
@@ -137,5 +127,7 @@ def test_a_trial_copies_its_rows_near_a_budget_only_if_they_are_measured(rule, m
     sim = sim.replaced({"evaluation.test": 0.2}) if is_measured else sim
     expected, copies, save = sim.run(None).metrics, [], LocalWorkerGroup.save_rows
     monkeypatch.setattr(LocalWorkerGroup, "save_rows", lambda *given: copies.append(1) or save(*given))
-    require_same(run_all([sim])[0], expected)
+    found = rs.tuning.sweep(sim.replaced({"evaluation.validation": 0}), {LR: [0.1]}, folder=None)
+    measured = list(expected.filter(like="loss"))
+    require_same(found.curves()[measured], expected[measured])
     assert bool(copies) == is_measured

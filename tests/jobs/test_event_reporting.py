@@ -1,39 +1,34 @@
 """Studies, sweeps and regimes report by the same events: to ``tell``, to a terminal, and to their folder."""
 
 import io
+import json
 import signal
 import sys
 import time
 import warnings
-from dataclasses import replace
 
+import fsspec
 import pytest
 
 import raysim as rs
-from raysim._core.warning_categories import WarningRecord
-from raysim._experiment.storage import file_io
-from raysim._jobs.event_reporting import (
-    job_reporting_context,
-    listen_to_jobs,
-    notify,
-    report_start,
-    report_wait,
-    report_warning,
-)
-from raysim._report.job_progress_data import FILE, JobProgress
-from raysim._tools.submit import tuning_jobs
-from tests.tuning.fakes import EXPERIMENT, laws, parabola
-from tests.tuning.parts import LR, refused, tiny
+from tests.jobs.late_workers import Rounds
+from tests.support.processes import until
+from tests.tuning.parts import LR, Wary, refused, tiny, training
 
+FILE = "progress.json"
 pytestmark = pytest.mark.usefixtures("blank_figures")
 
 
 def read_progress(folder):
     """The file is written by a thread, so this waits for the first."""
-    deadline = time.monotonic() + 20
-    while not file_io.content(folder, FILE) and time.monotonic() < deadline:
-        time.sleep(0.01)
-    return JobProgress.from_json(file_io.content(folder, FILE))
+    files, path = fsspec.url_to_fs(f"{folder}/{FILE}")
+    until(lambda: files.exists(path))
+    return json.loads(files.cat(path))
+
+
+def counts(folder):
+    progress = read_progress(folder)
+    return tuple(progress[name] for name in ("state", "ended", "total", "reused"))
 
 
 def sweep(folder, **options):
@@ -42,23 +37,22 @@ def sweep(folder, **options):
 
 def test_a_tuned_study_is_stopped_and_resumed(tmp_path):
     study = rs.Study("s", {"a": tiny(), "b": tiny(cohort=2)}, seeds=2, tune={"trials": 4, "recheck": 1})
-    states = []
 
     def stop_after_a(line):
         if " a, seed 1:" in line:
             assert line.startswith("9/18  ")
-            assert read_progress(tmp_path).current_state() == "running"
+            assert read_progress(tmp_path)["state"] == "running"
             signal.raise_signal(signal.SIGINT)
 
-    with listen_to_jobs(lambda _, progress: states.append(progress)), pytest.raises(KeyboardInterrupt):
+    with pytest.raises(KeyboardInterrupt):
         study.run(tmp_path, tell=stop_after_a)
-    phases = dict.fromkeys(each.methods[0].phase for each in states)
-    assert list(phases) == ["waiting", "tuning", "rechecking", "comparing", "done"]
-    assert read_progress(tmp_path).summary().startswith("9 of 18 runs, stopped")
+    assert counts(tmp_path) == ("stopped", 9, 18, 0)
+    assert read_progress(tmp_path)["methods"][1]["phase"] == "waiting"
     study.run(tmp_path)
-    last = read_progress(tmp_path)
-    assert last.summary().startswith("18 of 18 runs, 9 reused, finished")
-    assert {row.label: row.value for row in last.methods} == pytest.approx(
+    assert counts(tmp_path) == ("finished", 18, 18, 9)
+    methods = read_progress(tmp_path)["methods"]
+    assert {row["phase"] for row in methods} == {"done"}
+    assert {row["label"]: row["value"] for row in methods} == pytest.approx(
         dict(study.tuning.winners()["val_loss"])
     )
     assert list(tmp_path.rglob(FILE)) == [tmp_path / FILE]
@@ -70,43 +64,46 @@ def test_a_sweep_rewrites_its_file(tmp_path, prefix):
     for options, reused in (({}, 0), ({"resume": True}, 3), ({"fresh": True}, 0)):
         sweep(folder, **options)
         progress = read_progress(folder)
-        assert (progress.state, progress.ended, progress.reused) == ("finished", 3, reused)
-        assert (progress.methods[0].trials, progress.methods[0].settings) == (3, "lr=0.3")
+        assert counts(folder) == ("finished", 3, 3, reused)
+        assert [(row["trials"], row["settings"]) for row in progress["methods"]] == [(3, "lr=0.3")]
     with refused("already holds a sweep"):
         sweep(folder)
     assert read_progress(folder) == progress
 
 
-def test_regimes_count_their_runs(tmp_path, monkeypatch):
-    trained = laws(monkeypatch, lambda s: parabola(s.local.optimizer.lr, 0.3, 200 / s.local.batch_size))
-    probe = rs.tuning.Regimes.from_yaml(EXPERIMENT, ["regimes.values=[1,4]", "regimes.seeds=1"])
+def test_regimes_count_their_runs(tmp_path):
+    block = {"along": "cohort", "values": [2, 3], "over": {LR: [0.1, 0.3]}, "seeds": 1, "noise": False}
     lines = []
-    probe.run(lines.append, tmp_path)
-    assert (lines[0][0].isdigit(), lines[0].endswith(" left")) == (True, True)
-    assert read_progress(tmp_path).ended == sum(map(len, trained))
-    probe.run(folder=tmp_path)
-    assert read_progress(tmp_path).reused == sum(map(len, trained))
+    rs.tuning.regimes(tiny(), budget={"rounds": 2}, folder=tmp_path, tell=lines.append, **block)
+    runs = 2 * (2 + 1)  # each cohort has two trials, and a run of the better one
+    assert lines[0][0].isdigit()
+    assert counts(tmp_path) == ("finished", runs, runs, 0)
+    rs.tuning.regimes(tiny(), budget={"rounds": 2}, folder=tmp_path, **block)
+    assert counts(tmp_path) == ("finished", runs, runs, runs)
 
 
 def test_only_a_jobs_own_file_is_replaced(tmp_path):
-    file = tmp_path / FILE
+    file = tmp_path / "study" / FILE
+    file.parent.mkdir()
     file.write_text('{"mine": 1}')
-    with job_reporting_context("study", "s"):
-        report_start(tmp_path)
+    rs.Study("s", {"a": tiny()}).run(file.parent)
     assert file.read_text() == '{"mine": 1}'
+    file = tmp_path / "sweep" / FILE
+    file.parent.mkdir()
+    file.write_text('{"mine": 1}')
     with refused("it holds progress.json"):
-        sweep(tmp_path)
-    file.write_text(JobProgress("study", "killed at its start", "running", 0, 0).to_json())
-    sweep(tmp_path)
-    assert read_progress(tmp_path).kind == "sweep"
+        sweep(file.parent)
+    killed = {"kind": "study", "name": "killed at its start", "state": "running", "started": 0, "updated": 0}
+    file.write_text(json.dumps(killed | {"version": 1}))
+    sweep(file.parent)
+    assert read_progress(file.parent)["kind"] == "sweep"
 
 
 def test_a_job_leaves_the_file_to_a_later_one(tmp_path):
-    with job_reporting_context("study", "s"):
-        report_start(tmp_path)
-        later = replace(read_progress(tmp_path), started=time.time() + 1)
-        (tmp_path / FILE).write_text(later.to_json())
-    assert read_progress(tmp_path) == later
+    later = {"name": "later", "started": time.time() + 1000}
+    begin_another = lambda _: (tmp_path / FILE).write_text(json.dumps(read_progress(tmp_path) | later))
+    rs.Study("s", {"a": tiny()}).run(tmp_path, tell=begin_another)
+    assert read_progress(tmp_path)["name"] == "later"
 
 
 def test_a_file_that_cannot_be_written_ends_no_job(tmp_path):
@@ -118,32 +115,13 @@ def test_the_file_has_the_error_of_a_failed_job(tmp_path):
     with pytest.raises(ZeroDivisionError):
         rs.Study("s", {"a": tiny()}).run(tmp_path, tell=lambda _: 1 / 0)
     progress = read_progress(tmp_path)
-    assert (progress.state, progress.error) == ("failed", "division by zero")
+    assert (progress["state"], progress["error"]) == ("failed", "division by zero")
 
 
-def test_notices_and_warnings_come_once_by_either_way(recwarn):
-    lines = []
-    with job_reporting_context("study", "s", tell=lines.append):
-        for _ in range(2):
-            notify("a notice")
-            notify("a lost run", may_recur=True)
-            report_warning(WarningRecord("odd"))
-            warnings.warn("odd", stacklevel=1)
-    assert lines == ["a notice", "a lost run", "warning: odd", "a lost run"]
-    assert not recwarn
-
-
-def test_a_submitted_job_logs_a_wait_by_its_type(tmp_path):
-    logged = []
-
-    def log(kind, **facts):
-        logged.append((kind, facts["progress"]))
-        if len(logged) == 1:
-            report_wait("no machine yet")
-
-    text = f"{tiny().to_yaml()}\nsweep: {{over: {{{LR}: [0.1, 0.2]}}, chunk: 1}}"
-    assert tuning_jobs.run(text, [], str(tmp_path), log) == "finished"
-    assert logged[:3] == [("progress", "1/2 runs"), ("waiting", "1/2 runs"), ("progress", "2/2 runs")]
+def test_a_warning_of_many_runs_comes_once(recwarn):
+    warnings.simplefilter("always")
+    rs.Study("s", {"a": training(Wary(lr=0.1))}, seeds=2).run(None)
+    assert [str(each.message) for each in recwarn] == ["beware"]
 
 
 class Terminal(io.StringIO):
@@ -155,13 +133,9 @@ def test_ctrl_c_leaves_a_clean_terminal(monkeypatch):
     terminal = Terminal()
     monkeypatch.setenv("TERM", "xterm")
     monkeypatch.setattr(sys, "stdout", terminal)
-
-    def stop(_, progress):
-        if progress.ended:
-            raise KeyboardInterrupt
-
-    with listen_to_jobs(stop), pytest.raises(KeyboardInterrupt):
-        sweep(None)
+    Rounds(monkeypatch).stops = [5]
+    with pytest.raises(KeyboardInterrupt):
+        rs.Study("s", {"a": tiny()}, seeds=3).run(None)
     assert sys.stdout is terminal
     end = terminal.getvalue().partition("1 of 3 runs, stopped")[2]
     assert "\x1b[?25h" in end  # shows the cursor

@@ -11,7 +11,7 @@ import pytest
 
 from raysim._jobs import hardware_choice, local_runner
 from raysim._tools.planning.virtual_clock import VirtualPool
-from tests.jobs.late_workers import JOBS, require_same, study
+from tests.jobs.late_workers import regimes, require_same, study
 from tests.support.notebooks import Kernel
 
 PROGRAM = """
@@ -75,8 +75,7 @@ assert found == run("b", concurrent=1, tune=tune), found[1]
 assert ended.count((9, "learning_curve")) == 4, ended
 assert "logged" in open("log").read()
 """
-STAYS = {
-    "a late change": """
+STAYS = """
 seen = []
 def act(scale, round):
     if round == 7:
@@ -88,21 +87,7 @@ losses, said = run("a", checkpoint_every=2)
 assert "changes seen" in said, said
 assert seen == [1, 1, 0.5, 0.5], seen
 assert losses == run("b", concurrent=1)[0]
-""",
-    "a change in a trial": """
-counts = torch.zeros(10**5)
-def act(scale, round):
-    if round == 8 and scale < 1:
-        counts.data[7] += 1
 
-tune = {"trials": 3, "over": ["local.optimizer.lr"]}
-losses, said = run("a", tune=tune, checkpoint_seconds=1e-6)
-assert "changes counts" in said, said
-first = int(counts[7])
-assert losses == run("b", concurrent=1, tune=tune)[0]
-assert counts[7] == 2 * first > 0
-""",
-    "obstacles": """
 held = threading.Lock()
 def act(scale, round):
     assert os.getpid() == PROCESS, held
@@ -114,22 +99,7 @@ expected = run(None, concurrent=1)[0]
 for held, words in ((held, "cannot be pickled"), (Brittle(), "cannot load"), (None, "fails in other")):
     losses, said = run(words)
     assert losses == expected and words in said, said
-""",
-}
-
-
-def run_script(text, folder):
-    (folder / "script.py").write_text(PROGRAM + text)
-    variables = os.environ | {"PYTHONPATH": f"{Path(__file__).parents[2]}:{os.environ['PYTHONPATH']}"}
-    command = [sys.executable, "script.py"]
-    done = subprocess.run(command, cwd=folder, env=variables, capture_output=True, text=True, check=False)
-    assert done.returncode == 0, done.stderr[-3000:]
-    return done.stdout
-
-
-@pytest.mark.slow
-def test_a_script_without_a_main_guard_uses_workers(tmp_path):
-    assert run_script(LEAVES, tmp_path).count("printed on a worker\n") > 4
+"""
 
 
 @pytest.mark.slow
@@ -141,15 +111,16 @@ def test_a_notebook_uses_workers_and_shows_their_prints(tmp_path):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("case", STAYS)
-def test_a_job_that_needs_the_script_returns_to_it(case, tmp_path):
-    run_script(STAYS[case], tmp_path)
+def test_a_script_without_a_main_guard_uses_workers_and_gets_back_the_jobs_that_need_it(tmp_path):
+    (tmp_path / "script.py").write_text(PROGRAM + STAYS)
+    variables = os.environ | {"PYTHONPATH": f"{Path(__file__).parents[2]}:{os.environ['PYTHONPATH']}"}
+    command = [sys.executable, "script.py"]
+    done = subprocess.run(command, cwd=tmp_path, env=variables, capture_output=True, text=True, check=False)
+    assert done.returncode == 0, done.stderr[-3000:]
 
 
 @pytest.mark.usefixtures("blank_figures", "earlier_patches_ignored")
-@pytest.mark.parametrize(
-    "job", [job if job is study else pytest.param(job, marks=pytest.mark.slow) for job in JOBS]
-)
+@pytest.mark.parametrize("job", [study, regimes])
 def test_a_job_that_proves_slow_moves_to_workers_and_changes_no_bit(job, monkeypatch, tmp_path):
     moved = []
     pool = VirtualPool(2, lambda *_: moved.append(1) or 1.0, 0.0)

@@ -21,7 +21,7 @@ from raysim._jobs.event_reporting import job_reporting_context
 from raysim._jobs.hardware_choice import JobWorkload, choose_hardware
 from raysim._jobs.hardware_description import Hardware
 from raysim._jobs.runner import PoolRunner
-from tests.jobs.late_workers import JOBS, require_same, tuned
+from tests.jobs.late_workers import require_same, tuned
 from tests.support.processes import alive, family, until
 from tests.tuning.parts import refused, tiny
 
@@ -62,14 +62,12 @@ def test_other_jobs_stay_in_this_process(fields, four_cores):
     assert processes(**fields) == 0
 
 
-@pytest.mark.parametrize(
-    "job", [job if job is tuned else pytest.param(job, marks=pytest.mark.slow) for job in JOBS]
-)
-def test_processes_change_no_bit(job, four_cores, monkeypatch, tmp_path):
+@pytest.mark.slow
+def test_processes_change_no_bit(four_cores, monkeypatch, tmp_path):
     monkeypatch.setattr(local_time_and_memory, "WORTH", 0)
-    alone, sizes, close = job(tmp_path / "a", concurrent=1), [], worker_pool.Pool.close
+    alone, sizes, close = tuned(tmp_path / "a", concurrent=1), [], worker_pool.Pool.close
     monkeypatch.setattr(worker_pool.Pool, "close", lambda it: (sizes.append(len(it._processes)), close(it)))
-    require_same(job(tmp_path / "b", concurrent=2), alone)
+    require_same(tuned(tmp_path / "b", concurrent=2), alone)
     assert sizes == [2]
     assert not list(tmp_path.rglob("learning_curve.png"))
 

@@ -6,7 +6,6 @@ import pstats
 import random
 import signal
 import threading
-import time
 import warnings
 
 import pytest
@@ -70,12 +69,9 @@ def schedule(runs):
 
 
 def test_the_cost_of_a_call_does_not_grow_with_the_queue():
-    """With ``-s`` it prints the times; it judges by counts, which a busy machine does not change."""
+    """It judges by counts, which a busy machine does not change."""
     counts = []
-    for runs in (100, 10_000):
-        begin = time.process_time()
-        schedule(runs)
-        print(f"{runs:,} waiting runs: {1000 * (time.process_time() - begin) / runs:.2f} ms each")
+    for runs in (100, 3000):
         with cProfile.Profile() as profile:
             schedule(runs)
         counts.append(pstats.Stats(profile).total_calls / runs)

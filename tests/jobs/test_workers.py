@@ -74,17 +74,17 @@ def test_a_variant_without_room_is_refused_before_any_run(tmp_path):
     assert not list(tmp_path.iterdir())
 
 
-@pytest.mark.parametrize("is_local", [True, False])
-def test_a_hung_run_is_named_and_the_advice_frees_it(is_local, tmp_path):
+def test_a_hung_run_is_named_and_the_advice_frees_it(tmp_path, monkeypatch):
+    monkeypatch.setattr(heartbeat, "SECONDS", 0.2)
     named, lines, sim = [], [], tiny(rounds=1)
-    runner = PoolRunner(rs.Placement(), Hardware(most=1, is_local=is_local))
-    patience = 3 * heartbeat.SECONDS
+    runner = PoolRunner(rs.Placement(), Hardware(most=1))
+    patience = 4
 
     def work():
-        end = time.monotonic() + patience + 3
+        end = time.monotonic() + patience + 2
         while time.monotonic() < end:
             sim.run(None, progress=False)
-            time.sleep(1)
+            time.sleep(0.2)
 
     def hang():
         if not (tmp_path / "hung").exists():

@@ -18,8 +18,12 @@ def study(target, bandwidths=RATES):
     return rs.Study("links", variants, seeds=2, target=target).run(None)
 
 
-def test_lines_are_the_mean_times_of_runs_at_each_bandwidth():
-    ran = study({"loss": 1.5})
+@pytest.fixture(scope="module")
+def ran():
+    return study({"loss": 1.5})
+
+
+def test_lines_are_the_mean_times_of_runs_at_each_bandwidth(ran):
     panel = ran.plot("loss", ["examples_seen", "bandwidth"]).axes[1]
     quick, still = panel.get_lines()
     for rate, drawn in zip(RATES, quick.get_ydata(), strict=True):
@@ -46,13 +50,12 @@ def test_what_is_missing_is_named(target, bandwidths, words):
         study(target, bandwidths).plot("loss", "bandwidth")
 
 
-def test_options_that_it_would_ignore_are_refused():
+def test_options_that_it_would_ignore_are_refused(ran):
     with pytest.raises(rs.ConfigError, match="no scales, limits"):
-        study({"loss": 1.5}).plot("loss", "bandwidth", ylim=(1, 2))
+        ran.plot("loss", "bandwidth", ylim=(1, 2))
 
 
-def test_the_table_has_the_time_at_each_bandwidth():
-    ran = study({"loss": 1.5})
+def test_the_table_has_the_time_at_each_bandwidth(ran):
     title, table = ran.table("markdown").split("\n\n")[2:4]
     heads, _, quick, still = ([cell.strip() for cell in line.split("|")[1:-1]] for line in table.splitlines())
     assert title.startswith("links: simulated time to test loss ≤ 1.5")

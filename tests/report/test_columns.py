@@ -136,7 +136,6 @@ def tables():
 
 @pytest.fixture(scope="module")
 def seen():
-    pytest.importorskip("dp_accounting")
     with warnings.catch_warnings():
         warnings.simplefilter("ignore")  # of skipped rounds, lost clients and metrics of few examples
         return {(table, str(name)) for table, numbers in tables() for name in numbers.columns}

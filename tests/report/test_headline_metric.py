@@ -10,9 +10,6 @@ from raysim._report.headline_metric import is_ranked_by_client_metric, personali
 from tests.jobs.study.families import LR, experiment, gossip, held_out
 from tuning.storage.run_records import run_to_json_line
 from tuning.storage.sweep_folder import sweep_text_digest
-from tuning.storage.write_sweep_yaml import text_with_digests
-from tuning.sweep import plan_of
-from tuning.variants.build_variant_sweeps import variants_from_experiment
 
 DITTO = rs.rules.Ditto(lam=1)
 
@@ -58,20 +55,19 @@ def test_all_that_is_compared_with_a_personalised_method_gets_its_split(given, s
         assert {each.evaluation.test for each in rs.Study("s", variants, **fields).variants.values()} == {
             share
         }
-    sweeps = variants_from_experiment(plain, {"over": {LR: [0.1]}, "variants": variants})
-    assert {(each.base.evaluation.test, each.block.metric[-11:]) for each in sweeps.values()} == {
-        (share, "client_loss")
-    }
+    found = rs.tuning.sweep(plain, {LR: [0.1]}, variants=variants, folder=None)
+    assert {each.best().evaluation.test for each in found.variants.values()} == {share}
+    assert "val_client_loss" in found.winners()
 
 
 def test_a_method_in_a_space_or_an_ablation_gives_its_split_to_the_others():
     plain, rules = experiment(rounds=1), {"rule": [rs.rules.Averaging(), DITTO]}
-    of_variants = variants_from_experiment(
-        plain, {"variants": {"a": {"over": {LR: [0.1]}}, "b": {"over": rules}}}
+    of_variants = rs.tuning.sweep(
+        plain, variants={"a": {"over": {LR: [0.1]}}, "b": {"over": rules}}, folder=None
     )
-    for plan in (plan_of(plain, rules, None, {}), *of_variants.values()):
-        assert {each.evaluation.test for each in plan.known_experiments()} == {0.2}
-        assert plan.block.metric.endswith("client_loss")
+    for found in (rs.tuning.sweep(plain, rules, folder=None), *of_variants.variants.values()):
+        assert found.best().evaluation.test == 0.2
+        assert found.table()["val_client_loss"].notna().all()
     ablations = {"of": "ours", "variants": {"shared": {"rule": "Averaging"}}}
     study = rs.Study("s", {"ours": plain.replaced(rule=DITTO)}, ablations=ablations)
     assert [each.evaluation.test for *_, each in study.experiments()] == [0.2, 0.2]
@@ -104,13 +100,13 @@ def test_a_target_of_the_servers_model_warns():
         rs.Study("s", {"a": held_out(rule=DITTO, rounds=1)}, target={"accuracy": 0.9}).run(None)
 
 
-def test_a_sweeps_target_is_that_of_the_clients():
-    options = {"metric": "client_updates", "at": {"accuracy": 0.9}}
-    base = held_out(evaluation=rs.Evaluation(test=0.2, validation=0.2))
-    plan = plan_of(base, {"rule": [rs.rules.Averaging(), DITTO]}, None, options)
-    assert plan.block.at == {"val_client_accuracy": 0.9}
-    assert is_ranked_by_client_metric(text_with_digests(plan))
-    assert not is_ranked_by_client_metric(text_with_digests(plan_of(base, {LR: [0.1]}, None, options)))
+def test_a_sweeps_target_is_that_of_the_clients(tmp_path):
+    options = {"metric": "client_updates", "at": {"accuracy": 0.1}}
+    base = held_out(evaluation=rs.Evaluation(test=0.2, validation=0.2), rounds=1)
+    for name, over in {"personal": {"rule": [rs.rules.Averaging(), DITTO]}, "shared": {LR: [0.1]}}.items():
+        rs.tuning.sweep(base, over, folder=tmp_path / name, **options)
+        text = (tmp_path / name / "sweep.yaml").read_text()
+        assert ("val_client_accuracy" in text) == is_ranked_by_client_metric(text) == (name == "personal")
 
 
 def test_folders_of_earlier_releases(tmp_path):

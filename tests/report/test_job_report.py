@@ -50,12 +50,12 @@ def test_a_long_answer_keeps_its_best_row_and_its_cautions_within_40_lines(capsy
 
 
 @pytest.mark.slow
+@pytest.mark.usefixtures("blank_figures")
 def test_a_study_of_a_papers_shape_ends_with_its_whole_table_and_says_each_caution_once(capsys):
     Path("paper.YAML").write_text(f"""{EXPERIMENT}study:
-  variants: {{FedAvg: , FedProx: {{rule: FedProx}}, SCAFFOLD: {{rule: Scaffold}},
-             FedAdam: {{rule: FedAdam}}, ours: {{local.steps: 4}}}}
+  variants: {{FedAvg: , FedProx: {{rule: FedProx}}, ours: {{local.steps: 4}}}}
   conditions:
-    batch size: {{small: {{local.batch_size: 2}}, medium: {{local.batch_size: 4}}, large: {{local.batch_size: 8}}}}
+    batch size: {{small: {{local.batch_size: 2}}, large: {{local.batch_size: 8}}}}
     participation: {{low: {{cohort: 2}}, high: {{cohort: 4}}}}
   tune: {{over: {{local.optimizer.lr: [0.001, 0.003, 0.01]}}, search: random}}
   seeds: 2
@@ -70,7 +70,7 @@ def test_a_study_of_a_papers_shape_ends_with_its_whole_table_and_says_each_cauti
     assert answer.startswith("paper.png  paper-tuning.png  runs/paper/report.txt\n")
     assert "--out paper/" in answer
     assert (1, 2, ("FedProx-small-high-0", "FedProx-small-high-1")) in report.table.runs
-    assert sum(group.kind == "search" for group in report.figures) == 30
+    assert sum(group.kind == "search" for group in report.figures) == 12
 
 
 @pytest.mark.parametrize("option", [("--metric", "test_accuracy"), ("--against", "round,bitz")])

@@ -35,7 +35,6 @@ def tick_labels(axis):
     return [tick.label1 for tick in sorted(shown, key=lambda tick: tick.get_loc())]
 
 
-@pytest.mark.sample(3)
 @pytest.mark.parametrize(
     ("rounds", "losses", "inches", "options"),
     [

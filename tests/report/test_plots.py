@@ -60,12 +60,6 @@ def test_accuracy_is_in_percent_and_linear():
     assert panel.get_lines()[0].get_ydata()[-1] == pytest.approx(97.5)
 
 
-def test_any_column_can_be_drawn():
-    table = metrics([2.0, 1.0]).assign(consensus_distance=[0.0, 0.1])
-    panel = curves({"a": table}, "consensus_distance", ["round"]).axes[0]
-    assert panel.get_ylabel() == "consensus distance"
-
-
 @pytest.mark.parametrize(("metric", "against"), [("f1", ["round"]), ("loss", ["round", "bits"])])
 def test_an_unknown_column_is_refused_with_those_there_are(metric, against):
     with pytest.raises(ConfigError, match=r"Run a .*'(f1|bits)'.*round, loss, bits_up"):
@@ -123,13 +117,9 @@ def text_of(figure):
     return html.unescape(re.sub(r"<!--.*?-->", "", file.getvalue(), flags=re.S))
 
 
-@pytest.mark.sample(2)
-@pytest.mark.parametrize("name", NAMES)
-def test_a_users_name_is_shown_as_it_is_in_legends(name):
-    runs = {name: metrics([2.0, 1.0]), "other": metrics([2.0, 1.5])}
-    legend = text_of(curves(runs, "loss", ["round"]))
-    assert name in legend
-    assert "other" in legend
+def test_a_users_name_is_shown_as_it_is_in_legends():
+    legend = text_of(curves(dict.fromkeys(NAMES, metrics([2.0, 1.0])), "loss", ["round"]))
+    assert [name for name in NAMES if f"{name}</text>" not in legend] == []
 
 
 def test_long_names_leave_room_for_the_curves():
@@ -172,9 +162,9 @@ def test_a_run_that_does_not_learn_stays_in_the_figure():
     assert curves(runs, "loss", ["round"]).axes[0].get_ylim()[1] > 10.8
 
 
-def test_tokens_and_long_times_have_units():
-    figure = curves(
-        {"a": language_model(3.3)}, "loss", ["tokens_seen", "sim_seconds", "sim_seconds_at_2.5Gbit"]
-    )
+def test_tokens_long_times_and_any_other_column_have_labels():
+    runs = {"a": language_model(3.3).assign(consensus_distance=0.1)}
+    figure = curves(runs, "consensus_distance", ["tokens_seen", "sim_seconds", "sim_seconds_at_2.5Gbit"])
+    assert figure.axes[0].get_ylabel() == "consensus distance"
     labels = ["tokens, billions", "simulated time, days", "simulated time at 2.5 Gbit/s, h"]
     assert [panel.get_xlabel() for panel in figure.axes] == labels

@@ -13,7 +13,6 @@ from raysim._experiment.result import Result
 from raysim._report.events import Ended, Evaluated, Ready, Resumed, RoundDone, Saved, Timed, Warned
 from raysim._report.progress import RunProgress
 from tests.support.experiments import digits
-from tests.support.processes import can_end_within
 
 
 def events(rounds):
@@ -62,8 +61,8 @@ def test_a_terminal_gets_a_bar_that_ends_at_the_last_round():
     assert "1,000 clients" in text
 
 
-def test_a_thousand_short_rounds_take_less_than_a_second():
-    assert can_end_within(1.0, lambda: printed(events(1000), 1000, force_terminal=True, width=120))
+def test_the_bar_is_not_drawn_again_for_each_short_round():
+    assert printed(events(1000), 1000, force_terminal=True, width=120).count("/1000") < 200
 
 
 def test_a_warning_is_shown_once_and_unchanged(capsys):

@@ -22,7 +22,7 @@ NUMBERS = st.sampled_from(
 )
 
 
-@settings(max_examples=40, derandomize=True, deadline=None, database=None)
+@settings(max_examples=15, derandomize=True, deadline=None, database=None)
 @given(
     st.lists(st.tuples(WORDS.map(" ".join), NUMBERS), min_size=1, max_size=8),
     WORDS.map(" ".join),

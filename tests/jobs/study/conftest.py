@@ -3,8 +3,8 @@
 import shutil
 
 import pytest
-from raysim.tuning.studies.study import Study
 
+import raysim as rs
 from tests.jobs.study.small import TEXT
 
 
@@ -12,7 +12,7 @@ from tests.jobs.study.small import TEXT
 def finished(tmp_path_factory):
     """The folder of a study that has run to its end; to be read only."""
     folder = tmp_path_factory.mktemp("study") / "out"
-    Study.from_yaml(TEXT).run(folder)
+    rs.Study.from_yaml(TEXT).run(folder)
     return folder
 
 

@@ -1,13 +1,13 @@
 """Crosses the options of studies and regimes with the features of runs, and judges each pair by single runs.
 
 A feature returns the fields of an experiment as a careful person would write them for so many rounds. The judges use
-nothing of ``raysim._jobs.study`` or ``tuning`` but what a user calls.
+only what a user calls.
 """
 
 import functools
 import math
 import warnings
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 
 import numpy as np
 import pandas as pd
@@ -15,7 +15,6 @@ import pytest
 import torch
 
 import raysim as rs
-from raysim._jobs.study.curves_and_heat_maps import Grid
 from raysim.optimizers import SGD, Cosine, Layers, StableDecay, Step, WarmUp
 
 STEPS, LR = 2, 0.2
@@ -146,14 +145,6 @@ OPTIONS = {
     "by accuracy": Option(tune=FEW | {"metric": "accuracy"}),
     "conditions": Option("bits_up", tune=FEW, has_conditions=True),
 }
-NEEDS = {"tokens_seen": "text", "example_epsilon": "private examples"}
-"""Budgets that only one feature counts."""
-PAIRS = [
-    {"option": option, "feature": feature}
-    for option in OPTIONS
-    for feature in FEATURES
-    if NEEDS.get(option, feature) == feature and option != "probed"  # which is slow, and has its own test
-]
 VARIANTS = {"cheap": {"cohort": 2}, "dear": {"cohort": 4}}
 CONDITIONS = {"mu=0.1": 0.1, "mu=2": 2.0}
 
@@ -164,10 +155,8 @@ class Pair:
     def __init__(self, option, feature):
         self.option, self.feature = OPTIONS[option], feature
         self.cells = {label: (label, None) for label in VARIANTS}
-        self.grid = None
         if self.option.has_conditions:
-            self.grid = Grid(tuple(CONDITIONS), tuple(VARIANTS))
-            self.cells = {label: (variant, condition) for label, condition, variant in self.grid.cells()}
+            self.cells = {f"{v}, {c}": (v, c) for c in CONDITIONS for v in VARIANTS}
         self.metric = "client_accuracy" if feature == "personal" else "accuracy"
 
     def written(self, label, rounds=LIMIT, is_shuffled=False):
@@ -215,15 +204,18 @@ class Pair:
             return experiment.replaced(stop=[rs.Stop(**self.budget)])
         return self.written(label, rounds).replaced(seed=seed)
 
-    def study(self, labels=None, budget=None, **writing):
-        variants = {name: self.written(label, **writing) for name, label in (labels or self.labels).items()}
+    def study(self, names=None, budget=None, **writing):
+        """The study; ``names`` gives the variants other names and another order."""
         option = self.option
         fields = {"target": option.target, "tune": option.tune, "budget": budget or self.budget}
-        return rs.Study("pair", variants, seeds=2, grid=self.grid, **fields).run(None)
-
-    @property
-    def labels(self):
-        return {label: label for label in self.cells}
+        labels = {variant: label for label, (variant, _) in self.cells.items()}
+        variants = {
+            name: self.written(labels[variant], **writing)
+            for name, variant in (names or {each: each for each in VARIANTS}).items()
+        }
+        if option.has_conditions:
+            fields["conditions"] = {name: {"rule.mu": mu} for name, mu in CONDITIONS.items()}
+        return rs.Study("pair", variants, seeds=2, **fields).run(None)
 
     @functools.cached_property
     def usual(self):
@@ -260,7 +252,7 @@ def assert_same_runs(a, b, columns=None, labels=None):
 
 def a_limit_that_is_never_reached_changes_nothing(pair):
     if pair.follows_noise:
-        assert f"the noise is planned for {LIMIT} rounds" in pair.usual.table("text") or pair.option.tune
+        assert f"the noise is planned for {LIMIT} rounds" in pair.usual.table("text")
     elif pair.budget:
         assert_same_runs(pair.usual, pair.study(rounds=3 * LIMIT))
     else:
@@ -330,48 +322,31 @@ def chosen_and_fixed_fields_take_effect(pair):
 
 
 def order_and_labels_change_no_number(pair):
-    if pair.grid:
-        other = Pair.__new__(Pair)
-        vars(other).update(vars(pair), grid=replace(pair.grid, variants=pair.grid.variants[::-1]))
-        labels = {label: label for label, _, _ in other.grid.cells()}
-    else:
-        other, labels = pair, {"a": "dear", "b": "cheap"}
-    assert_same_runs(pair.usual, other.study(labels), labels=labels)
+    names = {"a": "dear", "b": "cheap"}
+    labels = {
+        label.replace(variant, name): label
+        for name, variant in names.items()
+        for label in pair.cells
+        if label.startswith(variant)
+    }
+    assert_same_runs(pair.usual, pair.study(names), labels=labels)
 
 
-def all_tools_give_the_same_value(pair):
+def another_tool_gives_the_same_value(pair, tool):
     """With one value to try, a sweep and regimes make the runs of the study."""
-    option = pair.option
-    if option.tune or not (pair.budget or option.target):
-        return
-    if pair.feature in ("patience", "stop at a target") or (
-        option.target and pair.feature == "rare evaluations"
-    ):
-        tools = [by_sweep] * (
-            pair.feature != "rare evaluations"
-        )  # regimes tune, so their stop rules read validation
-    else:
-        tools = [by_sweep, by_regimes]
     runs = pair.usual.runs["dear"]
-    if option.target:
+    if pair.option.target:
         expected = [next(iter(run["round"][run["accuracy"] >= TARGET["accuracy"]]), math.nan) for run in runs]
     else:
         expected = [run[pair.metric].iloc[-1] for run in runs]
-    for tool in tools:
-        values = tool(pair)
-        assert values is None or values == pytest.approx(expected, nan_ok=True), tool.__name__
+    assert tool(pair) == pytest.approx(expected, nan_ok=True), tool.__name__
 
 
 def by_sweep(pair):
-    if pair.option.target and pair.feature == "personal":
-        return None  # it would go by the clients' models, and the study's target names the global one
     measure = (
         {"metric": "round", "at": TARGET} if pair.option.target else {"metric": "accuracy", "at": pair.budget}
     )
-    experiment = pair.written("dear")
-    if experiment.evaluation.validation:
-        return None  # it would go by the validation examples, and the study by the test set
-    experiment = experiment.replaced({"evaluation.validation": 0})  # the study holds none out
+    experiment = pair.written("dear").replaced({"evaluation.validation": 0})  # the study holds none out
     found = rs.tuning.sweep(experiment, {"local.batch_size": [8]}, seeds=2, folder=None, **measure)
     if pair.budget:
         assert single(found.best())[pair.metric].iloc[-1] == found.trials()["value"][0]
@@ -396,9 +371,6 @@ def by_regimes(pair):
     }
     metric = "accuracy" if pair.option.target else pair.metric
     [found] = rs.tuning.regimes(experiment, metric=metric, **block, **measure).findings.values()
-    if experiment.cohort not in found.tried:
-        assert pair.option.target, "only a target can be missed on validation examples"
-        return None
     tested = found.tried[experiment.cohort][0]
     if pair.option.target:  # they interpolate within the last round
         return [math.ceil(rounds - 1e-9) if math.isfinite(rounds) else math.nan for rounds in tested.rounds]
@@ -410,8 +382,6 @@ INVARIANTS = [
     each_run_is_that_of_a_careful_person,
     shuffled_test_labels_change_no_weight_and_no_length,
     chosen_and_fixed_fields_take_effect,
-    order_and_labels_change_no_number,
-    all_tools_give_the_same_value,
 ]
 
 

@@ -1,5 +1,6 @@
 """A small experiment, and a study of two step sizes with two seeds."""
 
+import raysim as rs
 from raysim._jobs.study.outcomes_for_tests import read_samples
 from raysim._jobs.study.pairwise_tests import PairwiseTests
 from raysim._jobs.study.table_cells import ColumnCells, tabulate
@@ -13,6 +14,22 @@ TEXT = f"""{EXPERIMENT}study:
     plain: {{}}
     slow: {{local.optimizer.lr: 0.01}}
 """
+
+
+def made_up(runs, block=""):
+    """A study that holds made-up runs. Labels such as "a, calm" give it conditions."""
+    names = [
+        ", ".join(dict.fromkeys(each)) for each in zip(*(label.split(", ") for label in runs), strict=True)
+    ]
+    fields = [
+        f"{field}: {{{labels}}}" for field, labels in zip(("variants", "conditions"), names, strict=False)
+    ]
+    seeds = max(map(len, runs.values()))
+    study = rs.Study.from_yaml(
+        f"{EXPERIMENT}study: {{{', '.join(fields)}, {block}}}", name="tiny", seeds=seeds
+    )
+    study.runs = runs
+    return study
 
 
 def cells(runs, grid, column, target=None):

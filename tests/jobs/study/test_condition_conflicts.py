@@ -3,9 +3,9 @@
 from pathlib import Path
 
 import pytest
+import yaml
 
 import raysim as rs
-from raysim._experiment.config import read_yaml
 from tests.jobs.study.small import EXPERIMENT
 
 BASE = rs.Simulation.from_yaml(EXPERIMENT)
@@ -21,8 +21,8 @@ def from_yaml(variants, conditions, *overrides):
 
 
 def from_python(variants, conditions):
-    built = {label: BASE.replaced(changes, name=label) for label, changes in read_yaml(variants).items()}
-    return rs.Study("s", built, conditions=read_yaml(conditions))
+    built = {label: BASE.replaced(changes, name=label) for label, changes in yaml.safe_load(variants).items()}
+    return rs.Study("s", built, conditions=yaml.safe_load(conditions))
 
 
 @pytest.fixture(params=[from_yaml, from_python])
@@ -44,7 +44,7 @@ def names(experiment):
         ("{}", "{local.optimizer.momentum: 0.9}", ADAM, "local.optimizer.momentum"),
         ("{}", "{local.steps: 9}", "{local: {steps: 7}}", "local.steps"),
         ("{}", "{downlink: Sign}", f"{{downlink: {TOP}}}", "downlink"),
-        ("{}", "{stop: [{patience: 2}]}", "{stop: [{bits_up: 1e6}]}", "stop"),
+        ("{}", "{stop: [{patience: 2}]}", "{stop: [{bits_up: 1.0e+6}]}", "stop"),
         ("{cohort: null}", "{cohort: 3}", "{cohort: 2}", "cohort"),
     ],
 )
@@ -71,7 +71,7 @@ def test_an_axis_must_not_erase_another(study):
 def test_what_may_be_meant_runs_with_a_warning_and_a_note(study, b, condition):
     with pytest.warns(UserWarning, match="overwrites (up|down)link"):
         done = study(f"{{a: {{}}, b: {b}}}", f"{{c: {condition}}}").run(None)
-    assert f"overwrites {next(iter(read_yaml(condition)))}" in done.table("markdown")
+    assert f"overwrites {next(iter(yaml.safe_load(condition)))}" in done.table("markdown")
 
 
 @pytest.mark.parametrize(
@@ -86,14 +86,14 @@ def test_what_may_be_meant_runs_with_a_warning_and_a_note(study, b, condition):
     ],
 )
 def test_conditions_that_keep_the_differences_pass(study, a, b, condition):
-    assert not study(f"{{a: {a}, b: {b}}}", f"{{c: {condition}}}").grid.overwrites
+    assert len(study(f"{{a: {a}, b: {b}}}", f"{{c: {condition}}}").experiments()) == 2  # without a warning
 
 
 def test_variants_that_only_a_condition_completes_are_checked_too():
     variants = "{a: {rule: Averaging}, b: {rule: {name: Averaging}, uplink: [Sign]}}"
     conditions = f"{{x: {{model: Linear, rule: Scaffold}}, y: {{model: Linear, uplink: [{FLIP}]}}}}"
-    [found] = from_yaml(variants, conditions, "model=null").grid.overwrites
-    assert (found.labels, found.fields) == (("a, y", "b, y"), ("uplink",))
+    with pytest.raises(rs.ConfigError, match='"y" overwrites uplink, in which "a" and "b" differ'):
+        from_yaml(variants, conditions, "model=null").experiments()
 
 
 def test_variants_with_their_own_spaces_are_no_copies(tmp_path):
@@ -122,7 +122,7 @@ def test_axes_add_to_a_list_in_their_order(study):
         more: {{before: {{uplink: [{FLIP}, ...]}}, after: {{uplink: [..., Sign]}}}},
         pull: {{weak: {{rule.mu: 0.1}}}} }}"""
     made = study(f"{{a: {{uplink: [{TOP}]}}}}", axes)
-    assert not made.grid.overwrites
+    assert len(made.experiments()) == 4
     assert names(made.variants["a, half, clip, before, weak"]) == ["SignFlip", "Clip", "TopK"]
     after = made.variants["a, half, clip, after, weak"]
     assert names(after) == ["Clip", "TopK", "Sign"]

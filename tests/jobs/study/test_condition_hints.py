@@ -1,9 +1,9 @@
 """Mistakes in conditions get advice that works, in YAML and in Python."""
 
 import pytest
+import yaml
 
 import raysim as rs
-from raysim._experiment.config.yaml_text import read_yaml
 from tests.jobs.study.small import EXPERIMENT
 
 VARIANTS = "{FedAvg: {rule: FedAvg}, D-PSGD: {cohort: null, rule: {name: Gossip, topology: Ring}}}"
@@ -19,7 +19,7 @@ def with_tuning(conditions):
 
 
 def in_python(conditions):
-    return rs.Study("s", in_yaml("{}").variants, conditions=read_yaml(conditions))
+    return rs.Study("s", in_yaml("{}").variants, conditions=yaml.safe_load(conditions))
 
 
 pytestmark = pytest.mark.parametrize("make", [in_yaml, with_tuning, in_python])

@@ -1,6 +1,7 @@
 """Axes of conditions, their cells, ablations and sensitivity, judged by single runs and by SciPy."""
 
 import io
+import re
 
 import numpy as np
 import pandas as pd
@@ -9,11 +10,7 @@ from matplotlib import colors, image
 from scipy import stats
 
 import raysim as rs
-from raysim._jobs.study import curves_and_heat_maps
-from raysim._jobs.study.conditions import Grid
-from raysim._jobs.study.table_cells import tabulate
-from raysim._report import learning_curves
-from tests.jobs.study.small import EXPERIMENT, cells
+from tests.jobs.study.small import EXPERIMENT, made_up
 
 LR = "local.optimizer.lr"
 BASE = rs.Simulation.from_yaml(EXPERIMENT)
@@ -111,14 +108,13 @@ def run(values, column="loss"):
 
 
 def test_bold_ranks_and_wins():
-    grid = Grid(("x", "y", "z"), ("a", "b", "c"))
+    labels = [f"{variant}, {condition}" for condition in "xyz" for variant in "abc"]
     means = np.array([[2, 1, 1.001], [1, 2, np.nan], [3, 2, 1]])
     values = means[..., None] + 0.02 * np.random.default_rng(0).normal(size=(3, 3, 6))
     runs = {
-        label: [run([9, v]) for v in row]
-        for (label, _, _), row in zip(grid.cells(), values.reshape(9, 6), strict=True)
+        label: [run([9, v]) for v in row] for label, row in zip(labels, values.reshape(9, 6), strict=True)
     }
-    [table] = tabulate("t", [cells(runs, grid, "loss")])
+    table = made_up(runs).printed().renderables[0]
     assert stats.ttest_rel(values[0, 1], values[0, 2]).pvalue > 0.05
     assert table.bold == {(0, 3), (1, 1), (2, 3)}
     assert table.underlined == {(0, 2)}
@@ -128,35 +124,40 @@ def test_bold_ranks_and_wins():
         ("better/equal/undecided/worse", "–", "2/0/0/1", "2/0/0/1"),
         ("overall", "–", "better", "undecided"),
     )
-    [turned] = tabulate("t", [cells(runs, grid, "loss")], transposed=True)
+    turned = made_up(runs, "transpose: true").printed().renderables[0]
     assert [row[1:] for row in turned.rows] == list(zip(*table.rows, strict=True))[1:]
     assert turned.bold == {(j - 1, i + 1) for i, j in table.bold}
 
 
 def test_costs_of_a_target_have_their_speed_up():
-    grid = Grid(("x",), ("a", "b", "c", "d"))
     after = lambda rounds: run([0.0 if i >= rounds else 2.0 for i in range(9)])
     rounds = {"a, x": (6, 6), "b, x": (1, 3), "c, x": (2, 99), "d, x": (99, 99)}
-    found = cells({k: list(map(after, each)) for k, each in rounds.items()}, grid, "round", {"loss": 1.0})
-    [table] = tabulate("t", [found])
-    assert table.rows == (("x", "6", "2 ± 1 (3.0×)", "1 of 2 seeds", "never"),)
+    found = made_up({k: list(map(after, each)) for k, each in rounds.items()}, "target: {loss: 1.0}")
+    assert "| x | 6 | 2 ± 1 (3.0×) | 1 of 2 seeds | never |" in re.sub(
+        r"\*\*|</?ins>", "", found.table("markdown")
+    )
 
 
 @pytest.mark.parametrize("points", [6, 60])
 def test_equal_curves_all_show(points):
     same = [run(np.linspace(2, 1, points))]
-    figure = curves_and_heat_maps.draw_variant_curves(dict.fromkeys("abcde", same), [("loss", "round")])
+    figure = made_up(dict.fromkeys("abcde", same)).plot()
+    used = {line.get_color() for line in figure.axes[0].lines}
+    assert len(used) == 5
     figure.legends.clear()
     pixels = image.imread(io.BytesIO(figure.png()))[..., :3]
-    for colour in learning_curves.COLOURS[:5]:
+    for colour in used:
         assert (abs(pixels - colors.to_rgb(colour)).max(2) < 0.12).sum() > 8
 
 
 def test_panels_follow_the_axes_keep_each_look_and_show_where_methods_differ():
-    grid = study(f"conditions: {AXES}").grid
+    found = study(f"conditions: {AXES}")
+    grid = found.grid
     rising = lambda end: [run([0.1, *np.linspace(0.85, end, 8)], "accuracy")]
-    runs = {label: rising(0.9 if variant == "a" else 0.95) for label, _, variant in list(grid.cells())[1:]}
-    figure = curves_and_heat_maps.draw_variant_curves(runs, [("accuracy", "round")], grid=grid)
+    found.runs = {
+        label: rising(0.9 if variant == "a" else 0.95) for label, _, variant in list(grid.cells())[1:]
+    }
+    figure = found.plot("accuracy")
     assert [panel.get_title() for panel in figure.axes] == [
         c.replace(", ", ", size ") for c in grid.conditions
     ]

@@ -8,8 +8,6 @@ import pytest
 
 import raysim as rs
 from raysim._exchange.channel.clients_api import Clients
-from raysim._jobs import run_searches
-from raysim._jobs.study import run_folders
 from tests.jobs.study.commands import command, edit
 
 EXPERIMENT = """
@@ -32,9 +30,9 @@ JOBS = {
     "tuned in a budget": (["compare"], f"study: {{{VARIANTS}, {TUNE}, budget: {{client_updates: 12}}}}"),
     "sweep": (["sweep", "--resume"], f"{OWN}\nsweep: {{{OVER}}}"),
     "variants": (["sweep", "--resume"], f"sweep: {{{VARIANTS}, {OVER}}}"),
-    "regimes": (
+    "regimes": (  # which cannot know that no run is due, and so would try an own rule for a few rounds
         ["regimes"],
-        f"{OWN}\nregimes: {{along: cohort, values: [2, 4], seeds: 1, noise: false, budget: {{rounds: 2}}, {OVER}}}",
+        f"regimes: {{along: cohort, values: [2, 4], seeds: 1, noise: false, budget: {{rounds: 2}}, {OVER}}}",
     ),
 }
 """The command that continues each job, and the job's block."""
@@ -45,8 +43,9 @@ def write_table(file, seed=0):
     file.write_text("a,b,label\n" + "".join(f"{a},{b},{'yes' if a > b else 'no'}\n" for a, b in x))
 
 
-@pytest.mark.parametrize("transfer", [shutil.copytree, shutil.move])
-@pytest.mark.parametrize("job", JOBS)
+@pytest.mark.parametrize(
+    ("job", "transfer"), list(zip(JOBS, [shutil.copytree, shutil.move] * 3, strict=True))
+)
 def test_nothing_trains_again(job, transfer, tmp_path, monkeypatch, blank_figures):
     words, block = JOBS[job]
     project = tmp_path / "project"
@@ -58,8 +57,6 @@ def test_nothing_trains_again(job, transfer, tmp_path, monkeypatch, blank_figure
     folders = set(Path("runs/job").glob("*/"))
 
     monkeypatch.chdir(transfer(project, tmp_path / "elsewhere"))
-    # Regimes cannot know that no run is due, so they try an own rule for a few rounds.
-    monkeypatch.setattr(run_searches, "warn_of_broken_invariants", lambda _: None)
     monkeypatch.setenv("RAYSIM_REPLAY", "0")  # so the record alone must show that nothing has changed
     monkeypatch.setattr(Clients, "exchange", lambda *_, **__: pytest.fail("clients train again"))
     assert command(*words, "job.yaml")[0] == 0
@@ -74,6 +71,7 @@ def test_a_file_in_another_place_counts_by_its_content(tmp_path):
         file.parent.mkdir()
         write_table(file, seed)
         experiments[name] = rs.Simulation.from_yaml(EXPERIMENT, [f"data.path={file}"])
-    experiments["first"].run(tmp_path / "run")
-    assert run_folders.folder_holds_experiment(tmp_path / "run", experiments["copy"])
-    assert not run_folders.folder_holds_experiment(tmp_path / "run", experiments["other"])
+    run = lambda name: rs.Study("s", {"a": experiments[name]}).run(tmp_path / "study").table()
+    assert run("first").equals(run("copy"))  # with the same seconds
+    with pytest.raises(rs.ConfigError, match="--fresh"):
+        run("other")

@@ -10,10 +10,9 @@ import pandas as pd
 import pytest
 from rich.console import Console
 
-from raysim._core.plugin import ConfigError
-from raysim._experiment.stop_rules import format_reason_once
-from raysim._jobs.study.curves_and_heat_maps import describe_run_ending, draw_variant_curves
+import raysim as rs
 from raysim._report.run_tables import final_values_table, summarise_runs
+from tests.jobs.study.small import made_up
 
 
 def metrics(losses, **more):
@@ -51,7 +50,7 @@ def test_a_variant_that_diverges_at_once_is_drawn_without_a_warning():
     bad, good = metrics([2.0, math.nan]), metrics(np.linspace(2, 1, 21))
     with warnings.catch_warnings():
         warnings.simplefilter("error")
-        drawn = draw_variant_curves({"good": [good, good], "bad": [bad, bad]}, [("loss", "round")])
+        drawn = made_up({"good": [good, good], "bad": [bad, bad]}).plot()
         drawn.savefig(io.BytesIO())
     assert drawn.axes[0].get_xscale() == "log"
 
@@ -70,19 +69,11 @@ def test_runs_that_diverged_are_counted_not_averaged():
     shown = text(table)
     assert "1 of 2 diverged" in shown
     assert re.search(r"all +│ +diverged", shown)
-    assert describe_run_ending(bad) == "diverged, 1 s"
-    assert describe_run_ending(good) == "loss 1.000, 1 s"
-    told = set()
-    assert [format_reason_once(why, 3, told) for why in ("spent", "spent", "")] == [
-        " (spent)",
-        " (round 3)",
-        "",
-    ]
 
 
 def test_curves_are_means_in_a_band_from_least_to_largest():
     runs = {"a": [metrics([2.0, 1.0, 0.9]), metrics([2.0, 1.2])], "b": [metrics([2.0, 1.5, 1.4])]}
-    drawn = draw_variant_curves(runs, [("loss", "round"), ("loss", "bits_up")])
+    drawn = made_up(runs).plot("loss", ["round", "bits_up"])
     left, right = drawn.axes
     assert (left.get_xlabel(), right.get_xlabel()) == ("communication rounds", "uplink, MB")
     assert np.allclose(left.get_lines()[0].get_ydata(), [2.0, 1.1])  # as far as both seeds came
@@ -94,17 +85,15 @@ def test_curves_are_means_in_a_band_from_least_to_largest():
 
 def test_a_metric_of_some_variants_only_is_drawn_for_those():
     runs = {"a": [metrics([2.0, 1.0])], "b": [metrics([2.0, 1.5], far=[100.0, 0.1])]}
-    drawn = draw_variant_curves(runs, [("far", "round"), ("loss", "round")])
+    drawn = made_up(runs, "plot: [{metric: far, against: round}, {metric: loss, against: round}]").figure()
     assert len(drawn.axes[0].get_lines()) == 1
     assert drawn.axes[0].get_yscale() == "log"  # three decades
     assert [t.get_text() for t in drawn.legends[0].get_texts()] == ["a", "b"]
 
 
-@pytest.mark.parametrize(
-    "make", [lambda runs: draw_variant_curves(runs, [("f1", "round")]), lambda r: summarise_runs(r, ["f1"])]
-)
+@pytest.mark.parametrize("make", [lambda runs: made_up(runs).plot("f1"), lambda r: summarise_runs(r, ["f1"])])
 def test_a_column_that_no_run_has_is_refused(make):
-    with pytest.raises(ConfigError, match=r"column 'f1'\. Known: round, loss, bits_up, seconds"):
+    with pytest.raises(rs.ConfigError, match=r"column 'f1'\. Known: round, loss, bits_up, seconds"):
         make({"a": [metrics([2.0, 1.0])]})
 
 
@@ -130,6 +119,6 @@ def test_a_variant_without_a_clock_has_no_simulated_time_and_one_without_the_tar
 def test_a_rule_that_sends_nothing_can_be_drawn_against_logarithmic_bits():
     runs = {"sends": [metrics([2.0, 1.0, 0.5]), metrics([2.0, 1.2, 0.6])]}
     runs["alone"] = [table.assign(bits_up=0.0) for table in runs["sends"]]
-    drawn = draw_variant_curves(runs, [("loss", "bits_up")], xscale="log")
+    drawn = made_up(runs).plot("loss", "bits_up", xscale="log")
     drawn.savefig(io.BytesIO())
     assert len(drawn.axes[0].collections) == 1

@@ -1,5 +1,6 @@
 """An author edits a rule, and a co-author gets a copy. Each command reimports the user's modules."""
 
+import json
 import os
 import shutil
 import sys
@@ -8,7 +9,6 @@ from pathlib import Path
 import pytest
 
 import raysim as rs
-from raysim._experiment.storage.read_run_folder import read_metrics
 from raysim._experiment.storage.result_matching import ExperimentRecord
 from raysim._tools.web.index.folder_scan import open_folder_scanner
 from tests.jobs.study.commands import command, edit
@@ -23,7 +23,7 @@ study:
 
 
 def loss(folder):
-    return read_metrics(Path(folder))[-1]["loss"]
+    return json.loads(Path(folder, "metrics.jsonl").read_text().splitlines()[-1])["loss"]
 
 
 @pytest.fixture
@@ -37,6 +37,7 @@ def project(tmp_path, monkeypatch):
     return folder
 
 
+@pytest.mark.usefixtures("blank_figures")
 @pytest.mark.parametrize("tune", ["null", "{trials: 2, recheck: 0}"])
 def test_one_flag_repeats_an_edited_method_alone(tune, project):
     compare = "compare", "s.yaml", f"study.tune={tune}", "--seeds", "1", "--folder", "out"

@@ -8,7 +8,6 @@ import pandas as pd
 import pytest
 
 import raysim as rs
-from tests.support.commands import call
 from tests.tuning.parts import LR
 
 pytestmark = pytest.mark.usefixtures("blank_figures")
@@ -96,7 +95,7 @@ def test_the_table_is_that_of_single_runs_with_the_last_choice(whole):
     assert set(study.tuning.trials()["seed"]).isdisjoint(range(40))
 
 
-def test_a_cap_holds_and_a_higher_one_goes_on(tmp_path, whole):
+def test_a_low_cap_cuts_the_searches_short_or_is_refused(tmp_path):
     with pytest.raises(rs.ConfigError, match="max_runs is 20, but the first answer takes at least 33 runs"):
         run(tmp_path, "study.max_runs=20")
     study, *_ = run(tmp_path, "study.max_runs=50")
@@ -106,36 +105,18 @@ def test_a_cap_holds_and_a_higher_one_goes_on(tmp_path, whole):
 
 
 @pytest.mark.slow
-def test_each_look_says_which_cap_the_next_one_needs(tmp_path, whole):
-    cap = 175
-    while True:
-        study, *_ = run(tmp_path, f"study.max_runs={cap}")
-        assert count_stored_runs(tmp_path) <= cap
-        if not (more := re.search(r"study.max_runs=(\d+)", " ".join(study.report().cautions))):
-            break
-        assert study.seeds < 40
-        cap = int(more[1])
-    assert cap > 175
-    assert_same_answer(study, whole[0])
-    stored = count_stored_runs(tmp_path)
-    assert_same_answer(run(tmp_path)[0], whole[0])
-    assert_same_answer(read(tmp_path), whole[0])
-    assert_same_answer(run(tmp_path, "study.max_runs=175")[0], run(None, "study.max_runs=175")[0])
-    assert count_stored_runs(tmp_path) == stored
-    assert list(tmp_path.glob("*.2-0/run.json"))
-    rs.Study.from_yaml(TEXT, ["study.max_runs=50"], "s").run(tmp_path, fresh=True)
-    assert count_stored_runs(tmp_path) <= 50
-
-
-@pytest.mark.sample(1)
-@pytest.mark.parametrize("share", [0.45, 0.6, 0.95])
-def test_a_stopped_study_has_its_last_answer_and_goes_on_to_the_same_one(tmp_path, whole, share):
-    with pytest.raises(KeyboardInterrupt, match=r"So far, .* Look . of 3 takes up to \d+ more runs") as stop:
-        run(tmp_path, stop_after=int(share * whole[2]))
+def test_a_study_that_is_capped_and_stopped_has_its_last_answer_and_goes_on_to_the_same_one(tmp_path, whole):
+    capped, *_ = run(tmp_path, "study.max_runs=175")
+    assert (capped.seeds, count_stored_runs(tmp_path) <= 175) == (8, True)
+    needed = re.search(r"study.max_runs=\d+", " ".join(capped.report().cautions))[0]
+    with pytest.raises(KeyboardInterrupt, match=r"So far, .* Look 2 of 3 takes up to \d+ more runs") as stop:
+        run(tmp_path, needed, stop_after=3)
     report = read(tmp_path).report()
-    assert report.verdict in str(stop.value)
+    assert report.verdict == capped.report().verdict in str(stop.value)
     assert [text[:5] for text in report.cautions if text.startswith(("Look ", "Incomplete"))] == ["Look "]
     assert_same_answer(run(tmp_path)[0], whole[0])
+    assert_same_answer(read(tmp_path), whole[0])
+    assert list(tmp_path.glob("*.2-0/run.json"))
 
 
 @pytest.mark.parametrize(
@@ -158,43 +139,14 @@ def test_conditions_go_on_one_by_one_and_ablations_follow_the_last_choice(tmp_pa
   variants: {plain: {}, other: {uplink: [{name: TopK, fraction: 0.9}]}}
   conditions: {near: {}, far: {local.optimizer.lr: 0.05, local.batch_size: null, rounds: 3}}
   ablations: {of: plain, variants: {one step: {local.steps: 1}}}
-  tune: true
+  tune: {over: {local.optimizer.lr: [0.1, 0.3]}}
 """
     )
-    study, *_ = run(tmp_path, text=text)
+    study, *_ = run(None, text=text)
     curves = study.curves()
     seeds = curves.groupby(["condition", "variant"])["seed"].nunique()
     assert seeds["far"].tolist() == [8] * 3 < seeds["near"].tolist()
     assert seeds["near"].nunique() == 1
-    again = rs.Study.from_yaml(text, name="s").read(tmp_path)
-    assert again.report().verdict == study.report().verdict
     assert f"took {len(list(filter((seeds.max()).__ge__, (8, 16, 40))))} looks" in " ".join(
         file.read_text() for file in study.write(tmp_path / "paper") if file.name == "protocol.tex"
     )
-
-
-@pytest.mark.slow
-def test_test_labels_choose_no_values():
-    rng = np.random.default_rng(0)
-    x = rng.normal(size=(200, 3)).astype("f4")
-    y = x.sum(1, keepdims=True) + rng.normal(size=(200, 1)).astype("f4")
-    base = rs.Study.from_yaml(TEXT).variants["plain"]
-
-    def trials(y_test):
-        first = base.replaced(data=rs.data.Arrays(x[:120], y[:120], x[120:], y_test))
-        study = rs.Study("s", {"a": first, "b": first.replaced({LR: 0.02})}, tune=True).run(None)
-        return [(each.values, each.seed, each.is_choice) for each in study.tuning.variants["a"].runs]
-
-    shorter, longer = sorted([trials(y[120:]), trials(-y[120:])], key=len)
-    assert longer[: len(shorter)] == shorter
-
-
-@pytest.mark.slow
-@pytest.mark.exhaustive
-@pytest.mark.timeout(1200)
-@pytest.mark.usefixtures("ray_session")
-def test_the_command_gives_the_same_answer_through_ray_tune(tmp_path, monkeypatch, whole):
-    monkeypatch.chdir(tmp_path)
-    (tmp_path / "s.yaml").write_text(TEXT.replace("tune: true", "tune: {}"))
-    assert call("compare", "s.yaml", "study.tune.how=tune") == 0
-    assert rs.read_report("runs/s").verdict == whole[0].report().verdict

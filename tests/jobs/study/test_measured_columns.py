@@ -1,5 +1,6 @@
 """A job refuses a column that none of its runs would have before they begin, and never one that they have."""
 
+import itertools
 from dataclasses import dataclass
 
 import pytest
@@ -7,13 +8,10 @@ import pytest
 import raysim as rs
 from raysim._experiment import config
 from raysim._experiment.config.yaml_text import read_yaml
-from raysim._jobs.study.check_requested_columns import find_missing_column
-from raysim._jobs.study.variants import Panel
 from raysim._tools import describe
 from tests.jobs.study.small import EXPERIMENT
 from tests.support.commands import call
 from tests.system.field_effects.places import experiment
-from tuning.sweeps.definition import SweepDefinition
 
 STUDY = "study: {variants: {a: {}, b: {local.steps: 1}}, "
 IN_STUDIES = [
@@ -35,23 +33,18 @@ BLOCKS = [
 ]
 
 
-def start(text, tell):
-    if "\nstudy:" in text:
-        rs.Study.from_yaml(text, name="s").run(None, tell=tell)
-    elif "\nsweep:" in text:
-        rs.tuning.Sweep(SweepDefinition.from_yaml(text), None).run(tell=tell)
-    else:
-        rs.tuning.Regimes.from_yaml(text).run(tell)
-
-
-@pytest.mark.sample(12)
-@pytest.mark.parametrize("name", ["test_accuracy", "auroc"], ids=["unknown", "not measured"])
-@pytest.mark.parametrize("block", BLOCKS)
-def test_a_wrong_metric_is_refused_before_any_run_ends(block, name):
-    lines = []
-    with pytest.raises(rs.ConfigError, match=name):
-        start(EXPERIMENT + block.replace("NAME", name), lines.append)
-    assert not [line for line in lines if "seed " in line]
+@pytest.mark.parametrize(
+    ("block", "name"), list(zip(BLOCKS, itertools.cycle(["test_accuracy", "auroc", "auroc"]), strict=False))
+)
+def test_an_unknown_or_unmeasured_metric_is_refused_before_any_run_ends(
+    block, name, tmp_path, monkeypatch, capsys
+):
+    monkeypatch.chdir(tmp_path)
+    (tmp_path / "job.yaml").write_text(EXPERIMENT + block.replace("NAME", name))
+    assert call(block.partition(":")[0].replace("study", "compare"), "job.yaml") == 2
+    printed = capsys.readouterr()
+    assert name in printed.err
+    assert "seed " not in printed.out
 
 
 @pytest.mark.parametrize(
@@ -68,7 +61,8 @@ def test_a_wrong_metric_is_refused_before_any_run_ends(block, name):
     ],
 )
 def test_the_message_has_the_cure(name, changes, cure, tmp_path):
-    study = rs.Study("s", {"a": rs.Simulation.from_yaml(EXPERIMENT).replaced(changes)}, panels=(Panel(name),))
+    text = rs.Simulation.from_yaml(EXPERIMENT).replaced(changes).to_yaml()
+    study = rs.Study.from_yaml(f"{text}\nstudy: {{variants: {{a: }}, plot: {{metric: {name}}}}}")
     with pytest.raises(rs.ConfigError, match=f"study.plot names '{name}'.*{cure}"):
         study.run(tmp_path / "s")
     assert not list(tmp_path.rglob("metrics.jsonl"))
@@ -110,17 +104,22 @@ def test_the_option_of_a_tuned_study_is_checked_too(tmp_path, monkeypatch, capsy
     assert not (tmp_path / "runs").exists()
 
 
+def assert_a_study_takes_every_column(simulation):
+    columns = tuple(simulation.run(None).metrics)
+    study = rs.Study("s", {"a": simulation}, columns=columns).run(None)
+    assert set(study.runs["a"][0]) == set(columns)
+
+
 PARTS = {name: (kind, cls) for kind in ("rule", "probe") for name, cls in describe.catalogue()[kind].items()}
 
 
-@pytest.mark.sample(6)
 @pytest.mark.filterwarnings("ignore")
 @pytest.mark.parametrize(("kind", "cls"), PARTS.values(), ids=PARTS)
 def test_every_column_of_a_built_in_part_passes(kind, cls):
     part = config.examples(cls)[0]
     simulation = experiment(part) if kind == "rule" else experiment(probes=[part])
-    simulation = simulation.replaced(rounds=12, evaluate_every=1)
-    assert find_missing_column(list(simulation.run(None).metrics), [simulation], may_run=True) is None
+    simulation = simulation.replaced(rounds=6, evaluate_every=1)
+    assert_a_study_takes_every_column(simulation)
 
 
 @pytest.mark.filterwarnings("ignore")
@@ -135,4 +134,4 @@ def test_every_column_of_a_built_in_part_passes(kind, cls):
 )
 def test_every_column_of_evaluations_and_devices_passes(changes):
     simulation = rs.Simulation.from_yaml(EXPERIMENT).replaced(read_yaml(f"{{{changes}}}"))
-    assert find_missing_column(list(simulation.run(None).metrics), [simulation], may_run=True) is None
+    assert_a_study_takes_every_column(simulation)

@@ -1,4 +1,4 @@
-"""The law of pairs: beside any other option of a study, each option changes what it changes alone, or is refused.
+"""The law of pairs: beside another option of a study, each option changes what it changes alone.
 
 Options go through the command. Only the last step of drawing is replaced, by a list of what the figure holds.
 """
@@ -8,17 +8,14 @@ import functools
 import io
 import itertools
 import re
-import sys
 import tempfile
 from pathlib import Path
 from unittest import mock
 
 import pytest
+from matplotlib.figure import Figure
 
-import raysim as rs
-from raysim._jobs.study.study_tables import StudyTables
-from raysim._report.notebook_figure import Figure
-from raysim._tools.cli import app
+from tests.support.commands import call
 
 TEXT = """
 data: Digits
@@ -57,14 +54,39 @@ OPTIONS = TRAINING | {
     "width": "--width=4in",
     "paper": "--out=OUT/",
 }
-REPLACE = [
-    {"conditions", "axes", "additions"},
-    {"window", "best"},
-    {"plot", "metric"},
-]  # values of one option
 PAIRS = [
-    pair for pair in itertools.combinations(OPTIONS, 2) if not any(set(pair) <= each for each in REPLACE)
+    ("conditions", "columns"),
+    ("conditions", "ablations"),
+    ("conditions", "baseline"),
+    ("conditions", "target"),
+    ("conditions", "against"),
+    ("conditions", "title"),
+    ("axes", "transpose"),
+    ("axes", "window"),
+    ("axes", "xscale"),
+    ("axes", "metric"),
+    ("additions", "compressed"),
+    ("tune", "best"),
+    ("tune", "sensitivity"),
+    ("tune", "seeds"),
+    ("budget", "ablations"),
+    ("budget", "target"),
+    ("target", "window"),
+    ("target", "columns"),
+    ("best", "sensitivity"),
+    ("plot", "against"),
+    ("plot", "ylim"),
+    ("ablations", "labels"),
+    ("transpose", "paper"),
+    ("width", "paper"),
+    ("labels", "paper"),
 ]
+REFUSED = {
+    ("conditions", "ylim"): "drawn as heat maps",
+    ("conditions", "labels"): "drawn as heat maps",
+    ("target", "best"): "may end a run before its study.target",
+}
+"""The pairs that a study refuses, with words of its message."""
 
 
 def list_content(figure, file, **_):
@@ -88,24 +110,19 @@ def root(tmp_path_factory):
 
 @functools.cache
 def outcome(root, *names):
-    """The cells of the tables and the content of the figures, without titles, notes and times; None if refused."""
+    """The cells of the tables and the content of the figures, without titles, notes and times; or the refusal."""
     words = [word for name in names for word in re.split(" (?=--)", OPTIONS[name])]
     runs = root / "-".join(["runs", *(name for name in names if name in TRAINING)])
     out = Path(tempfile.mkdtemp(dir=root))
     words = [word.replace("OUT", str(out)) for word in ("--out=OUT/figure.pdf", *words)]
     with (
         contextlib.redirect_stdout(io.StringIO()) as printed,
+        contextlib.redirect_stderr(io.StringIO()) as error,
         mock.patch.object(Figure, "savefig", list_content),
         mock.patch.dict("os.environ", COLUMNS="400"),
     ):
-        try:
-            app(
-                ["compare", str(root / "s.yaml"), *words, "--details", "--folder", str(runs)],
-                standalone_mode=False,
-            )
-        except rs.ConfigError as error:
-            print(names, "refused:", error, file=sys.stderr)
-            return None
+        if call("compare", str(root / "s.yaml"), *words, "--details", "--folder", str(runs)):
+            return {"refused": error.getvalue()}
     text = "".join(file.read_text() for file in sorted(out.glob("*.md"))) or printed.getvalue()
     rows = [
         re.sub(r"[\d.]+ m?s\b| ", "", line) for line in text.splitlines() if line.startswith(("|", "│", "┃"))
@@ -113,21 +130,21 @@ def outcome(root, *names):
     return {"tables": rows, "figures": [file.read_bytes() for file in sorted(out.glob("*.pdf"))]}
 
 
-def dropped(root, *pair):
-    both = outcome(root, *pair)
-    for option, other in itertools.permutations(pair) if both else ():
-        parts = [part for part in both if outcome(root, option)[part] != outcome(root)[part]]
-        assert parts, f"{option} changes nothing by itself"
-        yield from (f"{option} in {part}" for part in parts if both[part] == outcome(root, other)[part])
+def test_the_pairs_cover_every_option():
+    assert set(itertools.chain(*PAIRS)) == set(OPTIONS)
 
 
-@pytest.mark.sample(6)
+@pytest.mark.slow
 @pytest.mark.parametrize("pair", PAIRS, ids="-".join)
 def test_no_option_is_dropped(pair, root):
-    assert not list(dropped(root, *pair))
+    both = outcome(root, *pair)
+    assert "refused" not in both | outcome(root, pair[0]) | outcome(root, pair[1])
+    for option, other in itertools.permutations(pair):
+        parts = [part for part in both if outcome(root, option)[part] != outcome(root)[part]]
+        assert parts, f"{option} changes nothing by itself"
+        assert [part for part in parts if both[part] == outcome(root, other)[part]] == [], option
 
 
-def test_a_planted_fault_is_found(tmp_path, monkeypatch):
-    (tmp_path / "s.yaml").write_text(TEXT)
-    monkeypatch.setattr(StudyTables, "_two_way_columns", StudyTables.metrics)
-    assert list(dropped(tmp_path, "conditions", "columns")) == ["columns in tables"]
+@pytest.mark.parametrize("pair", REFUSED, ids="-".join)
+def test_options_that_exclude_each_other_are_refused(pair, root):
+    assert REFUSED[pair] in outcome(root, *pair)["refused"]

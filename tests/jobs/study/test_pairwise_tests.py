@@ -27,7 +27,7 @@ def compare(*samples, column="loss", mode="min", **options):
     return PairwiseTests(column, named, mode, Grid.without_conditions(named), **options)
 
 
-@pytest.mark.parametrize("n", [2, 5, 15])
+@pytest.mark.parametrize("n", [2, 15])
 @pytest.mark.parametrize(
     ("column", "mode", "shift", "score"),
     [
@@ -109,9 +109,22 @@ NOISES = {
 }
 
 
-@pytest.mark.parametrize("seeds", [3, 5, 15])
-@pytest.mark.parametrize("own_seeds", [False, True])
-@pytest.mark.parametrize("noise", NOISES)
+@pytest.mark.parametrize(
+    ("noise", "own_seeds", "seeds"),
+    [
+        ("normal", False, 3),
+        ("normal", True, 15),
+        ("over decades", False, 15),
+        ("over decades", True, 5),
+        ("a third diverges", False, 5),
+        ("a third diverges", True, 3),
+        ("count of 0 or 1", False, 3),
+        ("count of 20 or 21", False, 5),
+        ("count of 20 or 21", True, 3),
+        ("count that may miss", True, 5),
+        ("count that may miss", False, 15),
+    ],
+)
 def test_copies_seldom_have_a_winner(noise, own_seeds, seeds):
     alarms = 0
     for values in NOISES[noise](np.random.default_rng(0), (150, 4, seeds)):

@@ -74,6 +74,8 @@ def written(tmp_path_factory):
     return study, folder
 
 
+@pytest.mark.external
+@pytest.mark.slow
 @needs_latex
 def test_all_files_compile(written):
     log = compile_latex(written[1], "experiments").replace("\n", "")
@@ -123,6 +125,8 @@ def test_only_its_own_files_are_replaced(tmp_path):
     assert not (tmp_path / "curves.csv").exists()
 
 
+@pytest.mark.external
+@pytest.mark.slow
 @needs_latex
 def test_labels_compile_and_none_reads_a_file(tmp_path):
     def log_of(body):
@@ -159,6 +163,8 @@ def test_figures_and_markdown_take_the_same_labels():
 SIGNS = ["".join(pair) for pair in itertools.product(string.punctuation, repeat=2)]
 
 
+@pytest.mark.external
+@pytest.mark.slow
 @needs_latex
 def test_the_pdf_has_the_glyphs_that_were_written(tmp_path):
     """A PDF lists the names of its glyphs. Pairs of signs would add ligatures, such as a dash for two hyphens."""

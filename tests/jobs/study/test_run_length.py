@@ -2,22 +2,18 @@
 
 import dataclasses
 import functools
-import itertools
 import signal
-import warnings
 
 import pandas as pd
 import pytest
 import torch
 
 import raysim as rs
-from raysim._jobs.study import rounds_within_budget
-from raysim._jobs.study.fit_schedules_to_length import rescale_to_rounds, with_rounds_and_schedules
 from raysim.optimizers import SGD, Cosine, StableDecay, Step, WarmUp
 from tests.jobs.study.pairs import arrays
-from tests.rules.every_rule import EXAMPLES, FEW
-from tests.support.experiments import as_swept, digits
-from tests.support.invariants import local_for
+from tests.jobs.study.rules import with_rule
+from tests.rules.every_rule import EXAMPLES
+from tests.support.experiments import as_swept
 from tests.tuning.parts import LR
 
 pytestmark = pytest.mark.usefixtures("blank_figures")
@@ -43,12 +39,22 @@ def rate(experiment):
 
 @pytest.fixture
 def pilots(monkeypatch):
-    """The limit of rounds of each pilot run."""
-    run, limits = rounds_within_budget._run_pilot, []
-    monkeypatch.setattr(
-        rounds_within_budget, "_run_pilot", lambda pilot: limits.append(pilot.rounds) or run(pilot)
-    )
+    """The limit of rounds of each run that a job makes in memory and without progress, as it does its pilots."""
+    run, limits = rs.Simulation.run, []
+
+    def noted(simulation, *given, **options):
+        if options == {"progress": False}:
+            limits.append(simulation.rounds)
+        return run(simulation, *given, **options)
+
+    monkeypatch.setattr(rs.Simulation, "run", noted)
     return limits
+
+
+def within(experiment, **budget):
+    """The experiment as a study runs it within a budget."""
+    [(*_, planned)] = rs.Study("s", {"a": experiment}, budget=budget).experiments(rs.Placement())
+    return planned
 
 
 @pytest.mark.parametrize(
@@ -68,50 +74,46 @@ def pilots(monkeypatch):
     ],
 )
 def test_schedules_of_a_run_of_40_rounds(written, rounds, expected):
-    assert with_rounds_and_schedules(small(written), rounds) == small(expected, rounds)
+    planned = within(small(written), rounds=rounds)
+    assert (rate(planned), planned.rounds) == (expected, rounds)
 
 
 def test_steps_are_counted_in_epochs_too():
     by_epochs = lambda steps: small(local=rs.Local(SGD(Cosine(0.2, steps=steps)), epochs=1, batch_size=10))
-    assert rate(with_rounds_and_schedules(by_epochs(40 * 5), 10)).steps == 50
+    assert rate(within(by_epochs(40 * 5), rounds=10)).steps == 50
 
 
 def test_along_rounds_the_schedule_after_a_warm_up_is_stretched_too():
-    assert rate(rescale_to_rounds(small(WarmUp(4, Cosine(0.2, 36))), 80)) == WarmUp(8, Cosine(0.2, 72))
+    block = {
+        "along": "rounds",
+        "values": [4, 8],
+        "over": {"local.batch_size": [8]},
+        "seeds": 1,
+        "metric": "loss",
+    }
+    probe = rs.tuning.regimes(small(WarmUp(2, Cosine(0.2, 2)), 4), **block)
+    stretched = small(WarmUp(4, Cosine(0.2, 4)), 8).run(None)
+    assert probe.table()["loss"].iloc[-1] == pytest.approx(stretched.metrics["loss"].iloc[-1])
 
 
-@pytest.mark.sample(8)
-@pytest.mark.parametrize(
-    ("name", "cost"),
-    list(itertools.product(EXAMPLES, ["bits_up", "bits_down", "examples_seen", "sim_seconds"])),
-)
-def test_every_rule_gets_the_rounds_of_a_whole_run(name, cost):
+@pytest.mark.filterwarnings("ignore")
+@pytest.mark.parametrize("name", EXAMPLES)
+def test_every_rule_gets_the_rounds_of_a_whole_run(name):
     """A rule whose costs change after its first rounds must not be taken for a steady one."""
-    rule = EXAMPLES[name][0]
-    devices = rs.Devices(step_seconds=0.5, up=1e5)
-    plain = digits(data=FEW, rule=rule, local=local_for(rule), rounds=30, cohort=None, devices=devices)
-    if rule.needs_public:
-        plain = plain.replaced(public=0.1)
-    with warnings.catch_warnings():
-        warnings.simplefilter("ignore")
-        whole = plain.run(None).metrics
-        if len(whole) < 30 or not whole[cost].iloc[23]:
-            pytest.skip("it diverges, or has no such cost")
-        limited = plain.replaced(stop=[rs.Stop(**{cost: 1.0001 * whole[cost].iloc[23]})])
-        expected = limited.run(None).metrics["round"].iloc[-1]
-    assert (
-        rounds_within_budget._count_rounds_by_pilot(
-            rounds_within_budget._make_pilot_experiment(limited), False
-        )
-        == expected
-    )
+    plain = with_rule(name, rounds=11, devices=rs.Devices(step_seconds=0.5, up=1e5))
+    plain = plain.replaced({LR: Cosine(0.01, 11)})
+    costs = plain.run(None).metrics[["bits_up", "bits_down", "examples_seen", "sim_seconds"]]
+    steps = costs.diff()[2:]
+    cost = (steps.std() / steps.mean()).idxmax()  # the least steady one
+    limit = 1.0001 * costs[cost][9]
+    assert within(plain, **{cost: limit}).rounds == (costs[cost] <= limit).sum() - 1
 
 
 def test_steady_costs_take_a_short_pilot_and_trials_share_it(pilots):
     rs.Study("s", {"a": small()}, 1, tune={"trials": 5, "recheck": 0}, budget={"client_updates": 50}).run(
         None
     )
-    assert pilots == [rounds_within_budget.FEW] * 2  # one for the tuning, and one for the compared run
+    assert pilots == [4, 4]  # one for the tuning, and one for the compared run
 
 
 def test_no_pilot_without_anything_to_plan(pilots):
@@ -120,11 +122,9 @@ def test_no_pilot_without_anything_to_plan(pilots):
 
 
 def test_a_start_that_diverges_has_its_length_too():
-    drawn = small(
-        Cosine(1e38, 40), selection=rs.selection.Poisson(), cohort=2, stop=[rs.Stop(client_updates=30)]
-    )
-    sound = drawn.replaced({f"{LR}.lr": 0.1}).run(None).metrics["round"].iloc[-1]
-    assert rounds_within_budget.rounds_within_budget(drawn) == sound < 40
+    drawn = small(Cosine(1e38, 40), selection=rs.selection.Poisson(), cohort=2)
+    sound = drawn.replaced({f"{LR}.lr": 0.1}, stop=[rs.Stop(client_updates=30)]).run(None)
+    assert within(drawn, client_updates=30).rounds == sound.metrics["round"].iloc[-1] < 40
 
 
 @pytest.mark.parametrize(
@@ -139,7 +139,10 @@ def test_a_start_that_diverges_has_its_length_too():
 )
 def test_nothing_is_compared_after_a_pilot_has_failed(job, monkeypatch, tmp_path):
     with monkeypatch.context() as broken:
-        broken.setattr(rounds_within_budget, "_run_pilot", lambda pilot: 1 / 0)
+        run = rs.Simulation.run
+        broken.setattr(
+            rs.Simulation, "run", lambda it, *a, **k: 1 / 0 if it.rounds == 4 else run(it, *a, **k)
+        )
         with pytest.raises(ZeroDivisionError, match="pilot run"):
             job(tmp_path / "job")
     assert job(tmp_path / "job").table()["loss"].tolist() == job(None).table()["loss"].tolist()
@@ -196,14 +199,11 @@ def test_a_length_that_a_sweep_varies_stays():
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("options", [{"how": "tune"}, {"search": "optuna", "samples": 2}])
-def test_ray_tune_plans_the_same_lengths(ray_session, options):
-    found = rs.tuning.sweep(
-        small(), {f"{LR}.lr": [0.1, 0.3]}, at={"client_updates": 50}, folder=None, **options
-    )
-    for run in found.runs:
-        single = as_swept(small(Cosine(run.values[f"{LR}.lr"], 12), 12)).run(None).metrics["loss"].iloc[-1]
-        assert (run.length, run.rows[-1]["loss"]) == (12, pytest.approx(single, rel=1e-5))
+def test_ray_tune_plans_the_same_lengths(ray_session):
+    found = rs.tuning.sweep(small(), {f"{LR}.lr": [0.3]}, at={"client_updates": 50}, folder=None, how="tune")
+    [run] = found.runs
+    single = as_swept(small(Cosine(0.3, 12), 12)).run(None).metrics["loss"].iloc[-1]
+    assert (run.length, run.rows[-1]["loss"]) == (12, pytest.approx(single, rel=1e-5))
 
 
 def kept_scheduler():
@@ -257,9 +257,6 @@ def test_regimes_show_epsilon_and_plan_the_prediction():
     assert probe.table()["run_epsilon"].tolist() == pytest.approx([500] * 4, rel=0.01)
     assert "epsilon of one run" in probe.printed().columns
     assert (probe.predict(4).rounds, rate(probe.predict(4)).rounds) == (6, 6)
-    assert (
-        "planned for 30 rounds"
-        in rs.tuning.regimes(
-            small(0.2, uplink=NOISE), target=0.9, max_rounds=30, **block | {"values": [3, 4]}
-        ).text()
-    )
+    block["values"] = [3, 4]
+    to_target = rs.tuning.regimes(small(0.2, uplink=NOISE), target=0.9, max_rounds=12, **block)
+    assert "planned for 12 rounds" in to_target.text()

@@ -18,11 +18,19 @@ rule: {name: FedAdam, lr: 0.01}
 devices: {step_seconds: 1.5}
 stop: [{patience: 3}]
 """
+REFUSED = """
+partition.overlap loss local.epochs local.head_steps local.objective local.scheduler local.train local.privacy
+downlink devices.example_seconds devices.jitter devices.availability devices.flops devices.overlap
+devices.dropout_steps waiting stop.0.target stop.0.metric stop.0.mode stop.0.bits_up stop.0.bits_down
+stop.0.client_updates stop.0.sim_seconds stop.0.seconds stop.0.epsilon stop.0.examples_seen stop.0.tokens_seen
+stop.0.example_epsilon evaluation.clients evaluation.every evaluation.function evaluation.better execution.block
+"""
+"""The fields that take no number in this experiment, or in which it would have no effect."""
 
 
 def test_a_change_of_any_number_or_switch_shows():
     experiment = rs.Simulation.from_yaml(TEXT)
-    shown = {}
+    shown, refused = {}, []
     for path in config.all_paths(experiment):
         value = field_type_and_value(experiment, path)[1]
         if path.partition(".")[0] in WITHOUT_EFFECT or type(value) not in (bool, int, float, type(None)):
@@ -30,9 +38,11 @@ def test_a_change_of_any_number_or_switch_shows():
         other = {bool: not value, int: (value or 0) + 1}.get(type(value), 0.123)
         try:
             changed = experiment.replaced({path: other})
-        except (rs.ConfigError, UserWarning):  # the value does not fit, or has no effect
+        except (rs.ConfigError, UserWarning):
+            refused.append(path)
             continue
         shown[path] = settings_as_text(changed) != settings_as_text(experiment)
+    assert refused == REFUSED.split()
     assert len(shown) > 25
     assert all(shown.values()), shown
 

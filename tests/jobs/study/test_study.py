@@ -5,14 +5,11 @@ from pathlib import Path
 
 import pandas as pd
 import pytest
-from raysim.tuning.studies.study import Panel, Study
 from rich.console import Console
 
 import raysim as rs
-from raysim._core.interfaces import Aggregator
-from raysim._exchange.channel.transform_base_classes import Attack
 from raysim._experiment import config
-from tests.coordinator.run_folder.runs import refused
+from raysim.parts import Aggregator, Attack
 from tests.jobs.study.small import EXPERIMENT, TEXT
 from tests.support.commands import call
 from tests.support.experiments import digits, stop_after
@@ -21,7 +18,7 @@ from tests.tools.cli.small import work_in
 
 def study(variants, block=""):
     """A study of some variants, written as YAML."""
-    return Study.from_yaml(f"{EXPERIMENT}study:\n  variants: {variants}\n{block}", name="s")
+    return rs.Study.from_yaml(f"{EXPERIMENT}study:\n  variants: {variants}\n{block}", name="s")
 
 
 @pytest.fixture
@@ -51,26 +48,29 @@ def test_variants_are_merged_into_the_experiment():
 def test_changes_reach_into_lists():
     lists = "uplink: [{name: Clip, norm: 2.0}, {name: TopK, fraction: 0.1}]"
     text = TEXT.replace("study:", f"{lists}\nstudy:").replace("plain: {}", "plain: {uplink.1.fraction: 0.5}")
-    got = Study.from_yaml(text.replace("slow: {", "slow: {uplink: {0: {norm: 3.0}}, ")).variants
+    got = rs.Study.from_yaml(text.replace("slow: {", "slow: {uplink: {0: {norm: 3.0}}, ")).variants
     assert got["plain"].uplink == (rs.privacy.Clip(norm=2.0), rs.compressors.TopK(fraction=0.5))
     assert got["slow"].uplink == (rs.privacy.Clip(norm=3.0), rs.compressors.TopK(fraction=0.1))
     with pytest.raises(rs.ConfigError, match=r"Variant 'slow': .*list of 2"):
-        Study.from_yaml(text.replace("slow: {", "slow: {uplink.2.norm: 3.0, "))
+        rs.Study.from_yaml(text.replace("slow: {", "slow: {uplink.2.norm: 3.0, "))
 
 
 def test_overrides_reach_the_experiment_and_the_study():
-    got = Study.from_yaml(TEXT, ["rounds=9", "study.seeds=4", "local.optimizer.lr=0.5"])
+    got = rs.Study.from_yaml(TEXT, ["rounds=9", "study.seeds=4", "local.optimizer.lr=0.5"])
     assert {s.rounds for s in got.variants.values()} == {9}
     assert [s.local.optimizer.lr for s in got.variants.values()] == [0.5, 0.01]  # a variant's own comes last
     assert got.seeds == 4
-    assert Study.from_yaml(TEXT, seeds=1).seeds == 1
+    assert rs.Study.from_yaml(TEXT, seeds=1).seeds == 1
 
 
 def test_panels_and_columns():
-    got = study("{a: }", "  plot: {metric: accuracy, against: bits_up}\n  columns: [train_loss]")
-    assert got.panels == (Panel("accuracy", ("bits_up",)),)
-    assert got.columns == ("train_loss",)
-    assert study("{a: }", "  plot: [{}, {metric: accuracy}]").panels == (Panel(), Panel("accuracy"))
+    block = "  plot: [{against: round}, {metric: accuracy, against: bits_up}]\n  columns: [train_loss]"
+    got = study("{a: }", block).run(None)
+    assert [(panel.get_ylabel(), panel.get_xlabel()) for panel in got.figure().axes] == [
+        ("test loss", "communication rounds"),
+        ("test accuracy, %", "uplink, kB"),
+    ]
+    assert "train_loss" in got.table()
 
 
 @pytest.mark.parametrize(
@@ -133,12 +133,10 @@ def test_a_study_with_conditions_is_a_two_way_table_and_a_heat_map():
     assert f"{100 * value:.1f}" in next(line for line in out.splitlines() if "few examples" in line)
     ticks = got.figure().axes[0].get_yticklabels()
     assert [t.get_text() for t in ticks] == ["all", "few examples", "far off"]
-    plain = study("{plain: }").run(None).printed()
-    assert plain.renderables[0].columns[0] == "variant"
 
 
 def test_the_study_of_attacks_has_them_all():
-    got = Study.of_attacks()
+    got = rs.Study.of_attacks()
     rules = [s.rule for s in got.variants.values()]
     robust = {type(rule.aggregator).__name__ for rule in rules if hasattr(rule, "aggregator")}
     assert robust == set(config.classes(Aggregator)) - {"Mean", "Bulyan"}  # which cannot expect 30 %
@@ -151,16 +149,16 @@ def test_the_study_of_attacks_has_them_all():
 
 def test_what_is_no_study():
     with pytest.raises(rs.ConfigError, match="no block `study:`"):
-        Study.from_yaml(EXPERIMENT)
+        rs.Study.from_yaml(EXPERIMENT)
     with pytest.raises(rs.ConfigError, match=r"study .*mapping.*got None"):
-        Study.from_yaml(f"{EXPERIMENT}study:")
+        rs.Study.from_yaml(f"{EXPERIMENT}study:")
     with pytest.raises(rs.ConfigError, match="has not run yet"):
-        Study.from_yaml(TEXT).table()
+        rs.Study.from_yaml(TEXT).table()
 
 
 def test_a_study_without_a_folder_runs_every_variant_with_every_seed():
     lines = []
-    got = Study.from_yaml(TEXT).run(None, tell=lines.append)
+    got = rs.Study.from_yaml(TEXT).run(None, tell=lines.append)
     assert {label: len(runs) for label, runs in got.runs.items()} == {"plain": 2, "slow": 2}
     alone = rs.Simulation.from_yaml(EXPERIMENT).replaced(seed=1).run(None).metrics
     assert got.runs["plain"][1].drop(columns="seconds").equals(alone.drop(columns="seconds"))
@@ -173,27 +171,27 @@ def test_a_study_without_a_folder_runs_every_variant_with_every_seed():
 
 
 def test_runs_that_have_ended_are_read_and_interrupted_ones_continued(here, finished, monkeypatch):
-    whole = Study.from_yaml(TEXT).read(finished).runs
+    whole = rs.Study.from_yaml(TEXT).read(finished).runs
     with monkeypatch.context() as patch:
         stop_after(patch, 2, seed=1)
         with pytest.raises(KeyboardInterrupt, match="same command"):
-            Study.from_yaml(TEXT).run("out")
+            rs.Study.from_yaml(TEXT).run("out")
     assert sorted(p.name for p in Path("out").iterdir() if p.is_dir()) == ["plain-0", "plain-1"]
     first = Path("out/plain-0/run.json").stat().st_mtime_ns
-    again = Study.from_yaml(TEXT).run("out").runs
+    again = rs.Study.from_yaml(TEXT).run("out").runs
     assert Path("out/plain-0/run.json").stat().st_mtime_ns == first
     for label, runs in again.items():
         for run, other in zip(runs, whole[label], strict=True):
             pd.testing.assert_frame_equal(run.drop(columns="seconds"), other.drop(columns="seconds"))
-    Study.from_yaml(TEXT).run("out", fresh=True)
+    rs.Study.from_yaml(TEXT).run("out", fresh=True)
     assert Path("out/plain-0/run.json").stat().st_mtime_ns != first
 
 
 def test_a_run_of_another_experiment_is_neither_used_nor_removed(copied):
-    Study.from_yaml(TEXT, ["placement.threads=2"]).run("out")  # where it runs does not change the numbers
+    rs.Study.from_yaml(TEXT, ["placement.threads=2"]).run("out")  # where it runs does not change the numbers
     said = r"Variant 'plain': out/plain-0 holds a run of another .* rounds changed"
     with pytest.raises(rs.ConfigError, match=said):
-        Study.from_yaml(TEXT, ["rounds=2"]).run("out")
+        rs.Study.from_yaml(TEXT, ["rounds=2"]).run("out")
     assert Path("out/plain-0/metrics.parquet").exists()
 
 
@@ -205,11 +203,11 @@ def test_runs_with_a_rule_that_was_edited_since_are_not_used(tmp_path):
             def round(self, clients, server):
                 return server.at(server.x_P + share * (super().round(clients, server).x_P - server.x_P))
 
-        return Study("mine", {"mine": digits(rule=Mine(), rounds=1)})
+        return rs.Study("mine", {"mine": digits(rule=Mine(), rounds=1)})
 
     first = study_with(0.5).run(tmp_path / "s")
     pd.testing.assert_frame_equal(first.table(), study_with(0.5).run(tmp_path / "s").table())
-    with refused(r"code of rule.*changed.*--fresh"):
+    with pytest.raises(rs.ConfigError, match=r"code of rule.*changed.*--fresh"):
         study_with(1.0).run(tmp_path / "s")
 
 
@@ -239,9 +237,9 @@ def test_compare_runs_a_study_and_prints_one_table(here, capsys):
 )
 def test_a_run_that_was_damaged_is_explained(copied, name, content, said):
     Path("out/plain-0", name).write_text(content)
-    for read in (Study.read, Study.run):
+    for read in (rs.Study.read, rs.Study.run):
         with pytest.raises(rs.ConfigError, match=said):
-            read(Study.from_yaml(TEXT), "out")
+            read(rs.Study.from_yaml(TEXT), "out")
 
 
 def test_numbers_of_another_variant_under_this_ones_experiment_are_refused(copied):
@@ -250,7 +248,7 @@ def test_numbers_of_another_variant_under_this_ones_experiment_are_refused(copie
     shutil.copytree("out/slow-0", "out/plain-0")
     Path("out/plain-0/experiment.yaml").write_text(text)
     with pytest.raises(rs.ConfigError, match=r"local\.optimizer\.lr .*0\.01.* 0\.1\b"):
-        Study.from_yaml(TEXT).read("out")
+        rs.Study.from_yaml(TEXT).read("out")
 
 
 def test_a_study_is_made_of_experiments_in_python():

@@ -5,7 +5,6 @@ from pathlib import Path
 
 import pandas as pd
 import pytest
-from raysim.tuning.studies.study import Study
 
 import raysim as rs
 from tests.jobs.study.small import TEXT
@@ -13,27 +12,27 @@ from tests.jobs.study.small import TEXT
 
 def test_a_study_behind_a_url_is_that_on_a_disk(finished, tmp_path):
     url = f"file://{tmp_path}/there"
-    first = Study.from_yaml(TEXT).read(finished)
-    second, told = Study.from_yaml(TEXT).run(url), []
-    again = Study.from_yaml(TEXT).run(url, tell=told.append)
-    read = Study.from_yaml(TEXT).read(url)
+    first = rs.Study.from_yaml(TEXT).read(finished)
+    second, told = rs.Study.from_yaml(TEXT).run(url), []
+    again = rs.Study.from_yaml(TEXT).run(url, tell=told.append)
+    read = rs.Study.from_yaml(TEXT).read(url)
     columns = ["loss", "loss_sd", "bits_up"]
     for other in (second, again, read):
         pd.testing.assert_frame_equal(other.table()[columns], first.table()[columns])
     assert len(told) == 4
     with pytest.raises(rs.ConfigError, match="--fresh removes"):
-        Study.from_yaml(TEXT).run(url, fresh=True)
+        rs.Study.from_yaml(TEXT).run(url, fresh=True)
 
 
 def test_a_run_that_a_cluster_may_have_is_not_taken_from_it(copied):
     state = Path("out/slow-1/run.json")
     state.write_text(state.read_text().replace('"finished"', '"running"'))
     with pytest.raises(rs.ConfigError, match=r"slow-1 is running.*--ended"):
-        Study.from_yaml(TEXT).run(f"file://{Path('out').absolute()}")
+        rs.Study.from_yaml(TEXT).run(f"file://{Path('out').absolute()}")
 
 
 def test_reading_runs_nothing_and_leaves_out_what_has_not_ended(copied):
-    two, told = Study.from_yaml(TEXT), []
+    two, told = rs.Study.from_yaml(TEXT), []
     said = r"4 of the study's 4 runs in nowhere have not ended"
     with pytest.raises(rs.ConfigError, match=said):
         two.read("nowhere")
@@ -48,7 +47,7 @@ def test_reading_runs_nothing_and_leaves_out_what_has_not_ended(copied):
 
 def test_conditions_are_compared_before_all_have_ended(tmp_path):
     grid = TEXT + "  conditions: {calm: {}, wild: {local.batch_size: 1}}\n"
-    four = Study.from_yaml(grid, ["study.seeds=1"]).run(tmp_path)
+    four = rs.Study.from_yaml(grid, ["study.seeds=1"]).run(tmp_path)
     shutil.rmtree(tmp_path / four.experiments()[0][1])
     assert "| calm | – |" in four.read(tmp_path).table("markdown")
     assert [len(panel.lines) for panel in four.plot().axes] == [1, 2]

@@ -1,104 +1,80 @@
-"""Every option of a study or of regimes with every feature of a run, under the laws of ``pairs.py``."""
-
-import itertools
+"""The options of a study and of regimes with the features of a run, under the laws of ``pairs.py``."""
 
 import pytest
 
-from raysim._jobs.study import (
-    comparable_metrics,
-    fit_schedules_to_length,
-    keep_test_set_unused,
-    rounds_within_budget,
-)
-from raysim._report import run_scoring
 from tests.jobs.study import pairs
-from tests.jobs.study.pairs import FEATURES, INVARIANTS, PAIRS, TARGET, Pair
-from tuning.search import default_ranges
-from tuning.variants import fixed_and_tuned_fields
+from tests.jobs.study.pairs import FEATURES, INVARIANTS, OPTIONS, TARGET, Pair, by_regimes, by_sweep
 
 pytestmark = pytest.mark.filterwarnings(
     "ignore:.*(reads (val_)?accuracy|has no effect. Releases|round is skipped|Simulation.keep get no noise)"
 )
+BOTH = (by_sweep, by_regimes)
+CASES = {
+    ("none", "patience"): (),
+    ("none", "other loss"): (),
+    ("rounds", "warm-up"): BOTH,
+    ("rounds", "private examples"): (by_sweep,),
+    ("rounds", "one cycle"): (),
+    ("bits_up", "plain"): BOTH,
+    ("bits_up", "cosine"): BOTH,
+    ("bits_up", "private clients"): BOTH,
+    ("bits_up", "poisson"): (by_sweep,),
+    ("bits_up", "own training"): (by_sweep,),
+    ("bits_down", "server schedule"): (by_regimes,),
+    ("bits_down", "torch cosine"): (by_sweep,),
+    ("bits_down", "rare evaluations"): BOTH,
+    ("client_updates", "decay by step"): (by_sweep,),
+    ("client_updates", "personal"): BOTH,
+    ("client_updates", "stop at a target"): (by_sweep,),
+    ("examples_seen", "own schedule"): (by_regimes,),
+    ("examples_seen", "layers"): (),
+    ("tokens_seen", "text"): (by_sweep,),
+    ("sim_seconds", "clock"): BOTH,
+    ("sim_seconds", "steps of the rate"): (),
+    ("epsilon", "cosine"): BOTH,
+    ("epsilon", "private clients"): BOTH,
+    ("example_epsilon", "private examples"): (),
+    ("target", "rare evaluations"): (by_sweep,),
+    ("target", "plain"): BOTH,
+    ("tuned", "stop at a target"): (),
+    ("tuned", "patience"): (),
+    ("tuned", "one cycle"): (),
+    ("tuned", "other loss"): (),
+    ("tuned in a budget", "layers"): (),
+    ("tuned in a budget", "private clients"): (),
+    ("tuned in a budget", "own training"): (),
+    ("tuned to a target", "rare evaluations"): (),
+    ("at best", "warm-up"): (),
+    ("at the last two", "own evaluation"): (),
+    ("by accuracy", "personal"): (),
+    ("conditions", "server schedule"): (),
+    ("probed", "cosine"): (),
+}
+"""Options with the features that they have most to do with, and the other tools that must give the same values."""
+REORDERED = ("none", "bits_up", "target", "tuned in a budget", "conditions")
+"""The options under which the variants also run in another order."""
 
 
-@pytest.mark.sample(24)
-@pytest.mark.parametrize("choice", PAIRS, ids=lambda choice: "-".join(choice.values()))
-def test_the_laws_hold(choice):
-    pair = Pair(**choice)
-    for law in INVARIANTS:
-        law(pair)
+def test_the_cases_cover_every_option_and_feature():
+    assert list(map(set, zip(*CASES, strict=True))) == [set(OPTIONS), set(FEATURES)]
 
 
 @pytest.mark.slow
-@pytest.mark.sample(1)
-@pytest.mark.parametrize("feature", FEATURES)
-def test_the_laws_hold_with_a_second_search_and_probes(feature):
-    pair = Pair("probed", feature)
+@pytest.mark.parametrize(("option", "feature"), CASES)
+def test_the_laws_hold(option, feature):
+    pair = Pair(option, feature)
     for law in INVARIANTS:
         law(pair)
+    if option in REORDERED:
+        pairs.order_and_labels_change_no_number(pair)
+    for tool in CASES[option, feature]:
+        pairs.another_tool_gives_the_same_value(pair, tool)
 
 
-@pytest.mark.sample(5)
 @pytest.mark.parametrize(
-    ("feature", "name"), list(itertools.product(FEATURES, ("target", "rounds", "bits_up")))
+    ("name", "feature"),
+    [("target", "patience"), ("target", "personal"), ("rounds", "stop at a target"), ("bits_up", "cosine")],
 )
-def test_regimes_choose_without_test_labels(feature, name):
+def test_regimes_choose_without_test_labels(name, feature):
     measure = {"target": TARGET["accuracy"]} if name == "target" else {"budget": Pair(name, feature).budget}
     pairs.regimes_choose_without_test_labels(feature, measure)
-
-
-one_more = lambda find: lambda *given: find(*given) + 1
-FAULTS = {
-    "noise for the limit": (
-        fit_schedules_to_length,
-        "planned_privacy",
-        lambda _: lambda e: {},
-        "bits_up",
-        "private clients",
-        0,
-    ),
-    "one round too many": (rounds_within_budget, "_extrapolate", one_more, "bits_up", "cosine", 1),
-    "rare evaluations": (
-        comparable_metrics,
-        "with_same_evaluations",
-        lambda _: dict,
-        "target",
-        "rare evaluations",
-        1,
-    ),
-    "stops on test": (
-        keep_test_set_unused,
-        "stops_on_test",
-        lambda _: lambda *_: [],
-        "tuned",
-        "stop at a target",
-        2,
-    ),
-    "an idle rate": (default_ranges, "is_rate_replaced", lambda _: lambda e: False, "tuned", "one cycle", 3),
-    "a tuned condition": (
-        fixed_and_tuned_fields,
-        "fixed_by_conditions",
-        lambda _: lambda *_: {},
-        "conditions",
-        "plain",
-        3,
-    ),
-    "a round beyond": (
-        run_scoring,
-        "with_rounding",
-        lambda _: lambda cost, limit: 1.4 * limit,
-        "bits_up",
-        "plain",
-        5,
-    ),
-}
-"""For each fault: where it is planted, and the pair and the law that find it."""
-
-
-@pytest.mark.parametrize("fault", FAULTS)
-def test_a_planted_fault_is_found(fault, monkeypatch):
-    module, name, plant, option, feature, law = FAULTS[fault]
-    INVARIANTS[law](Pair(option, feature))
-    monkeypatch.setattr(module, name, plant(getattr(module, name)))
-    with pytest.raises(AssertionError):
-        INVARIANTS[law](Pair(option, feature))

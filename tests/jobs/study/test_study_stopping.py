@@ -3,12 +3,9 @@
 import numpy as np
 import pandas as pd
 import pytest
-from raysim.tuning.studies.study import Study
 
 import raysim as rs
-from raysim._core.plugin import ConfigError
-from raysim._jobs.study.curves_and_heat_maps import draw_variant_curves
-from tests.jobs.study.small import TEXT
+from tests.jobs.study.small import TEXT, made_up
 from tests.tuning.parts import shown
 
 STOP = "stop={client_updates: 8}"
@@ -16,28 +13,28 @@ STOP = "stop={client_updates: 8}"
 
 def test_a_study_says_after_which_rounds_its_runs_ended(tmp_path):
     told = []
-    study = Study.from_yaml(TEXT, [STOP], "s").run(tmp_path, tell=told.append)
+    study = rs.Study.from_yaml(TEXT, [STOP], "s").run(tmp_path, tell=told.append)
     assert "(client updates reached 8 after round 2)" in told[0]
     assert all("(round 2)" in line for line in told[1:])
     assert study.table()["round"].tolist() == [2, 2]
     assert "communication rounds" in shown(study.printed())
-    again = Study.from_yaml(TEXT, [STOP], "s").run(tmp_path)  # only read
+    again = rs.Study.from_yaml(TEXT, [STOP], "s").run(tmp_path)  # only read
     assert again.table().equals(study.table())
-    plain = Study.from_yaml(TEXT, [], "s").run(None)
+    plain = rs.Study.from_yaml(TEXT, [], "s").run(None)
     assert "round" not in plain.table()
 
 
 def test_a_run_that_went_on_by_other_rules_is_no_run_of_the_study(tmp_path):
-    study = Study.from_yaml(TEXT, [STOP], "s").run(tmp_path)
+    study = rs.Study.from_yaml(TEXT, [STOP], "s").run(tmp_path)
     _, name, simulation = study.experiments()[0]
     rs.resume(tmp_path / name, simulation.replaced(stop=()))
-    with pytest.raises(ConfigError, match=r"stop.*--fresh"):
+    with pytest.raises(rs.ConfigError, match=r"stop.*--fresh"):
         study.run(tmp_path)
 
 
 def test_with_conditions_rounds_have_a_table_of_their_own(tmp_path):
     text = f"{TEXT}  conditions: {{a: {{}}, b: {{local.batch_size: 2}}}}\n"
-    study = Study.from_yaml(text, [STOP, "study.seeds=1"], "s").run(None)
+    study = rs.Study.from_yaml(text, [STOP, "study.seeds=1"], "s").run(None)
     assert "s: final communication" in shown(study.printed())
 
 
@@ -45,5 +42,5 @@ def test_curves_are_means_over_the_same_rounds():
     def run(*rounds):
         return pd.DataFrame({"round": rounds, "loss": np.linspace(2, 1, len(rounds)), "bits_up": rounds})
 
-    drawn = draw_variant_curves({"a": [run(0, 5, 10, 13), run(0, 5, 10, 15)]}, [("loss", "round")])
+    drawn = made_up({"a": [run(0, 5, 10, 13), run(0, 5, 10, 15)]}).plot()
     assert drawn.axes[0].get_lines()[0].get_xdata().tolist() == [0, 5, 10]

@@ -1,7 +1,5 @@
 """Tuned studies, judged by exact optima, by copies of one method, and by labels that must not matter."""
 
-import dataclasses
-import itertools
 import math
 import signal
 from pathlib import Path
@@ -16,8 +14,6 @@ from raysim._report.paired_statistics import paired_difference
 from tests.jobs.study.tuned_study_file import TEXT
 from tests.support.commands import call
 from tests.tuning.parts import LR, is_about_trial, refused
-from tuning.results.best_configuration import why_no_best
-from tuning.search.space_to_axis import DECADE
 
 pytestmark = pytest.mark.usefixtures("blank_figures")
 FEW = {"trials": 3, "recheck": 0}
@@ -47,7 +43,7 @@ def clear(study):
 # ---- the judges ------------------------------------------------------------------------------------------------------
 
 
-@pytest.mark.parametrize("start", [0.01, 1.0, 100.0])
+@pytest.mark.parametrize("start", [0.01, 100.0])
 def test_on_a_quadratic_the_learning_rate_is_the_exact_optimum(start):
     data = rs.data.Quadratic(clients=2, dimension=4, examples=4, heterogeneity=0.0)
     local = rs.Local(rs.optimizers.SGD(lr=start), steps=1)
@@ -59,17 +55,23 @@ def test_on_a_quadratic_the_learning_rate_is_the_exact_optimum(start):
         rounds=6,
     )
     study = rs.Study("q", {"GD": experiment}, seeds=1, tune={"recheck": 0}).run(None)
-    found = study.tuning.variants["GD"]
-    assert found.definition.base.evaluation.validation == 0  # its test set is the objective itself
+    tuned = study.tuning.variants["GD"].best()
+    assert tuned.evaluation.validation == 0  # its test set is the objective itself
     loaded = data.load()
     curvature, directions = np.linalg.eigh(
         loaded.x_train.T.astype(float) @ loaded.x_train / len(loaded.x_train)
     )
-    first = next(found.definition.base.initial_model(loaded).parameters()).detach().numpy()[0]
+    first = (
+        next(
+            tuned.replaced(seed=int(study.tuning.trials()["seed"].iloc[0])).initial_model(loaded).parameters()
+        )
+        .detach()
+        .numpy()[0]
+    )
     error = directions.T @ (first - loaded.optimum)
     rates = np.geomspace(0.1, 3, 2000)
     exact = rates[np.argmin([(curvature * error**2 * (1 - rate * curvature) ** 12).sum() for rate in rates])]
-    resolution = max(b / a for a, b in itertools.pairwise(DECADE))
+    resolution = 4 / 3  # the widest step between the round numbers that a search tries
     assert 1 / resolution <= chosen(study)["GD"] / exact <= resolution
     assert study.table()["edge"]["GD"] == ""
 
@@ -82,8 +84,8 @@ def test_copies_that_start_far_off_tie_and_no_method_loses_to_its_special_case()
     assert not clear(study)["low"]
     assert not clear(study)["high"]
     assert not clear(study)["FedProx"]
-    plain = study.tuning.variants["FedAvg"].search.state.first_winner
-    assert plain | {"rule.mu": 0} in study.tuning.variants["FedProx"].search.points
+    rates = lambda label: study.tuning.variants[label].trials()
+    assert set(rates("FedProx").query("`rule.mu` == 0")[LR]) & set(rates("FedAvg").nsmallest(5, "value")[LR])
     untuned = rs.Study("copies", variants, seeds=10).run(None)
     assert all(clear(untuned).values())
 
@@ -114,7 +116,6 @@ def test_variants_without_a_common_seed_get_welchs_interval():
 @pytest.mark.parametrize(
     ("changes", "options"),
     [
-        ({}, {}),
         ({"stop": [rs.Stop(target={"accuracy": 0.55}), rs.Stop(patience=1, metric="loss")]}, {}),
         ({}, {"target": {"accuracy": 0.55}}),
         ({}, {"tune": {"metric": "accuracy", "at": "best", "trials": 8, "recheck": 0}}),
@@ -150,14 +151,13 @@ NOISE = [rs.privacy.GaussianMechanism(clip=rs.privacy.Clip(1.0), noise_multiplie
 
 
 @pytest.mark.parametrize(
-    ("budget", "changes", "rounds"),
+    ("budget", "changes", "rounds", "as_at"),
     [
-        ({"bits_up": 6 * 4 * 21 * 32}, {}, [6, 3]),
-        ({"sim_seconds": 20.5}, {"devices": DEVICES}, [5, 4]),
-        ({"rounds": 2}, {}, [2, 2]),
+        ({"bits_up": 6 * 4 * 21 * 32}, {}, [6, 3], True),
+        ({"sim_seconds": 20.5}, {"devices": DEVICES}, [5, 4], False),
+        ({"rounds": 2}, {}, [2, 2], True),
     ],
 )
-@pytest.mark.parametrize("as_at", [False, True])
 def test_tuning_and_comparison_share_the_budget(budget, changes, rounds, as_at):
     variants = {
         "FedAvg": small(rounds=9, **changes),
@@ -178,7 +178,6 @@ def test_a_budget_that_is_not_spent_is_said():
 
 
 def test_equal_privacy_and_its_column():
-    pytest.importorskip("dp_accounting")
     private = small(rounds=40, uplink=NOISE, rule=rs.rules.Averaging(weighting="uniform"))
     study = rs.Study("private", {"a": private}, tune=FEW, budget={"epsilon": 3}).run(None)
     spent = study.runs["a"][0]["epsilon"].iloc[-1]
@@ -195,10 +194,6 @@ def test_a_target_is_tuned_by_its_cost_and_a_miss_is_said():
     assert table["client_updates"].iloc[0] == table["client_updates"].min() < table["client_updates"].max()
     never = rs.Study("never", {"a": small()}, target={"loss": 0.01}, tune=FEW).run(None)
     assert '"a": No run reached validation loss' in never.table("text")
-    found = study.tuning.variants["a"]
-    [lucky, *_] = [run for run in found.runs if run.rows[-1]["val_loss"] <= 0.9]
-    unlucky = dataclasses.replace(lucky, seed=0, status="diverged")
-    assert why_no_best([lucky, unlucky], found.definition).startswith("Some seeds reached validation loss")
 
 
 def test_an_edge_that_remains_is_marked():

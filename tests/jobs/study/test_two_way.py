@@ -3,16 +3,14 @@
 import io
 import math
 
-import numpy as np
 import pandas as pd
 import pytest
 from rich.console import Console
 
-from raysim._core.plugin import ConfigError
-from raysim._jobs.study.curves_and_heat_maps import Grid, final, heat_maps
-from tests.jobs.study.small import tables
+import raysim as rs
+from tests.jobs.study.small import made_up
 
-GRID = Grid(("calm", "storm", "flood"), ("a", "b"))
+CELLS = [f"{variant}, {condition}" for condition in ("calm", "storm", "flood") for variant in "ab"]
 
 
 def metrics(loss, accuracy=0.5):
@@ -25,28 +23,19 @@ def metrics(loss, accuracy=0.5):
 def runs(**changed):
     """Two seeds of every cell; losses 1, 2, ..., 6 plus and minus a tenth."""
     two = lambda i: [metrics(i + e, 0.1 * i + e / 10) for e in (-0.1, 0.1)]
-    return {name: two(i) for i, (name, _, _) in enumerate(GRID.cells(), 1)} | changed
+    return {name: two(i) for i, name in enumerate(CELLS, 1)} | changed
 
 
 def text(found, metric, styles=False):
     colours = "standard" if styles else None
     console = Console(file=io.StringIO(), width=160, force_terminal=styles, color_system=colours)
-    console.print(*tables(found, GRID, [metric], "tiny"))
+    console.print(made_up(found, f"plot: {{metric: {metric}}}").printed().renderables[0])
     return console.file.getvalue()
 
 
-def test_labels_go_row_by_row():
-    cells = "a, calm; b, calm; a, storm; b, storm; a, flood; b, flood"
-    assert "; ".join(name for name, _, _ in GRID.cells()) == cells
-
-
-def test_final_values_are_means_and_standard_deviations_in_their_cells():
-    shuffled = dict(reversed(runs().items()))
-    mean, sd, diverged = final(shuffled, GRID, "loss")
-    assert mean.loc["storm", "b"] == pytest.approx(4)
-    assert mean.to_numpy() == pytest.approx(np.arange(1, 7).reshape(3, 2))
-    assert sd.loc["flood", "a"] == pytest.approx(0.2 / math.sqrt(2))
-    assert diverged.to_numpy().sum() == 0
+def heat_maps(found, metrics):
+    panels = ", ".join(f"{{metric: {metric}}}" for metric in metrics)
+    return made_up(found, f"plot: [{panels}]").figure()
 
 
 def test_the_table_marks_the_best_of_every_row():
@@ -73,19 +62,19 @@ def test_runs_that_diverged_are_named_and_drawn_grey():
     shown = text(found, "loss")
     assert next(line for line in shown.splitlines() if "calm" in line).split()[3] == "diverged"
     assert "1 of 2 diverged" in next(line for line in shown.splitlines() if "storm" in line)
-    panel = heat_maps(found, GRID, ["loss"]).axes[0]
+    panel = heat_maps(found, ["loss"]).axes[0]
     assert panel.images[0].get_array().mask.tolist() == [[True, False], [False, True], [False, False]]
     assert [t.get_text() for t in panel.texts] == ["diverged", "2.00", "3.00", "diverged", "5.00", "6.00"]
 
 
 def test_nothing_is_left_when_all_diverged():
-    bad = {name: [metrics(math.nan, math.nan)] for name, _, _ in GRID.cells()}
+    bad = {name: [metrics(math.nan, math.nan)] for name in CELLS}
     assert text(bad, "loss").count("diverged") == 6
-    heat_maps(bad, GRID, ["loss"]).savefig(io.BytesIO())
+    heat_maps(bad, ["loss"]).savefig(io.BytesIO())
 
 
 def test_a_heat_map_has_a_panel_for_each_metric_and_brighter_is_better():
-    out = heat_maps(runs(), GRID, ["accuracy", "loss", "loss"])
+    out = heat_maps(runs(), ["accuracy", "loss", "loss"])
     accuracy, loss = (axes for axes in out.axes if axes.images)
     assert [t.get_text() for t in accuracy.get_yticklabels()] == ["calm", "storm", "flood"]
     assert [t.get_text() for t in accuracy.get_xticklabels()] == ["a", "b"]
@@ -97,20 +86,20 @@ def test_a_heat_map_has_a_panel_for_each_metric_and_brighter_is_better():
 
 
 def test_losses_over_many_decades_are_on_a_logarithmic_scale():
-    found = {name: [metrics(10.0**i)] for i, (name, _, _) in enumerate(GRID.cells(), 1)}
-    norm = heat_maps(found, GRID, ["loss"]).axes[0].images[0].norm
+    found = {name: [metrics(10.0**i)] for i, name in enumerate(CELLS, 1)}
+    norm = heat_maps(found, ["loss"]).axes[0].images[0].norm
     assert norm(10**3.5) == pytest.approx(0.5)
 
 
 def test_one_bad_cell_leaves_the_others_their_colours_and_their_digits():
     found = runs(**{"b, flood": [metrics(1e9), metrics(1e9)]})
-    panel = heat_maps(found, GRID, ["loss"]).axes[0]
+    panel = heat_maps(found, ["loss"]).axes[0]
     assert (panel.images[0].norm.vmin, panel.images[0].norm.vmax) == pytest.approx((1, 5))
     assert panel.images[0].colorbar.extend == "max"
     assert [cell.get_text() for cell in panel.texts] == ["1.00", "2.00", "3.00", "4.00", "5.00", "1.0e+09"]
-    assert tables(found, GRID, ["loss"], "t")[0].rows[2] == ("flood", "5.00 ± 0.14", "1.00e+09 ± 0.00e+00")
+    assert "| flood | **5.00 ± 0.14** | 1.00e+09 ± 0.00e+00 |" in made_up(found).table("markdown")
 
 
 def test_a_column_that_no_run_has_is_refused():
-    with pytest.raises(ConfigError, match=r"column 'f1'\. Known: round, loss"):
-        heat_maps(runs(), GRID, ["f1"])
+    with pytest.raises(rs.ConfigError, match=r"column 'f1'\. Known: round, loss"):
+        heat_maps(runs(), ["f1"])

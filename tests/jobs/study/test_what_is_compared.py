@@ -1,8 +1,8 @@
 """The fields that a study tunes are those that matter, and its verdict is about what was asked for."""
 
 import re
-import warnings
 from dataclasses import dataclass
+from operator import attrgetter
 
 import numpy as np
 import pytest
@@ -10,15 +10,11 @@ import torch
 from torch import nn
 
 import raysim as rs
-from raysim._experiment.config.list_fields import field_type_and_value
 from raysim.optimizers import SGD, Layers
 from tests.jobs.study.pairs import FEW, arrays, local
-from tests.rules.every_rule import EXAMPLES, FEW as FEW_DIGITS
-from tests.support.experiments import digits
-from tests.support.invariants import local_for
+from tests.jobs.study.rules import with_rule
+from tests.rules.every_rule import EXAMPLES
 from tests.tuning.parts import LR
-from tuning.papers import reached
-from tuning.search.default_ranges import declared_spaces
 
 pytestmark = pytest.mark.usefixtures("blank_figures")
 TEXT = """
@@ -54,21 +50,20 @@ def verdicts(study):
 # ---- fields ----------------------------------------------------------------------------------------------------------
 
 
-@pytest.mark.sample(10)
+def declared(experiment):
+    return tuned(rs.Study("s", {"a": experiment}, tune=True))["a"]
+
+
+@pytest.mark.filterwarnings("ignore")
 @pytest.mark.parametrize("name", EXAMPLES)
 def test_every_declared_field_of_every_rule_has_an_effect(name):
-    rule = EXAMPLES[name][0]
-    experiment = digits(
-        data=FEW_DIGITS, rule=rule, local=local_for(rule), rounds=6 if rule.waits else 40, cohort=None
-    )
-    experiment = experiment.replaced({"evaluation.test": 0.2}, public=0.1 if rule.needs_public else None)
-    with warnings.catch_warnings():
-        warnings.simplefilter("ignore")
-        losses = lambda each: each.run(None).metrics.filter(like="loss")
-        usual = losses(experiment)
-        for path in declared_spaces(experiment):
-            value = field_type_and_value(experiment, path)[1]
-            assert not losses(experiment.replaced({path: value * 0.7})).equals(usual), path
+    rounds = 5 if EXAMPLES[name][0].waits else 20
+    experiment = with_rule(name, rounds=rounds, evaluate_every=rounds).replaced({"evaluation.test": 0.2})
+    losses = lambda each: each.run(None).metrics.filter(like="loss")
+    usual, paths = losses(experiment), declared(experiment)
+    assert paths
+    for path in paths:
+        assert not losses(experiment.replaced({path: 0.7 * attrgetter(path)(experiment)})).equals(usual), path
 
 
 def two_rates(model, lr=0.1, head_lr=0.3, min_lr=0.001):
@@ -85,7 +80,7 @@ def two_rates(model, lr=0.1, head_lr=0.3, min_lr=0.001):
     ],
 )
 def test_the_rates_that_take_effect_are_tuned(changes, paths):
-    assert list(declared_spaces(small(**changes))) == paths
+    assert declared(small(**changes)) == paths
 
 
 def test_a_rate_that_the_users_scheduler_overwrites_is_said_to_have_no_effect():
@@ -254,14 +249,14 @@ def test_regimes_say_if_validation_examples_are_harder_than_the_test_set():
     )
 
 
-def test_one_run_has_one_value_in_all_four_tools():
+def test_one_run_has_one_value_in_all_three_tools():
     experiment, target = small(rounds=30).replaced({"evaluation.validation": 0}), {"loss": 0.8}
     study = rs.Study("s", {"a": experiment}, target=target).run(None)
     cost = study.table()["bits_up"]["a"]
     found = rs.tuning.sweep(experiment, {LR: [0.2]}, metric="bits_up", at=target, folder=None)
     block = {"along": "cohort", "values": [3, 4], "over": {LR: [0.2]}, "seeds": 1, "noise": False}
     smooth = rs.tuning.regimes(experiment, target=0.8, **block).table()["bits_up"].iloc[-1]
-    assert found.table()["bits_up"][0] == reached(study.runs["a"][0], target, "bits_up") == cost
+    assert found.table()["bits_up"][0] == cost
     assert cost - cost / study.table()["round"]["a"] < smooth <= cost
     limited = experiment.replaced(stop=[rs.Stop(bits_up=cost + 1)])
     notes = rs.tuning.sweep(limited, {LR: [0.2]}, at={"bits_up": cost + 1}, folder=None).notes()

@@ -4,14 +4,12 @@ import numpy as np
 import pandas as pd
 import pytest
 from scipy import stats
-from typer.testing import CliRunner
 
 import raysim as rs
-from raysim._tools.cli import app
 from tests.jobs.study.families import FAMILIES
+from tests.support.commands import call
 
 SEEDS = 2
-RARELY = ("personal layers", "a user's personal rule")
 
 
 class Truth:
@@ -34,10 +32,7 @@ class Truth:
         return [self.family.loss(self.result, round, *loaded) for round in range(1, sim.rounds + 1)]
 
 
-@pytest.fixture(
-    scope="module",
-    params=[pytest.param(name, marks=[pytest.mark.exhaustive] * (name in RARELY)) for name in FAMILIES],
-)
+@pytest.fixture(scope="module", params=FAMILIES)
 def truth(request, tmp_path_factory):
     return Truth(FAMILIES[request.param], tmp_path_factory.mktemp("runs"))
 
@@ -76,11 +71,10 @@ def test_table_and_figure_of_a_run(truth):
         np.testing.assert_allclose(lines(result.plot())[0], truth.losses[1, 1], rtol=1e-4)
 
 
-def test_the_command_on_folders(truth, tmp_path):
+def test_the_command_on_folders(truth, tmp_path, blank_figures):
     folders = [str(truth.folder / name) for name in ("0-0", "1-0")]
-    files = ["--out", str(tmp_path / "a.svg"), "--csv", str(tmp_path / "a.csv")]
-    ended = CliRunner().invoke(app, ["plot", *folders, *files])
-    assert ended.exit_code == 0, ended.output
+    files = ["--out", str(tmp_path / "a.png"), "--csv", str(tmp_path / "a.csv")]
+    assert call("plot", *folders, *files) == 0
     drawn = pd.read_csv(tmp_path / "a.csv").query("round > 0").iloc[:, -1]
     np.testing.assert_allclose(drawn, truth.losses[:, 0].ravel(), rtol=1e-4)
 

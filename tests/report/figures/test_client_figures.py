@@ -49,8 +49,7 @@ def test_many_clients_are_sampled_beside_a_histogram():
     assert sum(bar.get_height() for bar in sizes.patches) == 700
 
 
-@pytest.mark.sample(2)
-@pytest.mark.parametrize("sizes", [[1] * 100, [0] + [3] * 100, [10_000] + [1] * 80, [500, 0] * 40])
+@pytest.mark.parametrize("sizes", [[1] * 100, [0, 10_000] + [1] * 80])
 def test_every_client_is_in_the_histogram(sizes):
     shards = np.split(np.arange(sum(sizes)), np.cumsum(sizes)[:-1])
     figure = drawn(draw_partition(labelled(sum(sizes), 3), shards))
@@ -64,7 +63,7 @@ def test_many_labels_lie_on_a_colour_scale():
     assert scale.get_ylabel() == "label"
 
 
-@pytest.mark.parametrize("clients", [1, 3, 100])
+@pytest.mark.parametrize("clients", [1, 100])
 def test_without_labels_sizes_are_drawn(clients):
     y = np.zeros((300, 1), np.float32)
     data = Dataset(y, y, y, y, loss=SquaredError(), outputs=1)

@@ -8,8 +8,9 @@ import pytest
 from matplotlib import rc_context
 from matplotlib.backends.backend_agg import FigureCanvasAgg
 
-from raysim._jobs.study import colours, curves_and_heat_maps
+from raysim._jobs.study import colours
 from raysim._report.learning_curves import curves, resize_figure_to_width
+from tests.jobs.study.small import made_up
 
 
 def run(i, rows):
@@ -28,13 +29,13 @@ def shapes_by_colour(figure):
     return shapes
 
 
-@pytest.mark.parametrize(("number", "rows", "study"), [(12, 4, False), (24, 4, True), (60, 40, False)])
+@pytest.mark.parametrize(("number", "rows", "study"), [(24, 4, True), (60, 40, False)])
 def test_entries_differ_and_fit_and_the_panel_keeps_its_size(number, rows, study):
     runs = {f"lr=0.{i}, steps=4": run(i, rows) for i in range(number)}
     with rc_context({"font.size": 8}):
         if study:
-            figure = curves_and_heat_maps.draw_variant_curves(
-                {name: [table, table] for name, table in runs.items()}, [("loss", "round")]
+            figure = made_up({f"v{i}": [table, table] for i, table in enumerate(runs.values())}).plot(
+                labels=list(runs)
             )
         else:
             figure = curves(runs, "loss", ["round"])

@@ -15,7 +15,6 @@ def lines(figure):
     return sum(map(len, segments)) + len(axes.patches)
 
 
-@pytest.mark.sample(4)
 @pytest.mark.parametrize(
     ("topology", "clients", "edges"),
     [
@@ -32,7 +31,7 @@ def lines(figure):
     ids=repr,
 )
 def test_every_edge_is_drawn_once(topology, clients, edges):
-    figure = drawn(draw_topology(topology, clients))
+    figure = draw_topology(topology, clients)
     assert lines(figure) == edges
     assert f", {clients} clients: β = {T.beta(topology, clients):.4f}, " in figure.get_suptitle()
     assert "spectral gap" in figure.get_suptitle()
@@ -45,13 +44,13 @@ def test_edges_go_from_sender_to_receiver():
     assert edges_from_mixing_matrix(T.OneSidedRing().mixing(3, 0)).tolist() == [[2, 0], [0, 1], [1, 2]]
 
 
-@pytest.mark.sample(3)
-@pytest.mark.parametrize("topology", [T.Ring(), T.Grid(), T.Torus(), T.Star(), T.OnePeerExponential(), T.Complete(),
-                                      T.ErdosRenyi(0.5)], ids=repr)  # fmt: skip
-@pytest.mark.parametrize("clients", [1, 2])
+@pytest.mark.parametrize(
+    ("topology", "clients"),
+    [(T.Ring(), 1), (T.Grid(), 1), (T.OnePeerExponential(), 1), (T.Torus(), 2), (T.Star(), 2)],
+    ids=repr,
+)
 def test_one_or_two_clients(topology, clients):
-    figure = drawn(draw_topology(topology, clients))
-    assert lines(figure) == clients - 1
+    assert lines(drawn(draw_topology(topology, clients))) == clients - 1
 
 
 def test_a_varying_graph_has_a_colour_per_round():

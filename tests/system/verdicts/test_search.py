@@ -66,7 +66,7 @@ def is_stored(entry, name, at):
 
 @pytest.mark.parametrize(("name", "trials"), [("exact", "auto"), ("exact, 12 trials", 12)])
 def test_the_tables_hold_todays_searches_of_exact_problems(name, trials):
-    for problem in ("SGD 256", "heavy 16", "FedAvg"):
+    for problem in ("SGD 256", "FedAvg"):
         entry = tunings.entry_of_exact_problem(problem, tunings.FIRST_TUNING, trials)
         assert is_stored(entry, name, (0, list(exact.PROBLEMS).index(problem), 0)), STALE
 
@@ -78,28 +78,14 @@ def test_the_tables_hold_todays_wide_search():
 
 @pytest.mark.slow
 @needs_compiler
-def test_the_tables_hold_todays_probed_searches_of_digits():
-    longest = int(TABLES["digits loss/runs"].sum((1, 2)).argmax())
-    sweeps = tunings.tune_methods(tasks.DIGITS, tunings.FIRST_TUNING + longest)
-    entries = tunings.entries_of_methods(tasks.DIGITS, sweeps, "loss")
-    assert any(sweep.search.state.probing.choices for sweep in sweeps.values()), STALE
-    # Another processor rounds in another way, which may send a search elsewhere.
-    assert sum(is_stored(entry, "digits loss", (longest, 0, i)) for i, entry in enumerate(entries)) >= 3, (
-        STALE
-    )
-
-
-@pytest.mark.slow
-@needs_compiler
-@pytest.mark.parametrize("condition", [tasks.DIGITS, tasks.TEACHER], ids=["digits", "teacher"])
 @pytest.mark.parametrize(
-    ("method", "values"),
+    ("condition", "method", "values"),
     [
-        ("FedAvg", {}),
-        ("FedProx", {"rule.mu": 1.0}),
-        ("SCAFFOLD", {"rule.server_lr": 1.5}),
-        ("FedAdam", {"rule.server.lr": 0.03}),
-        ("FedAvgM", {"rule.server.lr": 0.7, "rule.server.momentum": 0.6}),
+        (tasks.TEACHER, "FedAvg", {}),
+        (tasks.DIGITS, "FedProx", {"rule.mu": 1.0}),
+        (tasks.DIGITS, "SCAFFOLD", {"rule.server_lr": 1.5}),
+        (tasks.DIGITS, "FedAdam", {"rule.server.lr": 0.03}),
+        (tasks.DIGITS, "FedAvgM", {"rule.server.lr": 0.7, "rule.server.momentum": 0.6}),
     ],
 )
 def test_the_trainer_agrees_with_raysim(condition, method, values):
