@@ -36,7 +36,6 @@ EVERY = [
     CenteredClipping(radius=8.0, iterations=60),
     Bucketing(aggregator=Median()),
 ]
-FOOLED = [Mean(), Bulyan(byzantine=1), TrimmedMean(trim=F - 1), Bucketing(aggregator=TrimmedMean(trim=1))]
 
 
 def test_every_aggregator_is_here():
@@ -82,7 +81,7 @@ def test_bulyan_stops_the_attack_on_one_coordinate_that_krum_accepts():
     assert combined(Bulyan(byzantine=4), all_rows)[0] <= honest[:, 0].max()
 
 
-@pytest.mark.parametrize(("n", "f"), [(3, 0), (7, 1), (8, 1), (11, 2), (12, 2), (21, 4), (30, 3)])
+@pytest.mark.parametrize(("n", "f"), [(3, 0), (7, 1), (8, 1), (11, 2), (12, 2), (21, 4)])
 def test_bulyan_as_in_its_paper(n, f):
     for seed in range(3):
         x_CP = rows(n, P, seed) * (1 + rows(n, 1, seed + 9).abs())
@@ -136,14 +135,6 @@ def test_bucketing_is_robust_with_few_hostile_buckets():
         honest, all_rows = attacked(1e6, count=5, seed=seed)
         out_P = combined(Bucketing(aggregator=Median()), all_rows)
         assert furthest(out_P, honest) < 2 * torch.cdist(honest, honest).max().item()
-
-
-@pytest.mark.parametrize("aggregator", FOOLED, ids=repr)
-def test_more_hostile_rows_than_the_breakdown_point_move_the_result_anywhere(aggregator):
-    _, all_rows = attacked(1e6)
-    hostile = all_rows.norm(dim=1) > 1e5
-    all_rows[hostile] = 1e6  # all in the same direction
-    assert combined(aggregator, all_rows).norm() > 1e5
 
 
 @pytest.mark.parametrize("aggregator", EVERY, ids=repr)

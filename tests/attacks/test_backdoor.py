@@ -195,12 +195,10 @@ def test_refusals(attack, fields, words):
         experiment(Backdoor(0.5, **attack), **fields).load()
 
 
-@pytest.mark.sample(2, of="same bits on actors")
 @pytest.mark.slow
-@pytest.mark.parametrize("on_disk", [False, True])
-def test_actors_give_the_same_bits_with_further_test_sets(on_disk, ray_session, tmp_path):
+def test_actors_give_the_same_bits_with_further_test_sets(ray_session, tmp_path):
     np.save(tmp_path / "x", BYTES)
-    x = np.load(tmp_path / "x.npy", mmap_mode="r" if on_disk else None)
+    x = np.load(tmp_path / "x.npy", mmap_mode="r")
     many = rs.TestSet("many", x=np.tile(BYTES, (15, 1, 1, 1)), y=np.tile(Y, 15))  # several chunks
     evaluation = rs.Evaluation(
         test_sets=[many, rs.TestSet("low", labels=[1])], metrics=[rs.metrics.MacroF1()]

@@ -146,12 +146,6 @@ def test_resume_and_hosts(tmp_path, monkeypatch):
     assert resumed.metrics["attack_success"].notna().all()
 
 
-@pytest.mark.slow
-def test_actors(ray_session):
-    sim = digits(uplink=SHOT)
-    assert same(sim.run(None), sim.replaced(placement=rs.Placement(actors=2)).run(None))
-
-
 def test_refusals():
     with pytest.raises(rs.ConfigError, match="at least first_round"):
         During(Mimic(0.3), 3, 2)

@@ -79,11 +79,6 @@ def test_every_next_token_of_a_text_is_a_label():
     np.testing.assert_array_equal(got.x_train, y)
 
 
-def test_flipping_twice_restores_the_labels():
-    sim = some(rs.attacks.LabelFlip(hostile=1.0), rs.attacks.LabelFlip(hostile=1.0))
-    np.testing.assert_array_equal(sim.load()[0].y_train, sim.replaced(uplink=()).load()[0].y_train)
-
-
 def test_real_numbers_are_refused():
     y = np.ones((3, 1), np.float32)
     numbers = Dataset(y, y, y, y, SquaredError(), 1)

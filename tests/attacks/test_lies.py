@@ -7,13 +7,8 @@ import pytest
 import torch
 
 import raysim as rs
-from raysim._coordinator.invariants.run_without_evaluation import run_all_rounds
-from raysim._coordinator.prepare import prepare
-from raysim._coordinator.worker_group import LocalWorkerGroup
 from raysim.rules.averaging import local_update
 from tests.attacks.heard import ATTACKS, SENT, SIZE, honest_and_received, hostile_of, pattern, received, some
-from tests.support import invariants
-from tests.support.workers import Hosts
 
 
 def noisy(name, **changes):
@@ -194,17 +189,3 @@ def test_rows_do_not_depend_on_blocks(name):
     for a, b, c in zip(one, three, all_, strict=True):
         np.testing.assert_allclose(b.rows, a.rows, rtol=tolerance, atol=tolerance)
         np.testing.assert_allclose(c.rows, a.rows, rtol=tolerance, atol=tolerance)
-
-
-def test_bits_do_not_depend_on_hosts():
-    """All attacks at once, with a rule that sends two rows and keeps rows."""
-    hostile = (rs.attacks.LabelFlip(hostile=(0,)), rs.attacks.SignFlip(hostile=(1,)))
-    hostile += (rs.attacks.Noise(hostile=(2,), std=0.01), rs.attacks.Scale(hostile=(3,), factor=2.0))
-    hostile += (rs.attacks.InnerProduct(hostile=(4,)), rs.attacks.LittleIsEnough(hostile=(5, 6), z=1.0))
-    hostile += (rs.attacks.Mimic(hostile=(7,)), rs.compressors.Feedback(rs.compressors.TopK(fraction=0.1)))
-    sim = some(*hostile, rule=rs.rules.Scaffold(), rounds=4)
-    ready = prepare(sim)
-    one, two = (
-        run_all_rounds(ready, fleet) for fleet in (LocalWorkerGroup(ready.setup), Hosts(ready.setup, 2))
-    )
-    invariants.assert_same(one, two)

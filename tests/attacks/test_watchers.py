@@ -21,6 +21,7 @@ from tests.attacks.heard import (
     received,
     some,
 )
+from tests.support.personal_models import few
 
 
 def lie(name, honest, clients):
@@ -182,3 +183,10 @@ def test_observing_clients_does_not_change_control_variates(name):
             left, right = (h.clients.worker_group.fetch(kept, ids) for h in (a, b))
             assert torch.equal(left, right)
             assert left.abs().sum() > 0
+
+
+@pytest.mark.parametrize("attack", [rs.attacks.Mimic, rs.attacks.InnerProduct, rs.attacks.LittleIsEnough])
+def test_they_warn_under_a_rule_that_does_not_wait(attack):
+    with pytest.warns(UserWarning, match=attack.__name__):
+        few(rs.rules.FedBuff(buffer=2), uplink=(attack(hostile=0.2),))
+    few(rs.rules.FedBuff(buffer=2), uplink=(rs.attacks.SignFlip(hostile=0.2),))

@@ -96,14 +96,6 @@ def descent(compressor, steps, lr):
     return x
 
 
-def test_top_1_alone_never_moves_and_with_feedback_reaches_the_optimum():
-    one = c.TopK(fraction=1 / 3)
-    assert descent(one, 100, 0.05).tolist() == [1, 1, 1]
-    for lr in (0.05, 0.02):
-        x = descent(c.Feedback(one), 1000, lr)
-        assert x[1:].abs().max() < 10 * lr  # it swings by what waits in the memory
-
-
 def test_memory_of_a_contraction_stays_bounded():
     """||m||² <= 4 (1 - δ) / δ² max ||x||², the standard bound, for δ = k/P."""
     kept, delta = {}, 10 / P

@@ -77,12 +77,11 @@ def test_split_leaves_the_remainder(compressor):
     assert (wide[:, P:] == 0).all()
 
 
-@pytest.mark.sample(33)
 @every
-@pytest.mark.parametrize("size", [1, 5])
-def test_blocks_do_not_matter(compressor, size):
+def test_blocks_do_not_matter(compressor):
+    """The last block of five has one client."""
     x_CP = rows(11)
-    assert torch.equal(in_blocks(compressor, x_CP, size, rounds=3), in_blocks(compressor, x_CP, 11, rounds=3))
+    assert torch.equal(in_blocks(compressor, x_CP, 5, rounds=3), in_blocks(compressor, x_CP, 11, rounds=3))
 
 
 @every
@@ -156,19 +155,22 @@ def hard_rows():
     return torch.stack([rows(1)[0], torch.eye(P)[5], spike, alike, torch.full((P,), 4 / 3 * 2.0**-3)])
 
 
-def drawn(compressor, x_P, draws=DRAWS):
-    """Return what is received from many clients that send the same row, [draws, P] float64."""
+def drawn(compressor, x_P):
+    """Return what is received from many clients that send the same row, [draws, P] float64.
+
+    Few draws suffice for compressors that send the same for all clients.
+    """
+    draws = DRAWS if isinstance(innermost(compressor), RANDOM) else 4
     return compressor.apply(x_P.repeat(draws, 1), sender(draws))[0].double()
 
 
-@pytest.mark.sample(12)
 @promised
 @pytest.mark.parametrize("which", range(5))
 def test_the_error_is_within_its_bound(compressor, which):
     """E||C(x) - x||² <= c ||x||²; a mean exceeds c by 4.5 standard errors once in 290 thousand times."""
     x_P = hard_rows()[which]
     ratio = (drawn(compressor, x_P) - x_P).square().sum(1) / x_P.double().square().sum()
-    excess = ratio.mean() - 4.5 * ratio.std() / DRAWS**0.5
+    excess = ratio.mean() - 4.5 * ratio.std() / len(ratio) ** 0.5
     assert excess <= compressor.error(SHAPES) * (1 + 1e-5) + 1e-10
 
 
@@ -177,7 +179,7 @@ def unbiased(compressor, x_P):
     sent_DP = drawn(compressor, x_P)
     off_P = (sent_DP.mean(0) - x_P).abs()
     limit = NormalDist().inv_cdf(1 - 1e-4 / (2 * P))
-    return bool((off_P <= limit * sent_DP.std(0) / DRAWS**0.5 + 1e-6 * x_P.abs().max()).all())
+    return bool((off_P <= limit * sent_DP.std(0) / len(sent_DP) ** 0.5 + 1e-6 * x_P.abs().max()).all())
 
 
 @pytest.mark.parametrize("compressor", [x for x in ALL if x.unbiased], ids=repr)

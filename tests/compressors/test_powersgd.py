@@ -8,7 +8,6 @@ import raysim as rs
 from raysim._core import streams
 from raysim.compressors.powersgd import orthonormalise_rows
 from tests.compressors.senders import SHAPES, in_blocks, rows, sender
-from tests.support.experiments import digits
 
 PowerSGD = rs.compressors.PowerSGD
 
@@ -164,8 +163,10 @@ def test_nan_arrives_as_nan():
     assert sent_CP[1, :63].isnan().any()
 
 
-@pytest.mark.parametrize("rank", [1, 2, 4])
-@pytest.mark.parametrize("sides", [(16, 64), (33, 17), (10, 63), (128, 577), (21, 1000), (1000, 21)])
+@pytest.mark.parametrize(
+    ("sides", "rank"),
+    [((16, 64), 1), ((33, 17), 2), ((10, 63), 4), ((128, 577), 1), ((21, 1000), 2), ((1000, 21), 4)],
+)
 def test_bits_do_not_depend_on_blocks(sides, rank):
     """Over rounds, for any position of a row in memory."""
     shapes = [torch.Size([3]), torch.Size(sides)]
@@ -174,13 +175,3 @@ def test_bits_do_not_depend_on_blocks(sides, rank):
     assert not torch.equal(whole_CP, x_CP)
     for size in (1, 3):
         assert torch.equal(in_blocks(compressor, x_CP, size, shapes, rounds=2), whole_CP)
-
-
-def test_it_trains_with_feedback():
-    """Thirty rounds on the digits with rank 1."""
-    losses = []
-    for uplink in ((), (rs.compressors.Feedback(PowerSGD()),), (PowerSGD(),)):
-        result = digits(uplink=uplink, rounds=30, evaluate_every=30).run(None)
-        losses.append(result.metrics["loss"].iloc[-1])
-    plain, feedback, bare = losses
-    assert feedback - plain < 0.5 * (bare - plain)

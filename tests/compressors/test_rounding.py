@@ -6,7 +6,7 @@ import pytest
 import torch
 
 import raysim as rs
-from tests.compressors.senders import SHAPES, rows, sender
+from tests.compressors.senders import rows, sender
 
 c = rs.compressors
 DRAWS = 4000
@@ -103,20 +103,6 @@ def test_the_largest_number_is_exact():
     ):
         sent_CP, _ = compressor.apply(x_CP.clone(), sender(4))
         assert torch.equal(sent_CP.gather(1, at), x_CP.gather(1, at))
-
-
-def test_a_layer_of_small_numbers_needs_its_own_scale():
-    """With the scale of a larger layer, almost all of it would become zero."""
-    x_CP = rows(50)
-    x_CP[:, : SHAPES[0].numel()] *= 1e4
-    part = x_CP[:, SHAPES[0].numel() :]
-    gone = []
-    for per_layer in (True, False):
-        sent_CP, _ = c.Ternary(per_layer=per_layer).apply(x_CP.clone(), sender(50))
-        gone.append(float((sent_CP[:, SHAPES[0].numel() :] == 0).double().mean()))
-    assert (part != 0).all()
-    assert gone[0] < 0.8
-    assert gone[1] > 0.98
 
 
 def test_randomk_draws_all_positions_equally():

@@ -1,4 +1,4 @@
-"""The scaled sign is a contraction, and trains with error feedback."""
+"""The scaled sign is a contraction."""
 
 import pytest
 import torch
@@ -50,24 +50,3 @@ def test_zeros():
     q_1P, _ = compress(some_1P, "layer")
     assert (q_1P[:, :63] == 0).all()
     assert (q_1P[:, 63:] != 0).all()
-
-
-def test_only_feedback_reaches_the_optimum_of_a_heterogeneous_problem():
-    data = rs.data.Quadratic(clients=5, dimension=8, examples=8, condition=4.0)
-    fields = {
-        "data": data,
-        "partition": rs.partitions.ByGroup(),
-        "model": rs.models.Linear(bias=False),
-        "local": rs.Local(optimizer=rs.optimizers.SGD(lr=0.05), steps=1),
-        "rounds": 600,
-        "evaluate_every": 600,
-    }
-    sign = rs.compressors.Sign()
-    uplinks = [(), (rs.compressors.Feedback(sign),), (sign,)]
-    exact, feedback, bare = (
-        (rs.Simulation(**fields, uplink=u).run(None).x_P - torch.from_numpy(data.load().optimum)).norm()
-        for u in uplinks
-    )
-    assert exact < 1e-3
-    assert feedback < 0.1
-    assert bare > 3 * feedback

@@ -144,9 +144,11 @@ RULES = [
 ]
 
 
-@pytest.mark.sample(5)
-@pytest.mark.parametrize("collectives", [True, False])
-@pytest.mark.parametrize("rule", RULES, ids=lambda rule: type(rule).__name__)
+@pytest.mark.parametrize(
+    ("rule", "collectives"),
+    [*((rule, True) for rule in RULES), *((rule, False) for rule in RULES[:3])],
+    ids=lambda value: str(value) if isinstance(value, bool) else type(value).__name__,
+)
 def test_each_bandwidth_has_the_time_of_a_run_at_it(rule, collectives, tmp_path):
     devices = {"collectives": collectives, "speed": D.LogNormal(), "jitter": D.LogNormal(sigma=0.3)}
     local = rs.Local(rs.optimizers.SGD(0.1), steps=4) if isinstance(rule, R.Leader) else ADAM

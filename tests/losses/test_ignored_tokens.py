@@ -65,16 +65,33 @@ def step(net, local, **fields):
     return parameters_to_vector(net.parameters()).detach() - simulation.run(None).x_P
 
 
-@pytest.mark.sample(8)
-@pytest.mark.parametrize("accumulate", [1, 3])
-@pytest.mark.parametrize("form", ["loop", "stacked", "own"])
-@pytest.mark.parametrize("kind", KINDS)
+@pytest.mark.parametrize(
+    ("kind", "form", "accumulate"),
+    [
+        ("scores", "loop", 1),
+        ("scores", "stacked", 3),
+        ("scores", "own", 3),
+        ("own loss", "loop", 3),
+        ("own loss", "stacked", 1),
+        ("own loss", "stacked", 3),
+        ("own loss", "own", 1),
+        ("own loss by sequence", "loop", 1),
+        ("own loss by sequence", "stacked", 3),
+        ("own loss by sequence", "own", 3),
+        ("shifted", "loop", 3),
+        ("shifted", "stacked", 1),
+        ("shifted", "own", 3),
+        ("shifted, on batches", "auto", 1),
+        ("shifted, on batches", "auto", 3),
+        ("shifted, on batches", "own", 3),
+    ],
+)
 def test_a_step_is_that_of_torch(kind, form, accumulate):
     torch.manual_seed(0)
     net, loss = KINDS[kind][0](), KINDS[kind][1]
     optimizer = functools.partial(torch.optim.SGD, lr=1.0) if form == "own" else rs.optimizers.SGD(1.0)
     local = rs.Local(optimizer, steps=1, batch_size=6 // accumulate, accumulate=accumulate)
-    form = "auto" if form == "own" or "batches" in kind else form
+    form = "auto" if form == "own" else form
     expected = gradient(net, slice(None))
     torch.testing.assert_close(step(net, local, loss=loss, execution=rs.Execution(form=form)), expected)
 

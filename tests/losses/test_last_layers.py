@@ -75,17 +75,21 @@ def cure(end, loss):
     return None if end == "logit" else "Remove the sigmoid, or use loss=nn.BCELoss"
 
 
-@pytest.mark.parametrize("loss", LOSSES)
-@pytest.mark.parametrize("end", ENDS)
+PAIRS = [(end, loss) for end in ENDS for loss in LOSSES]
+
+
+@pytest.mark.parametrize(("end", "loss"), [pair for pair in PAIRS if cure(*pair)])
+def test_pairs_that_do_not_fit_name_their_cure(end, loss):
+    with pytest.raises(rs.ConfigError, match=cure(end, loss)):
+        experiment(network(*ENDS[end][:2]), LOSSES[loss][0]).run(None)
+
+
+@pytest.mark.parametrize(("end", "loss"), [pair for pair in PAIRS if not cure(*pair)])
 def test_two_classes(end, loss):
     net = network(*ENDS[end][:2])
     sim = experiment(
         net, LOSSES[loss][0], metrics=[rs.metrics.MacroF1(), rs.metrics.AUROC(), rs.metrics.Perplexity()]
     )
-    if cure(end, loss):
-        with pytest.raises(rs.ConfigError, match=cure(end, loss)):
-            sim.run(None)
-        return
     result = sim.run(None)
     plain = LOSSES[loss][1]
     if (end, loss) == ("softmax", "default"):  # torch's module applies a second softmax, here as anywhere

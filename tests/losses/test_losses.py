@@ -16,7 +16,7 @@ from raysim._clients.datasets.examples_on_disk import load_training_set
 from raysim._clients.neural_network.linear_chain_training import has_analytic_gradient
 from raysim._coordinator.prepare import prepare
 from raysim._core.interfaces import Loss
-from tests.support.experiments import arrays, digits
+from tests.support.experiments import arrays, as_swept, digits
 
 RNG = np.random.Generator(np.random.PCG64(5))
 SCORES, LABELS = 3 * RNG.standard_normal((40, 4)), RNG.integers(0, 4, 40)
@@ -333,18 +333,16 @@ def test_resuming_with_another_loss_is_refused(tmp_path):
     assert rs.resume(tmp_path / "run", sim.replaced(rounds=2)).metrics["round"].iloc[-1] == 2
 
 
-def test_only_trials_with_the_same_loss_train_as_a_stack():
-    from tuning.vectorised.run_together import Population, stackable
-
-    fields = {"data": arrays(), "partition": rs.partitions.IID(4), "cohort": None}
-    sims = [
-        digits(
-            loss=losses.ClassWeights(loss=losses.Focal()),
-            local=rs.Local(rs.optimizers.SGD(lr), steps=2),
-            **fields,
-        )
-        for lr in (0.1, 0.3)
-    ]
-    for sim, result in zip(sims, Population(sims).run(), strict=True):
-        np.testing.assert_allclose(result.metrics["loss"], sim.run(None).metrics["loss"], rtol=1e-4)
-    assert "loss" in (stackable([sims[0], sims[0].replaced(loss=losses.Focal())]) or "")
+def test_trials_of_a_sweep_keep_their_own_losses():
+    """Those with the same loss train as one stack."""
+    local = rs.Local(rs.optimizers.SGD(0.1), steps=2)
+    sim = as_swept(digits(data=arrays(), partition=rs.partitions.IID(4), cohort=None, local=local, rounds=2))
+    over = {
+        "local.optimizer.lr": [0.1, 0.3],
+        "loss": [{"name": "ClassWeights", "loss": "Focal"}, "Focal"],
+    }
+    runs = rs.tuning.sweep(sim, over, metric="accuracy", folder=None, progress=False).runs
+    assert len(runs) == 4
+    for run in runs:
+        alone = sim.replaced(run.values).run(None).metrics["loss"]
+        np.testing.assert_allclose([row["loss"] for row in run.rows], alone, rtol=1e-4)

@@ -6,13 +6,19 @@ import torch
 from torch import nn
 
 import raysim as rs
-from raysim._clients.backends import Loop
+from raysim._clients.backends import Loop, Stacked
 from raysim._clients.neural_network.functional_call import NetworkFunction
 from raysim._clients.neural_network.stacked_minibatch import Batch
 from raysim._core import streams
 from raysim._core.losses import CrossEntropy, SquaredError
 from raysim.objectives import Adversarial
-from tests.objectives.attacked import attacked
+
+
+def attacked(attack, task, x_CP, batch, key_C):
+    """Return the batch with the inputs that an attack on each row's model makes of it."""
+    gradient = lambda x_CB: Stacked(task).input_gradient(x_CP, Batch(x_CB, batch.y_CB))
+    return Batch(attack.inputs(gradient, batch.x_CB, key_C), batch.y_CB)
+
 
 GEN = torch.Generator()
 KEYS = streams.key(0, torch.arange(3))

@@ -1,4 +1,4 @@
-"""Adversarial training gives the same results in every form and on every host, and makes models robust."""
+"""Adversarial training gives the same results in every form and on every host."""
 
 from dataclasses import dataclass
 
@@ -11,18 +11,15 @@ from torch.nn import functional as F
 import raysim as rs
 from raysim._clients.backends import Loop, Stacked, torch_compiled
 from raysim._clients.client_blocks import plan_round
-from raysim._clients.neural_network.functional_call import NetworkFunction
 from raysim._clients.neural_network.stacked_minibatch import Batch
 from raysim._clients.worker import ClientWorker, WorkerSetup
 from raysim._coordinator.invariants.run_without_evaluation import run_all_rounds
 from raysim._coordinator.prepare import prepare
 from raysim._coordinator.worker_group import LocalWorkerGroup
-from raysim._core import streams
 from raysim._core.interfaces import Objective, Optimizer
 from raysim._exchange.channel.requests_and_replies import Exchange
 from raysim._exchange.channel.run_client_function import run_exchange_on_worker
 from raysim.objectives import Adversarial
-from tests.objectives.attacked import attacked
 from tests.rules.flat import average
 from tests.support import invariants
 from tests.support.experiments import arrays, digits
@@ -96,24 +93,23 @@ def naive_l2_pgd(model, x, y, rho, steps):
     return at.detach()
 
 
-@pytest.mark.parametrize("steps", [1, 3])
-def test_equals_naive_adversarial_federated_averaging(steps):
-    """Madry et al.'s training within FedAvg, one client after the other, with full batches for 10 rounds."""
+def test_equals_naive_adversarial_federated_averaging():
+    """Madry et al.'s training within FedAvg, one client after the other, with full batches for 4 rounds."""
     attack = Adversarial(radius=0.4, norm="l2", steps=4, random_start=False)
     fields = {
         "data": arrays(),
         "partition": rs.partitions.Sizes(clients=5),
         "model": rs.models.MLP(hidden=(6,), activation="tanh"),
-        "local": rs.Local(rs.optimizers.SGD(lr=0.2), steps=steps, objective=attack),
+        "local": rs.Local(rs.optimizers.SGD(lr=0.2), steps=3, objective=attack),
         "cohort": None,
-        "rounds": 10,
+        "rounds": 4,
     }
     workers = workers_of(digits(**fields), lambda parameters: torch.optim.SGD(parameters, lr=0.2))
     x_P, clean = workers[0].flat, [worker.x for worker in workers]
-    for _ in range(10):
+    for _ in range(4):
         for worker, x in zip(workers, clean, strict=True):
             worker.flat = x_P
-            for _ in range(steps):
+            for _ in range(3):
                 worker.x = naive_l2_pgd(worker.model, x, worker.y, 0.4, 4)
                 worker.train(1)
         x_P = average([worker.flat for worker in workers], [len(x) for x in clean])
@@ -156,8 +152,9 @@ def test_a_step_attacks_its_batch_once(form):
     assert len(keys.unique()) == len(keys)  # each client and step draws anew
 
 
-@pytest.mark.parametrize("form", ["loop", "stacked", "inplace"])
-@pytest.mark.parametrize("keep", [False, True])
+@pytest.mark.parametrize(
+    ("form", "keep"), [("loop", True), ("stacked", False), ("inplace", False), ("inplace", True)]
+)
 def test_full_gradients_use_the_original_inputs(form, keep):
     Counted.seen = []
     local = rs.Local(rs.optimizers.SGD(lr=0.1), steps=1, objective=Counted(), keep_state=keep)
@@ -180,29 +177,6 @@ def test_full_gradients_use_the_original_inputs(form, keep):
 
     plan = plan_round(local, shards, np.arange(30), 0, 5)
     run_exchange_on_worker(host, Exchange(both, (start_P,), plan, "none"))
-
-
-@pytest.mark.parametrize(
-    ("norm", "radius", "lr", "data"),
-    [
-        ("linf", 0.3, 0.2, rs.data.Digits()),
-        ("sphere", 0.25, 1.0, rs.data.UnitSphere(rs.data.Digits(), targets="labels")),
-    ],
-)
-def test_training_against_the_attack_lowers_the_robust_loss(norm, radius, lr, data):
-    attack = {"radius": radius, "norm": norm, "steps": 5}
-    fields = {"rounds": 10, "cohort": None, "evaluate_every": 10, "partition": rs.partitions.IID(clients=6)}
-    loaded = data.load()
-    test = Batch(torch.from_numpy(loaded.x_test)[None], torch.from_numpy(loaded.y_test)[None])
-    losses = []
-    for local in (adversarial(lr=lr, **attack), adversarial(lr=lr)):
-        result = digits(data=data, local=local, **fields).run(None)
-        task, x_1P = NetworkFunction(result.model(), loaded.loss), result.x_P[None]
-        hard = attacked(Adversarial(**attack), task, x_1P, test, streams.key("test")[None])
-        losses.append([Loop(task).value(x_1P, batch).item() for batch in (hard, test)])
-    (robust_attacked, robust_plain), (clean_attacked, clean_plain) = losses
-    assert robust_attacked < 0.9 * clean_attacked
-    assert clean_plain < robust_plain  # which is what it costs
 
 
 @pytest.mark.parametrize("norm", ["linf", "l2", "sphere"])

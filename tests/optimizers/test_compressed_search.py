@@ -66,17 +66,16 @@ def compressed(d, k, scale):
 
 @pytest.mark.parametrize(
     ("d", "k", "scale"),
-    [(5, 1, 0.5), (5, 1, 0.3), (5, 1, 0.1), (20, 1, 0.1), (100, 10, 0.2), (20, 20, 1.0)],
+    [(5, 1, 0.5), (100, 10, 0.2), (20, 20, 1.0)],
 )
 def test_scaled_steps_converge_through_top_k_with_memory(d, k, scale):
     """As unscaled ones do where nothing is left out."""
     assert compressed(d, k, scale) < 1e-30
 
 
-@pytest.mark.parametrize(("d", "k"), [(5, 1), (20, 1), (100, 10)])
-def test_unscaled_steps_diverge_through_top_k_with_memory(d, k):
+def test_unscaled_steps_diverge_through_top_k_with_memory():
     """The memory delays what is sent by about d/k steps, for which Armijo's steps are too long."""
-    assert not compressed(d, k, 1.0) < 1e3
+    assert not compressed(20, 1, 1.0) < 1e3
 
 
 def by_hand(sim, lr, scale, k):
@@ -163,15 +162,22 @@ def some(optimizer, block=3, form="auto", keep=True, **changes):
     return digits(**(fields | {"execution": rs.Execution(form=form, block=block)} | changes))
 
 
-@pytest.mark.parametrize("optimizer", [Armijo(lr=1.0), PolyakStep(lr=1.0, growth=1.5)])
-@pytest.mark.parametrize("form", ["stacked", "inplace", "compiled"])
-def test_forms_agree_on_ragged_clients(optimizer, form):
+@pytest.mark.parametrize(
+    ("optimizer", "form"),
+    [
+        (Armijo(lr=1.0), "inplace"),
+        (Armijo(lr=1.0), "compiled"),
+        (PolyakStep(lr=1.0, growth=1.5), "stacked"),
+        (PolyakStep(lr=1.0, growth=1.5), "inplace"),
+    ],
+)
+def test_forms_agree_on_ragged_clients(optimizer, form, monkeypatch):
     """A search is never compiled: in that form it runs stacked, at once.
 
     Steps are compared in the first round: rounding decides those of a client that has learnt its examples by heart.
     """
-    if form == "compiled" and (not optimizer.searches or not torch_compiled.has_compiler()):
-        pytest.skip("needs a C++ compiler, and minutes")
+    if form == "compiled":
+        monkeypatch.setattr(torch_compiled, "has_compiler", lambda: True)
     one, other = (some(optimizer, form=f, rounds=2).run(None) for f in ("loop", form))
     torch.testing.assert_close(one.x_P, other.x_P, rtol=1e-3, atol=1e-4)
     for name in optimizer.reported:

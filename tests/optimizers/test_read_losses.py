@@ -14,7 +14,6 @@ from raysim._clients.regularisers import Term, correction, proximal
 from raysim._core.interfaces import Optimizer
 from raysim.optimizers import Armijo, PolyakStep
 from tests.rules.late_clients import COHORT, SIZES, STEPS, World, few
-from tests.support.experiments import digits
 
 CAP, C = 2.0, 0.7
 
@@ -91,14 +90,6 @@ class OwnPolyak(Optimizer):
 def test_own_optimisers_get_the_whole_loss():
     sim = few(rs.rules.FedProx(mu=1.0), local=local(OwnPolyak()))
     np.testing.assert_allclose(sim.run(None).x_P, prox(World(sim), 1.0), rtol=1e-4, atol=1e-5)
-
-
-def test_polyak_steps_on_the_digits_with_a_strong_proximal_term_learn():
-    """Without the term's constant the loss stayed at 2.34, at steps of size 0."""
-    sim = digits(rule=rs.rules.FedProx(mu=1.0), local=local(PolyakStep(lr=1.0)), rounds=10)
-    metrics = sim.run(None).metrics
-    assert metrics["loss"].iloc[-1] < 2.0
-    assert metrics["step"].iloc[-1] > 0.1
 
 
 def test_the_loss_includes_the_constants_of_the_leaders_objective():

@@ -201,9 +201,9 @@ def test_writes_in_place_into_any_view(optimizer):
     assert not rows._base[:, 1::2].any()
 
 
-@pytest.mark.sample(11)
-@pytest.mark.parametrize("optimizer", EVERY)
-@pytest.mark.parametrize("view", [torch.clone, with_gaps])
+@pytest.mark.parametrize(
+    ("optimizer", "view"), [(each, (with_gaps, torch.clone)[i % 2]) for i, each in enumerate(EVERY)]
+)
 def test_compiles_as_one_graph(optimizer, view):
     """For a step size in a tensor, as the engine gives it, which rises and falls on the way."""
     torch.compiler.reset()

@@ -10,8 +10,8 @@ from raysim.parts import Probe
 from raysim.probes import Drift, GradientDeviation
 from tests.probes.every_probe import ALL
 from tests.probes.own import Halfway
-from tests.rules.every_rule import FEW, RULES as EVERY
-from tests.support.experiments import digits, ran, same
+from tests.rules.every_rule import EXAMPLES
+from tests.support.experiments import arrays, digits, ran, same
 from tests.support.invariants import local_for, ragged
 
 KEPT = rs.Local(optimizer=rs.optimizers.SGD(lr=0.05, momentum=0.9), epochs=1, batch_size=8, keep_state=True)
@@ -34,9 +34,9 @@ def with_all_probes(sim):
     return set(columns), probed.metrics.drop(columns=without.metrics.columns).iloc[1:]
 
 
-@pytest.mark.sample(3)
-@pytest.mark.parametrize("rule", RULES)
-@pytest.mark.parametrize("form", ["loop", "stacked", "inplace"])
+@pytest.mark.parametrize(
+    ("rule", "form"), [("adaptive", "loop"), ("own", "stacked"), ("adaptive", "inplace")]
+)
 def test_nothing_is_sent_or_changed(rule, form):
     execution = rs.Execution(form=form, block=3)
     others, numbers = with_all_probes(digits(rule=RULES[rule], local=KEPT, rounds=3, execution=execution))
@@ -45,16 +45,29 @@ def test_nothing_is_sent_or_changed(rule, form):
     assert numbers.notna().all(axis=None)
 
 
-@pytest.mark.sample(5)
-@pytest.mark.parametrize("rule", [p for p in EVERY if p.id.endswith("-0") and p.values[0].waits])
+@pytest.mark.parametrize(
+    "rule",
+    [many[0] for name, many in EXAMPLES.items() if many[0].waits and name != "FedAMP"],
+    ids=lambda rule: type(rule).__name__,
+)
 def test_nothing_is_sent_or_changed_by_any_rule(rule):
-    sim = ragged(rule, local_for(rule), data=FEW, rounds=3)
-    if isinstance(rule, rs.rules.FedAMP):
-        with pytest.raises(rs.ConfigError, match="which FedAMP never sends"):
-            with_all_probes(sim)
-        return
+    partition = rs.partitions.Dirichlet(clients=8, alpha=0.5)
+    sim = ragged(
+        rule,
+        local_for(rule),
+        data=arrays(n=96),
+        partition=partition,
+        rounds=2,
+        execution=rs.Execution(block=5),
+    )
     _, numbers = with_all_probes(sim)
     assert numbers[["drift", "deviation", "gradient_variance", "consensus"]].notna().all(axis=None)
+
+
+def test_a_rule_that_sends_no_common_model_is_refused():
+    rule = EXAMPLES["FedAMP"][0]
+    with pytest.raises(rs.ConfigError, match="which FedAMP never sends"):
+        ragged(rule, local_for(rule), rounds=1, probes=ALL).run(None)
 
 
 def test_resumed(tmp_path):

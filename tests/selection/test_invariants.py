@@ -13,8 +13,7 @@ from raysim._experiment import config
 from raysim.parts import Selection
 from tests.selection.small import clients, cohorts
 from tests.support import invariants
-from tests.support.experiments import digits, same, stop_after
-from tuning.vectorised import run_all
+from tests.support.experiments import as_swept, digits, same, stop_after
 
 pytestmark = pytest.mark.filterwarnings("ignore:A round is skipped")
 
@@ -68,17 +67,6 @@ def test_the_same_bits_on_any_number_of_hosts(selection, tmp_path):
     invariants.assert_same_everywhere(timed(selection, rule=rs.rules.Scaffold(), rounds=3), tmp_path)
 
 
-@pytest.mark.sample(2, of="same bits on actors")
-@pytest.mark.slow
-def test_the_same_bits_on_actors(ray_session):
-    fleets = invariants.Fleets()
-    try:
-        for selection in BUILT_IN:
-            invariants.assert_same_on_actors(timed(selection, rule=rs.rules.Scaffold()), fleets)
-    finally:
-        fleets.close()
-
-
 @each
 def test_yaml_and_back(selection):
     sim = timed(selection)
@@ -86,7 +74,9 @@ def test_yaml_and_back(selection):
 
 
 @pytest.mark.slow
-@each
+@pytest.mark.parametrize(
+    "selection", [Tired(), *(s for s in BUILT_IN if type(s).__name__ in ("RoundRobin", "Oort"))], ids=repr
+)
 def test_a_round_over_budget_leaves_no_trace(selection, tmp_path):
     sim = timed(selection, devices=rs.Devices(speed=rs.devices.LogNormal()))
     assert sim.replaced(stop=rs.Stop(client_updates=12)).run(tmp_path).reason
@@ -98,6 +88,7 @@ def test_a_round_over_budget_leaves_no_trace(selection, tmp_path):
 def test_only_clients_that_are_online_begin(selection):
     sim = timed(selection, record="clients")
     result, times = sim.run(None), prepare(sim).times
+    assert any(cohorts(result))
     for cohort, begin in zip(cohorts(result), result.metrics["sim_seconds"], strict=False):
         now = round(begin * 1e9)
         assert (times.next(np.array(cohort, np.int64), now) == now).all()
@@ -128,11 +119,12 @@ def test_a_run_ends_when_too_few_are_eligible_for_its_rule(changes, left, monkey
 
 @pytest.mark.parametrize("selection", [rs.selection.RoundRobin(), rs.selection.PowerOfChoice(8)], ids=repr)
 def test_sweeps_do_not_lose_it(selection):
-    sims = [
-        timed(selection, devices=None, rounds=2).replaced({"local.optimizer.lr": lr}) for lr in (0.1, 0.2)
-    ]
-    for sim, metrics in zip(sims, run_all(sims), strict=True):
-        assert metrics["loss"].equals(sim.run(None).metrics["loss"])
+    sim = as_swept(timed(selection, devices=None, rounds=2))
+    first, second = rs.tuning.sweep(sim, {"local.optimizer.lr": [0.1, 0.2]}, folder=None, progress=False).runs
+    for run in (first, second):
+        assert [row["loss"] for row in run.rows] == sim.replaced(run.values).run(None).metrics[
+            "loss"
+        ].tolist()
 
 
 @pytest.mark.parametrize("selection", [s for s in BUILT_IN if s != rs.selection.Uniform()], ids=repr)

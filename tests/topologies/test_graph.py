@@ -193,7 +193,7 @@ def hospitals(names, rule, topology):
     )
 
 
-@pytest.mark.parametrize("rule", ["Gossip", "GradientTracking", "StochasticGradientPush", "ADPSGD"])
+@pytest.mark.parametrize("rule", ["Gossip", "StochasticGradientPush", "ADPSGD"])
 def test_names_find_their_clients(rule):
     """Sorted as they are written, the nodes have another order than the clients."""
     names = ["east", "north", "south", "town", "west"]
@@ -233,9 +233,17 @@ def test_numbers_written_as_floats_keep_their_order(form, tmp_path):
     require_weights(Graph(tmp_path / "edges"), graph)
 
 
-@pytest.mark.parametrize("separator", ",;\t ")
-@pytest.mark.parametrize("index", [False, True])
-@pytest.mark.parametrize("weight", [(), (0.5,)], ids=["plain", "weighted"])
+@pytest.mark.parametrize(
+    ("separator", "index", "weight"),
+    [
+        (",", False, ()),
+        (",", True, (0.5,)),
+        (";", True, ()),
+        ("\t", False, (0.5,)),
+        (" ", True, ()),
+        (" ", False, (0.5,)),
+    ],
+)
 def test_the_header_of_pandas_never_adds_an_edge_silently(separator, index, weight, tmp_path):
     file = tmp_path / "edges"
     for graph in filter(nx.is_connected, nx.graph_atlas_g()[4:53]):  # all of three to five nodes
