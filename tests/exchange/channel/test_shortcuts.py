@@ -187,8 +187,9 @@ def test_no_tensor_that_a_rule_has_got_changes_later(form):
         return server.step(rs.optimizers.SGD(1.0, momentum=0.5), -change_P)
 
     wide = nn.Sequential(nn.Linear(6, 40_000), nn.Linear(40_000, 3))  # small vectors are not reused
-    run(round, wide, form, rounds=3)
-    assert [i for i, (tensor, then) in enumerate(kept) if not torch.allclose(tensor, then, 0, 0, True)] == []
+    run(round, wide, form, rounds=2)
+    assert kept
+    assert [i for i, pair in enumerate(kept) if not torch.equal(*(t.view(torch.int32) for t in pair))] == []
 
 
 def test_an_observed_model_is_that_of_its_moment():

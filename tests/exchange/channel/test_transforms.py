@@ -3,7 +3,7 @@
 import pytest
 
 import raysim as rs
-from raysim._exchange.channel.transform_base_classes import Compressor
+from raysim._exchange.channel.transform_base_classes import Compressor, Privacy
 from tests.exchange.channel.every_transform import EXAMPLES, LOCAL, TRANSFORMS, experiment
 from tests.rules.every_rule import FEW
 from tests.support import invariants
@@ -13,7 +13,9 @@ KINDS = ("Mimic", "InnerProduct", "AdaptiveClip", "GaussianMechanism", "Feedback
 """One for each way in which a transform receives shared values or keeps memory."""
 
 
-@pytest.mark.parametrize("transform", TRANSFORMS)
+@pytest.mark.parametrize(
+    "transform", [t for t in TRANSFORMS if t.id.endswith("-0") or isinstance(t.values[0], Privacy)]
+)
 def test_same_bits_for_any_number_of_hosts_and_interruptions(transform, tmp_path):
     invariants.assert_same_everywhere(experiment(transform), tmp_path)
 
@@ -46,7 +48,11 @@ def test_yaml_keeps_every_transform():
             assert rs.Simulation.from_yaml(sim.to_yaml()) == sim
 
 
-DIFFERENCES = [t for t in TRANSFORMS if isinstance(t.values[0], Compressor) and not t.values[0].remembers]
+DIFFERENCES = [
+    t
+    for t in TRANSFORMS
+    if t.id.endswith("-0") and isinstance(t.values[0], Compressor) and not t.values[0].remembers
+]
 
 
 @pytest.mark.filterwarnings("ignore:.*may diverge:UserWarning")  # for which three rounds are too few

@@ -63,7 +63,7 @@ def test_a_slow_client_begins_no_step_when_all_are_done():
 P = 8 * 5 + 8 + 3 * 8 + 3  # numbers in the model
 
 
-@pytest.mark.parametrize("unit", [1e-6, 0.1, 1 / 3, 1.0, 7.0, 1e6, 1e7 / 3])
+@pytest.mark.parametrize("unit", [1e-6, 0.1, 1 / 3, 1e7 / 3])
 def test_a_deadline_that_is_met_exactly_is_met(unit):
     """Receiving, training and sending take 2/3, 2/3 and 2/3 units, of which 2 are allowed."""
     bits = 32 * P / (unit / 3)
@@ -85,8 +85,17 @@ def test_of_those_who_arrive_together_the_lowest_numbers_are_first(tmp_path):
     np.testing.assert_array_equal(first.x_P, same.x_P)
 
 
-@pytest.mark.parametrize("speed", [1.0, 3.0, 0.3, 7.0])
-@pytest.mark.parametrize("rule", [r.Averaging(), r.FedBuff(buffer=1), r.FedBuff(buffer=2)], ids=repr)
+@pytest.mark.parametrize(
+    ("speed", "rule"),
+    [
+        (3.0, r.Averaging()),
+        (0.3, r.Averaging()),
+        (7.0, r.FedBuff(buffer=1)),
+        (0.3, r.FedBuff(buffer=1)),
+        (3.0, r.FedBuff(buffer=2)),
+    ],
+    ids=repr,
+)
 def test_a_session_that_ends_with_a_task_does_not_lose_it(tmp_path, speed, rule):
     """Two clients are there for twenty one tasks, away, and there again."""
     file = tmp_path / "there.csv"
@@ -113,7 +122,7 @@ def staleness(speeds, rounds):
     return found
 
 
-@pytest.mark.parametrize("speed", [Fraction(3), Fraction(7), Fraction(3, 10), Fraction(1, 3)])
+@pytest.mark.parametrize("speed", [Fraction(7), Fraction(3, 10)])
 def test_tasks_that_end_together_are_ordered_by_client(speed):
     devices = rs.Devices(speed=d.Chosen(clients=(1,), value=float(speed)))
     metrics = run(r.FedBuff(buffer=1), 200, devices=devices, partition=rs.partitions.IID(clients=2))

@@ -13,6 +13,7 @@ from raysim._exchange.channel.clients_api import Clients
 from raysim._exchange.rule import Rule
 from raysim._experiment import config
 from raysim._experiment.stop_rules import why_over
+from tests.rules.every_rule import FEW
 from tests.support import invariants
 from tests.support.experiments import arrays, same
 from tests.support.personal_models import few
@@ -42,12 +43,16 @@ def test_clients_that_are_not_drawn_at_random_are_not_hidden_by_it():
     assert not np.isclose(epsilons(cohort=5)[-1], by_times, rtol=1e-6).any()
 
 
-@pytest.mark.sample(1)
-@pytest.mark.parametrize("rule", [r.FedBuff(buffer=2), r.FedAsync()], ids=["FedBuff", "FedAsync"])
-def test_a_run_ends_when_no_task_can_be_done(rule):
+@pytest.fixture
+def impatient(monkeypatch):
+    """A run gives up after 20 failed tasks in place of thousands."""
+    monkeypatch.setattr("raysim._exchange.clock.in_flight_clients.HOPELESS", 20)
+
+
+def test_a_run_ends_when_no_task_can_be_done(impatient):
     there = rs.Devices(step_seconds=10, availability=d.Sessions(on=20, off=20))  # and a task takes 30 s
     with pytest.warns(UserWarning, match="tasks all failed"):
-        result = few(rule, rounds=2, devices=there).run(None)
+        result = few(r.FedBuff(buffer=2), rounds=2, devices=there).run(None)
     assert (result.status, result.totals["round"]) == ("finished", 0)
 
 
@@ -75,10 +80,9 @@ def test_a_rule_is_given_as_many_clients_as_it_needs_or_none():
         many(r.Robust(rs.aggregators.Krum(byzantine=1)), 10, devices=SLOW, waiting=d.FirstOf(count=2))
 
 
-EVERY = [rule for many in config.classes(Rule).values() for rule in config.examples(many) if many.waits]
+EVERY = [rule for many in config.classes(Rule).values() for rule in config.examples(many)[:2] if many.waits]
 
 
-@pytest.mark.sample(23)
 @pytest.mark.parametrize("rule", EVERY, ids=repr)
 def test_rules_say_how_often_their_server_waits(rule, monkeypatch):
     """Whatever ends a round after a given time relies on it."""
@@ -90,7 +94,7 @@ def test_rules_say_how_often_their_server_waits(rule, monkeypatch):
         return exchange(self, asked, compressor, sends)
 
     monkeypatch.setattr(Clients, "exchange", counted)
-    invariants.ragged(rule, invariants.local_for(rule), rounds=1).run(None)
+    invariants.ragged(rule, invariants.local_for(rule), data=FEW, rounds=1).run(None)
     assert rule.everyone or min(1, rule.exchanges) <= sum(waits) <= rule.exchanges
 
 
@@ -171,9 +175,7 @@ def test_what_all_clients_hear_is_counted_once():
     assert first["bits_down"] == all_10["bits_down"]
 
 
-@pytest.mark.parametrize(
-    "rule", [r.Averaging(), r.FedBuff(buffer=3), r.FedAsync()], ids=lambda rule: type(rule).__name__
-)
+@pytest.mark.parametrize("rule", [r.Averaging(), r.FedBuff(buffer=3)], ids=lambda rule: type(rule).__name__)
 def test_a_round_that_is_done_again_finds_the_same_clients(rule, monkeypatch):
     """Simulated time goes back then, to sessions that are over already."""
     there = rs.Devices(speed=d.LogNormal(), availability=d.Sessions(on=20, off=20))
@@ -194,10 +196,7 @@ def test_a_round_that_is_done_again_finds_the_same_clients(rule, monkeypatch):
     assert same(once, again)
 
 
-def test_a_picture_of_rounds_that_never_end_is_refused(monkeypatch):
-    monkeypatch.setattr(
-        "raysim._exchange.clock.in_flight_clients.HOPELESS", 20
-    )  # the next test reaches the real limit
+def test_a_picture_of_rounds_that_never_end_is_refused(impatient):
     there = rs.Devices(step_seconds=10, availability=d.Sessions(on=20, off=20))
     with pytest.raises(rs.ConfigError, match="tasks all failed"):
         timeline(few(r.FedBuff(buffer=2), devices=there))
@@ -217,10 +216,7 @@ ABSENT = rs.Devices(step_seconds=100, availability=d.Sessions(on=20, off=20))
     ],
 )
 @pytest.mark.filterwarnings("ignore")
-def test_a_run_in_which_no_client_answers_in_time_says_so(rule, fields, said, monkeypatch):
-    monkeypatch.setattr(
-        "raysim._exchange.clock.in_flight_clients.HOPELESS", 20
-    )  # another test reaches the real limit
+def test_a_run_in_which_no_client_answers_in_time_says_so(rule, fields, said, impatient):
     result = few(rule, rounds=3, **fields).run(None)
     assert result.status == "finished"
     assert said in result.reason

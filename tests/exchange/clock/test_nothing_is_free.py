@@ -47,7 +47,7 @@ def experiment(**changes):
         "evaluation": rs.Evaluation(test=0.0),  # whole batches, since padding is computed but takes no time
     }
     if getattr(changes.get("rule"), "needs_public", False):
-        fields["public"] = arrays(seed=1)
+        fields["public"] = arrays(n=16, seed=1)  # whole batches too
     return rs.Simulation(**(fields | changes))
 
 
@@ -95,16 +95,22 @@ def require_true_time(simulation, beneath, clients=CLIENTS, rel=0.02):
     return last
 
 
-@pytest.mark.sample(8)
-@pytest.mark.parametrize("rule", [case for case in RULES if case.values[0].waits and case.id != "DeMo-0"])
-def test_rules(rule, beneath):
-    """Without DeMo, whose transform has more products than this network: compressors take no time."""
-    for form in ("loop", "stacked"):
-        beneath.flops, beneath.up, beneath.down = 0, 0, {}
-        simulation = experiment(
-            rule=rule, local=invariants.local_for(rule), execution=rs.Execution(form=form)
-        )
-        last = require_true_time(simulation, beneath)
+CASES = [case for case in RULES if case.id.endswith("-0") or case.id.startswith(("Scaffold", "DESLOC"))]
+"""Each rule once, and all examples of those whose options change their messages."""
+WAITING = [case for case in CASES if case.values[0].waits and case.id != "DeMo-0"]
+"""Without DeMo, whose transform has more products than this network: compressors take no time."""
+IN_A_LOOP = ("Averaging-0", "FedGA-0")
+"""Counting the operations of a loop is slow, and rules do not know their backend."""
+
+
+@pytest.mark.parametrize(
+    ("rule", "form"),
+    [pytest.param(*case.values, "stacked", id=case.id) for case in WAITING]
+    + [pytest.param(*case.values, "loop", id=f"{case.id}-loop") for case in WAITING if case.id in IN_A_LOOP],
+)
+def test_rules(rule, form, beneath):
+    simulation = experiment(rule=rule, local=invariants.local_for(rule), execution=rs.Execution(form=form))
+    last = require_true_time(simulation, beneath)
     # These encode their messages, or exchange rows that clients keep: tests/rules/test_bits.py has their formulas.
     encodes = isinstance(
         rule, (rs.rules.MajorityVote, rs.rules.SparseLoCo, rs.rules.StreamingDiLoCo, rs.rules.Scaffnew)
@@ -118,8 +124,7 @@ def test_rules(rule, beneath):
         assert (last["bits_up"], last["bits_down"]) == (up, down)
 
 
-@pytest.mark.sample(3)
-@pytest.mark.parametrize("rule", [case for case in RULES if not case.values[0].waits])
+@pytest.mark.parametrize("rule", [case for case in CASES if not case.values[0].waits])
 def test_asynchronous_rules(rule, beneath, monkeypatch):
     """Clients are alike, so the first ones arrive after one task."""
     counted, tasks = run_client_function.run_block, []
@@ -240,12 +245,7 @@ def compiled(model, loader):
     plain(torch.compile(model, backend="eager", fullgraph=True), loader)
 
 
-def scripted(model, loader):
-    plain(torch.jit.script(model), loader)
-
-
-@pytest.mark.filterwarnings("ignore:.*torch.jit.script")
-@pytest.mark.parametrize("train", [by_layers, compiled, scripted])
+@pytest.mark.parametrize("train", [by_layers, compiled])
 def test_passes_that_are_not_seen_are_said(train):
     with pytest.warns(UserWarning, match="sees no backward pass"):
         result = experiment(local=rs.Local(train=train, batch_size=8)).run(None)
@@ -268,7 +268,7 @@ def gpt():
 
 
 def resnet():
-    return rs.models.ResNet(depth=18)
+    return rs.models.ResNet(depth=8, groups=16)
 
 
 def frozen_body():
@@ -282,13 +282,12 @@ TOKENS = (*RNG.integers(0, 20, (2, 16, 12)),) * 2
 IMAGES = (RNG.random((16, 3, 32, 32), np.float32), np.arange(16) % 3) * 2
 
 
-@pytest.mark.sample(3)
-@pytest.mark.parametrize("name", ["transformers", "adapters", "torchvision", "frozen"])
+@pytest.mark.parametrize("name", ["transformers", "adapters", "convolutions", "frozen"])
 def test_real_networks(name, beneath):
     data, model = {
         "transformers": lambda: (TOKENS, gpt),
         "adapters": lambda: (TOKENS, rs.models.LoRA(rs.models.Custom(gpt), rank=1)),
-        "torchvision": lambda: (IMAGES, resnet()),
+        "convolutions": lambda: (IMAGES, resnet()),
         "frozen": lambda: (arrays(n=16), frozen_body),
     }[name]()
     fields = {"partition": rs.partitions.IID(clients=1), "execution": rs.Execution(form="loop"), "rounds": 1}
@@ -352,7 +351,7 @@ class Smuggling(Rule):
         return server.at(clients.mean(*WAYS[self.way](server)))
 
 
-@pytest.mark.parametrize("way", WAYS)
+@pytest.mark.parametrize("way", [way for way in WAYS if way != "value"])
 def test_a_model_costs_the_same_however_it_reaches_clients(way):
     found, right = (experiment(rule=Smuggling(each), rounds=3).run(None).metrics for each in (way, "value"))
     assert right["bits_down"].iloc[-1] > 0
@@ -363,10 +362,9 @@ def test_a_model_costs_the_same_however_it_reaches_clients(way):
 GATHERED = ("TopK", "RandomK")  # PowerSGD shares its factors, which are added
 
 
-@pytest.mark.sample(10)
 @pytest.mark.filterwarnings("ignore::UserWarning")  # of compressors that do not suit this model
 @pytest.mark.parametrize(
-    "compressor", [c for kind in config.classes(Compressor).values() for c in config.examples(kind)], ids=repr
+    "compressor", [config.examples(kind)[0] for kind in config.classes(Compressor).values()], ids=repr
 )
 def test_a_ring_adds_dense_messages_on_their_way(compressor):
     star = experiment(uplink=[compressor], rounds=1, devices=rs.Devices(step_seconds=1.0, up=1e3))

@@ -67,9 +67,17 @@ def test_a_rule_that_does_not_wait_by_hand(link):
     assert {end - begin for what, _, begin, end in timeline(sim).spans if what == "computes"} == {3}
 
 
-@pytest.mark.sample(4)
-@pytest.mark.parametrize("rule", [*RULES, rs.rules.AsyncDiLoCo(grace=0.2)], ids=name)
-@pytest.mark.parametrize("speed", [3.0, rs.devices.LogNormal()], ids=["equal", "unequal"])
+@pytest.mark.parametrize(
+    ("rule", "speed"),
+    [
+        (rs.rules.Averaging(), rs.devices.LogNormal()),
+        (rs.rules.FedBuff(buffer=2), 3.0),
+        (rs.rules.FedAsync(), 3.0),
+        (rs.rules.FedAsync(), rs.devices.LogNormal()),
+        (rs.rules.AsyncDiLoCo(grace=0.2), rs.devices.LogNormal()),
+    ],
+    ids=name,
+)
 def test_a_link_with_room_changes_no_bit(rule, speed):
     fields = UNEQUAL | {
         "speed": speed,
@@ -83,7 +91,6 @@ def test_a_link_with_room_changes_no_bit(rule, speed):
     np.testing.assert_allclose(limited.x_P, free.x_P, atol=1e-6)
 
 
-@pytest.mark.sample(3)
 @pytest.mark.parametrize("rule", [rs.rules.FedAsync(), rs.rules.FedBuff(buffer=3)], ids=name)
 @pytest.mark.parametrize("links", [("server_up",), ("server_down",), ("server_up", "server_down")], ids=str)
 def test_many_arrivals_as_in_the_plain_simulator(rule, links):

@@ -61,7 +61,6 @@ def held_out(sim, client):
     return torch.tensor(data.x_train[own]), torch.tensor(data.y_train[own])
 
 
-@pytest.mark.sample(3)
 @pytest.mark.parametrize(
     ("model", "rule", "settings"),
     [
@@ -130,7 +129,6 @@ def test_plan_and_doctor_count_each_network():
     assert kept == pytest.approx(4 * (610 + 3 * 310))
 
 
-@pytest.mark.sample(1)
 @pytest.mark.parametrize("model", [Widths(MLP(), (1, 0.5)), ByClient([MLP(), rs.models.Linear()])])
 def test_clients_predict_in_the_unit_of_a_table_that_is_gone(model, tmp_path):
     size = np.linspace(0, 1, 100)
