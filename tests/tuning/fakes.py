@@ -1,10 +1,18 @@
 """Runs that never ran: metrics of known shape."""
 
+import functools
+import json
 import math
+import tempfile
+from pathlib import Path
+from unittest import mock
 
 import numpy as np
 import pandas as pd
+import yaml
 
+import raysim as rs
+from tests.tuning.parts import LR, tiny
 from tuning.vectorised import run_together
 
 EXPERIMENT = """
@@ -44,3 +52,48 @@ def laws(monkeypatch, needed):
     monkeypatch.setattr(run_together, "run_group", run_all)
     monkeypatch.setenv("RAYSIM_REPLAY", "0")  # real rounds would not give these curves
     return asked
+
+
+def sweep_of(rows_of, over, experiment=None, **options):
+    """A sweep that holds nothing out, in which a run has the metrics ``rows_of(simulation)`` and takes no training."""
+    experiment = (experiment or tiny()).replaced({"evaluation.validation": 0})
+    made_up = lambda simulations, *_: [pd.DataFrame(rows_of(each)) for each in simulations]
+    with mock.patch.object(run_together, "run_group", made_up):
+        return rs.tuning.sweep(experiment, over, **{"folder": None} | options)
+
+
+def configurations(over, experiment=None, **options):
+    """The values that a sweep tries, in their order."""
+    found = sweep_of(lambda _: [{"round": 1, "loss": 1.0}], over, experiment, **options)
+    return [run.values for run in sorted(found.runs, key=lambda run: run.trial)]
+
+
+def experiments_of(over, experiment=None, **options):
+    """The experiments that a sweep trains."""
+    trained = []
+    sweep_of(lambda each: trained.append(each) or [{"round": 1, "loss": 1.0}], over, experiment, **options)
+    return trained
+
+
+def ended(trial, values, rows, status="finished", seed=0):
+    """A line of ``trials.jsonl``."""
+    return {"trial": trial, "seed": seed, "values": values, "status": status, "rows": rows}
+
+
+@functools.cache
+def _format():
+    """The format that this release writes."""
+    with tempfile.TemporaryDirectory() as folder:
+        rs.tuning.sweep(tiny(rounds=1), {LR: [0.1]}, folder=folder)
+        return json.loads(Path(folder, "trials.jsonl").read_text())["format"]
+
+
+def stored_sweep(folder, over, runs, experiment=None, **block):
+    """A sweep that is read from a folder with these runs. It holds nothing out."""
+    experiment = (experiment or tiny()).replaced({"evaluation.validation": 0})
+    block = yaml.safe_dump({"sweep": {"over": over, **block}}, sort_keys=False)
+    (folder / "sweep.yaml").write_text(experiment.to_yaml() + block)
+    (folder / "trials.jsonl").write_text(
+        "".join(json.dumps(run | {"format": _format()}) + "\n" for run in runs)
+    )
+    return rs.tuning.Sweep.read(folder)

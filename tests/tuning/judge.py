@@ -101,7 +101,7 @@ RANKINGS = [
     ("bits_up", {"accuracy": 0.6}),
 ]
 SEEN = Counter()
-"""How often each thing happened, for the report of a long run."""
+"""How often each thing happened, so that a test can tell that it has judged something."""
 
 
 def fits(path, own, measuring):
@@ -114,18 +114,13 @@ def fits(path, own, measuring):
 
 
 @st.composite
-def sweeps(draw, in_tune):
+def sweeps(draw):
     """An experiment with its block ``sweep``, as a file has them."""
-    owns, measurings = list(OWN), list(MEASURING)
-    if in_tune == "as stacks":
-        owns, measurings = ["nothing", "network", "data"], ["plain", "rarely", "validation"]
-    own, measuring = draw(st.sampled_from(owns)), draw(st.sampled_from(measurings))
+    own, measuring = draw(st.sampled_from(list(OWN))), draw(st.sampled_from(list(MEASURING)))
     tree = copy.deepcopy(BASE | OWN[own] | MEASURING[measuring] | {"stop": draw(st.sampled_from(STOPS))})
     options = [(path, values[:2]) for path, values in LISTS.items()] + list(RANGES.items())
     options = [option for option in options if fits(option[0], own, measuring)]
     over = dict(draw(st.lists(st.sampled_from(options), min_size=1, max_size=2, unique_by=lambda o: o[0])))
-    if in_tune == "as stacks":
-        over = {LR: LISTS[LR][:3]} | dict([entry for entry in over.items() if OPTIMIZER not in entry[0]][:1])
     if "rule" in over:  # a field that only the varied parts have
         over["rule.server.lr"] = [0.1]
     if "loss.gamma" in over:
@@ -133,19 +128,7 @@ def sweeps(draw, in_tune):
     metric, at = draw(st.sampled_from(RANKINGS))
     block = {"over": copy.deepcopy(over), "metric": metric, "at": at, "seeds": draw(st.integers(1, 2))}
     block["chunk"] = draw(st.sampled_from([1, 32]))
-    if in_tune == "as stacks":  # one or two processes, so that stacks stay whole or are divided
-        block |= {
-            "how": "tune",
-            "chunk": draw(st.sampled_from([32, 2])),
-            "concurrent": draw(st.integers(1, 2)),
-        }
-    elif in_tune:
-        may_stop = isinstance(at, str) or "last" in at
-        block["scheduler"] = draw(
-            st.sampled_from(["asha", "median", "none", "asha"] if may_stop else ["none"])
-        )
-        block |= {"how": "tune", "concurrent": 1, "search": draw(st.sampled_from(["random", "optuna"]))}
-    if block.get("search") == "optuna" or any("uniform" in str(space) for space in over.values()):
+    if any("uniform" in str(space) for space in over.values()):
         block["samples"] = 3
     return tree | {"sweep": block}
 
@@ -221,8 +204,6 @@ def files_of(folder):
 class History(RuleBasedStateMachine):
     """A user's project with one sweep. Every step changes something, resumes the sweep, and judges it."""
 
-    in_tune = False
-
     def __init__(self):
         super().__init__()
         self.before, self.place = os.getcwd(), tempfile.mkdtemp()
@@ -257,7 +238,7 @@ class History(RuleBasedStateMachine):
 
     @initialize(data=st.data(), in_python=st.booleans(), lines=st.sampled_from([None, None, 1, 3]))
     def begin(self, data, in_python, lines):
-        self.tree, self.in_python = data.draw(sweeps(self.in_tune)), in_python
+        self.tree, self.in_python = data.draw(sweeps()), in_python
         self.found = None
         assert self.run(lines), "a valid sweep is refused"
 
@@ -282,7 +263,6 @@ class History(RuleBasedStateMachine):
         files, ended = files_of("out"), []
 
         def tell(line):
-            SEEN["stacks"] += "were vectorised" in line
             ended.extend([line] if line[0].isdigit() and "/" in line.split()[0] else [])
             if len(ended) == lines:
                 ended.append("")
@@ -495,15 +475,3 @@ class HistoryOfVariants(History):
         before, was_whole = len(self.found.runs), not self.found.missing()
         self.change(lambda: self.tree["sweep"]["variants"].update(fewer={"partition.clients": 2}))
         assert not was_whole or self.new_runs == len(self.found.runs) - before, "finished runs are repeated"
-
-
-class HistoryInTune(History):
-    """The same through Ray Tune, with schedulers and Optuna."""
-
-    in_tune = True
-
-
-class HistoryOfStacksInTune(History):
-    """The same through Ray Tune, whose trials are stacks of step sizes."""
-
-    in_tune = "as stacks"

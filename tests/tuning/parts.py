@@ -58,6 +58,11 @@ def defined(over, experiment=None, **options):
     return SweepDefinition(experiment or tiny(), read_block({"over": over, **options}), holds_out=False)
 
 
+def ranked_by(found):
+    """The column by which a sweep ranks its runs."""
+    return found.outline.block.metric
+
+
 def shown(printed):
     """What rich prints, on lines that are long enough."""
     console = Console(width=200, file=io.StringIO())

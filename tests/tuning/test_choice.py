@@ -3,12 +3,11 @@
 import pytest
 
 import raysim as rs
-import tuning
+from raysim import tuning
+from raysim.tuning import Regimes
 from tests.support.experiments import digits
-from tests.tuning.stacks import agree
-from tuning.regimes import Regimes
-from tuning.regimes.regimes_config import RegimesConfig
-from tuning.vectorised import Population
+from tests.tuning.fakes import EXPERIMENT
+from tests.tuning.parts import ranked_by
 
 LR = {"local.optimizer.lr": [0.01, 0.1, 0.3, 1.0]}
 IID = rs.partitions.IID(clients=20)
@@ -23,7 +22,7 @@ def swept(validation, **options):
 def test_the_best_is_that_of_validation_and_the_test_set_is_beside_it(at):
     found = swept(0.3, metric="accuracy", at=at, seeds=2)
     table, curves = found.table(), found.curves()
-    assert found.definition.block.metric == "val_accuracy"
+    assert ranked_by(found) == "val_accuracy"
     counted = curves.groupby(["trial", "seed"])
     taken = (
         counted.last()
@@ -41,39 +40,21 @@ def test_the_best_is_that_of_validation_and_the_test_set_is_beside_it(at):
 
 def test_with_a_given_share_of_0_there_is_advice():
     found = swept(0.0)
-    assert found.definition.block.metric == "loss"
+    assert ranked_by(found) == "loss"
     assert found.choice().endswith("Hold examples out to choose by: evaluation.validation=0.1")
 
 
 def test_what_is_no_test_metric_is_left_as_it_is():
     found = swept(0.3, metric="train_loss")
-    assert found.definition.block.metric == "train_loss"
+    assert ranked_by(found) == "train_loss"
     assert found.choice() == ""
 
 
-def test_a_stack_measures_validation_examples_too():
-    held = rs.Evaluation(validation=0.2)
-    sims = [
-        digits(
-            partition=IID,
-            evaluation=held,
-            local=rs.Local(optimizer=rs.optimizers.SGD(lr=lr), steps=3, batch_size=8),
-        )
-        for lr in (0.1, 0.3)
-    ]
-    for stacked, sim in zip(Population(sims).run(), sims, strict=True):
-        agree(stacked, sim.run(None))
-        assert "val_accuracy" in stacked.metrics
-
-
 def test_regimes_look_for_a_target_on_validation_examples():
-    block = RegimesConfig(values=(2, 4), target=0.5)
-    plain = digits(partition=IID, local=rs.Local(optimizer=rs.optimizers.SGD(lr=0.1), steps=3, batch_size=8))
-    held = plain.replaced(evaluation=rs.Evaluation(validation=0.2))
-    assert Regimes(block, {"a": held}).block.metric == "val_loss"
-    assert Regimes(block, {"a": plain}).block.metric == "loss"
+    metric = lambda *changes: Regimes.from_yaml(EXPERIMENT, ["regimes.values=[1,2]", *changes]).block.metric
+    assert (metric(), metric("evaluation.validation=0.2")) == ("loss", "val_loss")
     with pytest.raises(rs.ConfigError, match=r"some variants .*validation"):
-        Regimes(block, {"a": held, "b": plain})
+        metric("regimes.variants={a: {evaluation.validation: 0.2}, b: {}}")
 
 
 def test_what_clients_get_is_measured_on_validation_examples_too():
@@ -81,7 +62,7 @@ def test_what_clients_get_is_measured_on_validation_examples_too():
     sweep = lambda metric: tuning.sweep(
         sim, {"local.optimizer.lr": [0.1, 0.3]}, folder=None, tell=print, metric=metric
     )
-    assert sweep("client_accuracy_worst").definition.block.metric == "val_client_accuracy_worst"
+    assert ranked_by(sweep("client_accuracy_worst")) == "val_client_accuracy_worst"
     only_tested = sweep("server_accuracy_worst")
-    assert only_tested.definition.block.metric == "server_accuracy_worst"
+    assert ranked_by(only_tested) == "server_accuracy_worst"
     assert only_tested.choice().endswith("client_accuracy_worst is measured on validation examples too.")

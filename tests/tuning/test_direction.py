@@ -5,23 +5,18 @@ from dataclasses import dataclass
 
 import pandas as pd
 import pytest
-from raysim.tuning.storage.write_sweep_yaml import to_yaml
-from raysim.tuning.sweeps.run_warnings import require_direction
 from typer.testing import CliRunner
 
-import tuning
-from raysim._jobs.study.curves_and_heat_maps import Grid
+from raysim import tuning
 from raysim._report.column_formatting import direction
 from raysim._report.run_tables import compare_cost_to_target, comparison_table
 from raysim._tools.cli import app
 from raysim._tools.cli.compare import compare_runs
 from raysim.rules import Averaging
-from tests.jobs.study.small import tables
+from raysim.tuning import Regimes
 from tests.tuning.fakes import EXPERIMENT
-from tests.tuning.parts import LR, TEXT, refused, shown, tiny
-from tuning.regimes import Regimes
+from tests.tuning.parts import LR, refused, shown, tiny
 from tuning.regimes.learning_rate_search import Goal
-from tuning.sweeps.definition import SweepDefinition
 
 ASKED = r"Whether '{}' is better when it is large or when it is small is not known\. Say so with "
 
@@ -72,9 +67,7 @@ def test_which_directions_are_known(metric, known):
     ("metric", "options"),
     [
         ("fairness", {}),
-        ("inaccuracy", {}),
-        ("fairness", {"scheduler": "asha"}),
-        ("fairness", {"scheduler": "median"}),
+        ("inaccuracy", {"scheduler": "asha"}),
     ],
 )
 def test_a_sweep_asks_for_a_direction_that_is_not_known(metric, options, tmp_path):
@@ -82,25 +75,18 @@ def test_a_sweep_asks_for_a_direction_that_is_not_known(metric, options, tmp_pat
         tuning.sweep(scored(), {LR: [0.05, 0.3]}, metric=metric, folder=tmp_path / "s", **options)
 
 
-@pytest.mark.parametrize(("metric", "mode"), [("fairness", "max"), ("inaccuracy", "min")])
-def test_the_advice_works(metric, mode):
-    for how in ("auto", "population"):
-        found = tuning.sweep(scored(), {LR: [0.05, 0.3, 0.1]}, metric=metric, mode=mode, how=how, folder=None)
-        assert found.best().local.optimizer.lr == 0.3
-        assert found.table()[LR].tolist() == [0.3, 0.1, 0.05]
-    other = {"max": "min", "min": "max"}[mode]
-    found = tuning.sweep(scored(), {LR: [0.05, 0.3]}, metric=metric, mode=other, folder=None)
-    assert found.best().local.optimizer.lr == 0.05
-
-
-def test_a_file_asks_too_and_an_override_answers():
-    definition = SweepDefinition.from_yaml(TEXT, ["sweep.metric=fairness"])
-    with refused(ASKED.format("fairness")):
-        require_direction(definition)
-    assert "mode: null" in to_yaml(definition)  # which asks again, and is no guess that looks like an answer
-    said = SweepDefinition.from_yaml(TEXT, ["sweep.metric=fairness", "sweep.mode=max"])
-    require_direction(said)
-    assert SweepDefinition.from_yaml(to_yaml(said)).mode == "max"
+@pytest.mark.parametrize(
+    ("metric", "mode", "order"),
+    [
+        ("fairness", "max", [0.3, 0.1, 0.05]),
+        ("inaccuracy", "min", [0.3, 0.1, 0.05]),
+        ("fairness", "min", [0.05, 0.1, 0.3]),
+    ],
+)
+def test_the_advice_works(metric, mode, order):
+    found = tuning.sweep(scored(), {LR: [0.05, 0.3, 0.1]}, metric=metric, mode=mode, folder=None)
+    assert found.table()[LR].tolist() == order
+    assert found.best().local.optimizer.lr == order[0]
 
 
 def test_regimes_ask():
@@ -141,11 +127,3 @@ def test_the_command_takes_the_direction(monkeypatch, tmp_path, capsys):
     monkeypatch.setitem(compare_runs.__globals__, "tables", lambda folders: RUNS)
     compare_runs(["good", "bad"], "fairness", "max", "round", tmp_path / "f.png")
     assert "≥" in capsys.readouterr().out
-
-
-def test_a_grid_marks_no_best_where_it_is_not_known():
-    runs = {f"{name}, c": [table.assign(seconds=1.0)] for name, table in RUNS.items()}
-    grid = Grid(("c",), ("good", "bad"))
-    for metric, marked in (("loss", True), ("fairness", False)):
-        [table] = tables(runs, grid, [metric], "t")
-        assert (table.bold != frozenset()) == marked

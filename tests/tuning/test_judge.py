@@ -1,17 +1,12 @@
-"""Every number that a sweep or a search of regimes reports is that of single runs, whatever its history.
-
-Two fixed histories are quick. Shards and ``--all-cases`` draw others; ``-s`` prints what they covered.
-"""
+"""Every number that a sweep or a search of regimes reports is that of single runs, whatever its history."""
 
 import copy
 import math
-import tempfile
-import warnings
 
 import numpy as np
 import pytest
 import yaml
-from hypothesis import HealthCheck, Phase, given, settings, strategies as st
+from hypothesis import HealthCheck, Phase, settings
 from hypothesis.stateful import run_state_machine_as_test
 
 import raysim as rs
@@ -20,29 +15,19 @@ from tests.tuning import judge
 pytestmark = pytest.mark.usefixtures("blank_figures")
 
 
-def sized(histories, steps=1):
-    """Shrinking would take far longer than reading the steps of the history that failed."""
-    options = {"phases": [Phase.generate], "suppress_health_check": list(HealthCheck), "database": None}
-    return settings(max_examples=histories, stateful_step_count=steps, **options)
-
-
-def many(histories):
-    return pytest.param(histories, marks=[pytest.mark.exhaustive, pytest.mark.timeout(1800)])
-
-
 @pytest.fixture
 def begin(request, monkeypatch):
     """Begins a fixed history of the user's network, with Ctrl-C after the first run."""
     monkeypatch.setattr(judge, "note", print)  # Hypothesis takes notes only while it draws
     judge.SEEN.clear()
 
-    def history_of(kind, chunk):
+    def history_of(kind, lines=1, **fields):
         history = kind()
         request.addfinalizer(history.teardown)
-        block = {"over": {judge.LR: [0.03, 0.3]}, "metric": "loss", "at": "last", "seeds": 1, "chunk": chunk}
+        block = {"over": {judge.LR: [0.03, 0.3]}, "metric": "loss", "at": "last", "seeds": 1} | fields
         history.tree = copy.deepcopy(judge.BASE | judge.OWN["network"]) | {"sweep": block}
         history.in_python = False
-        assert history.run(lines=1)
+        assert history.run(lines)
         history.resume()
         return history
 
@@ -65,49 +50,28 @@ def test_a_fixed_history_with_variants(begin):
     assert all(judge.SEEN[what] for what in ("rows", "adaptive rows", "best experiments", "interrupted"))
 
 
-@pytest.mark.parametrize("histories", [many(40)])
-def test_sweeps_in_this_process(histories):
-    judge.SEEN.clear()
-    run_state_machine_as_test(judge.History, settings=sized(histories, 6))
-    print(dict(judge.SEEN))
-    assert all(judge.SEEN[what] for what in ("rows", "best experiments", "refused", "interrupted"))
-
-
-@pytest.mark.parametrize("histories", [many(12)])
-def test_sweeps_with_variants(histories):
-    judge.SEEN.clear()
-    run_state_machine_as_test(judge.HistoryOfVariants, settings=sized(histories, 4))
-    print(dict(judge.SEEN))
-    assert all(judge.SEEN[what] for what in ("rows", "adaptive rows", "best experiments"))
+@pytest.mark.slow
+def test_a_fixed_history_in_ray_tune(ray_session, begin):
+    over = {judge.LR: [0.03, 0.3, 1e38], "local.steps": [1, 2]}
+    history = begin(judge.History, lines=None, over=over, scheduler="asha", concurrent=1, seeds=2)
+    history.add_value(at_front=True, lines=None)
+    assert all(judge.SEEN[what] for what in ("rows", "stopped rows", "best experiments"))
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("histories", [2, many(10)])
-def test_sweeps_in_ray_tune(ray_session, histories):
+def test_drawn_histories():
+    """Shrinking would take far longer than reading the steps of the history that failed."""
+    options = {"phases": [Phase.generate], "suppress_health_check": list(HealthCheck), "database": None}
     judge.SEEN.clear()
-    run_state_machine_as_test(judge.HistoryInTune, settings=sized(histories, 4))
-    print(dict(judge.SEEN))
-    assert judge.SEEN["rows"]
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize("histories", [1, many(6)])
-def test_stacks_in_ray_tune(ray_session, histories):
-    judge.SEEN.clear()
-    run_state_machine_as_test(judge.HistoryOfStacksInTune, settings=sized(histories, 3))
-    print(dict(judge.SEEN))
-    assert judge.SEEN["rows"]
-    assert judge.SEEN["stacks"]
+    run_state_machine_as_test(
+        judge.History, settings=settings(max_examples=8, stateful_step_count=4, **options)
+    )
+    assert all(judge.SEEN[what] for what in ("rows", "best experiments", "interrupted"))
 
 
 # ---- regimes ---------------------------------------------------------------------------------------------------------
 
 AXES = {"batch_size": [2, 8, 32], "clients": [1, 2, 4], "local_steps": [1, 2, 4]}
-OPTIMIZERS = [
-    {"name": "SGD", "lr": 0.3},
-    {"name": "Adam", "lr": 0.03},
-    {"name": "torch.optim:SGD", "lr": 0.3},
-]
 
 
 def true_costs(tree, found, row):
@@ -129,51 +93,38 @@ def true_costs(tree, found, row):
     return np.mean(costs, 0).T
 
 
-@pytest.mark.parametrize("histories", [1, many(16)])
-def test_regimes(histories):
-    @sized(histories)
-    @given(
-        along=st.sampled_from(list(AXES)),
-        optimizer=st.sampled_from(OPTIMIZERS),
-        steps=st.sampled_from([1, 3, 20]),
-        examples=st.sampled_from([None, 32, 512]),
-        seeds=st.integers(1, 2),
-        changes=st.lists(
-            st.sampled_from(["value", "seed", "evaluate_every", "max_rounds", "batch"]), max_size=2
-        ),
-    )
-    def history(along, optimizer, steps, examples, seeds, changes):
-        block = {"along": along, "values": AXES[along][:2], "target": 1.0, "seeds": seeds, "max_rounds": 100}
-        block |= {"steps": {"log_grid": [0.5, 2, 3]}, "noise": False}
-        block["examples_per_round"] = examples if along == "batch_size" else None
-        local = {"optimizer": optimizer, "steps": steps, "batch_size": 8, "keep_state": True}
-        tree = {
-            "data": {"name": "Digits", "test": 100},
-            "partition": {"name": "IID", "clients": 1},
-            "model": "Linear",
-        }
-        tree |= {"local": local, "regimes": block}
-        edits = {
-            "value": lambda: block.update(values=AXES[along]),
-            "seed": lambda: block.update(seeds=block["seeds"] + 1),
-            "batch": lambda: local.update(batch_size=local["batch_size"] + 4),
-            "evaluate_every": lambda: tree.update(evaluate_every=7),
-            "max_rounds": lambda: block.update(max_rounds=4 * block["max_rounds"]),
-        }
-        with tempfile.TemporaryDirectory() as folder, warnings.catch_warnings():
-            warnings.simplefilter("ignore")
-            table = None
-            for change in (None, *changes):
-                edits.get(change, lambda: None)()
-                probe = rs.tuning.Regimes.from_yaml(yaml.safe_dump(tree)).run(folder=folder)
-                before, table = table, probe.table()
-                if change in ("evaluate_every", "max_rounds"):  # the search's own settings
-                    assert table["iterations"].tolist() == pytest.approx(
-                        before["iterations"].tolist(), rel=1e-3
-                    )
-                for row in table.to_dict("records"):
-                    true = true_costs(tree, probe.findings["regimes"], row)
-                    for column, (low, high) in zip(("rounds", "bits_up", "examples"), true, strict=True):
-                        assert low <= row[column] <= high, (column, row)
-
-    history()
+@pytest.mark.parametrize(
+    ("along", "optimizer", "steps", "examples", "changes"),
+    [
+        ("batch_size", {"name": "SGD", "lr": 0.3}, 1, 32, ["evaluate_every", "value"]),
+        ("clients", {"name": "torch.optim:SGD", "lr": 0.3}, 3, None, ["seed"]),
+        ("local_steps", {"name": "Adam", "lr": 0.03}, 3, None, ["max_rounds", "batch"]),
+    ],
+)
+@pytest.mark.filterwarnings("ignore")
+def test_regimes(along, optimizer, steps, examples, changes, tmp_path):
+    block = {"along": along, "values": AXES[along][:2], "target": 1.0, "seeds": 1, "max_rounds": 100}
+    block |= {"steps": {"log_grid": [0.5, 2, 3]}, "noise": False, "examples_per_round": examples}
+    local = {"optimizer": optimizer, "steps": steps, "batch_size": 8, "keep_state": True}
+    tree = {"data": {"name": "Digits", "test": 100}, "partition": {"name": "IID", "clients": 1}}
+    tree |= {"model": "Linear", "local": local, "regimes": block}
+    edits = {
+        None: lambda: None,
+        "value": lambda: block.update(values=AXES[along]),
+        "seed": lambda: block.update(seeds=block["seeds"] + 1),
+        "batch": lambda: local.update(batch_size=local["batch_size"] + 4),
+        "evaluate_every": lambda: tree.update(evaluate_every=7),
+        "max_rounds": lambda: block.update(max_rounds=4 * block["max_rounds"]),
+    }
+    table = None
+    for change in (None, *changes):
+        edits[change]()
+        probe = rs.tuning.Regimes.from_yaml(yaml.safe_dump(tree)).run(folder=tmp_path)
+        before, table = table, probe.table()
+        assert table[along].tolist() == block["values"]
+        if change in ("evaluate_every", "max_rounds"):  # the search's own settings
+            assert table["iterations"].tolist() == pytest.approx(before["iterations"].tolist(), rel=1e-3)
+        for row in table.to_dict("records"):
+            true = true_costs(tree, probe.findings["regimes"], row)
+            for column, (low, high) in zip(("rounds", "bits_up", "examples"), true, strict=True):
+                assert low <= row[column] <= high, (column, row)

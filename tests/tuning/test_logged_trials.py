@@ -3,19 +3,19 @@
 import pytest
 
 import raysim as rs
-from raysim._coordinator.listeners import logger_listener
-from raysim._core.plugin import ConfigError
+from raysim import ConfigError
+from raysim.tuning import sweep
 from tests.coordinator.recording_logger import RecordingLogger
 from tests.support.experiments import digits
-from tuning import sweep
+
+pytestmark = pytest.mark.usefixtures("blank_figures")
 
 OVER = {"local.optimizer.lr": [0.05, 0.1]}
 
 
 @pytest.fixture
-def runs(monkeypatch):
-    """What the logger of the tests has been told; it looks at no pictures."""
-    monkeypatch.setattr(logger_listener, "png", lambda figure: b"")
+def runs():
+    """What the logger of the tests has been told."""
     RecordingLogger.runs.clear()
     return RecordingLogger.runs
 

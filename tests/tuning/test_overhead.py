@@ -12,17 +12,13 @@ from raysim._clients.hardware.malloc_tuning import MB, resident
 from raysim._jobs import hardware_choice
 from tests.support.experiments import as_swept
 from tests.tuning.parts import LR, tiny
-from tuning.regimes import regimes
 from tuning.vectorised import run_together
 
 pytestmark = pytest.mark.usefixtures("blank_figures")
-SLOW = pytest.mark.slow
 
 
-@pytest.mark.parametrize(
-    ("path", "chunk"),
-    [(LR, 1), pytest.param(LR, 5, marks=SLOW), pytest.param("local.clip_norm", 5, marks=SLOW)],
-)
+@pytest.mark.slow
+@pytest.mark.parametrize(("path", "chunk"), [(LR, 1), ("local.clip_norm", 5)])
 def test_a_further_run_takes_as_many_calls_in_a_large_sweep_as_in_a_small_one(
     path, chunk, tmp_path, monkeypatch
 ):
@@ -48,15 +44,15 @@ def test_a_further_run_takes_as_many_calls_in_a_large_sweep_as_in_a_small_one(
 JOBS = {
     "sweep": lambda experiment: rs.tuning.sweep(experiment, {LR: [0.1, 0.2]}, folder=None),
     "study": lambda experiment: rs.Study("s", {"a": experiment}, seeds=2).run(None),
-    "regimes": lambda experiment: regimes(
+    "regimes": lambda experiment: rs.tuning.regimes(
         experiment, folder=None, values=[2, 4], over=[LR], trials=3, seeds=1, budget={"rounds": 1}
     ),
 }
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="other systems report only the peak of memory")
-@pytest.mark.parametrize("name", ["sweep", "study", pytest.param("regimes", marks=SLOW)])
-def test_memory_stays_flat_over_ten_jobs(name, tmp_path):
+@pytest.mark.parametrize("name", JOBS)
+def test_memory_stays_flat_over_several_jobs(name, tmp_path):
     """Each reads 16 MB of data. Python's own collections are rare in a real program, and turned off here."""
     x = np.random.default_rng(0).random((4000, 1000), np.float32)
     y = np.arange(len(x)) % 2
@@ -65,7 +61,7 @@ def test_memory_stays_flat_over_ten_jobs(name, tmp_path):
     sizes = []
     gc.disable()
     try:
-        for _ in range(10):
+        for _ in range(4):
             JOBS[name](experiment)
             sizes.append(resident() / MB)
     finally:

@@ -2,6 +2,7 @@
 
 import ast
 import os
+import re
 import shutil
 import subprocess
 import sys
@@ -25,10 +26,10 @@ from raysim._tools.submit.upload import pack_upload
 local = rs.Local(tuning.Halved(lr=0.1), steps=1, batch_size=8)
 parts = dict(data=rs.data.Digits(), partition=rs.partitions.IID(4), model=rs.models.Linear())
 sim = rs.Simulation(**parts, local=local, rounds=1)
-found = rs.tuning.sweep(sim, {{"local.optimizer.lr": [0.1, 0.2]}}, how={how!r}, folder=None)
+found = rs.tuning.sweep(sim, {"local.optimizer.lr": [0.1, 0.2]}, how="tune", concurrent=1, folder=None)
 assert [run.status for run in found.runs] == ["finished"] * 2, found.runs
 assert is_own("tuning")
-with pack_upload({{"id": "x"}}, "") as environment:
+with pack_upload({"id": "x"}, "") as environment:
     print(environment["py_modules"][1])
 """
 
@@ -40,19 +41,18 @@ def python(*arguments, cwd, path=(ROOT,)):
     return done.stdout
 
 
-@pytest.mark.parametrize("how", ["auto", pytest.param("tune", marks=pytest.mark.slow)])
-def test_sweeps_run_beside_a_users_own_tuning(tmp_path, how):
+@pytest.mark.slow
+def test_sweeps_run_beside_a_users_own_tuning(tmp_path):
     (tmp_path / "tuning.py").write_text(OWN)
-    assert python("-c", SWEEP.format(how=how), cwd=tmp_path).splitlines()[-1] == str(ROOT / "tuning")
+    assert python("-c", SWEEP, cwd=tmp_path).splitlines()[-1] == str(ROOT / "tuning")
 
 
 def test_both_names_give_the_same_modules(tmp_path):
     code = """
-import pickle, tuning, tuning.sweep, tuning.ray_tune.schedulers as old
-import raysim.tuning.ray_tune.schedulers as new, raysim
+import tuning, tuning.sweep, tuning.papers as old
+import raysim.tuning.papers as new, raysim
 from tuning.sweep import Sweep
 assert old is new and tuning is raysim.tuning and Sweep is tuning.Sweep and callable(tuning.sweep)
-assert pickle.loads(b"ctuning.ray_tune.trainable\\nSweepTrial\\n.").__module__ == "raysim.tuning.ray_tune.trainable"
 """
     python("-c", code, cwd=tmp_path)
 
@@ -74,6 +74,8 @@ def test_nothing_imports_the_name_that_users_can_hide():
             yield from at_run_time(child)
 
     for file in (f for folder in ("raysim", "tuning", "examples") for f in (ROOT / folder).rglob("*.py")):
-        for node in at_run_time(ast.parse(file.read_text())):
+        text = file.read_text()
+        suspect = re.search(r"(from|import) +tuning", text)  # parsing every file takes seconds
+        for node in at_run_time(ast.parse(text if suspect else "")):
             if isinstance(node, (ast.Import, ast.ImportFrom)):
                 assert ast.unparse(node).split()[1].partition(".")[0] != "tuning", file

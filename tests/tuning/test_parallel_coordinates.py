@@ -7,11 +7,10 @@ import pytest
 from matplotlib import colormaps
 from matplotlib.collections import LineCollection
 
-import tuning
-from tests.tuning.parts import LR, defined, tiny
-from tuning.results.figures import parallel_coordinates as figure
-from tuning.storage.run_records import Run
-from tuning.sweep import Sweep
+from raysim import tuning
+from raysim.tuning import Sweep
+from tests.tuning.fakes import ended, stored_sweep
+from tests.tuning.parts import LR, tiny
 
 STEPS, RULE = "local.steps", "rule"
 SPACES = {
@@ -22,19 +21,27 @@ SPACES = {
 PROX = "FedProx(mu=0.1)"
 
 
-def drawn(values, losses, **options):
-    """The panel, and the lines in it, of configurations that came to these losses; NaN for one that diverged."""
-    runs = [
-        Run(i, 0, dict(zip(SPACES, point, strict=True)), "diverged" if math.isnan(loss) else "finished",
-            [{"round": 0, "loss": 2.0}, {"round": 3, "loss": loss}])
-        for i, (point, loss) in enumerate(zip(values, losses, strict=True))
-    ]  # fmt: skip
-    out = figure(runs, defined(SPACES, **options))
-    out.png()
-    panel = out.axes[0]
-    return panel, {
-        lines.get_label(): lines for lines in panel.collections if isinstance(lines, LineCollection)
-    }
+@pytest.fixture
+def drawn(tmp_path):
+    def draw(values, losses):
+        """The panel, and the lines in it, of configurations that came to these losses; NaN for one that diverged."""
+        runs = [
+            ended(
+                i,
+                dict(zip(SPACES, point, strict=True)),
+                [{"round": 0, "loss": 2.0}, {"round": 3, "loss": loss}],
+                "diverged" if math.isnan(loss) else "finished",
+            )
+            for i, (point, loss) in enumerate(zip(values, losses, strict=True))
+        ]
+        figure = stored_sweep(tmp_path, SPACES, runs).figure(parallel=True)
+        figure.draw_without_rendering()
+        panel = figure.axes[0]
+        return panel, {
+            each.get_label(): each for each in panel.collections if isinstance(each, LineCollection)
+        }
+
+    return draw
 
 
 def heights(lines):
@@ -45,7 +52,7 @@ def sound(lines):
     return next(found for name, found in lines.items() if name != "diverged or failed")
 
 
-def test_each_line_crosses_the_axes_at_its_values():
+def test_each_line_crosses_the_axes_at_its_values(drawn):
     values = [(0.01, 1, "Averaging"), (0.1, 2, PROX), (1.0, 4, PROX)]
     panel, lines = drawn(values, [0.3, 0.2, 0.1])
     worst, middle, best = heights(sound(lines))
@@ -64,7 +71,7 @@ def test_each_line_crosses_the_axes_at_its_values():
     assert sorted(words[1]) == ["1", "2", "4"]
 
 
-def test_better_ones_lie_over_worse_ones_in_their_colours_and_the_best_is_named():
+def test_better_ones_lie_over_worse_ones_in_their_colours_and_the_best_is_named(drawn):
     values = [(0.1, 1, PROX), (0.2, 1, PROX), (0.4, 1, PROX)]
     panel, lines = drawn(values, [0.5, 0.1, 0.9])
     assert sound(lines).get_array().tolist() == [0.9, 0.5, 0.1]
@@ -75,7 +82,7 @@ def test_better_ones_lie_over_worse_ones_in_their_colours_and_the_best_is_named(
     assert top.get_zorder() >= sound(lines).get_zorder()
 
 
-def test_lines_that_share_a_value_lie_side_by_side_the_best_above():
+def test_lines_that_share_a_value_lie_side_by_side_the_best_above(drawn):
     values = [(0.1, 1, PROX), (0.2, 1, PROX), (0.4, 1, PROX), (0.5, 4, PROX)]
     _, lines = drawn(values, [0.1, 0.3, 0.2, 0.4])
     four, *ones = heights(sound(lines))[:, 1]
@@ -84,7 +91,7 @@ def test_lines_that_share_a_value_lie_side_by_side_the_best_above():
     assert np.mean(ones) == pytest.approx(ones[1])
 
 
-def test_what_diverged_is_grey_and_below():
+def test_what_diverged_is_grey_and_below(drawn):
     values = [(0.1, 1, PROX), (1.0, 4, "Averaging")]
     _, lines = drawn(values, [0.5, math.nan])
     assert len(heights(lines["diverged or failed"])) == 1

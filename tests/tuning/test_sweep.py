@@ -8,19 +8,16 @@ from pathlib import Path
 import numpy as np
 import pandas as pd
 import pytest
-from raysim.tuning.storage.write_sweep_yaml import to_yaml
 
 import raysim as rs
-import tuning
-from raysim._report.run_scoring import score_run
+from raysim import tuning
+from raysim.tuning import Sweep
 from tests.support.commands import call
 from tests.support.experiments import as_swept
-from tests.tuning.parts import LR, TEXT, Brittle, defined, refused, shown, tiny, training
-from tuning.results import figures
-from tuning.results.table import summary_table, table_with_units
-from tuning.storage.run_records import Run
-from tuning.sweep import Sweep
-from tuning.sweeps.definition import SweepDefinition
+from tests.tuning.fakes import ended, stored_sweep
+from tests.tuning.parts import LR, TEXT, Brittle, refused, shown, tiny, training
+
+pytestmark = pytest.mark.usefixtures("blank_figures")
 
 
 @pytest.fixture
@@ -59,29 +56,13 @@ def test_curves_and_trials_hold_every_run():
     assert trials["value"].tolist() == ends.tolist()
 
 
-@pytest.mark.parametrize(
-    ("mode", "at", "naive"), [("min", "last", 3.0), ("min", "best", 1.0), ("max", "best", 5.0)]
-)
-def test_last_and_best_value(mode, at, naive):
-    rows = [{"round": i, "loss": v} for i, v in enumerate((5.0, 1.0, math.nan, 3.0))]
-    assert score_run(rows, "loss", mode, at) == naive
-    assert math.isnan(score_run(rows, "accuracy", mode, at))
+def run_of(trial, values, status="finished", seed=0):
+    return ended(
+        trial, {LR: float(trial)}, [{"round": i, "loss": v} for i, v in enumerate(values)], status, seed
+    )
 
 
-def test_accuracy_is_better_when_high():
-    got = tuning.sweep(tiny(), {LR: [0.001, 0.3]}, metric="accuracy", folder=None)
-    assert got.best().local.optimizer.lr == 0.3
-    worst = tuning.sweep(tiny(), {LR: [0.001, 0.3]}, metric="accuracy", mode="min", folder=None)
-    assert worst.best().local.optimizer.lr == 0.001
-
-
-def run_of(trial, values, status="finished", seed=0, rounds=3):
-    rows = [{"round": i, "loss": v} for i, v in enumerate(values)]
-    return Run(trial, seed, {LR: float(trial)}, status, rows, error="oh" if status == "failed" else "")
-
-
-def test_ranking_complete_then_stopped_then_diverged_then_failed():
-    definition = defined({LR: [float(i) for i in range(1, 9)]}, seeds=2)
+def test_ranking_complete_then_stopped_then_diverged_then_failed(tmp_path):
     runs = [
         *[run_of(1, [2, 0.1], "failed"), run_of(1, [2, 0.1], seed=1)],
         *[run_of(2, [2, math.nan], "diverged"), run_of(2, [2, 0.1], seed=1)],
@@ -91,9 +72,10 @@ def test_ranking_complete_then_stopped_then_diverged_then_failed():
         *[run_of(6, [2, 0.3, 0.3], "stopped"), run_of(6, [2, 0.3, 0.3], "stopped", seed=1)],
         *[run_of(7, [2, math.nan], "diverged"), run_of(7, [2, math.nan], "diverged", seed=1)],
     ]
-    table = summary_table(runs, definition)
+    found = stored_sweep(tmp_path, {LR: [0.5, *map(float, range(1, 8))]}, runs, seeds=2)
+    table = found.table()
     assert table["trial"].tolist() == [5, 4, 6, 3, 2, 7, 1]
-    text = shown(table_with_units(table, definition))
+    text = shown(found.printed())
     assert "0.3000 ± 0.0000 (stopped)" in text
     assert "1 of 2 diverged" in text
     assert "1 of 2 failed" in text
@@ -154,21 +136,6 @@ def test_the_command_writes_a_folder_and_its_best_runs(here, capsys):
     assert again["loss"].iloc[-1] == pytest.approx(one["loss"], rel=1e-5)
 
 
-def test_overrides_reach_the_experiment_and_the_block(here):
-    assert call("sweep", "tiny.yaml", "rounds=1", "sweep.seeds=1", "--folder", "s", "--quiet") == 0
-    trials = pd.read_parquet("s/trials.parquet")
-    assert trials["rounds_done"].tolist() == [1, 1, 1]
-
-
-def test_the_written_sweep_is_the_same_sweep():
-    definition = SweepDefinition.from_yaml(TEXT, ["sweep.scheduler=asha", "sweep.how=tune"], "tiny")
-    again = SweepDefinition.from_yaml(to_yaml(definition))
-    assert again.initial_points == definition.initial_points
-    assert again.base == definition.base
-    assert again.scheduler == definition.scheduler
-    assert to_yaml(again) == to_yaml(definition)
-
-
 def test_a_folder_is_not_written_over(here, capsys):
     assert call("sweep", "tiny.yaml", "--quiet") == 0
     before = Path("runs/sweeps/tiny/trials.jsonl").read_text()
@@ -179,8 +146,8 @@ def test_a_folder_is_not_written_over(here, capsys):
     assert "another sweep" in capsys.readouterr().err
     assert call("sweep", "--resume", "runs/sweeps/tiny") == 0  # nothing left to do: the table again
     assert Path("runs/sweeps/tiny/trials.jsonl").read_text() == before
-    assert call("sweep", "tiny.yaml", "sweep.seeds=1", "--fresh", "--quiet") == 0
-    assert len(Path("runs/sweeps/tiny/trials.jsonl").read_text().splitlines()) == 3
+    assert call("sweep", "tiny.yaml", "rounds=1", "sweep.seeds=1", "--fresh", "--quiet") == 0
+    assert pd.read_parquet("runs/sweeps/tiny/trials.parquet")["rounds_done"].tolist() == [1, 1, 1]
 
 
 def test_resuming_runs_what_is_missing_only(here, capsys):
@@ -220,7 +187,8 @@ def test_mistakes_of_the_command(here, capsys, arguments, said):
 
 def test_a_sweep_in_which_all_diverge_has_its_exit_code(here):
     over = f"sweep.over={{{LR}: [1e30, 1e31]}}"
-    assert call("sweep", "tiny.yaml", over, "model={name: MLP}", "rounds=12", "--quiet") == 3
+    assert call("sweep", "tiny.yaml", over, "model={name: MLP}", "rounds=12", "--folder", "s", "--quiet") == 3
+    assert Path("s/sweep.png").exists()
 
 
 # ---- figures ---------------------------------------------------------------------------------------------------
@@ -239,16 +207,15 @@ DRAWN = {LR: {"log_uniform": [0.01, 1]}}
         ({LR: [0.1, 1.0], "local.batch_size": [4, 8], "local.steps": [1, 2]}, {}, 3),
     ],
 )
-def test_a_figure_for_every_number_of_fields(over, options, panels, tmp_path):
+def test_a_figure_for_every_number_of_fields(over, options, panels):
     figure = tuning.sweep(tiny(rounds=1), over, folder=None, **options).figure()
     assert len(figure.axes) == panels
-    figure.savefig(tmp_path / "f.png")
+    figure.draw_without_rendering()
 
 
-def test_the_line_shows_every_value_and_marks_what_diverged():
-    definition = defined({LR: [1.0, 2.0, 3.0]})
+def test_the_line_shows_every_value_and_marks_what_diverged(tmp_path):
     runs = [run_of(1, [2, 0.5]), run_of(2, [2, 0.25]), run_of(3, [2, math.nan], "diverged")]
-    panel = figures.figure(runs, definition).axes[0]
+    panel = stored_sweep(tmp_path, {LR: [0.5, 1.0, 2.0, 3.0]}, runs).figure().axes[0]
     assert panel.lines[0].get_xydata().tolist() == [[1, 0.5], [2, 0.25]]
     assert [t.get_text() for t in panel.texts] == ["diverged", "best: learning rate = 2, 0.2500"]
     assert panel.get_xlabel() == "learning rate"

@@ -10,9 +10,9 @@ from pathlib import Path
 
 import pytest
 
+from raysim.tuning import Sweep
 from tests.support.commands import call
 from tests.tuning.parts import interrupt
-from tuning.sweep import Sweep
 
 pytestmark = pytest.mark.usefixtures("blank_figures")
 
@@ -34,11 +34,11 @@ def sized(runs):
     return TEXT.replace("SIZES", ", ".join(map(str, range(1, runs + 1))))
 
 
-def killed(folder, runs, *overrides, wait=120.0):
+def killed(folder, runs, wait=120.0):
     """Start the command, kill it when two runs have ended; the lines that were written."""
     file = folder / "runs" / "sweeps" / "s" / "trials.jsonl"
     (folder / "s.yaml").write_text(sized(runs))
-    command = [sys.executable, "-m", "raysim._tools.cli", "sweep", "s.yaml", *overrides]
+    command = [sys.executable, "-m", "raysim._tools.cli", "sweep", "s.yaml"]
     environment = os.environ | {"PYTHONPATH": str(ROOT)}
     process = subprocess.Popen(
         command, cwd=folder, env=environment, stdout=subprocess.PIPE, stderr=subprocess.STDOUT
@@ -68,11 +68,10 @@ def resumed(folder, before, runs=12):
     assert [[row["round"] for row in run.rows] for run in found.runs] == [[0, 20, 40, 60]] * runs
     assert (folder / "best.yaml").exists()
     assert len(found.table()) == runs
-    return found
 
 
 @pytest.mark.slow
-def test_in_this_process(tmp_path):
+def test_a_kill_keeps_what_has_ended(tmp_path):
     resumed(*killed(tmp_path, 12))
 
 
@@ -88,18 +87,3 @@ def test_ctrl_c_keeps_what_has_ended(tmp_path, monkeypatch, capsys):
     assert (folder / "trials.parquet").exists()
     resumed(folder, before)
     assert len(calls) == 3 + 10
-
-
-@pytest.mark.exhaustive  # tests/cluster/test_troubles.py always stops a sweep and continues it
-@pytest.mark.slow
-def test_through_ray_tune(tmp_path, ray_session):
-    from ray import tune
-
-    folder, before = killed(tmp_path, 5, "sweep.how=tune", "sweep.concurrent=1", "sweep.chunk=1")
-    found = resumed(folder, before, 5)
-    assert len([p for p in (folder / "tune").iterdir() if p.is_dir()]) == 5  # taken up where it was
-    from tuning.ray_tune import runner
-
-    grid = tune.Tuner.restore(str(folder / "tune"), runner.trainable(found.definition)).get_results()
-    assert len(grid) == 5
-    assert all(result.metrics["done"] for result in grid)

@@ -1,39 +1,16 @@
 """Sweeps whose runs end by stop rules: complete, with the numbers that they have alone, however they are run."""
 
-import json
-
 import pandas as pd
 import pytest
 
 import raysim as rs
-import tuning
-from raysim._report.run_scoring import table_to_metric_rows
+from raysim import tuning
 from tests.support.experiments import as_swept
-from tests.tuning.parts import LR, defined, refused, shown, tiny
-from tests.tuning.ray_tune.trials import trial_of
-from tests.tuning.stacks import RATES, every, held, rates
-from tuning.regimes import regimes
-from tuning.vectorised import run_all
+from tests.tuning.parts import LR, refused, shown, tiny
+
+pytestmark = pytest.mark.usefixtures("blank_figures")
 
 TARGET = (rs.Stop(target={"accuracy": 0.8}),)
-
-
-def test_trials_leave_the_stack_when_they_are_over():
-    rules = [rs.Stop(patience=2), rs.Stop(target={"loss": 0.9})]
-    results = held(every(rates(), rounds=30, evaluate_every=2, stop=rules))
-    assert len({result.totals["round"] for result in results}) > 1
-    assert all(result.reason for result in results)
-
-
-def test_a_budget_ends_them_between_two_evaluations_too():
-    results = held(every(rates(), evaluate_every=4, stop=[rs.Stop(client_updates=21)]))
-    assert [result.metrics["round"].tolist() for result in results] == [[0, 4, 5]] * len(RATES)
-
-
-def test_trials_that_a_clock_ends_run_one_by_one():
-    told = []
-    run_all(every(rates(), stop=[rs.Stop(seconds=60.0)]), told.append)
-    assert "1 experiment runs by itself: stop.seconds is the time that an experiment takes by itself." in told
 
 
 def test_a_run_that_ends_early_is_complete(tmp_path):
@@ -69,26 +46,9 @@ def test_rules_may_be_swept():
     assert sorted(found.table()["rounds_done"]) == [1, 3]
 
 
-@pytest.mark.parametrize("seeds", ["0", "0,1"])
-def test_a_trial_of_ray_tune_is_done_when_all_its_seeds_are(seeds):
-    sim = tiny(rounds=40, stop=TARGET)
-    trial = trial_of(defined({LR: [0.5]}, sim, how="tune", reports=8), {"trial": 0, "seeds": seeds, LR: 0.5})
-    rows, result = {seed: [] for seed in seeds.split(",")}, {"done": False}
-    while not result["done"]:
-        result = trial.step()
-        for seed, new in json.loads(result["rows"]).items():
-            rows[seed] += new
-    assert result["status"] == "finished"
-    assert result["round"] < 40
-    for seed, got in rows.items():
-        alone = table_to_metric_rows(trial.definition.simulation({LR: 0.5}, int(seed)).run(None).metrics)
-        assert [row["loss"] for row in got] == [row["loss"] for row in alone]
-    trial.cleanup()
-
-
 def test_trials_that_go_on_from_each_other_have_no_rules_of_their_own():
     with refused("pbt.*Leave out Simulation.stop"):
-        defined({LR: [0.1, 0.5]}, tiny(stop=TARGET), scheduler="pbt")
+        tuning.sweep(tiny(stop=TARGET), {LR: [0.1, 0.5]}, scheduler="pbt", folder=None)
 
 
 def test_regimes_find_the_same_where_runs_end_at_the_target():
@@ -97,7 +57,7 @@ def test_regimes_find_the_same_where_runs_end_at_the_target():
     options = {"values": [2, 4], "target": 0.01, "seeds": 2, "max_rounds": 100, "noise": False}
     options["steps"] = {"log_grid": [0.5, 2, 3]}
     found, whole = (
-        regimes(sim.replaced(stop=rules), **options).findings["experiment"]
+        rs.tuning.regimes(sim.replaced(stop=rules), **options).findings["experiment"]
         for rules in ([rs.Stop(target={"loss": 0.01})], ())
     )
     assert found.best.keys() == whole.best.keys() == {2, 4}

@@ -6,9 +6,11 @@ import torch
 from torch.utils.data import DataLoader, TensorDataset
 
 import raysim as rs
-import tuning
-from tests.tuning.parts import LR, TEXT, refused, tiny
-from tuning.sweep import Sweep, plan_of, sweep_from_yaml
+from raysim import tuning
+from raysim.tuning import Sweep
+from tests.tuning.parts import LR, TEXT, ranked_by, refused, tiny
+
+pytestmark = pytest.mark.usefixtures("blank_figures")
 
 RATES = {LR: [0.03, 0.1, 0.3, 1.0]}
 NOTHING = {"evaluation.validation": 0}
@@ -54,8 +56,9 @@ def test_the_table_has_the_test_metric_of_the_best_experiment():
     assert list(found.table().iloc[0][columns]) == pytest.approx(list(last[columns]))
 
 
-@pytest.mark.parametrize("metric", [None, "loss", "val_loss"])
-@pytest.mark.parametrize("evaluation", [{}, {"validation": 0.3}])
+@pytest.mark.parametrize(
+    ("metric", "evaluation"), [(None, {}), ("loss", {"validation": 0.3}), ("loss", {}), ("val_loss", {})]
+)
 def test_patience_ends_alike_whatever_the_test_set(metric, evaluation):
     fields = {"stop": [rs.Stop(patience=2, metric=metric)], "evaluation": rs.Evaluation(**evaluation)}
     ends = [sim.run(None).totals["round"] for sim in with_opposite_test_sets(rounds=5, **fields)]
@@ -73,28 +76,31 @@ def test_patience_can_read_the_test_set(old):
 def test_nothing_is_held_out_where_nothing_is_chosen_or_nothing_may_be():
     patient = {"stop": [rs.Stop(patience=2)]}
     quadratic = {"data": rs.data.Quadratic(clients=3, dimension=2), "partition": rs.partitions.ByGroup()}
+    best_of = lambda *given, **options: tuning.sweep(*given, folder=None, **options).best()
     experiments = [
         tiny(**patient).replaced(stop=[rs.Stop(target={"accuracy": 0.9})]),
         tiny(stop=[rs.Stop(patience=2, metric="train_loss")]),
         tiny(**patient, **quadratic),
         private(**patient),
-        plan_of(tiny(), RATES, None, {"metric": "train_loss"}).base,
-        plan_of(tiny(**quadratic), RATES, None, {}).base,
-        plan_of(private(), RATES, None, {}).base,
-        plan_of(tiny(), {"uplink": [[], list(private().uplink)]}, None, {}).base,
+        best_of(tiny(), RATES, metric="train_loss"),
+        best_of(tiny(**quadratic), RATES),
+        best_of(private(), RATES),
+        best_of(tiny(), {"uplink": [[], list(private().uplink)]}),
     ]
     assert [sim.evaluation.validation for sim in experiments] == [0] * len(experiments)
 
 
-def test_variants_hold_out_alike():
+def test_variants_hold_out_alike(tmp_path):
     text = TEXT + "  variants: {plain: {}, other: {rule: Scaffold}}\n"
     noisy = text.replace(
         "rule: Scaffold",
         "uplink: [{name: GaussianMechanism, noise_multiplier: 1, clip: {name: Clip, norm: 1}}]",
     )
     for written, metric in ((text, "val_loss"), (noisy, "loss")):
-        variants = sweep_from_yaml(written, [], None).variants.values()
-        assert [each.outline.block.metric for each in variants] == [metric, metric]
+        (tmp_path / "s.yaml").write_text(written)
+        found = tuning.sweep(tmp_path / "s.yaml", overrides=["rounds=1", "sweep.seeds=1"], folder=None)
+        variants = found.variants.values()
+        assert [ranked_by(each) for each in variants] == [metric, metric]
 
 
 def test_a_given_share_of_0_leaves_nothing_to_validate_on():
@@ -135,7 +141,7 @@ def test_a_function_chooses_by_validation_loaders_or_held_out_examples(has_loade
     )
     for resume in (False, True):
         found = tuning.sweep(sim, {"rounds": [1, 2]}, metric="elbo", folder=tmp_path / "s", resume=resume)
-        assert found.outline.block.metric == "val_elbo"
+        assert ranked_by(found) == "val_elbo"
         assert found.table()[["elbo", "val_elbo"]].notna().all(axis=None)
     patient = sim.replaced(stop=[rs.Stop(patience=1, metric="elbo")])
     assert patient.stop[0].on(patient).metric == "val_elbo"
@@ -171,7 +177,7 @@ def test_a_stored_sweep_goes_on_as_it_began(began, metric, tmp_path):
         Sweep.read(tmp_path / "s"),
         tuning.sweep(tiny(), RATES, folder=tmp_path / "s", resume=True),
     ):
-        assert later.outline.block.metric == metric
+        assert ranked_by(later) == metric
         assert later.table().equals(first.table())  # with the same seconds, so that no run was repeated
 
 

@@ -4,9 +4,9 @@ import math
 
 import pandas as pd
 import pytest
+from raysim.tuning.papers import Claim, final, reached, slope
 from scipy import stats
 
-from tuning.papers import Claim, final, reached, slope
 from tuning.papers.tuning_uncertainty import GAIN, TuningPerturbation
 
 

@@ -6,12 +6,14 @@ from pathlib import Path
 
 import numpy as np
 import pytest
+from raysim.tuning.papers import Claim, Paper, Size, final, read_paper_files, results_page
 
 import raysim as rs
 from tests.support.commands import call
 from tests.support.experiments import digits
-from tuning.papers import Claim, Paper, Size, final, read_paper_files, results_page
 from tuning.storage.run_cache import RunCache
+
+pytestmark = pytest.mark.usefixtures("blank_figures")
 
 FILE = '''"""Steps of 0.1 learn faster than steps of 0.001.
 
@@ -22,7 +24,7 @@ Result: Nobody is surprised.
 
 from tests.support.experiments import digits
 import raysim as rs
-from tuning.papers import Claim, Paper, final
+from raysim.tuning.papers import Claim, Paper, final
 
 
 def experiments(size):
@@ -144,17 +146,11 @@ def test_a_users_own_page_is_refused_before_any_run(here, capsys):
     assert not Path("runs").exists()
 
 
-def test_experiments_are_written_for_other_commands(here):
-    call("papers", "steps", "--scale", "paper", "--write", "yaml")
-    sim = rs.Simulation.from_yaml(Path("yaml/steps/fast.yaml").read_text())
-    assert sim.rounds == 4
-    assert sim.local.optimizer.lr == 0.1
-
-
 def test_each_scale_has_its_rounds(here):
     for scale, rounds in (("short", 2), ("paper", 4)):
         assert call("papers", "steps", "--scale", scale, "--write", "yaml") == 0
-        assert rs.Simulation.from_yaml(Path("yaml/steps/fast.yaml").read_text()).rounds == rounds
+        written = rs.Simulation.from_yaml(Path("yaml/steps/fast.yaml").read_text())
+        assert (written.rounds, written.local.optimizer.lr) == (rounds, 0.1)
 
 
 def test_authors_own_experiments_replace_small_ones(here, capsys):

@@ -6,14 +6,15 @@ from pathlib import Path
 import numpy as np
 import pandas as pd
 import pytest
+from raysim.tuning.papers import Claim, Paper, Size, StudyFile, View, final, panels, reached, read_paper_files
 
 import raysim as rs
-from raysim._report.plot_options import View
 from tests.support.commands import call
 from tests.tuning.parts import LR
-from tuning.papers import Claim, Paper, Size, StudyFile, final, panels, reached, read_paper_files
 from tuning.papers.tuning_uncertainty import GAIN, estimate_tuning_perturbation
 from tuning.storage.run_cache import RunCache
+
+pytestmark = pytest.mark.usefixtures("blank_figures")
 
 EXPERIMENT = """
 data: {name: CIFAR10, download: true}
@@ -36,7 +37,7 @@ PAPER = '''"""Plain steps win.
 Nobody, 2026.
 """
 from pathlib import Path
-from tuning.papers import Claim, Paper, StudyFile, final
+from raysim.tuning.papers import Claim, Paper, StudyFile, final
 
 study = StudyFile(Path(__file__).parent / "study.yaml", short=("rounds=2",), full=("rounds=4",))
 lead = lambda runs: final(runs["plain"]) - final(runs["proximal"])
@@ -139,6 +140,8 @@ def test_a_study_of_other_data_keeps_its_size_without_a_folder(here):
 
 
 def test_each_size_has_its_folder_and_is_read_again(here):
+    (FOLDER / "study.yaml").write_text(EXPERIMENT + STUDY.partition("  tune:")[0])
+
     def run(size, fresh=False):
         return the_paper().run(size, RunCache(Path("runs"), fresh)).runs[0]["plain"]["seconds"].iloc[-1]
 
@@ -173,6 +176,7 @@ def test_mistakes_name_their_cause(here):
 
 
 def test_only_a_run_on_real_data_replaces_the_papers_part(here, capsys):
+    (FOLDER / "study.yaml").write_text(EXPERIMENT + STUDY.partition("  tune:")[0])
     mark = "<!-- written by `raysim papers`: {} of examples/papers{} -->\nold\n<!-- end -->\n"
     Path("docs").mkdir()
     page, more = Path("docs/papers.md"), FOLDER / "README.md"

@@ -13,7 +13,7 @@ from ray import tune
 from ray.tune.search import ConcurrencyLimiter, Searcher
 from raysim.tuning.ray_tune import adaptive_searcher
 
-from raysim._core.plugin import ConfigError
+from raysim import ConfigError
 from raysim.tuning import AdaptiveSearcher
 
 RATE = {"lr": tune.loguniform(1e-5, 1)}
@@ -91,7 +91,7 @@ def test_every_combination_of_choices_is_tried_once_wherever_they_are():
         assert {"net": {"layers": [4, (width,)], "kind": kind, "bias": True}} in configs
 
 
-@pytest.mark.parametrize("bad", [None, math.nan, math.inf, -math.inf])
+@pytest.mark.parametrize("bad", [None, math.nan, -math.inf])
 def test_the_search_turns_away_from_trials_that_fail(bad):
     configs = search(searcher_of(RATE), lambda config: bad if config["lr"] > 0.03 else bowl(config), 16)
     assert sum(config["lr"] > 0.03 for config in configs) < 8

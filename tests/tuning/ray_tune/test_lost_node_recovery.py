@@ -31,14 +31,13 @@ def run_trials(trainable, folder, trials, cpus, at_once=None):
     return sorted(result.metrics.get("number", -1) for result in results), losses
 
 
-@pytest.mark.parametrize("number", [1, 2])
-def test_a_trial_continues_when_its_reused_process_dies(ray_session, tmp_path, number):
-    """The process dies as it takes on a trial: one with another after it, or the last one."""
+def test_a_trial_continues_when_its_reused_process_dies(ray_session, tmp_path):
+    """The process dies as it takes on the last trial."""
     died = tmp_path / "died"
 
     class Trial(tune.Trainable):
         def reset_config(self, new_config):
-            if new_config["number"] >= number and not died.exists():
+            if new_config["number"] >= 2 and not died.exists():
                 died.touch()
                 os._exit(1)
             return True

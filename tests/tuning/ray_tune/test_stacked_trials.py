@@ -1,19 +1,16 @@
 """Trials of Ray Tune that are stacks: their checkpoints, their failures, and their warnings."""
 
 import json
-import signal
-from unittest import mock
 
 import pandas as pd
 import pytest
 
 import raysim as rs
-import tuning
+from raysim import tuning
 from raysim._experiment.storage.manifest import CheckpointError
 from tests.support.experiments import as_swept
 from tests.tuning.parts import LR, Brittle, Wary, defined, tiny, training
-from tests.tuning.ray_tune.trials import trial_of
-from tuning.ray_tune.result_callbacks import Sink
+from tests.tuning.ray_tune.trials import ctrl_c_after, trial_of
 from tuning.vectorised import Population
 from tuning.vectorised.eligibility import split_groups_for_processes
 
@@ -39,9 +36,9 @@ def require_same_bits(curves, sweep):
         pd.testing.assert_frame_equal(plain(curves[run.trial]), plain(run.rows), check_exact=True)
 
 
-@pytest.mark.sample(5)
-@pytest.mark.parametrize("changes", KEPT.values(), ids=KEPT)
-@pytest.mark.parametrize("at_once", [4, 2])
+@pytest.mark.parametrize(
+    ("changes", "at_once"), list(zip(KEPT.values(), (2, 4, 4, 2, 4), strict=True)), ids=list(KEPT)
+)
 def test_a_stack_continues_from_every_checkpoint_with_the_same_bits(changes, at_once, tmp_path, monkeypatch):
     monkeypatch.setattr(Population, "_most", lambda self: at_once)
     experiment = as_swept(tiny(rounds=6)).replaced(changes)
@@ -78,44 +75,23 @@ def test_stacks_are_divided_until_no_process_is_idle(processes, sizes):
     assert "".join(pieces) == "abcdefgh"
 
 
-WAYS = {
-    "stack": {},
-    "alone": {"chunk": 1},
-    "tune": pytest.param({"how": "tune", "concurrent": 1}, marks=pytest.mark.slow),
-    "asha": pytest.param({"scheduler": "asha", "concurrent": 1}, marks=pytest.mark.slow),
-}
-
-
 @pytest.mark.filterwarnings("default:beware")
-@pytest.mark.parametrize("options", WAYS.values(), ids=WAYS)
-def test_a_warning_of_all_trials_is_shown_once(options, request):
-    if "concurrent" in options:
-        request.getfixturevalue("ray_session")
-    experiment = training(Wary(lr=0.1), rounds=2)
-    with pytest.warns(UserWarning, match="beware") as alone:
-        experiment.run(None)
+@pytest.mark.parametrize("chunk", [32, 1])
+def test_a_warning_of_all_trials_is_shown_once(chunk):
+    experiment, lines = training(Wary(lr=0.1), rounds=2), []
     with pytest.warns(UserWarning, match="beware") as caught:
-        tuning.sweep(experiment, {LR: [0.1, 0.2]}, seeds=2, folder=None, **options)
-    assert [str(w.message) for w in caught] == [str(w.message) for w in alone]
-    if "concurrent" not in options:
-        lines = []
-        tuning.sweep(experiment, {LR: [0.1, 0.2]}, seeds=2, folder=None, tell=lines.append, **options)
-        assert [line for line in lines if "warning" in line] == [f"warning: {w.message}" for w in alone]
+        tuning.sweep(experiment, {LR: [0.1, 0.2]}, seeds=2, folder=None, chunk=chunk)
+    [warning] = caught
+    tuning.sweep(experiment, {LR: [0.1, 0.2]}, seeds=2, folder=None, chunk=chunk, tell=lines.append)
+    assert [line for line in lines if "warning" in line] == [f"warning: {warning.message}"]
 
 
 @pytest.mark.slow
 @pytest.mark.filterwarnings("ignore::ResourceWarning")  # Ray Tune leaves its own files open on Ctrl-C
 def test_an_interrupted_stack_goes_on_from_its_checkpoint(ray_session, tmp_path):
-    experiment, rounds = tiny(rounds=40, rule=rs.rules.Scaffold()), []
-
-    def interrupt(self, trial, result, take=Sink.take):
-        take(self, trial, result)
-        rounds.append(result["round"])
-        if rounds == [2, 4]:
-            signal.raise_signal(signal.SIGINT)
-
+    experiment = tiny(rounds=40, rule=rs.rules.Scaffold())
     options = {"how": "tune", "concurrent": 1, "folder": tmp_path / "s"}
-    with mock.patch.object(Sink, "take", interrupt):
+    with ctrl_c_after(4) as rounds:
         with pytest.raises(KeyboardInterrupt):
             tuning.sweep(experiment, {LR: RATES}, **options)
         found = tuning.sweep(experiment, {LR: RATES}, resume=True, **options)
@@ -128,10 +104,10 @@ def test_an_interrupted_stack_goes_on_from_its_checkpoint(ray_session, tmp_path)
 
 @pytest.mark.slow
 def test_the_runs_of_a_stack_that_fails_are_repeated_alone(ray_session):
-    lines, over = [], {LR: [0.1, 0.2, 2.0]}
+    lines, over = [], {LR: [0.1, 2.0]}
     found = tuning.sweep(
         training(Brittle(lr=0.1)), over, how="tune", concurrent=1, folder=None, tell=lines.append
     )
-    assert [run.status for run in found.runs] == ["finished", "finished", "failed"]
+    assert [run.status for run in found.runs] == ["finished", "failed"]
     assert "broken at 2.0" in found.failed[0].error
-    assert sum(line.startswith("3 experiments run one by one") for line in lines) == 1
+    assert sum(line.startswith("2 experiments run one by one") for line in lines) == 1

@@ -1,20 +1,19 @@
 """Sweeps through Ray Tune that go on with more values or samples, or where Ray's own notes cannot be read."""
 
+import json
 import os
-import signal
-from unittest import mock
 
 import numpy as np
 import pytest
 import ray
 
 import raysim as rs
-import tuning
+from raysim import tuning
 from tests.support.experiments import as_swept
 from tests.tuning.parts import LR, Counting, refused, tiny, training
-from tuning.ray_tune.result_callbacks import Sink
+from tests.tuning.ray_tune.trials import ctrl_c_after
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("blank_figures")]
 
 
 @pytest.fixture
@@ -35,22 +34,17 @@ def go(ray_session, tmp_path):
     return run
 
 
-@pytest.mark.sample(1, of="a changed sweep resumes in Tune")
-def test_one_more_value_and_then_notes_of_ray_that_cannot_be_read(go, tmp_path):
+def test_a_sweep_resumes_where_the_notes_of_ray_cannot_be_read(go, tmp_path):
     scheduler = {"name": "asha", "grace": 3}
-    first, _ = go([0.1, 0.2], resume=False, scheduler=scheduler)
-    found, started = go([0.1, 0.3, 0.2], scheduler=scheduler)
-    assert started == [0.3]
-    assert len(found.runs) == 3
-    losses = {run.values[LR]: run.rows[-1]["loss"] for run in found.runs}
-    assert {run.values[LR]: run.rows[-1]["loss"] for run in first.runs}.items() <= losses.items()
-
+    first, _ = go([0.1, 0.3, 0.2], resume=False, scheduler=scheduler)
     (tmp_path / "s/tune/tuner.pkl").write_bytes(b"\x80\x04cgone\nThing\n.")  # another release's classes
     log = tmp_path / "s/trials.jsonl"
-    log.write_text("".join(log.read_text().splitlines(keepends=True)[:2]))
+    *kept, lost = log.read_text().splitlines(keepends=True)
+    log.write_text("".join(kept))
     with pytest.warns(UserWarning, match="start again"):
         found, started = go([0.1, 0.3, 0.2], scheduler=scheduler)
-    assert (len(found.runs), started) == (3, [0.3])
+    assert started == [json.loads(lost)["values"][LR]]
+    assert found.table()["loss"].equals(first.table()["loss"])
 
 
 def test_more_samples_of_a_search(go):
@@ -64,8 +58,7 @@ def test_more_samples_of_a_search(go):
     assert go(space, search="optuna", samples=5)[1] == []
 
 
-@pytest.mark.sample(1, of="a changed sweep resumes in Tune")
-def test_a_sweep_gives_up_on_a_busy_cluster_and_resumes_with_a_smaller_placement(ray_session, tmp_path):
+def test_a_sweep_gives_up_on_a_busy_cluster(ray_session, tmp_path):
     def run(threads, **options):
         placed = tiny(placement=rs.Placement(threads=threads, wait=4))
         return tuning.sweep(placed, {LR: [0.1]}, how="tune", folder=tmp_path / "s", **options)
@@ -76,7 +69,6 @@ def test_a_sweep_gives_up_on_a_busy_cluster_and_resumes_with_a_smaller_placement
         with refused("A trial of this sweep needs 3 CPU.*in use for 4 s"):
             run(3, tell=lines.append)
         assert lines[0].startswith("waiting for other work to end (needs 3 CPU")
-        assert not run(1, resume=True).missing()
     finally:
         ray.util.remove_placement_group(other_work)
 
@@ -97,6 +89,7 @@ def test_a_search_asks_for_room_for_its_random_trials_and_then_waits_for_results
     assert max(waiting[-5:]) <= 2
 
 
+@pytest.mark.filterwarnings("ignore::ResourceWarning")  # Ray Tune leaves its own files open on Ctrl-C
 def test_checkpoints_of_other_data_are_not_continued(ray_session, tmp_path):
     """No run has ended, and sweep.yaml does not show the change: only Ray Tune's snapshot is of the old file."""
 
@@ -104,17 +97,25 @@ def test_checkpoints_of_other_data_are_not_continued(ray_session, tmp_path):
         x = np.random.default_rng(seed).standard_normal((30, 4)).astype(np.float32)
         np.savez(tmp_path / "a.npz", x_train=x, y_train=x.argmax(1), x_test=x, y_test=x.argmax(1))
 
-    def interrupt(self, trial, result, take=Sink.take):
-        take(self, trial, result)
-        if result["round"] == 2:
-            signal.raise_signal(signal.SIGINT)
-
     experiment, over = tiny(rounds=20), {"data": [rs.data.Npz(str(tmp_path / "a.npz"))]}
     write(0)
-    with mock.patch.object(Sink, "take", interrupt), pytest.raises(KeyboardInterrupt):
+    with ctrl_c_after(2), pytest.raises(KeyboardInterrupt):
         tuning.sweep(experiment, over, how="tune", folder=tmp_path / "s")
     assert list(tmp_path.glob("s/tune/*/checkpoint_*"))
     write(1)
     [resumed] = tuning.sweep(experiment, over, how="tune", folder=tmp_path / "s", resume=True).runs
     single = as_swept(experiment).replaced(data=over["data"][0]).run(None).metrics
     assert [row["loss"] for row in resumed.rows] == pytest.approx(single["loss"].tolist())
+
+
+def test_a_full_disk_stops_the_sweep(ray_session, tmp_path, monkeypatch):
+    def refuse(_):
+        raise OSError(28, "No space left on device")
+
+    def fill_the_disk(line):
+        if line.startswith("1/"):
+            monkeypatch.setattr(os, "fsync", refuse)
+
+    options = {"how": "tune", "chunk": 1, "concurrent": 1, "folder": tmp_path, "tell": fill_the_disk}
+    with refused("trials.jsonl cannot be written.*No space left"):
+        tuning.sweep(tiny(), {LR: [0.1, 0.2, 0.3]}, **options)

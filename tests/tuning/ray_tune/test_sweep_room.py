@@ -6,7 +6,7 @@ import pytest
 import ray
 
 import raysim as rs
-import tuning
+from raysim import tuning
 from raysim._actors.cluster import placement_groups
 from tests.tuning.parts import LR, refused, tiny
 

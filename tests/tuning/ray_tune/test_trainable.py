@@ -114,3 +114,22 @@ def test_exploring_stays_in_the_space():
     factors = sum(point[LR] in (0.72, 1.0) for point in seen)
     assert 120 < factors < 175  # three of four are moved, one is drawn
     assert Explorer(p, p.scheduler)({"point": {LR: 0.9, "local.steps": 4}})["point"][LR] == seen[0][LR]
+
+
+def test_a_trial_of_ray_tune_is_done_when_all_its_seeds_are():
+    seeds = "0,1"
+    sim = tiny(rounds=40, stop=[rs.Stop(target={"accuracy": 0.8})])
+    trial = trial_of(defined({LR: [0.5]}, sim, how="tune", reports=8), {"trial": 0, "seeds": seeds, LR: 0.5})
+    rows, result = {seed: [] for seed in seeds.split(",")}, {"done": False}
+    while not result["done"]:
+        result = trial.step()
+        for seed, new in json.loads(result["rows"]).items():
+            rows[seed] += new
+    assert result["status"] == "finished"
+    assert result["round"] < 40
+    for seed, got in rows.items():
+        alone = run_scoring.table_to_metric_rows(
+            trial.definition.simulation({LR: 0.5}, int(seed)).run(None).metrics
+        )
+        assert [row["loss"] for row in got] == [row["loss"] for row in alone]
+    trial.cleanup()

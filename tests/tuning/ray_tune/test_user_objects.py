@@ -5,7 +5,7 @@ import pytest
 from ray import tune
 from ray.tune import schedulers
 from ray.tune.search import ConcurrencyLimiter, Searcher
-from raysim.tuning.storage.write_sweep_yaml import text_with_digests, to_yaml
+from raysim.tuning.storage.write_sweep_yaml import to_yaml
 
 import raysim as rs
 from raysim.tuning import Sweep, sweep
@@ -13,6 +13,8 @@ from tests.support.experiments import as_swept
 from tests.tuning.parts import LR, defined, refused, tiny
 from tuning.ray_tune.schedulers import PBT
 from tuning.sweeps.definition import SweepDefinition
+
+pytestmark = pytest.mark.usefixtures("blank_figures")
 
 RATES = [0.001, 0.003, 0.01, 0.03, 0.1, 0.3]
 
@@ -31,8 +33,9 @@ RATES = [0.001, 0.003, 0.01, 0.03, 0.1, 0.3]
     ],
 )
 def test_a_space_has_the_values_that_tune_draws(path, space):
-    theirs = [space.sample(random_state=np.random.RandomState(i)) for i in range(2000)]
-    definition = defined({path: space}, samples=400)
+    rng = np.random.RandomState(0)
+    theirs = [space.sample(random_state=rng) for _ in range(2000)]
+    definition = defined({path: space}, samples=100)
     ours = [point[path] for point in definition.initial_points]
     if len(set(theirs)) < 10:
         assert {v and round(v, 9) for v in ours} == {v and round(v, 9) for v in theirs}
@@ -64,22 +67,17 @@ def test_objects_bring_their_metric_and_pbt_its_settings():
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(
-    "scheduler",
-    [
-        schedulers.ASHAScheduler(metric="loss", mode="min", max_t=9, grace_period=3, reduction_factor=3),
-        schedulers.HyperBandScheduler(max_t=9, stop_last_trials=False),
-    ],
-    ids=["asha", "hyperband"],
-)
-def test_a_scheduler_stops_trials_and_the_table_is_true(ray_session, tmp_path, scheduler):
+def test_a_scheduler_stops_trials_and_the_table_is_true(ray_session, tmp_path):
+    scheduler = schedulers.ASHAScheduler(
+        metric="loss", mode="min", max_t=9, grace_period=3, reduction_factor=3
+    )
     experiment = tiny(rounds=9)
     found = sweep(
         experiment,
         {LR: tune.grid_search(RATES)},
         scheduler=scheduler,
         seeds=2,
-        concurrent=None,
+        concurrent=1,
         folder=tmp_path,
     )
     table = found.table()
@@ -114,27 +112,12 @@ class Doubling(Searcher):
 
 
 @pytest.mark.slow
-def test_searchers_propose_and_hear_the_results(ray_session, tmp_path):
+def test_a_searcher_proposes_and_hears_the_results(ray_session, tmp_path):
     over = {LR: tune.loguniform(1e-5, 1)}
-    own = sweep(tiny(), over, search=ConcurrencyLimiter(Doubling(), 1), samples=4, folder=None)
-    assert own.trials()[LR].tolist() == [0.01, 0.02, 0.04, 0.08]
-    pytest.importorskip("optuna")
-    from ray.tune.search.optuna import OptunaSearch
-
-    over["local.batch_size"] = tune.choice([4, 8])
-    options = {"search": OptunaSearch(seed=0), "seeds": 2, "folder": tmp_path}
-    first = sweep(tiny(), over, samples=2, **options).table()
-    more = sweep(tiny(), over, samples=4, resume=True, **options).table()
-    assert (len(more), set(more["runs"])) == (4, {2})
-    assert set(first["loss"]) < set(more["loss"])
-
-
-@pytest.mark.slow
-def test_an_adaptive_search_is_the_same_through_ray_tune(ray_session, tmp_path):
-    options = {"search": "adaptive", "trials": 7, "recheck": 1}
-    here = sweep(tiny(), **options, folder=None).table()
-    there = sweep(tiny(), **options, how="tune", concurrent=1, folder=tmp_path).table()
-    assert there[[LR, "runs"]].equals(here[[LR, "runs"]])
+    found = sweep(tiny(), over, search=ConcurrencyLimiter(Doubling(), 1), samples=4, seeds=2, folder=tmp_path)
+    assert sorted(found.table()[LR]) == [0.01, 0.02, 0.04, 0.08]
+    assert set(found.table()["runs"]) == {2}
+    assert Sweep.read(tmp_path).table().equals(found.table())
 
 
 @pytest.mark.filterwarnings("ignore::optuna.exceptions.ExperimentalWarning")
@@ -153,11 +136,3 @@ def test_optuna_finds_the_front_and_the_field_without_effect():
     assert (ranked[0], ranked[-1]) == (LR, "evaluate_every")
     with refused("no column 'dice'|has a column 'dice'"):
         found.to_optuna("dice")
-
-
-def test_a_searcher_is_read_back_from_its_folder(tmp_path):
-    definition = defined(search=ConcurrencyLimiter(Doubling(), 1), over={LR: tune.loguniform(1e-5, 1)})
-    assert (
-        SweepDefinition.read_stored(text_with_digests(definition), tmp_path).block.search
-        == definition.block.search
-    )

@@ -1,6 +1,6 @@
 """Compares the predictions of wide and default searches: python -m tests.tuning.regimes.judge_width SEARCHES AT_ONCE...
 
-It has the problems of ``test_exact_predictions.py``, and the real search and laws, but builds no experiments.
+It has the problems of ``judge_predictions.py``, and the real search and laws, but builds no experiments.
 """
 
 import math

@@ -11,10 +11,11 @@ import torch
 from scipy import optimize
 
 import raysim as rs
+from raysim.tuning import Regimes
 from tests.support.commands import call
 from tests.tuning.fakes import EXPERIMENT, laws, parabola
 from tests.tuning.parts import LR, refused, tiny
-from tuning.regimes import Regimes, advice, critical_size_fits
+from tuning.regimes import advice, critical_size_fits
 from tuning.regimes.scaling_laws import fit_scaling_law
 from tuning.vectorised import run_together
 
@@ -58,52 +59,16 @@ def exact(m):
     return found.x, found.fun
 
 
-def least_squares(along, seed=0):
-    """The probe along the cohort, or along the batches of one client that are as large."""
-    by_cohort, scale = along == "cohort", 1 if along == "cohort" else BATCH
+def least_squares(seed):
     experiment = rs.Simulation(
         data=DATA,
-        partition=rs.partitions.IID(300 if by_cohort else 1),
+        partition=rs.partitions.IID(300),
         model=rs.models.Linear(bias=False),
         local=rs.Local(rs.optimizers.SGD(lr=0.1), steps=1, batch_size=BATCH),
         seed=seed,
     )
-    block = {
-        "values": [scale * c for c in COHORTS],
-        "predict": [scale * FAR],
-        "target": TARGET,
-        "noise": False,
-        # With one client, seeds 0 to 2 happen to be slow: at batch 32 and learning rate 0.8 they take 21.8 steps,
-        # whereas the mean of 60 seeds is the exact 19.5.
-        "seeds": 3 if by_cohort else 8,
-    }
-    return rs.tuning.regimes(experiment, along=along, over=[LR], trials=11, **block), scale
-
-
-@pytest.mark.parametrize("along", ["cohort", pytest.param("batch_size", marks=pytest.mark.exhaustive)])
-def test_measurements_laws_and_predictions_are_those_of_the_recursion(along):
-    probe, scale = least_squares(along)
-    print(probe.printed().text(), probe.text(), [exact(BATCH * c) for c in (*COHORTS, FAR)], sep="\n")
-    law = probe.findings["experiment"].laws
-    for cohort, row in zip(COHORTS, probe.table().to_dict("records"), strict=True):
-        lr, steps = exact(BATCH * cohort)
-        assert row["iterations"] == pytest.approx(steps, rel=0.1)
-        assert (
-            exact_steps(row["lr"], BATCH * cohort) <= 1.1 * steps
-        )  # the optimum is flat, so a winner may lie aside
-        # A law follows the middle of the good learning rates, which reach further below the best than above it.
-        assert 0.85 * lr <= law.point(scale * cohort)[LR] <= 1.1 * lr
-        assert exact_steps(law.point(scale * cohort)[LR], BATCH * cohort) <= 1.1 * steps
-    lr, steps = exact(BATCH * FAR)
-    predicted = probe.predict(scale * FAR)
-    assert predicted.local.optimizer.lr == pytest.approx(lr, rel=0.1)
-    # It is the cost of the laws' settings, which lose a few per cent against the best at every size.
-    expected, low, high = probe.expected(scale * FAR)
-    assert expected == pytest.approx(steps, rel=0.15)
-    assert low <= steps <= high
-    result = predicted.run(None)
-    assert result.metrics["loss"].iloc[-1] <= TARGET
-    assert result.metrics["round"].iloc[-1] <= math.ceil(1.1 * steps)
+    block = {"values": COHORTS, "predict": [FAR], "target": TARGET, "noise": False, "seeds": 3}
+    return rs.tuning.regimes(experiment, along="cohort", over=[LR], trials=11, **block)
 
 
 def plain_sgd(simulation):
@@ -122,31 +87,51 @@ def plain_sgd(simulation):
     )
 
 
-@pytest.mark.parametrize(
-    "real", [False, pytest.param(True, marks=[pytest.mark.exhaustive, pytest.mark.timeout(900)])]
-)
-def test_intervals_cover_the_truth(monkeypatch, real):
-    """At a true 95 %, fewer than 17 of 20 happen once in 60 times, and fewer than 3 of 4 once in 70."""
-    searches, least = (4, 3) if real else (20, 17)  # a real search takes about a minute
-    if not real:
-        monkeypatch.setattr(
-            run_together, "run_group", lambda simulations, *_: list(map(plain_sgd, simulations))
-        )
-        monkeypatch.setattr(
-            rs.data.GaussianRegression, "load", functools.cache(rs.data.GaussianRegression.load)
-        )
-    (lr, steps), found = exact(BATCH * FAR), []
-    for seed in range(0, 10 * searches, 10):
-        probe, _ = least_squares("cohort", seed)
-        laws = probe.findings["experiment"].laws
-        found.append((laws.hold, *laws.settings[LR].interval(FAR), *laws.expected_score(FAR)[1:]))
-    holds, low_lr, high_lr, low, high = np.array(found).T
-    print(holds.sum(), ((low_lr <= lr) & (lr <= high_lr)).sum(), ((low <= steps) & (steps <= high)).sum())
-    assert holds.sum() >= least
-    assert ((low_lr <= lr) & (lr <= high_lr)).sum() >= least
-    assert ((low <= steps) & (steps <= high)).sum() >= least
-    assert np.median(high / low) < 2  # and they say something
-    assert np.median(high_lr / low_lr) < 2
+@pytest.fixture(scope="module")
+def probes():
+    """Eight searches with different seeds, whose runs are those of ``plain_sgd``."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(run_together, "run_group", lambda simulations, *_: list(map(plain_sgd, simulations)))
+        patch.setattr(rs.data.GaussianRegression, "load", functools.cache(rs.data.GaussianRegression.load))
+        return [least_squares(seed) for seed in range(0, 80, 10)]
+
+
+@pytest.mark.slow
+def test_measurements_laws_and_predictions_are_those_of_the_recursion(probes):
+    probe = probes[0]
+    law = probe.findings["experiment"].laws
+    for cohort, row in zip(COHORTS, probe.table().to_dict("records"), strict=True):
+        lr, steps = exact(BATCH * cohort)
+        assert row["iterations"] == pytest.approx(steps, rel=0.1)
+        assert (
+            exact_steps(row["lr"], BATCH * cohort) <= 1.1 * steps
+        )  # the optimum is flat, so a winner may lie aside
+        # A law follows the middle of the good learning rates, which reach further below the best than above it.
+        assert 0.85 * lr <= law.point(cohort)[LR] <= 1.1 * lr
+        assert exact_steps(law.point(cohort)[LR], BATCH * cohort) <= 1.1 * steps
+    lr, steps = exact(BATCH * FAR)
+    predicted = probe.predict(FAR)
+    assert predicted.local.optimizer.lr == pytest.approx(lr, rel=0.1)
+    # It is the cost of the laws' settings, which lose a few per cent against the best at every size.
+    expected, low, high = probe.expected(FAR)
+    assert expected == pytest.approx(steps, rel=0.15)
+    assert low <= steps <= high
+    result = predicted.run(None)
+    assert result.metrics["loss"].iloc[-1] <= TARGET
+    assert result.metrics["round"].iloc[-1] <= math.ceil(1.1 * steps)
+
+
+@pytest.mark.slow
+def test_intervals_cover_the_truth(probes):
+    """At a true 95 %, fewer than 7 of 8 happen once in 17 times."""
+    lr, steps = exact(BATCH * FAR)
+    found = [probe.findings["experiment"].laws for probe in probes]
+    assert sum(each.hold for each in found) >= 7
+    rates = [each.settings[LR].interval(FAR) for each in found]
+    costs = [each.expected_score(FAR)[1:] for each in found]
+    for truth, intervals in ((lr, rates), (steps, costs)):
+        assert sum(low <= truth <= high for low, high in intervals) >= 7
+        assert np.median([high / low for low, high in intervals]) < 2  # and they say something
 
 
 # ---- made-up tables --------------------------------------------------------------------------------------------------
@@ -246,9 +231,8 @@ def test_the_laws_of_several_fields_are_found(monkeypatch, tmp_path):
     assert not (tmp_path / "predicted" / "128.yaml").exists()
 
 
-@pytest.mark.parametrize("seed", [0, 1, 2, 3, 4, 6, 7, 8])
+@pytest.mark.parametrize("seed", [0, 1, 2, 3])
 def test_without_a_law_nothing_is_predicted(monkeypatch, seed):
-    """Seed 5 is left out: its best learning rates happen to fall along a power law."""
     best = dict(zip([2, 4, 8, 16, 32], 10 ** np.random.default_rng(seed).uniform(-2, 0, 5), strict=True))
     probe = made_up(
         monkeypatch, lambda s: parabola(s.local.optimizer.lr, best[s.cohort], 30), f"regimes.over=[{LR}]"

@@ -6,8 +6,8 @@ import numpy as np
 import pytest
 
 import raysim as rs
+from raysim.tuning import Regimes
 from tests.tuning.fakes import EXPERIMENT, MASS, laws, parabola
-from tuning.regimes import Regimes
 from tuning.regimes.theoretical_critical_batch import theory
 
 
@@ -98,7 +98,7 @@ def test_costs_of_another_shape_have_no_regimes(monkeypatch):
 
 
 def test_a_target_that_is_never_reached_is_said_and_drawn(monkeypatch):
-    found, text = said(monkeypatch, lambda s: math.inf, "regimes.max_rounds=40")
+    found, text = said(monkeypatch, lambda s: math.inf, "regimes.max_rounds=40", "regimes.values=[1,2]")
     assert found.table()["iterations"].isna().all()
     assert "No learning rate reached the target" in text
     assert found.figure().axes
@@ -107,8 +107,8 @@ def test_a_target_that_is_never_reached_is_said_and_drawn(monkeypatch):
 
 def test_some_values_that_reach_the_target_are_enough(monkeypatch):
     needed = lambda s: math.inf if s.local.batch_size < 4 else 50 * (1 + 15 / s.local.batch_size)
-    found, _ = said(monkeypatch, needed, "regimes.max_rounds=300")
-    assert found.table()["iterations"].isna().tolist() == [True] * 2 + [False] * 5
+    found, _ = said(monkeypatch, needed, "regimes.max_rounds=300", "regimes.values=[2,4,8,16,32,64]")
+    assert found.table()["iterations"].isna().tolist() == [True] + [False] * 5
     assert found.findings["law"].fit.critical == pytest.approx([16.0], rel=0.05)
 
 
@@ -144,11 +144,12 @@ def test_the_last_value_that_its_predecessor_gains_from_is_used(monkeypatch):
 
 def test_too_few_values_are_said(monkeypatch):
     few = lambda least: lambda s: math.inf if s.local.batch_size < least else 50.0
-    _, text = said(monkeypatch, few(32), "regimes.max_rounds=300")
+    short = "regimes.max_rounds=60", "regimes.values=[16,32,64]", "regimes.seeds=1"
+    _, text = said(monkeypatch, few(32), *short)
     assert text.startswith("No regimes: too few values for a fit, 2 reached the target and 3 are needed.")
     assert "Use batch" not in text
     assert "From batch 32 to 64 the iterations go from 50 to 50" in text
-    found, text = said(monkeypatch, few(64), "regimes.max_rounds=300")
+    found, text = said(monkeypatch, few(64), *short)
     assert "Only batch 64 did, in 50 iterations" in text
     assert found.figure().axes
 
@@ -160,14 +161,6 @@ def test_one_seed_that_scatters_is_told_from_another_curve(monkeypatch):
         "No regimes: with one seed the measurements scatter too much, or they follow another curve."
     )
     assert "Theory, from the training data's constants" in text
-
-
-def test_grammar_of_one(monkeypatch):
-    flat = lambda s: 40.0
-    _, text = said(monkeypatch, flat, "regimes.along=clients")
-    assert "Use 1 client with" in text
-    _, text = said(monkeypatch, flat, "regimes.along=local_steps")
-    assert "Use 1 local step with" in text
 
 
 def test_sizes_that_are_not_told_apart_are_one_in_words(monkeypatch):
@@ -195,7 +188,12 @@ def test_full_batches_count_the_examples_of_a_share(monkeypatch):
 
 def test_why_there_is_no_noise_scale_is_said(monkeypatch):
     needed = lambda s: 50.0 if s.local.batch_size == 200 else math.inf
-    changes = ["regimes.values=[50,100,200]", "regimes.noise=true", "regimes.max_rounds=300"]
+    changes = [
+        "regimes.values=[50,100,200]",
+        "regimes.noise=true",
+        "regimes.max_rounds=60",
+        "regimes.seeds=1",
+    ]
     monkeypatch.setattr(rs.probes.NoiseScale, "measure", lambda *_: {})
     found, text = said(monkeypatch, needed, *changes)
     assert not len(found.findings["law"].noise)

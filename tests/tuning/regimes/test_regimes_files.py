@@ -1,20 +1,19 @@
 """The probe of scaling as it is written: what is refused, from files and from Python; the command."""
 
 import json
+import re
 from pathlib import Path
 
 import pandas as pd
 import pytest
-import typer
-from raysim.tuning.studies.study import Study
-from typer.testing import CliRunner
 
+import raysim as rs
 from raysim._experiment.storage import folder_lock
-from raysim._tools.cli.sweep_and_regimes import regimes as command
+from raysim.tuning import Regimes
+from tests.support.commands import call
 from tests.support.experiments import digits
 from tests.tuning.fakes import EXPERIMENT, laws, parabola
 from tests.tuning.parts import refused
-from tuning.regimes import Regimes, regimes
 from tuning.vectorised import run_together
 
 FEW = "regimes.values=[1,4,16]"
@@ -26,12 +25,10 @@ def elsewhere(monkeypatch, tmp_path):
     monkeypatch.chdir(tmp_path)
 
 
-def commanded(*arguments, **options):
-    """The answer of the command to the probe in a file."""
+def commanded(*arguments):
+    """The exit code of the command for the probe in a file."""
     Path("probe.yaml").write_text(EXPERIMENT)
-    app = typer.Typer()
-    app.command()(command)
-    return CliRunner().invoke(app, ["probe.yaml", *arguments], **options)
+    return call("regimes", "probe.yaml", *arguments)
 
 
 @pytest.mark.parametrize(
@@ -44,7 +41,7 @@ def commanded(*arguments, **options):
         (["regimes.steps.log_grid=[2,1,4]"], "low < high"),
         (["regimes.stps=1"], "no field 'stps'. Did you mean 'steps'"),
         (["local.steps=null", "local.epochs=1", "regimes.cost=iterations"], "write local.steps"),
-        (["local.optimizer.lr={name: Step, lr: 0.1, drops: [3]}"], "."),
+        (["local.optimizer.lr={name: Step, lr: 0.1, drops: [3]}"], "drops"),
         (["regimes.examples_per_round=8", "partition.clients=2"], "with 2 clients is another method"),
         (["regimes.examples_per_round=8", "regimes.along=clients"], "belongs to along: batch_size"),
         (["regimes.metric=train_loss"], "train_loss cannot be a target"),
@@ -88,13 +85,13 @@ def test_from_python_mistakes_are_named_too():
     simulation = Regimes.from_yaml(EXPERIMENT).variants["law"]
     block = {"values": [1, 4], "target": 0.1}
     with refused("no field 'vals'"):
-        regimes(simulation, **block, vals=3)
+        rs.tuning.regimes(simulation, **block, vals=3)
     with refused("needs target"):
-        regimes(simulation, values=[1, 4])
+        rs.tuning.regimes(simulation, values=[1, 4])
     with refused("Variant 'm'.*no field 'steps'"):
-        regimes(simulation, **block, variants={"m": {"steps": 2}})
+        rs.tuning.regimes(simulation, **block, variants={"m": {"steps": 2}})
     with refused("low < high"):
-        regimes(simulation, **block, steps={"log_grid": [2, 1, 3]})
+        rs.tuning.regimes(simulation, **block, steps={"log_grid": [2, 1, 3]})
     for show in ("table", "text", "printed", "figure"):
         with refused("Call its run"):
             getattr(Regimes.from_yaml(EXPERIMENT), show)()
@@ -106,16 +103,14 @@ def test_an_experiment_without_the_block_is_told_how_to_get_one():
         Regimes.from_yaml(text)
 
 
-def test_the_command(monkeypatch):
+def test_the_command(monkeypatch, capsys):
     """Two variants: a table, words, a figure with a column each, and a file of the table."""
     laws(monkeypatch, lambda s: parabola(s.local.optimizer.lr, 0.1, 20 * (1 + 8 / s.local.batch_size)))
     variants = "regimes.variants={slow: {}, fast: {local.optimizer.momentum: 0.5, local.keep_state: true}}"
-    said = commanded(
-        variants, "regimes.seeds=1", "--out", "a.png", "--table", "a.csv", "--quiet", catch_exceptions=False
-    )
-    assert said.exit_code == 0
-    assert "slow: Regimes" in said.stdout
-    assert "\nfast: Use batch 16 with learning rate 0.1." in said.stdout
+    assert commanded(variants, "regimes.seeds=1", "--out", "a.png", "--table", "a.csv", "--quiet") == 0
+    said = capsys.readouterr()
+    assert "slow: Regimes" in said.out
+    assert "\nfast: Use batch 16 with learning rate 0.1." in said.out
     assert Path("a.png").stat().st_size > 10_000
     assert set(pd.read_csv("a.csv")["variant"]) == {"slow", "fast"}
 
@@ -128,28 +123,29 @@ def test_the_command(monkeypatch):
         ("--table", "nodir/a.csv", "no folder .*nodir"),
     ],
 )
-def test_the_command_refuses_files_it_cannot_write_first(monkeypatch, option, name, words):
+def test_the_command_refuses_files_it_cannot_write_first(monkeypatch, capsys, option, name, words):
     asked = laws(monkeypatch, lambda s: 10.0)
-    with refused(words):
-        commanded(option, name, catch_exceptions=False)
+    assert commanded(option, name) == 2
+    assert re.search(words, " ".join(capsys.readouterr().err.split()))
     assert not asked
 
 
-def test_an_interrupted_command_prints_what_was_found(monkeypatch, blank_figures):
+def test_an_interrupted_command_prints_what_was_found(monkeypatch, capsys, blank_figures):
     def needed(simulation):
         if simulation.local.batch_size == 4:
             raise KeyboardInterrupt
         return 123.0
 
     laws(monkeypatch, needed)
-    said = commanded(FEW, "--quiet", "--out", "a.png")
-    assert said.exit_code == 130
-    assert "123" in said.stdout
-    assert "Repeat the command" in said.stderr
+    assert commanded(FEW, "--quiet", "--out", "a.png") == 130
+    said = capsys.readouterr()
+    assert "123" in said.out
+    assert "Repeat the command" in said.err
     assert not Path("a.png").exists()
     laws(monkeypatch, lambda s: 123.0)
-    said = commanded(FEW, "--out", "a.png")
-    assert "taken from runs/law" in said.stderr
+    assert commanded(FEW, "--out", "a.png") == 0
+    said = capsys.readouterr()
+    assert "taken from runs/law" in said.err
     assert Path("a.png").exists()
 
 
@@ -170,7 +166,7 @@ def left(folder):
 @pytest.fixture
 def ran(monkeypatch, tmp_path, blank_figures):
     """A probe that has left what it found, and its folder."""
-    laws(monkeypatch, lambda s: 20 * (1 + 8 / s.local.batch_size) / s.local.optimizer.lr**0.1)
+    laws(monkeypatch, lambda s: parabola(s.local.optimizer.lr, 0.1, 20 * (1 + 8 / s.local.batch_size)))
     return probe(tmp_path / "runs"), tmp_path / "runs"
 
 
@@ -210,15 +206,14 @@ def test_another_probe_in_that_folder_takes_its_place_and_a_cut_off_one_does_not
 
 def test_studies_and_other_probes_have_room_beside_it(ran):
     _, folder = ran
-    Study("s", {"a": digits(rounds=1)}).run(folder)
+    rs.Study("s", {"a": digits(rounds=1)}).run(folder)
     assert (folder / "a-0" / "run.json").exists()
     probe(folder)
     probe(folder / "inner")
     folder_lock.require_safe_root_folder(folder.parent)
 
 
-@pytest.mark.parametrize("name", FILES)
-@pytest.mark.parametrize("tried", [False, True])
+@pytest.mark.parametrize(("name", "tried"), list(zip(FILES, (False, True, False, True), strict=True)))
 def test_somebodys_files_of_these_names_are_left_alone(monkeypatch, tmp_path, name, tried):
     asked = laws(monkeypatch, lambda s: 10.0)
     (tmp_path / name).write_text('{"mine": 1}')

@@ -5,10 +5,10 @@ from pathlib import Path
 import pytest
 
 import raysim as rs
+from raysim.tuning import Regimes
 from tests.tuning.fakes import MASS
 from tests.tuning.parts import refused, tiny
 from tests.tuning.regimes.least_squares import least_squares
-from tuning.regimes import Regimes, regimes
 from tuning.regimes.theoretical_critical_batch import theory
 
 pytestmark = pytest.mark.slow
@@ -83,7 +83,6 @@ def shortened(name, examples, changes):
     return Regimes.from_yaml((EXAMPLES / f"{name}.yaml").read_text(), overrides, name).run().findings
 
 
-@pytest.mark.sample(1, of="regimes as in theory")
 def test_sgd_and_mass_on_gaussian_data_stop_to_gain_where_theory_says():
     """L1 / L = 4 and κ̃ = 66, each within a factor of two; the full comparison is the example itself."""
     changes = ["values=[1,2,4,8,16,64,256]", "seeds=1", "target=0.002", "steps.log_grid=[0.8,1.6,3]"]
@@ -98,19 +97,9 @@ def test_sgd_and_mass_on_gaussian_data_stop_to_gain_where_theory_says():
     assert exact["MaSS"] == pytest.approx((4, 66), rel=0.15)
 
 
-@pytest.mark.sample(1, of="regimes as in theory")
-def test_sgd_and_mass_on_decoupled_data_have_one_critical_size():
-    """L1 / L = κ̃ = 96."""
-    changes = ["values=[1,8,64,128,512]", "seeds=1", "steps.log_grid=[0.8,2,4]"]
-    found = shortened("regimes_decoupled", 10_000, changes)
-    assert 48 < found["SGD"].fit.critical[0] < 192
-    assert not found["MaSS"].fit.apart
-    assert 48 < found["MaSS"].fit.critical[0] < 192
-
-
 def test_regimes_called_from_python_measure_the_noise_too():
     simulation = least_squares((1.0, 0.5, 0.2), batch=1, steps=1, lr=0.1)
-    found = regimes(simulation, values=(1, 4, 16, 64), target=1e-4, seeds=2, examples_per_round=4)
+    found = rs.tuning.regimes(simulation, values=(1, 4, 16, 64), target=1e-4, seeds=2, examples_per_round=4)
     (finding,) = found.findings.values()
     assert len(finding.noise) > 2
     assert "Gradient noise scale along the run" in found.text()

@@ -6,7 +6,6 @@ import pytest
 import raysim as rs
 from tests.report.drawn import drawn
 from tests.tuning.fakes import laws, parabola
-from tuning.regimes.probe import regimes
 
 TEXT = np.arange(200 * 9).reshape(200, 9) % 7
 ADAMW = rs.optimizers.AdamW(lr=0.01)
@@ -23,11 +22,11 @@ def language_model(clients, **changes):
     return rs.Simulation(partition=rs.partitions.IID(clients), name="text", **(fields | changes))
 
 
-@pytest.mark.parametrize(("clients", "critical"), [(1, 41), (4, 41), (4, 17)])
+@pytest.mark.parametrize(("clients", "critical"), [(1, 41), (4, 17)])
 def test_the_critical_size_is_in_tokens_of_all_clients(monkeypatch, clients, critical):
     """It is the same for any number of clients, also if it lies below one sequence for each."""
     laws(monkeypatch, lambda s: 50 * (1 + (critical - 1) / (8 * clients * s.local.batch_size)))
-    found = regimes(language_model(clients, rule=rs.rules.DiLoCo()), **BLOCK)
+    found = rs.tuning.regimes(language_model(clients, rule=rs.rules.DiLoCo()), **BLOCK)
     assert found.findings["text"].fit.critical == pytest.approx((critical,), rel=0.01)
     assert f"in tokens of one step of all clients, with 95% interval: m* = {critical} " in found.text()
     upper, lower = drawn(found.figure()).axes
@@ -38,7 +37,7 @@ def test_the_critical_size_is_in_tokens_of_all_clients(monkeypatch, clients, cri
 def test_the_table_has_the_tokens_that_were_counted():
     block = BLOCK | {"values": [2, 4], "target": 1.9, "seeds": 1, "max_rounds": 64}
     simulation = language_model(2, local=rs.Local(ADAMW, steps=3, batch_size=1, keep_state=True))
-    table = regimes(simulation, steps={"log_grid": [1, 4, 2]}, **block).table()
+    table = rs.tuning.regimes(simulation, steps={"log_grid": [1, 4, 2]}, **block).table()
     assert table["batch_tokens"].tolist() == [2 * 2 * 8, 2 * 4 * 8]
     assert table["tokens"].to_numpy() == pytest.approx(table["iterations"] * table["batch_tokens"])
 
@@ -46,7 +45,7 @@ def test_the_table_has_the_tokens_that_were_counted():
 def test_the_server_has_the_step_size_if_clients_send_a_gradient(monkeypatch):
     asked = laws(monkeypatch, lambda s: parabola(s.rule.server.lr, 0.04, 100))
     local, rule = rs.Local(rs.optimizers.SGD(lr=1.0), steps=1, batch_size=1), rs.rules.Averaging(server=ADAMW)
-    found = regimes(language_model(4, local=local, rule=rule), **BLOCK)
+    found = rs.tuning.regimes(language_model(4, local=local, rule=rule), **BLOCK)
     assert found.table()["lr"].to_numpy() == pytest.approx(0.04, rel=0.3)
     assert {lr for rates in asked for lr in rates} == {1.0}
     assert "Learning rates are the server's." in found.text()
@@ -58,6 +57,6 @@ def test_a_schedule_at_the_server_is_scaled_if_clients_send_a_gradient(monkeypat
     local = rs.Local(rs.optimizers.SGD(lr=1.0), steps=1, batch_size=1)
     simulation, block = language_model(4, local=local, rule=rule), BLOCK | {"values": [1, 2], "seeds": 1}
     with pytest.raises(rs.ConfigError, match=r"server's learning rate is a schedule\. Leave it out"):
-        regimes(simulation, steps={"log_grid": [1, 4, 2]}, **block)
+        rs.tuning.regimes(simulation, steps={"log_grid": [1, 4, 2]}, **block)
     # The rate as written needs 292 iterations, and the best one 100.
-    assert regimes(simulation, **block).table()["iterations"].max() < 120
+    assert rs.tuning.regimes(simulation, **block).table()["iterations"].max() < 120

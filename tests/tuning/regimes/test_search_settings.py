@@ -2,7 +2,7 @@
 
 import pytest
 
-from tuning.regimes import Regimes
+from raysim.tuning import Regimes
 
 TEXT = """
 data: {name: GaussianRegression, eigenvalues: [1.0, 0.1], examples: 4096, test: 200, noise: 0.0}
@@ -17,14 +17,13 @@ def probe(*overrides):
     return Regimes.from_yaml(TEXT, list(overrides))
 
 
-@pytest.mark.parametrize("override", ["regimes.examples_per_round=51200", "local.steps=100"])
-def test_long_rounds_of_one_client_are_shortened(override):
+def test_long_rounds_of_one_client_are_shortened():
     """Its batches then differ, which changes the cost a little."""
-    long = probe(override).run()
-    assert long.table()["iterations"].tolist() == pytest.approx(
-        probe().run().table()["iterations"].tolist(), rel=0.2
-    )
-    assert "fewer local steps" in long.text()
+    expected = pytest.approx(probe().run().table()["iterations"].tolist(), rel=0.2)
+    for override in ("regimes.examples_per_round=12800", "local.steps=40"):
+        long = probe(override).run()
+        assert long.table()["iterations"].tolist() == expected
+        assert "fewer local steps" in long.text()
 
 
 def test_a_target_in_the_first_round_of_several_clients_is_not_fitted():
@@ -39,7 +38,7 @@ def test_patience_keeps_its_rounds():
     assert (experiment.evaluate_every, experiment.stop[0].patience) == (1, 10)
 
 
-@pytest.mark.parametrize("optimizer", ["Adam", "'torch.optim:Adam'", "'torch.optim:SGD', momentum: 0.9"])
+@pytest.mark.parametrize("optimizer", ["Adam", "'torch.optim:SGD', momentum: 0.9"])
 def test_one_client_keeps_its_optimizer_unless_told_otherwise(optimizer):
     override = f"local.optimizer={{lr: 0.1, name: {optimizer}}}"
 

@@ -3,11 +3,12 @@
 import pandas as pd
 import pytest
 
-from raysim._core.placement import Placement
+import raysim as rs
+from raysim import Placement
 from raysim._jobs.hardware_choice import JobWorkload
 from raysim._jobs.hardware_description import Hardware
 from raysim._jobs.idle_worker_advice import advise_on_idle_workers
-from tests.tuning.parts import refused
+from tests.tuning.parts import refused, tiny
 from tests.tuning.regimes.speed_up import WIDE, best_rate, read_example, time_search
 from tuning.regimes.concurrent_trials import concurrent_value_groups, search_parallelism, stage_size
 from tuning.regimes.regimes_config import read
@@ -43,9 +44,9 @@ def test_an_idle_machine_gets_advice():
 
 def test_wrong_widths_are_refused():
     with refused("at_once"):
-        read(BLOCK | {"at_once": 0})
+        rs.tuning.regimes(tiny(), **BLOCK, at_once=0)
     with refused("steps is a grid"):
-        read(BLOCK | {"at_once": 6, "steps": {"log_grid": [0.5, 2, 3]}})
+        rs.tuning.regimes(tiny(), **BLOCK, at_once=6, steps={"log_grid": [0.5, 2, 3]})
 
 
 def test_a_wide_search_keeps_many_workers_busy(tmp_path):

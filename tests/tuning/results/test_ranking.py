@@ -5,14 +5,13 @@ import math
 import numpy as np
 import pandas as pd
 import pytest
-from raysim.tuning.sweeps.run_warnings import metric_warnings
 from torch.nn import functional as F
 
 import raysim as rs
-import tuning
+from raysim import tuning
 from tests.support.experiments import as_swept
-from tests.tuning.parts import LR, defined, refused, shown, tiny
-from tuning.storage.run_records import Run
+from tests.tuning.fakes import ended, stored_sweep
+from tests.tuning.parts import LR, ranked_by, refused, shown, tiny
 
 pytestmark = pytest.mark.usefixtures("blank_figures")
 ROWS = [
@@ -22,6 +21,13 @@ ROWS = [
     {"round": 3, "loss": 3.0, "bits_up": 30, "epsilon": 1.8, "noise_scale": 5.0},
     {"round": 4, "loss": 2.0, "bits_up": 40, "epsilon": 2.1, "client_loss": 4.0},
 ]
+
+
+def value_of(folder, rows, status, metric, at):
+    run = ended(0, {LR: 0.1}, rows, status)
+    return (
+        stored_sweep(folder, {LR: [0.1]}, [run], metric=metric, mode="min", at=at).trials()["value"].iloc[0]
+    )
 
 
 @pytest.mark.parametrize(
@@ -41,16 +47,18 @@ ROWS = [
         ("noise_scale", {"last": 2}, math.nan),
         ("noise_scale", {"rounds": 2}, math.nan),
         ("noise_scale", "best", 5.0),
+        ("loss", "last", 2.0),
+        ("loss", "best", 1.0),
     ],
 )
-def test_the_value_of_a_run(metric, at, value):
-    assert Run(0, 0, {}, "finished", ROWS).value(metric, "min", at) == pytest.approx(value, nan_ok=True)
+def test_the_value_of_a_run(metric, at, value, tmp_path):
+    assert value_of(tmp_path, ROWS, "finished", metric, at) == pytest.approx(value, nan_ok=True)
 
 
-def test_divergence_counts_only_within_the_budget():
-    run = Run(0, 0, {}, "diverged", [*ROWS, {"round": 5, "loss": math.nan, "bits_up": 50}])
-    assert run.value("loss", "min", {"bits_up": 45}) == 2.0
-    assert math.isnan(run.value("loss", "min", {"bits_up": 50}))
+def test_divergence_counts_only_within_the_budget(tmp_path):
+    rows = [*ROWS, {"round": 5, "loss": math.nan, "bits_up": 50}]
+    assert value_of(tmp_path, rows, "diverged", "loss", {"bits_up": 45}) == 2.0
+    assert math.isnan(value_of(tmp_path, rows, "diverged", "loss", {"bits_up": 50}))
 
 
 @pytest.mark.parametrize(
@@ -93,7 +101,7 @@ def test_a_budget_that_some_miss_and_some_do_not_spend():
         tuning.sweep(tiny(), {LR: [0.1]}, at={"bits_up": 1}, folder=None).best()
 
 
-@pytest.mark.parametrize("bits", [130_000, 260_000, 330_000])
+@pytest.mark.parametrize("bits", [130_000, 330_000])
 def test_clients_are_measured_where_a_budget_ends_the_run(bits):
     personal = tiny(keep=["*bias"], evaluation=rs.Evaluation(test=0.2, every=3), rounds=9)
     best = (
@@ -159,13 +167,12 @@ def test_where_nothing_is_shared_the_sweep_warns():
     def test(model, loader, weight=1.0):
         return weight * sum(F.cross_entropy(model(x), y).item() for x, y in loader)
 
-    weighted = defined(
-        {"evaluation.function.weight": [1.0, 2.0]}, tiny(evaluation=rs.Evaluation(function=test))
-    )
-    assert "weight may change what the test loss means" in metric_warnings(weighted)[0]
-    target = defined({"loss": ["Focal", None]}, metric="bits_up", at={"loss": 1.0})
-    assert "may not be comparable" in metric_warnings(target)[0]
-    assert defined({"loss": ["Focal"], LR: [0.1, 0.2]}).block.metric == "loss"
+    weighted = tiny(rounds=1, evaluation=rs.Evaluation(function=test, validation=0))
+    with pytest.warns(UserWarning, match="weight may change what the test loss means"):
+        tuning.sweep(weighted, {"evaluation.function.weight": [1.0, 2.0]}, folder=None)
+    with pytest.warns(UserWarning, match="may not be comparable"):
+        tuning.sweep(tiny(), {"loss": ["Focal", None]}, metric="bits_up", at={"loss": 1.0}, folder=None)
+    assert ranked_by(tuning.sweep(tiny(), {"loss": ["Focal"], LR: [0.1, 0.2]}, folder=None)) == "val_loss"
 
 
 # ---- null, and numbers that look alike -------------------------------------------------------------------------------
@@ -199,9 +206,11 @@ def test_null_is_a_value(over, tmp_path):
         assert sorted(np.ma.compressed(image.get_array())) == pytest.approx(sorted(table["val_loss"]))
 
 
-def test_the_heat_map_tells_stopped_runs_from_final_values():
-    found = tuning.Sweep(defined({LR: [0.1, 0.2], "local.steps": [1]}, scheduler="asha"), None)
-    for trial, (status, rounds) in enumerate([("finished", 5), ("stopped", 3)]):
-        found.runs.append(Run(trial, 0, found.definition.initial_points[trial], status, ROWS[:rounds]))
+def test_the_heat_map_tells_stopped_runs_from_final_values(tmp_path):
+    runs = [
+        ended(0, {LR: 0.1, "local.steps": 1}, ROWS),
+        ended(1, {LR: 0.2, "local.steps": 1}, ROWS[:3], "stopped"),
+    ]
+    found = stored_sweep(tmp_path, {LR: [0.1, 0.2], "local.steps": [1]}, runs, scheduler="asha")
     cells = {text.get_text(): text.get_fontweight() for text in found.figure().axes[0].texts}
     assert cells == {"2.00": "bold", "1.00\nstopped": "normal"}

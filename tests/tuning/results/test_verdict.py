@@ -2,28 +2,21 @@
 
 import pytest
 
-from tests.jobs.study.families import experiment
-from tuning.storage.run_records import Run
-from tuning.sweep import Sweep, plan_of
+from tests.tuning.fakes import sweep_of
 
 
-def swept(losses, over=None):
-    """A sweep with these final losses, by configuration and seed."""
-    plan = plan_of(experiment(), over or {"local.steps": [2, 8, 4]}, None, {"seeds": len(losses[0])})
-    found = Sweep(plan, None)
-    for trial, each in enumerate(losses):
-        for seed, loss in enumerate(each):
-            found.runs.append(
-                Run(trial, seed, plan.initial_points[trial], "finished", [{"round": 5, "val_loss": loss}])
-            )
-    return found
+def swept(losses):
+    """A sweep of 2, 8 and 4 local steps with these final losses, by configuration and seed."""
+    steps = [2, 8, 4]
+    rows_of = lambda each: [{"round": 3, "loss": losses[steps.index(each.local.steps)][each.seed]}]
+    return sweep_of(rows_of, {"local.steps": steps}, seeds=len(losses[0]))
 
 
 def test_a_tie_is_one_everywhere():
     found = swept([[1.0], [2.0], [1.0]])
     assert list(found.table()["tied"]) == [True, True, False]
     [note] = found.notes()
-    assert "A tie: the validation loss is the same for steps=2; steps=4." in note
+    assert "A tie: the test loss is the same for steps=2; steps=4." in note
     assert note in found.printed().text()
     assert note in found.best_yaml()
     assert any("tied for best" in text.get_text() for text in found.figure().axes[0].texts)
@@ -40,8 +33,10 @@ def test_an_edge_is_the_smallest_or_largest_value(best, edge):
 
 def test_only_numbers_have_edges():
     over = {"local.clip_norm": [1.0, 2.0, None], "local.shuffle": [True, False]}
-    assert swept([[1.0 + trial] for trial in range(6)], over).table()["edge"][0] == "local.clip_norm"
-    assert swept([[9.0 - trial] for trial in range(6)], over).notes() == ()
+    rank = lambda each: (each.local.clip_norm or 3.0) - each.local.shuffle / 2
+    rising = sweep_of(lambda each: [{"round": 3, "loss": rank(each)}], over)
+    assert rising.table()["edge"][0] == "local.clip_norm"
+    assert sweep_of(lambda each: [{"round": 3, "loss": 9 - rank(each)}], over).notes() == ()
 
 
 def test_what_the_seeds_cannot_tell_from_the_best():

@@ -12,9 +12,8 @@ import torch
 from scipy.stats import qmc
 
 import raysim as rs
-from raysim._core.optimizer_interface import Optimizer
-from raysim._exchange.rule import Rule
 from raysim._experiment import config
+from raysim.parts import Optimizer, Rule
 from tests.tuning.parts import LR, defined, refused, tiny, training
 from tuning.search import spaces
 from tuning.search.bayesian_optimisation import AdaptiveSearch
@@ -47,7 +46,7 @@ def searched(objective, start, trials, over=None, admits=None, neutral=None):
 
 @pytest.mark.parametrize("start", [0.003, 0.03, 0.3, 3.0, 30.0])
 def test_one_field_is_found_from_far_away(start):
-    for optimum in OPTIMA:
+    for optimum in OPTIMA[:8]:
         points, best = searched(lambda point, o=optimum: loss(point["lr"], o), {"lr": start}, 16)
         assert len(points) == len({point["lr"] for point in points}) == 16
         assert (

@@ -6,9 +6,9 @@ import signal
 import pytest
 
 import raysim as rs
+from raysim.tuning import Sweep, VariantSweep
 from tests.tuning.parts import LR, defined, is_about_trial, tiny
 from tests.tuning.search.exact import finish_searches
-from tuning import Sweep, VariantSweep
 from tuning.search import gaussian_process
 from tuning.search.bayesian_optimisation import trial_limit
 
@@ -108,10 +108,10 @@ def test_probing_ends_if_everything_diverges_on_its_seeds():
     assert len(sweep.runs) < 120
 
 
-def test_a_search_that_is_resumed_at_any_run_makes_the_same_runs():
+def test_a_search_that_is_resumed_at_any_stage_makes_the_same_runs():
     whole = searched(moving_cliff, FEDPROX).runs
     assert sum(run.is_refinement for run in whole) > 12
-    for count in range(25, len(whole), 3):
+    for count in (25, len(whole) // 2, len(whole) - 11, len(whole) - 1):
         assert searched(moving_cliff, FEDPROX, stored=whole[:count]).runs == whole
 
 
@@ -129,17 +129,13 @@ def test_a_study_resumes_its_probes_on_another_machine(tmp_path, monkeypatch):
     def study():
         return rs.Study("s", {"FedAvg": base, "FedProx": base.replaced(rule=FEDPROX)}, seeds=2, tune=True)
 
-    whole = study().run(None)
-    assert sum(run.is_refinement for run in whole.tuning.variants["FedProx"].runs) > 10
-    lines = []
-
-    def stop_near_the_end(line):
-        lines.extend([line] if is_about_trial(line) else [])
-        if len(lines) == len(whole.tuning.runs) - 10:
+    def stop_among_the_probes(line):
+        log = tmp_path / "tuning/FedProx/trials.jsonl"
+        if is_about_trial(line) and log.exists() and log.read_text().count('"is_refinement": true') > 6:
             signal.raise_signal(signal.SIGINT)
 
     with pytest.raises(KeyboardInterrupt):
-        study().run(tmp_path, tell=stop_near_the_end)
+        study().run(tmp_path, tell=stop_among_the_probes)
     before = VariantSweep.read(tmp_path / "tuning").runs
     monkeypatch.setattr(gaussian_process, "LENGTH", 0.3)
     resumed = study().run(tmp_path)

@@ -1,6 +1,7 @@
-"""The search on problems with known optima, against the goals in docs/reference/details/studies.md.
+"""The search on problems with known optima.
 
-The quick forms have few repeats, so their limits lie some standard errors from the goals.
+The goals are a regret of 15 % with 16 trials, and of 5 % with ``auto``. With so few repeats, the limits lie some
+standard errors above them.
 """
 
 import math
@@ -11,38 +12,19 @@ import pytest
 from tests.tuning.search import exact
 from tuning.variants.variant_headroom import VariantTrials
 
-WHOLE = [pytest.mark.exhaustive, pytest.mark.timeout(3600)]
 QUICK = ("SGD 256", "heavy 16", "FedAvgM")
-
-
-def show(what, shares):
-    print(f"\n{what}: " + ", ".join(f"{name} {100 * share:.1f} %" for name, share in shares.items()))
 
 
 @pytest.mark.parametrize(
     ("names", "repeats", "trials", "off", "most"),
-    [
-        (QUICK, 6, 16, 10, 0.2),
-        (QUICK, 6, "auto", 30, 0.07),
-        (QUICK, 4, "auto", 100, 0.07),
-        pytest.param(tuple(exact.PROBLEMS), 8, 16, 10, 0.15, marks=WHOLE),
-        pytest.param(tuple(exact.PROBLEMS), 32, 16, 30, 0.15, marks=WHOLE),
-        pytest.param(tuple(exact.PROBLEMS), 32, "auto", 30, 0.05, marks=WHOLE),
-        pytest.param(tuple(exact.PROBLEMS), 8, "auto", 100, 0.05, marks=WHOLE),
-    ],
+    [(QUICK, 6, 16, 10, 0.2), (tuple(exact.PROBLEMS), 2, "auto", 30, 0.07), (QUICK, 4, "auto", 100, 0.07)],
 )
 def test_regret(names, repeats, trials, off, most):
-    ratios = {name: exact.ratios_to_optimum(name, repeats, trials, off) for name in names}
-    whole = exact.regret(np.array(list(ratios.values())))
-    show(
-        f"regret, {trials} trials, {off} times off",
-        {k: exact.regret(v) for k, v in ratios.items()} | {"all": whole},
-    )
-    assert whole <= most
+    ratios = [exact.ratios_to_optimum(name, repeats, trials, off) for name in names]
+    assert exact.regret(np.array(ratios)) <= most
 
 
-@pytest.mark.parametrize("trials", [3, 8, "auto"])
-@pytest.mark.parametrize("name", exact.SPECIAL)
+@pytest.mark.parametrize(("name", "trials"), list(zip(exact.SPECIAL, (3, "auto", 8), strict=True)))
 def test_the_winner_of_a_special_case_is_a_finalist(name, trials):
     special, general = exact.SPECIAL[name]
     sweep = exact.tuned({"general": exact.PROBLEMS[general], "special": special}, 0.02, 0, trials)

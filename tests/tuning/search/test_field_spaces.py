@@ -7,9 +7,8 @@ from torch import nn
 
 import raysim as rs
 from tests.compatibility.sweeps.make_wrong import on_loaders
-from tests.tuning.parts import LR, TEXT, defined, refused, tiny
-from tuning.search.typed_spaces import reject_ineffective_fields
-from tuning.sweeps.definition import SweepDefinition
+from tests.tuning.fakes import configurations, experiments_of
+from tests.tuning.parts import LR, ranked_by, refused, tiny
 
 
 def network(width=32, scale=1.0, noise=0, depth=None, widths=(4, 4), dropout: float = 0):
@@ -34,8 +33,8 @@ def network(width=32, scale=1.0, noise=0, depth=None, widths=(4, 4), dropout: fl
     ],
 )
 def test_parameters_without_annotations_keep_their_kind_of_number(field, space, kind):
-    definition = defined({f"model.{field}": space}, tiny(model=network))
-    assert {type(point[f"model.{field}"]) for point in definition.initial_points} == {kind}
+    points = configurations({f"model.{field}": space}, tiny(model=network))
+    assert {type(point[f"model.{field}"]) for point in points} == {kind}
 
 
 @pytest.mark.parametrize(
@@ -56,19 +55,18 @@ def test_parameters_without_annotations_keep_their_kind_of_number(field, space, 
     ],
 )
 def test_a_path_needs_to_exist_only_in_what_runs(over, read):
-    definition = defined(over)
-    assert read(definition.simulation(definition.initial_points[0])) == 0.5
+    assert read(experiments_of(over)[0]) == 0.5
 
 
 def test_a_path_is_refused_if_one_of_the_parts_lacks_it():
     proximal = tiny(rule=rs.rules.FedProx(mu=0.1))
     with refused(r"with rule=Scaffold: .*no field 'rule\.mu'"):
-        defined({"rule": ["FedProx", "Scaffold"], "rule.mu": [0.1]}, proximal)
+        configurations({"rule": ["FedProx", "Scaffold"], "rule.mu": [0.1]}, proximal)
 
 
 def test_classes_get_the_fields_that_are_varied_inside_them():
-    definition = defined({"local.optimizer": [torch.optim.SGD, torch.optim.Adam], LR: [0.5]})
-    optimizers = [definition.simulation(point).local.optimizer for point in definition.initial_points]
+    over = {"local.optimizer": [torch.optim.SGD, torch.optim.Adam], LR: [0.5]}
+    optimizers = [each.local.optimizer for each in experiments_of(over)]
     assert [(type(each).thing, each.lr) for each in optimizers] == [
         (torch.optim.SGD, 0.5),
         (torch.optim.Adam, 0.5),
@@ -86,13 +84,11 @@ def test_a_value_that_another_replaces_is_named():
 def test_what_a_training_function_ignores_cannot_be_varied(path):
     with refused(f"{path} would have no effect"):
         rs.tuning.sweep(on_loaders(), {path: [1, 2]}, folder=None)
-    timed = defined(
-        {path: [1, 2]}, on_loaders().replaced({"local.epochs": 1}, devices=rs.Devices(step_seconds=1.0))
-    )
-    reject_ineffective_fields(timed.known_experiments(), timed.spaces)
+    timed = on_loaders().replaced({"local.epochs": 1}, devices=rs.Devices(step_seconds=1.0))
+    assert len(configurations({path: [1, 2]}, timed)) == 2
 
 
-def test_only_the_files_that_are_varied_need_to_exist(tmp_path):
+def test_only_the_files_that_are_varied_need_to_exist(tmp_path, blank_figures):
     x, y = np.eye(6, dtype=np.float32), np.arange(6) % 2
     np.savez(tmp_path / "a.npz", x_train=x, y_train=y, x_test=x, y_test=y)
     experiment = tiny(data=rs.data.Npz("nowhere.npz"), rounds=1)
@@ -104,13 +100,7 @@ def test_only_the_files_that_are_varied_need_to_exist(tmp_path):
 
 
 def test_validation_examples_that_the_sweep_holds_out_count():
-    assert defined({"evaluation.validation": [0.1, 0.2]}).block.metric == "val_loss"
-
-
-@pytest.mark.parametrize("block", ["", "sweep:\n", "sweep: {seeds: 2}\n"])
-def test_an_override_adds_the_block(block):
-    text = TEXT.partition("sweep:")[0] + block
-    assert SweepDefinition.from_yaml(text, [f"sweep.over.{LR}=[0.1,0.3]"]).initial_points == [
-        {LR: 0.1},
-        {LR: 0.3},
-    ]
+    assert (
+        ranked_by(rs.tuning.sweep(tiny(rounds=1), {"evaluation.validation": [0.1, 0.2]}, folder=None))
+        == "val_loss"
+    )

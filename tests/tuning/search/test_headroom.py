@@ -7,9 +7,9 @@ import numpy as np
 import pytest
 
 import raysim as rs
+from raysim.tuning import Sweep
 from tests.tuning.parts import LR, defined, tiny
 from tests.tuning.search.exact import finish_searches
-from tuning import Sweep
 from tuning.search.headroom import Landscape, log_scores
 from tuning.variants.variant_headroom import VariantTrials
 

@@ -5,33 +5,42 @@ import math
 import re
 
 import numpy as np
+import pandas as pd
 import pytest
 import torch
-from raysim.tuning.storage.write_sweep_yaml import to_yaml
-from raysim.tuning.sweeps.ray_tune_choice import choose_route
 
 import raysim as rs
 from raysim._core import streams
-from tests.tuning.parts import LR, TEXT, defined, refused, tiny
+from tests.tuning.fakes import configurations, experiments_of
+from tests.tuning.parts import LR, TEXT, refused, tiny
 from tuning.search import spaces
-from tuning.search.spaces import label, names
-from tuning.sweeps.definition import SweepDefinition, read_tree
+from tuning.vectorised import run_together
 
 
-def read(written, whole=False):
-    return spaces.read("f", written, lambda ends: whole)
+@pytest.fixture
+def from_file(tmp_path, monkeypatch):
+    """Gives the values that the sweep in a text tries."""
+    rows = pd.DataFrame([{"round": 1, "loss": 1.0, "val_loss": 1.0}])
+    monkeypatch.setattr(run_together, "run_group", lambda simulations, *_: [rows] * len(simulations))
+
+    def tried(text, *overrides):
+        (tmp_path / "s.yaml").write_text(text)
+        found = rs.tuning.sweep(tmp_path / "s.yaml", overrides=list(overrides), folder=None)
+        return [run.values for run in sorted(found.runs, key=lambda run: run.trial) if run.seed == 0]
+
+    return tried
 
 
 def values(over, **options):
     """The values of a single field, configuration by configuration."""
-    return [point[next(iter(over))] for point in defined(over, **options).initial_points]
+    return [point[next(iter(over))] for point in configurations(over, **options)]
 
 
 # ---- kinds -----------------------------------------------------------------------------------------------------
 
 
 def test_a_grid_is_every_value_and_grids_multiply():
-    found = defined({LR: [0.3, 0.1], "local.batch_size": {"grid": [4, 8, 16]}}).initial_points
+    found = configurations({LR: [0.3, 0.1], "local.batch_size": {"grid": [4, 8, 16]}})
     naive = [{LR: a, "local.batch_size": b} for a, b in itertools.product([0.3, 0.1], [4, 8, 16])]
     assert found == naive
 
@@ -60,7 +69,8 @@ def test_whole_numbers_stay_whole_and_reach_both_ends():
     got = values({"local.steps": {"uniform": [1, 4]}}, samples=100)
     assert set(got) == {1, 2, 3, 4}
     assert all(isinstance(v, int) for v in got)
-    counts = np.bincount([read({"uniform": [1, 4]}, whole=True).draw(u) for u in np.linspace(0, 0.999, 400)])
+    space = spaces.Range(1, 4, whole=True)
+    counts = np.bincount([space.draw(u) for u in np.linspace(0, 0.999, 400)])
     assert abs(counts[1:] - 100).max() <= 1
     assert isinstance(values({"cohort": {"uniform": [1, 3]}}, samples=1)[0], int)  # clients
     assert isinstance(values({"cohort": {"uniform": [0.1, 0.9]}}, samples=1)[0], float)  # a fraction of them
@@ -84,16 +94,16 @@ def test_a_narrow_range_gets_the_digits_it_needs(kind):
 
 def test_draws_repeat_and_more_samples_add_to_fewer():
     over = {LR: {"log_uniform": [1e-3, 1]}, "local.batch_size": {"choice": [4, 8]}}
-    few, many = defined(over, samples=4).initial_points, defined(over, samples=9).initial_points
+    few, many = configurations(over, samples=4), configurations(over, samples=9)
     assert many[:4] == few
-    assert defined(over, samples=4).initial_points == few
-    assert defined(over, samples=4, seed=1).initial_points != few
+    assert configurations(over, samples=4) == few
+    assert configurations(over, samples=4, seed=1) != few
     torch.manual_seed(5)
-    assert defined(over, samples=4).initial_points == few
+    assert configurations(over, samples=4) == few
 
 
 def test_grid_combinations_share_draws_and_duplicates_run_once():
-    got = defined({"local.batch_size": [4, 8], LR: {"uniform": [0.1, 1]}}, samples=3).initial_points
+    got = configurations({"local.batch_size": [4, 8], LR: {"uniform": [0.1, 1]}}, samples=3)
     first, second = ([p[LR] for p in got if p["local.batch_size"] == b] for b in (4, 8))
     assert first == second
     assert len(set(first)) == 3
@@ -101,20 +111,16 @@ def test_grid_combinations_share_draws_and_duplicates_run_once():
 
 
 def test_plug_ins_are_values():
-    made = defined({"rule": ["Averaging", {"name": "FedProx", "mu": 0.5}, rs.rules.Scaffold()], LR: [0.1]})
-    written = ["Averaging", "FedProx(mu=0.5)", 'Scaffold(option="II", server_lr=1.0)']
-    assert [p["rule"] for p in made.initial_points] == written
-    rules = [made.simulation(p).rule for p in made.initial_points]
+    over = {"rule": ["Averaging", {"name": "FedProx", "mu": 0.5}, rs.rules.Scaffold()]}
+    assert values(over) == ["Averaging", "FedProx(mu=0.5)", 'Scaffold(option="II", server_lr=1.0)']
+    rules = [each.rule for each in experiments_of(over)]
     assert rules == [rs.rules.Averaging(), rs.rules.FedProx(mu=0.5), rs.rules.Scaffold()]
-    again = SweepDefinition.from_yaml(to_yaml(made))
-    assert [again.simulation(p).rule for p in again.initial_points] == rules
-    assert label(made.initial_points[1]) == "rule=FedProx(mu=0.5), lr=0.1"
 
 
 @pytest.mark.parametrize(
     ("written", "said"),
     [
-        (3, "sweep.over.f must be one of {grid: [...]}"),
+        (3, "sweep.over.cohort must be one of {grid: [...]}"),
         ({"grid": [1], "choice": [2]}, "must be one of"),
         ({"gird": [1]}, "there is no space 'gird'. Write one of {grid: [...]}"),
         ({"grid": 3}, "grid needs a list, got 3"),
@@ -131,16 +137,17 @@ def test_plug_ins_are_values():
 )
 def test_invalid_spaces_are_refused(written, said):
     with refused(re.escape(said)):
-        read(written)
+        configurations({"cohort": written})
 
 
 # ---- labels -----------------------------------------------------------------------------------------------------
 
 
 def test_names_are_as_short_as_they_can_be():
-    short = names([LR, "rule.server.lr", "cohort"])
-    assert short == {LR: "optimizer.lr", "rule.server.lr": "server.lr", "cohort": "cohort"}
-    assert names([LR]) == {LR: "lr"}
+    lines = []
+    over = {LR: [0.1], "rule.server.lr": [0.5], "cohort": [2]}
+    configurations(over, tiny(rule=rs.rules.FedAvgM()), tell=lines.append)
+    assert any("optimizer.lr=0.1, server.lr=0.5, cohort=2" in line for line in lines)
 
 
 MISTAKES = [
@@ -170,20 +177,18 @@ MISTAKES = [
 @pytest.mark.parametrize(("over", "options", "said"), MISTAKES)
 def test_mistakes_are_named_before_anything_runs(over, options, said):
     with refused(re.escape(said)):
-        defined(over, **options)
+        configurations(over, **options)
 
 
 @pytest.mark.parametrize(("gpus", "device"), [(1, "cpu"), (0, "cuda")])
 def test_gpus_that_contradict_the_device(gpus, device):
     with refused(f"sweep.gpus is {gpus}, but placement.device is {device}"):
-        defined({LR: [1]}, tiny(placement=rs.Placement(device=device)), gpus=gpus, how="tune")
-    fitting = defined({LR: [1]}, gpus=gpus)
-    assert (choose_route(fitting.block, fitting.base.placement) == "tune") == bool(gpus)
+        configurations({LR: [1]}, tiny(placement=rs.Placement(device=device)), gpus=gpus, how="tune")
 
 
 def test_shares_of_a_gpu_with_actors():
     with refused(r"sweep.gpus .*0.5.*gpus_per_actor"):
-        defined({LR: [1]}, tiny(placement=rs.Placement(actors=2)), gpus=0.5)
+        configurations({LR: [1]}, tiny(placement=rs.Placement(actors=2)), gpus=0.5)
 
 
 @pytest.mark.parametrize(
@@ -193,30 +198,36 @@ def test_shares_of_a_gpu_with_actors():
         (["sweep.over.local.optimizer.lr.log_grid.0=0.1"], {LR: {"log_grid": [0.1, 1, 3]}}),
         (["sweep.over.local.steps=[1, 4]"], {LR: {"log_grid": [1e-2, 1, 3]}, "local.steps": [1, 4]}),
         (["sweep.over={rounds: [1, 2]}", "sweep.over.rounds.1=5"], {"rounds": [1, 5]}),
-        (["sweep.over={rule: [Averaging]}", "sweep.over.rule.mu=[1]"], {"rule": ["Averaging"], "rule.mu": [1]}),
+        (["sweep.over={rule: [FedProx]}", "sweep.over.rule.mu=[1]"], {"rule": ["FedProx"], "rule.mu": [1]}),
     ],
-)  # fmt: skip
-def test_spaces_on_the_command_line(overrides, over):
-    assert read_tree(TEXT, overrides)["sweep"]["over"] == over
+)
+def test_spaces_on_the_command_line(from_file, overrides, over):
+    assert from_file(TEXT, *overrides) == configurations(over)
 
 
-def test_an_override_with_an_invalid_path_is_named():
+@pytest.mark.parametrize("block", ["", "sweep:\n", "sweep: {seeds: 2}\n"])
+def test_an_override_adds_the_block(from_file, block):
+    text = TEXT.partition("sweep:")[0] + block
+    assert from_file(text, f"sweep.over.{LR}=[0.1,0.3]") == [{LR: 0.1}, {LR: 0.3}]
+
+
+def test_an_override_with_an_invalid_path_is_named(from_file):
     with refused(r"local/optimizer/lr.log_grid.7: '7' .* list of 3"):
-        read_tree(TEXT, ["sweep.over.local.optimizer.lr.log_grid.7=1"])
+        from_file(TEXT, "sweep.over.local.optimizer.lr.log_grid.7=1")
 
 
-def test_a_varied_field_need_not_be_given_and_misspelt_ones_are_named():
+def test_a_varied_field_need_not_be_given_and_misspelt_ones_are_named(from_file):
     text = TEXT.replace("lr: 0.1", "").replace("SGD, }", "SGD}")
-    assert SweepDefinition.from_yaml(text).initial_points == SweepDefinition.from_yaml(TEXT).initial_points
+    assert from_file(text) == from_file(TEXT)
     with refused(r"SGD .*'lrr'.*'lr'"):
-        SweepDefinition.from_yaml(text.replace("optimizer.lr", "optimizer.lrr"))
+        from_file(text.replace("optimizer.lr", "optimizer.lrr"))
     with refused(r"first value .*sweep.over: .*'optimiser'"):
-        SweepDefinition.from_yaml(text.replace("local.optimizer.lr", "local.optimiser.lr"))
+        from_file(text.replace("local.optimizer.lr", "local.optimiser.lr"))
     with refused(r"^data: .*'Digitz'"):
-        SweepDefinition.from_yaml(TEXT.replace("name: Digits", "name: Digitz"))
+        from_file(TEXT.replace("name: Digits", "name: Digitz"))
 
 
 def test_missing_optuna_is_named(monkeypatch):
     monkeypatch.setattr("importlib.util.find_spec", lambda name: None)
     with refused("pip install optuna"):
-        defined({LR: {"uniform": [0.1, 1]}}, search="optuna")
+        configurations({LR: {"uniform": [0.1, 1]}}, search="optuna")

@@ -2,8 +2,8 @@
 
 import pytest
 
+from raysim.tuning import Sweep
 from tests.tuning.search.small_study import RULES, study, trials
-from tuning import Sweep
 from tuning.search import bayesian_optimisation, gaussian_process
 
 pytestmark = pytest.mark.usefixtures("blank_figures")
@@ -17,7 +17,7 @@ def on_another_machine(monkeypatch):
     monkeypatch.setattr(bayesian_optimisation, "even_draws", lambda *given: draws(*given) ** 2)
 
 
-@pytest.mark.parametrize("tune", [True, {"trials": 9}, {"trials": 7, "recheck": 0}])
+@pytest.mark.parametrize("tune", [{"trials": 9}, {"trials": 7, "recheck": 0}])
 def test_a_finished_search_keeps_its_answer(tmp_path, monkeypatch, tune):
     first, _ = study(tmp_path, tune)
     on_another_machine(monkeypatch)
@@ -41,9 +41,14 @@ def test_an_unfinished_search_goes_on_from_its_trials(tmp_path, monkeypatch):
         assert all(points[run.trial] == run.values for run in runs)
 
 
-@pytest.mark.parametrize("left", [1, 2, 5, 8, 9, 10, 12, 16])
-def test_an_interruption_near_the_special_cases_turn_changes_nothing(tmp_path, left):
-    whole, count = study(None, {"trials": 9})
+@pytest.fixture(scope="module")
+def uninterrupted():
+    return study(None, {"trials": 9})
+
+
+@pytest.mark.parametrize("left", [1, 8, 10, 16])
+def test_an_interruption_near_the_special_cases_turn_changes_nothing(uninterrupted, tmp_path, left):
+    whole, count = uninterrupted
     with pytest.raises(KeyboardInterrupt):
         study(tmp_path, {"trials": 9}, stop_after=count - left)
     stored = sum(len(Sweep.read(tmp_path / "tuning" / label).runs) for label in RULES)

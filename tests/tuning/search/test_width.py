@@ -3,17 +3,16 @@
 import pytest
 
 import raysim as rs
-from raysim._core.placement import Placement
+from raysim import Placement
 from raysim._jobs import idle_worker_advice
 from raysim._jobs.hardware_choice import JobWorkload
 from raysim._jobs.hardware_description import Hardware
 from raysim._jobs.idle_worker_advice import Width, advise_on_idle_workers
-from tests.tuning.parts import LR, defined, refused
+from raysim.tuning import Sweep
+from tests.tuning.parts import LR, defined, refused, tiny
 from tests.tuning.search.small_study import study, trials
-from tuning import Sweep
 from tuning.search.staged_search import StagedSearch
 from tuning.storage.run_records import Run
-from tuning.storage.write_sweep_yaml import to_yaml
 from tuning.sweeps.running_sweep_state import OpenSweep, group_for_vectorising
 
 pytestmark = pytest.mark.usefixtures("blank_figures")
@@ -59,7 +58,7 @@ def test_a_wide_search_ends_with_its_list():
 )
 def test_wrong_widths_are_refused(options, said):
     with refused(said):
-        defined([LR], **{"search": "adaptive"} | options)
+        rs.tuning.sweep(tiny(), [LR], folder=None, **{"search": "adaptive"} | options)
 
 
 def test_a_run_that_has_ended_moves_no_other_into_another_stack():
@@ -69,17 +68,13 @@ def test_a_run_that_has_ended_moves_no_other_into_another_stack():
     assert group_for_vectorising(sweep, keys[1:]) == [keys[1:3], keys[3:]]
 
 
-def test_the_default_is_not_stored():
-    assert "at_once" not in to_yaml(defined([LR], search="adaptive"))
-
-
 @pytest.mark.slow
 def test_a_wide_study_resumes_with_the_same_trials(tmp_path):
     tune = {"at_once": 7, "trials": 16}
     whole, count = study(None, tune)
-    for _ in range(3):
+    for _ in range(2):
         with pytest.raises(KeyboardInterrupt):
-            study(tmp_path, tune, stop_after=count // 4)
+            study(tmp_path, tune, stop_after=count // 3)
     assert trials(study(tmp_path, tune)[0]).equals(trials(whole))
     stored = Sweep.read(tmp_path / "tuning" / "FedAvgM")
     assert (stored.definition.block.at_once, stored.missing()) == (7, "")

@@ -67,13 +67,9 @@ EARLIER_AND_FRESH = {
         ],
         lambda folder, **how: study().run(folder, **how),
     ),
-    "tuning": (
-        lambda folder: study("ab", tune=TUNE).run(folder),
-        lambda folder, **how: study().run(folder, **how),
-    ),
     "tuned variants": (
         lambda folder: [study("ab", tune=TUNE).run(folder), study(tune=TUNE).run(folder)],
-        lambda folder, **how: study(tune=TUNE).run(folder, **how),
+        lambda folder, **how: study().run(folder, **how),
     ),
     "swept variants": (
         lambda folder: [sweep(folder, "abc"), sweep(folder, "ab", resume=True)],
@@ -82,9 +78,7 @@ EARLIER_AND_FRESH = {
 }
 
 
-@pytest.mark.parametrize(
-    "case", [pytest.param(case, marks=[pytest.mark.slow] * ("tun" in case)) for case in EARLIER_AND_FRESH]
-)
+@pytest.mark.parametrize("case", EARLIER_AND_FRESH)
 def test_fresh_leaves_what_a_new_folder_would_hold(tmp_path, case):
     earlier, job = EARLIER_AND_FRESH[case]
     earlier(tmp_path / "used")
@@ -125,22 +119,21 @@ def test_a_fresh_search_of_regimes_that_is_stopped_shows_no_old_results(tmp_path
     assert not old & names(tmp_path)
 
 
-@pytest.mark.parametrize("tune", [None, pytest.param(TUNE, marks=pytest.mark.slow)])
-def test_a_study_is_locked_whenever_it_tells_something(tmp_path, tune):
+@pytest.mark.slow
+def test_a_study_is_locked_whenever_it_tells_something(tmp_path):
     refusals = []
 
     def intrude(line):
         for how in ({"fresh": True}, {"redo": "a"}, {}):
-            before = names(tmp_path)
+            before = {name for name in names(tmp_path) if not name.endswith(".tmp")}
             try:
-                study("ab", tune=tune).run(tmp_path, **how)
+                study("ab", tune=TUNE).run(tmp_path, **how)
             except rs.ConfigError as error:
-                refusals.append("Another process" in str(error))
+                refusals.append("Another process" in str(error) and before <= names(tmp_path))
             else:
                 refusals.append(False)
-            refusals.append({name for name in before if not name.endswith(".tmp")} <= names(tmp_path))
 
-    study("ab", tune=tune).run(tmp_path, tell=intrude)
+    study("ab", tune=TUNE).run(tmp_path, tell=intrude)
     assert refusals
     assert all(refusals)
 
@@ -227,30 +220,27 @@ JOBS = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
-    ("kind", "lasts"),
-    [
-        ("run", True),
-        ("sweep", True),
-        pytest.param("run", False, marks=pytest.mark.slow),
-        pytest.param("sweep", False, marks=pytest.mark.slow),
-        pytest.param("tuned study", True, marks=pytest.mark.slow),
-    ],
+    ("kind", "lasts", "every"),
+    [("run", True, 1), ("run", False, 2), ("sweep", True, 1), ("sweep", False, 2), ("tuned study", True, 5)],
 )
-def test_whichever_write_fails_the_same_command_ends_with_the_same_tables(tmp_path, kind, lasts):
+def test_whichever_write_fails_the_same_command_ends_with_the_same_tables(tmp_path, kind, lasts, every):
+    """A tuned study writes mostly what runs and sweeps do, so every fifth of its writes is enough."""
     job = JOBS[kind]
     with FillingDisk(tmp_path, 0, False).mounted() as roomy:
         job(tmp_path / "whole")
     whole = stored_tables(tmp_path / "whole")
     assert roomy.writes > 5
-    for n in range(1, roomy.writes + 1):
+    for n in range(roomy.writes, 0, -every):
         folder = tmp_path / str(n)
         with (
-            FillingDisk(folder, n, lasts).mounted(),
+            FillingDisk(folder, n, lasts).mounted() as full,
             warnings.catch_warnings(action="ignore"),
             contextlib.suppress(rs.ConfigError, CheckpointError),
         ):
             job(folder)
+        assert full.writes >= n
         job(folder)
         tables = stored_tables(folder)
         # A finished run whose metrics.parquet found no room has warned, and has metrics.jsonl.

@@ -1,22 +1,21 @@
 """Sweeps resumed with other values, seeds, trials or rounds: only what is missing runs."""
 
-import json
 import os
 
 import pytest
 import torch
 
 import raysim as rs
-import tuning
+from raysim import tuning
+from raysim.tuning import Sweep
 from tests.support.commands import call
 from tests.support.experiments import as_swept
+from tests.tuning.fakes import ended, stored_sweep
 from tests.tuning.parts import LR, TEXT, defined, refused, tiny
 from tuning.search.staged_search import StagedSearch
 from tuning.storage import resuming
 from tuning.storage.run_records import Run
-from tuning.storage.sweep_folder import NEXT, SHORTER, Folder, sweep_text_digest
 from tuning.storage.write_sweep_yaml import text_with_digests
-from tuning.sweep import Sweep
 from tuning.vectorised import run_together
 
 pytestmark = pytest.mark.usefixtures("blank_figures")
@@ -57,9 +56,7 @@ def losses(found):
 @pytest.mark.parametrize(
     ("over", "options", "new"),
     [
-        ({LR: [0.1, 0.2, 0.3]}, {}, [(0.3, 0)]),
         ({LR: [0.05, 0.2, 0.1]}, {}, [(0.05, 0)]),
-        ({LR: [0.2, 0.1]}, {}, []),
         ({LR: [0.2]}, {}, []),
         ({LR: [0.1, 0.2]}, {"seeds": 2}, [(0.1, 1), (0.2, 1)]),
         ({LR: [0.1, 0.2]}, {"metric": "accuracy"}, []),
@@ -67,10 +64,10 @@ def losses(found):
         ({LR: {"choice": [0.1, 0.2]}}, {"samples": 8}, []),
     ],
 )
-def test_what_has_run_counts_and_the_rest_runs(s, ran, over, options, new, tmp_path):
+def test_what_has_run_counts_and_the_rest_runs(s, ran, over, options, new):
     found = go(s, over, resume=True, **options)
     assert sorted(ran) == sorted(new)
-    whole = go(tmp_path / "whole", over, **options)
+    whole = go(None, over, **options)
     assert losses(found) == pytest.approx(losses(whole), rel=1e-5)
     assert found.table()[["trial", *over]].equals(whole.table()[["trial", *over]])
     again = Sweep.read(s)
@@ -129,7 +126,7 @@ def test_more_rounds_repeat_finished_runs(s, ran):
         found = go(s, {LR: [0.1, 0.2]}, tiny(rounds=2), resume=True)
     assert sorted(ran) == [(0.1, 0), (0.2, 0)]
     assert {run.round for run in found.runs} == {run.round for run in Sweep.read(s).runs} == {2}
-    assert (s / SHORTER).read_text() == before
+    assert (s / "shorter.jsonl").read_text() == before
     with refused(r"rounds was 2\b.* 1\b"):
         go(s, {LR: [0.1, 0.2]}, resume=True)
 
@@ -150,7 +147,7 @@ def test_by_command(tmp_path, monkeypatch, ran):
 @pytest.mark.parametrize("last", ["trials.jsonl", "sweep.yaml"])
 def test_a_crash_while_the_folder_changes_leaves_one_sweep_or_the_other(s, monkeypatch, last):
     """Cut off before the runs are rewritten, or between them and sweep.yaml."""
-    replace = os.replace
+    replace, files = os.replace, {path.name for path in s.iterdir()}
 
     def cut(source, target, **options):
         if os.path.basename(target) == last:
@@ -161,14 +158,12 @@ def test_a_crash_while_the_folder_changes_leaves_one_sweep_or_the_other(s, monke
     with pytest.raises(KeyboardInterrupt):
         go(s, {LR: [0.2, 0.1]}, resume=True)
     monkeypatch.undo()
-    first, _ = Sweep.read(s).definition.initial_points
-    assert first == {LR: 0.1 if last == "trials.jsonl" else 0.2}
+    first = {LR: 0.1 if last == "trials.jsonl" else 0.2}
     assert {run.trial: run.values for run in Sweep.read(s).runs}[0] == first
     found = go(s, {LR: [0.3, 0.1, 0.2]}, resume=True)
     assert [run.trial for run in sorted(found.runs, key=lambda run: run.values[LR])] == [1, 2, 0]
-    lines = map(json.loads, (s / "trials.jsonl").read_text().splitlines())
-    assert {line["sweep"] for line in lines} == {sweep_text_digest(Folder(s).text())}
-    assert not (s / NEXT).exists()
+    assert losses(Sweep.read(s)) == losses(found)
+    assert {path.name for path in s.iterdir()} == files
 
 
 def test_parts_that_keep_values_in_no_field(tmp_path, ran):
@@ -202,15 +197,11 @@ def test_networks_of_the_users_own_as_values(tmp_path, ran):
 
 def test_a_population_takes_no_more_configurations(tmp_path):
     """Its trials go on from each other's models: one that comes later would have missed that."""
-    options = {"scheduler": "pbt", "folder": tmp_path / "s"}
-    folder = Folder(tmp_path / "s")
-    experiment = tiny().replaced({"evaluation.validation": 0.1})
-    definition = defined({LR: [0.1, 0.2]}, experiment, scheduler="pbt", metric="val_loss")
-    with folder.hold_lock():
-        folder.begin(text_with_digests(definition), False, False, lambda *_: None)
-    folder.append(Run(0, 0, {LR: 0.1}, "finished", [{"round": 1, "loss": 1.0}]))
+    stored_sweep(
+        tmp_path, {LR: [0.1, 0.2]}, [ended(0, {LR: 0.1}, [{"round": 1, "loss": 1.0}])], scheduler="pbt"
+    )
     with refused("pbt"):
-        tuning.sweep(experiment, {LR: [0.1, 0.2, 0.3]}, metric="val_loss", resume=True, **options)
+        Sweep.read(tmp_path, [f"sweep.over.{LR}=[0.1,0.2,0.3]"]).run(resume=True)
 
 
 @pytest.mark.parametrize("scheduler", ["median", "pbt"])

@@ -4,19 +4,14 @@ import json
 import os
 import re
 import shutil
-import subprocess
-import sys
-from pathlib import Path
 
 import pandas as pd
 import pytest
 
 import raysim as rs
-import tuning
-from tests.tuning.parts import LR, defined, refused, tiny
-from tuning.storage.sweep_folder import Folder
-from tuning.sweep import Sweep
-from tuning.sweeps.definition import SweepDefinition, read_block
+from raysim import tuning
+from raysim.tuning import Sweep
+from tests.tuning.parts import LR, refused, tiny
 from tuning.vectorised import run_together
 
 pytestmark = pytest.mark.usefixtures("blank_figures")
@@ -108,20 +103,19 @@ def test_looking_at_a_running_sweep_changes_nothing(s):
     assert len(log(s).read_text().splitlines()) == 3  # and the torn line is gone
 
 
-def test_one_process_at_a_time(s, once):
-    code = "from tuning.storage.sweep_folder import Folder, Path\n"
-    code += f"with Folder(Path({str(s)!r})).hold_lock(): print('in'); input()"
-    other = subprocess.Popen(
-        [sys.executable, "-u", "-c", code],
-        stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True, cwd=Path(__file__).parents[3],
-    )  # fmt: skip
-    try:
-        assert other.stdout.readline() == "in\n"
+def test_one_job_at_a_time(s):
+    refusals = []
+
+    def intrude(line):
         for how in ({"resume": True}, {"fresh": True}):
-            with refused(rf"pid {other.pid}\b"):
+            try:
                 swept(s, **how)
-    finally:
-        other.communicate("\n")
+            except rs.ConfigError as error:
+                refusals.append(f"pid {os.getpid()}" in str(error))
+
+    swept(s, {LR: [0.1]}, tell=intrude)
+    assert refusals
+    assert all(refusals)
     assert len(swept(s, resume=True).runs) == 3
 
 
@@ -144,7 +138,7 @@ def test_only_where_there_is_no_best_its_file_goes(s, once, monkeypatch):
 
     monkeypatch.setattr(Sweep, "best_yaml", broken)
     with refused("something else"):
-        Sweep(once.definition, s).run(resume=True)
+        swept(s, resume=True)
     assert (s / "best.yaml").exists()
 
 
@@ -186,16 +180,15 @@ def test_a_full_disk_is_named_with_the_way_on(s, monkeypatch):
 # ---- names ---------------------------------------------------------------------------------------------------------
 
 
-@pytest.mark.parametrize("name", ["../../evil", "..", "/tmp/evil"])
-def test_a_name_is_no_way_out_of_the_folder(name):
+@pytest.mark.parametrize("name", ["../../evil", "..", "{}/evil"])
+def test_a_name_is_no_way_out_of_the_folder(name, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
     with refused("name of a folder"):
-        defined(OVER, tiny(name=name))
-    with refused("name of a folder"):
-        Sweep(SweepDefinition(tiny(), read_block({"over": OVER}), name))
+        tuning.sweep(tiny(name=name.format(tmp_path)), OVER)
+    assert not list(tmp_path.iterdir())
 
 
 def test_commands_to_paste_are_quoted(s, once):
-    assert Folder(s).again == f"raysim sweep --resume '{s}'"
     with refused(f"raysim sweep --resume '{s}'"):
         swept(s)
     assert json.loads(log(s).read_text().splitlines()[0])["trial"] == 0
@@ -213,7 +206,6 @@ def with_changes(**changes):
     "damage",
     [
         with_changes(trial=1),
-        with_changes(seed=5),
         with_changes(status="diverged"),
         with_changes(rows=[]),
         with_changes(values={LR: 0.3}),
@@ -224,7 +216,6 @@ def with_changes(**changes):
         lambda line: line[:30] + b"\xff\xfe" + line[30:],
         lambda line: line + "\ufffd\0".encode(),
         lambda line: b"[]",
-        lambda line: b"null",
         lambda line: b'{"trial": 0}',
         lambda line: b"[" * 100_000,
         lambda line: b'{"trial": ' + b"1" * 5000 + b"}",

@@ -8,7 +8,7 @@ import pytest
 import raysim as rs
 from raysim.tuning import VariantSweep, sweep
 from tests.support.commands import call
-from tests.tuning.parts import LR, Brittle, refused, tiny, training
+from tests.tuning.parts import LR, Brittle, ranked_by, refused, tiny, training
 from tuning.variants.best_by_trials_figure import best_so_far
 
 pytestmark = pytest.mark.usefixtures("blank_figures")
@@ -61,12 +61,12 @@ def test_the_curve_is_what_fewer_trials_would_have_found():
 
 def test_variants_rank_by_what_they_share():
     losses = sweep(tiny(), {LR: [0.1]}, variants={"a": {}, "b": {"loss": "Focal"}}, folder=None)
-    assert {each.definition.block.metric for each in losses.variants.values()} == {"val_accuracy"}
+    assert {ranked_by(each) for each in losses.variants.values()} == {"val_accuracy"}
     tested = tiny(evaluation=rs.Evaluation(test=0.2))
     personal = sweep(
         tested, {LR: [0.1]}, variants={"a": {}, "b": tested.replaced(rule=rs.rules.LocalOnly())}, folder=None
     )
-    assert {each.definition.block.metric for each in personal.variants.values()} == {"val_client_loss"}
+    assert {ranked_by(each) for each in personal.variants.values()} == {"val_client_loss"}
     with refused("Only some variants hold validation examples out"):
         sweep(tiny(), {LR: [0.1]}, variants={"a": {}, "b": {"evaluation.validation": 0.1}}, folder=None)
 

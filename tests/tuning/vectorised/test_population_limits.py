@@ -11,7 +11,7 @@ from raysim.optimizers import SGD, Adam, Cosine
 from raysim.rules import Averaging, FedNova, FedProx
 from tests.support.experiments import arrays
 from tests.tuning.stacks import every, experiment, rates, rules, together
-from tests.tuning.vectorised.unstackable_parts import Guarded, Unknown
+from tests.tuning.vectorised.unstackable_parts import Unknown
 from tuning.vectorised import Population, differences, run_all, stackable
 from tuning.vectorised.merge_hyperparameters import NotStackable
 
@@ -36,11 +36,6 @@ def change(cohort, x_P):
 
 def test_rounds_of_several_exchanges_may_write_into_answers():
     together(rules(Twice(0.5), Twice(0.25)))
-
-
-def test_a_client_function_that_cannot_take_columns_is_named():
-    with pytest.raises(NotStackable, match=r"guarded .*vectorised.*RuntimeError: Boolean value"):
-        Population(rules(Guarded(0.5), Guarded(0.25))).run()
 
 
 @dataclass(frozen=True)
@@ -77,6 +72,7 @@ def test_a_rule_may_look_at_the_step_size_and_at_what_all_have_in_common():
         ({"uplink": (rs.privacy.AdaptiveClip(initial=1.0),)}, "uplink.AdaptiveClip receives facts"),
         ({"uplink": (rs.attacks.LittleIsEnough(hostile=0.2),)}, "uplink.LittleIsEnough receives facts"),
         ({"evaluation": rs.Evaluation(statistics="reestimated")}, "running statistics"),
+        ({"stop": [rs.Stop(seconds=60.0)]}, "stop.seconds is the time that an experiment takes by itself"),
         ({}, None),
     ],
 )

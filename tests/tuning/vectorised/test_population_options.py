@@ -53,7 +53,6 @@ def with_other_numbers(rule):
     return dataclasses.replace(rule, **{n: 0.8 * v for n, v in values.items() if isinstance(v, float)})
 
 
-@pytest.mark.sample(24)
 @pytest.mark.parametrize("rule", list(options()))
 def test_a_rule_with_any_of_its_options(rule):
     momentum = {"momentum": 0.5, "nesterov": True} if "optimizer" in rule.local_needs else {}

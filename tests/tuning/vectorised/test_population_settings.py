@@ -1,7 +1,5 @@
 """Trials with simulated time, personal layers or more measurements stack, and end where their separate runs end."""
 
-import itertools
-
 import pytest
 from torch import nn
 
@@ -41,27 +39,48 @@ def trials(*settings):
     for each in settings:
         changes |= each
     paths = {path: changes.pop(path) for path in list(changes) if "." in path}
-    return [sim.replaced(paths) for sim in every(rates(), **changes)]
+    return [sim.replaced(paths) for sim in every(rates(values=(0.02, 0.4)), **changes)]
 
 
-@pytest.mark.sample(20)
-@pytest.mark.parametrize(("time", "measured", "method"), list(itertools.product(TIMES, MEASURED, METHODS)))
+PAIRS = [
+    (time, measured, list(METHODS)[(i + j) % len(METHODS)])
+    for i, time in enumerate(TIMES)
+    for j, measured in enumerate(MEASURED)
+]
+"""A Latin square, in which every two settings meet once."""
+REFUSED = [
+    ("time budget", "tuned", "FedPer"),
+    ("time budget", "unseen", "FedProx with own layers"),
+]
+
+
+@pytest.mark.parametrize(("time", "measured", "method"), [case for case in PAIRS if case not in REFUSED])
 def test_a_stack_has_the_metrics_of_separate_runs(time, measured, method):
+    together(trials(TIMES[time], MEASURED[measured], METHODS[method]))
+
+
+@pytest.mark.parametrize(("time", "measured", "method"), [*REFUSED, ("time budget", "tuned", "FedAvg")])
+def test_personal_models_under_a_budget_train_alone(time, measured, method):
     stack = trials(TIMES[time], MEASURED[measured], METHODS[method])
-    if time == "time budget" and (measured == "tuned" or "keep" in METHODS[method]):
-        assert "a budget and personal models" in stackable(stack)
-    else:
-        together(stack)
+    assert "a budget and personal models" in stackable(stack)
 
 
 def normalised():
     return nn.Sequential(nn.Linear(5, 8), nn.BatchNorm1d(8), nn.Tanh(), nn.Dropout(0.2), nn.Linear(8, 3))
 
 
-@pytest.mark.sample(6)
-@pytest.mark.parametrize("form", ["stacked", "fused"])
-@pytest.mark.parametrize("keep", [(), ("1.*",), ("*.running_*",), ("4.*",)], ids=str)
-@pytest.mark.parametrize("measured", ["plain", "tuned", "metrics"])
+@pytest.mark.parametrize(
+    ("measured", "keep", "form"),
+    [
+        ("plain", (), "fused"),
+        ("tuned", ("1.*",), "stacked"),
+        ("metrics", ("*.running_*",), "fused"),
+        ("plain", ("*.running_*",), "stacked"),
+        ("tuned", ("4.*",), "fused"),
+        ("metrics", (), "stacked"),
+    ],
+    ids=str,
+)
 def test_with_batch_normalisation(measured, keep, form):
     own = {"model": rs.models.Custom(normalised), "keep": keep, "execution": rs.Execution(form)}
     whole_batches = {"partition": rs.partitions.IID(5), "batch_size": 8}

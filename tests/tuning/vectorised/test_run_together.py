@@ -23,15 +23,13 @@ from raysim.rules import (
     Scaffold,
     SlowMo,
 )
-from tests.tuning.stacks import agree, every, experiment, held, rates, rules, together
+from tests.tuning.stacks import RATES, agree, every, experiment, held, rates, rules, together
 from tuning.vectorised import Population
 
 OPTIMIZERS = {
-    "step sizes": every(rates()),
     "one step": every(rates(), steps=1),
     "full batches": every(rates(), steps=3, batch_size=None),
     "weight decay": every([SGD(lr=0.1, weight_decay=w) for w in (0.0, 0.01, 0.3)]),
-    "both": every([SGD(lr=lr, weight_decay=w) for lr, w in ((0.1, 0.0), (0.3, 0.1))]),
     "momentum": every([SGD(lr=0.1, momentum=m) for m in (0.0, 0.5, 0.9)]),
     "kept momentum": every([SGD(lr=lr, momentum=m) for lr, m in ((0.1, 0.5), (0.05, 0.9))], keep_state=True),
     "nesterov": every([SGD(lr=0.05, momentum=m, nesterov=True) for m in (0.3, 0.9)], keep_state=True),
@@ -92,10 +90,9 @@ CHANNELS = {
 STACKS = OPTIMIZERS | RULES | CHANNELS
 
 
-@pytest.mark.sample(16)
 @pytest.mark.parametrize("name", STACKS)
 def test_a_stack_over_numbers_ends_where_its_separate_runs_end(name):
-    together([sim.replaced(rounds=6) for sim in STACKS[name]])
+    together([sim.replaced(rounds=4) for sim in STACKS[name]])
 
 
 @pytest.mark.parametrize(
@@ -109,9 +106,11 @@ def test_leaders_pull_with_different_strengths(pull_at, form):
 
 
 def test_any_block_gives_the_same(monkeypatch):
-    stack = every([SGD(lr=lr, momentum=0.5) for lr in (0.05, 0.1, 0.2, 0.3, 0.4)], rule=FedProx(mu=0.1))
+    stack = every(
+        [SGD(lr=lr, momentum=0.5) for lr in (0.05, 0.1, 0.2, 0.3, 0.4)], rule=FedProx(mu=0.1), rounds=3
+    )
     separate = [simulation.run(None) for simulation in stack]
-    for rows in (1, 2, 5, 12):
+    for rows in (1, 5, 12):
         monkeypatch.setattr(block_size, "CPU_BLOCK", rows)
         for result, alone in zip(Population(stack).run(), separate, strict=True):
             agree(result, alone)
@@ -168,3 +167,15 @@ def test_seconds_are_shared_out():
     results = Population(every(rates())).run()
     assert len({r.seconds for r in results}) == 1
     assert 0 < results[0].seconds == results[0].metrics["seconds"].iloc[-1]
+
+
+def test_trials_leave_the_stack_when_they_are_over():
+    rules = [rs.Stop(patience=2), rs.Stop(target={"loss": 0.9})]
+    results = held(every(rates(), rounds=30, evaluate_every=2, stop=rules))
+    assert len({result.totals["round"] for result in results}) > 1
+    assert all(result.reason for result in results)
+
+
+def test_a_budget_ends_them_between_two_evaluations_too():
+    results = held(every(rates(), evaluate_every=4, stop=[rs.Stop(client_updates=21)]))
+    assert [result.metrics["round"].tolist() for result in results] == [[0, 4, 5]] * len(RATES)

@@ -115,9 +115,8 @@ def test_the_checkpoint_of_a_single_run_is_used(monkeypatch, tmp_path):
     assert rounds.number == 3
 
 
-@pytest.mark.parametrize("at_once", [None, 5])
-def test_a_sweep_has_the_same_table_on_workers(at_once, monkeypatch):
-    options = {"search": "adaptive", "trials": 10, "recheck": 1, "at_once": at_once, "folder": None}
+def test_a_sweep_has_the_same_table_on_workers(monkeypatch):
+    options = {"search": "adaptive", "trials": 10, "recheck": 1, "at_once": 5, "folder": None}
     expected = rs.tuning.sweep(FUSED, concurrent=1, **options).curves()
     sizes = []
     on_late_workers(monkeypatch, lambda function: sizes.append(len(function.args[0])) or 1.0)

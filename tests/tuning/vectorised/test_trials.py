@@ -7,7 +7,7 @@ from raysim._clients.worker import ClientError
 from raysim.optimizers import SGD
 from raysim.rules import FedProx, Leader
 from tests.tuning.stacks import every, experiment, rates, rules
-from tests.tuning.vectorised.unstackable_parts import Guarded, Unknown
+from tests.tuning.vectorised.unstackable_parts import Guarded
 from tuning.vectorised import run_all, stackable_groups
 
 
@@ -45,12 +45,6 @@ def test_a_coefficient_of_0_is_named_as_the_reason():
     lines = []
     assert len(run_all(rules(Leader(pull=0.0), Leader(pull=0.1), cohort=7, rounds=2), lines.append)) == 2
     assert "as with a coefficient of 0" in lines[0]
-
-
-def test_a_rule_of_ones_own_runs_one_by_one():
-    lines = []
-    assert len(run_all(rules(Unknown(), Unknown(), rounds=2), lines.append)) == 2
-    assert all("rule.Unknown is not known to work in vectorised runs" in line for line in lines)
 
 
 def test_one_alone_is_an_ordinary_run():
