@@ -8,7 +8,7 @@ import raysim as rs
 from raysim._clients.datasets.evaluation_sets import CLIENTS_TEST, TEST
 from raysim._clients.hardware import global_random_generators
 from raysim._core import streams
-from tests.system.zoo.catalogue import SIZES
+from tests.system.zoo.catalogue import PROGRAMS, SIZES
 from tests.system.zoo.plain_loop import PlainLoop, precise
 
 ROUNDS = 3
@@ -40,6 +40,13 @@ def simulation(program, **changes):
         "seed": SEED,
     }
     return rs.Simulation(**(fields | changes))
+
+
+def long_run(name):
+    program = PROGRAMS[name]
+    return simulation(
+        program, model=program.code.Net, keep=[program.keep], cohort=2, rounds=7, checkpoint_every=3
+    )
 
 
 def seeded(part, round, client):

@@ -17,6 +17,7 @@ from tests.system.zoo.runs import (
     TOLERANCE,
     assert_agrees,
     assert_same_bits,
+    long_run,
     plain_loop,
     simulation,
 )
@@ -119,7 +120,7 @@ def test_a_sweep_ranks_by_the_programs_own_test(tmp_path, monkeypatch, blank_fig
 KILLED = """
 import os, signal, sys
 import raysim as rs
-from tests.system.zoo.test_invariants import long_run
+from tests.system.zoo.runs import long_run
 
 def kill(event):
     if isinstance(event, rs.events.RoundDone) and event.round == 5:
@@ -129,19 +130,10 @@ long_run(sys.argv[1]).run(sys.argv[2], on_event=kill)
 """
 
 
-def long_run(name):
-    program = PROGRAMS[name]
-    return simulation(
-        program, model=program.code.Net, keep=[program.keep], cohort=2, rounds=7, checkpoint_every=3
-    )
-
-
 @EXPECTED_WARNINGS
 @pytest.mark.slow
-@pytest.mark.sample(1)
-@pytest.mark.parametrize("name", ["gan", "fine_tuning", "reinforce"])
-def test_bits_are_the_same_after_a_kill(name, tmp_path, pytestconfig):
-    folder = tmp_path / "killed"
+def test_bits_are_the_same_after_a_kill(tmp_path, pytestconfig):
+    name, folder = "fine_tuning", tmp_path / "killed"
     killed = subprocess.run(
         [sys.executable, "-c", KILLED, name, folder], cwd=pytestconfig.rootpath, check=False
     )

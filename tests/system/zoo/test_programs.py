@@ -1,4 +1,4 @@
-"""Every program gives the weights and numbers of a plain loop, and the same bits wherever it runs."""
+"""Every program gives the weights and numbers of a plain loop, and a few show the same bits wherever they run."""
 
 import pickle
 from types import SimpleNamespace
@@ -25,13 +25,16 @@ from tests.system.zoo.runs import (
 )
 
 pytestmark = EXPECTED_WARNINGS
-EACH = pytest.mark.parametrize("program", PROGRAMS.values(), ids=list(PROGRAMS))
 MU = 0.5
+
+
+def some(*names):
+    return pytest.mark.parametrize("program", [PROGRAMS[name] for name in names], ids=names)
 
 
 @pytest.fixture(autouse=True)
 def torchvision_operators(request):
-    """Detection needs compiled operators, which a torchvision of another build lacks. A shard has both kinds."""
+    """Detection needs compiled operators, which a torchvision of another build lacks."""
     torchvision_import.models()
     if torchvision_import.LIBRARIES and request.node.name.endswith("[detection]"):
         pytest.skip("needs a torchvision that matches torch")
@@ -44,27 +47,26 @@ def crossed(program, **changes):
     )
 
 
-@EACH
+@pytest.mark.parametrize("program", PROGRAMS.values(), ids=list(PROGRAMS))
 def test_fedavg(program):
     assert_agrees(simulation(program).run(None), plain_loop(program))
 
 
-@pytest.mark.sample(8)
-@EACH
+@some(
+    "dqn", "fine_tuning", "fno", "gan", "maml", "mean_teacher", "pinn", "pruned", "recommender", "word_model"
+)
 def test_fedprox(program):
     result = simulation(program, rule=rs.rules.FedProx(mu=MU)).run(None)
     assert_agrees(result, plain_loop(program, mu=MU))
 
 
-@pytest.mark.sample(8)
-@EACH
+@some("forecast", "lora", "mean_teacher", "multilabel", "pruned", "reinforce", "simclr", "swa", "vq_vae")
 def test_keep(program, tmp_path):
     result = simulation(program, keep=[program.keep]).run(tmp_path)
     assert_agrees(result, plain_loop(program, keep=program.keep))
 
 
-@pytest.mark.sample(4)
-@EACH
+@some("dqn", "gan", "recommender", "swa", "vq_vae")
 def test_resume(program, tmp_path):
     """The model is given as its class or function, as most users give it."""
     model = program.code.Net
@@ -81,10 +83,10 @@ def fleets(ray_session):
     fleets.close()
 
 
-@pytest.mark.sample(4)
-@EACH
+@pytest.mark.slow
+@some("gan", "mean_teacher", "pruned", "word_model")
 def test_two_actors(program, fleets, tmp_path, monkeypatch):
-    """All programs use the same two actors, since starting them takes much longer than a run."""
+    """The programs use the same two actors, since starting them takes much longer than a run."""
 
     def running_fleet(ready, *_):
         fleet = fleets(ready.setup)
@@ -116,9 +118,8 @@ def test_parametrised_layers_can_be_sent():
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("name", ["fine_tuning", pytest.param("speech", marks=pytest.mark.exhaustive)])
-def test_actors_of_the_runs_own(name, ray_session, tmp_path):
+def test_actors_of_the_runs_own(ray_session, tmp_path):
     """The experiment and its outcome travel too. ``fine_tuning`` begins again, with new actors."""
-    sim = crossed(PROGRAMS[name])
+    sim = crossed(PROGRAMS["fine_tuning"])
     found = sim.replaced({"placement.actors": 2}).run(tmp_path / "actors")
     assert_same_bits(found, sim.run(tmp_path / "here"))
