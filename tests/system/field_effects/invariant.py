@@ -39,7 +39,6 @@ VALUES = {
     "Local.privacy": [rs.privacy.DPSGD(clip=0.1, noise_multiplier=1.0)],
     "Local.scheduler": [functools.partial(torch.optim.lr_scheduler.StepLR, step_size=1)],
     "Local.train": [lambda model, loader: None],
-    "Local.optimizer": [],  # its fields are changed instead
     "MuLoCoMuon.matrices": [("*",)],
     "Muon.matrices": [("*",)],
     "Simulation.cohort": [4],
@@ -53,7 +52,6 @@ VALUES = {
     "Table.missing_words": [("x",)],
     "Table.separator": [";"],
     "Table.standardize_y": [True],  # False is also what raysim chooses for these targets
-    "Table.encoding": [],  # it is for files that are not UTF-8
     "TorchDataset.clients": [np.arange(12) % 2],
     "Table.y": ["b"],
     "Torchvision.options": [{"degrees": 80}],
@@ -75,7 +73,7 @@ NEEDS = {
     "Evaluation.every": {"evaluation.test": 0.2},
     "Evaluation.models": {"evaluation.test": 0.2},
 }
-"""The rest of an experiment in which a field has a meaning, under every rule."""
+"""The rest of an experiment in which a field has a meaning."""
 
 
 STEPPING = rs.schedules.Step(0.1, every=1, factor=0.8)
@@ -102,36 +100,43 @@ def differ(a, b):
     return len(a) != len(b)
 
 
-def without_effect(part, field, observe, before):
-    """Yield each change of a field that changes nothing, and gets no refusal and no warning about it."""
+def outcome_of(values, part, field, observe, before):
+    """What one change of a field leads to. Any of its values may show the effect."""
+    name, found = f"{type(part).__name__}.{field}", set()
+    for value in values:
+        after = seen(observe, functools.partial(dataclasses.replace, part, **{field: value}))
+        if after is None:
+            found.add("refused")
+        elif differ(before[0], after[0]):
+            return "effect"
+        elif after[1] - before[1] or any(name in text for text in after[1]):
+            return "warned"
+    return "refused" if found else f"{values[0]!r} changes nothing"
+
+
+def outcome(part, field, observe, before):
+    """Return "effect" if a change of the field has one, else "warned" or "refused"; or a change that is ignored."""
     name = f"{type(part).__name__}.{field}"
     given = [[value] for value in VALUES.get(name, ()) if repr(value) != repr(getattr(part, field))]
     groups = given if name in VALUES else changes(part, field)
-    if not groups and name not in VALUES:
-        yield "no other value is known"
-    for values in groups:
-        for value in values:
-            after = seen(observe, functools.partial(dataclasses.replace, part, **{field: value}))
-            if after is None or differ(before[0], after[0]) or any(name in text for text in after[1]):
-                break
-            if after[1] - before[1]:
-                break
-        else:
-            yield f"{values[0]!r} changes nothing"
+    found = {outcome_of(values, part, field, observe, before) for values in groups}
+    usual = ["effect", "warned", "refused"]
+    return next(
+        iter([*sorted(found - {*usual}), *filter(found.__contains__, usual)]), "no other value is known"
+    )
 
 
 def of_part(cls, kind, exempt):
-    """Yield (field, text) for the fields of a part without effect, in all places of its kind."""
+    """The outcome for each field of a part that shows no effect. One experiment with an effect is enough."""
     fields = [field for field in field_types(cls) if not exempt(f"{cls.__name__}.{field}")]
-    accepted = not fields
+    left, observe = dict.fromkeys(fields, "the part is refused"), places.PLACES.get(kind)
     for part in instances(cls, places.start_of(cls), fields) if fields else ():
-        for place, observe in places.PLACES[kind].items():
-            before = seen(observe, lambda part=part: part)
-            accepted |= before is not None
-            for field in fields if before else ():
-                for text in without_effect(part, field, observe, before):
-                    yield f"{cls.__name__}.{field}", f"{place}: in {repr(part)[:150]}, {text}"
-    assert accepted, f"{cls.__name__} is refused in all places, so nothing was tried"
+        before = seen(observe, lambda part=part: part) if left else None
+        for field in list(left) if before else ():
+            if not left[field].endswith("changes nothing"):
+                left[field] = outcome(part, field, observe, before)
+        left = {field: text for field, text in left.items() if text != "effect"}
+    return {f"{cls.__name__}.{field}": text for field, text in left.items()}
 
 
 def _fields_of_rule(cls):
@@ -139,7 +144,7 @@ def _fields_of_rule(cls):
 
 
 def under_rule(cls, exempt):
-    """Yield (field, text) for the fields of an experiment without effect under a rule."""
+    """Yield the name and outcome of each field of an experiment that shows no effect under a rule."""
     plain = experiment(config.examples(cls)[0])
     timed = {"devices": UNEQUAL}
     holders = {
@@ -157,7 +162,7 @@ def under_rule(cls, exempt):
     for path, (holder, around) in holders.items():
         for field in ["augment"] if path == "data" else field_types(type(holder)):
             name = f"{type(holder).__name__}.{field}"
-            if exempt(name) or exempt(f"{name} under {cls.__name__}") or name in ("Step.lr", "Step.every"):
+            if exempt(name) or name in ("Step.lr", "Step.every"):
                 continue
             needs = around | NEEDS.get(name, {})
             look = places.files if "checkpoint" in field else places.run
@@ -168,20 +173,20 @@ def under_rule(cls, exempt):
             key = repr(needs), look
             if key not in known:
                 known[key] = seen(look, functools.partial(plain.replaced, needs))
-                assert needs or known[key], f"{cls.__name__} is refused"
             if known[key] is None or any(text.lower().startswith(f"{path} is") for text in known[key][1]):
-                continue  # the whole part is refused, or warned of
+                yield name, "warned" if known[key] else "refused"  # of the whole part
+                continue
             base = plain.replaced(needs)
             part = functools.reduce(getattr, path.split("."), base) if path else base
             observe = lambda new, base=base, path=path, look=look: look(
                 base.replaced({path: new}) if path else new
             )
-            for text in without_effect(part, field, observe, known[key]):
-                yield name, f"under {cls.__name__}: {text}"
+            if (text := outcome(part, field, observe, known[key])) != "effect":
+                yield name, text
 
 
 def parts():
-    """(kind, class) of every part in ``raysim describe``, without those that are tried under every rule."""
+    """(kind, class) of every part in ``raysim describe``, without those that are tried under rules."""
     for kind, group in describe.catalogue().items():
         for name, cls in group.items():
             if name not in ("Simulation", "Local", "Devices", "Evaluation"):

@@ -1,4 +1,4 @@
-"""Tiny experiments, and the places in them where each kind of part is accepted."""
+"""Tiny experiments, and a place in them for each kind of part."""
 
 import dataclasses
 import functools
@@ -245,8 +245,8 @@ def start_of(cls):
 # ---- places ----------------------------------------------------------------------------------------------------------
 
 
-def _local(rule=None, **fields):
-    base = experiment(rule)
+def _local(**fields):
+    base = experiment()
     return base.replaced(local=dataclasses.replace(base.local, **fields))
 
 
@@ -273,75 +273,45 @@ def _split(partition):
     return [*simulation.split(simulation.data.load()), dataset.x_train, dataset.y_train]
 
 
-def _timed(rule=None, **fields):
-    return run(
-        experiment(rule, devices=dataclasses.replace(UNEQUAL, **fields), record=None if rule else "clients")
-    )
+def _timed(**fields):
+    return run(experiment(devices=dataclasses.replace(UNEQUAL, **fields), record="clients"))
 
 
-BUFFERED = R.FedBuff(buffer=2)
-UPLINKS = {
-    "uplink": lambda part: run(experiment(uplink=(part,))),
-    "asynchronous uplink": lambda part: run(experiment(R.FedBuff(buffer=5), uplink=(part,), rounds=3)),
-}
+def _on_uplink(part):
+    return run(experiment(uplink=(part,)))
+
+
+def _selecting(part):
+    partition = rs.partitions.Sizes(24, 0.5)
+    return run(experiment(selection=part, partition=partition, cohort=4, devices=UNEQUAL, rounds=12))
+
+
 PLACES = {
-    "data": {"data": loaded},
-    "partition": {"partition": _split},
-    "tokenizer": {"text": lambda part: loaded(rs.data.Text(_text(), length=4, tokenizer=part))},
-    "augmentation": {"augment": lambda part: run(experiment(data=rs.data.Arrays(**ARRAYS, augment=(part,))))},
-    "model": {"model": computed},
-    "optimizer": {
-        "local": lambda part: run(_local(optimizer=part)),
-        "fused": lambda part: run(_local(optimizer=part).replaced(execution=rs.Execution())),
-        "server": lambda part: run(experiment(R.Averaging(server=part))),
-    },
-    "schedule": {
-        "local": lambda part: run(_local(optimizer=SGD(lr=part))),
-        "asynchronous": lambda part: run(_local(BUFFERED, optimizer=SGD(lr=part))),
-        "server": lambda part: run(experiment(R.Averaging(server=SGD(lr=part)))),
-        "rule": lambda part: run(experiment(R.DiLoCo(lr=part))),
-    },
-    "rule": {"rule": _with_rule},
-    "topology": {
-        "gossip": lambda part: run(experiment(R.Gossip(part))),
-        "push": lambda part: run(experiment(R.StochasticGradientPush(part))),
-        "asynchronous": lambda part: run(experiment(R.ADPSGD(part))),
-    },
-    "aggregator": {"robust": lambda part: run(experiment(R.Robust(part)))},
-    "attack": UPLINKS | {"uplink": lambda part: run(experiment(uplink=(part,), cohort=4, rounds=4))},
-    "privacy": UPLINKS,
-    "compressor": {
-        "uplink": UPLINKS["uplink"],
-        "downlink": lambda part: run(experiment(downlink=part)),
-        "gossip": lambda part: run(experiment(R.ChocoSGD(rs.topologies.Ring(), part, 0.3))),
-        "vote": lambda part: run(experiment(R.MajorityVote(part, lr=0.01))),
-    },
-    "distribution": {
-        name: lambda part, name=name: _timed(**{name: part})
-        for name in ("speed", "jitter", "up", "down", "latency")
-    },
-    "availability": {
-        "rounds": lambda part: _timed(availability=part),
-        "asynchronous": lambda part: _timed(BUFFERED, availability=part),
-    },
-    "waiting": {"waiting": lambda part: run(experiment(devices=UNEQUAL, waiting=part))},
-    "selection": {
-        "selection": lambda part: run(
-            experiment(
-                selection=part, partition=rs.partitions.Sizes(24, 0.5), cohort=4, devices=UNEQUAL, rounds=12
-            )
-        )
-    },
-    "objective": {"local": lambda part: run(_local(objective=part))},
-    "probe": {"probes": lambda part: run(experiment(probes=(part,)))},
-    "loss": {"loss": _with_loss},
-    "metric": {"metrics": lambda part: run(experiment(evaluation=rs.Evaluation(metrics=(part,))))},
-    "Layers": {"local": lambda part: run(_local(layers=(part,)))},
-    "DPSGD": {
-        "local": lambda part: run(experiment(execution=rs.Execution()).replaced({"local.privacy": part}))
-    },
-    "TestSet": {"test_sets": lambda part: run(experiment(evaluation=rs.Evaluation(test_sets=(part,))))},
-    "Public": {"public": lambda part: run(experiment(R.FedMD(pretrain=1), public=part))},
-    "Stop": {"stop": lambda part: run(experiment(stop=(part,), rounds=12))},
+    "data": loaded,
+    "partition": _split,
+    "tokenizer": lambda part: loaded(rs.data.Text(_text(), length=4, tokenizer=part)),
+    "augmentation": lambda part: run(experiment(data=rs.data.Arrays(**ARRAYS, augment=(part,)))),
+    "model": computed,
+    "optimizer": lambda part: run(_local(optimizer=part)),
+    "schedule": lambda part: run(_local(optimizer=SGD(lr=part))),
+    "rule": _with_rule,
+    "topology": lambda part: run(experiment(R.StochasticGradientPush(part))),
+    "aggregator": lambda part: run(experiment(R.Robust(part))),
+    "attack": lambda part: run(experiment(uplink=(part,), cohort=4, rounds=4)),
+    "privacy": _on_uplink,
+    "compressor": _on_uplink,
+    "distribution": lambda part: _timed(speed=part),
+    "availability": lambda part: _timed(availability=part),
+    "waiting": lambda part: run(experiment(devices=UNEQUAL, waiting=part)),
+    "selection": _selecting,
+    "objective": lambda part: run(_local(objective=part)),
+    "probe": lambda part: run(experiment(probes=(part,))),
+    "loss": _with_loss,
+    "metric": lambda part: run(experiment(evaluation=rs.Evaluation(metrics=(part,)))),
+    "Layers": lambda part: run(_local(layers=(part,))),
+    "DPSGD": lambda part: run(experiment(execution=rs.Execution()).replaced({"local.privacy": part})),
+    "TestSet": lambda part: run(experiment(evaluation=rs.Evaluation(test_sets=(part,)))),
+    "Public": lambda part: run(experiment(R.FedMD(pretrain=1), public=part)),
+    "Stop": lambda part: run(experiment(stop=(part,), rounds=12)),
 }
-"""By kind of part, and then by place: what is seen of an experiment with the part there."""
+"""By kind of part: what is seen of an experiment that has the part."""

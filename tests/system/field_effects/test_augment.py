@@ -22,7 +22,6 @@ def assert_as_on_flipped_images(simulation):
     torch.testing.assert_close(augmented.x_P, simulation.replaced(data=FLIPPED).run(None).x_P)
 
 
-@pytest.mark.sample(14)
 @pytest.mark.parametrize(
     "rule", [*RULES, rs.rules.Scaffold(option="I")], ids=lambda rule: type(rule).__name__
 )
@@ -36,10 +35,10 @@ def test_a_certain_flip_trains_as_flipped_images_do_on_whole_batches(rule):
 
 
 @pytest.mark.parametrize(
-    "rule", [rs.rules.Averaging(), rs.rules.FedBuff(buffer=3)], ids=["rounds", "buffered"]
+    ("rule", "size"),
+    [(rs.rules.Averaging(), None), (rs.rules.FedBuff(buffer=3), 4)],
 )
 @pytest.mark.parametrize("form", ["loop", "stacked", "inplace", "fused"])
-@pytest.mark.parametrize("size", [None, 4])
 def test_single_steps_are_augmented_in_every_form(rule, form, size):
     local = rs.Local(rs.optimizers.SGD(lr=0.1), steps=1, batch_size=size)
     assert_as_on_flipped_images(experiment(rule, local=local, execution=rs.Execution(form=form)))

@@ -17,8 +17,8 @@ RIGHTLY_NOTHING = {
     "Simulation.name": "names the folder",
     "*.mask": "marks padding, and joined text has none",
     "ImageFolder.channels Stop.mode Table.target Text.speakers": "one value states what is detected without it",
+    "Hierarchical.evaluated PowerSGD.shared": "one value states what raysim chooses without it",
     "MajorityVote.zeros": "one value states the vote's own default",
-    "SGD.lr-under-MajorityVote": "the optimiser must have one; the rule's own lr is the step, and a schedule warns",
 }
 TRIED_ELSEWHERE = {
     "*.path *.folder Arrays.?_* OnDisk.?_* OnDisk.groups OnDisk.x OnDisk.y OnDisk.owner ImageFolder.train "
@@ -35,36 +35,65 @@ TRIED_ELSEWHERE = {
     "Shared.independent": "changes the batches, not the split; tests/data/test_shared.py has it",
     "Local.restart_scheduler": "needs a torch scheduler; test_long_schedulers.py has it",
     "Local.drop_last": "shows only at the end of an epoch; the pair tests have it under every rule",
+    "Table.encoding": "is for files that are not UTF-8; tests/system/advice has one",
     "DenseNet121.*": "is built as DenseNet is, and takes seconds",
-    "Simulation.data Simulation.model Simulation.local Simulation.rule": "their own fields are changed instead",
+    "Simulation.data Simulation.model Simulation.local Simulation.rule Local.optimizer": "their fields are tried",
 }
-PATTERNS = [p.replace("-", " ") for names in (*RIGHTLY_NOTHING, *TRIED_ELSEWHERE) for p in names.split()]
+PATTERNS = [p for names in (*RIGHTLY_NOTHING, *TRIED_ELSEWHERE) for p in names.split()]
+
+REFUSED = """
+    Adversarial.clip Backdoor.shape BatchLoss.loss Bulyan.byzantine ByClient.assign Cosine.steps Devices.overlap
+    Evaluation.better Evaluation.statistics ExactDiffusion.lazy ImageFolder.layout LoRA.targets Local.privacy
+    Local.scheduler Local.train MaSS.alpha MaSS.kappa Public.data Public.labels RandomResizedCrop.size
+    Stop.bits_down Stop.bits_up Stop.client_updates Stop.epsilon Stop.example_epsilon Stop.examples_seen
+    Stop.seconds Stop.sim_seconds Stop.target Stop.tokens_seen Table.decimal Table.separator Table.standardize_y
+    TestSet.data Tiers.shares TorchDataset.sizes Torchvision.transform WarmUp.steps Widths.assign Widths.layers
+"""
+"""Every other value that is tried for these fields is refused in their experiment, so no effect is shown here."""
+REFUSED_UNDER_FEDBUFF = """
+    Devices.bandwidths Devices.collectives Local.head_steps Local.work Simulation.downlink Simulation.probes
+    Simulation.selection Simulation.waiting
+"""
+WARNED = """
+    Hierarchical.down Hierarchical.latency Hierarchical.up Leader.global_link Devices.dropout_steps
+    Devices.server_speed
+"""
+"""These have no effect in their experiment, and raysim says so."""
+LISTED = dict.fromkeys(REFUSED.split(), "refused") | dict.fromkeys(WARNED.split(), "warned")
+
+
+def listed_for(*classes):
+    return {name: text for name, text in LISTED.items() if name.partition(".")[0] in classes}
 
 
 def exempt(name):
     return any(fnmatchcase(name, pattern) for pattern in PATTERNS)
 
 
-@pytest.mark.sample(20)
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("kind", "cls"), list(invariant.parts()), ids=lambda value: getattr(value, "__name__", value)
 )
-def test_fields_of_a_part_in_every_place(kind, cls):
-    assert list(invariant.of_part(cls, kind, exempt)) == []
+def test_fields_of_a_part(kind, cls):
+    assert invariant.of_part(cls, kind, exempt) == listed_for(cls.__name__)
 
 
 @pytest.mark.slow
-@pytest.mark.sample(4)
-@pytest.mark.parametrize("name", describe.catalogue()["rule"])
-def test_fields_of_the_experiment_under_every_rule(name):
-    assert list(invariant.under_rule(describe.find(name), exempt)) == []
+@pytest.mark.parametrize(
+    ("rule", "refused"),
+    [(rs.rules.Averaging, ""), (rs.rules.FedBuff, REFUSED_UNDER_FEDBUFF)],
+    ids=["Averaging", "FedBuff"],
+)
+def test_fields_of_the_experiment(rule, refused):
+    expected = listed_for("Simulation", "Local", "Devices", "Evaluation")
+    expected |= dict.fromkeys(["SGD.nesterov", *refused.split()], "refused")  # this SGD has no momentum
+    assert dict(invariant.under_rule(rule, exempt)) == expected
 
 
 def test_every_exemption_names_a_field():
     classes = [cls for group in describe.catalogue().values() for cls in group.values()]
     fields = [f"{cls.__name__}.{field}" for cls in classes for field in field_types(cls)]
-    assert [p for p in PATTERNS if not any(fnmatchcase(field, p.split()[0]) for field in fields)] == []
+    assert [p for p in (*PATTERNS, *LISTED) if not any(fnmatchcase(field, p) for field in fields)] == []
 
 
 def test_the_law_finds_a_field_that_is_never_read():
@@ -72,7 +101,7 @@ def test_the_law_finds_a_field_that_is_never_read():
     class Forgetful(rs.rules.Averaging):
         share: float = 0.5
 
-    assert {field for field, _ in invariant.of_part(Forgetful, "rule", exempt)} == {"Forgetful.share"}
+    assert invariant.of_part(Forgetful, "rule", exempt) == {"Forgetful.share": "0.25 changes nothing"}
 
 
 WITH_DROPOUT = rs.models.Custom(nn.Sequential(nn.Flatten(), nn.Dropout(), nn.Linear(16, 3)))

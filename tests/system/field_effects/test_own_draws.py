@@ -127,7 +127,6 @@ def test_a_run_resumes_with_the_same_numbers(tmp_path):
     assert same(rs.resume(tmp_path / "run", simulation=simulation), simulation.run(None))
 
 
-@pytest.mark.sample(2, of="same bits on actors")
 @pytest.mark.slow
 @pytest.mark.usefixtures("ray_session")
 def test_actors_draw_the_same_numbers():
