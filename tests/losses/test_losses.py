@@ -337,12 +337,11 @@ def test_trials_of_a_sweep_keep_their_own_losses():
     """Those with the same loss train as one stack."""
     local = rs.Local(rs.optimizers.SGD(0.1), steps=2)
     sim = as_swept(digits(data=arrays(), partition=rs.partitions.IID(4), cohort=None, local=local, rounds=2))
-    over = {
-        "local.optimizer.lr": [0.1, 0.3],
-        "loss": [{"name": "ClassWeights", "loss": "Focal"}, "Focal"],
-    }
+    weighted, plain = losses.ClassWeights(loss=losses.Focal()), losses.Focal()
+    over = {"local.optimizer.lr": [0.1, 0.3], "loss": [weighted, plain]}
     runs = rs.tuning.sweep(sim, over, metric="accuracy", folder=None, progress=False).runs
     assert len(runs) == 4
     for run in runs:
-        alone = sim.replaced(run.values).run(None).metrics["loss"]
+        loss = weighted if "ClassWeights" in run.values["loss"] else plain
+        alone = sim.replaced(run.values | {"loss": loss}).run(None).metrics["loss"]
         np.testing.assert_allclose([row["loss"] for row in run.rows], alone, rtol=1e-4)
