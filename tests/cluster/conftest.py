@@ -3,8 +3,6 @@ from pathlib import Path
 
 import pytest
 
-from tests.tools.submit.conftest import laptop  # noqa: F401 (a fixture)
-
 
 @pytest.fixture
 def home():

@@ -25,11 +25,11 @@ PORTS = [
 ]
 
 
-def worker_types(started=0):
-    """The spot workers of cluster/aws.yaml, of which so many with CPUs alone are there from the start."""
+def worker_types():
+    """The spot workers of cluster/aws.yaml."""
     return {
         name: {
-            "min_workers": started if name == "cpu-spot" else 0,
+            "min_workers": 0,
             "max_workers": kind["max_workers"],
             "node_config": {},
             "resources": kind["resources"] | {"object_store_memory": STORE},
@@ -45,13 +45,11 @@ class FakeCloud:
 
     Args:
         home: folder for everything; short, for sockets live in it.
-        started: workers that are there from the start.
-        dashboard: whether it takes jobs, at RAYSIM_ADDRESS.
     """
 
-    def __init__(self, home, started=0, dashboard=False):
+    def __init__(self, home):
         self.home, self.address = Path(home), f"{IP}:{PORT}"
-        self.types, self.dashboard = worker_types(started), dashboard
+        self.types = worker_types()
 
     def __enter__(self):
         token, config = self.home / "token", self.home / "cloud.yaml"
@@ -65,7 +63,6 @@ class FakeCloud:
             "RAY_TMPDIR": str(self.home),
             "RAY_USAGE_STATS_ENABLED": "0",
             "RAY_ADDRESS": self.address,
-            "RAYSIM_ADDRESS": f"http://127.0.0.1:{PORT + 1}",
             "OMP_NUM_THREADS": "1",
             "PYTHONPATH": os.pathsep.join([root, os.environ.get("PYTHONPATH", "")]),
         }
@@ -86,7 +83,7 @@ class FakeCloud:
             "num-cpus": 0,
             "num-gpus": 0,
             "object-store-memory": STORE,
-            "include-dashboard": self.dashboard,
+            "include-dashboard": False,
         }
         options |= {name: PORT + i for i, name in enumerate(PORTS)}
         command = [str(Path(sys.executable).with_name("ray")), "start", "--head", "--disable-usage-stats"]

@@ -22,12 +22,10 @@ class Loopback(FakeMultiNodeProvider):
 
 
 class Steered(Loopback):
-    """A cloud that obeys files in its folder: ``sold_out`` refuses nodes, and ``disk`` names what workers lack."""
+    """A cloud whose workers lack the folder that its file ``disk`` names."""
 
     def create_node_with_resources_and_labels(self, *arguments, **named):
         home = Path(os.environ["RAY_TMPDIR"])
-        if (home / "sold_out").exists():
-            raise RuntimeError("InsufficientInstanceCapacity")
         with ThreadPoolExecutor(
             1
         ) as thread:  # mounts belong to a thread, and to the processes that it starts

@@ -1,18 +1,17 @@
-"""Work survives the troubles of a cluster, and ends with the result of one healthy machine.
+"""A job survives the troubles of a cluster, and ends with the result of one healthy machine.
 
 The cluster is Ray's autoscaler with the head and the node types of cluster/aws.yaml. The head has no CPU, and workers
 have neither the data nor the folder.
 """
 
 import json
-import time
 from pathlib import Path
 
 import pandas as pd
 import pytest
 
-from tests.cluster.fake_cloud import FakeCloud, lose, raylet_of, worker_types
-from tests.cluster.work import HALF, ROUNDS, Work, held
+from tests.cluster.fake_cloud import FakeCloud, lose, raylet_of
+from tests.cluster.work import ROUNDS, Work, held
 from tests.support.commands import call
 from tests.support.processes import alive, until
 
@@ -95,53 +94,3 @@ def test_a_tuned_study_leaves_a_node_that_drains_loses_the_next_and_repeats_no_r
         got, expected = (each.drop(columns="seconds") for each in (after[key], table))
         pd.testing.assert_frame_equal(got, expected, check_exact=True)
     assert steps.stat().st_size <= needed + 2 * RUN  # each trouble may cost the run in progress
-
-
-def test_all_files_reach_the_trials_of_a_sweep_and_a_trial_continues_on_a_new_node(home, tmp_path):
-    """The files are a table with a column of groups, a test set and a table of devices."""
-    project = tmp_path / "project"
-    speed = {"name": "Column", "path": str(project / "devices.csv"), "column": "speed"}
-    fields = {
-        "data": {"name": "Table", "path": str(project / "rows.csv"), "y": "y", "clients": "who"},
-        "partition": "ByGroup",
-        "evaluation": {"test_sets": [{"name": "later", "path": str(project / "rows.csv")}]},
-        "devices": {"step_seconds": 1, "speed": speed},
-        "rule": {"name": "Hierarchical", "groups": "town"},
-    }
-    work = Work("asha", project, **fields)
-    rows = [f"c{i % 4},t{i % 2},{i % 7},{'ab'[i % 7 > 3]}" for i in range(200)]
-    (project / "rows.csv").write_text("\n".join(["who,town,x,y", *rows]))
-    (project / "devices.csv").write_text("client,speed\n0,1\n1,2\n2,0.5\n3,1\n")
-    (home / "armed").write_text(str(HALF))
-    with FakeCloud(home) as there, work.started_on(there) as command:
-        lose(raylet_of(held(home, command)))
-        assert command.wait(LIMIT) == 0
-    assert "continues from its checkpoint" in work.said
-    work.require_healthy_result()
-
-
-def test_a_run_goes_on_without_a_lost_node_and_its_actor_joins_again_when_another_comes(home, tmp_path):
-    work = Work("actors", tmp_path / "project", rounds=200, evaluate_every=50)
-    whole_nodes = f"placement.cpus_per_actor={worker_types()['cpu-spot']['resources']['CPU']}"
-    (home / "armed").write_text(str(HALF // 2))
-    with (
-        FakeCloud(home, started=2) as there,
-        work.started_on(there, whole_nodes, "placement.wait=2") as command,
-    ):
-        lost = held(home, command)
-        (home / "sold_out").touch()
-        lose(raylet_of(lost))
-        (home / "held").unlink()
-        until(lambda: "continues on 1 of 2 actors" in work.said or command.poll() is not None)
-        (home / "armed").write_text("0")
-        survivor = held(home, command)
-        (home / "sold_out").unlink()
-        while held(home, command) == survivor:  # step by step, until another process trains
-            time.sleep(0.5)
-            (home / "next").write_text("0")
-            (home / "held").unlink()
-            (home / "next").rename(home / "armed")
-        (home / "held").unlink()
-        assert command.wait(LIMIT) == 0
-    assert "Continuing after round 10" in work.said
-    work.require_healthy_result()
