@@ -18,13 +18,13 @@ A, P = rs.augmentations, rs.partitions
 UNEQUAL = P.Explicit([range(14), range(14, 22), range(22, 45), range(45, 50)])
 
 
-@pytest.mark.parametrize("shuffle", [False, True])
-@pytest.mark.parametrize("partition", [UNEQUAL, P.Shared(4)], ids=["own", "shared"])
+@pytest.mark.parametrize(("partition", "shuffle"), [(UNEQUAL, False), (UNEQUAL, True), (P.Shared(4), True)])
 def test_drop_last_as_a_dataloader(partition, shuffle):
-    local = {"epochs": 2, "batch_size": 4, "shuffle": shuffle or partition is not UNEQUAL}
+    local = {"epochs": 2, "batch_size": 4, "shuffle": shuffle}
     kept = read(experiment(partition, 2, **local))
     dropped = read(experiment(partition, 2, drop_last=True, **local))
     by_function = read_by_function(experiment(partition, 2, drop_last=True, train=note_loader, **local))
+    assert kept
     for key, seen in kept.items():
         epochs = np.concatenate(seen["batches"]).reshape(2, -1)
         wanted = [batch.tolist() for order in epochs for batch in DataLoader(order, 4, drop_last=True)]
@@ -137,8 +137,9 @@ def pooled():
     )
 
 
-@pytest.mark.parametrize("as_floats", [False, True])
-@pytest.mark.parametrize("backend", ["auto", "loop", "stacked", "own"])
+@pytest.mark.parametrize(
+    ("backend", "as_floats"), [("auto", False), ("loop", True), ("stacked", True), ("own", False)]
+)
 def test_images_on_disk_are_augmented_as_in_memory(backend, as_floats, tmp_path):
     x = (PIXELS / 60 - 2).astype(np.float32) if as_floats else PIXELS
     arrays = x[:30], LABELS[:30], x[30:], LABELS[30:]

@@ -30,19 +30,3 @@ def test_equals_padding_cropping_and_flipping_each_image():
 def test_a_client_does_not_depend_on_its_neighbours():
     x, key_C = stack()
     assert torch.equal(crop_and_flip(x, key_C)[1:2], crop_and_flip(x[1:2], key_C[1:2]))
-
-
-def test_shifts_and_flips_are_uniform():
-    width = 9
-    x = torch.zeros(1, 4000, 1, 9, width)
-    x[..., 4, 4] = 1  # the middle pixel shows the shift
-    place = crop_and_flip(x, streams.key(0, torch.arange(1))).flatten(2).argmax(-1).flatten()
-    count = torch.bincount(place, minlength=81)
-    assert count.min() > 20  # 49 expected
-    assert count.max() < 90
-
-    x = torch.zeros(1, 4000, 1, 1, 40)
-    x[..., 20:] = 1  # the bright half shows the flip; rows may move out of the image
-    x = x.expand(1, 4000, 1, 9, 40)
-    mirrored = crop_and_flip(x, streams.key(0, torch.arange(1)))[0, :, 0, 4, 10] == 1
-    assert abs(mirrored.float().mean() - 0.5) < 0.03

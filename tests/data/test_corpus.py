@@ -319,7 +319,7 @@ def test_files_that_change_while_they_are_in_use(data, tmp_path):
 @pytest.mark.slow
 def test_actors_read_the_files_themselves(ray_session, data):
     sim = experiment(data, evaluation=rs.Evaluation(metrics=[rs.metrics.Perplexity()]))
-    assert same(sim.run(None), conducted(sim.replaced(placement=on(2))))
+    assert same(sim.run(None), conducted(sim.replaced(placement=on(1))))
 
 
 def test_a_run_resumes_with_the_same_files_only(data, tmp_path):

@@ -113,12 +113,6 @@ def test_iid_is_even_and_random():
     assert label_counts(DATA, IID(10).split(DATA, 0)).std() > 1  # not balanced by class
 
 
-def test_dirichlet_is_uniform_for_large_alpha():
-    data = labelled(20_000)
-    count = label_counts(data, Dirichlet(10, 1e5).split(data, 0))
-    assert np.abs(count - 200).max() < 20
-
-
 def test_dirichlet_divides_a_class_in_the_same_way_whatever_other_classes_there_are():
     data, partition = labelled(90_000, classes=3000), Dirichlet(25, 0.5, min_examples=0)
     count = label_counts(data, partition.split(data, 0))

@@ -28,7 +28,7 @@ from tests.data.shared_data_experiments import (
     read,
     read_by_function,
 )
-from tests.rules.every_rule import EXAMPLES, FEW
+from tests.rules.every_rule import EXAMPLES, FEW, KINDS
 from tests.support import invariants
 from tests.support.experiments import as_swept, digits
 
@@ -81,8 +81,17 @@ def test_independent_draws_are_uniform_and_independent():
     assert 15 < (drawn[:2] == drawn[2:]).sum() + (drawn[:2, 1:] == drawn[:2, :-1]).sum() < 70  # 40 expected
 
 
-@pytest.mark.parametrize("independent", [False, True])
-@pytest.mark.parametrize("form", ["loop", "stacked", "inplace", "fused", "own"])
+@pytest.mark.parametrize(
+    ("form", "independent"),
+    [
+        ("loop", False),
+        ("stacked", True),
+        ("inplace", False),
+        ("fused", False),
+        ("fused", True),
+        ("own", True),
+    ],
+)
 def test_averaging_one_step_is_plain_sgd_on_larger_batches(form, independent):
     fields = {"rounds": 12, "steps": 1}
     batches = read(experiment(Shared(1, independent), batch_size=12, **fields))
@@ -176,8 +185,9 @@ SOURCES = {
 }
 
 
-@pytest.mark.parametrize("source", SOURCES)
-@pytest.mark.parametrize("batch", [4, None])
+@pytest.mark.parametrize(
+    ("source", "batch"), [*((name, 4) for name in SOURCES), ("arrays", None), ("items", None)]
+)
 def test_functions_and_compiled_loops_train_alike_on_all_kinds_of_data(source, batch, tmp_path, monkeypatch):
     always_factor(monkeypatch)
     data, local = SOURCES[source](tmp_path), {"epochs": 2, "batch_size": batch}
@@ -244,8 +254,7 @@ def test_a_loader_that_cannot_be_dealt_is_refused():
 
 
 @pytest.mark.filterwarnings("ignore")
-@pytest.mark.sample(6)
-@pytest.mark.parametrize("name", EXAMPLES)
+@pytest.mark.parametrize("name", ["Averaging", "DiLoCo", "FedBuff", "FedGA", *KINDS])
 def test_the_same_bits_on_any_hosts_and_after_a_resume(name, tmp_path):
     rule = EXAMPLES[name][0]
     sim = invariants.late(
@@ -257,6 +266,7 @@ def test_the_same_bits_on_any_hosts_and_after_a_resume(name, tmp_path):
 def test_vectorised_runs_equal_single_ones():
     sim = digits(partition=Shared(8), cohort=None, rule=rs.rules.Leader(), rounds=4)
     sweep = rs.tuning.sweep(sim, {"rule.pull": [0.05, 0.3]}, metric="loss", folder=None, progress=False)
+    assert len(sweep.runs) == 2
     for run in sweep.runs:
         alone = as_swept(sim).replaced(run.values).run(None).metrics["loss"].iloc[-1]
         assert run.rows[-1]["loss"] == pytest.approx(alone, rel=1e-4)

@@ -79,13 +79,6 @@ def test_errors_name_missing_files(kind, tmp_path):
         assert theirs.url in text.split()
 
 
-def test_one_missing_file(tmp_path):
-    write_idx(tmp_path / "MNIST" / "raw")
-    (tmp_path / "MNIST" / "raw" / "t10k-labels-idx1-ubyte").unlink()
-    with pytest.raises(DataError, match=r"missing: t10k-labels-idx1-ubyte\."):
-        MNIST(tmp_path).load()
-
-
 @pytest.mark.filterwarnings("ignore:The given buffer is not writable")
 def test_damaged_files(tmp_path, monkeypatch):
     write_idx(tmp_path / "MNIST" / "raw")

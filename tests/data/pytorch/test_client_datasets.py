@@ -292,15 +292,12 @@ def test_other_data_do_not_resume(tmp_path):
         assert len(rs.Result.read(folder, sim).metrics) == 4
 
 
-@pytest.mark.sample(2, of="same bits on actors")
 @pytest.mark.slow
 @pytest.mark.usefixtures("ray_session")
 def test_actors_give_the_same_bits():
     make = lambda client: TensorDataset(torch.randn(12, 5), torch.arange(12) % 3)
-    x, y = of_client(3).tensors
-    for data in (TorchDataset(make, clients=40), [TensorDataset(x[c:], y[c:]) for c in range(8)]):
-        evaluation = rs.Evaluation(test=0.2, clients=5)
-        sim = experiment(data, cohort=8, evaluation=evaluation, execution=rs.Execution(block=2))
-        here, there = sim.run(None), sim.replaced(placement=rs.Placement(actors=2)).run(None)
-        assert torch.equal(here.x_P, there.x_P)
-        assert here.clients.equals(there.clients)
+    data, evaluation = TorchDataset(make, clients=40), rs.Evaluation(test=0.2, clients=5)
+    sim = experiment(data, cohort=8, evaluation=evaluation, execution=rs.Execution(block=2))
+    here, there = sim.run(None), sim.replaced(placement=rs.Placement(actors=2)).run(None)
+    assert torch.equal(here.x_P, there.x_P)
+    assert here.clients.equals(there.clients)

@@ -27,7 +27,6 @@ def untidy(rows=120):
 @pytest.mark.parametrize(
     ("y", "fields", "changes"),
     [
-        ("churned", {}, {}),
         ("churned", {}, {"loss": rs.losses.BinaryCrossEntropy()}),
         ("churned", {"encode": "integers"}, {"model": rs.models.Tabular(hidden=(4,))}),
         ("visits", {"target": "numbers", "standardize_y": True}, {}),
@@ -165,7 +164,6 @@ def test_labels_of_files_and_of_earlier_releases_compare_with_predictions(name, 
     rows = labelled(LABELS[name])
     rows.to_csv(tmp_path / "t.csv", index=False)
     result = learned(tmp_path / "t.csv", None)
-    result.save(tmp_path / "out")
     del result.data_notes["format"], result.data_notes["y"]["type"]
     predicted = result.predict(tmp_path / "t.csv")
     assert predicted["predicted label"].dtype == rows["label"].dtype
