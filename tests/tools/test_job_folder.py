@@ -9,9 +9,7 @@ import pytest
 
 import raysim as rs
 from raysim._core.user_code.import_paths import snapshot_user_imports
-from raysim._core.warning_categories import InfrastructureWarning
 from raysim._experiment.storage import file_io
-from raysim._experiment.storage.report_files import read_report_if_current
 from tests.jobs.study.small import EXPERIMENT, TEXT
 from tests.support.commands import call
 
@@ -91,9 +89,8 @@ def test_opening_a_folder_runs_none_of_its_code_and_writes_nothing(command, bloc
     assert "marking_rule" not in sys.modules
     Path("imported").unlink()
     Path("first").rename("out")
-    stored = read_report_if_current("out")
+    stored = rs.read_report("out")
     assert " ".join(capsys.readouterr().out.split()).endswith(stored.verdict)
-    assert rs.read_report("out") == stored
     Path("out/report.json").unlink()
     before = stamps()
     assert call("compare", "out", "--details") == 0
@@ -157,7 +154,7 @@ def test_a_damaged_report_loses_nothing(report, damage):
 @pytest.mark.parametrize("name", ["report.json", "report.txt"])
 def test_a_users_file_is_not_replaced(report, name):
     Path("out", name).write_text('{"mine": 1}')
-    with pytest.warns(InfrastructureWarning, match=f"did not write its {name}"):
+    with pytest.warns(rs.InfrastructureWarning, match=f"did not write its {name}"):
         rs.Study.from_yaml(TEXT).run("out")
     assert Path("out", name).read_text() == '{"mine": 1}'
 
@@ -171,7 +168,7 @@ def test_a_full_disk_costs_only_the_stored_report(report, monkeypatch):
         write(file, content)
 
     monkeypatch.setattr(file_io, "write", refuse_report)
-    with pytest.warns(InfrastructureWarning, match="No space left.*All runs are kept"):
+    with pytest.warns(rs.InfrastructureWarning, match="No space left.*All runs are kept"):
         assert rs.Study.from_yaml(TEXT).run("out").report() == report
 
 

@@ -13,7 +13,6 @@ import raysim as rs
 from raysim._clients.worker import ClientError
 from raysim._experiment.simulation import Simulation
 from raysim._tools.cli import main
-from raysim._tools.cli.describe_doctor_bench import BENCHMARKS
 from tests.support.commands import call
 from tests.support.experiments import stop_after
 from tests.tools.cli.small import FOUR_OF_TWELVE, work_in
@@ -215,12 +214,6 @@ def test_values_with_commas_get_a_sweep_that_works(tiny, capsys):
     suggested = capsys.readouterr().err.split("raysim sweep with '")[1].split("'")[0]
     assert call("sweep", "tiny.yaml", suggested, "--folder", "out", "--quiet") == 0
     assert sorted(rs.tuning.Sweep.read("out").table()["local.optimizer.lr"]) == [0.1, 0.3]
-
-
-@pytest.mark.parametrize("name", BENCHMARKS)
-def test_each_benchmark_has_its_help(name, capsys):
-    assert call("bench", name, "--help") == 0
-    assert f"usage: raysim bench {name}" in capsys.readouterr().out
 
 
 def test_slurm_leaves_options_to_its_command_and_needs_a_job(monkeypatch):

@@ -1,5 +1,6 @@
 """Commands whose reader goes away, and signals: the run goes on or stops in good order, and its folder says so."""
 
+import errno
 import io
 import json
 import os
@@ -40,16 +41,11 @@ def shell(line):
     return subprocess.run(["bash", "-c", command], capture_output=True, text=True, timeout=120, check=False)
 
 
-@pytest.mark.sample(1, of="a closed output")
 @pytest.mark.parametrize(
     "line",
     [
         "raysim run e.yaml --folder r 2>&1 | true; exit ${PIPESTATUS[0]}",
         "raysim run e.yaml --folder r >&- 2>&-",
-        pytest.param(
-            "raysim run e.yaml --folder r >/dev/full",
-            marks=pytest.mark.skipif(sys.platform != "linux", reason="writes to /dev/full"),
-        ),
     ],
 )
 def test_a_run_continues_without_a_reader_of_its_output(here, line):
@@ -66,13 +62,13 @@ def test_letters_that_the_terminal_lacks_are_replaced(here, monkeypatch):
     assert facts("ünï")["status"] == "finished"
 
 
-@pytest.mark.sample(1, of="a closed output")
-def test_a_study_continues_without_a_reader_of_its_output(here):
+@pytest.mark.parametrize("number", [errno.EPIPE, errno.ENOSPC])
+def test_a_study_continues_if_its_output_cannot_be_written(here, monkeypatch, number):
     Path("s.yaml").write_text(
-        f"{THREE_CLIENTS}rounds: 4\nstudy: {{variants: {{a: {{}}, b: {{local.steps: 2}}}}}}\n"
+        f"{THREE_CLIENTS}rounds: 4\nstudy: {{variants: {{a: {{}}, b: {{local.steps: 2}}}}, seeds: 1}}\n"
     )
-    done = shell("raysim compare s.yaml | head -1; exit ${PIPESTATUS[0]}")
-    assert done.returncode == 0
+    monkeypatch.setattr(sys, "stdout", Broken(number))
+    assert call("compare", "s.yaml") == 0
     assert [facts(f"runs/s/{name}-0")["status"] for name in "ab"] == ["finished"] * 2
 
 
@@ -101,9 +97,10 @@ def test_a_terminated_run_saves_its_state(here):
 
 
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM, signal.SIGHUP])
-def test_the_first_signal_stops_a_run_and_handlers_are_restored(number):
-    if signal.getsignal(number) == signal.SIG_IGN:
-        pytest.skip("ignored here, as under nohup")
+def test_the_first_signal_stops_a_run_and_handlers_are_restored(number, request):
+    if signal.getsignal(number) == signal.SIG_IGN:  # as under nohup
+        signal.signal(number, signal.SIG_DFL)
+        request.addfinalizer(lambda: signal.signal(number, signal.SIG_IGN))
     before, stopped = {n: signal.getsignal(n) for n in events.ENDING_SIGNALS}, []
     with events.stop_gracefully_on_signal(lambda: stopped.append(1)):
         os.kill(os.getpid(), number)
@@ -129,11 +126,15 @@ def test_ignored_and_handled_signals_stay_as_they_are():
 
 
 class Broken(io.StringIO):
-    """A stream whose reader is gone after its first words."""
+    """A stream that fails after its first words, by default because its reader is gone."""
+
+    def __init__(self, number=errno.EPIPE):
+        super().__init__()
+        self.number = number
 
     def write(self, text):
         if self.getvalue():
-            raise BrokenPipeError
+            raise OSError(self.number, os.strerror(self.number))
         return super().write(text)
 
 

@@ -5,7 +5,6 @@ from pathlib import Path
 
 import numpy as np
 import pytest
-from raysim.tuning.studies.study import Study
 
 import raysim as rs
 from raysim._core.files import path_fields
@@ -86,9 +85,8 @@ def test_tables_are_not_written_over_files_of_another_kind(here, capsys):
     assert Path("e.yaml").read_text() == before
 
 
-@pytest.mark.parametrize("folder", ["~/r", "~/deep/r"])
-def test_every_path_may_begin_with_the_home_folder(here, capsys, folder):
-    home = here.parent / "home"
+def test_every_path_may_begin_with_the_home_folder(here, capsys):
+    home, folder = here.parent / "home", "~/deep/r"
     (home / "e.yaml").write_text(DIGITS)
     assert call("run", "~/e.yaml", f"--folder={folder}", "--quiet") == 0
     real = home / folder.removeprefix("~/")
@@ -110,12 +108,10 @@ def test_python_finds_the_home_folder_too(here):
     sim = rs.Simulation.from_yaml(DIGITS)
     assert sim.run("~/r").folder == home / "r"
     assert sim.run(Path("~/p")).folder == home / "p"
-    Study("s", {"a": sim}).run("~/s")
+    rs.Study("s", {"a": sim}).run("~/s")
     assert (home / "s" / "a-0" / "run.json").exists()
-    from tuning.sweep import Sweep, sweep
-
-    sweep(sim, {"local.optimizer.lr": [0.1]}, folder="~/w")
-    assert len(Sweep.read("~/w").runs) == 1
+    rs.tuning.sweep(sim, {"local.optimizer.lr": [0.1]}, folder="~/w")
+    assert len(rs.tuning.Sweep.read("~/w").runs) == 1
     data(home / "own.npz")
     assert rs.data.Npz("~/own.npz").load().outputs == 2
     assert list(here.iterdir()) == []
@@ -155,7 +151,7 @@ def test_a_name_that_is_no_folders_is_refused(here, name):
     sim = rs.Simulation.from_yaml(DIGITS)
     for make in (
         lambda: sim.replaced(name=name),
-        lambda: Study(name, {"a": sim}),
+        lambda: rs.Study(name, {"a": sim}),
         lambda: rs.Simulation.from_yaml(f"name: {json.dumps(name)}\n{DIGITS}"),
     ):
         with pytest.raises(rs.ConfigError, match="name of a folder"):
@@ -165,7 +161,7 @@ def test_a_name_that_is_no_folders_is_refused(here, name):
 
 def test_other_names_are_folders(here):
     sim = rs.Simulation.from_yaml(DIGITS)
-    for name in ("größe", "Москва", "two words", "a.b", "-x", "100%", "x" * 200, "~", "a\\b", "lr/0.1"):
+    for name in ("-größe Москва a.b 100%", "x" * 200, "~", "a\\b", "lr/0.1"):
         folder = sim.replaced(name=name).run().folder
         assert (folder / "run.json").samefile(here / "runs" / f"{name}-1" / "run.json")
         assert rs.Result.read(folder).simulation.name == name
@@ -253,8 +249,6 @@ def test_studies_sweeps_and_probes_find_data_beside_their_file(project):
 
 
 def test_paths_that_a_sweep_varies_are_written_in_whole(here, monkeypatch):
-    from tuning.sweep import Sweep
-
     for name in ("one", "two"):
         data(here / "project" / f"{name}.npz", shift=float(len(name)))
     block = "sweep: {over: {data.path: [one.npz, two.npz]}}\n"
@@ -262,7 +256,7 @@ def test_paths_that_a_sweep_varies_are_written_in_whole(here, monkeypatch):
     assert call("sweep", "project/sweep.yaml", "--quiet") == 0
     expected = [str(here / "project" / f"{name}.npz") for name in ("one", "two")]
     monkeypatch.chdir(here / "project")
-    assert [s.values["data.path"] for s in Sweep.read(here / "runs/sweeps/sweep").runs] == expected
+    assert [s.values["data.path"] for s in rs.tuning.Sweep.read(here / "runs/sweeps/sweep").runs] == expected
 
 
 def test_a_study_moved_with_its_data_is_recognised(here, project, monkeypatch):

@@ -7,7 +7,6 @@ import pytest
 from typer.testing import CliRunner
 
 import raysim as rs
-import tuning
 from raysim._tools.cli import app
 from tests.tools.cli.small import THREE_CLIENTS
 
@@ -24,7 +23,7 @@ def plot(*arguments):
     [({"rule": RULES}, ["Averaging", "FedProx"]), ({"local.optimizer.lr": [0.1, 0.2]}, ["lr=0.1", "lr=0.2"])],
 )
 def test_a_sweep_has_a_line_for_each_configuration(over, names, tmp_path):
-    found = tuning.sweep(
+    found = rs.tuning.sweep(
         rs.Simulation.from_yaml(f"{THREE_CLIENTS}rounds: 2"), over, folder=tmp_path / "s", seeds=2
     )
     svg, csv = tmp_path / "a.svg", tmp_path / "a.csv"
@@ -52,7 +51,7 @@ def test_other_widths_are_refused(tmp_path):
 def test_a_large_sweep_names_its_best_five_by_its_own_metric(tmp_path):
     over = {"local.optimizer.lr": [0.01 * 2**power for power in range(11)]}
     simulation = rs.Simulation.from_yaml(f"{THREE_CLIENTS}rounds: 2")
-    found = tuning.sweep(simulation, over, folder=tmp_path / "s", metric="accuracy")
+    found = rs.tuning.sweep(simulation, over, folder=tmp_path / "s", metric="accuracy")
     code, said = plot(tmp_path / "s", "--out", tmp_path / "a.svg", "--csv", tmp_path / "a.csv")
     assert code == 0, said
     named = re.findall(r"lr=([\d.]+)", (tmp_path / "a.svg").read_text())

@@ -182,8 +182,8 @@ def three_nodes(env, errors):
         process.communicate("", timeout=120)
 
 
-@pytest.mark.sample(1, of="the doctor on Ray")
 @pytest.mark.slow
+@pytest.mark.external
 @pytest.mark.timeout(600)
 @pytest.mark.usefixtures("own_network")
 def test_a_cluster_of_three_nodes(tmp_path, monkeypatch):

@@ -386,7 +386,6 @@ def write(files):
             writers[file.suffix](file, index=False)
 
 
-@pytest.mark.sample(12)
 @pytest.mark.filterwarnings("ignore:.*rows are left out")  # the report says so too
 @pytest.mark.parametrize("name", [*TABLES, *FOLDERS])
 def test_what_people_have(tmp_path, monkeypatch, name):

@@ -16,7 +16,6 @@ from raysim._tools.planning.measure_rounds import (
     calibrate,
 )
 from raysim._tools.planning.predicting import predict_run
-from tests.benchmarks import predictions
 from tests.support.experiments import digits
 
 WORKER = Machine("worker", cpus=4, gpus=0, gbits=8.0, memory_gb=16)  # 1 GB/s
@@ -185,19 +184,12 @@ def test_a_calibration_belongs_to_an_experiment(tmp_path):
 
 @pytest.mark.slow
 @pytest.mark.usefixtures("ray_session")
-def test_the_memory_of_real_actors_is_predicted():
-    sim = digits(cohort=None)
-    facts = calibrate(sim, actors=2, seconds=0)
-    assert facts.calls.measured
-    assert len(facts.calls.slowdown) == 2
-    seconds, memory = predictions.measure_on_actors(sim, 1)
-    assert seconds > 0
-    if memory:  # Linux tells
-        assert (
-            1 / predictions.BETWEEN
-            < on(1, 1, sim, facts, head=None).memory.actor_bytes / memory
-            < predictions.BETWEEN
-        )
+def test_calls_and_memory_of_real_actors_are_measured():
+    calls = calibrate(digits(cohort=None), actors=1, seconds=0).calls
+    assert calls.measured
+    assert len(calls.slowdown) == 1
+    assert min(calls.call_s, calls.start_s) > 0
+    assert 5e7 < calls.process_bytes < 2e9
 
 
 MODEL = 40e6

@@ -37,7 +37,7 @@ def until(page, said, seconds=100):
         with contextlib.suppress(IndexError):  # a run that is not in the table yet
             if said():
                 return
-        page.wait_for_timeout(200)
+        page.wait_for_timeout(50)
     assert said()
 
 
@@ -52,20 +52,16 @@ class Watched:
 
     def __init__(self, browser, url, size=(1400, 1000), **options):
         self.url, has_token, _ = url.partition("login#token=")
-        self.login, self.complaints, self.sizes = url if has_token else None, [], []
+        self.login, self.complaints = url if has_token else None, []
         self.context = browser.new_context(viewport={"width": size[0], "height": size[1]}, **options)
         self.page = self.context.new_page()
         self.page.set_default_timeout(100_000)
         self.page.on("pageerror", lambda error: self.complaints.append(str(error)))
         self.page.on("console", self._console)
-        self.page.on("requestfinished", self._count)
 
     def _console(self, message):
         if message.type in ("error", "warning"):
             self.complaints.append(message.text)
-
-    def _count(self, request):
-        self.sizes.append((request.url, request.sizes()["responseBodySize"]))
 
     def open(self, query=""):
         if self.login:

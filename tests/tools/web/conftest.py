@@ -4,6 +4,7 @@ import contextlib
 
 import pytest
 
+from raysim._tools.web.index.folder_scan import DiskFolderScanner
 from raysim._tools.web.page_server import Server
 from tests.tools.web.browser import Watched, opened_browser
 from tests.tools.web.fake_cluster import replace_cluster
@@ -17,8 +18,9 @@ def browser():
 
 
 @pytest.fixture
-def served(tmp_path, browser):
+def served(tmp_path, browser, monkeypatch):
     """Opens the page of ``tmp_path``: ``served("#group=1")``, with sizes and colours as options."""
+    monkeypatch.setattr(DiskFolderScanner, "pause", 0.2)
     with contextlib.ExitStack() as stack:
         server = Server(tmp_path, port=0)
         stack.callback(server.close)

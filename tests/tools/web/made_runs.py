@@ -1,14 +1,10 @@
-"""Folders as runs leave them, written in a moment: with any metrics, whole or broken.
-
-``python -m tests.tools.web.made_runs FOLDER 500`` writes 500 runs of 1,000 rows and 20 metrics.
-"""
+"""Folders as runs leave them, written in a moment: with any metrics, whole or broken."""
 
 import functools
 import json
 import math
 import os
 import shutil
-import sys
 from pathlib import Path
 
 import yaml
@@ -111,7 +107,3 @@ def many(folder, runs, rows=1000, metrics=13):
         made = MadeRun(Path(folder) / f"lr={lr:g}-m={momentum:g}-{i % 5}", with_fields(**fields), rows)
         made.copy(learnt(0.002 * (1 + i // 5 % 10) * (1 + 0.05 * (i % 5)))).end()
     shutil.rmtree(Path(folder) / "first")
-
-
-if __name__ == "__main__":
-    many(sys.argv[1], int(sys.argv[2]))

@@ -1,7 +1,19 @@
-"""Reads tables and downloads from the page."""
+"""Reads tables, downloads and traffic from the page."""
 
 import contextlib
 from pathlib import Path
+
+from tests.tools.web.browser import until
+from tests.tools.web.made_runs import row
+
+RUNS_READ = """async () => {
+  const {runs} = await import("/assets/runs.js");
+  return [...runs.values()].filter((run) => run.rows).length;
+}"""
+ROWS_LOADED = """async ([path, names]) => {
+  const {columnsOf} = await import("/assets/curves.js");
+  return Math.min(...(columnsOf({path}, names) ?? [[]]).map((column) => column.length));
+}"""
 
 
 def cells(page, name):
@@ -27,3 +39,28 @@ def saved(page, kind):
                 page.get_by_role("button", name=kind, exact=True).first.click()
             return Path(download.value.path()).read_text(encoding="utf-8")
     raise AssertionError(f"The button {kind} saves nothing.")
+
+
+def bytes_of_ten_rounds(watched, live, runs, charts):
+    """Add eleven rounds to a run, and count the bytes that the page receives for the last ten.
+
+    Args:
+        watched: a page that is filtered to this run.
+        live: the run.
+        runs: number of runs in the folder.
+        charts: the metrics that the page draws.
+    """
+    page, name = watched.page, live.path.name
+
+    def add(rounds):
+        rows = live.digest.rows + rounds
+        live.add([row(round, 0.5) for round in range(live.digest.rows, rows)])
+        until(page, lambda: page.evaluate(ROWS_LOADED, [name, charts]) == rows)
+
+    until(page, lambda: page.evaluate(RUNS_READ) == runs and watched.names() == [name])
+    add(1)  # the page asks for one thing at a time, so nothing older is under way after this
+    moved, network = [], watched.context.new_cdp_session(page)
+    network.send("Network.enable")
+    network.on("Network.dataReceived", lambda event: moved.append(event["dataLength"]))
+    add(10)
+    return sum(moved)

@@ -17,18 +17,18 @@ from xml.etree import ElementTree
 import pytest
 
 import raysim as rs
-import tuning
 from raysim._tools.web import standalone_html
 from raysim._tools.web.index.folder_scan import DiskFolderScanner
 from raysim._tools.web.page_server import Server
 from tests.tools.web.browser import Watched, until
 from tests.tools.web.made_jobs import write_progress, write_study
 from tests.tools.web.made_runs import MadeRun, falling
+from tests.tools.web.page_content import heads
+from tests.tools.web.stored_jobs import LABEL, write_tuned_study
 from tests.tuning.fakes import EXPERIMENT, laws
 from tests.tuning.parts import LR, tiny
-from tuning.regimes import Regimes
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.slow, pytest.mark.external]
 
 STUDY = """
 data: Digits
@@ -190,7 +190,8 @@ def test_curves_differ_in_dashes_results_look_like_text_and_commands_like_code(t
     assert link.evaluate(colour) == label.evaluate(colour)
 
 
-def test_a_study_that_is_newer_than_the_last_scan_opens(tmp_path, served):
+def test_a_study_that_is_newer_than_the_last_scan_opens(tmp_path, served, monkeypatch):
+    monkeypatch.setattr(DiskFolderScanner, "pause", 2.0)
     page = served().page
     requests = []
     page.route("**/api/report/stored", lambda route: requests.append(route))
@@ -215,7 +216,7 @@ def test_a_poor_trial_does_not_flatten_the_others(tmp_path, served):
 
 
 def test_a_sweep_shows_step_size_by_batch_size_also_without_a_stored_report(tmp_path, served, blank_figures):
-    tuning.sweep(tiny(rounds=1), {LR: [0.1, 0.2, 0.4], "local.batch_size": [4, 8]}, folder=tmp_path / "s")
+    rs.tuning.sweep(tiny(rounds=1), {LR: [0.1, 0.2, 0.4], "local.batch_size": [4, 8]}, folder=tmp_path / "s")
     shutil.copytree(
         tmp_path / "s", tmp_path / "released", ignore=shutil.ignore_patterns("report.*", "progress.*")
     )
@@ -234,7 +235,7 @@ def test_regimes_show_their_curve_and_prediction(tmp_path, served, monkeypatch, 
         return 20 * (1 + 8 / run.local.batch_size) * (1 + mistuning)
 
     laws(monkeypatch, rounds_needed)
-    Regimes.from_yaml(EXPERIMENT, ["regimes.predict=[128]"]).run(None, tmp_path / "r")
+    rs.tuning.Regimes.from_yaml(EXPERIMENT, ["regimes.predict=[128]"]).run(None, tmp_path / "r")
     page = served("#job=r").page
     assert_shows(page, rs.read_report(tmp_path / "r"))
     assert {name for name, *_ in drawn_points(page.locator(".panels"))} == {
@@ -242,3 +243,21 @@ def test_regimes_show_their_curve_and_prediction(tmp_path, served, monkeypatch, 
         "fit",
         "predicted, with interval",
     }
+
+
+def test_a_tuned_study_on_the_page(tmp_path, browser, served):
+    write_tuned_study(tmp_path / "s")
+    standalone_html.write(tmp_path / "s", tmp_path / "report.html")
+    report = Watched(browser, (tmp_path / "report.html").as_uri())
+    report.open("#group=1")
+    for watched in (served("#group=1&folder=s"), report):
+        page = watched.page
+        until(page, lambda watched=watched: sorted(watched.names()) == [LABEL, "plain"], 30)
+        page.get_by_text("6 tuning runs").get_by_role("link").click()
+        best_first = [f"{label}: lr={lr}" for lr in (2, 3, 1) for label in (LABEL, "plain")]
+        until(page, lambda watched=watched, names=best_first: watched.names() == names, 30)
+        assert {"rank", "best test loss"} <= set(heads(page))
+        assert heads(page)[-2:] == ["lr", "rule"]
+        page.get_by_role("link", name=best_first[0]).click()
+        assert page.locator(".differs").inner_text() == f"differs in {LR}: 2"
+    report.close()

@@ -10,7 +10,6 @@ import time
 import pytest
 
 from raysim._core.plugin import ConfigError
-from raysim._jobs.study import colours, unfinished_study_metadata
 from raysim._tools.web import draw_figures
 from raysim._tools.web.index.run_index import RunIndex
 from raysim._tools.web.page_server import Server
@@ -19,7 +18,7 @@ from raysim._tools.web.server_state import ServerState
 from tests.tools.web.http_requests import asked
 from tests.tools.web.made_jobs import write_progress, write_study
 from tests.tools.web.made_runs import MadeRun, falling
-from tests.tools.web.stored_jobs import write_sweep, write_tuned_study
+from tests.tools.web.stored_jobs import write_sweep, write_tuned_study, write_variant
 
 
 def list_jobs(root):
@@ -33,9 +32,9 @@ def test_each_job_is_one_entry(tmp_path):
     write_tuned_study(tmp_path / "released")
     write_sweep(tmp_path / "sweeps" / "rates", [[[2.3, 1.0]]])
     (tmp_path / "begun").mkdir()
-    (tmp_path / "begun" / unfinished_study_metadata.OUTLINE).write_text("{}")
+    (tmp_path / "begun" / "study_outline.json").write_text("{}")
     MadeRun(tmp_path / "single").add(falling(3)).end()
-    colours.record(MadeRun(tmp_path / "copied-0").add(falling(3)).end().path, "s", 0, "copied")
+    write_variant(MadeRun(tmp_path / "copied-0").add(falling(3)).end().path, 0, label="copied")
     for root in (tmp_path, tmp_path.as_uri()):
         jobs = list_jobs(root)
         kinds = {path: job["kind"] for path, job in jobs.items()}

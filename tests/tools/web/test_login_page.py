@@ -6,7 +6,7 @@ from raysim._tools.web.page_server import Server
 from tests.tools.web.browser import Watched, until
 from tests.tools.web.made_runs import MadeRun, falling
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.slow, pytest.mark.external]
 
 
 @pytest.fixture

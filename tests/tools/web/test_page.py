@@ -3,19 +3,37 @@
 import csv
 import json
 import re
+import shlex
+from pathlib import Path
 
 import pytest
 import yaml
 
 import raysim as rs
-import tuning
-from tests.jobs.study.families import held_out
-from tests.tools.web.browser import until
-from tests.tools.web.load import bytes_of_ten_rounds
+from raysim._tools.web import standalone_html
+from raysim._tools.web.page_server import Server
+from tests.tools.submit.fakes import line
+from tests.tools.web.browser import Watched, until
+from tests.tools.web.fake_cluster import ADDRESS
 from tests.tools.web.made_runs import MadeRun, falling, many, row, with_fields
-from tests.tools.web.page_content import cells, heads, saved
+from tests.tools.web.page_content import bytes_of_ten_rounds, cells, heads, saved
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.slow, pytest.mark.external]
+
+BASE = rs.Simulation(
+    data=rs.data.Digits(),
+    partition=rs.partitions.IID(clients=4),
+    model=rs.models.MLP(hidden=(4,)),
+    local=rs.Local(rs.optimizers.SGD(lr=0.1), steps=1, batch_size=8),
+    rounds=1,
+)
+EXPERIMENT = """name: typed
+data: Digits
+partition: {name: IID, clients: 4}
+model: {name: MLP, hidden: [4]}
+local: {optimizer: {name: SGD, lr: 0.1}, steps: 1, batch_size: 4}
+rounds: 3
+"""
 
 
 def drawn(page):
@@ -24,7 +42,7 @@ def drawn(page):
 
 
 def test_personal_runs_are_shown_by_their_clients_models(tmp_path, served):
-    held_out(keep=["3.*"], rounds=1).run(tmp_path / "personal")
+    BASE.replaced(keep=["3.*"], evaluation=rs.Evaluation(test=0.2)).run(tmp_path / "personal")
     page = served().page
     until(page, lambda: "best client accuracy" in heads(page))
     until(page, lambda: "client accuracy" in saved(page, "svg"))
@@ -174,7 +192,7 @@ def test_seeds_are_merged_to_a_mean_with_a_band(tmp_path, served):
     assert saved(page, "svg").count("fill-opacity") == 1  # the band of the one that has several
     head, *rows = saved(page, "csv").splitlines()
     assert head == "run,communication rounds,test loss,least,largest"
-    of_a = [line.split(",") for line in rows if line.startswith("a,")]
+    of_a = [text.split(",") for text in rows if text.startswith("a,")]
     assert len(of_a) == 30
     assert [float(value) for value in of_a[0][2:]] == pytest.approx([2.4, 2.2, 2.6])
 
@@ -286,15 +304,8 @@ def test_the_pointer_highlights_a_run_and_zooms(tmp_path, served):
 
 
 def test_pictures_of_a_sweep_and_of_a_run_are_shown(tmp_path, served):
-    base = rs.Simulation(
-        data=rs.data.Digits(),
-        partition=rs.partitions.IID(clients=4),
-        model=rs.models.MLP(hidden=(4,)),
-        local=rs.Local(rs.optimizers.SGD(lr=0.1), steps=1, batch_size=8),
-        rounds=2,
-    )
-    tuning.sweep(base, {"local.optimizer.lr": [0.1, 0.2, 0.4]}, folder=tmp_path / "rates")
-    base.run(tmp_path / "one", progress=False)
+    rs.tuning.sweep(BASE, {"local.optimizer.lr": [0.1, 0.2, 0.4]}, folder=tmp_path / "rates")
+    BASE.run(tmp_path / "one", progress=False)
     page = served("#folder=rates").page
     until(page, lambda: page.get_by_role("region", name="rates").locator("tbody tr").count() == 3)
     loaded = (
@@ -333,3 +344,132 @@ def test_a_chart_is_drawn_if_it_left_the_window_and_came_back_at_once(tmp_path, 
     """)
     page.reload()
     page.locator(".plot canvas").first.wait_for()
+
+
+def test_fields_with_several_values_come_before_those_that_some_runs_lack(tmp_path, served):
+    for i, rule in enumerate(["Averaging", "Averaging", {"name": "FedProx", "mu": 0.1}]):
+        MadeRun(tmp_path / f"{i}", with_fields(rule=rule, seed=i % 2, local__steps=i + 1)).add(
+            falling(3)
+        ).end()
+    page = served().page
+    until(page, lambda: heads(page)[-4:] == ["rule", "steps", "seed", "mu"], 30)
+
+
+def test_a_report_has_the_same_page_and_loads_nothing(tmp_path, browser):
+    many(tmp_path / "runs", 10, rows=30, metrics=1)
+    name = "</script><script>alert(1)</script>".replace("/", "∕")
+    MadeRun(tmp_path / "runs" / name).add(falling(3)).end("failed", error="</script><b>no</b>")
+    standalone_html.write(tmp_path / "runs", tmp_path / "report.html")
+    watched = Watched(browser, (tmp_path / "report.html").as_uri())
+    asked = []
+    watched.page.on("request", lambda request: asked.append(request.url))
+    page = watched.open("#group=1&filter=finished&charts=loss")
+    page.get_by_text("10 of 11 runs").wait_for()
+    assert len(watched.names()) == 2
+    until(page, lambda: len(saved(page, "csv").splitlines()) == 1 + 2 * 30)
+    page.get_by_label("filter runs").fill("")
+    until(page, lambda: "failed" in cells(page, name)[2])
+    assert [url for url in asked if url.split(":")[0] not in ("file", "data", "blob")] == []
+    watched.close()
+
+
+def copied(page, title):
+    """The text under one of the page's titles."""
+    page.get_by_text(title).click()
+    return page.locator("details", has_text=title).locator("pre").inner_text()
+
+
+def test_the_commands_that_repeat_trials(tmp_path, served, blank_figures):
+    server = rs.optimizers.SGD(lr=0.5, momentum=0.9)
+    spaces = {
+        "rule": [rs.rules.Averaging(server=server), rs.rules.FedProx(mu=0.1)],
+        "uplink": [[rs.compressors.TopK(fraction=0.1), "Sign"], []],
+        "model": [rs.models.MLP(hidden=(4, 3), activation="tanh"), "Linear"],
+        "local.batch_size": [8, None],
+    }
+    rs.tuning.sweep(BASE, spaces, folder=tmp_path / "s")
+    page = served("#folder=s").page
+    page.get_by_text("16 runs", exact=True).wait_for()
+    page.get_by_label("tick all of this page").check()
+    lines = copied(page, "run them again").splitlines()
+    found = set()
+    for text in lines:
+        program, command, file, *overrides = shlex.split(text)
+        assert (program, command, Path(file).name) == ("raysim", "run", "best.yaml")
+        again = rs.Simulation.from_yaml((tmp_path / "s" / "best.yaml").read_text(), overrides)
+        found.add(repr((again.rule, again.uplink, again.model, again.local.batch_size, again.seed)))
+    wanted = {
+        repr((rule, uplink, model, size, 0))
+        for rule in spaces["rule"]
+        for uplink in ((rs.compressors.TopK(fraction=0.1), rs.compressors.Sign()), ())
+        for model in (spaces["model"][0], rs.models.Linear())
+        for size in (8, None)
+    }
+    assert found == wanted
+
+
+def test_differing_runs_become_variants_of_a_study(tmp_path, served):
+    topk = {"name": "Feedback", "compressor": {"name": "TopK", "fraction": 0.1}}
+    stop = [{"target": {"accuracy": 0.9}, "patience": None}]
+    trees = {
+        "plain": with_fields(),
+        "it's: =odd": with_fields(uplink=[topk, "Sign"], model__hidden=[8, 4], stop=stop),
+        "yes": with_fields(rule={"name": "FedProx", "mu": 0.1}, uplink=["Sign"]),
+    }
+    for name, tree in trees.items():
+        MadeRun(tmp_path / name, tree).add(falling(3)).end()
+    page = served().page
+    page.get_by_text("3 runs").wait_for()
+    page.get_by_label("tick all of this page").check()
+    until(page, lambda: page.locator("details", has_text="as variants of a study").count() == 1)
+    found = yaml.safe_load(copied(page, "as variants of a study"))["variants"]
+    assert found.keys() == trees.keys()
+    study = rs.Study.from_yaml(
+        yaml.safe_dump(trees["plain"] | {"study": {"variants": found}}, sort_keys=False)
+    )
+    for name, tree in trees.items():
+        made = study.variants[name]
+        assert made == rs.Simulation.from_yaml(yaml.safe_dump(tree), name=made.name)
+
+
+def test_jobs_and_nodes_are_shown_and_a_run_is_stopped(fake, tmp_path, browser):
+    fake.put("digits-1", log=line("round", round=4, rounds=9, loss=0.5, accuracy=0.75))
+    fake.put("digits-2", "FAILED", log=line("failed", text="the data are gone"), code=1)
+    server = Server(tmp_path, port=0, address=ADDRESS)
+    watched = Watched(browser, server.url)
+    try:
+        page = watched.open()
+        page.get_by_role("link", name="cluster").click()
+        page.get_by_text("NVIDIA H200").wait_for()
+        row = page.locator("tr", has_text="digits-1")
+        until(page, lambda: "75.0 %" in row.inner_text())
+        assert "running" in row.inner_text()
+        assert "4 / 9" in row.inner_text()
+        assert "failed" in page.locator("tr", has_text="digits-2").inner_text()
+        row.get_by_role("button", name="stop").click()
+        page.get_by_text("after the current round").wait_for()
+        assert fake.stopped == ["digits-1"]
+    finally:
+        watched.close()
+        server.close()
+
+
+def test_a_run_is_typed_corrected_started_and_stopped(served):
+    page = served().page
+    page.get_by_role("link", name="new run").click()
+    editor, start = page.get_by_label("experiment as YAML"), page.get_by_role("button", name="start")
+    editor.fill(EXPERIMENT.replace("lr: 0.1", "rate: 0.1"))
+    page.get_by_text("local.optimizer: SGD has no field 'rate'").wait_for()
+    assert page.locator(".numbers .wrong").inner_text() == "5"
+    assert start.is_disabled()
+
+    editor.fill(EXPERIMENT)
+    page.get_by_text("4 clients, 3 rounds, Averaging").wait_for()
+    editor.fill(EXPERIMENT.replace("rounds: 3", "rounds: 1000000"))
+    page.get_by_text("4 clients, 1000000 rounds, Averaging").or_(
+        page.get_by_text("1,000,000 rounds")
+    ).wait_for()
+    start.click()
+    until(page, lambda: cells(page, "typed-1")[2:3] == ["running"])
+    page.get_by_role("button", name="stop").click()
+    until(page, lambda: "stopped" in cells(page, "typed-1")[2])

@@ -18,7 +18,6 @@ from aiohttp import web
 from aiohttp.test_utils import TestClient, TestServer
 
 import raysim as rs
-import tuning
 from raysim._core.plugin import ConfigError
 from raysim._tools.web import draw_figures, figure_routes
 from raysim._tools.web.helper_process import HelperProcess
@@ -27,7 +26,6 @@ from raysim._tools.web.server_state import SITE, ServerState
 from tests.support.experiments import digits
 from tests.tuning.fakes import EXPERIMENT, laws
 from tests.tuning.parts import LR, tiny
-from tuning.regimes import Regimes
 
 pytestmark = pytest.mark.slow
 
@@ -249,6 +247,15 @@ def test_figures_of_a_run_with_a_network_from_a_notebook(tmp_path, here):
 )
 def test_drawing_neither_writes_nor_downloads_files(data, tmp_path, here, monkeypatch):
     monkeypatch.setenv("RAYSIM_DATA_CACHE", str(tmp_path / "copies"))
+    allowed = []
+
+    def look_up(host, port, *_, **__):
+        """Raises Python's audit event as the real one does, but a download could not leave this process."""
+        sys.audit("socket.getaddrinfo", host, port, 0, 0, 0)
+        allowed.append(host)
+        raise OSError("no network")
+
+    monkeypatch.setattr("socket.getaddrinfo", look_up)
     pd.DataFrame({"x": [0.0, 1.0] * 20, "y": [0, 1] * 20}).to_parquet(tmp_path / "x.parquet")
     (tmp_path / "run").mkdir()
     text = f"{TEXT}data: {data.replace('ROOT', str(tmp_path))}\n"
@@ -258,6 +265,7 @@ def test_drawing_neither_writes_nor_downloads_files(data, tmp_path, here, monkey
     assert status == 422
     assert "write or download files. Draw this in a terminal: raysim plot" in said
     assert sorted(tmp_path.rglob("*")) == before
+    assert not allowed
 
 
 # ---- sweeps and probes ---
@@ -265,8 +273,8 @@ def test_drawing_neither_writes_nor_downloads_files(data, tmp_path, here, monkey
 
 def test_the_table_best_experiment_and_figures_of_a_sweep(tmp_path, here):
     over = {LR: [0.01, 0.1, 1e20], "local.steps": [1, 2], "local.batch_size": [4, 8]}
-    found = tuning.sweep(tiny(rounds=1), over, folder=tmp_path / "s")
-    few = tuning.sweep(tiny(rounds=1), {LR: [0.01, 0.1]}, folder=tmp_path / "few")
+    found = rs.tuning.sweep(tiny(rounds=1), over, folder=tmp_path / "s")
+    few = rs.tuning.sweep(tiny(rounds=1), {LR: [0.01, 0.1]}, folder=tmp_path / "few")
     root = tmp_path.resolve()
     assert kinds_of(root, "s") == ["sweep", "parallel"]
     assert kinds_of(root, "few") == ["sweep"]
@@ -293,7 +301,7 @@ def test_the_table_best_experiment_and_figures_of_a_sweep(tmp_path, here):
 
 def test_the_table_and_figure_of_a_probe_of_regimes(tmp_path, monkeypatch):
     laws(monkeypatch, lambda s: 20 * (1 + 8 / s.local.batch_size) / s.local.optimizer.lr**0.1)
-    found = Regimes.from_yaml(EXPERIMENT, ["regimes.values=[1,4,16]"]).run(None, tmp_path / "p")
+    found = rs.tuning.Regimes.from_yaml(EXPERIMENT, ["regimes.values=[1,4,16]"]).run(None, tmp_path / "p")
     root = tmp_path.resolve()
     assert kinds_of(root, "p") == ["regimes"]
     folder, picture = asked(root, ("folder", {"path": "p"}), ("picture", {"path": "p", "kind": "regimes"}))

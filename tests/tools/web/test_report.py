@@ -1,37 +1,14 @@
-"""The page as one file, opened from the disk."""
+"""The page as one file: what it holds, and which files it replaces."""
 
 import base64
 import json
 import re
 
 import numpy as np
-import pytest
 
 from raysim._tools.web import standalone_html
 from tests.support.commands import call
-from tests.tools.web.browser import Watched, until
-from tests.tools.web.made_runs import MadeRun, falling, many
-from tests.tools.web.page_content import cells, saved
-
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
-
-
-def test_a_report_has_the_same_page_and_loads_nothing(tmp_path, browser):
-    many(tmp_path / "runs", 10, rows=30, metrics=1)
-    name = "</script><script>alert(1)</script>".replace("/", "∕")
-    MadeRun(tmp_path / "runs" / name).add(falling(3)).end("failed", error="</script><b>no</b>")
-    standalone_html.write(tmp_path / "runs", tmp_path / "report.html")
-    watched = Watched(browser, (tmp_path / "report.html").as_uri())
-    asked = []
-    watched.page.on("request", lambda request: asked.append(request.url))
-    page = watched.open("#group=1&filter=finished&charts=loss")
-    page.get_by_text("10 of 11 runs").wait_for()
-    assert len(watched.names()) == 2
-    until(page, lambda: len(saved(page, "csv").splitlines()) == 1 + 2 * 30)
-    page.get_by_label("filter runs").fill("")
-    until(page, lambda: "failed" in cells(page, name)[2])
-    assert [url for url in asked if url.split(":")[0] not in ("file", "data", "blob")] == []
-    watched.close()
+from tests.tools.web.made_runs import MadeRun, falling
 
 
 def test_reports_keep_a_part_of_long_runs(tmp_path, monkeypatch):

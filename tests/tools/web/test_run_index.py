@@ -9,6 +9,7 @@ import shutil
 import numpy as np
 import pytest
 
+import raysim as rs
 from raysim._core.plugin import ConfigError
 from raysim._experiment.storage import manifest
 from raysim._tools.web.index import run_index
@@ -16,8 +17,8 @@ from raysim._tools.web.index.metrics_log import MetricsLog
 from raysim._tools.web.index.run_index import RunIndex
 from raysim._tools.web.run_routes import ClientUpdateStream, Curves, pack_curves
 from raysim._tools.web.server_state import ServerState
+from tests.tools.cli.small import THREE_CLIENTS
 from tests.tools.web.made_runs import MadeRun, falling, row, with_fields
-from tuning.storage import run_records
 
 
 def rows_of(index, path):
@@ -229,7 +230,9 @@ def trials(folder, accuracies):
     text = ""
     for i, accuracy in enumerate(accuracies):
         values, rows = {"local.optimizer.lr": 0.1 * i}, [row(3, 0.5) | {"accuracy": accuracy}]
-        text += run_records.run_to_json_line(run_records.Run(i, 0, values, "finished", rows), "00") + "\n"
+        text += (
+            json.dumps({"trial": i, "seed": 0, "values": values, "status": "finished", "rows": rows}) + "\n"
+        )
     (folder / "trials.jsonl").write_text(text)
 
 
@@ -247,10 +250,11 @@ def test_a_restarted_sweep_shows_only_its_new_trials(tmp_path):
     assert found == {"rates#0-0": 0.9, "rates#1-0": 0.8}
 
 
-def test_changed_trials_are_skipped(tmp_path):
-    trials(tmp_path / "rates", [0.1, 0.2])
+def test_changed_trials_are_skipped(tmp_path, blank_figures):
+    simulation = rs.Simulation.from_yaml(f"{THREE_CLIENTS}rounds: 1")
+    rs.tuning.sweep(simulation, {"local.optimizer.lr": [0.125, 0.25]}, folder=tmp_path / "rates")
     file = tmp_path / "rates" / "trials.jsonl"
-    file.write_text(file.read_text().replace('"accuracy": 0.2', '"accuracy": 0.9'))
+    file.write_text(file.read_text().replace('"local.optimizer.lr": 0.25', '"local.optimizer.lr": 0.75'))
     index = RunIndex(tmp_path)
     index.look()
     assert list(index.entries) == ["rates#0-0"]

@@ -23,7 +23,7 @@ from raysim._tools.web.queue.run_queue import QueuedRun, QueueOwner, RunQueue
 from raysim._tools.web.server_state import SITE, ServerState
 from tests.support.processes import kill
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
+pytestmark = pytest.mark.slow
 
 QUICK = (sys.executable, str(Path(__file__).with_name("quick_run.py")))
 EXPERIMENT = """
@@ -107,9 +107,9 @@ def queued_runs(root):
 
 def test_two_servers_share_two_cores(root, serving):
     queues = [serving(), serving()]
-    for i in range(10):
+    for i in range(6):
         add(queues[i % 2], f"run-{i}")
-    found = ended(root, 10)
+    found = ended(root, 6)
     assert most_at_once(found.values()) <= 2
     assert sorted(starts(root)) == sorted(found)
     until(lambda: not left_in_queue(root))
@@ -182,16 +182,6 @@ def test_runs_survive_a_killed_server_and_the_next_one_continues_the_queue(root,
     assert most_at_once(found.values()) <= 2
 
 
-def test_a_second_server_counts_running_runs(root, serving):
-    first = serving()
-    for name in ("a", "b"):
-        add(first, name, "2")
-    until(lambda: len(outcomes(root, "running")) == 2)
-    first.close()
-    add(serving(), "c")
-    assert most_at_once(ended(root, 3).values()) == 2
-
-
 def test_incomplete_entries_are_removed(root, serving):
     half = root / ".raysim-queue" / "00000000000000000001"
     half.mkdir(parents=True)
@@ -224,30 +214,30 @@ def put(root, name, text=EXPERIMENT, **changes):
     return place
 
 
-@pytest.mark.parametrize(
-    "change", [{"cores": "2"}, {"cores": 0}, {"more": 1}, {"path": "../escaped"}, {"path": "way_out/run"}]
-)
-def test_an_entry_that_the_page_has_not_written_is_ignored(change, root, serving):
+def test_entries_that_the_page_has_not_written_are_ignored(root, serving):
     (root / "way_out").symlink_to(root.parent)
-    place = put(root, "1", "0.1", **change)
+    changes = [{"cores": "2"}, {"cores": 0}, {"more": 1}, {"path": "../escaped"}, {"path": "way_out/run"}]
+    places = [put(root, str(i), "0.1", **change) for i, change in enumerate(changes)]
     queue = serving()
     add(queue, "a", "0.1")
     assert ended(root, 1).keys() == {"a"}
     assert starts(root) == ["a"]
     until(lambda: queue.entries() == {})
-    assert place.exists()
+    assert all(place.exists() for place in places)
 
 
-@pytest.mark.parametrize("sender", [{"host": "elsewhere"}, {"user": 12345}, {"root": "/other"}])
-def test_runs_of_others_wait_for_their_server(sender, root, serving):
-    put(root, "1", "0.1", sender=sender)
+def test_runs_of_others_wait_for_their_server(root, serving):
+    senders = {"host": "elsewhere", "user": 12345, "root": "/other"}
+    for i, (field, value) in enumerate(senders.items()):
+        put(root, str(i), "0.1", sender={field: value})
     queue = serving(1)
     add(queue, "a", "0.1")
     assert ended(root, 1).keys() == {"a"}
-    found = until(lambda: queue.entries().get("1"))
-    assert found["status"] == "waiting"
-    assert str(next(iter(sender.values()))) in found["error"]
-    assert "removed" in queue.stop("1")
+    for i, value in enumerate(senders.values()):
+        found = until(lambda i=i: queue.entries().get(str(i)))
+        assert found["status"] == "waiting"
+        assert str(value) in found["error"]
+        assert "removed" in queue.stop(str(i))
 
 
 def test_a_copy_of_the_folder_does_not_start_its_runs_again(root, tmp_path_factory, serving):

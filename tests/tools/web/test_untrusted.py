@@ -168,7 +168,9 @@ def test_no_path_leads_out_of_the_served_folder(root):
         "way_*/*.csv",
     )
     elsewhere = ("~/a.csv", "s3://bucket/a.csv", "file:///etc/passwd", "data/\0")
-    for cls, field, _ in [f for f in FIELDS if is_path_annotation(f[2])]:
+    paths = [f for f in FIELDS if is_path_annotation(f[2])]
+    assert len(paths) > 10
+    for cls, field, _ in paths:
         required = {f.name: "data/a.csv" for f in dataclasses.fields(cls) if f.default is dataclasses.MISSING}
         required |= {"dataset": "femnist"} if cls is rs.data.Leaf else {}
         required |= {"vocabulary": 9} if cls is rs.data.Corpus else {}
