@@ -106,7 +106,8 @@ def _measure_memory_cost(
     drawn = ORDER * min(DRAW, int(_examples_per_round(worker, by_size).sum()))
     free = int(ROOM * usable) - baseline - drawn - worker.rows.bytes_on_device(kept)
     typical_and_large = ((each[0], each[1]) for each in (sizes, bytes_each, numbers_each))
-    return MemoryCost(max(free, usable // 10), *typical_and_large)
+    least = min(usable // 10, int(ROOM * (usable - baseline)))  # the program's own tensors may fill the rest
+    return MemoryCost(max(free, least), *typical_and_large)
 
 
 @contextlib.contextmanager
