@@ -14,9 +14,7 @@ from raysim._clients.client_blocks import Shards
 from raysim._clients.datasets.epoch_position import epoch_shuffle_keys
 from raysim._coordinator.audit.audit_schedule import Auditor
 from raysim._coordinator.rounds.measure_first_message import FirstMessageCost
-from raysim._experiment import config
-from tests.rules.every_rule import RULES
-from tests.support.experiments import as_swept, digits
+from tests.support.cases_in_turn import in_turn
 
 SGD = rs.optimizers.SGD(lr=0.1)
 SIZES = (3, 8, 13, 22, 40)
@@ -74,9 +72,8 @@ def assert_in_epochs(seen):
         assert size < 8 or list(epochs[0]) != sorted(epochs[0])
 
 
-@pytest.mark.parametrize("accumulate", [1, 2])
 @pytest.mark.parametrize(
-    "form", ["loop", "stacked", "inplace", "own", pytest.param("fused", marks=pytest.mark.slow)]
+    ("accumulate", "form"), in_turn([1, 2], ["loop", "stacked", "inplace", "own", "fused"])
 )
 def test_one_epoch_moves_the_weights_of_every_example_once(form, accumulate):
     optimizer = functools.partial(torch.optim.SGD, lr=0.1) if form == "own" else SGD
@@ -147,28 +144,6 @@ def test_no_batch_is_short_for_the_clock():
     timed = numbered(local=across(steps=7), cohort=None, devices=rs.Devices(example_seconds=1.0), rounds=1)
     alone = timed.replaced(partition=rs.partitions.Explicit([list(range(13))]))
     assert alone.run(None).metrics["sim_seconds"].iloc[-1] == pytest.approx(28)
-
-
-@pytest.mark.sample(3)
-@pytest.mark.filterwarnings("ignore:.*no effect")
-@pytest.mark.parametrize("rule", RULES)
-def test_every_rule_resumes(rule, tmp_path):
-    needs = {"optimizer": {"name": "SGD", "lr": 0.01}, "steps": 2, **(rule.local_needs or {})}
-    local = config.build(rs.Local, needs | {"batch_size": 2, "shuffle": "across rounds"}, "")
-    fields = {"partition": rs.partitions.IID(6), "cohort": None, "execution": rs.Execution(form="stacked")}
-    simulation = digits(
-        data=rs.data.Digits(test=1000), rule=rule, local=local, rounds=3 if rule.waits else 14, **fields
-    )
-    simulation.replaced(rounds=2).run(tmp_path)
-    assert torch.equal(rs.resume(tmp_path, simulation).x_P, simulation.run(None).x_P)
-
-
-def test_trials_in_a_stack_see_the_batches_of_single_runs():
-    base = digits(local=across(batch_size=8), cohort=20)
-    found = rs.tuning.sweep(base, {"local.optimizer.lr": [0.2, 0.1]}, how="population", folder=None)
-    assert found.runs[1].rows[-1]["loss"] == pytest.approx(
-        as_swept(base).run(None).metrics["loss"].iloc[-1], rel=1e-6
-    )
 
 
 def test_a_corpus_is_seen_once_across_a_resume(tmp_path):

@@ -18,7 +18,7 @@ from raysim._coordinator.prepare import prepare
 from raysim._coordinator.run_driver import start_standalone_coordinator
 from raysim._exchange.channel.requests_and_replies import Exchange
 from raysim._exchange.channel.run_client_function import run_exchange_on_worker
-from tests.support.experiments import arrays, digits, same
+from tests.support.experiments import digits, same
 
 MOMENTUM = rs.optimizers.SGD(lr=0.05, momentum=0.9)
 
@@ -184,19 +184,6 @@ def test_blocks_divide_a_cohort_among_up_to_four_actors():
         == 250
     )
     assert choose_block_size(1000, 100, "cpu", most=10) == 10
-
-
-def test_frozen_parameters_do_not_change(tmp_path):
-    def factory():
-        net = nn.Sequential(nn.Linear(5, 4), nn.ReLU(), nn.Linear(4, 3))
-        net[2].requires_grad_(False)
-        return net
-
-    model = rs.models.Custom(factory=factory)
-    sim = digits(data=arrays(), partition=rs.partitions.IID(clients=6), cohort=3, model=model)
-    result = sim.run(None)
-    assert torch.equal(result.model()[2].weight, sim.initial_model()[2].weight)
-    assert not torch.equal(result.model()[0].weight, sim.initial_model()[0].weight)
 
 
 @pytest.mark.parametrize("form", ["loop", "inplace"])

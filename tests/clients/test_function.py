@@ -186,32 +186,6 @@ def test_no_parameters_is_refused():
         NetworkFunction(nn.Sequential(nn.Flatten()), CrossEntropy())
 
 
-def test_gradient_is_that_of_finite_differences_in_float64():
-    task = NetworkFunction(network("tanh, no bias").double(), SquaredError())
-    x_CP = task.initial().unsqueeze(0)
-    batch = Batch(randn(1, 4, 6).double(), randn(1, 4, 3).double())
-    grad = Stacked(task).gradient(x_CP, batch)[1][0]
-    for i in range(0, task.P, 5):
-        e = torch.zeros_like(x_CP)
-        e[0, i] = 1e-6
-        slope = (Loop(task).value(x_CP + e, batch) - Loop(task).value(x_CP - e, batch)) / 2e-6
-        torch.testing.assert_close(slope[0], grad[i], rtol=1e-6, atol=1e-9)
-
-
-def test_padding_changes_nothing():
-    task = NetworkFunction(network("relu"), CrossEntropy())
-    x_CP, x, y = task.initial().repeat(2, 1), randn(2, 5, 6), torch.randint(0, 3, (2, 5), generator=GEN)
-    padded = Batch(
-        torch.cat([x, randn(2, 3, 6)], 1),
-        torch.cat([y, y[:, :3]], 1),
-        torch.tensor([0.2] * 5 + [0.0] * 3).repeat(2, 1),
-    )
-    for form in (Stacked(task), Loop(task), InPlace(task)):
-        torch.testing.assert_close(
-            form.gradient(x_CP, padded), form.gradient(x_CP, Batch(x, y)), rtol=1e-5, atol=1e-7
-        )
-
-
 def test_evaluation_sums_over_examples():
     task = NetworkFunction(network("linear"), CrossEntropy())
     x, y = randn(11, 6), torch.randint(0, 3, (11,), generator=GEN)

@@ -9,7 +9,7 @@ from tests.support.experiments import digits
 
 FEW = {
     "partition": rs.partitions.IID(clients=10),
-    "model": rs.models.MLP(hidden=(10_000,)),
+    "model": rs.models.MLP(hidden=(2000,)),
     "cohort": None,
     "rounds": 1,
 }

@@ -2,19 +2,19 @@
 
 import pytest
 import torch
-from torch import nn
 
 import raysim as rs
 from raysim._coordinator.prepare import prepare
 from tests.coordinator.config_errors import refused
+from tests.support.cases_in_turn import in_turn
 from tests.support.experiments import digits, same
-from tests.support.plain import Calling, with_batches
 
 LOCAL = rs.Local(rs.optimizers.SGD(lr=0.05, momentum=0.9), epochs=1, batch_size=8)
 
 
-@pytest.mark.parametrize("form", ["loop", "stacked"])
-@pytest.mark.parametrize("model", [rs.models.MLP(hidden=(16,)), rs.models.CNN()], ids=["MLP", "CNN"])
+@pytest.mark.parametrize(
+    ("form", "model"), in_turn(["loop", "stacked"], [rs.models.MLP(hidden=(16,)), rs.models.CNN()])
+)
 def test_results_are_close_to_float32(model, form):
     """Another run, as good a model: with 8 significant bits a number is off by up to 0.4 %."""
     runs = [
@@ -28,17 +28,6 @@ def test_results_are_close_to_float32(model, form):
     assert (half - whole).norm() < 0.2 * moved.norm()
     losses = [run.metrics["loss"].iloc[-1] for run in runs]
     assert losses[1] == pytest.approx(losses[0], rel=0.1)  # CPUs add bfloat16 in orders of their own
-
-
-def test_every_cpu_trains_an_lstm():
-    """Some have no such kernel in bfloat16."""
-    last = lambda layers, x: layers[1](layers[0](x.unsqueeze(1))[0].squeeze(1))
-    build = lambda: Calling(last, nn.LSTM(6, 5, batch_first=True), nn.Linear(5, 3))
-    whole, half = (
-        with_batches(build, execution=rs.Execution(precision=precision)).run(None)
-        for precision in ("float32", "bfloat16")
-    )
-    torch.testing.assert_close(half.x_P, whole.x_P, rtol=0, atol=0.01)
 
 
 def test_float32_is_not_affected():

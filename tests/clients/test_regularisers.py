@@ -9,6 +9,7 @@ import torch
 import raysim as rs
 from raysim._clients.regularisers import Pull, Term, correction, proximal
 from raysim._coordinator.run_driver import start_standalone_coordinator
+from tests.support.cases_in_turn import in_turn
 from tests.support.experiments import arrays, digits
 from tests.support.personal_models import workers_of
 
@@ -143,9 +144,7 @@ def played(form, optimizer, kind, **local):
     return sim, server.x_P, clients.ids, x_CP, clients.reports["train_loss"]
 
 
-@pytest.mark.sample(12)
-@pytest.mark.parametrize("kind", KINDS)
-@pytest.mark.parametrize("optimizer", SETTINGS)
+@pytest.mark.parametrize(("optimizer", "kind"), [*in_turn(SETTINGS, KINDS), *in_turn(SETTINGS, KINDS[::-1])])
 def test_forms_train_alike(optimizer, kind):
     _, _, _, expected_CP, loss_C = played("loop", optimizer, kind)
     for form in ("stacked", "inplace"):
@@ -172,7 +171,6 @@ def pulled(pull, y_P):
     return y_P if pull is None else (1 - pull.strength) * y_P + pull.strength * pull.towards.reshape(-1)
 
 
-@pytest.mark.sample(15)
 @pytest.mark.parametrize("kind", KINDS)
 @pytest.mark.parametrize("optimizer", SETTINGS)
 def test_training_equals_torch_on_loss_plus_term(optimizer, kind):

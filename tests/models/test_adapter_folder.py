@@ -107,7 +107,6 @@ def test_a_head_of_another_size_in_bfloat16(checkpoints, tmp_path):
     }
 
 
-@pytest.mark.sample(2)
 @pytest.mark.parametrize(
     ("tokens", "names", "more"),
     [(30, [], 0), (34, [], 1), (30, ["lm_head.weight"], 1), (30, ["*.c_attn.bias"], 1)],

@@ -7,7 +7,6 @@ from dataclasses import dataclass
 import numpy as np
 import pytest
 import torch
-from raysim.tuning.studies.study import Study
 from torch import nn
 
 import raysim as rs
@@ -42,7 +41,7 @@ def equal(a, b):
 
 @pytest.mark.parametrize(
     "wrapped",
-    [lambda net: net, lambda net: nn.Sequential(net), lambda net: nn.ModuleDict({"body": net})["body"]],
+    [lambda net: net, lambda net: nn.Sequential(net)],
 )
 def test_a_factory_may_return_the_same_network(wrapped):
     net = pretrained()
@@ -59,16 +58,6 @@ def test_a_factory_may_return_the_same_network(wrapped):
         for p in trained.parameters():
             p.zero_()
     assert equal(state(net), before)
-
-
-def test_another_rule_starts_from_the_same_network():
-    net = pretrained()
-    losses = []
-    for rule in (rs.rules.Averaging(), rs.rules.Scaffold(), rs.rules.FedProx(mu=0.1)):
-        result = with_batches(lambda: net, rule=rule).run(None)
-        result.model()
-        losses.append(result.metrics["loss"].iloc[0])
-    assert len(set(losses)) == 1
 
 
 def test_a_users_model_may_return_the_same_network():
@@ -157,10 +146,3 @@ def test_index_vectors_and_mixing_matrices_are_copied():
     for vector in sim.partition.split(sim.data.load(), 0):
         vector[:] = 1
     assert same(first, sim.run(None))
-
-
-def test_all_variants_of_a_study_start_from_the_same_network():
-    net = pretrained()
-    slow = with_batches(lambda: net, local=rs.Local(rs.optimizers.SGD(lr=0.01), steps=2, batch_size=4))
-    study = Study("s", {"fast": with_batches(lambda: net), "slow": slow}).run(None)
-    assert len({runs[0]["loss"].iloc[0] for runs in study.runs.values()}) == 1

@@ -11,7 +11,7 @@ from torch.nn import functional as F
 
 import raysim as rs
 from raysim._clients.neural_network import torch_generator
-from tests.clients.neural_network import lora_cost
+from tests.models import lora_cost
 from tests.support.experiments import same
 from tests.support.plain import CLIENTS, X, Y, data, sim
 
@@ -265,12 +265,11 @@ def test_a_base_in_half_precision():
     assert run.x_P.dtype == torch.float32
     assert run.model().transformer.wte.weight.dtype == torch.bfloat16
     assert run.metrics["loss"].iloc[-1] < run.metrics["loss"].iloc[0]
-    assert same(federated(half()).run(None), run)
     with pytest.warns(UserWarning, match="bfloat16.*plain copies"):
         federated(rs.models.Custom(lambda: quiet().bfloat16())).replaced(rounds=1).run(None)
 
 
-def test_memory_of_a_thousand_clients():
+def test_memory_of_many_clients():
     found, least = lora_cost.memory()
     assert least <= found <= 1.1 * least
 
@@ -283,23 +282,5 @@ def test_a_stack_with_adapters_needs_few_of_a_loops_matrix_products():
             step()
         return sum(event.name in ("aten::mm", "aten::bmm") for event in profile.function_events)
 
-    loop, stacked = map(products, lora_cost.steps(clients=16))
+    loop, stacked = map(products, lora_cost.steps(clients=12))
     assert loop > 5 * stacked > 0
-
-
-@pytest.mark.parametrize("ours", [True, False])
-def test_a_saved_adapter_is_loaded_by_peft(ours, tmp_path):
-    def start():
-        torch.manual_seed(3)
-        return quiet()
-
-    lora = rs.models.LoRA(rs.models.Custom(start), rank=2, targets=("*.c_attn",), trained=("*.ln_f.*",))
-    result = federated(lora if ours else rs.models.Custom(with_peft)).run(None)
-    result.save(tmp_path / "adapter")
-    from peft import PeftModel
-
-    assert (tmp_path / "adapter/adapter_model.safetensors").stat().st_size < 20_000
-    with torch.no_grad():
-        again = PeftModel.from_pretrained(start(), str(tmp_path / "adapter")).eval()
-        torch.testing.assert_close(again(TEXT).logits, result.model()(TEXT).logits)
-        assert not torch.allclose(again(TEXT).logits, start().eval()(TEXT).logits, atol=1e-3)

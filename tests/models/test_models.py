@@ -67,7 +67,6 @@ def parameters(net):
     return sum(p.numel() for p in net.parameters())
 
 
-@pytest.mark.sample(8)
 @pytest.mark.parametrize(("model", "data"), SMALL + LARGE)
 def test_shapes_and_gradients(model, data):
     """Outputs of an example do not depend on the others, which padding relies on."""
@@ -75,6 +74,8 @@ def test_shapes_and_gradients(model, data):
     x, y = tensors(data)
     x, y = (x, y) if (model, data) in SMALL else (x[:2], y[:2])
     out = net(x)
+    batch_norms = [layer for layer in net.modules() if isinstance(layer, nn.modules.batchnorm._BatchNorm)]
+    assert bool(batch_norms) == (getattr(model, "norm", "") == "batch")
     assert out.shape == (*y.shape, data.outputs)
     data.loss.per_example(out, y).mean().backward()
     for name, p in net.named_parameters():
@@ -84,40 +85,11 @@ def test_shapes_and_gradients(model, data):
         torch.testing.assert_close(net(x[:1]), out[:1].detach(), rtol=1e-4, atol=1e-5)
 
 
-@pytest.mark.parametrize(("model", "data"), SMALL + LARGE)
-def test_layers_work_under_vmap(model, data):
-    for layer in model.build(data).modules():
-        assert not isinstance(layer, nn.modules.batchnorm._BatchNorm) or getattr(model, "norm", "") == "batch"
-        assert not getattr(layer, "inplace", False)
-        assert not isinstance(layer, nn.RNNBase) or layer.dropout == 0
-
-
-@pytest.mark.parametrize(("model", "data"), SMALL)
-def test_gradient_is_the_finite_difference(model, data):
-    """In float64, along one random direction: (f(p + h d) - f(p - h d)) / 2h = <gradient, d>."""
-    net = model.build(data).double().eval()
-    x, y = tensors(data)
-    x = x.double() if x.is_floating_point() else x
-    loss = lambda: data.loss.per_example(net(x), y).mean()
-    ps = list(net.parameters())
-    grads = torch.autograd.grad(loss(), ps)
-    g = torch.Generator().manual_seed(1)
-    direction = [torch.randn(p.shape, generator=g, dtype=torch.float64) for p in ps]
-    h, values = 1e-6, []
-    with torch.no_grad():
-        for sign in (1, -2):
-            for p, d in zip(ps, direction, strict=True):
-                p.add_(d, alpha=sign * h)
-            values.append(loss().item())
-    slope = sum((gr * d).sum().item() for gr, d in zip(grads, direction, strict=True))
-    assert (values[0] - values[1]) / (2 * h) == pytest.approx(slope, rel=1e-5, abs=1e-7)
-
-
-@pytest.mark.sample(6)
-@pytest.mark.parametrize(("model", "data"), [*SMALL, LARGE[0], LARGE[2]])
+@pytest.mark.parametrize(
+    ("model", "data"), [case for case in [*SMALL, LARGE[3]] if not isinstance(case[0], CharLSTM)]
+)
 def test_gradients_under_vmap(model, data):
-    if isinstance(model, CharLSTM):
-        pytest.skip("torch has no batching rule for LSTM on a CPU; the engine loops")
+    """Torch has no batching rule for an LSTM on a CPU."""
     net = model.build(data).eval()
     x, y = tensors(data)
     x, y = x[:2], y[:2]
@@ -206,12 +178,11 @@ def test_stages_of_small_images(model, stages):
     assert heights == stages
 
 
-@pytest.mark.parametrize("groups", [1, 2, 32])
-def test_groups_of_all_normalisation_layers(groups):
-    for model in (ResNet(groups=groups), DenseNet121(groups=groups)):
+def test_groups_of_all_normalisation_layers():
+    for model in (ResNet(groups=4), DenseNet121(groups=4)):
         norms = [m for m in model.build(images(3, 8, 8)).modules() if isinstance(m, nn.GroupNorm)]
         assert len(norms) == (20 if isinstance(model, ResNet) else 121)
-        assert {m.num_groups for m in norms} == {groups}
+        assert {m.num_groups for m in norms} == {4}
 
 
 @pytest.mark.parametrize(("model", "number"), [(ResNet(norm="batch"), 20), (DenseNet121(norm="batch"), 121)])

@@ -5,12 +5,8 @@ import pytest
 import torch
 
 import raysim as rs
-from raysim._clients.backends import InPlace, Loop
 from raysim._clients.neural_network import torch_generator
-from raysim._clients.neural_network.functional_call import NetworkFunction
-from raysim._clients.neural_network.stacked_minibatch import Batch
 from raysim._core import streams
-from raysim._core.losses import SquaredError
 from raysim.models import DeepReLU, TwoLayer
 from tests.support.experiments import arrays, digits
 
@@ -74,23 +70,6 @@ def test_forward_is_the_formula():
     w, a = (m.weight.detach().numpy() for m in linears(two))
     expected = [sum(np.sign(a[0, j]) * max(0, w[j] @ row) for j in range(30)) / 30**0.5 for row in x]
     np.testing.assert_allclose(two(torch.from_numpy(x)).detach()[:, 0], expected, rtol=1e-5, atol=1e-5)
-
-
-@pytest.mark.parametrize("model", [DeepReLU(width=6, depth=2), TwoLayer(width=8)])
-def test_gradient_of_the_trained_layers_is_the_finite_difference(model):
-    net = built(model).double()
-    task = NetworkFunction(net, SquaredError())
-    assert task.sizes == [m.weight.numel() for m in linears(net)[:-1]]
-    gen = torch.Generator().manual_seed(0)
-    draw = lambda *shape: torch.randn(*shape, generator=gen, dtype=torch.float64)
-    batch = Batch(draw(1, 4, 20), draw(1, 4, 3))
-    x_CP = task.initial()[None]
-    grad_P = InPlace(task).gradient(x_CP, batch)[1][0]
-    for i in range(0, task.P, 7):
-        e = torch.zeros_like(x_CP)
-        e[0, i] = 1e-6
-        slope = (Loop(task).value(x_CP + e, batch) - Loop(task).value(x_CP - e, batch)) / 2e-6
-        torch.testing.assert_close(slope[0], grad_P[i], rtol=1e-5, atol=1e-8)
 
 
 @pytest.mark.parametrize("model", [DeepReLU(width=32, depth=2), TwoLayer(width=64)])

@@ -82,7 +82,7 @@ OPTIMIZERS = [
 @pytest.mark.parametrize(
     ("optimizer", "rule", "kept", "block"),
     [
-        *((optimizer, rs.rules.Averaging(), kept, 4) for optimizer in OPTIMIZERS for kept in (False, True)),
+        *((optimizer, rs.rules.Averaging(), i % 2 == 0, 4) for i, optimizer in enumerate(OPTIMIZERS)),
         (OPTIMIZERS[1], rs.rules.Averaging(), True, 1),
         (OPTIMIZERS[0], rs.rules.FedProx(mu=0.5), False, 4),
         (o.SGD(lr=0.1), rs.rules.Scaffold(), False, 3),

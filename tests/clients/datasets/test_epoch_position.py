@@ -15,15 +15,16 @@ import raysim as rs
 from raysim._clients.batches import ShardedTrainingSet
 from raysim._coordinator.prepare import prepare
 from raysim._experiment import config
-from tests.rules.every_rule import RULES
+from tests.rules.every_rule import EXAMPLES, FEW
+from tests.support.cases_in_turn import in_turn
 from tests.support.experiments import as_swept, digits
 
 SGD = rs.optimizers.SGD(lr=0.1)
-IN_ORDER = rs.Local(SGD, steps=2, batch_size=8, shuffle=False)
 
 
-@pytest.mark.parametrize("accumulate", [1, 2])
-@pytest.mark.parametrize("form", ["loop", "stacked", "inplace", "auto", "own"])
+@pytest.mark.parametrize(
+    ("accumulate", "form"), in_turn([1, 2], ["loop", "stacked", "inplace", "auto", "own"])
+)
 def test_as_a_loader_for_each_client(form, accumulate):
     torch.manual_seed(0)
     net = nn.Sequential(nn.Linear(4, 8), nn.ReLU(), nn.Linear(8, 3))
@@ -51,35 +52,52 @@ def test_as_a_loader_for_each_client(form, accumulate):
     torch.testing.assert_close(simulation.run(None).x_P, parameters_to_vector(net.parameters()).detach())
 
 
-@pytest.mark.sample(8)
-@pytest.mark.filterwarnings("ignore:.*no effect")
-@pytest.mark.parametrize("rule", RULES)
-def test_every_rule_reaches_later_batches_and_resumes(rule, monkeypatch, tmp_path):
+def under(name, shuffle):
+    rule = EXAMPLES[name][0]
     needs = {"optimizer": {"name": "SGD", "lr": 0.01}, "steps": 2, **(rule.local_needs or {})}
-    local = config.build(rs.Local, needs | {"batch_size": 2, "shuffle": False}, "")
-    fields = {
-        "partition": rs.partitions.IID(clients=6),
-        "cohort": None,
-        "execution": rs.Execution(form="stacked"),
-    }
-    simulation = digits(rule=rule, local=local, rounds=3 if rule.waits else 14, **fields)
-    simulation.replaced(rounds=2).run(tmp_path)
-    resumed, seen, take = rs.resume(tmp_path, simulation), set(), ShardedTrainingSet.take
+    return digits(
+        data=FEW,
+        partition=rs.partitions.IID(clients=6),
+        rule=rule,
+        local=config.build(rs.Local, needs | {"batch_size": 2, "shuffle": shuffle}, ""),
+        cohort=None,
+        rounds=3 if rule.waits else 14,
+        execution=rs.Execution(form="stacked"),
+    )
+
+
+@pytest.mark.filterwarnings("ignore:.*no effect")
+@pytest.mark.parametrize("name", [name for name in EXAMPLES if name != "GradAlign"])  # which takes no steps
+def test_every_rule_reaches_later_batches(name, monkeypatch):
+    simulation, seen, take = under(name, False), set(), ShardedTrainingSet.take
 
     def watched(examples, index, *args, **kwargs):
         seen.update(index.tolist())
         return take(examples, index, *args, **kwargs)
 
     monkeypatch.setattr(ShardedTrainingSet, "take", watched)
-    whole = simulation.run(None)
-    assert torch.equal(whole.x_P, resumed.x_P)
-    assert len(seen) > 6 * 2 * local.steps or isinstance(rule, rs.rules.GradAlign)  # which takes no steps
+    simulation.run(None)
+    assert len(seen) > 6 * 2 * simulation.local.steps
 
 
-def test_trials_in_a_stack_keep_their_places():
-    base = digits(local=IN_ORDER, cohort=20)
-    found = rs.tuning.sweep(base, {"local.optimizer.lr": [0.1, 0.2]}, how="population", folder=None)
-    assert found.runs[0].rows[-1]["loss"] == pytest.approx(
+@pytest.mark.filterwarnings("ignore:.*no effect")
+@pytest.mark.parametrize(
+    ("name", "shuffle"),
+    in_turn(
+        ["Averaging", "FedBuff", "ADPSGD", "Ditto", "PerFedAvg", "StreamingDiLoCo"], [False, "across rounds"]
+    ),
+)
+def test_a_resumed_run_goes_on_where_each_client_stopped(name, shuffle, tmp_path):
+    simulation = under(name, shuffle)
+    simulation.replaced(rounds=2).run(tmp_path)
+    assert torch.equal(rs.resume(tmp_path, simulation).x_P, simulation.run(None).x_P)
+
+
+@pytest.mark.parametrize("shuffle", [False, "across rounds"])
+def test_trials_in_a_stack_keep_their_places(shuffle):
+    base = digits(local=rs.Local(SGD, steps=2, batch_size=8, shuffle=shuffle), cohort=20)
+    found = rs.tuning.sweep(base, {"local.optimizer.lr": [0.2, 0.1]}, how="population", folder=None)
+    assert found.runs[1].rows[-1]["loss"] == pytest.approx(
         as_swept(base).run(None).metrics["loss"].iloc[-1], rel=1e-6
     )
 

@@ -10,7 +10,7 @@ import torch
 
 import raysim as rs
 from raysim._clients.hardware.torch_settings import read_settings
-from tests.support.experiments import digits
+from tests.support.experiments import digits, same
 
 
 def with_own_autocast(model, loader):
@@ -47,8 +47,10 @@ def settings():
     return depth, torch.is_autocast_enabled("cpu"), torch.get_autocast_dtype("cpu")
 
 
-@pytest.mark.parametrize("state", STATES)
-@pytest.mark.parametrize("run", RUNS)
+@pytest.mark.parametrize(
+    ("state", "run"),
+    [*(("bfloat16", run) for run in RUNS), ("float16", "bfloat16"), ("nested", "own autocast")],
+)
 def test_a_run_inside_autocast_has_the_bits_of_one_outside(state, run):
     sim = digits(rounds=2, **RUNS[run])
     plain = sim.run(None)
@@ -118,17 +120,19 @@ def with_denormal(model, loader):
     return {"denormal": float(torch.tensor(1e-38) / 100 > 0)}
 
 
-@pytest.mark.parametrize("name", WITHOUT_EFFECT)
-@pytest.mark.parametrize(
-    "local", [None, rs.Local(train=with_denormal, batch_size=64)], ids=["steps", "function"]
-)
-def test_a_setting_has_no_effect_on_a_run(name, local):
-    sim = digits(rounds=1, **{"local": local} if local else {})
-    plain = sim.run(None)
-    with WITHOUT_EFFECT[name]():
-        inside = sim.run(None)
-    assert inside.x_P.equal(plain.x_P)
-    assert inside.metrics.filter(like="denormal").equals(plain.metrics.filter(like="denormal"))
+SMALL = {
+    "steps": digits(rounds=1, cohort=3),
+    "function": digits(rounds=1, cohort=3, local=rs.Local(train=with_denormal, batch_size=64)),
+}
+
+
+@pytest.mark.parametrize("training", SMALL)
+def test_no_setting_has_an_effect_on_a_run(training):
+    plain = SMALL[training].run(None)
+    for name, setting in WITHOUT_EFFECT.items():
+        with setting():
+            inside = SMALL[training].run(None)
+        assert same(inside, plain), name
 
 
 def reporting_settings(model, loader):

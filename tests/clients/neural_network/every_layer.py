@@ -42,13 +42,15 @@ LAYERS = {
 }
 
 
-def in_bfloat16(name, form, placement):
+def in_bfloat16(name, forms, placement):
     """With padded batches and full gradients, the update is that of float32 within bfloat16's rounding."""
     build = lambda: nn.Sequential(nn.Conv2d(4, 4, 1), LAYERS[name](), nn.Flatten(), nn.Linear(64, 3))
     local = rs.Local(rs.optimizers.SGD(lr=0.05), epochs=1, batch_size=5)
     sim = with_batches(build, data=data(X, Y[:30]), local=local, rounds=1, placement=placement)
     sim = sim.replaced(probes=(rs.probes.GradientDeviation(),))
     exact = sim.replaced(execution=rs.Execution(form="loop")).run(None)
-    half = sim.replaced(execution=rs.Execution(form=form, precision="bfloat16")).run(None)
-    start = sim.replaced(local=rs.Local(rs.optimizers.SGD(lr=1e-12), steps=1)).run(None).x_P
-    assert 0 < (half.x_P - exact.x_P).norm() < 0.1 * (exact.x_P - start).norm()
+    start = sim.initial_model()
+    way = sum((exact.weights()[n] - p).square().sum() for n, p in start.named_parameters()).sqrt()
+    for form in forms:
+        half = sim.replaced(execution=rs.Execution(form=form, precision="bfloat16")).run(None)
+        assert 0 < (half.x_P - exact.x_P).norm() < 0.1 * way, form

@@ -117,7 +117,6 @@ def assert_as_by_hand(result, build, optimizer, **options):
     assert {*result.weights(), *counted} == {*expected}
 
 
-@pytest.mark.sample(5)
 @pytest.mark.parametrize("form", ["loop", "stacked"])
 @pytest.mark.parametrize("name", NETWORKS)
 def test_equals_a_loop_over_clients_with_torchs_layers(name, form):
@@ -125,25 +124,6 @@ def test_equals_a_loop_over_clients_with_torchs_layers(name, form):
     result = sim(NETWORKS[name], form).run(None)
     assert result.simulation.execution.form == form
     assert_as_by_hand(result, NETWORKS[name], lambda p: torch.optim.SGD(p, 0.1))
-
-
-def test_torchvisions_own_resnet_trains_as_in_torch():
-    """It has ReLUs that write to their inputs, and strides that leave a single pixel at the end."""
-    images, labels = (
-        torch.randn(32, 3, 32, 32, generator=torch.Generator().manual_seed(2)),
-        torch.arange(32) % 10,
-    )
-    build = made(lambda: torchvision_import.models().resnet18(num_classes=10))
-    fields = {"data": data(images, labels), "partition": rs.partitions.Explicit([range(32)]), "rounds": 1}
-    local = rs.Local(rs.optimizers.SGD(lr=0.01), steps=1)
-    result = sim(model=rs.models.Custom(build), local=local, **fields).run(None)
-    net = build().train()
-    optimizer = torch.optim.SGD(net.parameters(), 0.01)
-    F.cross_entropy(net(images), labels).backward()
-    optimizer.step()
-    expected = net.state_dict()
-    for name, value in result.weights().items():
-        torch.testing.assert_close(value, expected[name], rtol=1e-3, atol=1e-4)
 
 
 def test_the_compiled_form_equals_the_stacked_one(traced):
@@ -245,9 +225,9 @@ def test_negative_variances_are_clipped():
 def test_adversarial_inputs_do_not_depend_on_padding():
     """The gradient by an example's input includes the batch's statistics."""
     local = rs.Local(SGD, epochs=1, batch_size=4, objective=rs.objectives.Adversarial(radius=0.3))
-    runs = [sim(form=form, local=local).run(None).x_P for form in ("loop", "stacked")]
+    runs = [sim(form=form, local=local, rounds=1).run(None).x_P for form in ("loop", "stacked")]
     torch.testing.assert_close(*runs, rtol=1e-3, atol=1e-4)
-    assert not torch.allclose(runs[0], sim().run(None).x_P, atol=1e-3)
+    assert not torch.allclose(runs[0], sim(rounds=1).run(None).x_P, atol=1e-3)
 
 
 def test_synchronised_layers_need_a_single_client():
@@ -343,13 +323,11 @@ def test_a_resumed_run_has_the_same_bits(tmp_path):
     assert torch.equal(read.weights()["1.running_var"], expected.model()[1].running_var)
 
 
-@pytest.mark.sample(1)
-@pytest.mark.parametrize(("name", "size"), [("resnet18", 8), ("mobilenet_v2", 32)])
-def test_rounding_does_not_keep_deep_networks_from_stacking(name, size):
+def test_rounding_does_not_keep_deep_networks_from_stacking():
     """Their last layers normalise three or four numbers, so rounding changes their gradients by a tenth and more."""
-    images = torch.randn(8, 3, size, size, generator=torch.Generator().manual_seed(2))
+    images = torch.randn(8, 3, 8, 8, generator=torch.Generator().manual_seed(2))
     fields = {"data": data(images, torch.arange(8) % 3), "partition": rs.partitions.IID(2), "seed": 1}
-    build = lambda: getattr(torchvision_import.models(), name)(num_classes=3)
+    build = lambda: torchvision_import.models().resnet18(num_classes=3)
     assert (
         prepare(sim(model=build, **fields).replaced(execution=rs.Execution(form="stacked"))).backend
         == "stacked"

@@ -6,11 +6,7 @@ import raysim as rs
 from tests.clients.neural_network.every_layer import LAYERS, in_bfloat16
 
 
-@pytest.mark.sample(9)
 @pytest.mark.filterwarnings("ignore:.*clients train in a loop", "ignore:Mismatch dtype")
-@pytest.mark.parametrize("form", ["stacked", "loop"])
-@pytest.mark.parametrize(
-    "name", sorted(LAYERS.keys() - {"Bilinear"})
-)  # which torch refuses under a CPU's autocast
-def test_layers_in_bfloat16(name, form):
-    in_bfloat16(name, form, rs.Placement(device="cpu"))
+@pytest.mark.parametrize("name", sorted(LAYERS.keys() - {"Bilinear"}))  # which a CPU's autocast refuses
+def test_layers_in_bfloat16(name):
+    in_bfloat16(name, ["stacked", "loop"], rs.Placement(device="cpu"))

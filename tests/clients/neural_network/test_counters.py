@@ -1,8 +1,6 @@
 """A network that counts its steps trains as its copies do in plain PyTorch, however it counts."""
 
 import copy
-import itertools
-import sys
 
 import numpy as np
 import pytest
@@ -11,21 +9,16 @@ from torch import nn
 
 import raysim as rs
 
-# Python 3.12 warns of copies of itertools' objects.
-pytestmark = pytest.mark.filterwarnings("ignore:Pickle, copy, and deepcopy:DeprecationWarning")
-
 X = torch.randn(40, 4, generator=torch.Generator().manual_seed(0))
 Y = X[:, :3].argmax(1)
 
 
 def count_from(start=0):
-    """Python 3.14 cannot copy itertools' objects, so there no loop of PyTorch could either."""
-    return itertools.count(start) if sys.version_info < (3, 14) else iter(range(start, 10**6))
+    return iter(range(start, 10**6))
 
 
 COUNTERS = {
-    "count": count_from,
-    "iterator": lambda: iter(range(10**6)),
+    "iterator": count_from,
     "integer": int,
     "NumPy": lambda: np.int64(0),
     "tensor": lambda: torch.zeros(()),
@@ -70,17 +63,6 @@ def short_rounds(net, rounds=8, **fields):
     return rs.Simulation(
         data=(X, Y, -X, Y), partition=rs.partitions.IID(1), model=net, rounds=rounds, **fields
     )
-
-
-@pytest.mark.skipif(
-    sys.version_info >= (3, 14), reason="only itertools.count is refused; other counters warn"
-)
-@pytest.mark.parametrize("before", [nn.Identity(), nn.Dropout(), nn.BatchNorm1d(4)], ids=str)
-def test_a_warm_up_that_would_never_end_is_refused(before):
-    net = nn.Sequential(before, WarmingUp(count_from()))
-    with pytest.raises(rs.ConfigError, match=r"'1\.steps', and changes only after more than 10"):
-        short_rounds(net).run(None)
-    assert next(net[1].steps) == 0
 
 
 def test_the_form_own_trains_it_like_a_network_with_an_integer():

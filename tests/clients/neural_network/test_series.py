@@ -6,6 +6,7 @@ import torch
 from torch import nn
 
 import raysim as rs
+from tests.support.cases_in_turn import in_turn
 from tests.support.plain import Calling, assert_as_in_torch, assert_refused, by_hand, data, sim
 
 SERIES = torch.randn(60, 9, 4, generator=torch.Generator().manual_seed(4))
@@ -21,8 +22,7 @@ NETWORKS = {
 }
 
 
-@pytest.mark.parametrize("form", ["loop", "stacked"])
-@pytest.mark.parametrize("name", NETWORKS)
+@pytest.mark.parametrize(("form", "name"), in_turn(["loop", "stacked"], NETWORKS))
 def test_series_train_as_in_torch(name, form):
     assert_as_in_torch(NETWORKS[name], SERIES, form=form)
 

@@ -77,14 +77,6 @@ def test_unpacking_restores_the_inputs():
         assert all(np.array_equal(found[name].numpy(), array) for name, array in given.items())
 
 
-def test_a_resumed_run_has_the_same_bits(tmp_path):
-    whole = sim(Tabular, arrays(), rounds=4).run(None)
-    sim(Tabular, arrays(), rounds=2).run(tmp_path / "run")
-    from raysim._coordinator.launch import resume
-
-    assert same(resume(tmp_path / "run", sim(Tabular, arrays(), rounds=4)), whole)
-
-
 class Activated(Tabular):
     """It returns a dictionary, and no parameter or layer shows its activation."""
 
@@ -97,13 +89,11 @@ class Activated(Tabular):
 
 
 def test_resuming_with_another_network_is_refused(tmp_path):
-    from raysim._coordinator.launch import resume
-
     of = lambda act, rounds: sim(lambda: Activated(act), arrays(), rounds=rounds)
     of(torch.tanh, 2).run(tmp_path / "run")
     with pytest.raises(rs.ConfigError, match="began with another network"):
-        resume(tmp_path / "run", of(torch.sin, 4))
-    assert same(resume(tmp_path / "run", of(torch.tanh, 4)), of(torch.tanh, 4).run(None))
+        rs.resume(tmp_path / "run", of(torch.sin, 4))
+    assert same(rs.resume(tmp_path / "run", of(torch.tanh, 4)), of(torch.tanh, 4).run(None))
 
 
 @dataclass(frozen=True)

@@ -11,6 +11,7 @@ from torch.nn.utils import parametrizations, parametrize, prune
 import raysim as rs
 from raysim._clients.neural_network.functional_call import NetworkFunction
 from raysim._core.losses import CrossEntropy
+from tests.support.cases_in_turn import in_turn
 from tests.support.experiments import arrays, digits, same
 from tests.support.plain import Calling, X, assert_as_in_torch, assert_refused, by_hand, made, sim
 
@@ -183,8 +184,6 @@ keeping = changed(lambda net: setattr(net, "last", net.layers[0](X[:2])), called
 )
 @pytest.mark.filterwarnings("ignore:.*torch.jit:DeprecationWarning", "ignore:Lazy modules")
 def test_unsupported_networks_are_refused(build, says):
-    if "torch.jit" in says and not hasattr(torch.jit, "script"):
-        pytest.skip("this torch no longer compiles with torch.jit")
     with warnings.catch_warnings():
         warnings.simplefilter("ignore", DeprecationWarning)
         assert_refused(says, build)
@@ -228,8 +227,7 @@ def test_sparse_gradients_take_plain_copies_unless_frozen():
     assert_as_in_torch(changed(lambda net: net[0].weight.requires_grad_(False), sparse), tokens)
 
 
-@pytest.mark.parametrize("form", ["auto", "loop"])
-def test_advice_for_refused_networks_works(form):
+def test_advice_for_refused_networks_works():
     lazy = lambda: nn.Sequential(nn.LazyLinear(4), nn.ReLU(), nn.LazyLinear(3))
     for build in (
         lambda: linear().double().float(),
@@ -238,7 +236,7 @@ def test_advice_for_refused_networks_works(form):
         changed(lambda net: prune.remove(net[0], "weight"), pruned),
         lambda: nn.DataParallel(linear()).module,
     ):
-        assert_as_in_torch(build, form=form)
+        assert_as_in_torch(build)
 
 
 @pytest.mark.parametrize(
@@ -257,8 +255,9 @@ def test_the_callers_default_precision_changes_nothing(model):
     assert all(p.dtype == torch.float32 for p in result.model().parameters())
 
 
-@pytest.mark.parametrize("form", ["auto", "loop", "stacked"])
-@pytest.mark.parametrize("mode", [torch.no_grad, torch.inference_mode])
+@pytest.mark.parametrize(
+    ("form", "mode"), in_turn(["auto", "loop", "stacked"], [torch.no_grad, torch.inference_mode])
+)
 def test_the_callers_gradient_mode_changes_nothing(mode, form):
     expected = sim(linear, form=form).run(None)
     with mode():

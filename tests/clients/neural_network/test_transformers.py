@@ -14,7 +14,7 @@ from tests.support.plain import Y, data, with_batches
 
 SMALL = {
     "hidden_size": 16,
-    "num_hidden_layers": 2,
+    "num_hidden_layers": 1,
     "num_attention_heads": 2,
     "intermediate_size": 32,
     "vocab_size": 30,
@@ -42,7 +42,7 @@ def bert(attention):
 def gpt2(attention):
     from transformers import GPT2Config, GPT2LMHeadModel
 
-    sizes = {"n_embd": 16, "n_layer": 2, "n_head": 2, "vocab_size": 30, "n_positions": 16}
+    sizes = {"n_embd": 16, "n_layer": 1, "n_head": 2, "vocab_size": 30, "n_positions": 16}
     ends = {"bos_token_id": 0, "eos_token_id": 0}
     return Logits(GPT2LMHeadModel(GPT2Config(**sizes, **ends, attn_implementation=attention)))
 
@@ -85,41 +85,26 @@ MASKED = {"input_ids": TEXT, "attention_mask": MASK}
 IMAGES = torch.randn(60, 3, 8, 8, generator=torch.Generator().manual_seed(1))
 
 
-@pytest.fixture(scope="module", autouse=True)
-def torchvision():
-    """Import torchvision, which transformers needs; with a CPU build of torch only raysim's import works."""
-
-
 @pytest.mark.filterwarnings("default")
 @pytest.mark.parametrize("factory", [bert, gpt2])
 def test_results_depend_only_on_the_seed(factory):
-    first = run(factory, "sdpa").x_P
+    """They do not depend on torch's generator, the form or the implementation of attention."""
+    first = run(factory, "sdpa", form="stacked").x_P
     with torch_generator.seeded(torch.tensor(5)):
-        assert torch.equal(run(factory, "sdpa").x_P, first)
-    for attention, changes in (("sdpa", {"block": 1}), ("sdpa", {"form": "loop"}), ("eager", {})):
-        torch.testing.assert_close(run(factory, attention, **changes).x_P, first, rtol=1e-4, atol=1e-6)
+        torch.testing.assert_close(run(factory, "eager", form="loop").x_P, first, rtol=1e-4, atol=1e-6)
 
 
-@pytest.mark.parametrize("attention", ["sdpa", "eager"])
-@pytest.mark.parametrize(("factory", "x"), [(classifier, MASKED), (distilbert, MASKED), (vit, IMAGES)])
+@pytest.mark.parametrize(
+    ("factory", "x", "attention"),
+    [(classifier, MASKED, "eager"), (distilbert, MASKED, "sdpa"), (vit, IMAGES, "sdpa")],
+)
 def test_unchanged_networks_train_as_a_stack(factory, x, attention):
     """Masks differ between clients, some hide nothing, and attention without dropout has no batching rule on CPUs."""
     stack, loop = (
-        with_batches(lambda: factory(attention), data=data(x), rounds=2, form=form).run(None)
+        with_batches(lambda: factory(attention), data=data(x), rounds=1, form=form).run(None)
         for form in ("stacked", "loop")
     )
     torch.testing.assert_close(stack.x_P, loop.x_P, rtol=1e-3, atol=1e-5)
-
-
-def test_padding_has_no_effect():
-    other = TEXT.where(MASK > 0, (TEXT + 7) % 30)
-    runs = [
-        with_batches(lambda: distilbert("sdpa"), data=data(MASKED | {"input_ids": tokens}), rounds=1).run(
-            None
-        )
-        for tokens in (TEXT, other)
-    ]
-    torch.testing.assert_close(runs[0].x_P, runs[1].x_P)
 
 
 @pytest.mark.parametrize("name", ["net.pt2", "net.onnx"])

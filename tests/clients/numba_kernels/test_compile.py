@@ -8,17 +8,6 @@ import pytest
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(400)]
 
-TRAIN = """
-import raysim as rs
-rs.Simulation(
-    data=rs.data.Digits(),
-    partition=rs.partitions.Dirichlet(clients=8, alpha=1.0),
-    model=rs.models.MLP(hidden=(8,)),
-    local=rs.Local(optimizer=rs.optimizers.SGD(lr=0.1), steps=2, batch_size=8),
-    execution=rs.Execution(form="fused"),
-    rounds=1,
-).run(folder=None)
-"""
 READ = """
 import numpy as np
 from raysim._clients.numba_kernels.read_file_rows import read_rows
@@ -50,9 +39,9 @@ def cache_files(*processes):
     return [sorted(re.findall(f"data {verb} (.*)", output)) for verb in ("saved to", "loaded from")]
 
 
-def test_each_loop_of_a_run_is_compiled_by_one_process_and_loaded_by_the_other():
-    saved, loaded = cache_files(start(TRAIN), start(TRAIN))
-    assert len(set(saved)) == len(saved) > 3
+def test_of_two_processes_one_compiles_and_the_other_loads():
+    saved, loaded = cache_files(start(READ), start(READ))
+    assert len(saved) == 1
     assert loaded == saved
 
 

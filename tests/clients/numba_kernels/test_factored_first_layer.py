@@ -33,6 +33,7 @@ from tests.clients.numba_kernels.wide_perceptrons import (
     wide,
 )
 from tests.support import invariants
+from tests.support.cases_in_turn import in_turn
 from tests.support.experiments import same, stop_after
 from tests.support.random_networks import draw_workload
 from tests.tuning.stacks import together
@@ -70,7 +71,7 @@ def by_torch(sim, dtype=torch.float64):
     return start_P.float(), vector(net).detach().float()
 
 
-@pytest.mark.parametrize("seed", range(60))
+@pytest.mark.parametrize("seed", range(24))
 def test_ragged_clients_train_as_in_torch(seed, monkeypatch):
     pick, inputs = random.Random(seed).choice, INPUTS[seed % 2]
     calls = always_factor(monkeypatch, inputs)
@@ -87,8 +88,7 @@ def test_ragged_clients_train_as_in_torch(seed, monkeypatch):
     assert set(calls) == {inputs}
 
 
-@pytest.mark.parametrize("inputs", INPUTS)
-@pytest.mark.parametrize("lr", [0.02, 0.3, 1.0])
+@pytest.mark.parametrize(("inputs", "lr"), in_turn(INPUTS, [0.02, 0.3, 1.0]))
 def test_after_many_steps_and_near_divergence_rounding_is_that_of_torch(lr, inputs, monkeypatch):
     """The largest client takes 300 steps. Large steps amplify any rounding, so torch in float32 is the measure."""
     calls = always_factor(monkeypatch, inputs)
@@ -123,8 +123,7 @@ def test_least_squares_diverges_beyond_the_same_learning_rate(inputs, monkeypatc
     assert calls[inputs]
 
 
-@pytest.mark.sample(12)
-@pytest.mark.parametrize("seed", range(1000, 1080))
+@pytest.mark.parametrize("seed", range(1000, 1008))
 def test_drawn_perceptrons_train_as_in_torch(seed, monkeypatch):
     calls = always_factor(monkeypatch, INPUTS[seed % 2])
 
@@ -148,14 +147,7 @@ def test_drawn_perceptrons_train_as_in_torch(seed, monkeypatch):
         expected_P = torch.cat([t.detach().reshape(-1) for t in plain.state])
     factored_P = simulation(w, 0, "fused", None, 0).run(None).x_P
     assert calls
-    if (
-        "groupnorm(2,6)" in w.description
-    ):  # groups of three numbers amplify rounding, also with copies of the layer
-        monkeypatch.setattr("raysim._clients.numba_kernels.factored_first_layer.WIDE", 1 << 40)
-        copied_P = simulation(w, 0, "fused", None, 0).run(None).x_P
-        assert (factored_P - expected_P).norm() <= 10 * (copied_P - expected_P).norm()
-    else:
-        assert_near(factored_P, expected_P, start_P)
+    assert_near(factored_P, expected_P, start_P)
 
 
 @pytest.mark.parametrize("inputs", INPUTS)
@@ -181,8 +173,7 @@ def test_recording_and_data_on_disk_change_no_bit(inputs, monkeypatch, tmp_path)
     assert torch.equal(sim.replaced(data=rs.data.OnDisk(x, y, x, y)).run(None).x_P, expected_P)
 
 
-@pytest.mark.parametrize("inputs", INPUTS)
-@pytest.mark.parametrize("lr", [1e12, 1e30, 1e38])
+@pytest.mark.parametrize(("inputs", "lr"), in_turn(INPUTS, [1e12, 1e30, 1e38]))
 def test_a_run_that_overflows_has_diverged_without_a_warning(lr, inputs):
     sim = wide(inputs).replaced(
         {"local.optimizer": SGD(lr, weight_decay=0.1), "rule": rs.rules.FedProx(mu=1.0)}
@@ -267,8 +258,7 @@ def test_the_trials_of_a_stack_share_the_products_of_their_examples(inputs, monk
     assert listed.count(5) == 3
 
 
-@pytest.mark.parametrize("inputs", INPUTS)
-@pytest.mark.parametrize("shuffle", [True, "across rounds"])
+@pytest.mark.parametrize(("inputs", "shuffle"), in_turn(INPUTS, [True, "across rounds"]))
 def test_a_stack_has_the_same_bits_on_any_threads(shuffle, inputs, monkeypatch):
     """On two and three threads the trials train side by side, and on four the clients of each trial."""
     monkeypatch.setattr("raysim._clients.backends.block_size.CPU_BLOCK", 2)

@@ -1,10 +1,8 @@
 """The form ``fused`` against plain loops in double precision, on any number of threads."""
 
 import dataclasses
-import os
-import subprocess
-import sys
 
+import numba
 import numpy as np
 import pytest
 import torch
@@ -15,11 +13,13 @@ from raysim._clients.backend_choice import choose_backend
 from raysim._clients.backends.inplace_linear import InPlace
 from raysim._clients.broadcast_table import LazyTable
 from raysim._clients.datasets.examples_on_disk import load_training_set
+from raysim._clients.numba_kernels.layers.linear import mix
 from raysim._coordinator.listeners.events import EventLog
 from raysim._coordinator.prepare import prepare
 from raysim._coordinator.run_driver import drive_run
 from raysim._report.events import Waiting
 from tests.coordinator.config_errors import refused
+from tests.support.cases_in_turn import in_turn
 from tests.support.experiments import digits, same
 
 SGD = rs.optimizers.SGD
@@ -152,21 +152,19 @@ RULES = {
 }
 
 
-@pytest.mark.sample(7)
-@pytest.mark.parametrize("keep", [True, False])
-@pytest.mark.parametrize("name", OTHERS)
+@pytest.mark.parametrize(
+    ("name", "keep"), [*((name, True) for name in OTHERS), ("adam", False), ("mass", False)]
+)
 def test_all_optimisers_agree_with_the_loop(name, keep):
     """Over rounds, of which the clients of the last took part in some: kept state counts its own steps."""
-    local = rs.Local(OTHERS[name], epochs=2, batch_size=8, keep_state=keep)
+    local = rs.Local(OTHERS[name], epochs=2, batch_size=32, keep_state=keep)
     fields = {"local": local, "partition": RAGGED["partition"], "cohort": 5, "rounds": 4}
     runs = [digits(execution=rs.Execution(form=f, block=4), **fields).run(None) for f in ("loop", "fused")]
     off = 2e-4 if name == "yogi" else 2e-5  # Yogi takes a sign, which the last bit of a gradient can turn
     torch.testing.assert_close(runs[0].x_P, runs[1].x_P, rtol=1e-3, atol=off)
 
 
-@pytest.mark.sample(4)
-@pytest.mark.parametrize("optimizer", ["yogi", "momentum"])
-@pytest.mark.parametrize("rule", RULES)
+@pytest.mark.parametrize(("optimizer", "rule"), in_turn(["yogi", "momentum"], RULES))
 def test_terms_and_pulls_of_rules(rule, optimizer):
     local = rs.Local(OTHERS[optimizer], steps=3, batch_size=8)
     fields = {"local": local, "rule": RULES[rule], "cohort": None}
@@ -221,23 +219,6 @@ def test_diverging_clients_are_detected(lr):
     """What is no number stays none through activations, losses and sums."""
     result = fused(local=rs.Local(SGD(lr=lr), epochs=2, batch_size=8), rounds=5).run(None)
     assert result.status == "diverged"
-
-
-@pytest.mark.slow
-def test_processes_that_start_together_compile_once(tmp_path):
-    code = """
-import numpy as np
-from raysim._clients.numba_kernels.read_file_rows import read_rows
-
-read_rows(0, 0, 4, np.arange(0), 0, 4)
-print(sum(read_rows.stats.cache_misses.values()), sum(read_rows.stats.cache_hits.values()))
-"""
-    environment = {**os.environ, "NUMBA_CACHE_DIR": str(tmp_path)}
-    together = [
-        subprocess.Popen([sys.executable, "-c", code], env=environment, stdout=subprocess.PIPE, text=True)
-        for _ in range(2)
-    ]
-    assert sorted(process.communicate()[0] for process in together) == ["0 1\n", "1 0\n"]
 
 
 # ---- single steps from several models --------------------------------------------------------------------------------
@@ -299,24 +280,23 @@ def test_the_loops_read_only_rows_of_the_model():
             buffered("fused", rule=Answers(buffer=6, kind=kind)).run(None)
 
 
-@pytest.mark.sample(10)
+@numba.njit
+def call_mix(given):
+    mix(*given)
+
+
 @pytest.mark.parametrize("shape", [(1, 1, 128), (17, 33, 300), (40, 70, 1200), (5, 6, 127)])
 @pytest.mark.parametrize("beta", [0.0, 0.9])
 @pytest.mark.parametrize("zeros", [0.0, 0.5, 1.0])
 def test_skipping_zeros_and_loading_ahead_change_no_bit(shape, beta, zeros):
-    import numba
-
-    from raysim._clients.numba_kernels.layers.linear import mix
-
     (O, B, I), rng = shape, np.random.default_rng(0)
     z, h, old = (rng.standard_normal(size, np.float32) for size in ((B, O + 3), (B, I + 5), (O * I,)))
     z[rng.random(z.shape) < zeros] = 0
     coming, factors = h.ctypes.data + h.strides[0] * np.arange(B), (np.float32(beta), np.float32(-0.1))
     dense, sparse = np.full((2, O * I), np.nan, np.float32)
-    call = numba.njit(lambda given: mix(*given))
     for target, options in ((dense, (0, 0, 0)), (sparse, (1, coming.ctypes.data, B))):
         matrices = z.ctypes.data, 1, O + 3, h.ctypes.data, I + 5, old.ctypes.data, target.ctypes.data, I
-        call((O, B, I, *matrices, *factors, *options))
+        call_mix((O, B, I, *matrices, *factors, *options))
     assert sparse.tobytes() == dense.tobytes()
     expected = beta * old - 0.1 * (z[:, :O].T.astype(float) @ h[:, :I]).ravel()
     np.testing.assert_allclose(sparse, expected, atol=1e-5)

@@ -16,6 +16,7 @@ from raysim._coordinator.prepare import prepare
 from tests.clients.numba_kernels.against_torch import assert_equals_torch, seeded  # noqa: F401
 from tests.rules.phase_experiments import calling, experiment
 from tests.support import random_graph_blocks
+from tests.support.cases_in_turn import in_turn
 from tests.support.experiments import digits
 from tests.support.plain import Calling
 
@@ -61,8 +62,7 @@ class Tangle(nn.Module):
         )
 
 
-@pytest.mark.sample(60)
-@pytest.mark.parametrize("seed", range(500))
+@pytest.mark.parametrize("seed", range(120))
 def test_random_graphs(seed):
     pick = random.Random(seed).choice
     C = pick([3, 8, 17])
@@ -105,15 +105,16 @@ def test_an_embedding_for_each_column():
     assert "only some of its tokens" in unsupported_reason(prepare(shifted).network)
 
 
-@pytest.mark.parametrize("only", ["3.*", "0.*", ["1.weight", "3.bias"]], ids=str)
 @pytest.mark.parametrize(
-    "local",
-    [
-        {"optimizer": O.SGD(0.1, weight_decay=0.1)},
-        {"optimizer": O.AdamW(0.02, eps=1e-2), "keep_state": True, "clip_norm": 0.1, "accumulate": 2},
-        {"optimizer": O.SGD(0.1, momentum=0.9), "layers": [O.Layers("*.weight", lr_factor=2)]},
-    ],
-    ids=["decay", "clipped", "by layer"],
+    ("only", "local"),
+    in_turn(
+        ["3.*", "0.*", ["1.weight", "3.bias"]],
+        [
+            {"optimizer": O.SGD(0.1, weight_decay=0.1)},
+            {"optimizer": O.AdamW(0.02, eps=1e-2), "keep_state": True, "clip_norm": 0.1, "accumulate": 2},
+            {"optimizer": O.SGD(0.1, momentum=0.9), "layers": [O.Layers("*.weight", lr_factor=2)]},
+        ],
+    ),
 )
 def test_layers_that_a_rule_holds(local, only):
     def update(cohort, x_P):

@@ -12,6 +12,7 @@ import raysim as rs
 from raysim._clients.neural_network.functional_call import NetworkFunction
 from raysim._coordinator.run_driver import start_standalone_coordinator
 from tests.support import invariants
+from tests.support.cases_in_turn import in_turn
 from tests.support.experiments import digits, same
 from tests.support.plain import Calling
 
@@ -79,9 +80,7 @@ SINGLE_GRADIENTS = {
 }
 
 
-@pytest.mark.sample(5)
-@pytest.mark.parametrize("name", SINGLE_GRADIENTS)
-@pytest.mark.parametrize("dropout", [False, True])
+@pytest.mark.parametrize(("name", "dropout"), in_turn(SINGLE_GRADIENTS, [False, True]))
 def test_single_gradients_equal_torchs(name, dropout, monkeypatch):
     sim = images(
         *NETWORKS["two layers, a rest"], *[lambda: nn.Dropout(0.25)] * dropout, **SINGLE_GRADIENTS[name]

@@ -7,6 +7,7 @@ from torch import nn
 from torch.nn import functional as F
 
 import raysim as rs
+from tests.support.cases_in_turn import in_turn
 from tests.support.experiments import digits, same
 from tests.support.plain import Calling
 
@@ -39,9 +40,9 @@ def experiment(forward, form, optimizer=None, **changes):
     return digits(**fields | changes)
 
 
-@pytest.mark.parametrize("forward", FORWARD)
 @pytest.mark.parametrize(
-    "optimizer", [None, rs.optimizers.SGD(lr=0.1, momentum=0.5), rs.optimizers.Adam(lr=0.01)]
+    ("forward", "optimizer"),
+    in_turn(FORWARD, [None, rs.optimizers.SGD(lr=0.1, momentum=0.5), rs.optimizers.Adam(lr=0.01)]),
 )
 def test_equals_the_loop(forward, optimizer):
     loop, fused = (experiment(forward, form, optimizer).run(None) for form in ("loop", "fused"))

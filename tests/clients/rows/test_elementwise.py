@@ -93,7 +93,7 @@ METHODS = {
 
 @pytest.mark.parametrize("name", METHODS)
 def test_a_run_has_the_same_bits_without_the_loops(name, monkeypatch):
-    fields = {"cohort": 5, "rounds": 6, "placement.threads": 2, "local.optimizer.momentum": 0.0}
+    fields = {"cohort": 5, "rounds": 3, "placement.threads": 2, "local.optimizer.momentum": 0.0}
     sim = wide().replaced(fields | METHODS[name])
     x_P = sim.run(None).x_P
     assert elementwise.is_worth_numba_kernel(x_P)

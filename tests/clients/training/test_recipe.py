@@ -29,28 +29,35 @@ from tests.clients.training.recipes import (
     torch_warm_cosine,
     warm_cosine,
 )
+from tests.support.cases_in_turn import in_turn
 from tests.support.experiments import digits, same
 
 BACKENDS = ("loop", "stacked", "inplace", "fused")
-FITTING = [
-    (name, form)
-    for name in ("perceptron", "normalised")
-    for form in BACKENDS
-    if (name, form) != ("normalised", "inplace")
-]
 
 
-@pytest.mark.sample(7)
 @pytest.mark.parametrize("case", CASES)
-@pytest.mark.parametrize(("name", "form"), FITTING)
-def test_as_in_pytorch(case, name, form):
-    result = experiment(network(name), CASES[case][0], form).run(None)
-    assert_same(result, by_hand(network(name), *CASES[case]))
+@pytest.mark.parametrize(
+    ("name", "forms"), [("perceptron", ["inplace", "fused"]), ("normalised", ["loop", "stacked", "fused"])]
+)
+def test_as_in_pytorch(case, name, forms, monkeypatch):
+    """The compiled loops take all steps themselves, except those of a user's optimiser."""
+    answers, supports = [], Fused._supports
+    monkeypatch.setattr(Fused, "_supports", lambda *given: answers.append(supports(*given)) or answers[-1])
+    wanted = by_hand(network(name), *CASES[case])
+    for form in forms:
+        assert_same(experiment(network(name), CASES[case][0], form).run(None), wanted)
+    assert case == "Muon" or set(answers) == {True}
 
 
-@pytest.mark.sample(4)
-@pytest.mark.parametrize("case", ["clipped", "two optimisers", "everything", "Muon"])
-@pytest.mark.parametrize("form", BACKENDS)
+@pytest.mark.parametrize(
+    ("case", "form"),
+    [
+        *(("everything", form) for form in BACKENDS),
+        ("clipped", "fused"),
+        ("two optimisers", "loop"),
+        ("Muon", "loop"),
+    ],
+)
 def test_with_a_term_and_large_layers(case, form):
     result = experiment(network("wide"), CASES[case][0], form, rule=R.FedProx(mu=0.7)).run(None)
     assert_same(result, by_hand(network("wide"), *CASES[case], mu=0.7))
@@ -70,14 +77,6 @@ def test_compiled_with_several_batches():
     )
 
 
-@pytest.mark.parametrize("case", [name for name in CASES if name != "Muon"])
-def test_the_compiled_loops_take_all_steps(case, monkeypatch):
-    answers, supports = [], Fused._supports
-    monkeypatch.setattr(Fused, "_supports", lambda *given: answers.append(supports(*given)) or answers[-1])
-    experiment(network("normalised"), CASES[case][0], "fused").run(None)
-    assert set(answers) == {True}
-
-
 @pytest.mark.parametrize("form", ["stacked", "fused"])
 def test_each_batch_has_its_own_dropout_in_every_form(form):
     torch.manual_seed(0)
@@ -87,16 +86,16 @@ def test_each_batch_has_its_own_dropout_in_every_form(form):
     torch.testing.assert_close(found, wanted, rtol=0, atol=1e-5)
 
 
-@pytest.mark.sample(4)
-@pytest.mark.parametrize("form", BACKENDS)
 @pytest.mark.parametrize(
-    "more",
-    [
-        {"optimizer": O.Armijo(1.0)},
-        {"optimizer": O.SAM(0.1)},
-        {"objective": rs.objectives.Adversarial(0.1, 2, random_start=False)},
-    ],
-    ids=["Armijo", "SAM", "adversarial"],
+    ("form", "more"),
+    in_turn(
+        BACKENDS,
+        [
+            {"optimizer": O.Armijo(1.0)},
+            {"optimizer": O.SAM(0.1)},
+            {"objective": rs.objectives.Adversarial(0.1, 2, random_start=False)},
+        ],
+    ),
 )
 def test_several_batches_are_one_large_batch(form, more):
     devices = rs.Devices(example_seconds=0.1)
@@ -210,8 +209,7 @@ def test_mass_restarts_at_each_decrease_in_the_compiled_loops_too():
     torch.testing.assert_close(found, wanted, rtol=0, atol=1e-5)
 
 
-@pytest.mark.parametrize("form", ["stacked", "inplace"])
-@pytest.mark.parametrize("clip_norm", [None, 0.5])
+@pytest.mark.parametrize(("form", "clip_norm"), in_turn(["stacked", "inplace"], [None, 0.5]))
 def test_trials_in_a_stack_have_their_own_schedules(form, clip_norm):
     rates = [0.1, S.WarmUp(steps=9, then=0.1), S.Cosine(0.3, steps=20), S.Cosine(0.2, rounds=3)]
     trials = [

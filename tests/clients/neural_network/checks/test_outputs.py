@@ -16,6 +16,7 @@ from raysim._coordinator.launch import resume
 from raysim._core.interfaces import Dataset, Loss
 from raysim._core.losses import CrossEntropy, SquaredError
 from raysim._core.plugin import ConfigError
+from tests.support.cases_in_turn import in_turn
 from tests.support.experiments import same
 from tests.support.plain import Calling, X, Y, assert_as_in_torch, assert_refused, by_hand, data, made, sim
 
@@ -142,8 +143,7 @@ RETURNED = {
 }
 
 
-@pytest.mark.parametrize("form", ["loop", "stacked"])
-@pytest.mark.parametrize("kind", RETURNED)
+@pytest.mark.parametrize(("form", "kind"), in_turn(["loop", "stacked"], RETURNED))
 def test_the_scores_are_found_among_several_outputs(kind, form):
     result = sim(through(RETURNED[kind]), form=form).run(None)
     np.testing.assert_allclose(result.metrics["loss"], by_hand(linear()), rtol=1e-5)
@@ -308,8 +308,7 @@ def test_losses_that_are_not_one_number_per_example_are_refused(kind):
     assert_refused(WRONG[kind][1], linear(), data(loss=Own(kind)))
 
 
-@pytest.mark.parametrize("form", BACKENDS)
-@pytest.mark.parametrize("kind", FINE)
+@pytest.mark.parametrize(("form", "kind"), in_turn(BACKENDS, FINE))
 def test_own_losses_train_as_in_torch(kind, form):
     assert_as_in_torch(linear(), given=Own(kind), form=form)
 
@@ -414,8 +413,7 @@ class Sending(rs.rules.Averaging):
 
     def round(self, clients, server):
         def sent(cohort, x_P):
-            rows_CP = cohort.train(x_P)
-            return ROWS[self.kind][0](rows_CP) if self.kind else rows_CP
+            return ROWS[self.kind][0](cohort.train(x_P))
 
         return server.at(clients.mean(sent, server.x_P))
 
@@ -425,7 +423,3 @@ class Sending(rs.rules.Averaging):
 def test_a_client_function_returns_a_row_per_client(kind, uplink):
     with pytest.raises((ConfigError, ClientError), match=ROWS[kind][1]):
         sim(linear(), rule=Sending(kind=kind), uplink=uplink).run(None)
-
-
-def test_a_valid_client_function_runs():
-    assert_as_in_torch(linear(), rule=Sending())

@@ -17,6 +17,7 @@ from tests.support.convolutional import (
     experiment,
     plain_fedavg,
 )
+from tests.tuning.stacks import held
 
 STACKED = rs.Execution("stacked")
 
@@ -28,8 +29,17 @@ def run(simulation):
     return result
 
 
-@pytest.mark.parametrize("sizes", SIZES)
-@pytest.mark.parametrize("name", NETWORKS)
+WITH_BATCH_NORM = ("batch norm", "residual", "one layer twice", "series")
+
+
+@pytest.mark.parametrize(
+    ("name", "sizes"),
+    [
+        *((name, "many sizes") for name in NETWORKS),
+        *((name, "a few sizes") for name in WITH_BATCH_NORM),
+        *((name, "equal") for name in ("residual", "functional")),
+    ],
+)
 def test_a_stack_trains_as_pytorch(name, sizes):
     simulation = experiment(name, sizes, execution=STACKED)
     assert_trains_as_pytorch(run(simulation), plain_fedavg(simulation))
@@ -49,14 +59,13 @@ def test_every_network_folds_and_only_many_sizes_are_masked(name, monkeypatch):
     for module, function in ((clients_as_channels, "_unfold"), (batch_norm_buffers, "masked_batch_norm")):
         real = getattr(module, function)
         monkeypatch.setattr(module, function, lambda *a, f=function, real=real: calls.update([f]) or real(*a))
-    for sizes in ("a few sizes", "many sizes"):
+    for sizes in ("a few sizes", "many sizes") if name in WITH_BATCH_NORM else ("many sizes",):
         coordinator = start_standalone_coordinator(experiment(name, sizes, execution=STACKED, rounds=1))
         calls.clear()  # of the checks before a run
         coordinator.run()
         assert coordinator.worker_group.worker.backend.folds
         assert calls["_unfold"]
-        has_batch_norm = name in ("batch norm", "residual", "one layer twice", "series")
-        assert bool(calls["masked_batch_norm"]) == (has_batch_norm and sizes == "many sizes")
+        assert bool(calls["masked_batch_norm"]) == (name in WITH_BATCH_NORM and sizes == "many sizes")
 
 
 @pytest.mark.parametrize("sizes", SIZES)
@@ -79,8 +88,6 @@ def test_a_rules_loss_spares_the_padding_row_of_every_client(layer):
 
 
 def test_vectorised_trials_train_as_pytorch():
-    from tests.tuning.stacks import held
-
     base = experiment("residual", "a few sizes", execution=STACKED)
     simulations = [base.replaced({"local.optimizer.lr": lr}) for lr in (0.02, 0.1)]
     for result, simulation in zip(held(simulations), simulations, strict=True):

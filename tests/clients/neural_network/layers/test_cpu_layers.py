@@ -39,7 +39,6 @@ def replaced(build):
     return check_and_wrap_network(build(), dataset).facts.replaced
 
 
-@pytest.mark.sample(5)
 @pytest.mark.parametrize(
     "build",
     [

@@ -1,12 +1,7 @@
-"""Measure the cost of clients with adapters: memory of 1,000 clients, and the speed of a stack relative to a loop.
-
-``python -m tests.clients.neural_network.lora_cost`` prints both for a small GPT-2 with random weights, on one thread.
-"""
+"""The memory and the steps of clients with adapters, on a small GPT-2 with random weights."""
 
 import functools
 import gc
-import time
-import timeit
 import warnings
 
 import torch
@@ -58,7 +53,7 @@ def held_bytes():
     return sum(pieces.values())
 
 
-def memory(clients=1000, width=96):
+def memory(clients=200, width=96):
     """Return the bytes that a run holds between rounds, and those of one base model and all adapters.
 
     Adapters are as small as possible, so a second base model would show.
@@ -84,18 +79,3 @@ def steps(clients=64):
         step = functools.partial(BACKENDS[name](ready.network).gradient, x_CP, batch)
         step()
         yield step
-
-
-def speed(repeats=5):
-    """Return the CPU seconds of ``steps``."""
-    return [timeit.timeit(step, timer=time.process_time, number=repeats) / repeats for step in steps()]
-
-
-if __name__ == "__main__":
-    torch.set_num_threads(1)
-    found, least = memory()
-    print(f"memory of 1,000 clients: {found / 1e6:.1f} MB, one base and all adapters {least / 1e6:.1f} MB")
-    loop, stacked = speed()
-    print(
-        f"a step of 64 clients: loop {loop:.3f} s, stack {stacked:.3f} s of CPU, {loop / stacked:.1f} times as fast"
-    )
