@@ -45,7 +45,7 @@ def allocate(host):
     storage = torch._C._construct_storage_from_data_pointer(host.data_ptr(), CUDA, host.nbytes())
     storage.host = host  # torch keeps the Python object as long as a tensor uses the storage
     GPU.take(size)
-    weakref.finalize(storage, GPU.take, -size)
+    weakref.finalize(storage, GPU.give_back, size, GPU.resets)
     return storage
 
 

@@ -46,6 +46,7 @@ class State:
     peak: int = 0
     reserved: int = 0  # live, or freed and kept in torch's cache
     most_numbers: int = 2**31 - 1  # in a tensor of a kernel with 32-bit indices
+    resets: int = 0
     counts: Counts = field(default_factory=Counts)
 
     @property
@@ -65,6 +66,15 @@ class State:
         self.live += size
         self.peak = max(self.peak, self.live)
         self.reserved = max(self.reserved, self.live)
+
+    def give_back(self, size, resets):
+        if resets == self.resets:
+            self.live -= size
+
+    def forget_tensors(self):
+        """Count the device as empty. Tensors that exist stay usable, and free nothing when they go."""
+        self.resets += 1
+        self.live = self.peak = self.reserved = 0
 
     def count_again(self):
         """Start new counts, and return them."""

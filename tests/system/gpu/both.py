@@ -24,6 +24,8 @@ def run(simulation, placement=CUDA, folder=None, strict=True):
         simulation = simulation.replaced({"execution.precision": "float32"})
     events = []
     result = simulation.replaced(placement=placement).run(folder, on_event=events.append)
+    if result.status == "stopped":  # the run has taken pytest's Ctrl-C, and only this test would fail
+        raise KeyboardInterrupt
     (ready,) = (event for event in events if isinstance(event, rs.events.Ready))
     warned = [event.text for event in events if isinstance(event, rs.events.Warned)]
     # The simulated GPU stands for torch, but lives in the tests, so its state looks like that of a user's code.
@@ -51,11 +53,11 @@ def agree(simulation, form=None, tolerance=1e-4, placement=CUDA):
     close(there, run(alone, CPU)[0], tolerance)
 
 
-def python(*arguments, cwd=ROOT, **variables):
+def python(*arguments):
     """What a new process prints; it has the same device."""
-    env = os.environ | variables | {"PYTHONPATH": os.pathsep.join([os.environ["PYTHONPATH"], str(ROOT)])}
+    env = os.environ | {"PYTHONPATH": os.pathsep.join([os.environ["PYTHONPATH"], str(ROOT)])}
     done = subprocess.run(
-        [sys.executable, *map(str, arguments)], cwd=cwd, env=env, capture_output=True, text=True
+        [sys.executable, *map(str, arguments)], cwd=ROOT, env=env, capture_output=True, text=True
     )
     assert done.returncode == 0, (done.stdout + done.stderr)[-3000:]
     return done.stdout + done.stderr

@@ -25,12 +25,23 @@ def needs_cuda():
         pytest.skip("needs a GPU, or a CPU build of torch for the rehearsal")
 
 
+@pytest.fixture(autouse=True)
+def own_garbage():
+    """Each run on a GPU collects garbage, which is slow if it walks through all that earlier tests have imported."""
+    yield
+    gc.collect()
+    gc.freeze()
+
+
 @pytest.fixture
 def gpu():
-    """The rehearsed GPU, to count its work or to change it for this test."""
+    """The rehearsed GPU, to count its work or to change it for this test.
+
+    It begins empty: raysim plans with a share of all memory, so what earlier tests have left would change its stacks.
+    """
     if not GPU.count:
         pytest.skip("needs the rehearsal")
-    gc.collect()
+    GPU.forget_tensors()
     before = dataclasses.replace(GPU)
     yield GPU
     for name in ("count", "name", "capability", "computes", "memory", "others", "fraction"):

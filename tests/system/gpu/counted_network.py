@@ -7,7 +7,6 @@ import time
 import traceback
 from pathlib import Path
 
-import torch
 from torch import nn
 
 
@@ -45,15 +44,3 @@ def network(folder=""):
             wait_for_both(Path(f"{folder}.started"), gpu)
     layers = nn.Linear(64, 256), nn.ReLU(), nn.Linear(256, 256), nn.ReLU(), nn.Linear(256, 10)
     return nn.Sequential(nn.Flatten(), *layers)
-
-
-def network_of_four(folder=""):
-    """A worker with a share of a GPU writes its limit of memory to the folder, and waits for three others."""
-    fraction = torch.cuda.get_per_process_memory_fraction()
-    if fraction < 0.5 and not is_examined():
-        Path(folder, f"{os.getpid()}.share").write_text(str(fraction))
-        deadline = time.monotonic() + 240
-        while len(list(Path(folder).glob("*.share"))) < 4:
-            assert time.monotonic() < deadline, "the runs do not train at the same time"
-            time.sleep(0.1)
-    return network()

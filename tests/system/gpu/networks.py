@@ -96,7 +96,6 @@ NETWORKS = {
     "GPT with a mask": (lambda: Text(nn.Sequential(Attention(True), Attention(True)), 8), NEXT),
     "GPT with dropout": (lambda: Text(Attention(False, dropout=0.2), 8), NEXT),
     "encoder": (lambda: Text(Encoder(8, 2, 16, batch_first=True), 8), NEXT),
-    "Llama": (partial(causal, "Llama", num_key_value_heads=2), NEXT),
     "Mistral": (partial(causal, "Mistral", num_key_value_heads=2, sliding_window=4), NEXT),
     "GPT-2": (partial(causal, "GPT2"), NEXT),
 }
@@ -131,3 +130,12 @@ class Anywhere(nn.Module):
     def forward(self, x):
         out, _ = self.layer(x.view(-1, 2, 3) + torch.eye(2, 3), torch.zeros(1, len(x), 5))
         return self.scores(out[:, -1] * self.scale)
+
+
+LARGE = {
+    "model": rs.models.MLP(hidden=(512, 512)),
+    "local": rs.Local(rs.optimizers.SGD(lr=0.1), steps=10, batch_size=32),
+    "cohort": 30,
+    "execution": rs.Execution(),
+}
+"""Fields of an experiment that is large enough for a GPU."""

@@ -34,6 +34,10 @@ def on_global(model, loader):
     fit(model, loader, lambda t: t.to(DEVICE))
 
 
+def by_argument(model, loader, device):
+    fit(model, loader, lambda t: t.to(device))
+
+
 def measure_on_cpu(model, loader):
     return sum(F.cross_entropy(model(x), y).detach().numpy() for x, y in loader) / len(loader)
 

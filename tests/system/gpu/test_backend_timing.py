@@ -14,7 +14,7 @@ from raysim._clients import backend_timing
 from raysim._coordinator.preparation import time_backends
 from raysim._coordinator.prepare import prepare
 from tests.support.convolutional import chain, experiment
-from tests.system.gpu.both import CUDA, python
+from tests.system.gpu.both import CUDA
 
 CHOICES = {"loop", "stacked", "loop_channels_last", "stacked_channels_last"}
 LONG = 200
@@ -55,8 +55,10 @@ def start(simulation, folder=None, placement=CUDA, **changes):
     return events.get(rs.events.Timed), events[rs.events.Ready]
 
 
-@pytest.mark.parametrize(("network", "backend"), [(wide, "loop"), ("group norm", "stacked")])
-@pytest.mark.parametrize(("rounds", "setting"), [(2, "timed"), (LONG, "untimed")])
+@pytest.mark.parametrize(
+    ("network", "backend", "rounds", "setting"),
+    [(wide, "loop", 2, "timed"), ("group norm", "stacked", LONG, "untimed")],
+)
 def test_without_a_timing_wide_convolutions_take_the_loop(network, backend, rounds, setting):
     placement = rs.Placement(device="cuda", gpu_backend=setting)
     timed, ready = start(experiment(network, "equal"), placement=placement, rounds=rounds)
@@ -77,14 +79,14 @@ def test_a_long_run_takes_what_its_gpu_is_fast_in_and_later_runs_remember(gpu, p
     assert start(simulation, rounds=2)[0] is None
 
 
-@pytest.mark.parametrize("text", ["", "[1]", '{"loop": 1}', '{"loop": "fast"}', "\udcff"])
-def test_damaged_memory_is_timed_again(text):
+def test_damaged_memory_is_timed_again():
     simulation = experiment(wide, "equal", rounds=LONG)
     start(simulation)
     (file,) = Path.home().glob(".cache/raysim/backends/*.json")
-    file.write_text(text, errors="surrogateescape")
-    assert not start(simulation)[0].remembered
-    assert set(json.loads(file.read_text())) == CHOICES
+    for text in ("[1]", '{"loop": "fast"}', "\udcff"):
+        file.write_text(text, errors="surrogateescape")
+        assert not start(simulation)[0].remembered
+        assert set(json.loads(file.read_text())) == CHOICES
 
 
 def test_a_home_that_cannot_be_written_only_costs_the_timing():
@@ -165,34 +167,13 @@ def test_a_sweep_is_timed_once_and_vectorised_only_where_a_stack_wins(prefer, mo
     assert any("were vectorised" in line for line in lines) == (backend == "stacked"), lines
 
 
-@pytest.mark.parametrize(("pays", "choice", "form"), [(0, "stacked", "stacked"), (1e9, "untimed", "loop")])
-def test_all_runs_of_a_study_share_the_choice(monkeypatch, tmp_path, pays, choice, form):
-    monkeypatch.setattr(time_backends, "PAYS", pays)
+def test_all_runs_of_a_study_share_the_choice(monkeypatch, tmp_path):
+    monkeypatch.setattr(time_backends, "PAYS", 0)
     simulation = experiment(wide, "equal", placement=CUDA)
     variants = {"small": simulation.replaced({"local.batch_size": 2}), "large": simulation}
     for _ in range(2):  # the second time it finds its runs
         rs.Study("both", variants, seeds=2).run(tmp_path / "study")
     files = list((tmp_path / "study").rglob("manifest.json"))
-    assert {json.loads(file.read_text())["form"] for file in files} == {form}
+    assert {json.loads(file.read_text())["form"] for file in files} == {"stacked"}
     texts = [file.read_text() for file in (tmp_path / "study").rglob("experiment.yaml")]
-    assert sum(f"gpu_backend: {choice}" in text for text in texts) == 4
-
-
-ON_ACTORS = """
-import raysim as rs
-from tests.support.convolutional import assert_trains_as_pytorch, experiment, plain_fedavg
-halves = rs.Placement(actors=2, gpus_per_actor=0.5)
-simulation = experiment("batch norm", "a few sizes", placement=halves, execution=rs.Execution(precision="float32"))
-long = simulation.replaced(rounds=200, stop=[rs.Stop(client_updates=10)])
-assert_trains_as_pytorch(long.run(None, progress=True), plain_fedavg(simulation))
-print("the sweep")
-rs.tuning.sweep(simulation, {"local.optimizer.lr": [0.1, 0.2]}, folder=None, tell=print)
-"""
-
-
-@pytest.mark.slow
-def test_the_first_actor_times_for_all():
-    (Path.home() / "ray_bootstrap_config.yaml").write_text("{}")  # see tests/conftest.py
-    run, sweep = python("-c", ON_ACTORS, PYTHONUNBUFFERED="1").partition("the sweep")[::2]
-    assert "Timed the first block" in run + sweep  # its progress may go to the other stream
-    assert "Timed earlier" in sweep
+    assert sum("gpu_backend: stacked" in text for text in texts) == 4

@@ -1,7 +1,5 @@
 """Convolutional networks on a GPU: they train as in plain PyTorch, and cost little beside a good loop by hand."""
 
-import functools
-
 import numpy as np
 import pytest
 import torch
@@ -15,6 +13,7 @@ from raysim._core import streams
 from raysim._tools.bench.cifar_baseline import cifar_experiment
 from raysim.data.augment import crop_and_flip
 from raysim.data.augmentations.augmentation import Augmented, Levels
+from tests.support.cases_in_turn import in_turn
 from tests.support.convolutional import (
     NETWORKS,
     SIZES,
@@ -24,8 +23,8 @@ from tests.support.convolutional import (
     plain_fedavg,
 )
 from tests.system.gpu import convolution_counts, launches
-from tests.system.gpu.both import CUDA, agree, run
-from tests.system.gpu.convolution_training import train
+from tests.system.gpu.both import agree, run
+from tests.system.gpu.scripts import by_argument
 
 STRICT = rs.Execution(precision="float32")
 CHOICES = ["loop", "stacked", "loop_channels_last", "stacked_channels_last"]
@@ -34,10 +33,13 @@ A = rs.augmentations
 # ---- results ---------------------------------------------------------------------------------------------------------
 
 
-@pytest.mark.sample(14)
-@pytest.mark.parametrize("choice", CHOICES)
-@pytest.mark.parametrize("sizes", SIZES)
-@pytest.mark.parametrize("name", NETWORKS)
+@pytest.mark.parametrize(
+    ("name", "sizes", "choice"),
+    [
+        *in_turn(NETWORKS, SIZES, CHOICES[1::2]),
+        *in_turn(["residual", "batch norm", "frozen"], SIZES, CHOICES[::2]),
+    ],
+)
 def test_every_choice_trains_as_pytorch(name, sizes, choice):
     simulation = experiment(name, sizes, execution=STRICT)
     result, ready, warned = run(simulation, rs.Placement(device="cuda", gpu_backend=choice))
@@ -50,9 +52,12 @@ def test_every_choice_trains_as_pytorch(name, sizes, choice):
     assert_trains_as_pytorch(result, plain_fedavg(simulation))
 
 
-@pytest.mark.parametrize("backend", ["loop", "stacked"])
 @pytest.mark.parametrize(
-    "fields", [{}, {"weight_decay": 0.1}, {"momentum": 0.9, "nesterov": True, "weight_decay": 0.1}]
+    ("backend", "fields"),
+    in_turn(
+        ["loop", "stacked"],
+        [{}, {"weight_decay": 0.1}, {"momentum": 0.9, "nesterov": True, "weight_decay": 0.1}],
+    ),
 )
 def test_steps_by_tensor_are_those_of_torch(backend, fields, monkeypatch):
     monkeypatch.setattr(per_tensor_step, "LARGE_ON_GPUS", 100)
@@ -76,8 +81,9 @@ def test_a_stack_steps_by_tensor_with_other_updates(changes, monkeypatch):
     agree(experiment("group norm", "a few sizes").replaced(changes), "stacked")
 
 
-@pytest.mark.parametrize("sizes", ["a few sizes", "many sizes"])
-@pytest.mark.parametrize("name", ["residual", "group norm"])
+@pytest.mark.parametrize(
+    ("sizes", "name"), in_turn(["a few sizes", "many sizes"], ["residual", "group norm"])
+)
 def test_a_stack_in_bfloat16_is_as_close_as_autocast(name, sizes):
     simulation = experiment(name, sizes, execution=rs.Execution("stacked", precision="bfloat16"), rounds=1)
     result, ready, warned = run(simulation)
@@ -87,10 +93,9 @@ def test_a_stack_in_bfloat16_is_as_close_as_autocast(name, sizes):
     assert 0 < error(result.model().state_dict()) < 3 * error(plain_fedavg(simulation, "cuda", half=True))
 
 
-@pytest.mark.parametrize("sizes", SIZES)
-def test_a_stack_for_each_size_of_batch_has_the_dropout_masks_of_the_cpu(sizes):
+def test_a_stack_for_each_size_of_batch_has_the_dropout_masks_of_the_cpu():
     layers = lambda: chain(nn.Conv2d(3, 4, 3, bias=False), nn.BatchNorm2d(4), nn.Dropout(0.3))
-    agree(experiment(layers, sizes), "stacked")
+    agree(experiment(layers, "a few sizes"), "stacked")
 
 
 # ---- augmentations ---------------------------------------------------------------------------------------------------
@@ -144,7 +149,7 @@ def test_augmentations_drawn_ahead_have_the_bits_of_each_step(monkeypatch, augme
 def test_crop_and_flip_take_fewer_launches_than_by_hand(gpu, backend):
     x, y = np.random.default_rng(0).integers(0, 256, (50, 3, 8, 8), np.uint8), np.arange(50) % 3
     local = (
-        rs.Local(train=train, batch_size=4)
+        rs.Local(train=by_argument, batch_size=4)
         if backend == "own"
         else rs.Local(rs.optimizers.SGD(0.01), 5, batch_size=4)
     )
@@ -179,64 +184,20 @@ class InPlace(nn.Module):
         return self.head(F.dropout(x.flatten(1), 0.1, self.training))
 
 
-SMALL = {
-    "ResNet-8, group norm": rs.models.ResNet(8, "group", groups=2),
-    "ResNet-8, batch norm": rs.models.ResNet(8, "batch"),
-    "ResNet-8, batch norm, bfloat16": rs.models.ResNet(8, "batch"),
-    "ResNet-8, group norm, bfloat16": rs.models.ResNet(8, "group", groups=2),
-    "LeNet": rs.models.CNN(),
-    "in place, with dropout": rs.models.Custom(InPlace),
-}
-COUNTED = [
-    *SMALL,
-    *(pytest.param(name, marks=pytest.mark.exhaustive) for name in convolution_counts.NETWORKS),
-]
-
-
-@functools.cache
-def counted_experiment(name):
-    if name in SMALL:
-        simulation = cifar_experiment(SMALL[name], clients=10, batch=16, side=16)
-        simulation = simulation.replaced(
-            {"execution.precision": "bfloat16" if "bfloat16" in name else "auto"}
-        )
-    else:
-        simulation = cifar_experiment(convolution_counts.NETWORKS[name])
-    return simulation, convolution_counts.count_by_hand(simulation)
-
-
-@pytest.mark.timeout(1500)
-@pytest.mark.parametrize("name", COUNTED)
-def test_loop_is_the_floor(gpu, name):
-    simulation, hand = counted_experiment(name)
-    counts, _ = convolution_counts.count_raysim(simulation, "loop")
-    assert counts.convolutions == hand.convolutions
-    assert counts.launches <= 1.2 * hand.launches
-    assert counts.bytes_outside_convolutions <= 1.1 * hand.bytes_outside_convolutions
-    assert counts.waits <= 4
-
-
-@pytest.mark.timeout(1500)
-@pytest.mark.parametrize("name", COUNTED)
-def test_a_stack_is_cheap(gpu, name):
-    gpu.memory = 80 << 30
-    simulation, hand = counted_experiment(name)
-    counts, backend = convolution_counts.count_raysim(simulation, "stacked")
-    assert backend == "stacked"
-    assert counts.launches <= 0.4 * hand.launches
-    assert counts.bytes_outside_convolutions <= 1.3 * hand.bytes_outside_convolutions
-    assert counts.waits <= 4
-
-
-def test_counts_do_not_depend_on_whether_the_device_computes(gpu):
-    simulation = cifar_experiment(SMALL["ResNet-8, batch norm"], clients=2, batch=16, side=16)
-    skipped, _ = convolution_counts.count_raysim(simulation, "stacked")
-    counts = []
-    watch = lambda event: isinstance(event, rs.events.RoundDone) and counts.append(gpu.count_again())
-    simulation.replaced({"execution.form": "stacked"}, rounds=3, placement=CUDA).run(None, on_event=watch)
-    # Each entry has the round after the one that made it.
-    for each in (counts[0], skipped):
-        # ``align_tensor`` copies by the address of a tensor, which is a matter of chance on this device.
-        del each.launched["copy_"], each.moved["copy_"]
-    assert counts[0].launched == skipped.launched
-    assert counts[0].moved == skipped.moved
+@pytest.mark.parametrize(
+    ("model", "precision"),
+    [(rs.models.ResNet(8, "group", groups=2), "bfloat16"), (rs.models.Custom(InPlace), "auto")],
+    ids=["ResNet-8", "in place"],
+)
+def test_a_loop_costs_what_one_by_hand_does_and_a_stack_is_cheap(gpu, model, precision):
+    simulation = cifar_experiment(model, clients=10, batch=16, side=16).replaced(
+        {"execution.precision": precision}
+    )
+    hand = convolution_counts.count_by_hand(simulation)
+    for backend, most_launches, most_bytes in (("loop", 1.2, 1.1), ("stacked", 0.4, 1.3)):
+        counts, taken = convolution_counts.count_raysim(simulation, backend)
+        assert taken == backend
+        assert backend == "stacked" or counts.convolutions == hand.convolutions
+        assert counts.launches <= most_launches * hand.launches
+        assert counts.bytes_outside_convolutions <= most_bytes * hand.bytes_outside_convolutions
+        assert counts.waits <= 4

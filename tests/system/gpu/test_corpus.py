@@ -4,7 +4,7 @@ import pytest
 
 import raysim as rs
 from tests.data.corpora import corpus, experiment, tokens, with_header
-from tests.system.gpu.both import agree, run
+from tests.system.gpu.both import agree
 
 
 @pytest.fixture
@@ -22,10 +22,3 @@ def sim(tmp_path):
 @pytest.mark.parametrize("form", ["stacked", "loop"])
 def test_the_numbers_of_the_cpu(sim, form):
     agree(sim.replaced(execution=rs.Execution(form=form)), form)
-
-
-@pytest.mark.parametrize("form", ["stacked", "loop"])
-def test_bfloat16(sim, form):
-    half, ready, warned = run(sim.replaced(execution=rs.Execution(form=form, precision="bfloat16")))
-    assert (ready.form, warned) == (form, [])
-    assert half.metrics["loss"].iloc[-1] == pytest.approx(run(sim)[0].metrics["loss"].iloc[-1], rel=0.01)

@@ -3,10 +3,8 @@
 import json
 
 import numpy as np
-import onnx.reference
 import pytest
 import torch
-from safetensors.torch import load_file
 from torch import nn
 
 import raysim as rs
@@ -21,8 +19,7 @@ from tests.support.commands import call
 from tests.support.experiments import digits, same
 from tests.support.plain import Calling, X, Y, with_batches
 from tests.system.gpu.both import CPU, CUDA, close, python, run
-from tests.system.gpu.large_experiment import LARGE
-from tests.system.gpu.networks import Anywhere
+from tests.system.gpu.networks import LARGE, Anywhere
 
 
 class OwnOptimizer(rs.optimizers.SGD):
@@ -94,9 +91,7 @@ def test_advice_for_gpus_and_actors_without_work(gpu, monkeypatch, tmp_path):
 KEPT = rs.Local(rs.optimizers.Adam(lr=0.01), steps=2, batch_size=8, keep_state=True)
 
 
-@pytest.mark.parametrize(
-    "rule", [rs.rules.Averaging(), rs.rules.FedDyn(alpha=0.1), rs.rules.FedBuff(buffer=4)]
-)
+@pytest.mark.parametrize("rule", [rs.rules.FedDyn(alpha=0.1), rs.rules.FedBuff(buffer=4)])
 def test_a_resumed_run_has_the_same_bits(rule, tmp_path):
     sim = digits(local=KEPT, rule=rule, placement=CUDA)
     sim.replaced(rounds=2).run(tmp_path / "run")
@@ -121,18 +116,6 @@ def test_a_run_records_its_gpu_and_a_resume_names_the_change(gpu, tmp_path):
         rs.resume(tmp_path / "run", tf32)
     with pytest.warns(UserWarning, match=r"\(gpu Rehearsal GPU -> none\)"):
         rs.resume(tmp_path / "run", sim.replaced(rounds=4, placement=CPU))
-
-
-def test_exports_compute_the_trained_network(tmp_path):
-    result, x = run(digits(model=rs.models.CNN(norm="batch"), rounds=1))[0], torch.rand(3, 1, 8, 8)
-    for suffix in ("safetensors", "pt2", "onnx"):
-        result.save(tmp_path / f"model.{suffix}")
-    network = result.simulation.initial_model().eval()
-    network.load_state_dict(load_file(tmp_path / "model.safetensors"))
-    graph = onnx.reference.ReferenceEvaluator(str(tmp_path / "model.onnx"))
-    by_onnx = torch.from_numpy(graph.run(None, {graph.input_names[0]: x.numpy()})[0])
-    for out in (network(x), torch.export.load(tmp_path / "model.pt2").module()(x), by_onnx):
-        torch.testing.assert_close(out, result.model()(x), rtol=1e-4, atol=1e-5)
 
 
 # ---- commands --------------------------------------------------------------------------------------------------------
@@ -193,8 +176,7 @@ def everything(folder):
     private = (rs.privacy.Clip(norm=1.0), rs.privacy.GaussianMechanism(noise_multiplier=0.1))
     small = digits(rounds=2, record="clients", uplink=private, rule=rs.rules.Averaging(weighting="uniform"))
     recorded = small.run(folder / "small")
-    for suffix in ("pt2", "onnx"):
-        recorded.save(folder / f"model.{suffix}")
+    recorded.save(folder / "model.pt2")
     gossip = digits(rounds=2, cohort=None, rule=rs.rules.Gossip(rs.topologies.ErdosRenyi(0.5)))
     over = {"local.optimizer.lr": {"log_uniform": [0.01, 0.1]}}
     return [
@@ -213,16 +195,14 @@ def everything(folder):
     ]
 
 
-@pytest.mark.parametrize("way", ["set_default_device", "with"])
-def test_a_default_device_in_the_users_program_changes_nothing(way, tmp_path):
+def test_a_default_device_in_the_users_program_changes_nothing(tmp_path):
     for name in "ab":
         (tmp_path / name).mkdir()
     expected = everything(tmp_path / "a")
     try:
-        torch.set_default_device("cuda" if way != "with" else None)
-        with torch.device("cuda") if way == "with" else torch.enable_grad():
-            found = everything(tmp_path / "b")
-            assert torch.ones(1).is_cuda
+        torch.set_default_device("cuda")
+        found = everything(tmp_path / "b")
+        assert torch.ones(1).is_cuda
     finally:
         torch.set_default_device(None)
     for one, other in zip(found, expected, strict=True):

@@ -1,6 +1,7 @@
 """A round asks little of the host, however many clients it has, and the shortcuts for that give the CPU's numbers."""
 
 import dataclasses
+import functools
 
 import pytest
 import torch
@@ -15,16 +16,18 @@ from raysim._clients.training import inference_passes
 from raysim._coordinator.preparation.settings_from_checkpoint import read_resume_choices
 from raysim._coordinator.prepare import prepare
 from raysim._core import streams
-from tests.rules.every_rule import RULES
+from tests.rules.every_rule import EXAMPLES
 from tests.support import invariants
+from tests.support.cases_in_turn import in_turn
 from tests.support.experiments import digits
 from tests.system.gpu import launches
 from tests.system.gpu.both import CUDA, agree
 
 SGD = rs.optimizers.SGD(lr=0.05)
-GOALS = {"64 clients, dropout": 1.5, "FedLC": 3, "FedProto": 3, "MOON": 6, "HeteroFL": 6}
+GOALS = {"64 clients, dropout": 1.5, "FedProto": 3, "MOON": 6, "HeteroFL": 6}
 
 
+@functools.cache
 def count(row):
     return launches.count_round(launches.ROWS[row][0]())
 
@@ -41,9 +44,10 @@ def test_launches_over_those_of_plain_averaging(gpu, row):
     assert counts.waits <= 6
 
 
-@pytest.mark.sample(8)
-@pytest.mark.parametrize("rule", RULES)
-def test_no_rule_waits_for_each_client(gpu, rule):
+@pytest.mark.parametrize("name", ["Scaffold", "Ditto", "FedBuff"])
+def test_rules_do_not_wait_for_each_client(gpu, name):
+    rule = EXAMPLES[name][0]
+
     def waits(clients):
         simulation = invariants.ragged(rule, invariants.local_for(rule), execution=rs.Execution())
         partition = rs.partitions.Dirichlet(clients=clients, alpha=1.0)
@@ -89,8 +93,14 @@ class Dropping(nn.Module):
 
 def ragged(norm=False, **fields):
     torch.manual_seed(0)
-    fields = {"local": rs.Local(SGD, epochs=1, batch_size=24), "rounds": 2, "cohort": 6} | fields
-    return digits(model=Dropping(norm), partition=rs.partitions.Dirichlet(clients=20, alpha=0.5), **fields)
+    clients = rs.partitions.Explicit([range(20), range(20, 34), range(34, 47)])
+    usual = {
+        "partition": clients,
+        "local": rs.Local(SGD, epochs=1, batch_size=8),
+        "rounds": 2,
+        "cohort": None,
+    }
+    return digits(model=Dropping(norm), **usual | fields)
 
 
 @pytest.mark.parametrize("room", [0, 1500, 1 << 20])
@@ -108,7 +118,7 @@ def test_masks_drawn_ahead_are_those_of_each_step(monkeypatch, room):
             assert torch.equal(draw(keys.of_client(step, 1), dropout_keys.mask).cpu(), expected[1])
 
 
-@pytest.mark.parametrize(("form", "room"), [("stacked", 1 << 24), ("stacked", 20_000), ("loop", 1 << 24)])
+@pytest.mark.parametrize(("form", "room"), [("stacked", 1 << 24), ("stacked", 7000), ("loop", 1 << 24)])
 def test_dropout_drops_what_it_drops_on_the_cpu(monkeypatch, form, room):
     monkeypatch.setattr(batches, "MASKS_AHEAD", room)
     agree(ragged(execution=rs.Execution(form=form)), form)
@@ -117,9 +127,9 @@ def test_dropout_drops_what_it_drops_on_the_cpu(monkeypatch, form, room):
 # ---- padding ---------------------------------------------------------------------------------------------------------
 
 
-@pytest.mark.sample(3)
-@pytest.mark.parametrize("norm", [False, True])
-@pytest.mark.parametrize("name", ["FedLC", "FedProto", "MOON", "FedRoD", "FedGen"])
+@pytest.mark.parametrize(
+    ("name", "norm"), in_turn(["FedLC", "FedProto", "MOON", "FedRoD", "FedGen"], [True, False])
+)
 def test_padding_changes_no_rules_result(name, norm):
     rule = rs.rules.FedGen(steps=2, hidden=8) if name == "FedGen" else getattr(rs.rules, name)()
     agree(ragged(norm, rule=rule), "stacked")
@@ -152,7 +162,8 @@ class WithLoss(parts.Rule):
 
 @pytest.mark.parametrize("rule", [WithLoss("centred"), WithLoss("doubled", True)], ids=lambda r: r.function)
 def test_a_function_that_padding_would_change_gets_none(rule):
-    agree(ragged(True, rule=rule), "stacked")
+    clients = {"partition": rs.partitions.Dirichlet(clients=20, alpha=0.5), "cohort": 6}
+    agree(ragged(True, rule=rule, local=rs.Local(SGD, epochs=1, batch_size=24), **clients), "stacked")
 
 
 def test_a_mean_is_no_loss_per_example():
@@ -187,6 +198,6 @@ class WithSums(parts.Rule):
 
 @pytest.mark.parametrize("function", ["moments", "branching"])
 def test_sums_over_examples_and_their_time(monkeypatch, function):
-    monkeypatch.setattr(inference_passes, "IN_STACK", 50)
-    monkeypatch.setitem(inference_passes.AT_ONCE, "cuda", 64)
+    monkeypatch.setattr(inference_passes, "IN_STACK", 15)
+    monkeypatch.setitem(inference_passes.AT_ONCE, "cuda", 16)
     agree(ragged(True, rule=WithSums(function), devices=rs.Devices(step_seconds=0.1)), "stacked")

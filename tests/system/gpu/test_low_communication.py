@@ -4,6 +4,7 @@ import pytest
 
 import raysim as rs
 from tests.rules.sparse_experiments import ONE, adaptive, wide
+from tests.support.cases_in_turn import in_turn
 from tests.system.gpu.both import agree
 
 R, O, C = rs.rules, rs.optimizers, rs.compressors
@@ -25,8 +26,6 @@ CASES = {
 }
 
 
-@pytest.mark.sample(4)
-@pytest.mark.parametrize("form", ["loop", "stacked"])
-@pytest.mark.parametrize("name", CASES)
+@pytest.mark.parametrize(("form", "name"), in_turn(["loop", "stacked"], CASES))
 def test_methods(name, form):
     agree(CASES[name].replaced({"execution.form": form}), form)

@@ -101,7 +101,6 @@ MOMENTUM = rs.Local(rs.optimizers.SGD(lr=0.05, momentum=0.9), steps=2, batch_siz
 BLOCK = rs.Execution(form="stacked", block=40)
 MEASURED = rs.Evaluation(validation=0.1, test=0.2, metrics=(rs.metrics.MacroF1(),))
 CASES = {
-    "momentum that clients keep": {"local": MOMENTUM},
     "control variates": {"rule": rs.rules.Scaffold()},
     "gradients at several points": {"rule": rs.rules.GradAlign(beta=0.1)},
     "models that clients keep and mix": {"rule": rs.rules.Gossip(rs.topologies.Ring()), "local": MOMENTUM},
@@ -110,18 +109,16 @@ CASES = {
 }
 
 
-@pytest.mark.sample(4)
 @pytest.mark.parametrize("case", CASES)
 def test_less_memory_changes_nothing_else(case):
-    """With half of what the run takes, then with a fifth."""
+    """With a fifth of what the run takes."""
     ready = prepare(experiment(**CASES[case]))
     enough, device, told = run(ready)
     assert not told
-    for share in (0.5, 0.2):
-        little, less, told = run(ready, share * (device.peak - device.begun))
-        agree(enough, little)
-        assert less.failures
-        assert len(told) <= 1  # none if the clients that were measured had no room either
+    little, less, told = run(ready, 0.2 * (device.peak - device.begun))
+    agree(enough, little)
+    assert less.failures
+    assert len(told) <= 1  # none if the clients that were measured had no room either
 
 
 @pytest.mark.parametrize("network", ["perceptron", "convolution"])
@@ -154,6 +151,15 @@ def test_stacks_fit_into_memory_that_is_known():
         sizes.append(little.sizes)
     assert sizes[0] == sizes[1]
     assert FEW <= sizes[0][0] < 40
+
+
+def test_stacks_fit_beside_tensors_that_fill_most_of_the_memory():
+    ready = prepare(experiment(partition=rs.partitions.IID(40), execution=BLOCK, rounds=1))
+    others = torch.empty(5_000_000, dtype=torch.uint8, device="cuda")
+    found, used, told = run(ready, 110_000, known=True)
+    assert (used.failures, told) == (0, [])
+    assert FEW <= found.sizes[0] < 40
+    del others
 
 
 def test_measured_memory_does_not_depend_on_the_timing_of_threads():

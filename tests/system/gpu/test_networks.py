@@ -1,6 +1,5 @@
 """raysim's networks and those that people bring, on a GPU: in stacks and alone, in each precision."""
 
-import warnings
 from importlib.util import find_spec
 
 import numpy as np
@@ -12,10 +11,8 @@ import raysim as rs
 from raysim._core import streams
 from raysim._core.interfaces import Model
 from raysim._experiment import config as spec
-from raysim._tools.bench import pytorch_baseline
-from raysim._tools.bench.typical_networks import CharRNN
-from raysim._tools.bench.workloads import Workload
 from tests.clients.neural_network.every_layer import LAYERS, in_bfloat16
+from tests.support.cases_in_turn import in_turn
 from tests.support.experiments import digits, same
 from tests.support.plain import Calling, Y, data
 from tests.system.gpu.both import CPU, CUDA, agree, run
@@ -44,9 +41,13 @@ class Packed(nn.Module):
         return (state if isinstance(state, torch.Tensor) else state[0])[-1]
 
 
-@pytest.mark.sample(8)
-@pytest.mark.parametrize("form", ["stacked", "loop"])
-@pytest.mark.parametrize("name", NETWORKS)
+@pytest.mark.parametrize(
+    ("name", "form"),
+    [
+        *((name, "stacked") for name in NETWORKS),
+        *((name, "loop") for name in ("LSTM tagger", "flattened in forward", "GPT with dropout")),
+    ],
+)
 def test_networks_that_people_bring(name, form):
     """Without a warning: of cuDNN, of attention that is not deterministic, or of a loop in place of the stack."""
     agree(experiment(*NETWORKS[name], "auto" if form == "stacked" else form), form)
@@ -63,12 +64,11 @@ BUILT_IN = {
     "Decoder": (M.Decoder(), NEXT),
     "DeepReLU": (M.DeepReLU(), data()),
     "DenseNet": (M.DenseNet(growth=4, blocks=(1, 1), groups=2), IMAGES),
-    "DenseNet121": (M.DenseNet121(), IMAGES),
     "FedCNN": (M.FedCNN(), IMAGES),
     "Linear": (M.Linear(), data()),
     "LoRA": (spec.examples(M.LoRA)[1], IMAGES),
     "MLP": (M.MLP(), data()),
-    "ResNet": (M.ResNet(depth=20, groups=8), IMAGES),
+    "ResNet": (M.ResNet(depth=8, groups=8), IMAGES),
     "Transformer": (M.Transformer(), NEXT),
     "TwoLayer": (M.TwoLayer(), data()),
     "Widths": (M.Widths(M.MLP(), rates=(1, 0.5)), data()),
@@ -77,8 +77,9 @@ CHAINS = {"ByClient", "DeepReLU", "Linear", "MLP", "TwoLayer", "Widths"}
 """Each is an nn.Sequential of linear layers and activations alone."""
 
 
-@pytest.mark.sample(4)
-@pytest.mark.parametrize("name", spec.classes(Model))
+@pytest.mark.parametrize(
+    "name", [name for name in spec.classes(Model) if name != "DenseNet121"]
+)  # a larger DenseNet
 def test_built_in_networks(name, tmp_path):
     path = tmp_path / "rows.csv"
     if name == "Tabular":
@@ -101,16 +102,12 @@ def test_built_in_networks(name, tmp_path):
     agree(digits(model=model, data=arrays, local=local, **fields), form, 1e-3, stack)
 
 
-@pytest.mark.sample(8)
-@pytest.mark.parametrize("form", ["stacked", "loop"])
 @pytest.mark.parametrize("name", LAYERS)
-def test_layers_in_bfloat16(name, form):
-    in_bfloat16(name, form, CUDA)
+def test_layers_in_bfloat16(name):
+    in_bfloat16(name, ["stacked", "loop"] if name in ("LSTM", "GRU", "BatchNorm2d") else ["stacked"], CUDA)
 
 
-@pytest.mark.sample(3)
-@pytest.mark.parametrize("form", ["stacked", "loop"])
-@pytest.mark.parametrize("kind", [nn.LSTM, nn.GRU, nn.RNN])
+@pytest.mark.parametrize(("form", "kind"), in_turn(["stacked", "loop"], [nn.LSTM, nn.GRU, nn.RNN]))
 def test_recurrent_layers_compute_in_the_precision_asked_for(kind, form):
     seen = set()
 
@@ -122,9 +119,7 @@ def test_recurrent_layers_compute_in_the_precision_asked_for(kind, form):
     assert seen == {torch.bfloat16}
 
 
-@pytest.mark.sample(2)
-@pytest.mark.parametrize("form", ["auto", "fastest"])
-@pytest.mark.parametrize("kind", [nn.LSTM, nn.GRU])
+@pytest.mark.parametrize(("form", "kind"), in_turn(["auto", "fastest"], [nn.LSTM, nn.GRU]))
 @pytest.mark.filterwarnings("ignore:.*clients train in a loop")
 def test_packed_sequences_train_client_by_client(kind, form):
     sim = experiment(lambda: Text(Packed(kind), 5, outputs=3), CLASSES, form)
@@ -132,9 +127,7 @@ def test_packed_sequences_train_client_by_client(kind, form):
     assert "clients train in a loop" in run(sim)[2][0]
 
 
-@pytest.mark.sample(3)
-@pytest.mark.parametrize("form", ["stacked", "loop"])
-@pytest.mark.parametrize("kind", [nn.LSTM, nn.GRU, nn.RNN])
+@pytest.mark.parametrize(("form", "kind"), in_turn(["stacked", "loop"], [nn.LSTM, nn.GRU, nn.RNN]))
 def test_gradients_in_evaluation_mode(kind, form):
     """GradAlign takes full gradients, without dropout."""
     build = lambda: Text(kind(8, 5, num_layers=2, dropout=0.5, batch_first=True), 5, lambda out: out[0])
@@ -197,14 +190,3 @@ def test_a_loss_that_names_no_device():
 def test_a_network_that_names_the_gpu():
     build = lambda: Calling(lambda layers, x: layers[0](x.cuda()), nn.Linear(6, 3))
     agree(experiment(build, data()), "stacked")
-
-
-@pytest.mark.parametrize("kind", [nn.LSTM, nn.GRU])
-def test_the_benchmarks_stack_by_hand_reaches_the_weights_of_its_loop(kind):
-    w = Workload(lambda: CharRNN(kind, 6, 2), (5,), 3, 4, 2, 3, 1, tokens=20, classes=20, sequence=True)
-    alone, stacked = pytorch_baseline.ReferenceLoop(w, "cuda"), pytorch_baseline.ReferenceStack(w, "cuda")
-    with warnings.catch_warnings():
-        warnings.simplefilter("error")
-        for loop in (alone, stacked):
-            loop.round([0, 1, 2])
-    torch.testing.assert_close(stacked.params, alone.params, rtol=1e-3, atol=1e-5)

@@ -20,12 +20,13 @@ def remembering(model, loader, client):
 MOMENTUM = functools.partial(torch.optim.SGD, lr=0.05, momentum=0.9)
 
 
-@pytest.mark.sample(3)
 @pytest.mark.parametrize(
-    "code",
-    [{"train": remembering}, {"optimizer": MOMENTUM, "keep_state": True, "clip_norm": 1.0}],
+    ("code", "rule"),
+    [
+        ({"train": remembering}, rs.rules.Averaging()),
+        ({"optimizer": MOMENTUM, "keep_state": True, "clip_norm": 1.0}, rs.rules.FedProx(mu=0.5)),
+    ],
     ids=["function", "optimiser"],
 )
-@pytest.mark.parametrize("rule", [rs.rules.Averaging(), rs.rules.FedProx(mu=0.5)], ids=repr)
 def test_a_function_and_an_optimiser(code, rule):
     agree(experiment(rs.Local(**code, epochs=1, batch_size=128), rule=rule, rounds=2))

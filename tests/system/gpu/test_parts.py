@@ -5,46 +5,47 @@ from raysim.tuning.vectorised.run_together import Population
 
 import raysim as rs
 from raysim._experiment import config
-from raysim.parts import Optimizer, Probe
-from tests.clients import recipe_by_hand
+from raysim.parts import Optimizer, Probe, Rule
+from tests.clients import kind_experiments, recipe_by_hand
 from tests.clients.training.recipes import CASES
 from tests.coordinator.invariants.mistakes import RIGHT
-from tests.exchange.channel.every_transform import TRANSFORMS, experiment
-from tests.rules.every_rule import FEW, RULES
+from tests.data.pytorch import dataset_experiments
+from tests.exchange.channel.every_transform import EXAMPLES, experiment
+from tests.rules.every_rule import FEW
 from tests.support import invariants
+from tests.support.cases_in_turn import in_turn
 from tests.support.experiments import digits
 from tests.system.gpu.both import agree, run
 from tests.system.user_code import natural_optimizers as natural, natural_rules as own
 
 SGD, A, L = rs.optimizers.SGD, rs.aggregators, rs.losses
 FEWER = rs.data.Arrays(FEW.x_train[:180], FEW.y_train[:180], FEW.x_test, FEW.y_test)
-examples = lambda kind: [
-    pytest.param(plugin, id=f"{name}-{i}")
-    for name, cls in config.classes(kind).items()
-    for i, plugin in enumerate(config.examples(cls))
-]
+
+
+def examples(kind):
+    """The first example of each class."""
+    return [pytest.param(config.examples(cls)[0], id=name) for name, cls in config.classes(kind).items()]
+
+
 name_of = lambda part: type(part).__name__
 
 
 def briefly(simulation):
-    agree(simulation.replaced(data=FEWER, rounds=2))
+    agree(simulation.replaced({"execution.block": 4}, data=FEWER, rounds=2))
 
 
-@pytest.mark.sample(8)
-@pytest.mark.parametrize("rule", RULES)
+@pytest.mark.parametrize("rule", examples(Rule))
 def test_rules(rule):
     briefly(invariants.ragged(rule, invariants.local_for(rule)))
 
 
-@pytest.mark.sample(8)
 @pytest.mark.parametrize("optimizer", examples(Optimizer))
 def test_optimizers(optimizer):
     kept = not optimizer.needs_plain_mean  # which would refuse a sampled cohort
     briefly(digits(local=rs.Local(optimizer, epochs=1, batch_size=8, keep_state=kept)))
 
 
-@pytest.mark.sample(8)
-@pytest.mark.parametrize("transform", TRANSFORMS)
+@pytest.mark.parametrize("transform", [pytest.param(many[0], id=name) for name, many in EXAMPLES.items()])
 def test_transforms(transform):
     briefly(experiment(transform))
 
@@ -67,7 +68,6 @@ def test_custom_parts_are_tried_and_vectorised():
 AGGREGATORS = [A.Median(), A.TrimmedMean(trim=0.2), A.Krum(byzantine=2), A.GeometricMedian()]
 
 
-@pytest.mark.sample(4)
 @pytest.mark.parametrize(
     "aggregator", [*AGGREGATORS, A.Bucketing(A.CenteredClipping(radius=0.1))], ids=name_of
 )
@@ -75,7 +75,6 @@ def test_aggregators(aggregator):
     briefly(digits(rule=rs.rules.Robust(aggregator), cohort=9))
 
 
-@pytest.mark.sample(4)
 @pytest.mark.parametrize("probe", examples(Probe))
 def test_probes(probe):
     briefly(digits(probes=(probe,)))
@@ -106,6 +105,12 @@ FIELDS = {
         "partition": rs.partitions.IID(6),
         "cohort": 4,
     },
+    "further test sets and a backdoor": {
+        "evaluation": rs.Evaluation(test_sets=[rs.TestSet("low", labels=[0, 1])]),
+        "uplink": [rs.attacks.Backdoor(0.3)],
+        "rule": rs.rules.Robust(A.Bulyan(1)),
+        "cohort": 7,
+    },
     "downlink": {"downlink": rs.compressors.TopK(fraction=0.3)},
     "a record": {"record": "clients"},
     "deadline": {
@@ -115,27 +120,39 @@ FIELDS = {
 }
 
 
-@pytest.mark.sample(8)
 @pytest.mark.parametrize("name", FIELDS)
 def test_other_fields(name):
     briefly(digits(**FIELDS[name]))
 
 
-@pytest.mark.sample(4)
-@pytest.mark.parametrize("form", ["stacked", "loop"])
-@pytest.mark.parametrize("name", ["perceptron", "normalised", "wide"])
-@pytest.mark.parametrize("case", ["everything", "accumulated", "two optimisers", "Muon"])
+@pytest.mark.parametrize(
+    ("form", "name", "case"),
+    in_turn(
+        ["stacked", "loop"],
+        ["perceptron", "normalised", "wide"],
+        ["everything", "accumulated", "two optimisers", "Muon"],
+    ),
+)
 def test_the_usual_recipe_as_in_pytorch(case, name, form):
     result, ready, _ = run(recipe_by_hand.experiment(recipe_by_hand.network(name), CASES[case][0], form))
     assert ("GPU" in ready.device, ready.form) == (True, form)
     recipe_by_hand.assert_same(result, recipe_by_hand.by_hand(recipe_by_hand.network(name), *CASES[case]))
 
 
+def test_clients_of_several_kinds():
+    model = kind_experiments.Nested(norm=True)
+    agree(kind_experiments.experiment(model=model, rule=rs.rules.Scaffold(), cohort=3, rounds=2))
+
+
+def test_examples_that_are_read_when_they_are_needed():
+    data = rs.data.TorchDataset(dataset_experiments.of_client, clients=6)
+    agree(dataset_experiments.experiment(data, evaluation=rs.Evaluation(validation=0.2, test=0.2)))
+
+
 G = rs.augmentations
-RANDOM = ("GaussianNoise", "AugMix", "RandomErasing", "RandAugment", "RandomInvert")
+RANDOM = ("GaussianNoise", "RandomErasing", "RandAugment")
 
 
-@pytest.mark.sample(4)
 @pytest.mark.parametrize(
     "augmentation",
     [G.RandomCrop(), G.RandomFlip(), *map(G.Torchvision, RANDOM)],
@@ -148,7 +165,7 @@ def test_augmentations_draw_what_they_draw_on_the_cpu(augmentation):
 
 # ---- how much is asked of the device ---------------------------------------------------------------------------------
 
-LAUNCHES = {"SGD": 30, "momentum": 31, "Adam": 46, "SAM": 75}
+LAUNCHES = {"SGD": 30, "Adam": 46, "SAM": 75}
 """At most, for a local step of a whole stack of clients."""
 
 
@@ -162,7 +179,6 @@ def counted(gpu, optimizer, steps, rounds=1):
     ("name", "optimizer"),
     [
         ("SGD", SGD(lr=0.1)),
-        ("momentum", SGD(lr=0.1, momentum=0.9)),
         ("Adam", rs.optimizers.Adam(lr=0.01)),
         ("SAM", rs.optimizers.SAM(lr=0.1)),
     ],

@@ -9,11 +9,12 @@ from torch.nn import functional as F
 import raysim as rs
 from raysim import parts
 from raysim._coordinator.prepare import PreparedExperiment
-from tests.support.convolutional import NETWORKS, assert_trains_as_pytorch, experiment, plain_fedavg
+from tests.support.cases_in_turn import in_turn
+from tests.support.convolutional import assert_trains_as_pytorch, experiment, plain_fedavg
 from tests.support.experiments import digits
 from tests.system.gpu.both import CPU, CUDA, close, run
-from tests.system.gpu.convolution_training import train
-from tests.system.gpu.large_experiment import LARGE
+from tests.system.gpu.networks import LARGE
+from tests.system.gpu.scripts import by_argument
 
 pytestmark = pytest.mark.usefixtures("gpu")
 
@@ -28,7 +29,7 @@ def test_the_device_rounds_as_tf32_does(gpu):
 
 
 def settings(model, loader, device):
-    train(model, loader, device)
+    by_argument(model, loader, device)
     cudnn = torch.backends.cudnn
     return {
         "conv": cudnn.allow_tf32 + 0.0,
@@ -54,10 +55,10 @@ def test_a_training_function_finds_the_settings(fields, expected):
     assert result.metrics[["train_conv", "train_matmul", "train_search"]].iloc[-1].tolist() == expected
 
 
-@pytest.mark.sample(6)
-@pytest.mark.parametrize("precision", ["auto", "tf32"])
-@pytest.mark.parametrize("backend", ["loop", "stacked"])
-@pytest.mark.parametrize("name", NETWORKS)
+@pytest.mark.parametrize(
+    ("name", "backend", "precision"),
+    in_turn(["residual", "functional", "batch norm", "series"], ["loop", "stacked"], ["auto", "tf32"]),
+)
 def test_no_check_takes_tf32_for_a_fault(name, backend, precision):
     simulation = experiment(name, "a few sizes", execution=rs.Execution(backend, precision=precision))
     result, ready, warned = run(simulation, strict=False)

@@ -7,7 +7,6 @@ from tests.privacy.networks import one_step
 from tests.system.gpu.both import agree
 
 
-@pytest.mark.sample(4)
 @pytest.mark.parametrize(
     "name", ["perceptron", "convolutions", "embedding", "LoRA", "recurrent", "branches on its inputs"]
 )

@@ -10,12 +10,14 @@ from torch.utils.data import DataLoader, TensorDataset
 
 import raysim as rs
 from raysim._clients.user_training.detect_gpu_code import refers_to_gpu
+from tests.support.cases_in_turn import in_turn
 from tests.system.gpu.both import CPU, CUDA, close, python, run
 from tests.system.gpu.scripts import (
     ARRAYS,
     DEVICE,
     SETS,
     X,
+    by_argument,
     fit,
     measure_on_cpu,
     network,
@@ -37,10 +39,6 @@ def by_default(model, loader, device=None):
     fit(model.to(device), loader, lambda t: t.to(device))
 
 
-def by_argument(model, loader, device):
-    fit(model, loader, lambda t: t.to(device))
-
-
 def measure_on_global(model, loader):
     return sum(F.cross_entropy(model(x.to(DEVICE)), y.to(DEVICE)).item() for x, y in loader) / len(loader)
 
@@ -55,9 +53,10 @@ def assert_on_gpu(sim, plain, placement=AUTO):
 # ---- training functions ----------------------------------------------------------------------------------------------
 
 
-@pytest.mark.sample(4)
-@pytest.mark.parametrize("test", [measure_on_cpu, measure_on_global])
-@pytest.mark.parametrize("train", [on_global, by_method, by_default, by_argument])
+@pytest.mark.parametrize(
+    ("test", "train"),
+    in_turn([measure_on_cpu, measure_on_global], [on_global, by_method, by_default, by_argument]),
+)
 def test_a_function_for_the_gpu_gets_it(train, test):
     rule = rs.rules.FedProx(mu=0.5)
     assert_on_gpu(script(train, test, rule=rule), script(rule=rule))
@@ -125,7 +124,8 @@ def test_another_error_is_not_tried_on_the_other_device():
 def test_a_function_that_is_the_first_to_use_cuda_is_seeded():
     code = """
 import torch
-from tests.system.gpu.test_scripts import CPU, script
+from tests.system.gpu.both import CPU
+from tests.system.gpu.scripts import script
 def noisy(model, loader):
     model[0].bias.data += torch.randn(5, device="cuda").cpu()
 assert not torch.cuda.is_initialized()
@@ -180,11 +180,7 @@ def test_a_script_for_the_gpu_resumes(tmp_path):
 
 
 @pytest.mark.parametrize(
-    ("options", "refusal"),
-    [
-        ({"pin_memory": True}, "cannot pin"),
-        pytest.param({"num_workers": 1}, "forked subprocess", marks=pytest.mark.exhaustive),
-    ],
+    ("options", "refusal"), [({"pin_memory": True}, "cannot pin"), ({"num_workers": 1}, "forked subprocess")]
 )
 def test_a_loader_over_raysims_items_may_pin_and_have_workers(options, refusal):
     with pytest.raises(RuntimeError, match=refusal):
@@ -207,12 +203,12 @@ def test_a_loader_over_raysims_items_may_pin_and_have_workers(options, refusal):
 # ---- raysim trains ---------------------------------------------------------------------------------------------------
 
 
-@pytest.mark.sample(2)
 @pytest.mark.parametrize(
-    "data", [ARRAYS, {"data": rs.data.TorchDataset(SETS[:2], SETS[2])}], ids=["arrays", "sets"]
-)
-@pytest.mark.parametrize(
-    "local", [SGD, rs.Local(torch.optim.Adam, steps=2, batch_size=4)], ids=["raysim", "torch"]
+    ("data", "local"),
+    in_turn(
+        [ARRAYS, {"data": rs.data.TorchDataset(SETS[:2], SETS[2])}],
+        [SGD, rs.Local(torch.optim.Adam, steps=2, batch_size=4)],
+    ),
 )
 def test_a_network_on_the_gpu_trains_there_beside_a_test_for_the_cpu(data, local):
     assert_on_gpu(
