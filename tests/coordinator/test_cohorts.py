@@ -42,7 +42,7 @@ def test_a_record_changes_nothing_and_adds_up(name):
     rounds = recorded.cohort().groupby("round")
     bits = rounds["bits_up"].sum().cumsum().to_numpy()
     np.testing.assert_allclose(bits, recorded.metrics["bits_up"][1:], rtol=1e-12)
-    if "late" in recorded.metrics:
+    if name == "late clients":
         np.testing.assert_array_equal(rounds["late"].sum(), recorded.metrics["late"][1:])
     with pytest.raises(rs.ConfigError, match="record: clients"):
         plain.cohort(1)

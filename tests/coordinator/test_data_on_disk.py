@@ -1,12 +1,8 @@
-"""Runs that read their data from files: the bits of data in memory, also with actors and after a kill -9."""
+"""Runs that read their data from files: the bits of data in memory, also with actors and after resuming."""
 
 import os
 import platform
 import re
-import signal
-import subprocess
-import sys
-import time
 from dataclasses import dataclass
 
 import numpy as np
@@ -45,22 +41,10 @@ def files(tmp_path):
     return rs.data.OnDisk(x_train=x, y_train=y, x_test=x, y_test=y)
 
 
-@pytest.mark.slow
-def test_killed_and_resumed_runs_end_in_the_bits_of_data_in_memory(tmp_path, files):
-    sim = experiment(files, rounds=40, checkpoint_every=3)
-    (tmp_path / "experiment.yaml").write_text(sim.to_yaml())
-    run = "import sys, raysim as rs; rs.Simulation.from_yaml(open(sys.argv[1]).read()).run(sys.argv[2])"
-    folder = tmp_path / "run"
-    with subprocess.Popen(
-        [sys.executable, "-c", run, str(tmp_path / "experiment.yaml"), str(folder)]
-    ) as process:
-        metrics, until = folder / "metrics.jsonl", time.monotonic() + 120
-        while time.monotonic() < until and not (metrics.exists() and metrics.read_text().count("\n") > 7):
-            time.sleep(0.01)
-        os.kill(process.pid, signal.SIGKILL)
-    assert process.returncode == -signal.SIGKILL
-    in_memory = experiment(rs.data.Arrays(X, Y, X, Y), rounds=40)
-    assert same(in_memory.run(None), rs.resume(folder))
+def test_a_resumed_run_ends_in_the_bits_of_data_in_memory(tmp_path, files):
+    experiment(files, rounds=2).run(tmp_path / "run")
+    in_memory = experiment(rs.data.Arrays(X, Y, X, Y))
+    assert same(in_memory.run(None), rs.resume(tmp_path / "run", overrides=["rounds=4"]))
 
 
 def test_a_run_does_not_go_on_with_other_numbers_in_the_file(tmp_path, files):

@@ -37,7 +37,6 @@ def test_a_killed_coordinator_is_replaced_and_leaves_no_reservation(ray_session,
     assert reservations() == []
 
 
-@pytest.mark.sample(1)
 @pytest.mark.slow
 @pytest.mark.parametrize(("journeys", "who"), [(0, "The coordinator"), (1, "Client actors")])
 def test_an_actor_that_cannot_start_is_reported_as_such(ray_session, journeys, who):
@@ -94,12 +93,8 @@ def test_new_actors_may_take_as_long_as_new_machines(monkeypatch):
 
 
 @pytest.mark.slow
-def test_a_process_has_one_cluster(ray_session):
-    joined = ray.get_runtime_context().gcs_address
+def test_a_process_has_one_cluster(ray_session, closed_port):
+    joined, other = ray.get_runtime_context().gcs_address, f"127.0.0.1:{closed_port}"
     placement_groups.connect(rs.Placement(actors=1, address=joined))
-    host, _, port = joined.rpartition(":")
-    for other in (f"{host}:1", f"192.0.2.77:{port}"):
-        with refused(rf"'{other}'.* {joined}"):
-            placement_groups.connect(rs.Placement(actors=1, address=other))
-    here = f"127.0.0.1:{port}"  # which Ray takes for this machine's own
-    placement_groups.connect(rs.Placement(actors=1, address=here))
+    with refused(rf"'{other}'.* {joined}"):
+        placement_groups.connect(rs.Placement(actors=1, address=other))

@@ -1,8 +1,6 @@
 """A model of some million parameters is held and copied no more often than it has to be."""
 
 import io
-import itertools
-import json
 import pickle
 import subprocess
 import sys
@@ -29,54 +27,17 @@ from raysim._core.plugin import ConfigError
 from raysim._exchange.channel.requests_and_replies import SummationTree, count_partial_sums_sent
 from raysim._experiment.storage import checkpoint, client_state_files
 from raysim._experiment.storage.manifest import CheckpointError
-from raysim._report.events import Ready
-from raysim._tools.bench import large_models
 from tests.coordinator.client_actors import on
+from tests.coordinator.large_model import VECTOR, experiment
 from tests.support.experiments import same
 
-WIDTHS = (1024, 4096, 1024, 10)
-VECTOR = 4 * sum((a + 1) * b for a, b in itertools.pairwise(WIDTHS))
-CASE = large_models.LargeModelCase(workers=4, batch=2)
 
-
-def experiment(rule="diloco", rounds=2):
-    """The benchmark's, with a smaller perceptron."""
-    sim = large_models.simulation(CASE, rule, rounds, 0, "inplace")
-    return sim.replaced(model=rs.models.MLP(hidden=WIDTHS[1:-1]))
-
-
-def print_growth(rule, folder):
-    """Print by how many vectors a run grows once it is ready, with its checkpoints."""
-    resident = lambda key: 1024 * int(Path("/proc/self/status").read_text().split(key)[1].split()[0])
-    marks = []
-
-    def watch(event):
-        if isinstance(event, Ready):
-            Path("/proc/self/clear_refs").write_text("5")  # resets the peak
-            marks[:] = [resident("VmRSS:")]
-        elif event.kind == "checkpoint":
-            marks.append(resident("VmHWM:"))
-
-    experiment(rule).replaced(checkpoint_every=1).run(folder, on_event=watch)
-    print(json.dumps((marks[-1] - marks[0]) / VECTOR))
-
-
-@pytest.mark.sample(1)
 @pytest.mark.slow
 @pytest.mark.skipif(sys.platform != "linux", reason="reads /proc")
-@pytest.mark.parametrize(
-    ("rule", "vectors"),
-    [
-        ("diloco", 8 + 1 + 2 + 2),  # moments, velocity, two sums, a row and its gradient
-        ("fedavg", 2 + 2),
-        ("fedadam", 2 + 4 + 1),  # the server's moments, its step, and the host's gradient
-    ],
-)
-def test_a_run_with_checkpoints_holds_only_the_vectors_that_it_needs(rule, vectors, tmp_path):
-    program = f"from {__name__} import print_growth; print_growth({rule!r}, {str(tmp_path / 'run')!r})"
-    grown = json.loads(
-        subprocess.check_output([sys.executable, "-c", program], cwd=Path(__file__).parents[2])
-    )
+def test_a_run_with_checkpoints_holds_only_the_vectors_that_it_needs(tmp_path):
+    vectors = 8 + 1 + 2 + 2  # moments, velocity, two sums, a row and its gradient
+    command = [sys.executable, "-m", "tests.coordinator.large_model", tmp_path / "run"]
+    grown = float(subprocess.check_output(command, cwd=Path(__file__).parents[2]))
     assert vectors - 1.5 < grown < vectors + 1.5
 
 
@@ -110,11 +71,10 @@ def test_a_run_that_does_not_fit_is_refused_and_one_that_may_not_is_warned(monke
         sim.replaced(rounds=1).run(None)
 
 
-@pytest.mark.sample(2, of="same bits on actors")
 @pytest.mark.slow
 @pytest.mark.usefixtures("ray_session")
 def test_actors_give_the_same_bits_also_after_resuming(tmp_path):
-    sim = experiment(rounds=3).replaced(evaluate_every=1)
+    sim = experiment(rounds=2).replaced(evaluate_every=1)
     sim.replaced(rounds=1).run(tmp_path / "run")
     resumed = rs.resume(tmp_path / "run", sim.replaced(placement=replace(on(2), threads=1)))
     expected = sim.run(None)

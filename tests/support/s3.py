@@ -17,7 +17,8 @@ from tests.tools.submit.heads import free_ports
 @contextlib.contextmanager
 def bucket(folder):
     """Yields the URL of an empty bucket, which this process and those that it starts reach by s3fs."""
-    s3fs = pytest.importorskip("s3fs")
+    import s3fs
+
     if not shutil.which("weed"):
         pytest.skip("needs SeaweedFS; conda-forge has it")
     keys = {"accessKey": "test", "secretKey": "test-secret"}

@@ -18,7 +18,6 @@ from raysim._report.events import Warned
 from tests.coordinator.audit.audited_experiments import SGD, experiment, perceptron
 from tests.coordinator.audit.trained_by_hand import PLAIN, Net, assert_as_by_hand, by_hand
 from tests.support.experiments import digits
-from tuning.vectorised import run_all
 
 
 def altered(monkeypatch, owner, name, change):
@@ -211,16 +210,13 @@ def test_a_trial_begins_again():
 def test_a_stack_of_trials_falls_apart(monkeypatch):
     a_gradient_is_too_long(monkeypatch)
     monkeypatch.setattr("raysim._clients.backend_choice.can_stack", lambda *_: True)
-    first = experiment(Net, "stacked")
-    sims = [first.replaced({"local.optimizer.lr": lr}) for lr in (0.1, 0.2)]
-    told = []
-    tables = run_all(sims, told.append)
-    assert "an audit has failed" in told[0]
-    for sim, table in zip(sims, tables, strict=True):
-        assert (
-            table["loss"].tolist()
-            == sim.replaced({"execution.form": "own"}).run(None).metrics["loss"].tolist()
-        )
+    sim, told = experiment(Net, "stacked", evaluation=rs.Evaluation(validation=0)), []
+    found = rs.tuning.sweep(sim, {"local.optimizer.lr": [0.1, 0.2]}, folder=None, tell=told.append)
+    assert "an audit has failed" in "\n".join(told)
+    assert len(found.runs) == 2
+    for run in found.runs:
+        alone = sim.replaced(run.values | {"execution.form": "own"}).run(None)
+        assert [row["loss"] for row in run.rows] == alone.metrics["loss"].tolist()
 
 
 def test_a_run_of_an_earlier_release_does_not_go_on_wrongly(monkeypatch, tmp_path):

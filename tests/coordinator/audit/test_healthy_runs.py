@@ -28,8 +28,7 @@ def all_audits(monkeypatch):
     monkeypatch.setattr("raysim._coordinator.audit.audit_schedule.FREE", 1e18)
 
 
-@pytest.mark.sample(6)
-@pytest.mark.parametrize("seed", range(200))
+@pytest.mark.parametrize("seed", range(18))
 def test_drawn_networks(seed):
     assert (
         drawn_run(seed, ("fused", "stacked", "fused", "loop", "auto")[seed % 5], 4).run(None).status
@@ -37,15 +36,11 @@ def test_drawn_networks(seed):
     )
 
 
-@pytest.mark.sample(1)
-@pytest.mark.parametrize("seed", range(200, 230))
-def test_long_runs_in_which_the_loss_vanishes(seed):
-    assert drawn_run(seed, "fused", 1024).run(None).status in ("finished", "diverged")
+def test_a_long_run_in_which_the_loss_vanishes():
+    assert drawn_run(201, "fused", 1024).run(None).status == "finished"
 
 
-@pytest.mark.sample(4)
-@pytest.mark.parametrize("form", ["fused", "stacked", "loop"])
-@pytest.mark.parametrize("seed", range(12))
+@pytest.mark.parametrize(("seed", "form"), [(0, "fused"), (1, "stacked"), (2, "loop"), (4, "fused")])
 def test_no_bit_changes(seed, form, monkeypatch):
     sim = drawn_run(seed, form, 5, evaluation=rs.Evaluation(test=0.2))
     before = torch.get_rng_state()

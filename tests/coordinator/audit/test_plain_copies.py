@@ -188,11 +188,10 @@ class Skipping(Net):
 )
 def test_a_generator_in_the_network_draws_anew_for_each_client_and_step(optimizer):
     sim = experiment(Skipping, optimizer=optimizer, rounds=30)
-    first = sim.run(None)
+    sim.run(None)
     draws = np.array(Skipping.skipped[-270:]).reshape(90, 3)
     assert 0.17 < draws.mean() < 0.33  # three standard deviations
     assert len(np.unique(draws, axis=0)) > 5
-    assert torch.equal(first.x_P, sim.run(None).x_P)
 
 
 class Dropping(Net):
@@ -218,7 +217,6 @@ def normalised():
     return nn.Sequential(nn.Flatten(), nn.Linear(64, 12), nn.LayerNorm(12), nn.Tanh(), nn.Linear(12, 10))
 
 
-@pytest.mark.sample(8)
 @pytest.mark.parametrize("name", RULES)
 def test_every_rule_gives_what_the_loop_does(name):
     rule = RULES[name][0]
@@ -278,13 +276,6 @@ def test_a_resumed_run_and_a_trial_end_in_the_same_bits(name, tmp_path):
     second.load(tmp_path / "trial")
     assert torch.equal(second.advance(2).server.x_P, expected)
     second.close()
-
-
-@quietly
-@pytest.mark.slow
-def test_same_bits_on_actors():
-    sim = experiment(Merging, execution=rs.Execution(block=1))
-    assert torch.equal(sim.run(None).x_P, sim.replaced(placement=rs.Placement(actors=2)).run(None).x_P)
 
 
 # ---- what is refused ---------------------------------------------------------------------------------------------

@@ -7,10 +7,9 @@ import torch
 from torch import nn
 from torch.nn import functional as F
 
-from tests.coordinator.audit.audited_experiments import assert_weights
+from tests.coordinator.audit.audited_experiments import SHARES, assert_weights
 from tests.support.plain import X, Y, made
 
-SHARES = [range(22), range(22, 41), range(41, 60)]
 PLAIN = "plain copies of the model"
 
 

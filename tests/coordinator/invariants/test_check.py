@@ -1,13 +1,12 @@
 """``rs.check`` names planted mistakes and no built-in part; jobs try the cheap laws and leave no trace."""
 
+import itertools
 import random
 from dataclasses import dataclass, replace
 
 import numpy as np
 import pytest
 import torch
-from raysim.tuning.vectorised.merge_hyperparameters import NotStackable
-from raysim.tuning.vectorised.run_together import Population
 
 import raysim as rs
 from raysim import parts
@@ -76,7 +75,7 @@ def test_the_doctor_reports_the_same():
 
 
 FIELDS = {
-    "Adversarial": {"radius": 0.1},
+    "Adversarial": {"radius": 0.1, "steps": 1},
     "Backdoor": {"hostile": 0.3, "target": 0, "shape": (1, 5), "trigger": ((1, 1),)},
     "Bucketing": {"aggregator": rs.aggregators.Median()},
     "CenteredClipping": {"radius": 0.1},
@@ -93,7 +92,12 @@ FIELDS = {
 """Of the parts that have no example for these data."""
 
 
+def example(cls):
+    return cls(**FIELDS[cls.__name__]) if cls.__name__ in FIELDS else config.examples(cls)[0]
+
+
 def built_in_parts():
+    """Yield every built-in part of the kinds that are checked. Those of clients and of the server share cases."""
     places = {
         parts.Rule: lambda part: {"rule": part, "local": local_for(part), **needs_of(part)},
         parts.Optimizer: lambda part: {"optimizer": part},
@@ -108,22 +112,30 @@ def built_in_parts():
         parts.Probe: lambda part: {"probes": [part]},
         parts.Waiting: lambda part: {"waiting": part, "devices": rs.Devices(step_seconds=0.1)},
     }
-    for kind, place in places.items():
-        for name, cls in config.classes(kind).items():
-            yield pytest.param(place, cls, id=name)
+
+    def of(*kinds):
+        return [(places[kind], cls) for kind in kinds for cls in config.classes(kind).values()]
+
+    cases = itertools.chain(
+        zip(of(parts.Rule, parts.Privacy, parts.Probe)),
+        itertools.zip_longest(of(parts.Optimizer, parts.Objective), of(parts.Compressor)),
+        itertools.zip_longest(of(parts.Attack), of(parts.Aggregator)),
+        itertools.zip_longest(of(parts.Schedule), of(parts.Topology, parts.Selection, parts.Waiting)),
+    )
+    for case in cases:
+        placed = list(filter(None, case))
+        yield pytest.param(placed, id="-".join(cls.__name__ for _, cls in placed))
 
 
-@pytest.mark.sample(12)
-@pytest.mark.parametrize(("place", "cls"), list(built_in_parts()))
-def test_no_built_in_part_raises_an_alarm(place, cls):
-    changes = place(cls(**FIELDS[cls.__name__]) if cls.__name__ in FIELDS else config.examples(cls)[0])
+@pytest.mark.parametrize("placed", list(built_in_parts()))
+def test_no_built_in_part_raises_an_alarm(placed):
+    changes = {field: value for place, cls in placed for field, value in place(example(cls)).items()}
     if changes.get("rule", RIGHT).averages:
         changes["model"] = normalised(bias=True)
     report = rs.check(experiment(**changes))
     assert sum(finding.status == "holds" for finding in report.findings) >= 4, report
 
 
-@pytest.mark.sample(2)
 @pytest.mark.parametrize("name", METHODS)
 def test_published_methods_raise_no_alarm(name):
     assert rs.check(METHODS[name]())
@@ -160,13 +172,10 @@ class Displaced(parts.Rule):
 
 
 def test_a_verdict_is_not_reused_for_other_values_or_in_another_job(monkeypatch):
-    sims = lambda rho: [experiment(rs.optimizers.SGD(lr), rule=Displaced(rho)) for lr in (0.1, 0.2)]
-    Population(sims(0.0)).run()
-    with pytest.raises(NotStackable, match="when runs of Displaced are vectorised"):
-        Population(sims(1.0)).run()
-    for factor, expected in ((0.0, "3 runs were vectorised"), (1.0, "one by one")):
+    together, alone = "3 runs were vectorised", "one by one: when runs of Displaced are vectorised"
+    for rho, factor, expected in ((0.0, 1.0, together), (2.0, 0.0, together), (2.0, 1.0, alone)):
         monkeypatch.setattr(Displaced, "factor", factor)
-        assert expected in sweep(experiment(rule=Displaced(2.0)))[1]
+        assert expected in sweep(experiment(rule=Displaced(rho)))[1]
 
 
 def test_a_study_warns_of_a_broken_law():

@@ -125,14 +125,12 @@ def test_what_an_unreached_line_may_store_is_not_judged(name):
     assert "do not reach line" in writing.evidence
 
 
-@pytest.mark.sample(8)
 @pytest.mark.parametrize("mistake", MISTAKES)
 def test_a_planted_mistake_is_named(mistake):
     broken = rs.check(experiment(**MISTAKES[mistake]), raises=False).broken
     assert [finding.law for finding in broken[:1]] == ["blocks" if "norm" in mistake else "writing"]
 
 
-@pytest.mark.sample(5)
 @pytest.mark.parametrize("method", RIGHT)
 def test_a_right_method_passes(method):
     assert rs.check(experiment(**RIGHT[method]))

@@ -29,10 +29,7 @@ def test_what_an_event_says_is_on_the_disk(tmp_path):
     assert heard == ["prepared", "metrics", *one, *one, "ended"]
 
 
-@pytest.mark.parametrize("actors", [0, pytest.param(1, marks=pytest.mark.slow)])
-def test_an_error_in_a_users_function_ends_the_run_with_a_checkpoint(tmp_path, actors, request):
-    if actors:
-        request.getfixturevalue("ray_session")
+def test_an_error_in_a_users_function_ends_the_run_with_a_checkpoint(tmp_path):
     heard = []
 
     def fail(event):
@@ -40,16 +37,12 @@ def test_an_error_in_a_users_function_ends_the_run_with_a_checkpoint(tmp_path, a
         if isinstance(event, RoundDone) and event.round >= 2:
             raise KeyError("no such column")
 
-    sim = digits(placement=rs.Placement(actors=actors, cpus_per_actor=0.5), rounds=2000 if actors else 4)
     with pytest.raises(KeyError, match="no such column"):
-        rs.run(sim, tmp_path / "run", on_event=fail)
-    assert heard.count("round") == 2
-    assert heard[-1] == "round"
+        rs.run(digits(), tmp_path / "run", on_event=fail)
+    assert (heard.count("round"), heard[-1]) == (2, "round")
     stopped = rs.Result.read(tmp_path / "run")
-    assert stopped.status == "stopped"
-    if not actors:
-        assert stopped.totals["round"] == 2
-        assert same(rs.resume(tmp_path / "run"), sim.run(None))
+    assert (stopped.status, stopped.totals["round"]) == ("stopped", 2)
+    assert same(rs.resume(tmp_path / "run"), digits().run(None))
 
 
 def test_events_are_forgotten_once_they_are_fetched():

@@ -3,7 +3,6 @@
 import time
 
 import pytest
-from raysim.tuning.studies.study import Study
 
 import raysim as rs
 from raysim._coordinator.coordinator import Coordinator
@@ -125,7 +124,7 @@ def test_a_resumed_run_sends_the_rows_that_a_logger_lacks(runs, tmp_path, monkey
 
 
 def test_a_study_is_a_group_of_its_runs_and_continues_as_the_same_group(runs, tmp_path):
-    study = Study.from_yaml(TEXT, name="rates")
+    study = rs.Study.from_yaml(TEXT, name="rates")
     study.variants = {label: s.replaced(loggers=(RecordingLogger(),)) for label, s in study.variants.items()}
     study.run(tmp_path / "s")
     group, *members = runs
@@ -144,7 +143,7 @@ def test_a_study_is_a_group_of_its_runs_and_continues_as_the_same_group(runs, tm
 
 
 def test_a_study_reports_a_failing_logger_once(runs):
-    study = Study.from_yaml(TEXT, name="rates")
+    study = rs.Study.from_yaml(TEXT, name="rates")
     study.variants = {
         n: s.replaced(loggers=(RecordingLogger(fails="log"),)) for n, s in study.variants.items()
     }
@@ -162,8 +161,14 @@ def test_loggers_in_yaml():
 
 
 @pytest.mark.slow
-def test_a_run_in_actors_is_logged_by_the_process_that_started_it(ray_session, tmp_path):
-    place = rs.Placement(actors=1)
-    result = digits(rounds=2, placement=place, loggers=(TensorBoard(str(tmp_path)),), name="far").run(None)
-    scalars, _ = read_back.tensorboard(tmp_path / "far")
-    assert list(scalars["loss"].values()) == pytest.approx(list(result.metrics["loss"]))
+def test_a_run_in_actors_is_logged_and_stopped_by_the_process_that_started_it(ray_session, runs, tmp_path):
+    def fail(event):
+        if event.kind == "round" and event.round >= 2:
+            raise KeyError("no such column")
+
+    sim = digits(rounds=100_000, placement=rs.Placement(actors=1), loggers=(RecordingLogger(),))
+    with pytest.raises(KeyError, match="no such column"):
+        sim.run(tmp_path / "run", on_event=fail)
+    stopped = rs.Result.read(tmp_path / "run")
+    assert stopped.status == "stopped"
+    assert [row["loss"] for row in runs[0].rows[:3]] == list(stopped.metrics["loss"][:3])

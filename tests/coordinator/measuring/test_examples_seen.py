@@ -7,11 +7,11 @@ import torch
 import raysim as rs
 from raysim.tuning import sweep
 from tests.support.experiments import same, stop_after
-from tuning.vectorised import run_all, stackable_groups
 
 SIZES, LENGTH, ALL = (5, 8, 13), 6, 26
 SGD = rs.optimizers.SGD(lr=0.05)
 D, R = rs.devices, rs.rules
+WHOLE = rs.Evaluation(test=0)  # personalised rules would hold examples out
 
 
 def local(**fields):
@@ -52,8 +52,8 @@ CASES = {
     "accumulated batches": ({"local": local(steps=2, batch_size=3, accumulate=2)}, 10 + 8 + 12),
     "no steps": ({"local": local(steps=0)}, 0),
     "two gradients of a batch": ({"local": local(steps=3, optimizer=rs.optimizers.SAM(0.05))}, 33),
-    "two models on a batch": ({"rule": R.Ditto(0.1)}, 33),
-    "single steps": ({"rule": R.APFL()}, 33),
+    "two models on a batch": ({"rule": R.Ditto(0.1), "evaluation": WHOLE}, 33),
+    "single steps": ({"rule": R.APFL(), "evaluation": WHOLE}, 33),
     "one gradient": ({"rule": R.MajorityVote(rs.compressors.Sign(), 0.01), "local": local(steps=1)}, 12),
     "a pass and steps": ({"rule": R.MimeLite()}, ALL + 33),
     "gossip": ({"rule": R.Gossip(rs.topologies.Ring())}, 36),  # lasting workers fill a short batch
@@ -71,8 +71,6 @@ def test_a_round_has_the_examples_counted_by_hand(name):
 
 def drawn_by(simulation):
     """The examples that pass through the network in training, and the run's own total."""
-    import torch
-
     drawn = []
 
     def optimizer(model):
@@ -112,9 +110,10 @@ def test_a_training_function_counts_in_an_asynchronous_rule():
 @pytest.mark.parametrize("name", ["steps beyond a short last batch", "one gradient", "a pass and steps"])
 def test_stacked_runs_count_as_single_ones(name):
     changes, each = CASES[name]
-    runs = [three(**changes).replaced({"local.optimizer.lr": lr}) for lr in (0.01, 0.02)]
-    assert len(stackable_groups(runs)) == 1
-    assert [table["examples_seen"].tolist() for table in run_all(runs)] == [[0, each, 2 * each]] * 2
+    whole, lines = three(**changes).replaced({"evaluation.validation": 0}), []
+    found = sweep(whole, {"local.optimizer.lr": [0.01, 0.02]}, folder=None, tell=lines.append)
+    assert "2 runs were vectorised" in "\n".join(lines)
+    assert [[row["examples_seen"] for row in run.rows] for run in found.runs] == [[0, each, 2 * each]] * 2
 
 
 @pytest.mark.parametrize("hidden", [False, True])

@@ -4,8 +4,6 @@ from dataclasses import replace
 
 import numpy as np
 import pytest
-from raysim.tuning.vectorised.merge_hyperparameters import NotStackable
-from raysim.tuning.vectorised.run_together import TRIAL_MODELS, Population
 from torch import nn
 
 import raysim as rs
@@ -70,7 +68,9 @@ def test_all_four_count_the_same_sizes(monkeypatch):
         lambda s: estimate_peak_memory(prepare(s), 0),
         need,
         measured,
-        lambda s: Population([s, s]).run(),
+        lambda s: rs.tuning.sweep(
+            s.replaced({"evaluation.validation": 0}), {"local.optimizer.lr": [0.1, 0.2]}, folder=None
+        ),
     ):
         counted.clear()
         command(sim)
@@ -84,15 +84,6 @@ def test_all_four_count_the_same_sizes(monkeypatch):
 def test_estimates_grow_by_the_same_rows(change, rows):
     grown = estimates(SIM.replaced(local=replace(LOCAL, **change))) - estimates(SIM)
     assert grown == pytest.approx(rows * MODEL, abs=CLIENTS * PADDING)
-
-
-def test_a_stack_has_room_for_the_state_of_its_largest_trial():
-    largest = SIM.replaced({"local.keep_state": True})
-    trials = [largest.replaced({"local.optimizer.momentum": 0.0}), largest]
-    needed = 2 * (CLIENTS + TRIAL_MODELS) * MODEL
-    assert len(Population(trials, memory=needed).run()) == 2
-    with pytest.raises(NotStackable, match="two of them"):
-        Population(trials, memory=needed - 1).run()
 
 
 def test_frozen_layers_are_no_part_of_a_row():

@@ -9,7 +9,6 @@ import torch
 import raysim as rs
 from raysim._coordinator.preparation import build_and_check_network
 from raysim._coordinator.preparation.preparation_cache import PreparationCache
-from tuning import sweep
 
 BASE = """
 data: Digits
@@ -66,7 +65,7 @@ def test_a_sweep_splits_and_checks_once_for_each_seed(monkeypatch):
     count(rs.Simulation, "split")
     count(build_and_check_network, "network_of")
     over = {"local.optimizer.lr": [0.1, 0.2], "local.batch_size": [2, 4, 8]}
-    sweep(rs.Simulation.from_yaml(BASE), over, seeds=2, folder=None, progress=False)
+    rs.tuning.sweep(rs.Simulation.from_yaml(BASE), over, seeds=2, folder=None, progress=False)
     assert calls == {"split": 2, "network_of": 2}
 
 

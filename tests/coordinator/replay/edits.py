@@ -1,25 +1,11 @@
-"""Thirty everyday edits of a small project, and what raysim then does with its stored runs.
+"""A small project on disk, and everyday edits of it, which were written from the manual alone."""
 
-After an edit, a job must give exactly what a new folder gives, or refuse. The edits were written from the
-manual alone. Run this file to judge all of them, or give parts of their names to judge only those.
-"""
-
-import importlib
 import json
-import linecache
 import os
 import shutil
 import sqlite3
-import sys
-import tempfile
-import traceback
-import warnings
-from collections import Counter
-from collections.abc import Callable
-from contextlib import chdir, closing, contextmanager
-from dataclasses import dataclass, field
+from contextlib import closing
 from pathlib import Path
-from unittest import mock
 
 import h5py
 import numpy as np
@@ -28,12 +14,8 @@ import torch
 from PIL import Image
 from safetensors.torch import load_file, save_file
 
-import raysim as rs
-
 CLIENTS = 20
 LATE_CLIENT = 13  # With seed 0, this client trains in rounds 4 and 6. With seed 1, it never trains.
-ROUNDS = 6
-INTERRUPTED_AFTER = 4
 
 # The project. "distilling" has its own training and evaluation functions, and Loaders over Parquet files.
 # "finetuning" has raysim's training, its own loss, and a TorchDataset over npz files.
@@ -195,9 +177,6 @@ from network import Net
 from tables import held_out_loader, site_loader
 from training import train
 
-RATE = "local.train.lr"
-
-
 def experiment():
     return rs.Simulation(
         data=rs.data.Loaders(site_loader, test=held_out_loader(), clients=20, sizes=16),
@@ -260,9 +239,6 @@ from arrays import held_out_dataset, site_dataset
 from config import SETTINGS
 from losses import smoothed
 from network import Net
-
-RATE = "local.optimizer.lr"
-
 
 def experiment():
     return rs.Simulation(
@@ -385,215 +361,51 @@ def correct_the_last_test_label():
         file["y"][-1] = (file["y"][-1] + 1) % 3
 
 
-@dataclass(frozen=True)
-class Edit:
-    name: str
-    harmful: bool  # whether it changes any number
-    script: str  # the module whose experiment is run
-    change: Callable[[], object] = lambda: None
-    environment: dict[str, str] = field(default_factory=dict)
-
-
-def harmless(name, script, *change, **environment):
-    return Edit(name, False, script, *change, environment=environment)
-
-
-def harmful(name, script, *change, **environment):
-    return Edit(name, True, script, *change, environment=environment)
-
-
-EDITS = [
-    harmless("notes in the README", "distilling", lambda: append("README.md", "\nAsk site 4 for more.\n")),
-    harmless("settings are reformatted", "distilling", reformat_settings),
-    harmless("a setting for plots", "distilling", lambda: replace("settings.json", ": 100", ": 300")),
-    harmless("a comment in the schedule", "distilling", lambda: append("schedule.yaml", "# Try 0.3 next.\n")),
-    harmless("tables are compressed", "distilling", compress_tables),
-    harmless(
-        "an unused column in one table",
-        "distilling",
+HARMLESS = {
+    "distilling": [
+        lambda: append("README.md", "\nAsk site 4 for more.\n"),
+        lambda: replace("settings.json", ": 100", ": 300"),
+        reformat_settings,
+        lambda: append("schedule.yaml", "# Try 0.3 next.\n"),
+        compress_tables,
         lambda: pd.read_parquet(LATE_TABLE).assign(shift="night").to_parquet(LATE_TABLE),
-    ),
-    harmless("an index in the database", "distilling", lambda: sql("CREATE INDEX i ON corrections (site)")),
-    harmless("outputs are cleared", "distilling", lambda: shutil.rmtree("outputs", ignore_errors=True)),
-    harmless("more digits in the log", "distilling", lambda: replace("evaluation.py", ":.4f", ":.6f")),
-    harmless("a local variable is renamed", "distilling", lambda: replace("training.py", "total", "summed")),
-    harmless("another job number in the environment", "finetuning", WEAR_JOB_NUMBER="4712"),
-    harmless("data are restored from a backup", "finetuning", restore_data_from_backup),
-    harmless("metadata in the pretrained weights", "finetuning", describe_weights),
-    harmless("a function moves to a helper module", "finetuning", move_reader_to_helpers),
-    harmless(
-        "an unused loss is added",
-        "finetuning",
+        lambda: sql("CREATE INDEX i ON corrections (site)"),
+        lambda: replace("evaluation.py", ":.4f", ":.6f"),
+        lambda: replace("training.py", "total", "summed"),
+    ],
+    "finetuning": [
+        lambda: os.environ.update(WEAR_JOB_NUMBER="4712"),
+        restore_data_from_backup,
+        describe_weights,
+        move_reader_to_helpers,
         lambda: append("losses.py", "\n\ndef hinge(out, y):\n    return F.multi_margin_loss(out, y)\n"),
-    ),
-    harmful(
-        "a new teacher behind lru_cache",
-        "distilling",
-        lambda: save_file(layer(103, 3), "weights/teacher.safetensors"),
-    ),
-    harmful("a late weight in the environment", "distilling", WEAR_DISTIL_WEIGHT="0.9"),
-    harmful(
-        "an override file appears", "distilling", lambda: write("settings.local.json", '{"temperature": 4}')
-    ),
-    harmful("a stronger decay in YAML", "distilling", lambda: replace("schedule.yaml", "0.5", "0.1")),
-    harmful(
-        "a fix in a module that is imported late",
-        "distilling",
-        lambda: replace("distillation.py", "return F", "return temperature**2 * F"),
-    ),
-    harmful(
-        "corrections for one client in SQLite",
-        "distilling",
-        lambda: sql(f"INSERT INTO corrections VALUES ({LATE_CLIENT}, 13, 0), ({LATE_CLIENT}, 14, 1)"),
-    ),
-    harmful(
-        "one client's offset in a table in memory",
-        "distilling",
-        lambda: replace("data/offsets.csv", f"\n{LATE_CLIENT},0.0", f"\n{LATE_CLIENT},0.4"),
-    ),
-    harmful("one client's table is exported again", "distilling", lambda: table(104).to_parquet(LATE_TABLE)),
-    harmful("outliers of the test table are clipped", "distilling", clip_outliers_of_the_test_table),
-    harmful("one client's units, with the file's old date", "finetuning", convert_units_and_keep_the_date),
-    harmful(
-        "a glob finds another file of one client",
-        "finetuning",
-        lambda: np.savez(f"data/arrays/site_{LATE_CLIENT}_april.npz", **examples(105, 5)),
-    ),
-    harmful(
-        "one client's gain in cached TOML",
-        "finetuning",
-        lambda: append("sites.toml", f"site_{LATE_CLIENT} = 1.5\n"),
-    ),
-    harmful("one client's mask in a PNG", "finetuning", mask_a_broken_sensor),
-    harmful(
-        "a row on the exclusion list", "finetuning", lambda: write("data/excluded.txt", f"{LATE_CLIENT}/14")
-    ),
-    harmful("one test label in HDF5", "finetuning", correct_the_last_test_label),
-]
-
-# The jobs. Each takes the project's script and a stage, which is "first", "again" or "new".
-# It returns the metrics of all its runs.
-
-
-def study(script, stage):
-    variants = {"ours": script.experiment()}
-    return rs.Study("wear", variants, seeds=2, concurrent=1).run("runs/study", progress=False).curves()
-
-
-def sweep(script, stage):
-    over = {script.RATE: [0.05, 0.2]}
-    options = {"folder": "runs/sweep", "resume": stage == "again", "concurrent": 1, "progress": False}
-    return rs.tuning.sweep(script.experiment(), over, **options).curves()
-
-
-def resumed_run(script, stage):
-    if stage == "again":
-        return rs.resume("runs/run", script.experiment(), progress=False).metrics
-    rounds = INTERRUPTED_AFTER if stage == "first" else ROUNDS
-    return script.experiment().replaced(rounds=rounds).run("runs/run", progress=False).metrics
-
-
-JOBS = [study, sweep, resumed_run]
-
-# The judge.
-
-VERDICTS = ["reused", "rightly refused", "needlessly refused", "silently wrong", "crashed"]
-
-
-@dataclass(frozen=True)
-class Judgement:
-    verdict: str  # one of VERDICTS; "reused" means that the job gave what a new folder gives
-    numbers_changed: bool  # whether the stored numbers differ from those of the new copy
-    outputs_changed: bool  # whether doing a finished study or sweep again changed the user's own files
-    error: str = ""
-
-
-@contextmanager
-def as_a_new_process(project, environment):
-    """Work in the project, and afterwards forget its modules and their source."""
-    with (
-        chdir(project),
-        mock.patch.dict(os.environ, environment),
-        mock.patch.object(sys, "path", [str(project), *sys.path]),
-        mock.patch.object(sys, "dont_write_bytecode", True),
-        warnings.catch_warnings(action="ignore"),
-    ):
-        importlib.invalidate_caches()
-        try:
-            yield
-        finally:
-            for path in project.glob("*.py"):
-                sys.modules.pop(path.stem, None)
-            linecache.clearcache()
-
-
-def do(job, edit, project, stage):
-    """Do the job, and return the round, test loss and training loss of each row of its metrics."""
-    with as_a_new_process(project, {} if stage == "first" else edit.environment):
-        metrics = job(importlib.import_module(edit.script), stage)
-    return metrics[["round", "loss", "train_loss"]].astype(float)
-
-
-def same(one, other):
-    return np.array_equal(one, other, equal_nan=True)
-
-
-def outputs(project):
-    return {path.name: path.read_bytes() for path in project.glob("outputs/*")}
-
-
-def judge(edit, job, folder):
-    """Do the job before and after the edit, and compare with the job in a new copy of the edited project."""
-    used, new = Path(folder).resolve() / "used", Path(folder).resolve() / "new"
-    for project in (used, new):
-        project.mkdir(parents=True)
-        with chdir(project):
-            write_project()
-    stored = do(job, edit, used, "first")
-    for project in (used, new):
-        with chdir(project):
-            edit.change()
-
-    before, again, error, refused = outputs(used), None, "", False
-    try:
-        again = do(job, edit, used, "again")
-    except (rs.ConfigError, rs.DataError) as refusal:
-        error, refused = str(refusal), True
-    except Exception:
-        error = traceback.format_exc()
-    outputs_changed = job is not resumed_run and outputs(used) != before
-
-    expected = do(job, edit, new, "new")
-    numbers_changed = not same(stored, expected[expected["round"] <= stored["round"].max()])
-    if refused:
-        verdict = "rightly refused" if numbers_changed else "needlessly refused"
-    elif again is None:
-        verdict = "crashed"
-    else:
-        verdict = "reused" if same(again, expected) else "silently wrong"
-    return Judgement(verdict, numbers_changed, outputs_changed, error)
-
-
-def main(words):
-    counts = {job: Counter() for job in JOBS}
-    for edit in EDITS:
-        if words and not any(word in edit.name for word in words):
-            continue
-        for job in JOBS:
-            with tempfile.TemporaryDirectory() as folder:
-                found = judge(edit, job, folder)
-            notes = ["outputs changed"] if found.outputs_changed else []
-            if found.numbers_changed != edit.harmful:
-                notes.append("mislabelled")
-            counts[job].update([found.verdict, *notes])
-            kind = "harmful" if edit.harmful else "harmless"
-            print(f"{job.__name__:12}{kind:9}{edit.name:46}{', '.join([found.verdict, *notes])}", flush=True)
-            if found.verdict == "crashed":
-                print(found.error)
-    for job, count in counts.items():
-        names = [*VERDICTS, "outputs changed", "mislabelled"]
-        print(f"{job.__name__}: " + ", ".join(f"{count[name]} {name}" for name in names))
-
-
-if __name__ == "__main__":
-    main(sys.argv[1:])
+    ],
+}
+"""For each script, edits that change none of its numbers."""
+HARMFUL = {
+    "distilling": {
+        "a new teacher behind lru_cache": lambda: save_file(layer(103, 3), "weights/teacher.safetensors"),
+        "a late weight in the environment": lambda: os.environ.update(WEAR_DISTIL_WEIGHT="0.9"),
+        "an override file appears": lambda: write("settings.local.json", '{"temperature": 4}'),
+        "a fix in a module that is imported late": lambda: replace(
+            "distillation.py", "return F", "return temperature**2 * F"
+        ),
+        "corrections for one client in SQLite": lambda: sql(
+            f"INSERT INTO corrections VALUES ({LATE_CLIENT}, 13, 0), ({LATE_CLIENT}, 14, 1)"
+        ),
+        "one client's offset in a table in memory": lambda: replace(
+            "data/offsets.csv", f"\n{LATE_CLIENT},0.0", f"\n{LATE_CLIENT},0.4"
+        ),
+        "outliers of the test table are clipped": clip_outliers_of_the_test_table,
+    },
+    "finetuning": {
+        "one client's units, with the file's old date": convert_units_and_keep_the_date,
+        "a glob finds another file of one client": lambda: np.savez(
+            f"data/arrays/site_{LATE_CLIENT}_april.npz", **examples(105, 5)
+        ),
+        "one client's gain in cached TOML": lambda: append("sites.toml", f"site_{LATE_CLIENT} = 1.5\n"),
+        "one client's mask in a PNG": mask_a_broken_sensor,
+        "one test label in HDF5": correct_the_last_test_label,
+    },
+}
+"""For each script, edits that change a number of its first four rounds."""

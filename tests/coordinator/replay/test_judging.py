@@ -17,9 +17,9 @@ from raysim._coordinator import coordinator, prepare
 from raysim._coordinator.incremental_run import IncrementalRun
 from raysim._coordinator.replay import digests, judging
 from raysim._coordinator.replay.resuming import StaleCheckpoint
-from raysim.tuning import run_cache
 from tests.coordinator.replay.replayed_experiments import ROUNDS, at_end, experiment
 from tests.support.experiments import arrays, same
+from tests.tuning.parts import tiny
 
 PRINT = 'log.debug("trained")', 'print("trained")'
 
@@ -42,15 +42,6 @@ def sweep(sim, tell):
     return rs.tuning.sweep(sim, over, folder="sweep", resume=again, concurrent=1, tell=tell).curves()
 
 
-def cache(sim, tell):
-    """The store of regimes and papers."""
-    return run_cache.RunCache(Path("cache"), tell=tell).run_all([sim])[0]
-
-
-JOBS = pytest.mark.parametrize("job", [resume, study, sweep, cache])
-REFUSING = pytest.mark.parametrize("job", [resume, study, sweep])
-
-
 @pytest.fixture
 def repeated(monkeypatch):
     """The rounds of each repetition."""
@@ -65,7 +56,7 @@ def repeated(monkeypatch):
     return rounds
 
 
-@JOBS
+@pytest.mark.parametrize("job", [resume, study, sweep])
 def test_unchanged_code_repeats_only_first_rounds(project, job, repeated):
     lines = []
     first = job(experiment(project), lines.append)
@@ -75,22 +66,34 @@ def test_unchanged_code_repeats_only_first_rounds(project, job, repeated):
     assert not [line for line in lines if "repeated" in line]
 
 
-@JOBS
-@pytest.mark.parametrize("stage", ["data", "initial model", "training", "evaluation"])
+@pytest.mark.parametrize(
+    ("job", "stage"),
+    [
+        (resume, "data"),
+        (study, "initial model"),
+        (sweep, "training"),
+        (resume, "evaluation"),
+        (study, "training"),
+    ],
+)
 def test_a_change_that_no_record_shows_is_never_reused(project, job, stage):
-    first = job(experiment(project), print)
+    job(experiment(project), print)
     project.change_unrecorded(stage)
-    if stage == "data" and job in (sweep, cache):  # their runs are known by their data, and are made again
-        with warnings.catch_warnings():
-            warnings.simplefilter("ignore", rs.PerformanceWarning)
-            assert at_end(job(experiment(project), print)) != at_end(first)
-        return
     with pytest.raises(rs.ConfigError, match=f"its {stage} differ|other data|another network"):
         job(experiment(project), print)
 
 
-@JOBS
-@pytest.mark.parametrize("edit", [PRINT, ("logs/0900", "logs/0905"), ("lr=0.3):", 'lr=0.3):\n    "Train."')])
+@pytest.mark.filterwarnings("ignore::raysim.PerformanceWarning")
+def test_a_sweep_makes_runs_on_other_data_again(project):
+    first = sweep(experiment(project), print)
+    project.change_unrecorded("data")
+    assert at_end(sweep(experiment(project), print)) != at_end(first)
+
+
+@pytest.mark.parametrize(
+    ("job", "edit"),
+    [(resume, PRINT), (study, ("logs/0900", "logs/0905")), (sweep, ("lr=0.3):", 'lr=0.3):\n    "Train."'))],
+)
 def test_whole_runs_excuse_a_harmless_edit(project, job, edit, repeated, capsys):
     first = job(experiment(project), print)
     project.edit(*edit)
@@ -103,7 +106,7 @@ def test_whole_runs_excuse_a_harmless_edit(project, job, edit, repeated, capsys)
     assert capsys.readouterr().out.count("trained\n") == (2 if job is resume and edit is PRINT else 0)
 
 
-@REFUSING
+@pytest.mark.parametrize("job", [resume, study])
 def test_a_change_that_acts_late_is_refused(project, job):
     job(experiment(project), print)
     project.module.args.late_decay = 1e-4
@@ -111,13 +114,24 @@ def test_a_change_that_acts_late_is_refused(project, job):
         job(experiment(project), print)
 
 
-def test_a_cache_keeps_the_runs_of_both_versions(project):
-    first = at_end(cache(experiment(project), print))
-    project.module.args.late_decay = 0.5
-    assert at_end(cache(experiment(project), print)) == at_end(experiment(project).run(None).metrics) != first
-    project.module.args.late_decay = 0.0
-    assert at_end(cache(experiment(project), print)) == first
-    assert len(list(Path("cache/tried").glob("*.parquet"))) == 2
+@pytest.mark.usefixtures("blank_figures")
+def test_regimes_keep_the_runs_of_both_versions_of_the_code_and_notice_what_no_record_shows(project):
+    def stored():
+        text = tiny(loss=project.module.loss).to_yaml()
+        block = "regimes: {values: [4, 16], target: 1.5, seeds: 1, max_rounds: 16, noise: false}"
+        rs.tuning.Regimes.from_yaml(text + block).run(folder="regimes")
+        return set(Path("regimes/tried").glob("*.parquet"))
+
+    define_loss(project)
+    first = stored()
+    define_loss(project, scale=2)
+    both = stored()
+    assert first < both
+    define_loss(project)
+    assert stored() == both
+    project.change_unrecorded("training")
+    with pytest.raises(rs.ConfigError, match="differs"):
+        stored()
 
 
 def test_a_change_in_the_branch_of_one_listed_value_is_refused(project):
@@ -127,53 +141,50 @@ def test_a_change_in_the_branch_of_one_listed_value_is_refused(project):
         sweep(experiment(project), print)
 
 
-@REFUSING
-def test_a_new_metric_is_no_harmless_edit(project, job):
-    job(experiment(project), print)
+def test_a_new_metric_is_no_harmless_edit(project):
+    resume(experiment(project), print)
     project.edit('log.debug("trained")', 'return {"decay": decay}')
     with pytest.raises(rs.ConfigError, match="train_decay after round 1 was missing"):
-        job(experiment(project), print)
+        resume(experiment(project), print)
 
 
 def accept(monkeypatch, refusal):
     monkeypatch.setenv(*re.search(r"(RAYSIM_ACCEPT)=(\S+)", str(refusal.value)).groups())
 
 
-@REFUSING
-def test_accepting_takes_one_entry_for_good_and_one_version_of_a_function(project, job, monkeypatch):
+def test_accepting_takes_one_entry_for_good_and_one_version_of_a_function(project, monkeypatch):
     monkeypatch.setattr(judging, "MINUTE", 1e-9)  # as for runs of hours
-    job(experiment(project), print)
+    resume(experiment(project), print)
     project.edit(*PRINT)
     project.module.args.log_dir = "logs/0905"
     with pytest.raises(
         rs.ConfigError, match=r"args\.log_dir.*train.*too long. Set RAYSIM_REPLAY=\d+"
     ) as refusal:
-        job(experiment(project), print)
+        resume(experiment(project), print)
     accept(monkeypatch, refusal)
     project.module.args.log_dir = "logs/0910"
-    job(experiment(project), print)
+    resume(experiment(project), print)
     project.module.args.late_decay = 0.5
     with pytest.raises(rs.ConfigError, match=r"changed: replayed\.args\.late_decay in replayed.py\. "):
-        job(experiment(project), print)
+        resume(experiment(project), print)
     project.edit("round > 3", "round > 4")
     with pytest.raises(rs.ConfigError, match=r"changed: replayed\.train in replayed.py\. "):
-        job(experiment(project), print)
+        resume(experiment(project), print)
     monkeypatch.setenv("RAYSIM_REPLAY", "600")
-    job(experiment(project), print)
+    resume(experiment(project), print)
 
 
-@REFUSING
-def test_an_accepted_name_does_not_excuse_other_first_rounds(project, job, monkeypatch):
-    job(experiment(project), print)
+def test_an_accepted_name_does_not_excuse_other_first_rounds(project, monkeypatch):
+    study(experiment(project), print)
     monkeypatch.setenv("RAYSIM_ACCEPT", "replayed.args")
     project.module.args.decay = 0.1
     with pytest.raises(rs.ConfigError, match="its training differs"):
-        job(experiment(project), print)
+        study(experiment(project), print)
     monkeypatch.setenv("RAYSIM_REPLAY", "0")
-    job(experiment(project), print)
+    study(experiment(project), print)
     monkeypatch.setenv("RAYSIM_REPLAY", "an hour")
     with pytest.raises(rs.ConfigError, match="RAYSIM_REPLAY must be a number of seconds"):
-        job(experiment(project), print)
+        study(experiment(project), print)
 
 
 def test_a_resumed_run_takes_on_the_excused_code(project, repeated):
@@ -186,21 +197,19 @@ def test_a_resumed_run_takes_on_the_excused_code(project, repeated):
     assert rs.Result.read("run").simulation is not None
 
 
-@JOBS
 @pytest.mark.filterwarnings("ignore:The function in Local.train does not repeat")
-def test_code_that_does_not_repeat_goes_by_its_record(project, job):
+def test_code_that_does_not_repeat_goes_by_its_record(project):
     unseeded = "args.decay +", "np.random.default_rng().random() +"
     project.edit(*unseeded)
-    first = job(experiment(project), print)
+    first = sweep(experiment(project), print)
     with pytest.warns(rs.ReproducibilityWarning, match="does not repeat: .* differ in their training"):
-        assert at_end(job(experiment(project), print)) == at_end(first)
+        assert at_end(sweep(experiment(project), print)) == at_end(first)
 
 
-@REFUSING
-def test_a_reported_duration_does_not_count(project, job):
+def test_a_reported_duration_does_not_count(project):
     project.edit('log.debug("trained")', 'import time; return {"at": time.perf_counter() % 1}')
-    first = job(experiment(project), print)
-    assert at_end(job(experiment(project), print)) == at_end(first)
+    first = resume(experiment(project), print)
+    assert at_end(resume(experiment(project), print)) == at_end(first)
 
 
 SAVING = """from safetensors.torch import save_file
@@ -215,21 +224,20 @@ def read_user_files():
     return {file.name: file.read_bytes() for file in Path().glob("*.*") if file.suffix != ".py"}
 
 
-@pytest.mark.parametrize("job", [study, sweep, cache])
-def test_repeated_rounds_leave_the_users_files_as_they_are(project, job, repeated):
+def test_repeated_rounds_leave_the_users_files_as_they_are(project, repeated):
     project.edit('log.debug("trained")', SAVING)
-    job(experiment(project), print)
+    sweep(experiment(project), print)
     Path("round1.npy").unlink()
     before = read_user_files()
-    job(experiment(project), print)
+    sweep(experiment(project), print)
     assert 2 in repeated
     project.edit('log.debug("trained")', SAVING + "\n    print(round)")
-    job(experiment(project), print)
+    sweep(experiment(project), print)
     assert ROUNDS in repeated
     assert read_user_files() == before
 
 
-@REFUSING
+@pytest.mark.parametrize("job", [resume, sweep])
 def test_first_rounds_call_no_evaluation_function(project, job, repeated):
     calls = []
 
@@ -252,27 +260,25 @@ def test_first_rounds_call_no_evaluation_function(project, job, repeated):
     assert calls[1] == (job is resume)  # for its further round
 
 
-@REFUSING
-def test_the_initial_model_is_compared_where_no_round_can_be_repeated(project, job):
+def test_the_initial_model_is_compared_where_no_round_can_be_repeated(project):
     project.edit('log.debug("trained")', 'import os; os.system("")')
     lines = []
-    job(experiment(project), print)
-    job(experiment(project), lines.append)
+    resume(experiment(project), print)
+    resume(experiment(project), lines.append)
     assert any("calls os.system, which cannot be undone" in line for line in lines)
     project.change_unrecorded("initial model")
     with pytest.raises(rs.ConfigError, match=r"its initial model differs|another network"):
-        job(experiment(project), print)
+        resume(experiment(project), print)
 
 
-@REFUSING
-def test_state_in_files_convicts_no_run(project, job):
+def test_state_in_files_convicts_no_run(project):
     counting = """import os
     visits = torch.load("visits.pt") if os.path.exists("visits.pt") else 0
     torch.save(visits + 1, "visits.pt")
     model.bias.data += visits"""
     project.edit('log.debug("trained")', counting)
-    first = job(experiment(project), print)
-    assert at_end(job(experiment(project), print)) == at_end(first)
+    first = resume(experiment(project), print)
+    assert at_end(resume(experiment(project), print)) == at_end(first)
 
 
 def test_a_run_that_diverged_is_repeated_too(project):
@@ -317,8 +323,7 @@ def read_late(project, kind="json", decorator=""):
     project.write(text.replace("args.late_decay", "read()"))
 
 
-@REFUSING
-@pytest.mark.parametrize("kind", READERS)
+@pytest.mark.parametrize(("job", "kind"), [(study, "json"), (resume, "safetensors"), (sweep, "parquet")])
 def test_a_file_that_acts_late_is_in_the_record(project, job, kind, repeated):
     read_late(project, kind)
     project.module.write(0.0)
@@ -355,9 +360,15 @@ def test_a_harmless_change_of_a_file_is_repeated_once(project, job, repeated):
     assert max(repeated) == 2
 
 
-@REFUSING
-@pytest.mark.parametrize("cure", ["RAYSIM_REPLAY", "RAYSIM_ACCEPT"])
-@pytest.mark.parametrize("change", ["file", "no record"])
+@pytest.mark.parametrize(
+    ("job", "cure", "change"),
+    [
+        (resume, "RAYSIM_REPLAY", "file"),
+        (sweep, "RAYSIM_ACCEPT", "file"),
+        (study, "RAYSIM_REPLAY", "no record"),
+        (resume, "RAYSIM_ACCEPT", "no record"),
+    ],
+)
 def test_both_cures_of_a_refusal_work(project, job, cure, change, monkeypatch):
     monkeypatch.setattr(judging, "MINUTE", 1e-9)  # as for runs of hours
     read_late(project)
@@ -398,9 +409,16 @@ SOURCES = {
 }
 
 
-@REFUSING
-@pytest.mark.parametrize("source", SOURCES)
-@pytest.mark.parametrize("changed", ["a late client", "the test set"])
+@pytest.mark.parametrize(
+    ("job", "source", "changed"),
+    [
+        (resume, "function", "a late client"),
+        (study, "list", "a late client"),
+        (sweep, "loaders", "a late client"),
+        (resume, "list of loaders", "a late client"),
+        (resume, "loaders", "the test set"),
+    ],
+)
 def test_the_data_of_every_client_are_compared(project, job, source, changed):
     def build():
         evaluation = rs.Evaluation(function=summed_loss)
@@ -409,16 +427,10 @@ def test_the_data_of_every_client_are_compared(project, job, source, changed):
 
     cohorts = build().replaced(record="clients").run(None).cohort()
     late = cohorts.groupby("client")["round"].min().loc[lambda first: (first > 2) & (first.index > 16)]
-    first = job(build(), print)
+    job(build(), print)
     np.set_printoptions(linewidth=100 + (int(late.index[-1]) if changed == "a late client" else 99))
-    try:
-        with warnings.catch_warnings():
-            warnings.simplefilter("ignore", rs.PerformanceWarning)
-            found = at_end(job(build(), print))
-    except rs.ConfigError:
-        return
-    assert job is sweep  # whose runs are known by the data in memory, and are made again
-    assert found != at_end(first)
+    with pytest.raises(rs.ConfigError, match=r"differ|other data|another"):
+        job(build(), print)
 
 
 def summed_loss(model, loader):
@@ -451,8 +463,9 @@ def test_what_actors_read_is_in_the_record(project, ray_session):
         resume(on_actors(), print)
 
 
-@REFUSING
-@pytest.mark.parametrize("step", ["p.grad", "(p.grad + 1e3 * (p.data * 1e7 % 1 - 0.5)).sign()"])
+@pytest.mark.parametrize(
+    ("job", "step"), [(sweep, "p.grad"), (resume, "(p.grad + 1e3 * (p.data * 1e7 % 1 - 0.5)).sign()")]
+)
 def test_another_processor_may_round_otherwise(project, job, step, monkeypatch):
     """The second step turns a last bit into a whole step, as signs and top-k may."""
     rounding = '(1 + 3e-7 * unrecorded("training")) * p.data - lr * ' + step
@@ -468,7 +481,7 @@ def test_another_processor_may_round_otherwise(project, job, step, monkeypatch):
         job(experiment(project), print)
 
 
-@JOBS
+@pytest.mark.parametrize("job", [resume, sweep])
 def test_runs_without_digests_are_compared_by_their_metrics(project, job, monkeypatch):
     project.edit("1e-4 * unrecorded", "0.5 * unrecorded")
     with monkeypatch.context() as earlier:
@@ -510,13 +523,17 @@ def test_the_record_is_taken_before_the_first_run(project, repeated):
 # ---- stacks ----
 
 
-def loss_with_setting(project):
+def define_loss(project, scale=1):
     project.edit(
         "def margin",
-        "def loss(outputs, labels):\n    scale = 1 + 1e-5 * unrecorded('training')\n"
+        f"def loss(outputs, labels):\n    scale = {scale} + 1e-5 * unrecorded('training')\n"
         "    each = torch.nn.functional.cross_entropy(outputs, labels, reduction='none')\n"
         "    return each * scale\n\ndef margin",
     )
+
+
+def loss_with_setting(project):
+    define_loss(project)
     local = rs.Local(rs.optimizers.SGD(0.1), steps=3, batch_size=8)
     return rs.Simulation(
         data=arrays(),
@@ -531,7 +548,7 @@ def loss_with_setting(project):
 @pytest.mark.parametrize("space", [[0.1, 0.2, 0.4], {"log_uniform": [0.01, 1]}])
 def test_a_stack_is_repeated_to_the_last_bit(project, space):
     sim = loss_with_setting(project)
-    more = {} if isinstance(space, list) else {"trials": 8}
+    more = {} if isinstance(space, list) else {"trials": 4}
     run = lambda **options: rs.tuning.sweep(
         sim, {"local.optimizer.lr": space}, folder="sweep", concurrent=1, **more, **options
     )

@@ -4,7 +4,6 @@ from unittest import mock
 
 import pytest
 import ray
-import torch
 
 import raysim as rs
 from raysim._clients.hardware import threads
@@ -29,14 +28,12 @@ class Ramped(parts.Rule):
 def load():"""
 
 
-@pytest.mark.parametrize("stage", ["training", "evaluation", None])
-def test_a_job_stays_in_the_program(project, stage, monkeypatch, earlier_patches_ignored, recwarn):
+def test_a_job_stays_in_the_program(project, monkeypatch, earlier_patches_ignored, recwarn):
     monkeypatch.setattr(local_time_and_memory, "WORTH", 0)
     for module in (hardware_choice, threads):  # a function would count as a patch, and keep the job here
         monkeypatch.setattr(module, "usable_cores", mock.Mock(return_value=2))
     project.edit("1e-4 * unrecorded", "0.1 * unrecorded")
-    if stage:
-        project.change_unrecorded(stage)
+    project.change_unrecorded("training")
     lines = []
     found, expected = (
         rs.tuning.sweep(experiment(project), OVER, folder=None, concurrent=n, tell=lines.append).curves()
@@ -46,25 +43,19 @@ def test_a_job_stays_in_the_program(project, stage, monkeypatch, earlier_patches
     assert found["margin"].equals(expected["margin"])
     assert any("up to 2 processes" in line for line in lines)
     warned = " ".join([*lines, *(str(each.message) for each in recwarn)])
-    assert ("another result than your program" in warned) if stage else "in this process" not in warned, (
-        warned
-    )
+    assert "another result than your program" in warned
 
 
-@pytest.mark.slow
 @pytest.mark.usefixtures("ray_session")
-@pytest.mark.parametrize("job", ["run", "pool", "tune"])
+@pytest.mark.parametrize("job", ["run", "sweep"])
 def test_ray_refuses(project, job):
     project.edit("1e-4 * unrecorded", "0.1 * unrecorded")
     project.change_unrecorded("training")
     on_actors = lambda: experiment(project, placement=rs.Placement(actors=1)).run(None)
     on_cluster = experiment(project, placement=rs.Placement(address=ray.get_runtime_context().gcs_address))
-    sweep = lambda: rs.tuning.sweep(on_cluster, OVER, folder=None, how="tune" if job == "tune" else "auto")
+    sweep = lambda: rs.tuning.sweep(on_cluster, OVER, folder=None, concurrent=1)
     with pytest.raises(rs.DataError, match="setting of an installed package"):
         (on_actors if job == "run" else sweep)()
-
-
-AT_SERVER = "global STRENGTH; STRENGTH = 0.5 * server.round"
 
 
 def ramped_on_actors(project, text):
@@ -73,26 +64,12 @@ def ramped_on_actors(project, text):
     return experiment(project, local=local, rule=project.module.Ramped(), placement=rs.Placement(actors=1))
 
 
-@pytest.mark.slow
 @pytest.mark.usefixtures("ray_session")
-@pytest.mark.parametrize(
-    "texts", [("0.0", "", AT_SERVER), ("torch.zeros(())", "", "STRENGTH.add_(0.5)")], ids=["number", "tensor"]
-)
-def test_actors_do_not_train_with_a_variable_that_the_server_has_changed(project, texts):
+def test_actors_do_not_train_with_a_variable_that_the_server_has_changed(project):
     with pytest.raises(rs.ConfigError, match=r"changed .*STRENGTH.*Pass the value"):
-        ramped_on_actors(project, RULE.format(*texts)).run(None)
+        ramped_on_actors(project, RULE.format("torch.zeros(())", "", "STRENGTH.add_(0.5)")).run(None)
 
 
-@pytest.mark.slow
-@pytest.mark.usefixtures("ray_session")
-@pytest.mark.filterwarnings("ignore:.*STRENGTH changed during")  # the program does not see the server's value
-def test_actors_follow_a_variable_that_is_passed_as_a_value(project):
-    text = RULE.format("0.0", "", AT_SERVER).replace("(cohort, x_P)", "(cohort, x_P, STRENGTH)")
-    sim = ramped_on_actors(project, text.replace("(work, server.x_P)", "(work, server.x_P, STRENGTH)"))
-    torch.testing.assert_close(sim.run(None).x_P, sim.replaced(placement=rs.Placement()).run(None).x_P)
-
-
-@pytest.mark.slow
 @pytest.mark.usefixtures("ray_session")
 def test_a_variable_that_a_client_changes_on_an_actor_is_named(project):
     sim = ramped_on_actors(project, RULE.format("0.0", "global STRENGTH; STRENGTH += 0.5", ""))

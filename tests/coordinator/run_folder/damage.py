@@ -1,14 +1,8 @@
-"""Damages run folders, then plots, reads and resumes them: each is refused with a reason, or has the same numbers.
+"""Damages run folders, then plots, reads and resumes them: each is refused with a reason, or has the same numbers."""
 
-``python -m tests.coordinator.run_folder.damage 2000 7`` tries 2000 damaged folders (seed 7) and prints the outcomes.
-"""
-
-import collections
 import contextlib
 import random
 import shutil
-import signal
-import sys
 import tempfile
 import traceback
 import warnings
@@ -24,12 +18,10 @@ from raysim._experiment.storage.manifest import CheckpointError
 from raysim._report.events import RoundDone
 from raysim._report.run_tables import compare_cost_to_target
 from raysim._tools.cli.read_runs import tables
-from tests.coordinator.run_folder.damages import DAMAGES
 from tests.coordinator.run_folder.runs import watched
 from tests.support.experiments import same
 
 EXPLAINED = (rs.ConfigError, CheckpointError)
-LIMIT = 20  # seconds for one folder
 
 
 class Killed(BaseException):
@@ -94,10 +86,10 @@ class Bench:
             folder = Path(shutil.copytree(self.root / name, Path(aside) / name))
             damage(folder, draw, self.root / "other")
             try:
-                with limited(LIMIT), warnings.catch_warnings():
+                with warnings.catch_warnings():
                     warnings.simplefilter("ignore")
                     return self._outcome(name, folder)
-            except BaseException as error:
+            except Exception as error:
                 return f"{name}: {''.join(traceback.format_exception(error))}"
 
     def _outcome(self, name, folder):
@@ -146,47 +138,3 @@ def model(folder):
     """The models of a run's checkpoints, the newest first."""
     files = sorted(folder.glob("checkpoints/*/server.safetensors"), reverse=True)
     return [load_file(file)["x_P"] for file in files]
-
-
-@contextlib.contextmanager
-def limited(seconds):
-    """Raise TimeoutError after some seconds."""
-
-    def late(*_):
-        raise TimeoutError(f"it took longer than {seconds} s")
-
-    before = signal.signal(signal.SIGALRM, late)
-    signal.alarm(seconds)
-    try:
-        yield
-    finally:
-        signal.alarm(0)
-        signal.signal(signal.SIGALRM, before)
-
-
-def run(number, seed, root):
-    """Try some damaged folders; return the counts of outcomes, and the faults."""
-    bench, counts, faults = Bench(root), collections.Counter(), []
-    for i in range(number):
-        how = DAMAGES[i % len(DAMAGES)]
-        outcome = bench.tried(how, f"{seed} {i}")
-        counts[outcome if outcome in ("unharmed", "explained") else "fault"] += 1
-        if outcome not in ("unharmed", "explained"):
-            faults.append(f"{how.__name__}, {seed} {i}, {outcome}")
-    return counts, faults
-
-
-def main():
-    rs.Result.save_figures = lambda self: []
-    torch.set_num_threads(1)
-    number, seed = map(int, [*sys.argv[1:], *("300", "0")[len(sys.argv) - 1 :]])
-    with tempfile.TemporaryDirectory() as root:
-        counts, faults = run(number, seed, Path(root))
-    for fault in faults:
-        print(fault, end="\n\n")
-    print(", ".join(f"{count} {what}" for what, count in counts.items()))
-    return 1 if faults else 0
-
-
-if __name__ == "__main__":
-    sys.exit(main())

@@ -1,6 +1,5 @@
 """A bucket loses nothing that a disk keeps: drawn sequences of commands leave the same files in both."""
 
-import contextlib
 import json
 import random
 import re
@@ -23,22 +22,22 @@ pytestmark = pytest.mark.usefixtures("blank_figures")
 
 NAMES = [("mlp6", "mlp[64]"), ("lr=0.1", "lr=*"), ("a1", "a?"), ("run", "run #2 ü%20+&"), ("x/y", "x/**")]
 """Pairs in which the second name, as a pattern or by its beginning, covers the first."""
+ON_S3 = [pytest.mark.external, pytest.mark.slow]
 
 
-@pytest.fixture(scope="module", params=["memory", "file", pytest.param("s3", marks=pytest.mark.slow)])
-def service(request, tmp_path_factory):
-    folder = tmp_path_factory.mktemp("bucket")
-    with (
-        s3.bucket(folder)
-        if request.param == "s3"
-        else contextlib.nullcontext(f"{request.param}://{folder}") as url
-    ):
+@pytest.fixture(scope="module")
+def s3_service(tmp_path_factory):
+    with s3.bucket(tmp_path_factory.mktemp("bucket")) as url:
         yield url
 
 
 @pytest.fixture
-def bucket(service, tmp_path):
-    return f"{service}/{tmp_path.name}"
+def bucket(request, tmp_path_factory, tmp_path):
+    """A new folder in memory, or behind the protocol that a test names."""
+    protocol = getattr(request, "param", "memory")
+    if protocol == "s3":
+        return f"{request.getfixturevalue('s3_service')}/{tmp_path.name}"
+    return f"{protocol}://{tmp_path_factory.mktemp('bucket')}/{tmp_path.name}"
 
 
 def files(root):
@@ -73,8 +72,11 @@ def act(what, sim, place, stop):
     return None
 
 
-@pytest.mark.sample(2)
-@pytest.mark.parametrize("seed", range(15))
+@pytest.mark.parametrize(
+    ("bucket", "seed"),
+    [("memory", 0), ("file", 1), ("memory", 2), pytest.param("s3", 3, marks=ON_S3), ("file", 4)],
+    indirect=["bucket"],
+)
 def test_runs_stops_resumes_and_fetches(bucket, tmp_path, seed):
     draw, names = random.Random(seed), NAMES[seed % len(NAMES)]
     disk, rounds = tmp_path / "disk", dict.fromkeys(names, 0)

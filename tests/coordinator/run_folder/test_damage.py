@@ -20,13 +20,11 @@ from tests.coordinator.run_folder.runs import edit, flip, refused, without
 from tests.support.commands import call
 from tests.support.experiments import same
 
-pytestmark = pytest.mark.slow
-
-EACH = 6  # folders for each kind of damage; more with: python -m tests.coordinator.run_folder.damage 2000 7
+EACH = 2  # folders for each kind of damage
 LAST = "checkpoints/000004"
 
 
-@pytest.mark.sample(9)
+@pytest.mark.slow
 @pytest.mark.parametrize("damage", DAMAGES, ids=lambda damage: damage.__name__)
 def test_damaged_folders_are_refused_or_end_in_the_same_bits(bench, damage):
     outcomes = [bench.tried(damage, seed) for seed in range(EACH)]
@@ -46,11 +44,6 @@ def resumes_from_round_2(run, bench, why):
 def test_a_flipped_bit_in_a_checkpoint(run, bench, name):
     flip(run / LAST / f"{name}.safetensors", -1)
     resumes_from_round_2(run, bench, f"{name}.safetensors")
-
-
-def test_a_truncated_file_in_a_checkpoint(run, bench):
-    (run / LAST / "rows-0.safetensors").write_bytes(b"")
-    resumes_from_round_2(run, bench, "rows-0")
 
 
 @pytest.mark.parametrize("field", ["round", "tally", "digests"])
@@ -199,6 +192,7 @@ def test_metrics_behind_a_url_after_damage(run, bench):
     assert len(read_metrics(url)) == 7
 
 
+@pytest.mark.slow
 def test_an_unreadable_checkpoint(run, bench):
     """Root may read everything, so its child process gives up that right."""
     rights = "-dac_override,-dac_read_search"

@@ -6,7 +6,6 @@ import shutil
 from pathlib import Path
 
 import pytest
-from raysim.tuning.studies.study import Study
 
 import raysim as rs
 from raysim._coordinator.run_folder.writer import write_new_run_files
@@ -230,7 +229,7 @@ def test_nothing_is_resumed_without_a_run(tmp_path, files):
 
 def test_a_study_overwrites_no_users_file(tmp_path):
     write_mine(tmp_path, ["b-0/experiment.yaml"])
-    study = Study("s", {"a": SMALL, "b": SMALL})
+    study = rs.Study("s", {"a": SMALL, "b": SMALL})
     with refused(r"experiment\.yaml"):
         study.run(tmp_path)
     assert set(content(tmp_path)) == {"b-0", "b-0/experiment.yaml"}  # the first variant has not begun either
@@ -241,20 +240,20 @@ def test_a_study_overwrites_no_users_file(tmp_path):
 
 def test_a_study_that_was_killed_during_a_start_continues(tmp_path):
     write_new_run_files(tmp_path / "a-0", experiment_text(SMALL))
-    study = Study("s", {"a": SMALL, "b": SMALL}).run(tmp_path)
+    study = rs.Study("s", {"a": SMALL, "b": SMALL}).run(tmp_path)
     assert [len(tables) for tables in study.runs.values()] == [1, 1]
 
 
 def test_notes_and_other_runs_may_lie_beside_a_studys_runs(tmp_path):
-    Study("s", {"a": SMALL}).run(tmp_path)
+    rs.Study("s", {"a": SMALL}).run(tmp_path)
     write_mine(tmp_path, ["notes.txt"])
-    assert len(Study("s", {"a": SMALL, "b": SMALL}).run(tmp_path).runs) == 2
+    assert len(rs.Study("s", {"a": SMALL, "b": SMALL}).run(tmp_path).runs) == 2
     (tmp_path / "notes.txt").unlink()
-    Study("t", {"c": SMALL}).run(tmp_path)
+    rs.Study("t", {"c": SMALL}).run(tmp_path)
 
 
 def test_fresh_deletes_a_run_but_no_users_file(tmp_path):
-    study = Study("s", {"a": SMALL})
+    study = rs.Study("s", {"a": SMALL})
     study.run(tmp_path)
     mine = ("notes.txt", "figures/mine.png", "checkpoints/mine.txt", "checkpoints/000002/mine.txt")
     write_mine(tmp_path / "a-0", mine)

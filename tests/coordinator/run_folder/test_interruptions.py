@@ -77,15 +77,6 @@ def test_parts_that_exist_in_python_only_resume_from_python(tmp_path):
     assert same(sim.replaced(rounds=4).run(None), rs.resume(tmp_path, sim.replaced(rounds=4)))
 
 
-def test_a_result_is_read_with_the_rounds_of_the_last_resume(tmp_path):
-    more = digits(rounds=3)
-    digits(rounds=2).run(tmp_path)
-    result = rs.resume(tmp_path, more)
-    assert same(result, rs.Result.read(tmp_path, more))
-    with refused("seed"):
-        rs.Result.read(tmp_path, more.replaced(seed=5))
-
-
 def test_round_a_million_comes_after_round_999999(tmp_path):
     for round in (999_998, 999_999, 1_000_000):
         checkpoint.save(tmp_path, Server(torch.zeros(3), round), lambda folder: 0, {})

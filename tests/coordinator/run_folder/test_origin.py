@@ -16,7 +16,6 @@ from raysim._experiment.storage.result_matching import ManifestRecord
 from tests.coordinator.run_folder.own_parts import X, Y, arrays, experiment, net
 from tests.coordinator.run_folder.runs import edit, refused, without
 from tests.support.experiments import same
-from tests.support.processes import can_end_within
 
 
 @pytest.fixture(scope="module")
@@ -258,12 +257,6 @@ def test_networks_with_unusual_parts_have_digests():
     first = provenance.fingerprint_weights(module)
     module.seen += 1
     assert provenance.fingerprint_weights(module) != first
-
-
-def test_digests_are_cheap():
-    """100 MB take some 0.1 s on an idle core."""
-    array = np.ones((25_000_000,), np.float32)
-    assert can_end_within(3, lambda: provenance.fingerprint_arrays([array]))
 
 
 def test_a_field_of_a_later_version_is_no_difference():

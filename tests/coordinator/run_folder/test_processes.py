@@ -1,11 +1,9 @@
 """Runs in other processes: killed with SIGKILL, or begun by a script and resumed where it is imported."""
 
 import json
-import os
 import signal
 import subprocess
 import sys
-import time
 
 import pytest
 
@@ -13,6 +11,7 @@ import raysim as rs
 from tests.coordinator.run_folder.runs import KEPT, refused
 from tests.support.experiments import digits, same
 
+pytestmark = pytest.mark.slow
 FORK_SERVER = """
 import json, os, runpy, sys, traceback
 import raysim as rs
@@ -31,32 +30,21 @@ for line in sys.stdin:
             traceback.print_exc()
             os._exit(1)
         os._exit(0)
-    print(pid, flush=True)
     print(os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1]), flush=True)
 """
 
 
-class Scripts:
-    """Runs scripts one at a time, each in a process that is forked after the slow imports."""
-
-    def __init__(self, server):
-        self.server = server
-
-    def start(self, file, *arguments):
-        """Start a script in its folder, and return the id of its process."""
-        print(json.dumps([str(file.parent), [str(file), *arguments]]), file=self.server.stdin, flush=True)
-        return int(self.server.stdout.readline())
-
-    def wait(self):
-        """Return the exit code of the script."""
-        return int(self.server.stdout.readline())
-
-
 @pytest.fixture(scope="module")
-def scripts(pytestconfig):
+def run_script(pytestconfig):
+    """Runs a script in its folder, in a process that is forked after the slow imports; returns the exit code."""
     pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "text": True}
     with subprocess.Popen([sys.executable, "-c", FORK_SERVER], cwd=pytestconfig.rootpath, **pipes) as server:
-        yield Scripts(server)
+
+        def run(file, *arguments):
+            print(json.dumps([str(file.parent), [str(file), *arguments]]), file=server.stdin, flush=True)
+            return int(server.stdout.readline())
+
+        yield run
 
 
 # ---- kill -9 ---------------------------------------------------------------------------------------------------------
@@ -75,25 +63,29 @@ BUFFERED = {
     "rule": rs.rules.FedBuff(buffer=3),
     "uplink": [rs.compressors.Feedback(compressor=rs.compressors.TopK(fraction=0.1))],
 }
+KILLED = """
+import os, signal, sys
+import raysim as rs
+
+def kill(event):
+    if event.kind == "metrics" and event.round == int(sys.argv[1]):
+        os.kill(os.getpid(), signal.SIGKILL)
+
+rs.run("experiment.yaml", "run", on_event=kill)
+"""
 
 
-@pytest.mark.sample(3)
 @pytest.mark.parametrize(
     ("after", "fields"),
-    [(0, {}), (1, {}), (3, {}), (3, GOSSIP), (5, SCAFFOLD), (3, LATE), (1, BUFFERED), (6, BUFFERED)],
+    [(0, {}), (1, {}), (3, {}), (3, GOSSIP), (4, SCAFFOLD), (3, LATE), (5, BUFFERED)],
 )
-def test_kill_nine_and_resume_ends_in_the_same_bits(tmp_path, scripts, after, fields):
+def test_kill_nine_and_resume_ends_in_the_same_bits(tmp_path, run_script, after, fields):
     """The process is killed as soon as metrics of round ``after`` are on the disk."""
-    sim = digits(**{"rounds": 24, "local": KEPT, "checkpoint_every": 2} | fields)
+    sim = digits(**{"rounds": 7, "local": KEPT, "checkpoint_every": 2} | fields)
     (tmp_path / "experiment.yaml").write_text(sim.to_yaml())
     folder = tmp_path / "run"
-    (tmp_path / "start.py").write_text("import raysim\nraysim.run('experiment.yaml', 'run')")
-    pid = scripts.start(tmp_path / "start.py")
-    metrics, deadline = folder / "metrics.jsonl", time.time() + 120
-    while time.time() < deadline and not (metrics.exists() and metrics.read_text().count("\n") > after):
-        time.sleep(0.002)
-    os.kill(pid, signal.SIGKILL)
-    assert scripts.wait() == -signal.SIGKILL
+    (tmp_path / "start.py").write_text(KILLED)
+    assert run_script(tmp_path / "start.py", str(after)) == -signal.SIGKILL
     assert json.loads((folder / "run.json").read_text())["status"] == "running"
     assert same(sim.run(None), rs.resume(folder))
 
@@ -164,9 +156,8 @@ def script(tmp_path, monkeypatch):
     sys.modules.pop(name, None)
 
 
-def test_a_run_of_a_script_resumes_where_it_is_imported_but_not_with_other_code(script, scripts, tmp_path):
-    scripts.start(tmp_path / f"{script}.py", "run")
-    assert scripts.wait() == 0
+def test_a_run_of_a_script_resumes_where_it_is_imported_but_not_with_other_code(script, run_script, tmp_path):
+    assert run_script(tmp_path / f"{script}.py", "run") == 0
     module = __import__(script)
     assert rs.Result.read("run", module.make(2)).status == "finished"
     assert rs.resume("run", module.make(4)).totals["round"] == 4
@@ -179,8 +170,7 @@ def test_a_run_of_a_script_resumes_where_it_is_imported_but_not_with_other_code(
         rs.Result.read("run", module.make(4))
 
 
-def test_a_run_of_an_imported_module_resumes_as_a_script(script, scripts, tmp_path):
+def test_a_run_of_an_imported_module_resumes_as_a_script(script, run_script, tmp_path):
     __import__(script).make(2).run("run")
-    scripts.start(tmp_path / f"{script}.py", "resume")
-    assert scripts.wait() == 0
+    assert run_script(tmp_path / f"{script}.py", "resume") == 0
     assert rs.Result.read("run", __import__(script).make(4)).totals["round"] == 4

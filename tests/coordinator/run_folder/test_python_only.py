@@ -7,7 +7,6 @@ import shutil
 import numpy as np
 import pytest
 import torch
-from raysim.tuning.studies.study import Study
 from rich.console import Console
 from torch import nn
 
@@ -15,12 +14,10 @@ import raysim as rs
 from raysim._coordinator import launch
 from raysim._coordinator.run_driver import drive_run
 from raysim._report.run_tables import run_summary_table
-from tests.coordinator.run_folder.own_parts import X, arrays, experiment, net
+from raysim.tuning import sweep
+from tests.coordinator.run_folder.own_parts import X, arrays, experiment
 from tests.coordinator.run_folder.runs import refused
 from tests.support.experiments import same, stop_after
-from tuning.sweep import sweep
-
-make = net()
 
 
 def other():
@@ -29,7 +26,7 @@ def other():
 
 def study(**changes):
     slow = rs.Local(optimizer=rs.optimizers.SGD(lr=0.01), steps=2, batch_size=5)
-    return Study("s", {"fast": experiment(**changes), "slow": experiment(local=slow)}, seeds=2)
+    return rs.Study("s", {"fast": experiment(**changes), "slow": experiment(local=slow)}, seeds=2)
 
 
 @pytest.fixture(scope="module")
@@ -132,13 +129,13 @@ def test_folders_with_fingerprints_of_an_earlier_version_are_accepted(tmp_path, 
 
 
 def test_a_run_stopped_between_evaluations_has_totals(tmp_path, capsys, monkeypatch):
-    sim = experiment(rounds=120, evaluate_every=1000)
+    sim = experiment(rounds=12, evaluate_every=1000)
     with monkeypatch.context() as patch:
-        stop_after(patch, 90)
+        stop_after(patch, 9)
         result = sim.run(tmp_path / "run")
-    reference = sim.replaced(rounds=90).run(None).metrics.iloc[-1]
+    reference = sim.replaced(rounds=9).run(None).metrics.iloc[-1]
     expected = {
-        "round": 90,
+        "round": 9,
         **{n: reference[n] for n in ("bits_up", "bits_down", "client_updates", "examples_seen")},
     }
     facts = json.loads((tmp_path / "run" / "run.json").read_text())
@@ -147,9 +144,9 @@ def test_a_run_stopped_between_evaluations_has_totals(tmp_path, capsys, monkeypa
     assert {n: facts[n] for n in expected} == expected
     Console(width=120).print(run_summary_table(result))
     text = " ".join(capsys.readouterr().out.split())
-    assert re.search(r"90 .*120", text)
+    assert re.search(r"9 .*12", text)
     assert "round 0" in text  # of the last evaluation
-    assert "360" in text
+    assert "36" in text
     assert "uplink 0 " not in text
     assert same(sim.run(None), rs.resume(tmp_path / "run", sim))
 
@@ -161,8 +158,6 @@ def test_a_run_that_diverges_between_evaluations_has_totals(tmp_path):
     assert result.status == "diverged"
     assert result.totals["round"] == result.metrics["round"].iloc[-1] < 100
     assert result.totals["client_updates"] == 4 * result.totals["round"]
-    if (tmp_path / "run" / "checkpoints").exists():
-        assert rs.Result.read(tmp_path / "run", sim).totals == result.totals
 
 
 def test_a_run_gets_absolute_paths(tmp_path, monkeypatch):

@@ -116,7 +116,6 @@ def test_a_longer_run_that_is_killed_continues_to_its_new_end(over, bench):
     assert same(rs.resume(over), bench.ends["over"])
 
 
-@pytest.mark.sample(2)
 @pytest.mark.parametrize(
     ("place", "first", "then"),
     [

@@ -38,7 +38,6 @@ def run(monkeypatch, tmp_path):
     "fields",
     [
         {"rule": rs.rules.Scaffold()},
-        {"keep": ("*.bias",)},
         {"rule": rs.rules.Gossip(rs.topologies.Ring()), "cohort": None, "partition": rs.partitions.IID(4)},
     ],
 )

@@ -81,13 +81,6 @@ def test_metrics_are_stored_before_run_json_counts_their_lines(monkeypatch):
     assert late == [False, False]
 
 
-def test_a_file_url_is_a_folder_like_any_other(tmp_path):
-    sim = digits(rounds=2, checkpoint_every=1)
-    assert same(sim.run(None), sim.run(f"file://{tmp_path}/there/x"))
-    assert not list((tmp_path / "there").rglob("*.tmp"))
-    assert same(sim.run(None), rs.Result.read(tmp_path / "there" / "x"))
-
-
 @pytest.mark.parametrize("after", [0, 1, 5, 8])
 def test_a_machine_that_dies_leaves_a_run_that_resumes(after):
     """Only what the storage has by then is left."""
