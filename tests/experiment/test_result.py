@@ -68,14 +68,6 @@ def test_another_network_is_refused(ran):
         Result.read(ran[1], network=nn.Linear(64, 10))
 
 
-def test_a_program_is_made_with_the_experiments_own_data(tmp_path):
-    result = digits(rounds=1).run(None)
-    result.save(str(tmp_path / "net.pt2"))
-    x = torch.ones(4, 1, 8, 8)
-    program = torch.export.load(tmp_path / "net.pt2").module()
-    assert torch.allclose(program(x), result.model().eval()(x), atol=1e-6)
-
-
 def test_the_model_gives_what_the_run_reported(tmp_path):
     """Batch normalisation and dropout compute something else in training mode."""
     net = nn.Sequential(

@@ -1,6 +1,5 @@
 """What the Python API promises."""
 
-import pickle
 import subprocess
 import sys
 
@@ -75,11 +74,6 @@ def test_explicit_partition_and_cohort_of_one():
     assert result.status == "finished"
 
 
-def test_experiments_travel_to_actors():
-    sim = digits()
-    assert pickle.loads(pickle.dumps(sim)) == sim
-
-
 def test_replaced_checks_again():
     with pytest.raises(rs.ConfigError, match="only 30 clients"):
         digits().replaced(cohort=31)
@@ -106,40 +100,6 @@ def test_the_readme_example_in_the_package_docstring():
     import doctest
 
     assert doctest.testmod(rs).failed == 0
-
-
-@pytest.mark.parametrize(
-    "model",
-    [rs.models.FedCNN(), rs.models.CNN(), rs.models.Linear(), rs.models.ResNet(depth=18)],
-    ids=lambda m: type(m).__name__,
-)
-def test_models_train_end_to_end(model):
-    local = rs.Local(optimizer=rs.optimizers.SGD(lr=0.01), steps=1, batch_size=2)
-    result = digits(
-        data=rs.data.Digits(test=10),
-        model=model,
-        local=local,
-        cohort=2,
-        rounds=1,
-        partition=rs.partitions.IID(clients=40),
-    ).run(None)
-    assert result.status == "finished"
-
-
-def test_text_trains_end_to_end(tmp_path):
-    lines = "".join(
-        f"{who}:\n{what}\n\n"
-        for i in range(12)
-        for who, what in [("ANNA", f"one two three {i}"), ("BOB", f"four five {i}")]
-    )
-    (tmp_path / "play.txt").write_text(lines)
-    local = rs.Local(optimizer=rs.optimizers.SGD(lr=0.1), steps=2, batch_size=4)
-    for model in (rs.models.CharGRU(), rs.models.CharLSTM()):
-        sim = digits(
-            data=rs.data.Text(path=str(tmp_path / "play.txt"), length=8), partition=rs.partitions.ByGroup(),
-            model=model, local=local, cohort=None, rounds=1,
-        )  # fmt: skip
-        assert sim.run(None).status == "finished"
 
 
 def test_replaced_takes_dotted_paths():

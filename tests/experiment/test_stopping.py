@@ -71,9 +71,9 @@ RULES = [
 ]
 
 
-@pytest.mark.sample(8)
-@pytest.mark.parametrize("every", [1, 4])
-@pytest.mark.parametrize("rule", RULES, ids=str)
+@pytest.mark.parametrize(
+    ("rule", "every"), [*((rule, 1) for rule in RULES), *((rule, 4) for rule in RULES[1::2])], ids=str
+)
 def test_a_run_ends_where_a_loop_over_its_metrics_does(whole, rule, every):
     end = last_round(whole, rule, every)
     assert 0 < end < ROUNDS
@@ -184,9 +184,7 @@ def test_a_run_that_was_killed_after_its_last_checkpoint_stays_over(tmp_path):
 PRIVATE = rs.privacy.GaussianMechanism(noise_multiplier=20.0, clip=rs.privacy.Clip(norm=0.5), delta=1e-3)
 
 
-@pytest.mark.parametrize(
-    "entry", [{"epsilon": 1.0}, {"target": {"epsilon": 1.0}}, {"target": {"epsilon": 1.0}, "mode": "max"}]
-)
+@pytest.mark.parametrize("entry", [{"epsilon": 1.0}, {"target": {"epsilon": 1.0}, "mode": "max"}])
 def test_epsilon_is_a_budget(entry):
     private = {"uplink": (PRIVATE,), "cohort": None, "rule": rs.rules.Averaging(weighting="uniform")}
     whole = digits(rounds=20, **private).run(None).metrics

@@ -88,7 +88,8 @@ def test_a_stored_run_gives_weights_in_the_unit_without_its_network(tmp_path):
 
 @pytest.mark.slow
 def test_adapters_of_a_network_that_came_in_the_unit(tmp_path):
-    peft = pytest.importorskip("peft")
+    import peft
+
     base = loaded(mlp(), experiment(mlp(), (2.8e5, 4e4)).run(None).weights())
     result = experiment(rs.models.LoRA(base, rank=1, alpha=1)).run(None)
     result.save(tmp_path / "adapters")

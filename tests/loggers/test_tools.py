@@ -130,7 +130,8 @@ def test_mlflow_skinny_refuses_databases(tmp_path, monkeypatch):
         MLflow(f"sqlite:///{tmp_path}/a.db").require()
 
 
-def test_wandb_without_a_key_is_refused(monkeypatch, tmp_path):
+def test_wandb_without_a_key_is_refused(monkeypatch, tmp_path, closed_port):
+    monkeypatch.setenv("WANDB_BASE_URL", f"http://127.0.0.1:{closed_port}")
     monkeypatch.delenv("WANDB_API_KEY", raising=False)
     monkeypatch.setenv("NETRC", str(tmp_path / "none"))
     with pytest.raises(ConfigError, match="wandb login"):

@@ -8,10 +8,10 @@ import torch
 import raysim as rs
 from raysim._experiment import config
 from raysim._experiment.experiment_file import read_file
+from raysim.tuning import sweep
 from tests.coordinator.run_folder.runs import refused
 from tests.experiment.config.own import as_new_process, project
 from tests.support.experiments import digits, same
-from tuning.sweep import sweep
 
 
 @pytest.fixture

@@ -7,7 +7,6 @@ import sys
 import pytest
 
 import raysim as rs
-from raysim._experiment import config
 from tests.support.experiments import arrays, digits
 
 TEXT = """
@@ -102,8 +101,3 @@ def test_yaml_is_read_and_overridden_without_torch():
     program = "from raysim._experiment.config import dotted_paths, list_fields"
     program += "; import sys; sys.exit('torch' in sys.modules)"
     subprocess.run([sys.executable, "-c", program], check=True)
-
-
-def test_the_package_offers_its_listed_names_only():
-    assert all(callable(getattr(config, name)) for name in config.__all__)
-    assert not hasattr(config, "look_up")

@@ -17,13 +17,12 @@ from raysim._experiment.storage.result_matching import ExperimentRecord
 from raysim._tools.planning.measure_rounds import calibrate
 from tests.compatibility.sweeps.make_wrong import on_loaders
 from tests.tuning.parts import tiny
-from tuning.storage.run_cache import RunCache
 
 pytestmark = pytest.mark.usefixtures("blank_figures")
 
 BASE = tiny(cohort=1, rounds=2, devices=rs.Devices(step_seconds=1.0))
 STEPS = {"local.steps": [2]}
-ALL = "resume read study sweep regimes plan"
+ALL = "resume read study sweep plan"
 CHANGES = {
     "data": (rs.data.Digits(test=99), ""),
     "partition": (rs.partitions.IID(clients=4), ""),
@@ -74,7 +73,6 @@ def stored(tmp_path_factory):
     BASE.run(place / "run")
     rs.Study("s", {"one": BASE}).run(place / "study")
     rs.tuning.sweep(BASE, STEPS, folder=place / "sweep")
-    RunCache(place / "regimes").run_all([BASE])
     calibration = calibrate(BASE, ray=False, seconds=0.0)
     calibration.save(place / "plan.json")
     return place, type(calibration)
@@ -89,17 +87,11 @@ def test_who_accepts_another_value(stored, field, tmp_path):
         rs.tuning.sweep(other, STEPS, folder=place / "sweep", resume=True, tell=lines.append)
         return not any(line.startswith("1/1") for line in lines)
 
-    def regimes():
-        cache = RunCache(place / "regimes")
-        cache.run_all([other])
-        return cache.found
-
     users = {
         "read": lambda: rs.Result.read(place / "run", other),
         "resume": lambda: rs.resume(place / "run", other.replaced(rounds=other.rounds + 1)),
         "study": lambda: rs.Study("s", {"one": other}).read(place / "study"),
         "sweep": sweep,
-        "regimes": regimes,
         "plan": lambda: stored[1].read(place / "plan.json", other),
     }
     accepted = set()
