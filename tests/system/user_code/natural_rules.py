@@ -93,3 +93,7 @@ class Gossiping(parts.Rule):
             assert ids_CD.tolist() == np.array([[0, 1, 0], [1, 0, 2], [2, 0, 1]])[cohort.ids_C].tolist()
             mixed_CP = (weight_CD[..., None] * rows_CDP).sum(1)
         return cohort.state.rows("model").copy_(mixed_CP)
+
+
+def skipping(cohort, x_P):
+    return cohort.update(x_P, where=cohort.ids_C != 1)

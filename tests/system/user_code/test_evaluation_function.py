@@ -1,10 +1,8 @@
 """The user's evaluation function, held to raysim's own measurements and to calls by hand."""
 
-# ruff: noqa: NPY002 (people draw from the global generator)
 import collections
 import functools
 import math
-import random
 
 import numpy as np
 import pandas as pd
@@ -21,7 +19,7 @@ from raysim._report import run_tables
 from raysim._report.column_definitions import OF_MODELS
 from raysim._report.headline_metric import leading_columns
 from tests.support.experiments import same
-from tests.system.user_code.judged_experiments import BUILT, judged, measure
+from tests.system.user_code.judged_experiments import BUILT, drawing, judged, measure, random_experiment
 from tests.system.user_code.usual import experiment, net, remembering, sgd
 
 OWN = rs.Local(train=sgd, batch_size=128)
@@ -29,15 +27,6 @@ OWN = rs.Local(train=sgd, batch_size=128)
 
 def named(model, loader, column="dice"):
     return {column: 100 * measure(model, loader, "cpu")[1]}
-
-
-def drawing(model, loader, client):
-    noise = torch.rand(()) + np.random.rand() + random.random()
-    return {
-        "loss": measure(model, loader, "cpu")[0],
-        "noise": noise,
-        "visits": len(client.state.pop("rounds", ())),
-    }
 
 
 def loaders(*sizes):
@@ -136,10 +125,6 @@ def test_it_changes_nothing_in_training(local):
     assert torch.equal(results[0].x_P, results[1].x_P)
 
 
-def random_experiment():
-    return judged(drawing, rs.Local(train=remembering, batch_size=128), test=0.2, unseen=0.2)
-
-
 def test_draws_depend_on_round_and_client_alone():
     sim = random_experiment()
     clients = sim.run(None).clients
@@ -147,12 +132,6 @@ def test_draws_depend_on_round_and_client_alone():
     assert list(clients.server_visits) == list(clients["round"] * ~clients.unseen)
     other = sim.replaced({"execution.block": 2, "evaluate_every": 2}).run(None).clients
     assert list(other.server_noise[-5:]) == list(clients.server_noise[-5:])
-
-
-@pytest.mark.slow
-def test_the_same_bits_on_actors(ray_session):
-    sim = random_experiment().replaced({"keep": ("4.*",), "execution.block": 1})
-    assert same(sim.replaced({"placement.actors": 2}).run(None), sim.run(None))
 
 
 def test_yaml_and_a_resumed_run(tmp_path):

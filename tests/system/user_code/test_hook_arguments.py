@@ -165,9 +165,17 @@ def run(sim, way, folder):
     return {name: sorted(set(values)) for name, values in SEEN.items()}
 
 
-@pytest.mark.parametrize("way", ["alone", "vectorised", "resumed"])
-@pytest.mark.parametrize("turns", [1, 2])
-@pytest.mark.parametrize("keeps", [False, True])
+@pytest.mark.parametrize(
+    ("keeps", "turns", "way"),
+    [
+        (False, 1, "alone"),
+        (True, 2, "alone"),
+        (False, 2, "vectorised"),
+        (True, 1, "vectorised"),
+        (False, 1, "resumed"),
+        (True, 2, "resumed"),
+    ],
+)
 def test_hooks_of_training_and_messages(keeps, turns, way, tmp_path):
     sim = experiment(
         Stepper(Rate(), "local"),

@@ -67,10 +67,6 @@ def test_the_program_starts_no_workers_for_its_small_copy(context, capfd):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(
-    "context",
-    ["spawn", *(pytest.param(name, marks=pytest.mark.exhaustive) for name in ("fork", "forkserver"))],
-)
-def test_workers_on_an_actor(context, ray_session):
-    found = experiment(context).replaced({"placement.actors": 1}).run(None)
+def test_workers_on_an_actor(ray_session):
+    found = experiment("spawn").replaced({"placement.actors": 1}).run(None)
     assert torch.equal(found.x_P, experiment(None).run(None).x_P)

@@ -80,29 +80,26 @@ PLACES = {
     "single steps": lambda o: experiment(o, rule=rs.rules.APFL(), model=MLP),
     "server": lambda o: experiment(PLAIN, rule=rs.rules.Averaging(server=o)),
 }
-CASES = [
-    (style, place) for style in (Assigning, Returning, Aliasing, Shaped, Lazy, Listing) for place in PLACES
-]
-CASES += [(TwoGradients, place) for place in list(PLACES)[:5]]  # the others give optimisers no loss
-
-
-@pytest.mark.parametrize(("style", "place"), CASES)
-def test_every_style_is_heavy_ball_in_every_place(style, place):
-    if (style, place) in ((Lazy, "kept"), (Listing, "kept"), (Listing, "server")):
-        with pytest.raises(rs.ConfigError, match="init must return every entry"):
-            PLACES[place](style()).run(None)
-    else:
-        assert_same_model(PLACES[place](style()), PLACES[place](HEAVY))
+STYLES = (Assigning, Returning, Aliasing, Shaped, Lazy, Listing)
+REFUSED = [(Lazy, "kept"), (Listing, "kept"), (Listing, "server")]
 
 
 @pytest.mark.parametrize("place", PLACES)
-def test_lost_momentum_would_show(place):
-    with pytest.raises(AssertionError):
-        assert_same_model(PLACES[place](PLAIN), PLACES[place](HEAVY))
+def test_every_style_is_heavy_ball_in_every_place(place):
+    run = lambda optimizer: PLACES[place](optimizer).run(None).x_P
+    expected, near = run(HEAVY), {"rtol": 1e-4, "atol": 1e-5}
+    assert not torch.allclose(run(PLAIN), expected, **near), "lost momentum would not show"
+    has_loss = place in list(PLACES)[:5]
+    for style in (*STYLES, TwoGradients) if has_loss else STYLES:
+        if (style, place) in REFUSED:
+            with pytest.raises(rs.ConfigError, match="init must return every entry"):
+                run(style())
+        else:
+            torch.testing.assert_close(run(style()), expected, **near, msg=style.__name__)
 
 
 @pytest.mark.slow
-def test_compiled_steps_keep_assigned_state():
+def test_compiled_steps_keep_assigned_state(traced):
     few = {"epochs": None, "steps": 1, "keep_state": True}
     assert_same_model(
         experiment(Returning(), few, execution=rs.Execution(form="compiled")), experiment(HEAVY, few)

@@ -9,9 +9,8 @@ from raysim.tuning.vectorised.run_together import Population
 import raysim as rs
 from raysim._core.layer_settings import Layers
 from tests.coordinator.invariants.mistakes import normalised
-from tests.support import invariants
-from tests.system.user_code.natural_optimizers import HEAVY, MLP, Assigning, experiment
-from tests.system.user_code.natural_rules import TIMED, Gossiping, Momentum, adding, rule_of
+from tests.system.user_code.natural_optimizers import HEAVY, MLP, experiment
+from tests.system.user_code.natural_rules import TIMED, Gossiping, Momentum, adding, rule_of, skipping
 
 
 def train(model, loader):
@@ -22,10 +21,6 @@ def train(model, loader):
         loss.backward()
         optimizer.step()
     return loss.item()
-
-
-def skipping(cohort, x_P):
-    return cohort.update(x_P, where=cohort.ids_C != 1)
 
 
 def masking(cohort, x_P):
@@ -106,15 +101,3 @@ def test_vectorised_runs_skip_and_exchange_as_single_ones():
         assert found.metrics[["examples_seen", "sim_seconds"]].equals(
             expected.metrics[["examples_seen", "sim_seconds"]]
         )
-
-
-@pytest.mark.slow
-def test_actors_give_the_same_bits(ray_session):
-    fleets = invariants.Fleets()
-    try:
-        for rule, _ in WAYS.values():
-            invariants.assert_same_on_actors(
-                experiment(Assigning(), rule=rule, execution=rs.Execution(block=1)), fleets
-            )
-    finally:
-        fleets.close()

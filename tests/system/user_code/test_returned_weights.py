@@ -90,7 +90,8 @@ def noise(like):
     return torch.randn(like.shape, generator=torch.Generator().manual_seed(like.numel()))
 
 
-WAYS = [in_place, by_name, in_a_copy, in_a_new_network, by_flower, by_flower_in_its_network]
+IN_THE_MODEL = [in_place, by_name, by_flower]
+IN_ANOTHER_NETWORK = [in_a_copy, in_a_new_network, by_flower_in_its_network]
 OTHERS = {
     "change": (lambda begin, end, grad: end - begin, False),
     "steps": (lambda begin, end, grad: begin - end, False),
@@ -111,9 +112,16 @@ WEIGHTS = {
 }
 
 
-@pytest.mark.sample(14)
-@pytest.mark.parametrize("what", OTHERS)
-@pytest.mark.parametrize("way", WAYS)
+def in_two_ways(arrays):
+    """Each kind of arrays comes from the model and from another network, and each way has several kinds."""
+    return [
+        (ways[i % len(ways)], what)
+        for i, what in enumerate(arrays)
+        for ways in (IN_THE_MODEL, IN_ANOTHER_NETWORK)
+    ]
+
+
+@pytest.mark.parametrize(("way", "what"), in_two_ways(OTHERS))
 def test_the_trained_network_counts_in_place_of_other_arrays(way, what):
     send, warns = OTHERS[what]
     found, said = end_of(lambda model, loader: way(model, loader, send))
@@ -121,9 +129,7 @@ def test_the_trained_network_counts_in_place_of_other_arrays(way, what):
     assert "They are not used" in said if warns else not said
 
 
-@pytest.mark.sample(14)
-@pytest.mark.parametrize("what", WEIGHTS)
-@pytest.mark.parametrize("way", WAYS)
+@pytest.mark.parametrize(("way", "what"), in_two_ways(WEIGHTS))
 def test_weights_count_whatever_was_done_to_them(way, what):
     found, said = end_of(lambda model, loader: way(model, loader, WEIGHTS[what]))
     assert torch.equal(found, end_of(loading(WEIGHTS[what]))[0])

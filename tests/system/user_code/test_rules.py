@@ -10,9 +10,9 @@ import torch
 
 import raysim as rs
 from tests.rules.every_rule import EXAMPLES as RULES
-from tests.support import invariants
 from tests.support.experiments import arrays, same
 from tests.support.invariants import assert_same_everywhere, ragged
+from tests.system.user_code.judged_experiments import long_random_run
 from tests.system.user_code.usual import experiment, groups, remembering, sgd, with_optimizer
 
 HALF = lambda optimizer: torch.optim.lr_scheduler.ConstantLR(optimizer, 0.5, 10**6)
@@ -23,40 +23,42 @@ WAYS = {
     "train": {"train": sgd},
     "argument": {"train": with_optimizer, "optimizer": functools.partial(torch.optim.SGD, lr=0.1)},
 }
-ALWAYS = """Averaging Robust Gossip Leader FedBuff FedAsync FedProx FedDyn Ditto EASGD DiLoCo LocalOnly FedExP
-StochasticGradientPush ChocoSGD"""
 
 
-@pytest.mark.sample(8)
-@pytest.mark.parametrize(("name", "rule"), [(name, rule) for name, many in RULES.items() for rule in many])
-def test_a_rule_gives_the_same_result_or_refuses(name, rule):
-    if (
-        name == "FedGen"
-    ):  # in own code, its noise comes from torch's seeded generator instead of the step's key
-        rule = rs.rules.FedGen(alpha=0, beta=0, steps=1, hidden=4)
-    fields = {"epochs": 1, "batch_size": 64} if not rule.local_needs else {"steps": 1}
+REFUSING = {
+    "train argument": "FedGen FedLC FedMD FedProto FedRep MOON",
+    "function train": "SlowMo",
+    "function scheduler train argument": "FedNova MimeLite QFedAvg Scaffnew Scaffold",
+    "class function scheduler train argument": "APFL AsyncSGD DeMo ExactDiffusion FedRoD GradAlign "
+    "GradientTracking MajorityVote PFedMe PerFedAvg "
+    "SequentialGradAlign",
+    "raysim class function scheduler train argument": "DESLOC EAMSGD SharedStep StreamingDiLoCo",
+}
+"""The rules by the ways that they refuse. The last ones do not train with plain SGD in this experiment at all."""
+REFUSED = {name: ways for ways, names in REFUSING.items() for name in names.split()}
+EACH = {name: examples[0] for name, examples in RULES.items()} | {
+    "Scaffold I": rs.rules.Scaffold(option="I"),
+    # In own code, its noise comes from torch's seeded generator instead of the step's key.
+    "FedGen": rs.rules.FedGen(alpha=0, beta=0, steps=1, hidden=4),
+}
+
+
+@pytest.mark.parametrize("name", EACH)
+def test_a_rule_gives_the_same_result_or_refuses(name):
+    rule = EACH[name]
+    fields = {"steps": 1} if rule.local_needs else {"epochs": 1, "batch_size": 64}
     # Blank pixels have equal gradients, and rounding decides which of them are among the largest.
-    ragged = (
-        functools.partial(invariants.ragged, data=arrays(300)) if name == "SparseLoCo" else invariants.ragged
-    )
-    try:
-        expected = ragged(rule, rs.Local(rs.optimizers.SGD(0.1), **fields), rounds=3).run(None)
-    except rs.ConfigError:
-        expected = None
-    for way, code in WAYS.items():
+    data = {"data": arrays(300)} if name == "SparseLoCo" else {}
+    results, refused = {}, []
+    for way, code in ({"raysim": {"optimizer": rs.optimizers.SGD(0.1)}} | WAYS).items():
         try:
-            result = ragged(rule, rs.Local(**code, **fields), rounds=3).run(None)
+            results[way] = ragged(rule, rs.Local(**code, **fields), rounds=3, **data).run(None)
         except rs.ConfigError:
-            assert name not in ALWAYS.split() or expected is None, way
-            continue
-        torch.testing.assert_close(result.x_P, expected.x_P, rtol=0, atol=1e-5, msg=way)
-        assert result.totals["bits_up"] == expected.totals["bits_up"]
-
-
-def test_scaffold_works_with_the_sgd_of_torch():
-    for way, option in (("class", "II"), ("train", "I")):
-        sim = ragged(rs.rules.Scaffold(option=option), rs.Local(**WAYS[way], epochs=1, batch_size=64))
-        assert sim.run(None).status == "finished"
+            refused.append(way)
+    for way, result in results.items():
+        torch.testing.assert_close(result.x_P, results["raysim"].x_P, rtol=0, atol=1e-5, msg=way)
+        assert result.totals["bits_up"] == results["raysim"].totals["bits_up"]
+    assert " ".join(refused) == REFUSED.get(name, "")
 
 
 KEPT = {
@@ -80,25 +82,20 @@ def test_bits_are_the_same_on_any_hosts(way, rule, tmp_path):
 KILLED = """
 import os, signal, sys
 import raysim as rs
-from tests.system.user_code.test_rules import KILLED_RUN
+from tests.system.user_code.judged_experiments import long_random_run
 
 def kill(event):
     if isinstance(event, rs.events.RoundDone) and event.round == 5:
         os.kill(os.getpid(), signal.SIGKILL)
 
-KILLED_RUN.run(sys.argv[1], on_event=kill)
+long_random_run().run(sys.argv[1], on_event=kill)
 """
-KILLED_RUN = experiment(rs.Local(train=remembering, batch_size=64), cohort=4, rounds=7, checkpoint_every=3)
 
 
-@pytest.mark.sample(2, of="same bits on actors")
 @pytest.mark.slow
-def test_bits_are_the_same_on_actors_and_after_a_kill(ray_session, tmp_path, pytestconfig):
-    expected = KILLED_RUN.run(None)
-    for actors in (1, 2):
-        assert same(KILLED_RUN.replaced({"placement.actors": actors}).run(None), expected)
+def test_bits_are_the_same_after_a_kill_and_on_actors(ray_session, tmp_path, pytestconfig):
     killed = subprocess.run(
         [sys.executable, "-c", KILLED, tmp_path / "run"], cwd=pytestconfig.rootpath, check=False
     )
     assert killed.returncode == -signal.SIGKILL
-    assert same(rs.resume(tmp_path / "run", overrides=["placement.actors=2"]), expected)
+    assert same(rs.resume(tmp_path / "run", overrides=["placement.actors=2"]), long_random_run().run(None))

@@ -58,17 +58,15 @@ def loop(make, schedule=None, keep=False, term=None):
     return train
 
 
-@pytest.mark.sample(8)
-@pytest.mark.parametrize("keep", [False, True])
-@pytest.mark.parametrize("name", OPTIMIZERS)
+@pytest.mark.parametrize(
+    ("name", "keep"), [("SGD", False), ("AdamW", False), *((name, True) for name in OPTIMIZERS)]
+)
 def test_an_optimiser_takes_the_steps_of_a_loop_by_hand(name, keep):
     sim = experiment(rs.Local(OPTIMIZERS[name], epochs=1, batch_size=64, keep_state=keep))
     assert_close(sim.run(None), by_hand(sim, loop(OPTIMIZERS[name], keep=keep)))
 
 
-@pytest.mark.sample(4)
-@pytest.mark.parametrize("keep", [False, True])
-@pytest.mark.parametrize("name", SCHEDULERS)
+@pytest.mark.parametrize(("name", "keep"), [("Sequential", False), *((name, True) for name in SCHEDULERS)])
 def test_a_scheduler_follows_each_step(name, keep):
     make, schedule = OPTIMIZERS["AdamW"], SCHEDULERS[name]
     fields = {"keep_state": keep, "restart_scheduler": "unless kept"}

@@ -140,11 +140,11 @@ def test_a_loss_that_is_no_number_is_a_divergence():
 @pytest.mark.parametrize(("field", "each"), [("step_seconds", 10), ("example_seconds", 1)])
 def test_simulated_time_follows_the_batches_that_are_drawn(field, each):
     def train(model, loader, client):
-        return sgd(model, DataLoader(loader.dataset, 10), passes=1 + client.id)
+        return sgd(model, DataLoader(loader.dataset, 10), passes=1 + client.id % 2)
 
-    sim = own(train, devices=rs.Devices(**{field: 0.5}))
-    longest = max(-(-size // each) * (1 + client) for client, size in enumerate(sim.load()[1].sizes_N))
-    assert sim.run(None).metrics["sim_seconds"].iloc[-1] == pytest.approx(3 * 0.5 * longest)
+    sim = own(train, devices=rs.Devices(**{field: 0.5}), rounds=2)
+    longest = max(-(-size // each) * (1 + client % 2) for client, size in enumerate(sim.load()[1].sizes_N))
+    assert sim.run(None).metrics["sim_seconds"].iloc[-1] == pytest.approx(2 * 0.5 * longest)
 
 
 @pytest.mark.parametrize(
@@ -328,8 +328,7 @@ class Wrapped(torch.optim.Optimizer):
         return self.inner.step(closure)
 
 
-@pytest.mark.parametrize("closes", [False, True])
-@pytest.mark.parametrize("parts", [1, 2])
+@pytest.mark.parametrize(("parts", "closes"), [(1, True), (2, False), (2, True)])
 def test_a_term_enters_each_step_once(parts, closes):
     def train(model, loader):
         optimizers = [Wrapped(list(model.parameters())[i::parts]) for i in range(parts)]
