@@ -24,14 +24,10 @@ import warnings
 from pathlib import Path
 
 import yaml
-from raysim.tuning.studies.study import Study
 
 import raysim as rs
-from raysim._core.interfaces import DataError
 from raysim._tools.planning import machine_specs
 from tests.support.mutations import override_of, text_mutated, tree_mutated
-from tuning.regimes import Regimes
-from tuning.sweeps.definition import SweepDefinition
 
 ROOT = Path(__file__).parents[2]
 FILES = sorted(
@@ -77,13 +73,14 @@ def build(file: Path, text: str, overrides: list[str]) -> None:
         return
     given = file.read_text()
     if "\nstudy:" in given:
-        study = Study.from_yaml(text, overrides, file.stem)
+        study = rs.Study.from_yaml(text, overrides, file.stem)
         study.experiments()
         found = list(study.variants.values())[:3]
     elif "\nsweep:" in given:
-        found = [SweepDefinition.from_yaml(text, overrides, file.stem).base]
+        rs.tuning.sweep_from_yaml(text, overrides, None, file)
+        return
     elif "\nregimes:" in given:
-        found = list(Regimes.from_yaml(text, overrides, file.stem).variants.values())[:3]
+        found = list(rs.tuning.Regimes.from_yaml(text, overrides, file.stem).variants.values())[:3]
     else:
         found = [rs.Simulation.from_yaml(text, overrides, file.stem)]
     for simulation in found:
@@ -129,7 +126,7 @@ def outcome(seed: int, number: int) -> tuple[str, str]:
         with limited(SECONDS), warnings.catch_warnings():
             warnings.simplefilter("ignore")
             build(*case(seed, number))
-    except (rs.ConfigError, DataError) as error:
+    except (rs.ConfigError, rs.DataError) as error:
         said = str(error)
         return ("untidy" if "\n" in said or len(said) > 3000 else "refused"), said
     except Slow:

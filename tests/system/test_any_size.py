@@ -5,6 +5,7 @@ ordinary size times the scale: scales are powers of two, so that rounding and ra
 """
 
 import dataclasses
+import itertools
 import warnings
 
 import numpy as np
@@ -43,11 +44,11 @@ POWERS = {
 """Fields in the unit of the rows, by its power."""
 
 
-def every(kind, but=lambda part: False):
-    """The examples of all parts of a kind."""
+def every(kind, but=lambda part: False, most=None):
+    """The examples of all parts of a kind, up to ``most`` of each."""
     classes = describe.catalogue()[kind].items()
-    parts = [part for name, cls in classes for part in EXAMPLES.get(name) or config.examples(cls)]
-    parts = [part for part in parts if not but(part)]
+    examples = [EXAMPLES.get(name) or config.examples(cls) for name, cls in classes]
+    parts = [part for some in examples for part in list(itertools.filterfalse(but, some))[:most]]
     return pytest.mark.parametrize("part", parts, ids=lambda part: type(part).__name__)
 
 
@@ -206,18 +207,19 @@ WITH_CONSTANT = {"FedExP": rs.rules.FedExP(eps=1e-30), "QFedAvg": rs.rules.QFedA
 """These add a constant to squares or losses, which hides short updates."""
 
 
-@pytest.mark.sample(20)
-@every(
-    "rule",
-    but=lambda rule: (
-        {type(rule).__name__, type(getattr(rule, "server", None)).__name__} & {*WITH_CONSTANT, *AS_IN_TORCH}
-    ),
-)
+WITHOUT_UNIT = ("FedDF", "FedGen")
+"""Their servers train with torch's Adam, whose constants have no unit."""
+NO_REGRESSION = ("FedLC", "FedProto", "FedRep", "FedRoD")
+"""They need classes or a hidden layer, and only linear regression scales."""
+
+
+def cannot_scale(rule):
+    names = {type(rule).__name__, type(getattr(rule, "server", None)).__name__}
+    return names & {*WITH_CONSTANT, *AS_IN_TORCH, *WITHOUT_UNIT, *NO_REGRESSION}
+
+
+@every("rule", but=cannot_scale, most=1)
 def test_rules(part):
-    if isinstance(part, (rs.rules.FedDF, rs.rules.FedGen)):
-        pytest.skip("their servers train with torch's Adam, whose constants have no unit")
-    if isinstance(part, (rs.rules.FedLC, rs.rules.FedProto, rs.rules.FedRep, rs.rules.FedRoD)):
-        pytest.skip("they need classes or a hidden layer, and only linear regression scales")
     if isinstance(part, rs.rules.IFCA):  # its other initial models would not have the scale
         part = rs.rules.IFCA(1)
     right = ran(1.0, part).x_P

@@ -1,14 +1,13 @@
 """Data files that change between the runs of a study, a sweep or a probe: their numbers are never mixed."""
 
+from pathlib import Path
+
 import numpy as np
 import pytest
-from raysim.tuning.studies.study import Study
 
 import raysim as rs
+from raysim.tuning import sweep
 from tests.support.experiments import arrays
-from tuning.storage.run_cache import RunCache
-from tuning.sweep import Sweep, sweep
-from tuning.sweeps.definition import SweepDefinition
 
 EXPERIMENT = """
 data: {name: Npz, path: d.npz}
@@ -18,7 +17,6 @@ local: {optimizer: {name: SGD, lr: 0.1}, steps: 1, batch_size: 4}
 rounds: 2
 """
 STUDY = EXPERIMENT + "study: {variants: {a: {}, b: {local.optimizer.lr: 0.2}}}"
-SWEEP = EXPERIMENT + "sweep: {over: {local.optimizer.lr: [0.1, 0.2]}, metric: loss}"
 
 
 def data(seed, name="d.npz"):
@@ -33,7 +31,7 @@ def here(tmp_path, monkeypatch):
 
 
 def test_a_study(here):
-    study = lambda: Study.from_yaml(STUDY, name="s")
+    study = lambda: rs.Study.from_yaml(STUDY, name="s")
     study().run("s")
     table = study().run("s").table()
     data(1)
@@ -48,7 +46,7 @@ def test_a_study_whose_devices_are_in_a_file(here, tmp_path):
     fleet = lambda speed: (tmp_path / "f.csv").write_text(f"client,speed\n0,1\n1,1\n2,{speed}\n")
     fleet(0.5)
     devices = "devices: {speed: {name: Column, path: f.csv, column: speed}}\n"
-    study = lambda: Study.from_yaml(STUDY.replace("rounds", devices + "rounds"), name="s")
+    study = lambda: rs.Study.from_yaml(STUDY.replace("rounds", devices + "rounds"), name="s")
     table = study().run("s").table()
     assert table["sim_seconds"].tolist() == [4, 4]
     assert study().run("s").table().equals(table)
@@ -61,7 +59,7 @@ def test_a_study_whose_devices_are_in_a_file(here, tmp_path):
 
 
 def test_a_study_that_has_ended_is_compared_without_its_data(here, tmp_path, monkeypatch):
-    study = lambda: Study.from_yaml(STUDY, name="s", seeds=2)
+    study = lambda: rs.Study.from_yaml(STUDY, name="s", seeds=2)
     table, loads, load = study().run("s").table(), [], rs.data.Npz.load
     monkeypatch.setattr(rs.data.Npz, "load", lambda self: loads.append(self) or load(self))
     study().read("s")
@@ -72,13 +70,27 @@ def test_a_study_that_has_ended_is_compared_without_its_data(here, tmp_path, mon
             assert again().table().equals(table)
 
 
+def sweep_of_rates(**how):
+    over = {"local.optimizer.lr": [0.1, 0.2]}
+    return sweep(rs.Simulation.from_yaml(EXPERIMENT), over, metric="loss", folder="w", **how)
+
+
 def test_a_sweep(here):
-    made = lambda: Sweep(SweepDefinition.from_yaml(SWEEP, name="w"), "w")
-    made().run()
-    assert len(made().run(resume=True).runs) == 2
+    first = sweep_of_rates().trials()
+    assert sweep_of_rates(resume=True).trials()["wall_seconds"].equals(first["wall_seconds"])
     data(1)
     with pytest.raises(rs.ConfigError, match="data files"):
-        made().run(resume=True)
+        sweep_of_rates(resume=True)
+
+
+def test_a_sweep_without_a_stored_digest_resumes(here, tmp_path):
+    sweep_of_rates()
+    file = tmp_path / "w/sweep.yaml"
+    file.write_text(
+        "".join(line for line in file.read_text().splitlines(True) if not line.startswith("# data"))
+    )
+    (tmp_path / "w/trials.jsonl").write_text("")
+    assert len(sweep_of_rates(resume=True).trials()) == 2
 
 
 @pytest.mark.parametrize("field", ["data.path", "data"])
@@ -97,38 +109,32 @@ def test_a_sweep_over_data_files(here, field):
     assert list(second["wall_seconds"] == first["wall_seconds"]) == [True, False]
 
 
-def test_a_sweep_without_a_stored_digest_resumes(here, tmp_path):
-    Sweep(SweepDefinition.from_yaml(SWEEP, name="w"), "w").run()
-    file = tmp_path / "w/sweep.yaml"
-    file.write_text(
-        "".join(line for line in file.read_text().splitlines(True) if not line.startswith("# data"))
-    )
-    (tmp_path / "w/trials.jsonl").write_text("")
-    assert len(Sweep(SweepDefinition.from_yaml(SWEEP, name="w"), "w").run(resume=True).runs) == 2
+@pytest.mark.filterwarnings("ignore::UserWarning")  # so small a search has little to say
+def test_a_probe_reuses_runs_only_on_data_of_the_same_content(here):
+    trained = []
 
+    def search(path, folder="p"):
+        simulation = rs.Simulation.from_yaml(EXPERIMENT, [f"data.path={path}", "rounds=4"])
+        block = {
+            "along": "batch_size",
+            "values": [2, 4],
+            "budget": {"rounds": 2},
+            "trials": 2,
+            "seeds": 1,
+        }
+        table = rs.tuning.regimes(simulation, folder=folder, **block).table()
+        trained.append(sorted((file, file.stat().st_mtime_ns) for file in Path("p/tried").rglob("*")))
+        return table
 
-def test_a_probe(here, tmp_path):
-    sim = rs.Simulation.from_yaml(EXPERIMENT)
-    first = RunCache(tmp_path / "p").run_all([sim])[0]
-    known = RunCache(tmp_path / "p")
-    assert known.run_all([sim])[0].equals(first)
-    assert known.found == 1
+    first = search("d.npz")
+    Path("copy").mkdir()
+    data(0, "copy/d.npz")
+    assert search("copy/d.npz").equals(first)
+    assert trained[0] == trained[1] != []
     data(1)
-    other = RunCache(tmp_path / "p")
-    assert not other.run_all([sim])[0].equals(first)
-    assert other.found == 0
-
-
-def test_a_probe_of_several_data_sets(here, tmp_path):
-    data(1, "e.npz")
-    sims = [rs.Simulation.from_yaml(EXPERIMENT, [f"data.path={name}"]) for name in ("d.npz", "e.npz")]
-    first = RunCache(tmp_path / "p").run_all(sims)
-    data(2, "e.npz")
-    other = RunCache(tmp_path / "p")
-    again = other.run_all(sims)
-    assert other.found == 1
-    assert again[0].equals(first[0])
-    assert not again[1].equals(first[1])
+    second = search("d.npz")
+    assert second.equals(search("d.npz", None))
+    assert not second.equals(first)
 
 
 class Says(rs.probes.Drift):

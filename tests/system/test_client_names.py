@@ -221,8 +221,6 @@ def attackers(c, fields):
 
 
 def poisoners(c, fields):
-    if callable(getattr(fields["data"], "train", None)):
-        pytest.skip("attacks on data need all examples at once")
     clean, shards = experiment(fields).load()
     flipped, _ = experiment(fields, uplink=[rs.attacks.LabelFlip(c.some)]).load()
     changed_N = np.add.reduceat(clean.y_train != flipped.y_train, shards.start_N[:-1]) > 0
@@ -262,10 +260,16 @@ CONSUMERS = [
 ]
 
 
-@pytest.mark.sample(30)
-@pytest.mark.parametrize("naming", NAMINGS)
-@pytest.mark.parametrize("consumer", CONSUMERS)
-@pytest.mark.parametrize("source", SOURCES)
+PAIRS = [
+    (source, consumer, list(NAMINGS)[(i + j) % len(NAMINGS)])
+    for i, source in enumerate(SOURCES)
+    for j, consumer in enumerate(CONSUMERS)
+    if (source, consumer) != (function_of_the_client, poisoners)  # attacks on data need all examples at once
+]
+"""All pairs of a source, a consumer and a naming."""
+
+
+@pytest.mark.parametrize(("source", "consumer", "naming"), PAIRS)
 def test_names_reach_everything_that_matches_clients(source, consumer, naming, tmp_path):
     clients = Clients(NAMINGS[naming], tmp_path)
     consumer(clients, source(clients))

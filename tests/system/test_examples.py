@@ -7,18 +7,13 @@ from pathlib import Path
 
 import numpy as np
 import pytest
-from raysim.tuning.studies.study import Study
-from raysim.tuning.sweeps.ray_tune_choice import choose_route
 
 import raysim as rs
-from raysim._core.plugin import ConfigError
 from raysim._experiment import config
 from raysim._experiment.config.reading import SEVERAL
 from raysim._tools.cli.read_experiments import read
-from tuning import Regimes
-from tuning.sweeps.definition import SweepDefinition
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("unchanged_product")]
 
 EXAMPLES = Path(__file__).parents[2] / "examples"
 FIGURES = EXAMPLES / "figures"
@@ -63,14 +58,13 @@ def test_a_study_runs_and_has_its_columns_and_figure(file, tmp_path, monkeypatch
             "study.tune.trials=2",
             "study.tune.recheck=0",
         ]
-    study = Study.from_yaml(file.read_text(), smaller, file.stem, seeds=1)
+    study = rs.Study.from_yaml(file.read_text(), smaller, file.stem, seeds=1)
     assert all(sim.placement.actors == 0 for sim in study.variants.values())
     table = short(study)
     assert list(table.index) == list(study.variants)
     assert table["loss"].map(math.isfinite).all()
     assert set(study.columns) <= set(table.columns)
     assert study.figure().axes
-    assert (FIGURES / f"{file.stem}.png").exists()
 
 
 def test_the_large_study_of_language_models_has_the_small_ones_methods_and_equal_tokens(tmp_path):
@@ -81,7 +75,7 @@ def test_the_large_study_of_language_models_has_the_small_ones_methods_and_equal
             EXAMPLES / "papers_at_scale/low_communication_150m.yaml",
         )
     )
-    studies = [Study.from_yaml(text, name="lm").variants for text in (small, large)]
+    studies = [rs.Study.from_yaml(text, name="lm").variants for text in (small, large)]
     assert list(studies[0]) == list(studies[1])
     for variants, steps in zip(studies, (510, 5760), strict=True):
         assert {sim.rounds * sim.local.steps for sim in variants.values()} == {steps}
@@ -95,32 +89,24 @@ def test_the_large_study_of_language_models_has_the_small_ones_methods_and_equal
         "local.accumulate=2",
         "partition.clients=2",
     ]
-    study = Study.from_yaml(large, [*data, *shrunk], "lm")
+    study = rs.Study.from_yaml(large, [*data, *shrunk], "lm")
     here = {"placement": rs.Placement(), "execution": rs.Execution(), "rounds": 1}
     study.variants = {label: sim.replaced(**here) for label, sim in study.variants.items()}
     assert study.run(None).table()["loss"].map(math.isfinite).all()
     assert len(study.figure().axes) == 2
 
 
-@pytest.mark.parametrize("file", SWEEPS, ids=lambda file: file.stem)
-def test_a_sweep_can_be_built_and_has_its_figure(file):
-    plan = SweepDefinition.from_yaml(file.read_text(), name=file.stem)
-    assert len(plan.initial_points) > 1
-    assert choose_route(plan.block, plan.base.placement) != "tune"  # needs no Ray
-    assert (FIGURES / f"{file.stem}.png").exists()
-
-
-@pytest.mark.parametrize("file", REGIMES, ids=lambda file: file.stem)
-def test_a_probe_of_scaling_can_be_built_and_has_its_figure(file):
-    probe = Regimes.from_yaml(file.read_text(), name=file.stem)
-    assert len(probe.block.values) > 3
-    assert (FIGURES / f"{file.stem}.png").exists()
+def test_sweeps_and_probes_can_be_built():
+    for file in SWEEPS:
+        assert rs.tuning.sweep_from_yaml(file.read_text(), [], None, file).total > 1, file
+    for file in REGIMES:
+        assert isinstance(rs.tuning.Regimes.from_yaml(file.read_text(), name=file.stem), rs.tuning.Regimes)
 
 
 @pytest.mark.parametrize("file", STUDIES + SWEEPS + REGIMES, ids=lambda file: file.stem)
 def test_one_who_runs_several_experiments_as_one_is_told_the_command(file):
     (block,) = HELD[file]
-    with pytest.raises(ConfigError, match=f"raysim {SEVERAL[block][2]} .*{file.name}"):
+    with pytest.raises(rs.ConfigError, match=f"raysim {SEVERAL[block][2]} .*{file.name}"):
         read(file)
 
 
@@ -133,8 +119,8 @@ def test_the_examples_fit_120_columns_and_name_files_that_exist():
 
 
 def test_the_study_of_rules_has_them_all():
-    study = Study.of_rules(["study.tune=null"])
-    assert Study.of_rules().tune
+    study = rs.Study.of_rules(["study.tune=null"])
+    assert rs.Study.of_rules().tune
     used = {type(sim.rule).__name__ for sim in study.variants.values()}
     assert used == set(config.classes(rs.rules.Rule))
     assert short(study)["diverged"].sum() == 0

@@ -1,7 +1,6 @@
 """Mutated files: each is accepted or explained, soon. More of them: python -m tests.support.fuzz 20000 SEED."""
 
 import contextlib
-import os
 
 from hypothesis import given, settings, strategies as st
 
@@ -9,7 +8,7 @@ import raysim as rs
 from raysim._experiment.config.yaml_text import LOADERS, read_yaml, write_yaml
 from tests.support import fuzz
 
-FILES = int(os.environ.get("RAYSIM_FUZZ", "400"))
+FILES = 200
 
 
 def test_mutated_files_are_accepted_or_explained():

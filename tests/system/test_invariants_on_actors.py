@@ -9,6 +9,7 @@ from tests.exchange.channel import every_transform as transforms
 from tests.rules.every_rule import EXAMPLES, FEW, KINDS
 from tests.support import invariants
 from tests.support.plain import with_batches
+from tests.system.user_code import natural_optimizers, natural_rules
 
 pytestmark = pytest.mark.slow
 
@@ -27,7 +28,7 @@ def test_rules(name, fleets):
 
 
 @pytest.mark.parametrize("name", ["AdaptiveClip", "PowerSGD"])
-def every_transform(name, fleets):
+def test_transforms(name, fleets):
     invariants.assert_same_on_actors(transforms.experiment(transforms.EXAMPLES[name][0]), fleets)
 
 
@@ -55,3 +56,19 @@ def test_workers_that_join_a_ring(rule, fleets):
         rule, 7, {"dropout": 0.3}, rounds=5, execution=rs.Execution(block=2)
     )
     invariants.assert_same_on_actors(sim.replaced({"local.shuffle": "across rounds"}), fleets)
+
+
+@pytest.mark.parametrize(
+    "rule",
+    [
+        natural_rules.adding(natural_rules.skipping),
+        natural_rules.Momentum(True, 2),
+        natural_rules.Gossiping(True),
+    ],
+    ids=["skipping", "in place", "neighbours"],
+)
+def test_rules_and_an_optimiser_of_users(rule, fleets):
+    sim = natural_optimizers.experiment(
+        natural_optimizers.Assigning(), rule=rule, execution=rs.Execution(block=1)
+    )
+    invariants.assert_same_on_actors(sim, fleets)

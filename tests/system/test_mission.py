@@ -1,14 +1,18 @@
-"""What raysim is for, which plain ``pytest`` always checks: four families of rules, actors, Ray Tune and resuming."""
+"""What raysim is for: four families of rules, actors, Ray Tune and resuming."""
+
+import signal
 
 import numpy as np
 import pytest
 from ray import tune
 
 import raysim as rs
-from tests.support.experiments import as_swept, digits, same, stop_after
+from tests.support.experiments import as_swept, digits, same
 from tests.system.reference.comparison import COVERING, differences
 from tests.system.reference.features import experiment
 from tests.system.reference.simulator import Simulator
+
+pytestmark = pytest.mark.usefixtures("unchanged_product")
 
 
 @pytest.mark.filterwarnings("ignore")  # as in the pair tests, whose features may have no effect together
@@ -19,11 +23,16 @@ def test_each_family_agrees_with_the_plain_simulator(rule):
     assert list(differences(experiment(choice).run(None), reference)) == []
 
 
+def press_ctrl_c(event):
+    if isinstance(event, rs.events.RoundDone) and event.round == 2:
+        signal.raise_signal(signal.SIGINT)
+
+
 def test_a_resumed_run_equals_an_uninterrupted_one(tmp_path):
     sim = digits(rule=rs.rules.Scaffold())
-    with pytest.MonkeyPatch.context() as patch:
-        stop_after(patch, 2)
-        assert sim.run(tmp_path).metrics["round"].max() == 2
+    stopped = sim.run(tmp_path, on_event=press_ctrl_c)
+    assert stopped.status == "stopped"
+    assert 0 < stopped.metrics["round"].max() < sim.rounds
     assert same(rs.resume(tmp_path), sim.run(None))
 
 
@@ -33,7 +42,7 @@ def test_two_actors_give_the_bits_of_one_process(ray_session):
 
 
 @pytest.mark.slow
-def test_ray_tune_sweeps_step_and_batch_size_as_single_runs_do(ray_session, tmp_path, blank_figures):
+def test_ray_tune_sweeps_step_and_batch_size_as_single_runs_do(ray_session, tmp_path):
     over = {"local.optimizer.lr": [0.03, 0.3], "local.batch_size": [8, 32]}
     found = rs.tuning.sweep(digits(), over, metric="loss", how="tune", concurrent=1, folder=tmp_path)
     trials = found.trials()

@@ -44,52 +44,36 @@ def local_update(cohort, x_P):
 '''
 
 
-STUDY = """
-from raysim import Study
+SCRIPT = """
+import raysim as rs
+from tests.rules.every_rule import EXAMPLES
+from tests.support.experiments import digits
 
-def test_Damped_is_in_the_study_of_all_rules():
-    assert repr(Study.of_rules().variants["Damped"].rule) == "Damped(share=0.7)"
+assert EXAMPLES["Damped"][0] == rs.rules.Damped(share=0.7), "the common tests of rules lack it"
+assert rs.Study.of_rules().variants["Damped"].rule == rs.rules.Damped(share=0.7)
+simulation = rs.Simulation.from_yaml(digits(rounds=2).to_yaml(), ["rule=Damped"])
+sweep = rs.tuning.sweep(simulation, {"rule.share": [0.01, 1.0]}, metric="loss", folder=None)
+assert sweep.best().rule == rs.rules.Damped(share=1.0)
 """
 
 
-@pytest.fixture(scope="module")
-def project(tmp_path_factory):
-    """A copy of the project with one more rule."""
-    folder = tmp_path_factory.mktemp("project")
-    for name in ("raysim", "tuning", "tests", "pyproject.toml"):
-        copy = shutil.copytree if (ROOT / name).is_dir() else shutil.copy
-        copy(ROOT / name, folder / name)
-    (folder / "raysim/rules/damped.py").write_text(DAMPED)
-    (folder / "tests/test_damped.py").write_text(STUDY)
-    names = folder / "raysim/rules/__init__.py"
+@pytest.mark.slow
+def test_files_sweeps_the_study_of_all_rules_and_the_common_tests_take_a_new_rule(tmp_path):
+    for name in ("raysim", "tuning"):
+        shutil.copytree(ROOT / name, tmp_path / name)
+    (tmp_path / "raysim/rules/damped.py").write_text(DAMPED)
+    names = tmp_path / "raysim/rules/__init__.py"
     text = names.read_text().replace("__all__ = [", '__all__ = [\n    "Damped",')
     names.write_text(
         text.replace("\nfrom raysim", "\nfrom raysim.rules.damped import Damped\nfrom raysim", 1)
     )
-    return folder
-
-
-@pytest.mark.slow
-def test_laws_stacks_of_trials_and_the_study_of_all_rules_take_a_new_rule(project):
-    """All laws of rules, a sweep of its own number as one stack, and its place in the study."""
-    files = [
-        "tests/rules/test_invariants.py",
-        "tests/tuning/vectorised/test_population_options.py",
-        "tests/test_damped.py",
-    ]
-    command = [
-        sys.executable,
-        "-m",
-        "pytest",
-        "-q",
-        "-k",
-        "Damped",
-        "-p",
-        "no:cacheprovider",
-        *files,
-    ]
-    environment = os.environ | {"PYTHONPATH": str(project)}
-    done = subprocess.run(command, cwd=project, env=environment, capture_output=True, text=True, check=False)
-    assert done.returncode == 0, done.stdout[-3000:]
-    passed = int(done.stdout.split(" passed")[0].split()[-1])
-    assert passed == 8, done.stdout[-500:]
+    environment = os.environ | {"PYTHONPATH": os.pathsep.join([str(tmp_path), str(ROOT)])}
+    done = subprocess.run(
+        [sys.executable, "-c", SCRIPT],
+        cwd=tmp_path,
+        env=environment,
+        capture_output=True,
+        text=True,
+        check=False,
+    )
+    assert done.returncode == 0, done.stderr[-3000:]

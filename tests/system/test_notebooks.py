@@ -6,7 +6,7 @@ import pytest
 
 from tests.support.notebooks import NOTEBOOKS, ROOT, Kernel
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("unchanged_product")]
 
 SMALL = "from tests.support.experiments import digits"
 
@@ -53,9 +53,12 @@ def test_every_notebook_has_its_claims():
 
 
 def test_the_links_of_notebooks_lead_to_files():
-    for path in NOTEBOOKS:
-        for link in re.findall(r"\]\(([\w./]+\.(?:md|ipynb))", path.read_text(encoding="utf-8")):
-            assert (path.parent / link).exists(), (path.name, link)
+    pattern = re.compile(r"\]\(([\w./]+\.(?:md|ipynb))")
+    links = [
+        path.parent / link for path in NOTEBOOKS for link in pattern.findall(path.read_text(encoding="utf-8"))
+    ]
+    assert links
+    assert [link for link in links if not link.exists()] == []
 
 
 @pytest.mark.parametrize("path", NOTEBOOKS, ids=lambda path: path.stem)
@@ -108,8 +111,8 @@ rs.Study("s", {{"<b>a": digits(rounds=2), "b": digits(rounds=10**6)}}, concurren
 
 def test_a_sweep_is_one_output(kernel):
     code = f"""{SMALL}
-import tuning
-tuning.sweep(digits(rounds=2), {{"local.optimizer.lr": [0.1, 0.2]}}, folder=None, progress=True);
+import raysim as rs
+rs.tuning.sweep(digits(rounds=2), {{"local.optimizer.lr": [0.1, 0.2]}}, folder=None, progress=True);
 """
     found = kernel.run(code)
     kinds = [kind for kind, _ in found]

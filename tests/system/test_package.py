@@ -15,10 +15,9 @@ def alone(code):
     ).stdout.split()
 
 
-@pytest.mark.parametrize("name", raysim.__all__)
-def test_every_public_name_is_there_and_listed(name):
-    assert getattr(raysim, name) is not None
-    assert name in dir(raysim)
+def test_every_public_name_is_there_and_listed():
+    assert all(getattr(raysim, name) is not None for name in raysim.__all__)
+    assert set(raysim.__all__) <= set(dir(raysim))
 
 
 def test_a_wrong_name_is_an_attribute_error():
@@ -33,5 +32,5 @@ def test_neither_the_package_nor_its_help_imports_anything_heavy():
 
 def test_a_name_is_imported_when_it_is_first_used():
     one = "import raysim as rs; print(rs.Placement(actors=2).actors)"
-    every = "from raysim import *; print(resume.__module__, partitions.__name__)"
-    assert alone(f"{one}; {every}") == ["2", "raysim._coordinator.launch", "raysim.data.partitions"]
+    every = "from raysim import *; print(resume.__module__, partitions.__name__, rs.parts.Rule.__name__)"
+    assert alone(f"{one}; {every}") == ["2", "raysim._coordinator.launch", "raysim.data.partitions", "Rule"]

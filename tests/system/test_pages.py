@@ -25,6 +25,8 @@ from raysim._tools.cli.read_experiments import read, read_study
 from raysim.tuning import Regimes, sweep_from_yaml
 from tests.system.docs import DOCS, ROOT, blocks, commands, prose, whole_text, with_details
 
+pytestmark = pytest.mark.usefixtures("unchanged_product")
+
 MANUAL = sorted(DOCS.rglob("*.md"))
 SHORT = [
     path
@@ -109,10 +111,8 @@ def load_fragment(fragment, folder):
 
 
 @pytest.mark.parametrize(("page", "module"), list(with_examples()))
-def test_examples_run_as_printed(page, module, folder, request, monkeypatch):
+def test_examples_run_as_printed(page, module, folder, monkeypatch):
     """Python runs in order, as one script. A block that names a file is written to it; Python is added to its end."""
-    if request.node.get_closest_marker("slow"):
-        request.getfixturevalue("ray_session")
     if hasattr(module, "prepare"):
         module.prepare(folder)
     script = types.ModuleType("__main__")

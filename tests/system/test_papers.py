@@ -21,14 +21,14 @@ NOISY = ("gossip_pga", "stochastic_sign")
 """Papers with a claim that holds in the mean of three short runs, but barely or not in the first."""
 
 
-@pytest.mark.sample(4)
-@pytest.mark.slow
 @pytest.mark.parametrize("file", sorted({*PAPERS} - {*TUNED}), ids=lambda file: file.stem)
 def test_supported_claims_hold_in_short_runs(file, ray_session):
     paper, written = read_paper_files.read(file), answers(file.stem)
-    for found in paper.run(Size("short"), seeds=3 if file.stem in NOISY else 1).findings:
-        if written[found.claim.text] == "supported":
-            assert found.claim.holds(found.value), (found.claim.text, found.measured_text)
+    findings = paper.run(Size("short"), seeds=3 if file.stem in NOISY else 1).findings
+    supported = [found for found in findings if written[found.claim.text] == "supported"]
+    assert supported
+    for found in supported:
+        assert found.claim.holds(found.value), (found.claim.text, found.measured_text)
 
 
 @pytest.mark.parametrize("file", TUNED, ids=lambda file: file.stem)
@@ -39,14 +39,6 @@ def test_tuned_papers_run_to_their_table_and_figure(file):
     assert all(panel.lines for panel in results.figure().axes)
 
 
-@pytest.mark.parametrize("file", TUNED, ids=lambda file: file.stem)
-@pytest.mark.parametrize("size", ["usual", "full"])
-def test_tuned_papers_have_the_same_labels_at_every_size(file, size, tmp_path):
-    paper = read_paper_files.read(file)
-    methods = lambda size: {label.rstrip("0123456789") for label in paper.experiments(size)}
-    assert methods(Size(size, tmp_path)) == methods(Size("short"))
-
-
 def test_thousands_of_clients_train_far_faster_than_one_after_the_other():
     """Both on one thread. The usual factor is several times this bound, which leaves room for a busy machine."""
     assert paired_timing.pair("many", rounds=3)["ratio"] > 5
@@ -55,8 +47,10 @@ def test_thousands_of_clients_train_far_faster_than_one_after_the_other():
 @pytest.mark.parametrize("file", [*PAPERS, *PUBLISHED], ids=lambda file: file.stem)
 def test_experiments_of_every_size_can_be_made(file, tmp_path):
     paper = read_paper_files.read(file)
-    for size in ("short", "usual", "full"):
-        assert paper.experiments(Size(size, tmp_path if file in PUBLISHED else None))
+    sizes = [Size(name, tmp_path if file in PUBLISHED else None) for name in ("short", "usual", "full")]
+    short, usual, full = ({label.rstrip("0123456789") for label in paper.experiments(size)} for size in sizes)
+    assert all((short, usual, full))
+    assert file not in TUNED or short == usual == full
 
 
 @pytest.mark.parametrize("file", PAPERS, ids=lambda file: file.stem)

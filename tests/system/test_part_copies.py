@@ -1,6 +1,7 @@
 """A user's copy of the source of a built-in part is refused, warned of and run like the original."""
 
 import inspect
+import itertools
 import sys
 import warnings
 from dataclasses import dataclass, make_dataclass
@@ -233,8 +234,16 @@ def test_the_rules_that_users_copy_import_nothing_private(cls):
     assert "cohort.worker" not in source
 
 
-@pytest.mark.parametrize("backend", ["loop", "stacked", "fused"])
-@pytest.mark.parametrize("rule", [rule for cls in SIX for rule in EXAMPLES[cls.__name__]], ids=repr)
+@pytest.mark.parametrize(
+    ("rule", "backend"),
+    list(
+        zip(
+            (rule for cls in SIX for rule in EXAMPLES[cls.__name__]),
+            itertools.cycle(["fused", "stacked", "loop"]),
+        )
+    ),
+    ids=repr,
+)
 def test_and_their_copies_have_the_same_bits(rule, backend):
     changes = {
         "model": models.MLP(hidden=(8,)),

@@ -112,11 +112,6 @@ def test_pages_examples_and_notebooks_import_only_what_is_public():
     assert inside == []
 
 
-def test_importing_raysim_does_not_load_the_parts():
-    code = "import sys, raysim as rs; assert 'torch' not in sys.modules; assert rs.parts.Rule"
-    subprocess.run([sys.executable, "-c", code], check=True, timeout=120)
-
-
 @pytest.mark.parametrize("name", ["augmentations", "events", "partitions", "schedules"])
 def test_a_module_with_a_short_name_is_imported_by_it(name):
     module = importlib.import_module(f"raysim.{name}")

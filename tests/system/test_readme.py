@@ -11,6 +11,8 @@ import raysim as rs
 from tests.system import docs
 from tests.system.docs import ROOT
 
+pytestmark = pytest.mark.usefixtures("unchanged_product")
+
 README = (ROOT / "README.md").read_text(encoding="utf-8")
 
 
@@ -67,17 +69,12 @@ def test_the_sweep_goes_through_ray_tune(tmp_path, monkeypatch, ray_session):
     assert list(tmp_path.rglob("tune/tuner.pkl"))
 
 
-def test_the_four_families(tmp_path, monkeypatch):
-    monkeypatch.chdir(tmp_path)
-    page = run_after_the_first(blocks("python")[2].replace("tune=True", "seeds=1, tune={'trials': 2}"))
-    bits = page["study"].table()["bits_up"]
-    assert list(bits / bits["averaging"]) == pytest.approx([1, 2, 1 / 10, 2], rel=0.02)
-
-
 @pytest.mark.slow
 def test_the_four_families_have_the_winner_that_is_shown(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
-    verdict = run_after_the_first(blocks("python")[2])["study"].report().verdict
+    study = run_after_the_first(blocks("python")[2])["study"]
+    bits, verdict = study.table()["bits_up"], study.report().verdict
+    assert list(bits / bits["averaging"]) == pytest.approx([1, 2, 1 / 10, 2], rel=0.02)
     # Another processor rounds in another way, which may change the figures.
     assert re.sub(r"\d+", "", verdict) in re.sub(r"\d+", "", README)
 

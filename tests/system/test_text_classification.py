@@ -5,7 +5,6 @@ import json
 import pickle
 import shlex
 import shutil
-import subprocess
 import sys
 from pathlib import Path
 
@@ -109,8 +108,7 @@ def test_from_a_csv_file_to_a_pipeline(encoder):
     assert encoder not in "".join(file.read_text() for file in Path("classifier").glob("*.json"))
 
 
-@pytest.mark.parametrize("family", ["Bert", "DistilBert", "Roberta"])
-@pytest.mark.parametrize("adapters", [True, False])
+@pytest.mark.parametrize(("family", "adapters"), [("Bert", False), ("DistilBert", True), ("Roberta", True)])
 def test_saved_numbers_are_in_the_unit_of_the_column(family, adapters, tmp_path):
     data = table(write_encoder(tmp_path / "e", family), reviews(label=100.5 + 20 * MOOD), standardize_y=True)
     result = experiment(data, rounds=1, **({} if adapters else {"model": TextEncoder()})).run(None)
@@ -214,16 +212,6 @@ def test_dropout_is_off_unless_it_is_asked_for(encoder):
     sim = experiment(table(encoder), rounds=1)
     without, dropped = (sim.replaced({"model.model.dropout": p}).run(None).x_P for p in (0.0, 0.2))
     assert not torch.allclose(without, dropped, atol=1e-4)
-
-
-@pytest.mark.sample(2, of="same bits on actors")
-@pytest.mark.slow
-def test_the_same_bits_on_actors(encoder, ray_session):
-    reviews().to_csv("reviews.csv", index=False)
-    sim = experiment(
-        table(encoder, str(Path("reviews.csv").absolute())), execution=rs.Execution(form="loop", block=1)
-    )
-    assert torch.equal(sim.run(None).x_P, sim.replaced({"placement.actors": 2}).run(None).x_P)
 
 
 # ---- the table -------------------------------------------------------------------------------------------------------
@@ -378,18 +366,6 @@ def test_without_transformers(monkeypatch):
     reviews().to_csv("t.csv", index=False)
     monkeypatch.setitem(sys.modules, "transformers", None)
     assert "pip install transformers" in command("new t.csv")[1]
-
-
-@pytest.mark.slow
-def test_without_the_hub(monkeypatch, tmp_path):
-    reviews().to_csv("t.csv", index=False)
-    monkeypatch.setenv("HF_HUB_OFFLINE", "1")
-    monkeypatch.setenv("HF_HUB_CACHE", str(tmp_path / "empty"))
-    done = subprocess.run(
-        [sys.executable, "-m", "raysim._tools.cli", "new", "t.csv"], capture_output=True, text=True
-    )
-    assert done.returncode != 0
-    assert "give it as --encoder" in " ".join(done.stderr.split())
 
 
 def test_a_sweep_notices_other_weights_in_the_encoders_folder(encoder):

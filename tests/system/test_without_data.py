@@ -20,7 +20,6 @@ from raysim._experiment.storage.find_moved_files import find_moved_file
 from raysim.parts import Model
 from tests.compatibility import projects
 from tests.support.commands import call
-from tuning.storage.run_cache import RunCache
 
 X = np.random.default_rng(0).normal(3, 1, (24, 4)).astype(np.float32)
 Y = np.arange(24) % 3
@@ -41,7 +40,6 @@ def experiment(path="old/d.npz", more=""):
 @pytest.fixture(autouse=True)
 def here(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
-    monkeypatch.setattr(rs.Result, "save_figures", lambda _: [])
     monkeypatch.setattr(sys, "path", list(sys.path))
     monkeypatch.setattr(import_paths, "added", [])
     write("old/d.npz")
@@ -73,15 +71,6 @@ def test_data_are_known_by_their_content(reuses, in_python):
             on(write("other/d.npz", **other))
 
 
-def test_so_are_those_of_a_probe():
-    found = []
-    for file in ("old/d.npz", write("copy/d.npz"), write("other/d.npz", groups=Y)):
-        cache = RunCache(Path("probe"))
-        cache.run_all([experiment(Path(file).absolute())])
-        found.append(cache.found)
-    assert found == [0, 1, 0]
-
-
 @pytest.mark.parametrize("from_folder", [False, True])
 def test_a_moved_sweep_over_files(from_folder):
     write("old/e.npz", X + 1)
@@ -94,8 +83,8 @@ def test_a_moved_sweep_over_files(from_folder):
         more = tuning.sweep(
             experiment("new/d.npz"), over("new"), folder="new/sweep", resume=True, seeds=2, tell=len
         )
-    assert [run.seconds for run in more.runs[:2]] == [run.seconds for run in first.runs]
-    assert [run.status for run in more.runs] == ["finished"] * 4
+    assert set(first.trials()["wall_seconds"]) < set(more.trials()["wall_seconds"])
+    assert list(more.trials()["status"]) == ["finished"] * 4
 
 
 def test_data_that_moved_alone_are_given_as_the_message_says():
@@ -128,8 +117,7 @@ def test_a_sweep_on_arrays_has_its_tables_and_figures():
     read = tuning.Sweep.read("sweep")
     for name in ("table", "trials", "curves"):
         pd.testing.assert_frame_equal(getattr(read, name)(), getattr(made, name)())
-    assert read.printed().text() == made.printed().text()
-    assert read.choice() == made.choice()
+    assert read.report().verdict == made.report().verdict
     assert read.figure().axes
     for needs_experiment in (read.best, lambda: read.run(resume=True)):
         with pytest.raises(rs.ConfigError, match="from Python"):

@@ -2,7 +2,7 @@
 
 - ``prepare(folder)``, which makes the files that the examples read;
 - ``check(namespace, folder)``, which asserts what the page says of their results;
-- ``MARKS``, a list of pytest's marks for the page's examples, such as ``slow``; with ``ray``, a local Ray is running.
+- ``MARKS``, a list of pytest's marks for the page's examples, such as ``slow``.
 
 ``tests/system/test_pages.py`` calls them, in the folder. The examples of ``docs/reference/details/PAGE.md`` continue
 the page's. The functions here read a page.

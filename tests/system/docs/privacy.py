@@ -35,7 +35,8 @@ def check_table_of_epsilons(private, mechanism):
     )
     assert len(rows) == 3
     uniform = private.replaced(selection=rs.selection.Uniform())
-    columns = private, uniform, uniform.replaced({"rule.weighting": "examples"})
+    # Without amplification, epsilon follows the client that was drawn most often. The page shows that of seed 0.
+    columns = private, uniform, uniform.replaced({"rule.weighting": "examples", "seed": 0})
     for neighbours, pld, cells in rows:
         accountant = "pld" if pld else "rdp"
         noisy = replace(
@@ -43,7 +44,8 @@ def check_table_of_epsilons(private, mechanism):
         )
         for sim, printed in zip(columns, cells.split(" | "), strict=True):
             result = sim.replaced({"local.steps": 1}, uplink=[noisy]).run(None)
-            assert f"{result.metrics['epsilon'].iloc[-1]:.1f}" == printed.lower()
+            found = f"{result.metrics['epsilon'].iloc[-1]:.1f}"
+            assert found == printed.lower(), (neighbours, accountant, found, printed)
 
 
 def check_attacks(page):

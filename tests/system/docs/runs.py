@@ -34,8 +34,8 @@ def check(page, folder):
     assert len(cohort) == 100
     assert {"train_loss", "bits_up", "update_norm", "cosine"} <= set(cohort.columns)
     missing = {name for name in first_cells("file") if not (folder / "runs/recorded" / name).exists()}
-    # Clients are not measured, digits have no notes, nothing is frozen, and runs in tests draw no figures.
-    assert missing == {"clients.parquet", "data_notes.json", "figures/", "frozen.safetensors"}
+    # Clients are not measured, digits have no notes, and nothing is frozen.
+    assert missing == {"clients.parquet", "data_notes.json", "frozen.safetensors"}
 
     small = page["result"].simulation.replaced(
         {"data.copies": 1, "partition.clients": 10}, cohort=None, name="lr/0.1"

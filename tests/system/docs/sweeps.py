@@ -1,7 +1,8 @@
 """What docs/sweeps.md says of its examples."""
 
 import yaml
-from raysim.tuning.sweeps.definition import SweepDefinition
+
+import raysim as rs
 
 
 def check(namespace, folder):
@@ -15,5 +16,6 @@ def check(namespace, folder):
 
     text = (folder / "steps.yaml").read_text()
     assert yaml.safe_load(text) == yaml.safe_load((folder / "examples/sweeps/sweep.yaml").read_text())
-    assert len(SweepDefinition.from_yaml(text).initial_points) == 21
-    assert len(SweepDefinition.from_yaml(text, ["sweep.over.local.steps=[8]"]).initial_points) == 7
+    short = ["rounds=1", "sweep.seeds=1"]
+    for changes, size in ((short, 21), ([*short, "sweep.over.local.steps=[8]"], 7)):
+        assert len(rs.tuning.sweep("steps.yaml", overrides=changes, folder=None).trials()) == size
