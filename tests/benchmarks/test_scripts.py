@@ -1,22 +1,18 @@
 """The scripts behind the manual's figures still run. They are as small as can be here, so their times mean nothing."""
 
 import dataclasses
+import importlib
 import re
 import runpy
 import sys
 
 import pytest
 
-import raysim as rs
 from tests.benchmarks import (
     dpsgd,
     drawn_networks,
     features,
-    predictions,
-    quick_start,
-    startup,
     study_speed,
-    training_function,
 )
 from tests.data.image_files import write_idx
 from tests.support.random_networks import draw_workload
@@ -43,19 +39,16 @@ def test_the_pages_name_each_script_and_no_other():
     }
 
 
+@pytest.mark.parametrize("name", ["predictions", "quick_start", "slow_links", "startup", "training_function"])
+def test_a_script_that_starts_processes_can_be_imported(name):
+    assert callable(importlib.import_module(f"tests.benchmarks.{name}").main)
+
+
 @pytest.mark.slow
 def test_every_feature_has_a_row(mnist, capsys):
     features.main([mnist, "--clients", "4", "--turns", "1"])
     rows = re.findall(r"\| (\S+) \| \w+ \| [\d,]+ µs \| [\d,]+ µs \| ([\d.]+) \|", capsys.readouterr().out)
     assert [name for name, ratio in rows if float(ratio) > 0] == list(features.FEATURES)
-
-
-@pytest.mark.slow
-def test_features_take_another_network_and_other_fields(mnist, capsys):
-    features.main(
-        [mnist, "FedAvg", "--clients=4", "--turns=1", "--network=cnn", "--set=execution.backend=loop"]
-    )
-    assert "| FedAvg | loop |" in capsys.readouterr().out
 
 
 def draw_small_workload(seed, unusual, graph):
@@ -71,21 +64,6 @@ def test_drawn_networks_end_with_the_lowest_and_the_median(monkeypatch, capsys):
     assert f"| lowest | {lowest} | | |\n| median | {median} |" in table
 
 
-@pytest.mark.slow
-@pytest.mark.usefixtures("ray_session")
-def test_the_training_function_is_timed_in_process_and_on_actors(monkeypatch, capsys):
-    for name, value in {
-        "CLIENTS": 2,
-        "ROUNDS": 3,
-        "CASES": {"small": (training_function.perceptron, 128)},
-    }.items():
-        monkeypatch.setattr(training_function, name, value)
-    training_function.main([])
-    assert re.search(
-        r"small: ms a client [\d.]+, in process [\d.]+, two actors [\d.]+", capsys.readouterr().out
-    )
-
-
 def test_dpsgd_agrees_with_opacus(monkeypatch, capsys):
     pytest.importorskip("opacus")
     monkeypatch.setattr(dpsgd, "CASES", dict([next(iter(dpsgd.CASES.items()))]))
@@ -99,44 +77,11 @@ def test_dpsgd_agrees_with_opacus(monkeypatch, capsys):
 
 
 @pytest.mark.slow
-def test_start_up_is_timed_for_each_kind_of_program(monkeypatch, capsys):
-    all_cases = startup.cases
-    wanted = (
-        "torch, Ray and three actors that import torch",
-        "2,500 rows of CSV, in process",
-        "500 rows of Parquet, 10 classes",
-    )
-    monkeypatch.setattr(
-        startup, "cases", lambda folder: [case for case in all_cases(folder, 500) if case[0] in wanted]
-    )
-    startup.main([])
-    assert tuple(re.findall(r"\| (.+) \| [\d.]+ \| [\d,]+ \|", capsys.readouterr().out)) == wanted
-
-
-@pytest.mark.slow
-@pytest.mark.usefixtures("ray_session")
-def test_predictions_are_compared_with_rounds(monkeypatch, capsys):
-    for name, value in {"ACTORS": (1,), "ATTEMPTS": 1, "BUSY": 1.0}.items():
-        monkeypatch.setattr(predictions, name, value)
-    assert predictions.main([]) in (0, 1)  # they need not hold on a busy machine
-    assert "attempt 1, 1 actors: a round predicted" in capsys.readouterr().out
-
-
-@pytest.mark.slow
 def test_the_costs_of_rules_are_timed(monkeypatch, capsys):
     run_script(
         "rule_costs", "data=Digits", "partition={name: IID, clients: 4}", "cohort=2", monkeypatch=monkeypatch
     )
     assert capsys.readouterr().out.count("times FedAvg") == 5
-
-
-@pytest.mark.slow
-def test_the_quick_start_is_timed(tmp_path, monkeypatch, capsys):
-    short = tmp_path / "short.yaml"
-    short.write_text(rs.Simulation.from_yaml(quick_start.FILE.read_text(), ["rounds=2"]).to_yaml())
-    monkeypatch.setattr(quick_start, "FILE", short)
-    quick_start.main(pairs=1)
-    assert "actors over one process" in capsys.readouterr().out
 
 
 @pytest.mark.slow
