@@ -165,6 +165,14 @@ complex_weight = changed(
     lambda net: setattr(net, "w", nn.Parameter(torch.zeros(3, dtype=torch.complex64))), called
 )
 keeping = changed(lambda net: setattr(net, "last", net.layers[0](X[:2])), called)
+COMPILED = [
+    (lambda: torch.jit.script(linear()), "compiled by torch.jit"),
+    (lambda: torch.jit.trace(linear(), X[:2]), "compiled by torch.jit"),
+    (
+        lambda: nn.Sequential(nn.Linear(6, 4), torch.jit.script(nn.ReLU()), nn.Linear(4, 3)),
+        r"layer '1' \(RecursiveScriptModule\), compiled by torch.jit",
+    ),
+]
 
 
 @pytest.mark.parametrize(
@@ -172,12 +180,7 @@ keeping = changed(lambda net: setattr(net, "last", net.layers[0](X[:2])), called
     [
         (one_double, r"'2.bias' is float64.*\.float\(\)"),
         (complex_weight, "parameter 'w' is complex64.*torch.complex"),
-        (lambda: torch.jit.script(linear()), "compiled by torch.jit"),
-        (lambda: torch.jit.trace(linear(), X[:2]), "compiled by torch.jit"),
-        (
-            lambda: nn.Sequential(nn.Linear(6, 4), torch.jit.script(nn.ReLU()), nn.Linear(4, 3)),
-            r"layer '1' \(RecursiveScriptModule\), compiled by torch.jit",
-        ),
+        *(COMPILED if hasattr(torch.jit, "script") else ()),  # the newest torch has none
         (lambda: nn.Sequential(nn.Linear(6, 3, device="meta")), "'0.weight' is on the meta device"),
         (transposed, "'0.weight' and '2.weight'.*same memory"),
     ],
