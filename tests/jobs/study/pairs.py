@@ -297,7 +297,7 @@ def each_run_is_that_of_a_careful_person(pair):
 
 
 def shuffled_test_labels_change_no_weight_and_no_length(pair):
-    if pair.feature in ("patience", "stop at a target") and not pair.option.tune:
+    if pair.feature == "stop at a target" and not pair.option.tune:  # patience reads validation examples
         assert "read test examples" in pair.usual.table("text")  # such runs are as the user wrote them
         return
     shuffled = pair.study(is_shuffled=True)
