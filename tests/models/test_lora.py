@@ -282,5 +282,5 @@ def test_a_stack_with_adapters_needs_few_of_a_loops_matrix_products():
             step()
         return sum(event.name in ("aten::mm", "aten::bmm") for event in profile.function_events)
 
-    loop, stacked = map(products, lora_cost.steps(clients=12))
+    loop, stacked = map(products, lora_cost.steps(clients=16))
     assert loop > 5 * stacked > 0

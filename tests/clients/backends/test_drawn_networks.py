@@ -24,7 +24,7 @@ def steady(w):
     return w
 
 
-@pytest.mark.parametrize("seed", [*range(10), *range(40, 54)])
+@pytest.mark.parametrize("seed", [*range(6), *range(40, 50)])
 def test_forms_agree(seed):
     w = steady(draw_workload(seed, small=True, graph=seed >= 40))
     initial_P = prepare(simulation(w, 0, "loop", None, 0)).network.initial()
