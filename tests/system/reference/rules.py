@@ -104,8 +104,9 @@ def Scaffnew(w, rule):
         c.kept["control"] = own(c) - p / w.lr * sent[0] * w.moved
 
     answers = w.exchange(lambda c: [w.train(c, x, lambda y, g: g - own(c) + mean) - x], delivered)
-    w.state["control"] = sum(own(c) for c in w.clients) / len(w.clients)
-    w.x = w.x + w.mean(answers, "uniform")
+    change, share = w.mean(answers, "uniform"), len(answers) / len(w.clients)  # a ring may round the mean
+    w.state["control"] = w.state.get("control", 0) - share * p / w.lr * change * w.moved
+    w.x = w.x + change
 
 
 def FedExP(w, rule):
@@ -168,8 +169,12 @@ def FedDyn(w, rule):
         c.kept["dual"] = own(c) + sent[0] * w.moved
 
     answers = w.exchange(work, delivered)
-    w.x = begin + w.mean(answers, "uniform")
-    w.state["start"] = w.x + sum(own(c) for c in w.clients) / len(w.clients)
+    change = w.mean(
+        answers, "uniform"
+    )  # a ring may round it, and then nobody knows the exact mean of the duals
+    w.state["dual"] = w.state.get("dual", 0) + change * w.moved * len(answers) / len(w.clients)
+    w.x = begin + change
+    w.state["start"] = w.x + w.state["dual"]
 
 
 def AgnosticFL(w, rule):
