@@ -138,9 +138,11 @@ def normalised():
 
 def kept_statistics(planted, seed):
     inputs = [100 * planted, 1, 0, 1]
-    moved_P, last = run(
-        seed, [1, 1], 2, 1, inputs, model=normalised, uplink=[mechanism(10.0)], keep=["*.running_*"]
-    )
+    kept = {
+        "keep": ["*.running_*"],
+        "evaluation": rs.Evaluation(test=0.0),
+    }  # or the planted one might be held out
+    moved_P, last = run(seed, [1, 1], 2, 1, inputs, model=normalised, uplink=[mechanism(10.0)], **kept)
     return moved_P[2], last["epsilon"]
 
 
