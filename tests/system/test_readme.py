@@ -26,7 +26,7 @@ def test_ci_runs_all_test_commands():
     assert first.endswith("&& .venv/bin/pytest")
     assert all("pip install -c tests/constraints.txt" in line for line in (install, first))
     ci = (ROOT / ".ci" / "run").read_text()
-    for pattern, line in zip(re.findall(r"^  from_readme '(.+)'", ci, re.M), (first, install), strict=True):
+    for pattern, line in zip(re.findall(r"from_readme '(.+?)'", ci), (first, install), strict=True):
         assert [each for each in README.splitlines() if pattern in each] == [line]
 
 
