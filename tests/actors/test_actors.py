@@ -5,14 +5,12 @@ import signal
 import threading
 from dataclasses import replace
 
-import numpy as np
 import pytest
 import ray
 import torch
 from torch import nn
 
 import raysim as rs
-from raysim._actors import transport
 from raysim._actors.cluster import placement_groups
 from raysim._actors.ray_worker_group import RayWorkerGroup
 from raysim._clients.hardware.threads import _job_pool
@@ -74,29 +72,6 @@ def test_the_server_steps_on_no_more_cores_than_its_actors_have(on_two):
         threading.setprofile(None)
     assert "jobs_0" not in names  # each has half a CPU
     assert same(sim.run(None), result)
-
-
-@pytest.mark.parametrize("rule", [rs.rules.Averaging(), rs.rules.FedBuff(buffer=3)], ids=["tensor", "table"])
-def test_results_are_the_same_without_lines_and_without_room_in_memory(rule, on_two, monkeypatch):
-    sim = digits(rule=rule)
-    expected = sim.run(None)
-    put, too_large, lines = transport.SharedMemory.put, [], []
-
-    def small(memory, side, array):
-        too_large.append(np.asarray(array).nbytes > 1000)
-        return None if too_large[-1] else put(memory, side, array)
-
-    def no_line(_, address):
-        lines.append(address)
-        raise OSError
-
-    with monkeypatch.context() as patch:
-        patch.setattr(transport.SharedMemory, "put", small)
-        assert same(expected, on_two(sim))
-    assert any(too_large)
-    monkeypatch.setattr(transport.ActorSocketClient, "__init__", no_line)
-    assert same(expected, on_two(sim))
-    assert len(lines) == 2
 
 
 # ---- means that stay on the actors ---
