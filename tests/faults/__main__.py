@@ -14,6 +14,7 @@ import pytest
 from tests.faults.patches import PATCHES, ROOT, named_test
 
 COPY = ROOT / "build/faults"  # always the same place, where Numba finds what it has compiled
+SIMULATED_GPU = ROOT / "build/gpu/bin/python"  # which .ci/run full installs
 
 
 def copy_tree():
@@ -33,8 +34,10 @@ def is_found(patch: Path) -> bool:
     """Whether the patch's test fails. One that is skipped, missing or not collected has found nothing."""
     apply = ["git", "apply", f"--directory={COPY.relative_to(ROOT)}", patch]
     subprocess.run(apply, cwd=ROOT, check=True)
+    test = named_test(patch)
+    python = SIMULATED_GPU if test.startswith("tests/system/gpu") and SIMULATED_GPU.exists() else sys.executable
     done = subprocess.run(
-        [sys.executable, "-m", "pytest", "-x", "-q", "--tb=no", "-m", "", named_test(patch)],
+        [python, "-m", "pytest", "-x", "-q", "--tb=no", "-m", "", test],
         cwd=COPY,
         env=os.environ | {"PYTHONPATH": str(COPY)},  # for the processes that the test starts
         capture_output=True,

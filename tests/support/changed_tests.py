@@ -1,0 +1,33 @@
+"""Prints the paths whose slow tests ``.ci/run`` runs: ``python -m tests.support.changed_tests COMMIT``."""
+
+import subprocess
+import sys
+from pathlib import Path
+
+ROOT = Path(__file__).parents[2]
+
+
+def mirror(file):
+    """A changed test file itself, or the nearest folder of tests that mirrors a file's folder. None if there is none."""
+    path = Path(file)
+    top = path.parts[0]
+    if top not in ("raysim", "tuning", "cluster", "tests"):
+        return None
+    if top == "tests" and path.match("test_*.py"):
+        return file if (ROOT / file).exists() else None
+    folders = [name.removeprefix("_") for name in path.parts[top in ("raysim", "tests") : -1]]
+    nearest = (Path("tests", *folders[:depth]) for depth in range(len(folders), 0, -1))
+    return next((folder.as_posix() for folder in nearest if any((ROOT / folder).rglob("test_*.py"))), None)
+
+
+def paths_for(changed):
+    """The tests of these files, and those that any change can break. The GPU's tests need a process of their own."""
+    always = [file.relative_to(ROOT).as_posix() for file in ROOT.glob("tests/system/test_*.py")]
+    paths = {"tests/system/reference", *always, *filter(None, map(mirror, changed))}
+    return sorted(path for path in paths if not path.startswith("tests/system/gpu"))
+
+
+if __name__ == "__main__":
+    git = lambda *words: subprocess.check_output(["git", *words], cwd=ROOT, text=True).splitlines()
+    changed = git("diff", "--name-only", "--no-renames", sys.argv[1], "--")
+    print(*paths_for(changed + git("ls-files", "--others", "--exclude-standard")))
