@@ -21,7 +21,7 @@ from raysim._clients.broadcast_table import LazyTable, Table
 from raysim._coordinator.prepare import prepare
 from raysim._coordinator.run_driver import drive_run
 from raysim._exchange.channel.requests_and_replies import Exchange
-from tests.coordinator.client_actors import on
+from tests.coordinator.client_actors import conducted, on
 from tests.experiment.config.own import as_new_process, project
 from tests.support.experiments import digits, same
 from tests.support.processes import kill
@@ -138,6 +138,29 @@ def test_tables_of_other_types_are_sent_whole():
     table = Table(torch.ones(2, 3, dtype=torch.bfloat16))
     call, _ = packed((table,), None)
     assert ray.cloudpickle.loads(call).values[0].rows_GP.dtype == torch.bfloat16
+
+
+def no_line(*_):
+    raise OSError
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("rule", [rs.rules.Averaging(), rs.rules.FedBuff(buffer=3)], ids=["tensor", "table"])
+def test_results_are_the_same_without_lines_and_without_room_in_memory(rule, ray_session, monkeypatch):
+    sim = digits(rule=rule)
+    expected = sim.run(None)
+    put, refused = transport.SharedMemory.put, []
+
+    def small(memory, side, array):
+        refused.append(np.asarray(array).nbytes > 1000)
+        return None if refused[-1] else put(memory, side, array)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(transport.SharedMemory, "put", small)
+        assert same(expected, conducted(sim.replaced(placement=on(1))))
+    assert any(refused)
+    monkeypatch.setattr(ActorSocketClient, "__init__", no_line)
+    assert same(expected, conducted(sim.replaced(placement=on(2))))
 
 
 @pytest.mark.slow
