@@ -1,8 +1,9 @@
-"""The shape of the code: what neither import-linter nor ruff can check."""
+"""The shape of the code: imports run one way, private names stay in their file, and parts speak for themselves."""
 
 import ast
 import re
 from functools import cache
+from importlib.util import resolve_name
 from pathlib import Path
 
 from raysim._core import warning_categories
@@ -11,6 +12,23 @@ from raysim._experiment import config
 
 ROOT = Path(__file__).parents[2]
 SOURCES = sorted(p for folder in ("raysim", "tuning") for p in (ROOT / folder).rglob("*.py"))
+THEIRS = {
+    "nn",
+    "torch",
+    "ray",
+    "client",
+    "layer",
+    "parent",
+    "_inductor",
+    "state",
+}
+"""What belongs to torch and Ray, who keep some of what is needed to themselves."""
+
+UPWARD = {
+    ("raysim._experiment.simulation", "raysim._coordinator.launch"),
+    ("raysim._experiment.simulation", "raysim._experiment.result"),
+}
+"""The imports of ``Simulation.run``: what runs an experiment, and the type of its result."""
 
 
 @cache
@@ -25,6 +43,59 @@ def module(path):
 
 
 MODULES = {module(path): path for path in SOURCES}
+
+
+@cache
+def imported(path):
+    """Modules of ours that a file imports, wherever it does, also for types alone."""
+    found = set()
+    for node in ast.walk(tree(path)):
+        if isinstance(node, ast.ImportFrom):
+            home = resolve_name("." * node.level + (node.module or ""), module(path.parent / "__init__.py"))
+            found |= {n if n in MODULES else home for n in (f"{home}.{alias.name}" for alias in node.names)}
+        elif isinstance(node, ast.Import):
+            found |= {alias.name for alias in node.names}
+    return (found & MODULES.keys()) - {module(path)}
+
+
+def circles(without=frozenset()):
+    """Groups of files each of which leads to all others, but for some imports (importer, imported)."""
+    edges = {name: {n for n in imported(path) if (name, n) not in without} for name, path in MODULES.items()}
+    reached = {}
+
+    def reach(name):
+        if name not in reached:
+            seen, left = set(), [name]
+            while left:
+                for other in edges[left.pop()] - seen:
+                    seen.add(other)
+                    left.append(other)
+            reached[name] = seen
+        return reached[name]
+
+    groups = {frozenset(n for n in reach(name) if name in reach(n)) for name in edges if name in reach(name)}
+    return sorted(map(sorted, groups))
+
+
+ENTRIES = {
+    "raysim": """
+        _actors _clients _coordinator _core _exchange _experiment _jobs _report _tools
+        aggregators attacks compressors data devices flower loggers losses metrics models objectives optimizers
+        privacy probes rules selection topologies
+        __init__.py __main__.py augmentations.py events.py partitions.py parts.py schedules.py tuning.py
+    """,
+    "tuning": """
+        papers ray_tune regimes results search storage studies sweeps variants vectorised
+        __init__.py part_of_raysim.py sweep.py
+    """,
+}
+"""All that may stand at the top of the two packages. New code goes into one of these folders."""
+
+
+def test_the_packages_have_only_their_listed_entries():
+    for package, allowed in ENTRIES.items():
+        paths = (path.relative_to(ROOT).parts for path in SOURCES)
+        assert {parts[1] for parts in paths if parts[0] == package} == set(allowed.split())
 
 
 def comparisons_of_formats(root):
@@ -63,6 +134,30 @@ def test_one_module_chooses_how_bundles_are_packed():
     assert named == {"raysim._actors.cluster.bundles"}
 
 
+def test_no_circle_is_left_but_through_simulation_run():
+    assert circles(without=UPWARD) == []
+
+
+def test_no_circle_has_more_than_70_files():
+    assert max(map(len, circles())) <= 70
+
+
+def test_each_upward_import_would_close_a_circle():
+    """So the exceptions are needed, and the search does find circles."""
+    for edge in UPWARD:
+        assert any(set(edge) <= set(group) for group in circles(without=UPWARD - {edge}))
+
+
+def test_only_run_uses_what_simulation_imports_from_above():
+    whole, above = tree(MODULES["raysim._experiment.simulation"]), {home for _, home in UPWARD}
+    imports = [node for node in ast.walk(whole) if isinstance(node, ast.ImportFrom) and node.module in above]
+    names = {alias.asname or alias.name for node in imports for alias in node.names}
+    uses = lambda root: {node for node in ast.walk(root) if isinstance(node, ast.Name) and node.id in names}
+    [run] = [node for node in ast.walk(whole) if isinstance(node, ast.FunctionDef) and node.name == "run"]
+    assert names == {"drive", "Result"}
+    assert uses(whole) == uses(run)
+
+
 def test_the_ways_of_a_round_and_a_sweep_name_real_functions():
     named = re.findall(r"`([\w.]+)` \(`([\w/]+\.py)`\)", (ROOT / "docs/development.md").read_text())
     assert len(named) > 20
@@ -71,6 +166,40 @@ def test_the_ways_of_a_round_and_a_sweep_name_real_functions():
         for part in name.split("."):
             node = next((inner for inner in node.body if getattr(inner, "name", "") == part), None)
             assert node, f"{file} has no {name}"
+
+
+def test_private_names_stay_in_their_file():
+    offenders = []
+    for path in SOURCES:
+        nodes = [*ast.walk(tree(path))]
+        own = {n.attr for n in nodes if isinstance(n, ast.Attribute) and isinstance(n.ctx, ast.Store)}
+        own |= {n.name for n in nodes if isinstance(n, (ast.FunctionDef, ast.ClassDef))}
+        own.add("_version")  # of a tensor, which has no public count of its changes
+        own |= {
+            "_backward_hooks",
+            "_post_accumulate_grad_hooks",
+            "_forward_hooks",
+        }  # torch has no public ones
+        own |= {
+            "_forward_pre_hooks",
+            "_input_metadata",
+            "_non_persistent_buffers_set",
+        }
+        own.add("_untyped_storage")  # torch pickles typed storages, whose public methods warn
+        own.add("_exit")  # of os, which is public
+        own.add("_run_exitfuncs")  # atexit has no public way to run its handlers
+        own.add("_getvalue")  # Numba's documented way to return a structure from an intrinsic
+        own |= {"_load_from_state_dict", "_load_state_dict_pre_hooks"}  # show which layers load any shape
+        for node in nodes:
+            if (
+                isinstance(node, ast.Attribute)
+                and node.attr.startswith("_")
+                and not node.attr.startswith("__")
+            ):
+                owner = ast.unparse(node.value).rpartition(".")[2]
+                if owner not in {"self", "cls", *THEIRS} and node.attr not in own:
+                    offenders.append(f"{path.relative_to(ROOT)}:{node.lineno}: {ast.unparse(node)}")
+    assert not offenders
 
 
 # ---- parts state their own needs, so that users' parts get the same checks -------------------------------------------
