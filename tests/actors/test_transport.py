@@ -158,7 +158,7 @@ def test_results_are_the_same_without_lines_and_without_room_in_memory(rule, ray
     with monkeypatch.context() as patch:
         patch.setattr(transport.SharedMemory, "put", small)
         assert same(expected, conducted(sim.replaced(placement=on(1))))
-    assert any(refused)
+    assert any(refused) == hasattr(os, "memfd_create")  # some builds of Python have no shared memory
     monkeypatch.setattr(ActorSocketClient, "__init__", no_line)
     assert same(expected, conducted(sim.replaced(placement=on(2))))
 
