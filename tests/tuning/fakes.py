@@ -41,6 +41,12 @@ def parabola(lr, best, least):
     return math.nan if lr > 4 * best else least * (1 + math.log(lr / best) ** 2)
 
 
+def train_by(monkeypatch, metrics_of):
+    """Let the runs of jobs take no training, and have the table ``metrics_of(simulation)``."""
+    monkeypatch.setattr(run_together, "run_group", lambda runs, *_, **__: list(map(metrics_of, runs)))
+    monkeypatch.setenv("RAYSIM_REPLAY", "0")  # real rounds would not give these tables
+
+
 def laws(monkeypatch, needed):
     """Replace runs by curves that reach the target after ``needed(simulation)`` rounds; what was asked for."""
     asked = []

@@ -75,17 +75,27 @@ def refused(said):
     return pytest.raises(rs.ConfigError, match=said)
 
 
+def before_training(monkeypatch, call):
+    """Let a job call this with the experiments of each stack of runs, before they train."""
+    run_group = run_together.run_group
+
+    def announced(simulations, *given):
+        call(simulations)
+        return run_group(simulations, *given)
+
+    monkeypatch.setattr(run_together, "run_group", announced)
+
+
 def interrupt(monkeypatch, call):
     """Let Ctrl-C come in this call for a stack of runs; the stacks that were called for."""
-    run_group, stacks = run_together.run_group, []
+    stacks = []
 
-    def interrupted(simulations, *given):
+    def count(simulations):
         stacks.append(simulations)
         if len(stacks) == call:
             raise KeyboardInterrupt
-        return run_group(simulations, *given)
 
-    monkeypatch.setattr(run_together, "run_group", interrupted)
+    before_training(monkeypatch, count)
     return stacks
 
 

@@ -9,10 +9,10 @@ import pytest
 
 import raysim as rs
 from raysim._clients.hardware.malloc_tuning import MB, resident
-from raysim._jobs import hardware_choice
 from tests.support.experiments import as_swept
+from tests.tuning.fakes import train_by
+from tests.tuning.hardware import pretend_cores
 from tests.tuning.parts import LR, tiny
-from tuning.vectorised import run_together
 
 pytestmark = pytest.mark.usefixtures("blank_figures")
 
@@ -23,8 +23,8 @@ def test_a_further_run_takes_as_many_calls_in_a_large_sweep_as_in_a_small_one(
     path, chunk, tmp_path, monkeypatch
 ):
     metrics = as_swept(tiny()).run(None).metrics
-    monkeypatch.setattr(run_together, "run_group", lambda runs, *_, **__: [metrics] * len(runs))
-    monkeypatch.setattr(hardware_choice, "usable_cores", lambda: 2)  # so that it weighs further processes
+    train_by(monkeypatch, lambda _: metrics)
+    pretend_cores(monkeypatch, 2)  # so that it weighs further processes
 
     def count_calls(runs):
         values = [(i + 1) / 1000 for i in range(runs)]

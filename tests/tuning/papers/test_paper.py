@@ -11,7 +11,7 @@ from raysim.tuning.papers import Claim, Paper, Size, final, read_paper_files, re
 import raysim as rs
 from tests.support.commands import call
 from tests.support.experiments import digits
-from tuning.storage.run_cache import RunCache
+from tests.tuning.papers.stored import run_in
 
 pytestmark = pytest.mark.usefixtures("blank_figures")
 
@@ -197,12 +197,13 @@ def test_seeds_are_paired_and_kept(tmp_path):
         (Claim("", "", difference, above=0),),
         seeds=lambda size: size.pick(9, 2, 9),
     )
-    found = paper.run(Size(), RunCache(tmp_path))
+    found = run_in(tmp_path, paper, Size())
     alone = [sims["a"].replaced(seed=s).run(None).metrics["loss"].iloc[-1] for s in (0, 1)]
     assert [final(runs["a"]) for runs in found.runs] == pytest.approx(alone)
-    cache = RunCache(tmp_path)
-    assert paper.run(Size(), cache).findings == found.findings
-    assert cache.found == 4
+    again = run_in(tmp_path, paper, Size())
+    assert again.findings == found.findings
+    seconds = lambda results: [runs[label]["seconds"].iloc[-1] for runs in results.runs for label in sims]
+    assert seconds(again) == seconds(found)
 
 
 def test_published_numbers_stand_beside_those_measured(here, capsys):

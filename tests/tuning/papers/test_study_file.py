@@ -10,9 +10,9 @@ from raysim.tuning.papers import Claim, Paper, Size, StudyFile, View, final, pan
 
 import raysim as rs
 from tests.support.commands import call
+from tests.tuning.papers.stored import run_in
 from tests.tuning.parts import LR
 from tuning.papers.tuning_uncertainty import GAIN, estimate_tuning_perturbation
-from tuning.storage.run_cache import RunCache
 
 pytestmark = pytest.mark.usefixtures("blank_figures")
 
@@ -143,7 +143,7 @@ def test_each_size_has_its_folder_and_is_read_again(here):
     (FOLDER / "study.yaml").write_text(EXPERIMENT + STUDY.partition("  tune:")[0])
 
     def run(size, fresh=False):
-        return the_paper().run(size, RunCache(Path("runs"), fresh)).runs[0]["plain"]["seconds"].iloc[-1]
+        return run_in(Path("runs"), the_paper(), size, fresh).runs[0]["plain"]["seconds"].iloc[-1]
 
     sizes = Size(data=here), Size("short", here), Size()
     first = [run(size) for size in sizes]
@@ -154,7 +154,7 @@ def test_each_size_has_its_folder_and_is_read_again(here):
 def test_winners_of_regimes_run_on_new_seeds(here):
     Path("sizes.yaml").write_text(EXPERIMENT + REGIMES)
     file = StudyFile(Path("sizes.yaml"))
-    runs = file.run(Size(), RunCache(None), seeds=2)
+    runs = run_in(None, file, Size(), seeds=2)
     assert list(runs) == list(file.experiments(Size())) == ["SGD, 4", "SGD, 8"]
     probe = file.read(Size()).run()
     best = probe.findings["SGD"].settings(8)

@@ -13,11 +13,10 @@ from scipy import optimize
 import raysim as rs
 from raysim.tuning import Regimes
 from tests.support.commands import call
-from tests.tuning.fakes import EXPERIMENT, laws, parabola
+from tests.tuning.fakes import EXPERIMENT, laws, parabola, train_by
 from tests.tuning.parts import LR, refused, tiny
 from tuning.regimes import advice, critical_size_fits
 from tuning.regimes.scaling_laws import fit_scaling_law
-from tuning.vectorised import run_together
 
 pytestmark = pytest.mark.usefixtures("blank_figures")
 
@@ -91,7 +90,7 @@ def plain_sgd(simulation):
 def probes():
     """Eight searches with different seeds, whose runs are those of ``plain_sgd``."""
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(run_together, "run_group", lambda simulations, *_: list(map(plain_sgd, simulations)))
+        train_by(patch, plain_sgd)
         patch.setattr(rs.data.GaussianRegression, "load", functools.cache(rs.data.GaussianRegression.load))
         return [least_squares(seed) for seed in range(0, 80, 10)]
 
@@ -187,7 +186,7 @@ def test_a_slow_starter_is_taken_up_again_if_the_leaders_stall(monkeypatch):
             {"round": rounds, "loss": loss, "val_loss": loss, "client_updates": rounds, "bits_up": 1}
         )
 
-    monkeypatch.setattr(run_together, "run_group", lambda simulations, *_: list(map(metrics, simulations)))
+    train_by(monkeypatch, metrics)
     block = {"over": {LR: [0.01, 0.1, 0.3]}, "target": 0.5, "max_rounds": 70, "seeds": 1, "noise": False}
     assert list(rs.tuning.regimes(tiny(), values=[2, 4], **block).table()["rounds"]) == [60, 60]
 
@@ -262,7 +261,7 @@ def test_a_law_is_found_in_losses_that_differ_by_a_hundredth(monkeypatch):
         loss = 3 + 0.01 * math.log(s.local.optimizer.lr / (0.3 / s.cohort)) ** 2
         return pd.DataFrame({"round": [0, 1], "loss": [9, loss], "client_updates": [0, 1], "bits_up": [0, 1]})
 
-    monkeypatch.setattr(run_together, "run_group", lambda simulations, *_: list(map(metrics, simulations)))
+    train_by(monkeypatch, metrics)
     block = f"regimes.over=[{LR}]", "regimes.target=null", "regimes.budget={rounds: 1}", "regimes.law=power"
     probe = Regimes.from_yaml(EXPERIMENT, with_overrides(*block)).run()
     assert probe.predict(128).local.optimizer.lr == pytest.approx(0.3 / 128, rel=0.25)
@@ -277,7 +276,7 @@ def test_the_nearest_trial_is_tested_if_only_the_validation_examples_miss_the_ta
             {"round": rounds, "loss": loss, "val_loss": held, "client_updates": rounds, "bits_up": 1}
         )
 
-    monkeypatch.setattr(run_together, "run_group", lambda simulations, *_: list(map(metrics, simulations)))
+    train_by(monkeypatch, metrics)
     block = {"over": {LR: [0.01, 0.1]}, "target": 0.5, "max_rounds": 18, "seeds": 1, "noise": False}
     probe = rs.tuning.regimes(tiny(), values=[2, 4], **block)
     assert list(probe.table()["rounds"]) == pytest.approx([15, 15])

@@ -13,8 +13,7 @@ from raysim.tuning import Regimes
 from tests.support.commands import call
 from tests.support.experiments import digits
 from tests.tuning.fakes import EXPERIMENT, laws, parabola
-from tests.tuning.parts import refused
-from tuning.vectorised import run_together
+from tests.tuning.parts import interrupt, refused
 
 FEW = "regimes.values=[1,4,16]"
 
@@ -195,7 +194,7 @@ def test_another_probe_in_that_folder_takes_its_place_and_a_cut_off_one_does_not
     probe(folder, fresh=True)
     assert left(folder).keys() == before.keys()
     with monkeypatch.context() as patch:
-        patch.setattr(run_together, "run_group", lambda *_: (_ for _ in ()).throw(KeyboardInterrupt))
+        interrupt(patch, call=1)
         with pytest.raises(KeyboardInterrupt):
             probe(folder, "regimes.seeds=3")
     assert json.loads((folder / "regimes.json").read_text())["regimes"]["seeds"] == 2

@@ -1,20 +1,18 @@
 """The field ``regimes.at_once``, on a virtual clock."""
 
+import itertools
+
 import pandas as pd
 import pytest
 
 import raysim as rs
-from raysim import Placement
-from raysim._jobs.hardware_choice import JobWorkload
-from raysim._jobs.hardware_description import Hardware
-from raysim._jobs.idle_worker_advice import advise_on_idle_workers
-from tests.tuning.parts import refused, tiny
+from tests.tuning.hardware import told_before_training
+from tests.tuning.parts import LR, refused, tiny
 from tests.tuning.regimes.speed_up import WIDE, best_rate, read_example, time_search
-from tuning.regimes.concurrent_trials import concurrent_value_groups, search_parallelism, stage_size
-from tuning.regimes.regimes_config import read
 
 BLOCK = {"values": [1, 2, 3, 4], "target": 0.1}
-SHORT = WIDE, "regimes.seeds=1", "regimes.trials=6", "regimes.values=[16, 24, 32, 48]"
+FEW = "regimes.seeds=1", "regimes.values=[16, 24, 32, 48]"
+SHORT = *FEW, WIDE, "regimes.trials=6"
 
 
 def trials_of(probe):
@@ -22,24 +20,26 @@ def trials_of(probe):
     return [(value, trial.point) for value, ranked in found.tried.items() for trial in ranked]
 
 
-def test_values_go_side_by_side_only_in_a_wide_search_of_one_field():
-    wide = read(BLOCK | {"at_once": 6})
-    assert concurrent_value_groups(wide, fields=1) == [(1,), (2, 3), (4,)]
-    assert (
-        concurrent_value_groups(wide, fields=2)
-        == concurrent_value_groups(read(BLOCK), fields=1)
-        == [(1,), (2,), (3,), (4,)]
-    )
+def turns(folder, *overrides):
+    """On many workers: each width with the number of its runs that start before one of another width does."""
+    widths = []
+    time_search(read_example(folder, *FEW, *overrides), 64, lambda width, _: widths.append(width) or 1.0)
+    return [(width, len(list(runs))) for width, runs in itertools.groupby(widths)]
 
 
-def test_each_value_has_two_stages_or_more():
-    assert stage_size(read(BLOCK | {"at_once": 64}), trials=10) == 5
+def test_the_values_of_one_field_go_side_by_side_in_two_stages_or_more(tmp_path):
+    found = turns(tmp_path, "regimes.at_once=64", "regimes.trials=10")
+    assert found[1:5] == [(24, 5), (32, 5), (24, 5), (32, 5)]
+
+
+@pytest.mark.parametrize("changes", [(), (WIDE, f"regimes.over=[{LR}, local.optimizer.eps]")])
+def test_the_values_of_a_narrow_search_or_of_several_fields_go_in_turn(tmp_path, changes):
+    assert [width for width, _ in turns(tmp_path, "regimes.trials=6", *changes)][:4] == [16, 24, 32, 48]
 
 
 def test_an_idle_machine_gets_advice():
-    width = search_parallelism(read(BLOCK), is_on_grid=False)
-    [line] = advise_on_idle_workers([width], JobWorkload(Placement(), [], runs=100), Hardware(most=64))
-    assert WIDE in line
+    job = lambda tell: rs.tuning.regimes(tiny(), **BLOCK, over=[LR], folder=None, tell=tell)
+    assert WIDE in told_before_training(job, cores=64)
 
 
 def test_wrong_widths_are_refused():

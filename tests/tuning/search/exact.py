@@ -15,7 +15,8 @@ from numba import njit
 from scipy import optimize
 
 import raysim as rs
-from tests.tuning.parts import LR, tiny
+from raysim.tuning import Sweep
+from tests.tuning.parts import LR, defined, tiny
 from tuning.storage.run_records import Run
 from tuning.sweeps.sweep_config import parse_sweep_config
 from tuning.variants import build_variant_sweeps
@@ -164,19 +165,54 @@ def tuned(problems, start, repeat, trials="auto", noise=0.05, at_once=None):
 def finish_searches(sweeps, rows_of_run):
     """Run some sweeps by label to their end, with ``rows_of_run(label, point, seed)`` in the place of training.
 
-    Each sweep gets the attribute ``stages``, which counts its batches.
+    Each sweep gets the attributes ``stages``, which counts its batches, and ``stage_sizes``.
     """
     for label in link_special_cases({label: found.search for label, found in sweeps.items()}):
         found = sweeps[label]
-        found.stages = 0
+        found.stages, found.stage_sizes = 0, []
         while batch := found.search.ask():
             found.stages += 1
+            found.stage_sizes.append(len(batch))
             for proposal in batch:
                 rows = rows_of_run(label, proposal.values, proposal.seed)
                 status = "finished" if rows[-1]["loss"] < math.inf else "diverged"
                 found.runs.append(Run(*proposal, status, rows))
                 found.search.mark(found.runs[-1])
             found.search.tell(found.runs)
+
+
+def search_on(rows, over=None, rule=None, stored=(), looks=None, **block):
+    """The finished sweep whose runs have ``rows(point, seed)``, after ``stored`` runs and a study's ``looks``."""
+    block = {"search": "adaptive", "trials": "auto"} | block
+    sweep = Sweep(defined(over, tiny(rule=rule or rs.rules.FedAvg()), **block), None)
+    if stored:
+        sweep.runs += stored
+        sweep.search.restore_trials(stored)
+        sweep.search.tell(stored)
+    if looks:
+        sweep.search.allow((looks, looks))
+    finish_searches({"": sweep}, lambda _, point, seed: rows(point, seed))
+    return sweep
+
+
+def tried(sweep):
+    """The values of each trial."""
+    return list({run.trial: run.values for run in sweep.runs}.values())
+
+
+def chosen(sweep):
+    """The values in the first row of a sweep's table."""
+    best = sweep.table()["trial"].iloc[0]
+    return next(run.values for run in sweep.runs if run.trial == best)
+
+
+def finalists(sweep):
+    """The values of the trials that were run again on further seeds."""
+    return [sweep.search.points[trial] for trial in sweep.search.state.finalists]
+
+
+def chosen_before_probes(sweep):
+    return sweep.search.state.first_winner
 
 
 def ratios_to_optimum(name, repeats, trials, off):

@@ -7,23 +7,17 @@ import pytest
 
 import raysim as rs
 from raysim.tuning import Sweep, VariantSweep
-from tests.tuning.parts import LR, defined, is_about_trial, tiny
-from tests.tuning.search.exact import finish_searches
+from tests.tuning.parts import LR, is_about_trial
+from tests.tuning.search.exact import chosen, search_on, tried
 from tuning.search import gaussian_process
 from tuning.search.bayesian_optimisation import trial_limit
 
 FEDPROX = rs.rules.FedProx(mu=0.1)
 
 
-def searched(loss, rule=None, stored=(), **block):
+def searched(loss, rule=None, **options):
     """The finished sweep of ``loss(point, seed)``."""
-    experiment = tiny(rule=rule or rs.rules.FedAvg())
-    sweep = Sweep(defined(None, experiment, **{"search": "adaptive", "trials": "auto", **block}), None)
-    sweep.runs += stored
-    sweep.search.restore_trials(stored)
-    sweep.search.tell(stored)
-    finish_searches({"": sweep}, lambda _, point, seed: [{"round": 1, "loss": loss(point, seed)}])
-    return sweep
+    return search_on(lambda point, seed: [{"round": 1, "loss": loss(point, seed)}], rule=rule, **options)
 
 
 def bowl(point, seed=0):
@@ -38,30 +32,37 @@ def moving_cliff(point, seed):
 
 def test_a_flat_search_stops_early_unless_its_trials_are_written():
     sweep = searched(bowl)
-    assert len(sweep.search.points) <= trial_limit(1) // 2
-    assert bowl(sweep.search.state.winner) < 1.01
+    assert len(tried(sweep)) <= trial_limit(1) // 2
+    assert bowl(chosen(sweep)) < 1.01
     assert {run.seed for run in sweep.runs} == {0, 1, 2}
-    assert len(searched(bowl, trials=20).search.points) == 20
+    assert len(tried(searched(bowl, trials=20))) == 20
 
 
-@pytest.mark.parametrize("rule", [FEDPROX, rs.rules.Scaffold(server_lr=2.0), rs.rules.FedAvgM()])
+@pytest.mark.parametrize(
+    ("rule", "neutral"),
+    [
+        (FEDPROX, {"rule.mu": 0}),
+        (rs.rules.Scaffold(server_lr=2.0), {"rule.server_lr": 1}),
+        (rs.rules.FedAvgM(), {"rule.server.lr": 1, "rule.server.momentum": 0}),
+    ],
+)
 @pytest.mark.parametrize("spread", [0, 1])
-def test_fields_without_effect_end_at_their_neutral_values(rule, spread):
+def test_fields_without_effect_end_at_their_neutral_values(rule, neutral, spread):
     def loss(point, seed):
         rounding = 1e-5 * math.sin(1e9 * sum(point.values()))
         return bowl(point) * (1 + spread * (seed % 2)) + rounding
 
     sweep = searched(loss, rule)
-    winner = sweep.search.state.winner
-    assert winner == {LR: winner[LR]} | sweep.definition.sampler.neutral
+    winner = chosen(sweep)
+    assert winner == {LR: winner[LR]} | neutral
     assert bowl(winner) < 1.035
 
 
 @pytest.mark.parametrize("trials", ["auto", 40])
 def test_a_harmful_field_is_not_followed_towards_zero(trials):
     sweep = searched(lambda point, _: bowl(point) + point["rule.mu"], FEDPROX, trials=trials)
-    assert sweep.search.state.winner["rule.mu"] == 0
-    assert min(point["rule.mu"] or 1 for point in sweep.search.points) >= 1e-3
+    assert chosen(sweep)["rule.mu"] == 0
+    assert min(point["rule.mu"] or 1 for point in tried(sweep)) >= 1e-3
 
 
 @pytest.mark.parametrize("best", [1e-4, 30])
@@ -69,7 +70,7 @@ def test_a_useful_field_is_followed_far_beyond_its_range(best):
     def loss(point, _):
         return bowl(point) + min(2, 0.2 * math.log10(point["rule.mu"] / best or 1e-9) ** 2)
 
-    assert best / 5 < searched(loss, FEDPROX).search.state.winner["rule.mu"] < best * 5
+    assert best / 5 < chosen(searched(loss, FEDPROX))["rule.mu"] < best * 5
 
 
 def test_a_noisy_search_backs_away_from_divergence():
@@ -92,26 +93,26 @@ def test_a_noisy_search_switches_on_a_field_that_only_harms_the_first_seed(rule,
         effect = point[path] / (point[path] + 0.1)
         return bowl(point) * (3 - 2 * effect if seed else 1 + effect)
 
-    assert searched(loss, rule).search.state.winner[path] >= 0.1
+    assert chosen(searched(loss, rule))[path] >= 0.1
 
 
 @pytest.mark.parametrize("written", [{"trials": 14}, {"recheck": 2}])
 def test_written_numbers_leave_no_room_for_probes(written):
     sweep = searched(moving_cliff, **written)
-    assert len(sweep.runs) == len(sweep.search.points) + 6
-    assert sweep.search.state.winner[LR] >= 0.7
+    assert len(sweep.runs) == len(tried(sweep)) + 6
+    assert chosen(sweep)[LR] >= 0.7
 
 
 def test_probing_ends_if_everything_diverges_on_its_seeds():
     sweep = searched(lambda point, seed: moving_cliff(point, seed) if seed < 3 else math.inf)
-    assert sweep.search.has_ended
+    assert max(run.seed for run in sweep.runs) >= 3
     assert len(sweep.runs) < 120
 
 
 def test_a_search_that_is_resumed_at_any_stage_makes_the_same_runs():
     whole = searched(moving_cliff, FEDPROX).runs
     assert sum(run.is_refinement for run in whole) > 12
-    for count in (25, len(whole) // 2, len(whole) - 11, len(whole) - 1):
+    for count in (1, 25, len(whole) // 2, len(whole) - 11, len(whole) - 1):
         assert searched(moving_cliff, FEDPROX, stored=whole[:count]).runs == whole
 
 

@@ -28,17 +28,16 @@ def test_regret(names, repeats, trials, off, most):
 def test_the_winner_of_a_special_case_is_a_finalist(name, trials):
     special, general = exact.SPECIAL[name]
     sweep = exact.tuned({"general": exact.PROBLEMS[general], "special": special}, 0.02, 0, trials)
-    search, winner = sweep.variants["general"].search, sweep.variants["special"].search.state.first_winner
-    neutral = {path: 1 if path == exact.SERVER else 0 for path in search.definition.spaces}
-    finalists = [search.points[trial] for trial in search.state.finalists]
-    assert any(point == pytest.approx(neutral | winner, abs=1e-5) for point in finalists)
-    assert trials == "auto" or len(search.points) == trials
+    found, winner = sweep.variants["general"], exact.chosen_before_probes(sweep.variants["special"])
+    neutral = {path: 1 if path == exact.SERVER else 0 for path in exact.PROBLEMS[general].fields}
+    assert any(point == pytest.approx(neutral | winner, abs=1e-5) for point in exact.finalists(found))
+    assert trials == "auto" or len(exact.tried(found)) == trials
 
 
 def test_a_search_without_noise_settles_early_and_one_that_is_cut_short_does_not():
     problem = {"": exact.PROBLEMS["SGD 256"]}
     whole, short = (exact.tuned(problem, 0.1, 0, trials, noise=0) for trials in ("auto", 8))
-    assert whole.variants[""].search.state.probing.searched < 24
+    assert 0 < len({run.trial for run in whole.runs if not run.is_refinement}) < 24
     assert not whole.missing()
     assert [VariantTrials(each.variants[""]).has_settled for each in (whole, short)] == [True, False]
     assert math.isclose(whole.winner_runs("")[0].values[exact.LR], exact.optimum("SGD 256")[0], rel_tol=0.04)

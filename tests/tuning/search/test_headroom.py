@@ -7,9 +7,8 @@ import numpy as np
 import pytest
 
 import raysim as rs
-from raysim.tuning import Sweep
-from tests.tuning.parts import LR, defined, tiny
-from tests.tuning.search.exact import finish_searches
+from tests.tuning.parts import LR
+from tests.tuning.search.exact import search_on, tried
 from tuning.search.headroom import Landscape, log_scores
 from tuning.variants.variant_headroom import VariantTrials
 
@@ -27,12 +26,8 @@ def noise(point, seed):
     return 0.2 * np.random.default_rng(seed).normal() + 0.02 * own
 
 
-def probed(rows, looks=2, rule=None, **block):
-    block = {"search": "adaptive", "trials": "auto"} | block
-    sweep = Sweep(defined(block.pop("over", None), tiny(rule=rule or rs.rules.FedAvg()), **block), None)
-    sweep.search.allow((looks, looks))
-    finish_searches({"": sweep}, lambda _, point, seed: rows(point, seed))
-    return sweep
+def probed(rows, looks=2, **options):
+    return search_on(rows, looks=looks, **options)
 
 
 def losses(regret):
@@ -82,7 +77,7 @@ def test_a_poor_choice_has_its_regret_as_headroom(name):
     definition = sweep.definition
     scores = log_scores(sweep.runs, definition.block, "min")
     landscape = Landscape(definition.spaces, definition.sampler, sweep.runs, scores)
-    poor = min(sweep.search.points, key=lambda point: abs(regret(point) - 0.2))
+    poor = min(tried(sweep), key=lambda point: abs(regret(point) - 0.2))
     assert landscape.headroom(poor).mean == pytest.approx(regret(poor), abs=0.08)
 
 

@@ -11,17 +11,16 @@ import torch
 
 import raysim as rs
 from raysim._core import streams
-from tests.tuning.fakes import configurations, experiments_of
+from tests.tuning.fakes import configurations, experiments_of, train_by
 from tests.tuning.parts import LR, TEXT, refused, tiny
 from tuning.search import spaces
-from tuning.vectorised import run_together
 
 
 @pytest.fixture
 def from_file(tmp_path, monkeypatch):
     """Gives the values that the sweep in a text tries."""
     rows = pd.DataFrame([{"round": 1, "loss": 1.0, "val_loss": 1.0}])
-    monkeypatch.setattr(run_together, "run_group", lambda simulations, *_: [rows] * len(simulations))
+    train_by(monkeypatch, lambda _: rows)
 
     def tried(text, *overrides):
         (tmp_path / "s.yaml").write_text(text)

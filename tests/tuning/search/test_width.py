@@ -1,33 +1,24 @@
 """The field ``at_once``: the stages that it gives, and that it belongs to the job."""
 
+import re
+
 import pytest
+import yaml
 
 import raysim as rs
-from raysim import Placement
-from raysim._jobs import idle_worker_advice
-from raysim._jobs.hardware_choice import JobWorkload
-from raysim._jobs.hardware_description import Hardware
-from raysim._jobs.idle_worker_advice import Width, advise_on_idle_workers
 from raysim.tuning import Sweep
-from tests.tuning.parts import LR, defined, refused, tiny
+from tests.tuning.hardware import told_before_training
+from tests.tuning.parts import LR, interrupt, refused, tiny
+from tests.tuning.search.exact import search_on, tried
 from tests.tuning.search.small_study import study, trials
-from tuning.search.staged_search import StagedSearch
-from tuning.storage.run_records import Run
-from tuning.sweeps.running_sweep_state import OpenSweep, group_for_vectorising
 
 pytestmark = pytest.mark.usefixtures("blank_figures")
 
 
 def sizes_of_stages(over, **options):
-    search = StagedSearch(defined(over, search="adaptive", **options))
-    sizes = []
-    while batch := search.ask():
-        sizes.append(len(batch))
-        for proposal in batch:
-            loss = proposal.values[LR] + 0.1 / proposal.values[LR]
-            search.tell([Run(*proposal, "finished", [{"round": 1, "loss": loss}])])
-    assert len({point[LR] for point in search.points}) == len(search.points)
-    return sizes
+    sweep = search_on(lambda point, _: [{"round": 1, "loss": point[LR] + 0.1 / point[LR]}], over, **options)
+    assert len({point[LR] for point in tried(sweep)}) == len(tried(sweep))
+    return sweep.stage_sizes
 
 
 @pytest.mark.parametrize(
@@ -61,11 +52,19 @@ def test_wrong_widths_are_refused(options, said):
         rs.tuning.sweep(tiny(), [LR], folder=None, **{"search": "adaptive"} | options)
 
 
-def test_a_run_that_has_ended_moves_no_other_into_another_stack():
-    definition = defined([LR], search="adaptive", at_once=6)
-    sweep = OpenSweep(definition, runs=[], folder=None, records=None, watch=None)
-    keys = sweep.search.due
-    assert group_for_vectorising(sweep, keys[1:]) == [keys[1:3], keys[3:]]
+def test_a_run_that_has_ended_moves_no_other_into_another_stack(tmp_path, monkeypatch):
+    def stacks_before_interruption(**options):
+        with monkeypatch.context() as patch:
+            stacks = interrupt(patch, call=2)
+            with pytest.raises(KeyboardInterrupt):
+                rs.tuning.sweep(tiny(), [LR], search="adaptive", at_once=6, folder=tmp_path, **options)
+        return [[run.local.optimizer.lr for run in stack] for stack in stacks]
+
+    first, second = stacks_before_interruption()
+    assert len(first) == len(second) == 3
+    log = tmp_path / "trials.jsonl"
+    log.write_text(log.read_text().splitlines(keepends=True)[0])
+    assert stacks_before_interruption(resume=True) == [first[1:], second]
 
 
 @pytest.mark.slow
@@ -76,8 +75,9 @@ def test_a_wide_study_resumes_with_the_same_trials(tmp_path):
         with pytest.raises(KeyboardInterrupt):
             study(tmp_path, tune, stop_after=count // 3)
     assert trials(study(tmp_path, tune)[0]).equals(trials(whole))
-    stored = Sweep.read(tmp_path / "tuning" / "FedAvgM")
-    assert (stored.definition.block.at_once, stored.missing()) == (7, "")
+    folder = tmp_path / "tuning" / "FedAvgM"
+    assert yaml.safe_load((folder / "sweep.yaml").read_text())["sweep"]["at_once"] == 7
+    assert not Sweep.read(folder).missing()
 
 
 @pytest.mark.slow
@@ -90,22 +90,20 @@ def test_a_search_that_is_widened_keeps_its_trials(tmp_path):
 
 
 @pytest.mark.parametrize(
-    ("widths", "cores", "concurrent", "advised"),
+    ("options", "cores", "advised"),
     [
-        ([Width("sweep", 3, 1)], 64, None, 12),
-        ([Width("sweep", 3, 1)], 8, None, 8),
-        ([Width("sweep", 3, 2), None, Width("sweep", 3, 2)], 32, None, 8),
-        ([Width("sweep", 3, 1, trials=16)], 64, None, 5),
-        ([Width("sweep", 3, 1, trials=8)], 64, None, None),
-        ([Width("sweep", 3, 1)], 4, None, None),
-        ([Width("sweep", 3, 1)], 64, 4, None),
-        ([Width("sweep", 12, 1)], 64, None, None),
-        ([None], 64, None, None),
+        ({}, 64, ["12"]),
+        ({}, 8, ["8"]),
+        ({"seeds": 2, "variants": {"a": {}, "b": {"local.steps": 1}}}, 32, ["8"]),
+        ({"trials": 16}, 64, ["5"]),
+        ({"trials": 8}, 64, []),
+        ({}, 4, []),
+        ({"concurrent": 4}, 64, []),
+        ({"at_once": 12}, 64, []),
+        ({"search": "quasi", "trials": 16}, 64, []),
     ],
 )
-def test_a_mostly_idle_job_says_what_to_write(widths, cores, concurrent, advised, monkeypatch):
-    monkeypatch.setattr(idle_worker_advice, "usable_cores", lambda: cores)
-    job = JobWorkload(Placement(), [], runs=9, concurrent=concurrent)
-    hardware = Hardware(most=min(9, concurrent or cores), is_local=True)
-    lines = advise_on_idle_workers(widths, job, hardware)
-    assert [f"sweep.at_once={advised}." in line for line in lines] == [True] * bool(advised)
+def test_a_mostly_idle_job_says_what_to_write(options, cores, advised):
+    options = {"search": "adaptive", "trials": "auto", "folder": None} | options
+    told = told_before_training(lambda tell: rs.tuning.sweep(tiny(), [LR], tell=tell, **options), cores)
+    assert re.findall(r"sweep\.at_once=(\d+)\.", told) == advised

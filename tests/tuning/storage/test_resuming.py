@@ -11,12 +11,8 @@ from raysim.tuning import Sweep
 from tests.support.commands import call
 from tests.support.experiments import as_swept
 from tests.tuning.fakes import ended, stored_sweep
-from tests.tuning.parts import LR, TEXT, defined, refused, tiny
-from tuning.search.staged_search import StagedSearch
-from tuning.storage import resuming
-from tuning.storage.run_records import Run
-from tuning.storage.write_sweep_yaml import text_with_digests
-from tuning.vectorised import run_together
+from tests.tuning.parts import LR, TEXT, before_training, refused, tiny
+from tests.tuning.storage.earlier_release import kept_on_resuming
 
 pytestmark = pytest.mark.usefixtures("blank_figures")
 
@@ -26,13 +22,8 @@ BATCH = "local.batch_size"
 @pytest.fixture
 def ran(monkeypatch):
     """(step size, seed) of every run that trains."""
-    run_group, ran = run_together.run_group, []
-
-    def noted(simulations, *given):
-        ran.extend((s.local.optimizer.lr, s.seed) for s in simulations)
-        return run_group(simulations, *given)
-
-    monkeypatch.setattr(run_together, "run_group", noted)
+    ran = []
+    before_training(monkeypatch, lambda stack: ran.extend((s.local.optimizer.lr, s.seed) for s in stack))
     return ran
 
 
@@ -208,21 +199,12 @@ def test_a_population_takes_no_more_configurations(tmp_path):
 def test_trials_that_a_scheduler_stopped_count_where_parts_exist_in_python_only(tmp_path, scheduler):
     """An earlier release recorded such an experiment, without the fields that came later."""
     net = rs.models.Custom(lambda: torch.nn.Sequential(torch.nn.Flatten(), torch.nn.Linear(64, 10)))
-    options = {"scheduler": scheduler, "experiment": tiny().replaced(model=net)}
-    definition, runs = defined({LR: [0.1, 0.2]}, **options), [Run(1, 0, {LR: 0.2}, "stopped", [])]
-    text = text_with_digests(definition)
-    there = text.replace("keep_checkpoints: 2\n", "")
-    assert there != text
-    assert resuming.match_stored_runs(there, text, StagedSearch(definition), runs, tmp_path) is None
+    sweep = {"over": {LR: [0.1, 0.2]}, "scheduler": scheduler, "experiment": tiny().replaced(model=net)}
+    kept = lambda **changes: kept_on_resuming(tmp_path, sweep, changes, stopped={LR: 0.2})
+    assert kept() == [(1, "stopped")]
     if scheduler == "median":
-        more = defined({LR: [0.1, 0.2, 0.3]}, **options)
-        found = resuming.match_stored_runs(there, text_with_digests(more), StagedSearch(more), runs, tmp_path)
-        assert [(run.trial, run.status) for run in found] == [(1, "stopped")]
-        other = defined({LR: [0.1, 0.2]}, metric="accuracy", **options)
-        assert (
-            resuming.match_stored_runs(there, text_with_digests(other), StagedSearch(other), runs, tmp_path)
-            == []
-        )
+        assert kept(over={LR: [0.1, 0.2, 0.3]}) == [(1, "stopped")]
+        assert kept(metric="accuracy") == []
 
 
 def test_lists_of_parts_as_values_keep_their_words(tmp_path, ran):

@@ -7,8 +7,7 @@ import raysim as rs
 from raysim.tuning import Regimes
 from tests.support.experiments import arrays
 from tests.tuning.fakes import EXPERIMENT, laws, parabola
-from tests.tuning.parts import refused, tiny
-from tuning.vectorised import run_together
+from tests.tuning.parts import interrupt, refused, tiny
 
 pytestmark = pytest.mark.usefixtures("blank_figures")
 
@@ -36,15 +35,9 @@ def test_nothing_is_run_twice_and_the_findings_are_the_same(asked, tmp_path):
 
 def test_cut_off_it_takes_the_same_way(asked, monkeypatch, tmp_path):
     whole = probe(tmp_path / "whole")
-    number, ran = len(asked), run_together.run_group
-
-    def interrupted(simulations, *_):
-        if len(asked) == number + 2:
-            raise KeyboardInterrupt
-        return ran(simulations)
-
+    number = len(asked)
     with monkeypatch.context() as patch:
-        patch.setattr(run_together, "run_group", interrupted)
+        interrupt(patch, call=3)
         with pytest.raises(KeyboardInterrupt):
             probe(tmp_path / "cut")
     pd.testing.assert_frame_equal(probe(tmp_path / "cut").table(), whole.table())

@@ -11,8 +11,7 @@ import pytest
 import raysim as rs
 from raysim import tuning
 from raysim.tuning import Sweep
-from tests.tuning.parts import LR, refused, tiny
-from tuning.vectorised import run_together
+from tests.tuning.parts import LR, before_training, refused, tiny
 
 pytestmark = pytest.mark.usefixtures("blank_figures")
 
@@ -144,27 +143,25 @@ def test_only_where_there_is_no_best_its_file_goes(s, once, monkeypatch):
 
 def test_a_refused_metric_is_noticed_first_and_blocks_nothing(s, monkeypatch):
     stacks = []
-    monkeypatch.setattr(run_together, "run_group", lambda simulations, *_: stacks.append(simulations))
+    before_training(monkeypatch, stacks.append)
     with refused(r"sweep.metric .*'acuracy'.*loss, accuracy"):
         swept(s, metric="acuracy")
     assert stacks == []
-    monkeypatch.undo()
     assert len(swept(s, metric="accuracy").runs) == 3
 
 
 def test_a_full_disk_is_named_with_the_way_on(s, monkeypatch):
-    run_group, full = run_together.run_group, []
+    full = []
 
-    def fill(simulations, *given):
+    def fill(_):
         if len(full) == 1:
             monkeypatch.setattr("os.fsync", refuse)
         full.append(1)
-        return run_group(simulations, *given)
 
     def refuse(*_):
         raise OSError(28, "No space left on device")
 
-    monkeypatch.setattr(run_together, "run_group", fill)
+    before_training(monkeypatch, fill)
     monkeypatch.setattr(Sweep, "figure", refuse)
     said = f"{log(s)} cannot be written: [Errno 28] No space left"  # not the figure's error
     advice = f"Free some space, then: raysim sweep --resume '{s}'"

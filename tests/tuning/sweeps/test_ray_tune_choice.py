@@ -1,11 +1,8 @@
 """Which sweeps run through Ray Tune."""
 
 import pytest
-from raysim.tuning.sweeps.ray_tune_choice import choose_route
-from raysim.tuning.sweeps.sweep_config import SweepConfig
 
-import raysim as rs
-from raysim._jobs.hardware_description import Hardware
+from tests.tuning.hardware import route_of
 
 CLUSTER = {"address": "auto"}
 
@@ -29,13 +26,9 @@ CLUSTER = {"address": "auto"}
     ],
 )
 def test_the_route_follows_from_the_fields(fields, placement, alone, as_variant):
-    block = SweepConfig(**fields)
-    place = rs.Placement(**placement)
-    assert choose_route(block, place) == alone
-    assert choose_route(block, place, is_variant=True) == as_variant
+    assert route_of(fields, placement) == alone
+    assert route_of(fields, placement, is_variant=True) == as_variant
 
 
-@pytest.mark.parametrize(("processes", "route"), [(4, "either"), (8, "tune")])
-def test_a_grid_moves_to_tune_on_two_gpus_but_not_on_shares_of_one(processes, route):
-    hardware = Hardware("cuda", share=0.25, most=processes)
-    assert choose_route(SweepConfig(), rs.Placement(), hardware=hardware) == route
+def test_a_grid_moves_to_tune_on_two_gpus_but_not_on_shares_of_one():
+    assert [route_of({}, {}, gpus=gpus) for gpus in (1, 2)] == ["either", "tune"]

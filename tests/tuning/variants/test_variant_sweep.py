@@ -9,7 +9,6 @@ import raysim as rs
 from raysim.tuning import VariantSweep, sweep
 from tests.support.commands import call
 from tests.tuning.parts import LR, Brittle, ranked_by, refused, tiny, training
-from tuning.variants.best_by_trials_figure import best_so_far
 
 pytestmark = pytest.mark.usefixtures("blank_figures")
 TEXT = """
@@ -53,7 +52,7 @@ def test_each_variant_has_its_table_figure_and_winner(tmp_path, monkeypatch, cap
 
 def test_the_curve_is_what_fewer_trials_would_have_found():
     options = {"variants": {"a": {}}, "search": "adaptive", "recheck": 0, "folder": None}
-    curve = best_so_far(sweep(tiny(), trials=11, **options).variants["a"])
+    curve = sweep(tiny(), trials=11, **options).figure().axes[0].lines[0].get_ydata()
     fewer = [sweep(tiny(), trials=n, **options).table()["val_loss"].iloc[0] for n in (1, 4, 8)]
     assert curve[[0, 3, 7]] == pytest.approx(fewer, rel=1e-4)
     assert np.all(np.diff(curve) <= 0)
