@@ -1,7 +1,6 @@
 """Jobs of scripts and notebooks move to workers, and come back without a loss if their code changes variables."""
 
 import contextlib
-import itertools
 import os
 import subprocess
 import sys
@@ -9,9 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from raysim._jobs import hardware_choice, local_runner
-from raysim._tools.planning.virtual_clock import VirtualPool
 from tests.jobs.late_workers import regimes, require_same, study
+from tests.jobs.machines import note_calls_on_two_virtual_cores, pretend_that_the_next_job_proves_slow
 from tests.support.notebooks import Kernel
 
 PROGRAM = """
@@ -122,13 +120,9 @@ def test_a_script_without_a_main_guard_uses_workers_and_gets_back_the_jobs_that_
 @pytest.mark.usefixtures("blank_figures", "earlier_patches_ignored")
 @pytest.mark.parametrize("job", [study, regimes])
 def test_a_job_that_proves_slow_moves_to_workers_and_changes_no_bit(job, monkeypatch, tmp_path):
-    moved = []
-    pool = VirtualPool(2, lambda *_: moved.append(1) or 1.0, 0.0)
-    monkeypatch.setattr(hardware_choice, "usable_cores", lambda: 2)
-    monkeypatch.setattr(local_runner.LocalRunner, "_create_pool", lambda _: pool)
+    moved = note_calls_on_two_virtual_cores(monkeypatch)
     quick = job(tmp_path / "a")
     assert not moved
-    clock = itertools.chain([0.0] * 3, itertools.repeat(100.0))
-    monkeypatch.setattr(local_runner, "monotonic", lambda: next(clock))
+    pretend_that_the_next_job_proves_slow(monkeypatch)
     require_same(job(tmp_path / "b"), quick)
     assert moved

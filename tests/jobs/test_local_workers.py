@@ -6,7 +6,6 @@ import subprocess
 import sys
 import time
 import warnings
-from unittest import mock
 
 import pytest
 import ray
@@ -14,14 +13,11 @@ import threadpoolctl
 import torch
 
 import raysim as rs
-from raysim._clients.hardware import memory_estimate, threads
+from raysim._clients.hardware import threads
 from raysim._coordinator.worker_group import HostLost
-from raysim._jobs import hardware_choice, local_time_and_memory, local_worker_pool, worker_pool
-from raysim._jobs.event_reporting import job_reporting_context
-from raysim._jobs.hardware_choice import JobWorkload, choose_hardware
-from raysim._jobs.hardware_description import Hardware
-from raysim._jobs.runner import PoolRunner
+from tests.jobs import machines
 from tests.jobs.late_workers import require_same, tuned
+from tests.jobs.machines import count_local_workers, job_on_workers
 from tests.support.processes import alive, family, until
 from tests.tuning.parts import refused, tiny
 
@@ -30,19 +26,14 @@ LONG = tiny(rounds=100_000)
 
 @pytest.fixture
 def four_cores(monkeypatch, earlier_patches_ignored):
-    for module in (hardware_choice, threads):  # a function would count as a patch, and keep jobs here
-        monkeypatch.setattr(module, "usable_cores", mock.Mock(return_value=4))
-
-
-def processes(sim=LONG, stacks=6, **fields):
-    return choose_hardware(JobWorkload(sim.placement, iter([[sim]] * stacks), stacks, **fields)).most
+    machines.pretend_cores(monkeypatch, 4)
 
 
 def test_cores_runs_memory_and_the_user_limit_the_processes(four_cores, monkeypatch):
-    monkeypatch.setattr(memory_estimate, "physical", lambda: 1e11)
-    assert [processes(), processes(stacks=3), processes(concurrent=2)] == [4, 3, 2]
-    monkeypatch.setattr(memory_estimate, "physical", lambda: 2e9)
-    assert processes() == 2
+    machines.pretend_memory(monkeypatch, 1e11)
+    assert [count_local_workers(LONG, **job) for job in ({}, {"runs": 3}, {"concurrent": 2})] == [4, 3, 2]
+    machines.pretend_memory(monkeypatch, 2e9)
+    assert count_local_workers(LONG) == 2
 
 
 @pytest.mark.parametrize(
@@ -52,21 +43,22 @@ def test_cores_runs_memory_and_the_user_limit_the_processes(four_cores, monkeypa
         {"sim": LONG.replaced({"placement.threads": 2})},
         {"sim": LONG.replaced({"execution.form": "fastest"})},
         {"sim": LONG.replaced(data=rs.data.MNIST(root="nowhere"))},
-        {"stacks": 1},
+        {"runs": 1},
         {"concurrent": 1},
-        {"route": "process"},
+        {"must_stay": True},
         {"writes_to_url": True},
     ],
 )
 def test_other_jobs_stay_in_this_process(fields, four_cores):
-    assert processes(**fields) == 0
+    assert count_local_workers(**{"sim": LONG} | fields) == 0
 
 
 @pytest.mark.slow
-def test_processes_change_no_bit(four_cores, monkeypatch, tmp_path):
-    monkeypatch.setattr(local_time_and_memory, "WORTH", 0)
-    alone, sizes, close = tuned(tmp_path / "a", concurrent=1), [], worker_pool.Pool.close
-    monkeypatch.setattr(worker_pool.Pool, "close", lambda it: (sizes.append(len(it._processes)), close(it)))
+def test_processes_change_no_bit(monkeypatch, tmp_path, earlier_patches_ignored):
+    machines.force_local_workers(monkeypatch, cores=4)
+    monkeypatch.chdir(tmp_path)
+    (tmp_path / "signal.py").write_text("raise SystemExit(1)")  # workers must not import from here
+    alone, sizes = tuned(tmp_path / "a", concurrent=1), machines.note_workers_at_the_end(monkeypatch)
     require_same(tuned(tmp_path / "b", concurrent=2), alone)
     assert sizes == [2]
     assert not list(tmp_path.rglob("learning_curve.png"))
@@ -74,32 +66,29 @@ def test_processes_change_no_bit(four_cores, monkeypatch, tmp_path):
 
 @pytest.mark.slow
 def test_the_pool_survives_its_calls_and_leaves_no_process(four_cores, monkeypatch):
-    monkeypatch.setattr(worker_pool, "RETRIES", 1)
+    machines.retry_lost_calls_once(monkeypatch)
     monkeypatch.delenv("OMP_NUM_THREADS", raising=False)
-    lines = []
-    runner = PoolRunner(rs.Placement(), Hardware(most=2, is_local=True))
-    with job_reporting_context("sweep", "", tell=lines.append), runner.active():
+    with job_on_workers(2) as job:
         pids = set()
-        until(lambda: pids.update(runner.each(lambda _: runner.call(os.getpid), range(6))) or len(pids) == 2)
-        libraries = runner.call(threadpoolctl.threadpool_info)
+        until(lambda: pids.update(job.each(lambda _: job.call(os.getpid), range(6))) or len(pids) == 2)
+        libraries = job.call(threadpoolctl.threadpool_info)
         assert {each["num_threads"] for each in libraries if "numpy" in each["filepath"]} <= {1}
-        assert runner.call(lambda: (torch.get_num_threads() > 1, ray.is_initialized())) == (True, False)
+        assert job.call(lambda: (torch.get_num_threads() > 1, ray.is_initialized())) == (True, False)
         with pytest.raises(ZeroDivisionError):
-            runner.call(lambda: 1 / 0)
+            job.call(lambda: 1 / 0)
         with pytest.warns(UserWarning, match="there"):
-            runner.call(lambda: warnings.warn("there", stacklevel=1))
+            job.call(lambda: warnings.warn("there", stacklevel=1))
         with pytest.raises(HostLost, match="died 2 times"):
-            runner.call(lambda: os._exit(1))
-        pids.add(runner.call(os.getpid))
+            job.call(lambda: os._exit(1))
+        pids.add(job.call(os.getpid))
     assert not any(map(alive, pids))
-    assert len(lines) == 1
+    assert len(job.lines) == 1
 
 
 def test_processes_that_cannot_start_end_the_job(monkeypatch):
-    monkeypatch.setattr(local_worker_pool, "_PROGRAM", "")
-    runner = PoolRunner(rs.Placement(), Hardware(most=2, is_local=True))
-    with refused("cannot start.*concurrent"), runner.active():
-        runner.each(lambda _: runner.call(time.time), range(9))
+    machines.break_local_workers(monkeypatch)
+    with refused("cannot start.*concurrent"), job_on_workers(2) as job:
+        job.each(lambda _: job.call(time.time), range(9))
 
 
 STUDY = """

@@ -13,12 +13,7 @@ import pytest
 from raysim._coordinator.job_task_context import CallResult
 from raysim._coordinator.worker_group import HostLost
 from raysim._core.warning_categories import WarningRecord
-from raysim._tools.planning.virtual_clock import VirtualPool, VirtualRunner
-
-
-def virtual_runner(workers):
-    """Each call takes as many seconds as it returns."""
-    return VirtualRunner(workers, lambda _, result: result or 0)
+from tests.jobs.machines import on_small_machine, virtual_runner
 
 
 def sleep(runner, seconds, affinity=None):
@@ -76,25 +71,6 @@ def test_the_cost_of_a_call_does_not_grow_with_the_queue():
             schedule(runs)
         counts.append(pstats.Stats(profile).total_calls / runs)
     assert counts[1] < 1.5 * counts[0]
-
-
-class SmallMachine(VirtualPool):
-    """Has 10 GB. A call needs as many as it returns, and is killed at its start if they are not free."""
-
-    kills = 0
-
-    def _listen(self, seconds):
-        busy = sorted((each for each in self._processes if each.call), key=lambda each: each.active_at)
-        if sum(each.message.result for each in busy) <= 10:
-            return super()._listen(seconds)
-        self.kills += 1
-        return self._on_process_lost(busy[-1], "out of memory", is_memory=True)
-
-
-def on_small_machine(workers):
-    runner = virtual_runner(workers)
-    runner.pool = SmallMachine(workers, lambda *_: 1, 0)
-    return runner
 
 
 @pytest.mark.parametrize(("gigabytes", "at_once"), [(1, 10), (3, 3), (10, 1)])

@@ -1,15 +1,12 @@
 """Which runs are judged by their clients' models, and what is said where that is not possible."""
 
-import dataclasses
-
 import pytest
 
 import raysim as rs
 from raysim._experiment.migrations.personal_runs import has_stored_personal_models
 from raysim._report.headline_metric import is_ranked_by_client_metric, personalised_column_if_needed
+from tests.jobs.earlier_sweeps import rewrite_in_format_4
 from tests.jobs.study.families import LR, experiment, gossip, held_out
-from tuning.storage.run_records import run_to_json_line
-from tuning.storage.sweep_folder import sweep_text_digest
 
 DITTO = rs.rules.Ditto(lam=1)
 
@@ -119,12 +116,7 @@ def test_folders_of_earlier_releases(tmp_path):
 def test_an_earlier_sweep_is_ranked_anew_and_keeps_its_runs_and_columns(tmp_path):
     arguments = held_out(rule=DITTO, rounds=1).replaced({"evaluation.validation": 0}), {"rule.lam": [4, 0.01]}
     runs = rs.tuning.sweep(*arguments, folder=tmp_path).runs
-    text = (tmp_path / "sweep.yaml").read_text().replace("client_loss", "loss")
-    (tmp_path / "sweep.yaml").write_text(text)
-    runs = [dataclasses.replace(run, format=4) for run in runs]
-    (tmp_path / "trials.jsonl").write_text(
-        "".join(f"{run_to_json_line(run, sweep_text_digest(text))}\n" for run in runs)
-    )
+    rewrite_in_format_4(tmp_path, runs)
     with pytest.warns(UserWarning, match="An earlier release"):
         found = rs.tuning.sweep(*arguments, folder=tmp_path, resume=True)
     assert [run.rows for run in found.runs] == [run.rows for run in runs]

@@ -1,7 +1,6 @@
 """What reaches a job's other processes from the surroundings of the user's code."""
 
 import pickle
-import subprocess
 import sys
 
 import pytest
@@ -10,7 +9,6 @@ import torch
 
 from raysim._actors import transport
 from raysim._actors.snapshot import code_snapshot
-from raysim._jobs import local_worker_pool
 
 
 @pytest.mark.parametrize(
@@ -30,11 +28,3 @@ def test_a_function_may_name_any_backend_of_torch():
     modules = [module for name, module in sys.modules.items() if name.startswith("torch.backends")]
     assert torch.backends.cudnn in modules
     assert pickle.loads(transport.pickle_value(lambda: modules))() == modules
-
-
-def test_a_worker_imports_nothing_from_the_working_folder(tmp_path):
-    (tmp_path / "signal.py").write_text("raise SystemExit(1)")
-    start = local_worker_pool._PROGRAM.partition("from raysim")[0]
-    subprocess.run(
-        [sys.executable, "-c", start, "0", "0", "0", *filter(None, sys.path)], cwd=tmp_path, check=True
-    )

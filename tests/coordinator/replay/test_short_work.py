@@ -1,14 +1,11 @@
 """What the program has set in an installed package, other processes lack. That never changes a result in silence."""
 
-from unittest import mock
-
 import pytest
 import ray
 
 import raysim as rs
-from raysim._clients.hardware import threads
-from raysim._jobs import hardware_choice, local_time_and_memory
 from tests.coordinator.replay.replayed_experiments import at_end, experiment
+from tests.jobs.machines import force_local_workers
 
 pytestmark = pytest.mark.slow
 OVER = {"local.train.lr": [0.1, 0.3]}
@@ -29,9 +26,7 @@ def load():"""
 
 
 def test_a_job_stays_in_the_program(project, monkeypatch, earlier_patches_ignored, recwarn):
-    monkeypatch.setattr(local_time_and_memory, "WORTH", 0)
-    for module in (hardware_choice, threads):  # a function would count as a patch, and keep the job here
-        monkeypatch.setattr(module, "usable_cores", mock.Mock(return_value=2))
+    force_local_workers(monkeypatch)
     project.edit("1e-4 * unrecorded", "0.1 * unrecorded")
     project.change_unrecorded("training")
     lines = []

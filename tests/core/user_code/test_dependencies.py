@@ -10,13 +10,11 @@ import re
 import shutil
 import sys
 from pathlib import Path
-from unittest import mock
 
 import pytest
 from torch import nn
 
 import raysim as rs
-from raysim._clients.hardware import threads
 from raysim._core.user_code import code_digests
 from raysim._core.user_code.code_digests import compute_code_record
 from raysim._core.user_code.import_paths import snapshot_user_imports
@@ -26,8 +24,8 @@ from raysim._core.user_code.record_comparison import (
     strip_dependency_digests,
     strip_inner_entries,
 )
-from raysim._jobs import hardware_choice, local_time_and_memory
 from tests.core.user_code.dependencies import WAYS, change, changes, load, package_of, set_value, write
+from tests.jobs.machines import force_local_workers
 from tests.support.experiments import arrays
 
 CHANGES = list(changes())
@@ -293,9 +291,7 @@ def edit_all(*_):
 
 @pytest.mark.slow
 def test_local_workers_see_what_the_program_saw_when_the_job_began(monkeypatch, earlier_patches_ignored):
-    monkeypatch.setattr(local_time_and_memory, "WORTH", 0)
-    for module in (hardware_choice, threads):  # a function would count as a patch, and keep the job here
-        monkeypatch.setattr(module, "usable_cores", mock.Mock(return_value=2))
+    force_local_workers(monkeypatch)
     for name in (
         "globals",
         "cache",

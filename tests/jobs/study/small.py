@@ -1,10 +1,6 @@
 """A small experiment, and a study of two step sizes with two seeds."""
 
 import raysim as rs
-from raysim._jobs.study.outcomes_for_tests import read_samples
-from raysim._jobs.study.pairwise_tests import PairwiseTests
-from raysim._jobs.study.table_cells import ColumnCells, tabulate
-from raysim._report.column_formatting import direction
 from tests.tools.cli.small import FOUR_OF_TWELVE
 
 EXPERIMENT = f"{FOUR_OF_TWELVE}rounds: 3\n"
@@ -30,14 +26,3 @@ def made_up(runs, block=""):
     )
     study.runs = runs
     return study
-
-
-def cells(runs, grid, column, target=None):
-    """A column of made-up runs."""
-    tests = PairwiseTests(column, read_samples(runs, column, target, 1, {}), direction(column), grid)
-    return ColumnCells(runs, tests, grid.variants[0], target)
-
-
-def tables(found, grid, columns, name):
-    """Their two-way tables."""
-    return tabulate(name, [cells(found, grid, column) for column in columns])

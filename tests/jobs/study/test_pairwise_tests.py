@@ -5,26 +5,13 @@ import math
 
 import numpy as np
 import pytest
-from raysim.tuning.studies.looks import LEVELS
-from raysim.tuning.studies.plan import SEEDS
 from scipy import stats
 
-from raysim._jobs.study.conditions import Grid
-from raysim._jobs.study.difference_estimates import Headroom, VariantSample
-from raysim._jobs.study.pairwise_tests import OVERALL, PairwiseTests
-from raysim._jobs.study.verdict import describe_verdicts
+from raysim._jobs.study.difference_estimates import Headroom
+from raysim._jobs.study.pairwise_tests import OVERALL
+from tests.jobs.study.samples import compare, compare_under, looks, sample, verdict
 
 WOBBLE = np.array([-1, -1, 0, 1, 1])
-
-
-def sample(values, first=0, **options):
-    by_seed = dict(enumerate(map(float, values), first))
-    return VariantSample(by_seed, [seed for seed, value in by_seed.items() if math.isnan(value)], **options)
-
-
-def compare(*samples, column="loss", mode="min", **options):
-    named = dict(zip("abcdefghij", samples, strict=False))
-    return PairwiseTests(column, named, mode, Grid.without_conditions(named), **options)
 
 
 @pytest.mark.parametrize("n", [2, 15])
@@ -82,15 +69,12 @@ def recompute(losses, headrooms):
 
 def test_a_reader_can_recompute_every_answer():
     rng = np.random.default_rng(0)
-    grid = Grid(tuple("012"), tuple("0123"))
     seen = set()
     for _ in range(8):
         losses = np.exp(rng.normal(0, 0.02, (4, 1, 1)) + rng.normal(0, 0.004, (4, 3, 5)))
         headrooms = [Headroom(*rng.uniform(0, 0.004, 2)) for _ in range(4)]
-        samples = {
-            name: sample(losses[int(v), int(c)], headroom=headrooms[int(v)]) for name, c, v in grid.cells()
-        }
-        tests = PairwiseTests("loss", samples, "min", grid)
+        cell = lambda v, c, x=losses, room=headrooms: sample(x[int(v), int(c)], headroom=room[int(v)])
+        tests = compare_under("012", "0123", cell)
         expected = recompute(losses, headrooms)
         assert {key: tests.answer(*key) for key in expected} == expected
         seen |= set(expected.values())
@@ -158,14 +142,10 @@ def test_low_accuracies_are_not_equal_by_their_errors():
 
 
 def test_a_small_lead_under_every_condition_wins_overall():
-    grid = Grid(tuple("012345"), ("a", "b"))
     losses = {"a": np.ones(5), "b": np.exp(0.1 + 0.2 * WOBBLE)}
-    samples = {name: sample(np.roll(losses[v], int(c))) for name, c, v in grid.cells()}
-    tests = PairwiseTests("loss", samples, "min", grid)
-    assert {tests.answer("a", "b", condition) for condition in grid.conditions} == {"undecided"}
-    assert describe_verdicts([(tests, OVERALL)]) == [
-        'Across all conditions, "a" has 2.7 to 16 % lower test loss than "b".'
-    ]
+    tests = compare_under("012345", "ab", lambda v, c: sample(np.roll(losses[v], int(c))))
+    assert {tests.answer("a", "b", condition) for condition in "012345"} == {"undecided"}
+    assert verdict(tests, OVERALL) == 'Across all conditions, "a" has 2.7 to 16 % lower test loss than "b".'
 
 
 @pytest.mark.parametrize(
@@ -191,7 +171,7 @@ def test_a_small_lead_under_every_condition_wins_overall():
 def test_the_verdict_gives_the_loser_its_headroom(factor, own, rivals, includes, said):
     samples = sample([1] * 5, headroom=Headroom(own)), sample([factor] * 5, headroom=Headroom(rivals))
     tests = compare(*samples, includes=lambda general, _: includes and general == "b")
-    assert describe_verdicts([(tests, "")])[0].endswith(said)
+    assert verdict(tests).endswith(said)
 
 
 def test_a_pair_keeps_the_answer_of_the_last_look_that_decided_it():
@@ -210,10 +190,10 @@ def test_a_pair_keeps_the_answer_of_the_last_look_that_decided_it():
 def test_three_looks_keep_the_error_rate_that_one_level_for_each_would_exceed():
     def has_winner(losses, levels):
         tests = None
-        for seeds, level in zip(SEEDS, levels, strict=True):
+        for seeds, level in levels:
             tests = compare(*map(sample, losses[:, :seeds]), level=level, earlier=tests, renewed="ab")
         return tests.answer("a", "b") in ("better", "worse")
 
-    studies = np.random.default_rng(0).lognormal(0, 0.3, (1000, 2, max(SEEDS)))
-    assert sum(has_winner(each, LEVELS) for each in studies) <= 60  # at a true 5 %, one standard error above
-    assert sum(has_winner(each, [0.05] * 3) for each in studies) > 80
+    studies = np.random.default_rng(0).lognormal(0, 0.3, (1000, 2, looks()[-1][0]))
+    assert sum(has_winner(each, looks()) for each in studies) <= 60  # at a true 5 %, one standard error above
+    assert sum(has_winner(each, [(seeds, 0.05) for seeds, _ in looks()]) for each in studies) > 80

@@ -6,7 +6,7 @@ import torch
 import raysim as rs
 from raysim._experiment import config
 from raysim._experiment.config.list_fields import field_type_and_value
-from raysim._jobs.study.settings_in_prose import WITHOUT_EFFECT, describe_settings, settings_as_text
+from tests.jobs.study.prose import settings_in_protocol
 
 TEXT = """
 data: Digits
@@ -18,6 +18,7 @@ rule: {name: FedAdam, lr: 0.01}
 devices: {step_seconds: 1.5}
 stop: [{patience: 3}]
 """
+WITHOUT_EFFECT = "name loggers probes record placement checkpoint_every checkpoint_seconds keep_checkpoints"
 REFUSED = """
 partition.overlap loss local.epochs local.head_steps local.objective local.scheduler local.train local.privacy
 downlink devices.example_seconds devices.jitter devices.availability devices.flops devices.overlap
@@ -33,7 +34,12 @@ def test_a_change_of_any_number_or_switch_shows():
     shown, refused = {}, []
     for path in config.all_paths(experiment):
         value = field_type_and_value(experiment, path)[1]
-        if path.partition(".")[0] in WITHOUT_EFFECT or type(value) not in (bool, int, float, type(None)):
+        if path.partition(".")[0] in WITHOUT_EFFECT.split() or type(value) not in (
+            bool,
+            int,
+            float,
+            type(None),
+        ):
             continue
         other = {bool: not value, int: (value or 0) + 1}.get(type(value), 0.123)
         try:
@@ -41,28 +47,38 @@ def test_a_change_of_any_number_or_switch_shows():
         except (rs.ConfigError, UserWarning):
             refused.append(path)
             continue
-        shown[path] = settings_as_text(changed) != settings_as_text(experiment)
+        shown[path] = settings_in_protocol(changed) != settings_in_protocol(experiment)
     assert refused == REFUSED.split()
     assert len(shown) > 25
     assert all(shown.values()), shown
 
 
-def test_each_setting_stands_where_it_is_decided():
+def test_each_setting_stands_where_it_is_decided(tmp_path, blank_figures):
     study = rs.Study.from_yaml(f"""{TEXT}
 study:
+  seeds: 1
   variants: {{plain: {{rule: Averaging}}, ours: {{rule: {{name: FedProx, mu: 0.037}}}}}}
   conditions: {{skew: {{high: , low: {{partition.alpha: 9.0}}}}, size: {{few: {{cohort: 2}}, many: {{cohort: 6}}}}}}
+rounds: 1
 """)
-    settings = {name: settings_as_text(each, ["local.optimizer.lr"]) for name, each in study.variants.items()}
-    *shared, _, ours, _, low, few, _ = describe_settings(settings, study.grid, told=["cohort"])
-    assert shared[0].startswith("The data set is ")
-    assert "The clients' optimiser is SGD (tuned learning rate, momentum = 0.83)." in shared
-    assert "the uplink transforms [SignFlip (hostile = 0.25" in shared[-1]
-    assert "None" not in " ".join(shared)
-    assert ours.startswith("ours uses the rule FedProx (")
-    assert "μ = 0.037" in ours
-    assert low.startswith("Runs with skew low use the partition Dirichlet (8 clients, α = 9.0")
-    assert few == "Runs with size few use clients per round = 2."
+    study.run(None).write(tmp_path)
+    text = (tmp_path / "protocol.md").read_text().replace("\\", "")
+    for words in (
+        "The data set is ",
+        "The clients' optimiser is SGD (learning rate = 0.137, momentum = 0.83).",
+        "the uplink transforms [SignFlip (hostile = 0.25",
+        "ours uses the rule FedProx (",
+        "μ = 0.037",
+        "Runs with skew low use the partition Dirichlet (8 clients, α = 9.0",
+        "Runs with size few use clients per round = 2.",
+    ):
+        assert text.count(words) == 1, (words, text)
+    assert "None" not in text
+
+
+def test_a_tuned_field_shows_no_value():
+    text = settings_in_protocol(rs.Simulation.from_yaml(TEXT), tuned=["local.optimizer.lr"])
+    assert "SGD (tuned learning rate, momentum = 0.83)" in text
 
 
 def test_folders_arrays_and_addresses_stay_out():
@@ -74,6 +90,6 @@ def test_folders_arrays_and_addresses_stay_out():
         rs.data.MNIST("/home/author"),
         rs.data.Arrays(x, y, x, y),
     ):
-        text = str(settings_as_text(experiment.replaced(data=data)))
+        text = settings_in_protocol(experiment.replaced(data=data))
         assert type(data).__name__ in text
         assert not any(word in text for word in ("author", "0.777", "0x"))

@@ -7,10 +7,12 @@ import pandas as pd
 import pytest
 from matplotlib import rc_context
 from matplotlib.backends.backend_agg import FigureCanvasAgg
+from matplotlib.figure import Figure
 
-from raysim._jobs.study import colours
+import raysim as rs
 from raysim._report.learning_curves import curves, resize_figure_to_width
-from tests.jobs.study.small import made_up
+from tests.jobs.study.small import EXPERIMENT, made_up
+from tests.support.commands import call
 
 
 def run(i, rows):
@@ -56,12 +58,17 @@ def test_a_long_label_gets_several_lines():
     assert figure.legends[0].get_texts()[0].get_text().split() == long.split()
 
 
-def test_all_seeds_of_many_variants_look_different(tmp_path):
-    places = [tmp_path / f"{variant}-{seed}" for variant in range(12) for seed in range(5)]
-    for i, place in enumerate(places):
-        place.mkdir()
-        colours.record(place, "s", i // 5)
-    assert len({(look["color"], look.get("marker")) for look in colours.line_styles_by_folder(places)}) == 60
+def test_all_seeds_of_many_variants_look_different(tmp_path, monkeypatch, blank_figures):
+    """There are ten colours, so the eleventh variant shares one with the seeds of the first."""
+    sim, saved = rs.Simulation.from_yaml(EXPERIMENT).replaced(rounds=1), []
+    variants = {f"v{i}": sim.replaced({"local.optimizer.lr": 0.01 * (i + 1)}) for i in range(11)}
+    rs.Study("s", variants, seeds=2).run(tmp_path)
+    save = Figure.savefig
+    monkeypatch.setattr(Figure, "savefig", lambda it, file, **_: (saved.append(it), save(it, file)))
+    assert call("plot", *map(str, sorted(tmp_path.glob("v*-?"))), "--out", str(tmp_path / "all.png")) == 0
+    looks = [(line.get_color(), line.get_marker()) for line in saved[0].legends[0].get_lines()]
+    assert len(set(looks)) == 22
+    assert looks[0][0] == looks[1][0]  # the seeds of one variant
 
 
 def test_a_run_that_explodes_does_not_flatten_the_others():

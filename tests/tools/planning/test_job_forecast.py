@@ -7,18 +7,15 @@ from pathlib import Path
 import pytest
 
 import raysim as rs
-from raysim._jobs import hardware_choice
-from raysim._jobs.hardware_description import Hardware
-from raysim._tools.planning.job_forecast import read_job_parts
 from raysim._tools.planning.measure_run_costs import RunCosts
-from raysim._tools.planning.schedule_replay import Timeline, replay_stages
+from raysim._tools.planning.schedule_replay import Timeline
+from tests.jobs.forecasts import parts_of, replay, stage_of, stages_of_regimes
+from tests.jobs.machines import pretend_cores
 from tests.support.commands import call
 from tests.tuning.parts import TEXT
 from tests.tuning.regimes.speed_up import read_example, time_search
-from tuning.sweeps.forecast_stages import Stage, estimate_regimes_work
 
 AWS = str(Path(__file__).parents[3] / "cluster" / "aws.yaml")
-SECOND = RunCosts(1.0)
 BASE = TEXT.partition("sweep:")[0]
 STUDY = BASE + "study: {variants: {a: {}}, seeds: 2, tune: {trials: 5, recheck: 0}}"
 REGIMES = BASE + "regimes: {values: [2, 4, 8, 16], trials: 4, seeds: 1, budget: {rounds: 2}}"
@@ -66,25 +63,15 @@ def test_every_kind_of_job_has_a_plan(plan, block, runs):
     assert plan(BASE + block)["runs"] == runs
 
 
-def parts_of(text, *overrides):
-    return read_job_parts(text, list(overrides), Path("job.yaml"))[0]
-
-
-def replay(stages, workers, costs=SECOND, start_s=0.0, share=0.0):
-    for stage in stages:
-        stage.proposing_s = 0.0
-    return replay_stages(dict.fromkeys(stages, costs), Hardware(share=share, most=workers), start_s)
-
-
 def test_stages_limit_what_more_machines_gain():
-    first = Stage([1, 1, 1])
-    stages = [first, Stage([1, 1, 1], after=[first])]
+    first = stage_of(1, 1, 1)
+    stages = [first, stage_of(1, 1, 1, after=[first])]
     assert [replay(stages, workers).seconds for workers in (1, 2, 100)] == [6, 4, 2]
     assert replay(stages, 100, start_s=10) == Timeline(runs=6, seconds=12, work_s=6, peak=3)
 
 
 def test_a_stack_spreads_only_if_it_is_divisible_and_workers_are_free():
-    stages = [Stage([3], kind="adaptive")]
+    stages = [stage_of(3, kind="adaptive")]
     whole = RunCosts(1.0, stacked=5, stack_s=3.0)
     divisible = replace(whole, is_divisible=True)
     assert replay(stages, 3, whole).seconds == replay(stages, 2, divisible).seconds == 2
@@ -92,7 +79,7 @@ def test_a_stack_spreads_only_if_it_is_divisible_and_workers_are_free():
 
 
 def test_processes_on_one_gpu_take_turns_for_their_arithmetic():
-    grid = [Stage([4], kind="grid")]
+    grid = [stage_of(4, kind="grid")]
     assert replay(grid, 4, RunCosts(1.0, gpu_s=0.1), share=0.25).seconds == 1
     assert replay(grid, 4, RunCosts(1.0, gpu_s=1.0), share=0.25).seconds == 4
 
@@ -134,13 +121,12 @@ def test_the_least_and_the_most_runs_are_those_that_the_study_announces(plan, ca
 @pytest.mark.parametrize("at_once", [3, 6])
 def test_regimes_take_as_long_as_the_real_search_on_the_virtual_clock(tmp_path, at_once):
     probe = read_example(tmp_path, f"regimes.at_once={at_once}", "regimes.seeds=1")
-    stages = [stage for part in estimate_regimes_work(probe) for stage in part.stages]
-    assert replay(stages, 7).seconds == time_search(probe, 7, lambda _, runs: runs)
+    assert replay(stages_of_regimes(probe), 7).seconds == time_search(probe, 7, lambda _, runs: runs)
 
 
 @pytest.mark.slow
 def test_the_local_pool_counts_if_the_job_is_worth_it(plan, monkeypatch):
-    monkeypatch.setattr(hardware_choice, "usable_cores", lambda: 2)
+    pretend_cores(monkeypatch, 2)
     assert plan(STUDY)["at_once"] == 1
     long = plan(STUDY, "rounds=100000", "placement.device=cpu")
     assert long["at_once"] == 2
