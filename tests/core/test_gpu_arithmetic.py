@@ -16,7 +16,9 @@ from raysim._coordinator.prepare import prepare
 from raysim._core import gpu_precision_settings
 from raysim._core.gpu_precision_settings import Arithmetic
 from tests.support.plain import with_batches
-from tuning.vectorised.run_together import Population
+from tests.tuning.stacks import (
+    as_stack,
+)
 
 CPU = torch.device("cpu")
 backends = torch.backends
@@ -91,7 +93,7 @@ def by_trial(sim):
 
 
 def by_stack(sim):
-    Population([sim, sim.replaced(local=rs.Local(rs.optimizers.SGD(lr=0.2), steps=2, batch_size=4))]).run()
+    as_stack([sim, sim.replaced(local=rs.Local(rs.optimizers.SGD(lr=0.2), steps=2, batch_size=4))])
 
 
 @pytest.mark.parametrize("runs", [alone, by_actor, by_trial, by_stack])

@@ -1,13 +1,17 @@
-"""Small experiments that differ in numbers, and what holds a stack of them against their separate runs."""
+"""Small experiments that differ in numbers, and what holds a stack of them against their separate runs.
+
+Tests reach the code of stacks only through the functions of this file.
+"""
 
 import numpy as np
+import pytest
 import torch
 
 import raysim as rs
 from raysim.optimizers import SGD
 from raysim.rules import Averaging
 from tests.support.experiments import arrays
-from tuning.vectorised import Population
+from tuning.vectorised import NotStackable, Population, run_all, run_together, stackable
 
 DATA = arrays(n=80)
 RATES = (0.02, 0.1, 0.4)
@@ -54,9 +58,61 @@ def agree(stacked, separate, rtol=1e-4):
     torch.testing.assert_close(stacked.x_P, separate.x_P, rtol=1e-3, atol=1e-5)
 
 
+def as_stack(simulations, **options):
+    """The results of training as one stack, even where a job would see no gain in that."""
+    return Population(simulations, **options).run()
+
+
+def stack_refused(words):
+    """Expect ``as_stack`` to refuse its experiments, for a reason that matches this pattern."""
+    return pytest.raises(NotStackable, match=words)
+
+
+def why_not_stacked(simulations):
+    """The reason against a stack that is known before any training, or None."""
+    return stackable(simulations)
+
+
+def as_job(simulations, lines=None):
+    """The metrics of experiments that a job stacks as it sees fit. What it says is appended to ``lines``."""
+    return run_all(simulations, None if lines is None else lines.append)
+
+
+def shares_done(simulations):
+    """All that such a job reports of its progress, from 0 to 1."""
+    shares = []
+    run_all(simulations, watch=shares.append)
+    return shares
+
+
+def begin_as_stack(simulations, folder):
+    """Store a stack after its first round."""
+    stack = Population(simulations).begin(0)
+    stack.advance(1)
+    stack.save(folder)
+
+
+def resumed_as_stack(simulations, folder):
+    """The results of continuing what ``begin_as_stack`` has stored."""
+    stack = Population(simulations).begin(0)
+    stack.load(folder, 1)
+    stack.advance(simulations[0].rounds - 1)
+    return [trial.result() for trial in stack.trials]
+
+
+def train_in_stacks_of(monkeypatch, trials):
+    """Pretend that only so many trials fit into memory."""
+    monkeypatch.setattr(Population, "_most", lambda _: trials)
+
+
+def never_stack_above(monkeypatch, size):
+    """Let jobs train a trial alone if it has more than so many bytes."""
+    monkeypatch.setattr(run_together, "ALONE", size)
+
+
 def held(simulations, **options):
     """The stack's results, each held against its separate run."""
-    results = Population(simulations, **options).run()
+    results = as_stack(simulations, **options)
     for result, simulation in zip(results, simulations, strict=True):
         agree(result, simulation.run(None))
     return results

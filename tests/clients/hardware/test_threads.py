@@ -11,7 +11,9 @@ import raysim as rs
 from raysim._clients.hardware import threads
 from raysim._clients.hardware.torch_defaults import use_torch_defaults
 from tests.support.plain import with_batches
-from tuning.vectorised import Population
+from tests.tuning.stacks import (
+    as_stack,
+)
 
 
 class Dropping(nn.Module):
@@ -69,7 +71,7 @@ def test_a_stack_of_trials_has_the_same_bits_on_any_number_of_threads(monkeypatc
 
     def on(number):
         monkeypatch.setattr(threads, "for_clients", lambda: number)
-        results = Population([sim, sim.replaced({"local.optimizer.lr": 0.02})]).run()
+        results = as_stack([sim, sim.replaced({"local.optimizer.lr": 0.02})])
         return [(result.x_P.tolist(), result.metrics.loss.tolist()) for result in results]
 
     assert on(1) == on(2) == on(3) == on(7)

@@ -36,8 +36,14 @@ from tests.support import invariants
 from tests.support.cases_in_turn import in_turn
 from tests.support.experiments import same, stop_after
 from tests.support.random_networks import draw_workload
-from tests.tuning.stacks import together
-from tuning.vectorised import Population, run_all
+from tests.tuning.stacks import (
+    as_job,
+    as_stack,
+    begin_as_stack,
+    never_stack_above,
+    resumed_as_stack,
+    together,
+)
 
 INPUTS = ("dense", "sparse")
 
@@ -253,7 +259,7 @@ def test_the_trials_of_a_stack_share_the_products_of_their_examples(inputs, monk
     calls, listed, list_examples = watch_factoring(monkeypatch), [], gather_distinct_examples.list_examples
     counting = lambda *given: (listed.append(given[-1][1]), list_examples(*given))
     monkeypatch.setattr(gather_distinct_examples, "list_examples", counting)
-    Population([sim.replaced(placement=rs.Placement(threads=1)) for sim in stack]).run()
+    as_stack([sim.replaced(placement=rs.Placement(threads=1)) for sim in stack])
     assert calls == {inputs: 3 * 3}
     assert listed.count(5) == 3
 
@@ -265,7 +271,7 @@ def test_a_stack_has_the_same_bits_on_any_threads(shuffle, inputs, monkeypatch):
     local = rs.Local(SGD(0.1), steps=9, batch_size=6, shuffle=shuffle)
     stack = trials(inputs)
     stack = [sim.replaced(local=replace(local, optimizer=sim.local.optimizer)) for sim in stack]
-    on = lambda n: Population([sim.replaced(placement=rs.Placement(threads=n)) for sim in stack]).run()
+    on = lambda n: as_stack([sim.replaced(placement=rs.Placement(threads=n)) for sim in stack])
     first, *others = map(on, (1, 2, 3, 4))
     for results in others:
         assert all(torch.equal(a.x_P, b.x_P) for a, b in zip(first, results, strict=True))
@@ -288,30 +294,21 @@ def test_a_stored_stack_resumes_as_it_began(is_earlier, monkeypatch, tmp_path):
     with monkeypatch.context() as patch:
         if is_earlier:
             patch.setattr("raysim._clients.numba_kernels.factored_first_layer.WIDE", 1 << 40)
-        expected = Population(trials()).run()
-        begun = Population(trials()).begin(0)
-        begun.advance(1)
-        begun.save(tmp_path)
+        expected = as_stack(trials())
+        begin_as_stack(trials(), tmp_path)
     for file in tmp_path.rglob("manifest.json") if is_earlier else ():
         facts = json.loads(file.read_text())
         del facts["may_factor"], facts["digest"]
         file.write_text(json.dumps(add_format_and_digest(facts | {"format": 5})))
-    resumed = Population(trials()).begin(0)
-    resumed.load(tmp_path, 1)
-    resumed.advance(2)
-    assert all(
-        torch.equal(trial.result().x_P, each.x_P)
-        for trial, each in zip(resumed.trials, expected, strict=True)
-    )
+    resumed = resumed_as_stack(trials(), tmp_path)
+    assert all(torch.equal(a.x_P, b.x_P) for a, b in zip(resumed, expected, strict=True))
 
 
 def test_trials_whose_clients_keep_much_train_alone(monkeypatch):
-    monkeypatch.setattr("tuning.vectorised.run_together.ALONE", 1e6)
+    never_stack_above(monkeypatch, 1e6)
     base, lines = wide().replaced(local=rs.Local(SGD(0.1), epochs=1, batch_size=6)), []
     for rule, said in ((rs.rules.Averaging(), "were vectorised"), (rs.rules.Scaffold(), "one by one")):
-        run_all(
-            [base.replaced({"rule": rule, "local.optimizer.lr": lr}) for lr in (0.01, 0.02)], lines.append
-        )
+        as_job([base.replaced({"rule": rule, "local.optimizer.lr": lr}) for lr in (0.01, 0.02)], lines)
         assert said in lines[-1]
 
 
@@ -324,6 +321,6 @@ def test_the_trials_of_a_job_train_on_all_cores(number, monkeypatch):
         Coordinator, "accept", lambda *given: seen.add(threads.for_clients()) or accept(*given)
     )
     with threads.threads(2):
-        run_all(trials()[:number])
+        as_job(trials()[:number])
         assert torch.get_num_threads() == 2
     assert seen == {2}

@@ -19,8 +19,10 @@ from raysim._experiment.storage.manifest import add_format_and_digest
 from tests.clients.numba_kernels.wide_perceptrons import NETWORKS, SGD, SIZES, ragged, wide
 from tests.support import invariants
 from tests.support.experiments import same, stop_after
-from tests.tuning.stacks import together
-from tuning.vectorised import Population
+from tests.tuning.stacks import (
+    as_stack,
+    together,
+)
 
 FEDGA = wide(rule=rs.rules.FedGA(beta=0.05))
 OTHERS = {
@@ -98,7 +100,7 @@ def test_kept_gradients_save_a_pass_and_change_no_bit(trials, monkeypatch):
         fused_numba._write_gradients,
     )
     monkeypatch.setattr(fused_numba, "_write_gradients", lambda *given: calls.append(1) or write(*given))
-    run = lambda: Population(stack).run()[1].x_P if trials == 2 else FEDGA.run(None).x_P
+    run = lambda: as_stack(stack)[1].x_P if trials == 2 else FEDGA.run(None).x_P
     x_P, once = run(), len(calls)
     monkeypatch.setattr("raysim._clients.backends.gradient_cache.MEMORY", 0)
     assert torch.equal(run(), x_P)

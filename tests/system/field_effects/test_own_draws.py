@@ -20,8 +20,10 @@ from raysim.data.augmentations import Augmentation
 from raysim.parts import Probe
 from tests.support.experiments import same
 from tests.system.field_effects.places import ARRAYS, experiment
-from tuning.vectorised.merge_hyperparameters import NotStackable
-from tuning.vectorised.run_together import Population
+from tests.tuning.stacks import (
+    as_stack,
+    stack_refused,
+)
 
 LEGACY = np.random
 
@@ -150,8 +152,8 @@ def test_blocks_rounds_and_seeds_have_numbers_of_their_own():
 
 def test_such_trials_do_not_train_as_one_stack():
     trials = [of("server optimiser").replaced({"local.optimizer.lr": lr}) for lr in (0.1, 0.2)]
-    with pytest.raises(NotStackable, match="global random generator"):
-        Population(trials).run()
+    with stack_refused("global random generator"):
+        as_stack(trials)
 
 
 class Dealt(Partition):

@@ -11,10 +11,10 @@ import numpy as np
 import pytest
 from ray import tune
 from ray.tune.search import ConcurrencyLimiter, Searcher
-from raysim.tuning.ray_tune import adaptive_searcher
 
 from raysim import ConfigError
 from raysim.tuning import AdaptiveSearcher
+from tests.tuning.ray_tune.trials import wait_for_no_restart
 
 RATE = {"lr": tune.loguniform(1e-5, 1)}
 
@@ -152,7 +152,7 @@ def test_a_new_tuner_repeats_the_unfinished_trials_of_a_saved_search(tmp_path):
 
 @pytest.mark.parametrize("has_report", [True, False])
 def test_a_restored_search_waits_only_for_trials_that_go_on(has_report, tmp_path, monkeypatch):
-    monkeypatch.setattr(adaptive_searcher, "RESTART_SECONDS", 0)
+    wait_for_no_restart(monkeypatch)
     searcher = searcher_of(RATE)
     trials = take_trials(searcher)
     searcher.save(tmp_path / "state")

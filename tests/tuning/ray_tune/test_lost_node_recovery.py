@@ -7,28 +7,9 @@ import pytest
 import ray
 from ray import tune
 
-from tuning.ray_tune import lost_node_recovery
-from tuning.ray_tune.lost_node_recovery import PROCESS, keep_starting_processes, retry_lost_trials
+from tests.tuning.ray_tune.guarded_tuner import run_trials, wait_for_processes
 
 pytestmark = pytest.mark.slow
-
-
-def run_trials(trainable, folder, trials, cpus, at_once=None):
-    """Return the numbers that the trials report, with -1 for a failure, and what they have lost."""
-    tuner = tune.Tuner(
-        tune.with_resources(trainable, {"cpu": cpus}),
-        param_space={"number": tune.grid_search(list(range(trials)))},
-        tune_config=tune.TuneConfig(reuse_actors=True, max_concurrent_trials=at_once),
-        run_config=tune.RunConfig(
-            storage_path=str(folder),
-            verbose=0,
-            checkpoint_config=tune.CheckpointConfig(checkpoint_at_end=False),
-        ),
-    )
-    losses = []
-    with retry_lost_trials(lambda trial, lost: losses.append(lost)), keep_starting_processes():
-        results = tuner.fit()
-    return sorted(result.metrics.get("number", -1) for result in results), losses
 
 
 def test_a_trial_continues_when_its_reused_process_dies(ray_session, tmp_path):
@@ -46,7 +27,7 @@ def test_a_trial_continues_when_its_reused_process_dies(ray_session, tmp_path):
             return {"done": True, "number": self.config["number"]}
 
     # Each needs all CPUs, so that the trials take turns in one process.
-    assert run_trials(Trial, tmp_path, trials=3, cpus=4) == ([0, 1, 2], [PROCESS])
+    assert run_trials(Trial, tmp_path, trials=3, cpus=4) == ([0, 1, 2], [True])
 
 
 def slow_to_start(folder, awaited):
@@ -81,5 +62,5 @@ def test_no_more_is_reserved_than_the_limit_while_a_process_starts_slowly(ray_se
 
 
 def test_a_trial_takes_an_idle_process_if_its_own_never_starts(ray_session, tmp_path, monkeypatch):
-    monkeypatch.setattr(lost_node_recovery, "PATIENCE", 1.0)
+    wait_for_processes(monkeypatch, 1.0)
     assert run_trials(slow_to_start(tmp_path, 1), tmp_path, trials=2, cpus=1) == ([0, 1], [])

@@ -3,20 +3,9 @@
 import json
 
 import pytest
-from raysim.tuning.search.staged_search import StagedSearch
 
 from tests.tuning.parts import LR, defined
-
-pytest.importorskip("optuna")
-from tuning.ray_tune.optuna_search import OptunaProposals
-
-
-def proposals(search, most, objective=lambda point: 0.0):
-    points = []
-    while len(points) < most and (config := search.suggest(f"t{len(points)}")) != OptunaProposals.FINISHED:
-        search.on_trial_complete(f"t{len(points)}", {"objective": objective(config["point"])})
-        points.append(config["point"])
-    return points
+from tests.tuning.ray_tune.optuna_proposals import optuna_search, proposals, runs_announced
 
 
 @pytest.mark.parametrize(
@@ -28,13 +17,13 @@ def proposals(search, most, objective=lambda point: 0.0):
 )
 def test_a_small_space_is_run_once(over, size):
     definition = defined(over, search="optuna", samples=99, seeds=2)
-    points = proposals(OptunaProposals(definition, [], []), 99, lambda point: point.get("local.steps", 0))
-    assert len(points) == len(set(map(json.dumps, points))) == size == StagedSearch(definition).total / 2
+    points = proposals(optuna_search(definition), 99, lambda point: point.get("local.steps", 0))
+    assert len(points) == len(set(map(json.dumps, points))) == size == runs_announced(definition) / 2
 
 
 def test_it_learns_and_goes_on_from_a_snapshot(tmp_path):
     definition = defined({LR: {"uniform": [0.0, 1.0]}}, search="optuna")
-    search, other = OptunaProposals(definition, [], []), OptunaProposals(definition, [], [])
+    search, other = optuna_search(definition), optuna_search(definition)
     distance = lambda point: abs(point[LR] - 0.3)
     points = proposals(search, 40, distance)
     assert sum(map(distance, points[-10:])) < 0.7 * sum(map(distance, points[:10]))
@@ -45,7 +34,7 @@ def test_it_learns_and_goes_on_from_a_snapshot(tmp_path):
 
 def test_configurations_that_lack_seeds_come_first_and_known_ones_never():
     definition = defined({LR: [0.1, 0.2, 0.3]}, search="optuna")
-    assert proposals(OptunaProposals(definition, [({LR: 0.1}, 1.0)], [{LR: 0.3}]), 9) == [
+    assert proposals(optuna_search(definition, [({LR: 0.1}, 1.0)], [{LR: 0.3}]), 9) == [
         {LR: 0.3},
         {LR: 0.2},
     ]

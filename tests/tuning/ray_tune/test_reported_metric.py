@@ -11,25 +11,7 @@ from torch.optim import lr_scheduler
 import raysim as rs
 from raysim._coordinator.incremental_run import IncrementalRun
 from tests.tuning.parts import LR, defined, tiny
-from tuning.ray_tune import runner
-from tuning.ray_tune.trainable import SweepTrial
-
-
-def results(definition, number=0, **setup):
-    """All results of a trial."""
-    trial, seeds = SweepTrial.__new__(SweepTrial), ",".join(map(str, definition.seeds))
-    trial.setup(
-        {"point": {"trial": number, "seeds": seeds} | definition.initial_points[number]}, definition, **setup
-    )
-    steps = [trial.step()]
-    while not steps[-1]["done"]:
-        steps.append(trial.step())
-    trial.cleanup()
-    return steps
-
-
-def judged(result):
-    return dict(json.loads(result["judged"]))
+from tests.tuning.ray_tune.trials import decisions, judged, order_of_trials, results
 
 
 @pytest.mark.parametrize(
@@ -56,27 +38,14 @@ def test_finished_seeds_are_not_trained_again():
     assert [step["objective"] for step in partly] == pytest.approx([step["objective"] + 1 for step in whole])
 
 
-def decisions(scheduler, name, values):
-    """Report a trial's values of rounds 1, 2, ...; negative ones are of rounds whose result the scheduler never got."""
-    trial = type("Trial", (), {"trial_id": name, "status": "PENDING"})()
-    scheduler.on_trial_add(None, trial)
-    so_far = lambda round: json.dumps([[r + 1, abs(values[r])] for r in range(round)])
-    reported = [round for round in range(1, len(values) + 1) if values[round - 1] > 0]
-    return [scheduler.on_trial_result(None, trial, {"round": r, "judged": so_far(r)}) for r in reported]
-
-
 def test_a_trial_that_continues_from_a_checkpoint_does_not_raise_the_bar_of_earlier_rounds():
-    scheduler = runner._build_scheduler(defined({LR: [0.1]}, tiny(rounds=9), scheduler="asha"))
-    scheduler.set_search_properties("objective", "min")
-    assert decisions(scheduler, "resumed", [-5.0, -4.0, -3.0, 2.0, 1.0]) == ["CONTINUE"] * 2
-    assert decisions(scheduler, "better", [4.9, 3.9, 2.9]) == ["CONTINUE"] * 3
-    assert decisions(scheduler, "worse", [5.1]) == ["STOP"]
+    definition = defined({LR: [0.1]}, tiny(rounds=9), scheduler="asha")
+    resumed, better, worse = [-5.0, -4.0, -3.0, 2.0, 1.0], [4.9, 3.9, 2.9], [5.1]
+    assert decisions(definition, resumed, better, worse) == [["CONTINUE"] * 2, ["CONTINUE"] * 3, ["STOP"]]
 
 
 def test_a_grid_is_tried_in_a_seeded_random_order_and_ended_trials_first():
-    def order(rates, ended=(), **options):
-        return [unit[LR] for unit in runner._initial_trial_configs(defined({LR: rates}, **options), ended)]
-
+    order = functools.partial(order_of_trials, LR)
     rates = [i / 10 for i in range(1, 10)]
     assert order(rates) == rates
     shuffled = order(rates, scheduler="asha")

@@ -10,9 +10,10 @@ from raysim import tuning
 from raysim._experiment.storage.manifest import CheckpointError
 from tests.support.experiments import as_swept
 from tests.tuning.parts import LR, Brittle, Wary, defined, tiny, training
-from tests.tuning.ray_tune.trials import ctrl_c_after, trial_of
-from tuning.vectorised import Population
-from tuning.vectorised.eligibility import split_groups_for_processes
+from tests.tuning.ray_tune.trials import ctrl_c_after, trial_of, trials_by_process
+from tests.tuning.stacks import (
+    train_in_stacks_of,
+)
 
 RATES = [0.03, 0.3, 1e38, 0.1]
 STACK = {"trial": 0, "seeds": "0", "stack": "0,1,2,3"}
@@ -40,7 +41,7 @@ def require_same_bits(curves, sweep):
     ("changes", "at_once"), list(zip(KEPT.values(), (2, 4, 4, 2, 4), strict=True)), ids=list(KEPT)
 )
 def test_a_stack_continues_from_every_checkpoint_with_the_same_bits(changes, at_once, tmp_path, monkeypatch):
-    monkeypatch.setattr(Population, "_most", lambda self: at_once)
+    train_in_stacks_of(monkeypatch, at_once)
     experiment = as_swept(tiny(rounds=6)).replaced(changes)
     definition = defined({LR: RATES}, experiment, how="tune", reports=3)
     trial, steps = trial_of(definition, STACK), []
@@ -70,9 +71,9 @@ def test_a_checkpoint_that_lacks_a_trial_is_refused(tmp_path):
     ("processes", "sizes"), [(1, [6, 2]), (3, [3, 3, 2]), (4, [2, 2, 2, 2]), (float("inf"), [1] * 8)]
 )
 def test_stacks_are_divided_until_no_process_is_idle(processes, sizes):
-    pieces = split_groups_for_processes(["abcdef", "gh"], processes)
+    pieces = trials_by_process([6, 2], processes)
     assert [len(piece) for piece in pieces] == sizes
-    assert "".join(pieces) == "abcdefgh"
+    assert [trial for piece in pieces for trial in piece] == list(range(8))
 
 
 @pytest.mark.filterwarnings("default:beware")

@@ -11,8 +11,7 @@ from raysim._coordinator.incremental_run import IncrementalRun
 from raysim._coordinator.worker_group import HostLost
 from raysim._report import run_scoring
 from tests.tuning.parts import LR, defined, tiny
-from tests.tuning.ray_tune.trials import trial_of
-from tuning.ray_tune.runner import Explorer
+from tests.tuning.ray_tune.trials import explored, trial_of
 
 
 def test_a_run_in_steps_saved_and_loaded_ends_like_one_in_one_go(tmp_path):
@@ -107,13 +106,12 @@ def test_a_trial_that_diverged_tells_schedulers_a_number():
 
 def test_exploring_stays_in_the_space():
     p = defined({LR: {"log_uniform": [0.1, 1]}, "local.steps": [1, 2, 4]}, scheduler="pbt", samples=2)
-    explore = Explorer(p, p.scheduler)
-    seen = [explore({"point": {LR: 0.9, "local.steps": 4, "trial": 0}})["point"] for _ in range(200)]
+    seen = explored(p, {LR: 0.9, "local.steps": 4, "trial": 0}, 200)
     assert {point["local.steps"] for point in seen} == {1, 2, 4}
     assert all(0.1 <= point[LR] <= 1 for point in seen)
     factors = sum(point[LR] in (0.72, 1.0) for point in seen)
     assert 120 < factors < 175  # three of four are moved, one is drawn
-    assert Explorer(p, p.scheduler)({"point": {LR: 0.9, "local.steps": 4}})["point"][LR] == seen[0][LR]
+    assert explored(p, {LR: 0.9, "local.steps": 4}, 1)[0][LR] == seen[0][LR]
 
 
 def test_a_trial_of_ray_tune_is_done_when_all_its_seeds_are():

@@ -5,14 +5,12 @@ import pytest
 from ray import tune
 from ray.tune import schedulers
 from ray.tune.search import ConcurrencyLimiter, Searcher
-from raysim.tuning.storage.write_sweep_yaml import to_yaml
 
 import raysim as rs
 from raysim.tuning import Sweep, sweep
 from tests.support.experiments import as_swept
 from tests.tuning.parts import LR, defined, refused, tiny
-from tuning.ray_tune.schedulers import PBT
-from tuning.sweeps.definition import SweepDefinition
+from tests.tuning.ray_tune.trials import points_after_storing
 
 pytestmark = pytest.mark.usefixtures("blank_figures")
 
@@ -44,7 +42,7 @@ def test_a_space_has_the_values_that_tune_draws(path, space):
         assert np.quantile(draws, [0.2, 0.5, 0.8]) == pytest.approx(
             np.quantile(theirs, [0.2, 0.5, 0.8]), rel=0.2, abs=0.01
         )
-    assert SweepDefinition.from_yaml(to_yaml(definition)).initial_points == definition.initial_points
+    assert points_after_storing(definition) == definition.initial_points
 
 
 def test_nested_spaces_and_those_without_a_range():
@@ -63,7 +61,8 @@ def test_objects_bring_their_metric_and_pbt_its_settings():
     pbt = schedulers.PopulationBasedTraining(
         "training_iteration", perturbation_interval=2, hyperparam_mutations={LR: RATES}, quantile_fraction=0.5
     )
-    assert defined({LR: RATES}, scheduler=pbt).scheduler == PBT(2, 0.5, 0.25, (0.8, 1.2))
+    written = {"name": "pbt", "every": 2, "share": 0.5, "resample": 0.25, "factors": [0.8, 1.2]}
+    assert defined({LR: RATES}, scheduler=pbt).scheduler == defined({LR: RATES}, scheduler=written).scheduler
 
 
 @pytest.mark.slow

@@ -10,10 +10,18 @@ from raysim._exchange.rule import Rule
 from raysim.optimizers import SGD, Adam, Cosine
 from raysim.rules import Averaging, FedNova, FedProx
 from tests.support.experiments import arrays
-from tests.tuning.stacks import every, experiment, rates, rules, together
+from tests.tuning.stacks import (
+    as_job,
+    as_stack,
+    every,
+    experiment,
+    rates,
+    rules,
+    stack_refused,
+    together,
+    why_not_stacked,
+)
 from tests.tuning.vectorised.unstackable_parts import Unknown
-from tuning.vectorised import Population, differences, run_all, stackable
-from tuning.vectorised.merge_hyperparameters import NotStackable
 
 
 @dataclass(frozen=True)
@@ -35,7 +43,7 @@ def change(cohort, x_P):
 
 
 def test_rounds_of_several_exchanges_may_write_into_answers():
-    together(rules(Twice(0.5), Twice(0.25)))
+    together(rules(Twice(0.5), Twice(0.25), rounds=3))
 
 
 @dataclass(frozen=True)
@@ -54,10 +62,10 @@ def looking(cohort, x_P, number):
 
 
 def test_a_rule_may_look_at_the_step_size_and_at_what_all_have_in_common():
-    together(every(rates(), rule=Looking("lr")))
-    together(every(rates(momentum=0.5), rule=Looking("momentum")))
-    with pytest.raises(NotStackable, match=r"local optimiser.*momentum"):
-        Population(every([SGD(lr=0.1, momentum=m) for m in (0.5, 0.6)], rule=Looking("momentum"))).run()
+    together(every(rates(), rule=Looking("lr"), rounds=3))
+    together(every(rates(momentum=0.5), rule=Looking("momentum"), rounds=3))
+    with stack_refused(r"local optimiser.*momentum"):
+        as_stack(every([SGD(lr=0.1, momentum=m) for m in (0.5, 0.6)], rule=Looking("momentum")))
 
 
 @pytest.mark.parametrize(
@@ -77,7 +85,7 @@ def test_a_rule_may_look_at_the_step_size_and_at_what_all_have_in_common():
     ],
 )
 def test_what_no_stack_can_have(change, words):
-    reason = stackable(every(rates(), **change))
+    reason = why_not_stacked(every(rates(), **change))
     assert reason is None if words is None else words in reason
 
 
@@ -106,24 +114,26 @@ def test_what_no_stack_can_have(change, words):
     ],
 )
 def test_what_may_differ(change, words):
-    reason = stackable([experiment(), experiment(**change)])
+    reason = why_not_stacked([experiment(), experiment(**change)])
     assert reason is None if words is None else words in reason
 
 
 def test_kept_state_must_begin_alike():
     pair = [experiment(Adam(lr=0.1, initial=i), keep_state=True) for i in (0.0, 0.1)]
-    assert "begins differently" in stackable(pair)
-    assert stackable([experiment(Adam(lr=0.1, initial=i)) for i in (0.0, 0.1)]) is None
+    assert "begins differently" in why_not_stacked(pair)
+    assert why_not_stacked([experiment(Adam(lr=0.1, initial=i)) for i in (0.0, 0.1)]) is None
 
 
 def test_differences_are_told_by_path():
     pair = [experiment(SGD(lr=0.1), FedProx(mu=0.1)), experiment(SGD(lr=0.2, momentum=0.5), FedProx(mu=0.3))]
-    assert differences(pair) == ["local.optimizer.lr", "local.optimizer.momentum", "rule.mu"]
+    lines = []
+    as_job([sim.replaced(rounds=1) for sim in pair], lines)
+    assert "they differ in local.optimizer.lr, local.optimizer.momentum, rule.mu alone" in lines[0]
 
 
 def test_a_stack_of_two_must_fit_into_memory():
-    with pytest.raises(NotStackable, match=r"more than 0\.0 GB"):
-        Population(every(rates()), memory=1000).run()
+    with stack_refused(r"more than 0\.0 GB"):
+        as_stack(every(rates()), memory=1000)
 
 
 @pytest.mark.parametrize("part", ["", "evaluation", "local", "execution"])
@@ -138,9 +148,9 @@ def test_trials_run_alone_if_they_set_a_field_that_stacks_do_not_know(part):
             return [with_field(each, value) for each in usual]
         return [dataclasses.replace(each, **{part: with_field(getattr(each, part), value)}) for each in usual]
 
-    assert stackable(trials(0)) is None
+    assert why_not_stacked(trials(0)) is None
     lines = []
-    tables = run_all(trials(1), lines.append)
+    tables = as_job(trials(1), lines)
     path = f"{part}.novel".lstrip(".")
     assert set(lines) == {f"1 experiment runs by itself: {path} is not known to work in vectorised runs."}
     assert all(a["loss"].equals(b.run(None).metrics["loss"]) for a, b in zip(tables, trials(0), strict=True))

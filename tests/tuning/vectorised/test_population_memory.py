@@ -7,8 +7,11 @@ import raysim as rs
 from raysim._clients.backends import Backend
 from raysim.optimizers import SGD
 from raysim.rules import Scaffold
-from tests.tuning.stacks import agree, every
-from tuning.vectorised.run_together import Population
+from tests.tuning.stacks import (
+    agree,
+    as_stack,
+    every,
+)
 
 
 @pytest.mark.parametrize("most", [7, 2])
@@ -16,7 +19,7 @@ def test_fewer_clients_or_fewer_trials_at_once(monkeypatch, most):
     optimizers = [SGD(lr=lr, momentum=0.5) for lr in (0.05, 0.1, 0.2)]
     stacked = rs.Execution(form="stacked")
     simulations = every(optimizers, rule=Scaffold(option="I"), rounds=3, execution=stacked)
-    expected, train = Population(simulations).run(), Backend.train
+    expected, train = as_stack(simulations), Backend.train
 
     def with_little_memory(self, training):
         if len(training.x_CP) > most:
@@ -25,6 +28,6 @@ def test_fewer_clients_or_fewer_trials_at_once(monkeypatch, most):
 
     monkeypatch.setattr(Backend, "train", with_little_memory)
     with pytest.warns(ResourceWarning):
-        found = Population(simulations).run()
+        found = as_stack(simulations)
     for result, other in zip(found, expected, strict=True):
         agree(result, other)

@@ -12,8 +12,16 @@ from raysim._core.interfaces import Optimizer
 from raysim._exchange.rule import Rule
 from raysim.optimizers import SGD, Cosine
 from raysim.rules import Scaffold
-from tests.tuning.stacks import every, experiment, held, rules, together
-from tuning.vectorised import NotStackable, Population, run_all
+from tests.tuning.stacks import (
+    as_job,
+    as_stack,
+    every,
+    experiment,
+    held,
+    rules,
+    stack_refused,
+    together,
+)
 
 
 @dataclass(frozen=True)
@@ -65,8 +73,8 @@ def returning(cohort, x_P, mu):
     ("reports", "words"), [(True, "metric 'penalty' has shape"), (False, "clients return")]
 )
 def test_shapes_that_no_row_has_are_refused(reports, words):
-    with pytest.raises(NotStackable, match=words):
-        Population(rules(Shaped(0.1, reports), Shaped(0.2, reports))).run()
+    with stack_refused(words):
+        as_stack(rules(Shaped(0.1, reports), Shaped(0.2, reports)))
 
 
 @pytest.mark.filterwarnings("ignore:local.optimizer.lr is 0")
@@ -119,12 +127,12 @@ def plain(cohort, x_P):
 def test_an_error_of_one_is_raised_as_its_own():
     told = []
     with pytest.raises(ZeroDivisionError, match="share is too large"):
-        run_all(rules(Failing(0.5), Failing(0.95)), told.append)
+        as_job(rules(Failing(0.5), Failing(0.95)), told)
     assert "their vectorised group failed (ZeroDivisionError: share is too large)" in told[0]
-    assert len(run_all(rules(Failing(0.5), Failing(0.6)))) == 2
+    assert len(as_job(rules(Failing(0.5), Failing(0.6)))) == 2
 
 
 def test_numbers_of_the_objective_are_not_numbers_of_rows():
     pair = [experiment(objective=rs.objectives.Adversarial(radius=r, steps=2)) for r in (0.01, 0.5)]
-    with pytest.raises(NotStackable, match=r"local\.objective\.radius differs"):
-        Population(pair)
+    with stack_refused(r"local\.objective\.radius differs"):
+        as_stack(pair)

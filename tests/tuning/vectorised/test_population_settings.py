@@ -7,8 +7,13 @@ import raysim as rs
 from raysim.optimizers import SGD
 from raysim.rules import FedProx, Gossip, Scaffold
 from tests.support.experiments import arrays
-from tests.tuning.stacks import every, experiment, rates, together
-from tuning.vectorised import stackable
+from tests.tuning.stacks import (
+    every,
+    experiment,
+    rates,
+    together,
+    why_not_stacked,
+)
 
 DEVICES = rs.Devices(step_seconds=0.1, speed=rs.devices.Pareto(cap=10), up=1e5)
 TIMES = {
@@ -62,7 +67,7 @@ def test_a_stack_has_the_metrics_of_separate_runs(time, measured, method):
 @pytest.mark.parametrize(("time", "measured", "method"), [*REFUSED, ("time budget", "tuned", "FedAvg")])
 def test_personal_models_under_a_budget_train_alone(time, measured, method):
     stack = trials(TIMES[time], MEASURED[measured], METHODS[method])
-    assert "a budget and personal models" in stackable(stack)
+    assert "a budget and personal models" in why_not_stacked(stack)
 
 
 def normalised():
@@ -109,4 +114,4 @@ def test_a_head_with_steps_of_its_own_trains_alone():
     stack = [
         experiment(SGD(lr=lr), keep=("*3.*",), steps=4).replaced({"local.head_steps": 2}) for lr in (0.1, 0.2)
     ]
-    assert "local.head_steps" in stackable(stack)
+    assert "local.head_steps" in why_not_stacked(stack)

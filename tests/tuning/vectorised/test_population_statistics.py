@@ -10,7 +10,9 @@ import raysim as rs
 from tests.rules.every_rule import EXAMPLES
 from tests.support.experiments import digits
 from tests.support.invariants import local_for
-from tuning.vectorised.run_together import Population
+from tests.tuning.stacks import (
+    as_stack,
+)
 
 RULES = {name: many[0] for name, many in EXAMPLES.items() if many[0].stacks and many[0].averages}
 RULES["Scaffold, half steps"] = rs.rules.Scaffold(server_lr=0.5)
@@ -29,4 +31,4 @@ def test_a_trial_ends_where_its_single_run_does(rule):
     local, model = local_for(rule), rs.models.Custom(normalised)
     locals_ = [replace(local, optimizer=replace(local.optimizer, lr=lr)) for lr in (0.05, 0.1)]
     trials = [digits(rule=rule, model=model, local=each, rounds=2, cohort=None) for each in locals_]
-    torch.testing.assert_close(Population(trials).run()[1].x_P, trials[1].run(None).x_P, rtol=1e-4, atol=1e-4)
+    torch.testing.assert_close(as_stack(trials)[1].x_P, trials[1].run(None).x_P, rtol=1e-4, atol=1e-4)

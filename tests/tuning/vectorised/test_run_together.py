@@ -23,8 +23,17 @@ from raysim.rules import (
     Scaffold,
     SlowMo,
 )
-from tests.tuning.stacks import RATES, agree, every, experiment, held, rates, rules, together
-from tuning.vectorised import Population
+from tests.tuning.stacks import (
+    RATES,
+    agree,
+    as_stack,
+    every,
+    experiment,
+    held,
+    rates,
+    rules,
+    together,
+)
 
 OPTIMIZERS = {
     "one step": every(rates(), steps=1),
@@ -112,7 +121,7 @@ def test_any_block_gives_the_same(monkeypatch):
     separate = [simulation.run(None) for simulation in stack]
     for rows in (1, 5, 12):
         monkeypatch.setattr(block_size, "CPU_BLOCK", rows)
-        for result, alone in zip(Population(stack).run(), separate, strict=True):
+        for result, alone in zip(as_stack(stack), separate, strict=True):
             agree(result, alone)
 
 
@@ -139,18 +148,18 @@ def test_who_diverges_leaves_the_others_untouched():
     wild = [SGD(lr=lr, momentum=0.5) for lr in (0.05, 1e30, 0.1, 1e12)]
     stacked = held(every(wild, rule=Scaffold(option="I"), keep_state=True))
     assert [r.status for r in stacked] == ["finished", "diverged", "finished", "diverged"]
-    calm = Population(every(wild[::2], rule=Scaffold(option="I"), keep_state=True)).run()
+    calm = as_stack(every(wild[::2], rule=Scaffold(option="I"), keep_state=True))
     for result, alone in zip(stacked[::2], calm, strict=True):
         torch.testing.assert_close(result.x_P, alone.x_P, rtol=1e-5, atol=1e-6)
 
 
 def test_a_trial_keeps_no_memory_of_others():
-    for result in Population(STACKS["gossip"]).run():
+    for result in as_stack(STACKS["gossip"]):
         assert result.x_P.untyped_storage().nbytes() == result.x_P.nbytes
 
 
 def test_all_may_diverge():
-    results = Population(every(rates(values=(1e30, 1e35)))).run()
+    results = as_stack(every(rates(values=(1e30, 1e35))))
     assert [r.status for r in results] == ["diverged", "diverged"]
     assert np.isnan(results[0].metrics["loss"].iloc[-1])
 
@@ -158,13 +167,13 @@ def test_all_may_diverge():
 def test_memory_splits_a_population():
     simulations = every(rates(values=(0.05, 0.1, 0.2, 0.3, 0.4)), rule=Scaffold(), rounds=5)
     P = 5 * 8 + 8 + 8 * 3 + 3
-    results = Population(simulations, memory=2 * 4 * P * (7 + 8)).run()
-    for result, whole in zip(results, Population(simulations).run(), strict=True):
+    results = as_stack(simulations, memory=2 * 4 * P * (7 + 8))
+    for result, whole in zip(results, as_stack(simulations), strict=True):
         agree(result, whole)
 
 
 def test_seconds_are_shared_out():
-    results = Population(every(rates())).run()
+    results = as_stack(every(rates()))
     assert len({r.seconds for r in results}) == 1
     assert 0 < results[0].seconds == results[0].metrics["seconds"].iloc[-1]
 

@@ -1,16 +1,13 @@
 """The trials of a stage spread over free workers, and no bit depends on whether they do."""
 
-import pandas as pd
 import pytest
 from torch import nn
 
 import raysim as rs
-from raysim._jobs.runner import Runner
-from raysim._tools.planning.virtual_clock import VirtualRunner
 from tests.jobs.late_workers import Rounds, on_late_workers, require_same
 from tests.tuning.parts import LR, Brittle, tiny, training
-from tuning.vectorised import run_together
-from tuning.vectorised.run_stack_with_fallback import PlannedRun, RunResultSink, run_vectorised_group
+from tests.tuning.stacks import never_stack_above
+from tests.tuning.vectorised.divided import train
 
 pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("blank_figures")]  # the loops must be compiled
 FUSED = tiny(
@@ -31,22 +28,6 @@ def trials_of(base, path=LR, values=(0.03, 0.1, 0.3, 1e30)):
     return [base.replaced({path: value}) for value in values]
 
 
-def workers(number):
-    return VirtualRunner(number, lambda *_: 1.0)
-
-
-def train(runner, trials, folder=None, may_divide=True):
-    """Return the metrics of all trials, and the sizes of the groups in which they ended."""
-    groups = []
-    runs = [PlannedRun(i, trial, str(i)) for i, trial in enumerate(trials)]
-    with runner.active():
-        run_vectorised_group(
-            runner, runs, RunResultSink(lambda ended, _: groups.append(ended), folder), may_divide=may_divide
-        )
-    tables = {key: table for group in groups for key, table in group.items()}
-    return pd.concat(tables).sort_index(), list(map(len, groups))
-
-
 DIVISIBLE = {
     "rates, one diverges": trials_of(FUSED),
     "momentum": trials_of(FUSED, "local.optimizer.momentum", (0.0, 0.5, 0.9)),
@@ -63,9 +44,9 @@ DIVISIBLE = {
 
 @pytest.mark.parametrize("trials", DIVISIBLE.values(), ids=DIVISIBLE)
 def test_parts_have_the_bits_of_the_whole(trials):
-    whole, sizes = train(Runner(), trials)
+    whole, sizes = train(trials)
     assert sizes == [len(trials)]
-    parts, sizes = train(workers(8), trials)
+    parts, sizes = train(trials, workers=8)
     assert sizes == [1] * len(trials)
     require_same(parts, whole)
     single = trials[1].run(None, progress=False).metrics
@@ -79,29 +60,29 @@ def test_parts_have_the_bits_of_the_whole(trials):
 )
 def test_other_stacks_train_as_in_one_process(base, free):
     trials = trials_of(base)[:3]
-    expected, expected_sizes = train(Runner(), trials)
-    table, sizes = train(workers(free), trials)
+    expected, expected_sizes = train(trials)
+    table, sizes = train(trials, workers=free)
     assert sizes == expected_sizes
     require_same(table, expected)
 
 
 def test_trials_that_no_stack_takes_train_as_single_runs(monkeypatch):
-    monkeypatch.setattr(run_together, "ALONE", 0)
+    never_stack_above(monkeypatch, 0)
     trials = trials_of(FUSED)[:2]
-    expected, _ = train(Runner(), trials, may_divide=False)
-    require_same(train(Runner(), trials)[0], expected)
-    require_same(train(workers(8), trials)[0], expected)
+    expected, _ = train(trials, may_divide=False)
+    require_same(train(trials)[0], expected)
+    require_same(train(trials, workers=8)[0], expected)
 
 
 @pytest.mark.parametrize(("begun", "free", "sizes"), [(3, 8, [3]), (1, 1, [1, 1, 1])])
 def test_stopped_runs_go_on_as_they_began(begun, free, sizes, monkeypatch, tmp_path):
     trials = trials_of(FUSED)[:3]
-    expected, _ = train(Runner(), trials)
+    expected, _ = train(trials)
     rounds = Rounds(monkeypatch)
     rounds.stops = [2]
     with pytest.raises(KeyboardInterrupt):
-        train(Runner(), trials[:begun], tmp_path)
-    table, ended = train(workers(free), trials, tmp_path)
+        train(trials[:begun], tmp_path)
+    table, ended = train(trials, tmp_path, workers=free)
     assert (ended, rounds.number) == (sizes, 9)
     require_same(table, expected)
 
@@ -110,8 +91,8 @@ def test_the_checkpoint_of_a_single_run_is_used(monkeypatch, tmp_path):
     rounds = Rounds(monkeypatch)
     rounds.stops = [2]
     with pytest.raises(KeyboardInterrupt):
-        train(Runner(), [FUSED], tmp_path, may_divide=False)
-    train(Runner(), [FUSED], tmp_path)
+        train([FUSED], tmp_path, may_divide=False)
+    train([FUSED], tmp_path)
     assert rounds.number == 3
 
 

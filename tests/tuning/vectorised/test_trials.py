@@ -6,16 +6,22 @@ import pytest
 from raysim._clients.worker import ClientError
 from raysim.optimizers import SGD
 from raysim.rules import FedProx, Leader
-from tests.tuning.stacks import every, experiment, rates, rules
+from tests.tuning.stacks import (
+    as_job,
+    every,
+    experiment,
+    rates,
+    rules,
+    shares_done,
+)
 from tests.tuning.vectorised.unstackable_parts import Guarded
-from tuning.vectorised import run_all, stackable_groups
 
 
 def test_order_is_kept_and_everybody_is_told():
     simulations = [experiment(SGD(lr=lr), seed=seed, rounds=6) for lr in (0.05, 0.1, 0.2) for seed in (0, 1)]
     simulations.insert(3, experiment(rule=FedProx(mu=0.1), rounds=6))
     lines = []
-    tables = run_all(simulations, lines.append)
+    tables = as_job(simulations, lines)
     for table, simulation in zip(tables, simulations, strict=True):
         expected = simulation.run(None).metrics
         np.testing.assert_allclose(table["loss"], expected["loss"], rtol=1e-4)
@@ -26,16 +32,9 @@ def test_order_is_kept_and_everybody_is_told():
     assert len(lines) == 3
 
 
-def test_groups_are_by_what_must_be_the_same():
-    simulations = [experiment(SGD(lr=lr), seed=seed) for lr in (0.1, 0.2) for seed in (0, 1)]
-    (first, none), (second, why) = stackable_groups(simulations)
-    assert (first, second, none) == ([0, 2], [1, 3], None)
-    assert "seed differs (0 and 1)" in why
-
-
 def test_what_fails_as_a_stack_runs_one_by_one():
     simulations, lines = rules(Guarded(0.5), Guarded(0.25), rounds=4), []
-    tables = run_all(simulations, lines.append)
+    tables = as_job(simulations, lines)
     for table, simulation in zip(tables, simulations, strict=True):
         assert table["loss"].equals(simulation.run(None).metrics["loss"])
     assert lines[0].startswith("2 experiments run one by one: guarded fails in vectorised runs: RuntimeError")
@@ -43,21 +42,21 @@ def test_what_fails_as_a_stack_runs_one_by_one():
 
 def test_a_coefficient_of_0_is_named_as_the_reason():
     lines = []
-    assert len(run_all(rules(Leader(pull=0.0), Leader(pull=0.1), cohort=7, rounds=2), lines.append)) == 2
+    assert len(as_job(rules(Leader(pull=0.0), Leader(pull=0.1), cohort=7, rounds=2), lines)) == 2
     assert "as with a coefficient of 0" in lines[0]
 
 
 def test_one_alone_is_an_ordinary_run():
     lines = []
-    (table,) = run_all([experiment(rounds=3)], lines.append)
+    (table,) = as_job([experiment(rounds=3)], lines)
     assert table["loss"].equals(experiment(rounds=3).run(None).metrics["loss"])
     assert lines == []
-    assert run_all([]) == []
+    assert as_job([]) == []
 
 
 def test_an_error_is_that_of_the_experiment_alone():
     with pytest.raises(ClientError, match="ZeroDivisionError for client"):
-        run_all(rules(Broken(0.5), Broken(0.6), rounds=2))
+        as_job(rules(Broken(0.5), Broken(0.6), rounds=2))
 
 
 class Broken(Guarded):
@@ -72,8 +71,7 @@ def failing(cohort, x_P):
 
 
 def test_how_far_it_is_grows_from_round_to_round():
-    seen = []
-    run_all([*every(rates()), experiment(rounds=5), experiment(steps=2)], watch=seen.append)
+    seen = shares_done([*every(rates()), experiment(rounds=5), experiment(steps=2)])
     assert seen == sorted(seen)
     assert len(seen) == 10 + 2
     assert seen[4] == pytest.approx(3 / 5 / 2)  # half of three of five

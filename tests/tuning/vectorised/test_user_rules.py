@@ -3,9 +3,8 @@
 import pytest
 
 from tests.system.user_code.brought_rules import RULES
-from tests.tuning.stacks import held, rules
-from tuning.vectorised import Population, run_all, stackable
-from tuning.vectorised.splittable_stacks import can_split_bit_exactly
+from tests.tuning.stacks import as_job, as_stack, held, rules, why_not_stacked
+from tests.tuning.vectorised.divided import ends_in_parts
 
 RULE = """
 import torch
@@ -51,7 +50,7 @@ def trials(at_server, at_clients):
     ],
 )
 def test_safe_rules_are_vectorised(at_server, at_clients):
-    assert stackable(trials(at_server, at_clients)) is None
+    assert why_not_stacked(trials(at_server, at_clients)) is None
     held(trials(at_server, at_clients))
 
 
@@ -86,7 +85,7 @@ def test_client_functions_get_the_values_of_a_single_run(at_server, at_clients):
 )
 def test_others_run_one_by_one_and_say_why(at_server, at_clients, reason):
     lines = []
-    tables = run_all(trials(at_server, at_clients), lines.append)
+    tables = as_job(trials(at_server, at_clients), lines)
     [line] = lines
     assert reason in line
     for table, sim in zip(tables, trials(at_server, at_clients), strict=True):
@@ -102,6 +101,6 @@ def test_rules_from_papers_are_vectorised(rule):
 @pytest.mark.parametrize("at_clients", [PLAIN, f"{PLAIN} / x_P.norm()"])
 def test_a_part_of_a_stack_has_the_same_bits(at_clients):
     sims = [sim.replaced({"execution.form": "fused"}) for sim in trials("", at_clients)]
-    assert can_split_bit_exactly(sims)
+    assert ends_in_parts(sims)
     for sim, result in zip(sims, held(sims, divisible=True), strict=True):
-        assert result.x_P.equal(Population([sim], divisible=True).run()[0].x_P)
+        assert result.x_P.equal(as_stack([sim], divisible=True)[0].x_P)
