@@ -75,9 +75,9 @@ def alone(name):
 @pytest.mark.parametrize(
     ("name", "nodes", "each"),
     [
-        ("averaging", 1, 1), ("averaging", 3, 2), ("gossip", 3, 2), ("leader", 8, 1), ("alignment", 3, 2),
-        ("scaffold", 3, 2), ("alone", 3, 2), ("median", 1, 1), ("median", 8, 1), ("trimmed", 3, 2),
-        ("buffered", 3, 2), ("own", 8, 1),
+        # The bits of "alignment" and "scaffold" are compared below, where a node is lost as well.
+        ("averaging", 3, 2), ("gossip", 3, 2), ("leader", 8, 1), ("alone", 3, 2), ("median", 1, 1),
+        ("median", 8, 1), ("trimmed", 3, 2), ("buffered", 3, 2), ("own", 8, 1),
     ],
 )  # fmt: skip
 def test_bits_are_those_of_one_process_on_any_number_of_nodes(name, nodes, each, monkeypatch):
@@ -117,9 +117,8 @@ def traffic(sim, cluster):
 
 @pytest.mark.parametrize(
     ("name", "down", "up", "nodes"),
-    [("own", 1, 1, 8), ("alignment", 2, 2, 4), ("scaffold", 2, 2, 4), ("median", 1, 1, 4), ("leader", 1, 1, 4),
-     ("gossip", 0, 0, 4), ("alone", 0, 0, 4)],
-)  # fmt: skip
+    [("own", 1, 1, 8), ("scaffold", 2, 2, 4), ("median", 1, 1, 4), ("leader", 1, 1, 4), ("gossip", 0, 0, 4)],
+)
 def test_the_head_sends_and_receives_one_model_for_each_vector(name, down, up, nodes, monkeypatch):
     cluster = Cluster(monkeypatch, nodes)
     models = traffic(large(name, clients=16, partition=rs.partitions.IID(16)), cluster)

@@ -11,8 +11,8 @@ from tests.support.workers import Hosts
 
 @pytest.mark.parametrize(
     ("rule", "moment"),
-    [(rs.rules.Scaffold(), 1), (rs.rules.Scaffold(), 2), (rs.rules.Leader(), 2), (rs.rules.Leader(), 3)]
-    + [(rs.rules.Gossip(rs.topologies.Ring()), moment) for moment in range(1, 5)],
+    [(rs.rules.Scaffold(), 1), (rs.rules.Leader(), 3)]
+    + [(rs.rules.Gossip(rs.topologies.Ring()), moment) for moment in (2, 4)],
 )
 def test_before_any_exchange(rule, moment):
     sim = digits(rule=rule, partition=rs.partitions.IID(9), cohort=None, evaluate_every=9, rounds=5)

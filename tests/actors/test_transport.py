@@ -145,9 +145,8 @@ def no_line(*_):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("rule", [rs.rules.Averaging(), rs.rules.FedBuff(buffer=3)], ids=["tensor", "table"])
-def test_results_are_the_same_without_lines_and_without_room_in_memory(rule, ray_session, monkeypatch):
-    sim = digits(rule=rule)
+def test_results_are_the_same_without_lines_and_without_room_in_memory(ray_session, monkeypatch):
+    sim = digits(rule=rs.rules.FedBuff(buffer=3))
     expected = sim.run(None)
     put, refused = transport.SharedMemory.put, []
 

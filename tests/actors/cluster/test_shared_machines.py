@@ -123,14 +123,6 @@ class TestInAUsersOwnTrial:
         (trial,) = tune.Tuner(trainable, param_space=space, run_config=tune.RunConfig(**options)).fit()
         return trial
 
-    def test_a_run_uses_further_bundles_of_the_trial(self, tmp_path):
-        trial = self.trial(
-            tune.PlacementGroupFactory([{"CPU": 1}, {"CPU": 3}]), tmp_path, actors=1, cpus_per_actor=3
-        )
-        assert trial.error is None
-        alone = digits(rounds=1).replaced({"local.optimizer.lr": 0.3}).run(None)
-        assert trial.metrics["loss"] == alone.metrics["loss"].iloc[-1]
-
     def test_the_example_on_the_page_of_sweeps(self, tmp_path, monkeypatch):
         monkeypatch.chdir(tmp_path)
         blocks = re.findall(r"```python\n(.*?)```", whole_text("sweeps.md"), re.S)

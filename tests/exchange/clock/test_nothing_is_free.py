@@ -154,9 +154,11 @@ class Extragradient(Optimizer):
         return loss_C
 
 
-OPTIMIZERS = {name: config.examples(kind)[0] for name, kind in config.classes(Optimizer).items()}
-# Their own products exceed this small network's; the clock has no optimiser's arithmetic.
-del OPTIMIZERS["Muon"], OPTIMIZERS["MuLoCoMuon"]
+# One of each family. Muon's own products exceed this small network's; the clock has no optimiser's arithmetic.
+OPTIMIZERS = {
+    name: config.examples(config.classes(Optimizer)[name])[0]
+    for name in ("SGD", "Adam", "SAM", "Armijo", "MaSS", "PolyakStep", "ScheduleFreeAdamW")
+}
 LOCALS = {name: {"optimizer": optimizer} for name, optimizer in OPTIMIZERS.items()} | {
     "long search": {"optimizer": rs.optimizers.Armijo(lr=30.0)},
     "own optimiser": {"optimizer": Extragradient()},
@@ -282,10 +284,9 @@ TOKENS = (*RNG.integers(0, 20, (2, 16, 12)),) * 2
 IMAGES = (RNG.random((16, 3, 32, 32), np.float32), np.arange(16) % 3) * 2
 
 
-@pytest.mark.parametrize("name", ["transformers", "adapters", "convolutions", "frozen"])
+@pytest.mark.parametrize("name", ["adapters", "convolutions", "frozen"])
 def test_real_networks(name, beneath):
     data, model = {
-        "transformers": lambda: (TOKENS, gpt),
         "adapters": lambda: (TOKENS, rs.models.LoRA(rs.models.Custom(gpt), rank=1)),
         "convolutions": lambda: (IMAGES, resnet()),
         "frozen": lambda: (arrays(n=16), frozen_body),

@@ -91,8 +91,14 @@ def test_a_link_with_room_changes_no_bit(rule, speed):
     np.testing.assert_allclose(limited.x_P, free.x_P, atol=1e-6)
 
 
-@pytest.mark.parametrize("rule", [rs.rules.FedAsync(), rs.rules.FedBuff(buffer=3)], ids=name)
-@pytest.mark.parametrize("links", [("server_up",), ("server_down",), ("server_up", "server_down")], ids=str)
+@pytest.mark.parametrize(
+    ("rule", "links"),
+    [
+        pytest.param(rs.rules.FedAsync(), ("server_up",), id="up"),
+        pytest.param(rs.rules.FedAsync(), ("server_down",), id="down"),
+        pytest.param(rs.rules.FedBuff(buffer=3), ("server_up", "server_down"), id="both"),
+    ],
+)
 def test_many_arrivals_as_in_the_plain_simulator(rule, links):
     """Some tasks fail only because they are delayed: nothing of their training may stay."""
     chosen = rs.devices.Chosen

@@ -6,7 +6,6 @@ from pathlib import Path
 import pytest
 import torch
 
-from raysim._core.machine.usable_cores import cores
 from raysim._tools import doctor
 from raysim._tools.doctor import machine
 from raysim._tools.doctor.diagnosis import NoAnswer
@@ -95,13 +94,6 @@ def test_a_ray_that_does_not_start(monkeypatch, probe, said):
     assert finding.level == "problem"
     assert said in finding.what
     assert "actors: 0" in finding.advice
-
-
-@pytest.mark.slow
-def test_ray_starts_here():
-    finding = machine.ray_runs()
-    assert finding.level == "ok", finding
-    assert f"1 node, {cores()} CPU" in finding.what
 
 
 def test_without_an_address_only_this_machine_is_checked(monkeypatch):

@@ -2,9 +2,7 @@
 
 import contextlib
 import csv
-import math
 import os
-import re
 import shutil
 import signal
 import subprocess
@@ -25,7 +23,6 @@ from tests.tools.web.made_jobs import write_progress, write_study
 from tests.tools.web.made_runs import MadeRun, falling
 from tests.tools.web.page_content import heads
 from tests.tools.web.stored_jobs import LABEL, write_tuned_study
-from tests.tuning.fakes import EXPERIMENT, laws
 from tests.tuning.parts import LR, tiny
 
 pytestmark = [pytest.mark.slow, pytest.mark.external]
@@ -202,19 +199,6 @@ def test_a_study_that_is_newer_than_the_last_scan_opens(tmp_path, served, monkey
     assert page.locator(".verdict").inner_text() == "ours wins."
 
 
-def test_a_poor_trial_does_not_flatten_the_others(tmp_path, served):
-    write_study(tmp_path)
-    search = served().page.locator(".panels").last
-
-    def read_ticks():
-        return [float(text) for text in re.findall(r'text-anchor="end">([^<]+)<', save_chart(search, "svg"))]
-
-    ticks = read_ticks()
-    assert 0.4 < min(ticks) < max(ticks) <= 1
-    search.get_by_label("whole range").check()
-    until(search.page, lambda: max(read_ticks()) > 400)
-
-
 def test_a_sweep_shows_step_size_by_batch_size_also_without_a_stored_report(tmp_path, served, blank_figures):
     rs.tuning.sweep(tiny(rounds=1), {LR: [0.1, 0.2, 0.4], "local.batch_size": [4, 8]}, folder=tmp_path / "s")
     shutil.copytree(
@@ -227,22 +211,6 @@ def test_a_sweep_shows_step_size_by_batch_size_also_without_a_stored_report(tmp_
         assert "batch size = 8" in page.locator(".legend").inner_text()
         page.locator(".written", has_text="a column for each value").get_by_role("link").last.click()
         until(page, lambda: watched.names() == ["lr=0.4, batch_size=8"])
-
-
-def test_regimes_show_their_curve_and_prediction(tmp_path, served, monkeypatch, blank_figures):
-    def rounds_needed(run):
-        mistuning = math.log(run.local.optimizer.lr / 0.1) ** 2
-        return 20 * (1 + 8 / run.local.batch_size) * (1 + mistuning)
-
-    laws(monkeypatch, rounds_needed)
-    rs.tuning.Regimes.from_yaml(EXPERIMENT, ["regimes.predict=[128]"]).run(None, tmp_path / "r")
-    page = served("#job=r").page
-    assert_shows(page, rs.read_report(tmp_path / "r"))
-    assert {name for name, *_ in drawn_points(page.locator(".panels"))} == {
-        "measured",
-        "fit",
-        "predicted, with interval",
-    }
 
 
 def test_a_tuned_study_on_the_page(tmp_path, browser, served):

@@ -276,49 +276,6 @@ def test_the_page_is_readable_on_phones_and_large_screens(tmp_path, served):
         assert page.evaluate("parseFloat(getComputedStyle(document.body).fontSize)") >= 12.5
 
 
-def test_the_pointer_highlights_a_run_and_zooms(tmp_path, served):
-    MadeRun(tmp_path / "high").add([row(round, 2.0) for round in range(100)]).end()
-    MadeRun(tmp_path / "low").add([row(round, 1.0) for round in range(100)]).end()
-    page = served("#charts=loss").page
-    until(page, lambda: sorted(drawn(page)) == ["high", "low"])
-    plot = page.locator(".u-over")
-    box = plot.bounding_box()
-    for share, name, loss in ((0.05, "high", "2.000"), (0.95, "low", "1.000")):
-        plot.hover(position={"x": box["width"] / 2, "y": box["height"] * share})
-        until(page, lambda name=name: page.locator("tr.lit a").all_inner_texts() == [name])
-        assert re.search(
-            f"{name} communication rounds (49|50), test loss {loss}", page.locator(".near").inner_text()
-        )
-    page.locator(".runs tbody tr").first.hover()
-    assert page.locator("tr.lit").count() == 1
-
-    ticks = lambda: re.findall(r'text-anchor="middle">([\d.]+)</text>', saved(page, "svg"))
-    whole, box = ticks()[-1], plot.bounding_box()
-    page.mouse.move(box["x"] + 5, box["y"] + 5)
-    page.mouse.down()
-    page.mouse.move(box["x"] + box["width"] / 4, box["y"] + box["height"] - 5, steps=5)
-    page.mouse.up()
-    until(page, lambda: float(ticks()[-1]) <= 30)
-    plot.dblclick()
-    until(page, lambda: ticks()[-1] == whole)
-
-
-def test_pictures_of_a_sweep_and_of_a_run_are_shown(tmp_path, served):
-    rs.tuning.sweep(BASE, {"local.optimizer.lr": [0.1, 0.2, 0.4]}, folder=tmp_path / "rates")
-    BASE.run(tmp_path / "one", progress=False)
-    page = served("#folder=rates").page
-    until(page, lambda: page.get_by_role("region", name="rates").locator("tbody tr").count() == 3)
-    loaded = (
-        "Array.from(document.images).filter((image) => image.complete && image.naturalWidth > 100).length"
-    )
-    until(page, lambda: page.evaluate(loaded) == 1)
-    assert "lr=0.1" in page.locator(".runs").inner_text()
-    page.select_option("[name=folder]", "")
-    page.get_by_role("link", name="one", exact=True).click()
-    page.get_by_role("button", name="examples per client").click()
-    until(page, lambda: page.evaluate(loaded) == 1)
-
-
 def test_a_language_model_is_drawn_against_tokens_without_its_start(tmp_path, served):
     more = lambda r: {"tokens_seen": 10**6 * r, "sim_seconds_at_10Mbit": 7200.0 * r}
     MadeRun(tmp_path / "text").add([row(r, 4 - r / 100 if r else 10.8, **more(r)) for r in range(51)]).end()

@@ -23,6 +23,13 @@ def test_reports_keep_a_part_of_long_runs(tmp_path, monkeypatch):
     assert (rounds[0], rounds[-1]) == (0, 999)
 
 
+def test_a_users_text_cannot_close_the_script_element():
+    content = {"error": "</script><b>no</b>"}
+    text = standalone_html._json_for_script_tag(content)
+    assert "<" not in text
+    assert json.loads(text) == content
+
+
 def test_the_command_overwrites_only_reports(tmp_path, monkeypatch, capsys):
     monkeypatch.chdir(tmp_path)
     MadeRun(tmp_path / "runs" / "a").add(falling(3)).end()
