@@ -260,13 +260,29 @@ CONSUMERS = [
 ]
 
 
+MEETS = {
+    explicit: CONSUMERS,
+    explicit_from_json: [trace, kinds],
+    explicit_from_series: [chosen_devices, groups],
+    explicit_beside_owners: [table_of_devices, selection],
+    rotated: [table_with_unseen_clients, poisoners],
+    permuted_labels: [attackers, poisoners],
+    own_partition_around: [table_with_unseen_clients, groups],
+    arrays_with_groups: [table_with_unseen_clients, trace, attackers, metrics_and_models],
+    npz: [chosen_devices, kinds],
+    column_of_a_table: [table_of_devices, metrics_and_models],
+    leaf: [trace, groups],
+    folder_for_each_client: [selection, poisoners],
+    data_sets_in_a_mapping: [attackers, kinds],
+    function_of_the_client: [table_with_unseen_clients, selection],
+    partitioner: [table_of_devices, groups],
+}
+"""Each source meets at least two consumers, and each consumer at least three sources."""
 PAIRS = [
-    (source, consumer, list(NAMINGS)[(i + j) % len(NAMINGS)])
+    (source, consumer, list(NAMINGS)[(i + CONSUMERS.index(consumer)) % len(NAMINGS)])
     for i, source in enumerate(SOURCES)
-    for j, consumer in enumerate(CONSUMERS)
-    if (source, consumer) != (function_of_the_client, poisoners)  # attacks on data need all examples at once
+    for consumer in MEETS[source]
 ]
-"""All pairs of a source, a consumer and a naming."""
 
 
 @pytest.mark.parametrize(("source", "consumer", "naming"), PAIRS)

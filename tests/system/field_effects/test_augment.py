@@ -12,9 +12,13 @@ from tests.system.field_effects.places import ARRAYS, experiment
 
 FLIP = rs.augmentations.RandomFlip(1.0)
 FLIPPED = rs.data.Arrays(**ARRAYS | {"x_train": ARRAYS["x_train"][..., ::-1].copy()})
-BY_LOSS = {"AgnosticFL", "QFedAvg"}  # they weigh clients by a measured loss, which sees the images unchanged
-BY_LOSS |= {"FedProto", "IFCA"}  # so do the passes that measure prototypes and choose a cluster
-RULES = [config.examples(cls)[0] for name, cls in describe.catalogue()["rule"].items() if name not in BY_LOSS]
+# One of each family, and the rules that take gradients in a way of their own. AgnosticFL, QFedAvg, FedProto and IFCA
+# cannot be among them: they measure losses or prototypes, on unchanged images.
+NAMES = """
+    Averaging Gossip Leader Hierarchical FedBuff AsyncSGD HeteroFL APFL Ditto PFedMe PerFedAvg FedRep FedRoD MOON FedMD
+    FedGA GradAlign SequentialGradAlign GradientTracking MajorityVote MimeLite SharedStep DeMo EAMSGD
+"""
+RULES = [config.examples(describe.catalogue()["rule"][name])[0] for name in NAMES.split()]
 
 
 def assert_as_on_flipped_images(simulation):

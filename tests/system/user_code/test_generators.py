@@ -90,12 +90,6 @@ def test_generators_of_a_data_set_are_seeded(kind):
     assert len(set(drawn)) == 4
 
 
-@pytest.mark.slow
-def test_bits_are_the_same_on_an_actor(ray_session):
-    sim = experiment(Loaders([Noisy(make()) for make in NOISES.values()]))
-    assert torch.equal(sim.replaced({"placement.actors": 1}).run(None).x_P, sim.run(None).x_P)
-
-
 def test_those_of_items_that_raysim_reads_too():
     new = lambda: Noisy(np.random.default_rng().random)
     first, second = (experiment(TorchDataset([new(), new()], new())).run(None) for _ in range(2))

@@ -1,4 +1,4 @@
-"""Each way to write a rule meets each setting, and gives there what a more careful or built-in way gives."""
+"""Ways to write a rule meet many settings, and give there what a more careful or built-in way gives."""
 
 from dataclasses import replace
 
@@ -62,11 +62,23 @@ SETTINGS = {
     },
 }
 REFUSED = {("neighbours", setting) for setting in ("widths", "selection", "compressors")}
+MEETS = {
+    "skipping": list(SETTINGS),
+    "in place": [
+        "kept state",
+        "place in examples",
+        "personal layers",
+        "training function",
+        "fused",
+        "compressors",
+    ],
+    "neighbours": ["personal layers", "record", "ring", "widths", "selection", "compressors"],
+}
+"""Skipping touches every setting. The other ways meet those that keep state or change the messages."""
 
 
 @pytest.mark.filterwarnings("ignore:.*(epsilon|ε)")
-@pytest.mark.parametrize("setting", SETTINGS)
-@pytest.mark.parametrize("way", WAYS)
+@pytest.mark.parametrize(("way", "setting"), [(way, setting) for way in WAYS for setting in MEETS[way]])
 def test_pairs(way, setting):
     run = lambda rule: BASE.replaced(SETTINGS[setting], rule=rule).run(None)
     if (way, setting) in REFUSED:

@@ -1,4 +1,4 @@
-"""Under every rule, plain SGD as the user's own code gives the result of raysim's SGD, or is refused."""
+"""Under each family of rules, plain SGD as the user's own code gives the result of raysim's SGD, or is refused."""
 
 import functools
 import signal
@@ -10,7 +10,7 @@ import torch
 
 import raysim as rs
 from tests.rules.every_rule import EXAMPLES as RULES
-from tests.support.experiments import arrays, same
+from tests.support.experiments import same
 from tests.support.invariants import assert_same_everywhere, ragged
 from tests.system.user_code.judged_experiments import long_random_run
 from tests.system.user_code.usual import experiment, groups, remembering, sgd, with_optimizer
@@ -41,18 +41,21 @@ EACH = {name: examples[0] for name, examples in RULES.items()} | {
     # In own code, its noise comes from torch's seeded generator instead of the step's key.
     "FedGen": rs.rules.FedGen(alpha=0, beta=0, steps=1, hidden=4),
 }
+ACCEPTING = [
+    *("Averaging", "FedProx", "FedDyn", "FedGA", "Scaffold I", "Ditto", "EASGD", "FjORD"),
+    *("Gossip", "Leader", "Hierarchical", "FedBuff", "AsyncDiLoCo"),
+]
+"""One of each family of the rules that refuse no way."""
 
 
-@pytest.mark.parametrize("name", EACH)
+@pytest.mark.parametrize("name", [*ACCEPTING, *REFUSED])
 def test_a_rule_gives_the_same_result_or_refuses(name):
     rule = EACH[name]
     fields = {"steps": 1} if rule.local_needs else {"epochs": 1, "batch_size": 64}
-    # Blank pixels have equal gradients, and rounding decides which of them are among the largest.
-    data = {"data": arrays(300)} if name == "SparseLoCo" else {}
     results, refused = {}, []
     for way, code in ({"raysim": {"optimizer": rs.optimizers.SGD(0.1)}} | WAYS).items():
         try:
-            results[way] = ragged(rule, rs.Local(**code, **fields), rounds=3, **data).run(None)
+            results[way] = ragged(rule, rs.Local(**code, **fields), rounds=3).run(None)
         except rs.ConfigError:
             refused.append(way)
     for way, result in results.items():

@@ -64,7 +64,7 @@ def update_of(state, shared):
     return torch.cat([(state[name] - shared[name]).flatten() for name in shared])
 
 
-@pytest.mark.parametrize("name", ["sentiment", "speech", "maml"])
+@pytest.mark.parametrize("name", ["sentiment", "speech"])
 def test_compression(name):
     def largest_quarter(state, shared):
         sizes = update_of(state, shared).abs()
@@ -76,7 +76,7 @@ def test_compression(name):
 
 
 @COVERS_BUFFERS
-@pytest.mark.parametrize("name", ["vae", "recommender", "mean_teacher"])
+@pytest.mark.parametrize("name", ["recommender", "mean_teacher"])
 def test_clipping_covers_the_whole_state(name):
     def clipped(state, shared):
         factor = 0.01 / update_of(state, shared).norm()

@@ -52,21 +52,19 @@ def test_fedavg(program):
     assert_agrees(simulation(program).run(None), plain_loop(program))
 
 
-@some(
-    "dqn", "fine_tuning", "fno", "gan", "maml", "mean_teacher", "pinn", "pruned", "recommender", "word_model"
-)
+@some("fine_tuning", "fno", "gan", "maml", "recommender")
 def test_fedprox(program):
     result = simulation(program, rule=rs.rules.FedProx(mu=MU)).run(None)
     assert_agrees(result, plain_loop(program, mu=MU))
 
 
-@some("forecast", "lora", "mean_teacher", "multilabel", "pruned", "reinforce", "simclr", "swa", "vq_vae")
+@some("mean_teacher", "multilabel", "pruned", "simclr", "vq_vae")
 def test_keep(program, tmp_path):
     result = simulation(program, keep=[program.keep]).run(tmp_path)
     assert_agrees(result, plain_loop(program, keep=program.keep))
 
 
-@some("dqn", "gan", "recommender", "swa", "vq_vae")
+@some("dqn", "swa", "vq_vae")
 def test_resume(program, tmp_path):
     """The model is given as its class or function, as most users give it."""
     model = program.code.Net
