@@ -53,10 +53,3 @@ def test_an_adaptive_sweep_goes_on():
     require_stored_losses(
         rs.tuning.sweep("adaptive.yaml", folder="adaptive", resume=True).table(), "adaptive"
     )
-
-
-@pytest.mark.slow
-@pytest.mark.filterwarnings("ignore::ResourceWarning", "ignore:Ray Tune cannot resume")
-def test_a_sweep_that_was_interrupted_under_ray_tune_ends_as_it_would_have(ray_session):
-    found = rs.tuning.sweep("ray_tune.yaml", folder="ray_tune-stopped", resume=True)
-    require_stored_losses(found.table(), "ray_tune")

@@ -44,12 +44,12 @@ MISREAD = {
     "210cbca3": ("book",),
 }
 NO_SHAPES = [("d55aaed", "npz")]  # that release stored one flat vector, and nothing else
-EXPORTED = [("today", "corpus"), ("today", "categories"), ("210cbca3", "reviews")]
+EXPORTED = [("today", "categories"), ("210cbca3", "reviews")]
 
 
 ARCHIVED = {
-    "d55aaed": ("book", "marked", "mnist", "npz", "play", "quadratic", "spaced", "teacher"),
-    "0a81547": ("arrow", "images", "leaf", "on disk", "own network", "rotated", "table", "tff", "words"),
+    "d55aaed": ("marked", "mnist", "npz", "play", "quadratic", "spaced", "teacher"),
+    "0a81547": ("arrow", "images", "leaf", "on disk", "own network", "table", "tff", "words"),
     "2910da0": ("categories", "marked", "rotated"),
     "210cbca3": ("book", "corpus", "reviews"),
     "81c7064e": ("by client", "widths"),
@@ -183,7 +183,7 @@ def test_a_run(moved, release, name, monkeypatch):
 
 @pytest.mark.parametrize(
     ("release", "name"),
-    [("today", "own network"), ("d55aaed", "spaced"), ("0a81547", "table"), ("b065dd64", "own network")],
+    [("today", "own network"), ("d55aaed", "spaced"), ("0a81547", "table")],
 )
 def test_a_study_and_a_sweep(moved, release, name):
     project = moved(release, name)

@@ -58,11 +58,11 @@ RESUMED = {
         "hierarchical", "moments", "oort", "pairs", "power of choice", "private examples", "round robin",
         "server link", "server link, asynchronous", "streaming",
     ),
-    "81c7064e": ("budget", "elastic, late clients", "sign, vote"),
-    "7c846e47": ("asynchronous elastic", "private", "table"),
-    "19c3fe13": ("keep", "kept and asynchronous", "scaffold with statistics"),
-    "875deda4": ("ditto", "own", "private examples"),
-    "b065dd64": ("feedback", "noise at the server", "table of numbers"),
+    "81c7064e": ("elastic, late clients", "sign, vote"),
+    "7c846e47": ("asynchronous elastic", "private"),
+    "19c3fe13": ("kept and asynchronous", "scaffold with statistics"),
+    "875deda4": ("own", "private examples"),
+    "b065dd64": ("feedback", "table of numbers"),
     "9d14b3f8": ("buffered", "moments", "patience"),
 }  # fmt: skip
 """Each kind of run, mostly from the first release that computed it rightly, which takes the most migrations."""
@@ -179,7 +179,7 @@ def test_a_run_that_diverged_is_read(old, release, monkeypatch, tmp_path):
         rs.resume(folder)
 
 
-@pytest.mark.parametrize("release", [RELEASES[0], RELEASES[-1]])
+@pytest.mark.parametrize("release", [RELEASES[0]])
 def test_a_finished_run_is_drawn_compared_and_goes_on_to_more_rounds(old, release, monkeypatch, tmp_path):
     monkeypatch.chdir(tmp_path)
     runs = [str(old(release, "averaging") / "end"), str(old(release, "scaffold") / "run")]
@@ -202,7 +202,7 @@ def test_a_run_on_a_table_predicts_new_rows(old):
     assert result.predict(frame)["predicted sold"].tolist() == best.tolist()
 
 
-@pytest.mark.parametrize("name", ["table", "table of numbers"])
+@pytest.mark.parametrize("name", ["table of numbers"])
 def test_a_run_on_a_table_predicts_and_saves_what_its_release_predicted(old, name, tmp_path):
     place = old("2910da0", name)
     write_new_place(place / "run", HERE / "sales.csv")

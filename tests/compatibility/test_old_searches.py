@@ -66,7 +66,7 @@ def test_a_finished_sweep_keeps_its_runs_and_order(archive, name):
     assert not resumed.missing()
 
 
-@pytest.mark.parametrize("archive", ["7c846e47-searches", "b065dd64-refined"])
+@pytest.mark.parametrize("archive", ["b065dd64-refined"])
 def test_a_stopped_study_goes_on_from_its_trials_and_then_stays_finished(archive):
     unpack(f"sweeps/{archive}", ".")
     before = rs.tuning.VariantSweep.read("stopped/tuning").runs

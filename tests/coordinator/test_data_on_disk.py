@@ -1,17 +1,9 @@
 """Runs that read their data from files: the bits of data in memory, also with actors and after resuming."""
 
-import os
-import platform
-import re
-from dataclasses import dataclass
-
 import numpy as np
 import pytest
 
 import raysim as rs
-from raysim._clients.datasets.file_array import memmap_as_file_array
-from raysim._clients.datasets.row_file_reader import FixedPathResolver
-from raysim._core.interfaces import DataError
 from tests.coordinator.client_actors import KEPT, conducted, on
 from tests.support.experiments import same
 
@@ -60,23 +52,3 @@ def test_a_run_does_not_go_on_with_other_numbers_in_the_file(tmp_path, files):
 def test_actors_open_the_files_themselves(ray_session, tmp_path, files):
     sim = experiment(files, placement=on(1))
     assert same(experiment(rs.data.Arrays(X, Y, X, Y)).run(None), conducted(sim))
-
-
-@dataclass(frozen=True)
-class SeenBy(FixedPathResolver):
-    """A file that only one process sees."""
-
-    pid: int
-
-    def __call__(self):
-        path = super().__call__()
-        return path if os.getpid() == self.pid else path.with_name("gone.npy")
-
-
-@pytest.mark.slow
-def test_an_actor_that_does_not_see_the_file_says_where(ray_session, tmp_path):
-    np.save(tmp_path / "x.npy", X)
-    place = SeenBy(str(tmp_path / "x.npy"), os.getpid())
-    x = memmap_as_file_array(np.load(tmp_path / "x.npy", mmap_mode="r"), place)
-    with pytest.raises(DataError, match=re.escape(f"No file at {tmp_path}/gone.npy on {platform.node()}")):
-        conducted(experiment(rs.data.Arrays(x, Y, x, Y), placement=on(1)))

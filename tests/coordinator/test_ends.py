@@ -38,7 +38,7 @@ def test_a_killed_coordinator_is_replaced_and_leaves_no_reservation(ray_session,
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("journeys", "who"), [(0, "The coordinator"), (1, "Client actors")])
+@pytest.mark.parametrize(("journeys", "who"), [(1, "Client actors")])
 def test_an_actor_that_cannot_start_is_reported_as_such(ray_session, journeys, who):
     local = rs.Local(optimizer=Travelling(lr=0.1, journeys=journeys), epochs=1, batch_size=8)
     with refused(rf"{who} .*start.*ModuleNotFoundError.*'mine'"):

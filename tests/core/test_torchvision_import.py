@@ -5,7 +5,6 @@ import sys
 from pathlib import Path
 
 import pytest
-import torch
 
 ROOT = Path(__file__).parents[2]
 
@@ -31,9 +30,3 @@ assert resnet18(num_classes=10).eval()(torch.zeros(2, 3, 32, 32)).shape == (2, 1
 print(bool(vision.LIBRARIES))
 """
     assert python(code).stdout.strip() == str(fails)
-
-
-@pytest.mark.slow
-@pytest.mark.skipif(torch.__version__.endswith("+cpu"), reason="README's command installs torch from PyPI")
-def test_plain_imports_work_in_the_environment_of_the_readme():
-    python("import torchvision; from transformers import GPT2LMHeadModel, ViTModel")

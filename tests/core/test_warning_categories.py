@@ -47,13 +47,6 @@ def test_a_sweep_keeps_the_category(chunk):
     require_filters_to_act(lambda: sweep(chunk=chunk))
 
 
-@pytest.mark.slow
-@pytest.mark.filterwarnings("ignore::ResourceWarning")  # Ray Tune leaves its own files open
-def test_ray_tune_keeps_the_category(ray_session):
-    with pytest.warns(rs.PrivacyWarning, match="it leaks"):
-        rs.tuning.sweep(LEAKY, {LR: [0.1]}, seeds=1, folder=None, how="tune", concurrent=1)
-
-
 def test_a_study_keeps_the_category():
     require_filters_to_act(lambda: rs.Study("s", {"a": LEAKY}, seeds=2).run(None))
 

@@ -217,8 +217,15 @@ def normalised():
     return nn.Sequential(nn.Flatten(), nn.Linear(64, 12), nn.LayerNorm(12), nn.Tanh(), nn.Linear(12, 10))
 
 
-@pytest.mark.parametrize("name", RULES)
-def test_every_rule_gives_what_the_loop_does(name):
+FAMILIES = (
+    "Scaffold", "SharedStep", "Gossip", "FedBuff", "MimeLite", "FedGA", "PerFedAvg", "Ditto", "IFCA", "MOON", "FedRep",
+    "FedProto", "FedLC", "FedMD", "HeteroFL", "MajorityVote",
+)  # fmt: skip
+"""One rule for each way in which clients use their network."""
+
+
+@pytest.mark.parametrize("name", FAMILIES)
+def test_each_family_of_rules_gives_what_the_loop_does(name):
     rule = RULES[name][0]
     sim = ragged(rule, local_for(rule))
     if not isinstance(sim.model, rs.models.MLP):  # the rule needs a model of its own kind

@@ -92,12 +92,26 @@ FIELDS = {
 """Of the parts that have no example for these data."""
 
 
+RULES = (
+    "Averaging",
+    "Scaffold",
+    "Robust",
+    "SharedStep",
+    "Gossip",
+    "FedBuff",
+    "Hierarchical",
+    "Ditto",
+    "FedRep",
+)
+"""One of each family. tests/rules/test_invariants.py checks every rule."""
+
+
 def example(cls):
     return cls(**FIELDS[cls.__name__]) if cls.__name__ in FIELDS else config.examples(cls)[0]
 
 
 def built_in_parts():
-    """Yield every built-in part of the kinds that are checked. Those of clients and of the server share cases."""
+    """Yield RULES and all parts of the other checked kinds. Those of clients and of the server share cases."""
     places = {
         parts.Rule: lambda part: {"rule": part, "local": local_for(part), **needs_of(part)},
         parts.Optimizer: lambda part: {"optimizer": part},
@@ -117,7 +131,8 @@ def built_in_parts():
         return [(places[kind], cls) for kind in kinds for cls in config.classes(kind).values()]
 
     cases = itertools.chain(
-        zip(of(parts.Rule, parts.Privacy, parts.Probe)),
+        zip((place, cls) for place, cls in of(parts.Rule) if cls.__name__ in RULES),
+        zip(of(parts.Privacy, parts.Probe)),
         itertools.zip_longest(of(parts.Optimizer, parts.Objective), of(parts.Compressor)),
         itertools.zip_longest(of(parts.Attack), of(parts.Aggregator)),
         itertools.zip_longest(of(parts.Schedule), of(parts.Topology, parts.Selection, parts.Waiting)),

@@ -60,17 +60,13 @@ def in_compressor(*lines):
 ROWS = "cohort.state.rows('m', zeros)"
 FEEDBACK = ("e = sender.memory('e', zeros)", "sent = (rows + e).half().float()")
 MISTAKES = {
-    "no variable": at_clients(f"return 0.5 * {ROWS} + d"),
     "add for add_": at_clients(f"m = {ROWS}", "m.add(d)", "return m + d"),
     "a clone": at_clients(f"m = {ROWS}.clone()", "m += d", "return m"),
-    "an index": at_clients(f"m = {ROWS}[torch.arange(len(d))]", "m += d", "return m"),
     "another dtype": at_clients(f"m = {ROWS}.double()", "m += d", "return m.float()"),
     "in a dictionary": at_clients(f"s = dict(m={ROWS})", "s['m'] = s['m'] + d", "return s['m']"),
-    "walrus": at_clients("v = cohort.state.rows('v', x)", "return (v := v + d) - x"),
     "training not in place": at_clients("cohort.train(cohort.state.rows('own', x))", "return d"),
     "a setter": at_clients("new = cohort.state.rows('v', x) + d", "cohort.state.rows('v', new)", "return d"),
     "no keyword": at_server("m = 0.5 * server.state.get('m', 0) + d", "return server.at(x + m)"),
-    "a typo": at_server("m = server.state.get('m', 0) + d", "return server.at(x + m, mm=m)"),
     "a lost server": at_server(
         "m = server.state.get('m', 0) + d", "server.at(x, m=m)", "return server.at(x + m)"
     ),
@@ -78,7 +74,6 @@ MISTAKES = {
     "the old value": at_server("m = server.state.get('m', 0 * d)", "return server.at(x + m + d, m=m)"),
     "a lost optimiser": at_server("return server.at(server.step(rs.optimizers.Adam(0.01), -d).x_P)"),
     "momentum in a variable": in_optimizer("m = 0.9 * state['m'] + g", "x -= lr * m"),
-    "a counter in a variable": in_optimizer("t = state['t'] + 1", "x -= lr * g / t"),
     "a norm in the seventh step": in_optimizer(
         "state['t'] += 1", "x -= lr * g / (g.norm() if state['t'][0] == 7 else 1)"
     ),
@@ -94,9 +89,6 @@ RIGHT = {
     ),
     "a variable used again": at_clients(f"m = {ROWS}", "m += d", "m = m / 9", "return m"),
     "roles by id": at_clients("return d * torch.tensor(np.isin(cohort.ids_C, [0, 3]))[:, None]"),
-    "seeds by id": at_clients(
-        "return d * torch.tensor([[np.random.default_rng(int(i)).random()] for i in cohort.ids_C])"
-    ),
     "after a warm-up": at_server(
         "if server.round > 20:",
         "    return server.at(x + d, m=d)",

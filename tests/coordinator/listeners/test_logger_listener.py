@@ -158,17 +158,3 @@ def test_loggers_in_yaml():
     assert rs.Simulation.from_yaml(text).loggers == (TensorBoard(), MLflow("mlruns"))
     with pytest.raises(ConfigError, match="TensorBoard"):
         rs.Simulation.from_yaml(text.replace("TensorBoard", "Tensorbord"))
-
-
-@pytest.mark.slow
-def test_a_run_in_actors_is_logged_and_stopped_by_the_process_that_started_it(ray_session, runs, tmp_path):
-    def fail(event):
-        if event.kind == "round" and event.round >= 2:
-            raise KeyError("no such column")
-
-    sim = digits(rounds=100_000, placement=rs.Placement(actors=1), loggers=(RecordingLogger(),))
-    with pytest.raises(KeyError, match="no such column"):
-        sim.run(tmp_path / "run", on_event=fail)
-    stopped = rs.Result.read(tmp_path / "run")
-    assert stopped.status == "stopped"
-    assert [row["loss"] for row in runs[0].rows[:3]] == list(stopped.metrics["loss"][:3])

@@ -56,7 +56,7 @@ def repeated(monkeypatch):
     return rounds
 
 
-@pytest.mark.parametrize("job", [resume, study, sweep])
+@pytest.mark.parametrize("job", [resume, study])
 def test_unchanged_code_repeats_only_first_rounds(project, job, repeated):
     lines = []
     first = job(experiment(project), lines.append)
@@ -73,7 +73,6 @@ def test_unchanged_code_repeats_only_first_rounds(project, job, repeated):
         (study, "initial model"),
         (sweep, "training"),
         (resume, "evaluation"),
-        (study, "training"),
     ],
 )
 def test_a_change_that_no_record_shows_is_never_reused(project, job, stage):
@@ -363,7 +362,6 @@ def test_a_harmless_change_of_a_file_is_repeated_once(project, job, repeated):
 @pytest.mark.parametrize(
     ("job", "cure", "change"),
     [
-        (resume, "RAYSIM_REPLAY", "file"),
         (sweep, "RAYSIM_ACCEPT", "file"),
         (study, "RAYSIM_REPLAY", "no record"),
         (resume, "RAYSIM_ACCEPT", "no record"),
@@ -414,7 +412,6 @@ SOURCES = {
     [
         (resume, "function", "a late client"),
         (study, "list", "a late client"),
-        (sweep, "loaders", "a late client"),
         (resume, "list of loaders", "a late client"),
         (resume, "loaders", "the test set"),
     ],

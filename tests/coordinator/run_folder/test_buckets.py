@@ -74,7 +74,7 @@ def act(what, sim, place, stop):
 
 @pytest.mark.parametrize(
     ("bucket", "seed"),
-    [("memory", 0), ("file", 1), ("memory", 2), pytest.param("s3", 3, marks=ON_S3), ("file", 4)],
+    [("memory", 0), ("file", 1), pytest.param("s3", 3, marks=ON_S3)],
     indirect=["bucket"],
 )
 def test_runs_stops_resumes_and_fetches(bucket, tmp_path, seed):

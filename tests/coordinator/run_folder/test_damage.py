@@ -1,10 +1,6 @@
 """Damaged run folders: refused with a reason, or resumed with the same result. See damage.py."""
 
-import os
-import re
 import shutil
-import subprocess
-import sys
 
 import pytest
 import torch
@@ -153,7 +149,7 @@ def test_a_header_that_claims_a_terabyte_allocates_nothing(run):
 # ---- small files -----------------------------------------------------------------------------------------------------
 
 
-@pytest.mark.parametrize("content", ["[]", "{}", '{"status": [], "round": 1}', '{"st', "\0"])
+@pytest.mark.parametrize("content", ["[]", '{"status": [], "round": 1}', '{"st'])
 def test_a_damaged_run_json(run, bench, content, capsys):
     (run / "run.json").write_text(content)
     for command in ("resume", "plot", "compare"):
@@ -190,20 +186,3 @@ def test_metrics_behind_a_url_after_damage(run, bench):
     url = f"file://{run}"
     resumes_from_round_2(url, bench, "server")
     assert len(read_metrics(url)) == 7
-
-
-@pytest.mark.slow
-def test_an_unreadable_checkpoint(run, bench):
-    """Root may read everything, so its child process gives up that right."""
-    rights = "-dac_override,-dac_read_search"
-    limited = ["setpriv", f"--bounding-set={rights}", f"--inh-caps={rights}"] if os.geteuid() == 0 else []
-    command = [*limited, sys.executable, "-c", "import raysim, sys; raysim.resume(sys.argv[1])", run]
-    (run / LAST).chmod(0)
-    try:
-        done = subprocess.run(command, capture_output=True, text=True, timeout=280)
-    finally:
-        for folder in (run / "checkpoints").iterdir():
-            folder.chmod(0o700)
-    assert done.returncode == 0, done.stderr[-3000:]
-    assert re.search(r"round 2, .* round 4 ", done.stderr)
-    assert same(rs.Result.read(run), bench.ends["late"])

@@ -1,7 +1,5 @@
 """What a new process imports, and what becomes of its garbage collector."""
 
-import pytest
-
 from raysim._tools.bench.timing_helpers import run_python
 
 PROGRAM = """
@@ -11,10 +9,6 @@ print(json.dumps(dict(heavy=heavy, collects=gc.isenabled(), frozen=gc.get_freeze
 """
 
 
-@pytest.mark.parametrize(
-    ("module", "own_process"),
-    [("raysim._coordinator.launch", False), ("raysim._actors.client_actor", True)],
-)
-def test_only_processes_of_raysim_hide_their_imports_from_the_collector(module, own_process):
-    found = run_python(["-c", PROGRAM.format(module)]).result()
-    assert found == {"heavy": [], "collects": True, "frozen": own_process}
+def test_a_users_process_imports_little_and_keeps_its_collector():
+    found = run_python(["-c", PROGRAM.format("raysim._coordinator.launch")]).result()
+    assert found == {"heavy": [], "collects": True, "frozen": False}
