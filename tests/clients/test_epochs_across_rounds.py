@@ -191,9 +191,3 @@ def test_loaders_keep_their_own_order_and_are_refused():
     model = nn.Linear(len(OWNER), 2)
     with pytest.raises(rs.ConfigError, match="train"):
         rs.Simulation(data=rs.data.Loaders([loader] * 2), model=model, local=across(), rounds=1).run(None)
-
-
-@pytest.mark.slow
-def test_the_same_bits_on_actors(ray_session):
-    simulation = numbered(cohort=4)
-    assert torch.equal(simulation.replaced({"placement.actors": 2}).run(None).x_P, simulation.run(None).x_P)

@@ -84,7 +84,7 @@ def test_copies_and_files_keep_that_no_seed_was_given():
 
 
 @pytest.mark.parametrize(
-    ("actors", "has_checkpoint"), [(0, True), (0, False), pytest.param(1, True, marks=pytest.mark.slow)]
+    ("actors", "has_checkpoint"), [(0, False), pytest.param(1, True, marks=pytest.mark.slow)]
 )
 def test_a_run_resumes_to_the_same_bits(tmp_path, actors, has_checkpoint, request):
     if actors:

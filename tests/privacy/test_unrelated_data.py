@@ -101,9 +101,8 @@ REFUSED_WITH_STATISTICS_AND_SAMPLES = {
     "FedProto Gossip GossipAGA GradAlign GradientTracking IFCA Leader LocalOnly "
     "MajorityVote NoLoCo PFedMe PerFedAvg QFedAvg SharedStep SparseLoCo "
     "StochasticGradientPush StreamingDiLoCo",
-    ("examples",): "Averaging DiLoCo Ditto Downpour FedDyn FedGA FedLC FedProx FedRep FedRoD FjORD "
-    "HeteroFL MOON MimeLite Scaffnew Scaffold SequentialGradAlign SlowMo",
-    ("server", "examples"): "FedDF FedExP Hierarchical Robust",
+    ("examples",): "Averaging Ditto FedGA FedRep HeteroFL MOON MimeLite Scaffold SlowMo",
+    ("server", "examples"): "FedDF Hierarchical Robust",
 }
 
 
@@ -118,7 +117,15 @@ def test_rules(rule, request):
     check(LEVELS if isinstance(rule, R.GossipAGA) else (), listed(REFUSED_RULES, request), rule=rule)
 
 
-@pytest.mark.parametrize("rule", every(parts.Rule))
+def but(cases, names):
+    return [case for case in cases if case.id not in names.split()]
+
+
+LIKE_OTHERS = "DiLoCo Downpour FedProx FedLC FedRoD FjORD Scaffnew SequentialGradAlign FedDyn FedExP"
+"""Their families have another member in the next test. Rules that are refused cost no training, and all stay."""
+
+
+@pytest.mark.parametrize("rule", but(every(parts.Rule), LIKE_OTHERS))
 def test_rules_with_running_statistics_and_samples(rule, request):
     refused = listed(REFUSED_WITH_STATISTICS_AND_SAMPLES, request)
     check((), refused, rule=rule, model=normalised, cohort=5, selection=rs.selection.Poisson())
@@ -141,7 +148,11 @@ def test_transforms(part, request):
         check((), listed({ALL: "Feedback MomentumCorrection"}, request), ["server"], downlink=part)
 
 
-@pytest.mark.parametrize("optimizer", every(parts.Optimizer))
+OPTIMIZERS = ("SGD", "Adam", "ScheduleFreeAdamW", "Armijo", "PolyakStep")
+"""One of each family, and both that read losses."""
+
+
+@pytest.mark.parametrize("optimizer", [case for case in every(parts.Optimizer) if case.id in OPTIMIZERS])
 def test_optimizers_against_the_clock(optimizer, request):
     refused = listed({("examples",): "Armijo PolyakStep"}, request)
     check((), refused, local=rs.Local(optimizer, steps=2), **FIRST)

@@ -15,5 +15,23 @@ RULES = [
     pytest.param(rule, id=f"{name}-{i}") for name, many in EXAMPLES.items() for i, rule in enumerate(many)
 ]
 
+FAMILIES = (
+    "Scaffold",
+    "FedGA",
+    "Robust",
+    "SharedStep",
+    "AgnosticFL",
+    "MajorityVote",
+    "StreamingDiLoCo",
+    "GradientTracking",
+    "Leader",
+    "Hierarchical",
+    "FedBuff",
+    "ADPSGD",
+    "FedDF",
+    "MOON",
+)
+"""One rule of each family, for laws that code common to all rules upholds."""
+
 KINDS = ("Scaffold", "Robust", "SharedStep", "Gossip", "Leader", "ADPSGD", "Hierarchical")
 """One for each kind of exchange: several messages, rows, choices, mixing, fetched models, arrivals, groups."""

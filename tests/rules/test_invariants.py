@@ -8,7 +8,7 @@ import torch
 import raysim as rs
 from raysim._core.interfaces import Optimizer
 from raysim._experiment import config
-from tests.rules.every_rule import EXAMPLES, FEW, KINDS, RULES
+from tests.rules.every_rule import EXAMPLES, FAMILIES, FEW, KINDS, RULES
 from tests.rules.votes import PLAIN
 from tests.support import invariants
 from tests.support.experiments import arrays, same
@@ -54,8 +54,15 @@ PLACED = {
 }
 """Rules for which a client's number is its place in a graph or a group."""
 
-FIRST, LAST = ([pytest.param(many[i], id=name) for name, many in EXAMPLES.items()] for i in (0, -1))
+LAST = [pytest.param(many[-1], id=name) for name, many in EXAMPLES.items()]
 """One example of each rule."""
+
+OTHERS = [
+    pytest.param(rule, id=f"{name}-{i}")
+    for name, many in EXAMPLES.items()
+    for i, rule in enumerate(many[:-1] or many)
+]
+"""Every rule again, with its other examples if it has any. ``rs.check`` resumes the last ones, in other blocks too."""
 
 
 def without(cases, *rules):
@@ -89,7 +96,7 @@ MEMORIES = [
 ]
 
 
-@pytest.mark.parametrize("rule", RULES)
+@pytest.mark.parametrize("rule", OTHERS)
 def test_same_bits_for_any_number_of_hosts_and_interruptions(rule, tmp_path):
     invariants.assert_same_everywhere(invariants.late(rule, local_for(rule), data=FEW), tmp_path)
 
@@ -132,7 +139,28 @@ def test_zero_gradients_do_not_change_the_model(rule):
     torch.testing.assert_close(sim.run(None).x_P, initial, rtol=1e-6, atol=1e-7)
 
 
-@pytest.mark.parametrize("rule", without(FIRST, r.SharedStep))
+AT_REST = ("Averaging", "FedProx", "FedNova", "Scaffold", "SlowMo", "Downpour")
+AT_ZERO = {
+    *FAMILIES,
+    *AT_REST,
+    "Scaffnew",
+    "FedDyn",
+    "FedExP",
+    "QFedAvg",
+    "MimeLite",
+    "GradAlign",
+    "SequentialGradAlign",
+    "ExactDiffusion",
+    "EASGD",
+    "PFedMe",
+    "PerFedAvg",
+    "DeMo",
+    "AsyncSGD",
+} - {"SharedStep"}
+"""One rule of each family, and those whose formulas have the step size or the length of an update."""
+
+
+@pytest.mark.parametrize("rule", [pytest.param(EXAMPLES[name][0], id=name) for name in sorted(AT_ZERO)])
 def test_step_sizes_of_zero(rule):
     """Rounds 3 and 4 have step size 0: training changes nothing, and nothing becomes 0/0.
 
@@ -145,8 +173,7 @@ def test_step_sizes_of_zero(rule):
     result = sim.run(None)
     assert result.status == "finished"
     assert result.x_P.isfinite().all()
-    at_rest = ("Averaging", "FedProx", "FedNova", "Scaffold", "SlowMo", "Downpour")
-    if type(rule).__name__ in at_rest and getattr(rule, "server", None) is None:
+    if type(rule).__name__ in AT_REST and getattr(rule, "server", None) is None:
         assert torch.equal(result.x_P, sim.replaced(rounds=3).run(None).x_P)
 
 

@@ -145,9 +145,18 @@ def trained(rule, task, before_head="plain", narrow=None):
     return weights(experiment(rule, task, before_head, narrow, rounds=2))
 
 
-@pytest.mark.parametrize(
-    ("name", "task"), [(name, task) for name in PAIRS for task in sorted(PAIRS[name][2])]
-)
+REFUSED = {
+    "FedLC": ("several labels", "squares", "squares of labels"),
+    "FedRoD": ("Huber", "squares of labels"),
+    "FedProto": ("several labels",),
+    "FedGen": ("squares",),
+    "HeteroFL's mask": ("Huber", "binary", "sigmoid"),
+    "FjORD": ("several labels", "torch's binary"),
+}
+"""Each rule with each of its reasons to refuse, and each refused task at least once."""
+
+
+@pytest.mark.parametrize(("name", "task"), [(name, task) for name in REFUSED for task in REFUSED[name]])
 def test_a_loss_that_a_rule_cannot_change_is_refused_with_a_cure(name, task):
     sim = experiment(PAIRS[name][0], task)
     with pytest.raises(rs.ConfigError, match=r"(?i)\b(use|set it|leave it)\b"):

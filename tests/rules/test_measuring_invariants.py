@@ -7,7 +7,7 @@ from torch.nn import functional as F
 
 import raysim as rs
 from raysim._experiment import config
-from tests.rules.every_rule import EXAMPLES
+from tests.rules.every_rule import EXAMPLES, FAMILIES
 from tests.support import invariants
 from tests.support.experiments import needs_of
 
@@ -68,7 +68,6 @@ MORE = {
     "training function": (R.MOON(), {"local": rs.Local(train=train, batch_size=10)}),
     "HeteroFL": (R.HeteroFL(by_label=True), {"model": WIDTHS}),
     "FjORD": (R.FjORD(), {"model": WIDTHS}),
-    "MOON on widths": (R.MOON(), {"model": WIDTHS}),
     "Ditto on widths": (R.Ditto(0.1), {"model": WIDTHS}),
     "architectures": (R.FedProto(), {"model": rs.models.ByClient([network, network])}),
 }
@@ -112,8 +111,9 @@ STORED = ["Averaging", "Gossip", "AsyncEASGD", *(name for name, rule in RULES.it
 """Rules whose stored networks are read too: those that build a client's model in a way of their own, and three more."""
 
 
-@pytest.mark.parametrize("name", [name for name in RULES if name not in STORED])
+@pytest.mark.parametrize("name", [name for name in FAMILIES if name not in STORED])
 def test_measuring_changes_no_weight(name):
+    """One rule of each family."""
     sim = experiment(RULES[name], "averaged", probes=probes_for(RULES[name]), record="clients")
     assert torch.equal(sim.run(None).x_P, seldom_measured(sim).run(None).x_P)
 
@@ -124,7 +124,8 @@ def test_measuring_changes_no_weight_and_its_networks_are_returned(name, tmp_pat
 
 
 @pytest.mark.parametrize(
-    ("name", "statistics"), [*((name, "reestimated") for name in MORE), ("Ditto on widths", "averaged")]
+    ("name", "statistics"),
+    [(name, "averaged" if name == "Ditto on widths" else "reestimated") for name in MORE],
 )
 def test_the_same_with_other_parts(name, statistics, tmp_path):
     rule, more = MORE[name]

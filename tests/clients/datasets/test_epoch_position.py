@@ -15,7 +15,7 @@ import raysim as rs
 from raysim._clients.batches import ShardedTrainingSet
 from raysim._coordinator.prepare import prepare
 from raysim._experiment import config
-from tests.rules.every_rule import EXAMPLES, FEW
+from tests.rules.every_rule import EXAMPLES, FAMILIES, FEW
 from tests.support.cases_in_turn import in_turn
 from tests.support.experiments import as_swept, digits
 
@@ -67,8 +67,9 @@ def under(name, shuffle):
 
 
 @pytest.mark.filterwarnings("ignore:.*no effect")
-@pytest.mark.parametrize("name", [name for name in EXAMPLES if name != "GradAlign"])  # which takes no steps
-def test_every_rule_reaches_later_batches(name, monkeypatch):
+@pytest.mark.parametrize("name", [*FAMILIES, "Ditto", "APFL", "PFedMe", "PerFedAvg", "FedRep", "MimeLite"])
+def test_rules_reach_later_batches(name, monkeypatch):
+    """One rule of each family, and those that take batches in a way of their own."""
     simulation, seen, take = under(name, False), set(), ShardedTrainingSet.take
 
     def watched(examples, index, *args, **kwargs):

@@ -3,10 +3,25 @@
 import pytest
 
 import raysim as rs
-from tests.clients.neural_network.every_layer import LAYERS, in_bfloat16
+from tests.clients.neural_network.every_layer import in_bfloat16
+
+FAMILIES = (
+    "BatchNorm2d",
+    "frozen BatchNorm2d",
+    "InstanceNorm2d with statistics",
+    "GroupNorm",
+    "LayerNorm",
+    "ConvTranspose2d",
+    "Dropout",
+    "LSTM",
+    "GRUCell",
+    "PReLU",
+    "attention",
+)
+"""One layer of each family. The tests of GPUs have all layers."""
 
 
 @pytest.mark.filterwarnings("ignore:.*clients train in a loop", "ignore:Mismatch dtype")
-@pytest.mark.parametrize("name", sorted(LAYERS.keys() - {"Bilinear"}))  # which a CPU's autocast refuses
+@pytest.mark.parametrize("name", FAMILIES)
 def test_layers_in_bfloat16(name):
     in_bfloat16(name, ["stacked", "loop"], rs.Placement(device="cpu"))

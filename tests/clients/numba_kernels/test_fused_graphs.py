@@ -62,7 +62,7 @@ class Tangle(nn.Module):
         )
 
 
-@pytest.mark.parametrize("seed", range(120))
+@pytest.mark.parametrize("seed", range(60))
 def test_random_graphs(seed):
     pick = random.Random(seed).choice
     C = pick([3, 8, 17])

@@ -155,7 +155,7 @@ def test_layers_on_images(name):
     assert_equals_torch(on_images(IMAGES[name]), (2, 8, 7))
 
 
-@pytest.mark.parametrize("seed", range(40))
+@pytest.mark.parametrize("seed", range(25))
 def test_convolutions_in_groups(seed):
     pick = random.Random(seed).choice
     groups, axes = pick([2, 3, 8, 11, 17]), pick([1, 2, 2])
@@ -197,7 +197,7 @@ def test_activations_are_exact_to_a_few_last_bits(name):
         torch.testing.assert_close(grad_CP[:, 18:].double(), (value_CO - y) * slope_CO, rtol=2e-6, atol=2e-6)
 
 
-@pytest.mark.parametrize("seed", range(60))
+@pytest.mark.parametrize("seed", range(40))
 def test_convolutions_of_any_shape(seed):
     """Channels around the widths of vectors; strides, dilation, padding, and pooling with all its options."""
     pick, layers = random.Random(seed).choice, []

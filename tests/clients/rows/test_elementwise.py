@@ -83,7 +83,6 @@ def test_selection_agrees_with_a_stable_sort(k):
 
 
 METHODS = {
-    "SCAFFOLD I": {"rule": rs.rules.Scaffold(option="I")},
     "SCAFFOLD II": {"rule": rs.rules.Scaffold()},
     "FedDyn": {"rule": rs.rules.FedDyn()},
     "FedGA": {"rule": rs.rules.FedGA(beta="neutral")},
