@@ -46,9 +46,6 @@ def regimes(folder, **options):
     return found.table().assign(text=found.text())
 
 
-JOBS = [sweep, study, tuned, regimes]
-
-
 def require_same(a, b):
     a, b = (table.drop(columns="seconds", errors="ignore") for table in (a, b))
     pd.testing.assert_frame_equal(a, b, check_exact=True, check_like=True)

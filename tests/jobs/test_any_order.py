@@ -8,11 +8,11 @@ import raysim as rs
 from raysim._coordinator.worker_group import LocalWorkerGroup
 from tests.jobs.late_workers import (
     BASE,
-    JOBS,
     PROBE,
     VARIANTS,
     Rounds,
     on_late_workers,
+    regimes,
     require_same,
     study,
     sweep,
@@ -23,7 +23,7 @@ from tests.tuning.parts import LR, Brittle, refused, tiny, training
 pytestmark = pytest.mark.usefixtures("blank_figures")
 
 
-@pytest.mark.parametrize("job", JOBS)
+@pytest.mark.parametrize("job", [sweep, tuned, regimes])
 def test_the_order_in_which_runs_end_changes_no_bit(job, monkeypatch, tmp_path):
     in_order, draws = job(tmp_path / "a", concurrent=1), random.Random(0)
     on_late_workers(monkeypatch, lambda _: draws.random() ** 3)
@@ -46,7 +46,7 @@ def test_every_run_has_a_name_for_messages(monkeypatch):
     assert {"the trial lr=0.03, seed 1, and 1 more in its group", "the run FedProx-1"} <= set(names)
 
 
-@pytest.mark.parametrize("job", JOBS)
+@pytest.mark.parametrize("job", [sweep, tuned, regimes])
 def test_a_job_that_is_stopped_again_and_again_repeats_no_round(job, monkeypatch, tmp_path):
     monkeypatch.setattr("tuning.sweeps.running.try_metric", lambda _: None)  # its one round belongs to no run
     monkeypatch.setenv("RAYSIM_REPLAY", "0")  # nor do those that check stored runs

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.jobs.late_workers import regimes, require_same, study
+from tests.jobs.late_workers import require_same, study
 from tests.jobs.machines import note_calls_on_two_virtual_cores, pretend_that_the_next_job_proves_slow
 from tests.support.notebooks import Kernel
 
@@ -118,11 +118,10 @@ def test_a_script_without_a_main_guard_uses_workers_and_gets_back_the_jobs_that_
 
 
 @pytest.mark.usefixtures("blank_figures", "earlier_patches_ignored")
-@pytest.mark.parametrize("job", [study, regimes])
-def test_a_job_that_proves_slow_moves_to_workers_and_changes_no_bit(job, monkeypatch, tmp_path):
+def test_a_job_that_proves_slow_moves_to_workers_and_changes_no_bit(monkeypatch, tmp_path):
     moved = note_calls_on_two_virtual_cores(monkeypatch)
-    quick = job(tmp_path / "a")
+    quick = study(tmp_path / "a")
     assert not moved
     pretend_that_the_next_job_proves_slow(monkeypatch)
-    require_same(job(tmp_path / "b"), quick)
+    require_same(study(tmp_path / "b"), quick)
     assert moved

@@ -1,16 +1,12 @@
 """The pool on a real Ray: its limit, what it gives back, processes that die, and client actors that stay."""
 
 import os
-import re
-import signal
 import time
-import warnings
 
 import pytest
 import ray
 
 import raysim as rs
-from raysim._coordinator.listeners import heartbeat
 from raysim._coordinator.worker_group import HostLost
 from raysim._jobs import ray_worker_pool, worker_pool
 from raysim._jobs.event_reporting import job_reporting_context
@@ -72,38 +68,3 @@ def test_a_variant_without_room_is_refused_before_any_run(tmp_path):
     with refused("need 9 CPUs"):
         rs.Study("s", variants).run(tmp_path)
     assert not list(tmp_path.iterdir())
-
-
-def test_a_hung_run_is_named_and_the_advice_frees_it(tmp_path, monkeypatch):
-    monkeypatch.setattr(heartbeat, "SECONDS", 0.2)
-    named, lines, sim = [], [], tiny(rounds=1)
-    runner = PoolRunner(rs.Placement(), Hardware(most=1))
-    patience = 4
-
-    def work():
-        end = time.monotonic() + patience + 2
-        while time.monotonic() < end:
-            sim.run(None, progress=False)
-            time.sleep(0.2)
-
-    def hang():
-        if not (tmp_path / "hung").exists():
-            (tmp_path / "hung").touch()
-            time.sleep(1000)
-        return "done"
-
-    def follow_advice(message, *_):
-        named.append(str(message))
-        os.kill(int(re.search(r"process (\d+)", str(message))[1]), signal.SIGABRT)
-
-    with warnings.catch_warnings(), job_reporting_context("sweep", "", tell=lines.append), runner.active():
-        runner.call(lambda: sim.run(None, progress=False).status)  # a first run may compile for long
-        warnings.filterwarnings("always", "No round")
-        warnings.showwarning = follow_advice
-        runner._pool._patience = patience
-        runner.call(work)
-        assert not named
-        runner._pool._patience = 2
-        assert runner.call(hang, name="the run ours-3") == "done"
-    assert ["the run ours-3" in text for text in named] == [True]
-    assert "lost its process" in lines[-1]

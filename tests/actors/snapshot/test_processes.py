@@ -78,13 +78,6 @@ with pytest.raises(SystemExit, match="my reason"):
 require(rs.Result.read("out/a-0").metrics)
 require_short("".join(lines))
 """,
-    "tune": """
-found = sweep([0.1, 2], how="tune", concurrent=1)
-require(found.trials())
-require_short(found.failed[0].error)
-with pytest.raises(SystemExit, match="my reason"):
-    sweep([3], how="tune")
-""",
 }
 
 

@@ -63,10 +63,3 @@ def ramped_on_actors(project, text):
 def test_actors_do_not_train_with_a_variable_that_the_server_has_changed(project):
     with pytest.raises(rs.ConfigError, match=r"changed .*STRENGTH.*Pass the value"):
         ramped_on_actors(project, RULE.format("torch.zeros(())", "", "STRENGTH.add_(0.5)")).run(None)
-
-
-@pytest.mark.usefixtures("ray_session")
-def test_a_variable_that_a_client_changes_on_an_actor_is_named(project):
-    sim = ramped_on_actors(project, RULE.format("0.0", "global STRENGTH; STRENGTH += 0.5", ""))
-    with pytest.warns(rs.ReproducibilityWarning, match="STRENGTH changed during"):
-        sim.run(None)

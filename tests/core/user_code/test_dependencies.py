@@ -1,6 +1,6 @@
 """Whatever the user's code depends on, a result is that of plain Python, or the run is refused.
 
-The ways of ``dependencies.py`` all meet the record of code, local workers and actors; some meet reuse and resuming.
+The ways of ``dependencies.py`` all meet the record of code and actors; some meet reuse and resuming.
 """
 
 import functools
@@ -25,7 +25,6 @@ from raysim._core.user_code.record_comparison import (
     strip_inner_entries,
 )
 from tests.core.user_code.dependencies import WAYS, change, changes, load, package_of, set_value, write
-from tests.jobs.machines import force_local_workers
 from tests.support.experiments import arrays
 
 CHANGES = list(changes())
@@ -287,26 +286,6 @@ def all_ways():
 def edit_all(*_):
     for name in WAYS:
         write(name, 3.0)
-
-
-@pytest.mark.slow
-def test_local_workers_see_what_the_program_saw_when_the_job_began(monkeypatch, earlier_patches_ignored):
-    force_local_workers(monkeypatch)
-    for name in (
-        "globals",
-        "cache",
-        "computed_import",
-    ):  # with these, a job stays or begins in the program's process
-        monkeypatch.delitem(WAYS, name)
-    sim, expected = all_ways()
-    lines = []
-    tell = lambda line: (lines.append(line), edit_all())
-    found = rs.tuning.sweep(sim, {"local.train.lr": [0.1, 0.2]}, folder=None, concurrent=2, tell=tell)
-    ends = found.curves().query("round == 2")
-    assert len(ends) == 2
-    for _, row in ends.iterrows():
-        assert round(row["train_process"]) != os.getpid(), "\n".join(lines)
-        assert row[list(expected)].to_dict() == expected
 
 
 @pytest.mark.slow

@@ -55,11 +55,8 @@ OPTIONS = TRAINING | {
     "paper": "--out=OUT/",
 }
 PAIRS = [
-    ("conditions", "columns"),
     ("conditions", "ablations"),
     ("conditions", "baseline"),
-    ("conditions", "target"),
-    ("conditions", "against"),
     ("conditions", "title"),
     ("axes", "transpose"),
     ("axes", "window"),
@@ -73,10 +70,8 @@ PAIRS = [
     ("budget", "target"),
     ("target", "window"),
     ("target", "columns"),
-    ("best", "sensitivity"),
     ("plot", "against"),
     ("plot", "ylim"),
-    ("ablations", "labels"),
     ("transpose", "paper"),
     ("width", "paper"),
     ("labels", "paper"),

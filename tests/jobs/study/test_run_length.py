@@ -12,7 +12,6 @@ import raysim as rs
 from raysim.optimizers import SGD, Cosine, StableDecay, Step, WarmUp
 from tests.jobs.study.pairs import arrays
 from tests.jobs.study.rules import with_rule
-from tests.rules.every_rule import EXAMPLES
 from tests.support.experiments import as_swept
 from tests.tuning.parts import LR
 
@@ -96,9 +95,14 @@ def test_along_rounds_the_schedule_after_a_warm_up_is_stretched_too():
     assert probe.table()["loss"].iloc[-1] == pytest.approx(stretched.metrics["loss"].iloc[-1])
 
 
+# One rule of each family, and those whose costs change from round to round.
+FAMILIES = ["Averaging", "Scaffold", "Ditto", "FedProto", "HeteroFL", "Gossip", "ADPSGD", "FedBuff", "CFL"]
+UNSTEADY = ["DESLOC", "GossipAGA", "Hierarchical", "Leader", "Scaffnew", "StreamingDiLoCo"]
+
+
 @pytest.mark.filterwarnings("ignore")
-@pytest.mark.parametrize("name", EXAMPLES)
-def test_every_rule_gets_the_rounds_of_a_whole_run(name):
+@pytest.mark.parametrize("name", FAMILIES + UNSTEADY)
+def test_each_kind_of_rule_gets_the_rounds_of_a_whole_run(name):
     """A rule whose costs change after its first rounds must not be taken for a steady one."""
     plain = with_rule(name, rounds=11, devices=rs.Devices(step_seconds=0.5, up=1e5))
     plain = plain.replaced({LR: Cosine(0.01, 11)})

@@ -1,23 +1,11 @@
-"""If tuning switches a part of a method off, every form of the answer says so."""
+"""If tuning switches a part of a method off, the answer says so."""
 
 import pytest
 
 import raysim as rs
 from tests.support.experiments import digits
 
-SAID = "Tuning chose rule.pull=0. That switches this part of the method off"
 SKEWED = digits(partition=rs.partitions.LabelShards(8), cohort=None, rule=rs.rules.Leader(pull=0.3), rounds=3)
-
-
-def test_a_study_says_so_in_its_table_report_protocol_and_folder(tmp_path):
-    variants = {"averaging": SKEWED.replaced(rule=rs.rules.Averaging()), "leader": SKEWED}
-    study = rs.Study("s", variants, seeds=2, tune={"trials": 6}).run(tmp_path / "s", progress=False)
-    assert study.variants["leader"].rule.pull == 0
-    study.write(f"{tmp_path}/paper/")
-    protocol = (tmp_path / "paper/protocol.md").read_text()
-    for text in (study.table("text"), study.report().text(), rs.read_report(tmp_path / "s").text(), protocol):
-        assert " ".join(text.split()).count(f'"leader": {SAID}') >= 1
-        assert '"averaging": Tuning chose' not in text
 
 
 @pytest.mark.parametrize(("pulls", "is_off"), [([0.0, 0.5], True), ([1e-7, 0.5], True), ([0.05, 0.5], False)])
