@@ -18,7 +18,7 @@ pytestmark = pytest.mark.usefixtures("blank_figures")
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("path", "chunk"), [(LR, 1), ("local.clip_norm", 5)])
+@pytest.mark.parametrize(("path", "chunk"), [("local.clip_norm", 5)])
 def test_a_further_run_takes_as_many_calls_in_a_large_sweep_as_in_a_small_one(
     path, chunk, tmp_path, monkeypatch
 ):

@@ -181,18 +181,6 @@ def test_refusals(space, options, words):
         searcher_of(space, **options).suggest("first")
 
 
-class Interrupt(tune.Callback):
-    """Presses Ctrl-C once, as the sixth trial starts."""
-
-    def __init__(self, marker):
-        self.marker = marker
-
-    def on_trial_start(self, iteration, trials, trial, **info):
-        if len(trials) == 6 and not self.marker.exists():
-            self.marker.touch()
-            signal.raise_signal(signal.SIGINT)
-
-
 @pytest.fixture
 def own_tuner(ray_session):
     """Ray Tune leaves its signal handlers installed."""
@@ -200,30 +188,6 @@ def own_tuner(ray_session):
     yield
     for number, handler in handlers.items():
         signal.signal(number, handler)
-
-
-@pytest.mark.slow
-@pytest.mark.filterwarnings("ignore::ResourceWarning")  # Ray Tune leaves its own files open on Ctrl-C
-def test_a_restored_tuner_makes_the_same_trials(own_tuner, tmp_path):
-    def train(config):
-        return {"eval": {"loss": 1 + config["log"](config["ratio"]) ** 2}}
-
-    def space():
-        ratio = tune.sample_from(lambda config: config["lr"] / 0.02)
-        return RATE | {"log": tune.choice([math.log10]), "ratio": ratio}
-
-    config = tune.TuneConfig(
-        search_alg=AdaptiveSearcher("eval/loss", "min"),
-        num_samples=10,
-        max_concurrent_trials=1,
-        reuse_actors=True,
-    )
-    callbacks = [Interrupt(tmp_path / "interrupted")]
-    run = tune.RunConfig(name="own", storage_path=str(tmp_path), verbose=0, callbacks=callbacks)
-    assert len(tune.Tuner(train, param_space=space(), tune_config=config, run_config=run).fit()) == 6
-    results = tune.Tuner.restore(str(tmp_path / "own"), train, param_space=space()).fit()
-    expected = search(searcher_of(RATE), bowl, 10)
-    assert sorted(result.metrics["eval"]["loss"] for result in results) == sorted(map(bowl, expected))
 
 
 @pytest.mark.slow

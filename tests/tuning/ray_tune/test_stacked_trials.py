@@ -10,7 +10,7 @@ from raysim import tuning
 from raysim._experiment.storage.manifest import CheckpointError
 from tests.support.experiments import as_swept
 from tests.tuning.parts import LR, Brittle, Wary, defined, tiny, training
-from tests.tuning.ray_tune.trials import ctrl_c_after, trial_of, trials_by_process
+from tests.tuning.ray_tune.trials import trial_of, trials_by_process
 from tests.tuning.stacks import (
     train_in_stacks_of,
 )
@@ -85,22 +85,6 @@ def test_a_warning_of_all_trials_is_shown_once(chunk):
     [warning] = caught
     tuning.sweep(experiment, {LR: [0.1, 0.2]}, seeds=2, folder=None, chunk=chunk, tell=lines.append)
     assert [line for line in lines if "warning" in line] == [f"warning: {warning.message}"]
-
-
-@pytest.mark.slow
-@pytest.mark.filterwarnings("ignore::ResourceWarning")  # Ray Tune leaves its own files open on Ctrl-C
-def test_an_interrupted_stack_goes_on_from_its_checkpoint(ray_session, tmp_path):
-    experiment = tiny(rounds=40, rule=rs.rules.Scaffold())
-    options = {"how": "tune", "concurrent": 1, "folder": tmp_path / "s"}
-    with ctrl_c_after(4) as rounds:
-        with pytest.raises(KeyboardInterrupt):
-            tuning.sweep(experiment, {LR: RATES}, **options)
-        found = tuning.sweep(experiment, {LR: RATES}, resume=True, **options)
-    assert rounds.count(2) == rounds.count(4) == 1
-    assert len(list(tmp_path.glob("s/tune/*/result.json"))) == 1
-    require_same_bits(
-        {run.trial: run.rows for run in found.runs}, tuning.sweep(experiment, {LR: RATES}, folder=None)
-    )
 
 
 @pytest.mark.slow

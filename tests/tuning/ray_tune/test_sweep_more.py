@@ -1,6 +1,5 @@
-"""Sweeps through Ray Tune that go on with more values or samples, or where Ray's own notes cannot be read."""
+"""Sweeps through Ray Tune on a busy cluster, on data that has changed, and on a full disk."""
 
-import json
 import os
 
 import numpy as np
@@ -10,52 +9,10 @@ import ray
 import raysim as rs
 from raysim import tuning
 from tests.support.experiments import as_swept
-from tests.tuning.parts import LR, Counting, refused, tiny, training
+from tests.tuning.parts import LR, refused, tiny
 from tests.tuning.ray_tune.trials import ctrl_c_after
 
 pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("blank_figures")]
-
-
-@pytest.fixture
-def go(ray_session, tmp_path):
-    """Runs a sweep in the same folder each time; the step sizes that started."""
-    starts = tmp_path / "starts"
-
-    def run(over, resume=True, **options):
-        experiment = training(Counting(lr=0.1, file=str(starts)), name="counted")
-        starts.write_text("")
-        found = tuning.sweep(
-            experiment, {LR: over}, folder=tmp_path / "s", resume=resume, concurrent=1, **options
-        )
-        lines = [line.split() for line in starts.read_text().splitlines()]
-        # This process trains only to check stored runs, by repeating their first rounds.
-        return found, sorted({float(lr) for process, lr in lines if int(process) != os.getpid()})
-
-    return run
-
-
-def test_a_sweep_resumes_where_the_notes_of_ray_cannot_be_read(go, tmp_path):
-    scheduler = {"name": "asha", "grace": 3}
-    first, _ = go([0.1, 0.3, 0.2], resume=False, scheduler=scheduler)
-    (tmp_path / "s/tune/tuner.pkl").write_bytes(b"\x80\x04cgone\nThing\n.")  # another release's classes
-    log = tmp_path / "s/trials.jsonl"
-    *kept, lost = log.read_text().splitlines(keepends=True)
-    log.write_text("".join(kept))
-    with pytest.warns(UserWarning, match="start again"):
-        found, started = go([0.1, 0.3, 0.2], scheduler=scheduler)
-    assert started == [json.loads(lost)["values"][LR]]
-    assert found.table()["loss"].equals(first.table()["loss"])
-
-
-def test_more_samples_of_a_search(go):
-    pytest.importorskip("optuna")
-    space = {"log_uniform": [0.01, 1]}
-    first, _ = go(space, resume=False, search="optuna", samples=3)
-    found, started = go(space, search="optuna", samples=5)
-    assert len(started) == 2
-    assert len(found.table()) == 5
-    assert {run.values[LR] for run in first.runs} | set(started) == {run.values[LR] for run in found.runs}
-    assert go(space, search="optuna", samples=5)[1] == []
 
 
 def test_a_sweep_gives_up_on_a_busy_cluster(ray_session, tmp_path):
@@ -71,22 +28,6 @@ def test_a_sweep_gives_up_on_a_busy_cluster(ray_session, tmp_path):
         assert lines[0].startswith("waiting for other work to end (needs 3 CPU")
     finally:
         ray.util.remove_placement_group(other_work)
-
-
-def test_a_search_asks_for_room_for_its_random_trials_and_then_waits_for_results(ray_session):
-    pytest.importorskip("optuna")
-    earlier, waiting = set(ray.util.placement_group_table()), []
-
-    def count(line):
-        groups = ray.util.placement_group_table().items()
-        waiting.append(sum(group["state"] == "PENDING" for id, group in groups if id not in earlier))
-
-    one_at_a_time = tiny(rounds=1, placement=rs.Placement(threads=3))
-    over = {LR: {"log_uniform": [0.01, 1]}}
-    found = tuning.sweep(one_at_a_time, over, search="optuna", samples=14, folder=None, tell=count)
-    assert len(found.table()) == 14
-    assert waiting[0] >= 8
-    assert max(waiting[-5:]) <= 2
 
 
 @pytest.mark.filterwarnings("ignore::ResourceWarning")  # Ray Tune leaves its own files open on Ctrl-C

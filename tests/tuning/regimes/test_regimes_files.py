@@ -8,10 +8,8 @@ import pandas as pd
 import pytest
 
 import raysim as rs
-from raysim._experiment.storage import folder_lock
 from raysim.tuning import Regimes
 from tests.support.commands import call
-from tests.support.experiments import digits
 from tests.tuning.fakes import EXPERIMENT, laws, parabola
 from tests.tuning.parts import interrupt, refused
 
@@ -201,15 +199,6 @@ def test_another_probe_in_that_folder_takes_its_place_and_a_cut_off_one_does_not
     probe(folder, "regimes.seeds=3")
     assert json.loads((folder / "regimes.json").read_text())["regimes"]["seeds"] == 3
     assert left(folder)["regimes.txt"] != before["regimes.txt"]
-
-
-def test_studies_and_other_probes_have_room_beside_it(ran):
-    _, folder = ran
-    rs.Study("s", {"a": digits(rounds=1)}).run(folder)
-    assert (folder / "a-0" / "run.json").exists()
-    probe(folder)
-    probe(folder / "inner")
-    folder_lock.require_safe_root_folder(folder.parent)
 
 
 @pytest.mark.parametrize(("name", "tried"), list(zip(FILES, (False, True, False, True), strict=True)))

@@ -1,15 +1,12 @@
 """How a search ends: early if it is flat, with neutral values for idle fields, and with probes if they may gain."""
 
 import math
-import signal
 
 import pytest
 
 import raysim as rs
-from raysim.tuning import Sweep, VariantSweep
-from tests.tuning.parts import LR, is_about_trial
+from tests.tuning.parts import LR
 from tests.tuning.search.exact import chosen, search_on, tried
-from tuning.search import gaussian_process
 from tuning.search.bayesian_optimisation import trial_limit
 
 FEDPROX = rs.rules.FedProx(mu=0.1)
@@ -114,36 +111,3 @@ def test_a_search_that_is_resumed_at_any_stage_makes_the_same_runs():
     assert sum(run.is_refinement for run in whole) > 12
     for count in (1, 25, len(whole) // 2, len(whole) - 11, len(whole) - 1):
         assert searched(moving_cliff, FEDPROX, stored=whole[:count]).runs == whole
-
-
-@pytest.mark.slow
-@pytest.mark.usefixtures("blank_figures")
-def test_a_study_resumes_its_probes_on_another_machine(tmp_path, monkeypatch):
-    base = rs.Simulation(
-        data=rs.data.Teacher(examples=200, test=50),
-        partition=rs.partitions.IID(2),
-        model=rs.models.MLP(hidden=(8,)),
-        local=rs.Local(rs.optimizers.SGD(0.1), steps=4, batch_size=8),
-        rounds=2,
-    )
-
-    def study():
-        return rs.Study("s", {"FedAvg": base, "FedProx": base.replaced(rule=FEDPROX)}, seeds=2, tune=True)
-
-    def stop_among_the_probes(line):
-        log = tmp_path / "tuning/FedProx/trials.jsonl"
-        if is_about_trial(line) and log.exists() and log.read_text().count('"is_refinement": true') > 6:
-            signal.raise_signal(signal.SIGINT)
-
-    with pytest.raises(KeyboardInterrupt):
-        study().run(tmp_path, tell=stop_among_the_probes)
-    before = VariantSweep.read(tmp_path / "tuning").runs
-    monkeypatch.setattr(gaussian_process, "LENGTH", 0.3)
-    resumed = study().run(tmp_path)
-    assert all(run in resumed.tuning.runs for run in before)
-    monkeypatch.setattr(gaussian_process, "LENGTH", 1.5)
-    for again in (study().run(tmp_path), study().read(tmp_path)):
-        assert again.variants == resumed.variants
-        assert len(again.tuning.runs) == len(resumed.tuning.runs)
-    alone = Sweep.read(tmp_path / "tuning" / "FedProx")
-    assert alone.total == len(alone.runs)

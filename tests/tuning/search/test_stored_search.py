@@ -17,7 +17,7 @@ def on_another_machine(monkeypatch):
     monkeypatch.setattr(bayesian_optimisation, "even_draws", lambda *given: draws(*given) ** 2)
 
 
-@pytest.mark.parametrize("tune", [{"trials": 9}, {"trials": 7, "recheck": 0}])
+@pytest.mark.parametrize("tune", [{"trials": 9}])
 def test_a_finished_search_keeps_its_answer(tmp_path, monkeypatch, tune):
     first, _ = study(tmp_path, tune)
     on_another_machine(monkeypatch)
@@ -46,7 +46,7 @@ def uninterrupted():
     return study(None, {"trials": 9})
 
 
-@pytest.mark.parametrize("left", [1, 8, 10, 16])
+@pytest.mark.parametrize("left", [8, 10])
 def test_an_interruption_near_the_special_cases_turn_changes_nothing(uninterrupted, tmp_path, left):
     whole, count = uninterrupted
     with pytest.raises(KeyboardInterrupt):

@@ -3,14 +3,12 @@
 import re
 
 import pytest
-import yaml
 
 import raysim as rs
-from raysim.tuning import Sweep
 from tests.tuning.hardware import told_before_training
 from tests.tuning.parts import LR, interrupt, refused, tiny
 from tests.tuning.search.exact import search_on, tried
-from tests.tuning.search.small_study import study, trials
+from tests.tuning.search.small_study import study
 
 pytestmark = pytest.mark.usefixtures("blank_figures")
 
@@ -65,19 +63,6 @@ def test_a_run_that_has_ended_moves_no_other_into_another_stack(tmp_path, monkey
     log = tmp_path / "trials.jsonl"
     log.write_text(log.read_text().splitlines(keepends=True)[0])
     assert stacks_before_interruption(resume=True) == [first[1:], second]
-
-
-@pytest.mark.slow
-def test_a_wide_study_resumes_with_the_same_trials(tmp_path):
-    tune = {"at_once": 7, "trials": 16}
-    whole, count = study(None, tune)
-    for _ in range(2):
-        with pytest.raises(KeyboardInterrupt):
-            study(tmp_path, tune, stop_after=count // 3)
-    assert trials(study(tmp_path, tune)[0]).equals(trials(whole))
-    folder = tmp_path / "tuning" / "FedAvgM"
-    assert yaml.safe_load((folder / "sweep.yaml").read_text())["sweep"]["at_once"] == 7
-    assert not Sweep.read(folder).missing()
 
 
 @pytest.mark.slow

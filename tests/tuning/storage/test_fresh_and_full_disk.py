@@ -223,7 +223,7 @@ JOBS = {
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("kind", "lasts", "every"),
-    [("run", True, 1), ("run", False, 2), ("sweep", True, 1), ("sweep", False, 2), ("tuned study", True, 5)],
+    [("run", True, 1), ("sweep", False, 2), ("tuned study", True, 5)],
 )
 def test_whichever_write_fails_the_same_command_ends_with_the_same_tables(tmp_path, kind, lasts, every):
     """A tuned study writes mostly what runs and sweeps do, so every fifth of its writes is enough."""

@@ -18,18 +18,22 @@ def options():
     """Every example of a rule that stacks, and those in which one field has another of the values it can have."""
     for cls in filter(lambda cls: cls.stacks, config.classes(rs.rules.Rule).values()):
         seen = []
+        tried = set()
         for example in config.examples(cls):
-            for rule in [example, *_changed(example)]:
+            for rule in [example, *_changed(example, tried)]:
                 if rule not in seen:
                     seen.append(rule)
                     yield pytest.param(rule, id=f"{cls.__name__}-{len(seen)}")
 
 
-def _changed(rule):
+def _changed(rule, tried):
+    """Each value of a field goes to the first example that takes it, not to all of them."""
     for name, hint in field_types(type(rule)).items():
         for value in _values(hint):
-            with contextlib.suppress(rs.ConfigError):  # options that do not go together
-                yield dataclasses.replace(rule, **{name: value})
+            if (name, value) not in tried:
+                with contextlib.suppress(rs.ConfigError):  # options that do not go together
+                    yield dataclasses.replace(rule, **{name: value})
+                    tried.add((name, value))
 
 
 def _values(hint):

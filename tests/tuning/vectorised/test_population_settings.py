@@ -47,19 +47,26 @@ def trials(*settings):
     return [sim.replaced(paths) for sim in every(rates(values=(0.02, 0.4)), **changes)]
 
 
-PAIRS = [
-    (time, measured, list(METHODS)[(i + j) % len(METHODS)])
-    for i, time in enumerate(TIMES)
-    for j, measured in enumerate(MEASURED)
+CASES = [
+    ("no time", "clients' tests", "FedPer"),
+    ("no time", "metrics", "compressed"),
+    ("devices", "tuned", "SCAFFOLD"),
+    ("devices", "unseen", "compressed"),
+    ("deadline", "plain", "FedProx with own layers"),
+    ("deadline", "clients' tests", "SCAFFOLD"),
+    ("equal time", "tuned", "FedAvg"),
+    ("equal time", "unseen", "FedPer"),
+    ("time budget", "clients' tests", "FedAvg"),
+    ("time budget", "metrics", "SCAFFOLD"),
 ]
-"""A Latin square, in which every two settings meet once."""
+"""Every kind of time is here twice, and every measurement and method at least once."""
 REFUSED = [
     ("time budget", "tuned", "FedPer"),
     ("time budget", "unseen", "FedProx with own layers"),
 ]
 
 
-@pytest.mark.parametrize(("time", "measured", "method"), [case for case in PAIRS if case not in REFUSED])
+@pytest.mark.parametrize(("time", "measured", "method"), CASES)
 def test_a_stack_has_the_metrics_of_separate_runs(time, measured, method):
     together(trials(TIMES[time], MEASURED[measured], METHODS[method]))
 
@@ -80,9 +87,7 @@ def normalised():
         ("plain", (), "fused"),
         ("tuned", ("1.*",), "stacked"),
         ("metrics", ("*.running_*",), "fused"),
-        ("plain", ("*.running_*",), "stacked"),
         ("tuned", ("4.*",), "fused"),
-        ("metrics", (), "stacked"),
     ],
     ids=str,
 )

@@ -14,7 +14,9 @@ from tests.tuning.stacks import (
     as_stack,
 )
 
-RULES = {name: many[0] for name, many in EXAMPLES.items() if many[0].stacks and many[0].averages}
+# One rule of each family. test_population_options.py stacks every rule, without running statistics.
+FAMILIES = ("Averaging", "SlowMo", "FedDyn", "FedGA", "QFedAvg", "Robust", "EASGD", "Gossip", "Ditto")
+RULES = {name: EXAMPLES[name][0] for name in FAMILIES}
 RULES["Scaffold, half steps"] = rs.rules.Scaffold(server_lr=0.5)
 RULES["Averaging, Adam"] = rs.rules.Averaging(rs.optimizers.Adam(lr=0.01, eps=1e-3))
 
