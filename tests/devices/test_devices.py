@@ -197,8 +197,9 @@ def test_a_million_devices_take_little_memory():
 
 
 def bytes_each(owner, N):
-    """Bytes per client of an object's arrays, but for views of a single number."""
-    held = [v for v in vars(owner).values() if isinstance(v, (np.ndarray, bytearray)) and len(v) == N]
+    """Bytes per client of an object's arrays, but for views of a single number. One with two names counts once."""
+    values = {id(v): v for v in vars(owner).values()}.values()
+    held = [v for v in values if isinstance(v, (np.ndarray, bytearray)) and len(v) == N]
     return sum(
         1 if isinstance(v, bytearray) else v.itemsize
         for v in held

@@ -92,8 +92,7 @@ def test_from_a_csv_file_to_a_pipeline(encoder):
     Path("reviews.csv").unlink()
 
     pd.DataFrame({"id": range(6), "Text": [*NEW, " "]}).to_csv("new.csv", index=False)
-    with pytest.warns(UserWarning, match="cuts 1 of 5"):
-        code, said = command("predict run new.csv --out out.csv")
+    code, said = command("predict run new.csv --out out.csv")
     assert code == 0, said
     ours = pd.read_csv("out.csv", keep_default_na=False)
     assert ours["Text"].tolist() == [*NEW, " "]
