@@ -31,7 +31,16 @@ CACHE_FORMAT = b"raysim.format"
 EARLIER = "earlier-"
 """Begins the name of the copy of an earlier release's file, which resuming has replaced."""
 _UNNAMED = 3  # the last format that trials and cached runs did not name
-_DAMAGE = (ConfigError, OSError, ArrowException, ValueError, LookupError, TypeError, AttributeError)
+_DAMAGE = (
+    ConfigError,
+    OSError,
+    ArrowException,
+    ValueError,
+    LookupError,
+    TypeError,
+    AttributeError,
+    RecursionError,
+)
 
 
 # ---- a line of trials.jsonl ----------------------------------------------------------------------------------------
