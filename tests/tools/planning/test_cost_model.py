@@ -150,7 +150,9 @@ def test_shortened_rounds_are_multiplied_to_whole_ones(fields, said, monkeypatch
     assert short.round.gradients == pytest.approx(whole.round.gradients)
     same = ("clients", "steps", "largest", "tests", "flops", "form", "chunks")
     assert [getattr(short, name) for name in same] == [getattr(whole, name) for name in same]
-    assert asdict(short.memory) == pytest.approx(asdict(whole.memory))
+    # Epochs are shortened to steps, for which a client also keeps its place in the epoch, in one cache line.
+    place = 64 if sim.local.epochs and "steps" in said else 0
+    assert asdict(short.memory) == pytest.approx(asdict(whole.memory) | {"row": whole.memory.row + place})
 
 
 def test_an_h200_computes_or_waits_for_python():
