@@ -37,7 +37,8 @@ def test_rows_of_all_clients_must_fit_into_memory(monkeypatch, fields):
 
 
 def test_clients_that_never_take_part_need_no_memory(monkeypatch):
-    simulation = digits(**FEW).replaced(rule=rs.rules.Ditto(lam=0.1), cohort=1)
+    larger_than_the_data = rs.models.MLP(hidden=(8000,))
+    simulation = digits(**FEW).replaced(rule=rs.rules.Ditto(lam=0.1), cohort=1, model=larger_than_the_data)
     numbers = sum(p.numel() for p in simulation.initial_model().parameters())
     monkeypatch.setattr(memory_estimate, "physical", lambda: 4 * numbers * 1.5)
     assert simulation.run(folder=None).status == "finished"

@@ -197,7 +197,10 @@ EXPERIMENTS = {
     "compressor": {"uplink": [Whole()]},
     "attack": {"uplink": [Silence()]},
     "privacy": {"uplink": [Bounded()]},
-    "topology": {"rule": rs.rules.Gossip(topology=Next())},
+    "topology": {
+        "rule": rs.rules.Gossip(topology=Next()),
+        "local": local(shuffle=True),
+    },  # as the changelog says
     "aggregator": {"rule": rs.rules.Robust(aggregator=WithoutExtremes())},
     "data and loss": {"data": Largest()},
     "partition": {"partition": Striped()},
