@@ -72,6 +72,7 @@ def alone(name):
     return conducted(large(name))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("name", "nodes", "each"),
     [
@@ -84,6 +85,7 @@ def test_bits_are_those_of_one_process_on_any_number_of_nodes(name, nodes, each,
     assert same(alone(name), conducted(large(name, placement=Cluster(monkeypatch, nodes, each).placement)))
 
 
+@pytest.mark.slow
 def test_the_comparison_notices_a_last_bit_of_one_slice(monkeypatch):
     sim = large("averaging")
     expected, total = alone("averaging"), gloo_links._total
@@ -115,6 +117,7 @@ def traffic(sim, cluster):
     return lambda size: size / MODEL / 2
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("name", "down", "up", "nodes"),
     [("own", 1, 1, 8), ("scaffold", 2, 2, 4), ("median", 1, 1, 4), ("leader", 1, 1, 4), ("gossip", 0, 0, 4)],
@@ -128,12 +131,14 @@ def test_the_head_sends_and_receives_one_model_for_each_vector(name, down, up, n
         assert max(models(cluster.sent(node)) for node in cluster.places) <= 2 * max(down, 1) + 0.02
 
 
+@pytest.mark.slow
 def test_a_neighbour_s_row_reaches_a_node_once(monkeypatch):
     cluster = Cluster(monkeypatch, 2, each=4)
     models = traffic(large("gossip", clients=16, rule=rs.rules.Gossip(rs.topologies.Complete())), cluster)
     assert models(cluster.links["node 0", "node 1"]) == pytest.approx(8, abs=1.1)
 
 
+@pytest.mark.slow
 def test_dense_graphs_are_mixed_in_turns_with_the_same_bits(monkeypatch):
     sim = large("gossip", clients=16, rule=rs.rules.Gossip(rs.topologies.Complete()), rounds=1)
     expected = conducted(sim)
@@ -147,6 +152,7 @@ def test_dense_graphs_are_mixed_in_turns_with_the_same_bits(monkeypatch):
     assert 0 < max(largest) < 3.1 * MODEL  # of 14 neighbours' rows; no actor has more than three of its own
 
 
+@pytest.mark.slow
 def test_a_median_divides_rows_that_no_process_may_gather(monkeypatch):
     sim = large("median")
     expected = alone("median")
@@ -157,6 +163,7 @@ def test_a_median_divides_rows_that_no_process_may_gather(monkeypatch):
     assert same(expected, conducted(sim.replaced(placement=Cluster(monkeypatch, 2).placement)))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("name", "call"), [("averaging", 18), ("alignment", 23), ("scaffold", 32)])
 def test_a_node_that_is_lost_in_the_middle_of_a_sum_changes_nothing(name, call, monkeypatch, tmp_path):
     sim = large(name, checkpoint_every=1)
@@ -184,11 +191,13 @@ class Twins(rs.parts.Rule):
         )
 
 
+@pytest.mark.slow
 def test_vectors_that_are_almost_the_same_are_told_apart(monkeypatch):
     sim = large("own", rule=Twins(), rounds=1)
     assert same(conducted(sim), conducted(sim.replaced(placement=Cluster(monkeypatch, 3).placement)))
 
 
+@pytest.mark.slow
 def test_nodes_that_cannot_connect_use_the_object_store(monkeypatch):
     sim = large("averaging")
     expected, cluster, log = alone("averaging"), Cluster(monkeypatch, 3), EventLog()
@@ -211,6 +220,7 @@ def breaking(cluster, is_due):
     return calls
 
 
+@pytest.mark.slow
 def test_connections_that_break_three_times_in_a_row_are_given_up(monkeypatch):
     sim = large("averaging")
     expected, cluster, log = alone("averaging"), Cluster(monkeypatch, 3), EventLog()
@@ -220,6 +230,7 @@ def test_connections_that_break_three_times_in_a_row_are_given_up(monkeypatch):
     assert warned(log).count("broke 3 times in a row") == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("name", "said"),
     [("averaging", "Round 3 is repeated"), ("scaffold", "round 3 to its checkpoint of round 2")],
@@ -234,6 +245,7 @@ def test_connections_that_break_now_and_then_are_made_again(name, said, monkeypa
     assert "add_held" in calls[-20:]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("links", "tls", "connects"), [("off", "0", False), ("auto", "1", False), ("lo", "1", True)]
 )
@@ -252,6 +264,7 @@ def test_the_word_off_in_yaml():
     assert rs.Simulation.from_yaml(digits().to_yaml(), ["placement.links=off"]).placement.links == "off"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("source", ["setting", "variable"])
 def test_an_unknown_interface_is_named(source, monkeypatch):
     cluster, log = Cluster(monkeypatch, 3), EventLog()
@@ -262,6 +275,7 @@ def test_an_unknown_interface_is_named(source, monkeypatch):
     assert "ib7" in warned(log)
 
 
+@pytest.mark.slow
 def test_a_peer_without_the_secret_gets_no_model_and_changes_nothing(monkeypatch):
     sim = large("averaging")
     expected, cluster, log = alone("averaging"), Cluster(monkeypatch, 3), EventLog()
@@ -288,6 +302,7 @@ def test_a_peer_without_the_secret_gets_no_model_and_changes_nothing(monkeypatch
     assert cluster.links["node 0", "node 1"] > MODEL / 4  # and afterwards directly
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("node", "saved"), [("node 1", [3, 6]), ("another run's", [6])])
 def test_a_run_writes_a_checkpoint_when_its_node_drains(node, saved, monkeypatch, tmp_path):
     monkeypatch.setattr(draining, "SECONDS", 0)
@@ -303,6 +318,7 @@ def test_a_run_writes_a_checkpoint_when_its_node_drains(node, saved, monkeypatch
     assert rounds == saved
 
 
+@pytest.mark.slow
 def test_a_bfloat16_argument_reaches_actors(monkeypatch):
     class Half(rs.parts.Rule):
         def round(self, clients, server):
@@ -332,6 +348,7 @@ def begun(sim, folder):
     return url
 
 
+@pytest.mark.slow
 def test_actors_write_and_read_their_own_rows_behind_a_url(monkeypatch, tmp_path):
     sim = large("scaffold", checkpoint_every=1, rounds=4)
     expected, url = conducted(sim), begun(sim, tmp_path)
@@ -349,6 +366,7 @@ def test_actors_write_and_read_their_own_rows_behind_a_url(monkeypatch, tmp_path
     assert same(expected, rs.Result.read(url))
 
 
+@pytest.mark.slow
 def test_damaged_rows_behind_a_url_lead_to_the_checkpoint_before(monkeypatch, tmp_path):
     sim = large("scaffold", checkpoint_every=1)
     expected, url = alone("scaffold"), begun(sim, tmp_path)
@@ -362,6 +380,7 @@ def test_damaged_rows_behind_a_url_lead_to_the_checkpoint_before(monkeypatch, tm
     assert same(expected, rs.Result.read(url))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("method", ["find_storage_obstacle", "upload_rows"])
 def test_rows_pass_through_the_head_if_a_node_cannot_use_the_storage(method, monkeypatch, tmp_path):
     sim = large("scaffold", checkpoint_every=1)

@@ -53,6 +53,7 @@ def two_that_listen(ends):
     return links, listening() - before
 
 
+@pytest.mark.slow
 def test_a_stranger_in_a_peer_s_place_is_found_out(ends, monkeypatch):
     """gloo knows a peer by a small number. Whoever sends it first is taken for that peer."""
     monkeypatch.setattr(gloo_links, "PATIENCE", 2.0)
@@ -81,6 +82,7 @@ def test_a_stray_client_disturbs_nothing(ends):
         assert links[1].spread(torch.zeros(9), [1]).result(30).tolist() == list(range(9))
 
 
+@pytest.mark.slow
 def test_a_wait_lasts_until_a_node_is_known_to_be_lost(ends, monkeypatch):
     monkeypatch.setattr(gloo_links, "PATIENCE", 1.0)
     monkeypatch.setattr(gloo_links, "WATCH", 0.05)
@@ -113,6 +115,7 @@ class Deadlocked:
     send = recv
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("stuck", [0, 2], ids=["head", "node"])
 def test_a_deadlock_of_gloo_after_a_break_fails_the_transfers_of_all_ends(ends, monkeypatch, stuck):
     monkeypatch.setattr(gloo_links, "WATCH", 0.05)
@@ -127,6 +130,7 @@ def test_a_deadlock_of_gloo_after_a_break_fails_the_transfers_of_all_ends(ends, 
     gloo.released.set()
 
 
+@pytest.mark.slow
 def test_a_break_in_the_middle_of_a_message_fails_its_transfer(ends, monkeypatch):
     monkeypatch.setattr(gloo_links, "WATCH", 0.05)
     monkeypatch.setattr(gloo_links, "count_slices_per_node", lambda *_: 1)

@@ -9,6 +9,7 @@ from tests.support.experiments import digits
 from tests.support.workers import Hosts
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("rule", "moment"),
     [(rs.rules.Scaffold(), 1), (rs.rules.Leader(), 3)]

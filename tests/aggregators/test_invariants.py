@@ -81,6 +81,7 @@ def test_bulyan_stops_the_attack_on_one_coordinate_that_krum_accepts():
     assert combined(Bulyan(byzantine=4), all_rows)[0] <= honest[:, 0].max()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("n", "f"), [(3, 0), (7, 1), (8, 1), (11, 2), (12, 2), (21, 4)])
 def test_bulyan_as_in_its_paper(n, f):
     for seed in range(3):

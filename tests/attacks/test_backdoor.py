@@ -80,6 +80,7 @@ def test_the_trigger_is_the_same_picture_in_every_layout(x, shape, as_planes):
     assert np.array_equal(as_planes(data.test_sets["attack_success"].x), wanted)
 
 
+@pytest.mark.slow
 def test_success_is_what_plain_pytorch_finds_and_a_replaced_model_has_it():
     white = {"target": 3, "trigger": [[1, 1], [1, 1]], "at": (0, 6)}
     local = rs.Local(rs.optimizers.SGD(0.1), steps=10, batch_size=16)
@@ -96,6 +97,7 @@ def test_success_is_what_plain_pytorch_finds_and_a_replaced_model_has_it():
     assert baseline.drop(columns="message_bits").equals(numbers(sim.replaced(uplink=()).run(None)))
 
 
+@pytest.mark.slow
 def test_data_on_disk_stay_there_and_give_the_same_bits(tmp_path):
     for name, array in dataclasses.asdict(arrays()).items():
         if name[:2] in ("x_", "y_"):
@@ -135,6 +137,7 @@ def test_a_training_function_gets_the_poisoned_items_and_a_target_has_a_name():
     assert all(y == 2 and (x[:, 2, 3] == 1).all() for x, y in seen)
 
 
+@pytest.mark.slow
 def test_it_resumes_from_yaml_and_trains_in_a_stack(tmp_path):
     sim = experiment(
         Backdoor(0.5, trigger=[[1, 0.5]]), data=rs.data.Digits(), execution=rs.Execution(), rounds=4

@@ -54,11 +54,13 @@ def assert_only_in_round_2(attack, **changes):
         assert np.array_equal(got.rows, expected.rows)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("attack", [*ATTACKS.values(), InPlace(0.3)], ids=[*ATTACKS, "own"])
 def test_clients_are_honest_before_and_after(attack):
     assert_only_in_round_2(attack)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "form", ["loop", "stacked", "inplace", pytest.param("fused", marks=pytest.mark.slow)]
 )
@@ -66,6 +68,7 @@ def test_forms(form):
     assert_only_in_round_2(Backdoor(0.3), execution=rs.Execution(form=form))
 
 
+@pytest.mark.slow
 def test_training_function_on_own_items():
     read = rs.data.Digits().load()
     items = TensorDataset(torch.tensor(read.x_train[:260]), torch.tensor(read.y_train[:260]))
@@ -73,6 +76,7 @@ def test_training_function_on_own_items():
     assert_only_in_round_2(Backdoor(0.3), data=data, local=rs.Local(train=train, batch_size=32))
 
 
+@pytest.mark.slow
 def test_data_on_disk(tmp_path):
     read = rs.data.Digits().load()
     paths = {name: str(tmp_path / f"{name}.npy") for name in ("x_train", "y_train", "x_test", "y_test")}
@@ -81,6 +85,7 @@ def test_data_on_disk(tmp_path):
     assert_only_in_round_2(Backdoor(0.3), data=rs.data.OnDisk(**paths))
 
 
+@pytest.mark.slow
 def test_periods_that_overlap():
     flip = LabelFlip(0.3)
     door = Backdoor(0.3)
@@ -89,6 +94,7 @@ def test_periods_that_overlap():
         assert np.array_equal(got[round].rows, received(some(*active), update, rounds=4)[round].rows)
 
 
+@pytest.mark.slow
 def test_measurements_use_the_data_of_their_round():
     sim = digits(evaluation=rs.Evaluation(test=0.2, models=("tuned",)), record="clients", rounds=2)
     honest = sim.run(None)
@@ -123,6 +129,7 @@ def test_an_absent_attacker_is_warned_of(changes):
         digits(uplink=SHOT[1:], **changes).run(None)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("buffer", [1, 4])
 def test_asynchronous_clients_attack_if_they_began_in_these_rounds(buffer, tmp_path):
     silent = During(rs.attacks.Noise(1.0, std=0.0), 2, 3)
@@ -135,6 +142,7 @@ def test_asynchronous_clients_attack_if_they_began_in_these_rounds(buffer, tmp_p
     invariants.assert_same_everywhere(sim.replaced(uplink=[During(Backdoor(1.0), 2, 5)]), tmp_path)
 
 
+@pytest.mark.slow
 def test_resume_and_hosts(tmp_path, monkeypatch):
     sim = digits(uplink=SHOT)
     invariants.assert_same_everywhere(sim, tmp_path)

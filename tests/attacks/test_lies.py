@@ -20,6 +20,7 @@ def noisy(name, **changes):
 # ---- each attack -----------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("names", "factor"), [(["SignFlip"], -2), (["Scale"], 3), (["Scale", "SignFlip"], -6)], ids=repr
 )
@@ -67,6 +68,7 @@ def test_the_parts_of_a_message_have_independent_noise():
 # ---- who is hostile --------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("name", "fraction", "number"),
     [*((name, 0.3, 4) for name in SENT), ("SignFlip", 0.04, 1), ("SignFlip", 1.0, 13)],
@@ -139,6 +141,7 @@ TWO_STEPS = rs.Local(rs.optimizers.SGD(lr=0.1), steps=2, batch_size=8)
 """The mean of single steps is taken without anybody's rows, which an attack would have to see."""
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ATTACKS)
 def test_without_hostile_clients_results_equal_those_without_an_attack(name, honest):
     attacked = some(replace(ATTACKS[name], hostile=0.0), rounds=2, local=TWO_STEPS).run(None)
@@ -147,6 +150,7 @@ def test_without_hostile_clients_results_equal_those_without_an_attack(name, hon
     assert attacked.metrics[columns].equals(honest.metrics[columns])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ATTACKS)
 def test_bits_are_those_of_honest_clients(name):
     sim = some(ATTACKS[name])
@@ -156,6 +160,7 @@ def test_bits_are_those_of_honest_clients(name):
         assert (b.clients.reports["message_bits"] == 32 * b.rows.shape[1]).all()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", SENT)
 def test_measurements_use_honest_rows(name):
     sim = some(ATTACKS[name])
@@ -180,6 +185,7 @@ def test_hostile_rows_are_compressed_too():
 # ---- wherever it runs ------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", SENT)
 def test_rows_do_not_depend_on_blocks(name):
     """To the bit, except for sums over blocks."""

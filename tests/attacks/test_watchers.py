@@ -56,6 +56,7 @@ def check(name, truth, told, hostile):
     return int(liars.sum())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", WATCH)
 @pytest.mark.parametrize(("function", "cohort"), [(local_update, 7), (pattern, 8), (pattern, 13)])
 def test_equals_naive(name, function, cohort):
@@ -64,6 +65,7 @@ def test_equals_naive(name, function, cohort):
     assert sum(check(name, *both, hostile_of(sim)) for both in honest_and_received(sim, function)) > 3
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", WATCH)
 def test_a_cohort_without_hostile_clients_trains_once(name):
     seen = []
@@ -84,6 +86,7 @@ def test_a_cohort_without_hostile_clients_trains_once(name):
         assert sum(seen) == times * SIZE
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", WATCH)
 def test_zeros_are_sent_if_all_clients_are_hostile(name):
     sim = some(replace(ATTACKS[name], hostile=1.0))
@@ -114,6 +117,7 @@ def test_equal_rows_have_almost_no_spread():
         assert np.isfinite(h.rows).all()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", WATCH)
 def test_every_part_of_a_message_has_its_own_statistics(name):
     """SCAFFOLD sends two rows: an update and a change of the control variate."""
@@ -127,6 +131,7 @@ def test_every_part_of_a_message_has_its_own_statistics(name):
         assert not np.array_equal(*(part.numpy() for part in b.parts))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", WATCH)
 def test_single_numbers_next_to_the_row_do_not_change(name):
     count = lambda cohort, x_P: (torch.ones(len(cohort), 1), pattern(cohort, x_P))
@@ -152,6 +157,7 @@ def test_sums_and_means_include_the_same_hostile_rows(reduce):
 KEPT = rs.Local(optimizer=rs.optimizers.SGD(lr=0.05, momentum=0.9), epochs=1, batch_size=8, keep_state=True)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", WATCH)
 def test_observing_clients_does_not_change_their_memory(name):
     """Momentum stays the same, and so does what honest clients send later."""
@@ -168,6 +174,7 @@ def test_observing_clients_does_not_change_their_memory(name):
         assert metrics[0] == metrics[1]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", WATCH)
 def test_observing_clients_does_not_change_control_variates(name):
     topk = rs.compressors.Feedback(rs.compressors.TopK(fraction=0.1))

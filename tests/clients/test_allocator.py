@@ -31,6 +31,7 @@ def measured(**environment):
     return map(float, subprocess.check_output([sys.executable, "-c", FAULTS], env=environment).split())
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(platform.libc_ver()[0] != "glibc", reason="needs glibc")
 def test_large_blocks_are_mapped_once_unless_the_user_has_tuned_the_allocator():
     share, kept = measured()

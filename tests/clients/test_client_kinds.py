@@ -72,6 +72,7 @@ class MeanOfModels(Rule):
         return server.at(clients.mean(lambda cohort, sent: cohort.train(sent["x"]), {"x": server.x_P}))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "changes",
     [
@@ -89,6 +90,7 @@ def test_each_weight_is_the_mean_over_its_holders(changes):
     torch.testing.assert_close(trained.x_P, plain_loop(run.prepared), atol=1e-5, rtol=0)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("unit", "step_N"),
     [({"step_seconds": 3.0}, 3 * HIDDEN_N / 8), ({"flops": 100.0}, 6 * 8 * HIDDEN_N * SIZES / 100)],
@@ -102,6 +104,7 @@ def test_bits_and_time_follow_each_network(unit, step_N):
     np.testing.assert_allclose(run.cohorts[0]["sim_seconds"], 1 + bits_N / 80 + 2 * step_N)
 
 
+@pytest.mark.slow
 @pytest.mark.filterwarnings("ignore:A round is skipped")
 @pytest.mark.parametrize("deadline", [1.0, 25.0, 50.0])
 def test_only_narrow_clients_meet_a_deadline(deadline):
@@ -129,6 +132,7 @@ def test_kinds_may_work_differently_and_other_messages_are_as_before():
     np.testing.assert_allclose(run.cohorts[0]["sim_seconds"], KIND_N * HIDDEN_N / 8)
 
 
+@pytest.mark.slow
 def test_compressors_see_each_kind_as_a_whole_model():
     settings = {"uplink": [rs.compressors.TopK(0.3)], "downlink": rs.compressors.TopK(0.3)}
     mixed = finished(experiment(**settings)).rows[-1]
@@ -137,6 +141,7 @@ def test_compressors_see_each_kind_as_a_whole_model():
         assert 3 * mixed[column] == sum(row[column] for row in alike)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("rule", "name"), [(rs.rules.LocalOnly(), "model"), (rs.rules.Scaffold(), "control")]
 )
@@ -177,6 +182,7 @@ class Gathers(Rule):
         clients.rows(lambda cohort, x_P: cohort.update(x_P), server.x_P)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("changes", "message"),
     [
@@ -196,6 +202,7 @@ def test_refusals(changes, message):
         finished(experiment(**changes))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("rule", [rs.rules.Scaffold(), rs.rules.LocalOnly()])
 def test_the_same_bits_on_any_hosts_and_after_interruptions(rule, tmp_path):
     sim = invariants.late(
@@ -204,6 +211,7 @@ def test_the_same_bits_on_any_hosts_and_after_interruptions(rule, tmp_path):
     invariants.assert_same_everywhere(sim, tmp_path)
 
 
+@pytest.mark.slow
 def test_a_resumed_run_keeps_the_form_and_the_rows_of_each_kind(tmp_path):
     model = rs.models.ByClient([rs.models.MLP((4,)), rs.models.MLP((8, 8))])
     sim = experiment(model=model, rule=rs.rules.Scaffold(), cohort=3, downlink=rs.compressors.TopK(0.5))

@@ -72,6 +72,7 @@ def assert_in_epochs(seen):
         assert size < 8 or list(epochs[0]) != sorted(epochs[0])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("accumulate", "form"), in_turn([1, 2], ["loop", "stacked", "inplace", "own", "fused"])
 )
@@ -101,6 +102,7 @@ CASES = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("case", CASES)
 def test_clients_go_through_their_examples_and_all_are_counted(case, taken):
     result = numbered(**CASES[case]).run(None)
@@ -146,6 +148,7 @@ def test_no_batch_is_short_for_the_clock():
     assert alone.run(None).metrics["sim_seconds"].iloc[-1] == pytest.approx(28)
 
 
+@pytest.mark.slow
 def test_a_corpus_is_seen_once_across_a_resume(tmp_path):
     np.arange(4 * 64 + 1, dtype="uint16").tofile(tmp_path / "train.bin")
     np.arange(20, dtype="uint16").tofile(tmp_path / "val.bin")

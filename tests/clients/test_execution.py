@@ -45,6 +45,7 @@ def test_compiled_agrees_on_ragged_clients():
     torch.testing.assert_close(runs[0].x_P, runs[1].x_P, rtol=1e-3, atol=1e-4)
 
 
+@pytest.mark.slow
 def test_compiled_falls_back_to_stacked_without_a_compiler(monkeypatch):
     monkeypatch.setattr(torch_compiled, "has_compiler", lambda: False)
     with pytest.warns(UserWarning, match=r"No C\+\+ compiler"):
@@ -56,6 +57,7 @@ def form_of(folder):
     return json.loads((folder / "run.json").read_text())["form"]
 
 
+@pytest.mark.slow
 def test_auto_is_a_function_of_the_network(tmp_path):
     cases = {
         "inplace": rs.models.MLP(hidden=(8,)),
@@ -70,6 +72,7 @@ def test_auto_is_a_function_of_the_network(tmp_path):
         assert form_of(tmp_path / form) == form
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("width", "batch", "clients", "norm", "form"),
     [
@@ -137,6 +140,7 @@ class Refuser(nn.Module):
         return out if self.layer.bias.sum() > 0 else 2 * out
 
 
+@pytest.mark.slow
 def test_networks_that_vmap_does_not_support_run_as_a_loop():
     model = rs.models.Custom(factory=Refuser)
     with pytest.warns(UserWarning, match=r"vectorised .*branches.*Refuser\.forward"):
@@ -149,6 +153,7 @@ def test_inplace_is_refused_for_convolutions():
         digits(model=rs.models.CNN(), execution=rs.Execution(form="inplace")).run(None)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kept", [False, True])
 def test_training_continues_with_smaller_stacks_when_memory_runs_out(monkeypatch, kept):
     """Training fails for more than two rows at once: the run goes on in stacks that fit, and says so."""
@@ -186,6 +191,7 @@ def test_blocks_divide_a_cohort_among_up_to_four_actors():
     assert choose_block_size(1000, 100, "cpu", most=10) == 10
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("form", ["loop", "inplace"])
 @pytest.mark.parametrize(
     "optimizer", [rs.optimizers.SGD(lr=0.1), rs.optimizers.SGD(lr=0.1, weight_decay=0.1), MOMENTUM]

@@ -24,6 +24,7 @@ KEEPING = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("fields", KEEPING.values(), ids=KEEPING)
 def test_rows_of_all_clients_must_fit_into_memory(monkeypatch, fields):
     simulation = digits(**FEW).replaced(**fields)

@@ -12,6 +12,7 @@ from tests.support.experiments import digits, same
 LOCAL = rs.Local(rs.optimizers.SGD(lr=0.05, momentum=0.9), epochs=1, batch_size=8)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("form", "model"), in_turn(["loop", "stacked"], [rs.models.MLP(hidden=(16,)), rs.models.CNN()])
 )
@@ -30,6 +31,7 @@ def test_results_are_close_to_float32(model, form):
     assert losses[1] == pytest.approx(losses[0], rel=0.1)  # CPUs add bfloat16 in orders of their own
 
 
+@pytest.mark.slow
 def test_float32_is_not_affected():
     a, b = (
         digits(execution=rs.Execution(form="stacked", **p)).run(None) for p in ({}, {"precision": "float32"})

@@ -144,6 +144,7 @@ def played(form, optimizer, kind, **local):
     return sim, server.x_P, clients.ids, x_CP, clients.reports["train_loss"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("optimizer", "kind"), [*in_turn(SETTINGS, KINDS), *in_turn(SETTINGS, KINDS[::-1])])
 def test_forms_train_alike(optimizer, kind):
     _, _, _, expected_CP, loss_C = played("loop", optimizer, kind)
@@ -171,6 +172,7 @@ def pulled(pull, y_P):
     return y_P if pull is None else (1 - pull.strength) * y_P + pull.strength * pull.towards.reshape(-1)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", KINDS)
 @pytest.mark.parametrize("optimizer", SETTINGS)
 def test_training_equals_torch_on_loss_plus_term(optimizer, kind):

@@ -58,6 +58,7 @@ def test_every_gpu_has_an_equal_share(cohort, actors):
     assert found.max() < 1.3 or cohort == actors
 
 
+@pytest.mark.slow
 @settings(max_examples=100, deadline=None)
 @given(
     sizes=st.lists(st.integers(1, 50), min_size=1, max_size=60),
@@ -134,6 +135,7 @@ def test_advice_for_clients_of_unequal_size_keeps_half_of_the_actors_busy():
     assert not idle_actor_advice(1000, 50, "cpu", 20)
 
 
+@pytest.mark.slow
 def test_dropouts_among_clients_with_models_of_their_own():
     """Blocks of different size give the same model, although each client takes another number of steps."""
     fields = {"rule": rs.rules.EASGD(), "cohort": 20, "devices": rs.Devices(step_seconds=0.01, dropout=0.3)}

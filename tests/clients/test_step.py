@@ -57,6 +57,7 @@ def trained(form, training, lr):
     return simulation.run(None).x_P
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("training", TRAININGS)
 @pytest.mark.parametrize("form", BACKENDS)
 def test_every_form_takes_the_common_path(form, training, monkeypatch):

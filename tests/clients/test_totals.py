@@ -50,6 +50,7 @@ NOT_ONE_PLAIN_STEP = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", NOT_ONE_PLAIN_STEP)
 def test_sums_of_other_training(name):
     clients, x_P = cohort(**NOT_ONE_PLAIN_STEP[name])

@@ -127,6 +127,7 @@ def test_the_one_that_is_started_last_watches(tmp_path, closed_port):
             first.kill()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("cloud", CLOUDS)
 @pytest.mark.parametrize(
     ("bundle", "selector", "kind"),

@@ -148,6 +148,7 @@ def test_the_three_clouds_differ_in_nothing_else():
     assert re.sub(r"RAY_AUTOSCALER_RECONCILE\S+ ", "", aws) == gcp == azure
 
 
+@pytest.mark.slow
 def test_ray_soon_asks_aws_again_for_the_rest_of_a_partial_grant(tmp_path):
     (tmp_path / "raysim-env/bin").mkdir(parents=True)
     asked = "from ray.autoscaler.v2.instance_manager.config import InstanceReconcileConfig as c; "

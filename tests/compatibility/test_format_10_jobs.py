@@ -34,21 +34,25 @@ def study(name):
     return rs.Study.from_yaml(Path(f"{name}.yaml").read_text(), name=name)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["tuned", "private", "own"])
 def test_a_study_is_read(name):
     require_stored_losses(study(name).read(name).table(), name)
 
 
+@pytest.mark.slow
 def test_an_interrupted_tuned_study_ends_as_it_would_have():
     require_stored_losses(study("tuned").run("tuned-stopped").table(), "tuned")
 
 
+@pytest.mark.slow
 def test_runs_of_the_users_code_have_no_record_of_files_and_are_repeated():
     lines = []
     require_stored_losses(study("own").run("own", tell=lines.append).table(), "own")
     assert sum("repeated all rounds of 2 runs" in line for line in lines) == 2
 
 
+@pytest.mark.slow
 def test_an_adaptive_sweep_goes_on():
     require_stored_losses(
         rs.tuning.sweep("adaptive.yaml", folder="adaptive", resume=True).table(), "adaptive"

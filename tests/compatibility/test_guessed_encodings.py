@@ -9,6 +9,8 @@ from raysim._core.files.tables import joined_rows
 from tests.data.tables.sales_data import sales, simulation
 from tests.support.experiments import same, stop_after
 
+pytestmark = pytest.mark.slow
+
 
 def begun(file, encoding, monkeypatch):
     """Return an experiment whose run has stopped halfway, and the whole run. Only the notes can have the encoding."""

@@ -123,6 +123,7 @@ def test_all_data_and_models_have_a_project():
     assert {*rs.data.__all__, *rs.models.__all__} <= set(texts.replace(",", " ").split())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("release", "name"), PROJECTS, ids=str)
 def test_a_run(moved, release, name, monkeypatch):
     project = moved(release, name)
@@ -181,6 +182,7 @@ def test_a_run(moved, release, name, monkeypatch):
             result.save("folder")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("release", "name"),
     [("today", "own network"), ("d55aaed", "spaced"), ("0a81547", "table")],

@@ -97,6 +97,7 @@ def test_the_jobs_of_each_format_resume(format, tmp_path, monkeypatch):
     assert call("plan", "experiment.yaml", "model=MLP", "--calibration", "calibration.json") == 2
 
 
+@pytest.mark.slow
 @pytest.mark.filterwarnings("ignore:An earlier release")
 def test_a_program_that_writes_the_former_default_precision_finds_its_runs(tmp_path, monkeypatch):
     """Records of then do not tell it from one that wrote none."""

@@ -108,6 +108,7 @@ def write_new_place(folder, file):
     path.write_text("\n".join(f"  path: {file}" if line.startswith("  path: ") else line for line in lines))
 
 
+@pytest.mark.slow
 @pytest.mark.filterwarnings("ignore:.*this is the global model")
 @pytest.mark.parametrize(("release", "name"), RUNS, ids=str)
 @pytest.mark.filterwarnings("ignore:.*may have changed")  # see test_unknown_digests.py
@@ -132,6 +133,7 @@ def test_a_run_goes_on_and_ends_as_it_would_have_ended(old, release, name, monke
     assert torch.equal(again.x_P, after.x_P)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("format", "release"), list(enumerate(RELEASES, 1)))
 def test_each_format_is_read_unchanged_names_its_release_once_and_resumes(old, format, release):
     place = old(release, "scaffold")
@@ -157,6 +159,7 @@ def test_a_run_that_its_release_computed_otherwise_is_refused(old):
         resumed(old("d55aaed", "sign"))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("release", [RELEASES[0], RELEASES[-1]])
 def test_a_run_without_a_checkpoint_begins_again(old, release):
     place = old(release, "feddyn")
@@ -167,6 +170,7 @@ def test_a_run_without_a_checkpoint_begins_again(old, release):
     assert torch.allclose(end, load_file(place / "end.safetensors")["x_P"], atol=1e-4)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("release", [RELEASES[0], RELEASES[-1]])
 def test_a_run_that_diverged_is_read(old, release, monkeypatch, tmp_path):
     monkeypatch.chdir(tmp_path)
@@ -179,6 +183,7 @@ def test_a_run_that_diverged_is_read(old, release, monkeypatch, tmp_path):
         rs.resume(folder)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("release", [RELEASES[0]])
 def test_a_finished_run_is_drawn_compared_and_goes_on_to_more_rounds(old, release, monkeypatch, tmp_path):
     monkeypatch.chdir(tmp_path)
@@ -202,6 +207,7 @@ def test_a_run_on_a_table_predicts_new_rows(old):
     assert result.predict(frame)["predicted sold"].tolist() == best.tolist()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["table of numbers"])
 def test_a_run_on_a_table_predicts_and_saves_what_its_release_predicted(old, name, tmp_path):
     place = old("2910da0", name)
@@ -215,6 +221,7 @@ def test_a_run_on_a_table_predicts_and_saves_what_its_release_predicted(old, nam
     pd.testing.assert_frame_equal(pd.read_csv(io.BytesIO(printed)), then, rtol=1e-4)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("release", [RELEASES[0], RELEASES[2]])
 def test_a_run_that_counted_no_examples_gets_no_total_of_them(old, release):
     folder = old(release, "feddyn") / "run"

@@ -13,6 +13,7 @@ from tests.compatibility.plain_parts import EXPERIMENTS, LOSSES, experiment
 from tests.support.experiments import same
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", EXPERIMENTS)
 def test_a_part_without_dataclass_runs_is_written_and_read_and_goes_on(kind, tmp_path):
     simulation = experiment(**EXPERIMENTS[kind])
@@ -60,6 +61,7 @@ def test_dataclasses_and_plain_classes_derive_from_one_another():
     assert repr(parts.Mean()) == "Mean()"
 
 
+@pytest.mark.slow
 def test_parts_without_fields_are_described_and_swept(tmp_path):
     card = describe.card(describe.find("tests.compatibility.plain_parts:Next"))
     assert any("β" in str(part) for part in card.renderables)

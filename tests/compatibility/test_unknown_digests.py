@@ -37,6 +37,7 @@ def test_it_is_read_with_its_experiment(run):
     assert result.model()(torch.zeros(1, 4)).shape == (1, 1)
 
 
+@pytest.mark.slow
 def test_it_goes_on_once_it_is_accepted(run, monkeypatch):
     monkeypatch.setenv("RAYSIM_REPLAY", "0")
     with pytest.raises(rs.ConfigError, match=r"may have changed.*has been upgraded") as refusal:

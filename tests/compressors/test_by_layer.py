@@ -42,6 +42,7 @@ def test_feedback_around_equals_feedback_inside():
     assert torch.equal(run(uplink=around, rounds=3).x_P, run(uplink=inside, rounds=3).x_P)
 
 
+@pytest.mark.slow
 def test_signs_abstain_as_they_do_alone():
     one_step = {"local": rs.Local(rs.optimizers.SGD(0.1), steps=1)}
     model = nn.Sequential(nn.Linear(9, 3), nn.Threshold(1e9, 0.0), nn.Linear(3, 4))  # so most gradients are 0
@@ -51,6 +52,7 @@ def test_signs_abstain_as_they_do_alone():
         assert torch.equal(alone.x_P, by_layer.x_P)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("changes", "column", "bits"),
     [
@@ -76,6 +78,7 @@ def test_narrow_clients_have_the_same_names():
     assert row.bits_down == 2 * (32 * (60 + 32) + message)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("changes", "words"),
     [

@@ -20,6 +20,7 @@ def remembered(kept, name, C):
     return torch.stack([kept[client, name] for client in range(C)])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("compressor", ALL, ids=repr)
 def test_nothing_is_lost(compressor):
     """Memory + sent = row + old memory, in every round, for every compressor.
@@ -145,6 +146,7 @@ def test_every_client_keeps_its_memory_between_its_rounds():
     assert any(a & b and a - b for a, b in itertools.pairwise(seen))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "compressor", [c.Feedback(TOPK), c.QSGD(levels=7), c.RandomK(fraction=0.1), c.Ternary(), c.Natural()]
 )

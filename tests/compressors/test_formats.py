@@ -108,6 +108,7 @@ BITS = [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("workers", [2, 5])
 @pytest.mark.parametrize(("compressor", "bits"), BITS, ids=repr)
 def test_ring_times_are_those_of_the_formula(compressor, bits, workers):
@@ -149,6 +150,7 @@ def means(compressor, **changes):
     return [experiment(Mean(), devices={"collectives": on}, **fields).run(None).x_P for on in (True, False)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("compressor", "again"),
     [
@@ -167,6 +169,7 @@ def test_what_rounds_the_sum_again(compressor, again):
     assert torch.equal(ring_P, again.apply(server_P[None], who)[0][0] if again else server_P)
 
 
+@pytest.mark.slow
 def test_running_statistics_keep_32_bits():
     model = nn.Sequential(nn.Linear(9, 4), nn.BatchNorm1d(4))
     plain, ring = (

@@ -33,6 +33,7 @@ def test_encoding_does_not_change_the_rows(compressor):
     assert torch.equal(x_CP, before)
 
 
+@pytest.mark.slow
 @every
 def test_bytes_match_the_code(compressor):
     """There are as many as the bits need, and they decode to the same rows."""
@@ -46,6 +47,7 @@ def test_bytes_match_the_code(compressor):
         assert torch.equal(read_1P[0], expected_CP[client])
 
 
+@pytest.mark.slow
 @every
 def test_apply_equals_encode_and_decode(compressor):
     """Rows, bits and memory, over three messages."""
@@ -77,6 +79,7 @@ def test_split_leaves_the_remainder(compressor):
     assert (wide[:, P:] == 0).all()
 
 
+@pytest.mark.slow
 @every
 def test_blocks_do_not_matter(compressor):
     """The last block of five has one client."""
@@ -105,6 +108,7 @@ def test_zero_stays_zero(compressor):
             assert (sent_CP[0] != 0).any()
 
 
+@pytest.mark.slow
 @every
 @pytest.mark.parametrize("value", [0.0, -3.0, 1e-3])
 def test_a_row_of_one_number(compressor, value):
@@ -120,6 +124,7 @@ def test_a_row_of_one_number(compressor, value):
         assert torch.equal(sent_CP, x_CP)
 
 
+@pytest.mark.slow
 @every
 @pytest.mark.parametrize("bad", [float("nan"), float("inf"), 1e-45])
 def test_clients_do_not_affect_each_other(compressor, bad):
@@ -164,6 +169,7 @@ def drawn(compressor, x_P):
     return compressor.apply(x_P.repeat(draws, 1), sender(draws))[0].double()
 
 
+@pytest.mark.slow
 @promised
 @pytest.mark.parametrize("which", range(5))
 def test_the_error_is_within_its_bound(compressor, which):

@@ -72,6 +72,7 @@ def test_powersgd_with_shared_factors():
     assert result.metrics["sim_seconds"].iloc[-1] == pytest.approx(6 * hops * (2 * 100 + numbers / N))
 
 
+@pytest.mark.slow
 def test_shared_factors_resume_with_the_same_bits(tmp_path):
     sim = experiment(uplink=[POWER], rule=rs.rules.Scaffold(), local=rs.Local(SGD(0.1), steps=2))
     sim.replaced(rounds=3).run(tmp_path / "run")
@@ -92,6 +93,7 @@ def test_where_factors_cannot_be_shared(changes, text):
         experiment(**changes).run(None)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "changes",
     [

@@ -14,6 +14,7 @@ SHAPES = [torch.Size(s) for s in ((130, 96), (192,), (67, 10), (8, 3, 3, 3), (1,
 P = sum(shape.numel() for shape in SHAPES)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("piece", [1 << 18, 500])
 @pytest.mark.parametrize(
     "compressor",

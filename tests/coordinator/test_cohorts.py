@@ -35,6 +35,7 @@ RUNS = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", RUNS)
 def test_a_record_changes_nothing_and_adds_up(name):
     plain, recorded = digits(**RUNS[name]).run(None), digits(record="clients", **RUNS[name]).run(None)
@@ -68,6 +69,7 @@ def test_norms_and_cosines_are_those_of_the_updates_that_the_server_received():
         assert cosine == pytest.approx(torch.cosine_similarity(update_P, step_P, 0).item(), abs=1e-4)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["averaging", "gossip", "buffered"])
 def test_losses_before_and_after_are_those_of_the_servers_models(name):
     sim = digits(record="clients", rounds=2, **RUNS[name])
@@ -85,6 +87,7 @@ def test_losses_before_and_after_are_those_of_the_servers_models(name):
             )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["averaging", "transforms", "buffered"])
 def test_the_same_record_on_several_hosts(name):
     sim = digits(record="clients", **RUNS[name])
@@ -94,6 +97,7 @@ def test_the_same_record_on_several_hosts(name):
     pd.testing.assert_frame_equal(pd.concat(run.run().cohorts, ignore_index=True), sim.run(None).cohort())
 
 
+@pytest.mark.slow
 def test_an_interrupted_run_has_each_round_once(tmp_path, monkeypatch):
     monkeypatch.setattr(writer, "PART", 10)  # also writes rounds between checkpoints
     sim = digits(record="clients", rounds=7, checkpoint_every=2)
@@ -123,6 +127,7 @@ def test_a_run_that_diverges_records_its_last_round():
     assert result.cohort()["round"].max() == result.metrics["round"].max()
 
 
+@pytest.mark.slow
 def test_a_round_is_drawn(tmp_path):
     digits(record="clients", rounds=2, **RUNS["late clients"]).run(tmp_path / "run")
     figure = tmp_path / "round.svg"

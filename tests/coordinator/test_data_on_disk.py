@@ -7,6 +7,8 @@ import raysim as rs
 from tests.coordinator.client_actors import KEPT, conducted, on
 from tests.support.experiments import same
 
+pytestmark = pytest.mark.slow
+
 X = np.random.default_rng(0).standard_normal((900, 12), np.float32)
 Y = (X @ np.random.default_rng(1).standard_normal((12, 3))).argmax(1)
 
@@ -48,7 +50,6 @@ def test_a_run_does_not_go_on_with_other_numbers_in_the_file(tmp_path, files):
         rs.resume(tmp_path / "run", experiment(files, rounds=5))
 
 
-@pytest.mark.slow
 def test_actors_open_the_files_themselves(ray_session, tmp_path, files):
     sim = experiment(files, placement=on(1))
     assert same(experiment(rs.data.Arrays(X, Y, X, Y)).run(None), conducted(sim))

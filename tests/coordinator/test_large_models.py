@@ -41,6 +41,7 @@ def test_a_run_with_checkpoints_holds_only_the_vectors_that_it_needs(tmp_path):
     assert vectors - 1.5 < grown < vectors + 1.5
 
 
+@pytest.mark.slow
 def test_the_copies_of_a_network_share_their_initial_parameters():
     run = start_standalone_coordinator(experiment())
     modules = (run.prepared.setup.module, run.prepared.network.module, run.worker_group.worker.network.module)
@@ -57,6 +58,7 @@ def test_a_job_that_is_too_small_is_refused_before_the_network_is_called(monkeyp
         experiment().run(None)
 
 
+@pytest.mark.slow
 def test_a_run_that_does_not_fit_is_refused_and_one_that_may_not_is_warned(monkeypatch):
     sim = experiment()
     needed = peak_memory.estimate_peak_memory(prepare(sim), 0)
@@ -159,6 +161,7 @@ def test_files_of_rows_are_those_of_safetensors(tmp_path):
         np.testing.assert_equal(other.peek(ids), store.peek(ids))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kept", [0, 4, 20, -1])
 def test_a_file_of_rows_that_is_cut_short_is_refused(kept, tmp_path):
     content = io.BytesIO()

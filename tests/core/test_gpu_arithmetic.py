@@ -96,6 +96,7 @@ def by_stack(sim):
     as_stack([sim, sim.replaced(local=rs.Local(rs.optimizers.SGD(lr=0.2), steps=2, batch_size=4))])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("runs", [alone, by_actor, by_trial, by_stack])
 def test_clients_and_evaluation_compute_as_asked(runs, monkeypatch):
     monkeypatch.setattr(

@@ -12,6 +12,7 @@ IID, SGD = rs.partitions.IID, rs.optimizers.SGD
 SPARSE = rs.partitions.Dirichlet(clients=10**8, alpha=1.0, min_examples=0)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("changes", "said"),
     [
@@ -41,6 +42,7 @@ def test_parts_too_large_for_memory_are_refused(changes, said):
     assert said in str(error.value)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("largest", [10**12, 2**62, 2**63 - 2])
 def test_labels_beyond_any_output_layer_are_refused(largest):
     x, y = np.zeros((12, 3), np.float32), np.array([0, 1, largest] * 4)

@@ -37,6 +37,7 @@ def test_torchs_cross_entropy_equals_raysims():
     assert_same(trained(Y, nn.CrossEntropyLoss(reduction="none")), trained(Y))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("flat", [False, True])
 def test_torchs_squared_error_is_twice_raysims(flat):
     loss = nn.MSELoss(reduction="none")
@@ -70,6 +71,7 @@ class FromOne(Loss):
         return (out.argmin(1) == y).float()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("batch_size", [5, None])
 def test_a_loss_may_write_to_its_arguments(batch_size):
     labels = torch.tensor(Y + 1)

@@ -70,6 +70,7 @@ def test_spaces_of_a_sweep_accept_them():
         assert sorted(run.values[path] for run in found.runs) == sorted(values * 2)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("make", "said"),
     [

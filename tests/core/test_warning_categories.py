@@ -42,11 +42,13 @@ def sweep(**options):
     return rs.tuning.sweep(LEAKY, {LR: [0.1, 0.2]}, seeds=1, folder=None, **options)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("chunk", [1, 2])
 def test_a_sweep_keeps_the_category(chunk):
     require_filters_to_act(lambda: sweep(chunk=chunk))
 
 
+@pytest.mark.slow
 def test_a_study_keeps_the_category():
     require_filters_to_act(lambda: rs.Study("s", {"a": LEAKY}, seeds=2).run(None))
 

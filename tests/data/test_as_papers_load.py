@@ -18,6 +18,7 @@ A, P = rs.augmentations, rs.partitions
 UNEQUAL = P.Explicit([range(14), range(14, 22), range(22, 45), range(45, 50)])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("partition", "shuffle"), [(UNEQUAL, False), (UNEQUAL, True), (P.Shared(4), True)])
 def test_drop_last_as_a_dataloader(partition, shuffle):
     local = {"epochs": 2, "batch_size": 4, "shuffle": shuffle}
@@ -55,6 +56,7 @@ def test_clients_of_equal_size(clients, counts, alpha):
     assert len(np.unique(shares)) == shares.size
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("overlap", [False, True])
 def test_each_client_has_a_mixture_of_its_own(overlap):
     """The largest share of a class, beside a plain loop that deals one example at a time."""
@@ -118,6 +120,7 @@ def test_boxes_are_resized_as_by_torchvision(size):
     assert torch.equal(crop.changed(x[1:, :5], KEYS[1:], Levels()), found[1:, :5])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("shape", "scale"), [((40, 50), (0.08, 1.0)), ((12, 90), (0.15, 0.6)), ((90, 12), (0.9, 1.0))]
 )
@@ -137,6 +140,7 @@ def pooled():
     )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("backend", "as_floats"), [("auto", False), ("loop", True), ("stacked", True), ("own", False)]
 )

@@ -214,6 +214,7 @@ def data(tmp_path):
     return corpus(tmp_path / "shards")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "fields",
     [
@@ -275,6 +276,7 @@ def vast(folder, shards):
     return corpus(folder, test_tokens=64)
 
 
+@pytest.mark.slow
 def test_a_run_has_nothing_in_memory_for_each_window(tmp_path):
     sim = experiment(vast(tmp_path / "shards", 80))  # ten million windows
     experiment(corpus(raw(tmp_path / "a.bin", tokens()))).run(tmp_path / "imports")
@@ -287,6 +289,7 @@ def test_a_run_has_nothing_in_memory_for_each_window(tmp_path):
     assert peak < 5e6
 
 
+@pytest.mark.slow
 def test_a_whole_corpus_is_no_batch(tmp_path):
     sim = experiment(vast(tmp_path / "shards", 20), local=rs.Local(rs.optimizers.SGD(lr=0.1), steps=1))
     with pytest.raises(rs.ConfigError, match="Set batch_size"):
@@ -322,6 +325,7 @@ def test_actors_read_the_files_themselves(ray_session, data):
     assert same(sim.run(None), conducted(sim.replaced(placement=on(1))))
 
 
+@pytest.mark.slow
 def test_a_run_resumes_with_the_same_files_only(data, tmp_path):
     experiment(data, rounds=1).run(tmp_path / "run")
     stream = tokens(300, 1)

@@ -77,6 +77,7 @@ def test_more_examples_begin_with_the_same_ones(kind):
     assert not np.array_equal(few.optimum, other.optimum)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("problem", [ComponentDecoupled(scales=(1.0, 0.5)), GaussianRegression((1.0, 0.5))])
 def test_a_linear_model_reaches_the_optimum(problem):
     """A hundred full-batch steps shrink the distance by at least (1 - μ)^100 with μ near 1/4 and 1/2."""

@@ -25,6 +25,7 @@ def proposed(path, folder):
     return read_file(folder / "new.yaml").data
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("place", ["", "MNIST", "MNIST/raw"])
 @pytest.mark.parametrize("form", BACKENDS)
 def test_mnist(form, place, tmp_path):

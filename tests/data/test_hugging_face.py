@@ -56,6 +56,7 @@ def test_images_with_names_of_classes_and_clients(pets):
     assert data.notes["clients"] == ["ann", "bob"]
 
 
+@pytest.mark.slow
 def test_saved_folders_and_parquet_files(pets, tmp_path):
     pets.save_to_disk(str(tmp_path / "saved"))
     for name, split in pets.items():
@@ -139,6 +140,7 @@ def without(column):
     return [None, *rows(1, 2, 3)[column]]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("changes", "fields", "place"),
     [

@@ -62,6 +62,7 @@ SOURCES = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("shared", [0, 30])
 @pytest.mark.parametrize("source", SOURCES)
 def test_every_source_is_checked(source, shared, tmp_path, monkeypatch):
@@ -85,6 +86,7 @@ def test_copies_from_before_the_split_are_found(share, copies):
     assert count_leaked_test_rows(row_n[200:], row_n[:200]) == np.isin(row_n[:200], row_n[200:]).sum()
 
 
+@pytest.mark.slow
 def test_independent_draws_raise_no_alarm():
     rng = np.random.default_rng(0)
     for rows, patterns, skew in itertools.product((60, 300, 5000), (4, 30, 200, 2000, 50_000), (0, 0.7, 1.5)):

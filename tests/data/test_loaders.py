@@ -83,6 +83,7 @@ KINDS = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", KINDS)
 def test_kinds_of_loaders_train_as_in_a_plain_loop(kind):
     make, sizes = KINDS[kind]
@@ -156,6 +157,7 @@ def drawing(model, loader, client):
     return {f"drawn{client.id}": next(iter(loader))[0].sum().item()}
 
 
+@pytest.mark.slow
 @pytest.mark.filterwarnings("ignore:.*use of fork:DeprecationWarning")
 @pytest.mark.parametrize("kind", RANDOM)
 def test_draws_depend_on_client_and_round_alone(kind, tmp_path):
@@ -210,6 +212,7 @@ UNMEASURED = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("reason", UNMEASURED)
 def test_what_cannot_be_measured_is_left_out(reason):
     sim = experiment(UNMEASURED[reason], record="clients")
@@ -259,6 +262,7 @@ def test_refusals(fields, message):
         experiment(**{"data": Loaders(LOADERS)} | fields).run(None)
 
 
+@pytest.mark.slow
 def test_a_moved_run_opens_and_resumes(tmp_path):
     result = experiment(Loaders(of_client, clients=3)).run(tmp_path / "run")
     moved = (tmp_path / "run").rename(tmp_path / "moved")

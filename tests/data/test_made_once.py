@@ -24,6 +24,7 @@ def file(tmp_path):
     return tmp_path / "rows.npz"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["file", "arrays", "function", "no room"])
 def test_workers_share_one_copy_for_each_seed(kind, file, monkeypatch):
     own = {"arrays": rs.data.Arrays(**ARRAYS), "function": lambda: ARRAYS}
@@ -51,6 +52,7 @@ def test_each_caller_hears_the_warnings():
             cross_process_cache.compute_once_per_job("a", pytest.fail)
 
 
+@pytest.mark.slow
 def test_a_study_reads_once_to_run_and_once_to_be_read(file, tmp_path, monkeypatch, blank_figures):
     """It counts arrays, since the archive is also opened for its list of contents."""
     names = []

@@ -74,6 +74,7 @@ def named(paths, url=False):
     return OnDisk(x, y, x, y, groups=owner, x="pixels", y="label", owner="owner")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("url", [False, True], ids=["path", "URL"])
 @pytest.mark.parametrize("write", [npy, zarr_group, parquet, arrow])
 def test_all_formats_equal_arrays_in_memory(tmp_path, write, url):
@@ -86,6 +87,7 @@ def test_all_formats_equal_arrays_in_memory(tmp_path, write, url):
     assert (found.outputs, found.loss, found.notes) == (expected.outputs, expected.loss, notes)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "x",
     [
@@ -109,6 +111,7 @@ def test_mapped_arrays_equal_arrays_in_memory(tmp_path, x):
         np.testing.assert_array_equal(a[:], b)
 
 
+@pytest.mark.slow
 def test_several_columns_as_inputs(tmp_path):
     numbers = RNG.standard_normal((600, 3)).astype(np.float32)
     path = parquet(tmp_path, a=numbers[:, 0], b=numbers[:, 1], c=numbers[:, 2], label=LABELS[:600])["a"]
@@ -118,6 +121,7 @@ def test_several_columns_as_inputs(tmp_path):
     np.testing.assert_array_equal(found.x_train[:], numbers[:, [2, 0]])
 
 
+@pytest.mark.slow
 def test_a_table_of_many_small_rows_is_read_in_batches(tmp_path):
     """Row by row, half a million rows take 15 seconds and gigabytes of memory."""
     x, y = np.arange(1_000_000, dtype=np.float32).reshape(-1, 2), np.arange(500_000) % 3
@@ -138,6 +142,7 @@ def named_few(folder):
     return str(folder / "few.parquet")
 
 
+@pytest.mark.slow
 def test_copies_are_made_once_for_each_version_of_the_source(tmp_path, copies, monkeypatch):
     data = named(parquet(tmp_path, pixels=PIXELS, label=LABELS, owner=OWNERS))
     data.load()
@@ -154,6 +159,7 @@ def test_copies_are_made_once_for_each_version_of_the_source(tmp_path, copies, m
     assert not list(copies.glob("*.part"))
 
 
+@pytest.mark.slow
 def test_users_data_sets_may_map_their_inputs(tmp_path):
     x = RNG.standard_normal((50, 4))
     np.save(tmp_path / "x.npy", x)
@@ -174,6 +180,7 @@ def lists(*rows):
     return pa.table({"x": pa.array(rows, pa.list_(pa.float32())), "label": [0] * len(rows)})
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("table", "x", "message"),
     [
@@ -235,6 +242,7 @@ def test_missing_and_invalid_files(tmp_path, monkeypatch):
         OnDisk(f"file://{good['x']}", good["y"], good["x"], good["y"]).load()
 
 
+@pytest.mark.slow
 def test_files_beside_a_yaml_experiment(tmp_path, monkeypatch):
     npy(tmp_path, x=PIXELS, y=LABELS)
     sim = rs.Simulation(

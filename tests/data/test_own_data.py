@@ -36,6 +36,7 @@ def losses(x=X, y=Y, x_test=X, y_test=Y, loss=None, made=None, **fields):
     return sim.run(None).metrics["loss"].tolist()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("x", "y"),
     [

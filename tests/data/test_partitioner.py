@@ -94,6 +94,7 @@ def test_refusals():
         experiment(source(), partition=used)
 
 
+@pytest.mark.slow
 def test_resume_from_python_and_from_a_file(tmp_path):
     sim = experiment(rs.data.Digits(), partition=Sorted(4, "label"))
     named = {"name": f"{__name__}:Sorted", "num_partitions": 4, "partition_by": "label"}

@@ -85,6 +85,7 @@ def test_rows_of_a_table(tmp_path):
     assert set(pairs(data.x_train, data.y_train)) <= set(pairs(data.x_public, data.y_public))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("rule", [rs.rules.FedDF(steps=1), rs.rules.FedMD()])
 def test_a_share_of_a_corpus_on_disk(rule, tmp_path):
     (np.arange(900) % 20).astype(np.uint16).tofile(tmp_path / "tokens.bin")

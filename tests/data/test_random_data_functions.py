@@ -23,6 +23,7 @@ class Drawn(rs.parts.Data):
         return rs.data.Arrays(*drawn()).load()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("data", [drawn, Drawn()], ids=["function", "class"])
 def test_a_run_on_drawn_data_resumes(data, tmp_path):
     local = rs.Local(rs.optimizers.SGD(0.1), steps=1)

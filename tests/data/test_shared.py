@@ -37,6 +37,7 @@ def joined(lists):
     return [number for each in lists for number in each]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("clients", [1, 4, 5, 49])
 def test_an_epoch_is_dealt_as_by_torchs_sampler(clients):
     seen = read(experiment(Shared(clients), epochs=1, batch_size=4))
@@ -73,6 +74,7 @@ def test_workers_of_unequal_speed_go_on_where_they_stopped():
     assert sorted(slow[:25] + fast[:25]) == list(range(SIZE))
 
 
+@pytest.mark.slow
 def test_independent_draws_are_uniform_and_independent():
     seen = read(experiment(Shared(4, independent=True), rounds=50, steps=10, batch_size=1))
     drawn = np.array([joined(joined(seen[r, c]["batches"] for r in range(50))) for c in range(4)])
@@ -81,6 +83,7 @@ def test_independent_draws_are_uniform_and_independent():
     assert 15 < (drawn[:2] == drawn[2:]).sum() + (drawn[:2, 1:] == drawn[:2, :-1]).sum() < 70  # 40 expected
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("form", "independent"),
     [
@@ -132,6 +135,7 @@ def test_the_mean_of_the_full_gradients_is_that_of_all_examples():
     torch.testing.assert_close(sim.run(None).x_P, expected.detach())
 
 
+@pytest.mark.slow
 def test_validation_examples_are_held_out_from_all_and_do_not_depend_on_the_clients():
     trained = []
     for clients in (3, 30):
@@ -185,6 +189,7 @@ SOURCES = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("source", "batch"), [*((name, 4) for name in SOURCES), ("arrays", None), ("items", None)]
 )
@@ -253,6 +258,7 @@ def test_a_loader_that_cannot_be_dealt_is_refused():
         experiment(Shared(4), data=data, train=two_epochs).run(None)
 
 
+@pytest.mark.slow
 @pytest.mark.filterwarnings("ignore")
 @pytest.mark.parametrize("name", ["Averaging", "DiLoCo", "FedBuff", "FedGA", *KINDS])
 def test_the_same_bits_on_any_hosts_and_after_a_resume(name, tmp_path):
@@ -263,6 +269,7 @@ def test_the_same_bits_on_any_hosts_and_after_a_resume(name, tmp_path):
     invariants.assert_same_everywhere(sim, tmp_path)
 
 
+@pytest.mark.slow
 def test_vectorised_runs_equal_single_ones():
     sim = digits(partition=Shared(8), cohort=None, rule=rs.rules.Leader(), rounds=4)
     sweep = rs.tuning.sweep(sim, {"rule.pull": [0.05, 0.3]}, metric="loss", folder=None, progress=False)
@@ -272,11 +279,13 @@ def test_vectorised_runs_equal_single_ones():
         assert run.rows[-1]["loss"] == pytest.approx(alone, rel=1e-4)
 
 
+@pytest.mark.slow
 def test_check_tries_its_laws_beside_shared_examples():
     sim = experiment(Shared(4), steps=2, batch_size=4).replaced(rule=rs.rules.FedProx(0.1))
     assert str(rs.check(sim)) == str(rs.check(sim.replaced(partition=rs.partitions.IID(4))))
 
 
+@pytest.mark.slow
 def test_a_leader_that_keeps_the_lead_on_its_shard_is_reported():
     local = rs.Local(SGD(lr=0.2), steps=10, batch_size=16)
     sim = digits(
@@ -290,6 +299,7 @@ def test_a_leader_that_keeps_the_lead_on_its_shard_is_reported():
     assert shared["accuracy"].iloc[-1] > locked["accuracy"].iloc[-1] + 0.05
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("drop_last", [False, True])
 @pytest.mark.parametrize("as_function", [False, True])
 def test_batches_do_not_depend_on_the_length_of_a_round(as_function, drop_last):
@@ -345,6 +355,7 @@ def test_functions_get_the_whole_validation_set():
     assert row["train_held"] == row.filter(regex="val_.*examples").item() == 10
 
 
+@pytest.mark.slow
 def test_no_warning_of_a_batch_that_does_not_occur():
     def model():
         return nn.Sequential(nn.Linear(6, 4), nn.BatchNorm1d(4), nn.Linear(4, 3))

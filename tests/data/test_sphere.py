@@ -50,6 +50,7 @@ def test_loss_is_the_squared_distance_to_one_hot_targets():
     assert OneHotError().hits(target[0], y[0]).all()
 
 
+@pytest.mark.slow
 def test_training_equals_that_on_one_hot_targets():
     sphere = rs.data.UnitSphere(arrays(n=40))
     plain, one_hot = sphere.load(), np.eye(3, dtype=np.float32)

@@ -55,6 +55,7 @@ def test_diloco_as_workers_that_load_a_peers_state_dict():
     assert result.cohort().bits_up.sum() == pytest.approx(result.metrics.bits_up.iloc[-1])
 
 
+@pytest.mark.slow
 @may_skip
 @each_rule
 @pytest.mark.parametrize(
@@ -109,6 +110,7 @@ def test_the_run_waits_for_workers_and_ends_when_none_returns(rule, tmp_path):
     assert result.metrics.sim_seconds[2] > 104
 
 
+@pytest.mark.slow
 @each_rule
 def test_without_a_failure_it_is_the_healthy_ring(rule):
     healthy, lucky = (experiment(rule, 7, FIELDS | {"dropout": p}, rounds=3).run(None) for p in (0, 1e-12))
@@ -117,6 +119,7 @@ def test_without_a_failure_it_is_the_healthy_ring(rule):
     assert healthy.metrics[columns].equals(lucky.metrics[columns])
 
 
+@pytest.mark.slow
 @may_skip
 @each_rule
 def test_each_bandwidth_has_the_time_of_a_run_at_it_also_after_a_resume(rule, tmp_path):
@@ -130,6 +133,7 @@ def test_each_bandwidth_has_the_time_of_a_run_at_it_also_after_a_resume(rule, tm
     assert result.metrics.sim_seconds.is_monotonic_increasing
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("steps", [1, 4, 8])
 def test_failures_within_some_steps_do_not_depend_on_the_length_of_rounds(steps):
     local = rs.Local(rs.optimizers.SGD(0.1), steps=steps)

@@ -118,6 +118,7 @@ class Attends(nn.Module):
         return self.head(nn.functional.scaled_dot_product_attention(x, x, x, is_causal=True).flatten(1))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("model", "products"),
     [
@@ -144,6 +145,7 @@ RULES = [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("rule", "collectives"),
     [*((rule, True) for rule in RULES), *((rule, False) for rule in RULES[:3])],

@@ -118,6 +118,7 @@ def test_traces_that_cannot_be(tmp_path, text, said):
         digits(partition=rs.partitions.IID(clients=2), cohort=1, devices=devices).run(None)
 
 
+@pytest.mark.slow
 def test_a_run_ends_when_nobody_will_come_again(tmp_path):
     path = trace(tmp_path, "0,0,5\n1,0,9\n")
     devices = rs.Devices(step_seconds=0.5, availability=d.Trace(path))
@@ -179,6 +180,7 @@ def test_devices_and_waiting_must_suit_the_experiment():
     refused("epochs=2", local=local(epochs=2))
 
 
+@pytest.mark.slow
 def test_a_million_devices_take_little_memory():
     """What is held for each of them, without waiting and with sessions: under 100 bytes."""
     devices = rs.Devices(

@@ -44,6 +44,7 @@ def trained(seed):
     return sim.load()[1].sizes_N - 10
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(4))
 def test_a_table_of_the_partition_gives_those_who_train_their_own_rows(tmp_path, seed):
     """A round lasts as long as the slowest of them takes."""

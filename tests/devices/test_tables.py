@@ -148,6 +148,7 @@ def test_times_that_are_unclear(tmp_path, text, said):
         times(1, availability=d.Trace(table(tmp_path, "client,start,end\n" + text)))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("field", "headers", "factor"),
     [

@@ -52,6 +52,7 @@ def train(model=Pretrained):
     ).run("run")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("flipped", ["weight", "order", "scale"])
 def test_small_frozen_parts_come_from_the_folder(flipped):
     trained = train().model()

@@ -120,6 +120,7 @@ def test_a_stored_run_resumes_with_its_own_settings(tmp_path):
     assert chosen(rs.Result.read(tmp_path, sim).simulation) == (False, True)
 
 
+@pytest.mark.slow
 def test_a_study_does_not_mix_its_runs_and_names_the_cure(tmp_path):
     sim = experiment(O.SGD(0.1), rule=GOSSIP)
     study = lambda sim, seeds: rs.Study("s", {"a": sim}, seeds=seeds, concurrent=1).run(tmp_path)

@@ -38,6 +38,7 @@ class Alone(nn.Module):
         return x if not torch.compiler.is_compiling() and len(x) == 1 else x - x.mean(0)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("net", "name"), [(Remembering(), "a.pt2"), (Alone(), "a.pt2"), (Alone(), "a.onnx")])
 def test_a_wrong_program_leaves_the_earlier_file(net, name, tmp_path):
     (tmp_path / name).write_text("earlier")
@@ -51,12 +52,14 @@ class Masked(nn.Linear):
         return super().forward(x).masked_fill(torch.tensor([True, False]), -torch.inf).squeeze()
 
 
+@pytest.mark.slow
 def test_infinite_outputs_without_onnxruntime(tmp_path, monkeypatch):
     monkeypatch.setitem(sys.modules, "onnxruntime", None)
     save_network(Masked(2, 2), tmp_path / "a.ONNX", FEW)
     assert [file.name for file in tmp_path.iterdir()] == ["a.ONNX"]
 
 
+@pytest.mark.slow
 def test_large_weights_move_with_their_program(tmp_path, monkeypatch):
     monkeypatch.setattr("raysim._clients.neural_network.export._WHOLE", 0)
     save_network(net := nn.Linear(2, 500), tmp_path / "a.onnx", FEW)
@@ -93,6 +96,7 @@ def churn(**changes):
     return simulation(rs.data.Table(sales(), y="churned", clients="store"), **({"rounds": 2} | changes))
 
 
+@pytest.mark.slow
 def test_the_folder_for_a_table_is_held_to_predict(tmp_path):
     result = churn().run(None)
     result.save(tmp_path / "churn-v1.2")
@@ -109,6 +113,7 @@ def test_the_folder_for_a_table_is_held_to_predict(tmp_path):
 # ---- clients' own models ---------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "fields",
     [
@@ -129,6 +134,7 @@ def test_a_clients_model_has_the_loss_that_the_run_measured(fields, tmp_path):
         assert loss.item() == pytest.approx(wanted, rel=1e-4)
 
 
+@pytest.mark.slow
 def test_the_servers_model_is_not_used_silently(tmp_path):
     result, rows = churn(keep=["3.*"]).run(tmp_path / "run"), sales(5)
     stored = rs.Result.read(tmp_path / "run", result.simulation)
@@ -184,6 +190,7 @@ def houses(model, shift=0.0):
     )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "wrap", [lambda net: net, nn.Sequential, lambda net: rs.models.LoRA(net, rank=1, alpha=1)]
 )

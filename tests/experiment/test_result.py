@@ -22,6 +22,7 @@ def ran(tmp_path_factory):
     return digits(model=rs.models.Custom(lambda: network()), rounds=2).run(folder), folder
 
 
+@pytest.mark.slow
 def test_it_says_how_it_ended(ran):
     result, _ = ran
     assert repr(result).startswith("<Result 'mine': finished after round 2, test loss ")
@@ -68,6 +69,7 @@ def test_another_network_is_refused(ran):
         Result.read(ran[1], network=nn.Linear(64, 10))
 
 
+@pytest.mark.slow
 def test_the_model_gives_what_the_run_reported(tmp_path):
     """Batch normalisation and dropout compute something else in training mode."""
     net = nn.Sequential(
@@ -82,6 +84,7 @@ def test_the_model_gives_what_the_run_reported(tmp_path):
         assert correct == pytest.approx(result.metrics["accuracy"].iloc[-1], abs=1e-6)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("place", ["{}/run", "file://{}/run"])
 def test_the_model_of_each_round(tmp_path, place):
     sim = digits(checkpoint_every=1, keep_checkpoints="all")
@@ -95,6 +98,7 @@ def test_the_model_of_each_round(tmp_path, place):
         digits(checkpoint_every=1).run(tmp_path / "two").model(2)
 
 
+@pytest.mark.slow
 def test_a_longer_run_keeps_all_its_checkpoints(tmp_path):
     sim = digits(rounds=2, checkpoint_every=1, keep_checkpoints="all")
     for place in (tmp_path / "run", f"file://{tmp_path}/there"):

@@ -49,6 +49,7 @@ def test_metrics_rows_are_the_evaluated_rounds():
     )
 
 
+@pytest.mark.slow
 def test_it_learns():
     result = digits(
         rounds=30, cohort=15, local=rs.Local(optimizer=rs.optimizers.SGD(lr=0.2), epochs=2, batch_size=8)
@@ -79,6 +80,7 @@ def test_replaced_checks_again():
         digits().replaced(cohort=31)
 
 
+@pytest.mark.slow
 def test_a_run_comes_to_its_first_round_without_slow_imports_that_it_does_not_need():
     code = """
 import sys, raysim as rs

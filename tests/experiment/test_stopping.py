@@ -71,6 +71,7 @@ RULES = [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("rule", "every"), [*((rule, 1) for rule in RULES), *((rule, 4) for rule in RULES[1::2])], ids=str
 )
@@ -123,6 +124,7 @@ def ended():
     return result
 
 
+@pytest.mark.slow
 def test_two_hosts_end_it_after_the_same_round(ended, monkeypatch):
     def start(ready, *_):
         fleet = Hosts(ready.setup, 2)
@@ -135,6 +137,7 @@ def test_two_hosts_end_it_after_the_same_round(ended, monkeypatch):
     assert result.reason == ended.reason
 
 
+@pytest.mark.slow
 @pytest.mark.filterwarnings("ignore:Client actor 0 died")
 @pytest.mark.parametrize("folder", [True, False])
 def test_a_host_that_dies_in_the_last_round_changes_nothing(ended, monkeypatch, tmp_path, folder):
@@ -149,6 +152,7 @@ def test_a_host_that_dies_in_the_last_round_changes_nothing(ended, monkeypatch, 
     assert same(experiment(**BUDGET).run(tmp_path / "run" if folder else None), ended)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("kind", "round"),
     [("metrics", 0), ("round", 5), ("round", 6), ("metrics", 7), ("round", 7), ("checkpoint", 7)],
@@ -165,6 +169,7 @@ def test_a_killed_run_ends_after_the_same_round(ended, tmp_path, kind, round):
     assert (result.status, result.reason) == ("finished", ended.reason)
 
 
+@pytest.mark.slow
 def test_a_run_that_was_killed_after_its_last_checkpoint_stays_over(tmp_path):
     """Another round might be quick enough for the budget."""
     last = []
@@ -184,6 +189,7 @@ def test_a_run_that_was_killed_after_its_last_checkpoint_stays_over(tmp_path):
 PRIVATE = rs.privacy.GaussianMechanism(noise_multiplier=20.0, clip=rs.privacy.Clip(norm=0.5), delta=1e-3)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("entry", [{"epsilon": 1.0}, {"target": {"epsilon": 1.0}, "mode": "max"}])
 def test_epsilon_is_a_budget(entry):
     private = {"uplink": (PRIVATE,), "cohort": None, "rule": rs.rules.Averaging(weighting="uniform")}
@@ -197,6 +203,7 @@ def test_epsilon_is_a_budget(entry):
         digits(stop=[rs.Stop(**entry)])
 
 
+@pytest.mark.slow
 def test_a_round_that_costs_far_more_than_all_before_is_undone():
     """Client 0 is 1,000 times slower, and is first drawn in a later round."""
     slow = rs.Devices(speed=rs.devices.Chosen(clients=(0,), value=0.001))
@@ -208,6 +215,7 @@ def test_a_round_that_costs_far_more_than_all_before_is_undone():
     assert same(result, experiment(devices=slow, rounds=first).run(None))
 
 
+@pytest.mark.slow
 def test_a_run_that_a_budget_ended_resumes_without_the_undone_round(tmp_path):
     experiment(stop=[rs.Stop(client_updates=60)]).run(tmp_path / "run")
     assert same(rs.resume(tmp_path / "run", experiment(rounds=10)), experiment(rounds=10).run(None))
@@ -229,6 +237,7 @@ def over(tmp_path):
     return sim, sim.run(tmp_path / "run").folder
 
 
+@pytest.mark.slow
 def test_the_reason_is_shown_wherever_the_run_is(over, capsys, tmp_path):
     _, folder = over
     result = rs.Result.read(folder)
@@ -240,6 +249,7 @@ def test_the_reason_is_shown_wherever_the_run_is(over, capsys, tmp_path):
     assert result.reason in capsys.readouterr().err
 
 
+@pytest.mark.slow
 def test_a_run_that_is_over_resumes_only_with_other_rules(over):
     sim, folder = over
     reason = rs.Result.read(folder).reason
@@ -252,6 +262,7 @@ def test_a_run_that_is_over_resumes_only_with_other_rules(over):
     assert (more.totals["round"], more.status) == (7, "finished")
 
 
+@pytest.mark.slow
 def test_other_rules_are_kept_for_the_next_resumption(over):
     sim, folder = over
     other = sim.replaced(stop=[rs.Stop(client_updates=70)])

@@ -59,6 +59,7 @@ def loaded(net, weights):
     return net
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("make", "unit"), [(mlp, PRICES), (mlp, TINY), (WideAndDeep, PRICES), (frozen_head, PRICES)]
 )
@@ -77,6 +78,7 @@ def test_weights_leave_in_the_unit_and_a_second_run_begins_with_their_prediction
     torch.testing.assert_close(plain.state_dict(), before)
 
 
+@pytest.mark.slow
 def test_a_stored_run_gives_weights_in_the_unit_without_its_network(tmp_path):
     net = loaded(nn.Linear(1, 1), {"weight": torch.tensor([[3e4]]), "bias": torch.tensor([2.8e5])})
     experiment(net, rounds=1).run(tmp_path / "run")
@@ -104,6 +106,7 @@ def test_clients_with_networks_of_their_own():
     assert all(r2(loaded(net, result.weights(client))) > 0.8 for client, net in enumerate(nets))
 
 
+@pytest.mark.slow
 def test_a_network_without_a_layer_for_the_unit(tmp_path):
     unit, net = (5, 2), mlp(bias=False)
     result = experiment(net, unit).run(None)

@@ -35,7 +35,9 @@ def is_found(patch: Path) -> bool:
     apply = ["git", "apply", f"--directory={COPY.relative_to(ROOT)}", patch]
     subprocess.run(apply, cwd=ROOT, check=True)
     test = named_test(patch)
-    python = SIMULATED_GPU if test.startswith("tests/system/gpu") and SIMULATED_GPU.exists() else sys.executable
+    python = (
+        SIMULATED_GPU if test.startswith("tests/system/gpu") and SIMULATED_GPU.exists() else sys.executable
+    )
     done = subprocess.run(
         [python, "-m", "pytest", "-x", "-q", "--tb=no", "-m", "", test],
         cwd=COPY,

@@ -23,6 +23,7 @@ from tests.tuning.parts import LR, Brittle, refused, tiny, training
 pytestmark = pytest.mark.usefixtures("blank_figures")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("job", [sweep, tuned, regimes])
 def test_the_order_in_which_runs_end_changes_no_bit(job, monkeypatch, tmp_path):
     in_order, draws = job(tmp_path / "a", concurrent=1), random.Random(0)
@@ -30,6 +31,7 @@ def test_the_order_in_which_runs_end_changes_no_bit(job, monkeypatch, tmp_path):
     require_same(job(tmp_path / "b"), in_order)
 
 
+@pytest.mark.slow
 def test_a_method_is_compared_while_another_is_still_tuned(monkeypatch):
     runner = on_late_workers(monkeypatch, lambda function: 1000 if "Scaffold" in repr(function) else 1)
     compared_at = []
@@ -38,6 +40,7 @@ def test_a_method_is_compared_while_another_is_still_tuned(monkeypatch):
     assert compared_at[0] < runner.now() - 2000
 
 
+@pytest.mark.slow
 def test_every_run_has_a_name_for_messages(monkeypatch):
     names = []
     pool = on_late_workers(monkeypatch, lambda _: names.extend(c.name for c in pool._unanswered) or 1).pool
@@ -46,6 +49,7 @@ def test_every_run_has_a_name_for_messages(monkeypatch):
     assert {"the trial lr=0.03, seed 1, and 1 more in its group", "the run FedProx-1"} <= set(names)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("job", [sweep, tuned, regimes])
 def test_a_job_that_is_stopped_again_and_again_repeats_no_round(job, monkeypatch, tmp_path):
     monkeypatch.setattr("tuning.sweeps.running.try_metric", lambda _: None)  # its one round belongs to no run
@@ -62,6 +66,7 @@ def test_a_job_that_is_stopped_again_and_again_repeats_no_round(job, monkeypatch
     assert not list(tmp_path.rglob(".checkpoints"))
 
 
+@pytest.mark.slow
 def test_a_damaged_checkpoint_costs_only_its_rounds(monkeypatch, tmp_path):
     Rounds(monkeypatch).stops = [3]
     with pytest.raises(KeyboardInterrupt):
@@ -77,6 +82,7 @@ def test_a_stack_is_stored_whole_before_anything_is_said_of_it(tmp_path):
     assert set(stored) == {0, 2, 3, 5, 6}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("has_workers", [False, True])
 def test_a_failed_run_stops_no_other_in_any_tool(has_workers, monkeypatch, tmp_path):
     if has_workers:

@@ -35,6 +35,7 @@ def sweep(folder, **options):
     return rs.tuning.sweep(tiny(), {LR: [0.01, 0.3, 0.1]}, folder=folder, **options)
 
 
+@pytest.mark.slow
 def test_a_tuned_study_is_stopped_and_resumed(tmp_path):
     study = rs.Study("s", {"a": tiny(), "b": tiny(cohort=2)}, seeds=2, tune={"trials": 4, "recheck": 1})
 
@@ -58,6 +59,7 @@ def test_a_tuned_study_is_stopped_and_resumed(tmp_path):
     assert list(tmp_path.rglob(FILE)) == [tmp_path / FILE]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("prefix", ["", "memory:/"])
 def test_a_sweep_rewrites_its_file(tmp_path, prefix):
     folder = f"{prefix}{tmp_path}"
@@ -71,6 +73,7 @@ def test_a_sweep_rewrites_its_file(tmp_path, prefix):
     assert read_progress(folder) == progress
 
 
+@pytest.mark.slow
 def test_regimes_count_their_runs(tmp_path):
     block = {"along": "cohort", "values": [2, 3], "over": {LR: [0.1, 0.3]}, "seeds": 1, "noise": False}
     lines = []
@@ -118,6 +121,7 @@ def test_the_file_has_the_error_of_a_failed_job(tmp_path):
     assert (progress["state"], progress["error"]) == ("failed", "division by zero")
 
 
+@pytest.mark.slow
 def test_a_warning_of_many_runs_comes_once(recwarn):
     warnings.simplefilter("always")
     rs.Study("s", {"a": training(Wary(lr=0.1))}, seeds=2).run(None)

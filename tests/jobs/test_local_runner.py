@@ -12,6 +12,8 @@ from tests.jobs.late_workers import require_same, study
 from tests.jobs.machines import note_calls_on_two_virtual_cores, pretend_that_the_next_job_proves_slow
 from tests.support.notebooks import Kernel
 
+pytestmark = pytest.mark.slow
+
 PROGRAM = """
 import dataclasses, logging, os, threading, time, warnings
 import numpy as np, pandas as pd, torch
@@ -100,7 +102,6 @@ for held, words in ((held, "cannot be pickled"), (Brittle(), "cannot load"), (No
 """
 
 
-@pytest.mark.slow
 def test_a_notebook_uses_workers_and_shows_their_prints(tmp_path):
     with contextlib.closing(Kernel()) as kernel:
         outputs = kernel.run(f"import os; os.chdir({str(tmp_path)!r})\n{PROGRAM}{LEAVES}")
@@ -108,7 +109,6 @@ def test_a_notebook_uses_workers_and_shows_their_prints(tmp_path):
     assert str(outputs).count("printed on a worker") > 4
 
 
-@pytest.mark.slow
 def test_a_script_without_a_main_guard_uses_workers_and_gets_back_the_jobs_that_need_it(tmp_path):
     (tmp_path / "script.py").write_text(PROGRAM + STAYS)
     variables = os.environ | {"PYTHONPATH": f"{Path(__file__).parents[2]}:{os.environ['PYTHONPATH']}"}

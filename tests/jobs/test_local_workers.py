@@ -36,6 +36,7 @@ def test_cores_runs_memory_and_the_user_limit_the_processes(four_cores, monkeypa
     assert count_local_workers(LONG) == 2
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "fields",
     [
@@ -85,6 +86,7 @@ def test_the_pool_survives_its_calls_and_leaves_no_process(four_cores, monkeypat
     assert len(job.lines) == 1
 
 
+@pytest.mark.slow
 def test_processes_that_cannot_start_end_the_job(monkeypatch):
     machines.break_local_workers(monkeypatch)
     with refused("cannot start.*concurrent"), job_on_workers(2) as job:

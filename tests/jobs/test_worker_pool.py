@@ -63,6 +63,7 @@ def schedule(runs):
         runner.each(search, range(100))
 
 
+@pytest.mark.slow
 def test_the_cost_of_a_call_does_not_grow_with_the_queue():
     """It judges by counts, which a busy machine does not change."""
     counts = []

@@ -39,6 +39,7 @@ def columns(rows, of=float):
     return {n: {row["round"]: of(row[n]) for row in rows if n in row} for n in names}
 
 
+@pytest.mark.slow
 def test_tensorboard_has_the_run(rows_logged):
     rows = rows_logged(TensorBoard("events"))
     scalars, events = read_back.tensorboard("events/first")
@@ -48,6 +49,7 @@ def test_tensorboard_has_the_run(rows_logged):
     assert (values["local.optimizer.lr"], values["uplink.0.name"], status) == (0.1, "TopK", 1)
 
 
+@pytest.mark.slow
 def test_mlflow_has_the_run(rows_logged):
     rows = rows_logged(MLflow("mlruns"))
     client, runs = read_back.mlflow("mlruns")
@@ -78,6 +80,7 @@ def test_wandb_has_the_run(rows_logged):
     assert (run.display_name, config["local.optimizer.lr"], config["uplink.0.name"]) == ("first", 0.1, "TopK")
 
 
+@pytest.mark.slow
 def test_trackio_has_the_run(rows_logged):
     from trackio.sqlite_storage import SQLiteStorage
 
@@ -138,6 +141,7 @@ def test_wandb_without_a_key_is_refused(monkeypatch, tmp_path, closed_port):
         WandB(mode="online").require()
 
 
+@pytest.mark.slow
 def test_a_run_may_begin_without_reaching_wandb(monkeypatch, closed_port):
     monkeypatch.setenv("WANDB_API_KEY", "a" * 40)
     monkeypatch.setenv("WANDB_BASE_URL", f"http://127.0.0.1:{closed_port}")
@@ -156,6 +160,7 @@ def test_two_runs_with_one_name_have_two_folders_of_events(tmp_path):
     assert [Path(run.id).name for run in runs] == ["same", "same-2"]
 
 
+@pytest.mark.slow
 def test_a_deleted_mlflow_experiment_is_refused_before_the_run(tmp_path, monkeypatch):
     monkeypatch.setenv("MLFLOW_ALLOW_FILE_STORE", "true")
     logger = MLflow(str(tmp_path / "mlruns"))

@@ -65,6 +65,7 @@ def step(net, local, **fields):
     return parameters_to_vector(net.parameters()).detach() - simulation.run(None).x_P
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("kind", "form", "accumulate"),
     [
@@ -135,6 +136,7 @@ def test_a_clients_metrics_are_means_over_its_tokens(model):
     assert np.isclose(result.metrics[f"{model}_accuracy"].iloc[-1], over_tokens).any()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("loss", [None, rs.losses.ModelLoss()])
 def test_data_parallel_workers_train_as_one(loss):
     def trained(workers):
@@ -172,6 +174,7 @@ def test_means_across_clients_are_over_tokens(rule):
     )
 
 
+@pytest.mark.slow
 def test_feddyn_ends_at_the_optimum_over_tokens():
     local = rs.Local(rs.optimizers.SGD(0.1), steps=20)
     simulation, _ = short_and_long(rule=rs.rules.FedDyn(alpha=1.0), local=local)

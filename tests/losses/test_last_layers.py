@@ -78,12 +78,14 @@ def cure(end, loss):
 PAIRS = [(end, loss) for end in ENDS for loss in LOSSES]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("end", "loss"), [pair for pair in PAIRS if cure(*pair)])
 def test_pairs_that_do_not_fit_name_their_cure(end, loss):
     with pytest.raises(rs.ConfigError, match=cure(end, loss)):
         experiment(network(*ENDS[end][:2]), LOSSES[loss][0]).run(None)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("end", "loss"), [pair for pair in PAIRS if not cure(*pair)])
 def test_two_classes(end, loss):
     net = network(*ENDS[end][:2])
@@ -111,6 +113,7 @@ def test_two_classes(end, loss):
     np.testing.assert_allclose(predicted.iloc[:, -1], np.maximum(p, 1 - p), atol=1e-4)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("last", "loss", "form"),
     [
@@ -129,6 +132,7 @@ def test_cross_entropies_train_as_without_the_last_layer(last, loss, form, tmp_p
     assert resumed.metrics["loss"].iloc[-1] == pytest.approx(plain.metrics["loss"].iloc[-1], rel=1e-4)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("outputs", [1, 3])
 @pytest.mark.parametrize("loss", [nn.BCELoss(), nn.MSELoss(), nn.L1Loss(), nn.SmoothL1Loss()], ids=str)
 def test_targets_that_are_floats(loss, outputs):

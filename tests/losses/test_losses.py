@@ -149,6 +149,7 @@ def sim_of(loss, kind, form="auto", **changes):
     return digits(loss=loss, **(fields | changes))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("case", TRAINED)
 def test_all_forms_agree(case):
     loop, *others = (sim_of(*TRAINED[case], form).run(None) for form in ("loop", "stacked", "inplace"))
@@ -169,6 +170,7 @@ def test_the_fused_form_refuses_other_losses(case):
         sim_of(*TRAINED[case], "fused").run(None)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("case", TRAINED)
 def test_one_step_equals_torch(case):
     """One client takes one step of SGD on all of its data."""
@@ -333,6 +335,7 @@ def test_resuming_with_another_loss_is_refused(tmp_path):
     assert rs.resume(tmp_path / "run", sim.replaced(rounds=2)).metrics["round"].iloc[-1] == 2
 
 
+@pytest.mark.slow
 def test_trials_of_a_sweep_keep_their_own_losses():
     """Those with the same loss train as one stack."""
     local = rs.Local(rs.optimizers.SGD(0.1), steps=2)

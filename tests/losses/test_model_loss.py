@@ -27,6 +27,7 @@ class Judge(nn.Module):
         return {"logits": logits} | ({} if labels is None else {"loss": F.cross_entropy(logits, labels)})
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("form", ["loop", "stacked"])
 def test_training_equals_plain_torch(form):
     result = sim(Judge, form=form, loss=ModelLoss()).run(None)
@@ -38,6 +39,7 @@ class Weighted(Judge):
         return F.cross_entropy(self.layer(x), labels, torch.tensor([1.0, 1.5, 1.0]))
 
 
+@pytest.mark.slow
 def test_the_weight_of_a_rare_class_counts_also_after_resuming(tmp_path):
     y = (Y * 2 % 4).index_fill(0, torch.tensor([7]), 1)
     whole = sim(Weighted, data(X, y), loss=ModelLoss(on_batches=True)).run(None)
@@ -46,6 +48,7 @@ def test_the_weight_of_a_rare_class_counts_also_after_resuming(tmp_path):
     assert torch.equal(rs.resume(tmp_path, found).x_P, whole.x_P)
 
 
+@pytest.mark.slow
 def test_dropout_differs_between_examples():
     from raysim._clients.neural_network.checks.trial_training_step import check_and_wrap_network
 
@@ -103,6 +106,7 @@ class Viewer(nn.Module):
         return {"loss": F.cross_entropy(logits.view(-1, 3), labels.view(-1)), "logits": logits}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("hidden", [0, 3])
 @pytest.mark.parametrize("among_inputs", [True, False])
 def test_labels_of_tokens_as_targets_or_inputs(among_inputs, hidden):
@@ -130,6 +134,7 @@ def test_labels_of_tokens_as_targets_or_inputs(among_inputs, hidden):
         assert scored.run(None).metrics["perplexity"].iloc[0] == pytest.approx(np.exp(mean), rel=1e-5)
 
 
+@pytest.mark.slow
 def test_text_generation_with_transformers():
     transformers = pytest.importorskip("transformers")
     config = transformers.T5Config(
@@ -158,6 +163,7 @@ def test_an_example_with_ignored_labels_only():
         sim(Reader, rs.data.Arrays(x, TOKENS, x, TOKENS), loss=ModelLoss()).run(None)
 
 
+@pytest.mark.slow
 def test_networks_that_shift_next_tokens_again():
     text = data(TOKENS[:, :-1], TOKENS[:, 1:])
     labels = TOKENS[:, 1:].clone()
@@ -229,6 +235,7 @@ def test_augmentation():
     torch.testing.assert_close(runs[0].x_P, runs[1].x_P, rtol=1e-4, atol=1e-6)
 
 
+@pytest.mark.slow
 def test_parts_that_need_scores(tmp_path):
     with pytest.raises(rs.ConfigError, match=r"MLP .*ModelLoss"):
         sim(Judge, loss=ModelLoss()).replaced(model=rs.models.MLP()).run(None)
@@ -275,6 +282,7 @@ class WithCentres(nn.Module):
         return self.loss(self.net(x), labels).mean()
 
 
+@pytest.mark.slow
 def test_losses_with_weights_must_be_part_of_the_network():
     criterion = Centres()
     for loss in (criterion, lambda out, y: criterion(out, y)):

@@ -16,6 +16,7 @@ def build():
     return nn.Sequential(nn.Linear(6, 3), nn.LogSoftmax(1))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "loss",
     [

@@ -72,6 +72,7 @@ def classifier(folder, **fields):
     return lambda: hf.AutoModelForSequenceClassification.from_pretrained(folder, num_labels=3, **fields)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "fields", [{}, {"targets": ["*.query"], "trained": ["classifier.*"], "dropout": 0.2}]
 )
@@ -98,6 +99,7 @@ def test_a_new_head_is_trained_and_other_new_layers_are_named(checkpoints):
     LoRA(net, targets=["*.query"], trained=["*.word_embeddings.*"]).build(data)
 
 
+@pytest.mark.slow
 def test_a_head_of_another_size_in_bfloat16(checkpoints, tmp_path):
     base = lambda: classifier(checkpoints / "two classes", ignore_mismatched_sizes=True)().bfloat16()
     result = trained(LoRA(base, rank=2, targets=["*.query"]), TOKENS)
@@ -107,6 +109,7 @@ def test_a_head_of_another_size_in_bfloat16(checkpoints, tmp_path):
     }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("tokens", "names", "more"),
     [(30, [], 0), (34, [], 1), (30, ["lm_head.weight"], 1), (30, ["*.c_attn.bias"], 1)],
@@ -133,6 +136,7 @@ class Encoder(nn.Module):
         return self.head(self.bert(x).last_hidden_state.mean(1))
 
 
+@pytest.mark.slow
 def test_layers_around_a_pretrained_part(checkpoints, tmp_path):
     base = lambda: Encoder(checkpoints / "two classes")
     saved = assert_loads(
@@ -141,6 +145,7 @@ def test_layers_around_a_pretrained_part(checkpoints, tmp_path):
     assert saved == {"head.0.weight", "head.0.bias", "head.2.weight", "head.2.bias"}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("more", [{}, {"task_type": "SEQ_CLS"}, None])
 def test_adapters_of_peft_with_new_layers(checkpoints, tmp_path, more):
     base = classifier(checkpoints / "masked")
@@ -152,6 +157,7 @@ def test_adapters_of_peft_with_new_layers(checkpoints, tmp_path, more):
     assert_loads(trained(net, TOKENS), tmp_path / "a", base, TOKENS)
 
 
+@pytest.mark.slow
 def test_a_checkpoint_that_is_gone(checkpoints, tmp_path):
     shutil.copytree(checkpoints / "masked", tmp_path / "gone")
     result = trained(LoRA(classifier(tmp_path / "gone"), rank=2, targets=["*.query"]), TOKENS)
@@ -168,6 +174,7 @@ def with_new_head():
     return lambda: nn.Sequential(copy.deepcopy(body), nn.Flatten(), nn.Linear(8, 8), nn.Linear(8, 3))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("given", ["function", "seeded function", "network"])
 def test_new_layers_of_a_plain_network(tmp_path, given):
     base = with_new_head()
@@ -177,6 +184,7 @@ def test_new_layers_of_a_plain_network(tmp_path, given):
     assert saved == {"0.1.bias", "2.weight", "2.bias", "3.weight", "3.bias"}
 
 
+@pytest.mark.slow
 def test_running_statistics_that_moved_under_adapters_of_peft(tmp_path):
     base = with_new_head()
     adapted = lambda: peft.get_peft_model(base(), peft.LoraConfig(r=2, target_modules=["0.2"]))
@@ -199,6 +207,7 @@ def encoder():
     return nn.Sequential(nn.Unflatten(1, (2, 2)), layer, nn.Flatten(), nn.Linear(4, 3))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("base", [reused, encoder])
 def test_layers_that_would_skip_the_adapters_of_peft(tmp_path, base):
     assert_loads(trained(LoRA(base, rank=2)), tmp_path / "a", base)

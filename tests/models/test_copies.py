@@ -39,6 +39,7 @@ def equal(a, b):
     return a[1:] == b[1:] and all(torch.equal(a[0][name], b[0][name]) for name in a[0])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "wrapped",
     [lambda net: net, lambda net: nn.Sequential(net)],
@@ -119,6 +120,7 @@ def test_a_network_that_cannot_be_copied():
         with_batches(Holds).run(None)
 
 
+@pytest.mark.slow
 def test_arrays_are_copied():
     x, y, groups = X.numpy().copy(), np.arange(60, dtype=np.float32) % 3, np.arange(60) % 4
     data = rs.data.Arrays(x, y, x[:20], y[:20], groups=groups)

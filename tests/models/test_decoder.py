@@ -81,6 +81,7 @@ def counting(**fields):
     ).replaced(**fields)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["net.safetensors", "net.pt2"])
 def test_it_is_saved(name, tmp_path):
     counting(model=rs.models.Decoder(width=8, depth=1, tied=True), rounds=1).run(None).save(tmp_path / name)
@@ -96,6 +97,7 @@ def test_checks_on_short_windows_find_a_token_beyond_the_vocabulary():
         check_and_wrap_network(built(width=8, depth=1), dataset)
 
 
+@pytest.mark.slow
 def test_loop_and_stack_learn_to_count_alike(recwarn):
     loop, stack = (counting(execution=rs.Execution(form=form)).run(None) for form in ("loop", "stacked"))
     assert loop.metrics["perplexity"].iloc[0] == pytest.approx(TOKENS, rel=0.1)

@@ -15,6 +15,8 @@ from raysim.data.tokens.tokenizing import tokenize
 from raysim.models import Decoder
 from tests.data.tiny_tokenizer import TEXTS, lines, tiny_tokenizer, written
 
+pytestmark = pytest.mark.slow
+
 PROSE = " ".join(TEXTS)
 SMALL = {"vocab_size": 300, "hidden_size": 16, "num_hidden_layers": 1, "num_attention_heads": 2}
 

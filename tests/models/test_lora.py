@@ -101,6 +101,7 @@ def attending():
     return nn.Sequential(nn.Unflatten(1, (3, 2)), layer, nn.Flatten(), nn.Linear(6, 3))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("form", ["loop", "stacked"])
 @pytest.mark.parametrize(
     ("target", "weight"), [("1.self_attn", "in_proj_weight"), ("*.out_proj", "out_proj.weight")]
@@ -126,6 +127,7 @@ def test_a_new_head_is_trained_unasked():
     assert list(result.weights()) == ["3.lora_A", "3.lora_B", "4.weight", "4.bias"]
 
 
+@pytest.mark.slow
 def test_a_stored_run_without_attention_and_head_opens(tmp_path, monkeypatch):
     model = rs.models.LoRA(rs.models.Custom(with_new_head), targets=["1.*", "3"])
     with monkeypatch.context() as earlier:
@@ -166,6 +168,7 @@ def test_a_network_with_adapters_is_refused():
         adapted(lambda: adapted())
 
 
+@pytest.mark.slow
 def test_tied_weights_can_be_trained_under_any_name():
     names = ("transformer.wte.weight", "lm_head.weight")
     first, second = (
@@ -221,6 +224,7 @@ def federated(model, form="auto"):
     return sim(None, arrays, form=form, rounds=2).replaced(model=model, local=local)
 
 
+@pytest.mark.slow
 def test_a_peft_model_trains_as_in_plain_torch_and_sends_only_adapters():
     losses, adapters = by_hand(with_peft)
     results = [federated(rs.models.Custom(with_peft), form).run(None) for form in ("auto", "loop")]
@@ -259,6 +263,7 @@ def test_adapters_equal_those_of_peft():
         )
 
 
+@pytest.mark.slow
 def test_a_base_in_half_precision():
     half = lambda: rs.models.LoRA(rs.models.Custom(lambda: quiet().bfloat16()), rank=2, targets=("*.c_attn",))
     run = federated(half()).run(None)
@@ -269,11 +274,13 @@ def test_a_base_in_half_precision():
         federated(rs.models.Custom(lambda: quiet().bfloat16())).replaced(rounds=1).run(None)
 
 
+@pytest.mark.slow
 def test_memory_of_many_clients():
     found, least = lora_cost.memory()
     assert least <= found <= 1.1 * least
 
 
+@pytest.mark.slow
 def test_a_stack_with_adapters_needs_few_of_a_loops_matrix_products():
     """They are counted, since the ratio of times depends on the machine and its load."""
 

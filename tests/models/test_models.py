@@ -67,6 +67,7 @@ def parameters(net):
     return sum(p.numel() for p in net.parameters())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("model", "data"), SMALL + LARGE)
 def test_shapes_and_gradients(model, data):
     """Outputs of an example do not depend on the others, which padding relies on."""
@@ -150,6 +151,7 @@ def dense_count(channels, classes, growth=32):
     return count + 2 * width + (width + 1) * classes
 
 
+@pytest.mark.slow
 def test_parameters_of_deep_networks():
     assert residual_count((2, 2, 2, 2), 3, 10) == 11_173_962
     assert parameters(ResNet().build(images(3, 4, 4))) == 11_173_962

@@ -38,6 +38,7 @@ def test_data_without_categories_are_refused():
         rs.models.Tabular(hidden=(1,) * 2000)
 
 
+@pytest.mark.slow
 def test_training_and_reading_the_run(tmp_path):
     sim = simulation(DATA, model=rs.models.Tabular(embedding=2, hidden=(8,)))
     result = sim.run(tmp_path / "run")

@@ -72,6 +72,7 @@ def test_forward_is_the_formula():
     np.testing.assert_allclose(two(torch.from_numpy(x)).detach()[:, 0], expected, rtol=1e-5, atol=1e-5)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("model", [DeepReLU(width=32, depth=2), TwoLayer(width=64)])
 def test_forms_agree_and_frozen_layers_do_not_change(model):
     fields = {"data": rs.data.UnitSphere(rs.data.Digits()), "model": model, "rounds": 2}
@@ -88,6 +89,7 @@ def test_forms_agree_and_frozen_layers_do_not_change(model):
     assert not torch.equal(end[1].weight, start[1].weight)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("model", "lr"), [(DeepReLU(width=512, depth=2), 0.02), (TwoLayer(width=1024), 1.0)])
 def test_local_gd_on_a_wide_network_is_linear_in_rounds(model, lr):
     """With random labels on 40 points of the sphere, the loss shrinks by a nearly constant factor."""

@@ -60,6 +60,7 @@ def test_attention_is_causal():
     assert not torch.allclose(net(tokens)[:, 4:], net(other)[:, 4:])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("positions", ["rotary", "learned"])
 def test_a_stack_of_clients_learns_to_count(positions, recwarn):
     sim = rs.Simulation(

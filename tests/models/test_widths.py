@@ -64,6 +64,7 @@ def kinds_of(model):
     return wide, model.kinds(DATA, wide)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "model",
     [

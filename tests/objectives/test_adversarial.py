@@ -47,6 +47,7 @@ def away(norm, moved, x):
     return difference.abs().amax(-1) if norm == "linf" else difference.norm(dim=-1)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("norm", ["linf", "l2", "sphere"])
 @pytest.mark.parametrize("random_start", [True, False])
 @pytest.mark.parametrize("radius", [0.05, 0.8])
@@ -74,6 +75,7 @@ def linear_task(loss, outputs):
     return task, task.initial() + 0.5 * randn(3, task.P)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("norm", ["linf", "l2", "sphere"])
 @pytest.mark.parametrize("random_start", [True, False])
 def test_logistic_regression_is_attacked_in_closed_form(norm, random_start):

@@ -40,6 +40,7 @@ def in_forms(forms, **fields):
     return [digits(**fields, execution=rs.Execution(form=f, block=3)).run(None) for f in forms]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "fields",
     [
@@ -73,6 +74,7 @@ def test_compiled_agrees_on_ragged_clients(traced):
     torch.testing.assert_close(stacked.x_P, compiled.x_P, rtol=1e-4, atol=1e-5)
 
 
+@pytest.mark.slow
 def test_attacks_use_the_dropout_of_their_step():
     layers = lambda: [nn.Flatten(), nn.Linear(64, 16), nn.Tanh(), nn.Dropout(0.5), nn.Linear(16, 10)]
     model = rs.models.Custom(lambda: nn.Sequential(*layers()))
@@ -93,6 +95,7 @@ def naive_l2_pgd(model, x, y, rho, steps):
     return at.detach()
 
 
+@pytest.mark.slow
 def test_equals_naive_adversarial_federated_averaging():
     """Madry et al.'s training within FedAvg, one client after the other, with full batches for 4 rounds."""
     attack = Adversarial(radius=0.4, norm="l2", steps=4, random_start=False)
@@ -142,6 +145,7 @@ class Searching(Optimizer):
         return loss_C
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("form", ["loop", "stacked", "inplace"])
 def test_a_step_attacks_its_batch_once(form):
     Counted.seen = []
@@ -152,6 +156,7 @@ def test_a_step_attacks_its_batch_once(form):
     assert len(keys.unique()) == len(keys)  # each client and step draws anew
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("form", "keep"), [("loop", True), ("stacked", False), ("inplace", False), ("inplace", True)]
 )
@@ -179,6 +184,7 @@ def test_full_gradients_use_the_original_inputs(form, keep):
     run_exchange_on_worker(host, Exchange(both, (start_P,), plan, "none"))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("norm", ["linf", "l2", "sphere"])
 def test_bits_do_not_depend_on_actors(norm):
     fields = SPHERE if norm == "sphere" else {}

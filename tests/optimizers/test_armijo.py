@@ -36,6 +36,7 @@ def naive(sim, mu=0.0, scale=1.0):
     return clients.averaged(sim.rounds, step, note), np.array(told)
 
 
+@pytest.mark.slow
 def test_equals_naive_with_mini_batches_and_warm_start():
     sim = two_steps(Armijo(lr=1.0, scale=0.7))
     expected, told = naive(sim, scale=0.7)
@@ -137,6 +138,7 @@ def test_armijos_condition_holds_at_the_step_and_not_before(sigma, backtrack):
         first_C = 1.2 * alpha_C
 
 
+@pytest.mark.slow
 def test_converges_for_any_curvature():
     x_CP, _, _ = searched(curvatures() + 0.005, numbers(8, 5), Armijo(lr=1.0, growth=2.0), 300)
     assert x_CP.abs().max() < 1e-3

@@ -64,6 +64,7 @@ def compressed(d, k, scale):
     return ratio
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("d", "k", "scale"),
     [(5, 1, 0.5), (100, 10, 0.2), (20, 20, 1.0)],
@@ -73,6 +74,7 @@ def test_scaled_steps_converge_through_top_k_with_memory(d, k, scale):
     assert compressed(d, k, scale) < 1e-30
 
 
+@pytest.mark.slow
 def test_unscaled_steps_diverge_through_top_k_with_memory():
     """The memory delays what is sent by about d/k steps, for which Armijo's steps are too long."""
     assert not compressed(20, 1, 1.0) < 1e3
@@ -98,6 +100,7 @@ def by_hand(sim, lr, scale, k):
     return x
 
 
+@pytest.mark.slow
 def test_csgd_asss_equals_workers_by_hand():
     top, optimizer = rs.compressors.TopK(fraction=0.1), Armijo(lr=1.0, scale=0.3)
     sim = digits(
@@ -162,6 +165,7 @@ def some(optimizer, block=3, form="auto", keep=True, **changes):
     return digits(**(fields | {"execution": rs.Execution(form=form, block=block)} | changes))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("optimizer", "form"),
     [
@@ -218,6 +222,7 @@ def assert_same(one, other):
         assert all(np.array_equal(a[name], b[name]) for name in a)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("form", ["loop", "stacked", "inplace"])
 def test_searches_have_the_same_bits_in_any_block(form):
     fields = {"partition": rs.partitions.IID(clients=8), "cohort": None}
@@ -229,6 +234,7 @@ def test_searches_have_the_same_bits_in_any_block(form):
         assert_same(run, runs[0])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("keep", [False, True])
 def test_measurements_do_not_change_step_sizes(keep):
     sim = some(Armijo(lr=1.0), keep=keep, cohort=None)
@@ -246,6 +252,7 @@ def test_lr_is_the_first_trial_and_counters_restart_each_round(keep):
     assert metrics["evaluations"][1:].tolist() == pytest.approx([2, 2, 2])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("keep", [False, True])
 def test_reports_are_complete_after_running_out_of_memory(monkeypatch, keep):
     sim, real = some(Armijo(lr=1.0), 6, "loop", keep, rounds=2), Backend.train

@@ -123,6 +123,7 @@ def test_rows_restart_independently():
         np.testing.assert_allclose(together[c].numpy(), expected, rtol=1e-9)
 
 
+@pytest.mark.slow
 def test_all_forms_of_the_engine_agree():
     """Clients of different sizes that keep their velocity, while the step size is cut and few take part."""
     schedule = rs.schedules.Step(lr=0.2, every=2, factor=0.5)

@@ -93,6 +93,7 @@ def test_the_rates_at_a_condition_number_of_512():
     assert second_moment_map(ours(nesterov(1 / 6, gamma)), moments, 1) == pytest.approx(1.500, abs=1e-3)
 
 
+@pytest.mark.slow
 def test_the_engine_trains_on_such_data():
     """One pass over 2,000 examples: after it MaSS is on the optimum, SGD has the weak coordinate still to learn."""
     problem = rs.data.ComponentDecoupled(scales=(1.0, 512**-0.5), examples=2000)

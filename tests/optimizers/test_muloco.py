@@ -83,6 +83,7 @@ def by_hand(model, compressed):
     return model.state_dict()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("compressed", [False, True])
 def test_the_recipe_moves_each_layer_as_the_authors_do(compressed):
     sim = recipe()

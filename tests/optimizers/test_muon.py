@@ -54,6 +54,7 @@ def assert_same_change(got, model, tolerance):
         assert (got[name] - right).norm() < tolerance * (right - start).norm(), name
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("nesterov", [True, False])
 @pytest.mark.parametrize("half", [True, False])
 def test_as_torch_with_adamw_for_the_other_layers(nesterov, half, monkeypatch):
@@ -78,6 +79,7 @@ def test_as_torch_with_adamw_for_the_other_layers(nesterov, half, monkeypatch):
     assert_same_change(got, model, 0.2 if half else 1e-3)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("form", ["loop", "stacked", "inplace"])
 @pytest.mark.parametrize("by_layer", [False, True])
 def test_as_its_formulas_under_a_schedule(form, by_layer):

@@ -135,6 +135,7 @@ def by_hand(sim, cap, c, growth):
     return clients.averaged(sim.rounds, step, note), told
 
 
+@pytest.mark.slow
 def test_local_training_equals_clients_by_hand():
     sim = two_steps(PolyakStep(lr=0.1, c=0.7, growth=1.3), rounds=8)
     expected, told = by_hand(sim, 0.1, 0.7, 1.3)

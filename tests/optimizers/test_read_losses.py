@@ -54,6 +54,7 @@ def local(optimizer):
     return rs.Local(optimizer=optimizer, steps=STEPS)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("form", ["loop", "stacked", "inplace"])
 @pytest.mark.parametrize("mu", [0.3, 1.0])
 def test_polyak_steps_under_a_proximal_term_equal_a_naive_loop(mu, form):
@@ -134,6 +135,7 @@ def least_squares(optimizer, size):
     )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("size", [1e-9, 1e-20])
 @pytest.mark.parametrize("optimizer", [Armijo(lr=1.0), PolyakStep(lr=1.0)])
 def test_tiny_gradients_give_a_warning(optimizer, size):
@@ -142,6 +144,7 @@ def test_tiny_gradients_give_a_warning(optimizer, size):
     assert not result.x_P.any()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("optimizer", [Armijo(lr=1.0), PolyakStep(lr=1.0)])
 def test_larger_targets_avoid_tiny_gradients(optimizer):
     loss = least_squares(optimizer, 1.0).run(None).metrics["loss"]

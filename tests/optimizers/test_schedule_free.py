@@ -51,6 +51,7 @@ def test_one_client_has_the_weights_that_the_package_evaluates():
     torch.testing.assert_close(simulation(1, 3, 20).run(None).x_P, flat(model), rtol=0, atol=2e-5)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("clients", "steps"), [(1, 4), (4, 1)])
 def test_as_if_both_x_and_z_were_averaged(clients, steps):
     model = network().double()
@@ -68,6 +69,7 @@ def test_as_if_both_x_and_z_were_averaged(clients, steps):
     torch.testing.assert_close(got.double(), x, rtol=0, atol=2e-5)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "choice",
     [

@@ -201,6 +201,7 @@ def test_writes_in_place_into_any_view(optimizer):
     assert not rows._base[:, 1::2].any()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("optimizer", "view"), [(each, (with_gaps, torch.clone)[i % 2]) for i, each in enumerate(EVERY)]
 )

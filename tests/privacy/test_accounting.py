@@ -55,6 +55,7 @@ def test_public_cohorts_bound_the_exact_epsilon_from_above(sigma, rounds):
     assert exact <= accounting.epsilon(public(sigma, rounds), DELTA) <= 1.2 * exact
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("sigmas", "cohort", "clients", "rounds"),
     [([2.0], 4, 100, 3), ([0.5, 0.5, 4.0], 20, 1000, 2)],
@@ -69,6 +70,7 @@ def test_hidden_cohorts_equal_the_package(sigmas, cohort, clients, rounds):
     assert spent < accounting.epsilon(public(sigma, rounds), DELTA)
 
 
+@pytest.mark.slow
 def test_hiding_the_cohort_never_costs_more():
     """Each order uses the smaller of both bounds."""
     sigma, cohort, clients = 0.3, 9, 10
@@ -82,6 +84,7 @@ def test_hiding_the_cohort_never_costs_more():
     assert spent <= accounting.epsilon(public(sigma, 4), DELTA) * (1 + 1e-12)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("z", "q"), [(0.5, 1.0), (3.0, 1.0), (2.0, 0.05)])
 def test_epsilon_bounds_the_worst_neighbours(z, q):
     """Rows have length S: the client has +S or, like all others, -S. One round, by integration."""
@@ -109,6 +112,7 @@ def test_epsilon_is_that_of_the_client_who_took_part_most():
     assert accounting.epsilon(state, DELTA) == accounting.epsilon(public(2.0, 3), DELTA)
 
 
+@pytest.mark.slow
 def test_rounds_of_all_kinds_add_up():
     """Also if noise or cohort change during a run."""
     state = {}
@@ -134,6 +138,7 @@ def test_the_previous_state_does_not_change():
         assert not torch.equal(state[name], copy)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("sigma", [1e-3, 1e5])
 def test_finite_for_all_noise(sigma):
     for state in (public(sigma, 3), hidden(sigma, 3, 1000, 3)):
@@ -146,6 +151,7 @@ def test_without_the_package_there_is_no_number(monkeypatch):
     assert accounting.epsilon(state, DELTA) is None
 
 
+@pytest.mark.slow
 def test_accounting_for_a_round_computes_no_divergence_again(monkeypatch):
     """Those of a hidden cohort take a thousand times as long as the rest."""
     state = {}

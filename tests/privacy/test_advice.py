@@ -38,6 +38,7 @@ def refusal(rule, mechanism, runs=True):
     return ""
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "name", [name for at, names in REFUSED_RULES.items() if "server" in at for name in names.split()]
 )

@@ -7,6 +7,8 @@ from raysim._coordinator.privacy.epsilon_validity import PrivacyGuarantee
 from raysim._exchange.channel.round_ledger import RoundLedger
 from tests.privacy import audit
 
+pytestmark = pytest.mark.slow
+
 
 def nothing_is_withdrawn(patch):
     patch.setattr(RoundLedger, "withdraw", lambda *_: None)

@@ -66,6 +66,7 @@ VOID = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("fields", "words", "cure"), VOID.values(), ids=VOID)
 def test_settings_that_void_a_budget_are_refused_with_a_cure(fields, words, cure):
     assert_refused_before_a_round(experiment(**fields), words)
@@ -96,6 +97,7 @@ SOURCES = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("source", "column"),
     [
@@ -118,6 +120,7 @@ def test_a_test_set_that_is_given_apart_may_stop_a_run():
     assert_kept(experiment(stop=PATIENCE))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("column", ["epsilon", "example_epsilon"])
 def test_a_round_that_reads_losses_is_an_error_and_leaves_nothing(column, tmp_path):
     simulation = experiment(column, rule=Adding("reports", only_in=1), checkpoint_every=1)

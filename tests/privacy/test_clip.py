@@ -80,6 +80,7 @@ def test_adaptive_clip_equals_the_naive_recursion(quantile, rate, initial):
         S = S * np.exp(-rate * (b - quantile))
 
 
+@pytest.mark.slow
 def test_noise_on_the_number_of_clients_has_the_given_size():
     """All rows are short here, so log S decreases by rate (1 + noise / cohort - quantile)."""
     clip, server = AdaptiveClip(initial=1e30, rate=0.01, noise=5.0), Server(40)
@@ -104,6 +105,7 @@ def numbered(cohort, x_P):
     return rows_CP
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("block", [3, 8])
 def test_all_clients_have_equal_weight_in_the_quantile(block):
     fields = {"rule": Known(), "execution": rs.Execution(block=block), "rounds": 12}

@@ -72,6 +72,7 @@ def by_hand(sim, clip):
     return torch.cat([p.detach().flatten() for p in trained]) - total / len(data.y_train), long
 
 
+@pytest.mark.slow
 @pytest.mark.filterwarnings("ignore")
 @pytest.mark.parametrize("name", NETWORKS)
 def test_a_step_without_noise_is_that_of_examples_clipped_one_by_one(name, monkeypatch):
@@ -124,6 +125,7 @@ def test_an_augmentation_sees_each_example_alone():
     torch.testing.assert_close(coordinator.step().x_P, doubled.run(None).x_P)
 
 
+@pytest.mark.slow
 def test_a_sweep_trains_each_experiment_privately(tmp_path):
     sim = hospitals(partition=rs.partitions.IID(3))
     table = rs.tuning.sweep(sim, {"local.optimizer.lr": [0.1, 0.2]}, folder=tmp_path).table()
@@ -153,6 +155,7 @@ def test_the_noise_of_a_run_has_the_stated_variance(model):
     assert change.var().item() == pytest.approx(2 / 3 * (1e-3 * 400 * 0.5 / 8) ** 2, rel=0.03)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("size", "rate"), [(7, 0.3), (50, 0.02), (40, 0.9)])
 def test_batches_are_poisson_samples(size, rate):
     taken = np.zeros((4000, size))
@@ -208,6 +211,7 @@ def test_the_epsilon_of_opacus():
     assert example_accounting.epsilon(1 / 16, 1.0, 60, 1e-5) == pytest.approx(4.105884, abs=1e-6)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("changes", "each"),
     [
@@ -245,6 +249,7 @@ def test_clients_pay_for_their_own_rounds():
     assert result.metrics["example_epsilon"].iloc[-1] == pytest.approx(worst(2 * taken))
 
 
+@pytest.mark.slow
 @pytest.mark.filterwarnings("ignore:Every client has spent")
 def test_a_budget_stops_clients_one_by_one():
     sim = hospitals(DPSGD(1.0, 2.0, epsilon=1.1), rounds=100)
@@ -254,6 +259,7 @@ def test_a_budget_stops_clients_one_by_one():
         assert plain.epsilon(8 / n, 2.0, k, 1e-5) <= 1.1 < plain.epsilon(8 / n, 2.0, k + 2, 1e-5)
 
 
+@pytest.mark.slow
 @pytest.mark.filterwarnings("ignore")
 @pytest.mark.parametrize(
     "changes",
@@ -298,6 +304,7 @@ def test_gradients_with_earlier_noise_keep_their_price():
     assert float(state["epsilon"]) == pytest.approx(wanted)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "model", [rs.models.MLP(hidden=(8,)), rs.models.CNN((2, 2), 4)], ids=["chain", "CNN"]
 )
@@ -356,6 +363,7 @@ class Centred(nn.Linear):
         return super().forward((x - x.mean(0)).flatten(1))
 
 
+@pytest.mark.slow
 @pytest.mark.filterwarnings("ignore")
 @pytest.mark.parametrize(
     ("changes", "words"),

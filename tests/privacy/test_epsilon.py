@@ -49,11 +49,13 @@ def most(rounds, cohort=8, clients=30):
     return counts.max()
 
 
+@pytest.mark.slow
 def test_equals_the_package_for_hidden_cohorts():
     """A row changes by up to 2S, so the noise multiplier is z / 2."""
     np.testing.assert_allclose(spent(rounds=4), composed(sampled(1.0), times=4), rtol=1e-9)
 
 
+@pytest.mark.slow
 def test_equals_the_package_for_clients_added_or_removed():
     """An added client pushes another out of a cohort of fixed size, so the sum changes by up to 2S."""
     event = dp.PoissonSampledDpEvent(8 / 30, dp.GaussianDpEvent(1.0))
@@ -75,6 +77,7 @@ def of_participants(*sigma, rounds=6):
     return [epsilons[most(t) - 1] for t in range(1, rounds + 1)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("changes", "sigma"),
     [
@@ -90,6 +93,7 @@ def test_clients_pay_for_their_own_rounds_if_cohorts_are_known(changes, sigma):
     np.testing.assert_allclose(spent(**changes), of_participants(*sigma), rtol=1e-9)
 
 
+@pytest.mark.slow
 def test_equal_sizes_do_not_count_as_equal_weights():
     alike = rs.partitions.IID(clients=30)
     fields = {"partition": alike, "data": rs.data.Quadratic(clients=30, dimension=4, examples=8)}
@@ -100,6 +104,7 @@ def test_equal_sizes_do_not_count_as_equal_weights():
     assert spent(**fields)[0] == pytest.approx(composed(sampled(1.0), times=1)[0])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("changes", "sigma"),
     [
@@ -113,6 +118,7 @@ def test_two_releases_on_one_hidden_cohort_count_as_one_with_less_noise(changes,
     np.testing.assert_allclose(found, composed(sampled(*sigma), times=3), rtol=1e-9)
 
 
+@pytest.mark.slow
 def test_without_the_package_one_warning_and_no_number(monkeypatch, tmp_path):
     monkeypatch.setitem(sys.modules, "dp_accounting", None)
     sim = digits(rule=UNIFORM, uplink=(gaussian(),), rounds=4)

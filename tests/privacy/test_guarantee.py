@@ -20,6 +20,7 @@ EQUAL = rs.rules.Averaging(weighting="uniform")
 ADDED = P.GaussianMechanism(2.0, neighbours="add_or_remove")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("level", "column"), [("server", "epsilon"), ("examples", "example_epsilon")])
 def test_one_round_without_noise_ends_the_guarantee_for_good(level, column, tmp_path):
     sim = experiment(level, rule=Adding("reports", only_in=1), rounds=3)
@@ -83,6 +84,7 @@ def test_noise_covers_a_negative_weight():
 # ---- reports -------------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_an_idle_clip_does_not_change_an_adaptive_one():
     adaptive, idle = P.AdaptiveClip(0.01), P.Clip(1e3)
     runs = [
@@ -134,6 +136,7 @@ EARLIER = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.filterwarnings("ignore::UserWarning")
 @pytest.mark.parametrize(("sim", "holds"), EARLIER.values(), ids=EARLIER)
 def test_an_earlier_run_keeps_only_a_true_epsilon(sim, holds, tmp_path, monkeypatch):
@@ -174,6 +177,7 @@ def test_a_last_round_that_the_data_decide_has_no_epsilon(changes, reason):
         assert simulation.run(None).metrics["epsilon"].isna().iloc[-1]
 
 
+@pytest.mark.slow
 @pytest.mark.filterwarnings("ignore::UserWarning")
 @pytest.mark.parametrize("neighbours", ["replace", "add_or_remove"])
 def test_a_sweep_has_the_epsilon_of_its_single_runs(neighbours):
@@ -198,6 +202,7 @@ class ReadsLater(rs.rules.Averaging):
         return after
 
 
+@pytest.mark.slow
 @pytest.mark.filterwarnings("ignore::UserWarning")
 def test_tables_do_not_show_the_last_epsilon_that_held():
     mechanism = rs.privacy.GaussianMechanism(clip=rs.privacy.Clip(1.0), noise_multiplier=1.0)

@@ -58,6 +58,7 @@ def naive(sim, z, S, at, uniform):
     return x
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("at", ["server", "client"])
 @pytest.mark.parametrize("weighting", ["uniform", "examples"])
 def test_equals_naive_over_four_rounds(at, weighting):
@@ -114,6 +115,7 @@ def assert_uncorrelated(rows):
     assert torch.corrcoef(rows.double()).fill_diagonal_(0).abs().max() < 6 / np.sqrt(rows.shape[1])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("rule", "mechanism", "changes", "std"),
     [
@@ -223,6 +225,7 @@ def test_rules_that_send_further_numbers_are_refused(at):
         digits(rule=rs.rules.FedNova(), uplink=(gaussian(at=at),)).run(None)
 
 
+@pytest.mark.slow
 def test_noise_at_the_server_must_be_the_last_transform():
     topk = rs.compressors.TopK(fraction=0.5)
     with pytest.raises(rs.ConfigError, match=r"GaussianMechanism.*TopK"):

@@ -14,6 +14,7 @@ def private(**fields):
     )
 
 
+@pytest.mark.slow
 def test_clients_have_equal_weights_under_a_mechanism():
     plain = digits(**FIELDS, rule=rs.rules.FedProx(mu=0.1))
     sim = plain.replaced(uplink=[private()])
@@ -50,6 +51,7 @@ def budgeted(rounds=6, **changes):
     return sim.replaced(rounds=rounds).run(None).metrics
 
 
+@pytest.mark.slow
 @pytest.mark.filterwarnings("ignore:In a cohort of fixed size")
 @pytest.mark.parametrize("changes", BUDGETED.values(), ids=BUDGETED)
 def test_the_noise_spends_the_budget_in_the_planned_rounds(changes):
@@ -59,6 +61,7 @@ def test_the_noise_spends_the_budget_in_the_planned_rounds(changes):
     assert metrics["noise_multiplier"].iloc[1:].nunique() == 1
 
 
+@pytest.mark.slow
 def test_a_run_with_given_noise_ends_within_its_budget():
     last = budgeted(rounds=40, noise_multiplier=3.0).iloc[-1]
     assert last["round"] < 40

@@ -53,6 +53,7 @@ def expected(accountant, event, times):
     return pytest.approx(composed.get_epsilon(DELTA), rel=1e-3)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("who", "at", "rows", "accountant"),
     [
@@ -81,6 +82,7 @@ def test_clients_pay_for_rounds_that_are_all_skipped():
     assert result.metrics["epsilon"].iloc[-1] == expected("rdp", dp.GaussianDpEvent(Z / 2), 2 * ROUNDS)
 
 
+@pytest.mark.slow
 @pytest.mark.filterwarnings("ignore:In a cohort of fixed size")
 @pytest.mark.parametrize(
     ("who", "accountant"), [("all", "pld"), ("uniform", "pld"), ("poisson", "rdp"), ("dropout", "rdp")]
@@ -98,6 +100,7 @@ def test_an_added_client(who, accountant):
 BY_SPEED = rs.Local(rs.optimizers.SGD(lr=0.01), steps=2, work="equal time")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "fields",
     [
@@ -126,6 +129,7 @@ def of_examples(rounds_by_client, sigma):
     return max(found, key=lambda approximate: approximate.expected)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("who", ["poisson", "first", "skipped rounds", "dropout", "sessions"])
 def test_single_examples(who):
     result = run(**private_steps(noise_multiplier=Z), **WHO[who])
@@ -133,12 +137,14 @@ def test_single_examples(who):
     assert result.metrics["example_epsilon"].iloc[-1] == of_examples(rounds, Z)
 
 
+@pytest.mark.slow
 def test_pld_lets_each_client_spend_its_budget():
     result = run(**private_steps(noise_multiplier=Z, epsilon=1.5), cohort=None)
     rounds = int((result.cohort()["client"] == 0).sum())
     assert of_examples({0: rounds}, Z).expected <= 1.5 < of_examples({0: rounds + 1}, Z).expected
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("column", ["epsilon", "example_epsilon"])
 def test_pld_finds_the_noise_for_a_budget(column):
     mechanism = rs.privacy.GaussianMechanism(epsilon=2, neighbours="add_or_remove", accountant="pld")
@@ -151,6 +157,7 @@ def test_pld_finds_the_noise_for_a_budget(column):
     assert 1.99 < last[column] <= 2
 
 
+@pytest.mark.slow
 def test_pld_falls_back_where_it_has_no_bound():
     mechanisms = [rs.privacy.GaussianMechanism(Z, accountant=name) for name in ("pld", "rdp")]
     pld, rdp = (run(uplink=[each], rule=EQUAL, rounds=1).metrics["epsilon"].iloc[-1] for each in mechanisms)

@@ -67,6 +67,7 @@ def test_a_table_is_encoded_alike_whatever_one_row_holds(fields, level):
     assert (first.x_train != second.x_train).any(1).sum() <= 2
 
 
+@pytest.mark.slow
 def test_public_rows_give_the_encoding_only_in_private_runs_of_a_study(tmp_path):
     NEIGHBOUR.to_csv(tmp_path / "rows.csv", index=False)
     PUBLIC.to_csv(tmp_path / "public.csv", index=False)

@@ -55,6 +55,7 @@ def stop_after_round_1(event):
         raise InterruptedError
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("mechanism", MECHANISMS)
 def test_only_a_given_seed_repeats_the_noise(mechanism):
     assert differs_between_runs(experiment(mechanism))
@@ -66,6 +67,7 @@ def test_a_run_without_privacy_has_the_seed_0():
     assert torch.equal(sim.run(None).x_P, sim.replaced(seed=0).run(None).x_P)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("selection", [rs.selection.Uniform(), rs.selection.Poisson()])
 def test_the_cohorts_are_secret(selection):
     sim = experiment(cohort=10, selection=selection, record="clients")
@@ -74,6 +76,7 @@ def test_the_cohorts_are_secret(selection):
     assert first != second
 
 
+@pytest.mark.slow
 def test_copies_and_files_keep_that_no_seed_was_given():
     text = experiment(None).to_yaml()
     assert yaml.safe_load(yaml.safe_dump([experiment().seed, yaml.safe_load(text)["seed"]])) == [0, "auto"]
@@ -83,6 +86,7 @@ def test_copies_and_files_keep_that_no_seed_was_given():
     assert not differs_between_runs(rs.Simulation.from_yaml(experiment().replaced(seed=0).to_yaml()))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("actors", "has_checkpoint"), [(0, False), pytest.param(1, True, marks=pytest.mark.slow)]
 )
@@ -108,6 +112,7 @@ def test_a_run_with_a_known_seed_is_not_taken_for_one_with_secret_noise(tmp_path
     assert rs.resume(tmp_path, experiment(seed=0)).status == "finished"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["noise at the server", "private examples"])
 def test_a_run_of_the_last_release_keeps_its_noise(tmp_path, name):
     with tarfile.open(Path(__file__).parents[1] / "compatibility/runs-9d14b3f8.tar.gz") as archive:
@@ -120,6 +125,7 @@ def test_a_run_of_the_last_release_keeps_its_noise(tmp_path, name):
     assert torch.allclose(end, load_file(tmp_path / name / "end.safetensors")["x_P"], atol=1e-5)
 
 
+@pytest.mark.slow
 def test_each_run_of_a_study_has_its_own_key_and_is_reused(tmp_path):
     study = rs.Study("s", {"a": experiment(), "b": experiment(rounds=2)}, seeds=2)
     study.run(tmp_path)
@@ -133,6 +139,7 @@ def test_each_run_of_a_study_has_its_own_key_and_is_reused(tmp_path):
     assert differs_between_runs(rs.Simulation.from_yaml(later))
 
 
+@pytest.mark.slow
 def test_each_run_of_a_sweep_has_its_own_key_and_is_reused(tmp_path, monkeypatch):
     folder = tmp_path / "sweep"
     arguments = experiment(), {LR: [0.1, 0.2]}

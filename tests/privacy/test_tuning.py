@@ -37,6 +37,7 @@ def assert_folder_names_it(folder, column):
     assert {(column in each, f"run_{column}" in each) for each in listed} == {(False, True)}
 
 
+@pytest.mark.slow
 @both
 def test_a_tuned_study(column, tmp_path):
     study = rs.Study("s", {"a": experiment(column)}, tune=TUNE, seeds=1, columns=[column])
@@ -50,6 +51,7 @@ def test_a_tuned_study(column, tmp_path):
     assert_folder_names_it(tmp_path / "study", column)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("column", "by_epsilon"), [("epsilon", False), ("epsilon", True), ("example_epsilon", False)]
 )
@@ -63,6 +65,7 @@ def test_a_sweep(column, by_epsilon, tmp_path):
     assert_folder_names_it(tmp_path / "sweep", column)
 
 
+@pytest.mark.slow
 def test_a_study_that_is_tuned_by_epsilon():
     variants = {"a": experiment(), "b": experiment(rounds=2)}
     study = rs.Study("s", variants, tune=TUNE | {"metric": "epsilon"}, seeds=2).run(None)
@@ -78,6 +81,7 @@ def test_a_study_states_epsilon_unless_the_clients_data_choose_the_round():
     assert "run_epsilon" in best
 
 
+@pytest.mark.slow
 @both
 def test_tuning_adds_no_stop_rule_that_voids_a_budget(column):
     variants = {"a": experiment(column, stop=PATIENCE)}
@@ -87,6 +91,7 @@ def test_tuning_adds_no_stop_rule_that_voids_a_budget(column):
     assert study.runs["a"][0][column].iloc[-1] <= BUDGET
 
 
+@pytest.mark.slow
 def test_regimes_at_a_target_keep_their_budget():
     block = {"along": "cohort", "values": [4, 8], "trials": 2, "seeds": 1, "max_rounds": 3}
     private = experiment(data=rs.data.Digits(test=100), partition=rs.partitions.IID(clients=8))

@@ -27,6 +27,8 @@ from tests.privacy.unrelated_data import (
     normalised,
 )
 
+pytestmark = pytest.mark.slow
+
 
 def released(sim, level):
     """Return all tensors that a run releases, in their order, and its last ε."""

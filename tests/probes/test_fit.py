@@ -53,6 +53,7 @@ def test_too_few_rounds_are_refused(metrics):
         GradientDeviation.fit(metrics)
 
 
+@pytest.mark.slow
 def test_a_run():
     fit = GradientDeviation.fit(digits(rounds=6, probes=(GradientDeviation(),)).run(None).metrics)
     assert min(fit) >= 0

@@ -27,6 +27,7 @@ def definition(simulation):
     return float(within) / len(g), float(g.mean(0).square().sum())
 
 
+@pytest.mark.slow
 def test_few_batches_of_unequal_clients_are_unbiased():
     """Two batches of each client, 300 times: both means are within four standard errors."""
     rng = np.random.default_rng(0)
@@ -60,6 +61,7 @@ def test_gaussian_data_have_the_exact_value():
     assert simulation.run(None).metrics["noise_scale"].iloc[1] == pytest.approx(exact, rel=0.1)
 
 
+@pytest.mark.slow
 def test_a_language_model_has_it_in_tokens():
     text = np.random.default_rng(0).integers(0, 4, (40, 6)) ** 2
     data = rs.data.Arrays(text[:, :-1], text[:, 1:], text[:9, :-1], text[:9, 1:])
@@ -129,6 +131,7 @@ RUNS = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", RUNS)
 def test_it_measures_any_run_and_changes_nothing(name):
     simulation = digits(rounds=2, **RUNS[name])

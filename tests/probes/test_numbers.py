@@ -36,6 +36,7 @@ def seen(row, expected):
     return {name: row[name] for name in expected}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("rule", "W"),
     [

@@ -34,6 +34,7 @@ def with_all_probes(sim):
     return set(columns), probed.metrics.drop(columns=without.metrics.columns).iloc[1:]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("rule", "form"), [("adaptive", "loop"), ("own", "stacked"), ("adaptive", "inplace")]
 )
@@ -45,6 +46,7 @@ def test_nothing_is_sent_or_changed(rule, form):
     assert numbers.notna().all(axis=None)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "rule",
     [many[0] for name, many in EXAMPLES.items() if many[0].waits and name != "FedAMP"],
@@ -70,6 +72,7 @@ def test_a_rule_that_sends_no_common_model_is_refused():
         ragged(rule, local_for(rule), rounds=1, probes=ALL).run(None)
 
 
+@pytest.mark.slow
 def test_resumed(tmp_path):
     sim = digits(local=KEPT, rounds=4, probes=ALL, checkpoint_every=1)
     sim.replaced(rounds=2).run(tmp_path / "run")

@@ -23,6 +23,7 @@ def ran():
     return study({"loss": 1.5})
 
 
+@pytest.mark.slow
 def test_lines_are_the_mean_times_of_runs_at_each_bandwidth(ran):
     panel = ran.plot("loss", ["examples_seen", "bandwidth"]).axes[1]
     quick, still = panel.get_lines()
@@ -35,12 +36,14 @@ def test_lines_are_the_mean_times_of_runs_at_each_bandwidth(ran):
     assert panel.texts[0].get_text() == "not reached by every seed:\nstill"
 
 
+@pytest.mark.slow
 def test_a_target_that_nobody_reaches_is_drawn_too(tmp_path):
     figure = study({"loss": 1e-9}).plot("loss", "bandwidth")
     figure.savefig(tmp_path / "none.png")
     assert figure.axes[0].texts[0].get_text().endswith("quick\nstill")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("target", "bandwidths", "words"),
     [(None, RATES, "study.target"), ({"loss": 1.5}, (), "devices.bandwidths")],

@@ -149,6 +149,7 @@ def descriptions(table, name):
     ]
 
 
+@pytest.mark.slow
 def test_every_column_has_one_description_and_every_description_a_column(seen):
     unexplained = sorted(pair for pair in seen if len(descriptions(*pair)) != 1)
     assert unexplained == [], "Describe each of these once in raysim/_report/column_definitions.py."

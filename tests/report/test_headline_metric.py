@@ -70,6 +70,7 @@ def test_a_method_in_a_space_or_an_ablation_gives_its_split_to_the_others():
     assert [each.evaluation.test for *_, each in study.experiments()] == [0.2, 0.2]
 
 
+@pytest.mark.slow
 def test_stored_runs_without_held_out_examples_keep_their_split(tmp_path):
     variants = {"plain": experiment(rounds=1), "personal": experiment(rounds=1, rule=DITTO)}
     old = {label: each.replaced({"evaluation.test": 0.0}) for label, each in variants.items()}
@@ -113,6 +114,7 @@ def test_folders_of_earlier_releases(tmp_path):
         assert has_stored_personal_models(tmp_path, {}) == (i > 1)
 
 
+@pytest.mark.slow
 def test_an_earlier_sweep_is_ranked_anew_and_keeps_its_runs_and_columns(tmp_path):
     arguments = held_out(rule=DITTO, rounds=1).replaced({"evaluation.validation": 0}), {"rule.lam": [4, 0.01]}
     runs = rs.tuning.sweep(*arguments, folder=tmp_path).runs

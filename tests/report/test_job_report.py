@@ -103,6 +103,7 @@ def test_diverged_runs_are_named_and_labels_stay_text():
     assert JobReport.from_json(report.to_json()) == report
 
 
+@pytest.mark.slow
 def test_times_to_a_target_are_charted_against_bandwidth():
     changes = ["devices={bandwidths: [1.0e+5, 1.0e+7]}", "study.plot={against: bandwidth}"]
     study = rs.Study.from_yaml(TEXT, [*changes, "study.target={loss: 2.35}"]).run(None)
@@ -152,6 +153,7 @@ def test_every_public_class_with_a_table_or_a_figure_is_among_the_results():
     assert {each.__name__ for each in classes if {"table", "figure", "plot"} & set(dir(each))} == set(RESULTS)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", RESULTS)
 def test_a_notebook_shows_a_result_as_a_table_with_a_figure(name):
     result = RESULTS[name]()

@@ -35,6 +35,7 @@ def tick_labels(axis):
     return [tick.label1 for tick in sorted(shown, key=lambda tick: tick.get_loc())]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("rounds", "losses", "inches", "options"),
     [
@@ -118,6 +119,7 @@ def colours(figure):
     return {line.get_label(): line.get_color() for line in figure.axes[0].lines}
 
 
+@pytest.mark.slow
 def test_a_variant_has_one_colour_in_every_figure(study, drawn):
     own = colours(study.plot())
     assert len(set(own.values())) == 3
@@ -133,6 +135,7 @@ def test_a_variant_has_one_colour_in_every_figure(study, drawn):
     assert colours(drawn("compare", "s.yaml", "--ended")) == {name: own[name] for name in ("plain", "fast")}
 
 
+@pytest.mark.slow
 def test_studies_and_commands_take_the_options_and_say_what_a_band_is(study, drawn):
     words = ["--against", "round", "--yscale", "log", "--ylim", "0.2,3", "--xlim", "1,", "--ylabel", "error"]
     figures = [

@@ -5,6 +5,7 @@ import logging
 import re
 import sys
 
+import pytest
 from hypothesis import given, settings, strategies as st
 from rich.cells import cell_len
 from rich.console import Console
@@ -22,6 +23,7 @@ NUMBERS = st.sampled_from(
 )
 
 
+@pytest.mark.slow
 @settings(max_examples=15, derandomize=True, deadline=None, database=None)
 @given(
     st.lists(st.tuples(WORDS.map(" ".join), NUMBERS), min_size=1, max_size=8),

@@ -75,6 +75,7 @@ def dead_weights(result):
     return result.x_P[: 3 * (8 + DEAD)].view(3, -1)[:, 8:]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("vote", "feedback"), list(zip(SIGNS, itertools.cycle([True, False]))), ids=repr)
 def test_weights_of_dead_inputs_do_not_move(vote, feedback):
     """Signs by themselves, stochastic ones where that is asked for."""
@@ -84,6 +85,7 @@ def test_weights_of_dead_inputs_do_not_move(vote, feedback):
     assert result.x_P.abs().max() > 0.01
 
 
+@pytest.mark.slow
 def test_stochastic_signs_are_random_for_zero():
     """One bit, no mean, and the run that it always was."""
     vote = c.StochasticSign(bound=0.5)
@@ -96,6 +98,7 @@ def test_stochastic_signs_are_random_for_zero():
     assert dead_weights(runs[0]).mean().abs() < 0.06  # 12 walks of 30 steps of 0.02: 0.03 is their deviation
 
 
+@pytest.mark.slow
 def test_equals_signsgd_with_a_sign_of_zero_at_zero():
     """signSGD by hand, Σ sign(g) with sign(0) = 0; +1 in its place drives dead weights apart from where they began."""
     sim = experiment(MajorityVote(vote=PLAIN, lr=0.02))
@@ -146,6 +149,7 @@ def test_random_ties_apply_to_abstentions():
     assert len(dead_weights(result).sign().unique()) == 2
 
 
+@pytest.mark.slow
 @pytest.mark.filterwarnings("ignore:.*may diverge")
 @pytest.mark.parametrize("compressor", STILL, ids=repr)
 def test_compressed_updates_do_not_move_dead_weights(compressor):
@@ -157,6 +161,7 @@ def test_compressed_updates_do_not_move_dead_weights(compressor):
     assert result.x_P.abs().max() > 0.01
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("scale", "lr", "norms"), [("layer", 0.3, 2), ("row", 0.3, 1), ("none", 0.001, 0)])
 def test_signs_in_an_uplink_keep_zeros(scale, lr, norms):
     """Averaging by hand: each client sends (||x||_1 / d) sign(x), with sign(0) = 0, of what training changed."""

@@ -44,6 +44,7 @@ def test_fed_ga_equals_naive(beta, server):
     torch.testing.assert_close(sim.run(None).x_P, x, rtol=1e-5, atol=1e-5)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("clients", "batch", "momentum", "rounds", "form"),
     [(12, None, 0, 5, "loop"), (12, 16, 0.9, 3, "inplace"), (1, 300, 0, 3, "stacked")],

@@ -36,6 +36,7 @@ def nesterov(parameters):
     return torch.optim.SGD(parameters, lr=0.1, momentum=0.9, nesterov=True)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("buffer", [1, 3, 9])
 def test_fedbuff(tmp_path, buffer):
     """With a buffer above the number of clients, some are in it twice."""
@@ -49,6 +50,7 @@ def test_fedbuff(tmp_path, buffer):
     assert result.metrics["sim_seconds"].iloc[-1] == pytest.approx(naive.now, abs=1e-6)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("rule", "weight"),
     [
@@ -67,6 +69,7 @@ def test_fedasync(tmp_path, rule, weight):
     close(result.x_P, naive.x)
 
 
+@pytest.mark.slow
 def test_fedasync_with_a_proximal_term(tmp_path):
     file, seconds = speeds(tmp_path, N)
     sim = experiment(rs.rules.FedAsync(rho=0.5), file)
@@ -85,6 +88,7 @@ def test_fedasync_with_a_proximal_term(tmp_path):
     close(result.x_P, naive.x)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("adaptive", [True, False])
 def test_async_sgd(tmp_path, adaptive):
     file, seconds = speeds(tmp_path, N)
@@ -109,6 +113,7 @@ def test_async_downpour(tmp_path):
     close(result.x_P, naive.x)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("momentum", [False, True], ids=["EASGD", "EAMSGD"])
 def test_async_elastic(tmp_path, momentum):
     file, seconds = speeds(tmp_path, N)
@@ -135,6 +140,7 @@ def test_async_elastic(tmp_path, momentum):
     close(result.x_P, naive.x)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("form", ["loop", "stacked", "inplace", "fused"])
 def test_async_elastic_with_a_single_number(form):
     """Two equal workers meet after every step; each has the loss (x - b)²/2 up to a factor."""
@@ -172,6 +178,7 @@ def by_arrival(buffer):
     return {"buffer": buffer, "round_is": "arrival"} if buffer > 1 else {}
 
 
+@pytest.mark.slow
 def test_a_round_of_async_diloco_is_what_the_user_says(tmp_path):
     file, _ = speeds(tmp_path, N)
     run = lambda rule: experiment(rule, file, rounds=5).run(None)
@@ -183,6 +190,7 @@ def test_a_round_of_async_diloco_is_what_the_user_says(tmp_path):
     assert torch.equal(run(rs.rules.AsyncDiLoCo(buffer=4)).x_P, arrival.x_P)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("meaning", "arrivals", "grace"),
     [("arrival", 1, 0), ("arrival", 1, 10), ("buffer", 4, 0), ("buffer", 4, 10)],
@@ -207,6 +215,7 @@ class TakesNoWeights(rs.rules.AsyncEASGD):
         return super().work(cohort, starts)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("steps", "record"), [(1, None), (3, None), (3, "clients")])
 def test_async_easgd_sums_its_rows_as_the_engine_does(tmp_path, monkeypatch, steps, record):
     monkeypatch.setattr(rs.rules.AsyncEASGD, "grace_time", 1)  # clients that train ahead are given no weights
@@ -216,6 +225,7 @@ def test_async_easgd_sums_its_rows_as_the_engine_does(tmp_path, monkeypatch, ste
     assert torch.equal(*ends)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("buffer", [1, 3])
 def test_async_diloco(tmp_path, buffer):
     file, seconds = speeds(tmp_path, N)
@@ -229,6 +239,7 @@ def test_async_diloco(tmp_path, buffer):
     close(result.x_P, naive.x)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("buffer", [1, 3])
 def test_async_diloco_steps_for_each_arrival_of_a_grace_period(tmp_path, buffer):
     """All arrive within it, the fastest first, and start again together."""
@@ -276,6 +287,7 @@ def test_ad_psgd(tmp_path):
 # ---- laws of time ------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_equal_clients_with_a_buffer_for_all_are_a_synchronous_round():
     a = experiment(rs.rules.FedBuff(buffer=N), "", devices=rs.Devices(step_seconds=0.5)).run(None)
     b = experiment(rs.rules.Averaging(weighting="uniform"), "", devices=rs.Devices(step_seconds=0.5)).run(
@@ -292,6 +304,7 @@ def test_staleness_of_equally_fast_workers():
     assert result.metrics["staleness"].iloc[1 : N + 1].tolist() == list(range(N))
 
 
+@pytest.mark.slow
 @pytest.mark.filterwarnings("ignore:A round is skipped")
 def test_times_are_a_pure_function_of_the_experiment(tmp_path):
     """Jitter, links, clients that come and go and fail: the same after every interruption."""

@@ -17,6 +17,7 @@ SERVERS = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("server", "form"), list(zip(SERVERS, ("loop", "stacked", "inplace", "inplace"), strict=True))
 )

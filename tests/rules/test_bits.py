@@ -9,6 +9,7 @@ from tests.support.invariants import local_for
 r = rs.rules
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("rule", "rows", "more_up", "more_down"),
     [

@@ -45,6 +45,7 @@ def naive(sim, k, steps, lr=0.3):
     return np.stack(x), np.stack(estimate), W
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("topology", "fraction", "gamma", "steps"),
     [(RING, 0.28, 0.4, 3), (DIRECTED, 0.06, 0.1, 1), (IRREGULAR, None, 0.9, 1), (COMPLETE, None, 1.0, 3)],

@@ -16,6 +16,8 @@ from raysim._coordinator.preparation.initial_models import initial_models
 from raysim._coordinator.prepare import prepare
 from raysim.parts import Rule, local_update
 
+pytestmark = pytest.mark.slow
+
 R = rs.rules
 CLIENTS = range(6)
 ROUNDS = 3

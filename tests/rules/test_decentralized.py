@@ -12,6 +12,7 @@ EDGES = 2 * N  # of a ring, both ways
 W = RING.mixing(N, 0).toarray()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("rule", "rows"),
     [

@@ -101,6 +101,7 @@ def test_refusals(local, words):
         experiment(rs.rules.DESLOC(), **local).run(None)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("first", "second", "eps", "warns"),
     [

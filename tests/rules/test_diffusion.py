@@ -37,6 +37,7 @@ def naive(sim, lr=0.3):
     return x
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("topology", "lazy"), [(RING, True), (COMPLETE, True), (IRREGULAR, True), (COMPLETE, False)], ids=repr
 )
@@ -46,6 +47,7 @@ def test_equals_naive_exact_diffusion(topology, lazy):
     agree(sim, naive(sim))
 
 
+@pytest.mark.slow
 def test_weight_decay_is_part_of_the_gradient():
     """It moves every client's optimum, and the common one with them."""
     local = rs.Local(optimizer=rs.optimizers.SGD(lr=0.1, weight_decay=0.5), steps=1)

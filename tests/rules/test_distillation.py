@@ -89,6 +89,7 @@ def key(round, purpose):
     return streams.key(0, round, "server", purpose)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("model", "validation"), [(plain, 0), (normalised, 0), (plain, 15)])
 def test_feddf_as_a_plain_loop(model, validation):
     sim = experiment(R.FedDF(steps=6, lr=0.1, batch_size=8, validation=validation), model=model)
@@ -121,6 +122,7 @@ def test_feddf_as_a_plain_loop(model, validation):
     assert_same_network(sim.run(None).model(), net)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("model", [normalised, rs.models.ByClient([plain, narrow], assign=(0, 1, 0))])
 def test_fedmd_as_a_plain_loop(model, tmp_path):
     sim = experiment(R.FedMD(examples=10, epochs=3, pretrain=1), model=model)
@@ -165,6 +167,7 @@ def guided(net, generator, x, y, round, client):
     return net
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("model", "form"), [(plain, "stacked"), (normalised, "loop")])
 def test_fedgen_as_a_plain_loop(model, form):
     sim = experiment(GEN, model=model, execution=rs.Execution(form))
@@ -191,6 +194,7 @@ def test_fedgen_as_a_plain_loop(model, form):
     assert_same_network(sim.run(None).model(), net)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("rule", "simpler"),
     [
@@ -204,6 +208,7 @@ def test_without_distillation(rule, simpler):
     torch.testing.assert_close(sim.run(None).x_P, sim.replaced(rule=simpler).run(None).x_P, rtol=0, atol=1e-5)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "rule", [R.FedDF(steps=3), R.FedMD(examples=10), GEN], ids=["FedDF", "FedMD", "FedGen"]
 )
@@ -220,6 +225,7 @@ def seconds(rule, devices, **changes):
     return sim.run(None).metrics.sim_seconds.iloc[-1]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("unit", [{"example_seconds": 1.0}, {"step_seconds": 30.0}])
 def test_times_against_arithmetic(unit):
     """Three clients take two steps on 30 examples each, and 30 are public."""
@@ -247,6 +253,7 @@ def test_the_servers_work_and_deadlines():
     assert seconds(ServerFirst(), devices, waiting=rs.devices.Deadline(150)) == pytest.approx(3 * 150)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("rule", "changes", "words"),
     [

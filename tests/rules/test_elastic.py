@@ -26,6 +26,7 @@ def naive_elastic(sim, optimizer, alpha, beta):
 NESTEROV = {"lr": 0.05, "momentum": 0.9, "nesterov": True}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("rule", "sgd", "alpha", "beta", "near", "form"),
     [

@@ -35,6 +35,7 @@ def q_fedavg(sim, L=10.0):
     return w
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("q", "form"), [(0.0, "loop"), (0.3, "stacked"), (4.0, "inplace")])
 def test_q_fedavg_equals_naive(q, form):
     execution = rs.Execution(form=form, block=3)
@@ -73,6 +74,7 @@ def nearest(v):
     return np.maximum(v - low, 0)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("cohort", "lr", "form"), [(None, 0.3, "stacked"), (5, 0.05, "inplace")])
 def test_agnostic_learning_equals_naive(cohort, lr, form):
     fields = {"cohort": cohort, "execution": rs.Execution(form=form, block=3)}

@@ -31,6 +31,7 @@ def naive(sim, alpha, lr, scaled):
     return average_model, h
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("weighting", "form"), [("examples", "loop"), ("uniform", "inplace")])
 def test_equals_naive_with_partial_participation(weighting, form):
     sim = digits(

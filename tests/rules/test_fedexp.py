@@ -31,6 +31,7 @@ def naive(sim):
     return iterates, steps
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("weighting", "average"), [("examples", True), ("uniform", False)])
 def test_equals_the_papers_formula(weighting, average):
     sim = sampled(rs.rules.FedExP(EPS, average, weighting), model=SMOOTH, rounds=10, evaluate_every=1)

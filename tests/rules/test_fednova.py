@@ -51,6 +51,7 @@ def naive(sim, lr, rho=0.0, mu=0.0):
     return x
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("kind", "cohort"), [("plain", 4), ("momentum", None), ("proximal", 4)])
 def test_equals_the_authors_code(kind, cohort):
     rho, mu = {"plain": (0.0, 0.0), "momentum": (0.9, 0.0), "proximal": (0.0, 1.0)}[kind]

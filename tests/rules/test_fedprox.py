@@ -9,6 +9,7 @@ from tests.rules.flat import ByHand, fedavg, sampled
 SGD = rs.optimizers.SGD
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("momentum", "decay", "form"), [(0.0, 0.0, "loop"), (0.9, 0.0, "stacked"), (0.5, 0.01, "inplace")]
 )

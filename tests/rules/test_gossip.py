@@ -39,6 +39,7 @@ def naive(sim, steps, lr=0.3):
     return np.stack(x)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("order", "topology", "steps"),
     [
@@ -56,6 +57,7 @@ def test_equals_naive_gossip(order, topology, steps):
     agree(sim, naive(sim, steps))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("topology", "period"), [(RING, 1), (RING, 3), (VARYING, 4)], ids=repr)
 def test_equals_naive_gossip_pga(topology, period):
     """A varying topology's matrices come in the order of rounds, also after the period's averages."""
@@ -88,6 +90,7 @@ def naive_aga(sim, lr=0.3):
     return np.stack(x), periods
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("period", "warmup"), [(2, 0), (4, 0), (2, 7), (3, 100)])
 def test_equals_naive_gossip_aga(period, warmup):
     sim = small(rs.rules.GossipAGA(RING, period=period, warmup=warmup), rounds=30)

@@ -58,6 +58,7 @@ def small(rule, **changes):
     return rs.Simulation(rule=rule, **fields | changes)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("cohort", "block", "steps", "rounds", "weighting"),
     [
@@ -94,6 +95,7 @@ def test_each_group_remembers_its_own_errors():
     torch.testing.assert_close(sim.run(None).x_P, hierfavg(sim, GROUPS, top_k), rtol=1e-4, atol=1e-6)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("more", "server"),
     [
@@ -127,6 +129,7 @@ def test_bits_of_each_level():
     assert (last.bits_up, last.bits_down) == (4 * 4 * 18 * 9, 4 * (ROW + 3 * 2 * 37))
 
 
+@pytest.mark.slow
 def test_running_statistics_pass_the_compressors():
     network = lambda: nn.Sequential(nn.BatchNorm1d(5, affine=False), nn.Linear(5, 3))
     rules = H(2, 2, uplink=C.TopK(1 / 18), downlink=C.TopK(1 / 18)), rs.rules.Averaging()
@@ -156,6 +159,7 @@ def test_each_group_has_a_link_of_its_own():
     assert [seconds(H(g)) for g in (1, 2, 4, (0, 0, 0, 1))] == pytest.approx([10, 6, 4, 8])
 
 
+@pytest.mark.slow
 def test_groups_wait_for_each_other_only_at_the_top(tmp_path):
     sim = small(H(2, 4), devices=rs.Devices(jitter=D.LogNormal(sigma=1.0)), record="clients")
     result = sim.run(None)
@@ -230,6 +234,7 @@ def of_stores(source, groups="region", **changes):
 LISTED = ("w", "e", "w", "n", "e", "w")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("more", [{}, {"evaluation": rs.Evaluation(unseen=0.34)}])
 def test_groups_from_a_column(more, tmp_path):
     frame = stores().replace({"east": "NA"})

@@ -16,6 +16,8 @@ from tests.support.invariants import local_for
 from tests.support.personal_models import Stepwise
 from tests.system.reference.features import FEATURES
 
+pytestmark = pytest.mark.slow
+
 ADAM, r, c = rs.optimizers.Adam(lr=0.01), rs.rules, rs.compressors
 SERVERS = [
     r.FedProx(mu=0.1, server=ADAM),

@@ -13,6 +13,8 @@ from raysim._coordinator.worker_group import LocalWorkerGroup
 from tests.rules.late_clients import COHORT, LR, STEPS, World, few
 from tests.support.workers import Hosts
 
+pytestmark = pytest.mark.slow
+
 
 def elastic(world, beta=0.7, mu=0.0):
     """With Nesterov momentum of the workers' own where ``mu`` is not zero."""

@@ -71,6 +71,7 @@ RULES = {
 SGD = {"lr": 0.05, "momentum": 0.9, "nesterov": True, "weight_decay": 1e-3}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("kind", "pull_at"),
     [
@@ -94,6 +95,7 @@ def test_equals_naive_lsgd(kind, pull_at):
     assert [row["leader"] for row in rows[1:]] == led
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("window", [1, 3])
 def test_changing_leaders(window):
     """Shuffled mini-batches: the models of each round, looked at before, are combined by the losses it reports."""
@@ -159,6 +161,7 @@ def test_the_lowest_id_leads_with_equal_losses():
     assert run.server.state["groups"].tolist() == [0, 0, 0, 1, 1, 1]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("pull_at", ["communication", "step", "objective", "both"])
 def test_models_before_the_communication(pull_at):
     """What probes look at is what the round then combines; looking changes nothing."""
@@ -182,6 +185,7 @@ def test_models_before_the_communication(pull_at):
 # ---- bits --------------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("fields", "up_rows", "down_rows"),
     [
@@ -243,6 +247,7 @@ def test_invalid_experiments_are_refused():
     few(rs.rules.Leader(score="full"), local=no_steps)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("fields", "crossings", "collectives"),
     [({}, 6, True), ({"groups": 2, "global_pull": 0.1, "global_every": 3}, 2, False)],

@@ -183,6 +183,7 @@ EFFECTS = [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("name", "task"), EFFECTS)
 def test_a_rules_loss_has_an_effect(name, task):
     rule, without, _ = PAIRS[name]
@@ -190,6 +191,7 @@ def test_a_rules_loss_has_an_effect(name, task):
     assert distance(*(trained(each, task, NETWORKS[task], narrow) for each in (rule, without))) > 1e-4
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("name", "task"),
     [
@@ -240,6 +242,7 @@ def shift_and_share(rule, y, classes):
 FULL = rs.Local(rs.optimizers.SGD(0.2), steps=2)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("rule", "task", "form"),
     [
@@ -260,6 +263,7 @@ def test_smoothing_goes_to_a_clients_own_labels(rule, task, form):
     assert distance(weights(sim), plain_fedavg(sim, loss_of)) < 1e-5
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("rule", [R.FedLC(), R.FedRoD()], ids=repr)
 def test_one_output_is_shifted_by_the_difference_of_two_classes(rule):
     def loss_of(out, y):
@@ -275,6 +279,7 @@ def test_a_loss_that_ignores_other_classes_is_refused():
         experiment(R.FedLC(), Task(each(nn.NLLLoss))).run(None)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("task", "loss"),
     [
@@ -353,6 +358,7 @@ WAYS = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("drop", "way"),
     [
@@ -400,6 +406,7 @@ def test_batch_normalisation_after_dropout_keeps_the_statistics_of_the_dropped_b
     assert sim.run(None).metrics["train_loss"].iloc[-1] < 1e-9
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("rule", [R.FedProto(lam=3.0), R.MOON(mu=3.0)], ids=repr)
 def test_rules_compare_features_before_dropout_and_the_head_still_gets_it(rule):
     """A head with the dropout inside has the undropped features as its inputs."""

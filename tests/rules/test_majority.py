@@ -50,6 +50,7 @@ def naive(sim, rate):
     return x
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("vote", "ties", "cohort"),
     [
@@ -98,6 +99,7 @@ def test_ties():
 # ---- bits and metrics ----------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("rule", "up", "down"),
     [
@@ -133,6 +135,7 @@ RULES = [
 STEP = rs.Local(optimizer=rs.optimizers.SGD(lr=1.0), steps=1, batch_size=8)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("rule", RULES, ids=repr)
 def test_results_do_not_depend_on_blocks(rule):
     """Votes are whole numbers, whose sums are exact; scaled ones are added in the tree's order, blocks or no."""

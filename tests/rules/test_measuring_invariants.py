@@ -111,6 +111,7 @@ STORED = ["Averaging", "Gossip", "AsyncEASGD", *(name for name, rule in RULES.it
 """Rules whose stored networks are read too: those that build a client's model in a way of their own, and three more."""
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", [name for name in FAMILIES if name not in STORED])
 def test_measuring_changes_no_weight(name):
     """One rule of each family."""
@@ -118,11 +119,13 @@ def test_measuring_changes_no_weight(name):
     assert torch.equal(sim.run(None).x_P, seldom_measured(sim).run(None).x_P)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", STORED)
 def test_measuring_changes_no_weight_and_its_networks_are_returned(name, tmp_path):
     assert_laws(experiment(RULES[name], probes=probes_for(RULES[name])), tmp_path)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("name", "statistics"),
     [(name, "averaged" if name == "Ditto on widths" else "reestimated") for name in MORE],
@@ -132,6 +135,7 @@ def test_the_same_with_other_parts(name, statistics, tmp_path):
     assert_laws(experiment(rule, statistics, **more), tmp_path)
 
 
+@pytest.mark.slow
 def test_clients_that_train_ahead_differ_only_by_rounding_from_those_that_train_as_they_arrive():
     sim = experiment(R.FedBuff(buffer=2), rounds=4)
     assert sim.local.remembers
@@ -139,12 +143,14 @@ def test_clients_that_train_ahead_differ_only_by_rounding_from_those_that_train_
     torch.testing.assert_close(ahead.run(None).x_P, sim.run(None).x_P, rtol=0, atol=2e-7)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("rule", [R.MOON(), R.FedDF(steps=3)], ids=repr)
 def test_frozen_networks_do_not_use_the_statistics_of_an_evaluation(rule):
     sim = experiment(rule)
     assert torch.equal(sim.run(None).x_P, sim.replaced(evaluate_every=3).run(None).x_P)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "rule", [R.Averaging(), R.HeteroFL(), R.HeteroFL(scaler=False), R.LocalOnly()], ids=repr
 )
@@ -161,6 +167,7 @@ def test_the_returned_network_is_the_one_that_trains(rule, tmp_path):
             assert table["loss_before"][client] == pytest.approx(loss, rel=1e-5)
 
 
+@pytest.mark.slow
 def test_a_narrow_network_has_the_statistics_of_its_scaled_layers():
     sim = experiment(R.HeteroFL(), model=WIDTHS)
     net = sim.run(None).model(client=1)
@@ -170,6 +177,7 @@ def test_a_narrow_network_has_the_statistics_of_its_scaled_layers():
     torch.testing.assert_close(net[1].running_var, inputs.var(0, correction=0))
 
 
+@pytest.mark.slow
 def test_a_selection_asks_for_the_loss_of_the_network_that_trains():
     # Without batch normalisation, since a result's widths get other statistics than those that train.
     widths = rs.models.Widths(lambda: network(normalises=False), (1, 0.5), assign=(0, 1, 0, 1))

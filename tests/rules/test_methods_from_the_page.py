@@ -81,6 +81,7 @@ def assert_same(net, expected):
     torch.testing.assert_close(numbers(net), numbers(expected), atol=1e-5, rtol=0)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("case", ["normalised", "kinds"])
 def test_fd_equals_a_loop(case, tmp_path):
     nets = networks(case)
@@ -103,6 +104,7 @@ def test_fd_equals_a_loop(case, tmp_path):
     assert result.totals["bits_down"] == (ROUNDS - 1) * COHORT * K * K * 32
 
 
+@pytest.mark.slow
 def test_fedntd_equals_a_loop(tmp_path):
     (shared,) = networks("normalised")
     result, cohorts = simulated(methods.FedNTD(beta=0.7, tau=2.0), [shared], tmp_path / "run")
@@ -122,6 +124,7 @@ def test_fedntd_equals_a_loop(tmp_path):
     assert_same(result.model(), shared)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("case", ["normalised", "kinds"])
 def test_fedgh_equals_a_loop(case, tmp_path):
     nets = networks(case)

@@ -31,6 +31,7 @@ def naive(sim, eta, beta, server_lr):
     return x
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("form", "batches"),
     [("loop", {"steps": 3}), ("inplace", {"epochs": 1, "batch_size": 48, "shuffle": False})],

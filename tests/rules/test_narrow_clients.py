@@ -11,6 +11,8 @@ from torch.nn import functional as F
 import raysim as rs
 from raysim.rules import FjORD, HeteroFL
 
+pytestmark = pytest.mark.slow
+
 X = torch.randn(24, 5, generator=torch.Generator().manual_seed(0))
 Y = torch.tensor([0, 1] * 2 + [1, 2] * 3 + [0, 1, 2, 3] * 2 + [0, 3] * 3)
 SHARES = [list(range(a, b)) for a, b in itertools.pairwise((0, 4, 10, 18, 24))]

@@ -21,6 +21,7 @@ def experiment(rule, workers):
     )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("workers", "bits"), [(4, 32), (5, 32), (5, 16)])
 def test_as_pairs_of_workers(workers, bits):
     compressor = rs.compressors.Cast() if bits == 16 else None

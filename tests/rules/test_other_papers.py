@@ -109,6 +109,7 @@ class HybridBN(parts.Rule):
         return server.at(server.x_P + clients.mean(parts.local_update, server.x_P))
 
 
+@pytest.mark.slow
 def test_a_rule_writes_buffers():
     net = hybrid()
     for _ in range(3):
@@ -253,6 +254,7 @@ def greedy(i, nets, x, y):
     return chosen
 
 
+@pytest.mark.slow
 def test_clients_choose_by_their_validation_examples():
     sim, nets, sizes = dpfl(), [perceptron()] * N, set()
     for _ in range(3):
@@ -292,6 +294,7 @@ def test_clients_need_validation_examples_of_their_own(changes):
         dpfl(**changes).run(None)
 
 
+@pytest.mark.slow
 @pytest.mark.filterwarnings("ignore")
 @pytest.mark.parametrize("rule", [Comparing(), rs.rules.Averaging()], ids=["reads", "does not"])
 def test_tuning_says_if_the_rule_has_used_the_examples_that_judge_it(rule):
@@ -369,6 +372,7 @@ def ntk(**changes):
     return experiment(perceptron, NTK(), local=rs.Local(rs.optimizers.SGD(LR), steps=1), **changes)
 
 
+@pytest.mark.slow
 def test_each_edge_carries_its_own_message():
     W, x_NP = torch.tensor(PATH.toarray()).float(), vector(perceptron()).expand(N, -1)
     for _ in range(3):
@@ -503,6 +507,7 @@ def fedcompass(rounds, **devices):
     )
 
 
+@pytest.mark.slow
 def test_an_asynchronous_rule_sets_the_steps_of_each_task():
     latency = [0.0, 0.0, 3.1, 0.0]
     x, s, now, tasks, wakes, seen = vector(perceptron()), {}, 0.0, [], 0, 0
@@ -575,6 +580,7 @@ ALL = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ALL)
 def test_a_resumed_run_has_the_same_bits(name, tmp_path):
     sim = ALL[name]()
@@ -582,6 +588,7 @@ def test_a_resumed_run_has_the_same_bits(name, tmp_path):
     assert same(rs.resume(tmp_path / "run", sim), sim.run(None))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["DPFL", "NTK-DFL", "FedCompass, troubled"])
 def test_several_hosts_give_the_same_bits(name, tmp_path):
     assert_same_everywhere(ALL[name]().replaced({"execution.block": 1}), tmp_path)

@@ -13,6 +13,8 @@ from raysim.probes.replay import rule_and_server_as_shared
 from tests.rules.flat import ByHand, sampled
 from tests.support.experiments import ran
 
+pytestmark = pytest.mark.slow
+
 r, SGD = rs.rules, rs.optimizers.SGD
 SMOOTH = rs.models.MLP(hidden=(16,), activation="tanh")
 FULL = rs.Local(optimizer=SGD(lr=0.1), steps=3)

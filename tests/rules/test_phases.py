@@ -71,6 +71,7 @@ def three_phases(cohort, x_P):
     return cohort.train(x_CP, only=["0.*", "1.*"]) - x_P
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("form", [*BACKENDS, pytest.param("fused", marks=pytest.mark.slow)])
 def test_phases(form):
     nets = [network() for _ in SHARES]
@@ -83,6 +84,7 @@ def test_phases(form):
     assert_same_weights(experiment(calling(three_phases), form).run(None).model(), nets[0])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "optimizer",
     [rs.optimizers.ScheduleFreeAdamW(0.05, eps=0.01, weight_decay=1.0), rs.optimizers.Armijo(lr=5.0)],
@@ -100,6 +102,7 @@ def test_only_trains_as_if_the_other_layers_were_frozen(optimizer):
     assert_same_weights(experiment(rule, local=local).run(None).model(), expected.run(None).model())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("optimizer", [SGD, torch_sgd], ids=["raysim", "torch"])
 def test_each_choice_of_layers_keeps_its_own_momentum(optimizer):
     def two_phases(cohort, x_P):
@@ -174,6 +177,7 @@ def test_private_phases_are_accounted_and_passes_refused():
         epsilon(lambda cohort, x_P: cohort.sum(cross_entropy, x_P), 1)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("options", "message"),
     [
@@ -193,6 +197,7 @@ def test_refused_phases(options, message):
         experiment(calling(lambda cohort, x_P: cohort.update(x_P, **options))).run(None)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("form", BACKENDS)
 def test_fedrep(form, tmp_path):
     nets = [network() for _ in SHARES]
@@ -207,6 +212,7 @@ def test_fedrep(form, tmp_path):
     assert result.totals["bits_up"] == ROUNDS * 3 * 32 * (5 * 6 + 4 * 6)
 
 
+@pytest.mark.slow
 def test_fedrep_on_full_batches_is_head_steps():
     adam = rs.optimizers.Adam(0.01, eps=1e-3)
     keep = ["3.*", "1.bias"]
@@ -217,6 +223,7 @@ def test_fedrep_on_full_batches_is_head_steps():
     assert_close(epochs.run(None).x_P, steps.run(None).x_P)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("form", BACKENDS[:2])
 def test_fedrod(form, tmp_path):
     nets = [network() for _ in SHARES]
@@ -242,6 +249,7 @@ def test_fedrod(form, tmp_path):
         assert_close(result.model(client=i)(X), net(X) + head(net[:3](X)))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("form", BACKENDS)
 def test_fedproto(form, tmp_path):
     nets = [network() for _ in SHARES]
@@ -270,6 +278,7 @@ def test_fedproto(form, tmp_path):
     assert result.totals["bits_down"] == (ROUNDS - 1) * 3 * 32 * (6 * 3 + 3)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("rule", "simpler"),
     [(rs.rules.FedProto(0), rs.rules.LocalOnly()), (rs.rules.FedRoD(0), rs.rules.Averaging())],
@@ -284,6 +293,7 @@ def evaluate(model, loader):
     return {"loss": cross_entropy(model.eval(), x, y).item()}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("function", [None, evaluate])
 def test_evaluation_and_result_predict_alike(function, tmp_path):
     evaluation = rs.Evaluation(test=0.3, function=function)

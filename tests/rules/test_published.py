@@ -211,6 +211,7 @@ COSTS = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", METHODS)
 def test_the_model_is_that_of_the_plain_loop_and_the_costs_are_those_counted_by_hand(name):
     result, expected, net = (

@@ -54,6 +54,7 @@ def naive(sim, aggregator, lr=1.0, momentum=0.0):
     return x
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("aggregator", EVERY, ids=repr)
 def test_equals_naive(aggregator):
     sim = some(aggregator)
@@ -67,6 +68,7 @@ def test_equals_naive_with_a_server_optimizer():
     torch.testing.assert_close(sim.run(None).x_P, naive(sim, median, 0.5, 0.9), rtol=1e-4, atol=2e-5)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("aggregator", [EVERY[0], EVERY[4], EVERY[-1]], ids=repr)
 def test_same_bits_in_any_blocks(aggregator):
     local = rs.Local(optimizer=rs.optimizers.SGD(lr=0.1), epochs=1, batch_size=8)

@@ -115,6 +115,7 @@ def with_loss(function, *values):
     return working(lambda cohort, x_P: cohort.update(x_P, loss=parts.loss(function, *values)))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("rule", "loss", "form"),
     [
@@ -126,6 +127,7 @@ def test_methods_equal_their_loops(rule, loss, form):
     assert_equal(simulation(rule, form=form), plain(network(), loss))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("rule", "form", "local"),
     [
@@ -142,17 +144,21 @@ def test_methods_reduce_to_fedavg_with_its_dropout(rule, form, local):
 
 @pytest.mark.parametrize("form", ["loop", "stacked", "torch"])
 class TestInEachForm:
+    @pytest.mark.slow
     def test_frozen_models_have_their_own_running_statistics(self, form):
         net = network(nn.BatchNorm1d(8))
         assert_equal(simulation(MOON, net, form, local={"batch_size": 10}), plain(net, moon, batch=10))
 
+    @pytest.mark.slow
     def test_accumulation(self, form):
         assert_equal(simulation(MOON, form=form, local={"accumulate": 2}), plain(network(), moon, batch=8))
 
+    @pytest.mark.slow
     def test_layers_that_clients_keep(self, form):
         keep = ("0.bias",)
         assert_equal(simulation(MOON, form=form, keep=keep), plain(network(), moon, keep=keep))
 
+    @pytest.mark.slow
     def test_two_passes_and_a_loss_of_the_whole_batch(self, form):
         def twice(net, x, y, *_):
             return F.cross_entropy(net(x), y) + net(2 * x).var(0).mean()
@@ -160,17 +166,20 @@ class TestInEachForm:
         net = network(nn.BatchNorm1d(8))
         assert_equal(simulation(with_loss(twice), net, form, local={"batch_size": 10}), plain(net, twice, 10))
 
+    @pytest.mark.slow
     def test_a_loss_that_branches(self, form):
         def branching(net, x, y, *_):
             return F.cross_entropy(net(x), y) * (1.0 if y.sum() > 3 else 0.5)
 
         assert_equal(simulation(with_loss(branching), form=form), plain(network(), branching))
 
+    @pytest.mark.slow
     def test_layers_without_a_gradient_do_not_decay(self, form):
         rule = with_loss(lambda net, x, y: net.loss(net.head(F.pad(x, (0, 2))), y))
         expected = plain(network(), lambda net, x, y, *_: F.cross_entropy(net[-1](F.pad(x, (0, 2))), y))
         assert_equal(simulation(rule, form=form), expected)
 
+    @pytest.mark.slow
     def test_a_frozen_copy_of_rows_that_train_in_place(self, form):
         def through_head(net, x, y, frozen):
             z, out = net.features_and_outputs(x)
@@ -187,6 +196,7 @@ class TestInEachForm:
 
         assert_equal(simulation(working(work), form=form), plain(network(), by_hand))
 
+    @pytest.mark.slow
     def test_scaled_parameters(self, form):
         def halved_head(net, x, y):
             factor_P = torch.ones(83)
@@ -198,6 +208,7 @@ class TestInEachForm:
         assert_equal(simulation(rule, form=form), expected)
 
 
+@pytest.mark.slow
 def test_clients_are_stacked(monkeypatch):
     monkeypatch.delattr("raysim._clients.backends.client_loop.Loop.rule_gradient")
     net = network(nn.BatchNorm1d(8), nn.Dropout(0.1))
@@ -217,6 +228,7 @@ def noisy(net, x, y):
     return net.loss(net(x + torch.randn_like(x)), y) * torch.rand(())
 
 
+@pytest.mark.slow
 def test_random_numbers_depend_on_neither_form_nor_block():
     expected = simulation(with_loss(noisy), form="loop", block=1).run(None).model().state_dict()
     assert_equal(simulation(with_loss(noisy), form="stacked"), expected)
@@ -234,6 +246,7 @@ def test_random_numbers_and_dropout_never_repeat():
     assert len(set(seen)) == len(seen) == 66
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("step", [None, 2])
 @pytest.mark.parametrize("form", ["loop", "inplace"])
 @pytest.mark.filterwarnings("ignore:.*only asks its clients for gradients")
@@ -249,6 +262,7 @@ def test_gradients(form, step):
     )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("form", ["loop", "stacked", "torch", "function"])
 def test_frozen_passes_take_a_third_of_a_step(form):
     result = simulation(MOON, form=form, devices=rs.Devices(step_seconds=3.0)).run(None)
@@ -261,6 +275,7 @@ def mixing(net, x, y, *_):
     return F.cross_entropy(net(x + x.mean(0)), y) * (1.0 if y.sum() > 0 else 0.5)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("rule", "loss"), [(MOON, moon), (with_loss(mixing), mixing)])
 def test_dp_sgd_clips_each_example_alone(rule, loss):
     local = {"privacy": rs.privacy.DPSGD(clip=0.5, noise_multiplier=0.0), "batch_size": None, "shuffle": True}
@@ -285,6 +300,7 @@ def test_a_training_function_cannot_ignore_the_loss():
         simulation(MOON, form="function", local={"train": lambda model, loader: None}).run(None)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("rule", "message"),
     [

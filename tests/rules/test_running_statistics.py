@@ -64,6 +64,7 @@ AGGREGATORS = [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("aggregator", AGGREGATORS, ids=lambda one: type(one).__name__)
 def test_distances_ignore_statistics(aggregator):
     """Only what is compared matters here, so that one round is enough."""
@@ -153,6 +154,7 @@ class Models(Rule):
         return server.at(clients.mean(model, server.x_P))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("rule", "steps", "form"),
     [
@@ -171,6 +173,7 @@ def test_own_rules_that_are_equivalent_to_averaging(rule, steps, form):
     assert own.metrics["loss"].iloc[-1] == pytest.approx(averaging.metrics["loss"].iloc[-1], rel=1e-3)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("form", ["loop", "stacked"])
 def test_gradients_are_zero_after_a_clients_last_step(form):
     """Epochs of three to six batches, the last ones smaller; the clients' training loss is that of averaging too."""
@@ -182,6 +185,7 @@ def test_gradients_are_zero_after_a_clients_last_step(form):
     np.testing.assert_allclose(own.metrics["train_loss"][1:], averaging.metrics["train_loss"][1:], rtol=1e-4)
 
 
+@pytest.mark.slow
 def test_own_layers_are_refused_for_rules_without_local_training():
     with pytest.raises(rs.ConfigError, match=r"Simulation\.keep.*only takes gradients"):
         sim(FedSAM(), keep=("3.*",)).run(None)
@@ -250,6 +254,7 @@ def test_models_of_clients_are_mixed_with_their_statistics():
     torch.testing.assert_close(own.x_P, gossip.x_P, rtol=1e-4, atol=1e-5)
 
 
+@pytest.mark.slow
 def test_drift_ignores_statistics():
     result = sim(rs.rules.Averaging(), rounds=1, probes=(rs.probes.Drift(),)).run(None)
     changes = changes_by_hand()
@@ -266,6 +271,7 @@ class PartOfTheWay(Rule):
         return server.at(server.x_P + clients.weighted(difference, server.x_P, weight_C=weight_C))
 
 
+@pytest.mark.slow
 def test_statistics_are_averaged_for_any_weights():
     part = sim(PartOfTheWay(), rounds=1).run(None)
     mean = sim(rs.rules.Averaging(weighting="uniform"), rounds=1).run(None)

@@ -51,6 +51,7 @@ def test_equals_the_papers_algorithm(steps):
     torch.testing.assert_close(result.x_P.double(), naive(sim, coins, 0.1), rtol=1e-5, atol=1e-5)
 
 
+@pytest.mark.slow
 def test_rounds_take_a_geometric_number_of_steps():
     local, draw = rs.Local(optimizer=SGD(lr=0.1), steps=5), Scaffnew().drawn_steps
     steps = np.array([draw(local, key) for key in streams.bits(streams.key("steps"), 4000)])

@@ -38,6 +38,7 @@ def naive(sim, option, server_lr=1.0, eta=lambda round: 0.1):
     return x, c
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("option", "form"), [("I", "loop"), ("II", "inplace")])
 def test_equals_naive_with_partial_participation(option, form):
     """Clients drop out and come back with the control variate they left with."""
@@ -64,6 +65,7 @@ def test_fresh_control_variates_equal_naive():
     torch.testing.assert_close(sim.run(None).x_P, x, rtol=1e-5, atol=1e-5)
 
 
+@pytest.mark.slow
 @OPTIONS
 def test_equals_naive_with_ragged_mini_batches_a_schedule_and_a_server_step(option):
     """K is each client's own number of batches, η that of the round."""
@@ -87,6 +89,7 @@ class Pausing(Schedule):
         return self.nothing if round % 3 == 2 else 0.1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("option", "nothing"), [("I", 0.0), ("II", 0.0), ("II", 1e-60)])
 def test_a_step_size_of_zero_does_not_change_control_variates(option, nothing):
     """And training goes on from there in the next round."""

@@ -42,6 +42,7 @@ def by_hand(sim, combine, scale=0.6, server_lr=1.0):
     return x, own
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("step", "combine", "form"),
     [("mean", np.mean, "loop"), ("min", min, "stacked"), ("mean", np.mean, "inplace")],
@@ -56,6 +57,7 @@ def test_equals_workers_by_hand(step, combine, form):
     assert max(own) > 1.5 * min(own)  # what is remembered is each client's own
 
 
+@pytest.mark.slow
 def test_server_optimiser():
     sim = some(rs.rules.SharedStep(server=SGD(lr=0.5)))
     expected, _ = by_hand(sim, np.mean, server_lr=0.5)

@@ -22,6 +22,7 @@ def naive(sim, alpha, beta):
     return x
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("lr", "alpha", "rounds", "weighting"),
     [

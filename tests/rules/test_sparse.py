@@ -15,6 +15,7 @@ from tests.system.reference.comparison import differences
 from tests.system.reference.simulator import Simulator
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("sim", "bits"),
     [
@@ -81,6 +82,7 @@ def test_the_record_of_demo_compares_parameters_and_not_coefficients():
     assert torch.equal(recorded.x_P, sim.run(None).x_P)
 
 
+@pytest.mark.slow
 def test_the_marks_of_senders_cost_no_privacy():
     noise = rs.privacy.GaussianMechanism(noise_multiplier=2.0, clip=rs.privacy.Clip(1.0), at="client")
     sparse, dense = (wide(rule, ONE, uplink=[noise]).run(None) for rule in (R.SparseLoCo(), R.DiLoCo()))

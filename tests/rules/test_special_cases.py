@@ -38,6 +38,7 @@ def outer(lr, **fields):
     return r.Averaging(server=SGD(lr=lr, **fields), weighting="uniform")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("rule", "other", "fields", "exact"),
     [

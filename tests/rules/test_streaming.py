@@ -62,6 +62,7 @@ def by_hand(sim, compress=lambda change: change):
     return x_P, np.mean(losses)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("delay", "mix", "form"),
     [(0, 0.0, "stacked"), *((2, 0.5, form) for form in ("loop", "stacked", "inplace", "fused"))],
@@ -75,6 +76,7 @@ def test_as_workers_with_torch_optimisers(delay, mix, form):
     assert (last.bits_up, last.bits_down) == (3 * 3 * 63 * 32, 3 * 4 * 63 * 32)
 
 
+@pytest.mark.slow
 def test_with_a_torch_optimiser_and_scheduler():
     local = rs.Local(
         functools.partial(torch.optim.AdamW, lr=0.02, eps=1e-3, weight_decay=0.1),
@@ -101,6 +103,7 @@ def test_a_compressor_sees_the_fragments_layers():
     assert result.metrics.bits_up.iloc[-1] == 3 * 3 * (63 + 6 * 32)
 
 
+@pytest.mark.slow
 def test_error_feedback_gives_the_same_bits_everywhere(tmp_path):
     rule = Streaming(3, compressor=rs.compressors.Feedback(rs.compressors.PowerSGD(rank=1)))
     invariants.assert_same_everywhere(invariants.late(rule, invariants.local_for(rule)), tmp_path)

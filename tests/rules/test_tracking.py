@@ -34,6 +34,7 @@ def naive(sim, rate):
     return x
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("topology", [*FIXED, VARYING], ids=repr)
 def test_equals_naive_gradient_tracking(topology):
     sim = small(rs.rules.GradientTracking(topology))

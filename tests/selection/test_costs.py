@@ -89,6 +89,7 @@ def test_a_deadline_counts_from_the_start_of_training():
     assert seconds(result) == [4.5 + 9]
 
 
+@pytest.mark.slow
 def test_turns_wrap_around_and_pass_over_absent_clients(tmp_path):
     sim = clients(selection=S.RoundRobin(), cohort=4, rounds=3)
     assert cohorts(sim.run(None)) == [[0, 1, 2, 3], [0, 1, 4, 5], [2, 3, 4, 5]]
@@ -97,6 +98,7 @@ def test_turns_wrap_around_and_pass_over_absent_clients(tmp_path):
     assert cohorts(result) == [[0, 2, 3, 4], [0, 1, 2, 5], [0, 3, 4, 5]]
 
 
+@pytest.mark.slow
 def test_oort_exploits_high_losses_unless_they_are_slow():
     oort = S.Oort(seconds=10.0, exploration=1.0, decay=1.0, clip=1.0, cutoff=1.0)
     sim = clients((1, 2, 3, 10, 20, 30), selection=oort, rounds=4, devices=rs.Devices(**LINKS))
@@ -108,6 +110,7 @@ def test_oort_exploits_high_losses_unless_they_are_slow():
     assert cohorts(slow.replaced({"selection.penalty": 0.0}).run(None))[-1] == [4, 5]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("lr", "steps"), [(0.05, 3), (1.1, 1)])
 def test_the_pacer_allows_more_time_when_losses_fall(lr, steps):
     """Of three windows, the second and the third can have less utility than the one before."""

@@ -24,6 +24,7 @@ def fits(seen, probability):
     )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("tries", [8, 1])  # with one, most draws go on among all clients
 @pytest.mark.parametrize("eligible", [None, SIZES < 30])
 @pytest.mark.parametrize("draw", [lambda p: p.draw_by_size(2), lambda p: p.draw(2, p.sizes_N)])
@@ -43,6 +44,7 @@ def test_weights_by_size_are_unbiased(eligible):
     assert fits(sum(rounds, Counter()), dict(enumerate(shares)))
 
 
+@pytest.mark.slow
 def test_a_client_that_is_drawn_twice_trains_once_and_weighs_twice():
     sim = clients(sizes=(1, 1, 1, 1, 8, 20), selection=rs.selection.BySize(), cohort=5)
     weights = sim.selection.choose(pool((1, 1, 1, 1, 8, 20), 5))

@@ -51,6 +51,7 @@ def timed(selection, **changes):
     return digits(selection=selection, model=rs.models.Linear(), local=local, **(fields | changes))
 
 
+@pytest.mark.slow
 @each
 def test_a_run_resumes_to_the_last_bit(selection, tmp_path, monkeypatch):
     sim = timed(selection, waiting=rs.devices.FirstOf(3))
@@ -84,6 +85,7 @@ def test_a_round_over_budget_leaves_no_trace(selection, tmp_path):
     assert torch.equal(sim.run(None).x_P, resumed.x_P)
 
 
+@pytest.mark.slow
 @each
 def test_only_clients_that_are_online_begin(selection):
     sim = timed(selection, record="clients")
@@ -94,6 +96,7 @@ def test_only_clients_that_are_online_begin(selection):
         assert (times.next(np.array(cohort, np.int64), now) == now).all()
 
 
+@pytest.mark.slow
 @each
 def test_only_eligible_clients_take_part_until_there_is_none(selection, monkeypatch):
     monkeypatch.setattr(RoundScheduler, "eligible", lambda self, server: np.arange(6) >= server.round)
@@ -117,6 +120,7 @@ def test_a_run_ends_when_too_few_are_eligible_for_its_rule(changes, left, monkey
         clients(cohort=None, rounds=10, **changes).run(None)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("selection", [rs.selection.RoundRobin(), rs.selection.PowerOfChoice(8)], ids=repr)
 def test_sweeps_do_not_lose_it(selection):
     sim = as_swept(timed(selection, devices=None, rounds=2))

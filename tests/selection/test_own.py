@@ -16,6 +16,7 @@ def returning(value, **changes):
     return clients(selection=lambda pool: value, **changes).run(None)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "value",
     [
@@ -47,6 +48,7 @@ def test_clients_by_name():
         returning(["Olso"], **fields)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("value", "words"),
     [
@@ -70,6 +72,7 @@ def test_what_is_no_cohort(value, words):
         returning(value)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("selection", "words"),
     [

@@ -31,6 +31,7 @@ def epsilon(event, times):
     return dp.rdp.RdpAccountant().compose(event, times).get_epsilon(DELTA)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("devices", [None, rs.Devices()])
 def test_poisson_is_dp_fedavg_with_a_fixed_denominator(devices):
     result = private(S.Poisson(), devices=devices).run(None)
@@ -47,6 +48,7 @@ def test_poisson_is_dp_fedavg_with_a_fixed_denominator(devices):
     assert result.metrics["epsilon"].iloc[-1] == pytest.approx(epsilon(sampled, 12))
 
 
+@pytest.mark.slow
 def test_adaptive_clipping_hides_the_size_too():
     result = private(S.Poisson(), clip=rs.privacy.AdaptiveClip(CLIP, noise=1.0, rate=0.1)).run(None)
     limit = CLIP
@@ -56,6 +58,7 @@ def test_adaptive_clipping_hides_the_size_too():
         limit *= np.exp(-0.1 * (noise - len(cohort) / 2) / 2)  # no row is short
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("z", "cohort"), [(1.0, 1), (2.0, 10), (4.0, 50)])
 def test_the_bound_for_a_replaced_client_holds_and_is_close(z, cohort):
     """Against the divergence of two mixtures, by integration, for a row that turns around."""
@@ -79,6 +82,7 @@ class Favourite(S.Uniform):
         return [0, 1]
 
 
+@pytest.mark.slow
 @pytest.mark.filterwarnings("ignore:A round is skipped")
 @pytest.mark.parametrize(
     "sim",
@@ -101,6 +105,7 @@ def test_no_amplification_otherwise(sim):
         assert sim.run(None).metrics["epsilon"].isna().all()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("selection", [S.PowerOfChoice(4), S.Oort()], ids=repr)
 def test_losses_are_not_covered(selection):
     with pytest.warns(UserWarning, match="losses, which reach the server without noise"):
@@ -115,6 +120,7 @@ def test_losses_are_refused_where_no_epsilon_can_be_withdrawn():
     assert signs.replaced(selection=S.BySize()).run(None).totals["round"] == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("selection", "neighbours"),
     [(S.Poisson(), "add_or_remove"), (S.RoundRobin(), "replace"), (Favourite(), "replace")],

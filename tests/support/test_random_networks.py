@@ -1,9 +1,12 @@
 """Drawn workloads repeat, and cover the usual layers."""
 
+import pytest
 import torch
 
 from tests.support import networks_from_layer_lists
 from tests.support.random_networks import draw_workload
+
+pytestmark = pytest.mark.slow
 
 
 def test_a_seed_gives_one_workload_without_the_global_generator():

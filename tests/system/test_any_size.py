@@ -165,6 +165,7 @@ def test_clipping(part, as_in_float64):
             as_in_float64(clipped, one_ordinary(rows(4, 30), scale), scale)
 
 
+@pytest.mark.slow
 @every("compressor")
 def test_compressors(part):
     right = senders.in_blocks(part, senders.rows(3), 3, rounds=2)
@@ -218,6 +219,7 @@ def cannot_scale(rule):
     return names & {*WITH_CONSTANT, *AS_IN_TORCH, *WITHOUT_UNIT, *NO_REGRESSION}
 
 
+@pytest.mark.slow
 @every("rule", but=cannot_scale, most=1)
 def test_rules(part):
     if isinstance(part, rs.rules.IFCA):  # its other initial models would not have the scale
@@ -234,6 +236,7 @@ def test_rules_with_a_constant(name):
     assert_close(ran(scale, rule).x_P.double() / scale, ran(1.0, rule).x_P, scale)
 
 
+@pytest.mark.slow
 @every("attack", but=lambda attack: attack.on_data)
 def test_attacks(part):
     right = ran(1.0, uplink=(part,)).x_P
@@ -249,6 +252,7 @@ def test_the_record():
         np.testing.assert_allclose(got.cosine, right.cosine, rtol=1e-5)
 
 
+@pytest.mark.slow
 @every("probe")
 def test_probes(part):
     """Gradients have the scale. A metric keeps its value or has the scale; squares may be 0 or left out."""

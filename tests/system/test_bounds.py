@@ -84,6 +84,7 @@ CASES = [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("text", "override", "said"), CASES)
 def test_what_multiplies_is_counted_before_it_is_made(text, override, said):
     assert said in refused(text, [override])

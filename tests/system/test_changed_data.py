@@ -30,6 +30,7 @@ def here(tmp_path, monkeypatch):
     data(0)
 
 
+@pytest.mark.slow
 def test_a_study(here):
     study = lambda: rs.Study.from_yaml(STUDY, name="s")
     study().run("s")
@@ -41,6 +42,7 @@ def test_a_study(here):
         assert study().read("s").table().equals(table)
 
 
+@pytest.mark.slow
 def test_a_study_whose_devices_are_in_a_file(here, tmp_path):
     """Another fleet is refused like other data; results are looked at without it."""
     fleet = lambda speed: (tmp_path / "f.csv").write_text(f"client,speed\n0,1\n1,1\n2,{speed}\n")
@@ -58,6 +60,7 @@ def test_a_study_whose_devices_are_in_a_file(here, tmp_path):
         assert study().read("s").table().equals(table)
 
 
+@pytest.mark.slow
 def test_a_study_that_has_ended_is_compared_without_its_data(here, tmp_path, monkeypatch):
     study = lambda: rs.Study.from_yaml(STUDY, name="s", seeds=2)
     table, loads, load = study().run("s").table(), [], rs.data.Npz.load
@@ -75,6 +78,7 @@ def sweep_of_rates(**how):
     return sweep(rs.Simulation.from_yaml(EXPERIMENT), over, metric="loss", folder="w", **how)
 
 
+@pytest.mark.slow
 def test_a_sweep(here):
     first = sweep_of_rates().trials()
     assert sweep_of_rates(resume=True).trials()["wall_seconds"].equals(first["wall_seconds"])
@@ -83,6 +87,7 @@ def test_a_sweep(here):
         sweep_of_rates(resume=True)
 
 
+@pytest.mark.slow
 def test_a_sweep_without_a_stored_digest_resumes(here, tmp_path):
     sweep_of_rates()
     file = tmp_path / "w/sweep.yaml"
@@ -93,6 +98,7 @@ def test_a_sweep_without_a_stored_digest_resumes(here, tmp_path):
     assert len(sweep_of_rates(resume=True).trials()) == 2
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("field", ["data.path", "data"])
 def test_a_sweep_over_data_files(here, field):
     data(1, "e.npz")
@@ -109,6 +115,7 @@ def test_a_sweep_over_data_files(here, field):
     assert list(second["wall_seconds"] == first["wall_seconds"]) == [True, False]
 
 
+@pytest.mark.slow
 @pytest.mark.filterwarnings("ignore::UserWarning")  # so small a search has little to say
 def test_a_probe_reuses_runs_only_on_data_of_the_same_content(here):
     trained = []
@@ -146,6 +153,7 @@ class Says(rs.probes.Drift):
         return {"said": type(self).value}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "value", [None, True, "word", 3, np.float32(2), np.int64(3), np.array([4.0]), 10**40]
 )

@@ -285,6 +285,7 @@ PAIRS = [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("source", "consumer", "naming"), PAIRS)
 def test_names_reach_everything_that_matches_clients(source, consumer, naming, tmp_path):
     clients = Clients(NAMINGS[naming], tmp_path)
@@ -313,6 +314,7 @@ OWN_CODE = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("naming", ["words", "numbers as text"])
 @pytest.mark.parametrize("one_set", [False, True])
 def test_loaders_find_their_tests_and_devices(one_set, naming, tmp_path):
@@ -407,6 +409,7 @@ def test_names_are_part_of_an_experiment(source, tmp_path):
         assert ExperimentRecord.of(again, DigestCache()).key == record.key
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("other", ["names", "kinds"])
 def test_a_run_does_not_continue_with_other_names(other, tmp_path):
     def named(names, assign):

@@ -51,6 +51,7 @@ def experiment(*changes):
 AT_THE_SERVER = {"rule": {"name": "Averaging", "server": {"name": "my_parts:Signum", "lr": 0.01}}}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("changes", [{"rule": FIRST["rule"]}, *OTHERS, AT_THE_SERVER], ids=str)
 def test_every_experiment_runs(changes):
     result = experiment(changes).run(None)
@@ -59,6 +60,7 @@ def test_every_experiment_runs(changes):
     assert config.own_parts(result.simulation)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("own", "ours", "steps"),
     [
@@ -85,6 +87,7 @@ def test_short_forms_of_methods_agree_with_raysims(own, ours, steps):
     torch.testing.assert_close(*models, rtol=1e-4, atol=1e-5)
 
 
+@pytest.mark.slow
 def test_state_on_server_and_clients_survives_an_interruption(tmp_path):
     simulation = experiment({"rule": "my_rules:Corrected", "cohort": 6, "rounds": 4})
     simulation.replaced(rounds=2).run(tmp_path / "run")
@@ -151,6 +154,7 @@ def test_texts_become_tokens(folder):
     assert data.x_train.tolist() == [[1, 2, 3], [26, 2, 0]]
 
 
+@pytest.mark.slow
 def test_the_logger_keeps_every_loss(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     experiment({"loggers": "my_parts:LossFile"}).run(None)

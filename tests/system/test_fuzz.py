@@ -2,6 +2,7 @@
 
 import contextlib
 
+import pytest
 from hypothesis import given, settings, strategies as st
 
 import raysim as rs
@@ -11,6 +12,7 @@ from tests.support import fuzz
 FILES = 200
 
 
+@pytest.mark.slow
 def test_mutated_files_are_accepted_or_explained():
     counts, faults = fuzz.run(FILES, seed=12)
     assert not faults, "\n".join(faults)
@@ -33,6 +35,7 @@ def test_a_case_that_raises_or_hangs_is_a_fault(monkeypatch):
     assert fuzz.outcome(0, 0)[0] == "slow"
 
 
+@pytest.mark.slow
 @settings(max_examples=300, deadline=None)
 @given(st.text(alphabet=st.sampled_from(list("ab12 :-[]{},&*!|>'\"\n\t#%@`?.<=~e_\\x0\0")), max_size=40))
 def test_any_text_is_read_or_refused_in_words(text):
@@ -55,6 +58,7 @@ _TREES = st.recursive(
 )
 
 
+@pytest.mark.slow
 @settings(max_examples=200, deadline=None)
 @given(_TREES)
 def test_what_is_written_as_yaml_is_read_as_it_was(tree):

@@ -30,6 +30,7 @@ def test_neither_the_package_nor_its_help_imports_anything_heavy():
     assert alone(f"import sys, raysim, raysim._tools.cli; {heavy}") == []
 
 
+@pytest.mark.slow
 def test_a_name_is_imported_when_it_is_first_used():
     one = "import raysim as rs; print(rs.Placement(actors=2).actors)"
     every = "from raysim import *; print(resume.__module__, partitions.__name__, rs.parts.Rule.__name__)"

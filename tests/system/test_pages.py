@@ -110,6 +110,7 @@ def load_fragment(fragment, folder):
         return load(path)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("page", "module"), list(with_examples()))
 def test_examples_run_as_printed(page, module, folder, monkeypatch):
     """Python runs in order, as one script. A block that names a file is written to it; Python is added to its end."""
@@ -138,6 +139,7 @@ def test_examples_run_as_printed(page, module, folder, monkeypatch):
         module.check(vars(script), folder)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("page", [page for page in PAGES if any(commands(text(page)))] + EXAMPLES, ids=name)
 def test_commands_are_taken_as_they_stand(page):
     """Parsed by the command line itself, which refuses what it does not know; files are there, and what it takes."""
@@ -214,6 +216,7 @@ def test_no_page_lies_elsewhere():
     assert not stray, ", ".join(stray)
 
 
+@pytest.mark.slow
 def test_other_files_name_only_pages_that_exist():
     """A name counts from the root, from the file's folder or from the manual's. Tests make up pages of their own."""
     missing = [

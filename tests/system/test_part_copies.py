@@ -136,6 +136,7 @@ def test_a_copy_is_refused_in_the_same_words(changes, text):
     assert len(messages) == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("changes", "text"), WARNED + [(each, "") for each in ACCEPTED], ids=label)
 def test_a_copy_runs_with_the_same_warnings_and_bits(changes, text):
     (original, expected), (copy, messages) = (
@@ -234,6 +235,7 @@ def test_the_rules_that_users_copy_import_nothing_private(cls):
     assert "cohort.worker" not in source
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("rule", "backend"),
     list(

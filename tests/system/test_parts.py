@@ -196,6 +196,7 @@ class Asking(parts.Optimizer):
         x_CP.sub_(lr * grad_CP)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("shuffle", [True, False])
 def test_an_optimisers_keys_differ_by_client_round_step_and_purpose_but_not_by_block_or_form(shuffle):
     found = []

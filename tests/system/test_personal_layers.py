@@ -49,6 +49,7 @@ def naive(sim, optimizer, mu=0.0):
     return torch.where(own, 0, w), torch.where(own, heads, w)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("keep", "changes", "mu"),
     [
@@ -80,6 +81,7 @@ def test_clients_by_torch(keep, changes, mu):
     torch.testing.assert_close(own, models[:, layers.own_K], **near)
 
 
+@pytest.mark.slow
 def test_own_models_and_their_mean_are_what_is_evaluated():
     """Each client is measured with its own layers, the server's model with the mean of them."""
     sim = digits(keep=HEAD, evaluation=rs.Evaluation(test=0.2, models=["server", "own"]), cohort=None)
@@ -102,6 +104,7 @@ def test_own_models_and_their_mean_are_what_is_evaluated():
     assert result.metrics["own_accuracy"].iloc[-1] == pytest.approx(sum(right) / (held[-1] - held[0]))
 
 
+@pytest.mark.slow
 def test_only_shared_parameters_are_sent():
     """66 outputs' numbers stay; the rest costs 32 bits each, or what a compressor makes of them alone."""
     plain, few = digits(rounds=1).run(None), digits(rounds=1, keep=HEAD).run(None)
@@ -113,6 +116,7 @@ def test_only_shared_parameters_are_sent():
     assert half.totals["bits_up"] < alone.totals["bits_up"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "changes",
     [
@@ -140,6 +144,7 @@ def test_same_bits_for_any_number_of_hosts_and_interruptions(changes, tmp_path):
     invariants.assert_same_everywhere(invariants.late(**(fields | changes)), tmp_path)
 
 
+@pytest.mark.slow
 def test_a_run_goes_on_with_its_clients_layers(tmp_path):
     sim = digits(keep=HEAD)
     sim.replaced(rounds=2).run(tmp_path / "run")
@@ -197,6 +202,7 @@ def test_what_own_layers_do_not_go_with_is_refused(changes, words):
         digits(**({"keep": HEAD} | changes)).run(None)
 
 
+@pytest.mark.slow
 def test_a_run_that_is_stopped_between_evaluations_has_the_layers_of_its_last_round(monkeypatch, tmp_path):
     sim = digits(keep=HEAD, evaluate_every=4, rounds=8, cohort=None)
     stop_after(monkeypatch, 3)

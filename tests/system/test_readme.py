@@ -43,6 +43,7 @@ def test_the_tested_versions_fit_the_ranges_and_leave_torch_open():
             )
 
 
+@pytest.mark.slow
 def test_the_python_example(tmp_path, monkeypatch):
     """As printed, but with fewer clients and rounds."""
     monkeypatch.chdir(tmp_path)

@@ -80,6 +80,7 @@ def outside(folder, new, **options):
 # ---- the whole way ---------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_from_a_csv_file_to_a_pipeline(encoder):
     reviews().to_csv("reviews.csv", index=False)
     code, said = command(f"new reviews.csv --encoder {encoder}")
@@ -107,6 +108,7 @@ def test_from_a_csv_file_to_a_pipeline(encoder):
     assert encoder not in "".join(file.read_text() for file in Path("classifier").glob("*.json"))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("family", "adapters"), [("Bert", False), ("DistilBert", True), ("Roberta", True)])
 def test_saved_numbers_are_in_the_unit_of_the_column(family, adapters, tmp_path):
     data = table(write_encoder(tmp_path / "e", family), reviews(label=100.5 + 20 * MOOD), standardize_y=True)
@@ -117,6 +119,7 @@ def test_saved_numbers_are_in_the_unit_of_the_column(family, adapters, tmp_path)
     np.testing.assert_allclose(outside("saved", NEW, function_to_apply="none")["score"], ours, rtol=1e-5)
 
 
+@pytest.mark.slow
 def test_copies_of_the_models_save_the_same_folder(encoder):
     original = experiment(table(encoder), rounds=1)
     original.run(None).save("original")
@@ -124,6 +127,7 @@ def test_copies_of_the_models_save_the_same_folder(encoder):
     assert Path("copy/model.safetensors").read_bytes() == Path("original/model.safetensors").read_bytes()
 
 
+@pytest.mark.slow
 def test_texts_of_a_hugging_face_data_set(encoder):
     import datasets
 
@@ -145,6 +149,7 @@ def test_texts_of_a_hugging_face_data_set(encoder):
     ]
 
 
+@pytest.mark.slow
 def test_predictions_with_a_clients_own_head(encoder):
     reviews(user=[7 + i % 4 for i in range(N)]).to_csv("reviews.csv", index=False)
     result = experiment(table(encoder, "reviews.csv", length=60), keep=("classifier.*",)).run("run")
@@ -156,6 +161,7 @@ def test_predictions_with_a_clients_own_head(encoder):
     assert "no client 'ann'" in command("predict run reviews.csv --client ann")[1]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "file", ["net.safetensors", "net.pt2", pytest.param("net.onnx", marks=pytest.mark.slow)]
 )
@@ -167,6 +173,7 @@ def test_files_hold_the_network_too(encoder, file):
 # ---- training --------------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("form", ["loop", "stacked"])
 def test_a_round_is_that_of_plain_transformers(encoder, form):
     local = rs.Local(optimizer=rs.optimizers.SGD(lr=0.1), steps=2, batch_size=None)
@@ -189,6 +196,7 @@ def test_a_round_is_that_of_plain_transformers(encoder, form):
     torch.testing.assert_close(sim.run(None).x_P, mean, atol=1e-5, rtol=0)
 
 
+@pytest.mark.slow
 def test_most_padding_is_skipped(encoder):
     data = table(encoder, length=60).load()
     network, computed = TextEncoder().build(data), []
@@ -198,6 +206,7 @@ def test_most_padding_is_skipped(encoder):
     assert sum(computed) < 1.3 * inputs["attention_mask"].sum() < 0.6 * inputs["attention_mask"].numel()
 
 
+@pytest.mark.slow
 def test_copies_use_their_own_weights(encoder):
     data = table(encoder).load()
     network, inputs = TextEncoder().build(data), unpack(torch.from_numpy(data.x_test), data.inputs)
@@ -207,6 +216,7 @@ def test_copies_use_their_own_weights(encoder):
         torch.testing.assert_close(other(**inputs).logits, wanted)
 
 
+@pytest.mark.slow
 def test_dropout_is_off_unless_it_is_asked_for(encoder):
     sim = experiment(table(encoder), rounds=1)
     without, dropped = (sim.replaced({"model.model.dropout": p}).run(None).x_P for p in (0.0, 0.2))
@@ -232,6 +242,7 @@ def test_texts_are_read_as_written_and_joined(ending):
     assert data.notes["texts"]["cut"] == N - 5
 
 
+@pytest.mark.slow
 def test_rows_without_text_are_missing(encoder):
     frame = reviews(text=[" ", None, *TEXTS[2:]])
     with pytest.raises(rs.DataError, match=r"'text': the value is missing, and 1 more.*'drop'"):
@@ -250,6 +261,7 @@ class Bag(nn.Module):
         return (scores if attention_mask is None else scores * attention_mask[..., None]).sum(1) / 10
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("tokenizer", [Words(), Words(mask=True), Characters(), Bytes()])
 def test_new_rows_for_a_network_of_ones_own(tokenizer):
     frame = reviews(part=["train"] * 100 + ["test"] * 20)
@@ -266,6 +278,7 @@ def test_new_rows_for_a_network_of_ones_own(tokenizer):
         result.save("folder")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("fields", "words"),
     [
@@ -285,6 +298,7 @@ def test_refusals(encoder, fields, words):
         experiment(table(encoder, **fields)).run(None)
 
 
+@pytest.mark.slow
 def test_a_folder_without_network_and_a_tokenizer_without_mask(encoder):
     transformers.AutoTokenizer.from_pretrained(encoder).save_pretrained("half")
     with pytest.raises(rs.DataError, match=r"network .*half.* cannot be loaded"):
@@ -293,6 +307,7 @@ def test_a_folder_without_network_and_a_tokenizer_without_mask(encoder):
         experiment(table(encoder, tokenizer=Pretrained(folder=encoder, mask=False))).run(None)
 
 
+@pytest.mark.slow
 def test_another_language_than_the_tokenizers_is_reported(encoder):
     with pytest.warns(UserWarning, match="cannot read 60 %"):
         table(encoder, reviews(text=["очень хороший фильм"] * N)).load()
@@ -328,6 +343,7 @@ PROPOSED = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.filterwarnings("ignore:The tokenizer cannot read")
 @pytest.mark.parametrize("name", PROPOSED)
 def test_proposals(name, encoder, monkeypatch):
@@ -367,6 +383,7 @@ def test_without_transformers(monkeypatch):
     assert "pip install transformers" in command("new t.csv")[1]
 
 
+@pytest.mark.slow
 def test_a_sweep_notices_other_weights_in_the_encoders_folder(encoder):
     folder = str(shutil.copytree(encoder, "encoder"))
     sweep = lambda **how: rs.tuning.sweep(experiment(table(folder)), {"rounds": [1]}, folder="s", **how)

@@ -59,6 +59,7 @@ def reuses_sweep(simulation):
     return tuning.sweep(simulation, LR, folder="sweep", resume=Path("sweep").exists(), tell=len)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("in_python", [False, True])
 @pytest.mark.parametrize("reuses", [reuses_run, reuses_study, reuses_sweep])
 def test_data_are_known_by_their_content(reuses, in_python):
@@ -71,6 +72,7 @@ def test_data_are_known_by_their_content(reuses, in_python):
             on(write("other/d.npz", **other))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("from_folder", [False, True])
 def test_a_moved_sweep_over_files(from_folder):
     write("old/e.npz", X + 1)
@@ -111,6 +113,7 @@ def test_no_disk_is_searched(tmp_path):
     assert find_moved_file("/gone/old/**/d.npz", "run") == f"{tmp_path}/old/**/d.npz"
 
 
+@pytest.mark.slow
 def test_a_sweep_on_arrays_has_its_tables_and_figures():
     arrays = experiment().replaced(data=rs.data.Arrays(X, Y, X, Y, groups=Y))
     made = tuning.sweep(arrays, LR, folder="sweep", seeds=2, tell=len)
@@ -124,6 +127,7 @@ def test_a_sweep_on_arrays_has_its_tables_and_figures():
             needs_experiment()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["partition", "topology", "devices"])
 def test_figures_of_the_clients(kind):
     simulation = experiment(more="rule: {name: Gossip, topology: Ring}, devices: {speed: LogNormal}")
@@ -154,6 +158,7 @@ class Mine(Model):
         return net
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("reads", ["shapes", "a buffer", "a number", "their count"])
 def test_a_users_model_is_never_built_from_made_up_values(reads):
     trained = experiment().replaced(model=Mine(reads)).run("run").model()

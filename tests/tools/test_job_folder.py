@@ -60,6 +60,7 @@ def test_a_copied_folder_has_the_report_of_its_study(report, capsys):
     assert stamps() == before
 
 
+@pytest.mark.slow
 def test_a_folder_draws_its_figure_but_refuses_what_needs_the_file(report, capsys):
     assert call("compare", "out", "--out", "curves.svg") == 0
     assert "slow" in Path("curves.svg").read_text("utf-8")
@@ -100,6 +101,7 @@ def test_opening_a_folder_runs_none_of_its_code_and_writes_nothing(command, bloc
     assert stamps() == before  # which has no file "imported"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("seeds", "options"), [(4, {}), (2, {"redo": "slow"}), (2, {"fresh": True})])
 def test_a_stopped_rerun_shows_no_earlier_answer(report, seeds, options):
     def stop(line):
@@ -131,6 +133,7 @@ def test_runs_that_change_outside_the_study_outdate_its_report(report):
     assert damaged == 'Left out: 1 damaged run ("plain-1").'
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "damage",
     [

@@ -116,6 +116,7 @@ def test_a_matrix_names_a_node_without_links(tmp_path):
         Graph(str(tmp_path / "links.csv")).mixing(4, 0)
 
 
+@pytest.mark.slow
 @pytest.mark.filterwarnings("ignore:Graph.edges has weights", "ignore:.*is read as an edge")
 def test_edges_and_neighbours_are_not_confused(tmp_path):
     file, rng = tmp_path / "edges", np.random.default_rng(0)
@@ -170,6 +171,7 @@ def test_a_broken_line_is_named(tmp_path):
         Graph(tmp_path / "edges")
 
 
+@pytest.mark.slow
 def test_a_run_reads_the_file_beside_its_experiment_and_then_needs_it_no_more(tmp_path):
     nx.write_edgelist(KITE, tmp_path / "kite.edges")
     sim = digits(partition=rs.partitions.IID(5), cohort=None, rounds=2, rule=rs.rules.Gossip(Graph(KITE)))
@@ -193,6 +195,7 @@ def hospitals(names, rule, topology):
     )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("rule", ["Gossip", "StochasticGradientPush", "ADPSGD"])
 def test_names_find_their_clients(rule):
     """Sorted as they are written, the nodes have another order than the clients."""
@@ -233,6 +236,7 @@ def test_numbers_written_as_floats_keep_their_order(form, tmp_path):
     require_weights(Graph(tmp_path / "edges"), graph)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("separator", "index", "weight"),
     [

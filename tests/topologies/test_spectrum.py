@@ -111,6 +111,7 @@ def test_no_mixing_and_refusals():
         T.beta(T.ExplicitMixing(np.eye(5)), 3)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("topology", [*STATIC, T.OnePeerExponential(), T.Complete()], ids=repr)
 def test_lanczos_equals_the_dense_computation(topology, monkeypatch):
     for n in (100, 128):
@@ -121,6 +122,7 @@ def test_lanczos_equals_the_dense_computation(topology, monkeypatch):
             assert T.beta(topology, n) == T.beta(topology, n)
 
 
+@pytest.mark.slow
 def test_large_graphs():
     n = 10_000
     assert T.beta(T.Torus(), n) == pytest.approx((3 + 2 * np.cos(2 * np.pi / 100)) / 5, abs=1e-12)

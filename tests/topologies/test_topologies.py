@@ -38,6 +38,7 @@ def check(W, n):
     assert (W.diagonal() > 0).all()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("topology", PLAIN, ids=repr)
 def test_doubly_stochastic_and_connected_for_any_number_of_clients(topology):
     """Varying links are connected over a period."""
@@ -93,6 +94,7 @@ def test_every_topology_is_tested():
     assert tested == set(config.classes(Topology).values())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("topology", [*PLAIN[:-1], T.RandomRegular(4), T.ErdosRenyi(0.002)], ids=repr)
 def test_ten_thousand_clients_stay_sparse(topology):
     W = topology.mixing(10_000, 3)
@@ -117,6 +119,7 @@ def naive_sides(n):
     return max((r, n // r) for r in range(1, n + 1) if n % r == 0 and r <= n // r)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("n", [*range(1, 31), 36, 60, 97])
 @pytest.mark.parametrize("wrapped", [False, True])
 def test_grid_and_torus_by_hand(n, wrapped):

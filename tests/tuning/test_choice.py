@@ -18,6 +18,7 @@ def swept(validation, **options):
     return tuning.sweep(sim, LR, folder=None, tell=lambda line: None, **options)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("at", ["last", "best"])
 def test_the_best_is_that_of_validation_and_the_test_set_is_beside_it(at):
     found = swept(0.3, metric="accuracy", at=at, seeds=2)
@@ -57,6 +58,7 @@ def test_regimes_look_for_a_target_on_validation_examples():
         metric("regimes.variants={a: {evaluation.validation: 0.2}, b: {}}")
 
 
+@pytest.mark.slow
 def test_what_clients_get_is_measured_on_validation_examples_too():
     sim = digits(partition=IID, rounds=3, evaluation=rs.Evaluation(validation=0.2, test=0.2))
     sweep = lambda metric: tuning.sweep(

@@ -75,6 +75,7 @@ def test_a_sweep_asks_for_a_direction_that_is_not_known(metric, options, tmp_pat
         tuning.sweep(scored(), {LR: [0.05, 0.3]}, metric=metric, folder=tmp_path / "s", **options)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("metric", "mode", "order"),
     [
@@ -117,6 +118,7 @@ def test_a_comparison_asks():
     assert "≥" in shown(comparison_table(table, "fairness", "max"))
 
 
+@pytest.mark.slow
 def test_a_study_takes_no_direction_from_the_command():
     said = CliRunner().invoke(app, ["compare", "--rules", "--mode", "max"])
     assert said.exit_code

@@ -34,6 +34,7 @@ def test_a_study_without_a_folder_ends():
         rs.Study("s", {"long": tiny(rounds=50), "short": tiny(rounds=40)}).run(None)
 
 
+@pytest.mark.slow
 def test_a_search_of_regimes_keeps_no_half_run(tmp_path):
     with pytest.raises(KeyboardInterrupt):
         rs.tuning.regimes(tiny(), values=[2, 4], over=[LR], budget={"rounds": 50}, folder=tmp_path)

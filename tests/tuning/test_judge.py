@@ -34,6 +34,7 @@ def begin(request, monkeypatch):
     return history_of
 
 
+@pytest.mark.slow
 def test_a_fixed_history_of_a_sweep(begin):
     history = begin(judge.History, chunk=32)
     history.add_value(at_front=True, lines=None)
@@ -45,6 +46,7 @@ def test_a_fixed_history_of_a_sweep(begin):
     assert all(judge.SEEN[what] for what in ("rows", "best experiments", "refused", "interrupted"))
 
 
+@pytest.mark.slow
 def test_a_fixed_history_with_variants(begin):
     begin(judge.HistoryOfVariants, chunk=1).add_variant()
     assert all(judge.SEEN[what] for what in ("rows", "adaptive rows", "best experiments", "interrupted"))
@@ -93,6 +95,7 @@ def true_costs(tree, found, row):
     return np.mean(costs, 0).T
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("along", "optimizer", "steps", "examples", "changes"),
     [

@@ -25,6 +25,7 @@ def small(**changes):
     return digits(cohort=None, rounds=2, name="rates", execution=rs.Execution(), **changes)
 
 
+@pytest.mark.slow
 def test_trials_that_trained_as_a_stack_are_children_of_the_sweep(runs, tmp_path):
     found = sweep(small(loggers=(RecordingLogger(),)), OVER, folder=tmp_path / "s")
     group, *trials = runs
@@ -40,6 +41,7 @@ def test_trials_that_trained_as_a_stack_are_children_of_the_sweep(runs, tmp_path
     assert found.best().loggers == (RecordingLogger(),)
 
 
+@pytest.mark.slow
 def test_a_sweep_may_go_on_with_other_loggers(tmp_path):
     first = sweep(small(), OVER, folder=tmp_path / "s")
     lines = (tmp_path / "s" / "trials.jsonl").read_text().splitlines(keepends=True)

@@ -95,6 +95,7 @@ def test_parallel_coordinates_have_grey_lines_for_missed_targets(swept, trials, 
     assert lost.get_label() in [text.get_text() for text in figure.legends[0].get_texts()]
 
 
+@pytest.mark.slow
 def test_by_command(blank_figures, tmp_path, monkeypatch, capsys):
     monkeypatch.chdir(tmp_path)
     (tmp_path / "t.yaml").write_text(TEXT)
@@ -109,6 +110,7 @@ def test_by_command(blank_figures, tmp_path, monkeypatch, capsys):
     assert some.best().local.optimizer.lr == 0.5
 
 
+@pytest.mark.slow
 def test_a_probe_whose_target_one_seed_never_reaches(monkeypatch):
     """Seed 0 gets there with any step size, seed 1 with none: that is not "no step size reached the target"."""
     laws(monkeypatch, lambda s: 20.0 if s.seed == 0 else math.inf)

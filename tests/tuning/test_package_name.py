@@ -10,6 +10,8 @@ from pathlib import Path
 
 import pytest
 
+pytestmark = pytest.mark.slow
+
 ROOT = Path(__file__).parents[2]
 
 OWN = """
@@ -41,7 +43,6 @@ def python(*arguments, cwd, path=(ROOT,)):
     return done.stdout
 
 
-@pytest.mark.slow
 def test_sweeps_run_beside_a_users_own_tuning(tmp_path):
     (tmp_path / "tuning.py").write_text(OWN)
     assert python("-c", SWEEP, cwd=tmp_path).splitlines()[-1] == str(ROOT / "tuning")

@@ -52,6 +52,7 @@ def sound(lines):
     return next(found for name, found in lines.items() if name != "diverged or failed")
 
 
+@pytest.mark.slow
 def test_each_line_crosses_the_axes_at_its_values(drawn):
     values = [(0.01, 1, "Averaging"), (0.1, 2, PROX), (1.0, 4, PROX)]
     panel, lines = drawn(values, [0.3, 0.2, 0.1])
@@ -91,6 +92,7 @@ def test_lines_that_share_a_value_lie_side_by_side_the_best_above(drawn):
     assert np.mean(ones) == pytest.approx(ones[1])
 
 
+@pytest.mark.slow
 def test_what_diverged_is_grey_and_below(drawn):
     values = [(0.1, 1, PROX), (1.0, 4, "Averaging")]
     _, lines = drawn(values, [0.5, math.nan])
@@ -102,6 +104,7 @@ def test_what_diverged_is_grey_and_below(drawn):
     assert len(heights(lines["diverged or failed"])) == 2
 
 
+@pytest.mark.slow
 def test_a_real_sweep_with_a_field_that_never_varies(tmp_path):
     over = {LR: [0.1, 1e20], STEPS: [2], "cohort": [None, 2], "local.shuffle": [True, False]}
     found = tuning.sweep(tiny(rounds=1, name=r"is no formula: $\foo$"), over, folder=tmp_path / "s")

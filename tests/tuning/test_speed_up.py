@@ -2,6 +2,8 @@
 
 import math
 
+import pytest
+
 from tests.tuning.speed_up import WIDE, run_virtually
 
 
@@ -12,6 +14,7 @@ def loss_of(run):
     return 0.2 + 0.1 * math.log10(step / 0.3) ** 2 + 0.1 * settings.lr + 0.1 * settings.mu
 
 
+@pytest.mark.slow
 def test_a_tuned_study_is_much_faster_on_64_workers():
     lines = []
     serial, expected = run_virtually(loss_of, 1, {"seed": 0}, tell=lines.append)

@@ -33,6 +33,7 @@ def here(tmp_path, monkeypatch):
 # ---- numbers ---------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_equals_separate_runs_with_mean_and_spread_over_seeds():
     got = tuning.sweep(tiny(), {LR: [0.03, 0.3]}, seeds=3, folder=None).table()
     for lr in (0.03, 0.3):
@@ -81,6 +82,7 @@ def test_ranking_complete_then_stopped_then_diverged_then_failed(tmp_path):
     assert "1 of 2 failed" in text
 
 
+@pytest.mark.slow
 def test_divergence_is_a_result_and_ranks_last(here):
     network = tiny(model=rs.models.MLP(hidden=(8,)), rounds=12)
     hot = tuning.sweep(network, {LR: [1e30, 0.1]}, folder="s")
@@ -97,6 +99,7 @@ def test_divergence_is_a_result_and_ranks_last(here):
 # ---- failures --------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_a_crash_is_shown_and_the_others_go_on(here):
     lines = []
     broken = training(Brittle(lr=0.1))
@@ -116,6 +119,7 @@ def test_a_crash_is_shown_and_the_others_go_on(here):
 # ---- folders ---------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_the_command_writes_a_folder_and_its_best_runs(here, capsys):
     assert call("sweep", "tiny.yaml") == 0
     out = capsys.readouterr().out
@@ -136,6 +140,7 @@ def test_the_command_writes_a_folder_and_its_best_runs(here, capsys):
     assert again["loss"].iloc[-1] == pytest.approx(one["loss"], rel=1e-5)
 
 
+@pytest.mark.slow
 def test_a_folder_is_not_written_over(here, capsys):
     assert call("sweep", "tiny.yaml", "--quiet") == 0
     before = Path("runs/sweeps/tiny/trials.jsonl").read_text()
@@ -150,6 +155,7 @@ def test_a_folder_is_not_written_over(here, capsys):
     assert pd.read_parquet("runs/sweeps/tiny/trials.parquet")["rounds_done"].tolist() == [1, 1, 1]
 
 
+@pytest.mark.slow
 def test_resuming_runs_what_is_missing_only(here, capsys):
     assert call("sweep", "tiny.yaml", "--quiet") == 0
     file = Path("runs/sweeps/tiny/trials.jsonl")
@@ -196,6 +202,7 @@ def test_a_sweep_in_which_all_diverge_has_its_exit_code(here):
 DRAWN = {LR: {"log_uniform": [0.01, 1]}}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("over", "options", "panels"),
     [

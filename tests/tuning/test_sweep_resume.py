@@ -75,6 +75,7 @@ def test_a_kill_keeps_what_has_ended(tmp_path):
     resumed(*killed(tmp_path, 12))
 
 
+@pytest.mark.slow
 def test_ctrl_c_keeps_what_has_ended(tmp_path, monkeypatch, capsys):
     monkeypatch.chdir(tmp_path)
     Path("s.yaml").write_text(sized(12))

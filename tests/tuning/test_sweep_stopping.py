@@ -13,6 +13,7 @@ pytestmark = pytest.mark.usefixtures("blank_figures")
 TARGET = (rs.Stop(target={"accuracy": 0.8}),)
 
 
+@pytest.mark.slow
 def test_a_run_that_ends_early_is_complete(tmp_path):
     told, sim = [], tiny(rounds=40, stop=TARGET)
     found = tuning.sweep(sim, {LR: [0.1, 0.5]}, folder=tmp_path / "s", tell=told.append)
@@ -51,6 +52,7 @@ def test_trials_that_go_on_from_each_other_have_no_rules_of_their_own():
         tuning.sweep(tiny(stop=TARGET), {LR: [0.1, 0.5]}, scheduler="pbt", folder=None)
 
 
+@pytest.mark.slow
 def test_regimes_find_the_same_where_runs_end_at_the_target():
     data = rs.data.GaussianRegression(eigenvalues=(1.0, 0.5), examples=200, test=50, noise=0.0)
     sim = tiny(data=data, partition=rs.partitions.IID(clients=1), model=rs.models.Linear(bias=False))

@@ -33,6 +33,7 @@ def private(**fields):
     )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("fields", "options"),
     [
@@ -56,6 +57,7 @@ def test_the_table_has_the_test_metric_of_the_best_experiment():
     assert list(found.table().iloc[0][columns]) == pytest.approx(list(last[columns]))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("metric", "evaluation"), [(None, {}), ("loss", {"validation": 0.3}), ("loss", {}), ("val_loss", {})]
 )
@@ -129,6 +131,7 @@ def measure(model, loader):
     return {"elbo": -sum(torch.nn.functional.cross_entropy(model(x), y).item() for x, y in loader)}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("has_loaders", [True, False])
 def test_a_function_chooses_by_validation_loaders_or_held_out_examples(has_loaders, tmp_path):
     loaders = [DataLoader(TensorDataset(*map(torch.from_numpy, examples(20, i))), 10) for i in range(5)]
@@ -170,6 +173,7 @@ def test_loaders_that_cannot_be_divided_are_refused_with_a_cure():
         assert sim.replaced(cure).run(None).status == "finished"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("began", "metric"), [(NOTHING, "loss"), ({}, "val_loss")])
 def test_a_stored_sweep_goes_on_as_it_began(began, metric, tmp_path):
     first = tuning.sweep(tiny().replaced(began), RATES, folder=tmp_path / "s")
@@ -181,6 +185,7 @@ def test_a_stored_sweep_goes_on_as_it_began(began, metric, tmp_path):
         assert later.table().equals(first.table())  # with the same seconds, so that no run was repeated
 
 
+@pytest.mark.slow
 def test_a_stored_run_goes_on_as_it_began(tmp_path):
     sim = tiny(stop=[rs.Stop(patience=9)])
     sim.replaced(NOTHING).run(tmp_path / "old")

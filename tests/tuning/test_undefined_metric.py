@@ -18,6 +18,7 @@ def precision(model, loader):
     return {"loss": 1.0, "precision": y[(x + model.bias)[:, 0] > 0].mean().item()}
 
 
+@pytest.mark.slow
 @pytest.mark.filterwarnings("ignore:.*test (set|examples)", "ignore:server_precision is undefined")
 @pytest.mark.parametrize("tests", [{"test": LOADER}, {"client_tests": [LOADER]}], ids=["server", "clients"])
 def test_a_precision_without_positives(tests):

@@ -30,6 +30,7 @@ def network(label=""):
     return torch.nn.Sequential(torch.nn.Flatten(), torch.nn.Linear(64, 10))
 
 
+@pytest.mark.slow
 def test_values_of_a_sweep_that_are_such_words():
     rows_of = lambda each: [{"round": 1, "loss": each.local.optimizer.lr}]
     found = sweep_of(rows_of, {"model.label": ODD, LR: [0.1, 0.2]}, tiny(model=network))
@@ -37,6 +38,7 @@ def test_values_of_a_sweep_that_are_such_words():
         assert "λ = 1" in texts(found.figure(parallel))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("conditions", [None, {name: {"rounds": 1 + i} for i, name in enumerate(ODD[:3])}])
 def test_variants_and_conditions_of_such_names(conditions):
     variants = {name: tiny(rounds=1).replaced({"local.steps": 1 + i}) for i, name in enumerate(ODD[:3])}

@@ -23,6 +23,7 @@ def asked(question):
     return node_survey.parse_replies(done.stdout)
 
 
+@pytest.mark.slow
 def test_a_node_reports_its_versions():
     about = asked({"machine": [True]})["machine"]
     versions = about["versions"]
@@ -58,6 +59,7 @@ def test_different_code_has_a_different_digest(tmp_path, monkeypatch):
     assert node_report_script.code_digest() is None
 
 
+@pytest.mark.slow
 def test_the_task_runs_on_nodes_without_raysim():
     code = """
 import pickle, sys

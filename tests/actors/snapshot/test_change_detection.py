@@ -81,6 +81,7 @@ def train(model, loader, lr=0.1):
         optimizer.step()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("has_own_loop", [False, pytest.param(True, marks=pytest.mark.slow)])
 def test_training_changes_no_part(has_own_loop):
     layers = torch.nn.Flatten(), torch.nn.BatchNorm1d(64), torch.nn.Dropout(), torch.nn.Linear(64, 10)

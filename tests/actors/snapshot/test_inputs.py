@@ -35,12 +35,14 @@ def files(module, blank_figures):
     write(0)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_own", [False, True])
 def test_a_data_file_is_rewritten_or_removed(is_own, module):
     sim = experiment(module(READER).load if is_own else rs.data.Npz("rows.npz"))
     assert twins(sim, lambda: write(1)) != twins(sim, Path("rows.npz").unlink)
 
 
+@pytest.mark.slow
 def test_test_sets_and_devices_are_rewritten():
     evaluation = rs.Evaluation(test_sets=[rs.TestSet("other", path="test.npz")])
     devices = rs.Devices(speed=rs.devices.Column("devices.csv", "step"))
@@ -61,6 +63,7 @@ def test_data_of_similar_functions_are_kept_apart():
     assert study.runs["b"][0].loss.iloc[-1] == made(3).run(None).metrics.loss.iloc[-1]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["file", "function", "mapped"])
 def test_without_a_copy_the_job_stops_and_can_continue(kind, module, monkeypatch):
     monkeypatch.setattr(job_input_cache, "LARGEST", 0)
@@ -91,6 +94,7 @@ def test_late_imports_are_pinned_and_counters_are_named(module):
     assert sum("users_module.CALLS changed" in str(each.message) for each in caught) == 1
 
 
+@pytest.mark.slow
 def test_a_mapped_file_is_rewritten_during_a_run():
     np.save("y.npy", np.arange(40) % 2)
     sim = experiment(rs.data.OnDisk("x.npy", "y.npy", "x.npy", "y.npy"))

@@ -50,6 +50,7 @@ CONFIG, SCHEDULE = Config(), scaled(1)
 """
 
 
+@pytest.mark.slow
 def test_settings_and_running_code_arrive_and_share_their_objects(module):
     old = module(SETTINGS)
     old.CHOSEN, old.ARGS.lr, old.CONFIG.mode, old.NEW = old.PRESETS["large"], 3, old.Mode.B, 4

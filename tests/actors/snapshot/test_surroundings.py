@@ -11,6 +11,7 @@ from raysim._actors import transport
 from raysim._actors.snapshot import code_snapshot
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "name", ["AWS_SECRET_ACCESS_KEY", "AZURE_STORAGE_KEY", "GOOGLE_APPLICATION_CREDENTIALS"]
 )

@@ -15,6 +15,8 @@ from tests.clients.backends.nearness import assert_near
 from tests.support.experiments import same
 from tests.support.random_networks import draw_workload
 
+pytestmark = pytest.mark.slow
+
 
 def steady(w):
     """Adam makes a full step of a gradient that is only rounding, as that of a bias before a normalisation."""

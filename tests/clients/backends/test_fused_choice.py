@@ -10,6 +10,8 @@ from raysim._coordinator.prepare import prepare
 from tests.support import random_graph_blocks
 from tests.support.experiments import digits, same
 
+pytestmark = pytest.mark.slow
+
 SGD, S = rs.optimizers.SGD(0.1), nn.Sequential
 
 

@@ -78,6 +78,7 @@ OPTIMIZERS = [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.filterwarnings("ignore:.*(no gradient|weight decay)")
 @pytest.mark.parametrize(
     ("optimizer", "rule", "kept", "block"),

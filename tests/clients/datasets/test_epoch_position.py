@@ -22,6 +22,7 @@ from tests.support.experiments import as_swept, digits
 SGD = rs.optimizers.SGD(lr=0.1)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("accumulate", "form"), in_turn([1, 2], ["loop", "stacked", "inplace", "auto", "own"])
 )
@@ -66,6 +67,7 @@ def under(name, shuffle):
     )
 
 
+@pytest.mark.slow
 @pytest.mark.filterwarnings("ignore:.*no effect")
 @pytest.mark.parametrize("name", [*FAMILIES, "Ditto", "APFL", "PFedMe", "PerFedAvg", "FedRep", "MimeLite"])
 def test_rules_reach_later_batches(name, monkeypatch):
@@ -81,6 +83,7 @@ def test_rules_reach_later_batches(name, monkeypatch):
     assert len(seen) > 6 * 2 * simulation.local.steps
 
 
+@pytest.mark.slow
 @pytest.mark.filterwarnings("ignore:.*no effect")
 @pytest.mark.parametrize(
     ("name", "shuffle"),
@@ -94,6 +97,7 @@ def test_a_resumed_run_goes_on_where_each_client_stopped(name, shuffle, tmp_path
     assert torch.equal(rs.resume(tmp_path, simulation).x_P, simulation.run(None).x_P)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("shuffle", [False, "across rounds"])
 def test_trials_in_a_stack_keep_their_places(shuffle):
     base = digits(local=rs.Local(SGD, steps=2, batch_size=8, shuffle=shuffle), cohort=20)

@@ -11,6 +11,8 @@ from raysim._clients.datasets import examples_on_disk
 from raysim._clients.datasets.file_array import FileArray, memmap_as_file_array
 from tests.support.experiments import same
 
+pytestmark = pytest.mark.slow
+
 PIXELS = np.random.default_rng(0).integers(0, 256, (1500, 3, 5, 7), np.uint8)
 LABELS = (PIXELS[:, 0, :2].astype(int).sum((1, 2)) // 40) % 4
 SGD = rs.optimizers.SGD

@@ -15,6 +15,8 @@ from raysim._clients.datasets.file_array import FileArray, in_pieces, memmap_as_
 from raysim._core.interfaces import DataError
 from raysim._core.plugin import ConfigError
 
+pytestmark = pytest.mark.slow
+
 NUMBERS = np.random.default_rng(0).integers(-99, 99, (60, 4, 3))
 
 

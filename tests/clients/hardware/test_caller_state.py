@@ -12,6 +12,8 @@ import raysim as rs
 from raysim._clients.hardware.torch_settings import read_settings
 from tests.support.experiments import digits, same
 
+pytestmark = pytest.mark.slow
+
 
 def with_own_autocast(model, loader):
     for x, y in loader:
@@ -140,7 +142,6 @@ def reporting_settings(model, loader):
     return {"settings": zlib.crc32(repr(read_settings()).encode()) % 10_000}
 
 
-@pytest.mark.slow
 @pytest.mark.usefixtures("ray_session")
 def test_actors_have_the_settings_that_choose_kernels_and_lose_them_again():
     sim = digits(rounds=1, local=rs.Local(train=reporting_settings, batch_size=64))

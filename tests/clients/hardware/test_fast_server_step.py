@@ -17,6 +17,8 @@ from raysim._core.server_state import Server
 from raysim.optimizers import SGD, Adagrad, Adam, AdamW, MaSS, Muon, Yogi
 from tests.support.experiments import digits
 
+pytestmark = pytest.mark.slow
+
 
 def llama_layer_shapes(vocabulary, width, hidden, depth):
     """Return the layers of a Llama with a tied embedding."""

@@ -31,6 +31,7 @@ def final(seed):
     return with_batches(Dropping, data=rs.data.Digits(test=100), rounds=2, seed=seed).run(None).x_P
 
 
+@pytest.mark.slow
 @pytest.mark.filterwarnings("ignore")  # which ones are shown is the process's affair too
 def test_experiments_in_threads_do_not_affect_each_other():
     seeds = [0, 1, 2, 3]
@@ -58,6 +59,7 @@ def test_the_callers_precision_is_restored():
         torch.set_default_dtype(torch.float32)
 
 
+@pytest.mark.slow
 def test_a_stack_of_trials_has_the_same_bits_on_any_number_of_threads(monkeypatch):
     data = rs.data.Digits(copies=3).load()  # five chunks of test examples
     sim = rs.Simulation(

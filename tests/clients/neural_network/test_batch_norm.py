@@ -117,6 +117,7 @@ def assert_as_by_hand(result, build, optimizer, **options):
     assert {*result.weights(), *counted} == {*expected}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("form", ["loop", "stacked"])
 @pytest.mark.parametrize("name", NETWORKS)
 def test_equals_a_loop_over_clients_with_torchs_layers(name, form):
@@ -126,6 +127,7 @@ def test_equals_a_loop_over_clients_with_torchs_layers(name, form):
     assert_as_by_hand(result, NETWORKS[name], lambda p: torch.optim.SGD(p, 0.1))
 
 
+@pytest.mark.slow
 def test_the_compiled_form_equals_the_stacked_one(traced):
     one = {"local": rs.Local(SGD, steps=1, batch_size=8), "rounds": 2}
     compiled, stacked = (sim(form=form, **one).run(None) for form in ("compiled", "stacked"))
@@ -156,12 +158,14 @@ def assert_once(result):
 EVERY = [o for cls in config.classes(Optimizer).values() for o in config.examples(cls)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("optimizer", EVERY, ids=repr)
 def test_a_step_updates_statistics_once_with_every_optimiser(optimizer):
     """Weight decay, momentum and the trials of a line search do not change them."""
     assert_once(sim(local=rs.Local(optimizer, steps=1), rounds=1).run(None))
 
 
+@pytest.mark.slow
 def test_gradients_of_statistics_are_zero():
     class Looking(rs.rules.Averaging):
         """Checks gradients. Paper: none."""
@@ -182,6 +186,7 @@ def test_gradients_of_statistics_are_zero():
 # ---- corners -----------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("form", ["loop", "stacked"])
 def test_a_batch_of_one_example_warns_and_trains_only_the_bias(form):
     """Features minus their mean are zero, so only the layer's bias is left, and its statistics do not change."""
@@ -209,6 +214,7 @@ def test_a_batch_of_one_image_does_not_warn(recwarn):
     assert not [w for w in recwarn if "batch of one" in str(w.message)]
 
 
+@pytest.mark.slow
 def test_negative_variances_are_clipped():
     result = sim(rounds=1).run(None)
     result.x_P[-8:] = -1.0
@@ -222,6 +228,7 @@ def test_negative_variances_are_clipped():
     assert hits is not None
 
 
+@pytest.mark.slow
 def test_adversarial_inputs_do_not_depend_on_padding():
     """The gradient by an example's input includes the batch's statistics."""
     local = rs.Local(SGD, epochs=1, batch_size=4, objective=rs.objectives.Adversarial(radius=0.3))
@@ -230,6 +237,7 @@ def test_adversarial_inputs_do_not_depend_on_padding():
     assert not torch.allclose(runs[0], sim(rounds=1).run(None).x_P, atol=1e-3)
 
 
+@pytest.mark.slow
 def test_synchronised_layers_need_a_single_client():
     def synchronised():
         return nn.SyncBatchNorm.convert_sync_batchnorm(features())
@@ -241,6 +249,7 @@ def test_synchronised_layers_need_a_single_client():
     assert same(result, sim().replaced(partition=one).run(None))
 
 
+@pytest.mark.slow
 def test_privacy_clips_and_noises_statistics_too():
     """Everything that a client sends is clipped together; otherwise epsilon would not cover it."""
     norm, private = 0.01, rs.privacy.GaussianMechanism(1e-6, rs.privacy.Clip(norm=0.01), delta=1e-3)
@@ -289,6 +298,7 @@ def test_other_layers_that_mix_examples_take_plain_copies():
 # ---- wherever it runs --------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @pytest.mark.filterwarnings("ignore:.*clients have a batch of one example")
 def test_results_do_not_depend_on_hosts_or_interruptions(tmp_path):
     """Nine clients, three per round, one per block."""
@@ -313,6 +323,7 @@ def test_results_do_not_depend_on_hosts_or_interruptions(tmp_path):
     )
 
 
+@pytest.mark.slow
 def test_a_resumed_run_has_the_same_bits(tmp_path):
     whole = sim(rule=rs.rules.SlowMo())
     whole.replaced(rounds=1).run(tmp_path / "run")
@@ -323,6 +334,7 @@ def test_a_resumed_run_has_the_same_bits(tmp_path):
     assert torch.equal(read.weights()["1.running_var"], expected.model()[1].running_var)
 
 
+@pytest.mark.slow
 def test_rounding_does_not_keep_deep_networks_from_stacking():
     """Their last layers normalise three or four numbers, so rounding changes their gradients by a tenth and more."""
     images = torch.randn(8, 3, 8, 8, generator=torch.Generator().manual_seed(2))

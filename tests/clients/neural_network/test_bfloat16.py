@@ -21,6 +21,7 @@ FAMILIES = (
 """One layer of each family. The tests of GPUs have all layers."""
 
 
+@pytest.mark.slow
 @pytest.mark.filterwarnings("ignore:.*clients train in a loop", "ignore:Mismatch dtype")
 @pytest.mark.parametrize("name", FAMILIES)
 def test_layers_in_bfloat16(name):

@@ -80,6 +80,7 @@ class CheckpointedConvolution(Two):
         return checkpoint(self.c, self.a(x).unsqueeze(1), use_reentrant=False).squeeze(1)
 
 
+@pytest.mark.slow
 @pytest.mark.filterwarnings("ignore:This network cannot be vectorised over clients")
 @pytest.mark.parametrize("form", ["loop", "stacked"])
 @pytest.mark.parametrize("net", Two.__subclasses__())

@@ -40,6 +40,7 @@ class WarmingUp(nn.Module):
         return self.head(x) * (0.1 if self.training and self.count() < 50 else 1.0)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", COUNTERS)
 def test_the_warm_up_ends(kind):
     net = WarmingUp(COUNTERS[kind]())
@@ -92,6 +93,7 @@ def test_a_training_function_can_count_across_rounds():
     torch.testing.assert_close(result.model().head.weight, net.head.weight)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("start", "rounds"), [(0, 5), (50, 8)])
 def test_a_counter_without_an_effect_on_the_run_is_not_refused(start, rounds):
     net = nn.Sequential(nn.Dropout(), WarmingUp(count_from(start)))

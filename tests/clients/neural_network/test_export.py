@@ -47,6 +47,7 @@ def test_weights_load_into_a_new_network_by_their_names(tied, tmp_path):
     assert torch.equal(again.eval()(**few), net.eval()(**few))
 
 
+@pytest.mark.slow
 def test_a_program_computes_the_same_for_any_number_of_examples(tied, tmp_path):
     net, few = tied
     save_network(net, tmp_path / "net.pt2", lambda: convert_user_inputs(few))
@@ -56,6 +57,7 @@ def test_a_program_computes_the_same_for_any_number_of_examples(tied, tmp_path):
         assert torch.allclose(program(**some), net.eval()(**some), atol=1e-6)
 
 
+@pytest.mark.slow
 def test_onnx_computes_the_same_for_any_number_of_examples(tied, tmp_path):
     net, few = tied
     save_network(net, tmp_path / "net.onnx", lambda: convert_user_inputs(few))

@@ -22,17 +22,20 @@ NETWORKS = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("form", "name"), in_turn(["loop", "stacked"], NETWORKS))
 def test_series_train_as_in_torch(name, form):
     assert_as_in_torch(NETWORKS[name], SERIES, form=form)
 
 
+@pytest.mark.slow
 def test_a_resumed_run_passes_the_same_inputs(tmp_path):
     experiment = sim(NETWORKS["recurrent"], data(SERIES))
     experiment.replaced(rounds=1).run(tmp_path / "run")
     assert torch.equal(rs.resume(tmp_path / "run", experiment).x_P, experiment.run(None).x_P)
 
 
+@pytest.mark.slow
 def test_images_of_three_axes_keep_their_channel():
     net = lambda: nn.Sequential(nn.Conv2d(1, 2, 3), nn.Flatten(), nn.Linear(28, 3))
     result = sim(net, data(SERIES)).run(None)

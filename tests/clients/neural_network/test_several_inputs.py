@@ -59,6 +59,7 @@ def by_hand(build, x, y, rounds=3):
     return [*losses, F.cross_entropy(net(**x), y).item()]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("form", ["loop", "stacked"])
 def test_a_table_of_numbers_and_categories_trains_as_in_torch(form):
     result = sim(Tabular, arrays(), form=form).run(None)
@@ -88,6 +89,7 @@ class Activated(Tabular):
         return {"logits": self.act(super().forward(**inputs))}
 
 
+@pytest.mark.slow
 def test_resuming_with_another_network_is_refused(tmp_path):
     of = lambda act, rounds: sim(lambda: Activated(act), arrays(), rounds=rounds)
     of(torch.tanh, 2).run(tmp_path / "run")
@@ -109,6 +111,7 @@ class Own(Data):
         return Dataset(x, y, x, y, loss=CrossEntropy(), outputs=3, inputs=inputs)
 
 
+@pytest.mark.slow
 def test_a_users_data_class_may_have_several_inputs():
     a, b = (sim(Tabular, data).run(None) for data in (Own(), arrays()))
     assert same(a, b)

@@ -80,6 +80,7 @@ LIKE_CHAINS = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("form", ["auto", "loop"])
 @pytest.mark.parametrize("name", LIKE_CHAINS)
 @pytest.mark.filterwarnings("ignore:This network cannot be vectorised over clients")
@@ -128,6 +129,7 @@ VIEWS = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("form", ["loop", "stacked"])
 @pytest.mark.parametrize("forward", VIEWS, ids=str)
 @pytest.mark.filterwarnings("ignore:This network cannot be vectorised over clients")
@@ -175,6 +177,7 @@ COMPILED = [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("build", "says"),
     [
@@ -192,6 +195,7 @@ def test_unsupported_networks_are_refused(build, says):
         assert_refused(says, build)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("build", "says"),
     [
@@ -206,6 +210,7 @@ def test_networks_that_train_in_plain_copies(build, says):
         assert_as_in_torch(build)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("dtype", "rtol"), [(torch.float64, 1e-5), (torch.bfloat16, 2e-2), (torch.half, 2e-3)]
 )
@@ -220,6 +225,7 @@ def test_lazy_layers_get_their_shapes_from_the_data():
     assert sim(lambda: nn.Sequential(nn.LazyLinear(3))).run(None).weights()["0.weight"].shape == (3, 6)
 
 
+@pytest.mark.slow
 def test_sparse_gradients_take_plain_copies_unless_frozen():
     tokens = torch.arange(60 * 4).view(60, 4) % 7
     build = lambda **k: nn.Sequential(nn.Embedding(7, 2, **k), nn.Flatten(), nn.Linear(8, 3))
@@ -230,6 +236,7 @@ def test_sparse_gradients_take_plain_copies_unless_frozen():
     assert_as_in_torch(changed(lambda net: net[0].weight.requires_grad_(False), sparse), tokens)
 
 
+@pytest.mark.slow
 def test_advice_for_refused_networks_works():
     lazy = lambda: nn.Sequential(nn.LazyLinear(4), nn.ReLU(), nn.LazyLinear(3))
     for build in (
@@ -242,6 +249,7 @@ def test_advice_for_refused_networks_works():
         assert_as_in_torch(build)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "model", [rs.models.MLP(hidden=(8,)), rs.models.Custom(made(lambda: nn.Linear(5, 3)))]
 )
@@ -258,6 +266,7 @@ def test_the_callers_default_precision_changes_nothing(model):
     assert all(p.dtype == torch.float32 for p in result.model().parameters())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("form", "mode"), in_turn(["auto", "loop", "stacked"], [torch.no_grad, torch.inference_mode])
 )

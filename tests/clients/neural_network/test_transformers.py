@@ -12,6 +12,8 @@ from raysim._core import streams
 from raysim.losses import ModelLoss
 from tests.support.plain import Y, data, with_batches
 
+pytestmark = pytest.mark.slow
+
 SMALL = {
     "hidden_size": 16,
     "num_hidden_layers": 1,

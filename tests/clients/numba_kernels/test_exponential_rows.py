@@ -2,6 +2,7 @@
 
 import numba
 import numpy as np
+import pytest
 
 from raysim._clients.numba_kernels.array_views import address, doubles_at
 from raysim._clients.numba_kernels.exp_and_log import exp, exp_of_row
@@ -17,6 +18,7 @@ def both_ways(x_NO, out_2NO):
             out_2NO[1, i, j] = exp(x_NO[i, j] - 0.3)
 
 
+@pytest.mark.slow
 def test_a_row_has_the_bits_of_its_numbers():
     x_NO = -(10 ** np.random.default_rng(0).uniform(-6, 4, (4000, 16))).astype(np.float32)
     x_NO[15, :5] = 0.3, -np.inf, np.nan, -699.7, -3e38

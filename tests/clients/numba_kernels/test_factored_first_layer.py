@@ -45,6 +45,8 @@ from tests.tuning.stacks import (
     together,
 )
 
+pytestmark = pytest.mark.slow
+
 INPUTS = ("dense", "sparse")
 
 

@@ -68,6 +68,7 @@ def naive(sim, mu):
     return torch.cat([p.reshape(-1) for p in x])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("way", WAYS)
 def test_equals_a_plain_loop(way, monkeypatch):
     optimizer, changes = WAYS[way]
@@ -77,6 +78,7 @@ def test_equals_a_plain_loop(way, monkeypatch):
     torch.testing.assert_close(sim.run(None).x_P.double(), expected, rtol=1e-5, atol=1e-6)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("act", [nn.Tanh, nn.Sigmoid, None])
 @pytest.mark.parametrize("bias", [True, False])
 def test_other_chains_agree_with_the_loop(act, bias):
@@ -99,6 +101,7 @@ def test_other_chains_agree_with_the_loop(act, bias):
     assert np.allclose(runs[0].metrics["train_loss"][1:], runs[1].metrics["train_loss"][1:], rtol=1e-4)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("momentum", [0.0, 0.9])
 def test_same_bits_on_any_number_of_threads(momentum):
     local = rs.Local(SGD(lr=0.05, momentum=momentum), epochs=1, batch_size=8)
@@ -116,6 +119,7 @@ class Backwards(SGD):
         x_CP.add_(grad_CP, alpha=lr)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("form", ["inplace", "fused", "stacked"])
 def test_subclasses_that_override_the_step_use_it(form):
     runs = [
@@ -152,6 +156,7 @@ RULES = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("name", "keep"), [*((name, True) for name in OTHERS), ("adam", False), ("mass", False)]
 )
@@ -164,6 +169,7 @@ def test_all_optimisers_agree_with_the_loop(name, keep):
     torch.testing.assert_close(runs[0].x_P, runs[1].x_P, rtol=1e-3, atol=off)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("optimizer", "rule"), in_turn(["yogi", "momentum"], RULES))
 def test_terms_and_pulls_of_rules(rule, optimizer):
     local = rs.Local(OTHERS[optimizer], steps=3, batch_size=8)
@@ -172,6 +178,7 @@ def test_terms_and_pulls_of_rules(rule, optimizer):
     torch.testing.assert_close(runs[0].x_P, runs[1].x_P, rtol=1e-3, atol=2e-5)
 
 
+@pytest.mark.slow
 def test_other_optimisers_train_in_place():
     local = rs.Local(rs.optimizers.Armijo(lr=1.0), steps=3, batch_size=8)
     runs = [
@@ -207,6 +214,7 @@ def test_auto_chooses_it_for_long_rounds():
     assert prepare(digits(rounds=10**6)).backend == prepare(digits(rounds=1)).backend
 
 
+@pytest.mark.slow
 def test_the_first_compilation_is_announced(monkeypatch):
     monkeypatch.setattr("raysim._coordinator.run_driver.is_filled", lambda: False)
     log = EventLog()
@@ -214,6 +222,7 @@ def test_the_first_compilation_is_announced(monkeypatch):
     assert any(isinstance(e, Waiting) and "compiling local training" in e.text for e in log.events)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("lr", [1e20, 1e38])
 def test_diverging_clients_are_detected(lr):
     """What is no number stays none through activations, losses and sums."""
@@ -241,6 +250,7 @@ def buffered(form, **changes):
     return digits(**(fields | changes))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("changes", SINGLE.values(), ids=SINGLE)
 def test_single_steps_from_several_models_are_summed_in_the_loops(changes, monkeypatch):
     monkeypatch.setattr(InPlace, "_joint_gradient", None)
@@ -250,6 +260,7 @@ def test_single_steps_from_several_models_are_summed_in_the_loops(changes, monke
     np.testing.assert_allclose(summed.metrics["train_loss"], loop.metrics["train_loss"], rtol=1e-5)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("steps", [1, 2])
 def test_the_loops_read_the_versions_where_they_are(steps, monkeypatch):
     stack, copied = LazyTable.rows_GP.func, []
@@ -273,6 +284,7 @@ class Answers(rs.rules.FedBuff):
         return after
 
 
+@pytest.mark.slow
 def test_the_loops_read_only_rows_of_the_model():
     assert same(buffered("fused", rule=Answers(buffer=6)).run(None), buffered("fused").run(None))
     for kind in ("float64", "short"):
@@ -285,6 +297,7 @@ def call_mix(given):
     mix(*given)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("shape", [(1, 1, 128), (17, 33, 300), (40, 70, 1200), (5, 6, 127)])
 @pytest.mark.parametrize("beta", [0.0, 0.9])
 @pytest.mark.parametrize("zeros", [0.0, 0.5, 1.0])
@@ -302,6 +315,7 @@ def test_skipping_zeros_and_loading_ahead_change_no_bit(shape, beta, zeros):
     np.testing.assert_allclose(sparse, expected, atol=1e-5)
 
 
+@pytest.mark.slow
 def test_summed_steps_have_the_same_bits_on_disk_and_after_an_interruption(tmp_path):
     data = rs.data.Digits().load()
     x, y = tmp_path / "x.npy", tmp_path / "y.npy"

@@ -20,6 +20,8 @@ from tests.support.cases_in_turn import in_turn
 from tests.support.experiments import digits
 from tests.support.plain import Calling
 
+pytestmark = pytest.mark.slow
+
 S, O = nn.Sequential, rs.optimizers
 
 

@@ -16,6 +16,8 @@ from tests.support.cases_in_turn import in_turn
 from tests.support.experiments import digits, same
 from tests.support.plain import Calling
 
+pytestmark = pytest.mark.slow
+
 SGD = rs.optimizers.SGD
 
 

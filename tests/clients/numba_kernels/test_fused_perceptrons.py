@@ -9,6 +9,8 @@ import raysim as rs
 from tests.support.experiments import arrays, digits
 from tests.support.plain import Calling
 
+pytestmark = pytest.mark.slow
+
 SGD = rs.optimizers.SGD(0.2)
 OTHERS = {
     "dropout in tests too": lambda l, x: l[1](F.dropout(l[0](x))),

@@ -137,6 +137,7 @@ def test_every_entry_is_tested():
     assert set(supported_functions.STAGES) <= {*VECTORS, *IMAGES, *DROPPING, *elsewhere, "detach"}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", VECTORS)
 @pytest.mark.parametrize("scale", [1.0, 30.0])
 def test_layers_on_vectors(name, scale):
@@ -144,17 +145,20 @@ def test_layers_on_vectors(name, scale):
     assert_equals_torch(net, (7,), scale=scale)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["layer_norm", "batch_norm", "softmax", "gelu"])
 def test_layers_before_the_first_linear_one_and_after_the_last(name):
     first, last = copy.deepcopy(VECTORS[name]), copy.deepcopy(VECTORS[name])
     assert_equals_torch(S(first, nn.Linear(18, 18), last), (18,))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", IMAGES)
 def test_layers_on_images(name):
     assert_equals_torch(on_images(IMAGES[name]), (2, 8, 7))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(25))
 def test_convolutions_in_groups(seed):
     pick = random.Random(seed).choice
@@ -173,6 +177,7 @@ def test_convolutions_in_groups(seed):
     assert_equals_torch(S(front, nn.Linear(front(torch.zeros(1, *shape)).shape[1], 4)), shape)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", DROPPING)
 def test_dropout_has_the_masks_of_the_loop(name):
     draws = {"dropout": (0,), "dropout2d": (0, 0), "dropout1d": (0,)}.get(name, ())
@@ -182,6 +187,7 @@ def test_dropout_has_the_masks_of_the_loop(name):
     torch.testing.assert_close(got, Loop(network).gradient(network.initial().repeat(3, 1), batch))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", [n for n in VECTORS if not list(VECTORS[n].parameters()) and "max" not in n])
 def test_activations_are_exact_to_a_few_last_bits(name):
     """A bias of zero inputs is the argument, and its gradient is (value - target) slope."""
@@ -197,6 +203,7 @@ def test_activations_are_exact_to_a_few_last_bits(name):
         torch.testing.assert_close(grad_CP[:, 18:].double(), (value_CO - y) * slope_CO, rtol=2e-6, atol=2e-6)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(40))
 def test_convolutions_of_any_shape(seed):
     """Channels around the widths of vectors; strides, dilation, padding, and pooling with all its options."""
@@ -224,6 +231,7 @@ def test_convolutions_of_any_shape(seed):
     assert_equals_torch(S(*layers, *last) if seed % 4 or not layers else S(*layers), shape, pick([3, 4, 7]))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("scale", [1.0, 1e4])
 def test_cross_entropy_of_scores_of_any_size(scale):
     net, x, y = S(nn.Linear(7, 9), calling(lambda x: scale * x)), torch.randn(6, 7), torch.arange(6)
@@ -236,6 +244,7 @@ def test_cross_entropy_of_scores_of_any_size(scale):
     torch.testing.assert_close(got, (loss.detach()[None], gradient[None]), rtol=1e-5, atol=1e-6 * scale)
 
 
+@pytest.mark.slow
 def test_a_client_that_has_diverged_leaves_nothing_for_the_next():
     layers = S(
         nn.GroupNorm(2, 6), nn.Conv2d(6, 10, 3), nn.AvgPool2d(2, 1), nn.Conv2d(10, 3, 2), nn.MaxPool2d(2)
@@ -310,6 +319,7 @@ REFUSED = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("words", REFUSED)
 def test_other_layers_are_named(words):
     network = NetworkFunction(on_images(REFUSED[words]), SquaredError(), inputs=torch.randn(2, 2, 8, 7))

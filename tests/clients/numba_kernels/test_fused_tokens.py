@@ -11,6 +11,8 @@ from tests.support.cases_in_turn import in_turn
 from tests.support.experiments import digits, same
 from tests.support.plain import Calling
 
+pytestmark = pytest.mark.slow
+
 RNG = np.random.default_rng(0)
 X, Y = RNG.integers(0, 4, (60, 5)), RNG.integers(0, 3, 60)
 FIRST = torch.arange(0, 20, 4)

@@ -24,6 +24,8 @@ from tests.tuning.stacks import (
     together,
 )
 
+pytestmark = pytest.mark.slow
+
 FEDGA = wide(rule=rs.rules.FedGA(beta=0.05))
 OTHERS = {
     "dropout": lambda features, hidden: nn.Sequential(

@@ -15,6 +15,8 @@ from raysim._clients.rows.elementwise import ScatteredRows, combine_elementwise,
 from raysim.compressors.exact_topk import magnitude_sort_keys, topk_positions
 from tests.clients.numba_kernels.wide_perceptrons import wide
 
+pytestmark = pytest.mark.slow
+
 P = elementwise.LONG + 37
 SLOTS = np.array([5, 0, 3])
 

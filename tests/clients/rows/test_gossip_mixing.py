@@ -54,6 +54,7 @@ def test_equals_the_dense_product(seed, chunk, monkeypatch):
     np.testing.assert_allclose(mixed(W, x_NP), W @ x_NP.double().numpy(), rtol=1e-5, atol=1e-5)
 
 
+@pytest.mark.slow
 @settings(max_examples=40, deadline=None)
 @given(st.integers(0, 1000), st.lists(st.booleans(), min_size=N, max_size=N), st.permutations(range(N)))
 def test_bits_do_not_depend_on_the_hosts(seed, second, order):

@@ -33,6 +33,7 @@ def restarted(hosts, owner):
             owner[int(i)] = which
 
 
+@pytest.mark.slow
 @settings(max_examples=150, deadline=None)
 @given(st.lists(VISITS, max_size=14))
 def test_two_hosts_equal_a_dictionary(visits):
@@ -128,6 +129,7 @@ def test_a_fill_of_another_length_is_refused():
         store.checkout_rows(np.array([1]), "a", torch.zeros(3))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("width", [3, 20_001])
 def test_rows_move_only_a_few_times_while_clients_join(width):
     store, moves, place = ClientRowStore(), 0, 0

@@ -35,6 +35,7 @@ from tests.support.experiments import digits, same
 BACKENDS = ("loop", "stacked", "inplace", "fused")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("case", CASES)
 @pytest.mark.parametrize(
     ("name", "forms"), [("perceptron", ["inplace", "fused"]), ("normalised", ["loop", "stacked", "fused"])]
@@ -49,6 +50,7 @@ def test_as_in_pytorch(case, name, forms, monkeypatch):
     assert case == "Muon" or set(answers) == {True}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("case", "form"),
     [
@@ -63,6 +65,7 @@ def test_with_a_term_and_large_layers(case, form):
     assert_same(result, by_hand(network("wide"), *CASES[case], mu=0.7))
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("traced")
 def test_compiled():
     local = dataclasses.replace(RECIPE, accumulate=1, steps=2)
@@ -77,6 +80,7 @@ def test_compiled_with_several_batches():
     )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("form", ["stacked", "fused"])
 def test_each_batch_has_its_own_dropout_in_every_form(form):
     torch.manual_seed(0)
@@ -86,6 +90,7 @@ def test_each_batch_has_its_own_dropout_in_every_form(form):
     torch.testing.assert_close(found, wanted, rtol=0, atol=1e-5)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("form", "more"),
     in_turn(
@@ -107,6 +112,7 @@ def test_several_batches_are_one_large_batch(form, more):
         np.testing.assert_allclose(small.metrics[column], large.metrics[column], rtol=1e-5)
 
 
+@pytest.mark.slow
 def test_only_one_batch_has_activations_at_a_time():
     def most_saved(**batches):
         alive, most = {}, [0]
@@ -168,6 +174,7 @@ class Unchanged(parts.Objective):
 # ---- schedules -------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("form", BACKENDS)
 def test_twenty_steps_a_round_and_one_share_a_schedule(form):
     schedule = S.WarmUp(steps=5, then=S.StableDecay(0.3, steps=35, decay=0.5))
@@ -201,6 +208,7 @@ def test_a_schedule_that_ends_early_warns():
         experiment(network("perceptron"), CASES["scheduled"][0], rounds=5).run(None)
 
 
+@pytest.mark.slow
 def test_mass_restarts_at_each_decrease_in_the_compiled_loops_too():
     local = rs.Local(O.MaSS(warm_cosine(0.05), 0.9, 0.5), **STEPS)
     found, wanted = (
@@ -209,6 +217,7 @@ def test_mass_restarts_at_each_decrease_in_the_compiled_loops_too():
     torch.testing.assert_close(found, wanted, rtol=0, atol=1e-5)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("form", "clip_norm"), in_turn(["stacked", "inplace"], [None, 0.5]))
 def test_trials_in_a_stack_have_their_own_schedules(form, clip_norm):
     rates = [0.1, S.WarmUp(steps=9, then=0.1), S.Cosine(0.3, steps=20), S.Cosine(0.2, rounds=3)]
@@ -273,6 +282,7 @@ def test_yaml_and_paths():
     assert "local.layers" in stackable([sim, changed])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("form", ["loop", "fused"])
 def test_a_resumed_run_has_the_same_bits(form, tmp_path):
     sim = digits(local=RECIPE, rounds=3, execution=rs.Execution(form))

@@ -93,6 +93,7 @@ FAULTS = [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.filterwarnings("ignore:An audit by plain PyTorch has failed")
 @pytest.mark.parametrize(("plant", "form", "build"), FAULTS, ids=[fault[0].__name__ for fault in FAULTS])
 def test_a_planted_fault_is_found(plant, form, build, monkeypatch):
@@ -110,12 +111,14 @@ class LargeBatches(Net):
         return super().forward(x) * (2 if self.training and len(x) == 8 else 1)
 
 
+@pytest.mark.slow
 def test_a_branch_that_the_compiled_loops_have_not_recorded():
     with pytest.warns(UserWarning, match=f"'fused'.*{PLAIN}"):
         result = experiment(LargeBatches, "fused").run(None)
     assert_as_by_hand(result, by_hand(LargeBatches, functools.partial(torch.optim.SGD, **SGD)))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("size", [5, 28])
 def test_the_first_audit_finds_the_one_client_with_an_unusual_batch(size):
     class Branching(Net):
@@ -129,12 +132,14 @@ def test_the_first_audit_finds_the_one_client_with_an_unusual_batch(size):
     assert len(told) == 1
 
 
+@pytest.mark.slow
 def test_adams_loops_are_audited(monkeypatch):
     altered(monkeypatch, rs.optimizers.AdamW, "formula", lambda formula, *_: formula._replace(beta1=0.1))
     with pytest.warns(UserWarning, match=PLAIN):
         experiment(Net, "fused", optimizer=rs.optimizers.AdamW(0.01)).run(None)
 
 
+@pytest.mark.slow
 def test_raysims_own_networks_are_audited(monkeypatch):
     sim = digits(execution=rs.Execution("stacked"))
     expected = sim.run(None).x_P
@@ -169,11 +174,13 @@ def late_fault(monkeypatch, audited):
     altered(monkeypatch, stacked_vmap.Stacked, "gradient", doubled)
 
 
+@pytest.mark.slow
 def test_the_rounds_of_audits(audited):
     experiment(Net, rounds=11).run(None)
     assert audited == [0, 1, 2, 4, 8, 11]
 
 
+@pytest.mark.slow
 def test_a_run_that_stops_early_is_audited_at_its_end(audited):
     result = experiment(Net, rounds=100, stop=[rs.Stop(client_updates=9)]).run(None)
     assert audited == [0, 1, 2, 3] == result.metrics["round"].tolist()
@@ -185,6 +192,7 @@ def test_audits_of_a_costly_network_are_fewer(audited, monkeypatch):
     assert audited == [0]
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("late_fault")
 def test_no_round_of_a_faulty_form_stays_in_the_folder(tmp_path):
     events = []
@@ -206,6 +214,7 @@ def test_a_trial_begins_again():
     assert torch.equal(x_P, sim.replaced({"execution.form": "own"}).run(None).x_P)
 
 
+@pytest.mark.slow
 @pytest.mark.filterwarnings(f"ignore:.*{PLAIN}")
 def test_a_stack_of_trials_falls_apart(monkeypatch):
     a_gradient_is_too_long(monkeypatch)
@@ -219,6 +228,7 @@ def test_a_stack_of_trials_falls_apart(monkeypatch):
         assert [row["loss"] for row in run.rows] == alone.metrics["loss"].tolist()
 
 
+@pytest.mark.slow
 def test_a_run_of_an_earlier_release_does_not_go_on_wrongly(monkeypatch, tmp_path):
     sim = experiment(Net, "stacked", rounds=2)
     with monkeypatch.context() as release:  # whose checkpoints lack the field

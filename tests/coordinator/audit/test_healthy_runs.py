@@ -28,6 +28,7 @@ def all_audits(monkeypatch):
     monkeypatch.setattr("raysim._coordinator.audit.audit_schedule.FREE", 1e18)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(18))
 def test_drawn_networks(seed):
     assert (
@@ -36,10 +37,12 @@ def test_drawn_networks(seed):
     )
 
 
+@pytest.mark.slow
 def test_a_long_run_in_which_the_loss_vanishes():
     assert drawn_run(201, "fused", 1024).run(None).status == "finished"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("seed", "form"), [(0, "fused"), (1, "stacked"), (2, "loop"), (4, "fused")])
 def test_no_bit_changes(seed, form, monkeypatch):
     sim = drawn_run(seed, form, 5, evaluation=rs.Evaluation(test=0.2))

@@ -118,6 +118,7 @@ NETWORKS = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", NETWORKS)
 @pytest.mark.filterwarnings("ignore:.*clients train in a loop")
 def test_they_equal_a_loop_by_hand(name):
@@ -126,6 +127,7 @@ def test_they_equal_a_loop_by_hand(name):
     assert_as_by_hand(result, by_hand(NETWORKS[name], functools.partial(torch.optim.SGD, **SGD)))
 
 
+@pytest.mark.slow
 @quietly
 @pytest.mark.parametrize("name", ["merging adapters", "adapters that come merged", "a cache"])
 def test_with_a_torch_optimiser_the_measured_network_is_the_trained_one(name):
@@ -154,6 +156,7 @@ def test_with_adam_and_a_term():
     assert_as_by_hand(result, by_hand(build, functools.partial(torch.optim.Adam, lr=0.02), mu=0.5))
 
 
+@pytest.mark.slow
 @quietly
 def test_the_users_network_is_as_before():
     for build in (Merging, NETWORKS["adapters that come merged"], Bounded, NETWORKS["spectral norm"]):
@@ -182,6 +185,7 @@ class Skipping(Net):
         return self.head(F.pad(x, (0, 2))) if skips else super().forward(x)
 
 
+@pytest.mark.slow
 @quietly
 @pytest.mark.parametrize(
     "optimizer", [None, functools.partial(torch.optim.SGD, lr=0.1)], ids=["raysim", "torch"]
@@ -224,6 +228,7 @@ FAMILIES = (
 """One rule for each way in which clients use their network."""
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", FAMILIES)
 def test_each_family_of_rules_gives_what_the_loop_does(name):
     rule = RULES[name][0]
@@ -249,6 +254,7 @@ OF_LOCAL = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.filterwarnings("ignore:.*a batch of one example")
 @pytest.mark.parametrize("name", OF_LOCAL)
 def test_every_kind_of_step_gives_what_the_loop_does(name):
@@ -264,12 +270,14 @@ def test_statistics_are_estimated_again_as_in_the_loop():
     np.testing.assert_allclose(own.metrics["loss"], loop.metrics["loss"], rtol=1e-5)
 
 
+@pytest.mark.slow
 @quietly
 @pytest.mark.parametrize("build", [Skipping, NETWORKS["spectral norm"]])
 def test_same_bits_on_any_hosts(build, tmp_path):
     assert_same_everywhere(experiment(build, rounds=3, execution=rs.Execution(block=1)), tmp_path)
 
 
+@pytest.mark.slow
 @quietly
 @pytest.mark.parametrize("name", ["merging adapters", "a replaced buffer"])
 def test_a_resumed_run_and_a_trial_end_in_the_same_bits(name, tmp_path):

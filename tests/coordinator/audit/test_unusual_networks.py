@@ -131,6 +131,7 @@ UNUSUAL = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("form", ["auto", "loop", "stacked"])
 @pytest.mark.parametrize("name", UNUSUAL)
 @pytest.mark.filterwarnings("ignore:.*clients train in a loop")
@@ -144,12 +145,14 @@ def test_a_stack_is_held_to_the_loop_on_a_padded_batch():
         assert prepare(experiment(UNUSUAL["centred gradient"], "stacked")).backend == "loop"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["mask on a gradient", "backward hook", "experts"])
 def test_fastest_chooses_among_forms_that_agree(name):
     with pytest.warns(UserWarning, match="clients train in a loop"):
         assert_weights(experiment(UNUSUAL[name], "fastest").run(None), by_torch(UNUSUAL[name]))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "rule",
     [rs.rules.Averaging(), rs.rules.FedProx(mu=0.1), rs.rules.Gossip(rs.topologies.Ring()), rs.rules.APFL()],
@@ -186,6 +189,7 @@ def test_autocast_in_forward_is_not_left_out():
     assert_weights(experiment(around(in_bfloat16), "loop").run(None), by_torch(around(in_bfloat16)), 1e-3)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("convolution", "pool"),
     [
@@ -256,6 +260,7 @@ class Features:
         self.last = out
 
 
+@pytest.mark.slow
 def test_the_users_network_is_as_before():
     net = nn.Sequential(nn.Linear(6, 5), nn.BatchNorm1d(5), nn.Dropout(0.5), nn.Linear(5, 3))
     net[3].register_forward_hook(Features().keep)
@@ -271,6 +276,7 @@ def test_the_users_network_is_as_before():
     assert torch.equal(state, torch.get_rng_state())
 
 
+@pytest.mark.slow
 def test_rounding_in_deep_networks_is_no_difference():
     def deep():
         block = lambda: (nn.Conv2d(8, 8, 3, padding=1), nn.BatchNorm2d(8), nn.ReLU(), nn.Dropout2d(0.1))
@@ -307,6 +313,7 @@ def with_a_pretrained_block():
     return nn.Sequential(normalised().eval(), nn.Linear(5, 3))
 
 
+@pytest.mark.slow
 def test_a_trained_block_leaves_evaluation_mode(tmp_path):
     sim = experiment(with_a_pretrained_block)
     sim.replaced(rounds=1).run(tmp_path)
@@ -316,11 +323,13 @@ def test_a_trained_block_leaves_evaluation_mode(tmp_path):
         assert torch.equal(read.model()(X), result.model()(X))
 
 
+@pytest.mark.slow
 def test_a_trained_block_drops_out():
     build = lambda: nn.Sequential(nn.Sequential(nn.Linear(6, 3), nn.Dropout()).eval())
     assert torch.equal(experiment(build).run(None).x_P, experiment(lambda: build().train()).run(None).x_P)
 
 
+@pytest.mark.slow
 def test_a_run_whose_block_stayed_in_evaluation_mode_resumes_so(tmp_path, monkeypatch):
     sim = experiment(with_a_pretrained_block)
     with monkeypatch.context() as earlier:
@@ -331,6 +340,7 @@ def test_a_run_whose_block_stayed_in_evaluation_mode_resumes_so(tmp_path, monkey
     assert torch.equal(rs.Result.read(tmp_path, sim).model()(X), expected.model()(X))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "build",
     [
@@ -345,6 +355,7 @@ def test_evaluation_mode_that_is_intended_stays(build):
     assert prepare(experiment(build)).statistics == 0
 
 
+@pytest.mark.slow
 def test_a_trained_model_trains_on_in_training_mode(tmp_path):
     trained = experiment(lambda: nn.Sequential(*normalised(), nn.Linear(5, 3))).run(None).model()
     again = experiment(lambda: trained).run(tmp_path)
@@ -353,6 +364,7 @@ def test_a_trained_model_trains_on_in_training_mode(tmp_path):
     assert torch.equal(rs.Result.read(tmp_path, network=trained).model()(X), again.model()(X))
 
 
+@pytest.mark.slow
 def test_a_run_with_frozen_statistics_opens_with_a_network_in_evaluation_mode(tmp_path):
     held = nn.Sequential(*normalised(), nn.Linear(5, 3))
     held[1].eval()
@@ -390,6 +402,7 @@ OF_BATCHES = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", OF_BATCHES)
 def test_losses_of_batches(name):
     build = OF_BATCHES[name]
@@ -401,6 +414,7 @@ def test_losses_of_batches(name):
     assert result.metrics["loss"].iloc[-1] == pytest.approx(result.model()(X, Y).item(), rel=1e-5)
 
 
+@pytest.mark.slow
 def test_mixing_at_random_is_noticed_and_seeded():
     def shuffled(net, x, y):
         share, order = torch.rand(()), torch.randperm(len(x))
@@ -410,6 +424,7 @@ def test_mixing_at_random_is_noticed_and_seeded():
     assert torch.equal(sim.run(None).x_P, sim.replaced(loss=ModelLoss(on_batches=True)).run(None).x_P)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("on_batches", [False, True])
 @pytest.mark.parametrize(
     ("draw", "says"),

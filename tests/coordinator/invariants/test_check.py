@@ -21,6 +21,7 @@ from tests.support.invariants import local_for
 RATES = {"local.optimizer.lr": [0.05, 0.1, 0.2]}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("mistake", MISTAKES)
 def test_a_planted_mistake_is_named(mistake):
     changes, law, part = MISTAKES[mistake]
@@ -29,6 +30,7 @@ def test_a_planted_mistake_is_named(mistake):
     assert ("Draw from keys" in report.broken[0].cure) == (mistake == "noise of torch")
 
 
+@pytest.mark.slow
 def test_right_parts_keep_every_law():
     report = rs.check(experiment(mistakes.Descent(), rule=RIGHT, model=normalised()))
     assert [finding.law for finding in report.findings if finding.status != "holds"] == [
@@ -38,6 +40,7 @@ def test_right_parts_keep_every_law():
     ]
 
 
+@pytest.mark.slow
 def test_a_mistake_shows_beside_weights_that_amplify_rounding():
     """A bias before batch normalisation has only rounding for a gradient, which Adam turns into whole steps."""
     unstable = experiment(rs.optimizers.Adam(0.01), model=normalised(bias=True))
@@ -142,6 +145,7 @@ def built_in_parts():
         yield pytest.param(placed, id="-".join(cls.__name__ for _, cls in placed))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("placed", list(built_in_parts()))
 def test_no_built_in_part_raises_an_alarm(placed):
     changes = {field: value for place, cls in placed for field, value in place(example(cls)).items()}
@@ -151,6 +155,7 @@ def test_no_built_in_part_raises_an_alarm(placed):
     assert sum(finding.status == "holds" for finding in report.findings) >= 4, report
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", METHODS)
 def test_published_methods_raise_no_alarm(name):
     assert rs.check(METHODS[name]())
@@ -162,6 +167,7 @@ def sweep(sim):
     return trials.set_index("local.optimizer.lr")["loss"], "\n".join(lines)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_right", [True, False])
 def test_a_sweep_vectorises_only_what_agrees_with_single_runs(is_right):
     sim = experiment(rule=RIGHT if is_right else sending(mistakes.norm_of_all_trials, stacked=True))
@@ -186,6 +192,7 @@ class Displaced(parts.Rule):
         return server.at(server.x_P + delta_P, last=delta_P)
 
 
+@pytest.mark.slow
 def test_a_verdict_is_not_reused_for_other_values_or_in_another_job(monkeypatch):
     together, alone = "3 runs were vectorised", "one by one: when runs of Displaced are vectorised"
     for rho, factor, expected in ((0.0, 1.0, together), (2.0, 0.0, together), (2.0, 1.0, alone)):
@@ -193,6 +200,7 @@ def test_a_verdict_is_not_reused_for_other_values_or_in_another_job(monkeypatch)
         assert expected in sweep(experiment(rule=Displaced(rho)))[1]
 
 
+@pytest.mark.slow
 def test_a_study_warns_of_a_broken_law():
     study = rs.Study("laws", {"mine": experiment(rule=sending(mistakes.norm_of_the_block))}, seeds=1)
     with pytest.warns(UserWarning, match="Sending in rule breaks the invariant of blocks"):
@@ -202,6 +210,7 @@ def test_a_study_warns_of_a_broken_law():
 CALLS = 0
 
 
+@pytest.mark.slow
 def test_the_checks_of_a_job_leave_no_trace(capsys):
     rounds = []
     total = torch.zeros(1)

@@ -110,6 +110,7 @@ RIGHT = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["a later round", "after a warm-up"])
 def test_what_an_unreached_line_may_store_is_not_judged(name):
     [writing] = [each for each in rs.check(experiment(**RIGHT[name])).findings if each.law == "writing"]
@@ -117,12 +118,14 @@ def test_what_an_unreached_line_may_store_is_not_judged(name):
     assert "do not reach line" in writing.evidence
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("mistake", MISTAKES)
 def test_a_planted_mistake_is_named(mistake):
     broken = rs.check(experiment(**MISTAKES[mistake]), raises=False).broken
     assert [finding.law for finding in broken[:1]] == ["blocks" if "norm" in mistake else "writing"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("method", RIGHT)
 def test_a_right_method_passes(method):
     assert rs.check(experiment(**RIGHT[method]))
@@ -135,6 +138,7 @@ def test_a_check_that_could_try_nothing_does_not_pass():
         rs.check(sim)
 
 
+@pytest.mark.slow
 def test_models_in_the_state_of_the_server_count():
     def with_rows(index):
         return at_server(
@@ -149,6 +153,7 @@ def test_models_in_the_state_of_the_server_count():
     ]
 
 
+@pytest.mark.slow
 def test_a_topology_whose_rows_alone_sum_to_one_passes():
     class ByDegree(parts.Topology):
         def mixing(self, clients, round):

@@ -29,6 +29,7 @@ def test_what_an_event_says_is_on_the_disk(tmp_path):
     assert heard == ["prepared", "metrics", *one, *one, "ended"]
 
 
+@pytest.mark.slow
 def test_an_error_in_a_users_function_ends_the_run_with_a_checkpoint(tmp_path):
     heard = []
 

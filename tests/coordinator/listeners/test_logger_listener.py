@@ -64,6 +64,7 @@ def test_a_run_that_diverges_or_fails_has_its_last_row_and_its_status(runs, monk
     assert runs[1].end == ("failed", 2, [])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("where", ["open", "log", "close"])
 def test_a_failing_logger_is_reported_once_and_ends_neither_the_run_nor_other_loggers(runs, where):
     events = []
@@ -87,6 +88,7 @@ def test_a_hanging_logger_delays_no_round_and_gets_its_rows_later(runs, monkeypa
     assert runs[0].rows == table_to_metric_rows(result.metrics)
 
 
+@pytest.mark.slow
 def test_a_resumed_run_continues_in_the_same_place_with_no_round_twice(tmp_path):
     loggers = (TensorBoard(str(tmp_path / "tb")), MLflow(str(tmp_path / "ml")), Trackio("resumed"))
     sim, place = digits(rounds=5, checkpoint_every=2, loggers=loggers), tmp_path / "x"
@@ -108,6 +110,7 @@ def test_a_resumed_run_continues_in_the_same_place_with_no_round_twice(tmp_path)
     assert [row["step"] for row in SQLiteStorage.get_logs("resumed", "x") if "loss" in row] == list(range(6))
 
 
+@pytest.mark.slow
 def test_a_resumed_run_sends_the_rows_that_a_logger_lacks(runs, tmp_path, monkeypatch):
     sim = digits(loggers=(RecordingLogger(),))
     with monkeypatch.context() as patch:
@@ -123,6 +126,7 @@ def test_a_resumed_run_sends_the_rows_that_a_logger_lacks(runs, tmp_path, monkey
     assert runs[2].rows == table_to_metric_rows(result.metrics)
 
 
+@pytest.mark.slow
 def test_a_study_is_a_group_of_its_runs_and_continues_as_the_same_group(runs, tmp_path):
     study = rs.Study.from_yaml(TEXT, name="rates")
     study.variants = {label: s.replaced(loggers=(RecordingLogger(),)) for label, s in study.variants.items()}
@@ -142,6 +146,7 @@ def test_a_study_is_a_group_of_its_runs_and_continues_as_the_same_group(runs, tm
     ]
 
 
+@pytest.mark.slow
 def test_a_study_reports_a_failing_logger_once(runs):
     study = rs.Study.from_yaml(TEXT, name="rates")
     study.variants = {

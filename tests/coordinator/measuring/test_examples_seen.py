@@ -63,6 +63,7 @@ CASES = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", CASES)
 def test_a_round_has_the_examples_counted_by_hand(name):
     changes, each = CASES[name]
@@ -87,6 +88,7 @@ def test_fast_clients_see_more_in_equal_time():
     assert total == drawn != 66
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "rule", [R.FedAsync(), R.FedBuff(buffer=2), R.AsyncDiLoCo(dynamic=True, least=1)], ids=str
 )
@@ -116,11 +118,13 @@ def test_stacked_runs_count_as_single_ones(name):
     assert [[row["examples_seen"] for row in run.rows] for run in found.runs] == [[0, each, 2 * each]] * 2
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("hidden", [False, True])
 def test_tokens_are_all_positions_of_the_targets(hidden):
     assert seen(text(hidden), "tokens_seen") == [0, 33 * LENGTH, 66 * LENGTH]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("limit", "rounds"), [(3 * 33 * LENGTH, 3), (3 * 33 * LENGTH - 1, 2), (1, 0)])
 def test_a_budget_of_tokens_is_never_exceeded(limit, rounds):
     result = text(rounds=9, stop=(rs.Stop(tokens_seen=limit),)).run(None)
@@ -136,6 +140,7 @@ def test_data_without_tokens_have_no_such_column_or_budget():
         rs.Stop(target={"tokens_seen": 100})
 
 
+@pytest.mark.slow
 def test_totals_continue_after_an_interruption(tmp_path, monkeypatch):
     simulation = text(rounds=9, stop=(rs.Stop(examples_seen=140),))
     with monkeypatch.context() as patch:
@@ -147,6 +152,7 @@ def test_totals_continue_after_an_interruption(tmp_path, monkeypatch):
     assert result.totals["tokens_seen"] == 132 * LENGTH
 
 
+@pytest.mark.slow
 def test_studies_and_sweeps_count_tokens_until_a_target():
     simulation, target = text(rounds=4), {"loss": text().run(None).metrics["loss"].iloc[-1] + 1e-4}
     study = rs.Study("study", {"one": simulation}, 1, target=target, columns=("examples_seen",)).run(None)
@@ -157,6 +163,7 @@ def test_studies_and_sweeps_count_tokens_until_a_target():
     assert swept.table()["tokens_seen"].tolist() == [33 * LENGTH, 66 * LENGTH]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["examples_seen", "tokens_seen", "computing"])
 @pytest.mark.parametrize("source", ["rule", "probe"])
 def test_a_column_of_the_users_keeps_its_values(name, source):

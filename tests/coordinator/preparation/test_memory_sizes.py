@@ -42,6 +42,7 @@ def with_frozen_layer():
     return nn.Sequential(nn.Flatten(), nn.Linear(64, 16).requires_grad_(False), nn.Linear(16, 10))
 
 
+@pytest.mark.slow
 def test_all_four_count_the_same_sizes(monkeypatch):
     counted = []
 
@@ -78,6 +79,7 @@ def test_all_four_count_the_same_sizes(monkeypatch):
     assert measured(sim).sizes(CLIENTS) == replace(expected, kept_client=2 * (MODEL + PADDING), maybe_kept=0)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("change", "rows"), [({"accumulate": 2}, BLOCK), ({"keep_state": True}, CLIENTS - BLOCK)]
 )
@@ -92,6 +94,7 @@ def test_frozen_layers_are_no_part_of_a_row():
     assert found.model == MODEL - found.frozen
 
 
+@pytest.mark.slow
 def test_data_on_disk_is_not_memory(tmp_path):
     np.save(tmp_path / "x.npy", np.random.default_rng(0).random((300, 500), np.float32))
     x = np.load(tmp_path / "x.npy", mmap_mode="r")

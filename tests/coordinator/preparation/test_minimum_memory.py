@@ -70,6 +70,7 @@ WAYS = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("way", WAYS)
 def test_a_users_network_is_counted_before_it_is_built(way):
     built = []
@@ -85,6 +86,7 @@ def test_a_users_network_is_counted_before_it_is_built(way):
     assert not built
 
 
+@pytest.mark.slow
 def test_a_deep_decoder_is_refused(language):
     refused_everywhere(language(M.Decoder(width=512, depth=40)), r"128,\d+,\d+ parameters")
 
@@ -140,6 +142,7 @@ def test_attention_that_is_written_out_is_refused(language):
     refused_everywhere(language(M.Transformer(), length=1200), "Checking .* windows of 1,200 tokens")
 
 
+@pytest.mark.slow
 def test_a_huge_batch_is_refused_and_the_advice_works(language):
     sim = language(bigram, 5000, batch=500)
     with pytest.raises(rs.ConfigError, match=r"A step on 500 windows.*accumulate"):
@@ -150,6 +153,7 @@ def test_a_huge_batch_is_refused_and_the_advice_works(language):
         prepare(language(bigram, 5000, batch=300)).require_step()
 
 
+@pytest.mark.slow
 def test_a_plan_holds_a_huge_batch_to_the_machine_that_it_is_for(language, monkeypatch):
     monkeypatch.setitem(measure_rounds.FLOPS, "cpu", 1e6)
     sim = language(bigram, 5000, batch=10**9)
@@ -158,6 +162,7 @@ def test_a_plan_holds_a_huge_batch_to_the_machine_that_it_is_for(language, monke
     assert found.memory.actor_bytes >= facts.step_bytes > 4 * 100_000 * 5000
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("model", LANGUAGE_MODELS, ids=str)
 def test_autograd_keeps_more_than_a_step_is_said_to_need(language, model):
     ready = prepare(language(model, batch=10**9))

@@ -39,6 +39,7 @@ CHANGES = [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.filterwarnings("ignore")
 @pytest.mark.parametrize("change", CHANGES)
 def test_nothing_leaks_from_one_experiment_into_the_next(change):
@@ -52,6 +53,7 @@ def test_nothing_leaks_from_one_experiment_into_the_next(change):
             pd.testing.assert_frame_equal(*tables, check_exact=True)
 
 
+@pytest.mark.slow
 def test_a_sweep_splits_and_checks_once_for_each_seed(monkeypatch):
     calls = Counter()
 

@@ -56,6 +56,7 @@ def repeated(monkeypatch):
     return rounds
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("job", [resume, study])
 def test_unchanged_code_repeats_only_first_rounds(project, job, repeated):
     lines = []
@@ -66,6 +67,7 @@ def test_unchanged_code_repeats_only_first_rounds(project, job, repeated):
     assert not [line for line in lines if "repeated" in line]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("job", "stage"),
     [
@@ -82,6 +84,7 @@ def test_a_change_that_no_record_shows_is_never_reused(project, job, stage):
         job(experiment(project), print)
 
 
+@pytest.mark.slow
 @pytest.mark.filterwarnings("ignore::raysim.PerformanceWarning")
 def test_a_sweep_makes_runs_on_other_data_again(project):
     first = sweep(experiment(project), print)
@@ -89,6 +92,7 @@ def test_a_sweep_makes_runs_on_other_data_again(project):
     assert at_end(sweep(experiment(project), print)) != at_end(first)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("job", "edit"),
     [(resume, PRINT), (study, ("logs/0900", "logs/0905")), (sweep, ("lr=0.3):", 'lr=0.3):\n    "Train."'))],
@@ -105,6 +109,7 @@ def test_whole_runs_excuse_a_harmless_edit(project, job, edit, repeated, capsys)
     assert capsys.readouterr().out.count("trained\n") == (2 if job is resume and edit is PRINT else 0)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("job", [resume, study])
 def test_a_change_that_acts_late_is_refused(project, job):
     job(experiment(project), print)
@@ -113,6 +118,7 @@ def test_a_change_that_acts_late_is_refused(project, job):
         job(experiment(project), print)
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("blank_figures")
 def test_regimes_keep_the_runs_of_both_versions_of_the_code_and_notice_what_no_record_shows(project):
     def stored():
@@ -133,6 +139,7 @@ def test_regimes_keep_the_runs_of_both_versions_of_the_code_and_notice_what_no_r
         stored()
 
 
+@pytest.mark.slow
 def test_a_change_in_the_branch_of_one_listed_value_is_refused(project):
     sweep(experiment(project), print)
     project.edit("if round > 3 else 0", "if round > 3 else 0) + (round > 3 and lr > 0.2")
@@ -140,6 +147,7 @@ def test_a_change_in_the_branch_of_one_listed_value_is_refused(project):
         sweep(experiment(project), print)
 
 
+@pytest.mark.slow
 def test_a_new_metric_is_no_harmless_edit(project):
     resume(experiment(project), print)
     project.edit('log.debug("trained")', 'return {"decay": decay}')
@@ -151,6 +159,7 @@ def accept(monkeypatch, refusal):
     monkeypatch.setenv(*re.search(r"(RAYSIM_ACCEPT)=(\S+)", str(refusal.value)).groups())
 
 
+@pytest.mark.slow
 def test_accepting_takes_one_entry_for_good_and_one_version_of_a_function(project, monkeypatch):
     monkeypatch.setattr(judging, "MINUTE", 1e-9)  # as for runs of hours
     resume(experiment(project), print)
@@ -173,6 +182,7 @@ def test_accepting_takes_one_entry_for_good_and_one_version_of_a_function(projec
     resume(experiment(project), print)
 
 
+@pytest.mark.slow
 def test_an_accepted_name_does_not_excuse_other_first_rounds(project, monkeypatch):
     study(experiment(project), print)
     monkeypatch.setenv("RAYSIM_ACCEPT", "replayed.args")
@@ -186,6 +196,7 @@ def test_an_accepted_name_does_not_excuse_other_first_rounds(project, monkeypatc
         study(experiment(project), print)
 
 
+@pytest.mark.slow
 def test_a_resumed_run_takes_on_the_excused_code(project, repeated):
     experiment(project).run("run")
     project.edit(*PRINT)
@@ -196,6 +207,7 @@ def test_a_resumed_run_takes_on_the_excused_code(project, repeated):
     assert rs.Result.read("run").simulation is not None
 
 
+@pytest.mark.slow
 @pytest.mark.filterwarnings("ignore:The function in Local.train does not repeat")
 def test_code_that_does_not_repeat_goes_by_its_record(project):
     unseeded = "args.decay +", "np.random.default_rng().random() +"
@@ -205,6 +217,7 @@ def test_code_that_does_not_repeat_goes_by_its_record(project):
         assert at_end(sweep(experiment(project), print)) == at_end(first)
 
 
+@pytest.mark.slow
 def test_a_reported_duration_does_not_count(project):
     project.edit('log.debug("trained")', 'import time; return {"at": time.perf_counter() % 1}')
     first = resume(experiment(project), print)
@@ -223,6 +236,7 @@ def read_user_files():
     return {file.name: file.read_bytes() for file in Path().glob("*.*") if file.suffix != ".py"}
 
 
+@pytest.mark.slow
 def test_repeated_rounds_leave_the_users_files_as_they_are(project, repeated):
     project.edit('log.debug("trained")', SAVING)
     sweep(experiment(project), print)
@@ -236,6 +250,7 @@ def test_repeated_rounds_leave_the_users_files_as_they_are(project, repeated):
     assert read_user_files() == before
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("job", [resume, sweep])
 def test_first_rounds_call_no_evaluation_function(project, job, repeated):
     calls = []
@@ -259,6 +274,7 @@ def test_first_rounds_call_no_evaluation_function(project, job, repeated):
     assert calls[1] == (job is resume)  # for its further round
 
 
+@pytest.mark.slow
 def test_the_initial_model_is_compared_where_no_round_can_be_repeated(project):
     project.edit('log.debug("trained")', 'import os; os.system("")')
     lines = []
@@ -270,6 +286,7 @@ def test_the_initial_model_is_compared_where_no_round_can_be_repeated(project):
         resume(experiment(project), print)
 
 
+@pytest.mark.slow
 def test_state_in_files_convicts_no_run(project):
     counting = """import os
     visits = torch.load("visits.pt") if os.path.exists("visits.pt") else 0
@@ -280,6 +297,7 @@ def test_state_in_files_convicts_no_run(project):
     assert at_end(resume(experiment(project), print)) == at_end(first)
 
 
+@pytest.mark.slow
 def test_a_run_that_diverged_is_repeated_too(project):
     """The repair changes no bit of the other seeds."""
     diverging = "if round == 4 and model.bias[0] > {}:\n        model.bias.data /= 0"
@@ -322,6 +340,7 @@ def read_late(project, kind="json", decorator=""):
     project.write(text.replace("args.late_decay", "read()"))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("job", "kind"), [(study, "json"), (resume, "safetensors"), (sweep, "parquet")])
 def test_a_file_that_acts_late_is_in_the_record(project, job, kind, repeated):
     read_late(project, kind)
@@ -335,6 +354,7 @@ def test_a_file_that_acts_late_is_in_the_record(project, job, kind, repeated):
         job(experiment(project), print)
 
 
+@pytest.mark.slow
 def test_a_file_that_a_cached_function_read_for_an_earlier_run_counts(project):
     read_late(project, decorator="@functools.cache")
     project.module.write(0.0)
@@ -346,6 +366,7 @@ def test_a_file_that_a_cached_function_read_for_an_earlier_run_counts(project):
         resume(experiment(project), print)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("job", [resume, sweep])
 def test_a_harmless_change_of_a_file_is_repeated_once(project, job, repeated):
     read_late(project)
@@ -359,6 +380,7 @@ def test_a_harmless_change_of_a_file_is_repeated_once(project, job, repeated):
     assert max(repeated) == 2
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("job", "cure", "change"),
     [
@@ -382,6 +404,7 @@ def test_both_cures_of_a_refusal_work(project, job, cure, change, monkeypatch):
     assert at_end(job(experiment(project), print)) == at_end(first)
 
 
+@pytest.mark.slow
 def test_a_copied_project_is_judged_by_its_own_files(project, tmp_path, monkeypatch):
     read_late(project)
     project.module.write(0.0)
@@ -407,6 +430,7 @@ SOURCES = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("job", "source", "changed"),
     [
@@ -460,6 +484,7 @@ def test_what_actors_read_is_in_the_record(project, ray_session):
         resume(on_actors(), print)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("job", "step"), [(sweep, "p.grad"), (resume, "(p.grad + 1e3 * (p.data * 1e7 % 1 - 0.5)).sign()")]
 )
@@ -478,6 +503,7 @@ def test_another_processor_may_round_otherwise(project, job, step, monkeypatch):
         job(experiment(project), print)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("job", [resume, sweep])
 def test_runs_without_digests_are_compared_by_their_metrics(project, job, monkeypatch):
     project.edit("1e-4 * unrecorded", "0.5 * unrecorded")
@@ -490,6 +516,7 @@ def test_runs_without_digests_are_compared_by_their_metrics(project, job, monkey
         job(experiment(project, evaluate_every=3), print)
 
 
+@pytest.mark.slow
 def test_reading_runs_no_code(project, repeated):
     first = study(experiment(project), print)
     sweep(experiment(project), print)
@@ -505,6 +532,7 @@ def test_reading_runs_no_code(project, repeated):
     assert not repeated
 
 
+@pytest.mark.slow
 @pytest.mark.filterwarnings("ignore:replayed.args changed during the job")
 def test_the_record_is_taken_before_the_first_run(project, repeated):
     counting = 'log.debug("trained")', "args.log_dir += '.'"
@@ -542,6 +570,7 @@ def loss_with_setting(project):
     )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("space", [[0.1, 0.2, 0.4], {"log_uniform": [0.01, 1]}])
 def test_a_stack_is_repeated_to_the_last_bit(project, space):
     sim = loss_with_setting(project)
@@ -556,6 +585,7 @@ def test_a_stack_is_repeated_to_the_last_bit(project, space):
         run(resume=True)
 
 
+@pytest.mark.slow
 def test_a_change_of_raysim_itself_is_noticed(project, monkeypatch):
     local = rs.Local(rs.optimizers.SGD(0.1), steps=2)
     sim = rs.Simulation(

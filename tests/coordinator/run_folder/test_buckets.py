@@ -72,6 +72,7 @@ def act(what, sim, place, stop):
     return None
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("bucket", "seed"),
     [("memory", 0), ("file", 1), pytest.param("s3", 3, marks=ON_S3)],
@@ -95,6 +96,7 @@ def test_runs_stops_resumes_and_fetches(bucket, tmp_path, seed):
             assert files(fetching.fetch(None, f"{bucket}/{name}", to, checkpoints=True)) == files(disk / name)
 
 
+@pytest.mark.slow
 def test_a_sweep_is_started_extended_fetched_and_removed(bucket, tmp_path, monkeypatch, capsys):
     monkeypatch.chdir(tmp_path)
     (tmp_path / "s.yaml").write_text(tiny().to_yaml() + f"sweep: {{over: {{{LR}: [0.01, 0.1]}}}}")
@@ -118,6 +120,7 @@ def test_a_sweep_is_started_extended_fetched_and_removed(bucket, tmp_path, monke
     assert call("sweep", "s.yaml", "--folder", bucket) == 2  # it holds other files
 
 
+@pytest.mark.slow
 def test_a_probe_continues(bucket, tmp_path):
     text = (
         tiny().to_yaml() + "regimes: {values: [4, 16], target: 1.5, seeds: 1, max_rounds: 64, noise: false}"
@@ -130,6 +133,7 @@ def test_a_probe_continues(bucket, tmp_path):
     assert len(files(fetching.fetch(None, bucket, tmp_path / "to", False))) == len(files(tmp_path / "disk"))
 
 
+@pytest.mark.slow
 def test_a_sweep_that_another_process_takes_over_writes_no_more(bucket):
     def take_over(line):
         if line.startswith("1/3"):

@@ -36,18 +36,21 @@ def resumes_from_round_2(run, bench, why):
         assert same(rs.resume(run), bench.ends["late"])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["server", "rows-0"])
 def test_a_flipped_bit_in_a_checkpoint(run, bench, name):
     flip(run / LAST / f"{name}.safetensors", -1)
     resumes_from_round_2(run, bench, f"{name}.safetensors")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("field", ["round", "tally", "digests"])
 def test_an_edited_manifest(run, bench, field):
     edit(run / LAST / "manifest.json", lambda facts: facts | {field: 3 if field == "round" else {}})
     resumes_from_round_2(run, bench, "manifest")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("field", ["digest", "format", "digests", "origin", "round"])
 def test_a_manifest_without_a_field(run, bench, field):
     edit(run / LAST / "manifest.json", without(field))
@@ -66,6 +69,7 @@ def test_a_checkpoint_of_another_run(run, bench):
     resumes_from_round_2(run, bench, "seed .*1.* 0")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("place", ["{}", "file://{}"])
 def test_an_unusable_checkpoint_is_skipped_only_once(run, bench, place):
     shutil.copytree(run / "checkpoints/000002", run / "checkpoints/000099")
@@ -112,6 +116,7 @@ def forge(folder, tensors=None, rows=None, **facts):
     edit(folder / LAST / "manifest.json", lambda old: manifest.add_format_and_digest(old | sums | facts))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("changes", "said"),
     [
@@ -149,6 +154,7 @@ def test_a_header_that_claims_a_terabyte_allocates_nothing(run):
 # ---- small files -----------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("content", ["[]", '{"status": [], "round": 1}', '{"st'])
 def test_a_damaged_run_json(run, bench, content, capsys):
     (run / "run.json").write_text(content)
@@ -161,6 +167,7 @@ def test_a_damaged_run_json(run, bench, content, capsys):
     assert same(rs.resume(run), bench.ends["late"])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["experiment.yaml", "run.json", "metrics.jsonl"])
 @pytest.mark.parametrize("what", ["bytes", "folder", "loop", "pipe", "device"])
 def test_something_else_in_the_place_of_a_text_file(run, name, what, capsys):

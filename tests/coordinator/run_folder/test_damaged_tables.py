@@ -62,6 +62,7 @@ def test_metrics_that_fit_no_checkpoint_are_refused(run, change, where):
             read(run)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("old", "new"), [("0.268", "0.168"), ("crc32", "crc33"), (', "crc32"', ', "more": 1, "crc32"')]
 )
@@ -175,6 +176,7 @@ def test_a_flipped_bit_in_the_results_by_client(measured):
         file.write_bytes(whole)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("place", ["{}", "file://{}"])
 def test_lost_results_by_client(measured, place):
     (measured / "clients.parquet").unlink()

@@ -57,6 +57,7 @@ def test_a_users_own_notes_are_not_those_of_a_failed_start(tmp_path):
         write_new_run_files(tmp_path, "rounds: 1")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("place", ["{}", "file://{}"])
 def test_a_run_and_a_users_files_share_a_folder(tmp_path, place):
     write_mine(tmp_path)
@@ -101,6 +102,7 @@ def test_links_are_not_followed(tmp_path, link):
     assert (folder / link).is_symlink()
 
 
+@pytest.mark.slow
 def test_folders_that_are_new_or_empty_or_links_to_them(tmp_path):
     (tmp_path / "empty").mkdir()
     (tmp_path / "empty" / ".DS_Store").touch()
@@ -160,6 +162,7 @@ def test_a_failed_start_leaves_a_users_folder_as_it_was(tmp_path):
     assert content(tmp_path) == before
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("error", [DataError("gone"), KeyboardInterrupt()])
 def test_a_failed_start_leaves_a_copied_experiment(tmp_path, monkeypatch, error):
     SMALL.run(tmp_path / "a")
@@ -192,6 +195,7 @@ def test_a_failed_start_leaves_the_files_of_another_process(tmp_path, monkeypatc
     assert sorted(content(tmp_path)) == ["experiment.yaml", "owner.json"]
 
 
+@pytest.mark.slow
 def test_a_run_that_fails_says_so_in_its_folder_and_resumes(tmp_path, monkeypatch):
     real = LocalWorkerGroup.exchange
 
@@ -227,6 +231,7 @@ def test_nothing_is_resumed_without_a_run(tmp_path, files):
 # ---- studies ---------------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_a_study_overwrites_no_users_file(tmp_path):
     write_mine(tmp_path, ["b-0/experiment.yaml"])
     study = rs.Study("s", {"a": SMALL, "b": SMALL})
@@ -238,12 +243,14 @@ def test_a_study_overwrites_no_users_file(tmp_path):
     assert (tmp_path / "experiment.yaml").read_text() == "mine"
 
 
+@pytest.mark.slow
 def test_a_study_that_was_killed_during_a_start_continues(tmp_path):
     write_new_run_files(tmp_path / "a-0", experiment_text(SMALL))
     study = rs.Study("s", {"a": SMALL, "b": SMALL}).run(tmp_path)
     assert [len(tables) for tables in study.runs.values()] == [1, 1]
 
 
+@pytest.mark.slow
 def test_notes_and_other_runs_may_lie_beside_a_studys_runs(tmp_path):
     rs.Study("s", {"a": SMALL}).run(tmp_path)
     write_mine(tmp_path, ["notes.txt"])
@@ -252,6 +259,7 @@ def test_notes_and_other_runs_may_lie_beside_a_studys_runs(tmp_path):
     rs.Study("t", {"c": SMALL}).run(tmp_path)
 
 
+@pytest.mark.slow
 def test_fresh_deletes_a_run_but_no_users_file(tmp_path):
     study = rs.Study("s", {"a": SMALL})
     study.run(tmp_path)

@@ -18,6 +18,7 @@ from tests.coordinator.run_folder.runs import KEPT, edit, refused, watched, with
 from tests.support.experiments import arrays, digits, diverging, same
 
 
+@pytest.mark.slow
 def test_stop_and_resume_equals_one_run(tmp_path):
     sim = digits(rounds=6, rule=rs.rules.Averaging(server=rs.optimizers.Adam(lr=0.01)), local=KEPT)
     expected = sim.run(tmp_path / "whole")
@@ -28,6 +29,7 @@ def test_stop_and_resume_equals_one_run(tmp_path):
     assert [untimed(json.loads(a)) for a in whole] == [untimed(json.loads(b)) for b in run]
 
 
+@pytest.mark.slow
 def test_a_run_killed_before_it_wrote_run_json_is_resumed(tmp_path):
     sim = digits(rounds=2)
     writer.write_new_run_files(tmp_path / "run", sim.to_yaml())
@@ -38,6 +40,7 @@ def test_a_run_killed_before_it_wrote_run_json_is_resumed(tmp_path):
     assert same(sim.replaced(rounds=3).run(None), rs.resume(tmp_path / "run", sim.replaced(rounds=3)))
 
 
+@pytest.mark.slow
 def test_finished_runs_and_other_folders_are_not_resumed(place):
     digits(rounds=1).run(place)
     with refused(f"{place} .* 1 rounds"):
@@ -60,6 +63,7 @@ def test_a_diverged_run_keeps_its_last_finite_model(tmp_path):
         rs.resume(tmp_path / "run")
 
 
+@pytest.mark.slow
 def test_a_resumed_run_keeps_its_form_and_block(tmp_path):
     sim = digits(rounds=2, execution=rs.Execution(form="loop", block=5))
     sim.run(tmp_path / "run")
@@ -91,6 +95,7 @@ def full(*_, **__):
     raise OSError(errno.ENOSPC, "No space left on device")
 
 
+@pytest.mark.slow
 def test_a_full_disk_leaves_the_last_checkpoint(tmp_path, monkeypatch):
     sim, saved = digits(rounds=4, checkpoint_every=1), []
     save = checkpoint.save_tensors
@@ -110,6 +115,7 @@ def test_a_full_disk_leaves_the_last_checkpoint(tmp_path, monkeypatch):
     assert same(sim.run(None), rs.resume(tmp_path))
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(sys.platform != "linux", reason="writes to /dev/full")
 def test_a_full_disk_between_checkpoints(tmp_path):
     """A line of metrics cannot be written."""

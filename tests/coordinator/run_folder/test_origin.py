@@ -89,6 +89,7 @@ def require_same(folder, begun, others, again, said):
     assert same(longer.run(None), rs.resume(folder, longer))
 
 
+@pytest.mark.slow
 def test_another_explicit_partition_is_refused(tmp_path):
     split = lambda *indices: experiment(partition=rs.partitions.Explicit([np.array(i) for i in indices]))
     first, last = range(20), range(20, 60)
@@ -107,6 +108,7 @@ class Own(nn.Module):
         return self.last(self.act(self.first(x)))
 
 
+@pytest.mark.slow
 def test_a_network_with_another_activation_is_refused(tmp_path):
     with_act = lambda act: experiment(lambda: Own(act))
     others = [with_act(act) for act in (torch.tanh, nn.functional.gelu, lambda x: torch.relu(x) * 1.01)]
@@ -114,6 +116,7 @@ def test_a_network_with_another_activation_is_refused(tmp_path):
     require_same(tmp_path, with_act(torch.relu), others, equal, "network")
 
 
+@pytest.mark.slow
 def test_a_network_with_another_dropout_is_refused(tmp_path):
     dropping = lambda p: experiment(net(act=lambda: nn.Dropout(p)))
     require_same(tmp_path, dropping(0.1), [dropping(0.5)], dropping(0.1), "network")
@@ -142,12 +145,14 @@ def own_rule(share=1.0, change="(after_P - before_P)"):
     return experiment(rule=module.Mine())
 
 
+@pytest.mark.slow
 def test_an_own_rule_is_refused_after_an_edit_of_what_it_uses(tmp_path):
     others = [own_rule(share=0.5), own_rule(change="(before_P - after_P).neg().mul(0.9)")]
     begun, equal = own_rule(), own_rule(change="(after_P - before_P)")
     require_same(tmp_path, begun, others, equal, "code .*rule")
 
 
+@pytest.mark.slow
 def test_another_function_as_loss_is_refused(tmp_path):
     def with_loss(factor):
         return experiment(loss=lambda out, y: factor * nn.functional.cross_entropy(out, y, reduction="none"))
@@ -155,6 +160,7 @@ def test_another_function_as_loss_is_refused(tmp_path):
     require_same(tmp_path, with_loss(1.0), [with_loss(2.0)], with_loss(1.0), r"code .*loss\.function")
 
 
+@pytest.mark.slow
 def test_a_data_file_may_move_but_not_change(tmp_path):
     def written(folder, labels):
         (tmp_path / folder).mkdir(exist_ok=True)
@@ -168,6 +174,7 @@ def test_a_data_file_may_move_but_not_change(tmp_path):
         rs.resume(tmp_path / "run", written("here", 2 - Y).replaced(rounds=6))
 
 
+@pytest.mark.slow
 def test_a_run_without_a_checkpoint_keeps_its_data_and_block(folder):
     shutil.rmtree(folder / "checkpoints")
     edit(folder / "run.json", lambda facts: facts | {"status": "running"})
@@ -197,6 +204,7 @@ def elsewhere(folder, **parts):
 FAR, OTHER = {"processor": "Mill"}, {"digest": "other"}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("parts", "said"),
     [

@@ -54,6 +54,7 @@ def run_with(action, event, round, sim, place):
     return message, rounds
 
 
+@pytest.mark.slow
 def test_a_run_that_is_resumed_elsewhere_stops_and_writes_no_more(place, always_checked):
     sim, after = digits(rounds=6, checkpoint_every=2, local=KEPT), {}
 
@@ -69,6 +70,7 @@ def test_a_run_that_is_resumed_elsewhere_stops_and_writes_no_more(place, always_
     assert same(sim.run(None), rs.Result.read(place))
 
 
+@pytest.mark.slow
 def test_of_two_runs_that_start_together_the_second_owns_the_folder(place):
     """Neither has written run.json when the other looks."""
     sim, after = digits(rounds=2), {}
@@ -102,6 +104,7 @@ def test_a_new_owner_is_noticed_between_checkpoints(always_checked, monkeypatch)
     assert max(rounds) == 2
 
 
+@pytest.mark.slow
 def test_a_new_owner_during_an_upload_finds_no_manifest(always_checked):
     sim = digits(rounds=4, checkpoint_every=2, local=KEPT)
     times = []
@@ -135,6 +138,7 @@ def test_an_unreadable_owner_file_is_another_owner(tmp_path):
     assert run_with(lambda: (tmp_path / FILE).write_text('{"tok'), "round", 1, digits(rounds=3), tmp_path)[0]
 
 
+@pytest.mark.slow
 def test_a_new_owner_deletes_what_was_half_written(tmp_path):
     sim, run = digits(rounds=2), tmp_path / "run"
     sim.run(run)
@@ -154,6 +158,7 @@ def test_storage_that_refuses_the_owner_file(tmp_path):
     assert fsspec.filesystem("moody").exists(f"/bucket/runs/x/{FILE}")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("evaluate_every", [1, 100])
 def test_a_folder_that_is_renamed_during_the_run_is_not_created_again(tmp_path, evaluate_every):
     """The new one would look like a whole run, without its first rounds."""

@@ -43,6 +43,7 @@ def assert_equal(some, others):
             assert a.drop(columns="seconds").equals(b.drop(columns="seconds"))
 
 
+@pytest.mark.slow
 def test_a_second_run_of_a_study_made_in_python_only_reads(finished):
     folder, first = finished
     lines, written = [], (folder / "fast-0" / "run.json").stat().st_mtime_ns
@@ -52,6 +53,7 @@ def test_a_second_run_of_a_study_made_in_python_only_reads(finished):
     assert list(study().read(folder).runs) == ["fast", "slow"]
 
 
+@pytest.mark.slow
 def test_a_study_made_in_python_continues_after_an_interruption(tmp_path, monkeypatch, finished):
     with monkeypatch.context() as patch:
         stop_after(patch, 2)
@@ -60,6 +62,7 @@ def test_a_study_made_in_python_continues_after_an_interruption(tmp_path, monkey
     assert_equal(finished[1], study().run(tmp_path).runs)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("changes", "said"),
     [
@@ -102,6 +105,7 @@ def test_a_run_behind_a_url_has_layer_names():
     assert torch.equal(back.weights()["2.bias"], result.model()[2].bias)
 
 
+@pytest.mark.slow
 def test_folders_without_fingerprints_are_accepted(tmp_path, finished):
     """The first release recorded only what is missing."""
     shutil.copytree(finished[0], tmp_path, dirs_exist_ok=True)
@@ -116,6 +120,7 @@ def test_folders_without_fingerprints_are_accepted(tmp_path, finished):
     assert len(rs.Result.read(tmp_path / "fast-0", experiment(seed=0)).weights()) == 4
 
 
+@pytest.mark.slow
 def test_folders_with_fingerprints_of_an_earlier_version_are_accepted(tmp_path, finished):
     """That version covered less of the code."""
     shutil.copytree(finished[0], tmp_path, dirs_exist_ok=True)
@@ -128,6 +133,7 @@ def test_folders_with_fingerprints_of_an_earlier_version_are_accepted(tmp_path, 
         study(data=arrays(X + 1)).run(tmp_path)
 
 
+@pytest.mark.slow
 def test_a_run_stopped_between_evaluations_has_totals(tmp_path, capsys, monkeypatch):
     sim = experiment(rounds=12, evaluate_every=1000)
     with monkeypatch.context() as patch:
@@ -179,6 +185,7 @@ def test_a_run_gets_absolute_paths(tmp_path, monkeypatch):
     assert seen == [str(tmp_path / "own.npz")] * 3
 
 
+@pytest.mark.slow
 def test_a_sweep_of_parts_in_python_resumes_with_the_same_parts_only(tmp_path):
     over = {"local.optimizer.lr": [0.1, 0.2]}
     first = sweep(experiment(), over, folder=tmp_path / "w")

@@ -116,6 +116,7 @@ def test_a_longer_run_that_is_killed_continues_to_its_new_end(over, bench):
     assert same(rs.resume(over), bench.ends["over"])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("place", "first", "then"),
     [
@@ -139,6 +140,7 @@ def batch_normalised():
     return nn.Sequential(nn.Flatten(), nn.Linear(64, 8), nn.BatchNorm1d(8), nn.ReLU(), nn.Linear(8, 10))
 
 
+@pytest.mark.slow
 def test_the_file_is_updated_if_parts_exist_in_python_only(tmp_path):
     sim = digits(
         model=lambda: batch_normalised(),
@@ -153,6 +155,7 @@ def test_the_file_is_updated_if_parts_exist_in_python_only(tmp_path):
     assert result_matching.changed_fields(read_experiment(tmp_path), longer) == []
 
 
+@pytest.mark.slow
 def test_patience_counts_scheduled_evaluations_alone(tmp_path):
     """Evaluations 4, 8, ... 36 are nine. That of round 10, where the run first ended, does not count."""
     constant = rs.Local(optimizer=rs.optimizers.SGD(lr=1e-12), steps=1, batch_size=8)
@@ -162,6 +165,7 @@ def test_patience_counts_scheduled_evaluations_alone(tmp_path):
     assert rs.resume(tmp_path, overrides=["rounds=100"]).totals["round"] == 36
 
 
+@pytest.mark.slow
 def test_a_schedule_that_reaches_zero_before_the_new_end_is_a_warning(tmp_path):
     cosine = rs.optimizers.SGD(lr=rs.optimizers.Cosine(lr=0.1, rounds=3))
     local = rs.Local(optimizer=cosine, epochs=1, batch_size=8)
@@ -174,6 +178,7 @@ def test_a_schedule_that_reaches_zero_before_the_new_end_is_a_warning(tmp_path):
             rs.resume(tmp_path / name, overrides=["rounds=5"])
 
 
+@pytest.mark.slow
 def test_a_run_that_has_ended_by_its_new_stop_rules_keeps_its_file(tmp_path):
     """With the new target, running the file again would end after round 1."""
     digits(rounds=4).run(tmp_path)
@@ -188,6 +193,7 @@ def test_a_run_that_has_ended_by_its_new_stop_rules_keeps_its_file(tmp_path):
 # ---- runs of other versions ------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_a_run_without_digests_continues(run, over, bench):
     for folder in (run, over):
         unseal(folder)

@@ -34,6 +34,7 @@ def run(monkeypatch, tmp_path):
     return run
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "fields",
     [
@@ -48,6 +49,7 @@ def test_every_ten_minutes_by_default_and_without_changing_a_bit(run, fields):
     assert same(result, sim.run(None))
 
 
+@pytest.mark.slow
 def test_slow_checkpoints_take_a_twentieth_of_the_time_at_most(run):
     _, kept = run(digits(rounds=25, checkpoint_seconds=60), writing=30.0)
     assert list(kept) == [1, 11, 21, 25]
@@ -57,6 +59,7 @@ def test_they_can_be_turned_off(run):
     assert list(run(digits(rounds=12, checkpoint_seconds=0))[1]) == [12]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("url", ["", "memory:/"])
 @pytest.mark.parametrize(("keep", "left"), [(3, [8, 12, 14]), ("all", [4, 8, 12, 14])])
 def test_they_never_displace_those_that_were_asked_for(run, tmp_path, url, keep, left):
@@ -76,6 +79,7 @@ def test_the_sigterm_after_a_warning_does_not_interrupt_the_checkpoint(tmp_path)
     assert same(rs.resume(tmp_path), digits().run(None))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("stop", [(), (rs.Stop(client_updates=24),)])
 def test_the_same_command_starts_continues_and_is_done(tmp_path, monkeypatch, capsys, stop):
     monkeypatch.chdir(tmp_path)

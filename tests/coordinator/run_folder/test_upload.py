@@ -28,6 +28,7 @@ def status():
 # ---- files -----------------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_a_url_has_the_same_files_as_a_folder(tmp_path, figures):
     sim = digits(rounds=4, checkpoint_every=1, local=KEPT)
     expected = sim.run(tmp_path / "run")
@@ -81,6 +82,7 @@ def test_metrics_are_stored_before_run_json_counts_their_lines(monkeypatch):
     assert late == [False, False]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("after", [0, 1, 5, 8])
 def test_a_machine_that_dies_leaves_a_run_that_resumes(after):
     """Only what the storage has by then is left."""
@@ -95,6 +97,7 @@ def test_a_machine_that_dies_leaves_a_run_that_resumes(after):
     assert same(result, rs.Result.read(URL))
 
 
+@pytest.mark.slow
 def test_an_incomplete_checkpoint_does_not_count():
     sim = digits(rounds=5, checkpoint_every=2, local=KEPT)
     sim.replaced(rounds=4).run(URL)
@@ -108,6 +111,7 @@ def test_an_incomplete_checkpoint_does_not_count():
         assert same(longer.run(None), rs.resume(URL, longer))
 
 
+@pytest.mark.slow
 def test_commands_take_urls(tmp_path, capsys, monkeypatch):
     monkeypatch.chdir(tmp_path)
     (tmp_path / "e.yaml").write_text(digits(rounds=2, checkpoint_every=1).to_yaml())
@@ -163,6 +167,7 @@ def test_a_url_that_went_through_pathlib(tmp_path, monkeypatch):
     assert list(tmp_path.iterdir()) == []
 
 
+@pytest.mark.slow
 def test_a_checkpoint_that_is_refused_remains_on_this_machine(tmp_path):
     sim = digits(rounds=4, checkpoint_every=1, local=KEPT, keep_checkpoints="all")
     refuse(PermissionError("the key was revoked"), path="000003/server")
@@ -177,6 +182,7 @@ def test_a_checkpoint_that_is_refused_remains_on_this_machine(tmp_path):
     assert same(expected, rs.resume(URL))
 
 
+@pytest.mark.slow
 def test_passing_errors_are_retried():
     sim = digits(rounds=4, checkpoint_every=1)
     times = []
@@ -253,6 +259,7 @@ def test_an_old_checkpoint_that_may_not_be_deleted_is_a_warning():
     assert rs.Result.read(URL).status == "finished"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("after", [0, 1])
 def test_a_refused_run_json_is_a_warning_and_the_run_resumes(after):
     sim = digits(rounds=4, checkpoint_every=1)

@@ -58,6 +58,7 @@ class Learning(Rule):
         return server.at(x_P, scale=scale, net=net.state_dict(), adam=adam.state_dict())
 
 
+@pytest.mark.slow
 def test_a_run_resumes_exactly(tmp_path):
     sim = digits(
         rule=Learning(), probes=(rs.probes.Drift(),), evaluation=rs.Evaluation(test=0.2), record="clients"
@@ -90,6 +91,7 @@ class Keeping(Rule):
         return server.at(server.x_P + clients.mean(local_update, server.x_P), mine=OTHERS[self.kind]())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", OTHERS)
 def test_other_values_are_refused_in_the_first_round_of_a_run_with_a_folder(tmp_path, kind):
     sim = digits(rule=Keeping(kind), rounds=2)

@@ -34,6 +34,7 @@ def test_a_held_lock_differs_from_a_disk_without_locks(code, tmp_path, monkeypat
         assert not lock_file(second.fileno(), wait=False)
 
 
+@pytest.mark.slow
 def test_a_sweep_warns_and_has_the_same_results(tmp_path, monkeypatch, blank_figures):
     sweep = lambda name: rs.tuning.sweep(
         digits(rounds=1), {"local.optimizer.lr": [0.01, 0.1]}, folder=tmp_path / name

@@ -57,6 +57,7 @@ WRITERS = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("step", [1, 2], ids=["all", "some"])
 @pytest.mark.parametrize("write", WRITERS.values(), ids=WRITERS)
 def test_upper_case_gives_the_same_data(write, step, tmp_path):

@@ -1,5 +1,7 @@
 """What a new process imports, and what becomes of its garbage collector."""
 
+import pytest
+
 from raysim._tools.bench.timing_helpers import run_python
 
 PROGRAM = """
@@ -9,6 +11,7 @@ print(json.dumps(dict(heavy=heavy, collects=gc.isenabled(), frozen=gc.get_freeze
 """
 
 
+@pytest.mark.slow
 def test_a_users_process_imports_little_and_keeps_its_collector():
     found = run_python(["-c", PROGRAM.format("raysim._coordinator.launch")]).result()
     assert found == {"heavy": [], "collects": True, "frozen": False}

@@ -33,6 +33,7 @@ def test_zeros_are_never_a_used_vector():
     assert not mmap_tensor_pool.zeros(LIKE, SHAPE).any()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("size", [7, SHAPE[0] + 7])
 def test_results_are_those_of_torch(size):
     x, y = torch.randn(2, size, generator=torch.Generator().manual_seed(0))

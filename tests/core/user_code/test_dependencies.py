@@ -58,6 +58,7 @@ def first_version(name):
     return load(name)
 
 
+@pytest.mark.slow
 def test_the_record_names_every_change():
     for name, means in CHANGES:
         module = first_version(name)
@@ -72,6 +73,7 @@ def test_the_record_names_every_change():
         os.environ.pop(f"{package_of(name).upper()}_RATE", None)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("name", "means"), SOME)
 def test_changed_code_is_neither_resumed_nor_reused(name, means):
     def sweep(sim):
@@ -94,6 +96,7 @@ def test_changed_code_is_neither_resumed_nor_reused(name, means):
             job(changed)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("name", "means"), [*SOME, ("cache", "edit"), ("nested_dict", "set"), ("tensor", "set")]
 )
@@ -124,6 +127,7 @@ COUNT_IN_WHOLE |= {"import_module", "module_in_list", "module_as_default"}
 BY_SOURCE = {"joined_import", "computed_import"}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("edit", HARMLESS)
 def test_a_harmless_edit_changes_no_record(edit):
     """Where a whole module or its source counts, a new statement in it is a change: it might be read."""
@@ -160,6 +164,7 @@ def test_a_requeued_and_moved_job_resumes(monkeypatch, tmp_path):
     assert rs.resume("run", on_node("node2", tmp_path / "moved")).metrics["round"].iloc[-1] == 2
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["getattr", "environ"])
 def test_the_advice_of_a_refusal_accepts_that_change_alone(name, monkeypatch):
     monkeypatch.setenv("RAYSIM_REPLAY", "0")

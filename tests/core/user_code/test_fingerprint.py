@@ -153,6 +153,7 @@ print(fingerprint(maker), fingerprint(lambda: maker()), fingerprint(maker()[1:])
 """
 
 
+@pytest.mark.slow
 def test_fingerprints_are_equal_in_every_process():
     """They contain no addresses, order of sets, locks or random generators."""
     run = lambda seed: subprocess.run(
@@ -174,6 +175,7 @@ print([fingerprint(value) for value in pickle.loads(bytes.fromhex(sys.argv[1]))]
 """
 
 
+@pytest.mark.slow
 def test_fingerprints_are_equal_after_pickling_code_by_value():
     """Ray sends a script's functions and classes so: methods change their order, and unused globals are left out."""
     script = types.ModuleType("__main__")

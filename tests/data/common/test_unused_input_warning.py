@@ -282,6 +282,7 @@ def test_every_reader_of_files_has_a_case():
     assert readers == {reader for reader, _ in CASES.values()}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("lost", [1, 10], ids=["a little", "much"])
 @pytest.mark.parametrize("name", CASES)
 def test_used_and_left_out_add_up_and_the_advice_works(name, lost, tmp_path, request):

@@ -71,6 +71,7 @@ OPAQUE = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("channels", [1, 3])
 @pytest.mark.parametrize(
     ("kind", "name"), [*(("transparent", n) for n in TRANSPARENT), *(("opaque", n) for n in OPAQUE)]

@@ -38,6 +38,7 @@ def test_a_round_is_that_of_plain_pytorch(data):
     torch.testing.assert_close(weights(sim.run(None)), wanted)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "made",
     [
@@ -159,6 +160,7 @@ def test_refusals(data, message):
 # ---- read when needed ------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("form", ["loop", "stacked", "inplace", "fused"])
 @pytest.mark.parametrize("target", [lambda x, y: (x, y), lambda x, y: (x.double(), float(x[0]))])
 def test_a_function_gives_the_bits_of_a_list(form, target):
@@ -169,6 +171,7 @@ def test_a_function_gives_the_bits_of_a_list(form, target):
     assert results[0].metrics.loss.tolist() == results[1].metrics.loss.tolist()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("clients", [None, 3])
 @pytest.mark.parametrize("keep", [(), ("*.bias",)])
 def test_held_out_parts(clients, keep):
@@ -249,6 +252,7 @@ def test_the_function_draws_the_same_numbers_and_leaves_the_generators_alone():
     assert torch.equal(torch.get_rng_state(), before)
 
 
+@pytest.mark.slow
 def test_from_a_file_and_after_a_resume(tmp_path, monkeypatch):
     code = """
         import torch
@@ -282,6 +286,7 @@ def test_from_a_file_and_after_a_resume(tmp_path, monkeypatch):
         )
 
 
+@pytest.mark.slow
 def test_other_data_do_not_resume(tmp_path):
     for i, made in enumerate([lambda f: TorchDataset(f, clients=6), lambda f: [f(c) for c in range(6)]]):
         sim, folder = experiment(made(of_client)), tmp_path / str(i)

@@ -111,6 +111,7 @@ def test_items_are_not_served_once_the_arrays_were_changed():
         loaded(lambda: doubled(both(lambda x, y: {"x": x, "y": y})[0]))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("draw", [lambda: torch.rand(()), lambda: np.random.rand(), random.random])  # noqa: NPY002
 @pytest.mark.parametrize("which", [0, 1])
 def test_random_transforms_are_seeded_for_measuring_alone(draw, which):

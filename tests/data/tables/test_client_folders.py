@@ -84,6 +84,7 @@ LAYOUTS = {
 }  # fmt: skip
 
 
+@pytest.mark.slow
 @pytest.mark.filterwarnings("ignore:The experiment does not train on")
 @pytest.mark.parametrize(("files", "clients", "rows", "said"), LAYOUTS.values(), ids=LAYOUTS)
 def test_layouts(files, clients, rows, said, tmp_path):
@@ -100,6 +101,7 @@ def table(folder, **fields):
     return rs.data.Table(str(folder / "*.csv"), "label", "file", **fields)
 
 
+@pytest.mark.slow
 @pytest.mark.filterwarnings("ignore:The experiment does not train on")
 @pytest.mark.parametrize(
     ("training", "other"),
@@ -197,6 +199,7 @@ def source(kind, form, folder):
     return rs.data.Leaf("synthetic", str(folder))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["files", "column", "arrays", "LEAF"])
 def test_leading_zeros_change_nothing(kind, tmp_path):
     plain = gossip(source(kind, "client_{}", tmp_path / "plain")).run(None)
@@ -232,6 +235,7 @@ def as_release_6():
         yield
 
 
+@pytest.mark.slow
 @pytest.mark.filterwarnings("ignore:Node 2 of")
 @pytest.mark.parametrize("more", [{}, {"all.csv": TRAIN}])
 def test_a_stored_run_keeps_its_clients(more, tmp_path):

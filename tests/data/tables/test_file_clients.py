@@ -31,6 +31,7 @@ def proposed(folder, **options):
     return read_file(file)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("form", "names"),
     [

@@ -28,6 +28,7 @@ def run(frame, lr=0.1, loss=None, **fields):
     ).run(None)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("loss", [None, rs.losses.Huber()])
 def test_standardize_y_equals_standardising_by_hand(loss):
     frame = flats()
@@ -48,6 +49,7 @@ def test_standardize_y_equals_standardising_by_hand(loss):
     }
 
 
+@pytest.mark.slow
 def test_the_trained_network_predicts_prices(tmp_path):
     frame = flats()
     result = run(frame, standardize_y=True)
@@ -80,6 +82,7 @@ def test_a_stored_run_predicts_prices_with_a_given_network(tmp_path):
     assert again(x).min() > 100_000
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("loss", [None, torch.nn.MSELoss()])
 def test_the_unit_of_the_target_does_not_matter(loss):
     frame = flats()
@@ -87,6 +90,7 @@ def test_the_unit_of_the_target_does_not_matter(loss):
         assert run(frame.assign(price=changed), loss=loss).metrics["r2"].iloc[-1] > 0.95
 
 
+@pytest.mark.slow
 def test_a_loss_of_the_users_gets_the_targets_as_they_are():
     frame, relative = flats(), lambda out, y: ((out - y) / y).abs()
     with pytest.warns(UserWarning, match="divide the column"):
@@ -95,6 +99,7 @@ def test_a_loss_of_the_users_gets_the_targets_as_they_are():
     assert run(frame.assign(price=frame["price"] / 3e5), loss=relative).metrics["loss"].iloc[-1] < 0.3
 
 
+@pytest.mark.slow
 def test_a_last_activation_is_refused_only_if_the_targets_are_standardised_unasked():
     frame, layer = flats().assign(price=lambda rows: rows["area"] / 10), torch.nn.Linear(1, 1)
 
@@ -122,6 +127,7 @@ def test_a_private_run_takes_the_scale_from_public_rows():
     assert notes(frame.assign(price=frame["price"] / 1e6), standardize_y=False) == {"column": "price"}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("unit", [4e4, 2e5])
 def test_stored_work_with_the_former_default_keeps_it(unit, tmp_path):
     flats().assign(price=lambda rows: rows["price"] / unit).to_csv(tmp_path / "a.csv", index=False)

@@ -10,6 +10,7 @@ from tests.system.advice.cases import experiment
 from tests.tools.new_experiment.proposals import proposed
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("needed", ["label", "site"])
 @pytest.mark.parametrize("gaps", [range(3), range(15), range(60)], ids=len)
 def test_a_missing_target_or_client_costs_only_its_own_rows(needed, gaps, tmp_path):
@@ -31,6 +32,7 @@ def test_filling_treats_every_set_as_if_rows_without_a_target_were_deleted(tmp_p
     assert metrics(*frames).equals(metrics(*(frame.dropna(subset="label") for frame in frames)))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("change", "fields"),
     [

@@ -24,6 +24,7 @@ def untidy(rows=120):
     return frame.assign(code=np.resize(["007", "7", "None"], rows), part=np.resize(["test", "train"], rows))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("y", "fields", "changes"),
     [
@@ -147,6 +148,7 @@ def learned(rows, folder):
     return simulation(table, **fields).run(folder)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", LABELS)
 def test_predictions_have_the_type_of_the_labels(name, tmp_path):
     rows = labelled(LABELS[name])

@@ -26,6 +26,7 @@ def experiment(rows, y, model, **fields):
     )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("y", "wrap"), [("kind", lambda net: net), ("price", lambda net: lambda: net)])
 def test_the_second_run_begins_with_the_first_ones_predictions(y, wrap):
     first = experiment(ROWS, y, rs.models.Linear(), features=("size", "town")).run(None)
@@ -41,6 +42,7 @@ def test_the_second_run_begins_with_the_first_ones_predictions(y, wrap):
     assert all(second.data_notes[key] == first.data_notes[key] for key in ("features", "y"))
 
 
+@pytest.mark.slow
 def test_the_vocabulary_is_kept():
     texts = lambda rows: rows.assign(note="in " + rows["town"] + " " + rows["kind"])
     fields = {"text": "note", "tokenizer": Words(), "length": 3}

@@ -43,6 +43,7 @@ def test_metrics_and_names_of_clients_from_a_file(tmp_path):
     assert read.clients.equals(result.clients)
 
 
+@pytest.mark.slow
 def test_yaml_finds_files_beside_it(tmp_path, monkeypatch):
     (tmp_path / "here" / "sales").mkdir(parents=True)
     frame = sales()
@@ -55,6 +56,7 @@ def test_yaml_finds_files_beside_it(tmp_path, monkeypatch):
     assert same(rs.Result.read("run"), own)
 
 
+@pytest.mark.slow
 def test_a_run_on_a_frame_resumes_only_with_the_same_frame(tmp_path, monkeypatch):
     frame = sales()
     sim = simulation(rs.data.Table(frame, y="churned", clients="store"), checkpoint_every=2)
@@ -109,6 +111,7 @@ def test_progress_lines_while_reading(tmp_path, monkeypatch):
             assert bool(sys.stderr.getvalue()) == bool(says)
 
 
+@pytest.mark.slow
 def test_a_partitioned_folder_beside_the_experiment(tmp_path, monkeypatch):
     (tmp_path / "here").mkdir()
     frame = sales()

@@ -62,6 +62,7 @@ UNTIDY = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", UNTIDY)
 def test_untidy_files_give_the_arrays_of_clean_ones(name):
     frame = sales()
@@ -86,6 +87,7 @@ def test_warning_of_words_that_differ_in_letter_case():
         load(with_changed(sales(), "plan", lambda i, v: "ｂａｓｉｃ" if v == "basic" and i % 2 else v))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("column", ["store", "spent", "visits", "plan", "churned"])
 @pytest.mark.parametrize("quoting", [csv.QUOTE_ALL, csv.QUOTE_MINIMAL])
 def test_empty_cells_are_missing_also_in_quotes(column, quoting):

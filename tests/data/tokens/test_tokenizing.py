@@ -56,6 +56,7 @@ BACKENDS = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", BACKENDS)
 def test_every_form_gives_the_tokens_of_transformers(name, tiny):
     record = tokenize([written(name, BACKENDS[name])], OUT, "tiny")
@@ -124,6 +125,7 @@ def test_bad_input_is_refused_with_its_cause(name, content, cause):
         tokenize([written(name, content)], OUT, "tiny")
 
 
+@pytest.mark.slow
 def test_a_large_vocabulary_without_an_end_and_with_truncation():
     from tokenizers import Tokenizer, models, pre_tokenizers
 

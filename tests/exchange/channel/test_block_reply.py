@@ -71,6 +71,7 @@ def normalised():
     return nn.Sequential(nn.Flatten(), nn.Linear(64, 6), nn.BatchNorm1d(6), nn.Linear(6, 10))
 
 
+@pytest.mark.slow
 @pytest.mark.filterwarnings("ignore:.*batch of one example")
 @pytest.mark.parametrize("keep", [(), ("3.*",), ("2.*",)])
 @pytest.mark.parametrize("method", ["update", "gradient"])

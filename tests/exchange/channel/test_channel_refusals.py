@@ -101,6 +101,7 @@ def test_a_run_is_resumed_with_the_channel_it_had(tmp_path):
         rs.resume(tmp_path / "run", digits(uplink=(TOPK,), rounds=4))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("rule", [rs.rules.Scaffold(), rs.rules.FedDyn(alpha=0.5, weighting="uniform")])
 def test_control_variates_stay_the_servers(rule):
     """Under QSGD the optimum of an unlike quadratic is still found: what clients keep is what the server heard of."""
@@ -144,6 +145,7 @@ def loss_of_kept(cohort, x_P):
     return cohort.loss(mine(cohort, x_P))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("how", ["best", "mix"])
 def test_kept_rows_do_not_pass_by_the_uplink_unseen(how):
     for transform in (c.Sign(), P.Clip(norm=0.1), rs.attacks.SignFlip(hostile=0.3)):

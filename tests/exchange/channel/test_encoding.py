@@ -23,6 +23,7 @@ def test_most_significant_bits_first_and_no_gaps():
     assert pack(code, 1) == ((0b0010011 << 32 | minus_two) << 1).to_bytes(5, "big")
 
 
+@pytest.mark.slow
 @settings(max_examples=100, deadline=None)
 @given(
     st.lists(

@@ -24,6 +24,7 @@ class SkipsEveryThird(parts.Asynchronous):
         return server.at(server.x_P + arrivals.sum(0.0) if self.reads else server.x_P)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("buffer", [1, 3])
 @pytest.mark.parametrize("has_memory", [False, True])
 def test_an_unread_result_is_gone_and_its_bits_count(buffer, has_memory):

@@ -15,6 +15,8 @@ from torch.nn import functional as F
 import raysim as rs
 from raysim import parts
 
+pytestmark = pytest.mark.slow
+
 SIZES = [5, 30, 8, 12]
 SHARES = [each.tolist() for each in np.split(np.arange(sum(SIZES)), np.cumsum(SIZES)[:-1])]
 X = torch.randn(sum(SIZES) + 9, 6, generator=torch.Generator().manual_seed(0))

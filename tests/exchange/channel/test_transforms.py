@@ -9,6 +9,8 @@ from tests.rules.every_rule import FEW
 from tests.support import invariants
 from tests.support.experiments import same
 
+pytestmark = pytest.mark.slow
+
 KINDS = ("Mimic", "InnerProduct", "AdaptiveClip", "GaussianMechanism", "Feedback", "PowerSGD")
 """One for each way in which a transform receives shared values or keeps memory."""
 

@@ -63,6 +63,7 @@ def test_a_slow_client_begins_no_step_when_all_are_done():
 P = 8 * 5 + 8 + 3 * 8 + 3  # numbers in the model
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("unit", [1e-6, 0.1, 1 / 3, 1e7 / 3])
 def test_a_deadline_that_is_met_exactly_is_met(unit):
     """Receiving, training and sending take 2/3, 2/3 and 2/3 units, of which 2 are allowed."""
@@ -85,6 +86,7 @@ def test_of_those_who_arrive_together_the_lowest_numbers_are_first(tmp_path):
     np.testing.assert_array_equal(first.x_P, same.x_P)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("speed", "rule"),
     [
@@ -122,6 +124,7 @@ def staleness(speeds, rounds):
     return found
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("speed", [Fraction(7), Fraction(3, 10)])
 def test_tasks_that_end_together_are_ordered_by_client(speed):
     devices = rs.Devices(speed=d.Chosen(clients=(1,), value=float(speed)))

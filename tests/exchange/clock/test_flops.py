@@ -108,6 +108,7 @@ def experiment(model, **changes):
 FIRST, ROUTER, EXPERTS, HEAD = 6 * 8 * 8, 6 * 8 * 4, 12 * 8 * 16, 16 * 3
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("model", "multiplications"),
     [

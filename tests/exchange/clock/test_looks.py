@@ -48,6 +48,7 @@ def losses(cohort, x_P):
     return cohort.loss(x_P).unsqueeze(1)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("reported", [False, True])
 def test_it_sees_all_that_it_may_compute_with(reported):
     speed = d.Chosen((0, 1), 0.1, 1.0)

@@ -27,6 +27,7 @@ def many(rule, clients, **changes):
     return few(rule, **({"data": arrays(10 * clients), "partition": partition, "rounds": 5} | changes))
 
 
+@pytest.mark.slow
 def test_clients_that_are_not_drawn_at_random_are_not_hidden_by_it():
     """Their ε is that of whoever took part most often, not that of a uniform sample."""
     noise = rs.privacy.GaussianMechanism(noise_multiplier=2.0, clip=rs.privacy.Clip(norm=0.5), delta=1e-5)
@@ -69,6 +70,7 @@ def test_clients_remember_what_they_heard_in_a_skipped_round(rule, messages):
     assert result.metrics["bits_down"].tolist() == [4 * messages * bits for bits in wanted]
 
 
+@pytest.mark.slow
 def test_a_rule_is_given_as_many_clients_as_it_needs_or_none():
     trimmed = r.Robust(aggregator=rs.aggregators.TrimmedMean(trim=3))
     sim = many(trimmed, 20, cohort=10, rounds=60, devices=rs.Devices(dropout=0.2))
@@ -83,6 +85,7 @@ def test_a_rule_is_given_as_many_clients_as_it_needs_or_none():
 EVERY = [rule for many in config.classes(Rule).values() for rule in config.examples(many)[:2] if many.waits]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("rule", EVERY, ids=repr)
 def test_rules_say_how_often_their_server_waits(rule, monkeypatch):
     """Whatever ends a round after a given time relies on it."""
@@ -131,6 +134,7 @@ def test_times_that_cannot_be_counted_are_refused(rule, fields):
         few(rule, devices=rs.Devices(**fields)).run(None)
 
 
+@pytest.mark.slow
 def test_simulated_time_has_an_end():
     with pytest.warns(UserWarning, match="146 years"):
         result = few(r.Averaging(), rounds=60, devices=rs.Devices(step_seconds=3e7)).run(None)
@@ -138,6 +142,7 @@ def test_simulated_time_has_an_end():
     assert (np.diff(result.metrics["sim_seconds"]) > 0).all()
 
 
+@pytest.mark.slow
 def test_what_a_step_computes_besides_takes_time():
     """An adversary of ten steps takes ten more gradients a step; SequentialGradAlign one more."""
     devices = rs.Devices(example_seconds=1.0)
@@ -175,6 +180,7 @@ def test_what_all_clients_hear_is_counted_once():
     assert first["bits_down"] == all_10["bits_down"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("rule", [r.Averaging(), r.FedBuff(buffer=3)], ids=lambda rule: type(rule).__name__)
 def test_a_round_that_is_done_again_finds_the_same_clients(rule, monkeypatch):
     """Simulated time goes back then, to sessions that are over already."""
@@ -205,6 +211,7 @@ def test_a_picture_of_rounds_that_never_end_is_refused(impatient):
 ABSENT = rs.Devices(step_seconds=100, availability=d.Sessions(on=20, off=20))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("rule", "fields", "said"),
     [

@@ -28,6 +28,8 @@ from tests.rules.every_rule import RULES
 from tests.support import invariants
 from tests.support.experiments import arrays
 
+pytestmark = pytest.mark.slow
+
 CLIENTS, SGD = 8, rs.optimizers.SGD(lr=0.1)
 
 

@@ -59,6 +59,7 @@ def seconds(rule, devices, **changes):
     return sim.replaced(**changes).run(None).metrics["sim_seconds"].tolist()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("block", [1, 2, 4])
 def test_clients_take_the_time_of_their_own_steps(block, monkeypatch):
     monkeypatch.setattr(block_size, "CPU_BLOCK", block)

@@ -75,6 +75,7 @@ def test_a_slow_client_holds_up_its_neighbours_first(tmp_path):
 RING = rs.topologies.Ring()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("rule", "rows"),
     [
@@ -96,6 +97,7 @@ def test_rows_of_slow_neighbours_still_have_to_pass_the_link_of_the_receiver(rul
     assert found[1] == pytest.approx(1024 + 64 * rows * len(slow))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("count", [1, 4, 6])
 def test_the_first_to_arrive_are_counted(tmp_path, count):
     """As if only they had taken part; and clients that are not counted keep what they had."""
@@ -164,6 +166,7 @@ def test_equal_time_is_faster_and_no_client_waits_longer_than_a_step(tmp_path):
     assert fast["idle"].iloc[-1] < 0.15 < equal["idle"].iloc[-1]
 
 
+@pytest.mark.slow
 def test_fednova_undoes_what_unequal_steps_do():
     """Least squares, one optimum per client: with more steps for fast clients Averaging ends elsewhere, FedNova
     nearer.

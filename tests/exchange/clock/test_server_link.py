@@ -16,6 +16,7 @@ RULES = [rs.rules.Averaging(), rs.rules.FedBuff(buffer=2), rs.rules.FedAsync()]
 name = lambda part: type(part).__name__
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("fields", "round"),
     [
@@ -32,6 +33,7 @@ def test_rounds_by_hand(fields, round):
     np.testing.assert_allclose(seconds(experiment(devices=rs.Devices(**fields))), np.arange(5) * round)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("link", ["server_up", "server_down"])
 @pytest.mark.parametrize("unit", [1.0, 1 / 9, 2 / 3])
 def test_equal_messages_meet_a_deadline_together(link, unit):
@@ -67,6 +69,7 @@ def test_a_rule_that_does_not_wait_by_hand(link):
     assert {end - begin for what, _, begin, end in timeline(sim).spans if what == "computes"} == {3}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("rule", "speed"),
     [
@@ -91,6 +94,7 @@ def test_a_link_with_room_changes_no_bit(rule, speed):
     np.testing.assert_allclose(limited.x_P, free.x_P, atol=1e-6)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("rule", "links"),
     [
@@ -116,6 +120,7 @@ def test_many_arrivals_as_in_the_plain_simulator(rule, links):
     assert not list(differences(result, Simulator(sim).run()))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("uplink", [(), (rs.compressors.Sign(),)], ids=["in full", "signs"])
 @pytest.mark.parametrize("rule", RULES, ids=name)
 def test_a_narrow_link_is_full_and_a_wide_one_changes_nothing(rule, uplink):
@@ -126,6 +131,7 @@ def test_a_narrow_link_is_full_and_a_wide_one_changes_nothing(rule, uplink):
     np.testing.assert_allclose(seconds(run(server_up=1e11, server_down=1e11)), seconds(run()), atol=1e-5)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("rule", RULES, ids=name)
 def test_messages_in_flight_survive_an_interruption(rule, tmp_path, monkeypatch):
     devices = rs.Devices(**UNEQUAL, server_up=ROW, server_down=ROW, availability=rs.devices.Sessions(30, 3))

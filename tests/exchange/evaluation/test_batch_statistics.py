@@ -80,6 +80,7 @@ def assert_exact(sim, but=()):
 FEW = [list(range(a, a + 3)) for a in range(0, 60, 3)]
 
 
+@pytest.mark.slow
 @pytest.mark.filterwarnings("ignore:.*have a batch of one example")
 @pytest.mark.parametrize(
     "changes",
@@ -99,6 +100,7 @@ def test_exact_for_clients_of_any_size(changes):
     assert_exact(experiment(**changes))
 
 
+@pytest.mark.slow
 def test_personal_layers_keep_the_clients_statistics():
     sim = experiment(keep=("5.*",))
     assert_exact(sim, but=("5.running_mean", "5.running_var"))
@@ -106,6 +108,7 @@ def test_personal_layers_keep_the_clients_statistics():
     assert torch.equal(sim.run(None).weights("server")["5.running_var"], plain["5.running_var"])
 
 
+@pytest.mark.slow
 def test_inputs_far_from_zero_keep_precision():
     generator = np.random.default_rng(1)
     x = (generator.normal(size=(60, 4)) + 1000).astype(np.float32)
@@ -127,6 +130,7 @@ def test_inputs_far_from_zero_keep_precision():
     )
 
 
+@pytest.mark.slow
 def test_training_does_not_change():
     averaged = experiment(evaluation=rs.Evaluation()).run(None).weights()
     again = experiment().run(None).weights()

@@ -49,6 +49,7 @@ def on_clients(sim, models_NP, part):
     )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("changes", [{}, RING, CNN, LOOP], ids=["sampled", "ring", "stacked cnn", "loop"])
 def test_each_clients_metrics_equal_torchs(changes):
     sim = digits(evaluation=EVERY, rounds=2, **changes)
@@ -118,6 +119,7 @@ def test_measuring_more_does_not_change_training():
     assert torch.equal(few.x_P, more.x_P)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("changes", [{}, RING], ids=["sampled", "ring"])
 def test_bits_do_not_depend_on_hosts(changes):
     ready = prepare(digits(evaluation=EVERY, **changes))
@@ -133,6 +135,7 @@ def test_bits_do_not_depend_on_hosts(changes):
     pd.testing.assert_frame_equal(*rows, check_exact=True)
 
 
+@pytest.mark.slow
 def test_a_resumed_run_has_the_clients_metrics_of_all_rounds(tmp_path):
     sim = digits(evaluation=EVERY)
     whole = sim.run(None)
@@ -194,6 +197,7 @@ def test_a_diverged_client_counts_with_accuracy_zero():
     assert count_diverged_clients([loss, accuracy]) == {"own": 2}
 
 
+@pytest.mark.slow
 def test_diverged_models_are_reported():
     sim = digits(
         rule=rs.rules.Ditto(lam=15.0),
@@ -221,6 +225,7 @@ def test_clients_come_with_the_next_evaluation():
     assert sorted(set(found["round"])) == [0, 4, 6, 10]
 
 
+@pytest.mark.slow
 @pytest.mark.filterwarnings("ignore:Client actor 0 died")
 def test_a_restarted_run_without_a_folder_has_each_round_once(monkeypatch):
     real, lost = LocalWorkerGroup.exchange, iter([False] * 6 + [True])

@@ -43,6 +43,7 @@ def margins():
     return trained_by(F.soft_margin_loss, INPUTS, np.sign(INPUTS[:, :1]), one_output)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("make", [yes_or_no, margins, probabilities, shifting])
 def test_an_unfit_guess_is_left_out_everywhere(make):
     evaluation = rs.Evaluation(validation=0.2, test=0.2)
@@ -69,6 +70,7 @@ def test_the_squared_error_is_a_guess_until_it_is_named():
     assert guessed.equals(sim.replaced(loss=rs.losses.SquaredError()).run(None).metrics["loss"])
 
 
+@pytest.mark.slow
 @SAID
 def test_sweeps_and_studies_without_a_loss():
     sim = yes_or_no(rounds=2)
@@ -118,6 +120,7 @@ def language_model(middle, batch_first):
     return trained_by(loss, TOKENS, (TOKENS + 1) % 7, Words(MIDDLES[middle](batch_first)))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("loss", [None, rs.losses.CrossEntropy()])
 @pytest.mark.parametrize("middle", MIDDLES)
 def test_a_network_with_time_first_is_not_measured_across_examples(middle, loss):

@@ -16,6 +16,8 @@ from raysim._tools.doctor.experiment_fits_cluster import need
 from raysim._tools.planning.measure_rounds import calibrate
 from raysim.models import MLP, ByClient, Widths
 
+pytestmark = pytest.mark.slow
+
 DIGITS = rs.data.Digits().load()
 X = torch.tensor(DIGITS.x_test[:40])
 Y = torch.tensor(DIGITS.y_test[:40])

@@ -36,6 +36,7 @@ def experiment(changes):
     ).replaced(changes)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", CASES)
 def test_the_tuned_model_is_the_same_without_the_own_one(name, tmp_path):
     both = experiment(CASES[name])

@@ -47,6 +47,7 @@ def saved(path, **arrays):
     return str(path)
 
 
+@pytest.mark.slow
 def test_every_source_gives_the_columns_of_plain_pytorch(tmp_path):
     for name, array in (("x", DARK), ("y", ITS_Y)):
         np.save(tmp_path / name, array)
@@ -104,6 +105,7 @@ def frame(rows, seed, shift=0.0):
     )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "fields",
     [
@@ -165,6 +167,7 @@ def test_texts_need_one_vocabulary(tmp_path):
         experiment(TestSet("far", change=lambda x, y: (x + 999, y)), **fields).run(None)
 
 
+@pytest.mark.slow
 def test_stops_studies_sweeps_and_plots_know_the_columns():
     sim = experiment(TestSet("dark", x=DARK, y=ITS_Y), rounds=4, execution=rs.Execution())
     result = sim.run(None)
@@ -182,6 +185,7 @@ def test_stops_studies_sweeps_and_plots_know_the_columns():
     assert swept.set_index("local.optimizer.lr")["dark_loss"][0.05] == pytest.approx(loss.iloc[-1], rel=1e-4)
 
 
+@pytest.mark.slow
 def test_a_run_resumes_unless_a_set_has_changed(tmp_path):
     own = saved(tmp_path / "own.npz", x_train=BYTES[:90], y_train=Y[:90], x_test=BYTES[90:], y_test=Y[90:])
     path = saved(tmp_path / "dark.npz", x=DARK, y=ITS_Y)

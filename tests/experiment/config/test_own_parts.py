@@ -46,6 +46,7 @@ def test_a_file_and_python_make_the_same(mine):
     assert simulation.replaced(loss=simulation.loss.function) == simulation
 
 
+@pytest.mark.slow
 def test_a_run_is_read_and_resumed_by_another_process(mine, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     with as_new_process(tmp_path):
@@ -59,6 +60,7 @@ def test_a_run_is_read_and_resumed_by_another_process(mine, tmp_path, monkeypatc
         assert same(rs.resume("run", overrides=["rounds=3"]), whole)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("old", "new", "part"),
     [("return 2 *", "return 3.5 *", "loss"), ("self.share *", "2 * self.share *", "rule")],
@@ -84,6 +86,7 @@ def test_code_edited_after_its_import_is_a_warning(mine):
         read_file(mine)
 
 
+@pytest.mark.slow
 def test_sweeps_vary_their_fields(mine, tmp_path):
     with as_new_process(tmp_path):
         result = sweep(read_file(mine), {"model.width": [2, 8]}, folder=tmp_path / "sweep")
@@ -92,6 +95,7 @@ def test_sweeps_vary_their_fields(mine, tmp_path):
         assert read_file(tmp_path / "sweep" / "best.yaml").model.width == best
 
 
+@pytest.mark.slow
 def test_a_sweep_resumes_with_moved_code_but_not_with_changed_code(mine, tmp_path):
     widths = {"model.width": [2, 8]}
     with as_new_process(tmp_path):

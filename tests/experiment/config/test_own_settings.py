@@ -2,6 +2,8 @@
 
 from dataclasses import dataclass
 
+import pytest
+
 import raysim as rs
 from tests.support.experiments import digits
 
@@ -16,6 +18,7 @@ class Mine(rs.Local):
     note: str = ""
 
 
+@pytest.mark.slow
 def test_a_folder_with_subclasses_opens_and_resumes(tmp_path):
     local = Mine(rs.optimizers.SGD(0.1), steps=1, note="short")
     sim = digits(stop=[Labelled(patience=50, note="patient")], local=local, rounds=1)

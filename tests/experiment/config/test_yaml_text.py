@@ -51,6 +51,7 @@ def test_keys_are_words_as_written(loader):
         assert "line" in error_of(text, loader)
 
 
+@pytest.mark.slow
 @BOTH
 @pytest.mark.parametrize(
     "text",
@@ -85,6 +86,7 @@ def test_errors_suggest_the_cause(text, word, loader):
     assert word in error_of(text, loader)
 
 
+@pytest.mark.slow
 @BOTH
 @pytest.mark.parametrize(
     ("text", "value"),
@@ -110,6 +112,7 @@ def laughs(levels):
     return "\n".join(lines)
 
 
+@pytest.mark.slow
 @BOTH
 def test_size_is_limited(loader):
     assert len(read_yaml(laughs(3), "It", loader)["a2"]) == 10
@@ -119,6 +122,7 @@ def test_size_is_limited(loader):
         assert "nest" in error_of(text, loader)
 
 
+@pytest.mark.slow
 def test_long_texts_are_read_or_refused():
     assert "5,000,001 characters" in error_of("#" + "x" * 5_000_000)
     assert read_yaml("#" + "x" * 4_900_000 + "\na: 1") == {"a": 1}

@@ -78,6 +78,7 @@ def stored(tmp_path_factory):
     return place, type(calibration)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("field", CHANGES)
 def test_who_accepts_another_value(stored, field, tmp_path):
     place, other = shutil.copytree(stored[0], tmp_path / "copy"), BASE.replaced(**{field: CHANGES[field][0]})

@@ -1,10 +1,12 @@
 """With ``at: best``, the validation examples choose each run's round, and the test set only measures it."""
 
 import numpy as np
+import pytest
 
 import raysim as rs
 
 
+@pytest.mark.slow
 def test_the_test_set_does_not_choose_the_best_round():
     """The test labels are reversed, so the test set would choose the first round, and validation the last."""
     x = np.random.default_rng(0).normal(size=(300, 4)).astype(np.float32)

@@ -63,6 +63,7 @@ def test_an_axis_must_not_erase_another(study):
         study("{a: {}}", axes).run(None)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("b", "condition"),
     [("{downlink: Sign, cohort: 2}", f"{{downlink: {TOP}}}"), ("{uplink: [Sign]}", "{uplink: []}")],
@@ -104,6 +105,7 @@ def test_variants_with_their_own_spaces_are_no_copies(tmp_path):
     assert "overwrites" not in str(error.value)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("tuned", [False, True])
 def test_a_study_that_was_begun_with_copies_opens(tuned, tmp_path, monkeypatch):
     tune = ["study.tune={over: {local.optimizer.lr: [0.1]}}", "study.seeds=1"] if tuned else []

@@ -25,6 +25,7 @@ def in_python(conditions):
 pytestmark = pytest.mark.parametrize("make", [in_yaml, with_tuning, in_python])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "conditions",
     [

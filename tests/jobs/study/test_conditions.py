@@ -69,6 +69,7 @@ def test_mistakes_are_named_before_any_run(block, said):
         study(block)
 
 
+@pytest.mark.slow
 def test_ablations_and_sensitivity_start_from_each_conditions_chosen_values(tmp_path):
     block = (
         f"conditions: {{one: {{over: {{{LR}: [0.2, 0.3]}}}}, two: {{cohort: 2, over: {{{LR}: [0.02, 0.03]}}}}}}, "
@@ -138,6 +139,7 @@ def test_costs_of_a_target_have_their_speed_up():
     )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("points", [6, 60])
 def test_equal_curves_all_show(points):
     same = [run(np.linspace(2, 1, points))]

@@ -10,6 +10,8 @@ import raysim as rs
 from raysim._exchange.channel.clients_api import Clients
 from tests.jobs.study.commands import command, edit
 
+pytestmark = pytest.mark.slow
+
 EXPERIMENT = """
 data: {name: Table, path: rows.csv, y: label}
 partition: {name: IID, clients: 4}

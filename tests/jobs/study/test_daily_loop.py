@@ -37,6 +37,7 @@ def project(tmp_path, monkeypatch):
     return folder
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("blank_figures")
 @pytest.mark.parametrize("tune", ["null", "{trials: 2, recheck: 0}"])
 def test_one_flag_repeats_an_edited_method_alone(tune, project):
@@ -57,6 +58,7 @@ def test_one_flag_repeats_an_edited_method_alone(tune, project):
     assert command("verify", "out/set_aside/1", "ours, few")[0] == 0
 
 
+@pytest.mark.slow
 def test_a_studys_folder_alone_repeats_a_cell_and_opens_without_its_code(project, tmp_path, monkeypatch):
     command("compare", "s.yaml", "--folder", tmp_path / "sent")
     monkeypatch.chdir(tmp_path)
@@ -82,6 +84,7 @@ def test_a_studys_folder_alone_repeats_a_cell_and_opens_without_its_code(project
     assert not Path("ran").exists()
 
 
+@pytest.mark.slow
 def test_comparing_a_stored_run_imports_nothing_from_its_folder(project, tmp_path, monkeypatch):
     run = tmp_path / "sent" / "ours-few-0"
     command("compare", "s.yaml", "--folder", run.parent)
@@ -93,6 +96,7 @@ def test_comparing_a_stored_run_imports_nothing_from_its_folder(project, tmp_pat
     assert not Path("ran").exists()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("place", ["../copy", "frozen"])
 def test_a_copy_runs_and_resumes_with_its_own_code(place, project):
     command("run", "e.yaml", "--folder", "runs/first")
@@ -107,6 +111,7 @@ def test_a_copy_runs_and_resumes_with_its_own_code(place, project):
         command("run", "runs/first/experiment.yaml", "--folder", "edited")
 
 
+@pytest.mark.slow
 def test_a_nearer_module_of_the_same_name_does_not_keep_a_run_from_resuming(project):
     edit(project / "other", 0.125)
     command("run", "e.yaml", "--folder", "other/first")

@@ -67,6 +67,7 @@ def whole():
     return run(None)
 
 
+@pytest.mark.slow
 def test_only_open_pairs_go_on_within_the_announced_runs(whole):
     study, notices, made = whole
     assert {label: len(runs) for label, runs in study.runs.items()} == {"plain": 40, "twin": 40, "frozen": 8}
@@ -76,6 +77,7 @@ def test_only_open_pairs_go_on_within_the_announced_runs(whole):
     assert [line.count("So far") for line in notices].count(1) == 2
 
 
+@pytest.mark.slow
 def test_the_answer_is_one_table_and_one_sentence(whole):
     report = whole[0].report()
     assert (report.tables, report.verdict.count(". ")) == ((), 0)
@@ -85,6 +87,7 @@ def test_the_answer_is_one_table_and_one_sentence(whole):
     assert whole[0].table("text").count("┏") == 1
 
 
+@pytest.mark.slow
 def test_the_table_is_that_of_single_runs_with_the_last_choice(whole):
     study = whole[0]
     assert study.variants["twin"].local.optimizer.lr == study.table()[LR]["twin"]
@@ -95,6 +98,7 @@ def test_the_table_is_that_of_single_runs_with_the_last_choice(whole):
     assert set(study.tuning.trials()["seed"]).isdisjoint(range(40))
 
 
+@pytest.mark.slow
 def test_a_low_cap_cuts_the_searches_short_or_is_refused(tmp_path):
     with pytest.raises(rs.ConfigError, match="max_runs is 20, but the first answer takes at least 33 runs"):
         run(tmp_path, "study.max_runs=20")
@@ -119,6 +123,7 @@ def test_a_study_that_is_capped_and_stopped_has_its_last_answer_and_goes_on_to_t
     assert list(tmp_path.glob("*.2-0/run.json"))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("overrides", "seeds", "is_probed"),
     [(["study.seeds=3"], 3, True), (["study.tune={trials: 5}"], 15, False)],

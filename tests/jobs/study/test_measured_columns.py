@@ -33,6 +33,7 @@ BLOCKS = [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("block", "name"), list(zip(BLOCKS, itertools.cycle(["test_accuracy", "auroc", "auroc"]), strict=False))
 )
@@ -80,6 +81,7 @@ class Late(rs.rules.Rule):
         return server.at(server.x_P + clients.mean(report_phase, server.x_P, min(server.round, 2)))
 
 
+@pytest.mark.slow
 def test_own_code_may_report_late_and_in_one_variant(tmp_path):
     plain = rs.Simulation.from_yaml(EXPERIMENT).replaced(evaluate_every=1)
     variants = {"plain": plain, "ours": plain.replaced(rule=Late())}
@@ -91,6 +93,7 @@ def test_own_code_may_report_late_and_in_one_variant(tmp_path):
     assert not list(tmp_path.rglob("metrics.jsonl"))
 
 
+@pytest.mark.slow
 def test_a_column_may_come_from_a_part_that_tuning_chooses():
     block = "study: {variants: {a: {over: {rule: [FedExP]}}}, tune: {trials: 2, recheck: 0}, columns: [server_lr]}"
     assert rs.Study.from_yaml(EXPERIMENT + block, name="s").run(None).table().loc["a", "server_lr"] >= 1
@@ -113,6 +116,7 @@ def assert_a_study_takes_every_column(simulation):
 PARTS = {name: (kind, cls) for kind in ("rule", "probe") for name, cls in describe.catalogue()[kind].items()}
 
 
+@pytest.mark.slow
 @pytest.mark.filterwarnings("ignore")
 @pytest.mark.parametrize(("kind", "cls"), PARTS.values(), ids=PARTS)
 def test_every_column_of_a_built_in_part_passes(kind, cls):
@@ -122,6 +126,7 @@ def test_every_column_of_a_built_in_part_passes(kind, cls):
     assert_a_study_takes_every_column(simulation)
 
 
+@pytest.mark.slow
 @pytest.mark.filterwarnings("ignore")
 @pytest.mark.parametrize(
     "changes",

@@ -140,6 +140,7 @@ def test_no_option_is_dropped(pair, root):
         assert [part for part in parts if both[part] == outcome(root, other)[part]] == [], option
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("pair", REFUSED, ids="-".join)
 def test_options_that_exclude_each_other_are_refused(pair, root):
     assert REFUSED[pair] in outcome(root, *pair)["refused"]

@@ -40,6 +40,7 @@ def test_the_interval_is_scipys(n):
     assert found.clear == (test.pvalue < 0.05)
 
 
+@pytest.mark.slow
 def test_all_totals_count_until_the_target_and_have_a_spread():
     runs = {"a": [run(1, at) for at in (2, 4, 9)], "b": [run(1, at) for at in (1, 2, 99)]}
     study = study_of(runs, target={"accuracy": 0.5}, columns=("bits_down",))
@@ -51,6 +52,7 @@ def test_all_totals_count_until_the_target_and_have_a_spread():
     assert "40.0 ± 28.8 s" in study.table("text")
 
 
+@pytest.mark.slow
 def test_pairing_finds_a_small_gain_and_doubts_a_lucky_one():
     study = of_losses(a=[1, 2, 3], steady=[0.9, 1.81, 2.69], lucky=[1.2, 2.1, 1], lost=[1, 1, math.nan])
     assert list(study.differences().query("metric == 'loss'")["clear"]) == [True, False, False]
@@ -81,6 +83,7 @@ def test_a_column_that_a_variant_lacks_is_no_failure():
     assert not study.differences()["clear"].any()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("transpose", [False, True])
 @pytest.mark.parametrize(
     ("format", "marks"),
@@ -126,6 +129,7 @@ def test_each_condition_has_its_baseline():
     assert list(study.differences()["difference"]) == [-9, -900]
 
 
+@pytest.mark.slow
 def test_a_missing_run_does_not_shift_the_pairs(tmp_path):
     runs = rs.Study.from_yaml(TEXT).run(tmp_path).runs
     shutil.rmtree(tmp_path / "slow-0")

@@ -67,6 +67,7 @@ def recompute(losses, headrooms):
     return answers
 
 
+@pytest.mark.slow
 def test_a_reader_can_recompute_every_answer():
     rng = np.random.default_rng(0)
     seen = set()
@@ -93,6 +94,7 @@ NOISES = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("noise", "own_seeds", "seeds"),
     [
@@ -187,6 +189,7 @@ def test_a_pair_keeps_the_answer_of_the_last_look_that_decided_it():
     assert second.open_labels("a") == []
 
 
+@pytest.mark.slow
 def test_three_looks_keep_the_error_rate_that_one_level_for_each_would_exceed():
     def has_winner(losses, levels):
         tests = None

@@ -92,6 +92,7 @@ def test_all_files_compile(written):
     assert b"/Type3" not in (written[1] / "ablations.pdf").read_bytes()
 
 
+@pytest.mark.slow
 def test_curves_table_and_protocol_have_the_runs_numbers(written):
     study, folder = written
     curves = pd.read_csv(folder / "curves.csv")
@@ -113,6 +114,7 @@ def test_curves_table_and_protocol_have_the_runs_numbers(written):
         assert words in protocol
 
 
+@pytest.mark.slow
 def test_only_its_own_files_are_replaced(tmp_path):
     study = rs.Study("s", {"a": rs.Simulation.from_yaml(EXPERIMENT)}).run(None)
     assert study.write(tmp_path) == study.write(tmp_path)

@@ -33,6 +33,7 @@ def test_ablations_follow_a_variant_that_is_edited_or_removed():
     assert [label for label, *_ in study.experiments()] == ["a"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("tune", "seeds"),
     [

@@ -100,6 +100,7 @@ FAMILIES = ["Averaging", "Scaffold", "Ditto", "FedProto", "HeteroFL", "Gossip", 
 UNSTEADY = ["DESLOC", "GossipAGA", "Hierarchical", "Leader", "Scaffnew", "StreamingDiLoCo"]
 
 
+@pytest.mark.slow
 @pytest.mark.filterwarnings("ignore")
 @pytest.mark.parametrize("name", FAMILIES + UNSTEADY)
 def test_each_kind_of_rule_gets_the_rounds_of_a_whole_run(name):
@@ -113,6 +114,7 @@ def test_each_kind_of_rule_gets_the_rounds_of_a_whole_run(name):
     assert within(plain, **{cost: limit}).rounds == (costs[cost] <= limit).sum() - 1
 
 
+@pytest.mark.slow
 def test_steady_costs_take_a_short_pilot_and_trials_share_it(pilots):
     rs.Study("s", {"a": small()}, 1, tune={"trials": 5, "recheck": 0}, budget={"client_updates": 50}).run(
         None
@@ -131,6 +133,7 @@ def test_a_start_that_diverges_has_its_length_too():
     assert within(drawn, client_updates=30).rounds == sound.metrics["round"].iloc[-1] < 40
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "job",
     [
@@ -152,6 +155,7 @@ def test_nothing_is_compared_after_a_pilot_has_failed(job, monkeypatch, tmp_path
     assert job(tmp_path / "job").table()["loss"].tolist() == job(None).table()["loss"].tolist()
 
 
+@pytest.mark.slow
 def test_a_sweep_goes_on_after_a_configuration_that_fails_like_its_pilot():
     found = rs.tuning.sweep(
         small(rule=Fragile()), {"rule.fails": [False, True]}, at={"client_updates": 50}, folder=None
@@ -159,6 +163,7 @@ def test_a_sweep_goes_on_after_a_configuration_that_fails_like_its_pilot():
     assert sorted(run.status for run in found.runs) == ["failed", "finished"]
 
 
+@pytest.mark.slow
 def test_a_finished_study_is_read_without_pilots_and_whatever_its_limit(tmp_path, pilots):
     def study(rounds, seeds=2):
         drawn = small(rounds=rounds, selection=rs.selection.Poisson(), cohort=2)
@@ -172,6 +177,7 @@ def test_a_finished_study_is_read_without_pilots_and_whatever_its_limit(tmp_path
     assert study(40, seeds=3).run(tmp_path).table()["runs"].tolist() == [3, 3]
 
 
+@pytest.mark.slow
 def test_more_rounds_for_an_unspent_budget_are_another_run(tmp_path):
     study = lambda rounds: rs.Study("s", {"a": small(rounds=rounds)}, budget={"client_updates": 50})
     assert "Raise rounds" in study(5).run(tmp_path).table("text")
@@ -179,6 +185,7 @@ def test_more_rounds_for_an_unspent_budget_are_another_run(tmp_path):
         study(40).run(tmp_path)
 
 
+@pytest.mark.slow
 def test_a_tuned_study_resumes_with_its_lengths(tmp_path):
     experiment = small(data=rs.data.Digits(test=100))  # a file can name these
     study = lambda: rs.Study("s", {"a": experiment}, 2, tune={"trials": 6}, budget={"client_updates": 50})
@@ -220,6 +227,7 @@ NOISE = [rs.privacy.GaussianMechanism(clip=rs.privacy.Clip(1.0), at="client", ep
 HALF = {"budget": {"client_updates": 50}}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("experiment", "options", "said"),
     [
@@ -241,6 +249,7 @@ def test_what_cannot_be_planned_is_named(experiment, options, said):
     assert said in rs.Study("s", variants, **options).run(None).table("text")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("rounds", "is_planned"), [(5, False), (40, True)])
 def test_only_a_schedule_that_has_changed_is_called_planned(rounds, is_planned):
     said = []
@@ -248,12 +257,14 @@ def test_only_a_schedule_that_has_changed_is_called_planned(rounds, is_planned):
     assert ["planned for" in text for text in (study.table("text"), " ".join(said))] == [is_planned] * 2
 
 
+@pytest.mark.slow
 def test_a_sweep_names_it_too():
     notes = lambda at: " ".join(rs.tuning.sweep(small(), {f"{LR}.lr": [0.3]}, at=at, folder=None).notes())
     assert "ends after round 40" in notes({"accuracy": 0.5})
     assert "ends after" not in notes({"client_updates": 50}) + notes("last")
 
 
+@pytest.mark.slow
 def test_regimes_show_epsilon_and_plan_the_prediction():
     block = {"along": "cohort", "values": [1, 2, 3, 4], "trials": 2, "seeds": 1, "tolerance": 10.0}
     probe = rs.tuning.regimes(small(uplink=NOISE), budget={"client_updates": 25}, **block)

@@ -121,6 +121,7 @@ def test_every_variant_is_run_under_every_condition():
     assert study("{plain: }", "  conditions: {}").grid is None
 
 
+@pytest.mark.slow
 def test_a_study_with_conditions_is_a_two_way_table_and_a_heat_map():
     got = study("{plain: , slow: {rule.server: {name: SGD, lr: 0.1}}}", GRID).run(None)
     assert list(got.table().index) == list(got.variants)
@@ -156,6 +157,7 @@ def test_what_is_no_study():
         rs.Study.from_yaml(TEXT).table()
 
 
+@pytest.mark.slow
 def test_a_study_without_a_folder_runs_every_variant_with_every_seed():
     lines = []
     got = rs.Study.from_yaml(TEXT).run(None, tell=lines.append)
@@ -170,6 +172,7 @@ def test_a_study_without_a_folder_runs_every_variant_with_every_seed():
     assert len(got.figure().axes) == 2
 
 
+@pytest.mark.slow
 def test_runs_that_have_ended_are_read_and_interrupted_ones_continued(here, finished, monkeypatch):
     whole = rs.Study.from_yaml(TEXT).read(finished).runs
     with monkeypatch.context() as patch:
@@ -187,6 +190,7 @@ def test_runs_that_have_ended_are_read_and_interrupted_ones_continued(here, fini
     assert Path("out/plain-0/run.json").stat().st_mtime_ns != first
 
 
+@pytest.mark.slow
 def test_a_run_of_another_experiment_is_neither_used_nor_removed(copied):
     rs.Study.from_yaml(TEXT, ["placement.threads=2"]).run("out")  # where it runs does not change the numbers
     said = r"Variant 'plain': out/plain-0 holds a run of another .* rounds changed"
@@ -195,6 +199,7 @@ def test_a_run_of_another_experiment_is_neither_used_nor_removed(copied):
     assert Path("out/plain-0/metrics.parquet").exists()
 
 
+@pytest.mark.slow
 def test_runs_with_a_rule_that_was_edited_since_are_not_used(tmp_path):
     """As in a notebook, where a cell is changed and the study run again."""
 
@@ -211,6 +216,7 @@ def test_runs_with_a_rule_that_was_edited_since_are_not_used(tmp_path):
         study_with(1.0).run(tmp_path / "s")
 
 
+@pytest.mark.slow
 def test_compare_runs_a_study_and_prints_one_table(here, capsys):
     assert call("compare", "tiny.yaml", "rounds=2", "--out", "tiny.png") == 0
     out = capsys.readouterr().out
@@ -225,6 +231,7 @@ def test_compare_runs_a_study_and_prints_one_table(here, capsys):
     assert call("compare", "runs/tiny/slow-0", "runs/tiny/slow-1") == 0  # they are runs like any other
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("name", "content", "said"),
     [
@@ -242,6 +249,7 @@ def test_a_run_that_was_damaged_is_explained(copied, name, content, said):
             read(rs.Study.from_yaml(TEXT), "out")
 
 
+@pytest.mark.slow
 def test_numbers_of_another_variant_under_this_ones_experiment_are_refused(copied):
     text = Path("out/plain-0/experiment.yaml").read_text()
     shutil.rmtree("out/plain-0")
@@ -251,6 +259,7 @@ def test_numbers_of_another_variant_under_this_ones_experiment_are_refused(copie
         rs.Study.from_yaml(TEXT).read("out")
 
 
+@pytest.mark.slow
 def test_a_study_is_made_of_experiments_in_python():
     sim = rs.Simulation.from_yaml(EXPERIMENT)
     made = rs.Study("steps", {"two": sim, "four": sim.replaced(rounds=2)}, seeds=2)

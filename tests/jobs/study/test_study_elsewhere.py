@@ -10,6 +10,7 @@ import raysim as rs
 from tests.jobs.study.small import TEXT
 
 
+@pytest.mark.slow
 def test_a_study_behind_a_url_is_that_on_a_disk(finished, tmp_path):
     url = f"file://{tmp_path}/there"
     first = rs.Study.from_yaml(TEXT).read(finished)
@@ -45,6 +46,7 @@ def test_reading_runs_nothing_and_leaves_out_what_has_not_ended(copied):
     found.figure()
 
 
+@pytest.mark.slow
 def test_conditions_are_compared_before_all_have_ended(tmp_path):
     grid = TEXT + "  conditions: {calm: {}, wild: {local.batch_size: 1}}\n"
     four = rs.Study.from_yaml(grid, ["study.seeds=1"]).run(tmp_path)

@@ -60,6 +60,7 @@ def test_the_laws_hold(option, feature):
         pairs.another_tool_gives_the_same_value(pair, tool)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("name", "feature"),
     [("target", "patience"), ("target", "personal"), ("rounds", "stop at a target"), ("bits_up", "cosine")],

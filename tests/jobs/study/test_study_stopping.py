@@ -11,6 +11,7 @@ from tests.tuning.parts import shown
 STOP = "stop={client_updates: 8}"
 
 
+@pytest.mark.slow
 def test_a_study_says_after_which_rounds_its_runs_ended(tmp_path):
     told = []
     study = rs.Study.from_yaml(TEXT, [STOP], "s").run(tmp_path, tell=told.append)
@@ -24,6 +25,7 @@ def test_a_study_says_after_which_rounds_its_runs_ended(tmp_path):
     assert "round" not in plain.table()
 
 
+@pytest.mark.slow
 def test_a_run_that_went_on_by_other_rules_is_no_run_of_the_study(tmp_path):
     study = rs.Study.from_yaml(TEXT, [STOP], "s").run(tmp_path)
     _, name, simulation = study.experiments()[0]

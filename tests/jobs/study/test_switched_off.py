@@ -8,6 +8,7 @@ from tests.support.experiments import digits
 SKEWED = digits(partition=rs.partitions.LabelShards(8), cohort=None, rule=rs.rules.Leader(pull=0.3), rounds=3)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("pulls", "is_off"), [([0.0, 0.5], True), ([1e-7, 0.5], True), ([0.05, 0.5], False)])
 def test_a_sweep_says_so_of_zero_and_of_negligible_values(pulls, is_off):
     sweep = rs.tuning.sweep(

@@ -43,6 +43,7 @@ def clear(study):
 # ---- the judges ------------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("start", [0.01, 100.0])
 def test_on_a_quadratic_the_learning_rate_is_the_exact_optimum(start):
     data = rs.data.Quadratic(clients=2, dimension=4, examples=4, heterogeneity=0.0)
@@ -76,6 +77,7 @@ def test_on_a_quadratic_the_learning_rate_is_the_exact_optimum(start):
     assert study.table()["edge"]["GD"] == ""
 
 
+@pytest.mark.slow
 def test_copies_that_start_far_off_tie_and_no_method_loses_to_its_special_case():
     variants = {"FedAvg": small(0.3), "low": small(0.003), "high": small(30.0)}
     variants["FedProx"] = small(0.3, rule=rs.rules.FedProx(mu=1.0))
@@ -90,6 +92,7 @@ def test_copies_that_start_far_off_tie_and_no_method_loses_to_its_special_case()
     assert all(clear(untuned).values())
 
 
+@pytest.mark.slow
 def test_a_verdict_on_grids_holds_for_their_values_and_hides_no_certain_gap():
     over = lambda *rates: {"over": {LR: list(rates)}}
     tune = {
@@ -102,6 +105,7 @@ def test_a_verdict_on_grids_holds_for_their_values_and_hides_no_certain_gap():
     assert "near those tried" not in study.report().verdict
 
 
+@pytest.mark.slow
 def test_variants_without_a_common_seed_get_welchs_interval():
     rng = np.random.default_rng(0)
     a, b = rng.normal(0, 1, 5), rng.normal(0, 3, 8)
@@ -113,6 +117,7 @@ def test_variants_without_a_common_seed_get_welchs_interval():
     assert "not paired" in study.differences("text")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("changes", "options"),
     [
@@ -136,6 +141,7 @@ def test_the_test_labels_change_no_choice(changes, options):
     assert accuracy > shuffled_accuracy + 0.1
 
 
+@pytest.mark.slow
 def test_the_table_is_that_of_single_runs_on_new_seeds_and_all_examples():
     study = rs.Study("plain", {"a": small(seed=2)}, seeds=2, tune={"trials": 4, "seeds": 2}).run(None)
     assert set(study.tuning.trials()["seed"]) == {999_998, 999_999, 1_000_000, 1_000_001}
@@ -150,6 +156,7 @@ DEVICES = rs.Devices(step_seconds=1.0, up=672.0)
 NOISE = [rs.privacy.GaussianMechanism(clip=rs.privacy.Clip(1.0), noise_multiplier=4.0)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("budget", "changes", "rounds", "as_at"),
     [
@@ -177,6 +184,7 @@ def test_a_budget_that_is_not_spent_is_said():
     assert 'The rounds of "a" end before that is spent' in study.table("text")
 
 
+@pytest.mark.slow
 def test_equal_privacy_and_its_column():
     private = small(rounds=40, uplink=NOISE, rule=rs.rules.Averaging(weighting="uniform"))
     study = rs.Study("private", {"a": private}, tune=FEW, budget={"epsilon": 3}).run(None)
@@ -186,6 +194,7 @@ def test_equal_privacy_and_its_column():
     assert "epsilon" in study.tuning.table("markdown")
 
 
+@pytest.mark.slow
 def test_a_target_is_tuned_by_its_cost_and_a_miss_is_said():
     study = rs.Study(
         "fast", {"a": small(0.01, rounds=12)}, seeds=1, target={"loss": 0.9}, tune={"recheck": 0}
@@ -196,6 +205,7 @@ def test_a_target_is_tuned_by_its_cost_and_a_miss_is_said():
     assert '"a": No run reached validation loss' in never.table("text")
 
 
+@pytest.mark.slow
 def test_an_edge_that_remains_is_marked():
     study = rs.Study("edge", {"a": small(1e-4)}, tune={"trials": 5, "recheck": 0}).run(None)
     assert study.table()["edge"]["a"] == LR
@@ -203,6 +213,7 @@ def test_an_edge_that_remains_is_marked():
     assert rf"lr={chosen(study)['a']}$\dagger$" in study.table("latex")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("start", "trials"), [(1e-12, 4), (1e-5, 7)], ids=["all tie", "at the edge"])
 def test_a_search_that_is_still_on_its_way_loses_to_nobody(start, trials):
     variants = {"near": small(0.3), "far": small(start)}
@@ -213,11 +224,13 @@ def test_a_search_that_is_still_on_its_way_loses_to_nobody(start, trials):
     assert 'the trials of "far" are too few to rule out better settings' in study.table("text")
 
 
+@pytest.mark.slow
 def test_a_start_at_which_nothing_changes_is_left():
     study = rs.Study("flat", {"a": small(1e-12)}, seeds=1, tune=True).run(None)
     assert chosen(study)["a"] > 1e-3  # nine decades on; the best is further than 24 trials reach
 
 
+@pytest.mark.slow
 def test_a_winner_that_diverges_on_other_seeds_is_not_chosen():
     def train(model, loader, client, lr=0.1):
         """The larger the better, but from 0.5 on it diverges with every second seed."""
@@ -241,6 +254,7 @@ def test_a_winner_that_diverges_on_other_seeds_is_not_chosen():
 # ---- one job ---------------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_it_resumes_and_grows_and_repeats_nothing(tmp_path):
     def run(*overrides, stop_after=None, folder=tmp_path / "s"):
         lines = []
@@ -276,6 +290,7 @@ def test_it_resumes_and_grows_and_repeats_nothing(tmp_path):
     pd.testing.assert_frame_equal(numbers(run()[0]), numbers(whole))
 
 
+@pytest.mark.slow
 def test_the_command(tmp_path, monkeypatch, capsys):
     monkeypatch.chdir(tmp_path)
     Path("s.yaml").write_text(TEXT.replace("{trials: 5, recheck: 1}", "true"))
@@ -294,6 +309,7 @@ def test_the_command(tmp_path, monkeypatch, capsys):
     assert call("plot", "runs/s/tuning/FedAvg") == 0
 
 
+@pytest.mark.slow
 def test_conditions_are_tuned_one_by_one_and_fields_can_stay():
     overrides = [
         "study.conditions={short: {}, long: {local.steps: 8}}",
@@ -307,6 +323,7 @@ def test_conditions_are_tuned_one_by_one_and_fields_can_stay():
     assert "FedProx, long" in study.report().text()
 
 
+@pytest.mark.slow
 def test_variants_that_the_user_replaces_are_the_ones_that_are_tuned():
     study = rs.Study("edit", {"a": small(), "b": small()}, tune=FEW)
     study.variants = {"b": small(rounds=1)}
@@ -334,6 +351,7 @@ def test_mistakes(override, said):
         rs.Study.from_yaml(TEXT, [override], "s")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("tune", "stop", "is_needed"),
     [
@@ -351,6 +369,7 @@ def test_tuning_runs_probes_only_if_it_reads_them(tune, stop, is_needed):
     assert "drift" in study.runs["a"][0]
 
 
+@pytest.mark.slow
 def test_a_short_search_says_that_its_trials_are_too_few_and_keeps_the_seeds(tmp_path):
     variants = {"slow": small(1e-4), "fast": small(0.1, rule=rs.rules.Scaffold())}
     tune = {"trials": 3, "recheck": 0, "over": ["local.optimizer.lr"]}

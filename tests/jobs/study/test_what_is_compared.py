@@ -54,6 +54,7 @@ def declared(experiment):
     return tuned(rs.Study("s", {"a": experiment}, tune=True))["a"]
 
 
+@pytest.mark.slow
 @pytest.mark.filterwarnings("ignore")
 @pytest.mark.parametrize("name", EXAMPLES)
 def test_every_declared_field_of_every_rule_has_an_effect(name):
@@ -83,6 +84,7 @@ def test_the_rates_that_take_effect_are_tuned(changes, paths):
     assert declared(small(**changes)) == paths
 
 
+@pytest.mark.slow
 def test_a_rate_that_the_users_scheduler_overwrites_is_said_to_have_no_effect():
     cycle = lambda optimizer: torch.optim.lr_scheduler.OneCycleLR(optimizer, 0.1, total_steps=3)
     optimizer = lambda params, lr=0.1: torch.optim.SGD(params, lr)
@@ -91,6 +93,7 @@ def test_a_rate_that_the_users_scheduler_overwrites_is_said_to_have_no_effect():
     assert '"b": ' not in study.table("text")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("condition", "paths"),
     [
@@ -108,6 +111,7 @@ def test_what_a_condition_sets_is_fixed(condition, paths):
     assert tuned(study) == {"FedProx, c": paths, "FedProx, other": [LR, "rule.mu"]}
 
 
+@pytest.mark.slow
 def test_a_condition_also_fixes_what_the_study_lists():
     overrides = ["study.conditions={c: {local.steps: 5}, d: {}}", "study.tune.over={local.steps: [1, 2]}"]
     study = rs.Study.from_yaml(TEXT, overrides, "s").run(None)
@@ -115,6 +119,7 @@ def test_a_condition_also_fixes_what_the_study_lists():
     assert "local.steps" in tuned(study)["FedProx, d"]
 
 
+@pytest.mark.slow
 def test_variants_that_differ_only_in_a_tuned_field_keep_it_or_are_named():
     prox = lambda mu, lr=0.2: small(lr, rule=rs.rules.FedProx(mu=mu))
     study = rs.Study("s", {"weak": prox(0.1), "strong": prox(3.0), "off": prox(0.0)}, tune=FEW).run(None)
@@ -137,6 +142,7 @@ class Damped(rs.rules.Averaging):
         return after.at(server.x_P + self.damping * (after.x_P - server.x_P))
 
 
+@pytest.mark.slow
 def test_the_study_lists_what_it_tunes_and_the_advice_works():
     lines, variants = [], {"FedProx": small(rule=rs.rules.FedProx(mu=0.1)), "mine": small(rule=Damped())}
     study = rs.Study("s", variants, tune=FEW).run(None, tell=lines.append)
@@ -160,6 +166,7 @@ def spread(outputs, labels):
     return float(outputs.std())
 
 
+@pytest.mark.slow
 def test_an_own_metric_decides_with_and_without_tuning():
     evaluation = rs.Evaluation(function=closeness, better={"closeness": "max"})
     variants = {"learns": small(1.0, evaluation=evaluation), "rests": small(0.001, evaluation=evaluation)}
@@ -179,6 +186,7 @@ def regression(loss):
     return small(data=rs.data.Arrays(x[:150], y[:150], x[150:], y[150:]), loss=loss)
 
 
+@pytest.mark.slow
 def test_different_losses_are_ranked_by_a_metric_that_they_share():
     variants = {"squared": regression(None), "huber": regression(rs.losses.Huber(delta=0.1))}
     study = rs.Study("s", variants, seeds=3).run(None)
@@ -186,6 +194,7 @@ def test_different_losses_are_ranked_by_a_metric_that_they_share():
     assert study.differences().query("metric == 'loss'")["difference"].isna().all()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "losses",
     [(None, rs.losses.CrossEntropy()), tuple(nn.CrossEntropyLoss(reduction="none") for _ in range(2))],
@@ -195,6 +204,7 @@ def test_one_loss_that_is_written_in_two_ways_is_compared(losses):
     assert 'Best by test loss: "a"' in verdicts(study)
 
 
+@pytest.mark.slow
 def test_two_tokenizers_get_no_verdict_by_the_token(tmp_path):
     (tmp_path / "t.txt").write_text("the cat sat on the mat and the dog sat on the log\n" * 80)
     text = f"""
@@ -215,6 +225,7 @@ def test_two_tokenizers_get_no_verdict_by_the_token(tmp_path):
     rs.tuning.sweep(base.replaced({"data.tokenizer": "Words"}), {"local.steps": [1, 2]}, folder=None)
 
 
+@pytest.mark.slow
 def test_rare_evaluations_make_no_variant_slower():
     variants = {"often": small(rounds=20), "seldom": small(rounds=20, evaluate_every=10)}
     study = rs.Study("s", variants, seeds=3, target={"accuracy": 0.6}).run(None)
@@ -233,6 +244,7 @@ def test_rare_evaluations_make_no_variant_slower():
     assert rs.tuning.sweep(variants["often"], {LR: [0.2]}, **options).winners()["round"].nunique() == 1
 
 
+@pytest.mark.slow
 def test_at_best_each_variants_round_is_shown():
     tune = {"at": "best", "search": "random", "over": {"local.batch_size": [8]}}
     study = rs.Study("s", {"a": small(2.0, rounds=9), "lost": small(300.0)}, tune=tune).run(None)
@@ -240,6 +252,7 @@ def test_at_best_each_variants_round_is_shown():
     assert '"lost": no round improved' in study.table("text")
 
 
+@pytest.mark.slow
 def test_regimes_say_if_validation_examples_are_harder_than_the_test_set():
     noisy = small(data=rs.data.Digits(copies=3), **local(SGD(1.0), steps=5))
     block = {"along": "cohort", "values": [2, 4], "over": {LR: [0.3]}, "seeds": 1, "noise": False}
@@ -249,6 +262,7 @@ def test_regimes_say_if_validation_examples_are_harder_than_the_test_set():
     )
 
 
+@pytest.mark.slow
 def test_one_run_has_one_value_in_all_three_tools():
     experiment, target = small(rounds=30).replaced({"evaluation.validation": 0}), {"loss": 0.8}
     study = rs.Study("s", {"a": experiment}, target=target).run(None)
@@ -263,6 +277,7 @@ def test_one_run_has_one_value_in_all_three_tools():
     assert "Raise rounds" not in " ".join(notes)
 
 
+@pytest.mark.slow
 def test_a_field_that_cannot_be_vectorised_is_named_once():
     lines = []
     tune = {"trials": 6, "over": {"local.batch_size": {"choice": [2, 3, 4, 5]}, LR: None}}
@@ -272,6 +287,7 @@ def test_a_field_that_cannot_be_vectorised_is_named_once():
     ]
 
 
+@pytest.mark.slow
 def test_a_trial_without_a_pull_gives_no_advice_to_remove_its_period():
     lines, rule = [], rs.rules.Leader(pull=0.1, global_pull=0.3, groups=2, global_every=2)
     study = rs.Study("s", {"LSGD": small(rule=rule)}, tune={"trials": 6}).run(None, tell=lines.append)

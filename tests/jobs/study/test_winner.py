@@ -9,6 +9,8 @@ import raysim as rs
 from tests.jobs.study.families import FAMILIES
 from tests.support.commands import call
 
+pytestmark = pytest.mark.slow
+
 SEEDS = 2
 
 

@@ -40,6 +40,7 @@ def test_few_clients_are_all_shown_with_their_sizes():
     assert [text.get_text() for text in axes.get_legend().get_texts()] == ["3", "2", "1", "0"]
 
 
+@pytest.mark.slow
 def test_many_clients_are_sampled_beside_a_histogram():
     shards = np.array_split(np.arange(5000), 700)
     figure = drawn(draw_partition(labelled(5000, 10), shards))
@@ -49,6 +50,7 @@ def test_many_clients_are_sampled_beside_a_histogram():
     assert sum(bar.get_height() for bar in sizes.patches) == 700
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("sizes", [[1] * 100, [0, 10_000] + [1] * 80])
 def test_every_client_is_in_the_histogram(sizes):
     shards = np.split(np.arange(sum(sizes)), np.cumsum(sizes)[:-1])
@@ -56,6 +58,7 @@ def test_every_client_is_in_the_histogram(sizes):
     assert sum(bar.get_height() for bar in figure.axes[1].patches) == len(sizes)
 
 
+@pytest.mark.slow
 def test_many_labels_lie_on_a_colour_scale():
     figure = drawn(draw_partition(labelled(1000, 100), np.array_split(np.arange(1000), 5)))
     bars, scale = figure.axes

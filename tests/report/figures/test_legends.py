@@ -31,6 +31,7 @@ def shapes_by_colour(figure):
     return shapes
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("number", "rows", "study"), [(24, 4, True), (60, 40, False)])
 def test_entries_differ_and_fit_and_the_panel_keeps_its_size(number, rows, study):
     runs = {f"lr=0.{i}, steps=4": run(i, rows) for i in range(number)}

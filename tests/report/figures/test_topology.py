@@ -15,6 +15,7 @@ def lines(figure):
     return sum(map(len, segments)) + len(axes.patches)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("topology", "clients", "edges"),
     [
@@ -44,6 +45,7 @@ def test_edges_go_from_sender_to_receiver():
     assert edges_from_mixing_matrix(T.OneSidedRing().mixing(3, 0)).tolist() == [[2, 0], [0, 1], [1, 2]]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("topology", "clients"),
     [(T.Ring(), 1), (T.Grid(), 1), (T.OnePeerExponential(), 1), (T.Torus(), 2), (T.Star(), 2)],
@@ -61,6 +63,7 @@ def test_a_varying_graph_has_a_colour_per_round():
     assert figure.axes[1].get_title() == "mixing matrix W of round 0"
 
 
+@pytest.mark.slow
 def test_thousands_of_clients_are_drawn_in_blocks_and_thinned_out():
     figure = drawn(draw_topology(T.RandomRegular(10), 5000))
     assert figure.axes[0].get_title() == "clients, some of their edges"

@@ -31,6 +31,7 @@ def advice():
 
 
 # Advice to leave rows out is followed on purpose.
+@pytest.mark.slow
 @pytest.mark.filterwarnings("ignore:.*(left|leaves) out")
 @pytest.mark.parametrize("pieces", CASES, ids=lambda pieces: pieces[0])
 def test_following_the_advice_works(pieces, tmp_path, monkeypatch):

@@ -14,6 +14,8 @@ from raysim._tools.cli import app
 from tests.system.advice.messages import GAP, messages, trees
 from tests.system.advice.public_members import classes, members
 
+pytestmark = pytest.mark.slow
+
 FOREIGN = {
     *(
         "DataFrame",

@@ -64,6 +64,7 @@ def shell(tmp_path, monkeypatch, capsys):
     return call
 
 
+@pytest.mark.slow
 def test_a_mistake_in_a_file_or_command_gets_its_cure(shell):
     for command, line, cure in MISTAKES:
         code, said = shell(command, line)
@@ -71,6 +72,7 @@ def test_a_mistake_in_a_file_or_command_gets_its_cure(shell):
         assert cure in said, said
 
 
+@pytest.mark.slow
 def test_the_status_of_a_folder_is_its_result(shell):
     shell("run e.yaml execution.backend=loop --folder run")
     assert "form: loop" in Path("run/experiment.yaml").read_text()

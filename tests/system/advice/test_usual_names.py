@@ -97,6 +97,7 @@ def call(line, capsys):
     return ended.value.code, " ".join("".join(capsys.readouterr()).split())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("line", "advice"), ON_THE_COMMAND_LINE.items())
 def test_mistakes_on_the_command_line(line, advice, tmp_path, monkeypatch, capsys):
     monkeypatch.chdir(tmp_path)
@@ -155,6 +156,7 @@ def test_help_has_each_command_in_a_group_and_names_the_first(capsys):
     assert "..." not in said.partition("Options:")[2]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("name", "example"), EXAMPLES.items())
 def test_help_ends_with_an_example_that_the_command_takes(name, example, capsys):
     said = call(f"{name} --help", capsys)[1]

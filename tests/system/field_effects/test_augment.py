@@ -26,6 +26,7 @@ def assert_as_on_flipped_images(simulation):
     torch.testing.assert_close(augmented.x_P, simulation.replaced(data=FLIPPED).run(None).x_P)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "rule", [*RULES, rs.rules.Scaffold(option="I")], ids=lambda rule: type(rule).__name__
 )
@@ -38,6 +39,7 @@ def test_a_certain_flip_trains_as_flipped_images_do_on_whole_batches(rule):
     )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("rule", "size"),
     [(rs.rules.Averaging(), None), (rs.rules.FedBuff(buffer=3), 4)],

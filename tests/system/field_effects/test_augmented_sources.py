@@ -72,6 +72,7 @@ def assert_as_on_flipped_images(data, local):
     torch.testing.assert_close(trained(replace(data, augment=FLIP), local), trained(flipped, local))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "name", [name for name, cls in describe.catalogue()["data"].items() if "augment" in field_types(cls)]
 )
@@ -92,6 +93,7 @@ def test_a_training_function_gets_transformed_and_augmented_images():
     assert_as_on_flipped_images(hugging_face(tensor), rs.Local(train=train, batch_size=2))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("source", "field", "value"),
     [

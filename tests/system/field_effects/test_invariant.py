@@ -96,6 +96,7 @@ def test_every_exemption_names_a_field():
     assert [p for p in (*PATTERNS, *LISTED) if not any(fnmatchcase(field, p) for field in fields)] == []
 
 
+@pytest.mark.slow
 def test_the_law_finds_a_field_that_is_never_read():
     @dataclasses.dataclass(frozen=True)
     class Forgetful(rs.rules.Averaging):
@@ -107,6 +108,7 @@ def test_the_law_finds_a_field_that_is_never_read():
 WITH_DROPOUT = rs.models.Custom(nn.Sequential(nn.Flatten(), nn.Dropout(), nn.Linear(16, 3)))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("rule", "changes", "words"),
     [

@@ -67,6 +67,7 @@ def two_messages(pair, first_in=lambda round: True):
     return experiment(rule_of(round), uplink=FEEDBACK, downlink=C.TopK(0.5), rounds=4)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", PAIRS)
 def test_functions_with_one_name_have_their_own_memories_and_copies(kind):
     assert same(two_messages(PAIRS[kind]).run(None), two_messages(lambda: (scaled, nothing)).run(None))
@@ -92,6 +93,7 @@ Pair = collections.namedtuple("Pair", "a b")
 PACKED = {"matrix": torch.stack, "named tuple": lambda rows: Pair(*rows)}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("packed", PACKED)
 @pytest.mark.parametrize(
     "channel",

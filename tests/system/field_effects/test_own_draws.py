@@ -98,6 +98,7 @@ def of(name, **more):
     return experiment(**PARTS[name] | {"execution": rs.Execution(block=2)} | more)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", PARTS)
 def test_runs_repeat_also_with_a_record(name):
     first = of(name).run(None)
@@ -118,6 +119,7 @@ def test_the_programs_own_numbers_go_on_as_without_the_run():
     assert global_random_generators.state() == before
 
 
+@pytest.mark.slow
 def test_a_run_resumes_with_the_same_numbers(tmp_path):
     def interrupt(event):
         if isinstance(event, rs.events.RoundDone) and event.round == 1:

@@ -75,6 +75,7 @@ def assert_as_the_plain_simulator(choice, in_plain_copies=False):
         assert not found, f"{choice}, in the form {sim.execution.form}\n" + "\n".join(found)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("choice", CASES, ids=described)
 def test_as_the_plain_simulator(choice):
     assert_as_the_plain_simulator(choice, choice in IN_PLAIN_COPIES)
@@ -109,6 +110,7 @@ def test_the_plain_experiment_has_a_factored_layer(monkeypatch):
     assert calls
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", FACTORED)
 def test_with_a_factored_layer(name, monkeypatch):
     """Where a feature rules factoring out, raysim must notice that and compute the layer as usual."""
@@ -116,6 +118,7 @@ def test_with_a_factored_layer(name, monkeypatch):
     assert_as_the_plain_simulator(FACTORED[name])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("pair", IMPOSSIBLE, ids=described)
 def test_refused_in_words(pair):
     choice = dict(COVERING.completed(list(pair)))
@@ -129,6 +132,7 @@ def test_every_pair_is_covered():
     assert covered.issuperset(COVERING.pairs())
 
 
+@pytest.mark.slow
 def test_the_same_experiments_in_every_process():
     """Else several processes of pytest would collect different tests."""
     names, impossible = {name: list(values) for name, values in FEATURES.items()}, [*IMPOSSIBLE, *KNOWN]

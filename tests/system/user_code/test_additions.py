@@ -113,6 +113,7 @@ def experiment(program, rule):
     )
 
 
+@pytest.mark.slow
 @pytest.mark.filterwarnings("ignore:.*left the model as it was")
 @pytest.mark.parametrize(
     "program",

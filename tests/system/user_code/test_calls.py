@@ -56,6 +56,7 @@ def loaders(*sizes):
     return [DataLoader(TensorDataset(torch.ones(size, 64), torch.arange(size) % 10), 4) for size in sizes]
 
 
+@pytest.mark.slow
 @pytest.mark.filterwarnings("ignore:.*Evaluation")
 def test_a_function_gets_its_clients_validation_loader():
     def needs(device, valloader, net, trainloader):

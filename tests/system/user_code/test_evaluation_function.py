@@ -45,6 +45,7 @@ def of_loaders(function=measure, **data):
     )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "changes",
     [
@@ -68,6 +69,7 @@ def test_the_usual_function_gives_all_of_raysims_columns(changes):
     pd.testing.assert_frame_equal(found.clients, expected.clients, rtol=0, atol=1e-5)
 
 
+@pytest.mark.slow
 def test_the_clients_loaders_stand_in_for_a_test_set():
     tests = loaders(5, 17, 9)
     sim = of_loaders(client_tests=tests, validation=loaders(4, 4, 4))
@@ -107,6 +109,7 @@ def test_raysim_never_calls_forward(tmp_path):
     assert losses.iloc[-1] < losses.iloc[0]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("local", [BUILT, rs.Local(train=remembering, batch_size=128)], ids=["built", "own"])
 def test_it_changes_nothing_in_training(local):
     def partly_frozen():
@@ -125,6 +128,7 @@ def test_it_changes_nothing_in_training(local):
     assert torch.equal(results[0].x_P, results[1].x_P)
 
 
+@pytest.mark.slow
 def test_draws_depend_on_round_and_client_alone():
     sim = random_experiment()
     clients = sim.run(None).clients
@@ -134,6 +138,7 @@ def test_draws_depend_on_round_and_client_alone():
     assert list(other.server_noise[-5:]) == list(clients.server_noise[-5:])
 
 
+@pytest.mark.slow
 def test_yaml_and_a_resumed_run(tmp_path):
     sim = judged(functools.partial(named, column="elbo"), better={"elbo": "max"}, test=0.2)
     again = rs.Simulation.from_yaml(sim.to_yaml())
@@ -142,6 +147,7 @@ def test_yaml_and_a_resumed_run(tmp_path):
     assert same(rs.resume(tmp_path / "run", overrides=["rounds=2"]), sim.run(None))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("column", "better"), [("dice", None), ("elbo", {"elbo": "max"})])
 def test_its_numbers_stop_runs_and_rank_sweeps(column, better):
     sim = judged(functools.partial(named, column=column), better=better, validation=0.1)
@@ -152,6 +158,7 @@ def test_its_numbers_stop_runs_and_rank_sweeps(column, better):
     assert f"val_{column}" in table
 
 
+@pytest.mark.slow
 def test_a_run_without_a_loss_is_shown_by_its_number(tmp_path):
     sim = judged(named)
     result = sim.run(None)
@@ -213,6 +220,7 @@ def test_doubtful_results_warn(returned, words):
         judged(lambda model, loader: returned).run(None)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("make", "words"),
     [
@@ -245,6 +253,7 @@ class ByModule(rs.parts.Probe):
         return {"dice": clients.module(server.x_P)(torch.ones(1, 64))[0, 0].item()}
 
 
+@pytest.mark.slow
 @pytest.mark.filterwarnings("ignore:The clients of this run have layers")
 @pytest.mark.parametrize("keep", [(), ("4.*",)])
 def test_a_probe_gets_the_servers_module(keep):

@@ -111,6 +111,7 @@ def assert_same(result, plain, **figures):
         ), name
 
 
+@pytest.mark.slow
 def test_tied_weights_and_padding():
     class Tied(nn.Module):
         def __init__(self):
@@ -307,6 +308,7 @@ def test_dictionaries_in_and_out():
     assert_same(result, plain, loss=loss(plain(x), y))
 
 
+@pytest.mark.slow
 def test_packed_sequences_from_a_collate_function():
     class Reader(nn.Module):
         def __init__(self):
@@ -462,6 +464,7 @@ def test_weighted_sampler_in_a_loader():
     assert_same(result, fedavg(model, [loader(data)], plain_steps(F.cross_entropy)))
 
 
+@pytest.mark.slow
 def test_lazy_layers_on_transformed_images():
     class Images(Dataset):
         def __init__(self, transform):

@@ -48,6 +48,7 @@ def run(make):
     return experiment(rs.Local(train=train, batch_size=32)).run(None)
 
 
+@pytest.mark.slow
 def test_fit_trains_as_the_function_in_it():
     assert same(run(Client), experiment(rs.Local(train=sgd, batch_size=32)).run(None))
 

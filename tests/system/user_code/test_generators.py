@@ -75,6 +75,7 @@ def experiment(data, train=sgd, **fields):
     return rs.Simulation(data=data, model=model, local=rs.Local(train=train), rounds=2, **fields)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", NOISES)
 def test_generators_of_a_data_set_are_seeded(kind):
     drawn = []
@@ -90,6 +91,7 @@ def test_generators_of_a_data_set_are_seeded(kind):
     assert len(set(drawn)) == 4
 
 
+@pytest.mark.slow
 def test_those_of_items_that_raysim_reads_too():
     new = lambda: Noisy(np.random.default_rng().random)
     first, second = (experiment(TorchDataset([new(), new()], new())).run(None) for _ in range(2))

@@ -18,6 +18,7 @@ class Pulling(Rule):
         return server.at(clients.mean(pulled, server.x_P))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("unscales", [False, True])
 @pytest.mark.parametrize("rule", [rs.rules.FedProx(1.0), rs.rules.FedDyn(alpha=0.5), Pulling()], ids=repr)
 def test_as_without_a_scaler_where_a_step_that_overflows_is_left_out(rule, unscales):

@@ -16,6 +16,8 @@ from raysim import parts
 from tests.coordinator.invariants.mistakes import normalised
 from tests.system.user_code.natural_optimizers import PLAIN, SHARES, SIZES, TRAINED, experiment
 
+pytestmark = pytest.mark.slow
+
 SEEN = defaultdict(list)
 SEED = 5
 ROUNDS = [0, 1, 2]

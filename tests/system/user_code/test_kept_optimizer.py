@@ -96,6 +96,7 @@ def kept_by_hand(sim, make, train=with_optimizer):
     return by_hand(sim, each)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", [Adapting, Remembering, Lookahead])
 def test_all_that_an_optimiser_holds_continues_also_after_a_checkpoint(kind, tmp_path):
     sim = experiment(rs.Local(kind, **WORK))
@@ -110,6 +111,7 @@ def decaying(model, loader, optimizer):
     optimizer.param_groups[0]["lr"] *= 0.5
 
 
+@pytest.mark.slow
 def test_a_rate_that_the_function_sets_lasts():
     sgd = functools.partial(optim.SGD, lr=0.2)
     sim = experiment(rs.Local(sgd, train=decaying, **WORK))
@@ -148,6 +150,7 @@ def unfreezing(model, client):
     return optim.SGD(list(model.parameters())[: 1 + client.round], 0.1)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("make", "words"), [(Late, "holds lock"), (unfreezing, "other parameters")])
 def test_what_cannot_continue_is_refused_with_a_cure(make, words):
     with pytest.raises(rs.ConfigError, match=f"{words}.*keep_state=False"):

@@ -12,6 +12,8 @@ import raysim as rs
 from raysim._coordinator.replay.short_work import do_short_work
 from tests.system.user_code.usual import sgd
 
+pytestmark = pytest.mark.slow
+
 
 def experiment(context):
     Batch = collections.namedtuple("Batch", "x y")
@@ -66,7 +68,6 @@ def test_the_program_starts_no_workers_for_its_small_copy(context, capfd):
     assert capfd.readouterr() == ("", "")
 
 
-@pytest.mark.slow
 def test_workers_on_an_actor(ray_session):
     found = experiment("spawn").replaced({"placement.actors": 1}).run(None)
     assert torch.equal(found.x_P, experiment(None).run(None).x_P)

@@ -12,6 +12,8 @@ import raysim as rs
 from tests.support.experiments import same
 from tests.system.user_code.usual import experiment, with_optimizer
 
+pytestmark = pytest.mark.slow
+
 STEPS, ROUNDS = 2, 4
 LONG = {
     "warm-up": lambda o: lr_scheduler.LinearLR(o, 0.1, total_iters=5),

@@ -18,6 +18,8 @@ from tests.system.user_code.natural_optimizers import (
     experiment,
 )
 
+pytestmark = pytest.mark.slow
+
 
 class Returning(Assigning):
     def update(self, x_CP, grad_CP, state, lr):
@@ -98,7 +100,6 @@ def test_every_style_is_heavy_ball_in_every_place(place):
             torch.testing.assert_close(run(style()), expected, **near, msg=style.__name__)
 
 
-@pytest.mark.slow
 def test_compiled_steps_keep_assigned_state(traced):
     few = {"epochs": None, "steps": 1, "keep_state": True}
     assert_same_model(

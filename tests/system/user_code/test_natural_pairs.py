@@ -12,6 +12,8 @@ from tests.coordinator.invariants.mistakes import normalised
 from tests.system.user_code.natural_optimizers import HEAVY, MLP, experiment
 from tests.system.user_code.natural_rules import TIMED, Gossiping, Momentum, adding, rule_of, skipping
 
+pytestmark = pytest.mark.slow
+
 
 def train(model, loader):
     optimizer = torch.optim.SGD(model.parameters(), 0.1)

@@ -69,6 +69,7 @@ EXCHANGES = {
 }
 
 
+@pytest.mark.slow
 @BLOCKS
 @pytest.mark.filterwarnings("ignore:Local.(batch_size|shuffle)")
 @pytest.mark.parametrize("kind", EXCHANGES)
@@ -92,6 +93,7 @@ def test_several_exchanges_are_a_plain_loop_with_its_statistics(kind, block):
     )
 
 
+@pytest.mark.slow
 def test_the_training_loss_covers_the_steps_of_all_exchanges():
     def round(clients, server):
         for k in range(4):
@@ -104,6 +106,7 @@ def test_the_training_loss_covers_the_steps_of_all_exchanges():
     assert found["examples_seen"] == expected["examples_seen"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("turns", "changes"),
     [
@@ -123,6 +126,7 @@ def test_writing_in_place_is_as_writing_to_copies(turns, changes):
     assert "record" not in changes or found.cohort(2).equals(expected.cohort(2))
 
 
+@pytest.mark.slow
 def test_settings_that_a_rule_leaves_unused_are_named():
     descent = adding(lambda cohort, x_P: -cohort.lr * cohort.gradient(x_P, 0))
     with pytest.warns(UserWarning, match=r"only asks its clients for gradients.*momentum=0.5"):
@@ -163,6 +167,7 @@ def test_reading_arrivals_twice_is_refused():
     torch.testing.assert_close(linear(Each()).run(None).x_P, linear(Once()).run(None).x_P)
 
 
+@pytest.mark.slow
 @BLOCKS
 @pytest.mark.filterwarnings("ignore:Local.shuffle")
 @pytest.mark.parametrize("way", SKIPPING)
@@ -176,6 +181,7 @@ def test_skipped_work_is_neither_done_nor_counted(way, block):
     assert last.get("train_loss", 1) > 0.7  # the skipping client has half of the weight, and adds no zero
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "optimizer", [HEAVY, lambda params: torch.optim.SGD(params, 0.1, 0.5)], ids=["own", "torch"]
 )
@@ -187,6 +193,7 @@ def test_a_skipping_client_keeps_its_optimisers_state(optimizer):
         kept.replaced(rule=adding(lambda cohort, x_P: cohort.update(x_P, where=cohort.ids_C))).run(None)
 
 
+@pytest.mark.slow
 def test_neighbours_rows_add_up_to_their_mixture_and_cost_as_much(tmp_path):
     changes = {"devices": rs.Devices(up=1e3), "execution": rs.Execution(block=1)}
     sims = [experiment(PLAIN, rule=Gossiping(way), **changes) for way in (True, False)]

@@ -14,6 +14,7 @@ DECAY = functools.partial(torch.optim.lr_scheduler.ExponentialLR, gamma=0.9)
 WORK = {"epochs": 1, "batch_size": 256}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("keep_state", [False, True])
 def test_optimizer_and_scheduler_are_those_of_a_plain_loop(keep_state):
     momentum, made = functools.partial(torch.optim.SGD, lr=0.1, momentum=0.9), {}
@@ -99,6 +100,7 @@ IDLE = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("way", IDLE)
 def test_running_statistics_do_not_count_as_training(way):
     with pytest.warns(UserWarning, match="no parameter has moved"):

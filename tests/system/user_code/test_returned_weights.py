@@ -11,6 +11,8 @@ from torch.utils.data import DataLoader, TensorDataset
 
 import raysim as rs
 
+pytestmark = pytest.mark.slow
+
 X = torch.randn(2, 24, 6, generator=torch.Generator().manual_seed(0))
 LOADERS = [DataLoader(TensorDataset(x, x[:, :3].argmax(1)), 8) for x in X]
 

@@ -15,6 +15,8 @@ from tests.support.invariants import assert_same_everywhere, ragged
 from tests.system.user_code.judged_experiments import long_random_run
 from tests.system.user_code.usual import experiment, groups, remembering, sgd, with_optimizer
 
+pytestmark = pytest.mark.slow
+
 HALF = lambda optimizer: torch.optim.lr_scheduler.ConstantLR(optimizer, 0.5, 10**6)
 WAYS = {
     "class": {"optimizer": functools.partial(torch.optim.SGD, lr=0.1)},
@@ -95,7 +97,6 @@ long_random_run().run(sys.argv[1], on_event=kill)
 """
 
 
-@pytest.mark.slow
 def test_bits_are_the_same_after_a_kill_and_on_actors(ray_session, tmp_path, pytestconfig):
     killed = subprocess.run(
         [sys.executable, "-c", KILLED, tmp_path / "run"], cwd=pytestconfig.rootpath, check=False

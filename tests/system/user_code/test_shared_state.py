@@ -130,6 +130,7 @@ def fedavg(sim):
     return model.eval()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", NETWORKS)
 @pytest.mark.filterwarnings("ignore:.*weight_norm", "ignore:.*begins again")
 def test_the_state_is_that_of_a_plain_loop(kind, tmp_path):
@@ -154,6 +155,7 @@ def test_only_what_changes_and_is_not_kept_is_sent(tmp_path):
     assert result.totals["bits_up"] == 3 * 3 * 32 * (72 + 27 + 64 + 8)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "changes",
     [
@@ -168,6 +170,7 @@ def test_buffers_are_means_whatever_happens_to_parameters(changes):
     torch.testing.assert_close(sim.run(None).model()[0].centre, fedavg(sim)[0].centre)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("scheme", ["", "file://"])
 def test_a_resumed_run_begins_again_at_a_late_change(scheme, tmp_path):
     sim = experiment("late", rounds=4, checkpoint_every=1)
@@ -181,6 +184,7 @@ def test_a_resumed_run_begins_again_at_a_late_change(scheme, tmp_path):
     torch.testing.assert_close(stored.model().state_dict(), fedavg(sim).state_dict())
 
 
+@pytest.mark.slow
 def test_a_trial_repeats_only_its_own_rounds(tmp_path):
     sim = experiment("late", rounds=4)
     for round in range(4):

@@ -58,6 +58,7 @@ def loop(make, schedule=None, keep=False, term=None):
     return train
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("name", "keep"), [("SGD", False), ("AdamW", False), *((name, True) for name in OPTIMIZERS)]
 )
@@ -66,6 +67,7 @@ def test_an_optimiser_takes_the_steps_of_a_loop_by_hand(name, keep):
     assert_close(sim.run(None), by_hand(sim, loop(OPTIMIZERS[name], keep=keep)))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("name", "keep"), [("Sequential", False), *((name, True) for name in SCHEDULERS)])
 def test_a_scheduler_follows_each_step(name, keep):
     make, schedule = OPTIMIZERS["AdamW"], SCHEDULERS[name]
@@ -78,6 +80,7 @@ def proximal(model, start):
     return 0.25 * sum((p - s).square().sum() for p, s in zip(model.parameters(), start, strict=True))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "make",
     [OPTIMIZERS["RAdam"], lambda model: optim.LBFGS(model.parameters(), 0.1, max_iter=2, history_size=2)],
@@ -119,6 +122,7 @@ def sharply(model, loader, optimizer):
         optimizer.step(closure)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("asks", [False, True])
 def test_an_optimiser_that_insists_on_its_optional_closure_gets_it(asks):
     sim = experiment(rs.Local(functools.partial(Sharp, asks=asks), epochs=1, batch_size=256, keep_state=True))
@@ -186,6 +190,7 @@ rounds: 2
 """
 
 
+@pytest.mark.slow
 def test_a_file_names_classes_of_torch_and_their_arguments_are_fields(tmp_path):
     sim = rs.Simulation.from_yaml(YAML, ["local.optimizer.lr=0.02"])
     optimizer = lambda model: optim.AdamW(model.parameters(), 0.02, (0.8, 0.9))
@@ -196,6 +201,7 @@ def test_a_file_names_classes_of_torch_and_their_arguments_are_fields(tmp_path):
     assert same(rs.resume(tmp_path / "run", overrides=["rounds=3"]), sim.replaced(rounds=3).run(None))
 
 
+@pytest.mark.slow
 def test_a_sweep_varies_the_arguments():
     sim = rs.Simulation.from_yaml(YAML)
     found = rs.tuning.sweep(
@@ -205,6 +211,7 @@ def test_a_sweep_varies_the_arguments():
     assert found.table()["loss"].min() == pytest.approx(found.best().run(None).metrics["loss"].iloc[-1])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("keep", [False, True])
 def test_a_schedule_of_raysim_may_be_the_step_size(keep):
     lr, fields = rs.optimizers.Cosine(0.1, rounds=3), {"epochs": 1, "batch_size": 64, "keep_state": keep}
@@ -262,6 +269,7 @@ def test_mistakes_in_a_file_are_explained(change, words):
         rs.Simulation.from_yaml(YAML, [change]).run(None)
 
 
+@pytest.mark.slow
 def test_the_usual_recipe_applies_to_a_torch_optimiser():
     lr = rs.schedules.WarmUp(steps=4, then=rs.schedules.Cosine(0.01, steps=30))
     fields = {"epochs": 1, "batch_size": 16, "accumulate": 3, "clip_norm": 0.3, "keep_state": True}

@@ -26,6 +26,7 @@ def own(train, **changes):
     return experiment(rs.Local(train=train, batch_size=32), **changes)
 
 
+@pytest.mark.slow
 def test_a_function_trains_as_in_a_loop_by_hand():
     sim = experiment(rs.Local(train=functools.partial(sgd, passes=2), epochs=2, batch_size=32))
     assert_close(sim.run(None), by_hand(sim, lambda model, batches, client: sgd(model, batches)))
@@ -39,6 +40,7 @@ def test_batches_are_augmented_as_in_other_forms():
     torch.testing.assert_close(sim.run(None).x_P, usual.x_P, rtol=0, atol=1e-5)
 
 
+@pytest.mark.slow
 def test_the_loader_is_a_data_loader_whose_data_set_serves_others():
     def train(model, loader):
         data = loader.dataset
@@ -60,6 +62,7 @@ def test_the_loader_is_a_data_loader_whose_data_set_serves_others():
     assert own(train).run(None).metrics["accuracy"].iloc[-1] > 0.3
 
 
+@pytest.mark.slow
 def test_global_generators_follow_the_client_and_are_left_as_they_were():
     drawn = []
 
@@ -92,6 +95,7 @@ class Impure(nn.Module):
         return self.inner(x)
 
 
+@pytest.mark.slow
 def test_an_impure_network_runs():
     optimizer = functools.partial(torch.optim.SGD, lr=0.1)
     result = own(sgd, model=Impure).run(None)
@@ -137,6 +141,7 @@ def test_a_loss_that_is_no_number_is_a_divergence():
     assert own(lambda model, loader: sgd(model, loader) * np.nan).run(None).status == "diverged"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("field", "each"), [("step_seconds", 10), ("example_seconds", 1)])
 def test_simulated_time_follows_the_batches_that_are_drawn(field, each):
     def train(model, loader, client):
@@ -147,6 +152,7 @@ def test_simulated_time_follows_the_batches_that_are_drawn(field, each):
     assert sim.run(None).metrics["sim_seconds"].iloc[-1] == pytest.approx(2 * 0.5 * longest)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "changes",
     [
@@ -183,6 +189,7 @@ def test_a_state_comes_back_as_it_was():
     torch.testing.assert_close(found, value, rtol=0, atol=0)
 
 
+@pytest.mark.slow
 def test_a_state_that_grows_is_kept_through_a_resume_and_not_changed_by_measuring(tmp_path):
     sim = own(remembering, cohort=3, rounds=4)
     whole = sim.run(None)
@@ -192,12 +199,14 @@ def test_a_state_that_grows_is_kept_through_a_resume_and_not_changed_by_measurin
     assert not torch.equal(own(recipe, cohort=3, rounds=4).run(None).x_P, whole.x_P)
 
 
+@pytest.mark.slow
 def test_a_changed_function_does_not_resume(tmp_path):
     own(lambda model, loader: sgd(model, loader, 0.1), rounds=1).run(tmp_path / "run")
     with pytest.raises(rs.ConfigError, match=r"local\.train"):
         rs.resume(tmp_path / "run", simulation=own(lambda model, loader: sgd(model, loader, 0.2)))
 
 
+@pytest.mark.slow
 def test_a_file_names_a_function_and_sets_its_arguments():
     sim = own(recipe).replaced({"local.train": {"name": "tests.system.user_code.usual:sgd", "lr": 0.3}})
     assert rs.Simulation.from_yaml(sim.to_yaml()) == sim
@@ -213,6 +222,7 @@ class Trainer:
         return sgd(model, loader)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "train",
     [
@@ -240,6 +250,7 @@ def after_training(change):
     return lambda model, loader, client: (sgd(model, loader), change(model, client))[1]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("change", "words"),
     [
@@ -259,6 +270,7 @@ def test_what_would_be_lost_is_refused(change, words):
         own(after_training(change), model=with_frozen).run(None)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("local", "words"),
     [
@@ -328,6 +340,7 @@ class Wrapped(torch.optim.Optimizer):
         return self.inner.step(closure)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("parts", "closes"), [(1, True), (2, False), (2, True)])
 def test_a_term_enters_each_step_once(parts, closes):
     def train(model, loader):
@@ -346,6 +359,7 @@ def test_a_term_enters_each_step_once(parts, closes):
     torch.testing.assert_close(sim.run(None).x_P, usual.x_P, rtol=0, atol=1e-5)
 
 
+@pytest.mark.slow
 def test_a_run_can_be_planned():
     sim = own(recipe).replaced({"local.train": "tests.system.user_code.usual:recipe"})
     facts = measure_rounds.calibrate(sim, ray=False, seconds=0.1)
@@ -354,6 +368,7 @@ def test_a_run_can_be_planned():
     assert choose_block_size(1000, facts.row_floats, "cpu", backend=facts.form) == 15
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("when_needed", [False, True])
 def test_the_loader_has_the_items_of_the_clients_own_data_sets(when_needed):
     def of_client(client):
@@ -370,6 +385,7 @@ def test_the_loader_has_the_items_of_the_clients_own_data_sets(when_needed):
     torch.testing.assert_close(sim.run(None).x_P, usual.run(None).x_P, rtol=0, atol=1e-5)
 
 
+@pytest.mark.slow
 def test_a_budget_of_privacy_allows_for_what_clients_remember():
     private = {
         "uplink": rs.privacy.GaussianMechanism(epsilon=4.0),

@@ -9,8 +9,9 @@ import pytest
 from raysim._jobs.study.difference_estimates import NO_HEADROOM
 from tests.system.verdicts import looks
 
+pytestmark = pytest.mark.slow
 
-@pytest.mark.slow
+
 def test_true_gaps_are_found_and_equal_optima_have_no_winner():
     summary = looks.summarise(looks.tune_task("cifar2", 4))
     assert summary["found"][looks.POINT] >= 40

@@ -64,6 +64,7 @@ def is_stored(entry, name, at):
     return has_same_trials and has_same_winner and entry["runs"] == TABLES[f"{name}/runs"][at]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("name", "trials"), [("exact", "auto"), ("exact, 12 trials", 12)])
 def test_the_tables_hold_todays_searches_of_exact_problems(name, trials):
     for problem in ("SGD 256", "FedAvg"):
@@ -71,6 +72,7 @@ def test_the_tables_hold_todays_searches_of_exact_problems(name, trials):
         assert is_stored(entry, name, (0, list(exact.PROBLEMS).index(problem), 0)), STALE
 
 
+@pytest.mark.slow
 def test_the_tables_hold_todays_wide_search():
     entry = tunings.entry_of_exact_problem("heavy 16", tunings.FIRST_TUNING, at_once=12)
     assert is_stored(entry, "exact, 12 at once", (0, list(exact.PROBLEMS).index("heavy 16"), 0)), STALE

@@ -37,6 +37,7 @@ def test_all_programs_are_listed_and_none_knows_of_raysim():
         assert "tests." not in file.read_text()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("name", "keep", "numbers"),
     [
@@ -53,6 +54,7 @@ def test_only_what_changes_is_sent(name, keep, numbers):
     assert last.bits_down == last.bits_up
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("name", "steps"), [("simclr", 3), ("diffusion", 5), ("vae", 4), ("molecules", 4)])
 def test_a_round_takes_the_steps_and_the_message_of_the_largest_client(name, steps):
     devices = rs.Devices(step_seconds=0.5, up=1000)
@@ -64,6 +66,7 @@ def update_of(state, shared):
     return torch.cat([(state[name] - shared[name]).flatten() for name in shared])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["sentiment", "speech"])
 def test_compression(name):
     def largest_quarter(state, shared):
@@ -75,6 +78,7 @@ def test_compression(name):
     assert_agrees(result, plain_loop(PROGRAMS[name]), sent=largest_quarter)
 
 
+@pytest.mark.slow
 @COVERS_BUFFERS
 @pytest.mark.parametrize("name", ["recommender", "mean_teacher"])
 def test_clipping_covers_the_whole_state(name):
@@ -88,6 +92,7 @@ def test_clipping_covers_the_whole_state(name):
     assert_agrees(result, plain_loop(PROGRAMS[name]), sent=clipped)
 
 
+@pytest.mark.slow
 @COVERS_BUFFERS
 @pytest.mark.parametrize("name", ["vae", "mean_teacher"])
 def test_noise_covers_the_whole_state(name):
@@ -101,6 +106,7 @@ def test_noise_covers_the_whole_state(name):
     assert noisy.metrics.epsilon.iloc[-1] > 0
 
 
+@pytest.mark.slow
 def test_a_sweep_ranks_by_the_programs_own_test(tmp_path, monkeypatch, blank_figures):
     program = PROGRAMS["sentiment"]
     rates = [0.001, 0.1, 0.5]

@@ -47,23 +47,27 @@ def crossed(program, **changes):
     )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("program", PROGRAMS.values(), ids=list(PROGRAMS))
 def test_fedavg(program):
     assert_agrees(simulation(program).run(None), plain_loop(program))
 
 
+@pytest.mark.slow
 @some("fine_tuning", "fno", "gan", "maml", "recommender")
 def test_fedprox(program):
     result = simulation(program, rule=rs.rules.FedProx(mu=MU)).run(None)
     assert_agrees(result, plain_loop(program, mu=MU))
 
 
+@pytest.mark.slow
 @some("mean_teacher", "multilabel", "pruned", "simclr", "vq_vae")
 def test_keep(program, tmp_path):
     result = simulation(program, keep=[program.keep]).run(tmp_path)
     assert_agrees(result, plain_loop(program, keep=program.keep))
 
 
+@pytest.mark.slow
 @some("dqn", "swa", "vq_vae")
 def test_resume(program, tmp_path):
     """The model is given as its class or function, as most users give it."""

@@ -7,6 +7,7 @@ import torch
 from raysim._tools.bench import decoder_model_timing
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("case", ["diloco", "parallel", "alone"])
 def test_both_end_in_the_same_weights(case, tmp_path, monkeypatch):
     sizes = {

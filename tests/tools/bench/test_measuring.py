@@ -41,6 +41,7 @@ if child:
 """
 
 
+@pytest.mark.slow
 @on_linux
 @pytest.mark.skipif(
     not hasattr(os, "memfd_create"), reason="this build of Python has no shared memory without names"
@@ -53,6 +54,7 @@ def test_the_peak_has_all_processes_and_their_shared_memory_once(monkeypatch):
     assert 60e6 < measured.peak.ray < 80e6
 
 
+@pytest.mark.slow
 def test_a_limit_ends_all_processes_and_keeps_their_results():
     program = (
         "import json, os, time; pid = os.fork(); pid and print(json.dumps({'pid': pid})); time.sleep(60)"
@@ -69,6 +71,7 @@ def test_a_call_returns_its_result_or_its_error():
         timing_helpers.call_in_process("json", "loads", "")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", BENCHMARKS)
 def test_a_benchmark_has_its_own_options(name, capsys):
     assert call("bench", name, "--help") == 0

@@ -26,6 +26,7 @@ def tiny(tmp_path, monkeypatch):
     return tmp_path
 
 
+@pytest.mark.slow
 def test_run_writes_a_folder_named_after_the_file(tiny, capsys, figures):
     assert call("run", "tiny.yaml") == 0
     out = capsys.readouterr().out
@@ -54,6 +55,7 @@ def test_diverged_run_has_its_own_exit_code_and_advice(tiny, capsys):
     assert "kept in out" in " ".join(out.split())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("line", "said"),
     [
@@ -104,6 +106,7 @@ def test_client_errors_give_exit_code_1_and_other_errors_a_traceback(tiny, capsy
         main(["run", "tiny.yaml"])
 
 
+@pytest.mark.slow
 def test_plot_and_compare_draw_runs(tiny, capsys):
     for name, lr in (("a", "0.1"), ("b", "0.2")):
         assert call("run", "tiny.yaml", f"local.optimizer.lr={lr}", "--folder", name, "--quiet") == 0
@@ -122,6 +125,7 @@ def test_plot_and_compare_draw_runs(tiny, capsys):
     assert "cannot be written" in capsys.readouterr().err
 
 
+@pytest.mark.slow
 def test_runs_with_equal_names_get_longer_labels(tiny, capsys):
     for name in ("x/run", "y/run"):
         assert call("run", "tiny.yaml", "rounds=1", "--folder", name, "--quiet") == 0
@@ -155,6 +159,7 @@ def test_doctor_exits_1_on_a_problem(tiny, capsys, monkeypatch):
         assert "Call it back." in capsys.readouterr().out
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("module", ["raysim", "raysim._tools.cli"])
 def test_help_as_installed(module):
     command = [sys.executable, "-m", module, "--help"]
@@ -170,6 +175,7 @@ def test_quickstart_is_a_valid_experiment():
     assert simulation.placement.actors == 2
 
 
+@pytest.mark.slow
 def test_partition_and_topology_are_drawn_without_a_run(tiny, capsys):
     gossip = FOUR_OF_TWELVE.replace("cohort: 4\n", "rule: {name: Gossip, topology: Ring}\n")
     Path("gossip.yaml").write_text(gossip)
@@ -181,6 +187,7 @@ def test_partition_and_topology_are_drawn_without_a_run(tiny, capsys):
     assert "The rule Averaging of this experiment has no topology" in capsys.readouterr().err
 
 
+@pytest.mark.slow
 def test_plot_clients_draws_each_of_them(tiny, capsys):
     assert (
         call("run", "tiny.yaml", "evaluation.test=0.3", "evaluation.unseen=0.2", "--folder", "out", "--quiet")
@@ -209,6 +216,7 @@ def test_the_version(capsys):
     assert capsys.readouterr().out == f"raysim {rs.__version__}\n"
 
 
+@pytest.mark.slow
 def test_values_with_commas_get_a_sweep_that_works(tiny, capsys):
     assert call("run", "tiny.yaml", "local.optimizer.lr=0.1,0.3") == 2
     suggested = capsys.readouterr().err.split("raysim sweep with '")[1].split("'")[0]

@@ -10,6 +10,8 @@ import raysim as rs
 from tests.support.commands import call
 from tests.tools.cli.small import FOUR_OF_TWELVE, work_in
 
+pytestmark = pytest.mark.slow
+
 RULES = """
 from dataclasses import dataclass
 

@@ -25,6 +25,7 @@ def here(tmp_path, monkeypatch, capsys):
     return tmp_path
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("command", "name"),
     [
@@ -46,6 +47,7 @@ def test_a_figure_of_somebodys_keeps_its_name(here, capsys, command, name):
     assert sorted(p.name for p in here.glob("*.png")) == [f"{name}-2.png", f"{name}.png"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("ending", ["png", "PNG", "pdf", "svg", "eps", "jpg"])
 def test_a_figure_with_a_name_takes_the_place_of_raysims_alone(here, capsys, ending):
     name = f"my figure.{ending}"
@@ -58,6 +60,7 @@ def test_a_figure_with_a_name_takes_the_place_of_raysims_alone(here, capsys, end
     assert Path(name).read_bytes() == b"mine"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("ending", ["png", "pdf", "svg"])
 def test_a_named_figure_replaces_one_of_an_earlier_release(here, ending):
     """They were not signed: Matplotlib's own mark is all that they have."""

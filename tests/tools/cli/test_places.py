@@ -62,6 +62,7 @@ def test_the_folder_of_an_experiment_is_not_a_run_folder(here, capsys):
     assert Path("metrics.jsonl").read_text() == '{"epoch": 1}\n'
 
 
+@pytest.mark.slow
 def test_studies_and_probes_write_over_none_of_a_users_files(here):
     Path("study.yaml").write_text(f"{DIGITS}study: {{variants: {{a: {{}}}}}}\n")
     probe = f"{DIGITS}regimes: {{along: batch_size, values: [1, 2, 4, 8], target: 0.1}}\n"
@@ -85,6 +86,7 @@ def test_tables_are_not_written_over_files_of_another_kind(here, capsys):
     assert Path("e.yaml").read_text() == before
 
 
+@pytest.mark.slow
 def test_every_path_may_begin_with_the_home_folder(here, capsys):
     home, folder = here.parent / "home", "~/deep/r"
     (home / "e.yaml").write_text(DIGITS)
@@ -103,6 +105,7 @@ def test_every_path_may_begin_with_the_home_folder(here, capsys):
     assert not list(here.rglob("~*"))
 
 
+@pytest.mark.slow
 def test_python_finds_the_home_folder_too(here):
     home = here.parent / "home"
     sim = rs.Simulation.from_yaml(DIGITS)
@@ -159,6 +162,7 @@ def test_a_name_that_is_no_folders_is_refused(here, name):
     assert set(here.parent.rglob("*")) == {here.parent / "home", here}
 
 
+@pytest.mark.slow
 def test_other_names_are_folders(here):
     sim = rs.Simulation.from_yaml(DIGITS)
     for name in ("-größe Москва a.b 100%", "x" * 200, "~", "a\\b", "lr/0.1"):
@@ -197,6 +201,7 @@ def test_a_relative_path_leads_to_the_current_folder_where_nothing_is_beside_the
     assert first_loss("a") == first_loss("b")
 
 
+@pytest.mark.slow
 def test_two_files_with_the_same_name_are_reported(here, project, capsys):
     data(here / "own.npz", shift=1.0)
     assert call("run", "project/e.yaml") == 2
@@ -208,6 +213,7 @@ def test_two_files_with_the_same_name_are_reported(here, project, capsys):
     assert call("run", "project/e.yaml", "--quiet") == 0
 
 
+@pytest.mark.slow
 def test_resume_from_elsewhere_takes_the_same_file(here, monkeypatch):
     data(here / "own.npz")
     data(here / "elsewhere" / "own.npz", shift=5.0)
@@ -235,6 +241,7 @@ def test_a_run_with_moved_data_says_how_to_change_the_path(here, project, capsys
     assert call("resume", "r") == 0
 
 
+@pytest.mark.slow
 def test_studies_sweeps_and_probes_find_data_beside_their_file(project):
     blocks = {
         "study": "study: {variants: {a: {}, b: {data: {name: Npz, path: own.npz, normalize: false}}}}",
@@ -248,6 +255,7 @@ def test_studies_sweeps_and_probes_find_data_beside_their_file(project):
     assert f"path: {project / 'own.npz'}" in Path("runs/sweeps/sweep/best.yaml").read_text()
 
 
+@pytest.mark.slow
 def test_paths_that_a_sweep_varies_are_written_in_whole(here, monkeypatch):
     for name in ("one", "two"):
         data(here / "project" / f"{name}.npz", shift=float(len(name)))
@@ -259,6 +267,7 @@ def test_paths_that_a_sweep_varies_are_written_in_whole(here, monkeypatch):
     assert [s.values["data.path"] for s in rs.tuning.Sweep.read(here / "runs/sweeps/sweep").runs] == expected
 
 
+@pytest.mark.slow
 def test_a_study_moved_with_its_data_is_recognised(here, project, monkeypatch):
     (project / "s.yaml").write_text(f"{OWN}study: {{variants: {{a: {{}}}}}}\n")
     monkeypatch.chdir(project)
@@ -295,6 +304,7 @@ def test_a_job_finds_relative_paths_in_its_own_folder(here, monkeypatch):
 # ---- pictures of several runs ----------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_folders_without_metrics_are_skipped_with_a_message(here, capsys):
     Path("e.yaml").write_text(DIGITS)
     for folder in ("runs/a", "runs/b"):
@@ -321,6 +331,7 @@ def test_folders_without_metrics_are_skipped_with_a_message(here, capsys):
     assert "has no metrics yet" in capsys.readouterr().err
 
 
+@pytest.mark.slow
 def test_wrong_folders_are_refused_with_the_runs_nearby(here, capsys):
     Path("e.yaml").write_text(DIGITS)
     assert call("run", "e.yaml", "--folder", "several/a") == 0

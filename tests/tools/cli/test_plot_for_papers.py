@@ -18,6 +18,7 @@ def plot(*arguments):
     return done.exit_code, done.output + str(done.exception)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("over", "names"),
     [({"rule": RULES}, ["Averaging", "FedProx"]), ({"local.optimizer.lr": [0.1, 0.2]}, ["lr=0.1", "lr=0.2"])],
@@ -48,6 +49,7 @@ def test_other_widths_are_refused(tmp_path):
         assert "--width" in said
 
 
+@pytest.mark.slow
 def test_a_large_sweep_names_its_best_five_by_its_own_metric(tmp_path):
     over = {"local.optimizer.lr": [0.01 * 2**power for power in range(11)]}
     simulation = rs.Simulation.from_yaml(f"{THREE_CLIENTS}rounds: 2")

@@ -27,6 +27,7 @@ def problems(tree):
     return [jsonschema.exceptions.best_match([error]).message for error in validator().iter_errors(tree)]
 
 
+@pytest.mark.slow
 def test_all_examples_are_valid():
     trees = {file.name: config.read(file.read_text(encoding="utf-8")) for file in FILES}
     assert len(trees) > 30
@@ -74,6 +75,7 @@ def test_a_mistake_is_found(text):
     assert problems(config.read(text))
 
 
+@pytest.mark.slow
 def test_a_new_experiment_links_to_the_schema_beside_it(tmp_path, monkeypatch, capsys):
     monkeypatch.chdir(tmp_path)
     for arguments in (["describe", "--schema"], ["new"]):

@@ -27,6 +27,7 @@ SAID = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("words", SAID)
 def test_the_form_and_the_reason(words):
     (finding,) = explain_backend.examine(SAID[words], here=True)

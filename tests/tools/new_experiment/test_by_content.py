@@ -33,6 +33,7 @@ def assert_same(data, other):
         np.testing.assert_array_equal(getattr(data, part), getattr(other, part))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", BACKENDS)
 def test_formats_give_the_plain_result(name, capsys):
     write, said = BACKENDS[name]
@@ -49,6 +50,7 @@ def test_formats_give_the_plain_result(name, capsys):
         np.testing.assert_allclose(result.predict(f"new{name}").iloc[:, -1], right[:rows], rtol=1e-6)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("target", "y"), [("1", "column 1"), ("-2", "column 3"), ("column 2", "column 2")])
 def test_a_target_by_number(target, y):
     bare(ROWS, "a.csv")
@@ -69,6 +71,7 @@ def test_a_value_is_not_silently_a_name():
         rs.data.Table("a.csv", "1").load()
 
 
+@pytest.mark.slow
 def test_columns_without_names_never_shift():
     bare(ROWS[["label", *"abc"]], "a.csv")
     simulation = new("a.csv").replaced(data=rs.data.Table("a.csv", "column 1", features=["column 2"]))
@@ -82,6 +85,7 @@ def test_columns_without_names_never_shift():
         rs.data.Table("a.csv", "column 2", features=["column 3"], test="unlabelled.csv").load()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("given", ["pay.data", "."])
 def test_uci_with_its_test_file(given):
     rows = ROWS.assign(label=[">5", "<=5"] * 20)
@@ -103,6 +107,7 @@ def test_features_that_a_libsvm_file_lacks_are_zero():
     assert_same(rs.data.Table("w.*", "label").load(), rs.data.Table(pd.concat(parts), "label").load())
 
 
+@pytest.mark.slow
 def test_tweets_of_leaf_get_an_encoder():
     from tests.system.text_classifiers import write_encoder
 
@@ -123,6 +128,7 @@ def test_columns_of_ticks_are_inputs():
     assert len(np.unique(new("a.csv").data.load().x_train, axis=0)) == 2
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["room", "the room"])
 def test_spaces_within_values_separate_nothing(name):
     rows = ROWS.assign(**{name: ["Room 1", "Room 2", "Room 3", "Room 1"] * 10})
@@ -182,6 +188,7 @@ LEAF = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("dataset", "classes"), [("femnist", 62), ("synthetic", 5)])
 def test_a_sample_of_leaf_may_lack_a_class_in_training(dataset, classes):
     write_leaf("leaf", *LEAF[dataset])
@@ -190,6 +197,7 @@ def test_a_sample_of_leaf_may_lack_a_class_in_training(dataset, classes):
     assert new("leaf").load()[0].outputs == classes
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("dataset", LEAF)
 @pytest.mark.filterwarnings("ignore:.*tokens are left out")  # the comments are hardly longer than a window
 def test_folders_of_leaf(dataset):

@@ -386,6 +386,7 @@ def write(files):
             writers[file.suffix](file, index=False)
 
 
+@pytest.mark.slow
 @pytest.mark.filterwarnings("ignore:.*rows are left out")  # the report says so too
 @pytest.mark.parametrize("name", [*TABLES, *FOLDERS])
 def test_what_people_have(tmp_path, monkeypatch, name):

@@ -35,6 +35,7 @@ DOCUMENTS = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", DOCUMENTS)
 def test_documents_without_labels(name, tiny):
     DOCUMENTS[name]()
@@ -42,12 +43,14 @@ def test_documents_without_labels(name, tiny):
     assert tokens_in("docs_tokens") == tokens_of(tiny)
 
 
+@pytest.mark.slow
 def test_the_commands_lead_to_a_run(tiny):
     assert call("tokenize", written("a.jsonl", lines(key="body")), "--text", "body") == 0
     loss = new("tokens", "--clients", "2").run(None).metrics["loss"]
     assert loss.iloc[-1] < np.log(len(tiny))
 
 
+@pytest.mark.slow
 def test_a_tokenizer_asks_for_a_language_model(tiny):
     frame(text=TEXTS, label=[0, 1] * 30).to_parquet("a.parquet")
     new("a.parquet", "--tokenizer", "tiny")

@@ -33,6 +33,7 @@ def test_another_encoding_is_refused_and_the_cure_works(tmp_path, name, encoding
     assert proposed(file)[0].data.y == "Label"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "written",
     [

@@ -66,6 +66,7 @@ def test_gpus_share_a_round_equally_as_in_a_run():
     assert on(8, 1, sim, worker=gpu, clients=5).idle == 3
 
 
+@pytest.mark.slow
 def test_rows_travel_between_actors_that_have_neighbours():
     mixing = MeanRoundMeasurement(work_s=1.0, exchanges=2, mixings=1, mixed_bytes=4000)
     known = replace(FACTS, round=mixing, memory=replace(FACTS.memory, row=4000))
@@ -76,6 +77,7 @@ def test_rows_travel_between_actors_that_have_neighbours():
     assert halo(complete, 1000) == 1000 * 4000
 
 
+@pytest.mark.slow
 def test_memory_that_does_not_suffice_is_named():
     assert "memory of a node" in on(1, 1, worker=replace(WORKER, memory_gb=0.5)).full
     assert "memory of the head" in on(1, 1, clients=10**8).full
@@ -87,6 +89,7 @@ def quick(sim):
     return calibrate(sim, ray=False, rounds=2, seconds=0)
 
 
+@pytest.mark.slow
 def test_a_calibration_measures_what_travels():
     P = 64 * 16 + 16 + 16 * 10 + 10
     found = quick(digits(probes=(rs.probes.Drift(),)))
@@ -101,6 +104,7 @@ def test_a_calibration_measures_what_travels():
     assert leader.round.fetched_bytes == 3 * 4 * P
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("rule", "arrivals"), [(rs.rules.FedAsync(), 1), (rs.rules.FedBuff(buffer=3), 3)])
 def test_a_round_that_does_not_wait_has_the_work_of_its_arrivals(rule, arrivals):
     """Also if clients of unequal speed are trained ahead of time, many in one round and none in the next."""
@@ -124,6 +128,7 @@ TWO = {"partition": rs.partitions.IID(clients=2), "cohort": None}
 SGD = rs.optimizers.SGD(0.01)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("fields", "said"),
     [
@@ -219,6 +224,7 @@ def test_nodes_that_do_not_pay_are_named():
     assert on(1, 1, head=None).enough_nodes is None
 
 
+@pytest.mark.slow
 def test_what_travels_once_or_only_for_an_evaluation_is_measured():
     size = 4 * (64 * 16 + 16 + 16 * 10 + 10)
     aligned = quick(digits(rule=rs.rules.FedGA(beta=0.1))).round

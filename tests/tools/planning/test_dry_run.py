@@ -15,6 +15,7 @@ def with_sgd(lr, steps=2, momentum=0.0, **fields):
     )
 
 
+@pytest.mark.slow
 def test_experiments_that_differ_in_step_size_or_rounds_are_timed_once():
     one = {"a": with_sgd(0.1, rounds=10), "b": with_sgd(0.2, rounds=1000)}
     found = dry_run(one | {"steps": with_sgd(0.1, steps=3), "momentum": with_sgd(0.1, momentum=0.9)})
@@ -22,6 +23,7 @@ def test_experiments_that_differ_in_step_size_or_rounds_are_timed_once():
     assert min(found.core_s, found.h200_s) > 0
 
 
+@pytest.mark.slow
 def test_a_failure_does_not_stop_the_others(tmp_path):
     missing = digits(data=rs.data.Npz(str(tmp_path / "none.npz")))
     found = dry_run(

@@ -31,6 +31,7 @@ def plan(tmp_path, capsys):
     return planned
 
 
+@pytest.mark.slow
 def test_the_runs_are_those_of_the_job(plan):
     assert plan(TEXT)["runs"] == 6
     assert plan(STUDY)["runs"] == len(rs.Study.from_yaml(STUDY).run(None).tuning.runs) + 2
@@ -38,6 +39,7 @@ def test_the_runs_are_those_of_the_job(plan):
     assert plan(REGIMES)["runs"] == found.trials
 
 
+@pytest.mark.slow
 def test_a_budget_and_concurrent_count(plan):
     job = STUDY, "rounds=100000", "study.seeds=6", "--cluster", AWS, "--nodes", "4"
     long = plan(*job, "study.concurrent=2")
@@ -99,6 +101,7 @@ def test_a_method_waits_for_its_special_case_only_near_its_end():
     assert not waits[0]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("cap", [None, 40, 200])
 def test_the_least_and_the_most_runs_are_those_that_the_study_announces(plan, cap):
     text = (

@@ -78,6 +78,7 @@ def test_this_machine_is_meant_if_no_cluster_is_named(calibrated, capsys):
     assert (found["actors"], found["round"]["head_network_s"]) == (3, 0)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("arguments", "named"),
     [

@@ -42,6 +42,7 @@ def command(cluster, capsys):
     return run
 
 
+@pytest.mark.slow
 def test_submit_prints_the_id_and_reports_existing_runs(cluster, command):
     first = command("submit", "tiny.yaml", "rounds=4")
     (id,) = cluster.sent
@@ -66,6 +67,7 @@ study:
 """
 
 
+@pytest.mark.slow
 def test_a_study_is_submitted_as_runs_in_one_folder(cluster, command, tmp_path):
     Path("two.yaml").write_text(TINY + STUDY)
     root = f"file://{tmp_path}/runs"
@@ -96,6 +98,7 @@ def test_a_study_whose_condition_removes_a_compressor_is_not_sent(cluster, comma
     assert cluster.sent
 
 
+@pytest.mark.slow
 def test_finished_runs_of_a_study_on_a_cluster_are_compared(cluster, command, tmp_path):
     Path("two.yaml").write_text(TINY + STUDY)
     root = f"file://{tmp_path}/runs"
@@ -111,6 +114,7 @@ def test_finished_runs_of_a_study_on_a_cluster_are_compared(cluster, command, tm
     assert "rounds changed since" in command("compare", "two.yaml", "rounds=3", *ended, code=2).err
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("arguments", "said"),
     [

@@ -16,6 +16,7 @@ from tests.coordinator.config_errors import refused
 from tests.support.experiments import digits
 
 
+@pytest.mark.slow
 def test_a_job_waits_without_torch():
     code = """
 import sys

@@ -6,6 +6,7 @@ from raysim._actors.cluster import ray_internals
 from raysim._tools.submit import ray_on_slurm
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("nodes", "launcher", "announced"),
     [("1", "10.1.0.9", "127.0.1.1"), ("2", "10.1.0.9", "10.1.0.2"), ("2", "127.0.0.1", None)],

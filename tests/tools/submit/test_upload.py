@@ -163,6 +163,7 @@ def test_the_command_joins_the_cluster_that_runs_it(tmp_path):
     assert (done.returncode, done.stdout) == (0, "10.0.0.1:6379\n"), done.stderr
 
 
+@pytest.mark.slow
 def test_the_largest_upload_fits_through_rays_dashboard(tmp_path):
     """Judged by Ray's own archive, whose headers count when files are many."""
     from ray._private.ray_constants import DASHBOARD_CLIENT_MAX_SIZE

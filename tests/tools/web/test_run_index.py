@@ -78,6 +78,7 @@ def test_a_resumed_run_shows_only_its_new_rows(tmp_path, later):
     assert index.entries["a"].facts["status"] == "running"
 
 
+@pytest.mark.slow
 def test_changes_are_found_as_reliably_as_by_the_slower_reader(tmp_path):
     lines = MadeRun(tmp_path / "a").add(falling(40)).text.splitlines(keepends=True)
     dice = random.Random(0)
@@ -153,6 +154,7 @@ def test_only_changes_are_sent(tmp_path):
     assert news.after(upto)[0]["gone"] == ["a"]
 
 
+@pytest.mark.slow
 def test_many_runs_are_sent_in_several_messages(tmp_path):
     for i in range(450):
         MadeRun(tmp_path / str(i))
@@ -298,6 +300,7 @@ def test_the_last_value_does_not_depend_on_the_reader(tmp_path):
     assert math.isnan(whole.summary["rare"][0])
 
 
+@pytest.mark.slow
 def test_a_file_with_a_new_metric_in_each_row_fills_no_memory(tmp_path):
     MadeRun(tmp_path / "a").add([row(i, 1.0, **{f"metric {i}": 1.0}) for i in range(3000)])
     index = RunIndex(tmp_path)

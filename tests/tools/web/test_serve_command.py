@@ -16,6 +16,7 @@ from tests.tools.web.made_runs import MadeRun
 SERVE = (sys.executable, "-m", "raysim._tools.cli", "serve")
 
 
+@pytest.mark.slow
 def test_serve_prints_its_address_and_stops_on_ctrl_c(tmp_path):
     process = subprocess.Popen([*SERVE], cwd=tmp_path, stdout=subprocess.PIPE, text=True)
     try:

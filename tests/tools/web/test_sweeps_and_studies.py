@@ -12,6 +12,7 @@ from tests.tools.web.made_runs import MadeRun, falling, with_fields
 from tests.tools.web.stored_jobs import LABEL, write_sweep, write_variant
 
 
+@pytest.mark.slow
 def test_the_order_is_that_of_the_sweeps_table_however_it_ranks(tmp_path):
     draw = random.Random(0)
     curves = [[[2.3, *(draw.uniform(0.2, 2) for _ in range(6))] for _ in range(2)] for _ in range(12)]

@@ -53,6 +53,7 @@ def here(tmp_path, monkeypatch):
     return tmp_path
 
 
+@pytest.mark.slow
 def test_one_paper(here, capsys):
     assert call("papers", "steps", "--scale", "short", "--seeds", "2") == 0
     said = capsys.readouterr().out
@@ -70,6 +71,7 @@ def test_one_seed_gives_no_verdict(here, capsys):
     assert "no verdict" in said
 
 
+@pytest.mark.slow
 def test_check_tries_experiments_and_writes_nothing(here, capsys):
     assert call("papers", "--check", "--seeds", "7") == 0
     said = capsys.readouterr()
@@ -80,6 +82,7 @@ def test_check_tries_experiments_and_writes_nothing(here, capsys):
     assert not Path("examples/RESULTS.md").exists()
 
 
+@pytest.mark.slow
 def test_check_names_experiments_that_fail(here, capsys):
     Path("examples/papers/steps.py").write_text(FILE.replace("step(0.001)", "step(1e30)"))
     assert call("papers", "--check") == 1
@@ -88,6 +91,7 @@ def test_check_names_experiments_that_fail(here, capsys):
     assert "slow: failed" in said.err
 
 
+@pytest.mark.slow
 def test_without_a_manual_all_papers_make_a_page_of_their_own(here, capsys):
     """It replaces the page of an earlier release."""
     file = Path("examples/RESULTS.md")
@@ -119,6 +123,7 @@ def manual():
     return file
 
 
+@pytest.mark.slow
 def test_only_the_marked_parts_of_the_manual_are_replaced(here):
     file = manual()
     assert call("papers") == 0
@@ -128,6 +133,7 @@ def test_only_the_marked_parts_of_the_manual_are_replaced(here):
     assert not Path("examples/RESULTS.md").exists()
 
 
+@pytest.mark.slow
 def test_a_page_that_lacks_a_mark_is_left_alone(here):
     file = manual()
     damaged = file.read_text().replace("<!-- end -->", "", 1)
@@ -162,6 +168,7 @@ def test_authors_own_experiments_replace_small_ones(here, capsys):
         assert rs.Simulation.from_yaml(Path("yaml/steps/fast.yaml").read_text()).rounds == rounds
 
 
+@pytest.mark.slow
 def test_two_rounds_at_the_scale_of_a_paper(tmp_path):
     """On noise in place of photographs."""
     noise = np.random.default_rng(0).integers(256, size=(60, 32, 32, 3), dtype=np.uint8)
@@ -187,6 +194,7 @@ def test_what_is_no_paper_is_refused(here, capsys):
     assert "no_paper.py: paper must be a raysim.tuning.papers.Paper, got 3" in capsys.readouterr().err
 
 
+@pytest.mark.slow
 def test_seeds_are_paired_and_kept(tmp_path):
     """Each seed's runs are compared with each other, and are found again."""
     sims = {"a": digits(rounds=1), "b": digits(rounds=2)}
@@ -206,6 +214,7 @@ def test_seeds_are_paired_and_kept(tmp_path):
     assert seconds(again) == seconds(found)
 
 
+@pytest.mark.slow
 def test_published_numbers_stand_beside_those_measured(here, capsys):
     """They need real data, which --data names."""
     Path("examples/published").mkdir()

@@ -11,6 +11,7 @@ from tuning.regimes.critical_size_fits import fit
 Recursion = runpy.run_path(str(ROOT / "examples/papers/studies/recursion.py"))["Recursion"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("alpha", "kappa"), [(1.0, 1.0), (0.3, 1.0), (0.2, 3.0)], ids=["SGD", "Nesterov", "MaSS"]
 )

@@ -68,6 +68,7 @@ def the_paper():
     return read_paper_files.read(FOLDER / "tuned.py")
 
 
+@pytest.mark.slow
 def test_claims_get_what_compare_gives(here):
     """The variants must differ by more than rounding, which a study counts as no difference."""
     text = EXPERIMENT + STUDY.replace("rule: {name: FedProx, mu: 0.1}", "local: {steps: 1}")
@@ -81,6 +82,7 @@ def test_claims_get_what_compare_gives(here):
     )
 
 
+@pytest.mark.slow
 def test_claims_allow_for_the_tuning_and_keep_its_choice(here):
     found = the_paper().run(Size(data=here))
     study = rs.Study.from_yaml(EXPERIMENT + STUDY, ["data={name: Npz, path: cifar10.npz}"], "same", 2).run(
@@ -98,6 +100,7 @@ def test_claims_allow_for_the_tuning_and_keep_its_choice(here):
     assert legend.get_texts()[0].get_text() == f"ours: {attrs['chosen_text']}"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("target", [None, {"loss": 0.7}])
 def test_tuned_settings_that_fail_on_new_seeds_decide_nothing(here, target):
     changes = ["data={name: Npz, path: cifar10.npz}", *[f"study.target={target}"] * bool(target)]
@@ -112,6 +115,7 @@ def test_tuned_settings_that_fail_on_new_seeds_decide_nothing(here, target):
         assert claim.tested([{"good": good, "tuned": tuned, "written": written}] * 2).answer == answer
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("size", "has_data", "rounds"),
     [("short", True, 2), ("usual", True, 3), ("full", True, 4), ("usual", False, 2), ("full", False, 2)],
@@ -139,6 +143,7 @@ def test_a_study_of_other_data_keeps_its_size_without_a_folder(here):
     assert StudyFile(Path("own.yaml"), short=("rounds=1",)).experiments(Size())["plain"].rounds == 3
 
 
+@pytest.mark.slow
 def test_each_size_has_its_folder_and_is_read_again(here):
     (FOLDER / "study.yaml").write_text(EXPERIMENT + STUDY.partition("  tune:")[0])
 
@@ -151,6 +156,7 @@ def test_each_size_has_its_folder_and_is_read_again(here):
     assert run(Size(), fresh=True) != first[-1]
 
 
+@pytest.mark.slow
 def test_winners_of_regimes_run_on_new_seeds(here):
     Path("sizes.yaml").write_text(EXPERIMENT + REGIMES)
     file = StudyFile(Path("sizes.yaml"))
@@ -175,6 +181,7 @@ def test_mistakes_name_their_cause(here):
         Paper.of_studies("Gone", [StudyFile(Path("gone.yaml"))], claims).run()
 
 
+@pytest.mark.slow
 def test_only_a_run_on_real_data_replaces_the_papers_part(here, capsys):
     (FOLDER / "study.yaml").write_text(EXPERIMENT + STUDY.partition("  tune:")[0])
     mark = "<!-- written by `raysim papers`: {} of examples/papers{} -->\nold\n<!-- end -->\n"
@@ -197,6 +204,7 @@ def test_only_a_run_on_real_data_replaces_the_papers_part(here, capsys):
     assert (FOLDER / "tuned.png").exists()
 
 
+@pytest.mark.slow
 def test_written_studies_run_elsewhere_with_their_code(here, monkeypatch):
     (FOLDER / "beside.py").write_text(
         "from torch import nn\n\ndef net():\n    return nn.Sequential(nn.Flatten(), nn.Linear(48, 3))\n"
@@ -209,6 +217,7 @@ def test_written_studies_run_elsewhere_with_their_code(here, monkeypatch):
     assert rs.Result.read("runs/study/plain-0").metrics["round"].max() == 4
 
 
+@pytest.mark.slow
 def test_check_counts_the_runs_of_tuning(here, capsys):
     assert call("papers", "tuned", "--data", ".", "--check") == 0
     [row] = [line for line in capsys.readouterr().out.splitlines() if "2 of 2" in line]

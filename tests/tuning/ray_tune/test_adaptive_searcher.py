@@ -56,6 +56,7 @@ def test_an_open_search_finishes_near_the_optimum(mode, sign):
     assert searcher.suggest("further") == Searcher.FINISHED
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("domain", "best", "tolerance"),
     [

@@ -8,6 +8,7 @@ from tests.tuning.parts import LR, defined
 from tests.tuning.ray_tune.optuna_proposals import optuna_search, proposals, runs_announced
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("over", "size"),
     [

@@ -14,6 +14,7 @@ from tests.tuning.parts import LR, defined, tiny
 from tests.tuning.ray_tune.trials import decisions, judged, order_of_trials, results
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("every", "reports", "rounds"), [(3, 20, [3, 6, 9]), (3, 3, [6, 9]), (5, 6, [5, 10]), (12, 20, [])]
 )
@@ -61,6 +62,7 @@ def with_decay(params, lr=0.1, decay=0.0):
     return torch.optim.SGD(params, lr, weight_decay=decay)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("optimizer", "gamma", "change", "factors", "settings"),
     [

@@ -37,6 +37,7 @@ def require_same_bits(curves, sweep):
         pd.testing.assert_frame_equal(plain(curves[run.trial]), plain(run.rows), check_exact=True)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("changes", "at_once"), list(zip(KEPT.values(), (2, 4, 4, 2, 4), strict=True)), ids=list(KEPT)
 )
@@ -76,6 +77,7 @@ def test_stacks_are_divided_until_no_process_is_idle(processes, sizes):
     assert [trial for piece in pieces for trial in piece] == list(range(8))
 
 
+@pytest.mark.slow
 @pytest.mark.filterwarnings("default:beware")
 @pytest.mark.parametrize("chunk", [32, 1])
 def test_a_warning_of_all_trials_is_shown_once(chunk):

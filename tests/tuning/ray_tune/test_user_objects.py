@@ -17,6 +17,7 @@ pytestmark = pytest.mark.usefixtures("blank_figures")
 RATES = [0.001, 0.003, 0.01, 0.03, 0.1, 0.3]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("path", "space"),
     [
@@ -119,6 +120,7 @@ def test_a_searcher_proposes_and_hears_the_results(ray_session, tmp_path):
     assert Sweep.read(tmp_path).table().equals(found.table())
 
 
+@pytest.mark.slow
 @pytest.mark.filterwarnings("ignore::optuna.exceptions.ExperimentalWarning")
 def test_optuna_finds_the_front_and_the_field_without_effect():
     optuna = pytest.importorskip("optuna")

@@ -94,6 +94,7 @@ def test_two_sizes_that_noise_hides_are_one():
     assert far.apart
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("sizes", "truth"), [(1, [20.0]), (2, [4.0, 66.0])])
 def test_intervals_hold_the_truth_as_often_as_they_say(sizes, truth):
     """100 curves with scatter of known kind: 95 % intervals miss 5 times on average, and more than 13 times with a
@@ -106,6 +107,7 @@ def test_intervals_hold_the_truth_as_often_as_they_say(sizes, truth):
     assert missed.sum() > 0  # nor do they hold everything
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("sizes", [SIZES, [1, 4, 16, 64]])
 def test_scatter_that_seeds_account_for_is_no_other_curve(sizes):
     """The true law with seeds that differ by a quarter: refused 5 times of 100 on average, and more than 13 times with

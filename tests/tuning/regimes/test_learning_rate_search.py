@@ -75,6 +75,7 @@ def test_the_grid_is_extended_a_few_times_and_its_end_is_known():
     assert inside.edge is None
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("grid", [(0.25, 4.0, 7), (0.3, 3.0, 6), (0.6, 2.4, 7), (0.5, 2.5, 7)])
 @pytest.mark.parametrize("guess", [0.01, 0.1, 10.0, 100.0])
 def test_a_guess_a_hundred_times_off_is_found_with_few_rounds(grid, guess):
@@ -125,6 +126,7 @@ def test_a_target_out_of_reach_of_any_seed_is_none():
     assert calls[-1][0][0] == pytest.approx(0.25 / 2 ** (3 * learning_rate_search.EXTENSIONS))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("horizon", [4, 40, 400])
 def test_the_first_horizon_does_not_change_the_answer(horizon):
     """The loss rests for 50 rounds, and for 5 rounds more at the best step size than at the others."""

@@ -8,6 +8,7 @@ from tests.tuning.regimes.least_squares import least_squares
 from tuning.regimes import noise_scale
 
 
+@pytest.mark.slow
 def test_along_looks_at_points_of_the_same_run():
     simulation = least_squares(rounds=20)
     probed = simulation.replaced(probes=(rs.probes.NoiseScale(64, 16),)).run(None).metrics

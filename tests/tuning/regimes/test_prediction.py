@@ -154,6 +154,7 @@ def made_up(monkeypatch, needed, *overrides, folder=None):
     return Regimes.from_yaml(EXPERIMENT, with_overrides(*overrides)).run(folder=folder)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("form", ["saturating", "power"])
 def test_a_fit_finds_its_law_and_covers_it(form):
     m, rng = np.array([2, 4, 8, 16, 32, 64]), np.random.default_rng(0)
@@ -170,6 +171,7 @@ def test_a_fit_finds_its_law_and_covers_it(form):
     assert covered == pytest.approx(0.95, abs=0.03)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("form", ["saturating", "power"])
 def test_a_printed_interval_covers_the_truth_if_all_sizes_scatter_alike(form):
     m, rng = np.array([1, 4, 16, 64, 256]), np.random.default_rng(0)
@@ -198,6 +200,7 @@ def test_advice_agrees_with_the_measured_steps(costs, use):
     assert advice._recommended_value(fit, dict(zip(values, costs, strict=True))) == use
 
 
+@pytest.mark.slow
 def test_the_laws_of_several_fields_are_found(monkeypatch, tmp_path):
     monkeypatch.setenv("RAYSIM_REPLAY", "0")  # real rounds would not give these curves
 
@@ -230,6 +233,7 @@ def test_the_laws_of_several_fields_are_found(monkeypatch, tmp_path):
     assert not (tmp_path / "predicted" / "128.yaml").exists()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", [0, 1, 2, 3])
 def test_without_a_law_nothing_is_predicted(monkeypatch, seed):
     best = dict(zip([2, 4, 8, 16, 32], 10 ** np.random.default_rng(seed).uniform(-2, 0, 5), strict=True))
@@ -243,6 +247,7 @@ def test_without_a_law_nothing_is_predicted(monkeypatch, seed):
     assert probe.figure().axes
 
 
+@pytest.mark.slow
 def test_settings_that_do_not_move_are_kept(monkeypatch, tmp_path):
     probe = made_up(
         monkeypatch,
@@ -256,6 +261,7 @@ def test_settings_that_do_not_move_are_kept(monkeypatch, tmp_path):
     )
 
 
+@pytest.mark.slow
 def test_a_law_is_found_in_losses_that_differ_by_a_hundredth(monkeypatch):
     def metrics(s):
         loss = 3 + 0.01 * math.log(s.local.optimizer.lr / (0.3 / s.cohort)) ** 2
@@ -267,6 +273,7 @@ def test_a_law_is_found_in_losses_that_differ_by_a_hundredth(monkeypatch):
     assert probe.predict(128).local.optimizer.lr == pytest.approx(0.3 / 128, rel=0.25)
 
 
+@pytest.mark.slow
 def test_the_nearest_trial_is_tested_if_only_the_validation_examples_miss_the_target(monkeypatch):
     def metrics(s):
         rounds = np.arange(s.rounds + 1)
@@ -284,6 +291,7 @@ def test_the_nearest_trial_is_tested_if_only_the_validation_examples_miss_the_ta
     assert probe.figure().axes
 
 
+@pytest.mark.slow
 def test_a_law_that_breaks_at_the_largest_value_predicts_nothing(monkeypatch):
     best = lambda m: 0.01 * m if m < 32 else 0.1
     probe = made_up(
@@ -294,12 +302,14 @@ def test_a_law_that_breaks_at_the_largest_value_predicts_nothing(monkeypatch):
     assert "it takes 4 values" in few.text()
 
 
+@pytest.mark.slow
 def test_a_search_on_a_grid_predicts_when_it_is_asked(monkeypatch):
     laws(monkeypatch, lambda s: parabola(s.local.optimizer.lr, 0.1 * s.local.batch_size**0.5, 30))
     probe = Regimes.from_yaml(EXPERIMENT, ["regimes.steps.log_grid=[0.5,2,13]"]).run()
     assert probe.predict(100).local.optimizer.lr == pytest.approx(1.0, rel=0.1)
 
 
+@pytest.mark.slow
 def test_the_three_regimes_and_their_borders(monkeypatch):
     laws(monkeypatch, lambda s: 30 * (1 + 8 / s.local.batch_size))
     probe = Regimes.from_yaml(EXPERIMENT).run()
@@ -384,6 +394,7 @@ AXES = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", AXES)
 def test_any_axis_and_measure_gives_the_numbers_of_single_runs(name):
     experiment, block = AXES[name]
@@ -411,6 +422,7 @@ def test_any_axis_and_measure_gives_the_numbers_of_single_runs(name):
     assert probe.printed().text()
 
 
+@pytest.mark.slow
 def test_the_command_writes_experiments_for_each_variant(monkeypatch, tmp_path, capsys):
     monkeypatch.setenv("RAYSIM_REPLAY", "0")  # real rounds would not give these curves
     monkeypatch.chdir(tmp_path)

@@ -18,6 +18,7 @@ def said(monkeypatch, needed, *overrides):
     return found, found.text()
 
 
+@pytest.mark.slow
 def test_known_laws_are_found(monkeypatch):
     """Iterations 30 (1 + 8/m), the best step size 0.1 m up to 16: as measured, m* = 9, and so it is said."""
     best = lambda m: 0.1 * min(m, 16)
@@ -43,6 +44,7 @@ def test_known_laws_are_found(monkeypatch):
     assert len(found.figure().axes) == 2
 
 
+@pytest.mark.slow
 def test_a_round_goes_through_as_many_examples(monkeypatch):
     needed = lambda s: 24.0 if s.local.optimizer.lr < 10 else math.nan
     found, _ = said(monkeypatch, needed, "regimes.examples_per_round=32")
@@ -52,6 +54,7 @@ def test_a_round_goes_through_as_many_examples(monkeypatch):
     assert found.table()["iterations"].to_numpy() == pytest.approx([24 * k for k in (32, 16, 8, 4, 2, 1, 1)])
 
 
+@pytest.mark.slow
 def test_along_clients_and_local_steps(monkeypatch):
     """Clients: the partition changes; local steps: the regimes are those of rounds."""
     needed = lambda s: parabola(s.local.optimizer.lr, 0.1, 10 * (1 + 3 / s.partition.clients))
@@ -67,6 +70,7 @@ def test_along_clients_and_local_steps(monkeypatch):
     assert local.figure().axes[1].get_xlabel() == "local steps"
 
 
+@pytest.mark.slow
 def test_the_cost_may_be_simulated_time(monkeypatch):
     """A round takes half a second in these runs; regimes, words and figure are of seconds."""
     needed = lambda s: parabola(s.local.optimizer.lr, 0.1, 10 * (1 + 3 / s.partition.clients))
@@ -86,6 +90,7 @@ def test_a_larger_batch_takes_longer(monkeypatch):
         said(monkeypatch, lambda s: 10, *changes, "local.steps=5")
 
 
+@pytest.mark.slow
 def test_costs_of_another_shape_have_no_regimes(monkeypatch):
     """Falling, then rising again: no curve with a critical size, and so none is drawn or recommended."""
     needed = lambda s: 10 * (8 / s.local.steps + s.local.steps / 8)
@@ -97,6 +102,7 @@ def test_costs_of_another_shape_have_no_regimes(monkeypatch):
     assert labels == ["measured, range of seeds", "within 5% of the best"]
 
 
+@pytest.mark.slow
 def test_a_target_that_is_never_reached_is_said_and_drawn(monkeypatch):
     found, text = said(monkeypatch, lambda s: math.inf, "regimes.max_rounds=40", "regimes.values=[1,2]")
     assert found.table()["iterations"].isna().all()
@@ -105,6 +111,7 @@ def test_a_target_that_is_never_reached_is_said_and_drawn(monkeypatch):
     found.printed()
 
 
+@pytest.mark.slow
 def test_some_values_that_reach_the_target_are_enough(monkeypatch):
     needed = lambda s: math.inf if s.local.batch_size < 4 else 50 * (1 + 15 / s.local.batch_size)
     found, _ = said(monkeypatch, needed, "regimes.max_rounds=300", "regimes.values=[2,4,8,16,32,64]")
@@ -112,6 +119,7 @@ def test_some_values_that_reach_the_target_are_enough(monkeypatch):
     assert found.findings["law"].fit.critical == pytest.approx([16.0], rel=0.05)
 
 
+@pytest.mark.slow
 def test_mass_takes_its_coefficients_from_theory_or_keeps_its_own(monkeypatch):
     laws(monkeypatch, lambda s: 10.0)
     found = Regimes.from_yaml(MASS)
@@ -129,6 +137,7 @@ def test_mass_takes_its_coefficients_from_theory_or_keeps_its_own(monkeypatch):
 # ---- what is said -----------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_the_last_value_that_its_predecessor_gains_from_is_used(monkeypatch):
     """With gaps between values a critical size lies between two of them: what counts is what the next one saves."""
     law = lambda star: lambda s: 30 * (1 + (star - 1) / s.local.batch_size)
@@ -142,6 +151,7 @@ def test_the_last_value_that_its_predecessor_gains_from_is_used(monkeypatch):
     assert "saturation, under 10%: from batch 1" in text
 
 
+@pytest.mark.slow
 def test_too_few_values_are_said(monkeypatch):
     few = lambda least: lambda s: math.inf if s.local.batch_size < least else 50.0
     short = "regimes.max_rounds=60", "regimes.values=[16,32,64]", "regimes.seeds=1"
@@ -154,6 +164,7 @@ def test_too_few_values_are_said(monkeypatch):
     assert found.figure().axes
 
 
+@pytest.mark.slow
 def test_one_seed_that_scatters_is_told_from_another_curve(monkeypatch):
     """What theory says stands there all the same."""
     _, text = said(monkeypatch, lambda s: 30.0 + 60 * (s.local.batch_size in (4, 32)), "regimes.seeds=1")
@@ -163,6 +174,7 @@ def test_one_seed_that_scatters_is_told_from_another_curve(monkeypatch):
     assert "Theory, from the training data's constants" in text
 
 
+@pytest.mark.slow
 def test_sizes_that_are_not_told_apart_are_one_in_words(monkeypatch):
     wave = lambda s: 40 * (1 + 8 / s.local.batch_size) * (1.1 if s.local.batch_size in (2, 16) else 1)
     found, text = said(monkeypatch, wave, "regimes.sizes=2")
@@ -172,6 +184,7 @@ def test_sizes_that_are_not_told_apart_are_one_in_words(monkeypatch):
     assert "m1*" not in text
 
 
+@pytest.mark.slow
 def test_a_step_size_at_the_end_of_its_search_is_marked(monkeypatch):
     found, text = said(monkeypatch, lambda s: 1500 / s.local.optimizer.lr**0.3)
     assert set(found.findings["law"].edges.values()) == {"high"}
@@ -186,6 +199,7 @@ def test_full_batches_count_the_examples_of_a_share(monkeypatch):
     assert table["examples"].to_numpy() == pytest.approx(50 * table["iterations"])  # one update a round
 
 
+@pytest.mark.slow
 def test_why_there_is_no_noise_scale_is_said(monkeypatch):
     needed = lambda s: 50.0 if s.local.batch_size == 200 else math.inf
     changes = [

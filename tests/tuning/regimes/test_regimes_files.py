@@ -100,6 +100,7 @@ def test_an_experiment_without_the_block_is_told_how_to_get_one():
         Regimes.from_yaml(text)
 
 
+@pytest.mark.slow
 def test_the_command(monkeypatch, capsys):
     """Two variants: a table, words, a figure with a column each, and a file of the table."""
     laws(monkeypatch, lambda s: parabola(s.local.optimizer.lr, 0.1, 20 * (1 + 8 / s.local.batch_size)))
@@ -127,6 +128,7 @@ def test_the_command_refuses_files_it_cannot_write_first(monkeypatch, capsys, op
     assert not asked
 
 
+@pytest.mark.slow
 def test_an_interrupted_command_prints_what_was_found(monkeypatch, capsys, blank_figures):
     def needed(simulation):
         if simulation.local.batch_size == 4:
@@ -167,6 +169,7 @@ def ran(monkeypatch, tmp_path, blank_figures):
     return probe(tmp_path / "runs"), tmp_path / "runs"
 
 
+@pytest.mark.slow
 def test_what_was_found_lies_beside_what_was_tried(ran):
     found, folder = ran
     assert sorted(path.name for path in folder.iterdir()) == [
@@ -186,6 +189,7 @@ def test_what_was_found_lies_beside_what_was_tried(ran):
     assert facts["table"][0] == list(found.printed().columns)
 
 
+@pytest.mark.slow
 def test_another_probe_in_that_folder_takes_its_place_and_a_cut_off_one_does_not(ran, monkeypatch):
     _, folder = ran
     before = left(folder)

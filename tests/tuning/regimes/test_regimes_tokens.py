@@ -7,6 +7,8 @@ import raysim as rs
 from tests.report.drawn import drawn
 from tests.tuning.fakes import laws, parabola
 
+pytestmark = pytest.mark.slow
+
 TEXT = np.arange(200 * 9).reshape(200, 9) % 7
 ADAMW = rs.optimizers.AdamW(lr=0.01)
 BLOCK = {"values": [1, 2, 4, 8, 16], "target": 0.01, "seeds": 2, "max_rounds": 5000, "noise": False}

@@ -17,6 +17,7 @@ def probe(*overrides):
     return Regimes.from_yaml(TEXT, list(overrides))
 
 
+@pytest.mark.slow
 def test_long_rounds_of_one_client_are_shortened():
     """Its batches then differ, which changes the cost a little."""
     expected = pytest.approx(probe().run().table()["iterations"].tolist(), rel=0.2)
@@ -26,6 +27,7 @@ def test_long_rounds_of_one_client_are_shortened():
         assert "fewer local steps" in long.text()
 
 
+@pytest.mark.slow
 def test_a_target_in_the_first_round_of_several_clients_is_not_fitted():
     found = probe("local.steps=100", "partition.clients=2", "regimes.values=[8,16,32,64]").run()
     assert found.findings["regimes"].fit is None
@@ -38,6 +40,7 @@ def test_patience_keeps_its_rounds():
     assert (experiment.evaluate_every, experiment.stop[0].patience) == (1, 10)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("optimizer", ["Adam", "'torch.optim:SGD', momentum: 0.9"])
 def test_one_client_keeps_its_optimizer_unless_told_otherwise(optimizer):
     override = f"local.optimizer={{lr: 0.1, name: {optimizer}}}"

@@ -27,11 +27,13 @@ def turns(folder, *overrides):
     return [(width, len(list(runs))) for width, runs in itertools.groupby(widths)]
 
 
+@pytest.mark.slow
 def test_the_values_of_one_field_go_side_by_side_in_two_stages_or_more(tmp_path):
     found = turns(tmp_path, "regimes.at_once=64", "regimes.trials=10")
     assert found[1:5] == [(24, 5), (32, 5), (24, 5), (32, 5)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("changes", [(), (WIDE, f"regimes.over=[{LR}, local.optimizer.eps]")])
 def test_the_values_of_a_narrow_search_or_of_several_fields_go_in_turn(tmp_path, changes):
     assert [width for width, _ in turns(tmp_path, "regimes.trials=6", *changes)][:4] == [16, 24, 32, 48]
@@ -49,6 +51,7 @@ def test_wrong_widths_are_refused():
         rs.tuning.regimes(tiny(), **BLOCK, at_once=6, steps={"log_grid": [0.5, 2, 3]})
 
 
+@pytest.mark.slow
 def test_a_wide_search_keeps_many_workers_busy(tmp_path):
     probe = read_example(tmp_path, WIDE)
     chain = time_search(probe, 64, lambda _, runs: runs)

@@ -8,6 +8,8 @@ import raysim as rs
 from tests.tuning.fakes import configurations, ended, stored_sweep
 from tests.tuning.parts import LR, tiny
 
+pytestmark = pytest.mark.slow
+
 MU, STEPS, RANGE = "rule.mu", "local.steps", {"log_uniform": [0.01, 1]}
 GRID, CLOUD = {LR: [0.1, 0.2, 0.4], STEPS: [1, 2]}, {LR: RANGE, MU: RANGE}
 RESULTS = {"loss": [0.30, 0.31, 0.32, 0.33, 0.34, 2.2], "accuracy": [0.96, 0.95, 0.94, 0.93, 0.92, 0.1]}

@@ -83,6 +83,7 @@ def test_a_study_refuses_a_cost_as_its_target():
         rs.Study("s", {"one": tiny()}, target={"bits_up": 1000})
 
 
+@pytest.mark.slow
 def test_a_budget_that_some_miss_and_some_do_not_spend():
     over = {"model.hidden": [[2], [4], [64]], LR: [0.3]}
     found = tuning.sweep(tiny(model=rs.models.MLP()), over, at={"bits_up": 60_000}, folder=None)
@@ -101,6 +102,7 @@ def test_a_budget_that_some_miss_and_some_do_not_spend():
         tuning.sweep(tiny(), {LR: [0.1]}, at={"bits_up": 1}, folder=None).best()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("bits", [130_000, 330_000])
 def test_clients_are_measured_where_a_budget_ends_the_run(bits):
     personal = tiny(keep=["*bias"], evaluation=rs.Evaluation(test=0.2, every=3), rounds=9)
@@ -114,6 +116,7 @@ def test_clients_are_measured_where_a_budget_ends_the_run(bits):
     assert best["client_loss"] == single["client_loss"].iloc[-1]
 
 
+@pytest.mark.slow
 def test_a_private_run_ends_at_its_budget_with_the_noise_that_it_had():
     private = tiny(
         uplink=[rs.privacy.GaussianMechanism(epsilon=8.0, clip=rs.privacy.Clip(1.0), delta=1e-5)], rounds=8
@@ -136,6 +139,7 @@ def scaled(factor):
 REGRESSION = rs.data.GaussianRegression(eigenvalues=(1.0, 0.5), examples=90, test=30)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("experiment", "over", "column"),
     [
@@ -178,6 +182,7 @@ def test_where_nothing_is_shared_the_sweep_warns():
 # ---- null, and numbers that look alike -------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "over",
     [

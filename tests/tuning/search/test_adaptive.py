@@ -44,6 +44,7 @@ def searched(objective, start, trials, over=None, admits=None, neutral=None):
         points += new
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("start", [0.003, 0.03, 0.3, 3.0, 30.0])
 def test_one_field_is_found_from_far_away(start):
     for optimum in OPTIMA[:8]:
@@ -64,6 +65,7 @@ def test_more_trials_add_to_the_earlier_ones_and_refine():
     assert best["server_lr"] == pytest.approx(7, rel=0.2)
 
 
+@pytest.mark.slow
 def test_a_field_that_only_does_harm_is_switched_off():
     """Or almost: the model cannot tell 0 from a value that costs a hundredth of the loss."""
     objectives = [lambda point, o=o: loss(point["lr"], o) + 0.1 * point["mu"] for o in OPTIMA]
@@ -73,6 +75,7 @@ def test_a_field_that_only_does_harm_is_switched_off():
     assert max(best["mu"] for _, best in found) <= 0.03
 
 
+@pytest.mark.slow
 def test_limits_of_fields_and_lists_are_kept():
     over = {
         "share": Range(0.2, 0.6),
@@ -210,6 +213,7 @@ def neutral(experiment, over=None):
     return defined(over, experiment, search="adaptive").sampler.neutral
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "rule",
     [rs.rules.FedAvgM(), rs.rules.FedProx(mu=0.1), rs.rules.DiLoCo(), rs.rules.SlowMo(), rs.rules.FedGA(0.1)],

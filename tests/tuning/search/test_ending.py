@@ -35,6 +35,7 @@ def test_a_flat_search_stops_early_unless_its_trials_are_written():
     assert len(tried(searched(bowl, trials=20))) == 20
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("rule", "neutral"),
     [
@@ -55,6 +56,7 @@ def test_fields_without_effect_end_at_their_neutral_values(rule, neutral, spread
     assert bowl(winner) < 1.035
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("trials", ["auto", 40])
 def test_a_harmful_field_is_not_followed_towards_zero(trials):
     sweep = searched(lambda point, _: bowl(point) + point["rule.mu"], FEDPROX, trials=trials)
@@ -62,6 +64,7 @@ def test_a_harmful_field_is_not_followed_towards_zero(trials):
     assert min(point["rule.mu"] or 1 for point in tried(sweep)) >= 1e-3
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("best", [1e-4, 30])
 def test_a_useful_field_is_followed_far_beyond_its_range(best):
     def loss(point, _):
@@ -70,6 +73,7 @@ def test_a_useful_field_is_followed_far_beyond_its_range(best):
     assert best / 5 < chosen(searched(loss, FEDPROX))["rule.mu"] < best * 5
 
 
+@pytest.mark.slow
 def test_a_noisy_search_backs_away_from_divergence():
     sweep = searched(moving_cliff)
     assert 0.45 < sweep.best().local.optimizer.lr < 0.7
@@ -77,6 +81,7 @@ def test_a_noisy_search_backs_away_from_divergence():
     assert not sweep.missing()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("rule", "path"),
     [
@@ -100,12 +105,14 @@ def test_written_numbers_leave_no_room_for_probes(written):
     assert chosen(sweep)[LR] >= 0.7
 
 
+@pytest.mark.slow
 def test_probing_ends_if_everything_diverges_on_its_seeds():
     sweep = searched(lambda point, seed: moving_cliff(point, seed) if seed < 3 else math.inf)
     assert max(run.seed for run in sweep.runs) >= 3
     assert len(sweep.runs) < 120
 
 
+@pytest.mark.slow
 def test_a_search_that_is_resumed_at_any_stage_makes_the_same_runs():
     whole = searched(moving_cliff, FEDPROX).runs
     assert sum(run.is_refinement for run in whole) > 12

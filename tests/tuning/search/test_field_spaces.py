@@ -15,6 +15,7 @@ def network(width=32, scale=1.0, noise=0, depth=None, widths=(4, 4), dropout: fl
     return nn.Linear(64, 10)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("field", "space", "kind"),
     [
@@ -88,6 +89,7 @@ def test_what_a_training_function_ignores_cannot_be_varied(path):
     assert len(configurations({path: [1, 2]}, timed)) == 2
 
 
+@pytest.mark.slow
 def test_only_the_files_that_are_varied_need_to_exist(tmp_path, blank_figures):
     x, y = np.eye(6, dtype=np.float32), np.arange(6) % 2
     np.savez(tmp_path / "a.npz", x_train=x, y_train=y, x_test=x, y_test=y)

@@ -57,6 +57,7 @@ SPACES = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", SPACES)
 def test_the_headroom_is_small_and_covers_the_regret(name):
     regret, options = SPACES[name]
@@ -70,6 +71,7 @@ def test_the_headroom_is_small_and_covers_the_regret(name):
     assert least <= len(sweep.runs) <= most
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", SPACES)
 def test_a_poor_choice_has_its_regret_as_headroom(name):
     regret, options = SPACES[name]
@@ -81,6 +83,7 @@ def test_a_poor_choice_has_its_regret_as_headroom(name):
     assert landscape.headroom(poor).mean == pytest.approx(regret(poor), abs=0.08)
 
 
+@pytest.mark.slow
 def test_more_looks_lower_the_headroom():
     sweep = probed(
         lambda point, seed: [{"round": 1, "loss": math.exp(bowl(point) + 4 * noise(point, seed))}], looks=3
@@ -88,6 +91,7 @@ def test_more_looks_lower_the_headroom():
     assert VariantTrials(sweep, 3).headroom().mean < 0.7 * VariantTrials(sweep, 1).headroom().mean
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("best", [0.3, 0.6])
 def test_a_second_metric_has_its_own_headroom(best):
     def rows(point, seed):
@@ -102,6 +106,7 @@ def test_a_second_metric_has_its_own_headroom(best):
     assert trials.headroom("only_on_test", "min") == trials.headroom()
 
 
+@pytest.mark.slow
 def test_the_cost_of_a_target_has_a_headroom_although_some_trials_miss_it():
     def rows(point, seed):
         needed = 20 * math.exp(4 * bowl(point) + noise(point, seed))

@@ -26,6 +26,7 @@ def tried(found):
     return sorted((run.trial, run.seed, run.values[LR], run.status) for run in found.runs)
 
 
+@pytest.mark.slow
 def test_it_finds_the_minimum_with_the_same_trials_each_time(monkeypatch):
     train_by(monkeypatch, bowl)
     found = search(trials=12)
@@ -34,6 +35,7 @@ def test_it_finds_the_minimum_with_the_same_trials_each_time(monkeypatch):
     assert tried(search(trials=12)) == tried(found)
 
 
+@pytest.mark.slow
 def test_it_ends_if_every_run_fails_and_repeats_them_on_resuming(monkeypatch, tmp_path):
     train_by(monkeypatch, lambda _: 1 / 0)
     assert [run.status for run in search(tmp_path).runs] == ["failed"] * 4

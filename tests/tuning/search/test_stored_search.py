@@ -17,6 +17,7 @@ def on_another_machine(monkeypatch):
     monkeypatch.setattr(bayesian_optimisation, "even_draws", lambda *given: draws(*given) ** 2)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("tune", [{"trials": 9}])
 def test_a_finished_search_keeps_its_answer(tmp_path, monkeypatch, tune):
     first, _ = study(tmp_path, tune)
@@ -28,6 +29,7 @@ def test_a_finished_search_keeps_its_answer(tmp_path, monkeypatch, tune):
     assert not trials(study(None, tune)[0]).equals(trials(first))
 
 
+@pytest.mark.slow
 def test_an_unfinished_search_goes_on_from_its_trials(tmp_path, monkeypatch):
     with pytest.raises(KeyboardInterrupt):
         study(tmp_path, {"trials": 12}, stop_after=24)
@@ -46,6 +48,7 @@ def uninterrupted():
     return study(None, {"trials": 9})
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("left", [8, 10])
 def test_an_interruption_near_the_special_cases_turn_changes_nothing(uninterrupted, tmp_path, left):
     whole, count = uninterrupted

@@ -19,6 +19,7 @@ def sizes_of_stages(over, **options):
     return sweep.stage_sizes
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("at_once", "total", "sizes"),
     [

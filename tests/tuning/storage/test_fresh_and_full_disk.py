@@ -78,6 +78,7 @@ EARLIER_AND_FRESH = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("case", EARLIER_AND_FRESH)
 def test_fresh_leaves_what_a_new_folder_would_hold(tmp_path, case):
     earlier, job = EARLIER_AND_FRESH[case]
@@ -253,6 +254,7 @@ def test_whichever_write_fails_the_same_command_ends_with_the_same_tables(tmp_pa
 # ---- labels ----------------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_two_cells_never_share_their_runs():
     conditions = {"IID": {"rounds": 1}, "long, IID": {"rounds": 2}}
     with pytest.raises(rs.ConfigError, match="both be called 'SGD, long, IID'"):

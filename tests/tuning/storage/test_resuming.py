@@ -44,6 +44,7 @@ def losses(found):
     return {(*run.values.values(), run.seed): run.rows[-1]["loss"] for run in found.runs}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("over", "options", "new"),
     [
@@ -66,6 +67,7 @@ def test_what_has_run_counts_and_the_rest_runs(s, ran, over, options, new):
     assert again.best() == found.best()
 
 
+@pytest.mark.slow
 def test_more_samples_add_to_those_before(tmp_path, ran):
     over = {LR: {"log_uniform": [0.01, 1]}}
     go(tmp_path / "s", over, samples=3)
@@ -75,17 +77,20 @@ def test_more_samples_add_to_those_before(tmp_path, ran):
     assert ran[:3] == first
 
 
+@pytest.mark.slow
 def test_values_that_were_left_out_are_found_again(s, ran):
     assert len(go(s, {LR: [0.2]}, resume=True).runs) == 1
     assert len(go(s, {LR: [0.1, 0.2]}, resume=True).runs) == 2
     assert ran == []
 
 
+@pytest.mark.slow
 def test_a_field_that_is_varied_later_counts_at_the_value_it_had(s, ran):
     go(s, {BATCH: [8, 4]}, resume=True)
     assert ran == [(0.1, 0)]  # batch 8 has run with the experiment's own step size
 
 
+@pytest.mark.slow
 def test_parts_as_values(tmp_path, ran):
     rules = [rs.rules.Averaging(), rs.rules.FedProx(mu=0.5)]
     go(tmp_path / "s", {"rule": rules})
@@ -96,6 +101,7 @@ def test_parts_as_values(tmp_path, ran):
     assert len(found.table()) == 3
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("fields", "said"),
     [
@@ -111,6 +117,7 @@ def test_what_all_runs_depend_on_is_named(s, ran, fields, said):
     assert (s / "trials.jsonl").read_text() == before
 
 
+@pytest.mark.slow
 def test_more_rounds_repeat_finished_runs(s, ran):
     before = (s / "trials.jsonl").read_text()
     with pytest.warns(UserWarning, match=r"rounds was 1\b.* 2\b"):
@@ -122,6 +129,7 @@ def test_more_rounds_repeat_finished_runs(s, ran):
         go(s, {LR: [0.1, 0.2]}, resume=True)
 
 
+@pytest.mark.slow
 def test_by_command(tmp_path, monkeypatch, ran):
     monkeypatch.chdir(tmp_path)
     (tmp_path / "t.yaml").write_text(TEXT)
@@ -135,6 +143,7 @@ def test_by_command(tmp_path, monkeypatch, ran):
     assert call("sweep", "--resume", "runs/sweeps/t", "model=MLP") == 2
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("last", ["trials.jsonl", "sweep.yaml"])
 def test_a_crash_while_the_folder_changes_leaves_one_sweep_or_the_other(s, monkeypatch, last):
     """Cut off before the runs are rewritten, or between them and sweep.yaml."""
@@ -157,6 +166,7 @@ def test_a_crash_while_the_folder_changes_leaves_one_sweep_or_the_other(s, monke
     assert {path.name for path in s.iterdir()} == files
 
 
+@pytest.mark.slow
 def test_parts_that_keep_values_in_no_field(tmp_path, ran):
     """Classes without ``@dataclass`` may: two of them are two configurations, also when the sweep goes on."""
     from tests.compatibility.plain_parts import Given, experiment
@@ -173,6 +183,7 @@ def test_parts_that_keep_values_in_no_field(tmp_path, ran):
         go(tmp_path / "s", over, experiment(rule=Given(0.9)), metric="loss", resume=True)
 
 
+@pytest.mark.slow
 def test_networks_of_the_users_own_as_values(tmp_path, ran):
     """Functions that no file can hold: the sweep is written with their prints, and goes on from Python."""
     from torch import nn
@@ -207,6 +218,7 @@ def test_trials_that_a_scheduler_stopped_count_where_parts_exist_in_python_only(
         assert kept(metric="accuracy") == []
 
 
+@pytest.mark.slow
 def test_lists_of_parts_as_values_keep_their_words(tmp_path, ran):
     over = {"uplink": [[], [rs.compressors.TopK(fraction=0.1)]]}
     found = go(tmp_path / "s", over)

@@ -23,6 +23,7 @@ def probe(folder, *overrides, values="[1,4]", fresh=False, tell=None):
     return Regimes.from_yaml(EXPERIMENT, [*short, *overrides]).run(tell, folder, fresh)
 
 
+@pytest.mark.slow
 def test_nothing_is_run_twice_and_the_findings_are_the_same(asked, tmp_path):
     told = []
     first = probe(tmp_path)
@@ -33,6 +34,7 @@ def test_nothing_is_run_twice_and_the_findings_are_the_same(asked, tmp_path):
     pd.testing.assert_frame_equal(first.table(), again.table().assign(variant="law"))
 
 
+@pytest.mark.slow
 def test_cut_off_it_takes_the_same_way(asked, monkeypatch, tmp_path):
     whole = probe(tmp_path / "whole")
     number = len(asked)
@@ -44,6 +46,7 @@ def test_cut_off_it_takes_the_same_way(asked, monkeypatch, tmp_path):
     assert asked[number:] == asked[:number]
 
 
+@pytest.mark.slow
 def test_another_value_tries_only_what_is_new(asked, tmp_path):
     probe(tmp_path, values="[1,2]")
     number = len(asked)
@@ -55,6 +58,7 @@ def test_another_value_tries_only_what_is_new(asked, tmp_path):
     assert alone.findings["law"].best.keys() == {1, 2, 4}
 
 
+@pytest.mark.slow
 def test_fresh_tries_all_of_it_anew_and_removes_nothing_else(asked, tmp_path):
     probe(tmp_path)
     (tmp_path / "mine.parquet").write_text("kept")
@@ -86,6 +90,7 @@ def another_bit(at):
 DAMAGES = [*map(another_bit, (10, 300, -200, -1)), lambda content: content[:50], lambda content: b""]
 
 
+@pytest.mark.slow
 def test_experiments_whose_files_are_damaged_are_tried_again_once(asked, tmp_path):
     first = probe(tmp_path)
     for damage, file in zip(DAMAGES, sorted(tmp_path.glob("tried/*.parquet")), strict=False):

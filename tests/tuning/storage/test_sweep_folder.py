@@ -81,6 +81,7 @@ def test_resume_and_fresh_together_and_a_folder_that_is_not_there(s, once):
 # ---- several processes ---------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_looking_at_a_running_sweep_changes_nothing(s):
     seen = []
 
@@ -121,6 +122,7 @@ def test_one_job_at_a_time(s):
 # ---- taken up again ------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_plug_in_objects_as_values_survive_the_file(s):
     over = {"rule": [rs.rules.Averaging(), rs.rules.FedProx(mu=0.5), rs.rules.Scaffold(server_lr=0.5)]}
     found = swept(s, over)
@@ -150,6 +152,7 @@ def test_a_refused_metric_is_noticed_first_and_blocks_nothing(s, monkeypatch):
     assert len(swept(s, metric="accuracy").runs) == 3
 
 
+@pytest.mark.slow
 def test_a_full_disk_is_named_with_the_way_on(s, monkeypatch):
     full = []
 
@@ -199,6 +202,7 @@ def with_changes(**changes):
     return lambda line: json.dumps(json.loads(line) | changes).encode()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "damage",
     [

@@ -21,6 +21,7 @@ def require_the_same_report(found):
     assert built.text() == stored.text()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "options",
     [
@@ -38,6 +39,7 @@ def test_it_says_what_the_sweep_says(tmp_path, options):
     require_the_same_report(found)
 
 
+@pytest.mark.slow
 def test_a_sweep_from_a_notebook_is_read_too(tmp_path):
     network = torch.nn.Sequential(torch.nn.Flatten(), torch.nn.Linear(64, 10))
     found = tuning.sweep(tiny(model=network, rounds=1), {LR: [0.1, 0.2]}, folder=tmp_path)
@@ -46,6 +48,7 @@ def test_a_sweep_from_a_notebook_is_read_too(tmp_path):
     require_the_same_report(found)
 
 
+@pytest.mark.slow
 def test_one_over_code_of_somebodys_own_is_read_without_running_it(tmp_path, monkeypatch):
     (tmp_path / "own_for_outline.py").write_text(
         "from raysim.models import Linear\nclass Net(Linear): pass\n"

@@ -27,6 +27,7 @@ sweep:
 """
 
 
+@pytest.mark.slow
 def test_each_variant_has_its_table_figure_and_winner(tmp_path, monkeypatch, capsys):
     monkeypatch.chdir(tmp_path)
     Path("s.yaml").write_text(TEXT)
@@ -50,6 +51,7 @@ def test_each_variant_has_its_table_figure_and_winner(tmp_path, monkeypatch, cap
     assert len(VariantSweep.read("runs/sweeps/s").runs) == 5
 
 
+@pytest.mark.slow
 def test_the_curve_is_what_fewer_trials_would_have_found():
     options = {"variants": {"a": {}}, "search": "adaptive", "recheck": 0, "folder": None}
     curve = sweep(tiny(), trials=11, **options).figure().axes[0].lines[0].get_ydata()
@@ -58,6 +60,7 @@ def test_the_curve_is_what_fewer_trials_would_have_found():
     assert np.all(np.diff(curve) <= 0)
 
 
+@pytest.mark.slow
 def test_variants_rank_by_what_they_share():
     losses = sweep(tiny(), {LR: [0.1]}, variants={"a": {}, "b": {"loss": "Focal"}}, folder=None)
     assert {ranked_by(each) for each in losses.variants.values()} == {"val_accuracy"}
@@ -70,6 +73,7 @@ def test_variants_rank_by_what_they_share():
         sweep(tiny(), {LR: [0.1]}, variants={"a": {}, "b": {"evaluation.validation": 0.1}}, folder=None)
 
 
+@pytest.mark.slow
 def test_a_failure_is_said_and_the_search_goes_on():
     found = sweep(training(Brittle(lr=0.1, breaks=0.5)), search="adaptive", trials=8, recheck=0, folder=None)
     assert (len(found.failed), len(found.runs)) == (1, 8)
@@ -90,6 +94,7 @@ def test_other_files_are_left_alone(tmp_path):
         VariantSweep.read(tmp_path)
 
 
+@pytest.mark.slow
 def test_behind_a_url(tmp_path):
     options = {
         "variants": {"a": {}, "b": {"rounds": 2}},

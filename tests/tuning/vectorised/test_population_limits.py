@@ -42,6 +42,7 @@ def change(cohort, x_P):
     return cohort.update(x_P)
 
 
+@pytest.mark.slow
 def test_rounds_of_several_exchanges_may_write_into_answers():
     together(rules(Twice(0.5), Twice(0.25), rounds=3))
 
@@ -61,6 +62,7 @@ def looking(cohort, x_P, number):
     return cohort.update(x_P) * (1 + getattr(cohort.local.optimizer, number))
 
 
+@pytest.mark.slow
 def test_a_rule_may_look_at_the_step_size_and_at_what_all_have_in_common():
     together(every(rates(), rule=Looking("lr"), rounds=3))
     together(every(rates(momentum=0.5), rule=Looking("momentum"), rounds=3))
@@ -136,6 +138,7 @@ def test_a_stack_of_two_must_fit_into_memory():
         as_stack(every(rates()), memory=1000)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("part", ["", "evaluation", "local", "execution"])
 def test_trials_run_alone_if_they_set_a_field_that_stacks_do_not_know(part):
     def with_field(plugin, value):

@@ -14,6 +14,7 @@ from tests.tuning.stacks import (
 )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("most", [7, 2])
 def test_fewer_clients_or_fewer_trials_at_once(monkeypatch, most):
     optimizers = [SGD(lr=lr, momentum=0.5) for lr in (0.05, 0.1, 0.2)]

@@ -11,6 +11,8 @@ from raysim._core.plugin import field_types
 from raysim._experiment import config
 from tests.tuning.stacks import experiment, held
 
+pytestmark = pytest.mark.slow
+
 SGD = rs.optimizers.SGD
 
 

@@ -39,6 +39,7 @@ class Own(Optimizer):
         add(x_CP, grad_CP, -self.lr * self.factor)
 
 
+@pytest.mark.slow
 def test_an_optimiser_that_looks_at_its_own_numbers():
     assert Own(damping=1.0).factor == 0.5  # known before the stack is made
     used = [Own(lr=lr, damping=d) for lr, d in ((0.1, 0.0), (0.2, 0.5), (0.3, 3.0))]
@@ -77,6 +78,7 @@ def test_shapes_that_no_row_has_are_refused(reports, words):
         as_stack(rules(Shaped(0.1, reports), Shaped(0.2, reports)))
 
 
+@pytest.mark.slow
 @pytest.mark.filterwarnings("ignore:local.optimizer.lr is 0")
 def test_a_step_size_of_zero_leaves_control_variates_as_they_are():
     """Option II divides by the step size, here a column of which all or some numbers are zero."""
@@ -124,6 +126,7 @@ def plain(cohort, x_P):
     return cohort.update(x_P)
 
 
+@pytest.mark.slow
 def test_an_error_of_one_is_raised_as_its_own():
     told = []
     with pytest.raises(ZeroDivisionError, match="share is too large"):

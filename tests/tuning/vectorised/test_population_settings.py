@@ -66,6 +66,7 @@ REFUSED = [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("time", "measured", "method"), CASES)
 def test_a_stack_has_the_metrics_of_separate_runs(time, measured, method):
     together(trials(TIMES[time], MEASURED[measured], METHODS[method]))
@@ -81,6 +82,7 @@ def normalised():
     return nn.Sequential(nn.Linear(5, 8), nn.BatchNorm1d(8), nn.Tanh(), nn.Dropout(0.2), nn.Linear(8, 3))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("measured", "keep", "form"),
     [
@@ -97,6 +99,7 @@ def test_with_batch_normalisation(measured, keep, form):
     together(trials(TIMES["deadline"], MEASURED[measured], own, whole_batches))
 
 
+@pytest.mark.slow
 def test_own_models_of_gossip_are_measured_in_their_trial():
     evaluation = rs.Evaluation(test=0.25, models=("own", "tuned"))
     many = {
@@ -109,6 +112,7 @@ def test_own_models_of_gossip_are_measured_in_their_trial():
     )
 
 
+@pytest.mark.slow
 def test_each_trial_has_its_own_clock():
     """A line search takes more passes from a larger first step, and so more time."""
     results = together(every(rates(rs.optimizers.Armijo, (0.5, 8.0, 100.0)), devices=DEVICES))

@@ -27,6 +27,7 @@ def normalised():
     )
 
 
+@pytest.mark.slow
 @pytest.mark.filterwarnings("ignore:.*batch of one example")
 @pytest.mark.parametrize("rule", RULES.values(), ids=RULES)
 def test_a_trial_ends_where_its_single_run_does(rule):

@@ -99,11 +99,13 @@ CHANNELS = {
 STACKS = OPTIMIZERS | RULES | CHANNELS
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", STACKS)
 def test_a_stack_over_numbers_ends_where_its_separate_runs_end(name):
     together([sim.replaced(rounds=4) for sim in STACKS[name]])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("pull_at", "form"),
     [("communication", "auto"), ("step", "stacked"), ("both", "inplace"), ("both", "fused")],
@@ -114,6 +116,7 @@ def test_leaders_pull_with_different_strengths(pull_at, form):
     together(rules(*leaders, cohort=None, rounds=5, execution=rs.Execution(form=form)))
 
 
+@pytest.mark.slow
 def test_any_block_gives_the_same(monkeypatch):
     stack = every(
         [SGD(lr=lr, momentum=0.5) for lr in (0.05, 0.1, 0.2, 0.3, 0.4)], rule=FedProx(mu=0.1), rounds=3
@@ -125,6 +128,7 @@ def test_any_block_gives_the_same(monkeypatch):
             agree(result, alone)
 
 
+@pytest.mark.slow
 def test_a_network_that_is_no_chain():
     class Squared(torch.nn.Module):
         def forward(self, x):
@@ -136,6 +140,7 @@ def test_a_network_that_is_no_chain():
     together(every(rates(values=(0.02, 0.1)), model=model))
 
 
+@pytest.mark.slow
 def test_targets_have_no_accuracy():
     rng = np.random.Generator(np.random.PCG64(1))
     x = rng.standard_normal((60, 5)).astype(np.float32)
@@ -144,6 +149,7 @@ def test_targets_have_no_accuracy():
     assert "accuracy" not in results[0].metrics
 
 
+@pytest.mark.slow
 def test_who_diverges_leaves_the_others_untouched():
     wild = [SGD(lr=lr, momentum=0.5) for lr in (0.05, 1e30, 0.1, 1e12)]
     stacked = held(every(wild, rule=Scaffold(option="I"), keep_state=True))
@@ -164,6 +170,7 @@ def test_all_may_diverge():
     assert np.isnan(results[0].metrics["loss"].iloc[-1])
 
 
+@pytest.mark.slow
 def test_memory_splits_a_population():
     simulations = every(rates(values=(0.05, 0.1, 0.2, 0.3, 0.4)), rule=Scaffold(), rounds=5)
     P = 5 * 8 + 8 + 8 * 3 + 3
@@ -178,6 +185,7 @@ def test_seconds_are_shared_out():
     assert 0 < results[0].seconds == results[0].metrics["seconds"].iloc[-1]
 
 
+@pytest.mark.slow
 def test_trials_leave_the_stack_when_they_are_over():
     rules = [rs.Stop(patience=2), rs.Stop(target={"loss": 0.9})]
     results = held(every(rates(), rounds=30, evaluate_every=2, stop=rules))
@@ -185,6 +193,7 @@ def test_trials_leave_the_stack_when_they_are_over():
     assert all(result.reason for result in results)
 
 
+@pytest.mark.slow
 def test_a_budget_ends_them_between_two_evaluations_too():
     results = held(every(rates(), evaluate_every=4, stop=[rs.Stop(client_updates=21)]))
     assert [result.metrics["round"].tolist() for result in results] == [[0, 4, 5]] * len(RATES)

@@ -17,6 +17,7 @@ from tests.tuning.stacks import (
 from tests.tuning.vectorised.unstackable_parts import Guarded
 
 
+@pytest.mark.slow
 def test_order_is_kept_and_everybody_is_told():
     simulations = [experiment(SGD(lr=lr), seed=seed, rounds=6) for lr in (0.05, 0.1, 0.2) for seed in (0, 1)]
     simulations.insert(3, experiment(rule=FedProx(mu=0.1), rounds=6))
@@ -32,6 +33,7 @@ def test_order_is_kept_and_everybody_is_told():
     assert len(lines) == 3
 
 
+@pytest.mark.slow
 def test_what_fails_as_a_stack_runs_one_by_one():
     simulations, lines = rules(Guarded(0.5), Guarded(0.25), rounds=4), []
     tables = as_job(simulations, lines)
@@ -70,6 +72,7 @@ def failing(cohort, x_P):
     raise ZeroDivisionError("on purpose")
 
 
+@pytest.mark.slow
 def test_how_far_it_is_grows_from_round_to_round():
     seen = shares_done([*every(rates()), experiment(rounds=5), experiment(steps=2)])
     assert seen == sorted(seen)

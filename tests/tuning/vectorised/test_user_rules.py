@@ -6,6 +6,8 @@ from tests.system.user_code.brought_rules import RULES
 from tests.tuning.stacks import as_job, as_stack, held, rules, why_not_stacked
 from tests.tuning.vectorised.divided import ends_in_parts
 
+pytestmark = pytest.mark.slow
+
 RULE = """
 import torch
 from dataclasses import dataclass
@@ -97,7 +99,6 @@ def test_rules_from_papers_are_vectorised(rule):
     held(rules(rule(a=0.2), rule(a=0.5), rounds=6))
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("at_clients", [PLAIN, f"{PLAIN} / x_P.norm()"])
 def test_a_part_of_a_stack_has_the_same_bits(at_clients):
     sims = [sim.replaced({"execution.form": "fused"}) for sim in trials("", at_clients)]

@@ -40,6 +40,7 @@ def half_squared(out, y):
 # ---- targets -------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("form", [*BACKENDS, "inplace"])
 def test_outputs_and_targets_of_shape_n_train_as_in_torch(form):
     build = linear(1) if form == "inplace" else through(lambda out: out.squeeze(-1), 1)
@@ -98,6 +99,7 @@ class Output:
     logits: torch.Tensor
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("build", "says"),
     [
@@ -143,12 +145,14 @@ RETURNED = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("form", "kind"), in_turn(["loop", "stacked"], RETURNED))
 def test_the_scores_are_found_among_several_outputs(kind, form):
     result = sim(through(RETURNED[kind]), form=form).run(None)
     np.testing.assert_allclose(result.metrics["loss"], by_hand(linear()), rtol=1e-5)
 
 
+@pytest.mark.slow
 def test_output_selects_the_scores_also_in_a_resumed_run(tmp_path):
     build = through(lambda o: {"far": o * 0, "near": o})
     given = lambda output: rs.models.Custom(made(build), output=output)
@@ -303,11 +307,13 @@ class Own(Loss):
         return (FINE.get(self.kind) or WRONG[self.kind][0])(out, y)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", WRONG)
 def test_losses_that_are_not_one_number_per_example_are_refused(kind):
     assert_refused(WRONG[kind][1], linear(), data(loss=Own(kind)))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("form", "kind"), in_turn(BACKENDS, FINE))
 def test_own_losses_train_as_in_torch(kind, form):
     assert_as_in_torch(linear(), given=Own(kind), form=form)
@@ -348,6 +354,7 @@ class Smoothed(CrossEntropy):
         return F.cross_entropy(out, y, reduction="none", label_smoothing=0.5)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("form", BACKENDS)
 def test_a_subclass_with_another_loss_does_not_use_the_old_gradient(form):
     smooth = lambda out, y: F.cross_entropy(out, y, label_smoothing=0.5)
@@ -418,6 +425,7 @@ class Sending(rs.rules.Averaging):
         return server.at(clients.mean(sent, server.x_P))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("uplink", [(), (rs.compressors.TopK(0.5),)])
 @pytest.mark.parametrize("kind", ROWS)
 def test_a_client_function_returns_a_row_per_client(kind, uplink):

@@ -32,6 +32,7 @@ def run(factory, **changes):
     return with_batches(factory, **changes).run(None)
 
 
+@pytest.mark.slow
 @pytest.mark.filterwarnings("ignore:The model uses randomness outside training")
 @pytest.mark.parametrize("name", RIGHT)
 def test_results_depend_only_on_the_seed(name):
@@ -44,6 +45,7 @@ def test_results_depend_only_on_the_seed(name):
     torch.testing.assert_close(loop_P, stacked_P, rtol=1e-4, atol=1e-6)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("form", ["loop", "stacked"])
 def test_functional_dropout_equals_a_plain_loop_with_masks_from_the_streams(form):
     """Three rounds of Local SGD with autograd and masks from each client's key."""
@@ -76,12 +78,14 @@ def test_functional_dropout_equals_a_plain_loop_with_masks_from_the_streams(form
     torch.testing.assert_close(result.x_P, expected, rtol=1e-5, atol=1e-6)
 
 
+@pytest.mark.slow
 def test_attention_has_dropout_only_in_training():
     plain, dropped = (run(lambda q=q: attention(q), rounds=1) for q in (0.0, 0.1))
     assert not torch.equal(plain.x_P, dropped.x_P)
     assert plain.metrics.loss[0] == pytest.approx(dropped.metrics.loss[0], rel=1e-6)
 
 
+@pytest.mark.slow
 def test_a_network_that_writes_to_its_inputs_does_not_change_the_data():
     shifting = lambda: Calling(lambda layers, x: layers[0](x.sub_(0.5)), nn.Linear(6, 3))
     shifted = lambda: Calling(lambda layers, x: layers[0](x - 0.5), nn.Linear(6, 3))
@@ -92,6 +96,7 @@ def test_a_network_that_writes_to_its_inputs_does_not_change_the_data():
     assert torch.equal(x, X)
 
 
+@pytest.mark.slow
 def test_frozen_statistics_are_an_affine_map():
     """Batch normalisation in evaluation mode is a trainable scale and shift of each feature."""
 
@@ -108,6 +113,7 @@ def test_frozen_statistics_are_an_affine_map():
     torch.testing.assert_close(run(frozen_statistics).x_P, run(Affine).x_P, rtol=1e-5, atol=1e-6)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("whole", [True, False])
 def test_layers_in_evaluation_mode_stay_in_it(whole):
     """Dropout is off in a frozen backbone, but not if the whole network was in evaluation mode."""
@@ -241,6 +247,7 @@ IMPURE = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", IMPURE)
 def test_impure_networks_say_why_they_take_plain_copies_and_repeat(name):
     factory, words = IMPURE[name]
@@ -253,6 +260,7 @@ def test_impure_networks_say_why_they_take_plain_copies_and_repeat(name):
     assert torch.equal(torch.get_rng_state(), before)
 
 
+@pytest.mark.slow
 def test_dropout_outside_training_warns_and_is_reproducible():
     results = []
     for _ in range(2):
@@ -277,6 +285,7 @@ def test_one_example_is_enough():
     assert network.facts.draws == (0,)
 
 
+@pytest.mark.slow
 def test_a_resumed_run_is_not_proved_again(tmp_path, monkeypatch):
     sim = with_batches(RIGHT["encoder, sequence first"])
     expected = sim.run(None)
@@ -285,6 +294,7 @@ def test_a_resumed_run_is_not_proved_again(tmp_path, monkeypatch):
     assert torch.equal(rs.resume(tmp_path / "run", sim).x_P, expected.x_P)
 
 
+@pytest.mark.slow
 def test_tied_parameters_train_as_one():
     """One layer under two names, and one parameter in two layers, in a loop and as a stack."""
 

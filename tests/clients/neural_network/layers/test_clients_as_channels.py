@@ -32,6 +32,7 @@ def run(simulation):
 WITH_BATCH_NORM = ("batch norm", "residual", "one layer twice", "series")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("name", "sizes"),
     [
@@ -52,6 +53,7 @@ def test_the_judge_notices_statistics_of_all_clients_together():
         assert_trains_as_pytorch(run(together), plain_fedavg(simulation))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", [name for name in NETWORKS if name != "hooked"])
 def test_every_network_folds_and_only_many_sizes_are_masked(name, monkeypatch):
     """A stack that fails to fold falls back in silence, and would still pass the test above."""
@@ -68,6 +70,7 @@ def test_every_network_folds_and_only_many_sizes_are_masked(name, monkeypatch):
         assert bool(calls["masked_batch_norm"]) == (name in WITH_BATCH_NORM and sizes == "many sizes")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("sizes", SIZES)
 def test_a_line_search_finds_the_loss_of_its_gradient(sizes):
     coordinator = start_standalone_coordinator(experiment("residual", sizes, execution=STACKED))
@@ -87,6 +90,7 @@ def test_a_rules_loss_spares_the_padding_row_of_every_client(layer):
     assert_trains_as_pytorch(run(simulation), plain_fedavg(simulation))
 
 
+@pytest.mark.slow
 def test_vectorised_trials_train_as_pytorch():
     base = experiment("residual", "a few sizes", execution=STACKED)
     simulations = [base.replaced({"local.optimizer.lr": lr}) for lr in (0.02, 0.1)]

@@ -39,6 +39,7 @@ def replaced(build):
     return check_and_wrap_network(build(), dataset).facts.replaced
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "build",
     [

@@ -40,6 +40,7 @@ def total(layer):
     return value
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("kind", "options"), CASES)
 def test_layers(kind, options):
     layer = kind(F, H, **options)

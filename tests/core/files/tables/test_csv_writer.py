@@ -64,6 +64,7 @@ def test_formulas_are_marked_and_the_manual_gives_the_exact_text(kind):
     assert MARK in (ROOT / "docs/reference/details/models.md").read_text("utf-8")
 
 
+@pytest.mark.slow
 def test_nothing_else_writes_tables():
     writers = (
         r"\.to_(csv|excel|clipboard)\b|csv\.(writer|write_csv)|(Dict|CSV|Excel)Writer|savetxt|text/(csv|tab)"

@@ -18,6 +18,8 @@ from raysim._exchange.clock.client_times import ClientTimes
 from raysim._tools.cli.predict import predict
 from tests.core.files.tables.written_forms import ENCODED, REFUSED, SAME, saved
 
+pytestmark = pytest.mark.slow
+
 NAMES = ["Ann", "Jörg", "Bob", "Cleo"]
 AMOUNTS = [1219.5, 3.25, 70.0, 45000.75, 980.5, 2500.0, 12.5, 640.25, 5.5, 1100.0, 87.75, 3000.5]
 SALES = pd.DataFrame(
