@@ -8,7 +8,7 @@ ROOT = Path(__file__).parents[2]
 
 
 def mirror(file):
-    """A changed test file itself, or the nearest folder of tests that mirrors a file's folder. None if there is none."""
+    """A changed test file itself, or the nearest folder of tests that mirrors the file's; else None."""
     path = Path(file)
     top = path.parts[0]
     if top not in ("raysim", "tuning", "cluster", "tests"):
