@@ -34,6 +34,7 @@ def briefly(simulation):
     agree(simulation.replaced({"execution.block": 4}, data=FEWER, rounds=2))
 
 
+@pytest.mark.filterwarnings("ignore:1 of 13 clients have too few examples")  # personal rules hold some out
 @pytest.mark.parametrize("rule", examples(Rule))
 def test_rules(rule):
     briefly(invariants.ragged(rule, invariants.local_for(rule)))

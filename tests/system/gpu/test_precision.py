@@ -90,6 +90,7 @@ def test_a_resumed_run_keeps_its_arithmetic(tmp_path, monkeypatch, began):
     first = default if began == "auto" else default.replaced({"execution.precision": "float32"})
     with monkeypatch.context() as earlier:
         if began == "format 9":
+            earlier.setattr("raysim._experiment.storage.manifest.FORMAT", 9)
             earlier.setattr(
                 PreparedExperiment, "network_checkpoint_metadata", lambda self: self.network.facts.to_json()
             )
