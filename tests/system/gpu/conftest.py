@@ -38,12 +38,14 @@ def gpu():
     """The rehearsed GPU, to count its work or to change it for this test.
 
     It begins empty: raysim plans with a share of all memory, so what earlier tests have left would change its stacks.
+    Backward passes run in this thread: autograd's own frees tensors late at random, so that peaks would vary.
     """
     if not GPU.count:
         pytest.skip("needs the rehearsal")
     GPU.forget_tensors()
     before = dataclasses.replace(GPU)
-    yield GPU
+    with torch.autograd.set_multithreading_enabled(False):
+        yield GPU
     for name in ("count", "name", "capability", "computes", "memory", "others", "fraction"):
         setattr(GPU, name, getattr(before, name))
     torch.cuda._cached_device_count = None

@@ -16,6 +16,7 @@ from torch import nn
 import raysim as rs
 from raysim._clients.hardware import clients_per_gpu_batch, gpu_memory
 from raysim._clients.hardware.clients_per_gpu_batch import FEW
+from raysim._clients.hardware.gpu_memory import measure_peak_memory
 from raysim._coordinator.prepare import prepare
 from raysim._coordinator.run_driver import Coordinator
 from raysim._coordinator.worker_group import LocalWorkerGroup
@@ -151,6 +152,12 @@ def test_stacks_fit_into_memory_that_is_known():
         sizes.append(little.sizes)
     assert sizes[0] == sizes[1]
     assert FEW <= sizes[0][0] < 40
+
+
+def test_raysim_measures_a_peak_without_autograds_thread():
+    with torch.autograd.set_multithreading_enabled(True):
+        threads, _ = measure_peak_memory(torch.device("cuda"), torch.autograd.is_multithreading_enabled)
+    assert not threads
 
 
 def test_stacks_fit_beside_tensors_that_fill_most_of_the_memory():
