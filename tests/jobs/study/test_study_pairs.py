@@ -16,6 +16,7 @@ CASES = {
     ("rounds", "private examples"): (by_sweep,),
     ("bits_up", "private clients"): BOTH,
     ("bits_up", "poisson"): (by_sweep,),
+    ("bits_up", "stop at a target"): (),
     ("bits_up", "own training"): (by_sweep,),
     ("bits_down", "torch cosine"): (by_sweep,),
     ("bits_down", "rare evaluations"): BOTH,
