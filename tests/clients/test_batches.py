@@ -40,6 +40,7 @@ def visits(batches, ids, shards):
 sizes_of = st.lists(st.integers(1, 9), min_size=1, max_size=6)
 
 
+@pytest.mark.slow
 @settings(max_examples=60, deadline=None)
 @given(
     sizes=sizes_of,

@@ -37,6 +37,7 @@ def test_rows_of_all_clients_must_fit_into_memory(monkeypatch, fields):
     assert simulation.run(folder=None).status == "finished"
 
 
+@pytest.mark.slow
 def test_clients_that_never_take_part_need_no_memory(monkeypatch):
     larger_than_the_data = rs.models.MLP(hidden=(8000,))
     simulation = digits(**FEW).replaced(rule=rs.rules.Ditto(lam=0.1), cohort=1, model=larger_than_the_data)

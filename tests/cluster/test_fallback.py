@@ -98,6 +98,7 @@ def test_no_more_is_asked_for_than_the_nodes_on_demand_come_to(fallback, groups,
     assert [request["resources"] for request in got] == wanted
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("cloud", CLOUDS)
 def test_ray_brings_nothing_of_what_is_too_much_and_all_of_what_fallback_asks_for(fallback, cloud):
     config, demand = prepared(cloud), {"ray.io/market-type": "on-demand"}

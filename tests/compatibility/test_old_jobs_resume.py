@@ -109,6 +109,7 @@ def test_a_program_that_writes_the_former_default_precision_finds_its_runs(tmp_p
     assert trials("sweeps/sweep").keys() == before.keys()
 
 
+@pytest.mark.slow
 def test_runs_that_may_have_used_tf32_do_not_serve_for_float32(tmp_path):
     experiment = rs.Simulation(
         data=rs.data.Digits(), partition=rs.partitions.IID(2), model=rs.models.Linear(), rounds=1,

@@ -59,6 +59,7 @@ def test_numbers_in_several_fields_and_files():
     assert rs.data.GaussianRegression(eigenvalues=torch.tensor([1.0, 0.5])).eigenvalues == (1.0, 0.5)
 
 
+@pytest.mark.slow
 def test_spaces_of_a_sweep_accept_them():
     sim = digits(local=rs.Local(optimizer=SGD(lr=0.1), steps=1, batch_size=8), rounds=1)
     for path, space, values in [

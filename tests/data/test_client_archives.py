@@ -106,6 +106,7 @@ def test_a_faulty_file_is_named(content, words, tmp_path):
         proposed(write(tmp_path, PLAIN | {"client_2.npz": content}))
 
 
+@pytest.mark.slow
 def test_a_study_runs_on_a_folder_and_notices_a_changed_client(tmp_path):
     simulation = proposed(write(tmp_path, PLAIN))[0].replaced(rounds=1)
     rs.Study("s", {"a": simulation}).run(tmp_path / "s")

@@ -86,6 +86,7 @@ def test_a_run_ends_where_a_loop_over_its_metrics_does(whole, rule, every):
     assert result.reason == why_over(result.simulation, result.metrics.to_dict("records"))
 
 
+@pytest.mark.slow
 def test_the_first_rule_that_holds_ends_the_run(whole):
     rules = [rs.Stop(**rule) for rule in RULES]
     ends = [last_round(whole, rule, 1) for rule in RULES]

@@ -21,6 +21,8 @@ from tests.jobs.machines import count_local_workers, job_on_workers
 from tests.support.processes import alive, family, until
 from tests.tuning.parts import refused, tiny
 
+pytestmark = pytest.mark.slow
+
 LONG = tiny(rounds=100_000)
 
 
@@ -36,7 +38,6 @@ def test_cores_runs_memory_and_the_user_limit_the_processes(four_cores, monkeypa
     assert count_local_workers(LONG) == 2
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     "fields",
     [
@@ -54,7 +55,6 @@ def test_other_jobs_stay_in_this_process(fields, four_cores):
     assert count_local_workers(**{"sim": LONG} | fields) == 0
 
 
-@pytest.mark.slow
 def test_processes_change_no_bit(monkeypatch, tmp_path, earlier_patches_ignored):
     machines.force_local_workers(monkeypatch, cores=4)
     monkeypatch.chdir(tmp_path)
@@ -65,7 +65,6 @@ def test_processes_change_no_bit(monkeypatch, tmp_path, earlier_patches_ignored)
     assert not list(tmp_path.rglob("learning_curve.png"))
 
 
-@pytest.mark.slow
 def test_the_pool_survives_its_calls_and_leaves_no_process(four_cores, monkeypatch):
     machines.retry_lost_calls_once(monkeypatch)
     monkeypatch.delenv("OMP_NUM_THREADS", raising=False)
@@ -86,7 +85,6 @@ def test_the_pool_survives_its_calls_and_leaves_no_process(four_cores, monkeypat
     assert len(job.lines) == 1
 
 
-@pytest.mark.slow
 def test_processes_that_cannot_start_end_the_job(monkeypatch):
     machines.break_local_workers(monkeypatch)
     with refused("cannot start.*concurrent"), job_on_workers(2) as job:
@@ -104,7 +102,6 @@ study: {seeds: 1, variants: {a: {}, b: {rule: "mine:Mine"}}}
 """
 
 
-@pytest.mark.slow
 @pytest.mark.skipif(threads.cores() < 2, reason="needs two cores")
 @pytest.mark.parametrize("is_killed", [False, True])
 def test_no_process_outlives_a_command_with_own_code(is_killed, tmp_path):

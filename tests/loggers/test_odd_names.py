@@ -37,6 +37,7 @@ def test_tensorboard(name):
     assert (scalars, read_back.hparams(events)[0]) == ({"loss": {0: 1.5}}, {"note": name})
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", NAMES)
 def test_mlflow(name):
     experiment = name.replace("'", "\u2019")

@@ -94,6 +94,7 @@ def test_trackio_has_the_run(rows_logged):
     assert (config["local.optimizer.lr"], config["uplink.0.name"]) == (0.1, "TopK")
 
 
+@pytest.mark.slow
 def test_values_that_a_tool_cannot_store_are_left_out(tmp_path):
     """Users' probes may add text, Booleans and None; a run that diverged ends with NaN; bits exceed 64-bit integers."""
     row = {"round": 2, "loss": math.nan, "bits_up": 10**20, "word": "a", "yes": True, "none": None}
@@ -133,6 +134,7 @@ def test_mlflow_skinny_refuses_databases(tmp_path, monkeypatch):
         MLflow(f"sqlite:///{tmp_path}/a.db").require()
 
 
+@pytest.mark.slow
 def test_wandb_without_a_key_is_refused(monkeypatch, tmp_path, closed_port):
     monkeypatch.setenv("WANDB_BASE_URL", f"http://127.0.0.1:{closed_port}")
     monkeypatch.delenv("WANDB_API_KEY", raising=False)

@@ -53,6 +53,7 @@ def test_what_is_missing_is_named(target, bandwidths, words):
         study(target, bandwidths).plot("loss", "bandwidth")
 
 
+@pytest.mark.slow
 def test_options_that_it_would_ignore_are_refused(ran):
     with pytest.raises(rs.ConfigError, match="no scales, limits"):
         ran.plot("loss", "bandwidth", ylim=(1, 2))

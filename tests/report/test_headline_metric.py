@@ -44,6 +44,7 @@ def test_clients_with_one_example_are_refused_with_a_cure():
     sim.replaced({"evaluation.test": 0}).run(None)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("given", "share"), [("auto", 0.2), (0.3, 0.3)])
 def test_all_that_is_compared_with_a_personalised_method_gets_its_split(given, share):
     plain = experiment(rounds=1)
@@ -57,6 +58,7 @@ def test_all_that_is_compared_with_a_personalised_method_gets_its_split(given, s
     assert "val_client_loss" in found.winners()
 
 
+@pytest.mark.slow
 def test_a_method_in_a_space_or_an_ablation_gives_its_split_to_the_others():
     plain, rules = experiment(rounds=1), {"rule": [rs.rules.Averaging(), DITTO]}
     of_variants = rs.tuning.sweep(
@@ -98,6 +100,7 @@ def test_a_target_of_the_servers_model_warns():
         rs.Study("s", {"a": held_out(rule=DITTO, rounds=1)}, target={"accuracy": 0.9}).run(None)
 
 
+@pytest.mark.slow
 def test_a_sweeps_target_is_that_of_the_clients(tmp_path):
     options = {"metric": "client_updates", "at": {"accuracy": 0.1}}
     base = held_out(evaluation=rs.Evaluation(test=0.2, validation=0.2), rounds=1)

@@ -156,6 +156,7 @@ REFUSED = {
 """Each rule with each of its reasons to refuse, and each refused task at least once."""
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("name", "task"), [(name, task) for name in REFUSED for task in REFUSED[name]])
 def test_a_loss_that_a_rule_cannot_change_is_refused_with_a_cure(name, task):
     sim = experiment(PAIRS[name][0], task)

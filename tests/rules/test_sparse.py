@@ -74,6 +74,7 @@ def test_the_mean_over_senders_by_hand():
         sim.replaced(rule=Given(parts=2)).run(None)
 
 
+@pytest.mark.slow
 def test_the_record_of_demo_compares_parameters_and_not_coefficients():
     """A single worker's step is the sign of its message, and has nothing to do with the coefficients."""
     sim = wide(R.DeMo(), ONE, partition=rs.partitions.IID(1))

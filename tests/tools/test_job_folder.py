@@ -50,6 +50,7 @@ def stamps():
     return {path: path.stat().st_mtime_ns for path in Path().rglob("*")}
 
 
+@pytest.mark.slow
 def test_a_copied_folder_has_the_report_of_its_study(report, capsys):
     before = stamps()
     assert rs.read_report("out") == report
@@ -118,6 +119,7 @@ def test_a_stopped_rerun_shows_no_earlier_answer(report, seeds, options):
     assert study.run("out").report() == rs.read_report("out")
 
 
+@pytest.mark.slow
 def test_a_refused_rerun_keeps_the_report(report):
     with pytest.raises(rs.ConfigError, match="--redo"):
         rs.Study.from_yaml(TEXT, ["cohort=3"]).run("out")
@@ -154,6 +156,7 @@ def test_a_damaged_report_loses_nothing(report, damage):
     assert rs.read_report("out") == report
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["report.json", "report.txt"])
 def test_a_users_file_is_not_replaced(report, name):
     Path("out", name).write_text('{"mine": 1}')

@@ -50,6 +50,7 @@ JOBS = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(sys.platform != "linux", reason="other systems report only the peak of memory")
 @pytest.mark.parametrize("name", JOBS)
 def test_memory_stays_flat_over_several_jobs(name, tmp_path):

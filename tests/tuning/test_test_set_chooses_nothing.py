@@ -75,6 +75,7 @@ def test_patience_can_read_the_test_set(old):
     assert "val_loss" not in metrics
 
 
+@pytest.mark.slow
 def test_nothing_is_held_out_where_nothing_is_chosen_or_nothing_may_be():
     patient = {"stop": [rs.Stop(patience=2)]}
     quadratic = {"data": rs.data.Quadratic(clients=3, dimension=2), "partition": rs.partitions.ByGroup()}

@@ -115,6 +115,7 @@ def test_a_mapped_array_is_read_only_after_a_write(monkeypatch):
     assert checksums.find_changed_variable() == "mapped"
 
 
+@pytest.mark.slow
 def test_patches_and_global_hooks_are_found(monkeypatch, earlier_patches_ignored):
     with torch.nn.modules.module.register_module_forward_hook(print):
         assert find_monkey_patch().endswith("_global_forward_hooks")

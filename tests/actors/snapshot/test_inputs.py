@@ -51,6 +51,7 @@ def test_test_sets_and_devices_are_rewritten():
     twins(sim, lambda: write(0), column="sim_seconds")
 
 
+@pytest.mark.slow
 def test_an_array_is_changed_in_place():
     x, y = X.copy(), np.arange(40) % 2
     twins(experiment(rs.data.Arrays(x, y, X / 2, y)), lambda: x.fill(1))

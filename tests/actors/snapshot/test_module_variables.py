@@ -87,6 +87,7 @@ def load():
 """
 
 
+@pytest.mark.slow
 def test_large_variables_are_compared_and_caches_are_filled_again(module, monkeypatch):
     monkeypatch.setattr(send_module_variables, "LARGEST", 20_000)
     old = module(LARGE)

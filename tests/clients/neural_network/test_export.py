@@ -93,6 +93,7 @@ class Noisy(nn.Module):
         return x + torch.rand_like(x)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("net", "name", "said"),
     [

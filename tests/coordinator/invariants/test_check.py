@@ -244,6 +244,7 @@ def test_the_checks_of_a_job_leave_no_trace(capsys):
     assert before[2] == random.getstate()
 
 
+@pytest.mark.slow
 def test_code_that_writes_files_is_neither_tried_nor_believed(tmp_path):
     def logged(cohort, x_P, last_P):
         with open(tmp_path / "log", "a") as file:

@@ -109,6 +109,7 @@ def test_a_training_function_counts_in_an_asynchronous_rule():
     assert seen(three(rule=R.FedAsync(), local=own, rounds=3))[-1] == 5 + 8 + 8
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["steps beyond a short last batch", "one gradient", "a pass and steps"])
 def test_stacked_runs_count_as_single_ones(name):
     changes, each = CASES[name]

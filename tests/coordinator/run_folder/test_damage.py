@@ -57,6 +57,7 @@ def test_a_manifest_without_a_field(run, bench, field):
     resumes_from_round_2(run, bench, "manifest")
 
 
+@pytest.mark.slow
 def test_a_checkpoint_of_a_later_version(run, bench):
     later = {"format": manifest.FORMAT + 1}
     edit(run / LAST / "manifest.json", lambda facts: manifest.add_format_and_digest(facts | later))

@@ -26,6 +26,7 @@ def write(run, lines):
     (run / "metrics.jsonl").write_text("".join(lines))
 
 
+@pytest.mark.slow
 def test_lost_lines_cost_the_rounds_since_an_earlier_checkpoint(run, bench):
     write(run, lines(run)[:4])
     with pytest.warns(UserWarning, match=r"round 2, .* 4 .*metrics\.jsonl.* 4 .* 5 "):

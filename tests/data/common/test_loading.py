@@ -38,6 +38,7 @@ def test_arrays_of_users_classes_are_not_changed():
     assert np.array_equal(kept.x_train, before)
 
 
+@pytest.mark.slow
 def test_peak_memory_of_pixels():
     """As floats, four times that of the bytes."""
     x = np.random.default_rng(0).integers(0, 256, (20_000, 3, 16, 16), np.uint8)

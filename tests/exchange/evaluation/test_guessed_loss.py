@@ -83,6 +83,7 @@ def test_sweeps_and_studies_without_a_loss():
     assert study.figure().axes[0].get_ylabel() == "train loss"
 
 
+@pytest.mark.slow
 @SAID
 def test_runs_that_stored_the_guess(tmp_path, monkeypatch):
     study = rs.Study("s", {"a": yes_or_no(rounds=1)})

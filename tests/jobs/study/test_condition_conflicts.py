@@ -34,6 +34,7 @@ def names(experiment):
     return [type(each).__name__ for each in experiment.uplink]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("a", "b", "condition", "field"),
     [

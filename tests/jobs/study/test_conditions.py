@@ -92,6 +92,7 @@ def test_ablations_and_sensitivity_start_from_each_conditions_chosen_values(tmp_
     assert list(figures["sensitivity"].axes[1].lines[0].get_xdata()) == [0.001, 0.03]
 
 
+@pytest.mark.slow
 def test_cells_are_windows_or_the_best_by_validation():
     noisy = f"{LR}=6", "rounds=8", "evaluation.validation=0.1"
     best = study("at: best", "{a: }", *noisy).run(None)

@@ -82,6 +82,7 @@ def test_steps_are_counted_in_epochs_too():
     assert rate(within(by_epochs(40 * 5), rounds=10)).steps == 50
 
 
+@pytest.mark.slow
 def test_along_rounds_the_schedule_after_a_warm_up_is_stretched_too():
     block = {
         "along": "rounds",

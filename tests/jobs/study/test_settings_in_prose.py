@@ -1,6 +1,7 @@
 """The protocol names every setting that affects a result, once, and nothing about the author's machine."""
 
 import numpy as np
+import pytest
 import torch
 
 import raysim as rs
@@ -53,6 +54,7 @@ def test_a_change_of_any_number_or_switch_shows():
     assert all(shown.values()), shown
 
 
+@pytest.mark.slow
 def test_each_setting_stands_where_it_is_decided(tmp_path, blank_figures):
     study = rs.Study.from_yaml(f"""{TEXT}
 study:

@@ -25,6 +25,7 @@ def test_a_study_behind_a_url_is_that_on_a_disk(finished, tmp_path):
         rs.Study.from_yaml(TEXT).run(url, fresh=True)
 
 
+@pytest.mark.slow
 def test_a_run_that_a_cluster_may_have_is_not_taken_from_it(copied):
     state = Path("out/slow-1/run.json")
     state.write_text(state.read_text().replace('"finished"', '"running"'))

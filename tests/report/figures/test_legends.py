@@ -59,6 +59,7 @@ def test_a_long_label_gets_several_lines():
     assert figure.legends[0].get_texts()[0].get_text().split() == long.split()
 
 
+@pytest.mark.slow
 def test_all_seeds_of_many_variants_look_different(tmp_path, monkeypatch, blank_figures):
     """There are ten colours, so the eleventh variant shares one with the seeds of the first."""
     sim, saved = rs.Simulation.from_yaml(EXPERIMENT).replaced(rounds=1), []

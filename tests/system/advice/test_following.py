@@ -10,6 +10,8 @@ from tests.system.advice import of_documents, of_other_data, of_tables  # noqa: 
 from tests.system.advice.cases import CASES, HEARD
 from tests.system.advice.messages import messages
 
+pytestmark = pytest.mark.slow
+
 READERS = ("raysim/data/", "raysim/_core/files/tables/", "raysim/_tools/new_experiment/", "raysim/devices/")
 VERBS = "set|use|give|choose|name|add|leave|list|lower|change|write|train|read|rename"
 CLASSES = "|".join(name for name in dir(rs.data) if name[0].isupper())
@@ -31,7 +33,6 @@ def advice():
 
 
 # Advice to leave rows out is followed on purpose.
-@pytest.mark.slow
 @pytest.mark.filterwarnings("ignore:.*(left|leaves) out")
 @pytest.mark.parametrize("pieces", CASES, ids=lambda pieces: pieces[0])
 def test_following_the_advice_works(pieces, tmp_path, monkeypatch):

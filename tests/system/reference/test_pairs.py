@@ -104,6 +104,7 @@ def beside_factoring():
 FACTORED = beside_factoring()
 
 
+@pytest.mark.slow
 def test_the_plain_experiment_has_a_factored_layer(monkeypatch):
     calls = always_factor(monkeypatch)
     assert_as_the_plain_simulator(PLAIN)

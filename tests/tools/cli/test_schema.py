@@ -34,6 +34,7 @@ def test_all_examples_are_valid():
     assert {name: found for name, tree in trees.items() if (found := problems(tree))} == {}
 
 
+@pytest.mark.slow
 def test_the_manuals_blocks_are_valid():
     found = {
         f"{page.name}:{block.line}": problems(tree)
@@ -45,6 +46,7 @@ def test_the_manuals_blocks_are_valid():
     assert {place: each for place, each in found.items() if each} == {}
 
 
+@pytest.mark.slow
 def test_every_part_is_valid_as_raysim_writes_it():
     schema = validator().schema
     for kind in config.part_types():

@@ -252,6 +252,7 @@ def test_a_restarted_sweep_shows_only_its_new_trials(tmp_path):
     assert found == {"rates#0-0": 0.9, "rates#1-0": 0.8}
 
 
+@pytest.mark.slow
 def test_changed_trials_are_skipped(tmp_path, blank_figures):
     simulation = rs.Simulation.from_yaml(f"{THREE_CLIENTS}rounds: 1")
     rs.tuning.sweep(simulation, {"local.optimizer.lr": [0.125, 0.25]}, folder=tmp_path / "rates")

@@ -5,14 +5,14 @@ import pytest
 from tests.tuning.regimes.judge_predictions import judge
 from tuning.regimes.hyperparameter_scaling_laws import HyperparameterLaw
 
+pytestmark = pytest.mark.slow
 
-@pytest.mark.slow
+
 def test_with_momentum_the_prediction_beats_keeping_the_settings():
     row = judge("heavy ball", 0)
     assert row["predicted"] < row["kept"]
 
 
-@pytest.mark.slow
 def test_a_wrong_law_does_not_become_the_prediction(monkeypatch):
     monkeypatch.setattr(HyperparameterLaw, "factor", lambda *_: 2.0)
     row = judge("SGD", 0)

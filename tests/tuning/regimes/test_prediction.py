@@ -180,6 +180,7 @@ def test_a_printed_interval_covers_the_truth_if_all_sizes_scatter_alike(form):
     assert 0.93 < np.mean([low <= shape <= high for _, low, high in found]) < 0.995
 
 
+@pytest.mark.slow
 def test_a_slow_starter_is_taken_up_again_if_the_leaders_stall(monkeypatch):
     def metrics(s):
         rounds = np.arange(s.rounds + 1)

@@ -192,6 +192,7 @@ def test_a_step_size_at_the_end_of_its_search_is_marked(monkeypatch):
     assert "≥ " in str(found.printed().rows)
 
 
+@pytest.mark.slow
 def test_full_batches_count_the_examples_of_a_share(monkeypatch):
     changes = ["regimes.along=local_steps", "local.batch_size=null", "partition.clients=4"]
     found, _ = said(monkeypatch, lambda s: 10 * (1 + 3 / s.local.steps), *changes)

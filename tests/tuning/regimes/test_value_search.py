@@ -7,6 +7,7 @@ from tests.tuning.fakes import curve, parabola, train_by
 from tests.tuning.parts import LR, tiny
 
 
+@pytest.mark.slow
 def test_the_better_half_gets_twice_the_rounds_until_one_arrives(monkeypatch):
     rounds = []
 

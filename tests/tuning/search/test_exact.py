@@ -12,10 +12,11 @@ import pytest
 from tests.tuning.search import exact
 from tuning.variants.variant_headroom import VariantTrials
 
+pytestmark = pytest.mark.slow
+
 QUICK = ("SGD 256", "heavy 16", "FedAvgM")
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("names", "repeats", "trials", "off", "most"),
     [(QUICK, 6, 16, 10, 0.2), (tuple(exact.PROBLEMS), 2, "auto", 30, 0.07), (QUICK, 4, "auto", 100, 0.07)],
@@ -25,7 +26,6 @@ def test_regret(names, repeats, trials, off, most):
     assert exact.regret(np.array(ratios)) <= most
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("name", "trials"), list(zip(exact.SPECIAL, (3, "auto", 8), strict=True)))
 def test_the_winner_of_a_special_case_is_a_finalist(name, trials):
     special, general = exact.SPECIAL[name]

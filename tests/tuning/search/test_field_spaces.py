@@ -38,6 +38,7 @@ def test_parameters_without_annotations_keep_their_kind_of_number(field, space, 
     assert {type(point[f"model.{field}"]) for point in points} == {kind}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("over", "read"),
     [

@@ -43,6 +43,7 @@ def test_it_ends_if_every_run_fails_and_repeats_them_on_resuming(monkeypatch, tm
     assert tried(search(tmp_path, resume=True)) == tried(search())
 
 
+@pytest.mark.slow
 def test_a_method_waits_for_the_winner_of_its_special_case(monkeypatch):
     train_by(monkeypatch, bowl)
     found = search(variants={"FedProx": {"rule": rs.rules.FedProx(mu=0.1)}, "FedAvg": {}}).variants

@@ -70,6 +70,7 @@ def test_fresh_tries_all_of_it_anew_and_removes_nothing_else(asked, tmp_path):
     assert (tmp_path / "tried" / "note.txt").exists()
 
 
+@pytest.mark.slow
 def test_another_fleet_in_the_same_file_is_tried_anew(asked, tmp_path):
     fleet = tmp_path / "fleet.csv"
     devices = f"devices={{speed: {{name: Column, path: {fleet}, column: speed}}}}"

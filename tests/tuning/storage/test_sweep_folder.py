@@ -58,6 +58,7 @@ def test_a_folder_that_only_looks_like_a_sweeps_is_left_alone(s, fresh):
     assert {p.name: p.read_text() for p in s.iterdir()} == {"sweep.yaml": "mine", "thesis.tex": "mine too"}
 
 
+@pytest.mark.slow
 def test_fresh_removes_what_a_sweep_writes_and_nothing_else(s, once):
     (s / "notes.txt").write_text("mine")
     (s / "tune").mkdir()
@@ -133,6 +134,7 @@ def test_plug_in_objects_as_values_survive_the_file(s):
     assert (s / "best.yaml").read_text() == best
 
 
+@pytest.mark.slow
 def test_only_where_there_is_no_best_its_file_goes(s, once, monkeypatch):
     def broken(self):
         raise rs.ConfigError("something else")
