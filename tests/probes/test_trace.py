@@ -47,6 +47,7 @@ def test_nothing_is_sent_or_changed(rule, form):
 
 
 @pytest.mark.slow
+@pytest.mark.filterwarnings("ignore:2 of 8 clients have too few examples")  # personal rules hold some out
 @pytest.mark.parametrize(
     "rule",
     [many[0] for name, many in EXAMPLES.items() if many[0].waits and name != "FedAMP"],

@@ -74,8 +74,9 @@ MORE = {
 
 
 def probes_for(rule):
-    """The built-in probes that a rule takes. A replay needs a round that all clients begin together."""
-    return [probe for probe in PROBES if rule.waits or (probe.after and probe.any_clients)]
+    """The built-in probes that a rule takes. A replay needs a round that all clients begin together, from one model."""
+    probes = [probe for probe in PROBES if probe.after or not isinstance(rule, R.FedAMP)]
+    return [probe for probe in probes if rule.waits or (probe.after and probe.any_clients)]
 
 
 def seldom_measured(sim):
