@@ -216,9 +216,15 @@ def figures(no_figures):
 def blank_figures(monkeypatch):
     """Figures are built but saved as one pixel, for tests of sweeps and probes that do not look at them."""
     from matplotlib.figure import Figure
-    from PIL import Image
+    from PIL import Image, PngImagePlugin
 
-    monkeypatch.setattr(Figure, "savefig", lambda _, file, **__: Image.new("L", (1, 1)).save(file, "png"))
+    def save(_, file, metadata=None, **__):
+        info = PngImagePlugin.PngInfo()  # by which raysim knows the figures that it may overwrite
+        for key, text in (metadata or {}).items():
+            info.add_text(key, str(text))
+        Image.new("L", (1, 1)).save(file, "png", pnginfo=info)
+
+    monkeypatch.setattr(Figure, "savefig", save)
 
 
 @pytest.fixture
