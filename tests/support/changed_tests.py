@@ -5,6 +5,13 @@ import sys
 from pathlib import Path
 
 ROOT = Path(__file__).parents[2]
+ALWAYS = ("test_mission.py", "test_pages.py", "test_readme.py", "reference")
+"""The tests in ``tests/system`` that any change can break."""
+ELSEWHERE = {
+    "examples/": ("test_examples.py", "test_notebooks.py", "test_papers.py"),
+    "tuning/papers/": ("test_papers.py",),
+}
+"""Further ones there, by the folder that they test."""
 
 
 def mirror(file):
@@ -22,8 +29,11 @@ def mirror(file):
 
 def paths_for(changed):
     """The tests of these files, and those that any change can break. The GPU's tests need a process of their own."""
-    always = [file.relative_to(ROOT).as_posix() for file in ROOT.glob("tests/system/test_*.py")]
-    paths = {"tests/system/reference", *always, *filter(None, map(mirror, changed))}
+    names = set(ALWAYS)
+    for folder, tests in ELSEWHERE.items():
+        if any(file.startswith(folder) for file in changed):
+            names.update(tests)
+    paths = {*(f"tests/system/{name}" for name in names), *filter(None, map(mirror, changed))}
     return sorted(path for path in paths if not path.startswith("tests/system/gpu"))
 
 

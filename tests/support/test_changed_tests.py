@@ -12,6 +12,7 @@ from tests.support.changed_tests import paths_for
         ("raysim/_coordinator/audit/audit_schedule.py", {"tests/coordinator/audit"}),
         ("raysim/_tools/web/assets/vendor/any.js", {"tests/tools/web"}),
         ("tuning/sweep.py", {"tests/tuning"}),
+        ("tuning/papers/paper.py", {"tests/tuning/papers", "tests/system/test_papers.py"}),
         ("cluster/setup.sh", {"tests/cluster"}),
         ("tests/rules/every_rule.py", {"tests/rules"}),
         ("tests/rules/test_scaffold.py", {"tests/rules/test_scaffold.py"}),
