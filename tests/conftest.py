@@ -222,7 +222,7 @@ def blank_figures(monkeypatch):
         info = PngImagePlugin.PngInfo()  # by which raysim knows the figures that it may overwrite
         for key, text in (metadata or {}).items():
             info.add_text(key, str(text))
-        Image.new("L", (1, 1)).save(file, "png", pnginfo=info)
+        Image.new("RGBA", (1, 1)).save(file, "png", pnginfo=info)
 
     monkeypatch.setattr(Figure, "savefig", save)
 

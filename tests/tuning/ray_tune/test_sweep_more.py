@@ -50,8 +50,10 @@ def test_checkpoints_of_other_data_are_not_continued(ray_session, tmp_path):
 
 
 def test_a_full_disk_stops_the_sweep(ray_session, tmp_path, monkeypatch):
-    def refuse(_):
-        raise OSError(28, "No space left on device")
+    def refuse(descriptor):
+        """Only for the sweep's own log: Tune's logs would otherwise fail first, in Tune's words."""
+        if os.path.samestat(os.fstat(descriptor), (tmp_path / "trials.jsonl").stat()):
+            raise OSError(28, "No space left on device")
 
     def fill_the_disk(line):
         if line.startswith("1/"):
