@@ -185,7 +185,7 @@ def test_equals_naive_with_partial_participation(rule, naive, form):
 
 @pytest.mark.parametrize(("rule", "naive"), CASES[::2], ids=[repr(rule) for rule, _ in CASES[::2]])
 def test_equals_naive_with_adam(rule, naive):
-    """Each of a client's models has a state of its own, which the naive loop begins anew in each round."""
+    """Each model on a client has its own Adam state. The reference loop resets it every round."""
     sim = sampled(rule, local=ADAM, cohort=2, rounds=12, model=SMOOTH).replaced({"local.keep_state": False})
     assert_equal(sim, naive, lambda p: torch.optim.Adam(p, lr=0.01, eps=1e-3), near=1e-4)
 

@@ -169,9 +169,8 @@ def FedDyn(w, rule):
         c.kept["dual"] = own(c) + sent[0] * w.moved
 
     answers = w.exchange(work, delivered)
-    change = w.mean(
-        answers, "uniform"
-    )  # a ring may round it, and then nobody knows the exact mean of the duals
+    # A ring all-reduce may round this mean, so the server cannot use the exact mean of the duals.
+    change = w.mean(answers, "uniform")
     w.state["dual"] = w.state.get("dual", 0) + change * w.moved * len(answers) / len(w.clients)
     w.x = begin + change
     w.state["start"] = w.x + w.state["dual"]

@@ -23,6 +23,6 @@ def guarded(cohort, x_P, share):
 
 @dataclass(frozen=True)
 class Unknown(Averaging):
-    """A rule of one's own."""
+    """A user-defined rule that opts out of vectorising."""
 
     stacks = False
