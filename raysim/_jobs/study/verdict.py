@@ -14,7 +14,9 @@ from raysim._report.column_formatting import label, unit
 WITHIN = f"within {100 * TOLERANCE:g} %"
 MAX_NAMES = 5  # in a short sentence
 MAX_OPEN = 2  # pairs whose intervals it gives
+MAX_PERCENT = 10_000  # an interval that reaches further says nothing
 ONE_SEED = "One seed cannot tell a difference from chance."
+UNTESTED = "The differences have not been tested."
 
 
 def quote_names(variants: Iterable[str]) -> str:
@@ -111,12 +113,13 @@ def _describe_lead(tests: PairwiseTests, best: str, rival: str, condition: str |
     if estimate is None or math.isnan(gap[0]):
         return f'beats "{rival}" by {name}, if runs without a value count as poor results'
     start = tests.typical(rival, condition)
-    (least, unit_text), (most, _) = (_format_change(tests, start, end) for end in sorted(gap, key=abs))
+    near, far = sorted(gap, key=abs)
+    (least, unit_text), (most, _) = (_format_change(tests, start, end) for end in (near, far))
     size = (
         least
         if least == most
         else f"at least {least}"
-        if estimate.other.mean == math.inf
+        if estimate.other.mean == math.inf or _size_of_change(tests, start, far) > MAX_PERCENT
         else f"{least} to {most}"
     )
     is_listed = all(name in tests.listed for name, _, variant in tests.grid.cells() if variant == rival)
@@ -136,15 +139,22 @@ def _describe_open_pair(tests: PairwiseTests, best: str, rival: str, condition: 
     if math.isnan(gap[0]):
         return "since some runs have no value"
     start = tests.typical(rival, condition)
+    if max(_size_of_change(tests, start, end) for end in gap) > MAX_PERCENT:
+        return "since the seeds are too few to bound the gap"
     lower, higher = (" ".join(_format_change(tests, start, end)) for end in gap)
     return f"between {lower} lower and {higher} higher"
 
 
+def _size_of_change(tests: PairwiseTests, start: float, change: float) -> float:
+    """Return a change from some result in per cent of it; for a fraction, in points."""
+    return 100 * abs(change if unit(tests.column) == "fraction" else change / (start or math.nan))
+
+
 def _format_change(tests: PairwiseTests, start: float, change: float) -> tuple[str, str]:
     """Return the size of a change from some result, and its unit."""
-    is_fraction = unit(tests.column) == "fraction"
-    size = 100 * abs(change if is_fraction else change / (start or math.nan))
-    return f"{size:,.0f}" if size >= 3 else f"{size:.2g}", "points" if is_fraction else "%"
+    size = _size_of_change(tests, start, change)
+    text = f"{size:,.0f}" if 3 <= size <= MAX_PERCENT else f"{size:.2g}"
+    return text, "points" if unit(tests.column) == "fraction" else "%"
 
 
 def describe_test_procedure(tests: PairwiseTests) -> Iterator[str]:

@@ -2,6 +2,7 @@
 
 import itertools
 import math
+import re
 
 import numpy as np
 import pytest
@@ -200,3 +201,17 @@ def test_three_looks_keep_the_error_rate_that_one_level_for_each_would_exceed():
     studies = np.random.default_rng(0).lognormal(0, 0.3, (1000, 2, looks()[-1][0]))
     assert sum(has_winner(each, looks()) for each in studies) <= 60  # at a true 5 %, one standard error above
     assert sum(has_winner(each, [(seeds, 0.05) for seeds, _ in looks()]) for each in studies) > 80
+
+
+@pytest.mark.parametrize(
+    ("first", "second", "mode", "said"),
+    [
+        ([1, 9], [30, 2], "min", "too few to bound the gap"),
+        ([1e4, 2e4, 4e4], [1, 1, 1], "max", "at least"),
+        ([1e9, 1.001e9, 1.002e9], [1, 1.001, 1.002], "max", "1e+11 % higher"),
+    ],
+)
+def test_a_verdict_has_no_endless_number(first, second, mode, said):
+    sentence = verdict(compare(sample(first), sample(second), column="reward", mode=mode))
+    assert said in sentence
+    assert not re.search(r"[\d,]{7}", sentence)
