@@ -30,9 +30,10 @@ else:
         "regimes": ("regimes_config",),
         "results": ("figures", "report_from_folder", "table", "caveats"),
         "search": ("spaces",),
-        "storage": ("run_cache", "run_records", "sweep_folder", "sweep_metadata"),
+        "storage": ("run_cache", "run_records", "sweep_folder", "sweep_metadata", "variants_file"),
+        "studies": ("study_views",),
         "sweeps": ("definition", "forecast_stages", "sweep_config"),
-        "variants": ("study_tuning_phase", "variant_sweep"),
+        "variants": ("study_tuning_phase",),
         "vectorised": ("compare_with_single_runs", "splittable_stacks", "run_stack_with_fallback"),
     }
 

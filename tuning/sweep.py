@@ -13,10 +13,13 @@
 
 from __future__ import annotations
 
+import contextlib
+import itertools
 from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any
 
+from raysim._coordinator.replay.judging import StaleRuns
 from raysim._core.common.name_hints import with_argument_hints
 from raysim._core.files.check_folder_names import expand_user_path
 from raysim._core.plugin import ConfigError, shown
@@ -27,7 +30,7 @@ from raysim._experiment.simulation import Simulation
 from .results.best_configuration import NoBest as NoBest
 from .sweeps.definition import SweepDefinition
 from .sweeps.sweep_config import parse_sweep_config
-from .sweeps.sweep_without_variants import Sweep as Sweep
+from .sweeps.sweep_without_variants import ROOT, Sweep as Sweep
 from .variants import build_variant_sweeps
 from .variants.variant_sweep import VariantSweep
 
@@ -52,9 +55,10 @@ def sweep(
         over: search spaces by dotted field path, as in YAML: ``{"local.optimizer.lr": {"log_uniform": [1e-3, 1]}}``,
             or Ray Tune's, such as ``tune.loguniform(1e-3, 1)``; or paths, for ranges around the experiment's values.
         overrides: changes to the file, as ``dotted.path=value``.
-        folder: folder to write, a path or a URL; "auto" is ``runs/sweeps/<name>``, None writes nothing.
-        resume: continue the sweep in that folder, possibly with other values, seeds, samples or more rounds; finished
-            runs are not repeated, unless they need more rounds.
+        folder: folder to write, a path or a URL; "auto" is ``runs/sweeps/<name>``, or ``<name>-2`` and so on if that
+            holds a sweep of another experiment; None writes nothing. A sweep on a disk goes on in its folder, possibly
+            with other values, seeds or samples. Finished runs are not repeated, unless they need more rounds.
+        resume: the folder must hold the sweep already. A sweep at a URL goes on only with this.
         fresh: remove the sweep in that folder first.
         progress: True shows the progress and prints notices; False shows nothing. None shows the progress in a
             terminal or notebook, unless ``tell`` is given.
@@ -67,19 +71,37 @@ def sweep(
 
     Raises:
         ConfigError: the message names the field, the value given and the values allowed.
-        KeyboardInterrupt: on Ctrl-C; ``resume`` continues the sweep.
+        KeyboardInterrupt: on Ctrl-C; the next call continues the sweep.
     """
+
+    def run_in(place: str | Path | None) -> Sweep | VariantSweep:
+        prepared = _prepare(experiment, over, overrides, options, place)
+        return prepared.run(resume=resume, fresh=fresh, progress=progress, tell=tell)
+
+    if folder != "auto" or resume or fresh or not isinstance(experiment, Simulation):
+        return run_in(folder)
+    # Experiments without a name all get the same folder, though they may have nothing in common.
+    name = experiment.name or "sweep"
+    places = itertools.chain([folder], (ROOT / f"{name}-{number}" for number in itertools.count(2)))
+    while True:
+        with contextlib.suppress(StaleRuns):
+            return run_in(next(places))
+
+
+def _prepare(
+    experiment: Simulation | str | Path,
+    over: dict[str, Any] | Sequence[str] | None,
+    overrides: list[str] | None,
+    options: dict[str, Any],
+    folder: str | Path | None,
+) -> Sweep | VariantSweep:
     if not isinstance(experiment, Simulation):
         path = _checked_sweep_file(experiment, over, options)
-        prepared = sweep_from_yaml(read_text(path, "The sweep"), overrides, folder, path)
-    elif options.get("variants"):
-        name = experiment.name or "sweep"
-        prepared = VariantSweep(
-            name, build_variant_sweeps.variants_from_experiment(experiment, {"over": over, **options}), folder
-        )
-    else:
-        prepared = Sweep(plan_of(experiment, over, overrides, options), folder)
-    return prepared.run(resume=resume, fresh=fresh, progress=progress, tell=tell)
+        return sweep_from_yaml(read_text(path, "The sweep"), overrides, folder, path)
+    if options.get("variants"):
+        definitions = build_variant_sweeps.variants_from_experiment(experiment, {"over": over, **options})
+        return VariantSweep(experiment.name or "sweep", definitions, folder)
+    return Sweep(plan_of(experiment, over, overrides, options), folder)
 
 
 def sweep_from_yaml(

@@ -4,11 +4,15 @@ from __future__ import annotations
 
 from dataclasses import replace
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 from raysim._core.plugin import ConfigError
 from raysim._core.user_code.import_paths import forbid_user_imports
 from raysim._experiment.storage import file_io, report_files
 from raysim._report.job_report_data import JobReport
+
+if TYPE_CHECKING:
+    from raysim._jobs.study.study_tables import StudyTables
 
 
 def read_report(folder: str | Path) -> JobReport:
@@ -29,6 +33,19 @@ def read_report(folder: str | Path) -> JobReport:
         jobs.announce_earlier_release(file_io.normalise_path_or_url(folder))
         return report
     raise ConfigError(f"{folder} is not the folder of a study, a sweep or a search of regimes.")
+
+
+def find_study(folder: str | Path) -> StudyTables:
+    """Return the source of all tables and figures of the study in a folder. This too runs none of its code.
+
+    Raises:
+        ConfigError: the folder has none of its runs.
+    """
+    from raysim._tools.tuning_modules import report_from_folder
+
+    if study := report_from_folder.read_study(file_io.normalise_path_or_url(folder)):
+        return study
+    raise ConfigError(f"{folder} has none of the study's runs.")
 
 
 def find_report(folder: str | Path) -> JobReport | None:

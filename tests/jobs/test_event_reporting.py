@@ -68,8 +68,8 @@ def test_a_sweep_rewrites_its_file(tmp_path, prefix):
         progress = read_progress(folder)
         assert counts(folder) == ("finished", 3, 3, reused)
         assert [(row["trials"], row["settings"]) for row in progress["methods"]] == [(3, "lr=0.3")]
-    with refused("already holds a sweep"):
-        sweep(folder)
+    with refused("already holds a sweep" if prefix else "leave one of them out"):
+        sweep(folder, **({} if prefix else {"resume": True, "fresh": True}))
     assert read_progress(folder) == progress
 
 

@@ -3,6 +3,7 @@
 import errno
 import shutil
 import sys
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -62,12 +63,14 @@ def test_a_copied_folder_has_the_report_of_its_study(report, capsys):
 
 
 @pytest.mark.slow
-def test_a_folder_draws_its_figure_but_refuses_what_needs_the_file(report, capsys):
-    assert call("compare", "out", "--out", "curves.svg") == 0
-    assert "slow" in Path("curves.svg").read_text("utf-8")
-    for option in (["--metric", "accuracy"], ["--seeds", "3"], ["--out", "paper/"], ["--yscale", "log"]):
+def test_a_folder_draws_any_figure_but_refuses_what_needs_runs(report, capsys):
+    assert call("compare", "out", "--metric", "accuracy", "--yscale", "log", "--out", "curves.svg") == 0
+    assert all(word in Path("curves.svg").read_text("utf-8") for word in ("slow", "accuracy"))
+    assert call("compare", "out", "--metric", "f1") == 2
+    assert "f1" in capsys.readouterr().err
+    for option in (["--seeds", "3"], ["--fresh"]):
         assert call("compare", "out", *option) == 2
-        assert f"{option[0]} " in capsys.readouterr().err
+        assert f"{option[0]} does not apply" in capsys.readouterr().err
 
 
 @pytest.mark.slow
@@ -97,6 +100,7 @@ def test_opening_a_folder_runs_none_of_its_code_and_writes_nothing(command, bloc
     before = stamps()
     assert call("compare", "out", "--details") == 0
     rebuilt = rs.read_report("out")
+    assert command != "compare" or replace(rebuilt, cautions=rebuilt.cautions[1:]) == stored
     assert [row[0] for row in rebuilt.table.rows] == [row[0] for row in stored.table.rows]
     assert "<img" in rebuilt._repr_html_()
     assert stamps() == before  # which has no file "imported"
@@ -114,8 +118,8 @@ def test_a_stopped_rerun_shows_no_earlier_answer(report, seeds, options):
     with pytest.raises(KeyboardInterrupt):
         study.run("out", tell=stop, **options)
     partial = rs.read_report("out")
-    assert partial.verdict.endswith(UNTESTED)
-    assert f"of {2 * seeds} compared runs" in partial.cautions[0]
+    assert partial == study.read("out").report() != report
+    assert f"of {2 * seeds} runs have ended" in partial.cautions[0]
     assert study.run("out").report() == rs.read_report("out")
 
 
@@ -129,7 +133,7 @@ def test_a_refused_rerun_keeps_the_report(report):
 def test_runs_that_change_outside_the_study_outdate_its_report(report):
     shutil.rmtree("out/slow-1")
     Path("out/plain-1/metrics.jsonl").write_text("{}\n")
-    outdated, incomplete, damaged, _ = rs.read_report("out").cautions
+    outdated, incomplete, damaged = rs.read_report("out").cautions
     assert "no longer matches" in outdated
     assert "2 of 4" in incomplete
     assert damaged == 'Left out: 1 damaged run ("plain-1").'
@@ -151,7 +155,7 @@ def test_a_damaged_report_loses_nothing(report, damage):
     file.write_bytes(damage(file.read_bytes()))
     rebuilt = rs.read_report("out")
     assert "report.txt still has the whole answer" in rebuilt.cautions[0]
-    assert rebuilt.figures[0] == report.figures[0]
+    assert replace(rebuilt, cautions=()) == report
     rs.Study.from_yaml(TEXT).run("out")
     assert rs.read_report("out") == report
 

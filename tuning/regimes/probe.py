@@ -58,7 +58,7 @@ from raysim._jobs.runner import Runner
 from raysim._jobs.study import budgets
 from raysim._jobs.study.check_requested_columns import require_measured, runs_locally
 from raysim._jobs.study.comparable_metrics import with_same_client_tests
-from raysim._jobs.study.run_folders import folder_names_by_label
+from raysim._jobs.study.folder_names import folder_names_by_label
 from raysim._jobs.study.variants import prefix_errors_with_variant, require_run_count_limit, variant
 from raysim._report.formatted_table import WrittenTable
 from raysim._report.headline_metric import misleading_metric_warning, personalised_column_if_needed

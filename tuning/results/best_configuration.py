@@ -55,6 +55,8 @@ class BestConfiguration:
         The experiment ends in the round at which the run was scored, unless the sweep ranks at a target.
         """
         experiment = experiment_of_run(self._definition, self._run.values, self._run.seed, self._run.length)
+        if (metrics := self._definition.metrics_of_best) is not None:
+            experiment = experiment.replaced({"evaluation.metrics": metrics})
         row = self.early_stop_row()
         return experiment if row is None else truncate_experiment(experiment, row)
 

@@ -9,6 +9,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
+from raysim._coordinator.replay.judging import StaleRuns
 from raysim._core.files.path_fields import make_field_paths_absolute, paths_in_experiment, with_moved_paths
 from raysim._core.interfaces import DataError
 from raysim._core.plugin import ConfigError
@@ -22,6 +23,7 @@ from raysim._experiment.storage.input_digests import DigestCache
 from raysim._experiment.storage.result_matching import ExperimentRecord
 
 from ..sweeps.definition import SweepConfig, SweepDefinition, read_block
+from .replaying import CURE
 from .sweep_folder import DATA, OWNERS, Folder
 
 _RANKING = ("scheduler", "metric", "mode", "at", "seeds")
@@ -48,7 +50,12 @@ class StoredSweep:
         self.folder = folder
         self.old: SweepDefinition | None = new if there == text else None
         if self.old is None and not python_only_components(there):
-            self.old = SweepDefinition.read_stored(there, folder)
+            try:
+                self.old = SweepDefinition.read_stored(there, folder)
+            except ConfigError as error:  # as when its code has been replaced
+                raise StaleRuns(
+                    f"The sweep that is stored in {folder} cannot be read: {error}", CURE
+                ) from None
             self.old.base = make_field_paths_absolute(with_moved_paths(self.old.base, new.base))
 
     @functools.cached_property

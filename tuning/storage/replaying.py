@@ -16,7 +16,7 @@ from ..sweeps.rounds_within_budget import experiment_of_run
 from ..vectorised.run_together import repeat_as_stored
 from .run_records import Run
 
-CURE = "Undo the change; start again with --fresh; or choose another --folder."
+CURE = "Undo the change; start again with --fresh (in Python fresh=True); or choose another --folder."
 
 
 def require_fitting_runs(

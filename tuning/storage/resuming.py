@@ -24,6 +24,7 @@ from raysim._experiment import config
 from raysim._experiment.migrations import jobs
 from raysim._experiment.simulation import Simulation
 from raysim._experiment.storage.input_digests import DigestCache
+from raysim._experiment.storage.renamed_code import find_renaming
 from raysim._experiment.storage.result_matching import CodeChange, DataChange, ExperimentRecord
 from raysim._jobs import stored_runs
 from raysim._report.column_formatting import format_count
@@ -35,7 +36,8 @@ from . import replaying
 from .missing_records import add_missing_records
 from .read_sweep_yaml import StoredSweep
 from .run_records import Run, group_by_trial, has_all_or_none_stopped
-from .sweep_folder import SHORTER
+from .sweep_folder import SHORTER, Folder
+from .write_sweep_yaml import text_with_digests
 
 Point = dict[str, Any]
 
@@ -109,6 +111,8 @@ def match_stored_runs(
     """
     definition = search.definition
     records = records or Records(definition)
+    written = there
+    there, runs = _in_todays_names(there, runs, definition)
     stored = StoredSweep(there, text, definition, folder)
     changes = [c for c in stored.changes(records.digests) if not _is_overridden_by_sweep(c, stored)]
     longer = _reject_invalidating_changes(changes, stored)
@@ -142,8 +146,35 @@ def match_stored_runs(
         )
         return [run for run in renumbered if run.trial >= 0]
     _warn_of_repeated_runs(ended, renumbered, search, records, folder)
-    is_same_sweep = not (changes or stored.sweep_config_changes() or is_reranked or is_renewed)
+    is_same_sweep = not (
+        changes or stored.sweep_config_changes() or is_reranked or is_renewed or there != written
+    )
     return None if is_same_sweep and _values_by_run(renumbered) == _values_by_run(ended) else renumbered
+
+
+def is_same_experiment(folder: Folder, definition: SweepDefinition, digests: DigestCache) -> bool:
+    """Return whether the sweep in a folder varies the same fields of the same experiment."""
+    there = folder.text()
+    there = find_renaming([there], [definition.base]).translate(there)
+    stored = StoredSweep(there, text_with_digests(definition, digests), definition, folder.place)
+    block = stored.stored_sweep_config
+    return (
+        block is not None
+        and block.over.keys() == definition.spaces.keys()
+        and all(_is_overridden_by_sweep(change, stored) for change in stored.changes(digests))
+    )
+
+
+def _in_todays_names(there: str, runs: list[Run], definition: SweepDefinition) -> tuple[str, list[Run]]:
+    """Return a stored sweep and its runs with the names that the user's classes and functions have now."""
+    records = {json.dumps(run.record) for run in runs if run.trial >= 0}
+    if not any(map(has_dependency_digests, (there, *records))):
+        return there, runs
+    renaming = find_renaming([there, *records], [definition.base, *definition.known_experiments()])
+    translate = lambda tree: json.loads(renaming.translate(json.dumps(tree)))
+    if renaming.names:
+        runs = [replace(run, values=translate(run.values), record=translate(run.record)) for run in runs]
+    return renaming.translate(there), runs
 
 
 def _values_by_run(runs: list[Run]) -> dict[tuple[int, int], str]:
@@ -180,9 +211,9 @@ def _reject_invalidating_changes(changes: list[config.Difference], stored: Store
             longer = str(change)
         elif isinstance(change, DataChange):
             misread = " If they are unchanged, the release that began it read them otherwise: use --fresh."
-            raise ConfigError(
-                f"The data files of the sweep in {folder} have changed since it started. Restore them, or choose "
-                f"another --folder.{misread if jobs.read_start(folder).is_earlier else ''}"
+            raise StaleRuns(
+                f"The data files of the sweep in {folder} have changed since it started.",
+                f"Restore them, or choose another --folder.{misread if jobs.read_start(folder).is_earlier else ''}",
             )
         elif not isinstance(change, CodeChange):
             raise StaleRuns(
@@ -203,9 +234,10 @@ def _reject_changes_to_pbt(
             )
     if changes:
         change = "the values in over differ" if changes[0].path == "over" else changes[0]
-        raise ConfigError(
+        raise StaleRuns(
             f"The sweep in {folder} differs: {change}. The scheduler pbt trains all configurations together, so they "
-            "cannot be changed later. Choose another --folder."
+            "cannot be changed later.",
+            "Choose another --folder.",
         )
 
 

@@ -29,6 +29,7 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 
 from raysim._coordinator.listeners.logger_listener import IDS
+from raysim._coordinator.replay.judging import StaleRuns
 from raysim._core.files.check_folder_names import command
 from raysim._core.files.fsspec_storage import StorageError
 from raysim._core.plugin import ConfigError
@@ -150,6 +151,8 @@ class Folder:
             raise ConfigError("--resume continues a sweep and --fresh removes it: leave one of them out.")
         foreign = [name for name in file_io.list_folder(self.place) if not self._is_ignorable_file(name)]
         if foreign and not self.exists:
+            if VARIANTS in foreign:
+                raise StaleRuns(f"{self.place} holds a sweep with variants.", "Choose another --folder.")
             raise ConfigError(
                 f"{folder_lock.not_empty(self.place, foreign)} It holds no sweep. Choose another --folder."
             )
@@ -163,8 +166,8 @@ class Folder:
 
     def _occupied_error(self) -> ConfigError:
         return ConfigError(
-            f"{self.place} already holds a sweep. Resume it with: {self.again}; remove it with --fresh; or choose "
-            "another --folder."
+            f"{self.place} already holds a sweep. Resume it with: {self.again} (in Python resume=True); remove it "
+            "with --fresh; or choose another --folder."
         )
 
     def _is_ignorable_file(self, name: str) -> bool:
@@ -211,7 +214,7 @@ class Folder:
         if not self.exists or (self.empty and not resume):
             self._create_sweep_files(text)
             return []
-        if not resume:
+        if not resume:  # another process has begun it meanwhile
             raise self._occupied_error()
         self._truncate_partial_line()
         if (runs := fitting(self.text(), self._read_all_runs())) is not None:

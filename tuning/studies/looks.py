@@ -84,7 +84,7 @@ def take_looks(
         labels = _open_labels(results)
         spent = len(compared) + sum(len(each.runs) for each in results.trials.values())
         outlook, fits = _describe_next_look(plan, labels, spent)
-        yield (earlier := replace(results, outlook=outlook))
+        yield (earlier := replace(results, outlook=outlook, goes_on=fits))
         if not fits:
             return
         plan = replace(results.plan, looks={**plan.looks, **dict.fromkeys(labels, plan.look + 1)})
@@ -96,7 +96,7 @@ def _open_labels(results: StudyResults) -> list[str]:
     plan = results.plan
     if not plan.takes_looks or plan.look == len(SEEDS):
         return []
-    tables = build_tables(results)
+    tables = build_tables(results, with_tuning=False)
     labels = tables.tests(tables.verdict_column()).open_labels(plan.settings.baseline)
     # The metric that the compared runs share may then depend on all winners.
     return list(plan.variants()) if labels and plan.require_tuning().varies_loss else labels

@@ -14,9 +14,10 @@ from raysim._jobs.study.ablations import Derived
 from raysim._jobs.study.build_compared_experiments import ComparedVariant
 from raysim._jobs.study.condition_conflicts import ConditionOverwrite
 from raysim._jobs.study.conditions import Grid
+from raysim._jobs.study.curves_and_heat_maps import drawn_columns
 from raysim._jobs.study.run_folders import PlannedRun
-from raysim._jobs.study.unfinished_study_metadata import StudyOutline
-from raysim._jobs.study.variants import Panel
+from raysim._jobs.study.stored_cells import StoredCells
+from raysim._jobs.study.variants import HEAT_MAP, Panel
 from raysim._report.column_formatting import Mode
 from raysim._report.run_scoring import At, averaging_window_size
 
@@ -109,6 +110,8 @@ class StudyPlan:
         cells: by label, first the variants and then what is derived from them.
         tuning: the searches that choose the values, which own their trials; None if nothing is tuned.
         stored: the folder whose runs are reused, if there is one.
+        stored_cells: finds each label's runs there.
+        usual_slugs: by label, the first folders to try for values that tuning has chosen.
         notices: lines that tell the user how that folder has changed the plan.
         default_seeds: the seeds of each cell, unless the settings have a number; None if the looks decide.
         looks: by the label of a variant, the last look in which it takes part; the first if it is missing.
@@ -118,6 +121,8 @@ class StudyPlan:
     cells: Mapping[str, StudyCell]
     tuning: study_tuning_phase.StudyTuning | None = None
     stored: Path | str | None = None
+    stored_cells: StoredCells | None = None
+    usual_slugs: Mapping[str, str] = field(default_factory=dict)
     notices: tuple[str, ...] = ()
     default_seeds: int | None = 1
     looks: Mapping[str, int] = field(default_factory=dict)
@@ -180,22 +185,13 @@ class StudyPlan:
             for run in cell.list_runs(self.seeds_of(cell.label), pilots_on)
         ]
 
-    def outline(self) -> StudyOutline:
-        """Return what the study's folder records of the plan."""
+    def list_curve_columns(self) -> set[str] | None:
+        """Return the columns of which the study needs more than final values; None for all."""
         settings = self.settings
-        return StudyOutline(
-            name=settings.name,
-            variants=settings.layout.variants,
-            baseline=settings.baseline,
-            conditions=settings.layout.conditions,
-            axes=dict(settings.layout.axes),
-            derived=tuple(each.name for each in settings.derived),
-            seeds=self.seeds,
-            metric=next((panel.metric for panel in settings.panels), None),
-            target=settings.target,
-            last=averaging_window_size(self.at) or 1,
-            best_by=self.best_round_metric(),
-        )
+        if self.best_round_metric() or (averaging_window_size(self.at) or 1) > 1:
+            return None
+        curves = [panel for panel in settings.panels if panel.against != (HEAT_MAP,)]
+        return {*(settings.target or ()), *drawn_columns(curves, settings.target)}
 
     def best_round_metric(self) -> tuple[str, Mode] | None:
         """Return the column and direction that choose each run's best round, unless tuning chooses the round."""

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+import contextlib
 import itertools
 import warnings
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
 
@@ -23,11 +24,14 @@ from raysim._jobs.study import budgets, comparable_metrics, run_folders
 from raysim._jobs.study.ablations import Derived
 from raysim._jobs.study.build_compared_experiments import ComparedVariant
 from raysim._jobs.study.condition_conflicts import ConditionOverwrite, warn_of_overwrites
-from raysim._jobs.study.unfinished_study_metadata import read_outline
+from raysim._jobs.study.folder_names import assign_folders, folder_names_by_label
+from raysim._jobs.study.stored_cells import StoredCells
+from raysim._jobs.study.study_record import read_record
 from raysim._jobs.study.variants import require_run_count_limit
 from raysim._report.column_formatting import format_count
 from raysim.rules.aliases import ALIASES
 
+from ..storage.variants_file import read_variants
 from ..variants import study_tuning_phase
 from .plan import StudyCell, StudyPlan, StudySettings
 
@@ -68,8 +72,20 @@ def plan_study(settings: StudySettings, stored: Path | str | None = None) -> Stu
     if stored is None:
         return plan
     jobs.announce_earlier_release(stored)
-    plan = replace(plan, stored=stored)
+    plan = with_folder(plan, stored)
     return plan if tuning is None else _with_stored_seeds(plan, stored)
+
+
+def with_folder(plan: StudyPlan, stored: Path | str) -> StudyPlan:
+    """Return a plan whose cells have the runs and trials of their experiments in a folder, under whichever label."""
+    stored_cells = StoredCells(stored, plan.settings.name, plan.list_curve_columns())
+    if plan.tuning is None:
+        slugs = stored_cells.assign({label: cell.compared for label, cell in plan.cells.items()})
+    else:  # the runs of a variant have the name of its tuning
+        tuned = plan.tuning.locate(run_folders.run_folder_in_study(stored, run_folders.TUNING))
+        slugs = assign_folders(plan.cells, {slug: label for label, slug in tuned.items()}, lambda *_: None)
+    cells = {label: replace(cell, slug=slugs[label]) for label, cell in plan.cells.items()}
+    return replace(plan, cells=cells, stored=stored, stored_cells=stored_cells, usual_slugs=slugs)
 
 
 def _with_stored_seeds(plan: StudyPlan, stored: Path | str) -> StudyPlan:
@@ -86,9 +102,9 @@ def _with_stored_seeds(plan: StudyPlan, stored: Path | str) -> StudyPlan:
         plan = replace(plan, default_seeds=TUNED_SEEDS)
     if plan.settings.seeds or plan.takes_looks:
         return plan
-    outline = read_outline(stored)
-    if outline and outline.seeds:
-        plan = replace(plan, default_seeds=outline.seeds)
+    record = read_record(stored)
+    if record and record.seeds:
+        plan = replace(plan, default_seeds=record.seeds)
     elif precedes_looks:
         slugs = [cell.slug for cell in plan.cells.values()]
         plan = replace(plan, default_seeds=jobs.count_stored_seeds(stored, slugs))
@@ -185,7 +201,7 @@ def _has_runs(settings: StudySettings, labels: Sequence[str], stored: Path | str
         or run_folders.folder_holds_experiment(
             run_folders.run_folder_in_study(stored, f"{slug}-{variants[label].seed}"), variants[label]
         )
-        for label, slug in run_folders.folder_names_by_label(list(labels)).items()
+        for label, slug in _read_slugs(labels, stored).items()
     )
 
 
@@ -255,7 +271,7 @@ def _build_cells(
         if (start := layout.label(derived.of, condition)) in variants
     }
     cells: dict[str, StudyCell] = {}
-    for label, slug in run_folders.folder_names_by_label([*variants, *origins]).items():
+    for label, slug in folder_names_by_label([*variants, *origins]).items():
         if label in known:
             cells[label] = known[label]
         elif label in origins:
@@ -310,11 +326,15 @@ def _with_tuned_hyperparameters(plan: StudyPlan, labels: Sequence[str]) -> dict[
 
 def _complete_cell(plan: StudyPlan, cell: StudyCell, compared: ComparedVariant) -> StudyCell:
     """Return a cell with its lengths, and with folders that hold no runs with other values."""
-    slug = run_folders.folder_names_by_label(list(plan.cells))[cell.label] if plan.look > 1 else cell.slug
+    slug = cell.slug
     seeds = plan.seeds_of(cell.label)
+    if plan.stored_cells and plan.tuning:
+        usual = plan.usual_slugs
+        slug = plan.stored_cells.choose(
+            cell.label, compared, usual[cell.label], plan.tuning.tuned_paths(), set(usual.values())
+        )
     if plan.stored is not None:
-        tuned = plan.tuning.tuned_paths() if plan.tuning else None
-        slug = compared.locate_stored_runs(plan.stored, slug, seeds, tuned)
+        compared.read_stored_lengths(plan.stored, slug, seeds)
     if lengths := compared.measure_run_lengths(seeds):
         rounds = " or ".join(f"{each:,}" for each in lengths)
         line = f'"{cell.label}" has {rounds} rounds within its budget.'
@@ -327,10 +347,19 @@ def _complete_cell(plan: StudyPlan, cell: StudyCell, compared: ComparedVariant) 
 # ---- reading a folder ----------------------------------------------------------------------------------------------
 
 
+def _read_slugs(labels: Collection[str], stored: Path | str) -> dict[str, str]:
+    """Return the folders that some labels had when the study last ran, or else their usual ones."""
+    record = read_record(stored)
+    known = {label: cell.folder for label, cell in record.cells.items()} if record else {}
+    with contextlib.suppress(ConfigError):  # it is not tuned
+        known |= read_variants(run_folders.run_folder_in_study(stored, run_folders.TUNING)).folders
+    return {label: known.get(label) or usual for label, usual in folder_names_by_label(labels).items()}
+
+
 def settings_as_stored(settings: StudySettings, stored: Path | str) -> StudySettings:
     """Return the settings to read a folder with: where a default has changed since, the variants have the old one."""
     variants, compared = dict(settings.variants), _with_same_client_tests(settings)
-    for label, slug in run_folders.folder_names_by_label(list(variants)).items():
+    for label, slug in _read_slugs(variants, stored).items():
         files = (f"{run_folders.TUNING}/{slug}/sweep.yaml", f"{slug}-{variants[label].seed}/experiment.yaml")
         if text := next(filter(None, (file_io.text(stored, file) for file in files)), None):
             tree = config.read_yaml(text)

@@ -16,7 +16,9 @@ from raysim._core.plugin import ConfigError
 from raysim._experiment.storage import file_io, folder_lock
 from raysim._experiment.storage.job_lock import lock_job_folder
 from raysim._jobs.study import code_archive, colours, run_folders
-from raysim._jobs.study.unfinished_study_metadata import OUTLINE, read_outline
+from raysim._jobs.study.folder_names import suggest_folder_name
+from raysim._jobs.study.stored_cells import list_stored_cells
+from raysim._jobs.study.study_record import FILE, read_record
 
 from ..storage.sweep_folder import VARIANTS
 from ..variants.remove_variant_sweeps import remove_variant_sweeps
@@ -32,7 +34,7 @@ def remove_study(plan: StudyPlan, root: Path | str) -> None:
             file cannot be deleted.
     """
     name = plan.settings.name
-    slugs = {cell.slug for cell in plan.cells.values()} | _slugs_in_outline(root, name)
+    slugs = {cell.slug for cell in plan.cells.values()} | _slugs_in_record(root, name)
     runs = list(_find_runs(root, name, slugs))
     if runs and isinstance(root, str):
         raise ConfigError(
@@ -51,29 +53,19 @@ def remove_study(plan: StudyPlan, root: Path | str) -> None:
         raise ConfigError(f"The study in {root} cannot be deleted: {error}.") from None
 
 
-def _slug(label: str) -> str:
-    return run_folders.folder_names_by_label([label])[label]
-
-
-def _slugs_in_outline(root: Path | str, name: str) -> set[str]:
+def _slugs_in_record(root: Path | str, name: str) -> set[str]:
     """Return the folder names of the cells that the study had when it last ran, also of those that were interrupted."""
-    outline = read_outline(root)
-    if outline is None or outline.name != name:
+    record = read_record(root)
+    if record is None or record.name != name:
         return set()
-    return {_slug(label) for label, _, _ in outline.grid((*outline.variants, *outline.derived)).cells()}
+    return {*map(suggest_folder_name, record.list_labels()), *(cell.folder for cell in record.cells.values())}
 
 
 def _find_runs(root: Path | str, name: str, slugs: set[str]) -> Iterator[Path | str]:
-    """Yield the folders SLUG-SEED of the study's runs, and SLUG.2-SEED and so on of values that later looks chose."""
-    for entry in file_io.list_folder(root):
-        place = run_folders.run_folder_in_study(root, entry)
-        parts = re.fullmatch(r"((.*?)(?:\.\d+)?)-\d+", entry)
-        if not parts or not run_folders.has_run(place):
-            continue
-        record = colours.read_variant_record(place)
-        recorded = {_slug(record.get("label") or parts[1])} if record.get("study") == name else set()
-        if (slugs | recorded) & set(parts.groups()):
-            yield place
+    """Yield the folders of the study's runs."""
+    for cell in list_stored_cells(root):
+        if cell.is_named(slugs) or (cell.facts.get("study") == name and not cell.is_copy):
+            yield from cell.places.values()
 
 
 def _remove_tuning(folder: Path | str, name: str, slugs: set[str]) -> None:
@@ -87,9 +79,9 @@ def _remove_tuning(folder: Path | str, name: str, slugs: set[str]) -> None:
 
 
 def _remove_records(root: Path) -> None:
-    """Remove the outline, the ids in loggers, and the copies of code that no remaining run refers to."""
-    if read_outline(root):
-        (root / OUTLINE).unlink()
+    """Remove the study's record, the ids in loggers, and the copies of code that no remaining run refers to."""
+    if read_record(root):
+        (root / FILE).unlink()
     with contextlib.suppress(ConfigError):  # a user's file of that name
         folder_lock.require_safe_root_folder(root)
         (root / IDS).unlink(missing_ok=True)

@@ -9,6 +9,7 @@ import warnings
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import replace
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 import pandas as pd
 
@@ -29,17 +30,21 @@ from raysim._jobs.study import curves_and_heat_maps, keep_test_set_unused, run_f
 from raysim._jobs.study.check_requested_columns import require_measured
 from raysim._jobs.study.code_archive import UserCodeArchive
 from raysim._jobs.study.execute_compared_runs import COMPARED, StudyRuns
-from raysim._jobs.study.unfinished_study_metadata import write_outline
+from raysim._jobs.study.study_figures import draw_panels
+from raysim._jobs.study.study_record import read_record, write_record
 from raysim._report.headline_metric import misleading_metric_warning, personalised_column_if_needed
 from raysim._report.job_events import PhaseChanged, Planned
 
 from . import set_variant_aside
 from .looks import limit_first_look, take_looks
 from .plan import SEEDS, PlannedRun, StudyCell, StudyPlan
-from .planning import complete_cells
+from .planning import complete_cells, with_folder
 from .remove_study import remove_study
-from .results import StudyResults, build_tables, collect_results, draw_figure
+from .results import StudyResults, build_record, build_tables, collect_results
 from .study_report import describe_answer
+
+if TYPE_CHECKING:
+    from raysim._report.notebook_figure import Figure
 
 
 def run_plan(plan: StudyPlan, root: Path | str | None, fresh: bool = False) -> StudyResults:
@@ -51,7 +56,7 @@ def run_plan(plan: StudyPlan, root: Path | str | None, fresh: bool = False) -> S
     _check_folder_and_columns(plan, root, fresh)
     if fresh and root is not None:
         remove_study(plan, root)
-        plan = replace(plan, stored=root)  # later looks must find the runs of earlier ones
+        plan = with_folder(plan, root)  # later looks must find the runs of earlier ones
     configuration = {"study.variants": ", ".join(plan.variants()), "study.seeds": plan.seeds}
     with (
         treat_batch_signals_as_ctrl_c(),
@@ -60,14 +65,15 @@ def run_plan(plan: StudyPlan, root: Path | str | None, fresh: bool = False) -> S
         results = None
         try:
             for results in _StudyJob(plan, root, loggers).run(fresh):
+                _keep_look(results, root)
                 if results.outlook:
-                    notify(f"So far, {describe_answer(build_tables(results))} {results.outlook}")
+                    notify(_describe_so_far(results))
         except KeyboardInterrupt as stop:
             message = f"{stop} The study was stopped.".lstrip()
             if root:
                 message += " Its finished runs are kept; run the study again to continue."
             if results:
-                message += f" So far, {describe_answer(build_tables(results))} {results.outlook}"
+                message += f" {_describe_so_far(results)}"
             raise KeyboardInterrupt(message) from None
         except StaleRuns as error:
             raise set_variant_aside.add_redo_hint(
@@ -75,8 +81,26 @@ def run_plan(plan: StudyPlan, root: Path | str | None, fresh: bool = False) -> S
             ) from None
         assert results is not None
         _forget_later_looks(results)
-        loggers.draw(name, functools.partial(draw_figure, results))
+        loggers.draw(name, functools.partial(_draw_figure, results))
     return results
+
+
+def _describe_so_far(results: StudyResults) -> str:
+    return f"So far, {describe_answer(build_tables(results, with_tuning=False))} {results.outlook}"
+
+
+def _draw_figure(results: StudyResults) -> Figure:
+    tables = build_tables(results, with_tuning=False)
+    return draw_panels(tables, tables.pairs(), {})
+
+
+def _keep_look(results: StudyResults, root: Path | str | None) -> None:
+    """Record the answer of a look in the folder, unless the study only passes it again on its way to a later one."""
+    if root is None:
+        return
+    stored = read_record(root) if results.goes_on else None
+    if not (stored and stored.look > results.plan.look):
+        write_record(build_record(results), root)
 
 
 def _forget_later_looks(results: StudyResults) -> None:
@@ -119,6 +143,7 @@ def _read_look(
     plan = replace(plan, cells={**plan.cells, **cells})
     _warn_of_global_model(plan)
     runs: dict[str, list[pd.DataFrame]] = {}
+    left_out: dict[str, list[str]] = {}
     planned = [run for cell in cells.values() for run in cell.list_runs(plan.seeds)]
     for label, name, simulation in planned:
         place = run_folders.run_folder_in_study(root, name)
@@ -127,6 +152,7 @@ def _read_look(
             if plan.look > 1:
                 return None
             notify(f"{label}, seed {simulation.seed}: left out: {state}")
+            left_out.setdefault(state, []).append(name)
             continue
         table = run_folders.read_ended_run(simulation, place)
         table.attrs["seed"] = simulation.seed
@@ -141,7 +167,8 @@ def _read_look(
             "compare yet."
         )
     known.update(runs)
-    return collect_results(plan, {label: known[label] for label in plan.cells if label in known})
+    results = collect_results(plan, {label: known[label] for label in plan.cells if label in known})
+    return replace(results, left_out=left_out)
 
 
 def _report_notices(plan: StudyPlan) -> None:
@@ -230,14 +257,14 @@ class _StudyJob:
             notify(f"The study takes between {least:,} and {most:,} runs.{cap}")
         folder = self._root and run_folders.run_folder_in_study(self._root, run_folders.TUNING)
         with plan.tuning.hold_open(folder, fresh) as list_searches:
-            self._write_outline_and_announce()
+            self._record_start()
             yield from take_looks(plan, functools.partial(self._tune_and_compare, list_searches))
 
     def _compare_as_written(self, _: StudyPlan, labels: Sequence[str]) -> StudyResults:
         self._complete_cells(labels)
         for label in labels:
             self._runs.read_stored(label, self._list_runs(label))
-        run_searches(map(self._build_search, labels), on_start=self._write_outline_and_announce)
+        run_searches(map(self._build_search, labels), on_start=self._record_start)
         return self._results()
 
     def _tune_and_compare(
@@ -259,13 +286,16 @@ class _StudyJob:
         # The folders of variants that are tuned already show whether any hardware is needed.
         self._complete_cells(label for label in labels if tuning.varies_loss or not searches[label].work.runs)
         run_searches(itertools.starmap(self._build_search, searches.items()))
-        if self._root:
-            write_outline(plan.outline(), self._root)
         return self._results()
 
-    def _write_outline_and_announce(self) -> None:
+    def _record_start(self) -> None:
+        """Record the plan. The last answer of a tuned study stays until the next, if it is on the same labels."""
         if self._root:
-            write_outline(self._plan.outline(), self._root)
+            plan = replace(self._plan, cells={**self._plan.cells, **self._completed})
+            record = build_record(collect_results(plan, self._runs.by_label()))
+            stored = read_record(self._root) if plan.tuning else None
+            if not (stored and stored.tuning and stored.list_labels() == record.list_labels()):
+                write_record(record, self._root)
         report_start(self._root)
 
     def _results(self) -> StudyResults:

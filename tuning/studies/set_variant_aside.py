@@ -5,12 +5,15 @@ from __future__ import annotations
 import itertools
 import shlex
 from collections.abc import Collection, Mapping
+from dataclasses import replace
 from pathlib import Path
 
 from raysim._coordinator.replay.judging import StaleRuns
 from raysim._core.plugin import ConfigError
 from raysim._jobs.event_reporting import notify
 from raysim._jobs.study import run_folders
+from raysim._jobs.study.stored_cells import list_stored_cells
+from raysim._jobs.study.study_record import read_record, write_record
 
 from .plan import StudyPlan
 
@@ -39,8 +42,10 @@ def archive_variant_results(plan: StudyPlan, root: Path | str, redo: Collection[
     ]
     if plan.tuning is not None:
         plan.tuning.require_unlocked_folder(root / run_folders.TUNING)
-    aside = set_aside(root, labels, run_folders.folder_names_by_label(list(plan.cells)))
+    aside = set_aside(root, labels, {label: cell.slug for label, cell in plan.cells.items()})
     if aside:
+        if (record := read_record(root)) and record.is_tuned:  # its headroom is that of the earlier trials
+            write_record(replace(record, look=0, tuning=None, earlier=None), root)
         notify(
             f"The earlier results are now in {aside}. If this command is stopped, continue without --redo."
         )
@@ -61,7 +66,13 @@ def set_aside(root: Path, labels: Collection[str], slugs: Mapping[str, str]) -> 
     Raises:
         ConfigError: one of them is running, or cannot be moved.
     """
-    runs = run_folders.run_folders_of_labels(root, labels, slugs)
+    by_slug = {slug: label for label, slug in slugs.items()}
+    usual = [slugs[label] for label in labels]
+    runs = []
+    for cell in list_stored_cells(root):
+        label = by_slug.get(cell.folder) or (cell.label in slugs and cell.label)
+        if label in labels if label else cell.is_named(usual):
+            runs += map(Path, cell.places.values())
     if running := next((place for place in runs if run_folders.state(place) == "running"), None):
         raise ConfigError(
             f"{running} is running. Stop its study first; if that has ended, move this folder away."

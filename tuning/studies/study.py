@@ -6,14 +6,14 @@ import functools
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Unpack, overload
+from typing import TYPE_CHECKING, Any
 
 import pandas as pd
 
 from raysim._actors.snapshot.code_snapshot import with_job_snapshot
 from raysim._clients.hardware.torch_defaults import use_torch_defaults
 from raysim._core.common.name_hints import instance_getattr_with_hint, with_argument_hints
-from raysim._core.files.check_folder_names import expand_user_path, require_valid_folder_name
+from raysim._core.files.check_folder_names import require_valid_folder_name
 from raysim._core.files.job_input_cache import cache_job_inputs
 from raysim._core.files.path_fields import resolve_paths_in_folder
 from raysim._core.placement import Placement
@@ -37,18 +37,10 @@ from raysim._jobs.study.conditions import (
     read_conditions,
     search_spaces_by_cell,
 )
-from raysim._jobs.study.export_for_paper import tidy_curves, write_paper
-from raysim._jobs.study.protocol_text import describe_protocol
-from raysim._jobs.study.study_figures import draw_derived_variants
 from raysim._jobs.study.study_tables import StudyTables
 from raysim._jobs.study.variants import HEAT_MAP, Panel
 from raysim._report.column_formatting import format_count, is_cost_column
-from raysim._report.formatted_table import Format, render_tables
-from raysim._report.headline_metric import default_headline_column
-from raysim._report.job_report_data import JobReport
-from raysim._report.plot_options import Options
 from raysim._report.run_scoring import At
-from raysim._report.run_tables import all_metric_tables
 
 from ..variants import study_tuning_phase
 from ..variants.variant_sweep import VariantSweep
@@ -56,12 +48,9 @@ from . import set_variant_aside
 from .looks import limit_first_look
 from .plan import StudyPlan, StudySettings
 from .planning import check_comparison, draft_plan, edit_plan, plan_study, settings_as_stored
-from .results import StudyResults, build_tables, draw_figure
+from .results import StudyResults, build_tables
 from .running import read_results, run_plan
-from .study_report import answer_table, build_report
-
-if TYPE_CHECKING:
-    from raysim._report.notebook_figure import Figure
+from .study_views import StudyViews
 
 _USUAL_PANELS = (Panel(),)
 _OPTIONS = (
@@ -96,7 +85,7 @@ _SETTINGS = (
 
 
 @with_argument_hints
-class Study:
+class Study(StudyViews):
     """Experiments to compare, each run with several seeds.
 
     >>> import raysim as rs
@@ -147,7 +136,7 @@ class Study:
             the budget allows with the first seed.
 
     Raises:
-        ConfigError: there is no variant or no such baseline, or a label or the name cannot name a folder.
+        ConfigError: there is no variant or no such baseline, or the name cannot name a folder.
     """
 
     def __init__(
@@ -385,7 +374,7 @@ class Study:
             replace_report_after_job(root, self.report),
         ):
             if root is not None and redo:
-                set_variant_aside.archive_variant_results(self._results_with_user_edits().plan, root, redo)
+                set_variant_aside.archive_variant_results(self._replan_for_folder(root), root, redo)
             plan = self._replan_for_folder(stored=None if fresh else root)
             self._set_result_attributes(run_plan(plan, root, fresh=fresh))
         return self
@@ -441,177 +430,12 @@ class Study:
             return self.seeds
         return len(plan.family(label)) * plan.seeds_of(label)
 
-    @property
-    def headline(self) -> str:
-        """The column that table and figure show by default: "loss", or "client_loss" for clients' own models."""
-        return default_headline_column(all_metric_tables(self._results_with_user_edits().require_runs()))
+    def _build_tables(self) -> StudyTables:
+        return build_tables(self._results_with_user_edits())
 
-    @overload
-    def table(self) -> pd.DataFrame: ...
-
-    @overload
-    def table(self, format: Format) -> str: ...
-
-    def table(self, format: Format | None = None) -> pd.DataFrame | str:
-        """Return final values as mean and sample standard deviation over seeds.
-
-        With stop rules, a target or ``at: best``, ``round`` is a column; so are the metric that the study tunes by, and
-        the ε of private runs. As text it is the answer: one table and the verdict, to which ``report`` adds the rest.
-        In Markdown and HTML, more tables follow: the time to the target at each of ``Devices.bandwidths``, and with
-        several seeds the ``differences``.
-
-        Args:
-            format: "text", "markdown", "latex" (with booktabs) or "html", with units and spread; with conditions, a
-                two-way table of each panel's metric. None for numbers.
-
-        Returns:
-            Text, or numbers with a row per variant, each metric beside its standard deviation (``_sd``). A tuned study
-            adds the chosen values by hyper-parameter, ``trials``, the hyper-parameters whose value is at an ``edge``,
-            and whether the search has converged (``settled``).
-        """
-        if format == "latex":
-            return render_tables(
-                [*self._build_tables().final_values(), *self._build_tables().derived_tables()], format
-            )
-        if format == "text":
-            return render_tables([answer_table(self._results_with_user_edits())], format)
-        if format is not None:
-            return render_tables(self._build_tables().all_tables(), format)
-        numbers = self._build_tables().numbers()
+    def _list_chosen_values(self) -> pd.DataFrame:
         tuning = self._results.plan.tuning
-        if tuning is None:
-            return numbers
-        chosen = tuning.numbers()
-        return numbers.join(chosen[[name for name in chosen if name not in numbers]])
-
-    @overload
-    def differences(self) -> pd.DataFrame: ...
-
-    @overload
-    def differences(self, format: Format) -> str: ...
-
-    def differences(self, format: Format | None = None) -> pd.DataFrame | str:
-        """Return each variant's difference to the baseline: the mean over common seeds, with Student's 95 % interval.
-
-        With conditions, the baseline is that under the same condition. ``low`` and ``high`` cover the seeds
-        alone. The text shows the interval for the gap between the two optima, which decides the answer.
-
-        Args:
-            format: as for ``table``.
-
-        Returns:
-            Text, or a row for each variant and each metric of the table: ``variant``, ``baseline``, ``metric``,
-            ``difference``, ``low``, ``high`` and ``seeds``. These numbers are NaN if one of the runs diverged or missed
-            the target, or if the two variants mean different things by the metric, as with different losses.
-
-            The ``answer`` is "better", "worse", "equal" (within 2 %) or "undecided"; "lower" or "higher" for a metric
-            without a direction. ``clear`` says that one of the two beats the other, and ``overall`` is the answer
-            across all conditions. The test is on logarithms, and gives the variant that is behind its headroom, which
-            is ``luck``. ``gap_low`` and ``gap_high`` bound the gap between the optima, corrected for all pairs and
-            looks, which ``p_value`` is not. ``seeds_to_decide`` is about the number that
-            an answer needs, and infinite beyond 200.
-        """
-        if format is None:
-            return self._build_tables().difference_numbers()
-        return render_tables([self._build_tables().differences()], format)
-
-    def report(self, panels: tuple[Panel, ...] | None = None) -> JobReport:
-        """Return the verdict with all tables and curves, as the study's folder keeps them.
-
-        Args:
-            panels: panels to use instead of the study's.
-        """
-        return build_report(self._results_with_user_edits(), panels)
-
-    def _build_tables(self, panels: tuple[Panel, ...] | None = None) -> StudyTables:
-        return build_tables(self._results_with_user_edits(), panels)
-
-    def curves(self) -> pd.DataFrame:
-        """Return the metrics of all compared runs, with a row for each evaluation.
-
-        The first columns are ``role`` ("method", "ablation" or "sensitivity"), ``variant``, ``condition``, one for each
-        axis of the conditions, and ``seed``.
-        """
-        return tidy_curves(self._build_tables())
-
-    def write(
-        self,
-        folder: str | Path,
-        panels: tuple[Panel, ...] | None = None,
-        width: float | None = None,
-        **options: Unpack[Options],
-    ) -> list[Path]:
-        """Write the tables, figures, curves and protocol for a paper, and return the files.
-
-        Args:
-            folder: it may hold other files.
-            panels: panels to use instead of the study's.
-            width: of the figures in inches; None for 3.3, or 6.75 with more than two panels in a row.
-            options: for the curves of the variants, as for ``plot``.
-
-        Raises:
-            ConfigError: a file of one of these names exists, and raysim did not write it.
-        """
-        tables = self._build_tables(panels)
-        tuning = self._results.plan.tuning
-        protocol = describe_protocol(tables, tuning.describe() if tuning else "Nothing is tuned.")
-        settings = tuning and tuning.settings_table(self.transpose)
-        further = functools.partial(self.further_figures, panels)
-        return write_paper(
-            tables, expand_user_path(Path(folder)), protocol, settings, further, width, options
-        )
-
-    def further_figures(self, panels: tuple[Panel, ...] | None = None) -> dict[str, Figure]:
-        """Return the figures "ablations", "sensitivity" and "tuning", as far as the study has them.
-
-        Args:
-            panels: panels to use instead of the study's.
-        """
-        return draw_derived_variants(self._build_tables(panels)) | (
-            {"tuning": self.tuning.figure()} if self.tuning else {}
-        )
-
-    def printed(self, panels: tuple[Panel, ...] | None = None) -> Any:
-        """Return the table for rich to print; with conditions, a two-way table of each panel's metric.
-
-        Args:
-            panels: panels to use instead of the study's.
-        """
-        from rich.console import Group
-
-        return Group(*self._build_tables(panels).all_tables())
-
-    def figure(self, panels: tuple[Panel, ...] | None = None, **options: Unpack[Options]) -> Figure:
-        """Draw curves of all variants, each in a band from its lowest to its highest seed.
-
-        Each condition has its own panels. A plain list of conditions gets heat maps, unless a panel names its axis.
-
-        Args:
-            panels: panels to use instead of the study's.
-            options: as for ``plot``.
-        """
-        return draw_figure(self._results_with_user_edits(), panels, options)
-
-    def plot(
-        self, metric: str | None = None, against: str | list[str] = "round", **options: Unpack[Options]
-    ) -> Figure:
-        """Draw a metric in a panel for each horizontal axis.
-
-        A line is the mean over a variant's seeds. Its band goes from the minimum to the maximum over these seeds; it is
-        neither a standard deviation nor a confidence interval.
-
-        Args:
-            metric: a column of the metrics; None for the ``default_headline_column``.
-            against: columns for the horizontal axes, such as "round", "bits_up" or "sim_seconds". "bandwidth" draws
-                the time to the study's target at each of ``Devices.bandwidths``, and "condition" a heat map.
-            options: xscale and yscale, "linear" or "log"; xlim and ylim, such as (0.9, None) for an accuracy from 90 %;
-                xlabel, ylabel and title; labels, with a name for each line.
-
-        Raises:
-            ConfigError: no such column, or an option does not fit.
-        """
-        panel = Panel(metric, (against,) if isinstance(against, str) else tuple(against))
-        return self.figure((panel,), **options)
+        return tuning.report.numbers() if tuning else pd.DataFrame()
 
 
 def _build_variants(

@@ -28,6 +28,7 @@ from raysim._experiment.method_settings import (
 from raysim._experiment.simulation import Simulation
 from raysim._experiment.storage import provenance
 from raysim._experiment.storage.find_moved_files import read_with_moved_code, with_moved_paths
+from raysim._experiment.storage.recorded_metrics import with_recorded_metrics
 from raysim._jobs.study import budgets
 from raysim._jobs.study.comparable_metrics import is_loss_column, loss_independent_metric
 from raysim._report import run_scoring
@@ -133,6 +134,7 @@ class SweepDefinition:
         shared_metric: the column that takes the place of a loss that the sweep varies.
         declared: the fields that it varies only because their components declare them tunable.
         follows_client_tests: its share of clients' test examples was not given, but follows that of other variants.
+        metrics_of_best: the metrics that the user asks for, if its runs measure those of the stored ones instead.
         makes_pilot_runs: False for a dry run, which need not know the lengths that a budget allows.
 
     Raises:
@@ -142,6 +144,7 @@ class SweepDefinition:
     # The folder that the sweep was read from, if it varies files that may have moved with that folder.
     _stored_in: Path | str | None = None
     follows_client_tests = False
+    metrics_of_best: tuple[Metric, ...] | None = None
     makes_pilot_runs = True
 
     def __init__(
@@ -227,6 +230,20 @@ class SweepDefinition:
         if bool(share) != bool(self.base.evaluation.validation) or (not share and now and not was):
             self.base = base.replaced({"evaluation.validation": share})
             self._resolve_ranking(block)
+
+    def measure_as_stored(self, text: str, place: Path | str) -> None:
+        """Measure the metrics that the sweep in a sweep.yaml began with, unless it ranks by a new one or shows it."""
+        begun = with_recorded_metrics(self.base, text, place)
+        added = self.base.evaluation.measured - begun.evaluation.measured
+        needed = [
+            *self.block.ranking_columns,
+            *self.block.columns,
+            *(rule.column or "" for rule in begun.stop),
+        ]
+        if begun is not self.base and not any(name in column for name in added for column in needed):
+            self.metrics_of_best = self.base.evaluation.metrics
+            self.base = begun
+            self.kinds = one_per_evaluation_setup(self.known_experiments()) or [self.base]
 
     def _resolve_ranking(self, block: SweepConfig) -> None:
         self.block = block

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import copy
 import functools
 import importlib.util
 import tempfile
@@ -20,7 +21,7 @@ from raysim._coordinator.listeners.events import treat_batch_signals_as_ctrl_c
 from raysim._coordinator.run_folder.writer import make_parquet_compatible
 from raysim._core.common.name_hints import instance_getattr_with_hint
 from raysim._core.files.check_folder_names import require_valid_folder_name
-from raysim._core.plugin import ConfigError
+from raysim._core.plugin import ConfigError, DataError
 from raysim._core.warning_categories import ResultWarning
 from raysim._experiment.migrations import jobs
 from raysim._experiment.simulation import Simulation
@@ -91,6 +92,8 @@ class Sweep:
             folder = ROOT / definition.name
         self.folder = None if folder is None else normalise_path_or_url(folder)
         self.runs: list[Run] = []
+        self._total: int | None = None
+        self._summary: tuple[list[Run], pd.DataFrame] | None = None
         self._why_no_experiment = "This sweep has only an outline, and no experiment."
 
     if not TYPE_CHECKING:  # which would take any name for granted
@@ -119,6 +122,7 @@ class Sweep:
     @definition.setter
     def definition(self, definition: SweepDefinition | SweepOutline) -> None:
         self._definition = definition
+        self._summary = None
         before = self._search
         self._search = None
         if isinstance(definition, SweepDefinition):
@@ -191,9 +195,18 @@ class Sweep:
     @property
     def total(self) -> int:
         """The number of runs in the whole sweep."""
+        if self._total is not None:
+            return self._total
         if self._search is None:
             return self.outline.block.count_runs(self.outline.count_trials(self.runs))
         return self._search.total
+
+    def up_to(self, runs: list[Run]) -> Sweep:
+        """Return a copy to be read, which has only these of the runs, and stays as it is while the search goes on."""
+        view = copy.copy(self)
+        view._total = len(runs) if len(runs) < len(self.runs) else self.total
+        view.runs = list(runs)
+        return view
 
     @with_job_snapshot
     @use_torch_defaults()
@@ -206,6 +219,8 @@ class Sweep:
         tell: Callable[[str], Any] | None = None,
     ) -> Sweep:
         """Run the remaining runs; see ``sweep`` for the arguments."""
+        if isinstance(self.folder, Path) and self.exists and not fresh:
+            resume = resume or not Folder(self.folder).empty
         if resume and self.folder is not None and self.exists:
             jobs.announce_earlier_release(self.folder)
             if stored := read_earlier_settings(self.folder):
@@ -282,14 +297,26 @@ class Sweep:
         if self.folder is None or not self.exists:
             return
         definition = self.search.definition
-        definition.hold_out_as_stored(Folder(self.folder).text())
+        text = Folder(self.folder).text()
+        definition.hold_out_as_stored(text)
         varied = read_earlier_settings(self.folder).get("sweep", {}).get("over", {}).keys()
         later = definition.declared - varied if varied and varied <= definition.spaces.keys() else set()
         if later:
             kept = {path: each.as_mapping() for path, each in definition.spaces.items() if path not in later}
             block = config_with_spaces(definition.block, kept)
             definition = SweepDefinition(definition.base, block, definition.name, holds_out=False)
+        if not Folder(self.folder).empty:
+            definition.measure_as_stored(text, self.folder)
         self.definition = definition
+
+    def is_stored_in(self, folder: Path | str, digests: DigestCache) -> bool:
+        """Return whether a folder holds a sweep of this experiment, with today's code, over the same fields."""
+        there = Sweep(copy.copy(self.definition), folder)
+        with contextlib.suppress(ConfigError, DataError), warnings.catch_warnings():
+            warnings.simplefilter("ignore")  # errors and warnings come when the sweep is opened
+            there.keep_earlier_fields()
+            return resuming.is_same_experiment(Folder(folder), there.search.definition, digests)
+        return False
 
     def read_runs(self) -> None:
         """Take those runs from the folder that count in this sweep, and change nothing there."""
@@ -351,9 +378,14 @@ class Sweep:
         """
         if format is not None:
             return formatted_table.render_tables([self.printed(None, columns)], format)
-        return tables.as_shown(
-            tables.summary_table(self._require_runs(), self.outline, _as_column_names(columns))
-        )
+        if columns:
+            return tables.as_shown(
+                tables.summary_table(self._require_runs(), self.outline, _as_column_names(columns))
+            )
+        # A study's report asks dozens of times.
+        if self._summary is None or list(map(id, self._summary[0])) != list(map(id, self.runs)):
+            self._summary = list(self.runs), tables.summary_table(self._require_runs(), self.outline)
+        return tables.as_shown(self._summary[1].copy())
 
     def to_optuna(self, metrics: Sequence[str] | Mapping[str, str] | str | None = None) -> optuna.Study:
         """Return an Optuna study with a trial for each configuration, for its plots of importance and Pareto fronts.

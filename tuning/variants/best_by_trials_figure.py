@@ -3,15 +3,15 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Mapping
 from typing import Any
 
 import numpy as np
 from matplotlib.axes import Axes
 from matplotlib.ticker import MaxNLocator
 
-from raysim._jobs.study.condition_panels import draw_panel_grid
+from raysim._jobs.study.condition_panels import MOST, draw_panel_grid
 from raysim._jobs.study.conditions import Grid
+from raysim._jobs.study.study_record import BestSoFar
 from raysim._report import learning_curves
 from raysim._report.chart_data import Axis, Chart, ChartGroup, Series, scale_and_round_values
 from raysim._report.column_formatting import axis_label, scale
@@ -19,32 +19,13 @@ from raysim._report.notebook_figure import Figure
 from raysim._report.tuned_epsilon import tuned_column
 
 from ..results.figures import draw_light_grid
-from ..storage.run_records import group_by_trial
-from ..sweeps.sweep_without_variants import Sweep
 
 _ROOM = 3.0  # the axis covers so many times the spread of the results at half of the trials and later
 
 
-def best_so_far(found: Sweep) -> np.ndarray:
-    """Return the best mean among the first 1, 2, ... configurations, on the seeds that all have; NaN before any.
-
-    A second search and probes are left out, since other seeds may be easier.
-    """
-    definition = found.definition
-    block = definition.block
-    means = [
-        np.mean([run.value(block.metric, definition.mode, block.at) for run in runs[: block.seeds]])
-        if all(run.status != "stopped" for run in runs)
-        else math.nan
-        for runs in group_by_trial(run for run in found.runs if not run.stage).values()
-    ]
-    return (np.fmax if definition.mode == "max" else np.fmin).accumulate(np.array(means, np.float64))
-
-
-def chart_best_by_trial_count(sweeps: Mapping[str, Sweep]) -> ChartGroup:
+def chart_best_by_trial_count(best: BestSoFar) -> ChartGroup:
     """Return a line for each variant, for a report."""
-    curves = {label: best_so_far(found) for label, found in sweeps.items()}
-    metric = next(iter(sweeps.values())).outline.block.metric
+    curves, metric = best.curves, best.metric
     ends = [abs(curve[-1]) for curve in curves.values() if math.isfinite(curve[-1])]
     divisor, unit = scale(metric, max(ends, default=0.0))
     series = [
@@ -61,27 +42,30 @@ def chart_best_by_trial_count(sweeps: Mapping[str, Sweep]) -> ChartGroup:
     return ChartGroup("sweep", "best result so far against the number of trials", (chart,))
 
 
-def draw_best_by_trial_count(name: str, sweeps: Mapping[str, Sweep], grid: Grid) -> Figure:
+def draw_best_by_trial_count(name: str, best: BestSoFar, grid: Grid) -> Figure:
     """Draw a line for each variant, in a panel for each condition. ``name`` is the figure's label, and not drawn."""
-    draw = lambda panel, condition: _draw_panel(panel, grid.entries_for_condition(condition, sweeps), grid)
+    if len(grid.conditions) > MOST:
+        grid = Grid.without_conditions(best.curves)
+    draw = lambda panel, condition: _draw_panel(panel, best, grid, condition)
     figure = draw_panel_grid(grid, [draw])
     figure.set_label(name)
     return figure
 
 
-def _draw_panel(panel: Axes, sweeps: Mapping[str, Sweep], grid: Grid) -> None:
-    if not sweeps:
+def _draw_panel(panel: Axes, best: BestSoFar, grid: Grid, condition: str) -> None:
+    curves = {
+        name: np.array(each) for name, each in grid.entries_for_condition(condition, best.curves).items()
+    }
+    if not curves:
         return
-    curves = {label: best_so_far(found) for label, found in sweeps.items()}
-    definition = next(iter(sweeps.values())).definition
     late = np.concatenate([curve[len(curve) // 2 :] for curve in curves.values()])
     late = late[np.isfinite(late)]
-    divisor, unit = scale(definition.block.metric, float(np.abs(late).max(initial=0)))
+    divisor, unit = scale(best.metric, float(np.abs(late).max(initial=0)))
     most = max(map(len, curves.values()))
     for label, curve in curves.items():
-        is_exhausted = not sweeps[
-            label
-        ].definition.block.is_open_ended  # more trials could not have helped it
+        is_exhausted = (
+            grid.label(label, condition) not in best.open_ended
+        )  # more trials could not have helped it
         whole = np.pad(curve, (0, (most - len(curve)) * is_exhausted), "edge")
         turn = grid.variants.index(label)
         step = min(len(whole), max(len(curves), most // 5))
@@ -95,7 +79,7 @@ def _draw_panel(panel: Axes, sweeps: Mapping[str, Sweep], grid: Grid) -> None:
             label=learning_curves.escape_label_keeping_math(label),
             **style,
         )
-    metric = axis_label(tuned_column(definition.block.metric), unit)
+    metric = axis_label(tuned_column(best.metric), unit)
     panel.set(
         xlabel="trials",
         ylabel=learning_curves.escape_for_matplotlib(
@@ -104,7 +88,7 @@ def _draw_panel(panel: Axes, sweeps: Mapping[str, Sweep], grid: Grid) -> None:
     )
     panel.xaxis.set_major_locator(MaxNLocator("auto", integer=True, min_n_ticks=1))
     if len(late):
-        _clip_y_axis_outliers(panel, late / divisor, definition.mode)
+        _clip_y_axis_outliers(panel, late / divisor, best.mode)
     draw_light_grid(panel)
 
 

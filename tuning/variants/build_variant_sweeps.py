@@ -21,7 +21,7 @@ from raysim._jobs.study.comparable_metrics import (
     with_same_client_tests,
     with_same_evaluations,
 )
-from raysim._jobs.study.run_folders import folder_names_by_label
+from raysim._jobs.study.folder_names import folder_names_by_label
 from raysim._jobs.study.variants import LABEL, prefix_errors_with_variant, require_run_count_limit
 from raysim._report import run_scoring
 from raysim._report.headline_metric import is_personalised_run, personalised_column_if_needed

@@ -12,7 +12,6 @@ from pathlib import Path
 from typing import Any
 
 import numpy as np
-import pandas as pd
 
 from raysim._core.plugin import ConfigError, shown
 from raysim._experiment.config import read_yaml
@@ -23,11 +22,9 @@ from raysim._jobs.event_reporting import notify
 from raysim._jobs.run_searches import Search
 from raysim._jobs.study import keep_test_set_unused
 from raysim._jobs.study.conditions import Grid
-from raysim._jobs.study.run_folders import folder_names_by_label
 from raysim._jobs.study.variants import prefix_errors_with_variant
 from raysim._report import column_formatting, run_scoring
 from raysim._report.column_definitions import may_be_probe_column
-from raysim._report.formatted_table import WrittenTable
 from raysim._report.headline_metric import personalised_column_if_needed
 
 from ..results.best_configuration import truncate_experiment
@@ -114,6 +111,7 @@ class StudyTuning:
         self._written = block
         self._grid = grid
         self._allowed: dict[str, tuple[tuple[int, int], float]] = {}
+        self._folders: dict[str, str] = {}
         self._looks: dict[str, int] = {}
         self._trials: dict[tuple[str, int, int], VariantTrials] = {}
         self._has_metric = "metric" in tune
@@ -185,11 +183,19 @@ class StudyTuning:
         """Return the fields that the search of any variant varies."""
         return {path for found in self.sweep.variants.values() for path in found.outline.spaces}
 
+    def locate(self, folder: Path | str) -> dict[str, str]:
+        """Find each variant's trials in a folder, under whichever label; return the sub-folders by label."""
+        definitions = {label: found.definition for label, found in self.sweep.variants.items()}
+        self._folders = VariantSweep(self._name, definitions, folder).locate()
+        return self._folders
+
     def _build_sweep(self, folder: Path | str | None, resumes: bool = True) -> None:
         made = build_variant_sweeps.define_variant_sweeps(
             self._name, self._experiments, self._block, self._spaces, adds_declared=self._adds_declared
         )
         self.sweep = VariantSweep(self._name, made, folder, self._grid)
+        if self._folders:
+            self.sweep.use_folders(self._folders)
         for label, found in self.sweep.variants.items():
             if found.folder and resumes and not self._has_trials:
                 found.definition = _with_stored_trial_count(made[label], found.folder)
@@ -306,7 +312,7 @@ class StudyTuning:
 
     def require_unlocked_folder(self, folder: Path) -> None:
         """Refuse a folder in which another process is tuning."""
-        for each in (Folder(folder / slug) for slug in folder_names_by_label(list(self._given)).values()):
+        for each in (Folder(folder / slug) for slug in self._folders.values()):
             with each.hold_lock() if each.exists else contextlib.nullcontext():
                 pass
 
@@ -362,21 +368,10 @@ class StudyTuning:
             return None
         return functools.partial(truncate_experiment, row=row)
 
-    def numbers(self) -> pd.DataFrame:
-        """See ``TuningReport``."""
-        return self.report.numbers()
-
-    def chosen_values(self) -> WrittenTable:
-        """See ``TuningReport``."""
-        return self.report.chosen_values()
-
-    def settings_table(self, transposed: bool) -> WrittenTable:
-        """See ``TuningReport``."""
-        return self.report.settings_table(transposed)
-
-    def describe(self) -> str:
-        """See ``TuningReport``."""
-        return self.report.describe()
+    def report_up_to(self, trials: Mapping[str, VariantTrials]) -> TuningReport:
+        """Return the report on these trials alone. The folder may also hold those of later looks."""
+        sweep = self.sweep.up_to({label: each.runs for label, each in trials.items()})
+        return replace(self.report, sweep=sweep, known=trials)
 
 
 def _with_stored_trial_count(definition: SweepDefinition, place: Path | str) -> SweepDefinition:

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import functools
 import math
-from collections.abc import Callable, Iterator
-from dataclasses import dataclass, replace
+from collections.abc import Callable, Iterator, Mapping
+from dataclasses import dataclass, field, replace
 
 import pandas as pd
 
@@ -16,6 +16,7 @@ from raysim._jobs.study import keep_test_set_unused
 from raysim._jobs.study.conditions import Grid
 from raysim._jobs.study.protocol_text import format_range
 from raysim._jobs.study.settings_in_prose import join_words
+from raysim._jobs.study.study_record import TuningRecord
 from raysim._jobs.study.verdict import format_cell_labels, quote_names
 from raysim._report import column_formatting, run_scoring
 from raysim._report.field_labels import field_labels
@@ -43,6 +44,7 @@ class TuningReport:
         fixed: by label, the fields that are not tuned since a condition sets them, or they tell variants apart.
         target: the study's.
         at: "last", "best" or a number of last evaluations.
+        known: what the trials of some variants say, if that has been worked out already.
     """
 
     sweep: VariantSweep
@@ -52,10 +54,12 @@ class TuningReport:
     fixed: dict[str, list[str]]
     target: dict[str, float] | None
     at: run_scoring.At
+    known: Mapping[str, VariantTrials] = field(default_factory=dict)
 
     @functools.cached_property
     def _trials(self) -> dict[str, VariantTrials]:
-        return {label: VariantTrials(each) for label, each in self.sweep.variants.items() if each.runs}
+        sweeps = self.sweep.variants.items()
+        return {label: self.known.get(label) or VariantTrials(each) for label, each in sweeps if each.runs}
 
     def describe_plan(self) -> list[str]:
         """Return the lines to print before tuning begins."""
@@ -66,6 +70,21 @@ class TuningReport:
         )
         return list(filter(None, lines))
 
+    @functools.cached_property
+    def record(self) -> TuningRecord:
+        """All that a study shows of its tuning."""
+        chosen = self._chosen_values()
+        return TuningRecord(
+            values={label: self.sweep.values_text(label) for label in self.variants},
+            table=self._tuned_values_table(),
+            notes=chosen.notes,
+            cautions=tuple(self._list_cautions()),
+            settings=self._settings_tables(chosen),
+            protocol=self._describe(),
+            best_so_far=self.sweep.list_best_so_far(),
+            charts=tuple(self.sweep.chart_searches()),
+        )
+
     def numbers(self) -> pd.DataFrame:
         """Return a row per variant: the chosen values by field, ``trials``, those at an ``edge``, and ``settled``."""
         winners = self.sweep.winners()
@@ -73,9 +92,9 @@ class TuningReport:
         table = winners.reindex(index=list(self.variants), columns=[*dict.fromkeys(fields), "trials", "edge"])
         return table.assign(settled=[self._trials[label].has_settled for label in self.variants])
 
-    def chosen_values(self) -> WrittenTable:
+    def _chosen_values(self) -> WrittenTable:
         """Return each variant's values and number of trials, with sentences that qualify them."""
-        table = self.tuned_values_table()
+        table = self._tuned_values_table()
         sentences = [
             *table.notes,
             EDGE_NOTE if any(map(self.sweep.edges, self.sweep.variants)) else "",
@@ -85,7 +104,7 @@ class TuningReport:
         ]
         return replace(table, notes=tuple(filter(None, sentences)))
 
-    def cautions(self) -> list[str]:
+    def _list_cautions(self) -> list[str]:
         """Return the sentences that qualify the chosen values, each with only a few names."""
         grid = self.grid or Grid.without_conditions(self.variants)
         return [
@@ -105,7 +124,7 @@ class TuningReport:
         for text, labels in labels_by_text.items():
             yield f"{name(labels)}: {text}"
 
-    def tuned_values_table(self) -> WrittenTable:
+    def _tuned_values_table(self) -> WrittenTable:
         """Return each variant's values and number of trials."""
         sweeps = self.sweep.variants
         block = next(iter(self.sweep.variants.values())).outline.block
@@ -122,8 +141,8 @@ class TuningReport:
         heads = ("variant", *cells, "trials")
         return WrittenTable(title, heads, rows, numbers=False, notes=tuple(filter(None, sentences)))
 
-    def settings_table(self, transposed: bool) -> WrittenTable:
-        """Return the chosen values for a paper: by variant and field, and under each condition."""
+    def _settings_tables(self, listed: WrittenTable) -> tuple[WrittenTable, WrittenTable]:
+        """Return the chosen values for a paper, by variant, field and condition; and the transpose of that table."""
         grid = self.grid or Grid.without_conditions(self.variants)
         levels = grid.levels()
         paths = (path for found in self.sweep.variants.values() for path in found.outline.spaces)
@@ -148,12 +167,14 @@ class TuningReport:
             rows = [(v, f) for v in grid.variants for f in fields if any((v, f, c) in texts for c in levels)]
             cells = {(row, levels[c]): texts.get((*row, c), "–") for row in rows for c in levels}
             names = ("variant", "hyper-parameter"), tuple(grid.axes) or ("condition",)
-        listed = self.chosen_values()
         title = ". ".join([listed.title, *(note[:-1] for note in listed.notes if note == EDGE_NOTE)])
         notes = tuple(note for note in listed.notes if note != EDGE_NOTE)
-        return replace(build_pivot_table(title, names, cells, transposed=transposed), notes=notes)
+        plain, transposed = (
+            build_pivot_table(title, names, cells, transposed=each) for each in (False, True)
+        )
+        return replace(plain, notes=notes), replace(transposed, notes=notes)
 
-    def describe(self) -> str:
+    def _describe(self) -> str:
         """Return the sentences of a paper on how the variants were tuned."""
         sweeps = self.sweep.variants.values()
         block = next(iter(sweeps)).outline.block

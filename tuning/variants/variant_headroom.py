@@ -176,14 +176,18 @@ class VariantTrials:
         """Return whether a trial with neutral values has the results of another variant's winner before its looks."""
         if isinstance(self._definition, SweepOutline) or not other.fields:
             return False
-        searched = [run for run in other.runs if not run.stage]
-        best = group_by_trial(searched)[summary_table(searched, other._outline)["trial"].iloc[0]]
+        best = other._first_winner
         point = as_special_case(self._definition, best[0].values)
         theirs = {run.seed: other._score_run(run) for run in best}
         ours = [run for run in self.runs if run.values == point and run.seed in theirs]
         return bool(ours) and all(
             math.isclose(self._score_run(run), theirs[run.seed], rel_tol=ALIKE) for run in ours
         )
+
+    @functools.cached_property
+    def _first_winner(self) -> list[Run]:
+        searched = [run for run in self.runs if not run.stage]
+        return group_by_trial(searched)[summary_table(searched, self._outline)["trial"].iloc[0]]
 
     def _score_run(self, run: Run) -> float:
         return score_trials({run.trial: [run]}, self._block, self._outline.mode)[0]

@@ -9,18 +9,20 @@ VARIANT/         the folder of a sweep; see sweep_folder.py
 from __future__ import annotations
 
 import contextlib
-import json
+import copy
 import math
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, overload
 
+import numpy as np
 import pandas as pd
 
 from raysim._actors.snapshot.code_snapshot import with_job_snapshot
 from raysim._clients.hardware.torch_defaults import use_torch_defaults
 from raysim._coordinator.listeners.events import treat_batch_signals_as_ctrl_c
+from raysim._coordinator.replay.judging import StaleRuns
 from raysim._core.files.check_folder_names import command, require_valid_folder_name
 from raysim._core.plugin import ConfigError
 from raysim._experiment.config.list_fields import format_field_value, names
@@ -38,12 +40,13 @@ from raysim._jobs.event_reporting import (
 )
 from raysim._jobs.progress_file import is_progress_file
 from raysim._jobs.run_searches import Search, run_searches
-from raysim._jobs.study.comparable_metrics import MetricComparability
-from raysim._jobs.study.condition_panels import MOST
+from raysim._jobs.study.comparable_metrics import find_differing_fields, number_meanings
 from raysim._jobs.study.conditions import Grid
+from raysim._jobs.study.folder_names import assign_folders, folder_names_by_label
 from raysim._jobs.study.outcomes_for_tests import read_samples
 from raysim._jobs.study.pairwise_tests import PairwiseTests
-from raysim._jobs.study.run_folders import TUNING, folder_names_by_label, run_folder_in_study
+from raysim._jobs.study.run_folders import TUNING, run_folder_in_study
+from raysim._jobs.study.study_record import BestSoFar
 from raysim._jobs.study.variants import prefix_errors_with_variant
 from raysim._jobs.study.verdict import (
     describe_verdicts,
@@ -65,6 +68,7 @@ from ..storage.read_sweep_yaml import read_earlier_settings
 from ..storage.run_records import Run, group_by_trial, run_report_paths
 from ..storage.sweep_folder import VARIANTS, Folder, is_half_written
 from ..storage.sweep_metadata import SweepOutline
+from ..storage.variants_file import StoredVariants, read_variants
 from ..sweeps.definition import SweepDefinition
 from ..sweeps.running import make_search_job
 from ..sweeps.running_sweep_state import OpenSweep
@@ -104,7 +108,7 @@ class VariantSweep:
         folder: str | Path | None = "auto",
         grid: Grid | None = None,
     ) -> None:
-        self._grid = grid if grid and len(grid.conditions) <= MOST else Grid.without_conditions(definitions)
+        self._grid = grid or Grid.without_conditions(definitions)
         if folder == "auto":
             require_valid_folder_name("The sweep's name", name)
             folder = ROOT / name
@@ -133,14 +137,27 @@ class VariantSweep:
             ConfigError: there is no such sweep.
         """
         place = file_io.normalise_path_or_url(folder)
-        name, folders = read_variants(place)
+        stored = read_variants(place)
         jobs.announce_earlier_release(place)
         variants = {
-            label: Sweep.read(run_folder_in_study(place, each), overrides) for label, each in folders.items()
+            label: Sweep.read(run_folder_in_study(place, each), overrides)
+            for label, each in stored.folders.items()
         }
-        loaded = cls(name, {label: each.outline for label, each in variants.items()}, place)
+        return cls.of_sweeps(stored, variants, place)
+
+    @classmethod
+    def of_sweeps(cls, stored: StoredVariants, variants: dict[str, Sweep], place: Path | str) -> VariantSweep:
+        """Return the sweep in a folder, given those of its variants that have been read."""
+        loaded = cls(stored.name, {label: each.outline for label, each in variants.items()}, place)
         loaded.variants = variants
+        loaded.use_folders(stored.folders)
         return loaded
+
+    def up_to(self, runs: Mapping[str, list[Run]]) -> VariantSweep:
+        """Return a copy to be read, in which each variant has only these of its runs."""
+        view = copy.copy(self)
+        view.variants = {label: each.up_to(runs[label]) for label, each in self.variants.items()}
+        return view
 
     @property
     def exists(self) -> bool:
@@ -159,8 +176,10 @@ class VariantSweep:
         further: int = 0,
     ) -> VariantSweep:
         """Run the remaining runs; see ``sweep`` for the arguments. ``further`` runs follow, for the time left."""
+        resume = resume or (not fresh and isinstance(self.folder, Path) and self.exists)
         if resume and self.folder is not None and self.exists:
             jobs.announce_earlier_release(self.folder)
+            self.locate()
             self._keep_earlier_defaults()
         with (
             job_reporting_context("sweep", self.name, progress, tell),
@@ -229,16 +248,47 @@ class VariantSweep:
                 yield lambda: {label: make_search_job(each) for label, each in opened.items()}
             self._write_results()
 
+    def locate(self) -> dict[str, str]:
+        """Give each variant the sub-folder that holds its sweep, under whichever label; return them by label."""
+        root = self.folder
+        if root is None or not self.exists:
+            return self._folders
+        # A study of another name may share the folder, and variants.json is that of the last.
+        others = {name: "" for name, size in file_io.folder(root).names().items() if size == 0}
+        own = self._read_own_folders()
+        digests = DigestCache()
+
+        def find(label: str, names: list[str]) -> str | None:
+            places = {name: run_folder_in_study(root, name) for name in names if name in own}
+            return next(
+                (n for n, place in places.items() if self.variants[label].is_stored_in(place, digests)), None
+            )
+
+        self.use_folders(assign_folders(self.variants, {n: "" for n in others if n not in own} | own, find))
+        return self._folders
+
+    def use_folders(self, folders: Mapping[str, str]) -> None:
+        """Set the sub-folder of each variant."""
+        self._folders = {label: folders[label] for label in self.variants}
+        for label, each in self.variants.items():
+            each.folder = self.folder and run_folder_in_study(self.folder, folders[label])
+
+    def _read_own_folders(self) -> dict[str, str]:
+        """Return the sub-folders that this sweep has had, each with its last label."""
+        with contextlib.suppress(ConfigError):  # the folder is new, or its list of variants is damaged
+            if self.folder is not None:
+                stored = read_variants(self.folder)
+                if stored.name == self.name or Path(self.folder).name != TUNING:
+                    return stored.labels
+        return {}
+
     def _remove_earlier_sweeps(self) -> None:
         if self.folder is None:
             return
-        names, slugs = {self.name}, set(self._folders.values())
-        with contextlib.suppress(ConfigError):  # the folder is new, or its list of variants is damaged
-            name, folders = read_variants(self.folder)
-            if name == self.name or Path(self.folder).name != TUNING:  # studies of other names may share that
-                names.add(name)
-                slugs.update(folders.values())
-        remove_variant_sweeps(self.folder, names, slugs)
+        names, own = {self.name}, self._read_own_folders()
+        if own:
+            names.add(read_variants(self.folder).name)
+        remove_variant_sweeps(self.folder, names, {*self._folders.values(), *own})
 
     def _check_folder_usable(self, resume: bool, fresh: bool) -> None:
         if self.folder is None:
@@ -255,7 +305,7 @@ class VariantSweep:
                 )
             ]
             if Folder(self.folder).exists:
-                raise ConfigError(f"{self.folder} holds a sweep without variants. Choose another --folder.")
+                raise StaleRuns(f"{self.folder} holds a sweep without variants.", "Choose another --folder.")
             if ours:
                 raise ConfigError(
                     f"{folder_lock.not_empty(self.folder, ours)} It holds no sweep. Choose another --folder."
@@ -270,7 +320,9 @@ class VariantSweep:
             )
 
     def _write_variants(self) -> None:
-        self._write_file(VARIANTS, json.dumps({"name": self.name, "variants": self._folders}, indent=1))
+        there = set(file_io.list_folder(self.folder) if self.folder else ()) - set(self._folders.values())
+        earlier = {name: label for name, label in self._read_own_folders().items() if name in there}
+        self._write_file(VARIANTS, StoredVariants(self.name, self._folders, earlier).to_json())
 
     def _write_results(self) -> None:
         if self.folder is None or not self.runs:
@@ -448,7 +500,7 @@ class VariantSweep:
             if isinstance(each.definition, SweepDefinition)
         ]
         bases = {each.name: each.base for each in known}
-        if fields := bases and MetricComparability(bases).differing_fields(known[0].block.metric, bases):
+        if fields := bases and find_differing_fields(known[0].block.metric, number_meanings(bases).values()):
             what = "tokens" if "data.tokenizer" in fields else "losses"
             return f"The variants have different {what}. Rank by a metric that they share."
         return ""
@@ -478,7 +530,7 @@ class VariantSweep:
             table=table,
             cautions=tuple(filter(None, cautions)),
             details=tuple(details),
-            figures=(chart_best_by_trial_count(self._variants_with_runs()), *self.chart_searches()),
+            figures=(chart_best_by_trial_count(self.list_best_so_far()), *self.chart_searches()),
         )
 
     def _describe_winner(self, table: WrittenTable, outline: SweepOutline) -> str:
@@ -570,7 +622,15 @@ class VariantSweep:
         """Draw each variant's best result so far against the number of trials."""
         from .best_by_trials_figure import draw_best_by_trial_count
 
-        return draw_best_by_trial_count(self.name, self._variants_with_runs(), self._grid)
+        return draw_best_by_trial_count(self.name, self.list_best_so_far(), self._grid)
+
+    def list_best_so_far(self) -> BestSoFar:
+        """Return the numbers of ``figure``."""
+        sweeps = self._variants_with_runs()
+        outline = next(iter(sweeps.values())).outline
+        curves = {label: _best_so_far(each) for label, each in sweeps.items()}
+        open_ended = tuple(label for label, each in sweeps.items() if each.outline.block.is_open_ended)
+        return BestSoFar(outline.block.metric, outline.mode, curves, open_ended)
 
     def best(self, variant: str | None = None) -> Simulation:
         """Return the best experiment of a variant, or of all; see ``Sweep.best``."""
@@ -587,6 +647,24 @@ class VariantSweep:
     def why_no_best(self) -> str:
         """Explain why no configuration is the best, and what to try."""
         return self.variants[self._ranked_labels()[0]].why_no_best()
+
+
+def _best_so_far(found: Sweep) -> tuple[float, ...]:
+    """Return the best mean among the first 1, 2, ... configurations, on the seeds that all have; NaN before any.
+
+    A second search and probes are left out, since other seeds may be easier.
+    """
+    definition = found.definition
+    block = definition.block
+    means = [
+        np.mean([run.value(block.metric, definition.mode, block.at) for run in runs[: block.seeds]])
+        if all(run.status != "stopped" for run in runs)
+        else math.nan
+        for runs in group_by_trial(run for run in found.runs if not run.stage).values()
+    ]
+    return tuple(
+        (np.fmax if definition.mode == "max" else np.fmin).accumulate(np.array(means, np.float64)).tolist()
+    )
 
 
 def _curve_up_to_scored_round(run: Run, outline: SweepOutline, column: str) -> pd.DataFrame:
@@ -608,16 +686,3 @@ def unique_path_suffixes(paths: list[str]) -> dict[str, str]:
     of_layers = {path: path.removeprefix("local.") for path in paths if path.startswith("local.layers.")}
     of_lists = {path: ".".join(path.split(".")[-2:]) for path, name in names(paths).items() if name.isdigit()}
     return names(paths) | of_lists | of_layers | dict.fromkeys(own[:1] if len(own) == 1 else (), "lr")
-
-
-def read_variants(folder: Path | str) -> tuple[str, dict[str, str]]:
-    """Return the name of the sweep in a folder, and the sub-folder of each variant.
-
-    Raises:
-        ConfigError: the folder holds no sweep with variants.
-    """
-    with contextlib.suppress(ValueError, TypeError, KeyError, AttributeError):
-        facts = json.loads(file_io.text(folder, VARIANTS) or "")
-        if facts["variants"] and facts["variants"] == folder_names_by_label(list(facts["variants"])):
-            return str(facts["name"]), facts["variants"]
-    raise ConfigError(f"{folder} holds no sweep with variants: its {VARIANTS} is missing or damaged.")

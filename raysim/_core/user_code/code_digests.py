@@ -32,6 +32,7 @@ from raysim._core.user_code.fingerprint import (
     fingerprint,
     module_name_for_digest,
     naming_in_digests,
+    text_for_digest,
 )
 from raysim._core.user_code.names_in_bytecode import names_referenced_by
 from raysim._core.user_code.record_comparison import ENVIRONMENT, format_code_record, has_dependency_digests
@@ -137,7 +138,7 @@ class _DependencyDigests:
         hasher.add(value)
         self._covered |= hasher.seen
         first = name if not module else name.partition(".")[0]  # a method counts for its class
-        key = module_name_for_digest(module or ""), first
+        key = module_name_for_digest(module or ""), text_for_digest(first)
         self._digests[key].add(hasher.digest.hexdigest())
         self._inner[key].append(_digest_parts(value, ignored))
 

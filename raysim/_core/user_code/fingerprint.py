@@ -18,6 +18,7 @@ import dis
 import functools
 import hashlib
 import itertools
+import re
 import sys
 import types
 import weakref
@@ -43,6 +44,7 @@ _NUMBERS = (torch.dtype, np.dtype, np.generic, np.ndarray, torch.Tensor, torch.n
 _CONTAINERS = (tuple, list, set, frozenset, dict)
 
 _NAMES: ContextVar[Mapping[str, str]] = ContextVar("names", default=MappingProxyType({}))
+_WORDS: ContextVar[Mapping[str, str]] = ContextVar("words", default=MappingProxyType({}))
 _OF_ARRAYS: ContextVar[dict[int, tuple[Any, str]] | None] = ContextVar("of arrays", default=None)
 
 
@@ -53,7 +55,18 @@ def cache_array_fingerprints() -> contextlib.AbstractContextManager[None]:
 
 def naming_in_digests() -> Hashable:
     """Return what digests depend on besides their value; see ``diff_ignoring_module_names``."""
-    return tuple(_NAMES.get().items())
+    return tuple(_NAMES.get().items()), tuple(_WORDS.get().items())
+
+
+def use_earlier_names(words: Mapping[str, str]) -> contextlib.AbstractContextManager[None]:
+    """Within the context, code is digested as if it had these other words; see ``renamed_code.py``."""
+    return _set_context_variable(_WORDS, words)
+
+
+def text_for_digest(text: str) -> str:
+    """Return a name or a string as digests have it; see ``use_earlier_names``."""
+    words = _WORDS.get()
+    return re.sub(r"\w+", lambda word: words.get(word[0], word[0]), text) if words else text
 
 
 def fingerprint(value: Any) -> str:
@@ -159,8 +172,10 @@ class RecursiveHasher:
             if value.size:
                 self.digest.update(np.ascontiguousarray(value).reshape(-1).view(np.uint8).data)
             return
-        self.digest.update(f"{defining_module_name(type(value))}.{type(value).__qualname__}".encode())
+        name = text_for_digest(type(value).__qualname__)
+        self.digest.update(f"{defining_module_name(type(value))}.{name}".encode())
         if isinstance(value, _PLAIN):
+            value = text_for_digest(value) if type(value) is str else value
             self.digest.update(repr(value).encode(errors="backslashreplace"))
         elif id(value) in self.seen:
             self.code = True

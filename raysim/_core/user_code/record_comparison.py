@@ -41,6 +41,11 @@ def has_dependency_digests(text: str) -> bool:
     return _RECORD.search(text) is not None
 
 
+def list_entries(text: str) -> list[str]:
+    """Return the entries of all records in a text, each as "NAME=DIGEST"."""
+    return [entry for match in _RECORD.finditer(text) for entry in match["uses"].split(",") if "=" in entry]
+
+
 def strip_dependency_digests(text: str) -> str:
     """Return a text with its records as releases up to format 8 wrote them."""
     return _RECORD.sub(r"code:\g<code>", text)

@@ -92,6 +92,20 @@ def block_from_format_1(runs: Sequence[tuple[Mapping[str, Any], int]], best: str
     return block
 
 
+# ---- study_outline.json --------------------------------------------------------------------------------------------
+
+
+def migrate_study_record(record: Tree) -> Tree:
+    """Return the record of a study as today's format has it. Up to format 10 it had little more than the labels."""
+    if "cells" in record:
+        return record
+    record = dict(record)
+    return record | {
+        "derived": [{"name": name, "of": ""} for name in record.get("derived", ())],
+        "panels": [{"metric": record.pop("metric", None)}],
+    }
+
+
 # ---- a cached run of regimes or of a paper -------------------------------------------------------------------------
 
 

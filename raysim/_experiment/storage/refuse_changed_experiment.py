@@ -6,6 +6,7 @@ block once a checkpoint records them, and the rounds and stop rules if the user 
 
 from __future__ import annotations
 
+import json
 import warnings
 from dataclasses import dataclass
 from pathlib import Path
@@ -26,6 +27,7 @@ from raysim._experiment.storage import checkpoint, frozen_weights, provenance, r
 from raysim._experiment.storage.effects_of_field_changes import NO_NUMBER, Effect, top_level_field
 from raysim._experiment.storage.find_moved_files import forbid_run_folder_imports
 from raysim._experiment.storage.manifest import Origin
+from raysim._experiment.storage.renamed_code import find_renaming
 from raysim._experiment.storage.result_matching import ExperimentRecord, ManifestRecord
 
 
@@ -146,7 +148,10 @@ def require_same_experiment(
     Raises:
         ConfigError: the fields that differ.
     """
-    record = ExperimentRecord.from_yaml(text, place, digested=read_run_start_record(place) is not None)
+    began = read_run_start_record(place)
+    record = ExperimentRecord.from_yaml(
+        in_todays_names(text, began, simulation), place, digested=began is not None
+    )
     changes = record.differences(simulation, NO_NUMBER | ignore)
     if changes:
         fields = ", ".join(dict.fromkeys(top_level_field(change.path) for change in changes))
@@ -157,11 +162,28 @@ def require_same_experiment(
 
 def find_code_changes(place: Path | str, simulation: Simulation) -> list[CodeChange]:
     """Return how the user's code differs from its record in a run's experiment.yaml and manifests."""
-    changes = ExperimentRecord.from_yaml(read_run_folder.read_experiment(place), place).code_changes(
-        simulation
-    )
     began = read_run_start_record(place)
-    return changes + (ManifestRecord(began.origin["experiment"]).code_changes(simulation) if began else [])
+    text = in_todays_names(read_run_folder.read_experiment(place), began, simulation)
+    changes = ExperimentRecord.from_yaml(text, place).code_changes(simulation)
+    return changes + (
+        _read_manifest_record(began.origin["experiment"], simulation).code_changes(simulation)
+        if began
+        else []
+    )
+
+
+def in_todays_names(text: str, began: RunStartRecord | None, simulation: Simulation) -> str:
+    """Return a run's experiment.yaml with the names that the user's classes and functions have now."""
+    return find_renaming([text, json.dumps(began and began.origin["experiment"])], [simulation]).translate(
+        text
+    )
+
+
+def _read_manifest_record(
+    then: dict[str, Any], simulation: Simulation, digested: bool = True
+) -> ManifestRecord:
+    text = json.dumps(then)
+    return ManifestRecord(json.loads(find_renaming([text], [simulation]).translate(text)), digested=digested)
 
 
 def require_unchanged(
@@ -249,7 +271,9 @@ def _require_unchanged_experiment(
 ) -> None:
     """Raise ConfigError with the first field that differs, and both values; ``backend`` as in ``RunStartRecord``."""
     ignore |= Effect.END if backend else Effect.END | Effect.ROUNDING
-    if changes := ManifestRecord(then, digested=digested).differences(simulation, NO_NUMBER | ignore):
+    if changes := _read_manifest_record(then, simulation, digested).differences(
+        simulation, NO_NUMBER | ignore
+    ):
         part = top_level_field(changes[0].path)
         other = "other" if part.endswith("s") and part != "loss" else "another"
         raise ConfigError(

@@ -17,7 +17,9 @@ study_tables.py                the tables, with table_cells.py, paired_differenc
 study_figures.py               the figures, with curves_and_heat_maps.py, condition_panels.py and colours.py
 export_for_paper.py            tables and figures as files for a paper, with protocol_text.py and settings_in_prose.py
 study_charts.py                the charts of the report
-report_from_stored_runs.py     a report from the stored runs alone, with unfinished_study_metadata.py
+study_record.py                what the tables need besides metrics; read_stored_study.py reads both from a folder
+stored_cells.py                finds the runs of a label, whose folders folder_names.py names
+added_metrics.py               measures stored models by metrics that were added since
 rerun_table_cell.py            repeats a cell, with the modules of code_archive.py
 
 ``tuning/studies`` plans and runs a study, and imports these modules. Sweeps and regimes use some of them too, for

@@ -93,15 +93,15 @@ def limit_to_budget_if_needed(
     return simulation
 
 
-def describe_budget(budget: Mapping[str, float], runs: Runs, variants: Mapping[str, Simulation]) -> str:
-    """Return a sentence on the budget, which names the variants whose written rounds end before they have spent it."""
+def describe_budget(budget: Mapping[str, float], runs: Runs, rounds: Mapping[str, int]) -> str:
+    """Return a sentence on the budget, which names the variants whose ``rounds`` end before they have spent it."""
     [(cost, limit)] = budget.items()
     if cost == "rounds":
         return f"Compared after {limit:,.0f} rounds."
 
     def is_short(variant: str, table: Any) -> bool:
         return run_scoring.has_unspent_budget(
-            run_scoring.table_to_metric_rows(table, [cost]), (cost, limit), variants[variant].rounds
+            run_scoring.table_to_metric_rows(table, [cost]), (cost, limit), rounds[variant]
         )
 
     short = [f'"{variant}"' for variant, tables in runs.items() if any(is_short(variant, t) for t in tables)]

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Callable, Collection
+from collections.abc import Callable
 from dataclasses import dataclass, field
 from pathlib import Path
 
@@ -57,29 +57,26 @@ class ComparedVariant:
         """Return the experiment of a seed; see ``length``."""
         return self._build_experiment(seed, self.length(seed, placement))
 
-    def locate_stored_runs(
-        self, root: Path | str, slug: str, seeds: int, tuned: Collection[str] | None
-    ) -> str:
-        """Return the name of the variant's folders, and take the lengths of the runs in them.
+    def experiment_in(self, place: Path | str) -> Simulation:
+        """Return the experiment of the first seed. A folder that holds it gives its length."""
+        self._read_stored_run_length(self.written.seed, place)
+        return self.experiment(self.written.seed)
 
-        Args:
-            root: folder of the study.
-            slug: the usual name.
-            seeds: the number of runs.
-            tuned: the paths of the tuned fields; None without tuning. If the usual name has runs with other values,
-                another is taken.
-        """
-        first = self.written.seed
+    def is_stored_in(self, place: Path | str) -> bool:
+        """Return whether a folder holds the run of the first seed, with today's code. This takes no pilot run."""
+        with contextlib.suppress(ConfigError):  # damage is reported when the run is read
+            self._read_stored_run_length(self.written.seed, place)
+            if not self.needs_pilot_run(self.written.seed):
+                first = self.experiment(self.written.seed)
+                return run_folders.folder_holds_experiment(
+                    place, first
+                ) and not run_folders.find_code_changes(place, first)
+        return False
 
-        def first_run(place: Path | str) -> Simulation:
-            self._read_stored_run_length(first, place)
-            return self.experiment(first)
-
-        if tuned is not None:
-            slug = run_folders.choose_variant_folder_name(root, slug, first, first_run, tuned)
-        for seed in range(first, first + seeds):
+    def read_stored_lengths(self, root: Path | str, slug: str, seeds: int) -> None:
+        """Take the lengths of so many runs from their folders, which have this name before the seed."""
+        for seed in range(self.written.seed, self.written.seed + seeds):
             self._read_stored_run_length(seed, run_folders.run_folder_in_study(root, f"{slug}-{seed}"))
-        return slug
 
     def measure_run_lengths(self, seeds: int) -> list[int]:
         """Make the pilot runs that so many seeds still need, and return the distinct lengths that they found."""

@@ -11,6 +11,7 @@ from typing import Any
 
 from raysim._core.plugin import ConfigError
 from raysim._experiment.storage import file_io, manifest
+from raysim._jobs.study.folder_names import suggest_folder_name
 from raysim._report.learning_curves import COLOURS, line_style
 
 FILE = "study_variant.json"
@@ -29,7 +30,11 @@ def record(place: Path | str, study: str, variant: int, label: str = "", code: s
     with contextlib.suppress(OSError, ConfigError):
         before = read_variant_record(place)
         code = before.get("code", code)
-        facts = {"study": study, "variant": variant, "label": label} | ({"code": code} if code else {})
+        facts = {"study": study, "variant": variant, "label": label}
+        folder = str(place).rpartition("/")[2].rpartition("-")[0]
+        if folder != suggest_folder_name(label):  # or it would be taken for a user's copy
+            facts["folder"] = folder
+        facts |= {"code": code} if code else {}
         if facts != before and (before or file_io.content(place, FILE) is None):  # not a user's file
             file_io.folder(place).write(FILE, json.dumps(facts))
 

@@ -43,44 +43,54 @@ def fields_defining_column(column: str, by_function: bool) -> list[str]:
     return fields
 
 
-class MetricComparability:
-    """Tells which of some experiments mean the same by a column.
+Meaning = dict[str, int]
+"""Numbers for an experiment's values of the fields that define columns. Equal values have equal numbers.
 
-    Args:
-        experiments: by label.
-    """
+A field that its kind of data lacks has none, since the user has chosen to compare such data. ``FUNCTION`` has one if an
+evaluation function measures.
+"""
+FUNCTION = "evaluation.function"
+DEFINING = (*OF_THE_LOSS, "data.tokenizer")
+_ABSENT = object()
 
-    def __init__(self, experiments: Mapping[str, Simulation]) -> None:
-        self._experiments = experiments
-        self._losses: dict[str, Loss | None] = {}
 
-    def differing_fields(self, column: str, labels: Collection[str]) -> list[str]:
-        """Return the fields that give a column more than one meaning among these experiments."""
-        first, *others = labels
-        by_function = all(self._experiments[label].evaluation.function is not None for label in labels)
-        fields = fields_defining_column(column, by_function)
-        return [
-            path for path in fields if not all(self._has_same_setting(path, first, other) for other in others)
-        ]
-
-    def _has_same_setting(self, path: str, *labels: str) -> bool:
-        a, b = (_setting_at_path(self._experiments[label], path) for label in labels)
-        if path == "loss" and (a is None) != (b is None):  # one may name the loss that the other's data bring
-            a, b = map(self._loss_of, labels)
-        elif a is _ABSENT or b is _ABSENT:  # other kinds of data, which the user has chosen to compare
-            return True
-        return values_equal(a, b) or (type(a) is type(b) and fingerprint(a) == fingerprint(b))
-
-    def _loss_of(self, label: str) -> Loss | None:
-        if label not in self._losses:
-            self._losses[label] = self._experiments[label].loss
+def number_meanings(experiments: Mapping[str, Simulation]) -> dict[str, Meaning]:
+    """Return what the columns of some experiments mean, by label."""
+    settings = {
+        label: {path: value for path in DEFINING if (value := _setting_at_path(each, path)) is not _ABSENT}
+        | ({} if each.evaluation.function is None else {FUNCTION: True})
+        for label, each in experiments.items()
+    }
+    if (
+        len({each.loss is None for each in experiments.values()}) > 1
+    ):  # one may name what another's data bring
+        for label, each in experiments.items():
             with contextlib.suppress(ConfigError, DataError), warnings.catch_warnings():
                 warnings.simplefilter("ignore")  # the runs show these warnings
-                self._losses[label] = load_unpartitioned_data(self._experiments[label]).loss
-        return self._losses[label]
+                settings[label]["loss"] = load_unpartitioned_data(each).loss
+    return number_settings(settings)
 
 
-_ABSENT = object()
+def number_settings(settings: Mapping[str, Mapping[str, Any]]) -> dict[str, Meaning]:
+    """Return each label's ``Meaning``, given its values by path."""
+    distinct: list[Any] = []
+
+    def number(value: Any) -> int:
+        for i, other in enumerate(distinct):
+            if values_equal(value, other) or (
+                type(value) is type(other) and fingerprint(value) == fingerprint(other)
+            ):
+                return i
+        distinct.append(value)
+        return len(distinct) - 1
+
+    return {label: {path: number(value) for path, value in own.items()} for label, own in settings.items()}
+
+
+def find_differing_fields(column: str, meanings: Collection[Meaning]) -> list[str]:
+    """Return the fields that give a column more than one meaning."""
+    fields = fields_defining_column(column, by_function=all(FUNCTION in each for each in meanings))
+    return [path for path in fields if len({each[path] for each in meanings if path in each}) > 1]
 
 
 def _setting_at_path(experiment: Simulation, path: str) -> Any:
@@ -143,8 +153,8 @@ def with_shared_metric(experiments: Mapping[str, Simulation]) -> dict[str, Simul
     every = list(experiments.values())
     is_needed = have_different_losses(every) and all(each.evaluation.function is None for each in every)
     shared = loss_independent_metric(every) if is_needed else None
-    if not isinstance(shared, Metric) or not MetricComparability(experiments).differing_fields(
-        "loss", experiments
+    if not isinstance(shared, Metric) or not find_differing_fields(
+        "loss", number_meanings(experiments).values()
     ):
         return dict(experiments)
     return {

@@ -13,6 +13,7 @@ import pandas as pd
 from raysim._core.files.atomic_writes import staged_file
 from raysim._core.plugin import ConfigError
 from raysim._jobs.study.condition_panels import count_panels_per_row
+from raysim._jobs.study.protocol_text import describe_protocol
 from raysim._jobs.study.study_figures import draw_panels
 from raysim._jobs.study.study_tables import StudyTables
 from raysim._jobs.study.variants import HEAT_MAP
@@ -64,14 +65,13 @@ def tidy_curves(study: StudyTables) -> pd.DataFrame:
 def write_paper(
     study: StudyTables,
     folder: Path,
-    protocol: list[str],
-    settings: WrittenTable | None,
     draw_further: Callable[[], Mapping[str, Figure]],
     width: float | None,
     options: Options,
 ) -> list[Path]:
     """Write all files, or none if one would replace a file of the user's; see ``Study.write``."""
-    tables = dict(_list_tables(study, settings))
+    tables = dict(_list_tables(study))
+    protocol = describe_protocol(study)
     is_small = len(study.layout.conditions) <= 4 and count_panels_per_row(study.layout) <= 2
     width = width or (COLUMN if is_small else PAGE)
     document = [_PREAMBLE]
@@ -107,15 +107,15 @@ def _file_name(*words: str) -> str:
     return re.sub(r"[^A-Za-z0-9_]+", "-", "-".join(words))
 
 
-def _list_tables(study: StudyTables, settings: WrittenTable | None) -> Iterator[tuple[str, WrittenTable]]:
+def _list_tables(study: StudyTables) -> Iterator[tuple[str, WrittenTable]]:
     for i, (column, table) in enumerate(study.tables_for_paper().items()):
         yield _file_name("table", column) if i else "table", table
     for i, table in enumerate(study.times_to_target(), 1):
         yield f"table-bandwidth-{i}", table
-    if study.seeds > 1 and len(study.layout.variants) > 1:
+    if study.has_differences:
         yield "table-differences", study.differences_for_paper()
-    if settings:
-        yield "settings", settings
+    if study.tuning:
+        yield "settings", study.tuning.settings[study.transpose]
     for name, each in (("ablations", study.ablations), ("sensitivity", study.sensitivity)):
         if each:
             yield f"table-{name}", next(iter(each.tables_for_paper().values()))

@@ -5,12 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 
 from raysim._experiment.simulation import Simulation
-from raysim._experiment.storage.provenance import version
 from raysim._jobs.study.settings_in_prose import (
     describe_settings,
-    format_changes,
     join_words,
-    settings_as_text,
 )
 from raysim._jobs.study.study_tables import StudyTables
 from raysim._jobs.study.verdict import describe_test_procedure
@@ -27,8 +24,13 @@ def format_range(numbers: Iterable[float]) -> str:
     return join_words((f"{ordered[0]:,.0f}", f"{ordered[-1]:,.0f}"), "to")
 
 
-def describe_protocol(study: StudyTables, tuning: str) -> list[str]:
-    """Return paragraphs of plain text on the task, the tuning and the results, given the sentences on tuning."""
+def describe_protocol(study: StudyTables) -> list[str]:
+    """Return paragraphs of plain text on the task, the tuning and the results."""
+    if not study.look:
+        return [
+            "This folder has no record of the protocol yet. Run the study to its end; no run is repeated."
+        ]
+    tuning = study.tuning.protocol if study.tuning else "Nothing is tuned."
     paragraphs = (
         _describe_task(study),
         [tuning, *_describe_derived_variants(study)],
@@ -39,34 +41,32 @@ def describe_protocol(study: StudyTables, tuning: str) -> list[str]:
 
 def _describe_task(study: StudyTables) -> Iterator[str]:
     grid = study.layout
-    experiments = {name: study.variants[name] for name in study.runs}
+    cells = {name: study.cell(name) for name in study.runs}
     axes = " × ".join(f"{name} ({', '.join(levels)})" for name, levels in grid.axes.items())
     conditions = (
         f" under {format_count(len(grid.conditions), 'condition')}: {axes or join_words(grid.conditions)}"
     )
     yield f"We compare {join_words(grid.variants)}{conditions if study.grid else ''}."
-    cohorts = join_words(map(_cohort_text, experiments.values()), "or")
-    training = join_words(map(_training_text, experiments.values()), "or")
+    cohorts = join_words((each.cohort for each in cells.values()), "or")
+    training = join_words((each.training for each in cells.values()), "or")
     yield f"In each round, {cohorts} of the clients take part, and each trains {training}."
     rounds = [table["round"].iloc[-1] for table in all_metric_tables(study.curves) if not has_diverged(table)]
     if rounds:
         yield f"Runs have {format_range(rounds)} round{'' if max(rounds) == 1 else 's'}."
-    settings = {
-        name: settings_as_text(each, study.trials[name].fields if study.trials else ())
-        for name, each in experiments.items()
-    }
-    yield from describe_settings(settings, grid, told=_IN_PROSE)
-    yield f"We simulate all runs with raysim {version('raysim')}, whose defaults hold for all other settings."
+    yield from describe_settings({name: each.settings for name, each in cells.items()}, grid, told=_IN_PROSE)
+    yield f"We simulate all runs with raysim {study.release}, whose defaults hold for all other settings."
 
 
-def _cohort_text(experiment: Simulation) -> str:
+def describe_cohort(experiment: Simulation) -> str:
+    """Return how many clients take part in a round."""
     cohort = experiment.cohort
     if cohort is None:
         return "all"
     return f"{100 * cohort:g} %" if isinstance(cohort, float) else f"{cohort:,}"
 
 
-def _training_text(experiment: Simulation) -> str:
+def describe_training(experiment: Simulation) -> str:
+    """Return how a client trains in a round."""
     local = experiment.local
     if local.train is not None:
         return "by a custom function"
@@ -96,7 +96,7 @@ def _describe_results(study: StudyTables) -> Iterator[str]:
         return
     tests = study.tests(study.main_column())
     yield from describe_test_procedure(tests)
-    if study.trials:
+    if study.is_tuned:
         yield "A variant never loses to its own special case."
     if study.target and any(sample.headroom.sd for sample in tests.samples.values()):
         yield (
@@ -113,6 +113,6 @@ def _describe_derived_variants(study: StudyTables) -> Iterator[str]:
     if study.ablations:
         yield f"Ablations keep all other settings of {study.ablations.baseline}, and are not tuned."
         for each in study.ablations.derived:
-            yield f"The ablation {each.name} has {format_changes(each.changes)}."
+            yield f"The ablation {each.name} has {each.changes}."
     if study.sensitivity:
         yield f"The sensitivity of {study.sensitivity.baseline} is measured by changing one value at a time."

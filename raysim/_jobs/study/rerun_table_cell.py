@@ -12,9 +12,11 @@ import pandas as pd
 from raysim._core.plugin import ConfigError
 from raysim._core.user_code.import_paths import snapshot_user_imports
 from raysim._experiment.experiment_file import read_file
-from raysim._experiment.storage import file_io, read_run_folder
+from raysim._experiment.storage import read_run_folder
 from raysim._experiment.storage.find_moved_files import with_moved_paths
 from raysim._jobs.study import code_archive, colours, run_folders
+from raysim._jobs.study.folder_names import suggest_folder_name
+from raysim._jobs.study.stored_cells import list_stored_cells
 from raysim._report.column_formatting import format_with_unit, label as column_name
 from raysim._report.headline_metric import headline_columns
 from raysim._report.run_tables import final_total_or_mean
@@ -29,13 +31,13 @@ def verify_cell(root: Path, label: str, overrides: Sequence[str], tell: Callable
     Raises:
         ConfigError: the folder has no finished runs of that label, or parts of them exist in Python only.
     """
-    folders = run_folders.run_folders_of_labels(root, [label], run_folders.folder_names_by_label([label]))
+    cells = list_stored_cells(root)
+    usual = [suggest_folder_name(label)]
+    own = [cell for cell in cells if (cell.label == label if cell.label else cell.is_named(usual))]
+    folders = [Path(place) for cell in own for place in cell.places.values()]
     places = [place for place in folders if run_folders.state(place) in run_folders.ENDED]
     if not places:
-        labels = dict.fromkeys(
-            colours.read_variant_record(root / name).get("label") for name in file_io.list_folder(root)
-        )
-        known = "".join(f"\n  {each}" for each in labels if each)
+        known = "".join(f"\n  {each}" for each in dict.fromkeys(cell.label for cell in cells) if each)
         advice = f"Its cells are:{known}" if known else "Give the folder of a study on this disk."
         raise ConfigError(f"{root} has no finished runs of {label!r}. {advice}")
     gaps = []

@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-import itertools
-import re
+import contextlib
 import warnings
-from collections.abc import Callable, Collection, Iterable, Mapping
+from collections.abc import Collection, Iterable
 from pathlib import Path
 from typing import Any
 
@@ -19,6 +18,7 @@ from raysim._core.files.check_folder_names import command
 from raysim._core.plugin import ConfigError
 from raysim._core.warning_categories import ReproducibilityWarning
 from raysim._experiment import config
+from raysim._experiment.config.diff_experiments import CodeChange
 from raysim._experiment.simulation import Simulation
 from raysim._experiment.stop_rules import written
 from raysim._experiment.storage import (
@@ -32,10 +32,11 @@ from raysim._experiment.storage import (
 )
 from raysim._experiment.storage.effects_of_field_changes import Effect
 from raysim._experiment.storage.folder_lock import gone
+from raysim._experiment.storage.recorded_metrics import with_recorded_metrics
 from raysim._jobs import stored_runs
 from raysim._jobs.run_in_own_folder import run_in_folder
 from raysim._jobs.runner import Runner
-from raysim._jobs.study import colours
+from raysim._jobs.study import added_metrics
 from raysim._report.headline_metric import is_personalised_run, metrics_table
 
 ENDED = ("finished", "diverged")
@@ -61,37 +62,6 @@ def study_root(folder: str | Path | None, name: str) -> Path | str | None:
 def run_folder_in_study(root: Path | str, name: str) -> Path | str:
     """Return a run's folder inside its study's folder."""
     return root / name if isinstance(root, Path) else f"{root}/{name}"
-
-
-def folder_names_by_label(labels: list[str]) -> dict[str, str]:
-    """Return the name of a folder for each label.
-
-    Raises:
-        ConfigError: two labels give the same name.
-    """
-    slugs = {label: re.sub(r"[^\w.+=-]+", "-", label).strip("-.") or "variant" for label in labels}
-    first: dict[str, str] = {}
-    for label, slug in slugs.items():
-        twin = first.setdefault(slug.lower(), label)
-        if twin != label:
-            raise ConfigError(
-                f"Variants {twin!r} and {label!r} would share the folder {slug}. Give them names that differ in "
-                "letters or digits."
-            )
-    return slugs
-
-
-def run_folders_of_labels(root: Path, labels: Collection[str], slugs: Mapping[str, str]) -> list[Path]:
-    """Return the run folders of some labels, with any seed and any chosen values; ``slugs`` has all of the study's."""
-    by_slug = {slug: label for label, slug in slugs.items()}
-    found = []
-    for name in file_io.list_folder(root):
-        slug, _, seed = name.rpartition("-")
-        if seed.isdigit() and has_run(root / name):
-            recorded = colours.read_variant_record(root / name).get("label")
-            label = by_slug.get(slug) or recorded or by_slug.get(re.sub(r"\.\d+$", "", slug))
-            found += [root / name] if label in labels else []
-    return found
 
 
 def has_run(place: Path | str) -> bool:
@@ -125,10 +95,10 @@ def device_of_stored_runs(places: Iterable[Path | str]) -> str:
 
 
 def folder_holds_experiment(place: Path | str, simulation: Simulation) -> bool:
-    """Return whether a folder holds a run of this experiment, perhaps with edited code or with copies of its files."""
+    """Return whether a folder holds a run of this experiment, perhaps with other metrics, code or copies of files."""
     if not has_run(place):
         return False
-    text = read_run_folder.read_experiment(place)
+    text, simulation = _read_experiment(place, simulation), as_begun(simulation, place)
     if not result_matching.changed_fields(text, simulation, place, ignore=Effect.CODE):
         return True
     try:
@@ -139,38 +109,43 @@ def folder_holds_experiment(place: Path | str, simulation: Simulation) -> bool:
     return True
 
 
-def choose_variant_folder_name(
-    root: Path | str, slug: str, seed: int, first: Callable[[Path | str], Simulation], tuned: Collection[str]
-) -> str:
-    """Return the first of slug, slug.2, slug.3, ... whose runs are those of a tuned variant, or have not begun.
+def as_begun(simulation: Simulation, place: Path | str) -> Simulation:
+    """Return an experiment with the metrics that the run in a folder began with, since they change no training."""
+    return with_recorded_metrics(simulation, _read_experiment(place, simulation), place)
 
-    So runs with values that an earlier, shorter tuning chose stay where they are.
+
+def _read_experiment(place: Path | str, simulation: Simulation) -> str:
+    text = read_run_folder.read_experiment(place)
+    if not any(config.own_parts(simulation)):
+        return text
+    began = refuse_changed_experiment.read_run_start_record(place)
+    return refuse_changed_experiment.in_todays_names(text, began, simulation)
+
+
+def find_code_changes(place: Path | str, simulation: Simulation) -> list[CodeChange]:
+    """Return how the user's code differs from its record in a run's folder."""
+    return refuse_changed_experiment.find_code_changes(place, as_begun(simulation, place))
+
+
+def lacks_metrics(place: Path | str, simulation: Simulation, curves: Collection[str] | None) -> bool:
+    """Return whether a folder's run began without a metric that its final model cannot make up for.
 
     Args:
-        root: folder of the study.
-        slug: the variant's usual one.
-        seed: its first seed.
-        first: returns the experiment with that seed, given a folder that may hold it.
-        tuned: the paths of the tuned fields. Other code there is another listed value, and no edit.
+        place: the folder.
+        simulation: today's experiment.
+        curves: the columns of which final values are not enough; None for all.
     """
-    names = itertools.chain([slug], (f"{slug}.{number}" for number in itertools.count(2)))
-
-    def is_free(place: Path | str) -> bool:
-        if not has_run(place):
-            return True
-        simulation = first(place)
-        if not folder_holds_experiment(place, simulation):
-            return False
-        changes = refuse_changed_experiment.find_code_changes(place, simulation)
-        return not any(change.is_within(tuned) for change in changes)
-
-    return next(name for name in names if is_free(run_folder_in_study(root, f"{name}-{seed}")))
+    with contextlib.suppress(ConfigError):  # damage is reported when the run is read
+        if has_run(place) and (added := added_metrics.list_added(simulation, as_begun(simulation, place))):
+            is_model_gone = state(place) == "finished" and checkpoint.last_round(place) is None
+            return curves is None or is_model_gone or any(name in each for name in added for each in curves)
+    return False
 
 
 def read_ended_run(simulation: Simulation, place: Path | str) -> pd.DataFrame:
     """Return the metrics of a finished run, with a warning if its data or its code have changed."""
     require_same_experiment(simulation, place)
-    stored_runs.warn_of_unchecked_code(refuse_changed_experiment.find_code_changes(place, simulation))
+    stored_runs.warn_of_unchecked_code(find_code_changes(place, simulation))
     try:
         resume_checks.require_unchanged_data_files(place, simulation)
     except ConfigError:
@@ -179,7 +154,14 @@ def read_ended_run(simulation: Simulation, place: Path | str) -> pd.DataFrame:
             ReproducibilityWarning,
             stacklevel=3,
         )
-    return metrics_table(read_run_folder.read_metrics(place), is_personalised_run(simulation))
+    return _read_metrics(simulation, place)
+
+
+def _read_metrics(simulation: Simulation, place: Path | str) -> pd.DataFrame:
+    table = metrics_table(read_run_folder.read_metrics(place), is_personalised_run(simulation))
+    if state(place) == "finished" and added_metrics.list_added(simulation, as_begun(simulation, place)):
+        return added_metrics.with_final_values(table, added_metrics.measure(simulation, place, table, _CURE))
+    return table
 
 
 def require_fitting_runs(runs: Iterable[tuple[Simulation, Path | str]]) -> None:
@@ -194,7 +176,7 @@ def require_fitting_runs(runs: Iterable[tuple[Simulation, Path | str]]) -> None:
             raise ConfigError(
                 f"{error} To read the finished runs, use --ended (in Python Study.read). {_CURE}"
             ) from None
-        stored.append(_describe_stored_run(simulation, place))
+        stored.append(_describe_stored_run(as_begun(simulation, place), place))
     stored_runs.require_fit(stored, _CURE)
 
 
@@ -226,11 +208,12 @@ def metrics(
     runner: Runner,
 ) -> pd.DataFrame:
     """Return the metrics of a run: read them after ``require_fitting_runs``, or else resume or start it."""
-    if place is not None and has_run(place):
-        if state(place) in ENDED:
-            return metrics_table(read_run_folder.read_metrics(place), is_personalised_run(simulation))
+    if place is None or not has_run(place):
+        return run_in_folder(runner, simulation, place, loggers)
+    if state(place) not in ENDED:
         require_same_experiment(simulation, place)
-    return run_in_folder(runner, simulation, place, loggers)
+        run_in_folder(runner, as_begun(simulation, place), place, loggers)
+    return _read_metrics(simulation, place)
 
 
 def require_reusable_run(simulation: Simulation, place: Path | str) -> None:
@@ -247,6 +230,7 @@ def require_reusable_run(simulation: Simulation, place: Path | str) -> None:
 def require_same_experiment(simulation: Simulation, place: Path | str) -> None:
     """Refuse a folder with a run of another experiment; its placement does not matter, and replay judges its code."""
     try:
+        simulation = as_begun(simulation, place)
         refuse_changed_experiment.require_same_experiment(
             read_run_folder.read_experiment(place), simulation, place, Effect.CODE
         )

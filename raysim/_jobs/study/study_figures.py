@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
 import functools
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any
@@ -10,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 import numpy as np
 
 from raysim._core.plugin import ConfigError
-from raysim._experiment.config.list_fields import field_type_and_value, format_field_value
+from raysim._experiment.config.list_fields import format_field_value
 from raysim._jobs.study import curves_and_heat_maps
 from raysim._jobs.study.condition_panels import draw_panel_grid
 from raysim._jobs.study.study_tables import StudyTables
@@ -56,7 +55,7 @@ def draw_derived_variants(study: StudyTables) -> dict[str, Figure]:
     if ablations := study.ablations:
         figures["ablations"] = draw_panels(ablations, study.curve_axis_pairs()[:1], {})
     if varied := study.sensitivity:
-        cells = varied.cells(study.main_column())
+        cells = varied.column_cells(study.main_column())
         fields = dict.fromkeys(each.field for each in varied.derived)
         drawings = [functools.partial(_draw_sensitivity, varied, cells, path) for path in fields]
         figures["sensitivity"] = draw_panel_grid(
@@ -69,9 +68,9 @@ def _draw_sensitivity(study: StudyTables, cells: ColumnCells, path: str, panel: 
     """Draw the result against a field's values. A star is the variant that they start from."""
     label_of = functools.partial(study.layout.label, condition=condition)
     start = label_of(study.baseline)
-    values = {label_of(each.name): each.changes[path] for each in study.derived if each.field == path}
-    with contextlib.suppress(ConfigError):  # it lacks the field
-        values[start] = field_type_and_value(study.variants[start], path)[1]
+    values = {label_of(each.name): each.value for each in study.derived if each.field == path}
+    if path in study.cell(start).values:
+        values[start] = study.cell(start).values[path]
     places = _set_x_axis_positions(panel, values)
     labels = sorted((label for label in places if label in study.runs), key=places.__getitem__)
     divisor, unit = cells.divisor_and_unit

@@ -3,36 +3,30 @@
 from __future__ import annotations
 
 import functools
-from collections.abc import Callable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, replace
-from typing import Any, Protocol
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, fields, replace
 
 import pandas as pd
 
-from raysim._exchange.evaluation.evaluation_settings import Evaluation
-from raysim._experiment.simulation import Simulation
 from raysim._jobs.study import budgets, keep_test_set_unused
-from raysim._jobs.study.ablations import Derived
-from raysim._jobs.study.comparable_metrics import MetricComparability
-from raysim._jobs.study.conditions import Grid
-from raysim._jobs.study.difference_estimates import LEVEL, Headroom
+from raysim._jobs.study.comparable_metrics import find_differing_fields
+from raysim._jobs.study.difference_estimates import LEVEL, NO_HEADROOM
 from raysim._jobs.study.outcomes_for_tests import read_samples
 from raysim._jobs.study.paired_differences import difference_table, differences_dataframe
 from raysim._jobs.study.pairwise_tests import OVERALL, PairwiseTests
+from raysim._jobs.study.study_record import CellRecord, DerivedRecord, StudyRecord
 from raysim._jobs.study.table_cells import CellsWithUnits, ColumnCells, tabulate
 from raysim._jobs.study.variants import HEAT_MAP, Panel
-from raysim._jobs.study.verdict import ONE_SEED, WITHIN, describe_verdicts, quote_first_names
+from raysim._jobs.study.verdict import ONE_SEED, UNTESTED, WITHIN, describe_verdicts, quote_first_names
 from raysim._report.column_formatting import (
     PRIVACY,
     Mode,
-    direction,
     is_cost_column,
     is_cumulative_column,
     label,
 )
 from raysim._report.formatted_table import WrittenTable, build_pivot_table
 from raysim._report.headline_metric import default_headline_column, headline_columns, leading_columns, notes
-from raysim._report.run_scoring import At, averaging_window_size
 from raysim._report.run_tables import (
     Runs,
     all_metric_tables,
@@ -42,80 +36,78 @@ from raysim._report.run_tables import (
     summarise_runs,
 )
 from raysim._report.time_against_bandwidth import time_to_target_tables
-from raysim._report.tuned_epsilon import describe_uncovered_choice
-
-
-class Trials(Protocol):
-    """What a study needs to know of one variant's tuning; see ``VariantTrials``."""
-
-    runs: list[Any]
-    winner: list[Any]
-    is_listed: bool
-
-    @property
-    def fields(self) -> list[str]:
-        """The paths that were tuned."""
-        ...
-
-    def headroom(self, column: str, mode: Mode | None) -> Headroom:
-        """Return what tuning could still gain in a column."""
-        ...
-
-    def includes(self, other: Any) -> bool:
-        """Return whether another variant is this one's special case."""
-        ...
+from raysim._report.tuned_epsilon import OF_ONE_RUN, describe_uncovered_choice, metrics_column, tuned_column
 
 
 @dataclass(frozen=True)
-class StudyTables:
-    """A study's runs, with what decides its tables; see ``Study`` for the fields.
+class StudyTables(StudyRecord):
+    """A study's record with its runs, from which all its tables and figures come. Make it with ``of``.
 
     Args:
-        variants: the experiments as they are written, within the budget.
-        layout: the variants and conditions that are shown.
         every_run: the metrics by label, also those of ablations and sensitivity.
-        trials: those of each label, if the study is tuned.
-        further: returns tables that follow the final values, such as the chosen values.
-        meanings: tells which variants can be compared by a column.
-        tuned_by: the column that the user has named to tune by, and its direction.
-        at: "last", "best", or a number of last evaluations, as in ``tune``.
-        remarks: sentences on the runs, for the foot of the final values.
-        derived: its ablations and the variants of its sensitivity.
+        left_out: the folders of runs without metrics, by what is wrong with them.
         order: all variants; a variant's place decides its colour.
-        best_by: the column and direction by which each run's best round is chosen, if tuning has not chosen one.
-        folders: the names of the runs' folders, by label.
-        level, earlier, renewed: see ``StudyResults``.
     """
 
-    name: str
-    variants: Mapping[str, Simulation]
-    every_run: Runs
-    seeds: int
-    panels: tuple[Panel, ...]
-    columns: tuple[str, ...]
-    layout: Grid
-    target: dict[str, float] | None
-    budget: dict[str, float] | None
-    baseline: str
-    trials: Mapping[str, Trials]
-    further: Callable[[], list[WrittenTable]]
-    meanings: MetricComparability
-    tuned_by: tuple[str, Mode] | None
-    at: At
-    remarks: Sequence[str]
-    transpose: bool
-    derived: Sequence[Derived]
-    order: Sequence[str]
-    best_by: tuple[str, Mode] | None
-    folders: Mapping[str, tuple[str, ...]]
-    level: float
-    earlier: StudyTables | None
-    renewed: tuple[str, ...]
+    every_run: Runs = field(default_factory=dict)
+    left_out: Mapping[str, Sequence[str]] = field(default_factory=dict)
+    order: tuple[str, ...] = ()
+    earlier: StudyTables | None = None
+
+    @classmethod
+    def of(cls, record: StudyRecord, every_run: Runs, earlier: StudyTables | None = None) -> StudyTables:
+        """Return the tables of a record, given its runs and the tables of the look before."""
+        given = {each.name: getattr(record, each.name) for each in fields(record)}
+        given["earlier"] = earlier
+        tables = cls(**given, every_run=every_run, order=record.list_names())
+        if record.grid is None:
+            derived = {each.name for each in record.derived}
+            tables = replace(tables, variants=tuple(name for name in every_run if name not in derived))
+        return tables._with_epsilon_of_one_run()
+
+    def with_panels(self, panels: tuple[Panel, ...] | None) -> StudyTables:
+        """Return the tables with other panels, if any are given."""
+        return replace(self, panels=panels)._with_epsilon_of_one_run() if panels else self
+
+    def _with_epsilon_of_one_run(self) -> StudyTables:
+        """Return tables in which every ε has the name of a tuned result, if they are one; see ``tuned_epsilon.py``."""
+        columns = {name for table in all_metric_tables(self.every_run) for name in table}
+        if not self.has_tuned_epsilon or columns.isdisjoint(PRIVACY):
+            return self
+        return replace(
+            self,
+            every_run={
+                name: [table.rename(columns=OF_ONE_RUN) for table in runs]
+                for name, runs in self.every_run.items()
+            },
+            panels=tuple(
+                Panel(each.metric and tuned_column(each.metric), tuple(map(tuned_column, each.against)))
+                for each in self.panels
+            ),
+            columns=tuple(map(tuned_column, self.columns)),
+            budget=self.budget and {tuned_column(cost): limit for cost, limit in self.budget.items()},
+            tuned_by=self.tuned_by and (tuned_column(self.tuned_by[0]), self.tuned_by[1]),
+        )
+
+    def cell(self, name: str) -> CellRecord:
+        """Return the record of a label. The user may have added its runs by hand."""
+        return self.cells.get(name) or CellRecord()
 
     @property
-    def grid(self) -> Grid | None:
-        """The layout, if it has conditions."""
-        return None if self.layout.conditions == ("",) else self.layout
+    def has_differences(self) -> bool:
+        """True if there are variants whose differences can be tested."""
+        return bool(self.look) and self.seeds > 1 and len(self.variants) > 1
+
+    def _differing_fields(self, column: str, names: Iterable[str]) -> list[str]:
+        return find_differing_fields(column, [self.cell(name).meaning for name in names])
+
+    @functools.cached_property
+    def _folders(self) -> dict[str, tuple[str, ...]]:
+        return {
+            name: tuple(f"{cell.folder}-{table.attrs.get('seed')}" for table in self.every_run[name])
+            for name, cell in self.cells.items()
+            if name in self.every_run
+        }
 
     @functools.cached_property
     def curves(self) -> Runs:
@@ -143,24 +135,20 @@ class StudyTables:
         """The same for the variants with one changed value."""
         return self._tables_for_derived("sensitivity", [each for each in self.derived if each.field])
 
-    def _tables_for_derived(self, title: str, derived: list[Derived]) -> StudyTables | None:
+    def _tables_for_derived(self, title: str, derived: list[DerivedRecord]) -> StudyTables | None:
         """Return the tables of ablations or sensitivity. These are not tuned, so they have no headroom."""
         if not derived:
             return None
-        layout = replace(self.layout, variants=(derived[0].of, *(each.name for each in derived)))
+        start = derived[0].of or self.baseline
         tables = replace(
-            self, name=f"{self.name}, {title}", layout=layout, baseline=derived[0].of, derived=derived
+            self,
+            name=f"{self.name}, {title}",
+            variants=(start, *(each.name for each in derived)),
+            baseline=start,
+            derived=tuple(derived),
         )
-        return (
-            replace(tables, trials={}, level=LEVEL, earlier=None, further=list, remarks=())
-            if tables.curves
-            else None
-        )
-
-    @property
-    def last(self) -> int:
-        """The number of last evaluations whose mean is a final value."""
-        return averaging_window_size(self.at) or 1
+        untuned = replace(tables, is_tuned=False, tuning=None, level=LEVEL, earlier=None, remarks=())
+        return untuned if untuned.curves else None
 
     def numbers(self) -> pd.DataFrame:
         """Return a row per variant, each metric beside its standard deviation."""
@@ -186,37 +174,29 @@ class StudyTables:
     def tests(self, column: str) -> PairwiseTests:
         """Return the tests of all pairs of variants in a column."""
         if column not in self._pairwise_test_cache:
-            mode = None if self._is_run_length_column(column) else self._metric_direction(column)
-            headrooms = {name: each.headroom(column, mode) for name, each in self.trials.items()}
-            ends_by_chance = self.best_by is not None or any(
-                not rule.budget or rule.budget[0] == "seconds"
-                for each in self.variants.values()
-                for rule in each.stop
-            )
+            tuned = self.cells if self.is_tuned else {}
+            headrooms = {
+                name: each.headrooms.get(metrics_column(column), NO_HEADROOM) for name, each in tuned.items()
+            }
+            ends_by_chance = self.best_by is not None or any(c.ends_by_chance for c in self.cells.values())
             self._pairwise_test_cache[column] = PairwiseTests(
                 column,
                 samples=read_samples(self.runs, column, self.target, self.last, headrooms, ends_by_chance),
-                mode=mode,
+                mode=self.tested_direction(column),
                 grid=self.layout,
-                is_comparable=lambda *pair: not self.meanings.differing_fields(column, pair),
+                is_comparable=lambda *pair: not self._differing_fields(column, pair),
                 # A special case may well cost less for the same results.
-                includes=lambda *pair: self._follows_training(column) and self._includes(*pair),
-                listed=[name for name, each in self.trials.items() if each.is_listed],
+                includes=lambda general, special: (
+                    self._follows_training(column)
+                    and general in tuned
+                    and special in tuned[general].special_cases
+                ),
+                listed=[name for name, each in tuned.items() if each.is_listed],
                 level=self.level,
                 earlier=self.earlier and self.earlier.tests(column),
                 renewed=self.renewed,
             )
         return self._pairwise_test_cache[column]
-
-    def _includes(self, general: str, special: str) -> bool:
-        return {general, special} <= self.trials.keys() and self.trials[general].includes(
-            self.trials[special]
-        )
-
-    def _is_run_length_column(self, column: str) -> bool:
-        """Return whether a column only says where the runs ended, so that less of it is no better."""
-        is_asked_for = bool(self.target) or column in (self.tuned_by or ())
-        return not is_asked_for and column in ("round", *(self.budget or ()))
 
     def _follows_training(self, column: str) -> bool:
         return not is_cost_column(column) or (column == "round" and bool(self.target))
@@ -262,7 +242,7 @@ class StudyTables:
 
     def describe_other_winners(self) -> Iterator[str]:
         """Yield the other columns by which the winner of the verdict is clearly beaten."""
-        winners = self.tests(self.verdict_column()).best() if self.grid is None else []
+        winners = self.tests(self.verdict_column()).best() if self.grid is None and self.look else []
         for tests in map(self.tests, self.columns_with_verdict() if winners else ()):
             better = [each for each in tests.best() if tests.answer(each, winners[0]) == "better"]
             if better and set(better).isdisjoint(winners):
@@ -286,37 +266,20 @@ class StudyTables:
             return dict([self.tuned_by])
         tables = all_metric_tables(self.runs)
         names = [*leading_columns(tables), *(panel.metric for panel in self.panels if panel.metric)]
-        if self.meanings.differing_fields(default_headline_column(tables), self.runs):
-            names += [metric.column for metric in self._evaluation.metrics]
+        if self._differing_fields(default_headline_column(tables), self.runs):
+            names += self.metrics
         ranked: dict[str, Mode] = {}
         for name in names:
-            if (
-                self._is_measured(name)
-                and not is_cumulative_column(name)
-                and (mode := self._metric_direction(name))
-            ):
+            if self._is_measured(name) and not is_cumulative_column(name) and (mode := self.direction(name)):
                 ranked[name] = mode
         if len(ranked) > 1 and all(panel.metric != "train_loss" for panel in self.panels):
             ranked.pop("train_loss", None)  # it only stands in where nothing is measured on test examples
         return ranked
 
-    @property
-    def _evaluation(self) -> Evaluation:
-        return next(iter(self.variants.values())).evaluation
-
-    def _metric_direction(self, column: str) -> Mode | None:
-        if self.tuned_by and column == self.tuned_by[0]:
-            return self.tuned_by[1]
-        return (
-            self._evaluation.direction(column)
-            or direction(column)
-            or ("min" if is_cumulative_column(column) else None)
-        )
-
     def _is_measured(self, column: str) -> bool:
         return all(any(column in table for table in tables) for tables in self.runs.values())
 
-    def metrics(self) -> list[str]:
+    def panel_metrics(self) -> list[str]:
         """Return the metric of each panel."""
         return [
             panel.metric or default_headline_column(all_metric_tables(self.runs)) for panel in self.panels
@@ -324,7 +287,9 @@ class StudyTables:
 
     def pairs(self) -> list[tuple[str, str]]:
         """Return the vertical and the horizontal column of each panel."""
-        return [(y, x) for y, panel in zip(self.metrics(), self.panels, strict=True) for x in panel.against]
+        return [
+            (y, x) for y, panel in zip(self.panel_metrics(), self.panels, strict=True) for x in panel.against
+        ]
 
     def curve_axis_pairs(self) -> list[tuple[str, str]]:
         """Return the same with curves in the place of heat maps."""
@@ -335,7 +300,7 @@ class StudyTables:
         if self.target:
             return self._cost_columns()[0]
         comparable = self.ranked_metrics().keys() - self.incomparable_columns().keys()
-        return next((name for name in self._two_way_columns() if name in comparable), self.metrics()[0])
+        return next((name for name in self._two_way_columns() if name in comparable), self.panel_metrics()[0])
 
     def _cost_columns(self) -> list[str]:
         """The costs of a target under conditions: that of tuning, those of the panels, and the usual ones."""
@@ -346,7 +311,7 @@ class StudyTables:
             if self.target and is_cumulative_column(name) and self._is_measured(name)
         ]
 
-    def cells(self, column: str) -> ColumnCells:
+    def column_cells(self, column: str) -> ColumnCells:
         """Return a column's values, and the best of them.
 
         Raises:
@@ -357,23 +322,25 @@ class StudyTables:
         target = self.target if is_cost_column(column) else None
         is_ranked = self.grid is not None or self._is_ranked(column)
         return ColumnCells(
-            self.runs, self.tests(column), self.baseline, target, self.folders, is_ranked=is_ranked
+            self.runs, self.tests(column), self.baseline, target, self._folders, bool(self.look), is_ranked
         )
 
     def _named_columns(self) -> list[str]:
         """The columns that the study names anywhere."""
-        return [*self.columns, *self.metrics(), *(self.target or ()), *self.ranked_metrics()]
+        return [*self.columns, *self.panel_metrics(), *(self.target or ()), *self.ranked_metrics()]
 
     def _two_way_columns(self) -> list[str]:
         """Under conditions, the columns that get a table."""
         is_default = any(panel.metric is None for panel in self.panels)
-        lacks_verdict = is_default and (self.incomparable_columns() or self.metrics()[0] == "train_loss")
+        lacks_verdict = is_default and (
+            self.incomparable_columns() or self.panel_metrics()[0] == "train_loss"
+        )
         ranked = self.ranked_metrics() if self.tuned_by or lacks_verdict else ()
         private = [name for name in PRIVACY if any(name in table for table in all_metric_tables(self.runs))]
         return list(
             dict.fromkeys(
                 [
-                    *self.metrics(),
+                    *self.panel_metrics(),
                     *ranked,
                     *self._cost_columns(),
                     *self._round_column_if_varying,
@@ -385,7 +352,7 @@ class StudyTables:
 
     @property
     def _round_column_if_varying(self) -> tuple[str, ...]:
-        may_differ = self.at == "best" or any(simulation.stop for simulation in self.variants.values())
+        may_differ = self.is_cut or any(each.has_stop_rules for each in self.cells.values())
         return ("round",) if may_differ else ()
 
     def _labels_by_condition(self) -> dict[str, list[str]]:
@@ -405,7 +372,7 @@ class StudyTables:
             fields = [
                 path
                 for group in self._labels_by_condition().values()
-                for path in self.meanings.differing_fields(column, group)
+                for path in self._differing_fields(column, group)
             ]
             found |= {column: list(dict.fromkeys(fields))} if fields else {}
         return found
@@ -434,17 +401,17 @@ class StudyTables:
         *tables, last = [*self.final_values(), *self.times_to_target()]
         if len(self.grid.variants if self.grid else self.runs) < 2:
             return [*tables, last]
-        if self.seeds > 1:
+        if self.has_differences:
             return [*tables, last, self.differences()]
-        return [*tables, replace(last, notes=(*last.notes, ONE_SEED))]
+        return [*tables, replace(last, notes=(*last.notes, UNTESTED if self.seeds > 1 else ONE_SEED))]
 
     def final_values(self, main_first: bool = False) -> list[WrittenTable]:
-        """Return the final values with units, and the further tables; with ``main_first`` the first has the notes."""
+        """Return the final values with units, and the chosen values; with ``main_first`` the first has the notes."""
         if self.grid is None:
             tables = [self._table_with_units()]
         else:
             columns = dict.fromkeys([*[self.main_column()] * main_first, *self.shown_columns()])
-            tables = tabulate(self.name, list(map(self.cells, columns)), self.transpose)
+            tables = tabulate(self.name, list(map(self.column_cells, columns)), self.transpose)
         said = (
             *notes(all_metric_tables(self.runs)),
             *self.notes_on_values(),
@@ -453,7 +420,7 @@ class StudyTables:
         )
         place = 0 if main_first else -1
         tables[place] = replace(tables[place], notes=said)
-        return [*tables, *self.further()]
+        return [*tables, replace(self.tuning.table, notes=self.tuning.notes)] if self.tuning else tables
 
     def _table_with_units(self) -> WrittenTable:
         """Return the final values of a study without conditions, in the words of ``Result.table``."""
@@ -464,7 +431,7 @@ class StudyTables:
         columns = []
         for j, name in enumerate(self.shown_columns(), 1):
             texts = {row[0]: row[j] for row in summary.rows}
-            columns.append(CellsWithUnits(**vars(self.cells(name)), values_with_units=texts))
+            columns.append(CellsWithUnits(**vars(self.column_cells(name)), values_with_units=texts))
         [table] = tabulate(self.name, columns, self.transpose)
         title = summary.title.replace(f"of {self.seeds} seeds", f"of {columns[0].seed_counts} seeds")
         return replace(table, title=title, columns=("variant", *table.columns[1:]))
@@ -475,12 +442,12 @@ class StudyTables:
     def tables_for_paper(self) -> dict[str, WrittenTable]:
         """Return the tables of results by column, the main one first. They have units in their headings."""
         columns = list(dict.fromkeys([self.main_column(), *self.compared_columns()]))
-        said = (*self.notes_on_values(), *self.remarks, *self._explain_marks())
-        tables = tabulate(self.name, list(map(self.cells, columns)), self.transpose)
+        said = (*self.notes_on_values(), *self.remarks, *self._explain_marks(), *[UNTESTED] * (not self.look))
+        tables = tabulate(self.name, list(map(self.column_cells, columns)), self.transpose)
         return {name: replace(table, notes=said) for name, table in zip(columns, tables, strict=False)}
 
     def _explain_marks(self) -> Iterator[str]:
-        if self.grid and self.seeds > 1 and len(self.grid.variants) > 1:
+        if self.grid and self.has_differences:
             yield (
                 "Bold: the best mean. Underlined: those that it does not beat. The answers are against "
                 f'"{self.baseline}", and equal means {WITHIN}.'
@@ -489,7 +456,8 @@ class StudyTables:
     def notes_on_values(self) -> Iterator[str]:
         """Yield sentences on what a value is."""
         if self.budget:
-            yield budgets.describe_budget(self.budget, self.curves, self.variants)
+            rounds = {name: self.cell(name).rounds for name in self.curves}
+            yield budgets.describe_budget(self.budget, self.curves, rounds)
         if text := describe_uncovered_choice(
             name for table in all_metric_tables(self.runs) for name in table
         ):
@@ -498,7 +466,7 @@ class StudyTables:
             yield f"A final value is the mean of a run's last {self.last} evaluations."
         if self.best_by:
             yield f"Each run counts up to its round with the best {label(self.best_by[0])}."
-        elif self.at == "best":
+        elif self.is_cut:
             yield "Each variant ends at the round that was its best in tuning."
         if found := self.incomparable_columns():
             fields = dict.fromkeys(path for paths in found.values() for path in paths)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated
+from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
@@ -34,6 +34,9 @@ if TYPE_CHECKING:
     from raysim._report.job_report_data import JobReport
     from raysim._report.plot_options import Options
     from raysim.tuning import Study
+    from tuning.studies.study_views import StudyViews
+
+_NOUNS = {"study": "study", "sweep": "sweep", "regimes": "search of regimes"}
 
 
 @ignore_broken_pipes()
@@ -101,7 +104,7 @@ def compare(
 
     Prints a table and draws a figure. In a study, a line is the mean over seeds, in a band from minimum to maximum.
     With `tune`, every variant is tuned first, and a second figure shows its result against the number of trials.
-    Given the folder of a study, it prints the stored answer, and runs nothing.
+    Given a study's folder, it runs nothing: it prints the answer, and draws or exports what the options ask for.
     """
     preload("raysim.tuning.studies.study")
     from raysim._jobs.study.run_folders import study_root
@@ -118,41 +121,48 @@ def compare(
         )
     path = Path(out) if out else None
     is_paper = str(out).endswith("/")
+    lacks_slash = bool(path and not (is_paper or path.suffix))
     source = context and context.get_parameter_source("against")
     has_against = bool(source and source.name != "DEFAULT")
-    if study is None and len(given) == 1 and (report := find_report(given[0])):
-        unusable = {"metric": metric, "against": has_against, "mode": mode, "seeds": seeds, "folder": folder}
-        unusable |= {"fresh": fresh, f"out {out}": is_paper, **options}
-        _print_stored_report(
-            report, [name for name, value in unusable.items() if value], path, width, details
+    report = find_report(given[0]) if study is None and len(given) == 1 else None
+    shown: StudyViews | None = study
+    if report:
+        views = {"metric": metric, "against": has_against, f"out {out}": is_paper, **options}
+        shown = _open_folder(
+            given[0],
+            report,
+            bool(out),
+            views,
+            {"seeds": seeds, "folder": folder, "fresh": fresh, "mode": mode},
         )
-        return
-    if study is None:
+        if shown is None:
+            _print_stored_report(report, path, width, details)
+            return
+    if shown is None:
         compare_runs(given, metric, _mode(mode), against, path, width, options)
         return
     if mode:
         raise config_error("--mode is not for a study. Give the direction in evaluation.better.")
-    file = path if path and is_paper else figure_file(path, study.name)
+    file = path if path and is_paper else figure_file(path, shown.name)
     inches = parse_width_inches(width) if width else None
-    panels = _panels_from_options(study, metric, tuple(against.split(",")), has_against)
-    if ended:
-        study.read(folder or "auto", tell=typer.echo)
-    else:
-        _require_columns(study, panels or ())
-        _run_study(study, folder or "auto", fresh, redo or [])
-    report = study.report(panels)
+    panels = _panels_from_options(shown, metric, tuple(against.split(",")), has_against)
+    if study:
+        _run_study(study, panels or (), folder or "auto", ended, fresh, redo or [])
+    if (
+        panels or not report
+    ):  # the stored report of an earlier release has tests that its other files cannot give
+        report = shown.report(panels)
     files = []
     try:
         if is_paper:
-            files = [f"{out} ({len(study.write(file, panels, inches, **options))} files)"]
+            files = [f"{out} ({len(shown.write(file, panels, inches, **options))} files)"]
         else:
-            files = _write_figures(study, panels, file, width, options)
+            files = _write_figures(shown, panels, file, width, options)
     finally:  # a figure that cannot be drawn must not cost the answer
-        heading = describe_written_files(files, study_root(folder or "auto", study.name))
-        if path and not (is_paper or path.suffix):
-            heading.append(f"For a folder with all tables and figures, add a slash: --out {out}/")
+        heading = describe_written_files(files, study and study_root(folder or "auto", study.name))
+        heading += [f"For a folder with all tables and figures, add a slash: --out {out}/"] * lacks_slash
         print_job_summary(report, heading, details)
-    if study.tuning is not None and study.tuning.failed and not ended:
+    if study and study.tuning is not None and study.tuning.failed and not ended:
         raise typer.Exit(FAILED)
 
 
@@ -175,17 +185,26 @@ def verify(
         raise typer.Exit(FAILED)
 
 
-def _print_stored_report(
-    report: JobReport, unusable: list[str], out: Path | None, width: str | None, details: bool
-) -> None:
+def _open_folder(
+    folder: str, report: JobReport, has_out: bool, views: dict[str, Any], unusable: dict[str, Any]
+) -> StudyViews | None:
+    """Return the study in a folder, if more than its report is asked for. The last arguments are options by name."""
+    if report.kind != "study":
+        unusable = unusable | views
+    if name := next(filter(unusable.get, unusable), None):
+        raise config_error(f"--{name} does not apply to the folder of a {_NOUNS[report.kind]}.")
+    if report.kind != "study" or not (has_out or any(views.values())):
+        return None
+    from raysim._tools.open_job_folder import find_study
+    from raysim._tools.tuning_modules import study_views
+
+    return study_views.StoredStudy(find_study(folder))
+
+
+def _print_stored_report(report: JobReport, out: Path | None, width: str | None, details: bool) -> None:
     """Print the report of a folder. Its figure is written only on request, since the folder may be read-only."""
     from raysim._report.print_job_report import print_job_summary
 
-    if unusable:
-        cure = " Give the study's YAML file instead, and its folder with --folder." * (report.kind == "study")
-        raise config_error(
-            f"A folder's report is shown as it was stored, so --{unusable[0]} does not apply.{cure}"
-        )
     files = []
     if out:
         with figure_width_context(width) as fit:
@@ -194,7 +213,7 @@ def _print_stored_report(
 
 
 def _write_figures(
-    study: Study, panels: tuple[Panel, ...] | None, file: Path, width: str | None, options: Options
+    study: StudyViews, panels: tuple[Panel, ...] | None, file: Path, width: str | None, options: Options
 ) -> list[Path]:
     with figure_width_context(width) as fit:
         files = [write_figure(fit(study.figure(panels, **options)), file)]
@@ -219,7 +238,7 @@ def _require_columns(study: Study, panels: tuple[Panel, ...]) -> None:
 
 
 def _panels_from_options(
-    study: Study, metric: str | None, against: tuple[str, ...], is_given: bool
+    study: StudyViews, metric: str | None, against: tuple[str, ...], is_given: bool
 ) -> tuple[Panel, ...] | None:
     """Return the panels that the options ask for, or None for the study's; ``is_given`` if ``--against`` is."""
     from raysim._jobs.study.variants import Panel
@@ -270,7 +289,13 @@ def compare_runs(
         save_figure_and_print(figure, figure_file(out, f"compare-{metric}"))
 
 
-def _run_study(study: Study, folder: str, fresh: bool, redo: list[str]) -> None:
+def _run_study(
+    study: Study, panels: tuple[Panel, ...], folder: str, ended: bool, fresh: bool, redo: list[str]
+) -> None:
+    if ended:
+        study.read(folder, tell=typer.echo)
+        return
+    _require_columns(study, panels)
     try:
         study.run(folder, fresh=fresh, redo=redo, progress=True)
     except KeyboardInterrupt as stop:

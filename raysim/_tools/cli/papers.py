@@ -169,7 +169,7 @@ def _dry_run_papers(asked: dict[str, Paper], size: Size, seeds: int | None) -> N
 def _write_paper_studies(asked: dict[str, Paper], size: Size, folder: Path) -> None:
     """Write the studies of papers, or their experiments with the first seeds."""
     from raysim._experiment.storage import provenance
-    from raysim._jobs.study.run_folders import folder_names_by_label
+    from raysim._jobs.study.folder_names import folder_names_by_label
 
     for name, paper in asked.items():
         (folder / name).mkdir(parents=True, exist_ok=True)

@@ -17,7 +17,7 @@ from raysim._report.events import Event, Waiting
 from raysim._report.job_progress_data import JobProgress
 from raysim._report.job_progress_display import format_event_for_log
 from raysim._tools.submit import detect_job_type
-from raysim._tools.tuning_modules import definition, sweep_folder, sweep_metadata, variant_sweep
+from raysim._tools.tuning_modules import definition, sweep_folder, sweep_metadata, variants_file
 from raysim.tuning import Regimes, Study, Sweep, sweep_from_yaml
 
 ROWS = 40  # configurations in the log's table
@@ -159,7 +159,7 @@ def stored_status(url: str, kind: detect_job_type.JobType) -> dict[str, Any]:
     if last_file := {detect_job_type.REGIMES: "regimes.csv", detect_job_type.STUDY: STUDY_TABLE}.get(kind):
         finished = file_io.content(url, last_file) is not None
         return {"status": "finished" if finished else "running", "work": kind.word}
-    names = variant_sweep.read_variants(url)[1].values() if kind is detect_job_type.VARIANTS else None
+    names = variants_file.read_variants(url).folders.values() if kind is detect_job_type.VARIANTS else None
     folders = [
         sweep_folder.Folder(place)
         for place in ([run_folders.run_folder_in_study(url, n) for n in names] if names else [url])

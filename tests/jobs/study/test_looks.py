@@ -2,6 +2,8 @@
 
 import re
 import signal
+import subprocess
+import sys
 
 import numpy as np
 import pandas as pd
@@ -121,6 +123,41 @@ def test_a_study_that_is_capped_and_stopped_has_its_last_answer_and_goes_on_to_t
     assert_same_answer(run(tmp_path)[0], whole[0])
     assert_same_answer(read(tmp_path), whole[0])
     assert list(tmp_path.glob("*.2-0/run.json"))
+
+
+KILL_IN_LOOK = """
+import os, signal, sys
+import raysim as rs
+
+text, folder, look = sys.argv[1:]
+lines = []
+
+def tell(line):
+    lines.append(line)
+    answers = [0, *(i for i, each in enumerate(lines) if each.startswith("So far"))]
+    if len(answers) == int(look) and len(lines) > answers[-1] + 20:
+        os.killpg(0, signal.SIGKILL)
+
+rs.Study.from_yaml(text, name="s").run(folder, tell=tell)
+"""
+
+
+@pytest.mark.slow
+def test_a_study_is_killed_in_each_look_and_its_folder_always_has_the_last_answer(tmp_path, whole):
+    for look, seeds in enumerate((0, 8, 16), 1):
+        command = [sys.executable, "-c", KILL_IN_LOOK, TEXT, tmp_path, str(look)]
+        assert subprocess.run(command, start_new_session=True, check=False).returncode == -signal.SIGKILL
+        report = rs.read_report(tmp_path)
+        if seeds:
+            assert f"{seeds} seeds" in report.table.title
+            assert report == read(tmp_path).report()
+        else:
+            assert "The tests appear" in " ".join(report.cautions)
+    study, *_ = run(tmp_path)
+    assert_same_answer(study, whole[0])
+    for name in ("report.json", "report.txt"):
+        (tmp_path / name).unlink()
+    assert rs.read_report(tmp_path) == study.report()
 
 
 @pytest.mark.slow

@@ -85,7 +85,6 @@ def test_panels_and_columns():
         ("{a: }", "  conditions: {b: 3}", "Condition 'b' must be a mapping of changes"),
         ("{a: }", "  conditions: {b: {cohort: 13}}", "Variant 'a, b': experiment: Simulation.cohort is 13"),
         ("[a]", "", "variants is a list. Give each label its changes"),
-        ("{a b: , a-b: }", "", "'a b' and 'a-b' would share the folder a-b"),
         ("{a: }", "  seeds: 0", "seeds must be greater than or equal to 1, got 0"),
         ("{a: }", "  seed: 2", "has no field 'seed'. Did you mean 'seeds'?"),
         ("{a: }", "  plot: {metrc: loss}", "study.plot[0]: Panel has no field 'metrc'. Did you mean 'metric'?"),

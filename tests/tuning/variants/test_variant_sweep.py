@@ -44,7 +44,7 @@ def test_each_variant_has_its_table_figure_and_winner(tmp_path, monkeypatch, cap
     best = rs.run("runs/sweeps/s/best.yaml", None).metrics["val_loss"].iloc[-1]
     assert best == pytest.approx(found.table()["val_loss"].min(), rel=1e-4)
     assert "uplink" in found.table("latex")
-    assert call("sweep", "s.yaml") == 2
+    assert call("sweep", "s.yaml", "sweep.variants.SGD.rounds=1") == 2
     assert call("sweep", "--resume", "runs/sweeps/s", "sweep.seeds=2") == 0
     assert len(VariantSweep.read("runs/sweeps/s").runs) == 14
     assert call("sweep", "s.yaml", "--fresh", "sweep.variants.SGD.over.local.optimizer.momentum=[0.5]") == 0
