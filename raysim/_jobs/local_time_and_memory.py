@@ -24,7 +24,7 @@ from raysim._core.common.equality import values_equal
 from raysim._core.user_code import import_paths
 from raysim._experiment import config
 from raysim._experiment.simulation import Simulation
-from raysim.data.common.cross_process_cache import can_share
+from raysim.data.common.job_data_cache import can_share
 
 WORTH = 10.0  # seconds of known work from which processes pay. On a fast core they take three to start
 ROUND = 1e-3  # seconds of an empty round on such a core

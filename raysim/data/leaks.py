@@ -7,11 +7,12 @@ import numpy as np
 from raysim._clients.datasets.file_array import CorpusArray, LazyArray
 from raysim._core import streams
 from raysim._core.common.placeholder_data import placeholder_reason
+from raysim._core.files.job_input_cache import compute_once_per_job
 from raysim._core.interfaces import Data, Dataset
 from raysim._core.traits import get_component_trait
 from raysim.data.common.copied_examples import find_originals, find_originals_on_demand
-from raysim.data.common.cross_process_cache import compute_once_per_job, content_cache_key, is_worth_sharing
 from raysim.data.common.duplicate_rows import warn_of_test_leakage
+from raysim.data.common.job_data_cache import content_cache_key, is_worth_sharing
 from raysim.data.loaders import Loaders
 from raysim.data.pytorch.example_identities import example_identity_keys
 

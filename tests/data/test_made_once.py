@@ -10,7 +10,7 @@ from numpy.lib.npyio import NpzFile
 
 import raysim as rs
 from raysim._core.files import job_input_cache
-from raysim.data.common import cross_process_cache
+from raysim.data.common import job_data_cache
 from tests.actors.snapshot.input_experiments import experiment
 
 pytestmark = pytest.mark.skipif(not os.path.isdir("/proc/self/fd"), reason="needs /proc")
@@ -31,7 +31,7 @@ def test_workers_share_one_copy_for_each_seed(kind, file, monkeypatch):
     sims = [experiment(own.get(kind) or rs.data.Npz(str(file)), seed=seed) for seed in (0, 1)]
     expected = [sim.load()[0] for sim in sims]
     if kind == "no room":
-        monkeypatch.setattr(cross_process_cache, "MEMORY_SHARE", 0)
+        monkeypatch.setattr(job_data_cache, "MEMORY_SHARE", 0)
     with job_input_cache.cache_job_inputs() as kept:
         for sim, data in zip(sims * 2, expected * 2, strict=True):
             job_input_cache.CURRENT.set(copy.deepcopy(kept))  # as a worker gets it
@@ -47,9 +47,34 @@ def test_each_caller_hears_the_warnings():
     with job_input_cache.cache_job_inputs():
         with warnings.catch_warnings():
             warnings.simplefilter("ignore")
-            cross_process_cache.compute_once_per_job("a", lambda: warnings.warn("odd rows", stacklevel=1))
+            job_input_cache.compute_once_per_job("a", lambda: warnings.warn("odd rows", stacklevel=1))
         with pytest.warns(UserWarning, match="odd rows"):
-            cross_process_cache.compute_once_per_job("a", pytest.fail)
+            job_input_cache.compute_once_per_job("a", pytest.fail)
+
+
+def test_an_entry_is_written_whole_and_only_once():
+    with job_input_cache.cache_job_inputs() as kept:
+        assert not kept.write("a", X, room=X.nbytes // 2)
+        assert not kept.write("a", lambda: "cannot be pickled")
+        assert kept.read("a") is None
+        assert not list(kept.folder.iterdir())
+        assert [kept.write("a", value) for value in ("first", "second")] == [True, False]
+        assert kept.read("a") == "first"
+
+
+def test_copies_of_data_sets_share_their_room(monkeypatch):
+    monkeypatch.setattr(job_input_cache, "LARGEST", 3 * X[:100].nbytes // 2)
+    rows = [X[:100].copy(), X[100:200].copy()]
+    y = ARRAYS["y_train"]
+    copied, left_out = (experiment(rs.data.Arrays(x, y[:100], X[:4] / 2, y[:4])) for x in rows)
+    with job_input_cache.cache_job_inputs():
+        first = copied.load()[0].x_train.copy()
+        left_out.load()
+        for x in rows:
+            x += 1
+        assert np.array_equal(copied.load()[0].x_train, first)
+        with pytest.raises(rs.DataError, match="changed after the job began"):
+            left_out.load()
 
 
 @pytest.mark.slow

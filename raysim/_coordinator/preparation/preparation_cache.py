@@ -8,11 +8,12 @@ from contextvars import ContextVar
 from typing import TYPE_CHECKING, Any, Literal, TypeVar, get_args
 
 from raysim._core.common.equality import values_equal
+from raysim._core.files.job_input_cache import compute_once_per_job
 from raysim._exchange.channel.transform_base_classes import can_poison_data
 from raysim._experiment import secret_noise
 from raysim._experiment.carried_encoding import data_for_network
 from raysim._experiment.storage.effects_of_field_changes import Effect, fields_without_effects
-from raysim.data.common.cross_process_cache import compute_once_per_job, content_cache_key
+from raysim.data.common.job_data_cache import content_cache_key
 
 if TYPE_CHECKING:
     from raysim._experiment.simulation import Simulation

@@ -42,6 +42,7 @@ from raysim._core.callable_components import Called, user_code_of_class
 from raysim._core.common.auto_values import unmarked
 from raysim._core.common.ownership import is_built_in
 from raysim._core.files import path_fields
+from raysim._core.files.job_input_cache import compute_once_per_job
 from raysim._core.files.read_on_driver import fetch_driver_file
 from raysim._core.interfaces import Data, Dataset, Model, Partition
 from raysim._core.placement import SUBMITTED
@@ -64,7 +65,7 @@ from raysim._experiment.stop_rules import written
 from raysim._experiment.storage.effects_of_field_changes import NO_NUMBER, has_effect
 from raysim._experiment.storage.find_moved_files import read_with_moved_code, with_moved_paths
 from raysim._experiment.storage.manifest import FORMAT, ArrayFingerprint, Origin
-from raysim.data.common.cross_process_cache import compute_once_per_job, content_cache_key
+from raysim.data.common.job_data_cache import content_cache_key
 from raysim.data.common.loading import load
 from raysim.data.loaders import Loaders
 from raysim.data.public import Public

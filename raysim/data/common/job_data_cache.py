@@ -1,7 +1,8 @@
-"""Caches the data that a job first read, so that all its runs get the same examples even if the source changes.
+"""A job's data in its cache of inputs: the names of their entries, which arrays are shared, and the first reading.
 
-Copies of files cannot do that for folders, for arrays, or for files that only the user's function knows. Such a
-function is still called every time, since it may do more than return the data. Large files are read only once.
+All runs get the examples that the job first read, even if the source changes. Copies of files cannot do that for
+folders, for arrays, or for files that only the user's function knows. Such a function is still called every time, since
+it may do more than return the data. Large files are read only once.
 """
 
 from __future__ import annotations
@@ -9,27 +10,74 @@ from __future__ import annotations
 import contextlib
 import functools
 import hashlib
-import os
-import pickle
-import tempfile
 import zlib
 from collections.abc import Callable
-from pathlib import Path
 from types import FunctionType
 from typing import Any
 
 import numpy as np
+import torch
 
 from raysim._clients.datasets.file_array import CorpusArray, FileArray, LazyArray, in_pieces
-from raysim._clients.hardware import global_random_generators
+from raysim._clients.hardware import global_random_generators, memory_estimate
 from raysim._core.callable_components import Called
+from raysim._core.common.ownership import is_built_in
 from raysim._core.files import job_input_cache, path_fields
-from raysim._core.files.job_input_cache import Changed, JobInputCache
+from raysim._core.files.job_input_cache import Changed, JobInputCache, compute_once_per_job
+from raysim._core.files.memory_mapped_pickling import mapped_array_location
 from raysim._core.interfaces import Data, Dataset
 from raysim._core.plugin import Plugin
 from raysim._core.user_code.fingerprint import fingerprint
 from raysim._core.user_code.import_paths import import_path_of
-from raysim.data.common.cross_process_cache import can_share, compute_once_per_job, content_cache_key
+
+SMALLEST = 1 << 22  # bytes of data that are worth sharing
+MEMORY_SHARE = 1 / 8  # for all shared arrays, since the temporary folder may be in memory
+
+
+def is_worth_sharing(arrays: list[Any]) -> bool:
+    """Return whether some arrays are in memory, and worth sharing."""
+    return all(type(array) is np.ndarray for array in arrays) and sum(a.nbytes for a in arrays) >= SMALLEST
+
+
+def can_share(arrays: list[Any]) -> bool:
+    """Return whether some arrays are large, and the job has room for them."""
+    kept = job_input_cache.CURRENT.get()
+    used = kept.arrays.size if kept else None
+    if used is None or not is_worth_sharing(arrays):
+        return False
+    return sum(array.nbytes for array in arrays) <= MEMORY_SHARE * memory_estimate.physical() - used
+
+
+def content_cache_key(*values: Any) -> str | None:
+    """Return a name that equal values have in all processes; None outside a job, and for the user's own objects."""
+    if job_input_cache.CURRENT.get() is None:
+        return None
+    with contextlib.suppress(TypeError):
+        return _digest_of(ascii(_describe_for_cache_key(values)))
+
+
+def _describe_for_cache_key(value: Any, is_field: bool = False) -> Any:
+    """An array in a part's field counts as the job has sent it, so its place names it without reading it."""
+    kind = type(value)
+    is_plain_text = kind is str and ":" not in value  # an import path may lead to the user's code
+    if value is None or kind in (bool, int, float) or is_plain_text:
+        return value
+    if kind in (tuple, list, dict):
+        return kind, [
+            _describe_for_cache_key(part, is_field) for part in (value.items() if kind is dict else value)
+        ]
+    if kind is torch.Tensor:
+        return _describe_for_cache_key(value.detach().numpy())
+    if kind is np.ndarray and is_field and (place := mapped_array_location(value)):
+        return place
+    if kind is np.ndarray and value.ndim and value.size and value.dtype.kind in "biuf":
+        pieces = map(np.ascontiguousarray, in_pieces(value, 1 << 18))
+        return value.dtype, value.shape, [zlib.crc32(piece.data) for piece in pieces]
+    if isinstance(value, Plugin) and is_built_in(kind) and not isinstance(value, Called):
+        return kind, _describe_for_cache_key(
+            sorted(vars(path_fields.make_field_paths_absolute(value)).items()), is_field=True
+        )
+    raise TypeError(kind)
 
 
 def read_consistently_in_job(data: Data, read: Callable[[], Dataset], way: str = "") -> Dataset:
@@ -45,39 +93,46 @@ def read_consistently_in_job(data: Data, read: Callable[[], Dataset], way: str =
     name = _stable_cache_key(path_fields.make_field_paths_absolute(data), kept, own)
     if name is None or not (own or path_fields.paths_in_experiment(data)):
         return read()
-    first = kept.folder / hashlib.sha256((name + way).encode()).hexdigest()
     shared_name = None if own else content_cache_key("read", data, way)
     compare = functools.partial(
-        _read_and_compare, data, read, first, kept, is_own=bool(own), may_share=bool(shared_name)
+        _read_and_compare,
+        data,
+        read,
+        _digest_of(name + way),
+        kept,
+        is_own=bool(own),
+        may_share=bool(shared_name),
     )
     return compute_once_per_job(shared_name, compare, lambda dataset: can_share(_dataset_arrays(dataset)))
 
 
 def _read_and_compare(
-    data: Data, read: Callable[[], Dataset], first: Path, kept: JobInputCache, is_own: bool, may_share: bool
+    data: Data, read: Callable[[], Dataset], name: str, kept: JobInputCache, is_own: bool, may_share: bool
 ) -> Dataset:
-    copy = first / "copy"
+    """The entry ``name`` has the checksum of the first reading, and that checksum names its copy."""
+    copy_of_first = lambda: kept.read(f"{name}-{kept.read(name)}.copy")
     try:
         dataset = read()
     except Exception:
-        if not copy.exists():
+        if (copy := copy_of_first()) is None:
             raise
-        return pickle.loads(copy.read_bytes())  # the files are gone, or half written
+        return copy  # the files are gone, or half written
     digest = _dataset_checksum(dataset, kept)
-    if not first.exists():
-        _store_first_reading(
-            dataset, digest, first, needs_copy=not (may_share and can_share(_dataset_arrays(dataset)))
-        )
-    if not first.exists() or (first / digest).exists():
+    if kept.read(name) is None:
+        arrays = _dataset_arrays(dataset)
+        room = job_input_cache.LARGEST - kept.bytes_of("*.copy")
+        fits = all(type(array) is np.ndarray for array in arrays) and sum(a.nbytes for a in arrays) <= room
+        if fits and not (may_share and can_share(arrays)):
+            kept.write(f"{name}-{digest}.copy", dataset, room)
+        kept.write(name, digest)
+    if kept.read(name) in (None, digest):
         return dataset
     with global_random_generators.restore_generators_on_exit():
-        if (
-            is_own and _dataset_checksum(read(), kept) != digest
-        ):  # the user's code draws new data in every call
-            return dataset
-    if not copy.exists():
+        if is_own and _dataset_checksum(read(), kept) != digest:
+            return dataset  # the user's code draws new data in every call
+    if (copy := copy_of_first()) is None:
         raise Changed.of(f"The data {type(data).__name__}")
-    return pickle.loads(copy.read_bytes())
+    return copy
 
 
 def _stable_cache_key(value: Any, kept: JobInputCache, own: list[Any]) -> str | None:
@@ -130,35 +185,13 @@ def _dataset_checksum(dataset: Dataset, kept: JobInputCache) -> str:
 def _file_array_checksum(array: FileArray, kept: JobInputCache) -> bytes:
     """The job reads all of a large file again only if it was written again."""
     file = array.file
-    state = (
-        str(file.place()),
-        job_input_cache.file_size_and_mtime(file.place()),
-        file.offset,
-        file.shape,
-        file.strides,
-    )
-    known = kept.folder / hashlib.sha256(ascii(state).encode()).hexdigest()
-    digest = (known.exists() and known.read_bytes()) or file.digest()
-    with contextlib.suppress(OSError):
-        known.write_bytes(digest)
+    stamp = job_input_cache.file_size_and_mtime(file.place())
+    name = _digest_of(ascii((str(file.place()), stamp, file.offset, file.shape, file.strides)))
+    if (digest := kept.read(name)) is None:
+        digest = file.digest()
+        kept.write(name, digest)
     return digest
 
 
-def _store_first_reading(dataset: Dataset, digest: str, first: Path, needs_copy: bool) -> None:
-    """Write a folder with the digest, and with a copy if there is room. Of several processes the first one wins."""
-    with contextlib.suppress(OSError), tempfile.TemporaryDirectory(dir=first.parent) as place:
-        folder = Path(place, "reading")
-        folder.mkdir()
-        (folder / digest).touch()
-        room = job_input_cache.LARGEST - sum(file.stat().st_size for file in first.parent.glob("*/copy"))
-        arrays = _dataset_arrays(dataset)
-        is_in_memory = all(type(array) is np.ndarray for array in arrays)
-        if needs_copy and is_in_memory and sum(a.nbytes for a in arrays) <= room:
-            with contextlib.suppress(Exception):  # the user's objects may refuse in any way
-                with open(folder / "partial", "wb") as file:
-                    pickle.dump(
-                        dataset, job_input_cache.SizeLimitedWriter(file.write, room), pickle.HIGHEST_PROTOCOL
-                    )
-                os.rename(folder / "partial", folder / "copy")
-            (folder / "partial").unlink(missing_ok=True)
-        os.rename(folder, first)
+def _digest_of(text: str) -> str:
+    return hashlib.sha256(text.encode()).hexdigest()

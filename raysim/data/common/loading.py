@@ -26,13 +26,12 @@ from raysim._core.interfaces import Data, Dataset, Loss
 from raysim._core.losses import OwnLoss, Standardized, name_of
 from raysim._core.plugin import ConfigError, shown
 from raysim.data.common.convert_to_numpy import require_finite, to_numeric_array
-from raysim.data.common.cross_process_cache import (
+from raysim.data.common.job_data_cache import (
     can_share,
-    compute_once_per_job,
     content_cache_key,
     is_worth_sharing,
+    read_consistently_in_job,
 )
-from raysim.data.common.job_data_cache import read_consistently_in_job
 from raysim.data.common.public_encoding import Protected, is_run_private, load_protecting
 
 PIECE = 1 << 22  # numbers moved at once; small compared with the data
@@ -217,7 +216,7 @@ def reorder_examples(dataset: Dataset, order: AnyOrder, data: Data, source: Any 
         name = (source and content_cache_key("order", source, order)) or content_cache_key(
             "order", old, order
         )
-    x, y = compute_once_per_job(
+    x, y = job_input_cache.compute_once_per_job(
         name,
         lambda: [_reorder_rows(a, order, free and _can_reorder_in_place(a, dataset)) for a in old],
         can_share,
