@@ -25,14 +25,14 @@ from raysim._clients.client_kinds import Kinds
 from raysim._clients.hardware.gpu_or_cpu_choice import training_flops
 from raysim._clients.hardware.hardware_fingerprint import require_portable
 from raysim._clients.hardware.malloc_tuning import release_freed_memory
-from raysim._clients.hardware.memory_estimate import expected_distinct_clients
+from raysim._clients.hardware.memory_estimate import expected_distinct_clients, largest_batch
 from raysim._clients.neural_network.buffers_and_frozen_weights import ExtraStateTensors
 from raysim._clients.neural_network.functional_call import NetworkFunction
 from raysim._clients.row_layout import Layout
 from raysim._clients.rows.personal_layers import default_personal_parameters, make_row_layout
 from raysim._clients.worker import WorkerSetup
 from raysim._coordinator import restart_on_changed_buffers
-from raysim._coordinator.preparation import minimum_memory, preparation_cache
+from raysim._coordinator.preparation import memory_checks, memory_sizes, preparation_cache
 from raysim._coordinator.preparation.batch_norm_checks import check_running_stats_support
 from raysim._coordinator.preparation.build_and_check_network import (
     BuiltNetwork,
@@ -49,7 +49,6 @@ from raysim._coordinator.preparation.choose_device import RuleTrial
 from raysim._coordinator.preparation.choose_device_and_backend import choose_device_and_backend
 from raysim._coordinator.preparation.count_client_tokens import with_token_weights
 from raysim._coordinator.preparation.detect_unbatched_optimizers import safe_block_size_for_optimizer
-from raysim._coordinator.preparation.memory_sizes import ByteSizes, estimate_byte_sizes
 from raysim._coordinator.preparation.network_call_mode import report_plain_copy_fallback
 from raysim._coordinator.preparation.refuse_warmup_counters import require_warm_up_ends
 from raysim._coordinator.preparation.settings_from_checkpoint import ResumeChoices
@@ -151,9 +150,9 @@ class PreparedExperiment:
         return self.network.P + state_size_per_client(self.simulation.local.optimizer, self.network.initial())
 
     @property
-    def sizes(self) -> ByteSizes:
+    def sizes(self) -> memory_sizes.ByteSizes:
         """Bytes of a client, the server and the data."""
-        sizes = estimate_byte_sizes(self.simulation, self.network, self.setup.dataset)
+        sizes = memory_sizes.estimate_byte_sizes(self.simulation, self.network, self.setup.dataset)
         return sizes.adjusted_for_client_kinds(self.kinds) if self.kinds else sizes
 
     @property
@@ -210,7 +209,7 @@ class PreparedExperiment:
     @property
     def batch(self) -> int:
         """The most examples that a client passes through the network at once."""
-        return minimum_memory.largest_batch(self.simulation.local, self.shards.sizes_N)
+        return largest_batch(self.simulation.local, self.shards.sizes_N)
 
     @property
     def least_step(self) -> float:
@@ -218,18 +217,25 @@ class PreparedExperiment:
         sim = self.simulation
         if self.backend == "fused":
             return 0.0
-        return minimum_memory.minimum_step_bytes(
+        return memory_sizes.minimum_step_bytes(
             sim.model, self.setup.module, self.setup.dataset, sim.local, self.batch
         )
 
     def require_step(self) -> None:
         """For clients on this machine's CPUs, reject a step that cannot fit in memory, and warn if it may not."""
         if self.device == "cpu" and self.backend != "fused":
-            minimum_memory.require_memory_for_step(self.least_step, self.setup.dataset, self.batch)
-            if not self.large:  # peak_memory.py warns about large models
-                minimum_memory.warn_if_step_exceeds_memory(
-                    self.network, self.setup.dataset, self.simulation.local, self.batch
+            dataset = self.setup.dataset
+            memory_checks.require_memory_for_step(dataset, self.batch, self.least_step)
+            if not self.large:  # check_peak_memory warns about large models
+                memory_checks.warn_if_step_exceeds_memory(
+                    self.network, dataset, self.simulation.local, self.batch
                 )
+
+    def peak_memory(self, near: int = 0) -> memory_sizes.PeakMemory:
+        """Estimate the memory of the run on this machine's CPUs, if so many of its client actors are here."""
+        return memory_sizes.estimate_peak_memory(
+            self.simulation, self.setup, self.network, self.sizes, self.block, near
+        )
 
     def with_backend(self, choice: str) -> PreparedExperiment:
         """Return the same experiment in another backend and memory format."""

@@ -27,7 +27,7 @@ from raysim._coordinator.coordinator import Coordinator
 from raysim._coordinator.invariants.check_rule_on_gpu import why_rule_may_fail_on_gpu
 from raysim._coordinator.listeners.events import EventLog, Watch
 from raysim._coordinator.listeners.ray_metrics import Telemetry
-from raysim._coordinator.preparation import peak_memory
+from raysim._coordinator.preparation import memory_checks
 from raysim._coordinator.preparation.device_advice import describe_training_hardware, idle_hardware_advice
 from raysim._coordinator.preparation.settings_from_checkpoint import ResumeChoices, read_resume_choices
 from raysim._coordinator.preparation.time_backends import time_backends
@@ -323,9 +323,8 @@ def _check_large_model_memory(prepared: PreparedExperiment, worker_group: Any) -
     """Check the memory that a large model on CPUs will take on this machine, and return it; 0 for other runs."""
     if not prepared.large or prepared.device != "cpu":
         return 0
-    return peak_memory.check_peak_memory(
-        prepared, sum(worker_group.pool.near) if prepared.simulation.placement.actors else 0
-    )
+    near = sum(worker_group.pool.near) if prepared.simulation.placement.actors else 0
+    return memory_checks.check_peak_memory(prepared.peak_memory(near), prepared.network.P)
 
 
 def _switch_to_fastest_backend(

@@ -17,7 +17,6 @@ from raysim._clients.hardware.threads import threads
 from raysim._coordinator.invariants.check_rule_on_gpu import why_rule_may_fail_on_gpu
 from raysim._coordinator.launch import with_absolute_paths
 from raysim._coordinator.preparation.memory_sizes import LIBRARIES
-from raysim._coordinator.preparation.peak_memory import estimate_peak_memory
 from raysim._coordinator.preparation.preparation_cache import PreparationCache
 from raysim._coordinator.prepare import PreparedExperiment, prepare
 from raysim._core.common.equality import values_equal
@@ -127,4 +126,4 @@ def _estimate_seconds_and_bytes(prepared: PreparedExperiment, kind: Kind, reused
     kept = prepared.shards.number * (prepared.sizes.kept_client + prepared.sizes.maybe_kept)
     copies = 0 if can_share([prepared.setup.dataset.x_train] * reused) else reused  # besides the one in use
     further = min((kind.stacked - 1) * kept, memory_estimate.STACKED) + copies * prepared.sizes.data
-    return kind.rounds * kind.stacked * seconds, sum(estimate_peak_memory(prepared, 0)) - LIBRARIES + further
+    return kind.rounds * kind.stacked * seconds, sum(prepared.peak_memory()) - LIBRARIES + further

@@ -20,7 +20,7 @@ from raysim._actors.column_slices import add_sums_in_tree
 from raysim._actors.node_transfers import BetweenNodes
 from raysim._clients.hardware import memory_estimate
 from raysim._clients.rows.client_state_store import ClientRowStore
-from raysim._coordinator.preparation import peak_memory
+from raysim._coordinator.preparation import memory_sizes
 from raysim._coordinator.prepare import prepare
 from raysim._coordinator.run_driver import start_standalone_coordinator
 from raysim._core.plugin import ConfigError
@@ -61,8 +61,8 @@ def test_a_job_that_is_too_small_is_refused_before_the_network_is_called(monkeyp
 @pytest.mark.slow
 def test_a_run_that_does_not_fit_is_refused_and_one_that_may_not_is_warned(monkeypatch):
     sim = experiment()
-    needed = peak_memory.estimate_peak_memory(prepare(sim), 0)
-    assert needed.counted - peak_memory.LIBRARIES - peak_memory.PROCESS == pytest.approx(
+    needed = prepare(sim).peak_memory()
+    assert needed.counted - memory_sizes.LIBRARIES - memory_sizes.PROCESS == pytest.approx(
         15 * VECTOR, rel=0.01
     )
     monkeypatch.setattr(memory_estimate, "physical", lambda: 0.8 * needed.counted)

@@ -129,16 +129,21 @@ def max_examples_at_once(dataset: Dataset) -> int:
     return max(1, OUTPUTS // output_bytes_per_example(dataset))
 
 
+def largest_batch(local: Local, sizes_N: np.ndarray) -> int:
+    """Return the most examples that a client passes through the network at once."""
+    largest = int(sizes_N.max(initial=1))
+    return min(largest, local.batch_size or largest)
+
+
 def max_clients_at_once(dataset: Dataset, local: Local, sizes_N: np.ndarray, device: str = "cpu") -> int:
     """Return the maximum number of clients whose outputs are computed at once in a local step.
 
     A GPU computes many clients at once, so there the inputs count too; they are padded to the largest batch.
     """
-    largest = int(sizes_N.max(initial=1))
     examples = max_examples_at_once(dataset)
     if device == "cuda":
         examples = OUTPUTS // (output_bytes_per_example(dataset) + 4 * math.prod(dataset.x_train.shape[1:]))
-    return examples // min(largest, local.batch_size or largest)
+    return examples // largest_batch(local, sizes_N)
 
 
 def require_example_order_fits(local: Local, sizes_C: np.ndarray) -> None:

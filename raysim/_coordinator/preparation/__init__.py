@@ -13,9 +13,8 @@ build_client_networks.py        prepares a network for each kind of client, if t
 assign_hierarchy_groups.py      assigns clients to groups, for hierarchical rules
 count_client_tokens.py          weighs clients by their tokens, if some labels are -100
 initial_models.py               builds several initial models
-memory_sizes.py                 counts the bytes of a client, the server and the data
-minimum_memory.py               rejects a network whose checks or local step cannot fit in memory
-peak_memory.py                  estimates the peak memory of a run with a large model
+memory_sizes.py                 estimates the memory of a client, the server, the data, a step and a whole run
+memory_checks.py                rejects a network, a step or a run that cannot fit in memory
 choose_device.py                chooses CPU or GPU for the clients
 device_advice.py                says which hardware a run uses, and how it could use more
 server_step_device.py           chooses the cores or the GPU for the server's optimiser

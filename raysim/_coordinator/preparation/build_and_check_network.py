@@ -2,18 +2,14 @@
 
 from __future__ import annotations
 
-import functools
 from dataclasses import replace
 from typing import NamedTuple
 
-import torch
 from torch import nn
 
 from raysim._clients.client_blocks import (
     Shards,
 )
-from raysim._clients.hardware import memory_estimate
-from raysim._clients.hardware.network_size import check_size_while_building, size_of
 from raysim._clients.neural_network.array_to_tensor import as_tensor
 from raysim._clients.neural_network.buffers_and_frozen_weights import ExtraStateTensors
 from raysim._clients.neural_network.copy_network import (
@@ -26,9 +22,8 @@ from raysim._clients.neural_network.copy_network import (
 from raysim._clients.neural_network.functional_call import NetworkFunction
 from raysim._clients.neural_network.train_eval_modes import layers_of_trained_blocks
 from raysim._clients.worker import share_initial_parameters
-from raysim._coordinator.preparation import minimum_memory
 from raysim._coordinator.preparation.build_client_networks import reject_added_state_tensors
-from raysim._coordinator.preparation.choose_device import device_from_placement
+from raysim._coordinator.preparation.memory_checks import build_model_within_memory
 from raysim._coordinator.preparation.network_call_mode import (
     fall_back_to_plain_copies,
     initial_shared_state,
@@ -54,7 +49,7 @@ def build_network(
     sim: Simulation, dataset: Dataset, shards: Shards, resumed: ResumeChoices | None, found: ExtraStateTensors
 ) -> BuiltNetwork:
     """Build and check the network. ``found`` is what earlier attempts have added to its rows."""
-    given = _build_model_within_memory(sim, dataset, shards)
+    given = build_model_within_memory(sim, dataset, shards)
     check = lambda names: _copy_and_check(
         sim, with_layers_in_training_mode(given, names), dataset, shards, resumed, found
     )
@@ -123,23 +118,3 @@ def _reject_sync_batch_norm(module: nn.Module) -> None:
                 "Workers that average in every step compute the same as one client with the whole batch, so use one: "
                 "partition=IID(1). To let each client normalise by its own examples, use nn.BatchNorm1d or 2d."
             )
-
-
-def _build_model_within_memory(sim: Simulation, dataset: Dataset, shards: Shards) -> nn.Module:
-    """Build the network, unless it or its checks would pass the memory."""
-    minimum_memory.require_memory_for_window(dataset)
-    require = functools.partial(minimum_memory.require_memory_for_checks, dataset.outputs)
-    with check_size_while_building(lambda: sim.model.build(dataset), require):
-        given = sim.given_model(dataset)
-    require(size_of(given.parameters()))
-    minimum_memory.require_memory_for_test_windows(sim.model, given, dataset)
-    # The checks may take hours on long windows, so a step that is sure to run here is refused before them.
-    batch = minimum_memory.largest_batch(sim.local, shards.sizes_N)
-    needed = minimum_memory.minimum_step_bytes(sim.model, given, dataset, sim.local, batch)
-    too_large = (
-        needed * min(1, minimum_memory.SHORTENED / batch) > memory_estimate.physical()
-        and not sim.placement.actors
-    )
-    if too_large and (device_from_placement(sim.placement) == "cpu" or not torch.cuda.is_available()):
-        minimum_memory.require_memory_for_step(needed, dataset, batch)
-    return given

@@ -164,10 +164,11 @@ def need(simulation: Simulation) -> Need:
     from raysim._clients.backend_choice import choose_execution
     from raysim._clients.backends.block_size import count_work_shares, idle_actor_advice
     from raysim._clients.client_blocks import number_of_blocks
+    from raysim._clients.hardware import gpu_memory
     from raysim._clients.hardware.memory_estimate import expected_distinct_clients
     from raysim._clients.neural_network.buffers_and_frozen_weights import ExtraStateTensors
     from raysim._clients.neural_network.functional_call import NetworkFacts, NetworkFunction
-    from raysim._coordinator.preparation.memory_sizes import CUDA_CONTEXT, PROCESS, estimate_byte_sizes
+    from raysim._coordinator.preparation.memory_sizes import PROCESS, estimate_byte_sizes
     from raysim._coordinator.prepare import prepare
     from raysim._core.client_kinds import ModelWithKinds
     from raysim.rules.asynchronous import max_parallel_clients
@@ -204,7 +205,7 @@ def need(simulation: Simulation) -> Need:
         text += f" + state kept for {shards.number:,} clients"
     return Need(
         text,
-        process=CUDA_CONTEXT if device == "cuda" else PROCESS,
+        process=gpu_memory.CONTEXT if device == "cuda" else PROCESS,
         work=block * sizes.training_client + _MODELS * sizes.model + kept / hosts,
         data=sizes.data,
         idle=idle_actor_advice(

@@ -24,8 +24,9 @@ import numpy as np
 
 from raysim._clients.backends.block_size import choose_block_size, count_work_shares, idle_actor_advice
 from raysim._clients.client_blocks import number_of_blocks
+from raysim._clients.hardware import gpu_memory
 from raysim._clients.rows.gossip_mixing import HALO
-from raysim._coordinator.preparation.memory_sizes import CUDA_CONTEXT, ByteSizes
+from raysim._coordinator.preparation.memory_sizes import ByteSizes
 from raysim._core.interfaces import Aggregator, Topology
 from raysim._core.plugin import ConfigError
 from raysim._core.traits import get_component_trait
@@ -443,7 +444,7 @@ class _ClusterCostModel:
         halo = min(self._gossip_mixing_costs(self.actors)[1] / self.actors, max(HALO, own))
         gpu = 0.0
         if self.cluster.worker.gpus:
-            gpu = CUDA_CONTEXT + sizes.data + kept + max(training, facts.step_bytes)
+            gpu = gpu_memory.CONTEXT + sizes.data + kept + max(training, facts.step_bytes)
         else:
             if not facts.calls.measured:  # measured actors had trained
                 actor += training

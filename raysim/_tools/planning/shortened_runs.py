@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 import numpy as np
 
 from raysim._clients.datasets.file_array import FileArray
-from raysim._coordinator.preparation.minimum_memory import SHORTENED
+from raysim._coordinator.preparation.memory_checks import SHORTENED
 from raysim._core.common.placeholder_data import placeholder_reason
 from raysim._core.interfaces import Data, Dataset, Partition
 from raysim._core.plugin import ConfigError, Count, NonNegative

@@ -9,7 +9,6 @@ from torch import nn
 import raysim as rs
 from raysim._coordinator.preparation import memory_sizes
 from raysim._coordinator.preparation.memory_sizes import ByteSizes
-from raysim._coordinator.preparation.peak_memory import estimate_peak_memory
 from raysim._coordinator.prepare import prepare
 from raysim._tools.doctor.experiment_fits_cluster import need
 from raysim._tools.planning.machine_specs import ClusterSpec, Machine
@@ -33,7 +32,7 @@ def measured(sim):
 
 def estimates(sim):
     """Bytes by a run, the doctor and a plan."""
-    run = estimate_peak_memory(prepare(sim), 0).counted
+    run = prepare(sim).peak_memory().counted
     plan = predict_run(sim, measured(sim), GPU).memory.gpu_bytes
     return np.array([run, need(sim).work, plan])
 
@@ -66,7 +65,7 @@ def test_all_four_count_the_same_sizes(monkeypatch):
         data=DATA,
     )
     for command in (
-        lambda s: estimate_peak_memory(prepare(s), 0),
+        lambda s: prepare(s).peak_memory(),
         need,
         measured,
         lambda s: rs.tuning.sweep(
