@@ -76,7 +76,6 @@ MEMBERS: dict[object, str] = {
         reads_all_labels outputs_per_class of_batch applies_sigmoid whole_batch per_example hits applied_to
     """,
     parts.Metric: "better takes_logits column fit measure",
-    parts.mmap_tensor_pool: "zeros copy negative add",
     parts.Model: "output build",
     parts.ModelWithKinds: "kinds conflicts_in",
     parts.Net: "scores parameters features_and_outputs features head loss with_parameters scaled",
@@ -93,7 +92,6 @@ MEMBERS: dict[object, str] = {
     """,
     parts.Probe: "after any_clients measure",
     parts.Pull: "apply",
-    parts.row_arithmetic: "is_zero add",
     parts.Rule: """
         ignores_local_lr keeps_head two_level_groups round informed models personal_models weight_factors
         predict
@@ -113,15 +111,12 @@ MEMBERS: dict[object, str] = {
     parts.ServerTrainingContext: "server_computes public key server_model",
     parts.Shapes: "only",
     parts.Shards: "number is_shared sizes_N weights_N",
-    parts.Shift: "by",
-    parts.SingleStep: "lr of gradient move",
     parts.StepLoss: "value_and_grad value picked key",
     parts.streams: "key bits order uniform normal integers permutation choice gamma",
     parts.Table: "rows",
     parts.Term: "value",
     parts.Tokenizer: "has_fixed_vocabulary fit restored",
     parts.Topology: "varies one_way drawn_as fit mixing",
-    parts.torch_generator: "seeded",
     parts.Transform: """
         covers adds_privacy_noise watches fills last lengths_vary on_data fit poison told apply received
         settle

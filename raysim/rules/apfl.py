@@ -8,19 +8,10 @@ from typing import Any, ClassVar
 import torch
 from torch import Tensor
 
-from raysim.parts import (
-    Clients,
-    Cohort,
-    Local,
-    Optimizer,
-    Probability,
-    Server,
-    auto,
-    init_optimizer_state,
-    single_steps,
-)
+from raysim.parts import Clients, Cohort, Local, Optimizer, Probability, Server, auto
 from raysim.rules.averaging import Weighted, Weighting
 from raysim.rules.client_models import personal
+from raysim.rules.engine_internals import init_optimizer_state, single_steps
 from raysim.rules.local_checks import reject_loss_based_optimizer, require_one_memory
 
 

@@ -9,8 +9,9 @@ import torch
 from pydantic import Field
 from torch import Tensor
 
-from raysim.parts import Arrivals, BelowOne, Cohort, Server, Shift, Table, weighted_sum
+from raysim.parts import Arrivals, BelowOne, Cohort, Server, Table
 from raysim.rules.asynchronous import Asynchronous
+from raysim.rules.engine_internals import Shift, weighted_sum
 
 
 @dataclass(frozen=True)

@@ -9,20 +9,9 @@ import numpy as np
 import torch
 from pydantic import Field
 
-from raysim.parts import (
-    Clients,
-    Cohort,
-    Compressor,
-    ConfigError,
-    Local,
-    Rule,
-    Sender,
-    Server,
-    Topology,
-    compress_in_place,
-    row_arithmetic,
-)
+from raysim.parts import Clients, Cohort, Compressor, ConfigError, Local, Rule, Sender, Server, Topology
 from raysim.rules.client_models import adapt, begin, kept, lazy_mean_model, own
+from raysim.rules.engine_internals import compress_in_place, row_arithmetic
 
 
 @dataclass(frozen=True)

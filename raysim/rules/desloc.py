@@ -22,9 +22,9 @@ from raysim.parts import (
     Message,
     Rule,
     Server,
-    mmap_tensor_pool,
 )
 from raysim.rules.averaging import local_update
+from raysim.rules.engine_internals import mmap_tensor_pool
 
 FIRST, SECOND = ("mean", "velocity"), ("square",)
 """Names of the moments in the state of optimisers."""

@@ -8,8 +8,9 @@ from typing import Any, ClassVar
 import torch
 from torch import Tensor
 
-from raysim.parts import BelowOne, Clients, Rate, Rule, Schedule, Server, at_round, mmap_tensor_pool
+from raysim.parts import BelowOne, Clients, Rate, Rule, Schedule, Server, at_round
 from raysim.rules.averaging import local_update
+from raysim.rules.engine_internals import mmap_tensor_pool
 
 
 @dataclass(frozen=True)

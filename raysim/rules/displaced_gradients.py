@@ -20,12 +20,10 @@ from raysim.parts import (
     Server,
     StepLoss,
     auto,
-    call_optimizer_step,
-    init_optimizer_state,
-    is_plain,
 )
 from raysim.rules.alignment import Aligning, displaced_points, full_gradient
 from raysim.rules.averaging import Weighting
+from raysim.rules.engine_internals import call_optimizer_step, init_optimizer_state, is_plain
 
 
 @dataclass(frozen=True)

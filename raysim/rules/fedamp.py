@@ -22,9 +22,9 @@ from raysim.parts import (
     Table,
     TrainingWarning,
     proximal,
-    require_rows_fit_memory,
 )
 from raysim.rules.client_models import personal
+from raysim.rules.engine_internals import require_rows_fit_memory
 
 OVERSHOOTS = "FedAMP gives some clients' own models a negative weight. Use a smaller alpha, or leave it out."
 

@@ -11,7 +11,6 @@ import torch
 from torch import Tensor
 from torch.nn import functional as F
 
-from raysim._clients.hardware.global_random_generators import contains_user_code
 from raysim.parts import (
     Clients,
     ConfigError,
@@ -26,6 +25,7 @@ from raysim.parts import (
     streams,
 )
 from raysim.rules.averaging import Weighting, local_update
+from raysim.rules.engine_internals import contains_user_code
 
 CLIP = 5.0  # of the student's gradient, as in the authors' code
 

@@ -7,8 +7,9 @@ from typing import Any, ClassVar
 
 from torch import Tensor
 
-from raysim.parts import Clients, Cohort, Positive, Server, auto, rescale_for_safe_norm, square_root
+from raysim.parts import Clients, Cohort, Positive, Server, auto
 from raysim.rules.averaging import Weighted, Weighting
+from raysim.rules.engine_internals import rescale_for_safe_norm, square_root
 
 LENGTH = "update_norm"  # metric: mean length of the clients' updates
 

@@ -13,7 +13,6 @@ from torch import Tensor, nn
 from torch.nn import functional as F
 
 from raysim.parts import (
-    FORWARD,
     Clients,
     Cohort,
     ConfigError,
@@ -27,12 +26,11 @@ from raysim.parts import (
     Server,
     ServerTrainingContext,
     auto,
-    class_labels,
     loss,
     streams,
-    torch_generator,
 )
 from raysim.rules.averaging import Weighting
+from raysim.rules.engine_internals import FORWARD, class_labels, torch_generator
 from raysim.rules.feddf import mean_of_gathered_rows, run_server_training, server_device
 
 WEIGHT_DECAY = 0.01  # of the generator, as in the authors' code

@@ -18,12 +18,12 @@ from raysim.parts import (
     Optimizer,
     Server,
     Term,
-    as_sgd_formula,
     at_round,
     auto,
     proximal,
 )
 from raysim.rules.averaging import Weighted, Weighting
+from raysim.rules.engine_internals import as_sgd_formula
 
 
 @dataclass(frozen=True)

@@ -22,9 +22,9 @@ from raysim.parts import (
     Rule,
     Scores,
     Server,
-    class_labels,
     loss,
 )
+from raysim.rules.engine_internals import class_labels
 from raysim.rules.local_only import begun
 
 MARGIN = 10.0  # by which classes that a client lacks score below all others; a finite one keeps losses finite

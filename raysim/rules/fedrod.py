@@ -19,11 +19,10 @@ from raysim.parts import (
     Optimizer,
     Server,
     auto,
-    init_optimizer_state,
     loss,
-    single_steps,
 )
 from raysim.rules.averaging import Weighted, Weighting
+from raysim.rules.engine_internals import init_optimizer_state, single_steps
 from raysim.rules.label_shifts import logit_shifted_loss
 from raysim.rules.local_checks import reject_loss_based_optimizer, require_one_memory
 

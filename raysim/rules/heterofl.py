@@ -23,9 +23,9 @@ from raysim.parts import (
     Server,
     Width,
     loss,
-    trained_state_tensors,
 )
 from raysim.rules.averaging import Weighted, Weighting
+from raysim.rules.engine_internals import trained_state_tensors
 from raysim.rules.kind_widths import client_kind_widths
 
 

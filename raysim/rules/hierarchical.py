@@ -20,7 +20,6 @@ from raysim.parts import (
     Count,
     CountOrZero,
     Experiment,
-    GroupServerLink,
     Local,
     Optimizer,
     Positive,
@@ -30,12 +29,15 @@ from raysim.parts import (
     Table,
     TrainingWarning,
     auto,
+)
+from raysim.rules.averaging import Weighting, local_update
+from raysim.rules.engine_internals import (
+    GroupServerLink,
     contraction,
     mmap_tensor_pool,
     series_to_mapping,
     weighted_sum,
 )
-from raysim.rules.averaging import Weighting, local_update
 
 
 @dataclass(frozen=True)

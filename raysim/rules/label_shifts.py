@@ -9,7 +9,8 @@ import torch
 from torch import Tensor
 from torch.nn import functional as F
 
-from raysim.parts import ConfigError, Net, class_labels
+from raysim.parts import ConfigError, Net
+from raysim.rules.engine_internals import class_labels
 
 SURE = 15.0
 """With this logit for the label and its negative for all others, cross-entropy has no gradient in float32."""

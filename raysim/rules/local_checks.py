@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from raysim.parts import ConfigError, Local, at_round, is_plain, is_stateful_optimizer, needs_loss
+from raysim.parts import ConfigError, Local, at_round
+from raysim.rules.engine_internals import is_plain, is_stateful_optimizer, needs_loss
 
 
 def require_one_gradient(rule: str, local: Local) -> None:

@@ -23,11 +23,9 @@ from raysim.parts import (
     Schedule,
     Server,
     at_round,
-    innermost_compressor,
-    is_plain,
     streams,
-    with_forced_abstention,
 )
+from raysim.rules.engine_internals import innermost_compressor, is_plain, with_forced_abstention
 from raysim.rules.local_checks import require_one_gradient
 
 

@@ -17,13 +17,12 @@ from raysim.parts import (
     Rate,
     Server,
     Term,
-    as_sgd_formula,
     at_round,
     auto,
     correction,
-    row_arithmetic,
 )
 from raysim.rules.averaging import Weighted, Weighting
+from raysim.rules.engine_internals import as_sgd_formula, row_arithmetic
 
 
 @dataclass(frozen=True)

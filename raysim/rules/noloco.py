@@ -23,9 +23,9 @@ from raysim.parts import (
     Server,
     Topology,
     at_round,
-    row_arithmetic,
 )
 from raysim.rules.client_models import begin, kept, lazy_mean_model, own
+from raysim.rules.engine_internals import row_arithmetic
 from raysim.rules.gossip import keep_change
 from raysim.topologies import RandomPairs
 

@@ -7,18 +7,9 @@ from typing import Any, ClassVar
 
 from torch import Tensor
 
-from raysim.parts import (
-    Clients,
-    Cohort,
-    ConfigError,
-    Local,
-    NonNegative,
-    Server,
-    init_optimizer_state,
-    is_stateful_optimizer,
-    single_steps,
-)
+from raysim.parts import Clients, Cohort, ConfigError, Local, NonNegative, Server
 from raysim.rules.averaging import Weighted, Weighting
+from raysim.rules.engine_internals import init_optimizer_state, is_stateful_optimizer, single_steps
 from raysim.rules.local_checks import reject_loss_based_optimizer
 
 

@@ -7,21 +7,10 @@ from typing import Any, ClassVar
 
 from torch import Tensor
 
-from raysim.parts import (
-    Clients,
-    Cohort,
-    Count,
-    Local,
-    Positive,
-    Rate,
-    Server,
-    at_round,
-    init_optimizer_state,
-    proximal,
-    single_steps,
-)
+from raysim.parts import Clients, Cohort, Count, Local, Positive, Rate, Server, at_round, proximal
 from raysim.rules.averaging import Weighted, Weighting
 from raysim.rules.client_models import personal
+from raysim.rules.engine_internals import init_optimizer_state, single_steps
 from raysim.rules.local_checks import reject_loss_based_optimizer, require_one_memory, require_short_steps
 
 

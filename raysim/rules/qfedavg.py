@@ -8,21 +8,9 @@ from typing import ClassVar
 import torch
 from torch import Tensor
 
-from raysim.parts import (
-    Clients,
-    Cohort,
-    ConfigError,
-    Local,
-    NonNegative,
-    Positive,
-    Rule,
-    Server,
-    auto,
-    is_stateful_optimizer,
-    needs_loss,
-    rescale_for_safe_norm,
-)
+from raysim.parts import Clients, Cohort, ConfigError, Local, NonNegative, Positive, Rule, Server, auto
 from raysim.rules.averaging import Weighting
+from raysim.rules.engine_internals import is_stateful_optimizer, needs_loss, rescale_for_safe_norm
 
 TINY = 1e-10  # added to losses, as in the authors' code, since 0^(q-1) is undefined for q < 1
 

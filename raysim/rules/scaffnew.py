@@ -11,20 +11,8 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from raysim.parts import (
-    Clients,
-    Cohort,
-    ConfigError,
-    Local,
-    Message,
-    Rule,
-    Server,
-    Term,
-    correction,
-    is_stateful_optimizer,
-    needs_loss,
-    streams,
-)
+from raysim.parts import Clients, Cohort, ConfigError, Local, Message, Rule, Server, Term, correction, streams
+from raysim.rules.engine_internals import is_stateful_optimizer, needs_loss
 
 
 @dataclass(frozen=True)

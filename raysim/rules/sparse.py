@@ -24,9 +24,9 @@ from raysim.parts import (
     Rule,
     Server,
     at_round,
-    is_plain,
 )
 from raysim.rules.averaging import local_update
+from raysim.rules.engine_internals import is_plain
 from raysim.rules.local_checks import require_one_gradient
 
 

@@ -29,10 +29,9 @@ from raysim.parts import (
     Sender,
     Server,
     at_round,
-    is_stateful_optimizer,
-    mmap_tensor_pool,
 )
 from raysim.rules.client_models import begin, own
+from raysim.rules.engine_internals import is_stateful_optimizer, mmap_tensor_pool
 
 Fragment = Sequence[slice]
 """Its columns in a row, parameter by parameter."""

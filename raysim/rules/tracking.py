@@ -8,8 +8,9 @@ from typing import Any, ClassVar
 
 from torch import Tensor
 
-from raysim.parts import Clients, Cohort, ConfigError, Local, Rule, Server, Topology, is_plain
+from raysim.parts import Clients, Cohort, ConfigError, Local, Rule, Server, Topology
 from raysim.rules.client_models import begin, kept, lazy_mean_model, own, start_from
+from raysim.rules.engine_internals import is_plain
 from raysim.rules.local_checks import require_one_gradient
 
 

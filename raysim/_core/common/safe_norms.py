@@ -61,7 +61,7 @@ def rescale_for_safe_norm(rows: Tensor, *, squared: bool = False) -> Rescaled:
 
 
 def norms(rows: Tensor) -> Tensor:
-    """Return the norms along the last axis, [...]; to divide by them, use ``rescale_for_safe_norm``."""
+    """Return the norms along the last axis, [...]; to divide rows by them, use ``directions``."""
     _, size, unit = rescale_for_safe_norm(rows)
     return (size * unit).squeeze(-1)
 
