@@ -9,7 +9,7 @@ from typer.testing import CliRunner
 import raysim as rs
 from raysim._coordinator.coordinator import Coordinator
 from raysim._coordinator.prepare import prepare
-from raysim._coordinator.run_folder import writer
+from raysim._coordinator.run_folder import cohort_table
 from raysim._tools.cli import app
 from tests.support.experiments import digits, diverging, same, stop_after
 from tests.support.workers import Hosts
@@ -99,7 +99,7 @@ def test_the_same_record_on_several_hosts(name):
 
 @pytest.mark.slow
 def test_an_interrupted_run_has_each_round_once(tmp_path, monkeypatch):
-    monkeypatch.setattr(writer, "PART", 10)  # also writes rounds between checkpoints
+    monkeypatch.setattr(cohort_table, "PART", 10)  # also writes rounds between checkpoints
     sim = digits(record="clients", rounds=7, checkpoint_every=2)
     whole = sim.run(tmp_path / "whole").cohort()
     pd.testing.assert_frame_equal(whole, sim.run(None).cohort())

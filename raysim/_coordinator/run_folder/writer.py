@@ -9,8 +9,10 @@ data_outline.json    shapes of the examples, and sizes and names of the clients 
 owner.json           the process that writes here (see _experiment/storage/folder_lock.py)
 metrics.jsonl        a line for each evaluated round
 metrics.parquet      the same as a table, at the end
-clients.parquet      results by client, if they are measured; rewritten before each checkpoint
+clients.parquet      results by client, if they are measured
 cohorts.parquet      the clients of each round, if they are recorded; it may run ahead of the last checkpoint
+clients.log          later rows of these two tables, until the run ends (see _experiment/storage/table_logs.py)
+cohorts.log
 checkpoints/         see _experiment/storage/checkpoint.py
 figures/             learning curves
 loggers.json         the run's names in loggers (see listeners/logger_listener.py)
@@ -27,7 +29,7 @@ import os
 import shutil
 import tempfile
 import warnings
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Protocol, runtime_checkable
 
@@ -39,7 +41,7 @@ from raysim._clients.neural_network.buffers_and_frozen_weights import special_dt
 from raysim._coordinator.listeners import heartbeat
 from raysim._coordinator.preparation import preparation_cache
 from raysim._coordinator.replay.digests import KEY, Digests
-from raysim._coordinator.run_folder import resume_checks
+from raysim._coordinator.run_folder import cohort_table, resume_checks
 from raysim._core.files.check_folder_names import command
 from raysim._core.files.fsspec_storage import StorageError, reason, storage_error_advice
 from raysim._core.plugin import ConfigError
@@ -75,11 +77,11 @@ from raysim._experiment.storage.manifest import (
     Row,
 )
 from raysim._experiment.storage.result_matching import ManifestRecord
+from raysim._experiment.storage.table_logs import LOG_OF, make_record
 from raysim._report.events import Ended, Evaluated, Event, Listener, RoundDone, Saved
 from raysim._report.headline_metric import is_personalised_run
 
 if TYPE_CHECKING:
-    import pyarrow as pa
     from pandas import DataFrame
 
     from raysim._coordinator.listeners.events import EventLog
@@ -91,9 +93,6 @@ if TYPE_CHECKING:
 
 VERSIONS = 20
 """Digests that run.json keeps per file, since a copy of the folder made during the run may have an older version."""
-
-PART = 1 << 18
-"""Rows of cohorts.parquet that are held in memory at once."""
 
 
 # ---- a new folder ----------------------------------------------------------------------------------------------------
@@ -270,8 +269,9 @@ class RunFolder(RunRecord):
         self._status: dict[str, Any] = {}
         self._files: dict[str, list[str]] = {}  # digests in run.json
         self._metrics = manifest.MetricsDigest()
-        self._client_tables = 0  # tables in clients.parquet
-        self._cohort_rows = 0  # rows in cohorts.parquet
+        self._rows = {CLIENTS: 0, COHORTS: 0}  # written so far, into each table and its log
+        self._client_tables = 0  # of the run's, how many are written
+        self._cohort_tables = self._waiting_rows = 0  # of the run's unwritten cohorts, those counted so far
         self._unusable: list[Path] = []  # checkpoints after the one to continue from
         _create_folder(self.path)
 
@@ -300,9 +300,19 @@ class RunFolder(RunRecord):
             try:
                 folder_lock.delete_stale_temp_files(self.path)
                 self.owner.take()
+                if self.resume and any(map(file_io.LATER_PIECE.fullmatch, self.root.names())):
+                    self._join_logs()  # of a copy from a URL
+                    for log in file_io.LOGS:
+                        file_io.remove_later_pieces(self.root, log)
             except OSError as error:
                 raise ConfigError(f"The run's folder {self.path} cannot be written: {error}.") from None
         return self.last
+
+    def _join_logs(self) -> None:
+        """Write each log of the folder as one file on this machine."""
+        for log in file_io.LOGS:
+            if (content := file_io.read_joined(self.root, log)) is not None:
+                file_io.write(self.path / log, content)
 
     def _acquire_remote_folder(self, remote: file_io.Storage) -> None:
         """Take ownership of a folder behind a URL, and copy its small files into the working folder."""
@@ -316,13 +326,12 @@ class RunFolder(RunRecord):
                 f"{remote.url} cannot be written: {error}. {storage_error_advice(error)}"
             ) from None
         try:
-            for name in (
-                (EXPERIMENT, CLIENTS, COHORTS, STATUS, METRICS, LAYERS, NOTES, OUTLINE)
-                if self.resume
-                else (EXPERIMENT,)
-            ):
-                remote.get(name, self.path / name)
-        except StorageError as error:
+            remote.get(EXPERIMENT, self.path / EXPERIMENT)
+            if self.resume:
+                self._join_logs()
+                for name in (CLIENTS, COHORTS, STATUS, LAYERS, NOTES, OUTLINE):
+                    remote.get(name, self.path / name)
+        except OSError as error:
             raise CheckpointError(f"The run at {remote.url} cannot be read: {error}.") from None
 
     def record_or_verify_fingerprints(self, prepared: PreparedExperiment) -> None:
@@ -388,19 +397,16 @@ class RunFolder(RunRecord):
         self._unusable, self._metrics = [], manifest.MetricsDigest()
         with self._guard_write(METRICS) as file:
             file_io.write(file, "".join(map(self._metrics.add, rows)))
-        tables = (
-            read_run_folder.read_clients(self.path, saved["round"], saved.get("client_rows", 0))
-            if saved
-            else []
-        )
+        if self.upload:
+            self.upload.join_pieces(METRICS)
         if not saved:
             self._write_model_and_data_info(run.prepared)
-        self._client_tables, self._cohort_rows, run.cohorts = len(tables), saved.get("cohort_rows", 0), []
         self._set_status("running", run)
         if OUTLINE not in self._files:  # an earlier release began the run
             self._write_model_and_data_info(run.prepared)
-        self._truncate_cohort_table(run.server.round)
-        return rows, tables
+        run.cohorts, self._cohort_tables, self._waiting_rows = [], 0, 0
+        self._complete_cohorts(run.server.round, saved.get("cohort_rows", 0))
+        return rows, self._cut_clients(rows[-1]["round"] if rows else None, saved.get("client_rows", 0))
 
     def set_aside_all_checkpoints(self) -> None:
         """Set all checkpoints aside, because the run restarts with more tensors in its parameter vector."""
@@ -431,28 +437,6 @@ class RunFolder(RunRecord):
             OUTLINE, data_outline_json(prepared.setup.dataset, prepared.shards, prepared.simulation).encode()
         )
 
-    def _truncate_cohort_table(self, last: int) -> None:
-        """Drop the rounds after ``last`` from cohorts.parquet. Warn if earlier ones are missing."""
-        file = self.path / COHORTS
-        if not self._cohort_rows and not file.exists():
-            return
-        try:
-            manifest.verify_file_digest(file, self._files.get(COHORTS, ()))
-            rows, kept = _count_cohort_rows(file, last)
-            if kept < self._cohort_rows:
-                raise manifest.Damaged(f"it has {kept} of {self._cohort_rows} rows")
-        except (manifest.Damaged, OSError, ArrowException) as error:
-            warnings.warn(
-                f"{self.place}/{COHORTS} is not what the run wrote ({error}). The record of the rounds so far is "
-                "lost, unless you restore the file from a copy first.",
-                InfrastructureWarning,
-                stacklevel=2,
-            )
-            file.unlink(missing_ok=True)
-            return
-        if kept < rows:
-            self._rewrite_cohort_table([], last)
-
     def update_experiment(self, run: RunState) -> None:
         """Write a resumed run's rounds and stop rules into experiment.yaml, so that the file reproduces the run."""
         stored = file_io.text(self.path, EXPERIMENT) if self.resume else None
@@ -473,14 +457,16 @@ class RunFolder(RunRecord):
                 lines.write(self._metrics.add(dict(event.numbers)))
             if self.upload:
                 self.upload.upload_throttled(METRICS)
-        elif isinstance(event, RoundDone) and sum(map(len, run.cohorts)) >= PART:
-            self._flush_cohort_table(run)
+        elif isinstance(event, RoundDone):
+            self._waiting_rows += sum(map(len, run.cohorts[self._cohort_tables :]))
+            self._cohort_tables = len(run.cohorts)
+            if self._waiting_rows >= cohort_table.PART:
+                self._add_cohorts(run)
         elif isinstance(event, Saved):
             self._write_checkpoint(run, event.timed)
         elif isinstance(event, Ended):
             with run.log.forward_warnings():
-                self._write_client_metrics(run)
-                self._flush_cohort_table(run)
+                self._complete_tables(run, event.round)
                 self._set_status(event.status, run, **({"reason": event.reason} if event.reason else {}))
                 self.running = False
                 self._write_metrics_table()
@@ -498,13 +484,13 @@ class RunFolder(RunRecord):
         return not (self.last and self.last.manifest["round"] == server.round)
 
     def _write_checkpoint(self, run: RunState, timed: bool) -> None:
-        self._write_client_metrics(run)  # first, since the checkpoint refers to them
-        self._flush_cohort_table(run)
+        self._add_clients(run)  # first, since the checkpoint counts their rows
+        self._add_cohorts(run)
         with self._guard_write(METRICS) as file, contextlib.suppress(FileNotFoundError):
             file_io.fsync_path(file)
         facts = checkpoint_metadata(run) | {
-            "client_rows": sum(map(len, run.tables)),
-            "cohort_rows": self._cohort_rows,
+            "client_rows": self._rows[CLIENTS],
+            "cohort_rows": self._rows[COHORTS],
             "rounds": run.simulation.rounds,
             "stop": written(run.simulation.stop),
             "reason": run.ending.reason,
@@ -520,9 +506,17 @@ class RunFolder(RunRecord):
             uploaded = self._upload_client_state(run, self.upload)
             last = checkpoint.save(self.path, run.server, save_rows, facts, self.place, uploaded=uploaded)
             checkpoint.upload(last, self.upload, self.last, keep)
+            self.upload.retry_pending_uploads()  # a log is of no use without its table
         else:
             last = checkpoint.save(
-                self.path, run.server, save_rows, facts, self.place, self.owner.require, keep
+                self.path,
+                run.server,
+                save_rows,
+                facts,
+                self.place,
+                self.owner.require,
+                keep,
+                earlier=self.last,
             )
         self.last = last
 
@@ -537,29 +531,6 @@ class RunFolder(RunRecord):
                 checkpoint.invalidate_remote_checkpoint(upload, round)
                 return run.worker_group.upload_rows(f"{url}/{checkpoint.checkpoint_folder_name(round)}")
         return []
-
-    def _write_client_metrics(self, run: RunState) -> None:
-        if len(run.tables) > self._client_tables:
-            import pandas as pd  # here, because it takes half a second
-
-            buffer = io.BytesIO()
-            pd.concat(run.tables, ignore_index=True).to_parquet(buffer)
-            self._write_file_with_digest(CLIENTS, buffer.getvalue())
-            self._client_tables = len(run.tables)
-
-    def _flush_cohort_table(self, run: RunState) -> None:
-        if run.cohorts:
-            self._rewrite_cohort_table(run.cohorts, None)
-            self._cohort_rows, run.cohorts = self._cohort_rows + sum(map(len, run.cohorts)), []
-
-    def _rewrite_cohort_table(self, tables: list[DataFrame], last: int | None) -> None:
-        partial = file_io.temporary_name(self.path / COHORTS)
-        try:
-            with self._guard_write(COHORTS) as file:
-                _copy_and_extend_cohort_file(file, partial, tables, last)
-            self._write_file_with_digest(COHORTS, partial)
-        finally:
-            partial.unlink(missing_ok=True)
 
     def _write_metrics_table(self) -> None:
         import pandas as pd
@@ -601,9 +572,97 @@ class RunFolder(RunRecord):
             "torch": provenance.version("torch"),
             "pid": os.getpid(),
         }
-        if self.upload and "metrics" in self._status and METRICS in self.upload.pending:
+        if self.upload and "metrics" in self._status:
+            self.upload.join_pieces(METRICS)
             self.upload.file(METRICS, age=file_io.OWNER_TTL)  # first, since run.json counts its lines
         self._write_status()
+
+    # ---- results by client, and cohorts ------------------------------------------------------------------------------
+
+    def _add_clients(self, run: RunState) -> None:
+        if tables := run.tables[self._client_tables :]:
+            self._add_rows(CLIENTS, _to_parquet(tables), sum(map(len, tables)))
+            self._client_tables = len(run.tables)
+
+    def _add_cohorts(self, run: RunState) -> None:
+        if run.cohorts:
+            content = io.BytesIO()
+            cohort_table.write_rounds(content, run.cohorts)
+            self._add_rows(COHORTS, content.getvalue(), sum(map(len, run.cohorts)))
+            run.cohorts, self._cohort_tables, self._waiting_rows = [], 0, 0
+
+    def _add_rows(self, name: str, content: bytes, rows: int) -> None:
+        """Add the rows in a Parquet file to a table: the first ones as its file, later ones to its log."""
+        if self._rows[name]:
+            with self._guard_write(LOG_OF[name]) as file, open(file, "ab") as log:
+                log.write(make_record(content, self._rows[name], rows))
+                log.flush()
+                os.fsync(log.fileno())
+            if self.upload:
+                self.upload.file(LOG_OF[name], age=file_io.OWNER_TTL)
+        else:
+            self._write_table(name, content)
+        self._rows[name] += rows
+
+    def _complete_tables(self, run: RunState, last: int) -> None:
+        """Write all rows into the tables' own files, at the end of the run."""
+        if len(run.tables) > self._client_tables or (run.tables and self._has_log(CLIENTS)):
+            self._write_table(CLIENTS, _to_parquet(run.tables))
+            self._client_tables, self._rows[CLIENTS] = len(run.tables), sum(map(len, run.tables))
+        self._add_cohorts(run)
+        if self._has_log(COHORTS):
+            self._complete_cohorts(last, self._rows[COHORTS])
+
+    def _cut_clients(self, last: int | None, expected: int) -> list[DataFrame]:
+        """Return the results by client up to a round, if any, and leave just these in the folder."""
+        stored = [] if last is None else read_run_folder.read_clients(self.path, expected)
+        tables = [kept for table in stored if len(kept := table.loc[table["round"] <= last])]
+        self._client_tables, self._rows[CLIENTS] = len(tables), sum(map(len, tables))
+        if tables and (self._has_log(CLIENTS) or len(tables[0]) < len(stored[0])):
+            self._write_table(CLIENTS, _to_parquet(tables))
+        return tables
+
+    def _complete_cohorts(self, last: int, expected: int) -> None:
+        """Leave the rounds up to ``last`` in cohorts.parquet, and no log. Warn if expected rows are missing."""
+        file, self._rows[COHORTS] = self.path / COHORTS, 0
+        if not expected and not file.exists():
+            return
+        try:
+            manifest.verify_file_digest(file, self._files.get(COHORTS, ()))
+            stored = cohort_table.StoredCohorts(self.path, last)
+            if stored.rows < expected:
+                raise manifest.Damaged(f"with its log it has {stored.rows} of {expected} rows")
+        except (manifest.Damaged, OSError, ArrowException) as error:
+            warnings.warn(
+                f"{self.place}/{COHORTS} is not what the run wrote ({error}). The record of the rounds so far is "
+                "lost, unless you restore the file from a copy first.",
+                InfrastructureWarning,
+                stacklevel=2,
+            )
+            file.unlink(missing_ok=True)
+            return
+        self._rows[COHORTS] = stored.rows
+        if stored.has_later_rounds or self._has_log(COHORTS):
+            partial = file_io.temporary_name(file)
+            try:
+                with self._guard_write(COHORTS):
+                    stored.write(partial)
+                self._write_table(COHORTS, partial)
+            finally:
+                partial.unlink(missing_ok=True)
+
+    def _has_log(self, table: str) -> bool:
+        return os.path.lexists(self.path / LOG_OF[table])
+
+    def _write_table(self, name: str, content: bytes | Path) -> None:
+        """Write a table's own file, and then delete its log."""
+        self._write_file_with_digest(name, content)
+        if self._has_log(name):
+            with self._guard_write(name) as file:
+                file_io.fsync_path(file)
+                (self.path / LOG_OF[name]).unlink()
+            if self.upload:
+                self.upload.remove_log(LOG_OF[name], name)
 
     # ---- files -------------------------------------------------------------------------------------------------------
 
@@ -663,52 +722,10 @@ class RunFolder(RunRecord):
 # ---- tables ----------------------------------------------------------------------------------------------------------
 
 
-def _copy_and_extend_cohort_file(
-    old: Path, new: Path, tables: Iterable[DataFrame], last: int | None = None
-) -> None:
-    """Copy cohorts.parquet with further rows, a part at a time: a Parquet file cannot grow.
+def _to_parquet(tables: list[DataFrame]) -> bytes:
+    import pandas as pd  # here, because it takes half a second
 
-    Args:
-        old: the file to copy, if it exists.
-        new: the file to write.
-        tables: rows to add.
-        last: the last round to copy; None for all.
-    """
-    import pyarrow as pa
-    from pyarrow import parquet
-
-    added = [pa.Table.from_pandas(t, preserve_index=False).replace_schema_metadata() for t in tables]
-    before = [parquet.read_schema(old)] if old.exists() else []
-    schema = pa.unify_schemas([*before, *(table.schema for table in added)])
-    repeating = [field.name for field in schema if field.type != pa.float32() and field.name != "client"]
-    # Dictionaries of values that hardly repeat would double the time, and the size.
-    with parquet.ParquetWriter(new, schema, compression="zstd", use_dictionary=repeating) as writer:  # type: ignore[arg-type]
-        waiting, rows = [schema.empty_table()], 0  # the empty table adds the columns that earlier tables lack
-        for table in [*(_read_row_groups(old, last) if before else []), *added]:
-            waiting, rows = [*waiting, table], rows + len(table)
-            if rows >= PART:
-                writer.write_table(pa.concat_tables(waiting, promote_options="default"))
-                waiting, rows = waiting[:1], 0
-        if rows:
-            writer.write_table(pa.concat_tables(waiting, promote_options="default"))
-
-
-def _read_row_groups(file: Path, last: int | None) -> Iterator[pa.Table]:
-    from pyarrow import compute, parquet
-
-    with parquet.ParquetFile(file) as rows:
-        for i in range(rows.num_row_groups):
-            part = rows.read_row_group(i)
-            yield part if last is None else part.filter(compute.less_equal(part["round"], last))  # type: ignore[attr-defined]
-
-
-def _count_cohort_rows(file: Path, last: int) -> tuple[int, int]:
-    """Return the number of rows in cohorts.parquet, and the number of those up to round ``last``."""
-    from pyarrow import parquet
-
-    with parquet.ParquetFile(file) as rows:
-        parts = rows.iter_batches(columns=["round"])
-        return rows.metadata.num_rows, sum(int((part["round"].to_numpy() <= last).sum()) for part in parts)
+    return pd.concat(tables, ignore_index=True).to_parquet()
 
 
 def make_parquet_compatible(table: DataFrame) -> DataFrame:

@@ -12,6 +12,7 @@ find_moved_files.py           finds data and code that have moved with a result'
 frozen_weights.py             keeps the weights that a run does not train, or their digests
 read_client_model.py          reads one client's own model from a checkpoint
 read_run_folder.py            reads a folder for results, figures and commands
+table_logs.py                 holds the rows that a run in progress adds to its tables
 checkpoint.py                 writes, uploads, finds and reads checkpoints
 client_checkpoints_at_url.py  lets workers write and read their checkpoint files at a URL directly
 client_state_files.py         writes and reads the rows that clients keep, without copying all of them

@@ -127,6 +127,7 @@ def save(
     require_owner: Callable[[], None] = lambda: None,
     keep: Keep = 2,
     uploaded: Sequence[RemoteRowFile] = (),
+    earlier: Checkpoint | None = None,
 ) -> Checkpoint:
     """Write a checkpoint under ``root/checkpoints`` and delete the oldest.
 
@@ -139,6 +140,7 @@ def save(
         require_owner: called before the checkpoint gets its name; raises if another process owns the folder.
         keep: number of checkpoints that remain.
         uploaded: the clients' rows, if their workers have written them behind a URL; ``save_rows`` is then not called.
+        earlier: the checkpoint before this one, if it is known.
 
     Raises:
         CheckpointError: the disk refused. Earlier checkpoints are intact.
@@ -161,7 +163,7 @@ def save(
         ) from None
     finally:
         shutil.rmtree(partial, ignore_errors=True)
-    _delete_old_checkpoints(file_io.LocalFolder(root), manifest, keep)
+    _delete_old_checkpoints(file_io.LocalFolder(root), manifest, keep, earlier)
     return Checkpoint(final, manifest)
 
 
@@ -241,7 +243,7 @@ def upload(last: Checkpoint, target: file_io.FolderUploader, earlier: Checkpoint
     Args:
         last: the checkpoint, in the working folder.
         target: the working folder and its destination.
-        earlier: the checkpoint that was uploaded before, for messages.
+        earlier: the checkpoint that was uploaded before.
         keep: number of checkpoints that remain.
 
     Raises:
@@ -251,8 +253,7 @@ def upload(last: Checkpoint, target: file_io.FolderUploader, earlier: Checkpoint
     remote, round, name = target.storage, last.manifest["round"], f"checkpoints/{last.folder.name}"
     try:
         invalidate_remote_checkpoint(target, round)
-        remote.put(target.path / METRICS, METRICS)
-        target.pending.discard(METRICS)
+        target.send(METRICS)
         for file in [*_local_checkpoint_files(last.manifest, bool(last.remote_rows())), "manifest.json"]:
             target.require_owner(file_io.OWNER_TTL)
             remote.put(last.folder / file, f"{name}/{file}")
@@ -267,7 +268,7 @@ def upload(last: Checkpoint, target: file_io.FolderUploader, earlier: Checkpoint
             f"from there: {command('resume', remote.url)}; or on that machine alone: {command('resume', target.path)}"
         ) from None
     try:
-        _delete_old_checkpoints(remote, last.manifest, keep)
+        _delete_old_checkpoints(remote, last.manifest, keep, earlier)
     except StorageError as error:
         warnings.warn(
             f"Old checkpoints at {remote.url} cannot be deleted: {error}.",
@@ -276,12 +277,16 @@ def upload(last: Checkpoint, target: file_io.FolderUploader, earlier: Checkpoint
         )
 
 
-def _delete_old_checkpoints(root: file_io.Folder, newest: dict[str, Any], keep: Keep) -> None:
+def _delete_old_checkpoints(
+    root: file_io.Folder, newest: dict[str, Any], keep: Keep, before: Checkpoint | None
+) -> None:
     """Delete the checkpoints that the one with this manifest makes needless, and incomplete ones before it.
 
     Timed checkpoints fall on rounds that depend on the machine. So they never displace those that the user asked for:
     the last two remain until another kind of checkpoint follows.
     """
+    if keep == "all" and before and not before.manifest.get("timed"):
+        return  # none is needless, and listing them takes longer with each one
     round = newest["round"]
     earlier = lambda: (name for name in _checkpoint_folder_names(root) if int(name) < round)
     needless = list(itertools.takewhile(lambda name: _is_timed_checkpoint(root, name), earlier()))

@@ -3,6 +3,10 @@
 A folder is a path, or a URL such as ``s3://bucket/runs/x``: text with ``://`` in it. (``pathlib`` would turn it into
 ``s3:/bucket``, so URLs stay text.) Object stores can neither append nor rename, but store each file completely or not
 at all. ``LocalFolder`` and ``Storage`` offer the same methods, so callers need not know which one they have.
+
+So that a log is not uploaded whole each time it grows, it lies behind a URL in pieces until its run ends. The first
+piece has the log's name, and each further one adds the position of its first byte: ``metrics.jsonl.000000065612``.
+Only the last piece is ever replaced.
 """
 
 from __future__ import annotations
@@ -17,7 +21,7 @@ import stat
 import tempfile
 import time
 import warnings
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, TypeVar
 
@@ -47,6 +51,15 @@ SLOW_UPLOAD, PAUSE = 0.02, 5.0
 
 OWNER_TTL = 5.0
 """Seconds for which a check of the owner remains valid for small files and for further files of a checkpoint."""
+
+LOGS = ("metrics.jsonl", "clients.log", "cohorts.log")
+"""The files of a run that grow at their end."""
+
+PIECE = 1 << 16
+"""Bytes from which a piece of a log is complete. Sending fewer would hardly make a request quicker."""
+
+LATER_PIECE = re.compile(rf"({'|'.join(map(re.escape, LOGS))})\.[0-9]{{12}}")
+"""Matches the name of any piece of a log but the first."""
 
 _WRITTEN = ("ETag", "etag", "LastModified", "last_modified", "updated", "mtime", "created")
 """Fields by which storage services say when a file was written."""
@@ -192,10 +205,10 @@ class Storage:
         """Store a local file, completely or not at all."""
         with_retries(lambda: self._put(file, name), pauses)
 
-    def write(self, name: str, content: str | bytes) -> None:
+    def write(self, name: str, content: str | bytes, pauses: tuple[float, ...] | None = None) -> None:
         """Store a small file, completely or not at all."""
         with_retries(
-            lambda: self._write_bytes(name, content.encode() if isinstance(content, str) else content)
+            lambda: self._write_bytes(name, content.encode() if isinstance(content, str) else content), pauses
         )
 
     def stream(self, name: str, write: Callable[[Any], T]) -> T:
@@ -296,6 +309,45 @@ def folder(place: Path | str) -> Folder:
     return Storage(str(place)) if is_url(place) else LocalFolder(Path(place))
 
 
+def piece_name(log: str, start: int) -> str:
+    """Return the name of the piece of a log that begins with this byte."""
+    return f"{log}.{start:012d}" if start else log
+
+
+def piece_starts(log: str, sizes: Mapping[str, int]) -> list[int]:
+    """Return where each piece of a log begins, given the sizes of the files in its folder by name."""
+    starts = [0]
+    while (size := sizes.get(piece_name(log, starts[-1]), 0)) > 0 and piece_name(
+        log, starts[-1] + size
+    ) in sizes:
+        starts.append(starts[-1] + size)
+    return starts
+
+
+def read_joined(root: Folder, name: str, start: int = 0) -> bytes | None:
+    """Return a file's content from a byte on, with all pieces if it is a log; None if there is no such file."""
+    parent, _, log = name.rpartition("/")
+    starts = piece_starts(log, root.names(parent)) if log in LOGS else [0]
+    if len(starts) > 1:
+        first, joined = max(each for each in starts if each <= start), bytearray()
+        for each in starts[starts.index(first) :]:
+            piece = root.read(piece_name(name, each))
+            if piece is None or each != first + len(joined):  # the run has joined them meanwhile
+                break
+            joined += piece
+        else:
+            return bytes(joined[start - first :])
+    whole = root.read(name)
+    return whole and whole[start:]
+
+
+def remove_later_pieces(root: Folder, log: str) -> None:
+    """Delete all pieces of a log but the first."""
+    for name in root.names():
+        if (piece := LATER_PIECE.fullmatch(name)) and piece[1] == log:
+            root.remove(name)
+
+
 def content(place: Path | str, name: str) -> bytes | None:
     """Return the content of a file in a folder, or None if there is no such file.
 
@@ -303,7 +355,7 @@ def content(place: Path | str, name: str) -> bytes | None:
         ConfigError: the disk or the storage refuses.
     """
     try:
-        return folder(place).read(name)
+        return read_joined(folder(place), name)
     except OSError as error:
         raise ConfigError(f"{place}/{name} cannot be read: {error}. {storage_error_advice(error)}") from None
 
@@ -399,6 +451,37 @@ class FolderUploader:
         self.pending: set[str] = set()  # files whose current version is not uploaded yet
         self._refusals: dict[str, int] = {}  # consecutive ones, by file
         self._due = 0.0
+        self._starts: dict[str, int] = {}  # of the piece of each log that the next upload writes
+
+    def send(self, name: str, pauses: tuple[float, ...] | None = None) -> None:
+        """Upload a file, or the last piece of a log. Raises StorageError if it is refused."""
+        file, start = self.path / name, self._starts.get(name)
+        if start:
+            with open(file, "rb") as log:
+                log.seek(start)
+                if piece := log.read():
+                    self.storage.write(piece_name(name, start), piece, pauses)
+        else:
+            self.storage.put(file, name, pauses)
+        if name in LOGS:
+            if start is None:
+                remove_later_pieces(self.storage, name)
+            start, end = start or 0, file.stat().st_size
+            self._starts[name] = end if end - start >= PIECE else start
+        self.pending.discard(name)
+
+    def join_pieces(self, log: str) -> None:
+        """Let the next upload of a log replace all its pieces by one file."""
+        self._starts.pop(log, None)
+
+    def remove_log(self, log: str, table: str) -> None:
+        """Delete a log behind the URL, unless the table that has taken in its rows is still to be uploaded."""
+        self.join_pieces(log)
+        self.pending.discard(log)
+        if table not in self.pending:
+            with contextlib.suppress(StorageError):  # readers skip the rows that the table has
+                self.storage.remove(log)
+                remove_later_pieces(self.storage, log)
 
     def file(
         self, name: str, pauses: tuple[float, ...] | None = None, patience: int = 1, age: float = 0.0
@@ -414,7 +497,7 @@ class FolderUploader:
         self.pending.add(name)
         try:
             self.require_owner(age)
-            self.storage.put(self.path / name, name, pauses)
+            self.send(name, pauses)
         except StorageError as error:
             self._refusals[name] = self._refusals.get(name, 0) + 1
             if self._refusals[name] == patience:
@@ -425,7 +508,6 @@ class FolderUploader:
                     stacklevel=2,
                 )
         else:
-            self.pending.discard(name)
             self._refusals.pop(name, None)
 
     def upload_throttled(self, name: str) -> None:

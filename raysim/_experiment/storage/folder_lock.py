@@ -32,7 +32,7 @@ FILE = "owner.json"
 
 FILES = ("experiment.yaml", "run.json", "owner.json", "model.json", "data_notes.json", "metrics.jsonl",
          "metrics.parquet", "clients.parquet", "cohorts.parquet", "loggers.json", "study_variant.json",
-         "data_outline.json", "frozen.safetensors")  # fmt: skip
+         "data_outline.json", "frozen.safetensors", "clients.log", "cohorts.log")  # fmt: skip
 """Files in a run's folder. A new kind of file is added here, so that it is not taken for a user's."""
 
 FOLDERS = ("checkpoints", "figures")
@@ -45,7 +45,9 @@ PROBE = ("regimes.json", "regimes.csv", "regimes.txt", "regimes.png")
 
 _IN_CHECKPOINT = re.compile(r"manifest\.(json|unused)|server\.safetensors|rows\.url|rows-\d+\.safetensors")
 _TEMPORARY = r"\.[0-9a-f]{8}\.tmp"
-_TEMPORARY_FILE = re.compile(rf"({'|'.join(map(re.escape, FILES))}){_TEMPORARY}")
+_TEMPORARY_FILE = re.compile(
+    rf"({'|'.join(map(re.escape, FILES))}|{file_io.LATER_PIECE.pattern}){_TEMPORARY}"
+)
 _TEMPORARY_CHECKPOINT = re.compile(rf"\d+{_TEMPORARY}")
 _CHECKPOINT = re.compile(r"\d+(\.[0-9a-f]{8}\.(tmp|unused))?")
 
@@ -349,7 +351,7 @@ def remove_run(place: Path) -> None:
         (place / "figures" / FIGURE).unlink(missing_ok=True)
         # run.json is the last, so that an interrupted deletion leaves nothing that looks like a user's files.
         for name in sorted(file_io.list_folder(place), key=lambda name: name == manifest.STATUS):
-            if name in FILES or _TEMPORARY_FILE.fullmatch(name):
+            if name in FILES or _TEMPORARY_FILE.fullmatch(name) or file_io.LATER_PIECE.fullmatch(name):
                 (place / name).unlink()
         for folder in (place / "checkpoints", place / "figures", place):
             if folder.is_dir() and not folder.is_symlink() and not file_io.list_folder(folder):

@@ -16,7 +16,7 @@ from raysim._core.files.check_folder_names import command
 from raysim._core.plugin import ConfigError
 from raysim._core.server_state import Server
 from raysim._core.warning_categories import InfrastructureWarning, ResultWarning
-from raysim._experiment.storage import checkpoint, file_io, manifest
+from raysim._experiment.storage import checkpoint, file_io, manifest, table_logs
 from raysim._experiment.storage.manifest import (
     CLIENTS,
     COHORTS,
@@ -174,24 +174,19 @@ def read_metrics(place: Path | str) -> list[dict[str, Any]]:
     return rows
 
 
-def read_clients(place: Path | str, last: int | None = None, rows: int = 0) -> list[DataFrame]:
+def read_clients(place: Path | str, rows: int = 0) -> list[DataFrame]:
     """Return the table of clients, in a list that is empty if the run measured none.
 
     If the file is missing or damaged, that is a warning: a run continues without its rows.
 
     Args:
         place: a run's folder, a path or a URL.
-        last: the last round to return; None for all.
         rows: number of rows at the last checkpoint; 0 if unknown.
     """
-    import pandas as pd
     from pyarrow import ArrowException
 
     try:
-        content = manifest.read_verified_file(place, CLIENTS)
-        table = pd.DataFrame() if content is None else pd.read_parquet(io.BytesIO(content))
-        if len(table) < rows:
-            raise Damaged(f"it has {len(table)} of {rows} rows")
+        table = _read_table(place, CLIENTS, rows=rows)
     except (ValueError, OSError, ArrowException) as error:
         warnings.warn(
             f"{place}/{CLIENTS} is not what the run wrote ({error}). The results by client so far are lost, unless you "
@@ -200,7 +195,7 @@ def read_clients(place: Path | str, last: int | None = None, rows: int = 0) -> l
             stacklevel=2,
         )
         return []
-    return [table if last is None else table.loc[table["round"] <= last]] if len(table) else []
+    return [] if table is None or table.empty else [table]
 
 
 def read_cohorts(place: Path | str, round: int | None = None) -> DataFrame | None:
@@ -213,19 +208,46 @@ def read_cohorts(place: Path | str, round: int | None = None) -> DataFrame | Non
     Raises:
         ConfigError: the file is not what the run wrote.
     """
-    import pandas as pd
     from pyarrow import ArrowException
 
     try:
-        content = manifest.read_verified_file(place, COHORTS)
-        if content is None:
-            return None
-        chosen = None if round is None else [("round", "==", round)]
-        return pd.read_parquet(io.BytesIO(content), filters=chosen)
+        return _read_table(place, COHORTS, round)
     except (Damaged, OSError, ArrowException) as error:
         raise ConfigError(
             f"{place}/{COHORTS} is not what the run wrote: {error}. Restore it from a copy."
         ) from None
+
+
+def _read_table(place: Path | str, name: str, round: int | None = None, rows: int = 0) -> DataFrame | None:
+    """Return a table with the rows in its log, or only those of a round; None if there is no such table.
+
+    Raises:
+        Damaged: it has fewer than ``rows`` intact rows, or any damage if that number is 0.
+    """
+    import pandas as pd
+    import pyarrow as pa
+    from pyarrow import compute
+
+    log = file_io.content(
+        place, table_logs.LOG_OF[name]
+    )  # first, since the run may move its rows to the table
+    content = manifest.read_verified_file(place, name)
+    found = 0 if content is None else table_logs.open_parquet(content).metadata.num_rows
+    records, damage = table_logs.split_records(log or b"", found)
+    parts = [table_logs.open_parquet(record).read() for record in records]
+    found += sum(map(len, parts))
+    if found < rows or (damage and not rows):
+        raise Damaged(damage or f"it has {found} of {rows} rows")
+    if content is None:
+        return None
+    chosen = None if round is None else compute.field("round") == round
+    table = pd.read_parquet(io.BytesIO(content), filters=chosen)
+    if not parts:
+        return table
+    added = pa.concat_tables(parts, promote_options="permissive")
+    return pd.concat(
+        [table, (added if chosen is None else added.filter(chosen)).to_pandas()], ignore_index=True
+    )
 
 
 # ---- models ----------------------------------------------------------------------------------------------------------

@@ -81,10 +81,11 @@ def pack(folder: str, file: Path, checkpoints: bool) -> None:
 def _copy_order_key(path: str) -> tuple[int, str]:
     """Return the order in which to copy the files of a live run.
 
-    run.json comes after the tables of clients, whose latest versions it records, and before metrics.jsonl, whose lines
-    it counts.
+    A table comes after its log, whose rows it may take in meanwhile. run.json comes after the tables, whose latest
+    versions it records, and before metrics.jsonl, whose lines it counts.
     """
-    return {"clients.parquet": 0, "cohorts.parquet": 0, "run.json": 1}.get(Path(path).name, 2), path
+    order = {"clients.log": 0, "cohorts.log": 0, "clients.parquet": 1, "cohorts.parquet": 1, "run.json": 2}
+    return order.get(Path(path).name, 3), path
 
 
 def add_file(tar: tarfile.TarFile, path: Path, name: str) -> None:
@@ -130,7 +131,11 @@ def copy(url: str, root: Path, checkpoints: bool) -> None:
     try:
         for name in names_in_download(source.files(), checkpoints):
             (root / name).parent.mkdir(parents=True, exist_ok=True)
-            source.get(name, root / name)
+            if Path(name).name in file_io.LOGS:
+                if (log := file_io.read_joined(source, name)) is not None:
+                    (root / name).write_bytes(log)
+            elif not file_io.LATER_PIECE.fullmatch(Path(name).name):
+                source.get(name, root / name)
     except StorageError as error:
         raise ConfigError(
             f"The run at {url} cannot be copied: {error}. {storage_error_advice(error)}"

@@ -20,6 +20,7 @@ from aiohttp import web
 from raysim._core.plugin import ConfigError
 from raysim._experiment.config.yaml_text import read_yaml
 from raysim._experiment.storage.file_io import Storage
+from raysim._experiment.storage.table_logs import LOG_OF
 from raysim._tools.web import draw_figures
 from raysim._tools.web.helper_process import HelperProcess
 from raysim._tools.web.index.folder_scan import SWEEP, FolderScanner
@@ -59,15 +60,20 @@ Stamps = dict[str, Any]
 def source_file_stamps(place: Path | str) -> Stamps:
     """Return the files in a folder that figures and tables are drawn from, ignoring symbolic links."""
     if isinstance(place, str):  # only runs are shown for URLs
-        sizes = Storage(place).entries("")
-        return {name: sizes[name] for name in (EXPERIMENT, CLIENTS, COHORTS) if sizes.get(name) is not None}
-    by_name = {}
-    for name in (EXPERIMENT, CLIENTS, COHORTS, *SWEEP, *PROBE):
+        by_name: Stamps = Storage(place).entries("")
+        shown = EXPERIMENT, CLIENTS, COHORTS
+    else:
+        by_name, shown = {}, (EXPERIMENT, CLIENTS, COHORTS, *SWEEP, *PROBE)
         with contextlib.suppress(OSError):
-            facts = (place / name).lstat()
-            if stat.S_ISREG(facts.st_mode):
-                by_name[name] = (facts.st_ino, facts.st_size, facts.st_mtime_ns)
-    return by_name
+            for file in place.iterdir():
+                with contextlib.suppress(OSError):
+                    facts = file.lstat()
+                    stamp = facts.st_ino, facts.st_size, facts.st_mtime_ns
+                    by_name[file.name] = stamp if stat.S_ISREG(facts.st_mode) else None
+    for table, log in LOG_OF.items():  # a table is read with its log, which may be in pieces
+        stamps = [by_name.get(table), *(by_name[name] for name in sorted(by_name) if name.startswith(log))]
+        by_name[table] = stamps if all(stamps) else None
+    return {name: by_name[name] for name in shown if by_name.get(name)}
 
 
 def figure_types(scan: FolderScanner, path: str, files: Stamps) -> dict[str, Stamps]:

@@ -228,7 +228,9 @@ def test_the_first_results_by_client_after_those_of_an_earlier_release(measured,
     with pytest.raises(Killed):
         rs.resume(measured)
     assert len(json.loads((measured / "run.json").read_text())["files"]["clients.parquet"]) == 2
-    assert read_run_folder.read_clients(measured)[0].equals(before)
+    [found] = read_run_folder.read_clients(measured)
+    assert found[: len(before)].equals(before)
+    assert set(found["round"][len(before) :]) == {3, 4}  # from the log
 
 
 def test_an_edited_number_in_run_json(measured):

@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Literal, Protocol
 
 from raysim._core.plugin import ConfigError
-from raysim._experiment.storage.file_io import Storage, is_url
+from raysim._experiment.storage.file_io import Storage, is_url, piece_name, piece_starts, read_joined
 from raysim._experiment.storage.report_files import DATA as REPORT
 from raysim._report.job_progress_data import FILE as PROGRESS
 
@@ -190,15 +190,18 @@ class UrlFolderScanner:
                 yield from self._below(f"{path}/{name}" if path else name, depth + 1)
 
     def _stat_remote_folder(self, kind: Kind, inside: Mapping[str, tuple[int, str] | None]) -> ScannedFolder:
-        files = {name: entry for name in FILES[kind] if (entry := inside.get(name))}
-        return ScannedFolder(
-            kind, {name: (0, size, self._file_version(name, tag)) for name, (size, tag) in files.items()}
-        )
+        sizes = {name: entry[0] for name, entry in inside.items() if entry}
+        stamps = {}
+        for name in FILES[kind]:
+            start = piece_starts(name, sizes)[-1]
+            if last := inside.get(piece_name(name, start)):
+                stamps[name] = 0, start + last[0], self._file_version(name, last[1])
+        return ScannedFolder(kind, stamps)
 
     def _file_version(self, name: str, tag: str) -> int:
         """A number that changes with the file. If the storage reports no changes, a status always counts as changed."""
         return zlib.crc32(tag.encode()) if tag or name not in ("run.json", PROGRESS) else self._scans
 
     def read(self, path: str, name: str, start: int = 0) -> bytes:
-        """See ``FolderScanner``. Storage is read in whole files."""
-        return (self.storage.read(f"{path}/{name}" if path else name) or b"")[start:]
+        """See ``FolderScanner``. Storage is read in whole files, or whole pieces of a log."""
+        return read_joined(self.storage, f"{path}/{name}" if path else name, start) or b""
