@@ -39,7 +39,7 @@ from raysim._core.files.fsspec_storage import reason
 from raysim._core.machine import portable_kernels
 from raysim._core.machine.usable_cores import cores
 from raysim._core.placement import IN_JOB, Placement
-from raysim._core.user_code.save_and_restore_variables import SavedVariables
+from raysim._core.user_code.variable_snapshot import Snapshot
 from raysim._core.warning_categories import PerformanceWarning
 from raysim._experiment import config
 from raysim._experiment.simulation import Simulation
@@ -166,11 +166,11 @@ class JobWorkload:
                 return self.capacity.processes if self.capacity.seconds > local_time_and_memory.WORTH else 0
         return 0
 
-    def _snapshot_user_variables(self) -> SavedVariables:
+    def _snapshot_user_variables(self) -> Snapshot:
         parts = (
             self.user_program_components.values()
         )  # arrays of examples are only read, so they need no copy
-        return SavedVariables([(part.loss, part.augment) if type(part) is Arrays else part for part in parts])
+        return Snapshot([(part.loss, part.augment) if type(part) is Arrays else part for part in parts])
 
     def can_use_local_pool(self, hardware: Hardware) -> bool:
         """Return whether the job can train in several processes without Ray, on this hardware."""

@@ -28,7 +28,7 @@ from raysim._coordinator.invariants.small_experiment import (
 from raysim._coordinator.prepare import PreparedExperiment
 from raysim._core.files import job_input_cache
 from raysim._core.server_state import Server
-from raysim._core.user_code.save_and_restore_variables import SavedVariables
+from raysim._core.user_code.variable_snapshot import Snapshot
 from raysim._experiment.simulation import Simulation
 
 from .eligibility import differences, stackable
@@ -103,7 +103,7 @@ def _why_not_vectorisable(specimen: SmallExperiment, simulations: Sequence[Simul
     )
 
 
-def _check_cache_key(simulations: Sequence[Simulation], variables: SavedVariables) -> tuple[object, ...]:
+def _check_cache_key(simulations: Sequence[Simulation], variables: Snapshot) -> tuple[object, ...]:
     """Return what stacks must have in common to share a verdict: job, code, and all values that they do not vary."""
     inputs = job_input_cache.CURRENT.get()  # between two jobs, a notebook may change what the code reads
     code = frozenset(function.__code__ for function in variables.functions)

@@ -25,9 +25,8 @@ from torch import Tensor
 from raysim._clients.regularisers import correction, proximal
 from raysim._clients.rows.client_state_store import ClientRowStore
 from raysim._core.common.ownership import is_built_in
-from raysim._core.user_code.detect_variable_changes import WatchedVariables
 from raysim._core.user_code.names_in_bytecode import nested_code_objects
-from raysim._core.user_code.save_and_restore_variables import SavedVariables
+from raysim._core.user_code.variable_snapshot import Snapshot
 from raysim._exchange.channel.requests_and_replies import Exchange
 from raysim._exchange.rule import Rule
 from raysim._experiment.simulation import Simulation
@@ -71,9 +70,7 @@ def count_client_state_rows(rule: Rule) -> int:
 
 @functools.lru_cache(maxsize=64)
 def _has_client_state_access(cls: type) -> bool:
-    codes = (
-        code for function in SavedVariables(cls).functions for code in nested_code_objects(function.__code__)
-    )
+    codes = (code for function in Snapshot(cls).functions for code in nested_code_objects(function.__code__))
     return any({"state", "rows"} <= set(code.co_names) for code in codes)
 
 
@@ -89,7 +86,7 @@ class UserRuleGuard:
     def __init__(self, simulations: Sequence[Simulation], rows: ClientRowStore, P: int) -> None:
         first = simulations[0]
         self._name = type(first.rule).__name__
-        self._variables = WatchedVariables([sim.rule for sim in simulations])
+        self._variables = Snapshot([sim.rule for sim in simulations], is_watched=True)
         self._may_keep = (
             count_client_state_rows(first.rule) or first.uplink or first.local.keep_state or first.keep
         )

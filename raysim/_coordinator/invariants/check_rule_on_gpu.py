@@ -21,7 +21,7 @@ from raysim._coordinator.invariants.small_experiment import (
 )
 from raysim._core.plugin import Schedule
 from raysim._core.user_code.names_in_bytecode import nested_code_objects
-from raysim._core.user_code.save_and_restore_variables import SavedVariables
+from raysim._core.user_code.variable_snapshot import Snapshot
 from raysim._exchange.rule import Rule
 from raysim._experiment.config import own_parts
 from raysim._experiment.simulation import Simulation
@@ -38,7 +38,7 @@ def why_rule_may_fail_on_gpu(sim: Simulation) -> str:
     variables = snapshot_user_variables([sim])
     if variables.lasting:
         return f"{name} cannot be tried on it without leaving traces, because of its '{variables.lasting}'"
-    of_parts = SavedVariables([part.instance or part.thing for part in parts])
+    of_parts = Snapshot([part.instance or part.thing for part in parts])
     codes = [code for function in of_parts.functions for code in nested_code_objects(function.__code__)]
     # The methods of ``Rule`` run at the server, which is on the CPU either way.
     reached: dict[CodeType, set[int]] = {code: set() for code in codes if not hasattr(Rule, code.co_name)}

@@ -36,7 +36,7 @@ from raysim._core.interfaces import Dataset, Partition
 from raysim._core.placement import Placement
 from raysim._core.plugin import ConfigError, DataError
 from raysim._core.server_state import Server
-from raysim._core.user_code.save_and_restore_variables import SavedVariables
+from raysim._core.user_code.variable_snapshot import Snapshot
 from raysim._exchange.channel.async_arrivals import Arrivals
 from raysim._exchange.channel.clients_api import Clients
 from raysim._exchange.channel.requests_and_replies import Exchange, Partial
@@ -121,13 +121,13 @@ def shrink_experiment(sim: Simulation, level: int, device: str = "cpu") -> Simul
     )
 
 
-def snapshot_user_variables(simulations: Sequence[Simulation]) -> SavedVariables:
+def snapshot_user_variables(simulations: Sequence[Simulation]) -> Snapshot:
     """Save what the parts of some experiments can change."""
-    return SavedVariables([getattr(sim, field) for sim in simulations for field in METHOD])
+    return Snapshot([getattr(sim, field) for sim in simulations for field in METHOD])
 
 
 @contextlib.contextmanager
-def hide_side_effects(variables: SavedVariables) -> Iterator[None]:
+def hide_side_effects(variables: Snapshot) -> Iterator[None]:
     """Run the user's code without prints, logs or warnings, and undo its draws and its changes of variables."""
     with contextlib.ExitStack() as stack:
         stack.callback(variables.restore)
@@ -142,7 +142,7 @@ def hide_side_effects(variables: SavedVariables) -> Iterator[None]:
 
 
 @contextlib.contextmanager
-def suppress_side_effects(variables: SavedVariables) -> Iterator[None]:
+def suppress_side_effects(variables: Snapshot) -> Iterator[None]:
     """Do as ``hide_side_effects`` for small copies, which share what they prepare and take one thread."""
     with hide_side_effects(variables), PreparationCache().active(), threads(1):
         yield
@@ -179,7 +179,7 @@ class SmallExperiment:
         warnings: of its rounds.
     """
 
-    def __init__(self, simulation: Simulation, variables: SavedVariables, most_flops: float = np.inf) -> None:
+    def __init__(self, simulation: Simulation, variables: Snapshot, most_flops: float = np.inf) -> None:
         self.simulation = simulation
         self.variables = variables
         self.level = 0
@@ -216,7 +216,7 @@ class SmallExperiment:
 
     @classmethod
     def of(
-        cls, sim: Simulation, variables: SavedVariables, most_flops: float = np.inf, device: str = "cpu"
+        cls, sim: Simulation, variables: Snapshot, most_flops: float = np.inf, device: str = "cpu"
     ) -> SmallExperiment:
         """Return the smallest copy that runs: parts may need their steps or clients, and fail in any way without."""
         for level in range(4):
@@ -231,7 +231,7 @@ class SmallExperiment:
         raise AssertionError("the last level returns or raises")
 
     @classmethod
-    def with_original_local_steps(cls, sim: Simulation, variables: SavedVariables) -> SmallExperiment:
+    def with_original_local_steps(cls, sim: Simulation, variables: Snapshot) -> SmallExperiment:
         """Return the smallest copy that takes as many local steps as the experiment, if that is affordable."""
         specimen = cls.of(sim, variables)
         steps = sim.local.steps or specimen.estimate_local_steps(sim)

@@ -17,7 +17,7 @@ from raysim._core import streams
 from raysim._core.local_training_settings import Local
 from raysim._core.optimizer_calls import call_optimizer_step, init_optimizer_state, is_user_optimizer
 from raysim._core.optimizer_interface import Optimizer
-from raysim._core.user_code.save_and_restore_variables import SavedVariables
+from raysim._core.user_code.variable_snapshot import Snapshot
 from raysim._core.warning_categories import TrainingWarning
 
 MOST_STEPS = 64
@@ -48,7 +48,7 @@ def safe_block_size_for_optimizer(
 
 def _has_cross_client_updates(local: Local, layout: Layout) -> bool:
     """Return whether a client's steps change with the weights of another one."""
-    variables = SavedVariables(local)
+    variables = Snapshot(local)
     if variables.lasting:
         return False
     optimizer = layout.local(local).optimizer

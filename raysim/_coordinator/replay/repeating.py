@@ -13,8 +13,8 @@ from raysim._coordinator.invariants.small_experiment import hide_side_effects
 from raysim._coordinator.listeners.events import EventLog
 from raysim._coordinator.replay.digests import Digests
 from raysim._core.server_state import Server
-from raysim._core.user_code.save_and_restore_variables import SavedVariables
 from raysim._core.user_code.undo_file_changes import undo_file_changes
+from raysim._core.user_code.variable_snapshot import Snapshot
 from raysim._experiment import config
 from raysim._report.events import STOP, Event, RoundDone
 
@@ -78,10 +78,10 @@ Repeat = Callable[[Request], list[Trace]]
 """Repeats the experiments of a request in the way in which they were first run."""
 
 
-def save_variables(simulations: Sequence[Simulation], but: tuple[str, ...] = ("loggers",)) -> SavedVariables:
+def save_variables(simulations: Sequence[Simulation], but: tuple[str, ...] = ("loggers",)) -> Snapshot:
     """Save all that the user's parts of some experiments can reach, except from some fields."""
     parts = (part for sim in simulations for part in config.own_parts(sim) if not part.where.startswith(but))
-    return SavedVariables([each for part in parts for each in (part.thing, part.instance)])
+    return Snapshot([each for part in parts for each in (part.thing, part.instance)])
 
 
 @contextlib.contextmanager

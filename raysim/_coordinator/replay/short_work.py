@@ -26,7 +26,7 @@ from raysim._coordinator.worker_group import LocalWorkerGroup
 from raysim._core.files import job_input_cache, path_fields
 from raysim._core.user_code import import_paths
 from raysim._core.user_code.record_comparison import REPLAY
-from raysim._core.user_code.save_and_restore_variables import SavedVariables
+from raysim._core.user_code.variable_snapshot import Snapshot
 from raysim._experiment import config
 from raysim._experiment.simulation import Simulation
 
@@ -107,16 +107,12 @@ def _refuse_children() -> Iterator[None]:
         process.daemon = before
 
 
-def _save_variables(simulation: Simulation) -> SavedVariables:
-    return SavedVariables(
-        [each for part in config.own_parts(simulation) for each in (part.thing, part.instance)]
-    )
+def _save_variables(simulation: Simulation) -> Snapshot:
+    return Snapshot([each for part in config.own_parts(simulation) for each in (part.thing, part.instance)])
 
 
 def _acts_outside(simulation: Simulation) -> bool:
-    return bool(
-        SavedVariables([getattr(simulation, name) for name in (*METHOD, "evaluation", "model")]).lasting
-    )
+    return bool(Snapshot([getattr(simulation, name) for name in (*METHOD, "evaluation", "model")]).lasting)
 
 
 def _count_data_bytes(simulation: Simulation) -> int:
@@ -133,7 +129,7 @@ def _count_data_bytes(simulation: Simulation) -> int:
     return total
 
 
-def _prepare_small_copy(simulation: Simulation, variables: SavedVariables) -> Callable[[int], Observed]:
+def _prepare_small_copy(simulation: Simulation, variables: Snapshot) -> Callable[[int], Observed]:
     """Return a function that runs the copy from a start; see ``perturb_initial_model``."""
     specimen = SmallExperiment.of(simulation, variables, QUICK)
     train = specimen.runner(specimen.prepared, {MODEL, "the metric train_loss"}.__contains__)

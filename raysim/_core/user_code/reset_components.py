@@ -12,17 +12,17 @@ import weakref
 from collections.abc import Iterable, Iterator
 from typing import Any, NamedTuple
 
-from raysim._core.user_code.detect_variable_changes import WatchedVariables
 from raysim._core.user_code.traversal import PLAIN, raw_instance_dict
+from raysim._core.user_code.variable_snapshot import Snapshot
 
 _UNSET = object()
 
 
-class _AttributeSnapshot(NamedTuple):
+class _Attribute(NamedTuple):
     """An attribute's value, and its saved contents unless other variables share it."""
 
     value: Any
-    contents: WatchedVariables | None
+    contents: Snapshot | None
 
     def is_in(self, attributes: dict[str, Any], name: str) -> bool:
         """Return whether the attribute is still like this."""
@@ -31,7 +31,7 @@ class _AttributeSnapshot(NamedTuple):
         )
 
 
-_CHANGED: dict[int, dict[str, tuple[_AttributeSnapshot, _AttributeSnapshot]]] = {}
+_CHANGED: dict[int, dict[str, tuple[_Attribute, _Attribute]]] = {}
 """By the id of a part, each attribute that its last run has changed: before and after that run."""
 
 
@@ -61,7 +61,7 @@ def track_attribute_changes(parts: Iterable[object]) -> Iterator[None]:
         yield
     finally:
         for (part, attributes), before in zip(watched, states, strict=True):
-            pairs = {name: before.get(name, _AttributeSnapshot(_UNSET, None)) for name in before | attributes}
+            pairs = {name: before.get(name, _Attribute(_UNSET, None)) for name in before | attributes}
             changed = {
                 name: (state, _snapshot_value(attributes.get(name, _UNSET)))
                 for name, state in pairs.items()
@@ -72,13 +72,13 @@ def track_attribute_changes(parts: Iterable[object]) -> Iterator[None]:
                 weakref.finalize(part, _CHANGED.pop, id(part), None)
 
 
-def _snapshot_attribute(attributes: dict[str, Any], name: str) -> _AttributeSnapshot:
+def _snapshot_attribute(attributes: dict[str, Any], name: str) -> _Attribute:
     """A list that the program has handed in is the program's, and may collect from all runs."""
     alone = {name: object()}
     is_shared = sys.getrefcount(attributes[name]) > sys.getrefcount(alone[name])
-    return _AttributeSnapshot(attributes[name], None) if is_shared else _snapshot_value(attributes[name])
+    return _Attribute(attributes[name], None) if is_shared else _snapshot_value(attributes[name])
 
 
-def _snapshot_value(value: Any) -> _AttributeSnapshot:
+def _snapshot_value(value: Any) -> _Attribute:
     is_plain = type(value) in PLAIN or value is _UNSET
-    return _AttributeSnapshot(value, None if is_plain else WatchedVariables(value, with_code=False))
+    return _Attribute(value, None if is_plain else Snapshot(value, with_code=False, is_watched=True))

@@ -74,7 +74,7 @@ def test_nothing_else_writes_tables():
     found = {file.relative_to(ROOT).as_posix() for file, text in texts.items() if re.search(writers, text)}
     reader = "raysim/_core/files/tables/column_type_inference.py"  # hands cells to pyarrow, in memory
     # This looks for such names in the user's code.
-    found.remove("raysim/_core/user_code/save_and_restore_variables.py")
+    found.remove("raysim/_core/user_code/variable_snapshot.py")
     assert found == {
         reader,
         "raysim/_core/files/tables/csv_writer.py",
