@@ -38,6 +38,14 @@ export function show(changes, step = false) {
   else keep();
 }
 
+/** Change the view at once, but draw it only after a pause. The page may be drawn sooner, and must keep what was typed. */
+export function showTyped(changes) {
+  Object.assign(view, changes);
+  showAfterPause();
+}
+
+const showAfterPause = settled(() => show({}), 150);
+
 // Browsers reject frequent changes of the URL, as when a slider moves.
 const keep = settled(() => history.replaceState(null, "", `#${written(view)}`), 200);
 

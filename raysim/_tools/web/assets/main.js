@@ -1,6 +1,6 @@
 // The page: the table of runs, details, charts, and the pages for jobs, new runs and the cluster.
 
-import {onView, show, view} from "./address.js";
+import {onView, show, showTyped, view} from "./address.js";
 import {get} from "./asking.js";
 import {Charts, drawingOf, usualOf} from "./charts.js";
 import {Cluster} from "./cluster.js";
@@ -15,7 +15,7 @@ import {whole} from "./numbers.js";
 import {follow, metric, runs, server} from "./runs.js";
 import {Start} from "./start.js";
 import {Table, columns, sorted} from "./table.js";
-import {html, isDark, render, settled, useEffect, useState} from "./view.js";
+import {html, isDark, render, useEffect, useState} from "./view.js";
 
 function App() {
   useKeys();
@@ -121,13 +121,11 @@ function Head() {
   `;
 }
 
-const search = settled((filter) => show({filter, page: 0}), 150);
-
 function Search({folders, names, chosen, unclear, folded, found, all}) {
   const choose = (name, more) => (event) => show({[name]: event.target.value, page: 0, ...more});
   return html`
     <form class="search" role="search" onSubmit=${(event) => event.preventDefault()}>
-      <input id="filter" type="search" value=${view.filter} onInput=${(event) => search(event.target.value)}
+      <input id="filter" type="search" value=${view.filter} onInput=${(event) => showTyped({filter: event.target.value, page: 0})}
         placeholder="words, or local.optimizer.lr>0.1 ( / )" aria-label="filter runs" />
       <span class=${unclear ? "wrong" : "quiet"} role="status">
         ${unclear || (found === all ? `${whole(all)} ${folded && !view.unfold ? "other " : ""}run${all === 1 ? "" : "s"}` : `${found} of ${all} runs`)}
