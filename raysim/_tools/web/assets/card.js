@@ -3,7 +3,7 @@
 import {Chart, symbol} from "./chart.js";
 import {shown} from "./numbers.js";
 import {save} from "./save.js";
-import {html, useEffect, useRef, useState} from "./view.js";
+import {ActionButton, html, useEffect, useRef, useState} from "./view.js";
 
 /** `lines` have {id, name, colour, dash}; `children` follow them. */
 export function Legend({lines, lit, light, children}) {
@@ -67,8 +67,8 @@ export function Card({heading, title, curves, x, y, logs, lit, light, children})
         <span>${heading}</span>
         <span class="tools">
           ${["png", "svg", "csv"].map((kind) => html`
-            <button disabled=${!count} title=${`save as ${kind.toUpperCase()}`}
-              onClick=${() => save(chart.current, title, kind)}>${kind}</button>
+            <${ActionButton} disabled=${!count} title=${`save as ${kind.toUpperCase()}`}
+              act=${() => save(chart.current, title, kind)}>${kind}<//>
           `)}
           ${children}
         </span>

@@ -3,7 +3,7 @@
 import {get, post} from "./asking.js";
 import {duration, shown} from "./numbers.js";
 import {metric} from "./runs.js";
-import {html, useEffect, useState} from "./view.js";
+import {ActionButton, html, useEffect, useState} from "./view.js";
 
 const PAUSE = 5000; // milliseconds between two requests
 
@@ -20,15 +20,16 @@ export function Cluster() {
   if (found.error) return html`<p class="wrong" role="status">${found.error}</p>`;
   const act = (what, id) => {
     setSaid(`${what} ${id} …`);
-    post(`api/cluster/${what}`, {id}).then(({message}) => setSaid(message), (error) => setSaid(error.message)).then(ask);
+    return post(`api/cluster/${what}`, {id}).then(({message}) => setSaid(message), (error) => setSaid(error.message)).then(ask);
   };
+  // The answer stands below the table. Above, it would move another job's button under the second click of a double click.
   return html`
     <section class="cluster" aria-label="cluster">
       <h2>${found.address}</h2>
       <${Nodes} nodes=${found.nodes} />
       <h3>Jobs${found.waiting > 0 && html` <span class="quiet">${found.waiting} waiting</span>`}</h3>
-      ${said && html`<p role="status">${said}</p>`}
       ${found.jobs.length ? html`<${Jobs} jobs=${found.jobs} act=${act} />` : html`<p class="quiet">No runs have been submitted yet.</p>`}
+      ${said && html`<p role="status">${said}</p>`}
     </section>
   `;
 }
@@ -56,7 +57,7 @@ function Nodes({nodes}) {
 }
 
 function Jobs({jobs, act}) {
-  const button = (what, id) => html`<button onClick=${() => act(what, id)}>${what}</button>`;
+  const button = (what, id) => html`<${ActionButton} key=${what} act=${() => act(what, id)}>${what}<//>`;
   const goes = (job) => ["RUNNING", "WAITING"].includes(job.state);
   return html`
     <div class="scrolled">

@@ -7,7 +7,7 @@ import {worded} from "./fields.js";
 import {titled} from "./folders.js";
 import {metric, server} from "./runs.js";
 import {shown} from "./numbers.js";
-import {Copied, html, useEffect, useState} from "./view.js";
+import {ActionButton, Copied, html, useEffect, useState} from "./view.js";
 
 /** A run; `runs` are its seeds, and `fields` those in which the runs of its folder differ. */
 export function Details({run, runs, fields}) {
@@ -77,7 +77,7 @@ function Stop({run}) {
   const stop = () => post("api/runs/stop", {path: run.path}).then(({message}) => setSaid(message), (error) => setSaid(error.message));
   const goes = (["running", "waiting", "starting"].includes(run.status) || run.kind === "queued") && !server.report;
   const word = run.status === "failed" ? "remove" : "stop";
-  return html`${goes && html`<button class="stop" onClick=${stop}>${word}</button>`} ${said && html`<span role="status">${said}</span>`}`;
+  return html`${goes && html`<${ActionButton} class="stop" act=${stop}>${word}<//>`} ${said && html`<span role="status">${said}</span>`}`;
 }
 
 /**

@@ -1,8 +1,8 @@
 // Start a run from YAML, which is checked while you type.
 
-import {show} from "./address.js";
+import {show, view} from "./address.js";
 import {post} from "./asking.js";
-import {html, settled, useEffect, useMemo, useRef, useState} from "./view.js";
+import {html, settled, useEffect, useMemo, useRef, useSingleAction, useState} from "./view.js";
 
 const PAUSE = 400; // milliseconds after the last key
 
@@ -22,11 +22,16 @@ function draft() {
   return before ?? EXAMPLE;
 }
 
+/** The table with a new run at its top. Charts show only ticked runs if there are any, so it joins them. */
+function viewOfNewRun(path) {
+  const ticked = view.ticked.length ? [...view.ticked, path] : [];
+  return {tab: "runs", run: path, ticked, sort: "", page: 0, filter: "", folder: "", only: []};
+}
+
 export function Start({cluster}) {
   const [text, setText] = useState(draft);
   const [found, setFound] = useState(null);
   const [where, setWhere] = useState("here");
-  const [sent, setSent] = useState("");
   const latest = useRef(0);
 
   const check = useMemo(() => settled(async (written) => {
@@ -40,17 +45,14 @@ export function Start({cluster}) {
     check(text);
   }, [text]);
 
-  const start = async () => {
-    setSent("Starting …");
+  const [start, isStarting] = useSingleAction(async () => {
     try {
       const {path, id} = await post("api/experiment/start", {text, where});
-      setSent("");
-      show(where === "here" ? {tab: "runs", run: path, sort: "", filter: "", folder: "", only: []} : {tab: "cluster", run: id}, true);
+      show(where === "here" ? viewOfNewRun(path) : {tab: "cluster", run: id}, true);
     } catch (error) {
-      setSent("");
       setFound({ok: false, message: error.message, line: error.line});
     }
-  };
+  });
   const keys = (event) => {
     if (event.key === "Enter" && (event.ctrlKey || event.metaKey) && found?.ok) start();
   };
@@ -66,7 +68,7 @@ export function Start({cluster}) {
             <option value="here">on this machine</option><option value="cluster">on the cluster</option>
           </select></label>
         `}
-        <button class="main" disabled=${!found?.ok || Boolean(sent)} onClick=${start}>start</button> ${sent}
+        <button class="main" disabled=${!found?.ok || isStarting} onClick=${start}>start</button> ${isStarting && found?.ok && "Starting …"}
       </p>
       <${Editor} ...${{text, setText, keys}} line=${found?.ok === false ? found.line : null} />
       <p class="quiet">List all components and their fields with <code>raysim describe</code>.</p>

@@ -1,7 +1,7 @@
 // Shared by all components: templates, hooks, and text to copy.
 
 import {h} from "./vendor/preact.js";
-import {useState} from "./vendor/hooks.js";
+import {useRef, useState} from "./vendor/hooks.js";
 import htm from "./vendor/htm.js";
 
 export {Component, render} from "./vendor/preact.js";
@@ -16,6 +16,31 @@ export function settled(act, milliseconds) {
     clearTimeout(timer);
     timer = setTimeout(() => act(...values), milliseconds);
   };
+}
+
+const DOUBLE_CLICK = 500; // milliseconds
+
+/** Returns `act`, guarded against being called again while it is under way or just after, and whether that is so. */
+export function useSingleAction(act) {
+  const isLocked = useRef(false); // a state would change only when the component is drawn again
+  const [isBusy, setBusy] = useState(false);
+  const lock = (now) => setBusy((isLocked.current = now));
+  const guarded = async () => {
+    if (isLocked.current) return;
+    lock(true);
+    try {
+      await act();
+    } finally {
+      setTimeout(() => lock(false), DOUBLE_CLICK);
+    }
+  };
+  return [guarded, isBusy];
+}
+
+/** A button for what must not happen twice. */
+export function ActionButton({act, disabled, children, ...attributes}) {
+  const [guarded, isBusy] = useSingleAction(act);
+  return html`<button ...${attributes} disabled=${disabled} aria-disabled=${disabled || isBusy} onClick=${guarded}>${children}</button>`;
 }
 
 /** Whether the page is dark, by its own button or the system's setting. */
