@@ -39,8 +39,14 @@ export function State({job}) {
     <span class="quiet">${job.kind}</span>
     ${job.state && html`
       <span class="status ${job.state}">${job.state}</span>
-      ${job.state !== "finished" && html`<progress value=${job.share} aria-label="progress"></progress>`}
+      ${job.state !== "finished" && html`<${Bar} job=${job} />`}
       <span class="quiet">${job.summary}</span>
     `}
   `;
+}
+
+/** A job's share is whole once the runs that it first planned have ended, although a study may take further looks. */
+function Bar({job}) {
+  if (job.share < 1) return html`<progress key="known" value=${job.share} aria-label="progress"></progress>`;
+  return html`${job.state === "running" && html`<progress aria-label="progress"></progress>`}<span>more runs may follow</span>`;
 }
