@@ -48,11 +48,13 @@ class Watched:
         browser: to open it in.
         url: of a file, or of the server with its token.
         size: width and height of the window.
+        options: of Playwright's context. The pixel ratio is 2 by default, as on most laptops.
     """
 
     def __init__(self, browser, url, size=(1400, 1000), **options):
         self.url, has_token, _ = url.partition("login#token=")
         self.login, self.complaints = url if has_token else None, []
+        options = {"device_scale_factor": 2, **options}
         self.context = browser.new_context(viewport={"width": size[0], "height": size[1]}, **options)
         self.page = self.context.new_page()
         self.page.set_default_timeout(100_000)

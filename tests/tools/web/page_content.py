@@ -2,6 +2,7 @@
 
 import contextlib
 from pathlib import Path
+from xml.etree import ElementTree
 
 from tests.tools.web.browser import until
 from tests.tools.web.made_runs import row
@@ -39,6 +40,12 @@ def saved(page, kind):
                 page.get_by_role("button", name=kind, exact=True).first.click()
             return Path(download.value.path()).read_text(encoding="utf-8")
     raise AssertionError(f"The button {kind} saves nothing.")
+
+
+def drawn(page):
+    """Names of the lines that the first chart draws."""
+    legend = ElementTree.fromstring(saved(page, "svg")).find("{*}g[@class='legend']")
+    return ["".join(entry.itertext()) for entry in legend]
 
 
 def bytes_of_ten_rounds(watched, live, runs, charts):

@@ -16,7 +16,7 @@ from tests.tools.submit.fakes import line
 from tests.tools.web.browser import Watched, until
 from tests.tools.web.fake_cluster import ADDRESS
 from tests.tools.web.made_runs import MadeRun, falling, many, row, with_fields
-from tests.tools.web.page_content import bytes_of_ten_rounds, cells, heads, saved
+from tests.tools.web.page_content import bytes_of_ten_rounds, cells, drawn, heads, saved
 
 pytestmark = [pytest.mark.slow, pytest.mark.external]
 
@@ -34,11 +34,6 @@ model: {name: MLP, hidden: [4]}
 local: {optimizer: {name: SGD, lr: 0.1}, steps: 1, batch_size: 4}
 rounds: 3
 """
-
-
-def drawn(page):
-    """Names of the lines that the first chart draws."""
-    return re.findall(r'<text x="[\d.]+" y="4[\d.]+">([^<]+)</text>', saved(page, "svg"))
 
 
 def test_personal_runs_are_shown_by_their_clients_models(tmp_path, served):

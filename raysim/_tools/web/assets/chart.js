@@ -79,7 +79,7 @@ export class Chart {
    * @param logs whether each axis is logarithmic.
    */
   draw(curves, x, y, logs) {
-    const given = [isDark(), ...curves];
+    const given = [isDark(), devicePixelRatio, ...curves];
     if (this.given?.length === given.length && given.every((each, i) => each === this.given[i])) return;
     this.given = given;
     if (!curves.length) return this.clear();
@@ -96,7 +96,7 @@ export class Chart {
     const across = rangeWithin(this.curves.map((c) => c.xs), logs[0], x);
     const up = y.loss && !logs[1] ? rangeOfLoss(ys) : rangeWithin(ys, logs[1], y);
     this.full = [across, up];
-    const shape = JSON.stringify([isDark(), logs, axes, this.curves.map((c) => [c.id, c.colour, c.dash, c.scatter, !!c.raw])]);
+    const shape = JSON.stringify([isDark(), devicePixelRatio, logs, axes, this.curves.map((c) => [c.id, c.colour, c.dash, c.scatter, !!c.raw])]);
     if (this.plot && shape === this.shape) {
       this.plot.setData(this.data(), false); // the same lines with new points
       this.fit();
@@ -119,7 +119,8 @@ export class Chart {
     this.plot?.destroy();
     const style = getComputedStyle(this.element);
     const [ink, grid] = [style.color, style.outlineColor];
-    const [letter, font] = [this.letter, `${0.85 * this.letter}px ${style.fontFamily}`];
+    const letter = this.letter;
+    const font = `${Math.round(0.85 * letter)}px ${style.fontFamily}`; // uPlot scales only whole sizes by the pixel ratio
     const axis = (i) => ({
       ...{stroke: ink, font, labelFont: font, label: this.axes[i].title, labelSize: 1.5 * letter, size: (i ? 4 : 2.2) * letter},
       ...{grid: {stroke: grid, width: 1}, ticks: {show: false}},
@@ -145,7 +146,8 @@ export class Chart {
 
   series(curve, alpha) {
     return {
-      ...{id: curve.id, paths: curve.scatter ? () => null : paths, alpha, width: THIN, pxAlign: 0, dash: curve.dash, points: {show: false}},
+      ...{id: curve.id, paths: curve.scatter ? () => null : paths, alpha, width: THIN, pxAlign: 0, points: {show: false}},
+      dash: curve.dash.map((length) => length * devicePixelRatio), // uPlot scales widths, but not dashes
       facets: [{scale: "x", auto: false}, {scale: "y", auto: false}],
       stroke: () => this.ink(curve),
     };

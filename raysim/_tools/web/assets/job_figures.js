@@ -44,9 +44,10 @@ export function Searches({searches}) {
 function panelOf(chart, figure, whole) {
   const axis = ({title, ticks, low, high}) => ({label: title, units: [], ticks, limits: whole ? [] : [low, high]});
   const curves = chart.series.map((series) => curveOf(series, chart, figure)).filter((curve) => curve.xs.length);
+  const subject = chart.title || (["search", "regimes"].includes(figure.kind) && figure.title); // other titles name the axes
   return {
     heading: chart.title,
-    title: `${chart.title || figure.title}: ${chart.y.title} against ${chart.x.title}`,
+    title: [subject, `${chart.y.title} against ${chart.x.title}`].filter(Boolean).join(": "),
     x: axis(chart.x),
     y: axis(chart.y),
     logs: [chart.x.is_log, chart.y.is_log],

@@ -3,15 +3,17 @@
 import {bars, cross, marked, symbol} from "./chart.js";
 
 const [WIDTH, HEIGHT] = [720, 420];
-const EDGE = {left: 70, right: 20, top: 40, bottom: 50};
-const LEGEND = 18; // height of an entry
+const EDGE = {left: 70, right: 20, top: 22, bottom: 50}; // the title comes on top
+const [FONT, TITLE_FONT] = [12, 15];
+const LINE = 18; // height of a line of the title or the legend
+const [SAMPLE, GAP] = [30, 16]; // widths before and after a name in the legend
 
 /** Save a chart; `kind` is "svg", "png" or "csv". */
 export async function save(chart, title, kind) {
   const name = `${title.replace(/[^\w.+=-]+/g, "-")}.${kind}`;
   if (kind === "csv") return download(name, new Blob([table(chart)], {type: "text/csv"}));
   const picture = new Blob([drawing(chart, title)], {type: "image/svg+xml"});
-  download(name, kind === "svg" ? picture : await painted(picture, chart.curves.length));
+  download(name, kind === "svg" ? picture : await painted(picture));
 }
 
 function download(name, content) {
@@ -23,32 +25,71 @@ function download(name, content) {
 }
 
 /** Convert an SVG to PNG at twice its size, for print. */
-async function painted(picture, entries) {
+async function painted(picture) {
   const image = new Image();
   const address = URL.createObjectURL(picture);
   image.src = address;
   await image.decode();
   const canvas = document.createElement("canvas");
-  [canvas.width, canvas.height] = [2 * WIDTH, 2 * heightWith(entries)];
+  [canvas.width, canvas.height] = [2 * image.width, 2 * image.height];
   canvas.getContext("2d").drawImage(image, 0, 0, canvas.width, canvas.height);
   URL.revokeObjectURL(address);
   return new Promise((done) => canvas.toBlob(done, "image/png"));
 }
 
-const heightWith = (entries) => HEIGHT + LEGEND * Math.ceil(entries / 2) + 10;
+const ruler = document.createElement("canvas").getContext("2d");
+
+function widthOf(text, size) {
+  ruler.font = `${size}px sans-serif`;
+  return 1.1 * ruler.measureText(text).width; // the file may be opened with a wider font
+}
+
+/** A text as lines of at most some width, broken after spaces and slashes where that is enough. */
+function wrapped(text, size, width) {
+  const words = text.split(/(?<=[ /])/).flatMap((word) => (widthOf(word, size) > width ? [...word] : [word]));
+  const lines = [""];
+  for (const word of words) {
+    if (widthOf(lines.at(-1) + word.trimEnd(), size) > width) lines.push("");
+    lines[lines.length - 1] += word;
+  }
+  return lines;
+}
+
+/** The legend as SVG, in as many columns as its longest name allows, and the place where it ends. */
+function legendOf(curves, top) {
+  const named = curves.filter(({name}) => name);
+  const labels = named.map(({name, seeds}) => (seeds > 1 ? `${name} (n = ${seeds})` : name));
+  const width = WIDTH - EDGE.left - EDGE.right;
+  const column = Math.min(width, SAMPLE + GAP + Math.max(0, ...labels.map((label) => widthOf(label, FONT))));
+  const columns = Math.floor(width / column);
+  let [y, end] = [top, top];
+  const entries = named.map(({colour, dash, scatter, chosen}, i) => {
+    if (i % columns === 0) y = end;
+    const x = EDGE.left + (i % columns) * Math.floor(width / columns);
+    const lines = wrapped(labels[i], FONT, width - SAMPLE);
+    end = y + LINE * lines.length;
+    const sample = scatter
+      ? `<path d="${symbol({chosen}, x + 12, y)}" fill="${colour}"/>`
+      : `<path d="M${x} ${y}h24" stroke="${colour}" stroke-width="2" stroke-dasharray="${dash}"/>`;
+    const texts = lines.map((text, j) => `<text x="${x + SAMPLE}" y="${y + 4 + LINE * j}">${escaped(text)}</text>`);
+    return `<g>${sample}${texts.join("")}</g>`;
+  });
+  return {legend: `<g class="legend">${entries.join("")}</g>`, end};
+}
 
 /** The visible part of a chart as SVG, black on white. */
 export function drawing(chart, title) {
   const {plot, curves, axes, ticks} = chart;
-  const inner = {width: WIDTH - EDGE.left - EDGE.right, height: HEIGHT - EDGE.top - EDGE.bottom};
+  const titles = wrapped(title, TITLE_FONT, WIDTH - 2 * EDGE.right);
+  const [left, right, top, bottom] = [EDGE.left, WIDTH - EDGE.right, EDGE.top + LINE * titles.length, HEIGHT - EDGE.bottom];
+  const inner = {width: right - left, height: bottom - top};
   const share = (value, scale) => {
     const {min, max, distr} = plot.scales[scale];
     return distr === 3 ? Math.log(value / min) / Math.log(max / min) : (value - min) / (max - min);
   };
-  const x = (value) => (EDGE.left + inner.width * share(value, "x")).toFixed(1);
-  const y = (value) => (EDGE.top + inner.height * (1 - share(value, "y"))).toFixed(1);
+  const x = (value) => (left + inner.width * share(value, "x")).toFixed(1);
+  const y = (value) => (top + inner.height * (1 - share(value, "y"))).toFixed(1);
   const line = (xs, ys) => xs.map((value, i) => `${i ? "L" : "M"}${x(value)} ${y(ys[i])}`).join("");
-  const [left, right, top, bottom] = [EDGE.left, WIDTH - EDGE.right, EDGE.top, HEIGHT - EDGE.bottom];
   const labelled = ({splits, texts}) => splits.map((at, i) => [at, escaped(texts[i])]).filter(([, text]) => text);
   const across = labelled(ticks.x).map(([at, text]) =>
     `<path d="M${x(at)} ${top}V${bottom}" stroke="#ddd"/><text x="${x(at)}" y="${bottom + 16}" text-anchor="middle">${text}</text>`);
@@ -65,23 +106,18 @@ export function drawing(chart, title) {
     const main = `<path d="${line(xs, ys)}" fill="none" stroke="${colour}" stroke-width="1.8" stroke-dasharray="${dash}"/>`;
     return [area, faint, main, dots, end].filter(Boolean).join("");
   });
-  const legend = curves.map(({name, seeds, colour, dash, scatter, chosen}, i) => {
-    const [a, b] = [left + (i % 2) * (inner.width / 2), HEIGHT + LEGEND * Math.floor(i / 2)];
-    const label = escaped(seeds > 1 ? `${name} (n = ${seeds})` : name);
-    const sample = scatter
-      ? `<path d="${symbol({chosen}, a + 12, b)}" fill="${colour}"/>`
-      : `<path d="M${a} ${b}h24" stroke="${colour}" stroke-width="2" stroke-dasharray="${dash}"/>`;
-    return name && `${sample}<text x="${a + 30}" y="${b + 4}">${label}</text>`;
-  });
-  return `<svg xmlns="http://www.w3.org/2000/svg" width="${WIDTH}" height="${heightWith(curves.length)}" font-family="sans-serif" font-size="12">
+  const {legend, end} = legendOf(curves, HEIGHT);
+  const heading = titles.map((text, i) =>
+    `<text x="${WIDTH / 2}" y="${EDGE.top + LINE * i}" font-size="${TITLE_FONT}" text-anchor="middle">${escaped(text)}</text>`);
+  return `<svg xmlns="http://www.w3.org/2000/svg" width="${WIDTH}" height="${end + 10}" font-family="sans-serif" font-size="${FONT}">
 <rect width="100%" height="100%" fill="white"/>
-<text x="${WIDTH / 2}" y="22" font-size="15" text-anchor="middle">${escaped(title)}</text>
+${heading.join("")}
 ${across.join("")}${up.join("")}
 <clipPath id="inside"><rect x="${left}" y="${top}" width="${inner.width}" height="${inner.height}"/></clipPath>
 <g clip-path="url(#inside)" stroke-linejoin="round">${drawn.join("\n")}</g>
 <text x="${left + inner.width / 2}" y="${bottom + 36}" text-anchor="middle">${escaped(axes[0].title)}</text>
 <text transform="translate(16 ${top + inner.height / 2}) rotate(-90)" text-anchor="middle">${escaped(axes[1].title)}</text>
-${legend.join("")}
+${legend}
 </svg>`;
 }
 
