@@ -1,4 +1,4 @@
-"""Draw figures and tables in a helper process.
+"""Draw figures and build reports in a helper process.
 
 Nothing that an experiment names is imported, and no file is written or downloaded, although data sets may do that when
 they are loaded.
@@ -70,21 +70,6 @@ def _draw_last_round(place: str, title: str) -> Figure:
         raise ConfigError(f"{place} has no record of a round yet.")
     last = cohorts.loc[cohorts["round"] == cohorts["round"].max()]
     return draw_round_diagnostics(last, f"{title}, round {last['round'].iloc[0]}: {len(last)} clients")
-
-
-def sweep_table(place: str, most: int) -> dict[str, Any]:
-    """Return the table of a sweep's best configurations, headings first, and a summary of the best one.
-
-    Args:
-        place: the sweep's folder.
-        most: maximum number of rows.
-    """
-    from raysim._tools.tuning_modules import caveats, sweep_metadata, table
-
-    runs, outline = sweep_metadata.read_sweep(Path(place))
-    printed = table.table_with_units(table.summary_table(runs, outline).head(most), outline)
-    lines = [outline.choice(runs), *caveats.Verdict(runs, outline).caveat_sentences()]
-    return {"table": [printed.columns, *printed.rows], "text": "\n".join(filter(None, lines))}
 
 
 def job_report(served: str, path: str) -> str:

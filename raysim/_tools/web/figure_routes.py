@@ -1,4 +1,4 @@
-"""Routes of the page for figures and tables of runs, sweeps and probes of regimes.
+"""Routes of the page for figures of runs, sweeps and probes of regimes.
 
 They are made on request in a helper process, and cached until their source files change.
 """
@@ -41,7 +41,6 @@ TITLES = {
 """Titles of the kinds of figures."""
 
 PATIENCE = 60.0  # time limit for one figure, in seconds
-ROWS = 200  # maximum rows of a table
 KEPT = 200, 64 << 20  # cache limits: number of results, and their total characters
 REFUSED = 30.0  # seconds after which a figure that failed is tried again
 ALLOWED = "default-src 'none'; style-src 'unsafe-inline'; img-src data:; sandbox"
@@ -58,7 +57,7 @@ Stamps = dict[str, Any]
 
 
 def source_file_stamps(place: Path | str) -> Stamps:
-    """Return the files in a folder that figures and tables are drawn from, ignoring symbolic links."""
+    """Return the files in a folder that figures are drawn from, ignoring symbolic links."""
     if isinstance(place, str):  # only runs are shown for URLs
         by_name: Stamps = Storage(place).entries("")
         shown = EXPERIMENT, CLIENTS, COHORTS
@@ -104,22 +103,6 @@ def figure_types(scan: FolderScanner, path: str, files: Stamps) -> dict[str, Sta
     if files.keys() >= set(PROBE):
         available["regimes"] = part(*PROBE)
     return available
-
-
-def regimes_table(content: bytes, most: int) -> dict[str, Any]:
-    """Return the table and recommendation of a probe of regimes, headings first, with at most ``most`` rows.
-
-    Raises:
-        ConfigError: ``content`` is not the regimes.json of a probe.
-    """
-    try:
-        results = json.loads(content)
-        rows = [[str(cell) for cell in row] for row in results["table"][: most + 1]]
-        return {"table": rows, "text": str(results["text"])}
-    except (ValueError, KeyError, TypeError):
-        raise ConfigError(
-            "regimes.json is damaged. Repeat the command that wrote it; finished runs are not repeated."
-        ) from None
 
 
 def _parse_yaml_mapping(content: bytes) -> dict[str, Any]:
@@ -218,24 +201,6 @@ async def show_picture(request: web.Request) -> web.Response:
     return web.Response(text=text, content_type="image/svg+xml", headers={"Content-Security-Policy": ALLOWED})
 
 
-async def show_table(request: web.Request) -> web.Response:
-    """Return the table of a sweep or a probe of regimes, with its summary."""
-    path, place, available = await _folder(request)
-    read = request.app[SITE].index.scan.read
-    if "sweep" in available:
-        table = await ask_helper(request, available["sweep"], draw_figures.sweep_table, str(place), ROWS)
-        best = await asyncio.to_thread(read, path, "best.yaml")
-        return web.json_response({"kind": "sweep", **table, "best": best.decode(errors="replace") or None})
-    if "regimes" in available:
-        content = await asyncio.to_thread(read, path, "regimes.json")
-        try:
-            table = regimes_table(content, ROWS)
-        except ConfigError as error:
-            raise web.HTTPUnprocessableEntity(text=str(error)) from None
-        return web.json_response({"kind": "regimes", **table, "best": None})
-    raise web.HTTPNotFound(text=f"{path!r} has no sweep and no finished search of regimes.")
-
-
 async def _folder(request: web.Request) -> tuple[str, Path | str, dict[str, Stamps]]:
     """The requested folder: its relative path, its place, and the kinds of its figures."""
     site, path = request.app[SITE], request.query.get("path", "")
@@ -268,5 +233,4 @@ async def ask_helper(
 ROUTES = [
     web.get("/api/pictures", show_figure_types),
     web.get("/api/picture", show_picture),
-    web.get("/api/folder", show_table),
 ]

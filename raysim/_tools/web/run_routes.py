@@ -23,6 +23,7 @@ from raysim._report.column_formatting import (
     units,
 )
 from raysim._tools.web.index.run_index import RunIndex
+from raysim._tools.web.index.seed_groups import SeedGroup
 from raysim._tools.web.server_state import SITE, ServerState
 
 ROWS = 200  # maximum runs per message
@@ -87,7 +88,8 @@ class ClientUpdateStream:
     def after(self, number: int) -> tuple[dict[str, Any], int]:
         """Return the changes since a number, {} if there are none, and the next number."""
         index = self.site.index
-        entries, gone, upto = index.since(number, ROWS)
+        changed, gone, upto = index.since(number, ROWS)
+        entries = [each for each in changed if not isinstance(each, SeedGroup)]
         base = index.base
         facts: dict[str, Any] = {
             "root": self.site.name,
@@ -110,6 +112,8 @@ class ClientUpdateStream:
                 message[name] = changes
         if entries:
             message["rows"] = [entry.row(base) for entry in entries]
+        if groups := [each.row for each in changed if isinstance(each, SeedGroup)]:
+            message["groups"] = groups
         if new := names - self._metrics:
             message["metrics"] = {name: describe_metric(name) for name in sorted(new)}
             self._metrics |= new
@@ -152,7 +156,7 @@ class Curves(BaseModel):
 
     Args:
         columns: names of metrics.
-        runs: path of each run, the version of the rows that the browser has, and their number.
+        runs: path of each run or group of seeds, the version of the rows that the browser has, and their number.
     """
 
     model_config = ConfigDict(strict=True, extra="forbid")
@@ -180,17 +184,16 @@ def pack_curves(index: RunIndex, wanted: Curves) -> bytes:
     header: list[Any] = []
     numbers: list[np.ndarray] = []
     left = VALUES // len(wanted.columns)
-    for path, version, first in wanted.runs:
-        entry = index.columns(path)
-        log = entry and entry.log
-        columns = log and log.columns  # read once: the index's thread may replace them
-        if log is None or columns is None or left <= 0:
+    for path, known, first in wanted.runs:
+        found = index.curves(path, wanted.columns) if left > 0 else None
+        if found is None:
             continue
-        first = first if version == log.version and 0 <= first <= log.rows else 0
-        rows = min(log.rows - first, left)
+        version, length, columns = found
+        first = first if known == version and 0 <= first <= length else 0
+        rows = min(length - first, left)
         if rows:
             left -= rows
-            header.append([path, log.version, first, rows])
+            header.append([path, version, first, rows])
             for name in wanted.columns:
                 column = columns.get(name)
                 part = np.full(rows, np.nan) if column is None else np.array(column[first : first + rows])

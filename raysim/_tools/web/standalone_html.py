@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import base64
+import contextlib
 import html
 import json
 import re
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
@@ -71,21 +72,12 @@ def page(site: ServerState) -> str:
     if not index.entries and not index.jobs.facts:
         raise ConfigError(f"There are no runs in {site.name}.")
     style = "".join((ASSETS / name).read_text(encoding="utf-8") for name in ("vendor/uplot.css", "style.css"))
-    collections = {e.home: e.kind for e in index.entries.values() if e.kind in ("regimes", "trial")}
+    collections = {e.home for e in index.entries.values() if e.kind in ("regimes", "trial")}
     content = {
         "messages": list(_server_messages(site)),
         "columns": _encode_metric_columns(index),
         "jobs": {path: _job_report_json(site, path) for path in index.jobs.facts},
-        "pictures": {
-            path: _call_with_fallback(lambda path=path: list(_embedded_figures(site, path)), [])
-            for path in collections
-        },
-        "folders": {
-            path: _call_with_fallback(
-                lambda path=path, kind=kind: _sweep_or_regimes_table(site, path, kind), {"table": []}
-            )
-            for path, kind in collections.items()
-        },
+        "pictures": {path: list(_embedded_figures(site, path)) for path in sorted(collections)},
     }
     return _PAGE.format(
         sign=SIGN,
@@ -107,25 +99,18 @@ def _server_messages(site: ServerState) -> Iterator[dict[str, Any]]:
 
 
 def _encode_metric_columns(index: RunIndex) -> dict[str, dict[str, str]]:
-    """Every run's metrics as float64 in base64."""
-    logs = {path: entry.log for path in index.entries if (entry := index.columns(path))}
-    every = -(-sum(log.rows * len(log.columns or {}) for log in logs.values()) // NUMBERS)
+    """The curves of every run and group of seeds as float64 in base64."""
+    names = {name for entry in index.entries.values() for name in entry.log.summary}
+    curves = {path: found for path in (*index.entries, *index.groups) if (found := index.curves(path, names))}
+    every = -(-sum(length * len(columns) for _, length, columns in curves.values()) // NUMBERS)
     encoded = {}
-    for path, log in logs.items():
-        rows = np.unique([*range(0, log.rows, max(1, every)), log.rows - 1]) if log.rows else []
+    for path, (_, length, columns) in curves.items():
+        rows = np.unique([*range(0, length, max(1, every)), length - 1]) if length else []
         encoded[path] = {
             name: base64.b64encode(np.asarray(column, "<f8")[rows].tobytes()).decode()
-            for name, column in (log.columns or {}).items()
+            for name, column in columns.items()
         }
     return encoded
-
-
-def _call_with_fallback(make: Callable[[], Any], otherwise: Any) -> Any:
-    """Return the result, or ``otherwise`` if a sweep or probe is damaged; a dict also gets the error's text."""
-    try:
-        return make()
-    except ConfigError as error:
-        return otherwise | {"text": str(error)} if isinstance(otherwise, dict) else otherwise
 
 
 def _job_report_json(site: ServerState, path: str) -> dict[str, Any]:
@@ -137,22 +122,17 @@ def _job_report_json(site: ServerState, path: str) -> dict[str, Any]:
 
 
 def _embedded_figures(site: ServerState, path: str) -> Iterator[dict[str, str]]:
-    place = resolve_below_root(site.root, path)
-    for kind in figure_routes.figure_types(site.index.scan, path, figure_routes.source_file_stamps(place)):
-        if kind == "regimes":
-            form, content = "png", site.index.scan.read(path, "regimes.png")
-        else:
-            form, content = "svg+xml", draw_figures.draw(kind, str(place), "").encode()
-        image = f"data:image/{form};base64,{base64.b64encode(content).decode()}"
-        yield {"kind": kind, "title": figure_routes.TITLES[kind], "image": image}
-
-
-def _sweep_or_regimes_table(site: ServerState, path: str, kind: str) -> dict[str, Any]:
-    read, rows = site.index.scan.read, figure_routes.ROWS
-    if kind == "regimes":
-        return figure_routes.regimes_table(read(path, "regimes.json"), rows)
-    best = read(path, "best.yaml").decode(errors="replace")
-    return draw_figures.sweep_table(str(resolve_below_root(site.root, path)), rows) | {"best": best}
+    with contextlib.suppress(ConfigError):  # the job's report says what is damaged
+        place = resolve_below_root(site.root, path)
+        for kind in figure_routes.figure_types(
+            site.index.scan, path, figure_routes.source_file_stamps(place)
+        ):
+            if kind == "regimes":
+                form, content = "png", site.index.scan.read(path, "regimes.png")
+            else:
+                form, content = "svg+xml", draw_figures.draw(kind, str(place), "").encode()
+            image = f"data:image/{form};base64,{base64.b64encode(content).decode()}"
+            yield {"kind": kind, "title": figure_routes.TITLES[kind], "image": image}
 
 
 def _modules() -> dict[str, str]:

@@ -35,7 +35,9 @@ def main(folder: Path) -> None:
     try:
         with opened_browser() as browser:
             for name, view in VIEWS.items():
-                watched = Watched(browser, server.url, (1280, 1600), color_scheme="light", device_scale_factor=1)
+                watched = Watched(
+                    browser, server.url, (1280, 1600), color_scheme="light", device_scale_factor=1
+                )
                 page = watched.open(view)
                 page.locator(".panels canvas").nth(1).wait_for()
                 page.get_by_role("status").wait_for(state="detached")

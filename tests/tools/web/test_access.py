@@ -242,7 +242,7 @@ def test_nothing_outside_the_folder_is_sent(server):
         "linked",
     )
     for path in (*outside, "..%2Fsecret%2Fhidden", "run%00", "~", "run/experiment.yaml", ".", ""):
-        for address in ("experiment?path=", "picture?kind=partition&path=", "pictures?path=", "folder?path="):
+        for address in ("experiment?path=", "picture?kind=partition&path=", "pictures?path="):
             status, text = asked(server, "GET", f"/api/{address}{path}")
             assert 400 <= status < 500 or text == "[]", (address, path)
             assert "secret word" not in text

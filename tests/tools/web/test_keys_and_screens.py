@@ -136,7 +136,9 @@ def test_labels_and_dashes_have_the_same_size_at_any_pixel_ratio(tmp_path, serve
         assert sizes[0][0] >= 10
 
 
-@pytest.mark.parametrize("stem", ["a", "FedProx with momentum and clipping, Dirichlet 0.1, lr=0.03", "W" * 120])
+@pytest.mark.parametrize(
+    "stem", ["a", "FedProx with momentum and clipping, Dirichlet 0.1, lr=0.03", "W" * 120]
+)
 def test_no_texts_of_a_saved_figure_overlap_or_leave_it(tmp_path, served, stem):
     names = [f"{stem} {i}" for i in range(24)]
     for i, name in enumerate(names):

@@ -129,6 +129,36 @@ def test_a_filter_uses_the_names_of_columns(tmp_path, served):
     assert len(watched.names()) == 3  # an ambiguous word is ignored
 
 
+def test_a_metric_is_filtered_by_its_last_value_and_a_group_by_its_mean(tmp_path, served):
+    MadeRun(tmp_path / "worse again", with_fields(rounds=2)).add(
+        [row(0, 2.0), row(1, 0.1), row(2, 1.5)]
+    ).end()
+    for seed, loss in enumerate((0.2, 0.6)):
+        MadeRun(tmp_path / f"a-{seed}", with_fields(seed=seed)).add([row(0, 2.0), row(1, loss)]).end()
+    watched = served()
+    for view, names in {
+        "filter=accuracy>0.8": ["a-0"],
+        "filter=best.accuracy>0.8": ["a-0", "worse again"],
+        "filter=accuracy>0.8&group=1": ["a"],
+        "filter=accuracy>0.85&group=1": [],
+        "filter=seed>0&group=1": ["a-1"],
+    }.items():
+        page = watched.open(f"#{view}")
+        page.get_by_text("of 3 runs").wait_for()
+        until(page, lambda names=names: sorted(watched.names()) == names)
+
+
+def test_the_mean_curve_of_running_seeds_grows(tmp_path, served):
+    runs = [MadeRun(tmp_path / f"a-{seed}", with_fields(seed=seed)) for seed in (0, 1)]
+    page = served("#group=1&charts=loss").page
+    points = lambda: [line.split(",")[1:] for line in saved(page, "csv").splitlines()[1:]]
+    runs[0].add([row(0, 2.0), row(1, 1.0)])
+    runs[1].add([row(0, 4.0)])
+    until(page, lambda: points() == [["0", "3", "2", "4"]])
+    runs[1].add([row(1, 2.0), row(2, 1.0)])
+    until(page, lambda: points() == [["0", "3", "2", "4"], ["1", "1.5", "1", "2"]])
+
+
 def test_names_are_shown_and_saved_as_text(tmp_path, served):
     script = "<img src=x onerror=alert(1)>"
     names = [script, "=1+1", "<b>bold</b>", "100% {0}", "price $_$", "שלום", "-1", "@a, b", "😀"]
@@ -331,7 +361,7 @@ def copied(page, title):
     return page.locator("details", has_text=title).locator("pre").inner_text()
 
 
-def test_the_commands_that_repeat_trials(tmp_path, served, blank_figures):
+def test_trials_are_filtered_by_their_parts_and_repeated_by_commands(tmp_path, served, blank_figures):
     server = rs.optimizers.SGD(lr=0.5, momentum=0.9)
     spaces = {
         "rule": [rs.rules.Averaging(server=server), rs.rules.FedProx(mu=0.1)],
@@ -341,6 +371,15 @@ def test_the_commands_that_repeat_trials(tmp_path, served, blank_figures):
     }
     rs.tuning.sweep(BASE, spaces, folder=tmp_path / "s")
     page = served("#folder=s").page
+    page.get_by_text("16 runs", exact=True).wait_for()
+    for text, count in {
+        "rule=FedProx": 8,
+        "rule=FedProx mu=0.1 model=MLP": 4,
+        "server.momentum>0": 8,
+    }.items():
+        page.get_by_label("filter runs").fill(text)
+        page.get_by_text(f"{count} of 16 runs").wait_for()
+    page.get_by_label("filter runs").clear()
     page.get_by_text("16 runs", exact=True).wait_for()
     page.get_by_label("tick all of this page").check()
     lines = copied(page, "run them again").splitlines()

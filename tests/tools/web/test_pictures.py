@@ -1,4 +1,4 @@
-"""Figures and tables in the page: what there is of a folder, what is drawn, and what is refused."""
+"""Figures in the page: what there is of a folder, what is drawn, and what is refused."""
 
 import asyncio
 import importlib
@@ -161,7 +161,6 @@ def test_unknown_figures_are_refused_with_the_known_ones(root, here):
         [(status, _, text)] = asked(root, ("picture", {"path": "plain", "kind": kind}))
         assert status == 404
         assert "Known: partition" in text
-    assert asked(root, ("folder", {"path": "plain"}))[0][0] == 404
 
 
 def test_links_in_a_runs_folder_are_not_followed(root, tmp_path):
@@ -271,47 +270,24 @@ def test_drawing_neither_writes_nor_downloads_files(data, tmp_path, here, monkey
 # ---- sweeps and probes ---
 
 
-def test_the_table_best_experiment_and_figures_of_a_sweep(tmp_path, here):
+def test_the_figures_of_a_sweep(tmp_path, here):
     over = {LR: [0.01, 0.1, 1e20], "local.steps": [1, 2], "local.batch_size": [4, 8]}
-    found = rs.tuning.sweep(tiny(rounds=1), over, folder=tmp_path / "s")
-    few = rs.tuning.sweep(tiny(rounds=1), {LR: [0.01, 0.1]}, folder=tmp_path / "few")
+    rs.tuning.sweep(tiny(rounds=1), over, folder=tmp_path / "s")
+    rs.tuning.sweep(tiny(rounds=1), {LR: [0.01, 0.1]}, folder=tmp_path / "few")
     root = tmp_path.resolve()
     assert kinds_of(root, "s") == ["sweep", "parallel"]
     assert kinds_of(root, "few") == ["sweep"]
-    table, *figures = asked(
-        root,
-        ("folder", {"path": "s"}),
-        *[("picture", {"path": "s", "kind": kind}) for kind in ("sweep", "parallel")],
-    )
-    printed = found.printed()
-    assert json.loads(table[2]) == {
-        "kind": "sweep",
-        "table": [list(row) for row in (printed.columns, *printed.rows)],
-        "text": "\n".join([found.choice(), *found.notes()]),
-        "best": (tmp_path / "s/best.yaml").read_text(),
-    }
-    assert len(printed.rows) == 12
-    for figure in figures:
+    for figure in asked(root, *[("picture", {"path": "s", "kind": kind}) for kind in ("sweep", "parallel")]):
         drawn(figure)
-    (tmp_path / "few" / "best.yaml").unlink()
-    answer = json.loads(asked(root, ("folder", {"path": "few"}))[0][2])
-    assert answer["best"] is None
-    assert len(answer["table"]) == 1 + len(few.table())
 
 
-def test_the_table_and_figure_of_a_probe_of_regimes(tmp_path, monkeypatch):
+def test_the_figure_of_a_probe_of_regimes(tmp_path, monkeypatch):
     laws(monkeypatch, lambda s: 20 * (1 + 8 / s.local.batch_size) / s.local.optimizer.lr**0.1)
-    found = rs.tuning.Regimes.from_yaml(EXPERIMENT, ["regimes.values=[1,4,16]"]).run(None, tmp_path / "p")
+    rs.tuning.Regimes.from_yaml(EXPERIMENT, ["regimes.values=[1,4,16]"]).run(None, tmp_path / "p")
     root = tmp_path.resolve()
     assert kinds_of(root, "p") == ["regimes"]
-    folder, picture = asked(root, ("folder", {"path": "p"}), ("picture", {"path": "p", "kind": "regimes"}))
-    printed = found.printed()
-    table = [list(row) for row in (printed.columns, *printed.rows)]
-    assert json.loads(folder[2]) == {"kind": "regimes", "table": table, "text": found.text(), "best": None}
+    [picture] = asked(root, ("picture", {"path": "p", "kind": "regimes"}))
     assert picture[:2] == (200, "image/png")
-    for damaged in ("", "[]", '{"table": 3, "text": ""}', '{"table": []}'):
-        (root / "p" / "regimes.json").write_text(damaged)
-        assert asked(root, ("folder", {"path": "p"}))[0][0] == 422
 
 
 # ---- one after the other, and kept ---

@@ -1,6 +1,7 @@
 """How the page lists sweeps and studies: the best first, by their own labels."""
 
 import random
+import shutil
 
 import pytest
 
@@ -27,10 +28,42 @@ def test_the_order_is_that_of_the_sweeps_table_however_it_ranks(tmp_path):
     for options in rankings:
         write_sweep(tmp_path / "s", curves, **options)
         index.look()
-        order = [trial for trial, _ in index.folders["s"]["order"]]
+        order = [trial for trial, *_ in index.folders["s"]["order"]]
         assert order == rs.tuning.Sweep.read(tmp_path / "s").table()["trial"].tolist()
         orders.add(tuple(order))
     assert len(orders) == len(rankings)
+
+
+@pytest.mark.slow
+def test_the_best_experiment_is_shown_once_it_is_written(tmp_path):
+    write_sweep(tmp_path / "s", [[[2.3, 1.0]]])
+    index = RunIndex(tmp_path)
+    index.look()
+    assert index.folders["s"]["best"] == ""
+    (tmp_path / "s" / "best.yaml").write_text("rounds: 1")
+    index.look()
+    assert index.folders["s"]["best"] == "rounds: 1"
+
+
+@pytest.mark.slow
+def test_the_runs_of_several_looks_have_distinct_names_whatever_their_folders(tmp_path):
+    runs = {"a": (0.1, 0), "b": (0.1, 1), "c": (0.3, 0), "d": (0.3, 1), "e": (0.3, 2)}
+    for folder, (lr, seed) in runs.items():
+        fields = with_fields(local__optimizer__lr=lr, seed=seed, placement__threads=1 + (lr > 0.2))
+        write_variant(MadeRun(tmp_path / folder, fields).add(falling(3)).end().path, 0, label="ours")
+    for folder in "fg":  # as with edited code
+        write_variant(MadeRun(tmp_path / folder).add(falling(3)).end().path, 1, label="theirs")
+    index = RunIndex(tmp_path)
+    names = lambda: {path: entry.row({})["name"] for path, entry in index.entries.items()}
+    index.look()
+    ours = {folder: f"ours, lr={lr}, seed {seed}" for folder, (lr, seed) in runs.items()}
+    assert names() == ours | {"f": "theirs, seed 0 (f)", "g": "theirs, seed 0 (g)"}
+    assert sorted(group.row["runs"] for group in index.groups.values()) == [["a", "b"], ["c", "d", "e"]]
+    for folder in "abg":
+        shutil.rmtree(tmp_path / folder)
+    index.look()
+    assert names() == {"c": "ours, seed 0", "d": "ours, seed 1", "e": "ours, seed 2", "f": "theirs, seed 0"}
+    assert [group.row["runs"] for group in index.groups.values()] == [["c", "d", "e"]]
 
 
 def test_a_run_gets_its_label_when_the_study_records_it(tmp_path):

@@ -4,7 +4,7 @@ import {show, view} from "./address.js";
 import {Card, Legend} from "./card.js";
 import {fetchCurves} from "./curves.js";
 import {differing} from "./fields.js";
-import {curve, marks} from "./lines.js";
+import {columnNames, curve, marks} from "./lines.js";
 import {metric as described} from "./runs.js";
 import {html} from "./view.js";
 
@@ -23,7 +23,7 @@ const AXES = ["round", "bits_up", "seconds", "sim_seconds", "client_updates"]; /
  * @returns the lines to draw, each run's style by its path, and those settings of the view that apply to them.
  */
 export function drawingOf(lines, ticked, names) {
-  const drawn = lines.filter((line) => line.runs.some((run) => run.rows)).slice(0, ticked ? MOST : FIRST);
+  const drawn = lines.filter((line) => line.result.rows).slice(0, ticked ? MOST : FIRST);
   const fields = differing(drawn.flatMap((line) => line.runs));
   const [colour, dash] = [view.colour, view.dash].map((field) => (fields.includes(field) ? field : ""));
   const totals = [...new Set([...AXES, ...names.filter((name) => described(name).total)])];
@@ -98,7 +98,7 @@ function MetricCard({name, metrics, drawing, lit, light}) {
   const y = described(name);
   const logs = [view.logx, view.logy];
   const curves = () => {
-    fetchCurves(drawn.flatMap((line) => line.runs), [...new Set(["round", against, name])]);
+    fetchCurves(drawn.map((line) => line.result), [...new Set(drawn.flatMap((line) => columnNames(line, name, against)))]);
     return drawn.map((line) => curve(line, looks.get(line.runs[0].path), name, against, logs, view.smooth)).filter(Boolean);
   };
   const remove = () => show({charts: metrics.filter((other) => other !== name)});

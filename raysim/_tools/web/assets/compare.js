@@ -2,7 +2,7 @@
 
 import {view} from "./address.js";
 import {differing, worded} from "./fields.js";
-import {runs, server} from "./runs.js";
+import {server} from "./runs.js";
 import {Copied, html} from "./view.js";
 
 const WORD = /^[A-Za-z][\w.+/-]*$/;
@@ -44,9 +44,8 @@ export function variants(lines, fields) {
 export function again(run) {
   const folder = [server.root, run.kind === "trial" ? run.folder : run.path].filter(Boolean).join("/");
   if (run.kind !== "trial") return `raysim run ${quoted(`${folder}/experiment.yaml`)}`;
-  const all = [...runs.values()].filter((other) => other.kind === "trial" && other.folder === run.folder);
-  const varied = changes(run.config, [...new Set([...differing(all), "seed"])]);
-  return ["raysim run", quoted(`${folder}/best.yaml`), ...varied.map(([path, value]) => quoted(`${path}=${value}`))].join(" ");
+  const values = Object.entries({...run.values, seed: run.config.seed}).map(([path, value]) => quoted(`${path}=${scalar(value)}`));
+  return ["raysim run", quoted(`${folder}/best.yaml`), ...values].join(" ");
 }
 
 const quoted = (text) => (/^[\w./=+:@-]+$/.test(text) ? text : `'${text.replaceAll("'", "'\\''")}'`);

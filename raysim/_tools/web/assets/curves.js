@@ -12,7 +12,7 @@ export function onCurves(changed) {
   listener = changed;
 }
 
-/** A run's columns, as far as they have been loaded. */
+/** The columns of a run or a group of seeds, as far as they have been loaded. */
 export function columnsOf(run, names) {
   const found = server.report ? embedded(run.path) : kept.get(run.path)?.columns;
   return found && names.every((name) => found[name]) ? names.map((name) => found[name]) : null;

@@ -1,4 +1,4 @@
-// Details of a run, and figures and tables of runs, sweeps and probes of regimes.
+// Details of a run, and figures of runs, sweeps and probes of regimes.
 
 import {show} from "./address.js";
 import {get, post} from "./asking.js";
@@ -113,31 +113,14 @@ function Picture({path, chosen, changed}) {
   `;
 }
 
-/** The table, figures and summary of a sweep or a probe of regimes. */
+/** The figures of a sweep or a probe of regimes. Its tables and verdict are on the page of its job. */
 export function Folder({path, changed}) {
-  const [found, setFound] = useState(null);
-  useEffect(() => {
-    if (server.report) setFound(server.report.folders[path]);
-    else get(`api/folder?path=${encodeURIComponent(path)}`).then(setFound, (error) => setFound({text: error.message, table: []}));
-  }, [changed]);
-  if (!found) return null;
-  const [head, ...rows] = found.table;
+  const best = server.folders[path]?.best;
   return html`
     <section class="folder" aria-label=${path}>
       <h2>${titled(path)}</h2>
-      ${found.text && html`<pre class="said">${found.text}</pre>`}
-      <div class="columns">
-        <${Pictures} first ...${{path, changed}} />
-        ${head && html`
-          <div class="scrolled some" tabindex="0">
-            <table>
-              <thead><tr>${head.map((cell) => html`<th>${cell}</th>`)}</tr></thead>
-              <tbody>${rows.map((row) => html`<tr>${row.map((cell) => html`<td>${cell}</td>`)}</tr>`)}</tbody>
-            </table>
-          </div>
-        `}
-      </div>
-      ${found.best && html`<${Copied} title="the best one as YAML" text=${found.best} />`}
+      <${Pictures} first ...${{path, changed}} />
+      ${best && html`<${Copied} title="the best one as YAML" text=${best} />`}
     </section>
   `;
 }

@@ -1,9 +1,9 @@
-// Fields of experiments: differences between runs, groups of seeds, and the filter.
+// Fields of experiments: differences between runs, lines of the table, and the filter.
 
 import {titled, variantOf} from "./folders.js";
-import {metric, server} from "./runs.js";
+import {groups, metric, server} from "./runs.js";
 
-// Fields that do not affect results: runs that differ only in these are repetitions.
+// Fields that say least about a run, and so come last among the columns.
 const FREE = /^(seed$|name$|placement\.|loggers|checkpoint_(every|seconds)$|keep_checkpoints$|record$)/;
 
 /**
@@ -24,32 +24,23 @@ export function differing(runs) {
   return found.sort((a, b) => kind(a) - kind(b) || b.runs - a.runs || a.values.size - b.values.size).map(({field}) => field);
 }
 
-const NO_RESULT = ["failed", "lost", "damaged"]; // excluded from means
-
-/** Group runs that differ only in their seed. If a seed was run twice, the earlier run is in a group of its own. */
-export function grouped(runs) {
-  const differ = differing(runs).filter((field) => !FREE.test(field));
-  const groups = new Map();
-  for (const run of [...runs].sort((a, b) => b.changed - a.changed)) {
-    const own = [run.folder, run.label, NO_RESULT.includes(run.status), ...differ.map((field) => run.config[field] ?? null)];
-    let again = 0;
-    const place = () => JSON.stringify([again, ...own]);
-    while (groups.get(place())?.some((other) => other.config.seed === run.config.seed)) again++;
-    groups.set(place(), [...(groups.get(place()) ?? []), run]);
-  }
-  return [...groups.values()].map((group) => group.sort((a, b) => a.config.seed - b.config.seed));
-}
-
 /**
- * Lines of the table: runs, or groups of runs that differ only in their seed.
+ * Lines of the table: runs, or groups of runs that differ only in their seed. A line's `result` is its run or group.
  *
  * @param runs to show.
- * @param group whether to group seeds.
+ * @param group whether to group seeds. Runs stay single unless all seeds of their group are among `runs`.
  * @param folder the shown folder; runs in other folders and in subfolders get their folder's name as a prefix.
  */
 export function linesOf(runs, group, folder) {
-  const lines = group ? grouped(runs) : runs.map((run) => [run]);
-  return lines.map((some) => ({id: some[0].path, name: within(some[0], folder) + common(some.map((run) => run.name)), runs: some}));
+  const single = new Map(runs.map((run) => [run.path, run]));
+  const lineOf = (some, result) => ({id: some[0].path, name: within(some[0], folder) + common(some.map((run) => run.name)), runs: some, result});
+  const lines = [];
+  for (const each of group ? groups.values() : []) {
+    if (!each.runs.every((path) => single.has(path))) continue;
+    lines.push(lineOf(each.runs.map((path) => single.get(path)), each));
+    each.runs.forEach((path) => single.delete(path));
+  }
+  return [...lines, ...[...single.values()].map((run) => lineOf([run], run))];
 }
 
 /** The path from a folder to a run's folder. */
@@ -88,17 +79,19 @@ const COMPARISON = /^([\w.]+)(<=|>=|!=|=|<|>)(.*)$/;
 
 /**
  * Parse a filter. Each word must occur in a run's name, status, folder or fields, or compares a field or metric with a
- * value: `lr>0.1 rule=FedProx loss<0.5`.
+ * value: `lr>0.1 rule=FedProx loss<0.5`. A metric stands for its last value, and `best.loss` for the best.
  *
  * @param text the filter.
  * @param runs the runs to filter, whose column names can be used.
- * @returns `passes`, a test of a run, and `unclear`, a message about an ambiguous word, which is ignored.
+ * @returns `runPasses`, a test of a run's fields; `linePasses`, a test of the metrics that a line shows; and `unclear`,
+ *   a message about an ambiguous word, which is ignored.
  */
 export function filter(text, runs) {
   const words = text.replace(/\s*([<>!]?=|[<>])\s*/g, "$1").split(/\s+/).filter(Boolean);
   const tests = words.map((word) => test(word, runs));
   return {
-    passes: (run) => tests.every((each) => each.unclear || each(run)),
+    runPasses: (run) => tests.every(({ofRun}) => !ofRun || ofRun(run)),
+    linePasses: (line) => tests.every(({ofResult}) => !ofResult || ofResult(line.result)),
     unclear: tests.map((each) => each.unclear).find(Boolean) ?? "",
   };
 }
@@ -107,19 +100,20 @@ function test(word, runs) {
   const parts = COMPARISON.exec(word);
   if (parts) {
     const [, name, sign, wanted] = parts;
-    if (FACTS.includes(name)) return (run) => compared(run.config[name] ?? run[name], sign, wanted);
-    if (name in server.metrics && Number.isFinite(parseFloat(wanted))) {
-      const number = metric(name).units[0][2] === "%" ? share(wanted) : wanted;
-      return (run) => name in run.metrics && compared(run.metrics[name].best ?? run.metrics[name].last, sign, number);
+    if (FACTS.includes(name)) return {ofRun: (run) => compared(run.config[name] ?? run[name], sign, wanted)};
+    const [, which = "last", measured] = /^(?:(best|last)\.)?(.+)$/.exec(name);
+    if (measured in server.metrics && Number.isFinite(parseFloat(wanted))) {
+      const number = metric(measured).units[0][2] === "%" ? share(wanted) : wanted;
+      return {ofResult: ({metrics}) => measured in metrics && compared(metrics[measured][which], sign, number)};
     }
     const fields = called(name, runs);
     const unclear = fields.length > 1 && `${name} is ambiguous: write ${Object.values(short(fields)).join(" or ")}`;
     if (unclear) return {unclear};
-    return (run) => fields[0] in run.config && compared(run.config[fields[0]], sign, wanted);
+    return {ofRun: (run) => fields[0] in run.config && compared(run.config[fields[0]], sign, wanted)};
   }
   const low = word.toLowerCase();
   const names = (run) => `${run.path} ${run.name} ${variantOf(run.folder) ?? ""}`;
-  return (run) => names(run).toLowerCase().includes(low) || run.status.includes(low) || fieldsWith(run, low);
+  return {ofRun: (run) => names(run).toLowerCase().includes(low) || run.status.includes(low) || fieldsWith(run, low)};
 }
 
 const FACTS = ["status", "round", "rounds", "folder", "name"]; // of a run, besides its fields

@@ -48,14 +48,14 @@ export function isFolded(run, folder) {
   return false;
 }
 
-const UNRANKED = {rank: undefined, score: undefined};
+const UNRANKED = {rank: undefined, score: undefined, text: ""};
 const places = new WeakMap(); // by the order of a sweep
 
-/** A trial's rank in its sweep, from 1, and its score, of which less is better. See _tools/web/index/configuration_order.py. */
+/** A trial's rank in its sweep, from 1, its score, of which less is better, and its result as text. See _tools/web/index/sweep_trials.py. */
 export function placeOf(run) {
   const order = run.kind === "trial" && server.folders[run.folder]?.order;
   if (!order) return UNRANKED;
-  if (!places.has(order)) places.set(order, new Map(order.map(([trial, score], i) => [trial, {rank: i + 1, score}])));
+  if (!places.has(order)) places.set(order, new Map(order.map(([trial, score, text], i) => [trial, {rank: i + 1, score, text}])));
   return places.get(order).get(run.trial) ?? UNRANKED;
 }
 

@@ -1,8 +1,7 @@
-// Convert metrics to lines of a chart: one per run, or the mean and range over seeds.
+// Convert metrics to lines of a chart: one per run, or a group's mean with its range over seeds.
 
 import {columnsOf} from "./curves.js";
 import {worded} from "./fields.js";
-import {mean} from "./numbers.js";
 
 // Colours that colour-blind readers can distinguish (Petroff 2021, https://arxiv.org/abs/2107.02270).
 const COLOURS = [
@@ -43,6 +42,10 @@ export function marks(lines, colour, dash) {
   return looks;
 }
 
+/** The columns that a line's curve needs: both axes and, for a group, the edges of its band. */
+export const columnNames = (line, metric, against) =>
+  [against, metric, ...(line.runs.length > 1 ? [`min of ${metric}`, `max of ${metric}`] : [])];
+
 const made = new Map(); // curves by everything except their numbers
 const MOST = 1000; // curves to keep
 
@@ -58,19 +61,19 @@ const MOST = 1000; // curves to keep
  * @returns the points and, for several runs, the range over them; null without data.
  */
 export function curve(line, look, metric, against, logs, smooth) {
-  const tables = line.runs.map((run) => columnsOf(run, ["round", against, metric])).filter(Boolean);
+  const columns = columnsOf(line.result, columnNames(line, metric, against));
+  if (!columns) return null;
   const key = JSON.stringify([line.id, line.name, look, line.runs.length, metric, against, logs, smooth]);
   const before = made.get(key);
-  const same = before?.tables.length === tables.length && tables.every((table, i) => table.every((column, j) => column === before.tables[i][j]));
-  if (same) return before.curve;
+  if (before?.columns.every((column, i) => column === columns[i])) return before.curve;
   if (made.size > MOST) made.clear();
-  const found = tables.length ? drawn(line, look, tables, logs, smooth) : null;
-  made.set(key, {tables, curve: found});
+  const found = drawn(line, look, columns, logs, smooth);
+  made.set(key, {columns, curve: found});
   return found;
 }
 
-function drawn(line, look, tables, logs, smooth) {
-  const all = tables.length === 1 ? {xs: tables[0][1], ys: tables[0][2]} : over(tables);
+function drawn(line, look, columns, logs, smooth) {
+  const all = {xs: columns[0], ys: columns[1], low: columns[2], high: columns[3]};
   const there = (x, y) => Number.isFinite(x) && Number.isFinite(y) && (!logs[0] || x > 0) && (!logs[1] || y > 0);
   const keep = [];
   for (let i = 0; i < all.xs.length; i++) if (there(all.xs[i], all.ys[i])) keep.push(i);
@@ -79,27 +82,11 @@ function drawn(line, look, tables, logs, smooth) {
   const [xs, raw] = [picked(all.xs), picked(all.ys)];
   const shown = (values) => (smooth ? smoothed(picked(values), smooth) : picked(values));
   return {
-    ...{id: line.id, name: line.name, ...look, xs, ys: shown(all.ys), seeds: tables.length},
+    ...{id: line.id, name: line.name, ...look, xs, ys: shown(all.ys), seeds: line.result.seeds},
     band: all.low ? {low: shown(all.low), high: shown(all.high)} : null,
     raw: smooth ? raw : null,
     lost: !Number.isFinite(all.ys.at(-1)) && line.runs.some((run) => run.status === "diverged"),
   };
-}
-
-/** Mean, minimum and maximum over seeds at each evaluation, as far as all runs were evaluated in the same rounds. */
-function over(tables) {
-  const rows = Math.min(...tables.map(([rounds]) => rounds.length));
-  const found = {xs: [], ys: [], low: [], high: []};
-  for (let i = 0; i < rows; i++) {
-    const at = (column) => tables.map((table) => table[column][i]);
-    if (new Set(at(0)).size > 1) break; // one of them was stopped between two evaluations
-    const values = at(2);
-    found.xs.push(mean(at(1)));
-    found.ys.push(mean(values));
-    found.low.push(Math.min(...values));
-    found.high.push(Math.max(...values));
-  }
-  return found;
 }
 
 /** Exponential moving average, corrected for the bias towards the first value. */

@@ -33,8 +33,9 @@ function Runs() {
   const all = [...runs.values()].filter((run) => run.kind !== "regimes");
   const folders = foldersOf([...runs.values()]);
   const {here, tuning, folded} = runsToList(all);
-  const {passes, unclear} = filter(view.filter, here);
-  const found = here.filter(passes);
+  const {runPasses, linePasses, unclear} = filter(view.filter, here);
+  const passed = linesOf(here.filter(runPasses), view.group, view.folder).filter(linePasses);
+  const found = passed.flatMap((line) => line.runs);
   const names = [...new Set(here.flatMap((run) => Object.keys(run.metrics)))].sort();
   const usual = usualOf(here, names);
   const ranked = rankedBy(here);
@@ -43,7 +44,7 @@ function Runs() {
   const heads = columns(found, chosen);
   const ticked = new Set(view.ticked);
   const tickedRuns = all.filter((run) => ticked.has(run.path));
-  const [lines, tickedLines] = [found, tickedRuns].map((some) => sorted(linesOf(some, view.group, view.folder), heads));
+  const [lines, tickedLines] = [passed, linesOf(tickedRuns, view.group, view.folder)].map((some) => sorted(some, heads));
   const drawing = drawingOf(tickedRuns.length ? tickedLines : lines, tickedRuns.length, names);
   const open = runs.get(view.run);
   const collection = view.only.length ? 0 : collectionOf(view.folder);

@@ -1,6 +1,5 @@
 // Format numbers as `raysim/_report/column_formatting.py` does in the terminal.
 
-const DASH = "–";
 const WHOLE = new Intl.NumberFormat("en", {maximumFractionDigits: 0}); // slow to create
 
 /** A whole number: "1,000". */
@@ -32,16 +31,6 @@ function small(value) {
   return Math.abs(value) < 1e-4 ? value.toExponential(2) : value.toPrecision(4);
 }
 
-/** Mean and standard deviation in one unit: "93.4 ± 0.5 %". */
-export function withSpread(metric, mean, deviation) {
-  if (!Number.isFinite(mean)) return DASH;
-  if (!(deviation > 0)) return shown(metric, mean); // one run, or equal values
-  const {divisor, name} = unitOf(metric, mean);
-  const [m, sd] = [mean / divisor, deviation / divisor];
-  const decimals = name === "%" ? 1 : m ? Math.min(7, Math.max(0, 3 - Math.floor(Math.log10(Math.abs(m))))) : 3;
-  return `${m.toFixed(decimals)} ± ${sd.toFixed(decimals)} ${name}`.trim();
-}
-
 /** Seconds as "40 s", "12 min", "3.5 h", "2 days". */
 export function duration(seconds) {
   if (!(seconds >= 0)) return "";
@@ -55,13 +44,4 @@ export function duration(seconds) {
 export function number(value) {
   if (typeof value === "number") return value;
   return value === "inf" ? Infinity : value === "-inf" ? -Infinity : NaN;
-}
-
-export const mean = (values) => values.reduce((sum, value) => sum + value, 0) / values.length;
-
-/** Sample standard deviation; NaN for fewer than two values. */
-export function deviation(values) {
-  if (values.length < 2) return NaN;
-  const middle = mean(values);
-  return Math.sqrt(values.reduce((sum, value) => sum + (value - middle) ** 2, 0) / (values.length - 1));
 }

@@ -3,6 +3,7 @@
 import {number} from "./numbers.js";
 
 export const runs = new Map(); // by path
+export const groups = new Map(); // of runs that differ only in their seed; see _tools/web/index/seed_groups.py
 
 /** Facts about the server. */
 export const server = {
@@ -13,7 +14,7 @@ export const server = {
   connected: true,
   ahead: 0, // seconds by which its clock is ahead
   metrics: {}, // label, direction and units by name
-  folders: {}, // by the path of a sweep: the order of its trials, or its variants
+  folders: {}, // by the path of a sweep: the order of its trials and its best experiment, or its variants
   jobs: new Map(), // studies, sweeps and searches of regimes by their path
   report: null, // content of a report, which has no server
 };
@@ -70,6 +71,7 @@ function connected(now) {
 function take(message) {
   if (message.all) {
     runs.clear();
+    groups.clear();
     server.folders = {};
   }
   if (message.base) base = message.base;
@@ -82,8 +84,9 @@ function take(message) {
     if (job.kind) server.jobs.set(path, {...job, path});
     else server.jobs.delete(path);
   }
-  for (const path of message.gone ?? []) runs.delete(path);
+  for (const path of message.gone ?? []) runs.delete(path) || groups.delete(path);
   for (const row of message.rows ?? []) runs.set(row.path, completed(row));
+  for (const group of message.groups ?? []) groups.set(group.path, {...group, metrics: metricsOf(group)});
   if (Object.keys(message).length) listener();
 }
 
@@ -91,13 +94,14 @@ function take(message) {
 function completed(row) {
   const config = {...base, ...row.config};
   for (const path of row.without) delete config[path];
-  const metrics = {};
-  for (const [name, values] of Object.entries(row.metrics)) {
-    const [last, least, most] = values.map(number);
-    const mode = server.metrics[name]?.mode;
-    metrics[name] = {last, best: mode === "max" ? most : mode === "min" ? least : undefined, least, most};
-  }
-  return {...row, config, metrics};
+  return {...row, config, metrics: metricsOf(row)};
+}
+
+/** The last and best value of each metric. A group has their means, and `texts` with the spread or why there is none. */
+function metricsOf(row) {
+  const named = ([last, best, ...texts]) =>
+    ({last: number(last), best: best === null ? undefined : number(best), texts: {last: texts[0], best: texts[1]}});
+  return Object.fromEntries(Object.entries(row.metrics).map(([name, values]) => [name, named(values)]));
 }
 
 /** A metric's label, direction and units; defaults for unknown metrics. */

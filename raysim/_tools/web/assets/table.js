@@ -3,7 +3,7 @@
 import {show, view} from "./address.js";
 import {differing, short, worded} from "./fields.js";
 import {placeOf, rankedBy, sweepOf} from "./folders.js";
-import {deviation, duration, mean, shown, whole, withSpread} from "./numbers.js";
+import {duration, shown, whole} from "./numbers.js";
 import {metric as described, silence, timeLeft} from "./runs.js";
 import {Component, html} from "./view.js";
 
@@ -14,18 +14,18 @@ const SILENT = 300; // seconds after which a silent run is marked
 /**
  * The columns of the table, with their names, sort keys and content. A line is one run, or a group of runs that differ
  * only in their seed. A column is {name, title, value(line)}, optionally with cell(line) and number. A run's data come
- * from `Entry.row` in _tools/web/index/run_entry.py.
+ * from `RunTableEntry.row` in _tools/web/index/run_entry.py.
  */
 export function columns(runs, chosen) {
   const metric = described(chosen);
   const has = (name) => runs.some((run) => run.metrics[name]);
-  const ofMetric = (which) => (line) => line.runs.map((run) => run.metrics[chosen]?.[which]);
-  const cost = (name, title) => has(name) && {name, title, number: true, metric: name, ...summed(name)};
+  const cost = (name, title) => has(name) && {name, title, number: true, metric: name, ...spent(name)};
   const differ = differing(runs);
   const fields = differ.filter((field) => field !== "rule" && !(view.group && field === "seed"));
   const rule = {name: "rule", title: "rule", value: (line) => worded(line.runs[0].config.rule)};
   const ranked = rankedBy(runs);
   const rank = {name: "rank", title: "rank", number: true, value: (line) => placeOf(line.runs[0]).rank};
+  const result = {...rank, name: "result", title: "result", cell: (line) => placeOf(line.runs[0]).text};
   const names = short(fields);
   const left = {name: "left", title: "time left", number: true, value: longest, cell: (line) => duration(longest(line))};
   const others = fields.slice(FIELDS);
@@ -34,11 +34,12 @@ export function columns(runs, chosen) {
   return [
     {name: "name", title: "run", value: (line) => line.name, cell: named},
     ranked && {...rank, field: `in its sweep, by ${described(ranked).label}`},
+    ranked && {...result, field: `${described(ranked).label} of its configuration, as in the sweep's table`},
     {name: "status", title: "status", value: (line) => line.runs[0].status, cell: status},
     {name: "round", title: "round", number: true, value: (line) => least(line, "round"), cell: rounds},
     runs.some((run) => run.status === "running") && left,
-    metric.mode && {name: "best", title: `best ${metric.label}`, ...own, ...measured(metric, ofMetric("best"))},
-    {name: "last", title: metric.mode ? "last" : `last ${metric.label}`, ...own, ...measured(metric, ofMetric("last"))},
+    metric.mode && {name: "best", title: `best ${metric.label}`, ...own, ...measured(chosen, "best")},
+    {name: "last", title: metric.mode ? "last" : `last ${metric.label}`, ...own, ...measured(chosen, "last")},
     cost("tokens_seen", "tokens"),
     cost("bits_up", "uplink"),
     cost("seconds", "seconds"),
@@ -54,22 +55,15 @@ const ofField = (field) => (line) => line.runs[0].config[field];
 const least = (line, fact) => Math.min(...line.runs.map((run) => run[fact] ?? 0));
 const longest = (line) => line.runs.map(timeLeft).reduce((a, b) => (b > (a ?? -1) ? b : a), undefined);
 
-function measured(metric, valuesOf) {
-  const value = (line) => {
-    const values = valuesOf(line).filter((each) => each !== undefined);
-    return values.length ? mean(values) : undefined;
-  };
-  const cell = (line) => {
-    const values = valuesOf(line).filter((each) => each !== undefined);
-    if (values.length < 2) return shown(metric, values[0]);
-    return withSpread(metric, mean(values), deviation(values));
-  };
-  return {value, cell};
+/** `which` is "last" or "best". */
+function measured(name, which) {
+  const value = (line) => line.result.metrics[name]?.[which];
+  return {value, cell: (line) => line.result.metrics[name]?.texts[which] ?? shown(described(name), value(line))};
 }
 
-/** Costs, as means over seeds. */
-function summed(name) {
-  const {value} = measured(described(name), (line) => line.runs.map((run) => run.metrics[name]?.last));
+/** A cost, without its spread over seeds. */
+function spent(name) {
+  const {value} = measured(name, "last");
   return {value, cell: (line) => shown(described(name), value(line))};
 }
 
@@ -146,7 +140,8 @@ export function Table({lines, columns, looks, lit, light}) {
     const colour = line.runs.map((run) => looks.get(run.path)?.colour).find(Boolean);
     const own = {lit: lit === line.id, ticked: line.runs.every((run) => ticked.has(run.path)), colour};
     const time = line.runs[0].status === "running" && minute;
-    return {...own, told: [own.lit, own.ticked, colour, line.name, line.runs.length, placeOf(line.runs[0]).rank, time, view.run, heads].join()};
+    const {rank, text} = placeOf(line.runs[0]);
+    return {...own, told: [own.lit, own.ticked, colour, line.name, line.runs.length, rank, text, time, view.run, heads].join()};
   };
   const allTicked = some.length > 0 && some.every((line) => line.runs.every((run) => ticked.has(run.path)));
   return html`
@@ -183,7 +178,8 @@ function Heading({column, sort}) {
 /** A line, redrawn only after a change: there may be a hundred. */
 class Row extends Component {
   shouldComponentUpdate(next) {
-    return next.told !== this.props.told || next.line.runs.some((run, i) => run !== this.props.line.runs[i]);
+    const {told, line} = this.props;
+    return next.told !== told || next.line.result !== line.result || next.line.runs.some((run, i) => run !== line.runs[i]);
   }
 
   render({line, columns, colour, lit, light, ticked}) {

@@ -22,9 +22,10 @@ Kind = Literal["run", "sweep", "regimes", "variants", "job"]
 VARIANT, VARIANTS = "study_variant.json", "variants.json"
 OUTLINE = "study_outline.json"
 SWEEP = ("sweep.yaml", "trials.jsonl")
+BEST = "best.yaml"
 FILES = {
     "run": ("run.json", "experiment.yaml", "metrics.jsonl", "owner.json", VARIANT),
-    "sweep": (*SWEEP, PROGRESS, REPORT),
+    "sweep": (*SWEEP, BEST, PROGRESS, REPORT),
     "regimes": ("regimes.csv", PROGRESS, REPORT),
     "variants": (VARIANTS, PROGRESS, REPORT),
     "job": (OUTLINE, PROGRESS, REPORT),

@@ -4,18 +4,18 @@ from __future__ import annotations
 
 import contextlib
 import math
-from collections.abc import Iterator
 from pathlib import Path
 from typing import Any, Literal
 
 from raysim._core.plugin import ConfigError
-from raysim._experiment.config.list_fields import flat, label
+from raysim._experiment.config.list_fields import flat
 from raysim._experiment.config.yaml_text import read_yaml
 from raysim._experiment.storage import manifest
+from raysim._experiment.storage.effects_of_field_changes import NO_NUMBER, Effect, has_effect
 from raysim._experiment.storage.file_io import is_url
 from raysim._experiment.storage.folder_lock import gone
-from raysim._report.headline_metric import is_ranked_by_client_metric
-from raysim._tools.web.index.configuration_order import SweepOrder
+from raysim._report.column_formatting import direction_over_rounds, is_cost_column
+from raysim._report.run_scoring import has_diverged
 from raysim._tools.web.index.folder_scan import VARIANT, VARIANTS, FolderScanner, ScannedFolder
 from raysim._tools.web.index.metrics_log import MetricsLog
 
@@ -36,10 +36,13 @@ class RunTableEntry:
         self.facts: dict[str, Any] = {"status": "running"}
         self.changed = 0.0  # seconds since 1970
         self.config: Config = {}
+        self.settings_hash = 0  # equal for runs that differ only in their seed
         self.log = MetricsLog()
         self.written: int | None = None  # rows of metrics according to run.json, once the run has ended
         self.number = 0  # see run_index.py
-        self.name = ""  # for a trial: its values of the swept fields
+        self.name = path.rpartition("/")[2]
+        self.distinct_name = ""  # see run_names.py
+        self.values: Config = {}  # for a trial: those of the swept fields
         self.trial = 0  # for a trial: the number of its configuration
         self.label = ""  # for a run of a study: its variant's
         self.personal = False  # whether it is judged by the clients' own models
@@ -49,14 +52,36 @@ class RunTableEntry:
         """The folder that the entry was read from."""
         return self.path.rpartition("#")[0] if self.kind == "trial" else self.path
 
+    @property
+    def folder(self) -> str:
+        """The folder in which the page lists the entry."""
+        return self.path.rpartition("#" if self.kind == "trial" else "/")[0]
+
+    @property
+    def seed(self) -> int:
+        """The experiment's seed; 0 if it has none."""
+        seed = self.config.get("seed")
+        return seed if isinstance(seed, int) else 0
+
     # ---- reading ---
+
+    def set_config(self, config: Config) -> None:
+        """Take the experiment."""
+        self.config = config
+        settings = {
+            path: value for path, value in config.items() if value is not None and changes_results(path)
+        }
+        self.settings_hash = hash(repr(sorted(settings.items())))
 
     def read_status(self, scan: FolderScanner, found: ScannedFolder) -> bool:
         """Read status and experiment. Return False if run.json belongs to another program."""
         text = scan.read(self.path, "run.json").decode(errors="replace")
-        self.config = flat_experiment_config(scan.read(self.path, "experiment.yaml").decode(errors="replace"))
+        self.set_config(
+            flat_experiment_config(scan.read(self.path, "experiment.yaml").decode(errors="replace"))
+        )
         variant = parse_json_object(scan.read(self.path, VARIANT)) if VARIANT in found.stamps else {}
         self.label = variant["label"] if isinstance(variant.get("label"), str) else ""
+        self.name = f"{self.label}, seed {self.seed}" if self.label else self.path.rpartition("/")[2]
         if not text and "run.json" not in found.stamps:  # it has just started, or was killed while starting
             self.facts, self.written = {"status": "running", "round": 0}, None
             return True
@@ -114,93 +139,49 @@ class RunTableEntry:
 
     # ---- showing ---
 
+    def final_and_best_values(self) -> dict[str, tuple[float, float | None]]:
+        """Return both for each metric. Costs have no best, and are the only final values of a run that diverged."""
+        summary = dict(self.log.summary)  # the index's thread may add to it
+        is_diverged = has_diverged([{name: last for name, (last, _, _) in summary.items()}])
+        return {
+            name: (
+                math.nan if is_diverged and not is_cost_column(name) else last,
+                {"min": least, "max": most, None: None}[direction_over_rounds(name)],
+            )
+            for name, (last, least, most) in summary.items()
+            if name != "round"
+        }
+
     def row(self, base: Config) -> dict[str, Any]:
         """Return the entry as JSON values, with only those fields of its experiment that differ from ``base``."""
-        folder, _, name = self.path.rpartition("/")
-        if self.kind == "trial":
-            folder, _, number = self.path.rpartition("#")
-            name = self.name or f"trial {number}"
-        elif self.label:
-            name = f"{self.label}, seed {self.config.get('seed', 0)}"
         summary = self.log.summary
         latest = summary["round"][0] if "round" in summary else 0.0
         facts = ("status", "message", "rounds", "seconds")
         return {
             "path": self.path,
-            "folder": folder,
-            "name": name,
+            "folder": self.folder,
+            "name": self.distinct_name or self.name,
             "kind": self.kind,
             "round": max(int(latest) if math.isfinite(latest) else 0, self.facts.get("round", 0)),
             **{key: self.facts[key] for key in facts if self.facts.get(key) is not None},
-            **({"trial": self.trial} if self.kind == "trial" else {}),
+            **({"trial": self.trial, "values": self.values} if self.kind == "trial" else {}),
             **({"label": self.label} if self.label else {}),
             **({"personal": True} if self.personal else {}),
             "changed": round(self.changed, 1),
             "version": self.log.version,
             "rows": self.log.rows,
             "metrics": {
-                name: [_json_safe_number(v) for v in values]
-                for name, values in summary.items()
-                if name != "round"
+                name: [json_safe_number(final), best if best is None else json_safe_number(best)]
+                for name, (final, best) in self.final_and_best_values().items()
             },
             "config": {k: v for k, v in self.config.items() if k not in base or base[k] != v},
             "without": [k for k in base if k not in self.config],
         }
 
 
-class SweepTrialReader:
-    """The trials of a sweep, read as they end.
-
-    Args:
-        path: the sweep's folder, relative to the served one.
-    """
-
-    def __init__(self, path: str) -> None:
-        self.path, self.bytes = path, 0
-        self._base: Config = {}
-        self._seeds = False  # whether each configuration has several seeds
-        self._personal = False
-        self._order: SweepOrder | None = None
-
-    def read_on(self, scan: FolderScanner) -> Iterator[RunTableEntry]:
-        """Yield new trials. Lines that were changed are skipped, as in the terminal."""
-        if not self._base:
-            text = scan.read(self.path, "sweep.yaml").decode(errors="replace")
-            self._base = flat_experiment_config(text, "sweep")
-            self._seeds = flat_experiment_config(text).get("sweep.seeds", 1) != 1
-            self._personal = is_ranked_by_client_metric(text)
-            self._order = SweepOrder(text)
-        while complete := _complete_lines(scan.read(self.path, "trials.jsonl", self.bytes)):
-            self.bytes += len(complete)
-            for line in complete.decode(errors="replace").splitlines():
-                try:
-                    yield self._entry_for_trial(manifest.parse_json(line))
-                    if self._order:
-                        self._order.add(line)
-                except (manifest.Damaged, KeyError, TypeError, ValueError, AttributeError):
-                    continue
-
-    def facts(self) -> dict[str, Any]:
-        """Return the order of the trials that were read; see ``SweepOrder.facts``."""
-        return self._order.facts() if self._order else {}
-
-    def _entry_for_trial(self, run: dict[str, Any]) -> RunTableEntry:
-        has_digest = run["status"] != "failed" and ("digest" in run or "sweep" in run)
-        if has_digest and run.get("digest") != manifest.trial_digest(run):
-            raise manifest.Damaged("it was changed after it was written")
-        entry = RunTableEntry(f"{self.path}#{int(run['trial'])}-{int(run['seed'])}", "trial")
-        entry.trial = int(run["trial"])
-        entry.name = label(run["values"]) + f", seed {run['seed']}" * self._seeds
-        values = {path.removesuffix(".name"): value for path, value in run["values"].items()}
-        under = tuple(f"{path}." for path in values)
-        kept = {path: value for path, value in self._base.items() if not path.startswith(under)}
-        entry.config = plain(kept | values | {"seed": run["seed"]})
-        entry.personal = self._personal
-        entry.log.is_tuned = True
-        entry.log.add_rows(run["rows"])
-        message = str(run.get("error") or "").strip().rpartition("\n")[2]
-        entry.facts = {"status": str(run["status"]), "message": message or None}
-        return entry
+def changes_results(path: str) -> bool:
+    """Return whether two values of a field make two experiments, and not two seeds or copies of one."""
+    return not has_effect(path, NO_NUMBER | Effect.DRAWS)
 
 
 def read_variants(scan: FolderScanner, path: str) -> dict[str, Any]:
@@ -218,18 +199,20 @@ def parse_json_object(content: bytes) -> dict[str, Any]:
     return {}
 
 
-def _complete_lines(content: bytes) -> bytes:
-    return content[: content.rfind(b"\n") + 1]
-
-
 def flat_experiment_config(text: str, *omitted: str) -> Config:
     """Return an experiment's YAML by dotted path, without some top-level blocks; {} if it is invalid."""
     with contextlib.suppress(ConfigError):
         tree = read_yaml(text)
         if isinstance(tree, dict):
-            tree = {name: value for name, value in tree.items() if name not in ("name", *omitted)}
-            return plain({path.removesuffix(".name"): value for path, value in flat(tree).items()})
+            return by_dotted_path(
+                {name: value for name, value in tree.items() if name not in ("name", *omitted)}
+            )
     return {}
+
+
+def by_dotted_path(tree: dict[str, Any]) -> Config:
+    """Return nested fields as a ``Config``."""
+    return plain({path.removesuffix(".name"): value for path, value in flat(tree).items()})
 
 
 def plain(config: Config) -> Config:
@@ -238,6 +221,6 @@ def plain(config: Config) -> Config:
     return {path: value if finite(value) else str(value) for path, value in config.items()}
 
 
-def _json_safe_number(value: float) -> float | str:
-    """A number with seven digits, or text if it is not finite."""
+def json_safe_number(value: float) -> float | str:
+    """Return a number with seven digits, or text if it is not finite."""
     return float(f"{value:.7g}") if math.isfinite(value) else str(value)

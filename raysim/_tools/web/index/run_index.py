@@ -11,20 +11,17 @@ import os
 import secrets
 import threading
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from pathlib import Path
 from typing import Any
 
 from raysim._tools.web.index import folder_scan
-from raysim._tools.web.index.folder_scan import ScannedFolder, Stamp
+from raysim._tools.web.index.folder_scan import BEST, SWEEP, ScannedFolder, Stamp
 from raysim._tools.web.index.job_list import JobList
-from raysim._tools.web.index.run_entry import (
-    Config,
-    RunTableEntry,
-    SweepTrialReader,
-    flat_experiment_config,
-    read_variants,
-)
+from raysim._tools.web.index.run_entry import Config, RunTableEntry, flat_experiment_config, read_variants
+from raysim._tools.web.index.run_names import distinct_names
+from raysim._tools.web.index.seed_groups import SeedGroup, group_seeds
+from raysim._tools.web.index.sweep_trials import SweepTrials
 
 SHARE = 0.1  # fraction of the thread's time spent scanning
 IDLE_SHARE = 0.025  # the same after a scan that found no change
@@ -50,31 +47,32 @@ class RunIndex:
         self.number = 0
         self.looked, self.trouble = False, ""
         self.entries: dict[str, RunTableEntry] = {}
+        self.groups: dict[str, SeedGroup] = {}
         self.gone: dict[str, int] = {}
         self.base: Config = {}
         """The first experiment that was found; others are sent as differences from it."""
         self.folders: dict[str, dict[str, Any]] = {}
-        """Facts about sweeps by their path: the order of their trials, or their variants. Replaced, never changed."""
+        """Facts about sweeps by their path: their ranking and best.yaml, or their variants. Replaced, never changed."""
         self.jobs = JobList(self.scan)
         self._stamps: dict[str, dict[str, Any]] = {}
-        self._trials: dict[str, SweepTrialReader] = {}
+        self._trials: dict[str, SweepTrials] = {}
+        self._compared = 0  # the last change that names and groups reflect
         self._requested: dict[str, float] = {}
         self._took = 0.0  # duration of the last scan in seconds
         self._lock, self._reading, self._end = threading.Lock(), threading.Lock(), threading.Event()
 
     # ---- queries ---
 
-    def since(self, number: int, most: int) -> tuple[list[RunTableEntry], list[str], int]:
-        """Return the entries changed after a number, paths removed since, and the number of the last change.
+    def since(self, number: int, most: int) -> tuple[list[RunTableEntry | SeedGroup], list[str], int]:
+        """Return the entries and groups changed after a number, paths removed since, and the number of the last change.
 
         Args:
             number: 0 for all entries.
             most: maximum number of entries, earliest changes first.
         """
         with self._lock:
-            changed = sorted(
-                (entry for entry in self.entries.values() if entry.number > number), key=lambda e: e.number
-            )[:most]
+            every = (*self.entries.values(), *self.groups.values())
+            changed = sorted((each for each in every if each.number > number), key=lambda e: e.number)[:most]
             upto = changed[-1].number if len(changed) == most else self.number
             return changed, [path for path, n in self.gone.items() if number < n <= upto], upto
 
@@ -87,6 +85,16 @@ class RunIndex:
                 with self._reading:
                     entry.restore(self.scan)
         return entry
+
+    def curves(self, path: str, names: Collection[str]) -> tuple[int, int, Mapping[str, Any]] | None:
+        """Return the version, number of rows and columns of a run or group. A group has only the named ones."""
+        if group := self.groups.get(path):
+            logs = [entry.log for run in group.drawn if (entry := self.columns(run.path))]
+            curves = group.curves(logs, names)
+            return (group.version, group.rows, curves) if curves else None
+        log = (entry := self.columns(path)) and entry.log
+        columns = log and log.columns  # read once: the index's thread may replace them
+        return None if log is None or columns is None else (log.version, log.rows, columns)
 
     # ---- updates ---
 
@@ -149,8 +157,35 @@ class RunIndex:
             if entry.kind == "run" and entry.has_dead_process(self.root):
                 entry.facts |= {"status": "lost", "message": "Its process has ended."}
                 self._publish_entry(entry)
+        if self.number != self._compared:
+            self._update_names()
+            self._update_groups()
+            self._compared = self.number
         self._free_memory()
         self.looked = True
+
+    def _update_names(self) -> None:
+        for path, name in distinct_names(self.entries.values()).items():
+            entry = self.entries[path]
+            distinct = "" if name == entry.name else name
+            if distinct != entry.distinct_name:
+                entry.distinct_name = distinct
+                self._publish_entry(entry)
+
+    def _update_groups(self) -> None:
+        found = group_seeds(self.entries.values())
+        for path in self.groups.keys() - found.keys():
+            with self._lock:
+                self.number += 1
+                self.gone[path] = self.number
+                del self.groups[path]
+        for path, runs in found.items():
+            if path not in self.groups or self.groups[path].run_numbers != [run.number for run in runs]:
+                group = SeedGroup(path, runs)
+                with self._lock:
+                    self.number += 1
+                    group.number, self.groups[path] = self.number, group
+                    self.gone.pop(path, None)
 
     def _read_safely(
         self, read: Callable[[str, ScannedFolder], None], path: str, found: ScannedFolder
@@ -184,9 +219,7 @@ class RunIndex:
 
     def _read_metrics(self, path: str, found: ScannedFolder) -> None:
         before, self._stamps[path] = self._stamps.get(path, {}), found.stamps
-        if found.kind == "sweep" and any(
-            before.get(name) != found.stamps[name] for name in folder_scan.SWEEP
-        ):
+        if found.kind == "sweep" and any(before.get(n) != found.stamps.get(n) for n in (*SWEEP, BEST)):
             self._read_trials(path, found, before)
         entry = self.entries.get(path)
         if entry is None or found.kind != "run":
@@ -200,28 +233,26 @@ class RunIndex:
     def _read_trials(self, path: str, found: ScannedFolder, before: Mapping[str, Stamp]) -> None:
         """Read new trials of a sweep, or all of them if the sweep was started again or changed."""
         number, size, _ = found.stamps["trials.jsonl"]
-        trials = self._trials.setdefault(path, SweepTrialReader(path))
+        trials = self._trials.get(path)
         is_new_file = "trials.jsonl" in before and before["trials.jsonl"][0] != number
         is_changed = "sweep.yaml" in before and before["sweep.yaml"] != found.stamps["sweep.yaml"]
-        if size < trials.bytes or is_new_file or is_changed:
+        if trials is None or size < trials.bytes or is_new_file or is_changed:
             for old in [p for p, e in self.entries.items() if e.kind == "trial" and e.home == path]:
                 self._remove_entry(old)
             self._stamps[path] = found.stamps
-            trials = self._trials[path] = SweepTrialReader(path)
-        for entry in trials.read_on(self.scan):
+            trials = self._trials[path] = SweepTrials(self.scan, path)
+        for entry in trials.read_on():
             entry.changed = found.changed
             self._publish_entry(entry)
-        with contextlib.suppress(
-            KeyError
-        ):  # trials of other fields than sweep.yaml has are listed without an order
-            self.folders = self.folders | {path: trials.facts()}
+        best = self.scan.read(path, BEST).decode(errors="replace")
+        self.folders = self.folders | {path: trials.ranking() | {"best": best}}
 
     def _add_queued_run(self, path: str, facts: dict[str, Any]) -> None:
         entry = self.entries.get(path) or RunTableEntry(path, "queued")
         shown = {"status": facts["status"], "message": facts.get("error")}
         if entry.facts != shown:
             entry.facts, entry.changed = shown, facts["since"]
-            entry.config = entry.config or flat_experiment_config(facts["text"])
+            entry.set_config(entry.config or flat_experiment_config(facts["text"]))
             self._publish_entry(entry)
 
     def _publish_entry(self, entry: RunTableEntry) -> None:
