@@ -1,5 +1,6 @@
 """A tuned study goes on while its answer is open, within the runs that it announces, and always to the same answer."""
 
+import json
 import re
 import signal
 import subprocess
@@ -150,6 +151,7 @@ def test_a_study_is_killed_in_each_look_and_its_folder_always_has_the_last_answe
         report = rs.read_report(tmp_path)
         if seeds:
             assert f"{seeds} seeds" in report.table.title
+            assert json.loads((tmp_path / "progress.json").read_text())["share"] < 1
             assert report == read(tmp_path).report()
         else:
             assert "The tests appear" in " ".join(report.cautions)

@@ -12,12 +12,15 @@ import time
 from pathlib import Path
 from xml.etree import ElementTree
 
+import numpy as np
+import pandas as pd
 import pytest
 
 import raysim as rs
 from raysim._tools.web import standalone_html
 from raysim._tools.web.index.folder_scan import DiskFolderScanner
 from raysim._tools.web.page_server import Server
+from tests.support.commands import call
 from tests.tools.web.browser import Watched, until
 from tests.tools.web.made_jobs import write_progress, write_study
 from tests.tools.web.made_runs import MadeRun, falling
@@ -229,3 +232,52 @@ def test_a_tuned_study_on_the_page(tmp_path, browser, served):
         page.get_by_role("link", name=best_first[0]).click()
         assert page.locator(".differs").inner_text() == f"differs in {LR}: 2"
     report.close()
+
+
+class FailsOnOneSeed(rs.rules.Averaging):
+    def round(self, clients, server):
+        if Path("fail").exists() and Path("s/failing-1").exists() and not Path("s/failing-2").exists():
+            raise RuntimeError("a fault of the user's")
+        return super().round(clients, server)
+
+
+@pytest.mark.filterwarnings("ignore::raysim.TrainingWarning")
+def test_page_terminal_table_and_files_agree_on_an_unfinished_study(tmp_path, served, monkeypatch, capsys):
+    monkeypatch.chdir(tmp_path)
+    base = rs.Simulation.from_yaml(STUDY.partition("study:")[0])
+    variants = {
+        "plain": base,
+        "failing": base.replaced({"rule": FailsOnOneSeed(), "local.steps": 8}),
+        "wild": base.replaced({"local.optimizer.lr": 1e38}),
+    }
+    study = rs.Study("s", variants, seeds=4, concurrent=1)
+
+    def stop(line):
+        if "wild, seed 2" in line:
+            raise KeyboardInterrupt
+
+    Path("fail").touch()
+    with pytest.raises(KeyboardInterrupt):
+        study.run("s", tell=stop)
+    report = study.read("s").report()
+    assert report.verdict.startswith('"failing" has')
+    assert {"Incomplete", "Left out"} <= {text.partition(":")[0] for text in report.cautions}
+    assert report.table.rows[2][:2] == ("wild", "diverged")
+
+    losses = [
+        pd.read_json(f"s/failing-{seed}/metrics.jsonl", lines=True)["loss"].iloc[-1] for seed in (0, 2, 3)
+    ]
+    assert study.table()["loss"]["failing"] == pytest.approx(np.mean(losses))
+    assert float(report.table.rows[1][1].split()[0]) == pytest.approx(np.mean(losses), rel=1e-3)
+
+    page = served().page
+    page.locator(".jobs").get_by_role("link", name="s", exact=True).click()
+    assert_shows(page, report)
+
+    monkeypatch.setenv("COLUMNS", "300")
+    assert call("compare", "s", "--out", "from_folder/") == 0
+    printed = " ".join(capsys.readouterr().out.split())
+    assert all(text in printed for text in (report.verdict, *report.cautions, *report.table.rows[1]))
+    for file in study.write("from_program"):
+        assert Path("from_folder", file.name).read_bytes() == file.read_bytes()
+    assert f"{np.mean(losses):.2f}" in Path("from_folder/table.tex").read_text()
