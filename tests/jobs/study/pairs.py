@@ -152,14 +152,14 @@ CONDITIONS = {"mu=0.1": 0.1, "mu=2": 2.0}
 class Pair:
     """An option with a feature."""
 
-    def __init__(self, option, feature):
-        self.option, self.feature = OPTIONS[option], feature
+    def __init__(self, option, feature, folder=None):
+        self.option, self.feature, self.folder = OPTIONS[option], feature, folder
         self.cells = {label: (label, None) for label in VARIANTS}
         if self.option.has_conditions:
             self.cells = {f"{v}, {c}": (v, c) for c in CONDITIONS for v in VARIANTS}
         self.metric = "client_accuracy" if feature == "personal" else "accuracy"
 
-    def written(self, label, rounds=LIMIT, is_shuffled=False):
+    def written(self, label, rounds=LIMIT, is_shuffled=False, metrics=()):
         """A variant as it is written for so many rounds."""
         variant, condition = self.cells[label]
         fields = {"data": arrays(self.feature == "text", is_shuffled), "partition": rs.partitions.IID(4)}
@@ -171,7 +171,8 @@ class Pair:
             fields["rule"] = rs.rules.FedProx(
                 mu=CONDITIONS[condition], server=fields.get("rule", rs.rules.Averaging()).server
             )
-        return rs.Simulation(**fields)
+        experiment = rs.Simulation(**fields)
+        return experiment.replaced({"evaluation.metrics": metrics}) if metrics else experiment
 
     @functools.cached_property
     def budget(self):
@@ -204,7 +205,7 @@ class Pair:
             return experiment.replaced(stop=[rs.Stop(**self.budget)])
         return self.written(label, rounds).replaced(seed=seed)
 
-    def study(self, names=None, budget=None, **writing):
+    def study(self, names=None, budget=None, folder=None, **writing):
         """The study; ``names`` gives the variants other names and another order."""
         option = self.option
         fields = {"target": option.target, "tune": option.tune, "budget": budget or self.budget}
@@ -215,11 +216,11 @@ class Pair:
         }
         if option.has_conditions:
             fields["conditions"] = {name: {"rule.mu": mu} for name, mu in CONDITIONS.items()}
-        return rs.Study("pair", variants, seeds=2, **fields).run(None)
+        return rs.Study("pair", variants, seeds=2, **fields).run(folder)
 
     @functools.cached_property
     def usual(self):
-        return self.study()
+        return self.study(folder=self.folder)
 
     def chosen(self, label):
         row = self.usual.table().loc[label]
@@ -332,6 +333,29 @@ def order_and_labels_change_no_number(pair):
     assert_same_runs(pair.usual, pair.study(names), labels=labels)
 
 
+def the_folder_gives_the_same_report(pair):
+    for name in ("report.json", "report.txt"):
+        (pair.folder / name).unlink()
+    assert rs.read_report(pair.folder) == pair.usual.report()
+
+
+def new_labels_and_a_new_metric_train_nothing(pair):
+    def stored(pattern):
+        return {file: file.read_bytes() for file in pair.folder.glob(pattern)}
+
+    trials, runs = stored("tuning/*/trials.jsonl"), stored("*/metrics.jsonl")
+    metrics = (
+        () if pair.feature == "own evaluation" else (rs.metrics.TopKAccuracy(k=2),)
+    )  # a function has none
+    late = pair.study({"b": "dear", "a": "cheap"}, folder=pair.folder, metrics=metrics)
+    assert (stored("tuning/*/trials.jsonl"), stored("*/metrics.jsonl")) == (trials, runs)
+    label = list(pair.cells)[-1]
+    run = late.runs[label.replace("dear", "b")][1]
+    expected = single(as_compared(pair, label, 1).replaced({"evaluation.metrics": metrics}))
+    expected = numbers(expected[expected["round"] == run["round"].iloc[-1]]).iloc[0]
+    assert numbers(run).iloc[-1].to_dict() == pytest.approx(expected.to_dict(), rel=1e-5, nan_ok=True)
+
+
 def another_tool_gives_the_same_value(pair, tool):
     """With one value to try, a sweep and regimes make the runs of the study."""
     runs = pair.usual.runs["dear"]
@@ -382,6 +406,8 @@ INVARIANTS = [
     each_run_is_that_of_a_careful_person,
     shuffled_test_labels_change_no_weight_and_no_length,
     chosen_and_fixed_fields_take_effect,
+    the_folder_gives_the_same_report,
+    new_labels_and_a_new_metric_train_nothing,
 ]
 
 

@@ -50,9 +50,10 @@ def test_the_cases_cover_every_option_and_feature():
 
 
 @pytest.mark.slow
+@pytest.mark.usefixtures("blank_figures")
 @pytest.mark.parametrize(("option", "feature"), CASES)
-def test_the_laws_hold(option, feature):
-    pair = Pair(option, feature)
+def test_the_laws_hold(option, feature, tmp_path):
+    pair = Pair(option, feature, tmp_path)
     for law in INVARIANTS:
         law(pair)
     if option in REORDERED:
