@@ -144,11 +144,10 @@ def test_the_command_writes_a_folder_and_its_best_runs(here, capsys):
 def test_a_folder_is_not_written_over(here, capsys):
     assert call("sweep", "tiny.yaml", "--quiet") == 0
     before = Path("runs/sweeps/tiny/trials.jsonl").read_text()
-    assert call("sweep", "tiny.yaml") == 2
-    said = capsys.readouterr().err
-    assert "raysim sweep --resume runs/sweeps/tiny" in said
-    assert call("sweep", "tiny.yaml", "model=MLP", "--resume") == 2
-    assert "another sweep" in capsys.readouterr().err
+    assert call("sweep", "tiny.yaml") == 0
+    for options in ([], ["--resume"]):
+        assert call("sweep", "tiny.yaml", "model=MLP", *options) == 2
+        assert "another sweep" in capsys.readouterr().err
     assert call("sweep", "--resume", "runs/sweeps/tiny") == 0  # nothing left to do: the table again
     assert Path("runs/sweeps/tiny/trials.jsonl").read_text() == before
     assert call("sweep", "tiny.yaml", "rounds=1", "sweep.seeds=1", "--fresh", "--quiet") == 0

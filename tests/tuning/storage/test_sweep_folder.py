@@ -191,8 +191,8 @@ def test_a_name_is_no_way_out_of_the_folder(name, tmp_path, monkeypatch):
 
 
 def test_commands_to_paste_are_quoted(s, once):
-    with refused(f"raysim sweep --resume '{s}'"):
-        swept(s)
+    with refused(f"raysim sweep --resume 'file://{s}'"):
+        swept(f"file://{s}")
     assert json.loads(log(s).read_text().splitlines()[0])["trial"] == 0
 
 
