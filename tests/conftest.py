@@ -106,7 +106,9 @@ def pytest_cmdline_main(config):
 
 def _skip_if_an_extra_is_missing(error):
     """In CI all extras are installed, so there the error stands."""
-    while error is not None and not os.environ.get("CI"):
+    seen = set()  # a chain of errors can be a circle
+    while error is not None and id(error) not in seen and not os.environ.get("CI"):
+        seen.add(id(error))
         if isinstance(error, ModuleNotFoundError) and (error.name or "").partition(".")[0] in EXTRAS:
             pytest.skip(f"needs {error.name}: install the extra dev", allow_module_level=True)
         error = error.__cause__ or error.__context__
@@ -155,6 +157,16 @@ def pytest_collection_finish():
     gc.freeze()
     gc.set_threshold(20_000)
     gc.enable()
+
+
+@pytest.fixture(autouse=True)
+def usual_signal_handlers():
+    """Ray Tune leaves its handlers behind when a test calls it directly. They would swallow a later test's Ctrl-C."""
+    before = {number: signal.getsignal(number) for number in (signal.SIGINT, signal.SIGUSR1)}
+    yield
+    for number, handler in before.items():
+        if signal.getsignal(number) != handler:
+            signal.signal(number, handler)
 
 
 @pytest.fixture(scope="session", autouse=True)

@@ -1,6 +1,7 @@
 """Two processes at one run folder: the first one notices, stops and names the second; their files do not mix."""
 
 import json
+import math
 import os
 import re
 from pathlib import Path
@@ -123,7 +124,11 @@ def test_a_new_owner_during_an_upload_finds_no_manifest(always_checked):
     assert same(sim.run(None), rs.resume(URL))
 
 
-def test_without_reading_the_owner_no_checkpoint_is_written():
+def test_without_reading_the_owner_no_checkpoint_is_written(monkeypatch):
+    monkeypatch.setattr(
+        file_io, "UPLOAD_SHARE", math.inf
+    )  # on a slow machine, metrics would wait and be refused too
+    monkeypatch.setattr(file_io, "PAUSE", 0.0)
     refuse(PermissionError("no"), "read", path=FILE, after=2)
     with pytest.raises(CheckpointError, match=r"round 2 .*round 1"):
         digits(rounds=3, checkpoint_every=1).run(URL)
