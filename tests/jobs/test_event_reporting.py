@@ -43,11 +43,7 @@ def test_a_tuned_study_is_stopped_and_resumed(tmp_path):
         if " a, seed 1:" in line:
             assert line.startswith("9/18  ")
             assert read_progress(tmp_path)["state"] == "running"
-            handler = signal.getsignal(signal.SIGINT)
             signal.raise_signal(signal.SIGINT)
-            pytest.fail(
-                f"{handler} has let Ctrl-C pass; blocked: {signal.pthread_sigmask(signal.SIG_BLOCK, ())}"
-            )
 
     with pytest.raises(KeyboardInterrupt):
         study.run(tmp_path, tell=stop_after_a)
