@@ -57,9 +57,10 @@ def sweep(
         overrides: changes to the file, as ``dotted.path=value``.
         folder: folder to write, a path or a URL; "auto" is ``runs/sweeps/<name>``, or ``<name>-2`` and so on if that
             holds a sweep of another experiment; None writes nothing. A sweep on a disk goes on in its folder, possibly
-            with other values, seeds or samples. Finished runs are not repeated, unless they need more rounds.
-        resume: the folder must hold the sweep already. A sweep at a URL goes on only with this.
-        fresh: remove the sweep in that folder first.
+            with other values, seeds or samples. Finished runs are not repeated.
+        resume: the folder must hold the sweep already. Only with this does a sweep go on at a URL, or start all runs
+            again for more rounds.
+        fresh: remove the sweep in that folder first; with "auto", that in ``runs/sweeps/<name>``.
         progress: True shows the progress and prints notices; False shows nothing. None shows the progress in a
             terminal or notebook, unless ``tell`` is given.
         tell: called with each line instead of printing it.

@@ -56,6 +56,13 @@ def test_a_wider_grid_trains_the_new_points(options):
     assert {lr for lr, *_ in wider - first} == {0.05}
 
 
+@pytest.mark.parametrize("options", [{}, {"variants": {"a": {}}}], ids=["plain", "variants"])
+def test_more_rounds_leave_the_shorter_sweep_as_it_is(options):
+    short, long = (rs.tuning.sweep(BASE.replaced(rounds=n), {LR: [0.1]}, **options) for n in (2, 4))
+    assert (short.folder.name, long.folder.name) == ("sweep", "sweep-2")
+    assert stamps(type(short).read(short.folder)) == stamps(short)
+
+
 def test_another_experiment_gets_another_folder_unless_one_is_named():
     calls = [(BASE, {}), (BASE.replaced(cohort=2), {}), (BASE, {"variants": {"a": {}}})]
     found = [rs.tuning.sweep(each, {LR: [0.1]}, **options) for each, options in calls * 2]

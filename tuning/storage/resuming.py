@@ -91,6 +91,7 @@ def match_stored_runs(
     folder: Path | str,
     records: Records | None = None,
     may_run_code: bool = False,
+    may_restart: bool = True,
 ) -> list[Run] | None:
     """Return a recorded sweep's runs, matched to the new configurations; None if the folder can stay as is.
 
@@ -105,6 +106,7 @@ def match_stored_runs(
         folder: the sweep's folder.
         records: the records of the new sweep's configurations.
         may_run_code: repeat some runs to see whether they fit. Otherwise changed code is only a warning.
+        may_restart: let all runs start again if the sweep has more rounds now.
 
     Raises:
         ConfigError: a difference affects every run; the message has its path and both values.
@@ -116,6 +118,11 @@ def match_stored_runs(
     stored = StoredSweep(there, text, definition, folder)
     changes = [c for c in stored.changes(records.digests) if not _is_overridden_by_sweep(c, stored)]
     longer = _reject_invalidating_changes(changes, stored)
+    if longer and not may_restart:
+        raise StaleRuns(
+            f"{folder} holds a shorter sweep: {longer}, so all its runs would start again.",
+            "To replace it, add --resume (in Python resume=True); to keep it, choose another --folder.",
+        )
     ended = [run for run in runs if run.status != "failed"]
     if definition.uses_pbt or (stored.old and stored.old.uses_pbt):
         _reject_changes_to_pbt([*changes, *stored.sweep_config_changes()], ended, records, folder)

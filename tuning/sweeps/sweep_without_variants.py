@@ -92,6 +92,9 @@ class Sweep:
             folder = ROOT / definition.name
         self.folder = None if folder is None else normalise_path_or_url(folder)
         self.runs: list[Run] = []
+        self.may_restart = (
+            True  # False if the sweep goes on without being asked to; see ``match_stored_runs``
+        )
         self._total: int | None = None
         self._summary: tuple[list[Run], pd.DataFrame] | None = None
         self._why_no_experiment = "This sweep has only an outline, and no experiment."
@@ -219,6 +222,7 @@ class Sweep:
         tell: Callable[[str], Any] | None = None,
     ) -> Sweep:
         """Run the remaining runs; see ``sweep`` for the arguments."""
+        self.may_restart = resume
         if isinstance(self.folder, Path) and self.exists and not fresh:
             resume = resume or not Folder(self.folder).empty
         if resume and self.folder is not None and self.exists:
@@ -279,7 +283,14 @@ class Sweep:
 
             def match(stored_text: str, runs: list[Run]) -> list[Run] | None:
                 return resuming.match_stored_runs(
-                    stored_text, text, search, runs, folder=there.place, records=records, may_run_code=True
+                    stored_text,
+                    text,
+                    search,
+                    runs,
+                    folder=there.place,
+                    records=records,
+                    may_run_code=True,
+                    may_restart=self.may_restart,
                 )
 
             self.runs[:] = there.begin(text, resume, fresh, match)

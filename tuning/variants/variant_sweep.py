@@ -176,6 +176,8 @@ class VariantSweep:
         further: int = 0,
     ) -> VariantSweep:
         """Run the remaining runs; see ``sweep`` for the arguments. ``further`` runs follow, for the time left."""
+        for each in self.variants.values():
+            each.may_restart = resume
         resume = resume or (not fresh and isinstance(self.folder, Path) and self.exists)
         if resume and self.folder is not None and self.exists:
             jobs.announce_earlier_release(self.folder)
