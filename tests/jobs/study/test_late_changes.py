@@ -35,7 +35,7 @@ F1 = "evaluation.metrics=[MacroF1]"
 
 
 class Project:
-    """A study in the current folder, whose module is imported anew for each call."""
+    """A study in the current folder, whose module is imported again for each call."""
 
     def __init__(self, tune):
         self.tune = tune
@@ -128,9 +128,9 @@ def test_a_setting_becomes_one_of_two_conditions(project):
     study, trained = project.run(block=block)
     assert trained == (2 * project.trials, 8)
     assert study.table()["loss"][["FedAvg, four", "ours, four"]].tolist() == project.losses
-    anew, _ = project.run(block=block, folder="anew")
+    fresh, _ = project.run(block=block, folder="fresh")
     pd.testing.assert_frame_equal(
-        study.curves().drop(columns="seconds"), anew.curves().drop(columns="seconds")
+        study.curves().drop(columns="seconds"), fresh.curves().drop(columns="seconds")
     )
     assert_folder_agrees(study)
 

@@ -245,7 +245,7 @@ class RunIndex:
             entry.changed = found.changed
             self._publish_entry(entry)
         best = self.scan.read(path, BEST).decode(errors="replace")
-        self.folders = self.folders | {path: trials.ranking() | {"best": best}}
+        self.folders = self.folders | {path: trials.rank_trials() | {"best": best}}
 
     def _add_queued_run(self, path: str, facts: dict[str, Any]) -> None:
         entry = self.entries.get(path) or RunTableEntry(path, "queued")

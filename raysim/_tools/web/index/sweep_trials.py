@@ -59,7 +59,7 @@ class SweepTrials:
                     self._summaries.pop(run.trial, None)
                     yield self._entry_for(run)
 
-    def ranking(self) -> dict[str, Any]:
+    def rank_trials(self) -> dict[str, Any]:
         """Return ``metric``, and ``order``: [number, score, result as text] of each configuration, best first.
 
         Smaller scores are better, and None is no value.
