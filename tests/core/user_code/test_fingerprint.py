@@ -322,5 +322,7 @@ def test_a_digest_stays_when_a_file_of_raysim_moves(thing, moved, name, monkeypa
     own = type("Own", (thing,), {"__module__": __name__})
     before = compute_code_record(own)
     assert fingerprint(thing).startswith(f"{name} ")
+    # Python drops a class's first line when its module is set, and later tests could not read its source.
+    monkeypatch.setattr(thing, "__firstlineno__", thing.__firstlineno__)
     monkeypatch.setattr(thing, "__module__", moved)
     assert compute_code_record(own) == before
