@@ -27,7 +27,7 @@ import dataclasses
 import functools
 import math
 import warnings
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -69,6 +69,7 @@ from ..search.default_ranges import with_starting_values
 from ..search.spaces import Range, Space
 from ..storage.run_cache import RunCache
 from ..storage.run_records import shared_selection_column
+from ..vectorised.run_stack_with_fallback import Outcome
 from . import advice, critical_size_fits, noise_scale, scaling_law_texts, write_result_files
 from .concurrent_trials import has_enlarged_stages, search_parallelism, variant_workload
 from .experiment_at_value import Experiments
@@ -249,7 +250,9 @@ class Regimes:
                 replace_report_after_job(place, self.report),
                 working_folder(place, names) as working,
             ):
-                cache = RunCache(working.path, fresh, shown=place, upload=working.store)
+                cache = RunCache(
+                    working.path, fresh, shown=place, upload=working.store, experiments=list(experiments)
+                )
                 if fresh:
                     write_result_files.remove_results(working.path)
                 write_result_files.keep_earlier_results(working.path)
@@ -264,17 +267,21 @@ class Regimes:
             set_up_validation_split(self.block, found)
         self.result = RegimesResult(self.name, self.block, on_grid=self._on_grid)
         watches = {label: self._make_progress_reporter(label) for label in findings}
+        begun = {label: cache.with_stored_metrics(s, self.block.metric) for label, s in self.variants.items()}
         report_start(cache.shown)
 
         def search(label: str, runner: Runner) -> None:
             found = self.findings[label] = findings[label]
-            run_all = functools.partial(
-                cache.outcomes,
-                runner=runner,
-                may_stack=not has_enlarged_stages(self.block),
-                may_divide=not self._on_grid,
-                labels=label,
-            )
+
+            def run_all(runs: Sequence[Simulation]) -> list[Outcome]:
+                if begun[label] is not self.variants[label]:
+                    runs = [
+                        each.replaced({"evaluation.metrics": begun[label].evaluation.metrics})
+                        for each in runs
+                    ]
+                may_stack = not has_enlarged_stages(self.block)
+                return cache.outcomes(runs, runner, may_stack, may_divide=not self._on_grid, labels=label)
+
             variant = VariantSearch(found, self._experiments, run_all)
             variant.run(watches[label])
             steps: list[Callable[[], None]] = [functools.partial(self._fit_regimes_and_noise, found, runner)]

@@ -24,7 +24,11 @@ from raysim._coordinator.run_folder.writer import make_parquet_compatible
 from raysim._core.files.path_fields import paths_in_experiment, with_mapped_paths
 from raysim._core.placement import Placement
 from raysim._core.plugin import ConfigError
-from raysim._core.user_code.record_comparison import strip_dependency_digests, strip_inner_entries
+from raysim._core.user_code.record_comparison import (
+    list_entries,
+    strip_dependency_digests,
+    strip_inner_entries,
+)
 from raysim._core.user_code.yaml_code_header import strip_code_folders
 from raysim._experiment import config, secret_noise
 from raysim._experiment.migrations import digested_experiments, jobs
@@ -34,6 +38,8 @@ from raysim._experiment.storage.effects_of_field_changes import NO_NUMBER, reset
 from raysim._experiment.storage.find_moved_files import with_moved_paths
 from raysim._experiment.storage.input_digests import READ_BY, DigestCache
 from raysim._experiment.storage.manifest import FORMAT, file_digest
+from raysim._experiment.storage.recorded_metrics import with_recorded_metrics
+from raysim._experiment.storage.renamed_code import find_renaming
 from raysim._experiment.storage.result_matching import CodeChange, ExperimentRecord
 from raysim._jobs import stored_runs
 from raysim._jobs.event_reporting import job_reporting_context, notify, report, report_start
@@ -65,6 +71,7 @@ _CURE = "Undo the change; start again with --fresh; or choose another --folder."
 _SINCE_FORMAT_6 = ("own data", "model files")
 """Digests that releases up to format 5 did not store."""
 _NAME = re.compile(r"[0-9a-f]{24}(-[0-9a-f]{16})?\.(parquet|part)")
+_METRICS = re.compile(r"(?m)^  metrics:.*(\n  [- ].*)*")
 _Stored = tuple[Path, pd.DataFrame]
 """A run's file and its metrics."""
 
@@ -82,6 +89,7 @@ class RunCache:
         shown: the folder's name in messages, if it is the working folder of a URL.
         upload: called when runs have been written.
         progress: whether those jobs show their progress, as for a study.
+        experiments: all of the job's code is in these, so that stored runs are found under new names of that code.
 
     Raises:
         ConfigError: the folder cannot be written, or holds other files.
@@ -95,7 +103,9 @@ class RunCache:
         shown: Path | str | None = None,
         upload: Callable[[], object] = lambda: None,
         progress: bool | None = False,
+        experiments: Sequence[Simulation] = (),
     ) -> None:
+        self._find_renaming = functools.cache(lambda entries: find_renaming([entries], experiments))
         self.progress = progress
         self._upload = upload
         self.folder, self.found, self.fresh, self.tell = folder and folder / "tried", 0, fresh, tell
@@ -220,7 +230,7 @@ class RunCache:
             digests=json.loads(metadata.get(_REPLAY, b"null")),
             seconds=(rows[-1].get("seconds", 0.0) if rows else 0.0) * max(1, simulation.placement.actors),
             device=metadata.get(_DEVICE, b"").decode() or "cpu",
-            changes=_code_changes(file, simulation),
+            changes=self._code_changes(file, simulation),
         )
 
     def _select_fitting_runs(self, stored: dict[int, StoredRun]) -> set[int]:
@@ -235,6 +245,31 @@ class RunCache:
             self._unfit += [run.changes[0] for run in edited.values()]
             return set(same)
         return {*same, *edited}
+
+    def with_stored_metrics(self, simulation: Simulation, needed: str) -> Simulation:
+        """Return an experiment with the metrics of the stored runs, unless it needs a new one."""
+        texts = (
+            self._read_text(file) for file in (sorted(self.folder.glob("*.parquet")) if self.folder else ())
+        )
+        by_metrics = {found[0]: text for text in texts if (found := _METRICS.search(text))}
+        begun = [with_recorded_metrics(simulation, text, self.shown or "") for text in by_metrics.values()]
+        if not begun or any(each is simulation for each in begun):
+            return simulation
+        added = simulation.evaluation.measured - begun[0].evaluation.measured
+        columns = [needed, *(rule.column or "" for rule in simulation.stop)]
+        return simulation if any(name in column for name in added for column in columns) else begun[0]
+
+    def _read_text(self, file: Path) -> str:
+        """The experiment in a file, with today's names of the user's code; "" if the file is damaged, and not used."""
+        with contextlib.suppress(OSError, ArrowException, ValueError):
+            text = (pq.read_schema(file).metadata or {}).get(_TEXT, b"").decode()
+            header = "".join(line for line in text.splitlines(keepends=True) if list_entries(line))
+            return self._find_renaming(header).translate(text)
+        return ""
+
+    def _code_changes(self, file: Path, simulation: Simulation) -> list[CodeChange]:
+        """How the user's code differs from its record in a file."""
+        return ExperimentRecord(None).with_header_fingerprints(self._read_text(file)).code_changes(simulation)
 
     def device(self) -> str:
         """Return the kind of device that a stored run has trained on; "" if none says so."""
@@ -280,7 +315,7 @@ class RunCache:
         """The run of an experiment, if this or an earlier release has made it, perhaps with other code."""
         if self._others is None and _file_name_prefix(text) not in kept:
             files = [file for files in kept.values() for file in files]
-            self._others = _index_by_present_text(files, self.folder or "")
+            self._others = _index_by_present_text(files, self._read_text, self.folder or "")
             self._unread = len(files) > len({file for same in self._others.values() for file in same})
         fewer = _strip_digest_comments(text, _SINCE_FORMAT_6)
         texts = dict.fromkeys(map(_strip_code_records, (text, fewer, _text_with_paths(fewer, simulation))))
@@ -288,7 +323,7 @@ class RunCache:
         files = [file for form in forms for file in kept.get(_file_name_prefix(form(text)), [])]
         files += [file for each in texts for file in (self._others or {}).get(each, [])]
         if len(set(files)) > 1:
-            files.sort(key=lambda file: bool(_code_changes(file, simulation)))
+            files.sort(key=lambda file: bool(self._code_changes(file, simulation)))
         names = self._names_by_digest(simulation) if self._unread else ()
         for file in itertools.chain(files, (file for name in names for file in kept.get(name, []))):
             if (table := _read_metrics(file)) is not None:
@@ -328,14 +363,6 @@ class RunCache:
             f"Runs cannot be stored in {self.folder}: {error.strerror or error}. Free some disk space, or choose "
             "another --folder."
         )
-
-
-def _code_changes(file: Path, simulation: Simulation) -> list[CodeChange]:
-    """How the user's code differs from its record in a file; nothing if that is damaged, and so is not used."""
-    with contextlib.suppress(OSError, ArrowException, ValueError):
-        text = (pq.read_schema(file).metadata or {}).get(_TEXT, b"").decode()
-        return ExperimentRecord(None).with_header_fingerprints(text).code_changes(simulation)
-    return []
 
 
 def _with_plain_seed(simulation: Simulation) -> Simulation:
@@ -381,13 +408,15 @@ def _text_with_paths(text: str, simulation: Simulation) -> str:
     return text.partition(OWNERS)[0] + "".join(paths_in_experiment(simulation.data))
 
 
-def _index_by_present_text(files: list[Path], folder: Path | str) -> dict[str, list[Path]]:
+def _index_by_present_text(
+    files: list[Path], read_text: Callable[[Path], str], folder: Path | str
+) -> dict[str, list[Path]]:
     """Index the files by this release's text of their experiments, which other releases may write differently."""
     by_text: dict[str, list[Path]] = {}
     for file in sorted(files, key=lambda file: -file.stat().st_mtime_ns):  # the newest have the nearest code
         with contextlib.suppress(OSError, ArrowException, ConfigError, UnicodeDecodeError):
             metadata = pq.read_schema(file).metadata or {}
-            text = metadata.get(_TEXT, b"").decode()
+            text = read_text(file)
             comments = [line for line in text.splitlines(keepends=True) if line.startswith("#")]
             code = _strip_digest_comments("".join(comments), READ_BY).splitlines(keepends=True)
             if text:

@@ -1,9 +1,12 @@
 """A probe that goes on where it was cut off: what was tried is found again, and nothing else is."""
 
+import sys
+
 import pandas as pd
 import pytest
 
 import raysim as rs
+from raysim._core.user_code.import_paths import snapshot_user_imports
 from raysim.tuning import Regimes
 from tests.support.experiments import arrays
 from tests.tuning.fakes import EXPERIMENT, laws, parabola
@@ -81,6 +84,44 @@ def test_another_fleet_in_the_same_file_is_tried_anew(asked, tmp_path):
         probe(tmp_path / "runs", devices)
         trains.append(bool(asked))
     assert trains == [True, False, True]
+
+
+RULE = """
+from raysim.parts import Rule, local_update
+
+class Mine(Rule):
+    def round(self, clients, server):
+        return server.at(server.x_P + 0.9 * clients.mean(local_update, server.x_P))
+"""
+
+
+@pytest.mark.slow
+def test_new_names_and_a_new_metric_train_nothing(tmp_path, monkeypatch):
+    monkeypatch.syspath_prepend(tmp_path)
+    monkeypatch.setattr(sys, "dont_write_bytecode", True)  # edits come within a second
+
+    def search(*overrides, name="Mine", code=RULE):
+        """Return the losses, and the number of runs that were trained."""
+        (tmp_path / "late_regimes.py").write_text(code.replace("Mine", name))
+        variants = f"{{plain: {{}}, {name}: {{rule: 'late_regimes:{name}'}}}}"
+        block = (
+            f"regimes: {{values: [4, 8], budget: {{rounds: 2}}, trials: 3, seeds: 1, variants: {variants}}}"
+        )
+        before, forget = set(tmp_path.glob("out/tried/*")), snapshot_user_imports()
+        try:
+            found = Regimes.from_yaml(tiny().to_yaml() + block, list(overrides)).run(folder=tmp_path / "out")
+        finally:
+            forget()
+        return found.table()[found.block.metric].tolist(), len(set(tmp_path.glob("out/tried/*")) - before)
+
+    losses, runs = search()
+    assert search(name="FedX") == (losses, 0)
+    assert search("evaluation.metrics=[MacroF1]", name="FedX") == (losses, 0)
+    wider, more = search("regimes.values=[4,8,16]", name="FedX")
+    assert 0 < more < runs / 2
+    assert search("regimes.values=[4,8,16]", name="FedX") == (wider, 0)  # with runs under both names
+    assert search(name="Other", code=RULE.replace("0.9", "0.2"))[0][2:] != losses[2:]
+    assert search("evaluation.metrics=[MacroF1]", "regimes.metric=macro_f1", name="FedX")[1] == runs
 
 
 def another_bit(at):
