@@ -15,6 +15,7 @@ from __future__ import annotations
 
 import contextlib
 import itertools
+import re
 from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any
@@ -26,6 +27,7 @@ from raysim._core.plugin import ConfigError, shown
 from raysim._experiment.config.override_search_spaces import read_yaml_with_overrides
 from raysim._experiment.config.yaml_text import read_text
 from raysim._experiment.simulation import Simulation
+from raysim._experiment.storage.input_digests import DigestCache
 
 from .results.best_configuration import NoBest as NoBest
 from .sweeps.definition import SweepDefinition
@@ -60,7 +62,8 @@ def sweep(
             with other values, seeds or samples. Finished runs are not repeated.
         resume: the folder must hold the sweep already. Only with this does a sweep go on at a URL, or start all runs
             again for more rounds.
-        fresh: remove the sweep in that folder first; with "auto", that in ``runs/sweeps/<name>``.
+        fresh: remove the sweep in that folder first; with "auto", this experiment's, or else that in
+            ``runs/sweeps/<name>``.
         progress: True shows the progress and prints notices; False shows nothing. None shows the progress in a
             terminal or notebook, unless ``tell`` is given.
         tell: called with each line instead of printing it.
@@ -79,14 +82,31 @@ def sweep(
         prepared = _prepare(experiment, over, overrides, options, place)
         return prepared.run(resume=resume, fresh=fresh, progress=progress, tell=tell)
 
-    if folder != "auto" or resume or fresh or not isinstance(experiment, Simulation):
+    if folder != "auto" or not isinstance(experiment, Simulation):
         return run_in(folder)
     # Experiments without a name all get the same folder, though they may have nothing in common.
     name = experiment.name or "sweep"
+    if resume or fresh:
+        numbered = (
+            each for each in sorted(ROOT.glob("*-*")) if re.fullmatch(rf"{re.escape(name)}-\d+", each.name)
+        )
+        is_own = lambda place: _is_stored(_prepare(experiment, over, overrides, options, place))
+        return run_in(next(filter(is_own, numbered), folder))
     places = itertools.chain([folder], (ROOT / f"{name}-{number}" for number in itertools.count(2)))
     while True:
         with contextlib.suppress(StaleRuns):
             return run_in(next(places))
+
+
+def _is_stored(found: Sweep | VariantSweep) -> bool:
+    """Return whether a sweep's folder holds a sweep of its experiments."""
+    if not found.exists:
+        return False
+    if isinstance(found, VariantSweep):
+        found.locate()
+    sweeps = found.variants.values() if isinstance(found, VariantSweep) else [found]
+    digests = DigestCache()
+    return all(each.folder and each.is_stored_in(each.folder, digests) for each in sweeps)
 
 
 def _prepare(

@@ -73,6 +73,19 @@ def test_another_experiment_gets_another_folder_unless_one_is_named():
         rs.tuning.sweep(calls[1][0], {LR: [0.1]}, folder="runs/sweeps/sweep")
 
 
+@pytest.mark.parametrize("options", [{}, {"variants": {"a": {}}}], ids=["plain", "variants"])
+def test_fresh_and_resume_act_on_the_folder_of_their_experiment(options):
+    sweep = lambda cohort, **more: rs.tuning.sweep(
+        BASE.replaced(cohort=cohort), {LR: [0.1]}, **options, **more
+    )
+    other, first = sweep(3), sweep(2)
+    assert stamps(sweep(2, resume=True)) == stamps(first)
+    again = sweep(2, fresh=True)
+    assert again.folder == first.folder
+    assert stamps(again) != stamps(first)
+    assert stamps(type(other).read(other.folder)) == stamps(other)
+
+
 def test_a_new_metric_costs_no_run_unless_it_ranks():
     first = rs.tuning.sweep(BASE, {LR: [0.1, 0.4]})
     measured = BASE.replaced({"evaluation.metrics": [rs.metrics.MacroF1()]})
