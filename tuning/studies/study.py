@@ -28,6 +28,7 @@ from raysim._experiment.storage.report_files import replace_report_after_job
 from raysim._jobs.event_reporting import job_reporting_context
 from raysim._jobs.study import built_in_studies, run_folders, variants as written
 from raysim._jobs.study.ablations import parse_derived_variants
+from raysim._jobs.study.build_compared_experiments import forbid_pilot_runs
 from raysim._jobs.study.condition_error_hints import explain_condition_errors
 from raysim._jobs.study.conditions import (
     Changes,
@@ -386,7 +387,7 @@ class Study(StudyViews):
         return tuning and tuning.sweep
 
     def read(self, folder: str | Path = "auto", *, tell: Callable[[str], Any] | None = None) -> Study:
-        """Read the finished runs, and start none but the pilot runs that a length under a budget may need.
+        """Read the finished runs, and train nothing.
 
         Args:
             folder: as for ``run``.
@@ -398,10 +399,11 @@ class Study(StudyViews):
         Raises:
             ConfigError: no run has finished.
         """
-        plan = self._replan_for_folder(stored=run_folders.study_root(folder, self.name), only_reads=True)
-        # All sweeps and seeds are compared with one reading of the data.
-        with cache_job_inputs(), job_reporting_context("study", self.name, tell=tell):
-            self._set_result_attributes(read_results(plan))
+        with forbid_pilot_runs():
+            plan = self._replan_for_folder(stored=run_folders.study_root(folder, self.name), only_reads=True)
+            # All sweeps and seeds are compared with one reading of the data.
+            with cache_job_inputs(), job_reporting_context("study", self.name, tell=tell):
+                self._set_result_attributes(read_results(plan))
         return self
 
     def experiments(self, pilots_on: Placement | None = None) -> list[tuple[str, str, Simulation]]:

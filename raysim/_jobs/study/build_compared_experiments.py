@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Callable
+import re
+from collections.abc import Callable, Iterator
+from contextvars import ContextVar
 from dataclasses import dataclass, field
 from pathlib import Path
 
@@ -23,6 +25,18 @@ from raysim._jobs.study.fit_schedules_to_length import (
 )
 from raysim._jobs.study.rounds_within_budget import rounds_within_budget
 from raysim._report import run_scoring
+
+_ONLY_READS: ContextVar[bool] = ContextVar("only_reads", default=False)
+
+
+@contextlib.contextmanager
+def forbid_pilot_runs() -> Iterator[None]:
+    """Within this block a run has the length that its folder shows, or else the one that was written."""
+    token = _ONLY_READS.set(True)
+    try:
+        yield
+    finally:
+        _ONLY_READS.reset(token)
 
 
 @dataclass(frozen=True)
@@ -49,7 +63,7 @@ class ComparedVariant:
 
     def length(self, seed: int, placement: Placement | None = None) -> int | None:
         """Return the rounds within the budget; None if the run need not know. ``placement`` is that of a pilot run."""
-        if self.needs_pilot_run(seed):
+        if self.needs_pilot_run(seed) and not _ONLY_READS.get():
             self._rounds[seed] = rounds_within_budget(self.written.replaced(seed=seed), placement)
         return self._rounds.get(seed)
 
@@ -80,6 +94,8 @@ class ComparedVariant:
 
     def measure_run_lengths(self, seeds: int) -> list[int]:
         """Make the pilot runs that so many seeds still need, and return the distinct lengths that they found."""
+        if _ONLY_READS.get():
+            return []
         open_ = filter(self.needs_pilot_run, range(self.written.seed, self.written.seed + seeds))
         with PreparationCache().active():
             return sorted({rounds or 0 for rounds in current_runner().each(self.length, open_)})
@@ -94,14 +110,23 @@ class ComparedVariant:
 
     def _read_stored_run_length(self, seed: int, place: Path | str) -> None:
         """Take the number of rounds from a stored run of this variant, which saves a pilot run."""
-        if not self.needs_pilot_run(seed) or run_folders.state(place) != "finished":
+        if not self.needs_pilot_run(seed) or run_folders.state(place) not in run_folders.ENDED:
             return
         with contextlib.suppress(ConfigError):  # damage is reported when the run is read
-            rows = read_run_folder.read_metrics(place)
-            rounds = rows[-1]["round"]
-            is_spent = not all(
-                run_scoring.has_unspent_budget(rows, each) for each in budgets_limiting_rounds(self.written)
-            )
-            is_shown = rounds == self.written.rounds or (is_spent and 0 < rounds < self.written.rounds)
-            if is_shown and run_folders.folder_holds_experiment(place, self._build_experiment(seed, rounds)):
-                self._rounds[seed] = rounds
+            for rounds in self._list_possible_lengths(place):
+                if run_folders.folder_holds_experiment(place, self._build_experiment(seed, rounds)):
+                    self._rounds[seed] = rounds
+                    return
+
+    def _list_possible_lengths(self, place: Path | str) -> list[int]:
+        """A run that ended early does not show what its budget allows. Only a reader trusts what it was planned for."""
+        rows = read_run_folder.read_metrics(place)
+        rounds = rows[-1]["round"]
+        is_spent = not all(
+            run_scoring.has_unspent_budget(rows, each) for each in budgets_limiting_rounds(self.written)
+        )
+        is_shown = rounds == self.written.rounds or (is_spent and 0 < rounds < self.written.rounds)
+        lengths = [rounds] if is_shown and run_folders.state(place) == "finished" else []
+        if _ONLY_READS.get():
+            lengths += map(int, re.findall(r"\brounds: (\d+)", read_run_folder.read_experiment(place)))
+        return [each for each in dict.fromkeys(lengths) if 0 < each <= self.written.rounds]

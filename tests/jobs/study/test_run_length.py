@@ -173,9 +173,28 @@ def test_a_finished_study_is_read_without_pilots_and_whatever_its_limit(tmp_path
     first = study(40).run(tmp_path).table()
     pilots.clear()
     pd.testing.assert_frame_equal(study(40).read(tmp_path).table(), first)
+    assert not pilots
     pd.testing.assert_frame_equal(study(400).run(tmp_path).table(), first)
     assert len(pilots) <= 2  # a Poisson sample may have left room for a mean round
     assert study(40, seeds=3).run(tmp_path).table()["runs"].tolist() == [3, 3]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("tune", [None, {"search": "random", "over": {f"{LR}.lr": [0.3]}}])
+def test_runs_that_ended_early_or_are_missing_are_read_without_pilots(tmp_path, pilots, tune):
+    def study(seeds):
+        early = small(stop=(rs.Stop(patience=1, min_change=10),))
+        return rs.Study(
+            "s", {"early": early, "whole": small()}, seeds, budget={"client_updates": 50}, tune=tune
+        )
+
+    first = study(2).run(tmp_path)
+    assert first.runs["early"][0]["round"].iloc[-1] < first.variants["early"].rounds == 12
+    pilots.clear()
+    read = study(3).read(tmp_path)
+    assert read.table()["loss"].equals(first.table()["loss"])
+    assert not pilots
+    assert [each.rounds for *_, each in read.experiments()] == [12] * 6
 
 
 @pytest.mark.slow
