@@ -12,7 +12,7 @@ import sys
 import threading
 import warnings
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from typing import Any, TypeVar
 
@@ -138,12 +138,33 @@ def _apply_strictest_settings() -> None:
     deterministic = any(wanted.deterministic for wanted in _wanted)
     # The new names of these two would leave torch in a state where reading the old ones, as torch.compile does, fails.
     backends.cuda.matmul.allow_tf32 = tf32
-    backends.cudnn.allow_tf32 = all(wanted.tf32 or wanted.tf32_convolutions for wanted in _wanted)
+    _allow_cudnn_tf32(all(wanted.tf32 or wanted.tf32_convolutions for wanted in _wanted))
     backends.cudnn.benchmark = all(wanted.benchmark for wanted in _wanted)
     backends.cudnn.deterministic = deterministic
     torch.set_deterministic_debug_mode(max(int(deterministic), _before[0].debug_mode))  # 1 warns, 2 raises
     memory.fill_uninitialized_memory = False
     _set_inductor_deterministic(deterministic)
+
+
+def _allow_cudnn_tf32(allowed: bool) -> None:
+    """Write nothing if it is right already, since that would end the ``_has_initial_precision`` for good."""
+    with suppress(RuntimeError):  # the flag contradicts the newer settings
+        if backends.cudnn.allow_tf32 == allowed:
+            return
+    backends.cudnn.allow_tf32 = allowed
+
+
+def _has_initial_precision(setting: tuple[str, str]) -> bool:
+    """Return whether a setting means TF32 only while no more general one is set, as convolutions do at first.
+
+    torch reports that state as "tf32", and has no way to set it. The more general settings must be "none".
+    """
+    if torch_internals.get_precision(*setting) != "tf32":
+        return False
+    torch_internals.set_precision(*PLACES[0], "ieee")
+    follows = torch_internals.get_precision(*setting) == "ieee"
+    torch_internals.set_precision(*PLACES[0], "none")
+    return follows
 
 
 class _SavedTorchSettings:
@@ -155,12 +176,15 @@ class _SavedTorchSettings:
         self.debug_mode = torch.get_deterministic_debug_mode()
         self.fills = memory.fill_uninitialized_memory
         self.compiler = _set_inductor_deterministic(None)
-        self.precision = []
-        for (
-            setting
-        ) in PLACES:  # in this order, since a setting that defers to another reports that one's value
-            self.precision.append(torch_internals.get_precision(*setting))
-            torch_internals.set_precision(*setting, "none")
+        self.precision: dict[tuple[str, str], str] = {}
+        self.initial: list[tuple[str, str]] = []
+        # In this order, since a setting that defers to another reports that one's value.
+        for setting in PLACES:
+            if setting[1] != "all" and _has_initial_precision(setting):
+                self.initial.append(setting)
+            else:
+                self.precision[setting] = torch_internals.get_precision(*setting)
+                torch_internals.set_precision(*setting, "none")
         _silence_tf32_deprecation()
         self.matmul = torch.get_float32_matmul_precision()
         try:
@@ -176,8 +200,11 @@ class _SavedTorchSettings:
         memory.fill_uninitialized_memory = self.fills
         _set_inductor_deterministic(self.compiler)
         torch.set_float32_matmul_precision(self.matmul)
-        cudnn.allow_tf32 = self.tf32
-        for setting, value in zip(PLACES, self.precision, strict=True):
+        _allow_cudnn_tf32(self.tf32)
+        has_general = any(self.precision[setting] != "none" for setting in PLACES[:2])
+        changed = (setting for setting in self.initial if not _has_initial_precision(setting))
+        nearest = dict.fromkeys(changed, "none" if has_general else "tf32")
+        for setting, value in (self.precision | nearest).items():
             torch_internals.set_precision(*setting, value)
 
 

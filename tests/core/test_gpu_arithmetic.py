@@ -1,6 +1,8 @@
 """How GPUs compute. Here a CPU takes their place, so that torch's settings can be read while clients train."""
 
 import os
+import subprocess
+import sys
 from typing import ClassVar
 
 import pytest
@@ -176,3 +178,33 @@ def test_cpus_keep_the_callers_settings(monkeypatch):
     before = settings()
     with gpu_precision_settings.gpu_arithmetic(CPU, Arithmetic()):
         assert settings() == before
+
+
+IN_A_NEW_PROGRAM = """
+import sys, torch
+from raysim._core import gpu_precision_settings as settings
+
+settings.GPUS = ("cpu",)
+for step in sys.argv[1:]:
+    if step in ("auto", "float32"):
+        with settings.gpu_arithmetic(torch.device("cpu"), settings.Arithmetic(tf32_convolutions=step == "auto")):
+            print(torch.backends.cudnn.conv.fp32_precision)
+    else:
+        torch.backends.fp32_precision = step
+    print(*{torch._C._get_fp32_precision_getter("cuda", name) for name in ("conv", "rnn")})
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("steps", "expected"),
+    [
+        ("auto ieee auto none", "tf32 tf32 ieee tf32 ieee tf32"),
+        ("ieee float32 auto", "ieee none ieee tf32 ieee"),
+        ("float32", "none tf32"),
+    ],
+)
+def test_convolutions_still_follow_the_general_precision_of_the_program(steps, expected):
+    """Only a new process has torch's first setting for convolutions, which nothing can write."""
+    printed = subprocess.check_output([sys.executable, "-c", IN_A_NEW_PROGRAM, *steps.split()], text=True)
+    assert printed.split() == expected.split()
