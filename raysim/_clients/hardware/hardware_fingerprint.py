@@ -36,7 +36,11 @@ GPU = ("gpu", "driver", "cuda", "cudnn")
 
 def _gpu_fingerprint() -> dict[str, str]:
     cuda = torch.version.cuda or f"ROCm {torch.version.hip}"
-    facts = torch.cuda.get_device_name(), nvidia_driver_version(), cuda, torch.backends.cudnn.version()
+    try:
+        cudnn = torch.backends.cudnn.version()
+    except RuntimeError:  # it is too old for torch or too new for some GPU, which only convolutions mind
+        cudnn = "unknown"
+    facts = torch.cuda.get_device_name(), nvidia_driver_version(), cuda, cudnn
     return dict(zip(GPU, map(str, facts), strict=True))
 
 

@@ -19,7 +19,11 @@ Unit = Literal["client", "example"]
 
 _NO_ENGINE = "unable to find (an engine|a valid cuDNN algorithm)"
 """cuDNN's message when none of its algorithms has memory for its workspace, or none suits the operation."""
-_FULL = re.compile(f"can't allocate memory|out of memory|ALLOC(ATION)?_FAILED|{_NO_ENGINE}", re.IGNORECASE)
+_FULL_SLICE = "NVML_SUCCESS == r INTERNAL ASSERT FAILED.*CUDACachingAllocator"
+"""Before torch reports full memory it asks for the GPU's processes, which a MIG slice may not do."""
+_FULL = re.compile(
+    f"can't allocate memory|out of memory|ALLOC(ATION)?_FAILED|{_NO_ENGINE}|{_FULL_SLICE}", re.IGNORECASE
+)
 """Messages of torch's allocators, of CUDA and of its libraries, in errors of several types."""
 _TOO_MANY = re.compile("canUse32BitIndexMath|32-bit index math|(less|more) than INT_MAX elements")
 """Messages of CUDA's kernels for a tensor of 2^31 numbers or more."""
