@@ -128,7 +128,7 @@ def test_the_command_writes_a_folder_and_its_best_runs(here, capsys):
     root = Path("runs/sweeps/tiny")
     assert {p.name for p in root.iterdir()} == {
         *("sweep.yaml", "trials.jsonl", "trials.parquet", "curves.parquet", "best.yaml", "sweep.png"),
-        *("progress.json", "report.json", "report.txt"),
+        *("progress.json", "report.json", "report.txt", "sweep_record.json"),
     }
     trials = pd.read_parquet(root / "trials.parquet")
     assert sorted(set(trials[LR])) == [0.01, 0.1, 1]

@@ -18,7 +18,6 @@ from raysim._report.time_against_bandwidth import BANDWIDTH
 
 from ..regimes.regimes_report import report_from_stored_files
 from ..storage.sweep_folder import VARIANTS, Folder
-from ..storage.sweep_metadata import SweepOutline
 from ..storage.variants_file import read_variants
 from ..studies.study_report import build_report
 from ..sweeps.sweep_without_variants import Sweep
@@ -29,7 +28,7 @@ def build_report_from_folder(place: Path | str) -> JobReport | None:
     """Return the report of the job in a folder; None if it holds none."""
     names = file_io.list_folder(place)
     if Folder(place).exists:
-        return _read_sweep(place).report()
+        return Sweep.of_folder(Folder(place)).report()
     if VARIANTS in names:
         sweep, cautions = _read_variants(place)
         report = sweep.report()
@@ -39,13 +38,6 @@ def build_report_from_folder(place: Path | str) -> JobReport | None:
     return _report_study(place)
 
 
-def _read_sweep(place: Path | str) -> Sweep:
-    stored = Folder(place)
-    sweep = Sweep(SweepOutline.of_folder(stored), place)
-    sweep.runs = stored.runs()
-    return sweep
-
-
 def _read_variants(place: Path | str) -> tuple[VariantSweep, list[str]]:
     """Return the variants that can be read, and a sentence on the others."""
     stored = read_variants(place)
@@ -53,7 +45,7 @@ def _read_variants(place: Path | str) -> tuple[VariantSweep, list[str]]:
     unread = []
     for label, folder in stored.folders.items():
         try:
-            variants[label] = _read_sweep(run_folder_in_study(place, folder))
+            variants[label] = Sweep.of_folder(Folder(run_folder_in_study(place, folder)))
         except ConfigError:
             unread.append(label)
     sweep = VariantSweep.of_sweeps(stored, variants, place)

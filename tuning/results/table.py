@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
 import numpy as np
@@ -31,7 +31,7 @@ from raysim._report.run_scoring import (
 )
 from raysim._report.tuned_epsilon import OF_ONE_RUN, metrics_column, tuned_column
 
-from ..storage.run_records import closest_value_to_target, group_by_trial
+from ..storage.run_records import closest_value_to_target, group_by_trial, run_report_paths
 
 if TYPE_CHECKING:
     from ..storage.run_records import Run
@@ -43,9 +43,7 @@ _HUGE = 1e7  # losses above this are too large for their digits to matter
 _COMPLETE, _PARTIAL, _STOPPED, _MISSED, _DIVERGED, _FAILED = range(6)
 
 
-def trials(
-    runs: list[Run], outline: SweepOutline, reason_of: Callable[[Run], str] | None = None
-) -> pd.DataFrame:
+def trials(runs: list[Run], outline: SweepOutline, reasons: Mapping[str, str] | None = None) -> pd.DataFrame:
     """Return a row per run: configuration, seed, values, status, the reason for its end, and its metrics."""
     rows = []
     for run in sorted(runs, key=lambda run: run.key):
@@ -57,8 +55,8 @@ def trials(
             "rounds_done": run.round,
         }
         value = run.value(outline.block.metric, outline.mode, outline.block.at)
-        if reason_of:
-            head["reason"] = reason_of(run)
+        if reasons:
+            head["reason"] = reasons.get(*run_report_paths([run]), "")
         last = {tuned_column(k): v for k, v in (run.rows[-1] if run.rows else {}).items() if k != "round"}
         head |= {"value": value, **_scored_round_column(run, outline)}
         rows.append(head | last | {"wall_seconds": run.seconds, "error": run.error})

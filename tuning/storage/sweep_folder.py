@@ -8,6 +8,7 @@ shorter.jsonl    the runs that were finished before the sweep got more rounds
 earlier-*        the files of an earlier release, if resuming has replaced them
 best.yaml        the experiment of the best configuration
 sweep.png        the figure
+sweep_record.json  what a reader would otherwise need the experiment for: see sweep_record.py
 progress.json    how far the sweep has come
 report.json      the report, also as report.txt: see _experiment/storage/report_files.py
 tune/            Ray Tune's own folder, if it was used
@@ -58,7 +59,8 @@ VARIANTS = "variants.json"
 LOG = "trials.jsonl"
 SHORTER = "shorter.jsonl"
 """Finished runs that no longer count, because the sweep was given more rounds."""
-_RESULTS = ("trials.parquet", "curves.parquet", "best.yaml", "sweep.png")
+RECORD = "sweep_record.json"
+_RESULTS = ("trials.parquet", "curves.parquet", "best.yaml", "sweep.png", RECORD)
 _KEPT = ("sweep.yaml", LOG, "trials.parquet", "best.yaml")
 _COPIES = tuple(f"{jobs.EARLIER}{name}" for name in _KEPT)
 _WRITTEN = (LOG, "sweep.yaml", NEXT, *_RESULTS, IDS, SHORTER, *_COPIES)

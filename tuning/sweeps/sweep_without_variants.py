@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import copy
-import functools
 import importlib.util
 import tempfile
 import warnings
@@ -22,11 +21,12 @@ from raysim._coordinator.run_folder.writer import make_parquet_compatible
 from raysim._core.common.name_hints import instance_getattr_with_hint
 from raysim._core.files.check_folder_names import require_valid_folder_name
 from raysim._core.plugin import ConfigError, DataError
+from raysim._core.user_code.import_paths import forbid_user_imports
 from raysim._core.warning_categories import ResultWarning
 from raysim._experiment.migrations import jobs
 from raysim._experiment.simulation import Simulation
 from raysim._experiment.storage import provenance
-from raysim._experiment.storage.file_io import list_folder, normalise_path_or_url, png_bytes, write
+from raysim._experiment.storage.file_io import normalise_path_or_url, png_bytes, write
 from raysim._experiment.storage.input_digests import DigestCache
 from raysim._experiment.storage.report_files import replace_report_after_job
 from raysim._jobs.event_reporting import job_reporting_context, join_or_start_job_reporting, report_start
@@ -49,9 +49,10 @@ from ..search.staged_search import StagedSearch
 from ..search.typed_spaces import reject_ineffective_fields
 from ..storage import resuming
 from ..storage.read_sweep_yaml import read_earlier_settings
-from ..storage.run_records import Run, group_by_trial
-from ..storage.sweep_folder import VARIANTS, Folder
+from ..storage.run_records import Run, group_by_trial, run_report_paths
+from ..storage.sweep_folder import RECORD, Folder
 from ..storage.sweep_metadata import SweepOutline
+from ..storage.sweep_record import SweepRecord, digest_runs, read_sweep_record
 from ..storage.write_sweep_yaml import text_with_digests
 from .definition import SweepDefinition
 from .run_warnings import metric_warnings, require_runnable
@@ -97,7 +98,6 @@ class Sweep:
         )
         self._total: int | None = None
         self._summary: tuple[list[Run], pd.DataFrame] | None = None
-        self._why_no_experiment = "This sweep has only an outline, and no experiment."
 
     if not TYPE_CHECKING:  # which would take any name for granted
 
@@ -119,13 +119,14 @@ class Sweep:
 
     @property
     def definition(self) -> SweepDefinition | SweepOutline:
-        """What the sweep varies and ranks by; only its outline if the experiment cannot be built here."""
+        """What the sweep varies and ranks by; only its outline until a sweep that was read needs more."""
         return self._definition
 
     @definition.setter
     def definition(self, definition: SweepDefinition | SweepOutline) -> None:
         self._definition = definition
         self._summary = None
+        self._record: SweepRecord | None = None
         before = self._search
         self._search = None
         if isinstance(definition, SweepDefinition):
@@ -143,15 +144,16 @@ class Sweep:
     @property
     def search(self) -> StagedSearch:
         """The search that decides on its runs. A sweep without its experiment raises ``ConfigError``."""
-        if self._search is None:
-            raise ConfigError(self._why_no_experiment)
+        self.require_experiment()
+        assert self._search is not None
         return self._search
 
     @classmethod
     def read(cls, folder: str | Path, overrides: list[str] | None = None) -> Sweep:
-        """Read a sweep with its runs so far. That needs no data.
+        """Read a sweep with its runs so far. That needs no data, and imports none of your code.
 
-        If components of its experiment exist only in Python, or their code is gone, it has its tables and figures only.
+        Only ``best``, ``best_yaml``, ``run`` and ``overrides`` need the experiment. They import its code, and refuse
+        if that is gone or if components exist only in Python.
 
         Args:
             folder: folder of the sweep.
@@ -161,34 +163,37 @@ class Sweep:
             ConfigError: there is no sweep.
         """
         stored = Folder(normalise_path_or_url(folder))
-        text = stored.text()
-        runs = stored.runs()  # first, since this checks that the runs belong to sweep.yaml
+        loaded = cls.of_folder(stored)
         jobs.announce_earlier_release(stored.place)
-        try:
-            if text.startswith("# Not complete"):
-                raise ConfigError(
-                    f"{folder}/sweep.yaml is not complete ({text.splitlines()[0].strip('# ')}). Resume it from Python: "
-                    "raysim.tuning.sweep(experiment, over, folder=..., resume=True)."
-                )
-            definition = SweepDefinition.read_stored(text, stored.place, overrides)
-        except ConfigError as error:
-            # A variant may have no run while others have.
-            is_variant = VARIANTS in list_folder(str(stored.place).rpartition("/")[0] or ".")
-            if overrides or not (runs or is_variant) or not ("\nsweep:" in text or jobs.lacks_block(text)):
-                raise
-            loaded = cls(SweepOutline.of_folder(stored), folder)
-            loaded._why_no_experiment = str(error)
-        else:
-            loaded = cls(definition, folder)
-            if overrides:
-                return loaded
-            loaded.search.looks = (0, count_looks(runs))
-            loaded.search.restore_trials(runs)
-            loaded.search.tell(runs)
-            while loaded.search.advance():  # to know how many runs an adaptive search has
-                pass
-        loaded.runs = runs
+        if overrides:
+            return cls(_read_definition(stored, overrides), folder)
+        if loaded._record is None:  # it is running, was killed, or is of an earlier release
+            with contextlib.suppress(ConfigError), forbid_user_imports("is code."):
+                loaded.require_experiment()
         return loaded
+
+    @classmethod
+    def of_folder(cls, stored: Folder) -> Sweep:
+        """Return the sweep in a folder, without its experiment."""
+        runs = stored.runs()  # first, since this checks that they belong to sweep.yaml
+        loaded = cls(SweepOutline.of_folder(stored), stored.place)
+        loaded.runs = runs
+        loaded._record = read_sweep_record(stored.place, runs)
+        return loaded
+
+    def require_experiment(self) -> None:
+        """Build the experiment and the search of a sweep that was read, which imports the user's code."""
+        if self._search is not None:
+            return
+        if self.folder is None:
+            raise ConfigError("This sweep has only an outline, and no experiment.")
+        self.definition = _read_definition(Folder(self.folder))
+        search = self.search
+        search.looks = (0, count_looks(self.runs))
+        search.restore_trials(self.runs)
+        search.tell(self.runs)
+        while search.advance():  # to know how many runs an adaptive search has
+            pass
 
     @property
     def exists(self) -> bool:
@@ -200,6 +205,8 @@ class Sweep:
         """The number of runs in the whole sweep."""
         if self._total is not None:
             return self._total
+        if self._record:
+            return self._record.total
         if self._search is None:
             return self.outline.block.count_runs(self.outline.count_trials(self.runs))
         return self._search.total
@@ -222,6 +229,7 @@ class Sweep:
         tell: Callable[[str], Any] | None = None,
     ) -> Sweep:
         """Run the remaining runs; see ``sweep`` for the arguments."""
+        self.require_experiment()
         self.may_restart = resume
         if isinstance(self.folder, Path) and self.exists and not fresh:
             resume = resume or not Folder(self.folder).empty
@@ -248,13 +256,12 @@ class Sweep:
         fresh: bool,
         progress: bool = False,
         tell: Callable[[str], Any] | None = None,
-        tally: object = None,
         label: str = "",
         digests: DigestCache | None = None,
     ) -> Iterator[OpenSweep]:
         """Lock the folder and take its runs; at the end write the results.
 
-        ``progress`` and ``tell`` apply unless the sweep is part of a running job. ``tally`` has no effect.
+        ``progress`` and ``tell`` apply unless the sweep is part of a running job.
         """
         search = self.search
         definition = search.definition
@@ -369,9 +376,7 @@ class Sweep:
 
     def choice(self) -> str:
         """Compare the best configuration's test metric with the result of selecting on the test set."""
-        outline = self.outline
-        if outline.evaluation is None:
-            raise ConfigError(self._why_no_experiment)
+        outline = self.outline if self.outline.evaluation else self.search.definition.outline
         return outline.choice(self._require_runs())
 
     @overload
@@ -418,10 +423,15 @@ class Sweep:
 
     def trials(self) -> pd.DataFrame:
         """Return a row per run."""
-        reason_of = None
-        if self._search and tables.has_stop_rules(self._search.definition):
-            reason_of = functools.partial(tables.stop_reason, self._search.definition)
-        return tables.trials(self._require_runs(), self.outline, reason_of)
+        return tables.trials(self._require_runs(), self.outline, self._list_stop_reasons())
+
+    def _list_stop_reasons(self) -> dict[str, str] | None:
+        if self._record:
+            return self._record.stop_reasons
+        if not (self._search and tables.has_stop_rules(self._search.definition)):
+            return None
+        reasons = (tables.stop_reason(self._search.definition, run) for run in self.runs)
+        return dict(zip(run_report_paths(self.runs), reasons, strict=True))
 
     def curves(self) -> pd.DataFrame:
         """Return the metrics of all runs in one table."""
@@ -436,15 +446,19 @@ class Sweep:
 
     def notes(self) -> tuple[str, ...]:
         """Return sentences that qualify the best configuration: a tie, a value at an edge, or others as good."""
+        if self._record:
+            return self._record.notes
         notes = metric_warnings(self._search.definition) if self._search else self.outline.cautions()
         notes += Verdict(self._require_runs(), self.outline).caveat_sentences()
         notes.append(self.describe_switched_off())
-        with contextlib.suppress(ConfigError):  # there is no best, or its experiment exists in Python only
-            notes.append(self._find_best().describe_length_mismatch())
+        with contextlib.suppress(ConfigError):  # there is no best
+            notes.append(self._find_best().describe_length_mismatch() if self._search else "")
         return tuple(filter(None, notes))
 
     def describe_switched_off(self) -> str:
         """Return a sentence if the best configuration switches a part of the method off, as a strength of 0 does."""
+        if self._record:
+            return self._record.switched_off
         best = self.table().iloc[0]
         if self.outline.uses_pbt or pd.isna(best[tuned_column(self.outline.block.metric)]):
             return ""
@@ -526,6 +540,14 @@ class Sweep:
                 write(folder / "best.yaml", self.best_yaml())
             except NoBest:
                 (folder / "best.yaml").unlink(missing_ok=True)
+            record = SweepRecord(
+                runs=digest_runs(self.runs),
+                total=self.total,
+                notes=self.notes(),
+                switched_off=self.describe_switched_off(),
+                stop_reasons=self._list_stop_reasons(),
+            )
+            write(folder / RECORD, record.to_json())
             if self.outline.spaces and not there.has_current_figure():
                 write(folder / "sweep.png", png_bytes(self.figure()))
         except OSError as error:
@@ -533,6 +555,16 @@ class Sweep:
                 f"Tables and figure cannot be written to {folder}: {error}. "
                 f"Free some space, then: {there.again}"
             ) from None
+
+
+def _read_definition(stored: Folder, overrides: list[str] | None = None) -> SweepDefinition:
+    text = stored.text()
+    if text.startswith("# Not complete"):
+        raise ConfigError(
+            f"{stored.place}/sweep.yaml is not complete ({text.splitlines()[0].strip('# ')}). Resume it from Python: "
+            "raysim.tuning.sweep(experiment, over, folder=..., resume=True)."
+        )
+    return SweepDefinition.read_stored(text, stored.place, overrides)
 
 
 def _as_column_names(columns: Sequence[str]) -> Sequence[str]:

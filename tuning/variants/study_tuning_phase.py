@@ -244,7 +244,7 @@ class StudyTuning:
         self._build_sweep(folder, resumes=not fresh)
         for line in self.report.describe_plan():
             notify(line)
-        with self.sweep.hold_open_for_looks(self.sweep.exists and not fresh, fresh) as list_searches:
+        with self.sweep.hold_open(self.sweep.exists and not fresh, fresh) as list_searches:
             yield list_searches
 
     # ---- looks -----------------------------------------------------------------------------------------------

@@ -1,6 +1,6 @@
 """A sweep with variants, and its folder.
 
-variants.json    the sweep's name, and the sub-folder of each variant
+variants.json    the sweep's name, the sub-folder of each variant, and the tests between their winners
 best.yaml        the experiment of the best configuration of all
 sweep.png        each variant's result against the number of trials
 VARIANT/         the folder of a sweep; see sweep_folder.py
@@ -68,7 +68,8 @@ from ..storage.read_sweep_yaml import read_earlier_settings
 from ..storage.run_records import Run, group_by_trial, run_report_paths
 from ..storage.sweep_folder import VARIANTS, Folder, is_half_written
 from ..storage.sweep_metadata import SweepOutline
-from ..storage.variants_file import StoredVariants, read_variants
+from ..storage.sweep_record import digest_runs
+from ..storage.variants_file import Comparison, StoredVariants, read_variants
 from ..sweeps.definition import SweepDefinition
 from ..sweeps.running import make_search_job
 from ..sweeps.running_sweep_state import OpenSweep
@@ -115,6 +116,7 @@ class VariantSweep:
         self.name = name
         self.folder = None if folder is None else file_io.normalise_path_or_url(folder)
         self._folders = folder_names_by_label(list(definitions))
+        self._comparison: Comparison | None = None
         self.variants = {
             label: Sweep(definition, self.folder and run_folder_in_study(self.folder, self._folders[label]))
             for label, definition in definitions.items()
@@ -151,6 +153,8 @@ class VariantSweep:
         loaded = cls(stored.name, {label: each.outline for label, each in variants.items()}, place)
         loaded.variants = variants
         loaded.use_folders(stored.folders)
+        if stored.comparison and stored.comparison.runs == digest_runs(loaded.runs):
+            loaded._comparison = stored.comparison
         return loaded
 
     def up_to(self, runs: Mapping[str, list[Run]]) -> VariantSweep:
@@ -176,7 +180,9 @@ class VariantSweep:
         further: int = 0,
     ) -> VariantSweep:
         """Run the remaining runs; see ``sweep`` for the arguments. ``further`` runs follow, for the time left."""
+        self._comparison = None
         for each in self.variants.values():
+            each.require_experiment()
             each.may_restart = resume
         resume = resume or (not fresh and isinstance(self.folder, Path) and self.exists)
         if resume and self.folder is not None and self.exists:
@@ -186,11 +192,15 @@ class VariantSweep:
         with (
             job_reporting_context("sweep", self.name, progress, tell),
             replace_report_after_job(self.folder, self.report),
-            self.hold_open(resume, fresh) as searches,
+            self.hold_open(resume, fresh) as list_searches,
         ):
+            searches = list_searches()
             report(Planned(list(searches)[-1], further, part="further"))
             report_start(self.folder)
             run_searches(searches.values())
+            if self.runs:
+                self._comparison = self._compare_winners()
+                self._write_variants()
         return self
 
     def _keep_earlier_defaults(self) -> None:
@@ -204,20 +214,13 @@ class VariantSweep:
 
     @contextlib.contextmanager
     def hold_open(
-        self, resume: bool, fresh: bool, tell: Callable[[str], Any] | None = None, tally: object = None
-    ) -> Iterator[dict[str, Search]]:
-        """Lock the folders, and yield the variants' searches, special cases first; at the end write the results.
-
-        ``tell`` applies unless the sweep is part of a running job. ``tally`` has no effect.
-        """
-        with self.hold_open_for_looks(resume, fresh, tell) as list_searches:
-            yield list_searches()
-
-    @contextlib.contextmanager
-    def hold_open_for_looks(
         self, resume: bool, fresh: bool, tell: Callable[[str], Any] | None = None
     ) -> Iterator[Callable[[], dict[str, Search]]]:
-        """As ``hold_open``, but yield a function that returns the searches with the work that they have left."""
+        """Lock the folders, and at the end write the results.
+
+        It yields a function that returns the variants' searches with the work that they have left, special cases
+        first. ``tell`` applies unless the sweep is part of a running job.
+        """
         self._check_folder_usable(resume, fresh)
         if resume:
             for each in self.variants.values():
@@ -324,7 +327,9 @@ class VariantSweep:
     def _write_variants(self) -> None:
         there = set(file_io.list_folder(self.folder) if self.folder else ()) - set(self._folders.values())
         earlier = {name: label for name, label in self._read_own_folders().items() if name in there}
-        self._write_file(VARIANTS, StoredVariants(self.name, self._folders, earlier).to_json())
+        self._write_file(
+            VARIANTS, StoredVariants(self.name, self._folders, earlier, self._comparison).to_json()
+        )
 
     def _write_results(self) -> None:
         if self.folder is None or not self.runs:
@@ -483,10 +488,7 @@ class VariantSweep:
         begun = self._variants_with_runs()
         sentences = [EDGE_NOTE] if any(map(self.edges, begun)) else []
         sentences += self.describe_switched_off()
-        if mismatch := self._describe_metric_mismatch():
-            sentences.append(mismatch)
-        elif len(next(iter(begun.values())).definition.seeds) > 1:
-            sentences += describe_verdicts([(self._compare_winners_pairwise(), "")])
+        sentences += self._compare_winners().notes
         if self._variants_with_spaces():
             sentences.append(OPTIMISM_NOTE)
         return tuple(filter(None, sentences))
@@ -528,26 +530,32 @@ class VariantSweep:
         return JobReport(
             kind="sweep",
             name=self.name,
-            verdict=self._describe_metric_mismatch() or self._describe_winner(table, best.outline),
+            verdict=self._compare_winners().verdict,
             table=table,
             cautions=tuple(filter(None, cautions)),
             details=tuple(details),
             figures=(chart_best_by_trial_count(self.list_best_so_far()), *self.chart_searches()),
         )
 
-    def _describe_winner(self, table: WrittenTable, outline: SweepOutline) -> str:
+    def _compare_winners(self) -> Comparison:
+        if self._comparison:
+            return self._comparison
+        runs = digest_runs(self.runs)
+        if mismatch := self._describe_metric_mismatch():
+            return Comparison(runs, mismatch, [mismatch])
+        outline = self.variants[self._ranked_labels()[0]].outline
+        tests = self._compare_winners_pairwise() if len(outline.seeds) > 1 else None
+        notes = list(describe_verdicts([(tests, "")])) if tests else []
+        table = self.bare_winners_table()
         best = [table.rows[i][0] for i, _ in sorted(table.bold)]
         if not best:
-            return self.why_no_best()
+            return Comparison(runs, self.why_no_best(), notes)
         has_experiments = all(isinstance(each.definition, SweepDefinition) for each in self.variants.values())
-        if (
-            has_experiments
-            and len(outline.seeds) > 1
-            and best[0] in (tests := self._compare_winners_pairwise()).best()
-        ):
-            return summarise_verdict(tests)
+        if has_experiments and tests and best[0] in tests.best():
+            return Comparison(runs, summarise_verdict(tests), notes)
         measure = ranking_criterion.describe_ranking_metric(outline.block.metric, outline.block.at)
-        return f"Best by {measure}: {quote_first_names(best)}. The differences have not been tested."
+        verdict = f"Best by {measure}: {quote_first_names(best)}. The differences have not been tested."
+        return Comparison(runs, verdict, notes)
 
     def cautions(self) -> list[str]:
         """Return sentences on methods that tuning switched off, failed and open trials, and winners at an edge."""

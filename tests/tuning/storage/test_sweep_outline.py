@@ -69,6 +69,67 @@ sweep: {{over: {{{LR}: [0.1, 0.2], model: ["own_for_outline:Net", Linear]}}}}
     assert "own_for_outline" not in sys.modules
 
 
+OWN_RULE = """
+import dataclasses
+from raysim.parts import Rule, local_update
+
+@dataclasses.dataclass(frozen=True)
+class Damped(Rule):
+    share: float = 0.9
+
+    def round(self, clients, server):
+        return server.at(server.x_P + self.share * clients.mean(local_update, server.x_P))
+"""
+WITH_OWN_RULE = """
+data: {name: Digits, test: 100}
+partition: {name: IID, clients: 3}
+model: Linear
+rule: own_for_record:Damped
+local: {optimizer: {name: SGD, lr: 0.1}, steps: 2, batch_size: 8}
+rounds: 4
+stop: [{client_updates: 6}]
+sweep: {seeds: 2, %s}
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("kind", "block"),
+    [
+        (Sweep, f"search: adaptive, samples: 5, over: [{LR}]"),
+        (tuning.VariantSweep, f"over: {{{LR}: [0.1, 0.3]}}, variants: {{a: {{}}, b: {{local.steps: 1}}}}"),
+    ],
+)
+def test_a_reader_gets_all_results_and_only_the_best_experiment_imports_code(
+    kind, block, tmp_path, monkeypatch
+):
+    (tmp_path / "own_for_record.py").write_text(OWN_RULE)
+    (tmp_path / "own.yaml").write_text(WITH_OWN_RULE % block)
+    found = tuning.sweep(tmp_path / "own.yaml", folder=tmp_path / "s")
+    results = lambda each: (
+        each.report(),
+        each.table("text"),
+        each.notes(),
+        each.total,
+        each.trials().to_csv(),
+    )
+    expected, best = results(found), found.best().to_yaml()
+    assert found.trials()["reason"].all()
+    assert "not been tested" not in found.report().verdict
+    del sys.modules["own_for_record"]
+    with monkeypatch.context() as patch:
+        patch.delattr("tuning.search.staged_search.StagedSearch.advance")
+        read = kind.read(tmp_path / "s")
+        assert results(read) == expected
+        assert "own_for_record" not in sys.modules
+    assert read.best().to_yaml() == best
+    del sys.modules["own_for_record"]
+    for file in (tmp_path / "s").rglob("sweep_record.json"):  # as after a kill
+        file.unlink()
+    assert kind.read(tmp_path / "s").table().equals(found.table())
+    assert "own_for_record" not in sys.modules
+
+
 def test_what_is_no_sweep_is_refused(tmp_path):
     with refused("is not the folder of a study, a sweep"):
         rs.read_report(tmp_path)
