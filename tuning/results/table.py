@@ -56,7 +56,7 @@ def trials(runs: list[Run], outline: SweepOutline, reasons: Mapping[str, str] | 
         }
         value = run.value(outline.block.metric, outline.mode, outline.block.at)
         if reasons:
-            head["reason"] = reasons.get(*run_report_paths([run]), "")
+            head["reason"] = reasons.get(run_report_paths([run])[0], "")
         last = {tuned_column(k): v for k, v in (run.rows[-1] if run.rows else {}).items() if k != "round"}
         head |= {"value": value, **_scored_round_column(run, outline)}
         rows.append(head | last | {"wall_seconds": run.seconds, "error": run.error})
