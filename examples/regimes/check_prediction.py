@@ -49,6 +49,8 @@ tune = {
 target = None if block.target is None else {block.metric: block.target}
 study = rs.Study(f"{file.stem}-check", variants, SEEDS, target=target, tune=tune).run()
 print(study.table("text"))
-small = pd.concat(pd.read_parquet(run).tail(1) for run in Path("runs", file.stem, "tried").glob("*.parquet"))
+small = pd.DataFrame(
+    rows[-1] for rows in pd.read_json(f"runs/{file.stem}/tried/trials.jsonl", lines=True)["rows"]
+)
 large = study.tuning.variants["tuned there"].trials()
 print(f"Parameters times examples: {work(small):.3g} for the prediction, {work(large):.3g} for tuning there.")

@@ -47,15 +47,17 @@ def ended_runs(folder):
     runs = {}
     for file in folder.rglob("trials.jsonl"):
         for run in map(json.loads, file.read_text().split("\n")[:-1]):
-            key = file.relative_to(folder), json.dumps(run["values"]), run["seed"]
+            key = (
+                file.relative_to(folder),
+                json.dumps(run["values"] if run["sweep"] else run["record"]),
+                run["seed"],
+            )
             assert key not in runs
             runs[key] = pd.DataFrame(run["rows"])
     for file in folder.glob("*/run.json"):
         if json.loads(file.read_text())["status"] == "finished":
             metrics = file.with_name("metrics.jsonl")
             runs[file.parent.name] = pd.read_json(metrics, lines=True, precise_float=True)
-    for file in folder.glob("tried/*.parquet"):
-        runs[file.stem.partition("-")[0]] = pd.read_parquet(file)
     return runs
 
 

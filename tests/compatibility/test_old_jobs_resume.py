@@ -73,8 +73,8 @@ def resume_study():
 def resume_regimes(format):
     before = contents("regimes", "*.parquet"), contents("regimes", "regimes.csv")
     Regimes.from_yaml(Path("regimes.yaml").read_text(), name="regimes").run(folder="regimes")
-    assert (contents("regimes", "*.parquet") != before[0]) == (format < 7)  # those chose on test examples
-    assert before[0].items() <= contents("regimes", "*.parquet").items()
+    assert Path("regimes/tried/trials.jsonl").exists() == (format < 7)  # those chose on test examples
+    assert before[0] == contents("regimes", "*.parquet")
     assert list(before[1].values()) == list(contents("regimes", "earlier-regimes.csv").values())
 
 

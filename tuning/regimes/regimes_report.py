@@ -11,7 +11,6 @@ from pathlib import Path
 
 import numpy as np
 import pandas as pd
-from pyarrow import ArrowException
 
 from raysim._experiment.storage import file_io
 from raysim._report.chart_data import Axis, Chart, ChartGroup, Series, Style, scale_and_round_values
@@ -22,6 +21,7 @@ from raysim._report.headline_metric import headline_columns
 from raysim._report.job_report_data import JobReport
 from raysim._report.tuned_epsilon import with_tuned_headings
 
+from ..storage.run_cache import read_tried_metrics
 from . import advice
 from .hyperparameter_scaling_laws import is_searched_as_one_minus
 from .result import Finding, RegimesResult
@@ -29,7 +29,6 @@ from .scaling_axis import axis_display_name
 from .trial_measurements import TrialScorer
 
 _POINTS = 50  # of a fitted curve
-_NAME_DIGITS = 8  # of the digest that names the file of a run
 _PREDICTED = "predicted, with interval"
 
 
@@ -149,19 +148,13 @@ def report_from_stored_files(place: Path | str) -> JobReport:
             notes=tuple("\n".join(lines[:-1]) for lines in paragraphs),
             figures=(_chart_table(str(facts["name"]), numbers),),
         )
-    names = [name for name in file_io.folder(place).names("tried") if name.endswith(".parquet")]
-    count = format_count(len(names), "run")
-    verdict = f"The search has stored {count}, but no result. Regimes are fitted when it ends."
-    return JobReport("regimes", Path(place).absolute().name, verdict, table=_tabulate_runs(place, names))
+    tables = read_tried_metrics(place)
+    verdict = f"The search has stored {format_count(len(tables), 'run')}, but no result. Regimes are fitted when it ends."
+    return JobReport("regimes", Path(place).absolute().name, verdict, table=_tabulate_runs(tables))
 
 
-def _tabulate_runs(place: Path | str, names: Sequence[str]) -> WrittenTable | None:
-    """Return the last evaluation in each of these files of runs; None if none can be read."""
-    tables = {}
-    for name in names:
-        with contextlib.suppress(ArrowException, OSError, ValueError):  # a damaged file is not used
-            table = pd.read_parquet(io.BytesIO(file_io.content(place, f"tried/{name}") or b""))
-            tables |= {name[:_NAME_DIGITS]: table} if "round" in table and len(table) else {}
+def _tabulate_runs(tables: dict[str, pd.DataFrame]) -> WrittenTable | None:
+    """Return the last evaluation of each of these runs; None if there are none."""
     if not tables:
         return None
     columns = headline_columns(tables.values())
@@ -169,7 +162,7 @@ def _tabulate_runs(place: Path | str, names: Sequence[str]) -> WrittenTable | No
         (name, f"{last['round']:,.0f}", *(format_with_unit(each, last.get(each, np.nan)) for each in columns))
         for name, last in ((name, table.iloc[-1]) for name, table in tables.items())
     )
-    return WrittenTable("The runs in the folder tried", ("file", "round", *map(column_label, columns)), rows)
+    return WrittenTable("The runs in the folder tried", ("run", "round", *map(column_label, columns)), rows)
 
 
 def _chart_table(name: str, numbers: pd.DataFrame) -> ChartGroup:

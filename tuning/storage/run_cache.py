@@ -4,40 +4,28 @@ from __future__ import annotations
 
 import contextlib
 import functools
-import hashlib
-import itertools
 import json
 import re
 from collections import Counter
-from collections.abc import Callable, Collection, Iterator, Sequence
+from collections.abc import Callable, Sequence
+from dataclasses import replace
 from pathlib import Path
 
 import pandas as pd
-import pyarrow as pa
-import pyarrow.parquet as pq
-from pyarrow import ArrowException
 
 from raysim._actors.snapshot.code_snapshot import with_job_snapshot
-from raysim._coordinator.replay.digests import KEY
 from raysim._coordinator.replay.judging import StaleRuns, StoredRun
-from raysim._coordinator.run_folder.writer import make_parquet_compatible
-from raysim._core.files.path_fields import paths_in_experiment, with_mapped_paths
 from raysim._core.placement import Placement
 from raysim._core.plugin import ConfigError
 from raysim._core.user_code.record_comparison import (
-    list_entries,
+    list_records,
     strip_dependency_digests,
-    strip_inner_entries,
 )
-from raysim._core.user_code.yaml_code_header import strip_code_folders
-from raysim._experiment import config, secret_noise
-from raysim._experiment.migrations import digested_experiments, jobs
+from raysim._experiment import config
+from raysim._experiment.migrations import jobs
 from raysim._experiment.simulation import Simulation
-from raysim._experiment.storage import file_io, folder_lock, provenance
-from raysim._experiment.storage.effects_of_field_changes import NO_NUMBER, reset_fields_with_effects
-from raysim._experiment.storage.find_moved_files import with_moved_paths
-from raysim._experiment.storage.input_digests import READ_BY, DigestCache
-from raysim._experiment.storage.manifest import FORMAT, file_digest
+from raysim._experiment.storage import file_io, folder_lock
+from raysim._experiment.storage.input_digests import DigestCache
 from raysim._experiment.storage.recorded_metrics import with_recorded_metrics
 from raysim._experiment.storage.renamed_code import find_renaming
 from raysim._experiment.storage.result_matching import CodeChange, ExperimentRecord
@@ -46,7 +34,9 @@ from raysim._jobs.event_reporting import job_reporting_context, notify, report, 
 from raysim._jobs.hardware_choice import JobWorkload
 from raysim._jobs.run_searches import Search, run_searches
 from raysim._jobs.runner import Runner
+from raysim._jobs.study.run_folders import run_folder_in_study
 from raysim._jobs.trial_checkpoints import remove_checkpoints
+from raysim._report.headline_metric import is_personalised_run, metrics_table
 from raysim._report.job_events import PhaseChanged, Planned, RunsEnded
 from raysim._report.run_scoring import table_to_metric_rows
 from raysim._report.run_tables import has_diverged
@@ -60,20 +50,13 @@ from ..vectorised.run_stack_with_fallback import (
     run_vectorised_group,
 )
 from ..vectorised.run_together import repeat_as_stored
-from .sweep_folder import IN_DATA_LINE, OWNERS
+from .migrate_cached_runs import NAME, migrate_cached_runs, read_cached_tables
+from .run_log import LOG, RunLog
+from .run_records import Run, identify_run, with_metrics
 
-DIGITS = 16  # length of a digest in a file's name
-_TEXT = b"raysim.experiment"
-"""Metadata key under which a file stores its experiment, for later releases to read."""
-_DEVICE = b"raysim.device"
-_REPLAY = b"raysim.replay"
+TRIED = "tried"
+"""The sub-folder with the log."""
 _CURE = "Undo the change; start again with --fresh; or choose another --folder."
-_SINCE_FORMAT_6 = ("own data", "model files")
-"""Digests that releases up to format 5 did not store."""
-_NAME = re.compile(r"[0-9a-f]{24}(-[0-9a-f]{16})?\.(parquet|part)")
-_METRICS = re.compile(r"(?m)^  metrics:.*(\n  [- ].*)*")
-_Stored = tuple[Path, pd.DataFrame]
-"""A run's file and its metrics."""
 
 
 class RunCache:
@@ -83,7 +66,7 @@ class RunCache:
     the same steps, and with another value or seed it finds the runs that it has in common.
 
     Args:
-        folder: folder in which ``tried`` has a Parquet file for each run; None stores nothing.
+        folder: folder in which ``tried`` has the log of the runs; None stores nothing.
         fresh: remove earlier runs first.
         tell: gets the lines of the jobs that ``run_all`` and papers start.
         shown: the folder's name in messages, if it is the working folder of a URL.
@@ -105,36 +88,33 @@ class RunCache:
         progress: bool | None = False,
         experiments: Sequence[Simulation] = (),
     ) -> None:
-        self._find_renaming = functools.cache(lambda entries: find_renaming([entries], experiments))
-        self.progress = progress
-        self._upload = upload
-        self.folder, self.found, self.fresh, self.tell = folder and folder / "tried", 0, fresh, tell
-        self._digests = DigestCache()
-        self._others: dict[str, list[Path]] | None = None
-        self._unread = True  # whether some files lack their experiment's text, as those of early releases do
+        self.folder = folder and folder / TRIED
+        self.fresh = fresh
+        self.tell = tell
         self.shown = shown or folder
-        self._judged: set[Path] = set()  # files that the present job has made, or has found to fit
+        self.progress = progress
+        self.found = 0
+        self._upload = upload
+        self._find_renaming = functools.cache(lambda records: find_renaming([records], experiments))
+        self._digests = DigestCache()
+        self._log = self.folder and RunLog(self.folder, f"{self.shown}/{TRIED}")
+        self._judged: set[int] = set()  # the ids of runs that the present job has made, or has found to fit
         self._unfit: list[CodeChange] = []  # changes of code that replay has not excused
-        if self.folder is None:
+        if self.folder is None or self._log is None:
             return
-        if self.folder.exists():
-            names = [
-                name for name in file_io.list_folder(self.folder) if not folder_lock.is_system_file(name)
-            ]
-            theirs = [name for name in names if not _is_cache_file(name)]
-            if theirs and len(theirs) == len(names):
-                raise ConfigError(
-                    f"{folder_lock.not_empty(self.folder, theirs)} Choose another with --folder."
-                )
-        else:
+        names = [name for name in file_io.list_folder(self.folder) if not folder_lock.is_system_file(name)]
+        ours = [name for name in names if name == LOG or NAME.fullmatch(name)]
+        if names and not ours:
+            raise ConfigError(f"{folder_lock.not_empty(self.folder, names)} Choose another with --folder.")
+        if not self.folder.exists():
             folder_lock.require_safe_root_folder(self.folder.parent)
         try:
             self.folder.mkdir(parents=True, exist_ok=True)
             if fresh:
                 remove_checkpoints(self.folder)
-            for file in list(self.folder.iterdir()) if fresh else ():
-                if _is_cache_file(file.name):
-                    file.unlink()
+                for name in ours:
+                    (self.folder / name).unlink()
+            self._log.drop_partial_line()
         except OSError as error:
             raise self._storage_error(error) from None
         jobs.announce_earlier_release(self.folder.parent, shown)
@@ -181,20 +161,13 @@ class RunCache:
         Raises:
             ConfigError: an experiment exists only in Python and cannot be stored, or the disk is full.
         """
-        texts = [self._text(each) if self.folder else "" for each in simulations]
-        kept = self._cached_files() if self.folder else {}
-        read = {i: self._read(texts[i], each, kept) for i, each in enumerate(simulations) if self.folder}
         if isinstance(labels, str):
             labels = [labels] * len(simulations)
-        stored = {
-            i: self._describe_run(*each, simulations[i])
-            for i, each in read.items()
-            if each and each[0] not in self._judged
+        wanted = {i: self._identify(each) for i, each in enumerate(simulations) if self.folder}
+        found: dict[int, Outcome] = {
+            i: metrics_table(run.rows, is_personalised_run(simulations[i]))
+            for i, run in self._find_fitting_runs(wanted, simulations).items()
         }
-        unfit = stored.keys() - self._select_fitting_runs(stored)
-        fitting = {i: each for i, each in read.items() if each and i not in unfit}
-        self._judged.update(file for file, _ in fitting.values())
-        found: dict[int, Outcome] = {i: table for i, (_, table) in fitting.items()}
         if found and not self.found:
             notify(f"Some runs are taken from {self.shown}; --fresh repeats them.")
         self.found += len(found)
@@ -203,13 +176,15 @@ class RunCache:
 
         def keep(ended: dict[int, Outcome], _: float) -> None:
             found.update(ended)
-            tables = {texts[i]: each for i, each in ended.items() if isinstance(each, pd.DataFrame)}
+            tables = {i: each for i, each in ended.items() if isinstance(each, pd.DataFrame)}
             if self.folder:
-                self._write_metrics(tables, runner.hardware.device_of(simulations[0].placement))
+                device = runner.hardware.device_of(simulations[0].placement)
+                self._add([with_metrics(wanted[i], table, device) for i, table in tables.items()])
             for i, each in ended.items():
                 report(RunsEnded(labels[i], _outcome_status(each)))
 
         # Equal experiments may train side by side, so each needs its own checkpoint.
+        texts = [_checkpoint_name(wanted[i]) if wanted else "" for i in range(len(simulations))]
         identities = [text + "\n" * texts[:i].count(text) for i, text in enumerate(texts)]
         left = [PlannedRun(i, each, identities[i]) for i, each in enumerate(simulations) if i not in found]
         stacks = [[run] for run in left]
@@ -220,17 +195,59 @@ class RunCache:
         runner.each(lambda stack: run_vectorised_group(runner, stack, store, may_divide=may_divide), stacks)
         return [found[i] for i in range(len(simulations))]
 
-    def _describe_run(self, file: Path, table: pd.DataFrame, simulation: Simulation) -> StoredRun:
-        metadata = pq.read_schema(file).metadata or {}
-        rows = table_to_metric_rows(table)
+    def _identify(self, simulation: Simulation) -> Run:
+        if hidden := config.opaque(simulation):
+            raise ConfigError(
+                f"Runs cannot be stored: {', '.join(hidden)} exists only in Python and could not be recognised later. "
+                "Leave out the folder."
+            )
+        return identify_run(simulation, self._digests)
+
+    @functools.cached_property
+    def _stored(self) -> dict[str, list[Run]]:
+        """The runs by ``_key_without_code``, the oldest first."""
+        stored: dict[str, list[Run]] = {}
+        if self.folder and self._log:
+            logged = (run for _, run, _ in self._log.read())
+            for run in (*migrate_cached_runs(self.folder, self._in_todays_names), *logged):
+                run.record = json.loads(self._in_todays_names(json.dumps(run.record)))
+                stored.setdefault(_key_without_code(run), []).append(run)
+        return stored
+
+    def _in_todays_names(self, text: str) -> str:
+        return self._find_renaming("\n".join(list_records(text))).translate(text)
+
+    def _find_fitting_runs(self, wanted: dict[int, Run], simulations: Sequence[Simulation]) -> dict[int, Run]:
+        """Return the stored runs that today's code would give, by the numbers of their experiments."""
+        found = {}
+        unjudged = {}
+        for i, run in wanted.items():
+            record = _record_of(run)
+            keys = {_key_without_code(replace(run, record=json.loads(key))) for key in record.keys}
+            alike = [each for key in sorted(keys) for each in reversed(self._stored.get(key, ()))]
+            if not alike:
+                continue
+            changes = [
+                [] if each.record == run.record else _record_of(each).code_changes(simulations[i])
+                for each in alike
+            ]
+            found[i], of_run = min(zip(alike, changes, strict=True), key=lambda pair: bool(pair[1]))
+            if id(found[i]) not in self._judged:
+                unjudged[i] = self._describe_run(found[i], simulations[i], of_run)
+        for i in unjudged.keys() - self._select_fitting_runs(unjudged):
+            del found[i]
+        self._judged.update(map(id, found.values()))
+        return found
+
+    def _describe_run(self, run: Run, simulation: Simulation, changes: list[CodeChange]) -> StoredRun:
         return StoredRun(
-            name=f"the run in {self.shown}/tried/{file.name}",
+            name=f"a run with seed {run.seed} in {self.shown}",
             build=lambda: simulation,
-            rows=rows,
-            digests=json.loads(metadata.get(_REPLAY, b"null")),
-            seconds=(rows[-1].get("seconds", 0.0) if rows else 0.0) * max(1, simulation.placement.actors),
-            device=metadata.get(_DEVICE, b"").decode() or "cpu",
-            changes=self._code_changes(file, simulation),
+            rows=table_to_metric_rows(pd.DataFrame(run.rows)),
+            digests=run.replay,
+            seconds=run.seconds * max(1, simulation.placement.actors),
+            device=run.device or "cpu",
+            changes=changes,
         )
 
     def _select_fitting_runs(self, stored: dict[int, StoredRun]) -> set[int]:
@@ -248,35 +265,22 @@ class RunCache:
 
     def with_stored_metrics(self, simulation: Simulation, needed: str) -> Simulation:
         """Return an experiment with the metrics of the stored runs, unless it needs a new one."""
-        texts = (
-            self._read_text(file) for file in (sorted(self.folder.glob("*.parquet")) if self.folder else ())
+        evaluations = (
+            _record_of(runs[0]).to_json()["fields"].get("evaluation", {}) for runs in self._stored.values()
         )
-        by_metrics = {found[0]: text for text in texts if (found := _METRICS.search(text))}
-        begun = [with_recorded_metrics(simulation, text, self.shown or "") for text in by_metrics.values()]
+        texts = dict.fromkeys(
+            json.dumps({"evaluation": {"metrics": each.get("metrics", [])}}) for each in evaluations
+        )
+        begun = [with_recorded_metrics(simulation, text, self.shown or "") for text in texts]
         if not begun or any(each is simulation for each in begun):
             return simulation
         added = simulation.evaluation.measured - begun[0].evaluation.measured
         columns = [needed, *(rule.column or "" for rule in simulation.stop)]
         return simulation if any(name in column for name in added for column in columns) else begun[0]
 
-    def _read_text(self, file: Path) -> str:
-        """The experiment in a file, with today's names of the user's code; "" if the file is damaged, and not used."""
-        with contextlib.suppress(OSError, ArrowException, ValueError):
-            text = (pq.read_schema(file).metadata or {}).get(_TEXT, b"").decode()
-            header = "".join(line for line in text.splitlines(keepends=True) if list_entries(line))
-            return self._find_renaming(header).translate(text)
-        return ""
-
-    def _code_changes(self, file: Path, simulation: Simulation) -> list[CodeChange]:
-        """How the user's code differs from its record in a file."""
-        return ExperimentRecord(None).with_header_fingerprints(self._read_text(file)).code_changes(simulation)
-
     def device(self) -> str:
         """Return the kind of device that a stored run has trained on; "" if none says so."""
-        for file in self.folder.glob("*.parquet") if self.folder else ():
-            with contextlib.suppress(OSError, ArrowException, ValueError):  # a damaged file is not used
-                return (pq.read_schema(file).metadata or {}).get(_DEVICE, b"").decode()
-        return ""
+        return next((runs[0].device for runs in self._stored.values()), "")
 
     def tidy(self) -> None:
         """Delete the checkpoints that a job has not needed, and forget what it has judged."""
@@ -285,75 +289,15 @@ class RunCache:
         if self.folder:
             remove_checkpoints(self.folder)
 
-    def _text(self, simulation: Simulation) -> str:
-        """The experiment's record as YAML: all fields that change numbers, with digests of code and data."""
-        hidden = config.opaque(simulation)
-        if hidden:
-            raise ConfigError(
-                f"Runs cannot be stored: {', '.join(hidden)} exists only in Python and could not be recognised later. "
-                "Leave out the folder."
-            )
-        simulation = _with_plain_seed(simulation)
-        text = provenance.experiment_text(
-            _strip_data_directories(reset_fields_with_effects(simulation, NO_NUMBER))
-        )
-        return strip_code_folders(text) + self._digest_lines(simulation, READ_BY)
-
-    def _digest_lines(self, simulation: Simulation, names: Collection[str]) -> str:
-        digests = self._digests.input_digests(simulation)
-        return "".join(f"# {name} {digest}\n" for name, digest in digests.items() if name in names)
-
-    def _cached_files(self) -> dict[str, list[Path]]:
-        """Files with metrics by the first part of their names."""
-        assert self.folder is not None
-        kept: dict[str, list[Path]] = {}
-        for file in self.folder.glob("*.parquet"):
-            kept.setdefault(file.stem.partition("-")[0], []).append(file)
-        return kept
-
-    def _read(self, text: str, simulation: Simulation, kept: dict[str, list[Path]]) -> _Stored | None:
-        """The run of an experiment, if this or an earlier release has made it, perhaps with other code."""
-        if self._others is None and _file_name_prefix(text) not in kept:
-            files = [file for files in kept.values() for file in files]
-            self._others = _index_by_present_text(files, self._read_text, self.folder or "")
-            self._unread = len(files) > len({file for same in self._others.values() for file in same})
-        fewer = _strip_digest_comments(text, _SINCE_FORMAT_6)
-        texts = dict.fromkeys(map(_strip_code_records, (text, fewer, _text_with_paths(fewer, simulation))))
-        forms = (str, strip_inner_entries, strip_dependency_digests)
-        files = [file for form in forms for file in kept.get(_file_name_prefix(form(text)), [])]
-        files += [file for each in texts for file in (self._others or {}).get(each, [])]
-        if len(set(files)) > 1:
-            files.sort(key=lambda file: bool(self._code_changes(file, simulation)))
-        names = self._names_by_digest(simulation) if self._unread else ()
-        for file in itertools.chain(files, (file for name in names for file in kept.get(name, []))):
-            if (table := _read_metrics(file)) is not None:
-                return file, table
-        return None
-
-    def _names_by_digest(self, simulation: Simulation) -> Iterator[str]:
-        """Names that a file without its experiment's text may have."""
-        lines = self._digest_lines(simulation, IN_DATA_LINE)
-        return map(
-            _file_name_prefix, digested_experiments.texts_of_cached_run(_with_plain_seed(simulation), lines)
-        )
-
-    def _write_metrics(self, tables: dict[str, pd.DataFrame], device: str) -> None:
-        """Write metrics by their experiments' texts. The files appear together, each with a digest in its name."""
-        assert self.folder is not None
-        parts = [self.folder / f"{_file_name_prefix(text)}.part" for text in tables]
+    def _add(self, runs: list[Run]) -> None:
+        """Store runs that have ended together."""
+        assert self._log is not None
+        for run in runs:
+            self._stored.setdefault(_key_without_code(run), []).append(run)
+        self._judged.update(map(id, runs))
         try:
-            for part, (text, table) in zip(parts, tables.items(), strict=True):
-                written = pa.Table.from_pandas(make_parquet_compatible(table), preserve_index=False)
-                metadata = {_TEXT: text.encode(), jobs.CACHE_FORMAT: b"%d" % FORMAT, _DEVICE: device.encode()}
-                metadata[_REPLAY] = table.attrs.get(KEY, "null").encode()
-                pq.write_table(
-                    written.replace_schema_metadata((written.schema.metadata or {}) | metadata), part
-                )
-            for part, digest in [(part, file_digest(part)[:DIGITS]) for part in parts]:
-                self._judged.add(part.replace(part.with_name(f"{part.stem}-{digest}.parquet")))
+            self._log.append(runs)
         except OSError as error:
-            for part in parts:
-                part.unlink(missing_ok=True)
             raise self._storage_error(error) from None
         with contextlib.suppress(OSError):  # it is tried again, and reported at the end
             self._upload()
@@ -365,89 +309,25 @@ class RunCache:
         )
 
 
-def _with_plain_seed(simulation: Simulation) -> Simulation:
-    """Whether the seed was given matters only to a private run."""
-    return (
-        simulation if secret_noise.needs_key(simulation) else simulation.replaced(seed=int(simulation.seed))
-    )
+def read_tried_metrics(place: Path | str) -> dict[str, pd.DataFrame]:
+    """Return the metrics of the runs in a folder, each by the beginning of its file's name or by its line."""
+    folder = run_folder_in_study(place, TRIED)
+    tables = {name[:8]: table for name, table, _ in read_cached_tables(folder)}
+    return tables | {str(line): pd.DataFrame(run.rows) for line, run, _ in RunLog(folder, folder).read()}
 
 
-def _is_cache_file(name: str) -> bool:
-    return _NAME.fullmatch(name) is not None
+def _record_of(run: Run) -> ExperimentRecord:
+    return ExperimentRecord(**run.record or {"fields": {}})
 
 
-def _file_name_prefix(text: str) -> str:
-    """The first part of a file's name."""
-    return hashlib.sha256(text.encode()).hexdigest()[:24]
-
-
-def _strip_data_directories(simulation: Simulation) -> Simulation:
-    """The experiment with the names of its data files in place of their paths: digests identify them."""
-    files = provenance.data_paths(simulation)
-    return with_mapped_paths(simulation, lambda path: (Path(path).name or path) if path in files else path)
-
-
-def _strip_digest_comments(text: str, digests: Collection[str]) -> str:
-    """The text without the comments that hold these digests."""
-    prefixes = tuple(f"# {name} " for name in digests)
-    return "".join(line for line in text.splitlines(keepends=True) if not line.startswith(prefixes))
-
-
-def _strip_code_records(text: str) -> str:
-    """The text with only the names of the user's code."""
+def _key_without_code(run: Run) -> str:
+    """Return a text that runs share if they differ at most in the user's code."""
+    text = json.dumps([replace(_record_of(run), code={}).to_json(), run.values, run.seed], sort_keys=True)
     return re.sub(r" code:[0-9a-f]{16}", "", strip_dependency_digests(text))
 
 
-def _strip_code_lines(text: str) -> str:
-    """The text without the comments that would warn of changed code when it is read."""
-    return _strip_digest_comments(text, ["Own code:"])
-
-
-def _text_with_paths(text: str, simulation: Simulation) -> str:
-    """The text for files of earlier releases, which have no digest of the owners, so that the paths must agree."""
-    return text.partition(OWNERS)[0] + "".join(paths_in_experiment(simulation.data))
-
-
-def _index_by_present_text(
-    files: list[Path], read_text: Callable[[Path], str], folder: Path | str
-) -> dict[str, list[Path]]:
-    """Index the files by this release's text of their experiments, which other releases may write differently."""
-    by_text: dict[str, list[Path]] = {}
-    for file in sorted(files, key=lambda file: -file.stat().st_mtime_ns):  # the newest have the nearest code
-        with contextlib.suppress(OSError, ArrowException, ConfigError, UnicodeDecodeError):
-            metadata = pq.read_schema(file).metadata or {}
-            text = read_text(file)
-            comments = [line for line in text.splitlines(keepends=True) if line.startswith("#")]
-            code = _strip_digest_comments("".join(comments), READ_BY).splitlines(keepends=True)
-            if text:
-                simulation = reset_fields_with_effects(
-                    Simulation.from_yaml(_strip_code_lines(text)), NO_NUMBER
-                )
-                again = (
-                    "".join(code)
-                    + config.dump(_strip_data_directories(_with_plain_seed(simulation)))
-                    + "".join(comments[len(code) :])
-                )
-                key = (
-                    again
-                    if OWNERS in again
-                    else _text_with_paths(again, with_moved_paths(simulation, folder))
-                )
-                for each in jobs.experiments_served(key, metadata):
-                    by_text.setdefault(_strip_code_records(each), []).append(file)
-    return by_text
-
-
-def _read_metrics(file: Path) -> pd.DataFrame | None:
-    """Stored metrics; None if the file is damaged."""
-    _, dash, digest = file.stem.partition("-")  # format 1 wrote no digest
-    try:
-        if dash and file_digest(file)[:DIGITS] != digest:
-            return None
-        table = pd.read_parquet(file)
-    except (OSError, MemoryError, ValueError, TypeError, KeyError, ArrowException):
-        return None
-    return table if "round" in table and {"loss", "bits_up"} & set(table) else None
+def _checkpoint_name(run: Run) -> str:
+    return f"{_record_of(run).checkpoint_key} {run.values} {run.seed}"
 
 
 def _outcome_status(outcome: Outcome) -> str:

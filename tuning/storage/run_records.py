@@ -1,22 +1,28 @@
-"""Runs of a sweep: their storage format, and their values of a metric."""
+"""Runs in a log: their storage format, and their values of a metric."""
 
 from __future__ import annotations
 
 import json
 import math
 from collections.abc import Iterable
-from dataclasses import dataclass, field, fields
+from dataclasses import dataclass, field, fields, replace
 from typing import Any
 
 import numpy as np
+import pandas as pd
 from pydantic import TypeAdapter, ValidationError
 
 from raysim._clients.cohort import READS_VALIDATION
+from raysim._coordinator.replay.digests import KEY
 from raysim._core.common.auto_values import Auto
 from raysim._core.plugin import ConfigError
 from raysim._exchange.evaluation.evaluation_settings import Evaluation
+from raysim._experiment import secret_noise
 from raysim._experiment.migrations.jobs import migrate_trial
+from raysim._experiment.simulation import Simulation
+from raysim._experiment.storage.input_digests import DigestCache
 from raysim._experiment.storage.manifest import FORMAT, Damaged, parse_json, trial_digest
+from raysim._experiment.storage.result_matching import ExperimentRecord
 from raysim._report.column_formatting import Mode, direction, format_with_unit, label
 from raysim._report.run_scoring import (
     At,
@@ -26,6 +32,7 @@ from raysim._report.run_scoring import (
     has_diverged,
     parse_metric_target,
     rows_with_best_value,
+    table_to_metric_rows,
 )
 
 
@@ -108,6 +115,23 @@ class Run:
 
 
 _RUN = TypeAdapter(Run)
+
+
+def identify_run(simulation: Simulation, digests: DigestCache) -> Run:
+    """Return the run of an experiment that belongs to no sweep, as yet without metrics."""
+    record = ExperimentRecord.of(simulation.replaced(seed=0), digests)
+    values = {"seed": "auto"} if secret_noise.needs_key(simulation) else {}  # its noise follows no given seed
+    return Run(0, int(simulation.seed), values, "finished", record=record.to_json())
+
+
+def with_metrics(run: Run, table: pd.DataFrame, device: str) -> Run:
+    """Return a run with the table that training has given, including its columns without any value."""
+    rows: list[Any] = table.to_dict("records")
+    status = status_from_metrics(table_to_metric_rows(table, ()))
+    replay = json.loads(table.attrs.get(KEY, "null"))
+    return replace(
+        run, status=status, rows=rows, seconds=rows[-1].get("seconds", 0.0), device=device, replay=replay
+    )
 
 
 def run_to_json_line(run: Run, sweep: str) -> str:

@@ -40,11 +40,11 @@ from raysim._experiment.storage import file_io, folder_lock, report_files
 from raysim._experiment.storage.file_io import text, write
 from raysim._experiment.storage.job_lock import lock_job_folder
 from raysim._experiment.storage.local_mirror_of_url import LocalWorkingFolder, working_folder
-from raysim._experiment.storage.manifest import Damaged
 from raysim._jobs import trial_checkpoints
 from raysim._jobs.progress_file import is_progress_file
 
-from .run_records import Run, read, run_to_json_line
+from .run_log import LOG, RunLog
+from .run_records import Run, run_to_json_line
 
 DATA = "# data "
 """Prefix of the last line of sweep.yaml, which holds a digest of the data files."""
@@ -56,7 +56,6 @@ NEXT = "sweep.yaml.next"
 """The new sweep.yaml, while the folder is being switched to another sweep."""
 VARIANTS = "variants.json"
 """Marks the folder of a sweep with variants, which holds such a folder for each."""
-LOG = "trials.jsonl"
 SHORTER = "shorter.jsonl"
 """Finished runs that no longer count, because the sweep was given more rounds."""
 RECORD = "sweep_record.json"
@@ -95,6 +94,10 @@ class Folder:
     @property
     def _log(self) -> Path:
         return self.path / LOG
+
+    @property
+    def _run_log(self) -> RunLog:
+        return RunLog(self._readable_path, self.place)
 
     def _sync_to_remote(self, *names: str) -> None:
         """Upload files from the local working copy, if the folder is at a URL."""
@@ -218,7 +221,7 @@ class Folder:
             return []
         if not resume:  # another process has begun it meanwhile
             raise self._occupied_error()
-        self._truncate_partial_line()
+        self._run_log.drop_partial_line()
         if (runs := fitting(self.text(), self._read_all_runs())) is not None:
             self._replace(text, runs)
         return self.runs()
@@ -233,7 +236,7 @@ class Folder:
         try:
             jobs.keep_earlier_files(self.path, _KEPT)
             if finished(runs) < finished(self._read_all_runs()):
-                lines = "".join(f"{line}\n" for line in self._read_log_lines())
+                lines = "".join(f"{line}\n" for line in self._run_log.read_lines())
                 write(self.path / SHORTER, (file_io.content(self.path, SHORTER) or b"") + lines.encode())
             write(self.path / NEXT, text)
             shutil.rmtree(self.path / "tune", ignore_errors=True)  # it knows only the earlier trials
@@ -256,12 +259,6 @@ class Folder:
             self._sync_to_remote()
         except OSError as error:
             raise ConfigError(f"The sweep's folder {self.place} cannot be written: {error}.") from None
-
-    def _truncate_partial_line(self) -> None:
-        """Remove an incomplete last line, which a crash may leave."""
-        with open(self._log, "rb+") as file:
-            file.truncate(file.read().rfind(b"\n") + 1)
-            os.fsync(file.fileno())
 
     def clear(self) -> None:
         """Remove the sweep, and no other files. Beside those it stays as a sweep without runs, so that it can start.
@@ -309,7 +306,7 @@ class Folder:
             problem = f"it has no {lacks}" if has_folder else "it does not exist"
             raise ConfigError(f"{self.place} is not a sweep's folder: {problem}.")
         following = text(self._readable_path, NEXT)
-        if following and f'"{sweep_text_digest(following)}"' in next(iter(self._read_log_lines()), ""):
+        if following and f'"{sweep_text_digest(following)}"' in next(iter(self._run_log.read_lines()), ""):
             return following
         return text(self._readable_path, "sweep.yaml") or ""
 
@@ -321,7 +318,7 @@ class Folder:
         """
         try:
             self._digest = self._digest or self._sweep_yaml_digest()
-            self._append_whole("".join(f"{run_to_json_line(run, self._digest)}\n" for run in runs))
+            self._run_log.append(runs, self._digest)
         except OSError as error:
             raise ConfigError(
                 f"{self.place}/{LOG} cannot be written: {error}. Free some space, then: {self.again}"
@@ -334,18 +331,6 @@ class Folder:
                 InfrastructureWarning,
                 stacklevel=2,
             )
-
-    def _append_whole(self, lines: str) -> None:
-        """Append all lines or none. Half a line would also spoil the next, if the disk has room again by then."""
-        size = self._log.stat().st_size
-        try:
-            with open(self._log, "a", encoding="utf-8") as file:
-                file.write(lines)
-                file.flush()
-                os.fsync(file.fileno())
-        except OSError:
-            os.truncate(self._log, size)
-            raise
 
     def runs(self) -> list[Run]:
         """Return the runs of the sweep, which may be running.
@@ -367,16 +352,7 @@ class Folder:
         """
         by_key: dict[tuple[int, int], Run] = {}
         sweep = self._sweep_yaml_digest()
-        for number, line in enumerate(self._read_log_lines(), 1):
-            try:
-                run, digest = read(line)
-            except Damaged as error:
-                warnings.warn(
-                    f"Line {number} of {self.place}/{LOG} is damaged, so its run will be repeated ({error}).",
-                    InfrastructureWarning,
-                    stacklevel=2,
-                )
-                continue
+        for number, run, digest in self._run_log.read():
             if digest not in (None, sweep):
                 raise ConfigError(
                     f"Line {number} of {self.place}/{LOG} belongs to another sweep than {self.place}/sweep.yaml. "
@@ -385,13 +361,6 @@ class Folder:
             by_key.pop(run.key, None)
             by_key[run.key] = run
         return list(by_key.values())
-
-    def _read_log_lines(self) -> list[str]:
-        try:
-            content = file_io.folder(self._readable_path).read(LOG) or b""
-            return content.decode(errors="replace").split("\n")[:-1]
-        except OSError as error:
-            raise ConfigError(f"{self.place}/{LOG} cannot be read: {error}.") from None
 
     def _sweep_yaml_digest(self) -> str:
         return sweep_text_digest(self.text())

@@ -41,6 +41,11 @@ def has_dependency_digests(text: str) -> bool:
     return _RECORD.search(text) is not None
 
 
+def list_records(text: str) -> list[str]:
+    """Return the records in a text, from their fingerprints on."""
+    return [match[0] for match in _RECORD.finditer(text)]
+
+
 def list_entries(text: str) -> list[str]:
     """Return the entries of all records in a text, each as "NAME=DIGEST"."""
     return [entry for match in _RECORD.finditer(text) for entry in match["uses"].split(",") if "=" in entry]

@@ -10,7 +10,7 @@ releases.py              says once for a folder that an earlier release began it
 steps.py                 applies a module's functions in order
 checkpoint_manifests.py  adds what a checkpoint's manifest lacks, whenever it is read
 jobs.py                  sweeps, studies and searches of regimes
-digested_experiments.py  cached runs and calibrations of formats 1 and 2, which hold only a digest of their experiment
+digested_experiments.py  calibrations of formats 1 and 2, which hold only a digest of their experiment
 
 These need the run's experiment, data or network too, and are called where those are at hand:
 

@@ -1,4 +1,4 @@
-"""Finds the cached runs and the calibrations of formats 1 and 2, which store only a digest of their experiment.
+"""Finds the calibrations of formats 1 and 2, which store only a digest of their experiment.
 
 That digest is of the experiment with every field written out, so it needs the fields of that release. Later files hold
 the experiment itself, so this list never grows.
@@ -16,7 +16,6 @@ import numpy as np
 
 from raysim._clients.backend_choice import Execution
 from raysim._core.local_training_settings import Local
-from raysim._core.placement import Placement
 from raysim._core.plugin import Plugin
 from raysim._experiment import config
 from raysim._experiment.config import to_plain
@@ -116,22 +115,6 @@ def _as_written_then(value: Any, fields: Mapping[str, set[str]], named: bool = F
             tree[name] = _as_written_then(part, fields, named=True)
     return tree
 
-
-def texts_of_cached_run(simulation: Simulation, digest_lines: str) -> list[str]:
-    """Return the texts after whose digests formats 2 and 1 named a cached run.
-
-    Args:
-        simulation: the run's experiment.
-        digest_lines: the comments with the digests of its files.
-    """
-    second, first = (
-        config.write_yaml(_as_written_then(simulation.replaced(name="", placement=placement), fields))
-        for placement, fields in ((Placement(), _OF_FORMAT_2), (Placement(threads=1), _OF_FORMAT_1))
-    )
-    return [f"raysim 0.1.0\n{second}{digest_lines}", f"raysim 0.1.0\n{first}"]
-
-
-# ---- calibrations ----------------------------------------------------------------------------------------------
 
 _NO_MATTER = {
     "rounds",

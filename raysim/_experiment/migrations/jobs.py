@@ -26,8 +26,6 @@ from raysim._experiment.storage.manifest import FORMAT, STATUS
 
 Tree = dict[str, Any]
 
-CACHE_FORMAT = b"raysim.format"
-"""The key of the format in the metadata of a cached run."""
 EARLIER = "earlier-"
 """Begins the name of the copy of an earlier release's file, which resuming has replaced."""
 _UNNAMED = 3  # the last format that trials and cached runs did not name
@@ -106,23 +104,6 @@ def migrate_study_record(record: Tree) -> Tree:
     }
 
 
-# ---- a cached run of regimes or of a paper -------------------------------------------------------------------------
-
-
-def experiments_served(text: str, metadata: Mapping[bytes, bytes]) -> set[str]:
-    """Return the texts of the experiments that a cached run stands for, given its own text and its file's metadata."""
-    return migrate({text}, _format_of_cached_run(metadata), {9: _cached_from_format_9})
-
-
-def _format_of_cached_run(metadata: Mapping[bytes, bytes]) -> int:
-    return int(metadata.get(CACHE_FORMAT, _UNNAMED))
-
-
-def _cached_from_format_9(texts: set[str]) -> set[str]:
-    """A program that names no precision got "float32", which is as precise as today's default or more."""
-    return texts | {text.replace("precision: float32", "precision: auto") for text in texts}
-
-
 # ---- the folder ----------------------------------------------------------------------------------------------------
 
 
@@ -192,6 +173,7 @@ def _stored_formats(place: Path | str) -> Iterator[int]:
     """Yield the formats of some runs in the folder of a job. Damage is reported when those runs are read."""
     names = file_io.list_folder(place)
     logs = ["trials.jsonl"] * ("trials.jsonl" in names)
+    logs += ["tried/trials.jsonl"] * ("tried" in names)
     if "variants.json" in names:
         logs += [f"{name}/trials.jsonl" for name in names if not name.startswith(EARLIER)]
     for name in logs:
@@ -202,7 +184,7 @@ def _stored_formats(place: Path | str) -> Iterator[int]:
     for name in list(file_io.folder(place).names("tried") if "tried" in names else ())[: _limit(place)]:
         with contextlib.suppress(*_DAMAGE):
             schema = pq.read_schema(io.BytesIO(file_io.content(place, f"tried/{name}") or b""))
-            yield _format_of_cached_run(schema.metadata or {})
+            yield int((schema.metadata or {}).get(b"raysim.format", _UNNAMED))
     first_by_cell = {name.rpartition("-")[0]: name for name in sorted(_run_folders(names), reverse=True)}
     for name in first_by_cell.values():
         with contextlib.suppress(*_DAMAGE):

@@ -137,6 +137,7 @@ def _digest_runs(place: Path | str) -> str:
     names = ["trials.jsonl", "variants.json", "regimes.csv", *(f"{name}/run.json" for name in runs)]
     if folder.read("variants.json"):
         names += [f"{name}/trials.jsonl" for name in inner]
+    names += ["tried/trials.jsonl"] * ("tried" in inner)
     names += [f"tuning/{name}/trials.jsonl" for name, size in folder.names("tuning").items() if size == 0]
 
     def digest_file(name: str) -> str:

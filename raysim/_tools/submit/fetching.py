@@ -185,8 +185,11 @@ def _require_safe_to_replace(kind: detect_job_type.JobType, root: Path, to: Path
 
 def _finished_run_keys(folder: Path) -> set[str]:
     """Return a text for each run with a result in the folder of a sweep, study or probe."""
-    results = set(file_io.list_folder(folder / "tried"))
-    for inner in [*folder.glob("*/trials.jsonl"), *folder.glob("tuning/*/trials.jsonl")]:  # of variants
+    results = set(file_io.list_folder(folder / "tried")) - {"trials.jsonl"}
+    for inner in [
+        *folder.glob("*/trials.jsonl"),
+        *folder.glob("tuning/*/trials.jsonl"),
+    ]:  # of variants and regimes
         results |= _finished_run_keys(inner.parent)
     results |= {run.parent.name for run in folder.glob("*/run.json")}
     for name in ("trials.jsonl", "shorter.jsonl"):

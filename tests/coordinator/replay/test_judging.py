@@ -125,7 +125,7 @@ def test_regimes_keep_the_runs_of_both_versions_of_the_code_and_notice_what_no_r
         text = tiny(loss=project.module.loss).to_yaml()
         block = "regimes: {values: [4, 16], target: 1.5, seeds: 1, max_rounds: 16, noise: false}"
         rs.tuning.Regimes.from_yaml(text + block).run(folder="regimes")
-        return set(Path("regimes/tried").glob("*.parquet"))
+        return set(Path("regimes/tried/trials.jsonl").read_text().splitlines())
 
     define_loss(project)
     first = stored()

@@ -67,9 +67,10 @@ def test_the_trials_depend_on_neither_workers_nor_interruptions(tmp_path, monkey
     time_search(serial, 1, lambda *_: 1.0)
     parallel = read_example(tmp_path, *SHORT)
     time_search(parallel, 64, lambda width, _: 1 / width, tmp_path / "runs")  # the larger value ends first
-    lost = sorted((tmp_path / "runs" / "tried").glob("*.parquet"))[::3]
-    for file in lost:
-        file.unlink()
+    log = tmp_path / "runs/tried/trials.jsonl"
+    lines = log.read_text().splitlines(keepends=True)
+    lost = lines[::3]
+    log.write_text("".join(line for line in lines if line not in lost))
     resumed = read_example(tmp_path, *SHORT)
     assert len(lost) <= time_search(resumed, 1, lambda *_: 1.0, tmp_path / "runs") < 2 * len(lost)
     for probe in (parallel, resumed):

@@ -21,6 +21,10 @@ def asked(monkeypatch):
     return laws(monkeypatch, lambda s: parabola(s.local.optimizer.lr, 0.3, 200 / s.local.batch_size))
 
 
+def read_log(folder):
+    return [line for log in folder.glob("tried/trials.jsonl") for line in log.read_bytes().splitlines()]
+
+
 def probe(folder, *overrides, values="[1,4]", fresh=False, tell=None):
     short = [f"regimes.values={values}", "regimes.seeds=1", "regimes.max_rounds=400"]
     return Regimes.from_yaml(EXPERIMENT, [*short, *overrides]).run(tell, folder, fresh)
@@ -107,12 +111,12 @@ def test_new_names_and_a_new_metric_train_nothing(tmp_path, monkeypatch):
         block = (
             f"regimes: {{values: [4, 8], budget: {{rounds: 2}}, trials: 3, seeds: 1, variants: {variants}}}"
         )
-        before, forget = set(tmp_path.glob("out/tried/*")), snapshot_user_imports()
+        before, forget = len(read_log(tmp_path / "out")), snapshot_user_imports()
         try:
             found = Regimes.from_yaml(tiny().to_yaml() + block, list(overrides)).run(folder=tmp_path / "out")
         finally:
             forget()
-        return found.table()[found.block.metric].tolist(), len(set(tmp_path.glob("out/tried/*")) - before)
+        return found.table()[found.block.metric].tolist(), len(read_log(tmp_path / "out")) - before
 
     losses, runs = search()
     assert search(name="FedX") == (losses, 0)
@@ -124,33 +128,37 @@ def test_new_names_and_a_new_metric_train_nothing(tmp_path, monkeypatch):
     assert search("evaluation.metrics=[MacroF1]", "regimes.metric=macro_f1", name="FedX")[1] == runs
 
 
-def another_bit(at):
-    """A change of one bit in this byte."""
-    return lambda content: bytes([*content[:at], content[at] ^ 4, *content[at:][1:]])
-
-
-DAMAGES = [*map(another_bit, (10, 300, -200, -1)), lambda content: content[:50], lambda content: b""]
+@pytest.mark.slow
+def test_experiments_whose_lines_are_damaged_are_tried_again_once(asked, tmp_path):
+    first = probe(tmp_path)
+    lines = read_log(tmp_path)
+    for i, at in enumerate((10, 300, -200, -1)):
+        lines[i] = bytes([*lines[i][:at], lines[i][at] ^ 4, *lines[i][at:][1:]])
+    lines[4], lines[-1] = b"", lines[-1][:50]  # the last one was cut short by a kill
+    (tmp_path / "tried/trials.jsonl").write_bytes(b"\n".join(lines))
+    asked.clear()
+    for _ in range(2):
+        with pytest.warns(rs.InfrastructureWarning, match="is damaged"):
+            pd.testing.assert_frame_equal(probe(tmp_path).table(), first.table())
+        assert sum(map(len, asked)) == 6
 
 
 @pytest.mark.slow
-def test_experiments_whose_files_are_damaged_are_tried_again_once(asked, tmp_path):
-    first = probe(tmp_path)
-    for damage, file in zip(DAMAGES, sorted(tmp_path.glob("tried/*.parquet")), strict=False):
-        file.write_bytes(damage(file.read_bytes()))
-    asked.clear()
-    for _ in range(2):
-        pd.testing.assert_frame_equal(probe(tmp_path).table(), first.table())
-        assert sum(map(len, asked)) == len(DAMAGES)
+def test_a_search_without_a_result_shows_its_runs(asked, monkeypatch, tmp_path):
+    interrupt(monkeypatch, call=2)
+    with pytest.raises(KeyboardInterrupt):
+        probe(tmp_path)
+    assert len(rs.read_report(tmp_path).table.rows) == len(read_log(tmp_path)) > 0
 
 
 def test_a_disk_that_takes_no_more_is_said(asked, monkeypatch, tmp_path):
     def full(*_, **__):
         raise OSError(28, "No space left on device")
 
-    monkeypatch.setattr("pyarrow.parquet.write_table", full)
+    monkeypatch.setattr("tuning.storage.run_log.run_to_json_line", full)
     with refused("No space left on device"):
         probe(tmp_path)
-    assert not list((tmp_path / "tried").iterdir())
+    assert not read_log(tmp_path)
     (tmp_path / "file").write_text("")
     with refused("file"):
         probe(tmp_path / "file")
