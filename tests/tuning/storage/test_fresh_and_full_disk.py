@@ -110,7 +110,9 @@ def test_fresh_keeps_all_that_is_the_users(tmp_path):
 @pytest.mark.slow
 def test_a_fresh_search_of_regimes_that_is_stopped_shows_no_old_results(tmp_path):
     regimes(tmp_path)
-    old = {name for name in contents(tmp_path) if name != "progress.json"}
+    log = "tried/trials.jsonl"
+    old = set(contents(tmp_path)) - {"progress.json", log}
+    old_runs = set((tmp_path / log).read_text().splitlines())
 
     def stop(line):
         raise KeyboardInterrupt
@@ -118,6 +120,7 @@ def test_a_fresh_search_of_regimes_that_is_stopped_shows_no_old_results(tmp_path
     with pytest.raises(KeyboardInterrupt):
         regimes(tmp_path, "[2, 8]", fresh=True, tell=stop)
     assert not old & names(tmp_path)
+    assert old_runs.isdisjoint((tmp_path / log).read_text().splitlines())
 
 
 @pytest.mark.slow

@@ -175,6 +175,8 @@ def test_a_full_disk_is_named_with_the_way_on(s, monkeypatch):
     monkeypatch.undo()
     assert len(swept(s, chunk=1, resume=True).runs) == 3
     monkeypatch.setattr(Sweep, "figure", refuse)
+    swept(s, chunk=1, resume=True)  # its figure is current
+    (s / "sweep.png").unlink()
     with refused("cannot be written"):
         swept(s, chunk=1, resume=True)
 
