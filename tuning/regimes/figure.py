@@ -5,18 +5,17 @@ from __future__ import annotations
 import itertools
 import math
 import textwrap
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING, Any
 
 import numpy as np
-from matplotlib.ticker import FuncFormatter, LogLocator, NullLocator
 
 from raysim._experiment.config.list_fields import format_field_value
 from raysim._report import learning_curves
+from raysim._report.chart_data import Axis, Chart, ChartGroup, Series, Style, scale_and_round_values
 from raysim._report.column_formatting import axis_label, scale
 from raysim._report.field_labels import field_labels
 from raysim._report.learning_curves import escape_for_matplotlib
-from raysim._report.notebook_figure import Figure
 
 from . import critical_size_fits
 from .advice import cost_axis_title, format_size, table
@@ -29,6 +28,9 @@ from .trial_measurements import TrialScorer
 if TYPE_CHECKING:
     from matplotlib.axes import Axes
 
+    from raysim._report.notebook_figure import Figure
+
+_POINTS = 50  # of a fitted curve
 _SHADES = ("#e3f0fa", "#fff3dc", "#f3e3df")  # linear scaling, diminishing returns, saturation
 _REGIMES = ("linear\nscaling", "diminishing\nreturns", "saturation")
 _HEIGHT, _ROW = 0.045, 0.06  # height of the marks and spacing of their rows, as fractions of the panel
@@ -49,6 +51,8 @@ def figure(regimes: RegimesResult) -> Figure:
     Returns:
         A figure without a window.
     """
+    from raysim._report.notebook_figure import Figure  # imported late, because it takes half a second
+
     number = len(regimes.findings)
     fields = field_labels(
         dict.fromkeys(path for finding in regimes.findings.values() for path in finding.spaces)
@@ -292,6 +296,8 @@ def _format_y_ticks(panel: Axes, values: np.ndarray) -> None:
 
 def _bits(panel: Axes, regimes: RegimesResult) -> None:
     """An axis on the right for the uplink, if all variants send the same in a round."""
+    from matplotlib.ticker import FuncFormatter, LogLocator, NullLocator
+
     rows = table(regimes).dropna(subset="rounds")
     per_round = (rows["bits_up"] / rows["rounds"]).to_numpy()
     if not len(per_round) or np.ptp(per_round) > 0.01 * per_round.mean():
@@ -320,3 +326,81 @@ def _share_y_limits(panels: list[Axes]) -> None:
     span = top / bottom
     for panel in panels:
         panel.set_ylim(bottom / span**0.18, top * span**0.12)
+
+
+def chart_regimes(regimes: RegimesResult) -> tuple[ChartGroup, ...]:
+    """Return the charts of each variant that has reached the target."""
+    return tuple(
+        ChartGroup("regimes", label, (_chart_costs(regimes, found), *_chart_settings(regimes, found)))
+        for label, found in regimes.findings.items()
+        if found.best
+    )
+
+
+def _series_with_error_bars(
+    label: str, sizes: Sequence[float], rows: Sequence[Sequence[float]], style: Style
+) -> Series:
+    """Return points with bars. Each row begins with the point, and its bar spans the whole row."""
+    return Series(
+        label,
+        xs=scale_and_round_values(sizes),
+        ys=scale_and_round_values(row[0] for row in rows),
+        low=scale_and_round_values(map(min, rows)),
+        high=scale_and_round_values(map(max, rows)),
+        style=style,
+        colour=int(style == "chosen"),
+    )
+
+
+def _chart_costs(regimes: RegimesResult, found: Finding) -> Chart:
+    block = regimes.block
+    sizes = sorted(found.best)
+    costs = [regimes.cost(found, size) for size in sizes]
+    series = [_series_with_error_bars("measured", sizes, [(each.mean(), *each) for each in costs], "points")]
+    if found.fit is not None and found.fit.follows:
+        grid = np.geomspace(block.values[0], block.values[-1], _POINTS)
+        series.append(
+            Series("fit", scale_and_round_values(grid), scale_and_round_values(found.fit.curve(grid)))
+        )
+    if block.predict and found.laws and found.laws.hold:
+        larger = sorted(block.predict)
+        rows = [
+            list(map(TrialScorer(block).score_to_display_value, found.laws.expected_score(size)))
+            for size in larger
+        ]
+        series.append(_series_with_error_bars("predicted, with interval", larger, rows, "chosen"))
+    y = Axis(cost_axis_title(block), is_log=block.target is not None)
+    return Chart("", Axis(axis_display_name(block.axis), is_log=True), y, tuple(series))
+
+
+def _chart_settings(regimes: RegimesResult, found: Finding) -> Iterator[Chart]:
+    """Yield the best values of each numeric field, with their law and its predictions."""
+    block = regimes.block
+    sizes = sorted(found.best)
+    larger = sorted(block.predict)
+    laws = found.laws
+    for path, words in field_labels(found.spaces).items():
+        best = [found.settings(size)[path] for size in sizes]
+        if not all(isinstance(value, (int, float)) for value in best):
+            continue
+        is_near_one = is_searched_as_one_minus(found.spaces[path])
+        series = [
+            Series("measured", scale_and_round_values(sizes), scale_and_round_values(best), style="points")
+        ]
+        if laws and laws.hold and (law := (setting := laws.settings[path]).law):
+            grid = np.geomspace(min(sizes + larger), max(sizes + larger), _POINTS)
+            curve = np.array([setting.factor(size) * law.at(size) for size in grid])
+            series.append(
+                Series(
+                    "fit",
+                    scale_and_round_values(grid),
+                    scale_and_round_values(1 - curve if is_near_one else curve),
+                )
+            )
+            rows = [
+                (laws.point(size)[path], *(() if laws.keeps else setting.interval(size))) for size in larger
+            ]
+            if rows:
+                series.append(_series_with_error_bars("predicted, with interval", larger, rows, "chosen"))
+        y = Axis(f"best {words}", is_log=bool(min(best) > 0) and not is_near_one)
+        yield Chart("", Axis(axis_display_name(block.axis), is_log=True), y, tuple(series))
