@@ -10,6 +10,8 @@ from typing import Literal
 Numbers = tuple[float | None, ...]
 """Values in the unit of their axis. None is a gap."""
 Style = Literal["line", "dashed", "points", "chosen"]
+Detail = Literal["", "joined", "faint", "steps"]
+"""Refines a style in matplotlib: dots on a solid line, small grey dots, or a staircase with a variant's markers."""
 
 
 def scale_and_round_values(values: Iterable[float], divisor: float = 1.0) -> Numbers:
@@ -27,6 +29,8 @@ class Axis:
         ticks: the names of the places 0, 1, ..., if the values are categories.
         low: where the axis should begin, if lower values would hide the differences.
         high: where it should end.
+        worse: the end with bad results, where matplotlib marks the values that are beyond it or missing.
+        numbers: what the ``ticks`` stand for, if they are 0 and positive numbers that need a logarithmic axis.
     """
 
     title: str
@@ -34,6 +38,8 @@ class Axis:
     ticks: tuple[str, ...] = ()
     low: float | None = None
     high: float | None = None
+    worse: Literal["low", "high"] | None = None
+    numbers: Numbers = ()
 
 
 @dataclass(frozen=True)
@@ -48,6 +54,10 @@ class Series:
         high: the upper edge.
         style: "chosen" is for points that stand out, such as the best trial or a prediction.
         colour: the number of its colour, which a variant keeps in all charts.
+        detail: see ``Detail``.
+        hollow: the indices of the points that were stopped early.
+        missing: the places on the horizontal axis that have no result.
+        is_literal: whether dollar signs in the label are text. In a variant's label they enclose a formula.
     """
 
     label: str
@@ -57,6 +67,10 @@ class Series:
     high: Numbers = ()
     style: Style = "line"
     colour: int = 0
+    detail: Detail = ""
+    hollow: tuple[int, ...] = ()
+    missing: Numbers = ()
+    is_literal: bool = False
 
     def __post_init__(self) -> None:
         if (
@@ -69,12 +83,13 @@ class Series:
 
 @dataclass(frozen=True)
 class Chart:
-    """One panel. Its title may be empty."""
+    """One panel. Its title may be empty. ``why_missing`` names the ``missing`` results of its series in the legend."""
 
     title: str
     x: Axis
     y: Axis
     series: tuple[Series, ...]
+    why_missing: str = ""
 
 
 @dataclass(frozen=True)

@@ -1,6 +1,7 @@
 """A report has the numbers of its job's tables and figures, and fits a terminal and a notebook."""
 
 import inspect
+import json
 from dataclasses import replace
 from pathlib import Path
 
@@ -124,6 +125,15 @@ def test_a_sweep_shows_step_size_by_batch_size():
         np.array(grid.rows, float), means.reset_index(), rtol=1e-3
     )  # four digits are shown
     assert "at the edge" in report.cautions[0]
+
+
+def test_a_stored_chart_without_the_optional_fields_is_read_and_drawn():
+    series = {"label": "trials", "xs": [1, 2], "ys": [0.5, None]}
+    chart = {"title": "", "x": {"title": "x"}, "y": {"title": "y"}, "series": [series]}
+    stored = json.loads(JobReport("sweep", "s", "").to_json())
+    stored["figures"] = [{"kind": "sweep", "title": "t", "charts": [chart]}]
+    [line] = JobReport.from_json(json.dumps(stored)).figure().axes[0].lines
+    np.testing.assert_equal(line.get_ydata(), [0.5, np.nan])
 
 
 @pytest.mark.parametrize(
