@@ -84,7 +84,7 @@ def test_the_figure_has_crosses_for_missed_targets(swept, trials, means, crosses
     (panel,) = swept(*trials).figure().axes
     assert dict(panel.lines[0].get_xydata()) == means
     assert [x for line in panel.lines if line.get_marker() == "X" for x in line.get_xdata()] == crosses
-    assert words in [text.get_text() for text in panel.texts]
+    assert words in [text.get_text() for text in panel.figure.legends[0].get_texts()]
 
 
 @pytest.mark.parametrize(("trials", "grey"), [((0, 1, 2, 3, 4, 5), 3), ((0, 3), 2), ((3, 5), 2)])

@@ -223,7 +223,8 @@ def test_the_line_shows_every_value_and_marks_what_diverged(tmp_path):
     runs = [run_of(1, [2, 0.5]), run_of(2, [2, 0.25]), run_of(3, [2, math.nan], "diverged")]
     panel = stored_sweep(tmp_path, {LR: [0.5, 1.0, 2.0, 3.0]}, runs).figure().axes[0]
     assert panel.lines[0].get_xydata().tolist() == [[1, 0.5], [2, 0.25]]
-    assert [t.get_text() for t in panel.texts] == ["diverged", "best: learning rate = 2, 0.2500"]
+    assert panel.get_legend_handles_labels()[1] == ["trials", "best: learning rate = 2, 0.2500", "diverged"]
+    assert [x for line in panel.lines if line.get_marker() == "X" for x in line.get_xdata()] == [3]
     assert panel.get_xlabel() == "learning rate"
 
 

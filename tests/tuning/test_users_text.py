@@ -38,6 +38,12 @@ def test_values_of_a_sweep_that_are_such_words():
         assert "λ = 1" in texts(found.figure(parallel))
 
 
+def test_a_value_in_a_legend_is_no_formula():
+    rows_of = lambda each: [{"round": 1, "loss": each.local.optimizer.lr}]
+    over = {"model.label": ["$x$"], LR: {"uniform": [0.1, 0.2]}}
+    assert r"= \$x\$" in texts(sweep_of(rows_of, over, tiny(model=network), samples=2).figure())
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize("conditions", [None, {name: {"rounds": 1 + i} for i, name in enumerate(ODD[:3])}])
 def test_variants_and_conditions_of_such_names(conditions):

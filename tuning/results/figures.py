@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import math
 import textwrap
+from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Literal
 
 import numpy as np
@@ -14,9 +15,11 @@ from matplotlib.patheffects import withStroke
 
 from raysim._experiment.config.list_fields import format_field_value
 from raysim._report import learning_curves
-from raysim._report.column_formatting import axis_label, format_with_unit, is_loss_column, scale
+from raysim._report.chart_data import Axis, Chart, ChartGroup, Series, scale_and_round_values
+from raysim._report.column_formatting import axis_label, format_count, format_with_unit, is_loss_column, scale
 from raysim._report.field_labels import field_labels
 from raysim._report.figures.axis_range import ON_AN_AXIS, RangeWithoutOutliers, readable_text_colour
+from raysim._report.figures.chart_figure import draw_charts
 from raysim._report.figures.legends import add_legend
 from raysim._report.learning_curves import escape_for_matplotlib
 from raysim._report.notebook_figure import Figure
@@ -33,7 +36,7 @@ if TYPE_CHECKING:
 
 
 class SweepPlotter:
-    """Shared state and helpers for a sweep's figures: values in one unit, lines with bands, and axes.
+    """Shared state and helpers for a sweep's figures: values in one unit, their range, and scales.
 
     Args:
         runs: runs of the sweep.
@@ -48,9 +51,8 @@ class SweepPlotter:
         for field in outline.spaces:
             if not self.numeric(field):  # pandas would leave null out of groups
                 self.table[field] = [format_field_value(value) for value in self.table[field]]
-        self.names = {
-            field: escape_for_matplotlib(words) for field, words in field_labels(outline.spaces).items()
-        }
+        self.labels = field_labels(outline.spaces)
+        self.names = {field: escape_for_matplotlib(words) for field, words in self.labels.items()}
         means = self.table[self.metric]
         mode = outline.mode
         self.divisor, unit = scale(self.metric, RangeWithoutOutliers.of(means, mode, ON_AN_AXIS).largest)
@@ -68,7 +70,6 @@ class SweepPlotter:
         self.in_colours = RangeWithoutOutliers.of(self.table["_mean"], mode, cap=cap)
         self.on_axis = RangeWithoutOutliers.of(self.table["_mean"], mode, ON_AN_AXIS, cap)
         self.ends = self._clipping_limits()
-        self.table["_height"] = self.table["_mean"].clip(*self.ends)
         self.off = (self.table["_mean"] < self.ends[0]) | (self.table["_mean"] > self.ends[1])
         self.missed = self.table.get("missed", 0) == self.table["runs"]
         self.unranked = self.table[self.metric].isna()
@@ -99,12 +100,11 @@ class SweepPlotter:
 
     def describe_best(self, best: Any) -> str:
         """Return the values and the result of the best configuration."""
-        labels = field_labels(self.outline.spaces)
-        values = ", ".join(f"{words} = {format_field_value(best[field])}" for field, words in labels.items())
-        title = "tied for best" if bool(best["tied"]) else "best"
-        return escape_for_matplotlib(
-            f"{title}: {values}, {format_with_unit(self.metric, best[self.metric])}", 300
+        values = ", ".join(
+            f"{words} = {format_field_value(best[field])}" for field, words in self.labels.items()
         )
+        title = "tied for best" if bool(best["tied"]) else "best"
+        return f"{title}: {values}, {format_with_unit(self.metric, best[self.metric])}"
 
     def value(self, run: Run) -> float:
         """Return the value of a run in the figure's unit."""
@@ -121,55 +121,15 @@ class SweepPlotter:
         order = list(dict.fromkeys(self.table.sort_values("trial")[field].astype(str)))
         return lambda values: np.array([order.index(str(v)) for v in values], np.float64)
 
-    def draw_series(self, panel: Any, table: pd.DataFrame, field: str, i: int, name: str = "") -> None:
-        """Draw a line with its band; hollow points were stopped by the scheduler, crosses have no value."""
-        place = self.value_to_position_map(field)
-        colour = learning_curves.COLOURS[i % len(learning_curves.COLOURS)]
-        table = table.iloc[np.argsort(place(table[field]), kind="stable")]
-        stable = table[np.isfinite(table["_mean"])]
-        xs = place(stable[field])
-        lows = stable["_low"].clip(*self.ends)
-        highs = stable["_high"].clip(*self.ends)
-        style = "o-" if self.numeric(field) else "o"
-        panel.plot(
-            xs, stable["_height"], style, color=colour, markersize=4, linewidth=1.9, label=name or None
-        )
-        if stable["runs"].max() > 1 and self.numeric(field):
-            panel.fill_between(xs, lows, highs, color=colour, alpha=0.15, linewidth=0)
-        elif stable["runs"].max() > 1:
-            panel.vlines(xs, lows, highs, color=colour, alpha=0.4)
-        early = stable[stable["stopped"] > 0]
-        panel.plot(
-            place(early[field]),
-            early["_height"],
-            "o",
-            color=colour,
-            markerfacecolor="white",
-            markersize=4,
-            zorder=3,
-        )
-        self.mark_clipped_and_missing(panel, table, field, colour)
-
-    def mark_clipped_and_missing(self, panel: Any, table: pd.DataFrame, field: str, colour: str) -> None:
-        """Draw at the bad end of the axis: triangles for values beyond it, and crosses where there is no value."""
-        place = self.value_to_position_map(field)
-        off = table[self.off.loc[table.index]]
-        unranked = table[self.unranked.loc[table.index]]
-        tip = "^" if self.outline.mode == "min" else "v"
-        panel.plot(place(off[field]), off["_height"], tip, color=colour, markersize=8)
-        if len(unranked):
-            y = [0.97 if self.outline.mode == "min" else 0.03] * len(unranked)
-            at = panel.get_xaxis_transform()
-            panel.plot(
-                place(unranked[field]), y, "X", color=colour, markersize=7, transform=at, clip_on=False
-            )
-            first = place(unranked[field]).min()
-            is_leftmost = first == place(self.table[field]).min()
-            panel.annotate(
-                self.why_unranked(unranked), (first, y[0]), (8 if is_leftmost else -8, 0), xycoords=at,
-                textcoords="offset points", ha="left" if is_leftmost else "right",
-                va="center", fontsize="small", color="0.3",
-            )  # fmt: skip
+    def choose_x_and_line_fields(self) -> tuple[str, str] | None:
+        """Of two fields, return that of the horizontal axis, and the one with few enough values for a line each."""
+        spaces = self.outline.spaces
+        counts = {path: self.table[path].nunique() for path in spaces if isinstance(spaces[path], Listed)}
+        few = [path for path, count in counts.items() if count <= _MAX_LINES]
+        if len(spaces) != 2 or not few or self.outline.uses_pbt:
+            return None
+        by = min(few, key=lambda path: (self.numeric(path), path.endswith("lr"), counts[path]))
+        return next(path for path in spaces if path != by), by
 
     def why_unranked(self, unranked: Any) -> str:
         """Return the reason why configurations have no value, such as "diverged or target missed"."""
@@ -180,24 +140,6 @@ class SweepPlotter:
             tables.NO_VALUE: self.unmeasured[unranked.index],
         }
         return " or ".join(word for word, of in words.items() if of.any())
-
-    def format_axes(self, panel: Any, field: str) -> None:
-        """Set labels, scales and grid."""
-        panel.set(xlabel=self.names[field], ylabel=escape_for_matplotlib(self.label))
-        if self.on_axis.log:
-            learning_curves.make_logarithmic(
-                panel, math.log10(self.on_axis.high) - math.log10(self.on_axis.low)
-            )
-        if self.off.any():
-            beyond = self.table.loc[self.off, "_mean"]
-            note = f"▲ up to {beyond.max():.3g}" if self.on_axis.above else f"▼ down to {beyond.min():.3g}"
-            panel.set_title(f"{note}, beyond the axis", loc="right", fontsize="small", color="0.4")
-        if not self.numeric(field):
-            order = list(dict.fromkeys(self.table.sort_values("trial")[field].astype(str)))
-            words = [escape_for_matplotlib(value, 40) for value in order]
-            panel.set_xticks(range(len(order)), words, rotation=25, ha="right", rotation_mode="anchor")
-        self.scale_axis(panel, field, "x")
-        draw_light_grid(panel)
 
     def is_logarithmic(self, field: str) -> bool:
         """Return whether a field's space is logarithmic, or lists 0 beside numbers of several decades."""
@@ -216,28 +158,6 @@ class SweepPlotter:
         if self.is_logarithmic(field):
             learning_curves.set_log_scale_with_zero(panel, self.table[field].to_numpy(np.float64), axis)
 
-    def mark_best(self, panel: Any, field: str, worded: bool = True) -> None:
-        """Mark the best configuration with a ring, and with ``worded`` describe it."""
-        best = self.table.iloc[0]
-        if not math.isfinite(best["_mean"]):
-            return
-        x = self.value_to_position_map(field)([best[field]])[0]
-        panel.plot(
-            [x], [best["_height"]], "o", color="black", markersize=10, markerfacecolor="none", zorder=4
-        )
-        if worded and self.numeric(field):
-            panel.margins(y=0.15)
-            panel.autoscale_view()
-            share = (panel.transScale + panel.transLimits).transform((x, best["_height"]))[0]
-            side = (
-                "left" if share < 0.25 else "right" if share > 0.75 else "center"
-            )  # the words stay in the panel
-            up = self.outline.mode == "max"
-            panel.annotate(
-                self.describe_best(best), (x, best["_height"]), (0, 10 if up else -10), textcoords="offset points",
-                ha=side, va="bottom" if up else "top", fontsize="small",
-            )  # fmt: skip
-
     def add_title(self, out: Figure) -> Figure:
         """Say above the figure over how many seeds its results are averaged, if there are several."""
         if (seeds := len(self.outline.seeds)) > 1:
@@ -245,14 +165,8 @@ class SweepPlotter:
         return out
 
 
-def draw_light_grid(panel: Any) -> None:
-    """Draw a light grid and no box."""
-    panel.grid(color="0.9", linewidth=0.8)
-    panel.set_axisbelow(True)
-    panel.spines[["top", "right"]].set_visible(False)
-
-
-MAX_LINES = 8  # maximum values of a field that each get their own line
+_MAX_LINES = 8  # maximum values of a field that each get their own line
+_GREY = 8  # the number of the colour for trials in the background
 _FATES = ("", "diverged", "missed", "no value", "stopped")
 _CELLS = 20  # maximum values along an axis for a heat map with numbers
 
@@ -269,59 +183,90 @@ def figure(runs: list[Run], outline: SweepOutline) -> Figure:
     """
     drawing = SweepPlotter(runs, outline)
     fields = list(outline.spaces)
-    if len(fields) == 1:
-        return _draw_line_plot(drawing, fields[0])
-    if len(fields) == 2:
-        if all(isinstance(outline.spaces[field], Listed) for field in fields):
-            return _draw_heat_map(drawing, fields)
-        listed = [f for f in fields if isinstance(outline.spaces[f], Listed)]
-        if not listed:
-            return _draw_scatter(drawing, fields)
-        if drawing.table[listed[0]].nunique() <= MAX_LINES:
-            return _draw_grouped_line_plot(drawing, next(f for f in fields if f not in listed), listed[0])
-    return _draw_small_multiples(drawing, fields)
+    listed = sum(isinstance(space, Listed) for space in outline.spaces.values())
+    if len(fields) == 2 and listed != 1:
+        return _draw_heat_map(drawing, fields) if listed else _draw_scatter(drawing, fields)
+    return draw_charts(chart_metric(drawing))
 
 
-def _draw_line_plot(drawing: SweepPlotter, field: str) -> Figure:
-    """The mean over one field, with a band from the smallest to the largest seed."""
-    out = Figure(figsize=(6.4, 4.2), layout="constrained")
-    panel = out.subplots()
-    drawing.draw_series(panel, drawing.table, field, 0)
-    drawing.format_axes(panel, field)
-    drawing.mark_best(panel, field)
-    return drawing.add_title(out)
+def chart_metric(drawing: SweepPlotter, title: str = "") -> ChartGroup:
+    """Return the metric against each field; if one of two fields has few values, one chart with a line for each."""
+    table = drawing.table
+    along, by = drawing.choose_x_and_line_fields() or (None, None)
+    charts = tuple(_chart_field(drawing, field, by) for field in ([along] if along else drawing.labels))
+    caption = []
+    if table["runs"].max() > 1:
+        caption.append(f"mean of {len(drawing.outline.seeds)} seeds, with minimum and maximum")
+    if unranked := drawing.unranked.sum():
+        caption.append(f"no result for {unranked} of {len(table)} ({charts[0].why_missing})")
+    if len(beyond := table.loc[drawing.off, "_mean"]):
+        end = f"up to {beyond.max():.3g}" if drawing.on_axis.above else f"down to {beyond.min():.3g}"
+        caption.append(f"{format_count(len(beyond), 'poor result')} beyond the axis, {end}")
+    if stopped := (table["stopped"] > 0).sum():
+        caption.append(f"{stopped} stopped early by the scheduler")
+    return ChartGroup("sweep", title, charts, "; ".join(caption))
 
 
-def _draw_grouped_line_plot(drawing: SweepPlotter, field: str, by: str) -> Figure:
-    """A line over one field for each value of another."""
-    out = Figure(figsize=(6.8, 4.2), layout="constrained")
-    panel = out.subplots()
-    for i, (value, part) in enumerate(drawing.table.groupby(by, sort=True)):
-        drawing.draw_series(
-            panel, part, field, i, f"{drawing.names[by]} = {escape_for_matplotlib(format_field_value(value))}"
-        )
-    drawing.format_axes(panel, field)
-    add_legend(out, *panel.get_legend_handles_labels())
-    return drawing.add_title(out)
+def _chart_field(drawing: SweepPlotter, field: str, by: str | None) -> Chart:
+    """Return the metric against a field, with a line for each value of the field ``by``."""
+    x, places = _axis_and_positions(drawing, field)
+    table, mode = drawing.table.assign(_x=places), drawing.outline.mode
+    is_joined = drawing.numeric(field)
+    if by:
+        series = [
+            _chart_rows(f"{drawing.labels[by]} = {format_field_value(value)}", part, is_joined, i)
+            for i, (value, part) in enumerate(table.groupby(by))
+        ]
+    elif len(drawing.labels) == 1:
+        series = [_chart_rows("trials", table, is_joined)]
+    else:
+        series = [replace(_chart_rows("trials", table, False, _GREY), detail="faint")]
+        if table[field].nunique() < len(table):  # otherwise the line would go through every point
+            best = table.dropna(subset="_mean").sort_values("_mean", ascending=mode == "min")
+            series.append(_chart_rows("best of each value", best.drop_duplicates("_x"), True))
+    if math.isfinite((first := table.iloc[0])["_mean"]):
+        chosen = _chart_rows(drawing.describe_best(first), table.head(1), False, len(series))
+        series.append(replace(chosen, style="chosen", low=(), high=()))
+    low, high = scale_and_round_values(drawing.ends)
+    worse = "high" if mode == "min" else "low"
+    y = Axis(drawing.label, is_log=bool(drawing.on_axis.log), low=low, high=high, worse=worse)
+    shown = tuple(each for each in series if each.xs or each.missing)
+    return Chart("", x, y, shown, drawing.why_unranked(table[drawing.unranked]))
 
 
-def _draw_small_multiples(drawing: SweepPlotter, fields: list[str]) -> Figure:
-    """A panel for each field with all configurations, and a line through the best of each value."""
-    out = Figure(figsize=(1.0 + 3.6 * len(fields), 3.9), layout="constrained")
-    panels = out.subplots(1, len(fields), squeeze=False, sharey=True)[0]
-    for panel, field in zip(panels, fields, strict=True):
-        place = drawing.value_to_position_map(field)
-        stable = drawing.table[~drawing.unranked & np.isfinite(drawing.table["_mean"])]
-        panel.plot(place(stable[field]), stable["_height"], "o", color="0.75", markersize=4)
-        drawing.mark_clipped_and_missing(panel, drawing.table, field, "0.6")
-        best = stable.groupby(field)["_height"].agg("min" if drawing.outline.mode == "min" else "max")
-        # Otherwise the line would go through every point.
-        if drawing.table[field].nunique() < len(drawing.table):
-            panel.plot(place(best.index.to_series()), best.to_numpy(), "o-", color=learning_curves.COLOURS[0])
-        drawing.format_axes(panel, field)
-        drawing.mark_best(panel, field, worded=False)
-        panel.label_outer(remove_inner_ticks=False)
-    return drawing.add_title(out)
+def _chart_rows(label: str, rows: pd.DataFrame, is_joined: bool, colour: int = 0) -> Series:
+    """Return the means of some configurations, with the range of their seeds."""
+    rows = rows.sort_values("_x", kind="stable")
+    ranked = rows.dropna(subset="_mean")
+    is_joined = is_joined and len(ranked) > 1
+    has_seeds = (ranked["runs"] > 1).any()
+    return Series(
+        label,
+        xs=scale_and_round_values(ranked["_x"]),
+        ys=scale_and_round_values(ranked["_mean"]),
+        low=scale_and_round_values(ranked["_low"] if has_seeds else ()),
+        high=scale_and_round_values(ranked["_high"] if has_seeds else ()),
+        style="line" if is_joined else "points",
+        colour=colour,
+        detail="joined" if is_joined else "",
+        hollow=tuple(np.flatnonzero(ranked["stopped"] > 0).tolist()),
+        missing=scale_and_round_values(rows.loc[rows["_mean"].isna(), "_x"]),
+        is_literal=True,
+    )
+
+
+def _axis_and_positions(drawing: SweepPlotter, field: str) -> tuple[Axis, pd.Series]:
+    """Return a field's axis, and each configuration's place on it."""
+    values, title = drawing.table[field], drawing.labels[field]
+    is_log = drawing.is_logarithmic(field)
+    if not drawing.numeric(field):
+        order = list(dict.fromkeys(drawing.table.sort_values("trial")[field]))
+    elif (is_log and values.min() == 0) or not all(map(math.isfinite, values)):  # 0 has no logarithm
+        order = sorted(set(values))
+    else:
+        return Axis(title, is_log), values
+    numbers = scale_and_round_values(order if is_log else ())
+    return Axis(title, ticks=tuple(map(format_field_value, order)), numbers=numbers), values.map(order.index)
 
 
 def _draw_heat_map(drawing: SweepPlotter, fields: list[str]) -> Figure:
@@ -395,7 +340,7 @@ def _draw_scatter(drawing: SweepPlotter, fields: list[str]) -> Figure:
     panel.set(xlabel=drawing.names[x], ylabel=drawing.names[y])
     drawing.scale_axis(panel, x, "x")
     drawing.scale_axis(panel, y, "y")
-    draw_light_grid(panel)
+    learning_curves.quieten(panel)
     drawing.in_colours.add_colour_bar(points, panel, escape_for_matplotlib(drawing.label))
     return drawing.add_title(out)
 
@@ -463,9 +408,8 @@ def _draw_ranked_configs(drawing: SweepPlotter, panel: Axes, lines: np.ndarray, 
     panel.add_collection(drawn)
     colour = drawn.to_rgba(values[order[:1]])[0]
     rim = [withStroke(linewidth=4.5, foreground="black")]
-    panel.plot(
-        *lines[order[0]].T, color=colour, linewidth=2.5, path_effects=rim, label=drawing.describe_best(best)
-    )
+    label = escape_for_matplotlib(drawing.describe_best(best), 300)
+    panel.plot(*lines[order[0]].T, color=colour, linewidth=2.5, path_effects=rim, label=label)
     drawing.in_colours.add_colour_bar(drawn, panel, escape_for_matplotlib(drawing.label), pad=0.02)
 
 

@@ -113,10 +113,9 @@ def test_a_study_while_it_runs_after_a_kill_and_at_its_end(tmp_path, served):
     assert_shows(page, rs.read_report(tmp_path / "s"))
     assert save_chart(page.locator(".panels").first, "svg").count("fill-opacity") == 2  # the bands
     page.select_option("[name=search]", "ours, all")
-    assert [name for name, *_ in drawn_points(page.get_by_role("region", name="ours, all"))] == [
-        *["trials"] * 3,
-        "chosen",
-    ]
+    *trials, chosen = (name for name, *_ in drawn_points(page.get_by_role("region", name="ours, all")))
+    assert trials == ["trials"] * 3
+    assert chosen.startswith("best: learning rate = ")
     page.locator(".results .written").first.locator("tr", has_text="ours").get_by_role("link").first.click()
     until(page, lambda: sorted(watched.names()) == [f"ours, half, seed {seed}" for seed in range(3)])
     page.go_back()

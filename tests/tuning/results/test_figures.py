@@ -5,6 +5,7 @@ import pytest
 from matplotlib.text import Text
 
 import raysim as rs
+from raysim._report.job_report_data import JobReport
 from tests.tuning.fakes import configurations, ended, stored_sweep
 from tests.tuning.parts import LR, tiny
 
@@ -70,7 +71,7 @@ def test_good_ones_fill_the_axis_and_the_bad_one_is_a_triangle(drawn, over, samp
     assert np.ptp(panel.get_ylim()) < 2 * {"loss": 0.04, "accuracy": 4}[metric]
     tip, note = {"loss": ("^", "up to 2.2"), "accuracy": ("v", "down to 10")}[metric]
     assert sum(len(line.get_xdata()) for line in panel.lines if line.get_marker() == tip) == 1
-    assert note in panel.get_title("right")
+    assert note in panel.figure.legends[0].get_title().get_text()
 
 
 @pytest.mark.parametrize(
@@ -87,3 +88,19 @@ def test_zero_and_values_beyond_a_logarithmic_range_have_their_places(drawn, par
     assert np.diff(shares).min() > 0.1
     assert shares[2] - shares[1] == pytest.approx(shares[3] - shares[2])
     assert (panel.xaxis, panel.yaxis)[axis].get_ticklabels()[0].get_text() == "0"
+
+
+def test_a_stored_report_draws_the_figure_with_its_marks(tmp_path):
+    endings = [(0.9, "stopped"), (0.4, "finished"), (0.5, "finished"), (float("nan"), "diverged")]
+    runs = [
+        ended(i, {LR: i + 1.0}, [{"round": 0, "loss": 2.3}, {"round": 3, "loss": loss}], status)
+        for i, (loss, status) in enumerate(endings)
+    ]
+    found = stored_sweep(tmp_path, {LR: [1.0, 2.0, 3.0, 4.0]}, runs, scheduler="asha")
+    for figure in (found.figure(), JobReport.from_json(found.report().to_json()).figure()):
+        marks = {
+            (line.get_marker(), line.get_markerfacecolor() == "white"): list(line.get_xdata())
+            for line in figure.axes[0].lines
+            if len(line.get_xdata())
+        }
+        assert marks == {("o", False): [1, 2, 3], ("o", True): [1], ("*", False): [2], ("X", False): [4]}

@@ -19,7 +19,7 @@ def test_a_tie_is_one_everywhere():
     assert "A tie: the test loss is the same for steps=2; steps=4." in note
     assert note in found.printed().text()
     assert note in found.best_yaml()
-    assert any("tied for best" in text.get_text() for text in found.figure().axes[0].texts)
+    assert any("tied for best" in text.get_text() for text in found.figure().legends[0].get_texts())
     with pytest.warns(UserWarning, match="A tie"):
         assert found.best().local.steps == 2
 
