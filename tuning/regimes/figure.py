@@ -1,18 +1,19 @@
-"""The figure of a scaling probe: cost of the target and best learning rate by value, with shaded regimes."""
+"""The charts of a scaling probe (cost of the target and best settings), and their figure with shaded regimes."""
 
 from __future__ import annotations
 
 import itertools
 import math
 import textwrap
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Sequence
+from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 
 import numpy as np
 
 from raysim._experiment.config.list_fields import format_field_value
 from raysim._report import learning_curves
-from raysim._report.chart_data import Axis, Chart, ChartGroup, Series, Style, scale_and_round_values
+from raysim._report.chart_data import Axis, Chart, ChartGroup, Series, scale_and_round_values
 from raysim._report.column_formatting import axis_label, scale
 from raysim._report.field_labels import field_labels
 from raysim._report.learning_curves import escape_for_matplotlib
@@ -34,12 +35,97 @@ _POINTS = 50  # of a fitted curve
 _SHADES = ("#e3f0fa", "#fff3dc", "#f3e3df")  # linear scaling, diminishing returns, saturation
 _REGIMES = ("linear\nscaling", "diminishing\nreturns", "saturation")
 _HEIGHT, _ROW = 0.045, 0.06  # height of the marks and spacing of their rows, as fractions of the panel
-_MEASURED, _THEORY, _NOISE, _PREDICTED = (
-    learning_curves.COLOURS[0],
-    learning_curves.COLOURS[2],
-    learning_curves.COLOURS[4],
-    "0.1",
-)
+_THEORY, _NOISE, _GREY = 2, 4, 8  # numbers of colours
+_CAPTION = "measured: mean and range of seeds"
+
+
+def chart_regimes(regimes: RegimesResult) -> tuple[ChartGroup, ...]:
+    """Return the charts of each variant that has reached the target."""
+    groups = []
+    for label, found in regimes.findings.items():
+        if found.best:
+            settings = (_chart_setting(regimes, found, *each) for each in field_labels(found.spaces).items())
+            groups.append(ChartGroup("regimes", label, (_chart_costs(regimes, found), *settings), _CAPTION))
+    return tuple(groups)
+
+
+def _chart_costs(regimes: RegimesResult, found: Finding) -> Chart:
+    """Return the cost of the target, with its fit, the shape that theory gives it, and predictions."""
+    block, sizes = regimes.block, sorted(found.best)
+    y = Axis(cost_axis_title(block), is_log=block.target is not None)
+    chart = Chart("", Axis(axis_display_name(block.axis), is_log=True), y, ())
+    if not sizes:
+        return chart
+    rows = [(each.mean(), *each) for each in (regimes.cost(found, size) for size in sizes)]
+    grid = np.geomspace(block.values[0], block.values[-1], _POINTS)
+    series = [_points_with_bars("measured", sizes, rows)]
+    if found.fit is not None and found.fit.follows:
+        series.append(_curve("fit", grid, found.fit.curve(grid)))
+    else:
+        series[0] = replace(series[0], detail="joined")
+    if block.target is not None and found.theory is not None and found.theory.exact:
+        shape = found.theory.critical(found.simulation.local.optimizer)
+        ratios = np.array([row[0] for row in rows]) / critical_size_fits.scaling(np.array(sizes), shape)
+        costs = np.exp(np.log(ratios).mean()) * critical_size_fits.scaling(grid, shape)
+        series.append(_curve("theory (shape)", grid, costs, style="dashed", colour=_THEORY))
+    if found.laws and found.laws.hold:
+        shown, expected = TrialScorer(block).score_to_display_value, found.laws.expected_score
+        series += _predictions({size: list(map(shown, expected(size))) for size in block.predict})
+    return replace(chart, series=tuple(series))
+
+
+def _chart_setting(regimes: RegimesResult, found: Finding, path: str, words: str) -> Chart:
+    """Return a field's best values and those that are nearly as good, with their law, and 1 / L_m if theory has it."""
+    block, sizes, space, laws = regimes.block, sorted(found.best), found.spaces.get(path), found.laws
+    height = (lambda x: 1 - x) if is_searched_as_one_minus(space) else (lambda x: x)
+    x = Axis(axis_display_name(block.axis), is_log=True)
+    y = Axis(f"1 - {words}" if is_searched_as_one_minus(space) else words)
+    if space is None or not sizes:
+        return Chart("", x, y, ())
+    tried = {size: found.chosen.tried.get(size, found.tried[size][:1]) for size in sizes}
+    tolerance = near_best_tolerance(block, tried)
+    near = [(size, trial.point[path]) for size in sizes for trial in trials_near_best(tried[size], tolerance)]
+    best = [found.settings(size)[path] for size in sizes]
+    if not all(type(value) in (int, float) and height(value) > 0 for _, value in near):
+        texts = list(map(format_field_value, best))
+        ticks = tuple(dict.fromkeys(texts))
+        points = _curve("measured", sizes, map(ticks.index, texts), style="points")
+        return Chart("", x, Axis(words, ticks=ticks), (points,))
+    series = []
+    if len(near) > len(sizes):
+        label = f"within {format_percent(tolerance)} of the best"
+        xs, ys = zip(*near, strict=True)
+        series.append(_curve(label, xs, map(height, ys), style="points", colour=_GREY, detail="faint"))
+    series.append(
+        _curve("measured", sizes, map(height, best), style="points", detail="" if laws else "joined")
+    )
+    grid = np.geomspace(_all_axis_values(regimes)[0], _all_axis_values(regimes)[-1], _POINTS)
+    if laws and laws.hold and (law := (setting := laws.settings[path]).law):
+        series.append(_curve("fit", grid, (setting.factor(size) * law.at(size) for size in grid)))
+        row = lambda size: (laws.point(size)[path], *(() if laws.keeps else setting.interval(size)))
+        series += _predictions({size: list(map(height, row(size))) for size in block.predict})
+    if found.theory is not None and found.theory.exact and path == "local.optimizer.lr":
+        series.append(
+            _curve("theory, 1/Lₘ", grid, map(found.theory.lr, grid), style="dashed", colour=_THEORY)
+        )
+    return Chart("", x, replace(y, is_log=True), tuple(series))
+
+
+def _curve(label: str, xs: Iterable[float], ys: Iterable[float], **look: Any) -> Series:
+    return Series(label, scale_and_round_values(xs), scale_and_round_values(ys), **look)
+
+
+def _points_with_bars(label: str, sizes: Sequence[float], rows: Sequence[Sequence[float]]) -> Series:
+    """Return points with bars. Each row begins with the point, and its bar spans the whole row."""
+    low, high = (scale_and_round_values(map(end, rows)) for end in (min, max))
+    return _curve(label, sizes, (row[0] for row in rows), low=low, high=high, style="points")
+
+
+def _predictions(rows: dict[float, list[float]]) -> list[Series]:
+    """Return the series of the finite predictions, if there are any. Each row is a prediction and its interval."""
+    sizes = sorted(size for size, row in rows.items() if math.isfinite(row[0]))
+    points = _points_with_bars("predicted, with interval", sizes, [rows[size] for size in sizes])
+    return [replace(points, style="chosen", colour=1)] if sizes else []
 
 
 def figure(regimes: RegimesResult) -> Figure:
@@ -51,22 +137,28 @@ def figure(regimes: RegimesResult) -> Figure:
     Returns:
         A figure without a window.
     """
-    from raysim._report.notebook_figure import Figure  # imported late, because it takes half a second
+    # These are imported late, because matplotlib takes half a second.
+    from raysim._report.figures.chart_figure import add_shared_legend, draw_chart
+    from raysim._report.notebook_figure import Figure
 
     number = len(regimes.findings)
     fields = field_labels(
         dict.fromkeys(path for finding in regimes.findings.values() for path in finding.spaces)
     )
     rows = 1 if regimes.on_grid else len(fields)
-    out = Figure(figsize=(1.0 + 5.0 * number, 4.6 + 1.6 * rows), layout="constrained")
+    out = Figure(figsize=(1.0 + 5.0 * number, 3.9 + 1.6 * rows), layout="constrained")
     panels = out.subplots(1 + rows, number, squeeze=False, sharex="col", height_ratios=(2.4, *[1] * rows))
     for (label, finding), (upper, *lower) in zip(regimes.findings.items(), panels.T, strict=True):
-        _draw_cost_panel(upper, regimes, finding)
+        draw_chart(upper, _chart_costs(regimes, finding))
         for panel, path in zip(lower, finding.spaces if regimes.on_grid else fields, strict=True):
-            _draw_hyperparameter_panel(
-                panel, regimes, finding, path, "learning rate" if regimes.on_grid else fields[path]
-            )
+            words = "learning rate" if regimes.on_grid else fields[path]
+            draw_chart(panel, _chart_setting(regimes, finding, path, words))
+            panel.set_ylabel(textwrap.fill(panel.get_ylabel(), 15))
         tokens = regimes.tokens_per_batch_unit(finding)
+        _format_log_x_axis(upper, _all_axis_values(regimes), tokens)
+        _mark_cost_panel(upper, regimes, finding)
+        for panel in (upper, *lower):
+            panel.set_xlabel("")
         lower[-1].set_xlabel(
             "tokens in a step of all clients"
             if tokens
@@ -79,46 +171,17 @@ def figure(regimes: RegimesResult) -> Figure:
     _share_y_limits(list(panels[0]))
     if regimes.block.cost_column == "rounds" and regimes.block.target is not None:
         _bits(panels[0, -1], regimes)
-    handles = {h.get_label(): h for panel in panels.flat for h in panel.get_legend_handles_labels()[0]}
-    out.legend(
-        handles=list(handles.values()),
-        loc="outside lower center",
-        ncols=2 if number == 1 else 4,
-        frameon=False,
-    )
+    add_shared_legend(out, _CAPTION)
     return out
 
 
-def _draw_cost_panel(panel: Axes, regimes: RegimesResult, found: Finding) -> None:
-    """The cost of the target with fit, theory and noise scale."""
-    block, values = regimes.block, sorted(found.best)
-    _format_log_x_axis(panel, _all_axis_values(regimes), regimes.tokens_per_batch_unit(found))
-    panel.set_ylabel(escape_for_matplotlib(cost_axis_title(block)))
-    if not values:
+def _mark_cost_panel(panel: Axes, regimes: RegimesResult, found: Finding) -> None:
+    """Add what the chart of the costs does not have: regimes, critical sizes and the noise scale."""
+    if not found.best:
         panel.text(0.5, 0.5, "target not reached", ha="center", va="center", transform=panel.transAxes)
+    if not found.best or regimes.block.target is None:
         return
-    cost = [regimes.cost(found, v) for v in values]
-    mean = np.array([c.mean() for c in cost])
-    reach = np.abs(np.array([[c.min(), c.max()] for c in cost]).T - mean)
-    look: dict[str, Any] = {"color": _MEASURED, "zorder": 4}
-    look["fmt"] = "o" if found.fit is not None and found.fit.follows else "o-"
-    panel.errorbar(values, mean, reach, markersize=5.5, capsize=2.5, label="measured, range of seeds", **look)
-    expected = _draw_expected_costs(panel, regimes, found)
-    if block.target is None:
-        return
-    panel.set_yscale("log")
-    _format_y_ticks(panel, np.append(mean, expected))
-    grid = np.geomspace(block.values[0], block.values[-1], 200)
-    if found.theory is not None and found.theory.exact:
-        shape = found.theory.critical(found.simulation.local.optimizer)
-        amplitude = math.exp(
-            float(np.mean(np.log(mean / critical_size_fits.scaling(np.array(values), shape))))
-        )
-        curve = amplitude * critical_size_fits.scaling(grid, shape)
-        panel.plot(grid, curve, "--", color=_THEORY, linewidth=1.9, label="theory (shape)", zorder=3)
     if found.fit is not None and found.fit.follows:
-        look = {"color": _MEASURED, "linewidth": 1.6, "alpha": 0.75, "zorder": 3}
-        panel.plot(grid, found.fit.curve(grid), label="fit", **look)
         _shade_regimes(
             panel, found.fit, _all_axis_values(regimes), bool(regimes.tokens_per_batch_unit(found))
         )
@@ -131,31 +194,12 @@ def _all_axis_values(regimes: RegimesResult) -> tuple[float, ...]:
     return tuple(sorted({*regimes.block.values, *regimes.block.predict}))
 
 
-def _draw_expected_costs(panel: Axes, regimes: RegimesResult, found: Finding) -> list[float]:
-    """Draw what the predicted settings should give, and return the ends of its intervals."""
-    shown, ends = TrialScorer(regimes.block).score_to_display_value, []
-    for value in regimes.block.predict if found.laws and found.laws.hold else ():
-        assert found.laws is not None
-        middle, *interval = map(shown, found.laws.expected_score(value))
-        if math.isfinite(middle):
-            _draw_prediction(panel, value, middle, interval)
-            ends += interval
-    return ends
-
-
-def _draw_prediction(panel: Axes, value: float, middle: float, interval: Sequence[float]) -> None:
-    reach = [[max(0.0, middle - min(interval))], [max(0.0, max(interval) - middle)]]
-    look: dict[str, Any] = {"color": _PREDICTED, "markersize": 11, "capsize": 2.5, "zorder": 6}
-    panel.errorbar([value], [middle], reach, fmt="*", label="predicted, with interval", **look)
-
-
 def _draw_noise_scale(panel: Axes, regimes: RegimesResult, found: Finding) -> None:
     """A dotted line at the median noise scale, on an axis of batch sizes."""
     median = float(np.median(found.noise)) / found.cohort  # the axis has one client's batch
     if regimes.block.axis == "batch_size" and regimes.block.values[0] < median < regimes.block.values[-1]:
-        panel.axvline(
-            median, linestyle=":", color=_NOISE, linewidth=1.8, label="gradient noise scale", zorder=2
-        )
+        colour = learning_curves.COLOURS[_NOISE]
+        panel.axvline(median, linestyle=":", color=colour, linewidth=1.8, label="gradient noise scale")
 
 
 def _shade_regimes(
@@ -188,7 +232,12 @@ def _draw_theoretical_sizes(panel: Axes, found: Finding, values: tuple[float, ..
         return
     sizes, (low, high) = found.theory.critical(found.simulation.local.optimizer), _padded_axis_limits(values)
     rows = range(len(sizes)) if found.fit.apart else [0] * len(sizes)
-    look: dict[str, Any] = {"color": _THEORY, "markersize": 8, "fillstyle": "none", "markeredgewidth": 1.6}
+    look: dict[str, Any] = {
+        "color": learning_curves.COLOURS[_THEORY],
+        "markersize": 8,
+        "fillstyle": "none",
+        "mew": 1.6,
+    }
     for row, size in zip(rows, sizes, strict=True):
         if low <= size <= high:
             panel.plot(
@@ -223,54 +272,6 @@ def _symbol_to_latex(symbol: str) -> str:
     return {"m*": "$m^*$", "m1*": "$m_1^*$", "m2*": "$m_2^*$"}.get(symbol, "$m_1^* = m_2^*$")
 
 
-def _draw_hyperparameter_panel(
-    panel: Axes, regimes: RegimesResult, found: Finding, path: str, words: str
-) -> None:
-    """The best values of a field and those that are nearly as good, with their law, and 1 / L_m if theory has it."""
-    block, values, space = regimes.block, sorted(found.best), found.spaces.get(path)
-    _format_log_x_axis(panel, _all_axis_values(regimes), regimes.tokens_per_batch_unit(found))
-    height = (lambda x: 1 - x) if is_searched_as_one_minus(space) else (lambda x: x)
-    panel.set_ylabel(
-        textwrap.fill(escape_for_matplotlib(f"1 - {words}" if is_searched_as_one_minus(space) else words), 15)
-    )
-    if space is None or not values:
-        return
-    tried = {value: found.chosen.tried.get(value, found.tried[value][:1]) for value in values}
-    tolerance = near_best_tolerance(block, tried)
-    near = [
-        (value, trial.point[path]) for value in values for trial in trials_near_best(tried[value], tolerance)
-    ]
-    if not all(type(x) in (int, float) and height(x) > 0 for _, x in near):
-        panel.plot(
-            values,
-            [escape_for_matplotlib(format_field_value(found.settings(v)[path])) for v in values],
-            "o",
-            color=_MEASURED,
-        )
-        return
-    panel.set_yscale("log")
-    heights = [height(x) for _, x in near]
-    if len(near) > len(values):
-        label = f"within {format_percent(tolerance)} of the best"
-        panel.plot([v for v, _ in near], heights, "o", color="0.75", markersize=3, label=label)
-    best = [height(found.settings(v)[path]) for v in values]
-    panel.plot(values, best, "o" if found.laws else "o-", color=_MEASURED, markersize=4.5, linewidth=1.4)
-    grid = np.geomspace(_all_axis_values(regimes)[0], _all_axis_values(regimes)[-1], 100)
-    if found.laws and found.laws.hold and (law := (setting := found.laws.settings[path]).law):
-        curve = [setting.factor(v) * law.at(v) for v in grid]
-        panel.plot(grid, curve, color=_MEASURED, linewidth=1.6, alpha=0.75, label="fit")
-        for value in block.predict:
-            middle = height(found.laws.point(value)[path])
-            ends = [middle, middle] if found.laws.keeps else [height(end) for end in setting.interval(value)]
-            _draw_prediction(panel, value, middle, ends)
-            heights += ends
-    if found.theory is not None and found.theory.exact and path == "local.optimizer.lr":
-        rates = [found.theory.lr(v) for v in grid]
-        panel.plot(grid, rates, "--", color=_THEORY, linewidth=1.9, label="theory, $1/L_m$")
-        heights += rates
-    _format_y_ticks(panel, np.array(heights))
-
-
 def _format_log_x_axis(panel: Axes, values: tuple[float, ...], tokens: int | None) -> None:
     """A logarithmic axis with the values, or so many tokens for each, as ticks; at most nine or so."""
     panel.set_xscale("log")
@@ -278,20 +279,11 @@ def _format_log_x_axis(panel: Axes, values: tuple[float, ...], tokens: int | Non
     shown = values[:: 1 + len(values) // 9]
     panel.set_xticks(shown, [f"{v * tokens:,.0f}" if tokens else f"{v:g}" for v in shown])
     panel.set_xticks([], minor=True)
-    panel.grid(color="0.85", linewidth=0.7)
-    panel.set_axisbelow(True)
-    panel.spines[["top", "right"]].set_visible(False)
 
 
 def _padded_axis_limits(values: tuple[float, ...]) -> tuple[float, float]:
     edge = (values[-1] / values[0]) ** 0.04
     return values[0] / edge, values[-1] * edge
-
-
-def _format_y_ticks(panel: Axes, values: np.ndarray) -> None:
-    """Plain numbers on the vertical axis."""
-    decades = float(np.log10(values.max() / values.min())) if len(values) else 1.0
-    learning_curves.make_logarithmic(panel, decades)
 
 
 def _bits(panel: Axes, regimes: RegimesResult) -> None:
@@ -326,81 +318,3 @@ def _share_y_limits(panels: list[Axes]) -> None:
     span = top / bottom
     for panel in panels:
         panel.set_ylim(bottom / span**0.18, top * span**0.12)
-
-
-def chart_regimes(regimes: RegimesResult) -> tuple[ChartGroup, ...]:
-    """Return the charts of each variant that has reached the target."""
-    return tuple(
-        ChartGroup("regimes", label, (_chart_costs(regimes, found), *_chart_settings(regimes, found)))
-        for label, found in regimes.findings.items()
-        if found.best
-    )
-
-
-def _series_with_error_bars(
-    label: str, sizes: Sequence[float], rows: Sequence[Sequence[float]], style: Style
-) -> Series:
-    """Return points with bars. Each row begins with the point, and its bar spans the whole row."""
-    return Series(
-        label,
-        xs=scale_and_round_values(sizes),
-        ys=scale_and_round_values(row[0] for row in rows),
-        low=scale_and_round_values(map(min, rows)),
-        high=scale_and_round_values(map(max, rows)),
-        style=style,
-        colour=int(style == "chosen"),
-    )
-
-
-def _chart_costs(regimes: RegimesResult, found: Finding) -> Chart:
-    block = regimes.block
-    sizes = sorted(found.best)
-    costs = [regimes.cost(found, size) for size in sizes]
-    series = [_series_with_error_bars("measured", sizes, [(each.mean(), *each) for each in costs], "points")]
-    if found.fit is not None and found.fit.follows:
-        grid = np.geomspace(block.values[0], block.values[-1], _POINTS)
-        series.append(
-            Series("fit", scale_and_round_values(grid), scale_and_round_values(found.fit.curve(grid)))
-        )
-    if block.predict and found.laws and found.laws.hold:
-        larger = sorted(block.predict)
-        rows = [
-            list(map(TrialScorer(block).score_to_display_value, found.laws.expected_score(size)))
-            for size in larger
-        ]
-        series.append(_series_with_error_bars("predicted, with interval", larger, rows, "chosen"))
-    y = Axis(cost_axis_title(block), is_log=block.target is not None)
-    return Chart("", Axis(axis_display_name(block.axis), is_log=True), y, tuple(series))
-
-
-def _chart_settings(regimes: RegimesResult, found: Finding) -> Iterator[Chart]:
-    """Yield the best values of each numeric field, with their law and its predictions."""
-    block = regimes.block
-    sizes = sorted(found.best)
-    larger = sorted(block.predict)
-    laws = found.laws
-    for path, words in field_labels(found.spaces).items():
-        best = [found.settings(size)[path] for size in sizes]
-        if not all(isinstance(value, (int, float)) for value in best):
-            continue
-        is_near_one = is_searched_as_one_minus(found.spaces[path])
-        series = [
-            Series("measured", scale_and_round_values(sizes), scale_and_round_values(best), style="points")
-        ]
-        if laws and laws.hold and (law := (setting := laws.settings[path]).law):
-            grid = np.geomspace(min(sizes + larger), max(sizes + larger), _POINTS)
-            curve = np.array([setting.factor(size) * law.at(size) for size in grid])
-            series.append(
-                Series(
-                    "fit",
-                    scale_and_round_values(grid),
-                    scale_and_round_values(1 - curve if is_near_one else curve),
-                )
-            )
-            rows = [
-                (laws.point(size)[path], *(() if laws.keeps else setting.interval(size))) for size in larger
-            ]
-            if rows:
-                series.append(_series_with_error_bars("predicted, with interval", larger, rows, "chosen"))
-        y = Axis(f"best {words}", is_log=bool(min(best) > 0) and not is_near_one)
-        yield Chart("", Axis(axis_display_name(block.axis), is_log=True), y, tuple(series))

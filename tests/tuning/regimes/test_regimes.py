@@ -41,6 +41,9 @@ def test_known_laws_are_found(monkeypatch):
     assert "m* = 9" in text
     assert "saturation, under 10%: from batch 32" in text
     assert "law" in str(found.printed().title)
+    for panel, chart in zip(found.figure().axes, found.report().figures[0].charts, strict=True):
+        lines = {line.get_label(): line.get_xydata().T.tolist() for line in panel.lines}
+        assert all(lines[each.label] == [list(each.xs), list(each.ys)] for each in chart.series)
     assert len(found.figure().axes) == 2
 
 
@@ -98,8 +101,9 @@ def test_costs_of_another_shape_have_no_regimes(monkeypatch):
     assert not found.findings["law"].fit.follows
     assert text.startswith("No regimes: the rounds do not follow a curve with a critical size")
     assert "From 1 to 64 local steps the rounds go from 81.2 to 81.2" in text
-    labels = [text.get_text() for text in found.figure().legends[0].get_texts()]
-    assert labels == ["measured, range of seeds", "within 5% of the best"]
+    [legend] = found.figure().legends
+    assert [text.get_text() for text in legend.get_texts()] == ["measured", "within 5% of the best"]
+    assert "range of seeds" in legend.get_title().get_text()
 
 
 @pytest.mark.slow
