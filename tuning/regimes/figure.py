@@ -88,8 +88,8 @@ def _chart_setting(regimes: RegimesResult, found: Finding, path: str, words: str
     best = [found.settings(size)[path] for size in sizes]
     if not all(type(value) in (int, float) and height(value) > 0 for _, value in near):
         texts = list(map(format_field_value, best))
-        ticks = tuple(dict.fromkeys(texts))
-        points = _curve("measured", sizes, map(ticks.index, texts), style="points")
+        ticks = () if all(type(value) in (int, float) for value in best) else tuple(dict.fromkeys(texts))
+        points = _curve("measured", sizes, map(ticks.index, texts) if ticks else best, style="points")
         return Chart("", x, Axis(words, ticks=ticks), (points,))
     series = []
     if len(near) > len(sizes):
