@@ -66,7 +66,7 @@ from raysim._report.job_events import Planned
 from raysim._report.job_report_data import JobReport
 
 from ..search.default_ranges import with_starting_values
-from ..search.spaces import Range, Space
+from ..search.spaces import Listed, Range, Space
 from ..storage.run_cache import RunCache
 from ..storage.run_records import shared_selection_column
 from ..vectorised.run_stack_with_fallback import Outcome
@@ -310,6 +310,9 @@ class Regimes:
             p: space.encode_value(field_type_and_value(found.simulation, p)[1])
             for p, space in found.spaces.items()
         }
+        for path, space in found.spaces.items():
+            if isinstance(space, Listed) and not space.holds(own[path]):  # such as a rule that is not listed
+                own[path] = space.encode_value(space.first)
         return self._experiments.make_without_length_plan(
             found, value, own, found.simulation.seed, self.block.max_rounds
         )

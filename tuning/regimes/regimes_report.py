@@ -6,7 +6,6 @@ import contextlib
 import io
 import json
 import re
-from collections.abc import Sequence
 from pathlib import Path
 
 import numpy as np
@@ -70,7 +69,8 @@ def report_from_stored_files(place: Path | str) -> JobReport:
             figures=(_chart_table(str(facts["name"]), numbers),),
         )
     tables = read_tried_metrics(place)
-    verdict = f"The search has stored {format_count(len(tables), 'run')}, but no result. Regimes are fitted when it ends."
+    count = format_count(len(tables), "run")
+    verdict = f"The search has stored {count}, but no result. Regimes are fitted when it ends."
     return JobReport("regimes", Path(place).absolute().name, verdict, table=_tabulate_runs(tables))
 
 

@@ -2,7 +2,9 @@
 
 import pytest
 
+import raysim as rs
 from raysim.tuning import Regimes
+from tests.tuning.parts import tiny
 
 TEXT = """
 data: {name: GaussianRegression, eigenvalues: [1.0, 0.1], examples: 4096, test: 200, noise: 0.0}
@@ -60,3 +62,13 @@ def test_one_step_of_any_sgd_leaves_the_step_size_to_the_server(name):
     regimes = probe(f"local.optimizer.name={name}", "rule=FedAdam", "rule.lr=0.1")
     tried = regimes.at(regimes.variants["regimes"], None, 256, 0.7, 0, 1)
     assert (tried.rule.server.lr, tried.local.optimizer.lr) == (0.7, 0.5)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("rules", [["Averaging", "Scaffold"], ["SlowMo", "Scaffold"]])
+def test_rules_may_be_listed_by_name(rules):
+    found = rs.tuning.regimes(tiny(), values=[4, 8], budget={"rounds": 2}, seeds=1, over={"rule": rules})
+    assert [len(each.tried[4]) for each in found.findings.values()] == [2]
+    assert found.table()["loss"].notna().all()
+    assert type(found.best_at(8).rule).__name__ in rules
+    assert found.figure().axes
