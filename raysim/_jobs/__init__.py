@@ -11,7 +11,7 @@ ray_worker_pool.py       the pool of Ray actors
 local_worker_pool.py     the pool of local subprocesses, whose number local_time_and_memory.py estimates
 run_in_own_folder.py     starts or resumes a run that has a folder
 stored_runs.py           asks one ``Replay`` whether the runs in any of a job's stores still fit
-trial_checkpoints.py     checkpoints of runs that have no folder, such as trials
+trial_checkpoints.py     where the checkpoints of runs that have no folder, such as trials, lie
 event_reporting.py       passes a job's events to its listeners; progress_file.py writes its progress to its folder
 study/                   the parts of studies, which compare variants of an experiment over several seeds
 """

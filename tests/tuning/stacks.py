@@ -11,7 +11,7 @@ import raysim as rs
 from raysim.optimizers import SGD
 from raysim.rules import Averaging
 from tests.support.experiments import arrays
-from tuning.vectorised import NotStackable, Population, run_all, run_together, stackable
+from tuning.vectorised import NotStackable, Population, population, run_all, stackable
 
 DATA = arrays(n=80)
 RATES = (0.02, 0.1, 0.4)
@@ -107,7 +107,7 @@ def train_in_stacks_of(monkeypatch, trials):
 
 def never_stack_above(monkeypatch, size):
     """Let jobs train a trial alone if it has more than so many bytes."""
-    monkeypatch.setattr(run_together, "ALONE", size)
+    monkeypatch.setattr(population, "ALONE", size)
 
 
 def held(simulations, **options):

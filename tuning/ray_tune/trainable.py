@@ -28,14 +28,13 @@ from raysim._experiment.storage.manifest import CheckpointError
 from raysim._jobs.hardware_description import AS_PLACED, Hardware
 
 from ..sweeps.rounds_within_budget import KnownLengths, RunLengths
-from .single_trial import SingleTrial
-from .stacked_trial import StackedTrial
 from .trial_base import (
     TrialContext,
     hyperparameter_values as values_of,
     stable_trial_id as identity,
     vectorised_config_indices,
 )
+from .trial_reports import TrialReporter
 
 if TYPE_CHECKING:
     from ..sweeps.definition import SweepDefinition
@@ -99,7 +98,7 @@ class SweepTrial(tune.Trainable):
 
     def cleanup(self) -> None:
         """Free what the runs hold."""
-        self.work.close()
+        self.reporter.group.close()
         run_exit_handlers.flush_files()
 
     def stop(self) -> None:
@@ -113,18 +112,18 @@ class SweepTrial(tune.Trainable):
         if members := vectorised_config_indices(point):
             known = [self.ended.get(identity(point | {"trial": number})) for number in members]
             self.known = known[0] if all(known) else None
-            self.work = StackedTrial(self.worker, point)
+            stored = {}
         else:
             self.known = self.ended.get(identity(point))
             stored = self.begun.get(json.dumps(values_of(point), sort_keys=True), {})
-            self.work = SingleTrial(self.worker, point, stored)
+        self.reporter = TrialReporter(self.worker, point, stored)
 
     def step(self) -> dict[str, Any]:
         """Run up to the next report."""
         if self.known is not None:  # it ended after Tune's last snapshot
             return dict(self.known)
         with code_snapshot.job_call_context():
-            result = call_after_short_work(self._checks, self.work.step)
+            result = call_after_short_work(self._checks, self.reporter.step)
         records = [*json.loads(result["warnings"]), *code_snapshot.variable_mismatch_warnings()]
         return result | {"should_checkpoint": self.timer.due, "warnings": json.dumps(records)}
 
@@ -172,10 +171,10 @@ class SweepTrial(tune.Trainable):
 
     def save_checkpoint(self, checkpoint_dir: str) -> None:
         """Write the state of all runs with their metrics."""
-        self.work.save(Path(checkpoint_dir))
+        self.reporter.save(Path(checkpoint_dir))
 
     def load_checkpoint(self, checkpoint: Any) -> None:
         """Continue from a checkpoint."""
         if self.known is None:
             with code_snapshot.job_call_context():
-                self.work.load(Path(checkpoint))
+                self.reporter.load(Path(checkpoint))

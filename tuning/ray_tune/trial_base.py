@@ -1,4 +1,4 @@
-"""What single and vectorised trials share: the context of their process, and helpers that read their config."""
+"""The context that the trials in a process share, and helpers that read a trial's config."""
 
 from __future__ import annotations
 

@@ -2,7 +2,7 @@
 
 from .eligibility import differences, stackable, stackable_groups
 from .merge_hyperparameters import NotStackable
+from .population import Population
 from .run_stack_with_fallback import run_all
-from .run_together import Population
 
 __all__ = ["NotStackable", "Population", "differences", "run_all", "stackable", "stackable_groups"]

@@ -29,7 +29,8 @@ from raysim._jobs.trial_checkpoints import STATE, checkpoint_folder
 from . import run_together
 from .eligibility import stackable_groups
 from .merge_hyperparameters import NotStackable
-from .run_together import Progress, Tell
+from .population import Progress, make_subtask_progress
+from .run_group import SEED, Tell
 from .splittable_stacks import can_split_bit_exactly, is_splittable_config
 from .vectorise_user_rules import needs_runtime_guard
 
@@ -98,8 +99,8 @@ def run_vectorised_group(
         runner.each(run_alone, runs)
         return
     folder = _group_checkpoint_folder(runner, runs, store)
-    if folder and (folder / STATE / "checkpoints").exists():
-        may_divide = False  # it began as a single run; a stack has a folder for each trial
+    if folder and any((folder / STATE).glob(f"{SEED}*")):
+        may_divide = False  # it began as a single run
     simulations = [runner.hardware.with_device_applied(run.simulation) for run in runs]
     signals = contextlib.nullcontext() if runner.has_workers else defer_signals()
     with signals:
@@ -200,9 +201,7 @@ def run_all(
     for group, reason in stackable_groups(simulations):
         if reason and len(group) == 1:
             store.tell(f"1 experiment runs by itself: {reason}.")
-        group_progress = run_together.make_subtask_progress(
-            watch, len(outcomes), len(group), len(simulations)
-        )
+        group_progress = make_subtask_progress(watch, len(outcomes), len(group), len(simulations))
         run_vectorised_group(Runner(), [PlannedRun(i, simulations[i]) for i in group], store, group_progress)
     return [metrics_or_raise(outcomes[i]) for i in range(len(simulations))]
 

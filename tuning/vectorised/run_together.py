@@ -1,70 +1,48 @@
-"""Trains a population, a group of experiments that differ only in numbers, as one vectorised batch in this process.
-
-T trials of C clients each are T C rows; their learning rates and momenta become columns. A small experiment is
-dominated by call overhead, which is the same for T C rows as for C. Each trial keeps its own rule and server; only the
-work of its clients is stacked. Results are those of separate runs, up to rounding.
-"""
+"""Trains a group of runs to its end in a process of the pool, with checkpoints on the driver's node."""
 
 from __future__ import annotations
 
 import contextlib
-import functools
 import json
+import shutil
 import tempfile
-from collections.abc import Callable, Sequence
-from dataclasses import replace
+import warnings
+from collections.abc import Sequence
 from pathlib import Path
-from typing import Any
 
 import pandas as pd
 
-from raysim._clients.backend_choice import (
-    has_wide_convolutions,
-    is_worth_vectorising_on_cpu,
-    median_batch_size,
-)
-from raysim._clients.backends import BACKENDS
-from raysim._clients.backends.block_size import max_block_size
-from raysim._clients.client_blocks import RoundPlan
 from raysim._clients.hardware.gpu_memory import empty_cache_on_exit
 from raysim._clients.hardware.malloc_tuning import reusing_memory
-from raysim._clients.hardware.memory_estimate import STACKED as MEMORY
 from raysim._clients.hardware.threads import threads
 from raysim._clients.hardware.torch_defaults import use_torch_defaults
-from raysim._coordinator.invariants.check_rule_on_gpu import why_rule_may_fail_on_gpu
+from raysim._coordinator import job_task_context
 from raysim._coordinator.launch import needs_coordinator_actor
-from raysim._coordinator.prepare import PreparedExperiment, prepare
-from raysim._coordinator.replay.digests import KEY, Digests
+from raysim._coordinator.listeners import heartbeat
+from raysim._coordinator.replay.digests import KEY
 from raysim._coordinator.replay.repeating import Request, Trace
-from raysim._core.optimizer_calls import state_size_per_client
+from raysim._coordinator.run_folder.checkpoint_timer import CheckpointTimer
+from raysim._core.files.fsspec_storage import reason
+from raysim._core.plugin import ConfigError
+from raysim._core.warning_categories import InfrastructureWarning
 from raysim._experiment import secret_noise
-from raysim._experiment.result import Result
 from raysim._experiment.simulation import Simulation
-from raysim._experiment.storage import read_run_folder
+from raysim._experiment.storage import file_io, read_run_folder
+from raysim._experiment.storage.manifest import CheckpointError
 from raysim._jobs.stored_runs import place_in_this_process, repeat_alone
-from raysim._jobs.trial_checkpoints import FACTS, ResumableSingleRun, read_trial_metadata, train_to_end
-from raysim._report.events import Event, Ready
+from raysim._jobs.trial_checkpoints import STATE
 from raysim._report.headline_metric import is_personalised_run, metrics_table
 
-from .compare_with_single_runs import require_match_with_single_runs
-from .eligibility import differences, stackable, stackable_groups as stackable_groups
-from .lockstep import LockstepTrials
+from .eligibility import differences, stackable_groups as stackable_groups
 from .merge_hyperparameters import NotStackable
+from .population import Population, Progress
+from .run_group import RunGroup, Tell, advice_from_event
 from .splittable_stacks import can_split_bit_exactly
-from .vectorise_user_rules import count_client_state_rows
-
-ALONE = 1 << 26  # bytes of a trial; see ``require_gain``
-
-TRIAL_MODELS = 8
-"""Rows allowed for a trial's server and its step, as with Adam. Another number would change stacks, and so rounding."""
-
-Tell = Callable[[str], object]
-Progress = Callable[[float], object]
-"""Is called with the share of some work that is done, from 0 to 1."""
 
 
-def _run_in_actor(simulation: Simulation, advise: Callable[[Any], object]) -> pd.DataFrame:
+def _run_in_actor(simulation: Simulation, tell: Tell) -> pd.DataFrame:
     """Only a folder brings the key of a private run back from the actor, and the run is repeated with that key."""
+    advise = lambda event: [tell(line) for line in advice_from_event(event)]
     if not secret_noise.is_private(simulation):
         return simulation.run(None, progress=False, on_event=advise).uninterrupted().metrics
     with tempfile.TemporaryDirectory(prefix="raysim-") as folder:
@@ -86,25 +64,77 @@ def run_group(
     With ``may_divide`` they train as a divisible stack if they can, even if there is only one.
     """
     first = simulations[0].replaced(loggers=())
-    advise = lambda event: [tell(line) for line in advice_from_event(event)]
     if len(simulations) == 1 and needs_coordinator_actor(first.placement, None):
-        return [_run_in_actor(first, advise)]
+        return [_run_in_actor(first, tell)]
     divisible = may_divide and can_split_bit_exactly(simulations)
-    if len(simulations) == 1 and not divisible:  # a stack undoes no rows either, so its limits apply
-        work = ResumableSingleRun(first, advise, undoes_rows=bool(stackable([first])))
-    else:
-        work = ResumableGroupRun(simulations, watch, divisible)
-        work.population.require_gain()
-    with contextlib.closing(work), reusing_memory():
-        train_to_end(work, first, folder)
-        if isinstance(work, ResumableGroupRun) and work.population.prepared.unused:
-            tell(work.population.prepared.unused)
+    population = Population(simulations, divisible=divisible) if divisible or len(simulations) > 1 else None
+    if population:
+        population.require_gain()
+    group = RunGroup(population or [first], tell, watch, is_alone=True)
+    with contextlib.closing(group), reusing_memory():
+        train_to_end(group, folder)
+        if population and population.prepared.unused:
+            tell(population.prepared.unused)
         if len(simulations) == 1 and watch:
             watch(1.0)
-        tables = [metrics_table(rows, is_personalised_run(first)) for rows in work.curves]
-        for table, digests in zip(tables, work.digests, strict=True):
+        tables = [metrics_table(rows, is_personalised_run(first)) for rows in group.curves]
+        for table, digests in zip(tables, group.digests, strict=True):
             table.attrs[KEY] = json.dumps(digests)  # pandas copies a text faster
         return tables
+
+
+@use_torch_defaults()
+def train_to_end(group: RunGroup, folder: Path | None) -> None:
+    """Train to the end, resuming from the folder's checkpoint if it has one. Save periodically, and on Ctrl-C.
+
+    Args:
+        group: the runs to train.
+        folder: the checkpoint folder on the driver's node; None for no checkpoints.
+
+    Raises:
+        KeyboardInterrupt: the job was stopped.
+    """
+    first = group.simulations[0]
+    timer = CheckpointTimer(first.checkpoint_seconds if folder else 0)
+    is_stopping = job_task_context.STOPPING.is_set
+    with threads(first.placement.threads):
+        if folder:
+            _load_checkpoint(group, folder / STATE)
+        while "stopped" in group.advance(pauses=lambda: timer.due or is_stopping()):
+            if folder:
+                with timer.time_checkpoint():
+                    _save_checkpoint(group, folder / STATE)
+            if is_stopping():
+                raise KeyboardInterrupt(f"The run was stopped after round {group.round}.")
+
+
+def _load_checkpoint(group: RunGroup, source: Path) -> None:
+    with tempfile.TemporaryDirectory(prefix="raysim-") as copy:
+        try:
+            if job_task_context.driver:
+                job_task_context.driver.receive(source, Path(copy))
+                source = Path(copy)
+            if file_io.list_folder(source):
+                group.load(source)
+        except (CheckpointError, FileNotFoundError):
+            # It is stale, or its upload was cut short. Restarting from round 0 gives the same results.
+            group.close()
+
+
+def _save_checkpoint(group: RunGroup, target: Path) -> None:
+    heartbeat.run_checks()
+    try:
+        with tempfile.TemporaryDirectory(prefix="raysim-") as written:
+            group.save(Path(written))
+            if job_task_context.driver:
+                job_task_context.driver.send(Path(written), target)
+            else:
+                partial = Path(shutil.copytree(written, file_io.temporary_name(target)))
+                shutil.rmtree(target, ignore_errors=True)
+                partial.replace(target)
+    except (OSError, ConfigError, CheckpointError) as error:
+        # The disk is full, or a rule's state cannot be serialised.
+        warnings.warn(f"A trial has no checkpoint: {reason(error)}.", InfrastructureWarning, stacklevel=2)
 
 
 def repeat_as_stored(request: Request) -> list[Trace]:
@@ -123,12 +153,6 @@ def repeat_as_stored(request: Request) -> list[Trace]:
     return repeat_alone(request)
 
 
-def advice_from_event(event: Event) -> list[str]:
-    """Return the advice in an event of one of a job's runs, but for that on more GPUs, which the job divides itself."""
-    is_advice = isinstance(event, Ready) and not event.on_local_gpu
-    return event["advice"] if is_advice else []
-
-
 def describe_vectorised_group(simulations: Sequence[Simulation]) -> str:
     """Return a line about experiments that have trained together."""
     paths = ", ".join(differences(simulations)) or "nothing"
@@ -140,216 +164,3 @@ def describe_group_failure(number: int, error: Exception) -> str:
     is_refusal = isinstance(error, NotStackable)
     reason = str(error) if is_refusal else f"their vectorised group failed ({type(error).__name__}: {error})"
     return f"{number} experiments run one by one: {reason}."
-
-
-def make_subtask_progress(
-    watch: Callable[[float], object] | None, first: int, number: int, total: int
-) -> Callable[[float], object]:
-    """Return a function that maps the progress of some experiments to overall progress."""
-    return lambda share: watch and watch((first + share * number) / total)
-
-
-# ---- a stack ---------------------------------------------------------------------------------------------------
-
-
-def _may_gain_from_stack(prepared: PreparedExperiment) -> bool:
-    """Return whether trials should be stacked, although one of them alone would train in a loop."""
-    sim, network = prepared.simulation, prepared.network
-    if prepared.device == "cpu":
-        return is_worth_vectorising_on_cpu(network, median_batch_size(prepared.shards, sim.local))
-    is_open = sim.placement.gpu_backend in ("timed", "untimed")  # a job's timing has stacked its trials
-    return is_open and prepared.block == 1 and not (network.loss.of_batch or has_wide_convolutions(network))
-
-
-class Population:
-    """Trials that train as one stack.
-
-    Args:
-        simulations: experiments that differ only in numbers.
-        memory: maximum bytes of rows to keep; trials that need more train as several stacks.
-        divisible: train as ``splittable_stacks.py`` says.
-
-    Raises:
-        NotStackable: they differ in something else.
-    """
-
-    def __init__(
-        self, simulations: Sequence[Simulation], memory: int = MEMORY, divisible: bool = False
-    ) -> None:
-        reason = stackable(simulations)
-        if reason:
-            raise NotStackable(reason)
-        self.simulations = list(simulations)
-        self.memory = memory
-        self._divisible = divisible
-        self._planned: RoundPlan | None = None
-
-    @use_torch_defaults()
-    @empty_cache_on_exit()
-    def run(self, watch: Callable[[float], object] | None = None) -> list[Result]:
-        """Run all trials to their end.
-
-        Args:
-            watch: called after each round with the share of all rounds that are done.
-
-        Returns:
-            Their results, in order. The metric ``seconds`` is each trial's even share of the stack's time.
-
-        Raises:
-            NotStackable: a client function cannot be run on a stack.
-        """
-        results: list[Result] = []
-        number = len(self.simulations)
-        with threads(self.simulations[0].placement.threads):
-            while len(results) < number:
-                stack = self.begin(len(results))
-                stack.advance(
-                    self.simulations[0].rounds,
-                    make_subtask_progress(watch, len(results), len(stack.trials), number),
-                )
-                results += [trial.result() for trial in stack.trials]
-                stack.release()
-        return results
-
-    @use_torch_defaults()
-    def begin(self, first: int) -> LockstepTrials:
-        """Return the stack of as many trials from this one on as fit into memory."""
-        simulations = self.simulations[first : first + self._most()]
-        return LockstepTrials(self.prepared, simulations, self._rows_per_block(), self._plan, self._divisible)
-
-    @functools.cached_property
-    def prepared(self) -> PreparedExperiment:
-        """The first experiment, prepared in a backend that stacks."""
-        sim = self.simulations[0]
-        prepared = prepare(sim, try_rule=why_rule_may_fail_on_gpu)
-        prepared.require_step()
-        # The clients of a single run may be too few for a stack, but here those of all trials share it.
-        chosen = prepared.backend == "loop" and sim.execution.form == "auto"
-        if chosen and _may_gain_from_stack(prepared):
-            stacked = prepare(sim.replaced({"execution.form": "stacked"}), try_rule=why_rule_may_fail_on_gpu)
-            prepared = replace(
-                stacked, block=prepared.block
-            )  # a guarded rule gets the blocks of a single run
-        if not BACKENDS[prepared.backend].stacks:
-            raise NotStackable(
-                f"its network trains one client after the other (execution.backend is {prepared.backend})"
-            )
-        require_match_with_single_runs(self.simulations, prepared.device)
-        return prepared
-
-    def _optimizer_state_size(self) -> int:
-        """Return the size of a row's optimiser state, in the trial where it is largest."""
-        x_P = self.prepared.network.initial()
-        return max(state_size_per_client(simulation.local.optimizer, x_P) for simulation in self.simulations)
-
-    def _trial_bytes(self, simulation: Simulation) -> float:
-        """Return the memory that a trial adds to a stack. The data and the block in training are shared."""
-        prepared = replace(self.prepared, simulation=simulation)
-        sizes = prepared.sizes
-        unused = simulation.rule.kept_rows - count_client_state_rows(simulation.rule)
-        kept = prepared.shards.number * (sizes.kept_client + sizes.maybe_kept - unused * sizes.model)
-        gathered = prepared.cohort if simulation.rule.gathers else 0
-        return kept + (gathered + TRIAL_MODELS) * sizes.model
-
-    @use_torch_defaults()
-    def require_gain(self) -> None:
-        """Refuse trials that gain nothing from a stack: compiled loops train them row by row, and they keep many."""
-        first = self.simulations[0]
-        with threads(first.placement.threads):
-            is_alone = self.prepared.backend == "fused" and self._trial_bytes(first) > ALONE
-        if is_alone:
-            raise NotStackable("their clients keep so much that this is as fast, and needs less memory")
-
-    def _most(self) -> int:
-        """The number of trials that fit into memory at once."""
-        most = int(self.memory // max(map(self._trial_bytes, self.simulations)))
-        if most < 2:
-            raise NotStackable(
-                f"two of them would keep more than {self.memory / 1e9:.1f} GB of rows in this process"
-            )
-        return most
-
-    def _rows_per_block(self) -> int:
-        """The number of rows in a block: on a GPU, as many clients as in a run, for all trials if these fit."""
-        prepared = self.prepared
-        row = prepared.P
-        if not self._divisible:  # the largest state may be that of another trial
-            row += self._optimizer_state_size()
-        steps = int(self.simulations[0].local.steps_of(prepared.shards.sizes_N).max(initial=0))
-        block = max_block_size(row, prepared.device, steps, prepared.backend)
-        if prepared.device == "cpu":
-            return block
-        return max(block, min(len(self.simulations) * block, self.memory // (4 * row)))
-
-    def _plan(self, round: int) -> RoundPlan:
-        """The cohort of all trials, in one block that the stack divides itself."""
-        if self._planned is None or self._planned.round != round:
-            self._planned = replace(self.prepared, block=self.prepared.cohort).plan(round)
-        return self._planned
-
-
-class ResumableGroupRun:
-    """A stack as a ``Resumable``. Trials that do not fit into memory together train in parts, one after the other."""
-
-    def __init__(
-        self, simulations: Sequence[Simulation], watch: Progress | None = None, divisible: bool = False
-    ) -> None:
-        self.population = Population(simulations, divisible=divisible)
-        self._watch = watch
-        self._ended: list[list[dict[str, Any]]] = []  # the rows of the trials in earlier parts
-        self._part: LockstepTrials | None = None
-        self.digests: list[Digests | None] = []  # of the trials in earlier parts
-
-    @property
-    def curves(self) -> list[list[dict[str, Any]]]:
-        """The rows of metrics of each trial that has begun."""
-        return self._ended + [trial.coordinator.rows for trial in (self._part.trials if self._part else ())]
-
-    @property
-    def round(self) -> int:
-        """The mean rounds of all trials so far."""
-        simulations = self.population.simulations
-        in_part = self._part.round * len(self._part.trials) if self._part else 0
-        return (len(self._ended) * simulations[0].rounds + in_part) // len(simulations)
-
-    def advance(self, pauses: Callable[[], bool]) -> bool:
-        """Train until ``pauses()`` after a round, or to the end; return whether all trials have ended."""
-        number = len(self.population.simulations)
-        while len(self._ended) < number:
-            part = self._part = self._part or self.population.begin(len(self._ended))
-            watch = make_subtask_progress(self._watch, len(self._ended), len(part.trials), number)
-            part.advance(self.population.simulations[0].rounds, watch, pauses)
-            if not part.over:
-                return False
-            for trial in part.trials:
-                trial.result()  # a stop rule may ask for a last evaluation
-            self._ended = self.curves
-            self.digests += part.final_digests()
-            self._part = None
-            part.release()
-        return True
-
-    def save(self, root: Path) -> None:
-        """Write the metrics of the parts that have ended, and the state of the one in progress."""
-        facts = {
-            "ended": json.dumps(self._ended),
-            "round": self._part.round if self._part else 0,
-            KEY: self.digests,
-        }
-        (root / FACTS).write_text(json.dumps(facts))
-        if self._part:
-            self._part.save(root)
-
-    def load(self, root: Path) -> None:
-        """Continue from what ``save`` wrote."""
-        facts = read_trial_metadata(root, ended=str, round=int)
-        self._ended = json.loads(facts["ended"])
-        self.digests = facts.get(KEY, [None] * len(self._ended))
-        if facts["round"]:
-            self._part = self.population.begin(len(self._ended))
-            self._part.load(root, facts["round"])
-
-    def close(self) -> None:
-        """Free the stack's memory, and forget its progress."""
-        self._ended, self._part = [], None
-        self.digests = []

@@ -6,7 +6,7 @@ import weakref
 import numpy as np
 import pytest
 import torch
-from raysim.tuning.vectorised.run_together import Population, stackable
+from raysim.tuning.vectorised import Population, stackable
 from torch import nn, optim
 
 import raysim as rs

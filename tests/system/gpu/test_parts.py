@@ -1,7 +1,7 @@
 """Every part gives the CPU's numbers on a GPU, and a step asks little of it."""
 
 import pytest
-from raysim.tuning.vectorised.run_together import Population
+from raysim.tuning.vectorised import Population
 
 import raysim as rs
 from raysim._experiment import config

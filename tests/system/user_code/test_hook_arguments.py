@@ -9,7 +9,7 @@ from dataclasses import dataclass
 import numpy as np
 import pytest
 import torch
-from raysim.tuning.vectorised.run_together import Population
+from raysim.tuning.vectorised import Population
 
 import raysim as rs
 from raysim import parts

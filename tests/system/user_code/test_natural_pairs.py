@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 import torch
-from raysim.tuning.vectorised.run_together import Population
+from raysim.tuning.vectorised import Population
 
 import raysim as rs
 from raysim._core.layer_settings import Layers
