@@ -51,17 +51,11 @@ def _chart_mean_curves(title: str, runs: Runs, order: Sequence[str], y: str, x: 
         if len(rows) > MAX_POINTS:
             rows = rows[np.linspace(0, len(rows) - 1, MAX_POINTS).round().astype(int)]
         rows = rows[np.argsort(x_n[rows], kind="stable")]
-        curves = {"ys": mean}
-        if len(runs[variant]) > 1:
-            curves |= {
-                "low": aggregate_over_seeds(runs[variant], "min"),
-                "high": aggregate_over_seeds(runs[variant], "max"),
-            }
-        values = {
-            name: scale_and_round_values(table[y].to_numpy()[rows], per_y) for name, table in curves.items()
-        }
+        band = [aggregate_over_seeds(runs[variant], how) for how in ("min", "max") if len(runs[variant]) > 1]
+        ys, *edges = (scale_and_round_values(table[y].to_numpy()[rows], per_y) for table in (mean, *band))
+        low_n, high_n = edges or ((), ())
         xs = scale_and_round_values(x_n[rows], per_x)
-        series.append(Series(label=variant, xs=xs, style="line", colour=order.index(variant), **values))
+        series.append(Series(variant, xs, ys, low_n, high_n, colour=order.index(variant)))
     x_scale, y_scale, top, _ = learning_curves.choose_axis_scales(means, x, [y])
     limits = None
     if top is not None:
