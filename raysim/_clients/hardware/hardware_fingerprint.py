@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import platform
 import re
 from collections.abc import Iterable
@@ -36,12 +37,16 @@ GPU = ("gpu", "driver", "cuda", "cudnn")
 
 def _gpu_fingerprint() -> dict[str, str]:
     cuda = torch.version.cuda or f"ROCm {torch.version.hip}"
-    try:
-        cudnn = torch.backends.cudnn.version()
-    except RuntimeError:  # it is too old for torch or too new for some GPU, which only convolutions mind
-        cudnn = "unknown"
-    facts = torch.cuda.get_device_name(), nvidia_driver_version(), cuda, cudnn
+    facts = torch.cuda.get_device_name(), nvidia_driver_version(), cuda, _cudnn_version()
     return dict(zip(GPU, map(str, facts), strict=True))
+
+
+def _cudnn_version() -> str:
+    """If cuDNN does not suit torch or some GPU, which only convolutions mind, a process's first call raises."""
+    for _ in range(2):
+        with contextlib.suppress(RuntimeError):
+            return str(torch.backends.cudnn.version())
+    return "unknown"
 
 
 def nvidia_driver_version() -> str:

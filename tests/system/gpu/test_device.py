@@ -1,6 +1,8 @@
 """When a run takes the GPU, what it says and records about it, and programs that use it themselves."""
 
 import json
+import runpy
+from types import SimpleNamespace
 
 import numpy as np
 import pytest
@@ -96,6 +98,32 @@ def test_a_resumed_run_has_the_same_bits(rule, tmp_path):
     sim = digits(local=KEPT, rule=rule, placement=CUDA)
     sim.replaced(rounds=2).run(tmp_path / "run")
     assert same(rs.resume(tmp_path / "run", sim), sim.run(None))
+
+
+def test_a_network_without_convolutions_trains_beside_a_cudnn_that_torch_refuses(tmp_path, monkeypatch):
+    """The simulated GPU leaves out torch's check of versions, so this takes it from a second copy of its module."""
+    older = SimpleNamespace(
+        is_cuda=True,
+        getVersionInt=lambda: 90800,
+        getRuntimeVersion=lambda: (9, 8, 0),
+        getCompileVersion=lambda: (9, 19, 0),
+    )
+    cudnn = torch.backends.cudnn.m
+    monkeypatch.setattr(torch._C, "_cudnn", older, raising=False)
+
+    def begin_process():
+        copy = runpy.run_path(cudnn.__file__, run_name=f"{cudnn.__name__}.copy")
+        monkeypatch.setattr(cudnn, "version", copy["version"])
+
+    begin_process()
+    with pytest.raises(RuntimeError, match="cuDNN version incompatibility"):
+        torch.backends.cudnn.version()
+    begin_process()
+    assert [kernels("cuda")["cudnn"] for _ in range(2)] == ["90800"] * 2
+    begin_process()
+    digits(rounds=1, placement=CUDA).run(tmp_path / "run")
+    begin_process()
+    assert rs.resume(tmp_path / "run", digits(rounds=2, placement=CUDA)).status == "finished"
 
 
 def test_a_run_records_its_gpu_and_a_resume_names_the_change(gpu, tmp_path):
